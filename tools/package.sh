@@ -45,7 +45,7 @@ trap 'rm -rf "$work"' EXIT
 
 {
     echo "# An example, which nothing reads: copy it to /etc/replicator/pbx.toml, the same on every host, with your names, addresses and sizes."
-    sed -n '/^```toml$/,/^```$/{//!p}' docs/install.md
+    sed -n '/^```toml$/,/^```$/{//!p}' docs/guides/install.md
 } > "$work/example.toml"
 
 tree=$work/tree
@@ -57,7 +57,9 @@ put 755 usr/lib/ocf/resource.d/replicator tools/ocf/*
 put 755 usr/lib/replicator/pbx tools/pbx/{serve,standby,setup,postgres,phones}
 put 644 usr/lib/replicator/pbx tools/pbx/{settings.sh,programs.sh,kamailio.cfg}
 put 644 etc/replicator "$work/example.toml"
-put 644 usr/share/doc/replicator README.md CHANGELOG.md docs/*.md
+# The pages keep their folders, so that their links work.
+put 644 usr/share/doc/replicator README.md CHANGELOG.md CONTRIBUTING.md
+while read -r page; do put 644 "usr/share/doc/replicator/${page%/*}" "$page"; done < <(find docs -type f)
 put 644 usr/share/replicator tools/monitoring/{alerts.yml,dashboard.json}
 
 "$programs/pages" "$work/pages" > /dev/null

@@ -13,7 +13,7 @@ use crate::results::{Cell, Results, Section};
 pub fn render(results: &Results) -> String {
     let mut text = format!(
         "# Side by side\n\n\
-         Made by `cargo side-by-side`; `docs/performance.md` says what it means. {}.\n\n\
+         Made by `cargo side-by-side`; `docs/internals/performance.md` says what it means. {}.\n\n\
          The processes of a sum are in this order: of repld the Primary and the two Secondaries, of the quorum the one that the client talks \
          to and the two behind it.\n",
         results.conditions()

@@ -1,6 +1,6 @@
 #!/bin/bash
 # The resource agents and the fence agent by themselves: their metadata by the schemas of OCF, of pcs and of the fence agents; what ocf-tester and ocft
-# ask of agents, against a real cluster of repld; and the configurations in docs/pacemaker.md, by Pacemaker's own check.
+# ask of agents, against a real cluster of repld; and the configurations in docs/guides/pacemaker.md, by Pacemaker's own check.
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 # With mounts of its own: the agents are laid over what is installed, for as long as this runs.
 [ -n "${AGENTS_NAMESPACE:-}" ] || [ "$(id -u)" != 0 ] || AGENTS_NAMESPACE=1 exec unshare --mount -- "$here/agents.sh" "$@"
@@ -214,7 +214,7 @@ resets() {
 for which in cut frozen; do resets $which 20 || die "a host that was $which does not reset itself"; done
 for which in booted peer demoted; do ! resets $which 3 || die "a host resets itself: $which"; done
 
-say "the configurations in docs/pacemaker.md are ones, and the same in crm's and in pcs's words"
+say "the configurations in docs/guides/pacemaker.md are ones, and the same in crm's and in pcs's words"
 config() { /usr/bin/python3 "$here/cluster-config.py" "$@" > "$T/page.log" 2>&1; }
 # What adds to the main one is loaded after it.
 adds() { [ "$1" = witness ] || [ "$1" = mariadb ]; }
@@ -257,6 +257,6 @@ for name in "" witness mariadb awseip; do
 done
 # What that page says of faults is what the cluster test does.
 for fault in $(sed -n '/^## What happens when/,/^## /s/^|.*| \(`.*\) |$/\1/p' "$page" | tr -d '`,' | tr ' ' '\n' | grep -v /); do
-    grep -q "^fault_${fault//-/_}()" "$here/cluster-faults.sh" || die "docs/pacemaker.md tells of a test $fault that is not there"
+    grep -q "^fault_${fault//-/_}()" "$here/cluster-faults.sh" || die "docs/guides/pacemaker.md tells of a test $fault that is not there"
 done
 say "agents done"

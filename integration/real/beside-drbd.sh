@@ -1,6 +1,6 @@
 #!/bin/bash
 # DRBD and repld beside each other, as a Markdown table: two User-mode Linux guests with a disk each and a network between them, and fio on the first of
-# them. In each round every job is done by every system, one right after the other, in an order that changes. docs/performance.md says what it means.
+# them. In each round every job is done by every system, one right after the other, in an order that changes. docs/internals/performance.md says what it means.
 #
 #   integration/real/beside-drbd.sh [--rounds N] [--seconds N]      5 rounds, 2 seconds for each job
 #

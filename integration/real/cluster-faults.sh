@@ -166,7 +166,7 @@ fault_move() {
 }
 moved() { local to; to=$(active); [ -n "$to" ] && [ "$to" != "$1" ]; }
 
-# No fault: docs/pacemaker.md, "Upgrading without downtime", the hosts that are not active first.
+# No fault: docs/guides/pacemaker.md, "Upgrading without downtime", the hosts that are not active first.
 fault_upgrade() {
     local n
     for n in $(others "$1") "$1"; do upgrade "$n"; done

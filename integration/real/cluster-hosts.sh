@@ -2,7 +2,7 @@
 # Three hosts in namespaces for cluster.sh: a switch, and for each host its power, its cable, and a way to hold it still. To be sourced after
 # lib.sh; what is written here is undone at the end.
 
-# The networks of docs/pacemaker.md: one for the disk, one for the phones, with the address that moves. Corosync has a link on each.
+# The networks of docs/guides/pacemaker.md: one for the disk, one for the phones, with the address that moves. Corosync has a link on each.
 net=10.0.0 phones=192.168.1
 # The namespace of the switch is also where clients are: outside.
 switch=repl-switch-$$

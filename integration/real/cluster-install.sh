@@ -41,7 +41,7 @@ END
     chmod 755 "$T"/usr/sbin/*
 }
 
-# Corosync as docs/pacemaker.md has it.
+# Corosync as docs/guides/pacemaker.md has it.
 configure_corosync() {
     {
         echo "127.0.0.1 localhost"

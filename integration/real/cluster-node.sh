@@ -82,7 +82,7 @@ if [ "$(< /run/host/join)" = auto-failover ]; then
     done &
     wait
 fi
-# Both are started again when they fail, as docs/pacemaker.md wants it of systemd; Pacemaker not when it was told to stop.
+# Both are started again when they fail, as docs/guides/pacemaker.md wants it of systemd; Pacemaker not when it was told to stop.
 while true; do
     corosync -f > /var/log/corosync.out 2>&1
     sleep 1

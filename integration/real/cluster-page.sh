@@ -1,7 +1,7 @@
 # shellcheck shell=bash disable=SC2154
 # What pages of docs/ have for others to copy: the tests run that, and nothing that looks like it. To be sourced after lib.sh.
 
-page=$(realpath "$here/../../docs/pacemaker.md")
+page=$(realpath "$here/../../docs/guides/pacemaker.md")
 
 # block LANGUAGE [NAME]: a block of $page
 block() {

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Three hosts with Corosync and Pacemaker in namespaces, configured as docs/pacemaker.md has it, and on top of the replicated disk what a PBX has: the
+# Three hosts with Corosync and Pacemaker in namespaces, configured as docs/guides/pacemaker.md has it, and on top of the replicated disk what a PBX has: the
 # attached device, a file system, PostgreSQL, a virtual IP, and a recorder. Clients outside talk to that address only: one commits numbered rows, one appends to
 # recordings; logs are written and prompts are read besides. Fault after fault comes to the hosts; after each all that was answered is
 # there, the hosts are whole again without a hand, and the outage is measured and taken apart.

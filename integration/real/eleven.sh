@@ -1,5 +1,5 @@
 #!/bin/bash
-# "In eleven commands" of docs/install.md, as they are printed there: the package on three hosts, each with systemd as its first process, in a
+# "In eleven commands" of docs/guides/install.md, as they are printed there: the package on three hosts, each with systemd as its first process, in a
 # User-mode Linux guest. The host that serves is lost, and another one has what was written.
 . "$(dirname "$0")/lib.sh"
 . "$(dirname "$0")/guest.sh"

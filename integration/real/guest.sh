@@ -69,7 +69,7 @@ share_hosts() {
         /^## / { on = /^## (Three hosts|Move the service|Go on when the others|Bringing an existing image in)/ }
         on && /^```/ { if (open) { open = 0; close(file) } else { open = 1; n += 1; file = to n } next }
         on && open { print > file }
-    ' "$root"/docs/{install,operate,clients}.md
+    ' "$root"/docs/guides/{install,operate,clients}.md
 
     # The config is the page's, with sizes that fit here.
     cat > "$share/resize" << 'END'
@@ -93,8 +93,8 @@ blocks() {
         /^## / { on = $0 == title }
         on && /^```/ { if (open) { open = 0; close(file) } else { open = 1; n += 1; file = to n } next }
         on && open { print > file }
-    ' "$here/../../docs/$3.md"
-    [ -s "$share/block-$1-1" ] || die "docs/$3.md has no commands under \"$2\""
+    ' "$here/../../docs/guides/$3.md"
+    [ -s "$share/block-$1-1" ] || die "docs/guides/$3.md has no commands under \"$2\""
 }
 
 # share_package: the Debian package of these programs, where the hosts look for it, and what is installed on this machine. Which file is of which

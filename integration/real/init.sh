@@ -1,5 +1,5 @@
 #!/bin/bash
-# The first commands of docs/install.md, as they are there: `replctl init --start` on one of three hosts, what it prints on the others, then a promotion. A host is
+# The first commands of docs/guides/install.md, as they are there: `replctl init --start` on one of three hosts, what it prints on the others, then a promotion. A host is
 # a namespace with a name, an address and directories of its own; instead of systemd a script starts what it is told to enable.
 . "$(dirname "$0")/lib.sh"
 need_root

@@ -136,7 +136,7 @@ does 0 detach /dev/nbd0
 detached nbd0 || fail "/dev/nbd0 is still attached"
 say "what is written down of a device ends with it"
 
-# docs/clients.md, as it is printed there.
+# docs/guides/clients.md, as it is printed there.
 restore() {
     local line
     while read -r line; do
@@ -154,7 +154,7 @@ echo new > /mnt/fs/text
 cd $disk || fail "cd"
 restore
 [ "$(cat /mnt/fs/text)" = old ] || fail "the file is not that of the backup"
-say "a backup is restored as docs/clients.md says"
+say "a backup is restored as docs/guides/clients.md says"
 
 # One that is restored under the device is warned of.
 must umount /mnt/fs

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2034,SC2154
-# Pacemaker as docs/pacemaker.md and docs/pbx.md have it, for pbx.sh. Beside the phone system it runs a promotable resource that does nothing, with an
+# Pacemaker as docs/guides/pacemaker.md and docs/guides/pbx.md have it, for pbx.sh. Beside the phone system it runs a promotable resource that does nothing, with an
 # address of its own, on the same hosts: what that takes is the cluster manager's. To be sourced after cluster-faults.sh.
 
 dummy_vip=192.168.1.101

@@ -1,6 +1,6 @@
 #!/bin/bash
 # A phone system on the replicated disk loses its host in the middle of a call and of registrations, and another host goes on with both.
-# Three hosts in namespaces run what tools/pbx has, as docs/pbx.md says; SIPp's phones outside know only the virtual address.
+# Three hosts in namespaces run what tools/pbx has, as docs/guides/pbx.md says; SIPp's phones outside know only the virtual address.
 #
 #   integration/real/pbx.sh                       one loss; then another one with planted faults, which have to be found
 #   integration/real/pbx.sh --plant "NAME..."     one loss with these: registrations calls ports recordings cache
@@ -53,9 +53,9 @@ vip=192.168.1.100
 python() { /usr/bin/python3 "$here/pbx.py" "$@"; }
 freezers='' data_hosts=("${names[@]}")
 
-# said LANGUAGE NAME: a block of docs/pbx.md; run_said HOST NAME runs one there
-said() { page=$(realpath "$here/../../docs/pbx.md") block "$@"; }
-run_said() { said sh "$2" > "$T/$2.sh" && on "$1" sh -ex "$T/$2.sh" > "$T/$2.log" 2>&1 || die "$2, as docs/pbx.md has it"; }
+# said LANGUAGE NAME: a block of docs/guides/pbx.md; run_said HOST NAME runs one there
+said() { page=$(realpath "$here/../../docs/guides/pbx.md") block "$@"; }
+run_said() { said sh "$2" > "$T/$2.sh" && on "$1" sh -ex "$T/$2.sh" > "$T/$2.log" 2>&1 || die "$2, as docs/guides/pbx.md has it"; }
 
 network
 {

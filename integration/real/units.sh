@@ -1,6 +1,6 @@
 #!/bin/bash
 # Failover without a cluster manager, the reset of a host that was fenced, and a watchdog, under systemd as
-# PID 1 with the units that docs/failover.md prints, in a User-mode Linux guest of three hosts that is reset twice.
+# PID 1 with the units that docs/guides/failover.md prints, in a User-mode Linux guest of three hosts that is reset twice.
 . "$(dirname "$0")/lib.sh"
 . "$(dirname "$0")/guest.sh"
 need_root
@@ -17,8 +17,8 @@ awk -v to="$share/units/" '
     /^```/ { on = 0 }
     on && /^# [^ ]+\.(service|mount|target|conf)(:.*)?$/ { file = $2; sub(/:$/, "", file); dir = to file; sub(/[^\/]*$/, "", dir); system("mkdir -p " dir) }
     on && file { print > (to file) }
-' "$here/../../docs/failover.md"
-[ -s "$share/units/pbx.target" ] || die "docs/failover.md prints no pbx.target"
+' "$here/../../docs/guides/failover.md"
+[ -s "$share/units/pbx.target" ] || die "docs/guides/failover.md prints no pbx.target"
 
 boot_hosts units
 until_halted 900

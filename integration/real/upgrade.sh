@@ -1,5 +1,5 @@
 #!/bin/bash
-# Three hosts whose nodes run the released version, installed from its source, get the package one after the other, as docs/install.md says under
+# Three hosts whose nodes run the released version, installed from its source, get the package one after the other, as docs/guides/install.md says under
 # "Upgrades" and "From the source to the package". Each host has systemd as its first process, in a User-mode Linux guest. Clients write all the
 # time, and have to find everything that they were told is durable.
 . "$(dirname "$0")/lib.sh"

@@ -1,5 +1,5 @@
 //! How values lie in the bytes of files and frames. A [`layout!`] says at which byte each field of a struct begins, as the tables in
-//! `docs/format.md` do: by that it is written, and by that it is read. All integers are little-endian. Bytes in which no field lies are
+//! `docs/internals/format.md` do: by that it is written, and by that it is read. All integers are little-endian. Bytes in which no field lies are
 //! zero, and not looked at.
 //!
 //! Reading takes any bytes: of what no node can have written it says so, and never panics.

@@ -16,7 +16,7 @@ DATA=/srv/pbx DATA_DEVICE=/dev/nbd0
 RECORDINGS=/srv/recordings RECORDINGS_DEVICE=/dev/nbd1
 KAMAILIO_CONFIG=${BASH_SOURCE[0]%/*}/kamailio.cfg
 
-[ -r "$settings" ] || fail "$settings can not be read: write ADDRESS, INTERFACE and DOMAIN there, as docs/pbx.md has them"
+[ -r "$settings" ] || fail "$settings can not be read: write ADDRESS, INTERFACE and DOMAIN there, as docs/guides/pbx.md has them"
 number=0
 while IFS= read -r line || [ -n "$line" ]; do
     number=$((number + 1))

@@ -6,7 +6,7 @@ use nbd_server::config::Config;
 use crate::Failure;
 use crate::output::{fold, print};
 
-const PAGE: &str = include_str!("../../docs/messages.md");
+const PAGE: &str = include_str!("../../docs/reference/messages.md");
 
 /// Makes the codes, and how they are written.
 macro_rules! codes {

@@ -1,4 +1,4 @@
-//! Holds `docs/contract.md` against the programs: every verb, option, exit code, status key and command
+//! Holds `docs/reference/contract.md` against the programs: every verb, option, exit code, status key and command
 //! that the page names is there, or is in the list below of those that are not there yet. A row that
 //! appears has to leave the list: the test fails until it does.
 
@@ -18,7 +18,7 @@ fn workspace() -> &'static Path {
 }
 
 fn page() -> String {
-    std::fs::read_to_string(workspace().join("docs/contract.md")).expect("docs/contract.md")
+    std::fs::read_to_string(workspace().join("docs/reference/contract.md")).expect("docs/reference/contract.md")
 }
 
 /// The text under a heading of the second level.

@@ -1,4 +1,4 @@
-//! Metrics as a collector sees them: all that `docs/metrics.md` names and nothing else, true numbers, and an answer also
+//! Metrics as a collector sees them: all that `docs/reference/metrics.md` names and nothing else, true numbers, and an answer also
 //! while the data thread is stopped.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -136,7 +136,7 @@ fn the_page_has_what_the_docs_say_and_nothing_else() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file);
         std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{file}: {error}"))
     };
-    let text = read("docs/metrics.md");
+    let text = read("docs/reference/metrics.md");
     let mut documented = BTreeMap::new();
     for row in text.lines().filter(|line| line.starts_with("| `repld_")) {
         let cells: Vec<_> = row.trim_matches('|').split('|').map(str::trim).collect();
@@ -160,7 +160,7 @@ fn the_page_has_what_the_docs_say_and_nothing_else() {
     }
     // Every name that an alert or the dashboard uses is one of them.
     for file in [
-        "docs/metrics.md",
+        "docs/reference/metrics.md",
         "tools/monitoring/alerts.yml",
         "tools/monitoring/dashboard.json",
     ] {

@@ -1,4 +1,4 @@
-//! The state machine of one node's part in one resource. The rules are those of `docs/protocol.md`; comments name them.
+//! The state machine of one node's part in one resource. The rules are those of `docs/internals/protocol.md`; comments name them.
 //!
 //! | file | concern |
 //! |---|---|

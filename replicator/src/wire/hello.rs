@@ -2,7 +2,7 @@
 //!
 //! The node that dialled speaks first. The other one checks what it heard and answers with its own hello, or with a
 //! refusal that carries the reason; then both have checked the other, and frames follow.
-//! What each byte means is in `docs/format.md`.
+//! What each byte means is in `docs/internals/format.md`.
 
 use crate::layout::{Field, Place};
 use crate::meta::config::Name;

@@ -213,7 +213,7 @@ pub(super) enum Verb {
     /// Gives a volume another size, on all data nodes or on none; answers when clients can have it
     ///
     /// Only the Primary can, and only while all data nodes that count are connected. What a volume gets reads as zeroes. Clients
-    /// that are attached can use it at once, if they learn of it; docs/clients.md has what the kernel's client needs. A smaller size
+    /// that are attached can use it at once, if they learn of it; docs/guides/clients.md has what the kernel's client needs. A smaller size
     /// needs --force, nothing attached to the volume, and the volume's name as one line on stdin: what is behind the new end is lost.
     /// Write the new size to the config file on every node afterwards.
     Resize {

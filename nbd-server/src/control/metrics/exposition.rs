@@ -1,6 +1,6 @@
 //! From a status, a snapshot and what was counted to the text that collectors read.
 //!
-//! `docs/metrics.md` has every line of this for operators; a test holds the two against each other.
+//! `docs/reference/metrics.md` has every line of this for operators; a test holds the two against each other.
 
 use std::fmt;
 use std::sync::Arc;

@@ -209,7 +209,7 @@ fn the_largest_batch_fits_its_header() {
     assert_eq!(draft.records().len(), 1);
 }
 
-/// A change of these bytes is a change of the format: raise the version and tell it in `docs/format.md`.
+/// A change of these bytes is a change of the format: raise the version and tell it in `docs/internals/format.md`.
 #[test]
 fn the_format_of_a_header_is_this() {
     let mut chain = Chain::new();

@@ -60,7 +60,7 @@ fn what_is_no_label_is_none() {
     }
 }
 
-/// A change of these bytes is a change of the format: raise the version and tell it in `docs/format.md`.
+/// A change of these bytes is a change of the format: raise the version and tell it in `docs/internals/format.md`.
 #[test]
 fn the_format_is_this() {
     let block = label();

@@ -355,7 +355,7 @@ fn a_superblock_has_these_bytes() {
     );
 }
 
-/// A change of these bytes is a change of the format: raise the version and tell it in `docs/format.md`.
+/// A change of these bytes is a change of the format: raise the version and tell it in `docs/internals/format.md`.
 #[test]
 fn the_format_is_this() {
     let block = copies_of(&full())[2];

@@ -259,7 +259,7 @@ fn where_data_begins() {
     assert_eq!(table.first_data(V, 8..8), None);
 }
 
-/// A change of these bytes is a change of the format: raise the version and tell it in `docs/format.md`.
+/// A change of these bytes is a change of the format: raise the version and tell it in `docs/internals/format.md`.
 #[test]
 fn the_format_is_this() {
     let mut file = File::new();

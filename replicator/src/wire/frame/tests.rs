@@ -628,7 +628,7 @@ fn fields_that_no_node_can_mean_are_refused() {
     assert_eq!(refused(&told, 39, &[0x41]), Err(FrameError::Field));
 }
 
-/// A change of these bytes is a change of the format: raise the version and tell it in `docs/format.md`.
+/// A change of these bytes is a change of the format: raise the version and tell it in `docs/internals/format.md`.
 #[test]
 fn the_format_is_this() {
     let hex = |bytes: &[u8]| -> Vec<String> {

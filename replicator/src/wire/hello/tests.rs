@@ -90,7 +90,7 @@ fn another_version_is_recognised_whatever_it_holds() {
     assert_eq!(Hello::decode(&bytes), Err(HelloError::Version(1)));
 }
 
-/// A change of these bytes is a change of the format: raise the version and tell it in `docs/format.md`.
+/// A change of these bytes is a change of the format: raise the version and tell it in `docs/internals/format.md`.
 #[test]
 fn the_format_is_this() {
     let bytes = hello().refuse("no").encode();
