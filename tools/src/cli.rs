@@ -24,14 +24,14 @@ use crate::{
 use ask::{adjust, invalidate, send, send_under, show_events, show_history, show_status};
 use verb::{PromoteArgs, Verb};
 
-/// Operates a node of a replicated disk.
+/// Set up, operate and diagnose a replicated disk
 #[derive(Debug, Parser)]
-#[command(name = "replctl", version, about, after_help = EXIT_CODES)]
+#[command(name = "replctl", version, after_help = EXIT_CODES)]
 pub struct Cli {
-    /// The config file, the same on every node
+    /// The config file, identical on every host
     #[arg(long, global = true, value_name = "FILE", default_value = DEFAULT_FILE)]
     config: PathBuf,
-    /// The node whose repld is meant [default: this host's name]
+    /// The node to operate on [default: this host's name]
     #[arg(long, global = true, value_name = "NAME")]
     node: Option<String>,
     #[command(subcommand)]

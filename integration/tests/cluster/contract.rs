@@ -18,7 +18,8 @@ fn workspace() -> &'static Path {
 }
 
 fn page() -> String {
-    std::fs::read_to_string(workspace().join("docs/reference/contract.md")).expect("docs/reference/contract.md")
+    std::fs::read_to_string(workspace().join("docs/reference/contract.md"))
+        .expect("docs/reference/contract.md")
 }
 
 /// The text under a heading of the second level.

@@ -44,27 +44,27 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Attaches a volume's export as a block device; answers when the device is usable
 #[derive(Debug, Args)]
 pub(crate) struct AttachArgs {
-    /// The volume's name
+    /// Name of the volume
     volume: String,
-    /// The device that is to be there: /dev/nbdN, or with nbdfuse a link to a loop device
+    /// /dev/nbdN, or for nbdfuse the path of the link to create
     device: PathBuf,
-    /// How it is attached
+    /// The NBD client to use
     #[arg(long, value_enum, default_value_t = Way::Auto)]
     client: Way,
-    /// The device's block size; file systems that were made for sectors of 512 bytes need 512
+    /// Block size of the device; use 512 for a file system that was made on 512-byte sectors
     #[arg(long, value_name = "BYTES", default_value_t = 4096, value_parser = block_size)]
     block_size: u32,
-    /// So that nothing can be written to it
+    /// Attach read-only
     #[arg(long)]
     read_only: bool,
-    /// The NBD socket, without a look at the config file [default: that of this node's repld]
+    /// Use this NBD socket instead of the one in the config file
     #[arg(long, value_name = "PATH")]
     socket: Option<PathBuf>,
-    /// How long to try
+    /// Give up after this many seconds
     #[arg(long, value_name = "SECS", default_value_t = 10,
           value_parser = clap::value_parser!(u64).range(0..=86_400))]
     timeout: u64,
-    /// Change nothing: answer 0 if it is attached, 1 if not
+    /// Only check: exit 0 if the volume is attached there, 1 if not
     #[arg(long)]
     check: bool,
 }
@@ -72,12 +72,12 @@ pub(crate) struct AttachArgs {
 /// Takes a device that was attached away
 #[derive(Debug, Args)]
 pub(crate) struct DetachArgs {
-    /// The device
+    /// The device to detach
     device: PathBuf,
-    /// Also while it is in use: what was not written to it yet is lost
+    /// Detach even while mounted; data that is not yet written is lost
     #[arg(long)]
     force: bool,
-    /// How long to try
+    /// Give up after this many seconds
     #[arg(long, value_name = "SECS", default_value_t = 10,
           value_parser = clap::value_parser!(u64).range(0..=86_400))]
     timeout: u64,

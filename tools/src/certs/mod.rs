@@ -24,46 +24,55 @@ pub(crate) struct CertsArgs {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Makes the secret on the first host, and says what to type on the others; also later, for one more host
+    /// Create the cluster's secret on the first host
+    ///
+    /// Prints the command to run on the other hosts. If the secret exists, it only prints that
+    /// command again.
     New,
-    /// Writes the secret that another host has, and has repld take it up if it runs
+    /// Install the cluster's secret on this host
+    ///
+    /// A running repld loads it at once.
     Join {
-        /// The secret, as replctl certs new prints it on the other host; - reads it from standard input [default: it is asked for]
+        /// The secret that replctl certs new printed; - reads it from stdin [default: prompt for it]
         secret: Option<String>,
-        /// Also in place of another one: this host is cut off from those that have only that
+        /// Overwrite a different secret; this host can then no longer reach hosts that have only the old one
         #[arg(long)]
         force: bool,
     },
-    /// Replaces the secret, without a connection lost: once on every host, and then with --finish on every host
+    /// Replace the secret without dropping a connection
     ///
-    /// In between each host believes the former one and the new one, so no order has to be kept. NBD clients need new certificates before
-    /// the former secret is gone.
+    /// Run it once on every host, then with --finish on every host. In between, each host trusts
+    /// both secrets, so the order does not matter. Give NBD clients new certificates before
+    /// --finish.
     Roll {
-        /// The new secret, as the first host printed it; - reads it from standard input [default: a new one is made]
+        /// The new secret that the first host printed; - reads it from stdin [default: create one]
         secret: Option<String>,
-        /// Believe only the new one from now on
+        /// Remove the old secret
         #[arg(long, conflicts_with = "secret")]
         finish: bool,
     },
-    /// Makes certificate and key for an NBD client, and says how clients are called with them
+    /// Create a certificate and key for an NBD client
+    ///
+    /// Prints the options that each client program needs.
     Client {
-        /// What the client is called
+        /// Name of the client
         name: String,
-        /// Where the files go [default: a directory with the client's name]
+        /// Directory for the files [default: ./NAME]
         #[arg(long, value_name = "DIR")]
         dir: Option<PathBuf>,
-        /// For how long they are good
+        /// Days until the certificates expire
         #[arg(long, value_name = "N", default_value_t = 3650, value_parser = clap::value_parser!(u32).range(1..=36_500))]
         days: u32,
     },
-    /// Makes certificates for all nodes, for who wants files in place of a secret, and says what to write to the config
+    /// Create certificate files for all nodes
     ///
-    /// Typed again it renews them, by the same authority.
+    /// An alternative to the secret. Prints the lines to add to the config file. Run it again to
+    /// renew the certificates with the same authority.
     Nodes {
-        /// Where the files go, here and on every host [default: the directory tls beside the config file]
+        /// Directory for the files, the same on every host [default: tls, beside the config file]
         #[arg(long, value_name = "DIR")]
         dir: Option<PathBuf>,
-        /// For how long they are good
+        /// Days until the certificates expire
         #[arg(long, value_name = "N", default_value_t = 3650, value_parser = clap::value_parser!(u32).range(1..=36_500))]
         days: u32,
     },

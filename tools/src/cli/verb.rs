@@ -12,327 +12,386 @@ use crate::ocf::OcfArgs;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
-    /// Writes the config file of a new resource, and says what to type from there to a mounted volume
+    /// Write the config file for a new cluster
     ///
-    /// On one of its hosts, at which it looks first, as check does; nothing is formatted. On a terminal it asks for what is not given.
-    ///
-    ///   replctl init pbx --node pbx-a=10.0.0.1 --node pbx-b=10.0.0.2 \
-    ///     --node pbx-c=10.0.0.3 --volume data=32GiB
-    #[command(verbatim_doc_comment)]
+    /// Run it on one of the hosts. It checks that host, writes the config file and the TLS secret,
+    /// and prints the remaining commands up to a mounted volume. It formats nothing unless --start
+    /// is given. On a terminal it prompts for missing values.
     Init(InitArgs),
-    /// Looks at config, directories, O_DIRECT, io_uring, limits and peers: what is fine, what is not, what to do
+    /// Check the config, disks, kernel, limits and peers
     ///
-    /// Before anything is formatted; later too, also while repld runs. Changes nothing. Warnings are no failure. Limits are
-    /// those of the shell that it runs in, not those of a systemd unit.
+    /// Prints one line per item: ok, WARN or FAIL, with a code for replctl explain. It changes
+    /// nothing, and works before replctl create and while repld runs. Warnings do not change the
+    /// exit code. The resource limits it reports are those of your shell, not of the systemd unit.
     Check,
-    /// Shows with what connections are encrypted on this host, and what to do next; its verbs make it
-    Certs(CertsArgs),
-    /// Formats this node's journal, metadata and stores, which all read as zeroes afterwards
+    /// Show or set up TLS encryption
     ///
-    /// Refuses to touch an existing one, or a device that is not blank, unless --wipe is given. Makes the directories, but not below a
-    /// mount point on which nothing is mounted.
-    /// repld need not run, and never may while this runs.
+    /// Without a subcommand, shows how this host encrypts its connections and the next step, if
+    /// there is one.
+    Certs(CertsArgs),
+    /// Format this node's journal, metadata and stores
+    ///
+    /// Afterwards every volume reads as zeroes. Stop repld on this host first. An existing node or
+    /// a device that is not blank is refused unless --wipe is given. Missing directories are
+    /// created, except below a mount point where nothing is mounted.
     Create {
-        /// Destroy what is there: an existing node's data, or what is on the devices
+        /// Destroy the existing node's data, or the contents of the devices
         #[arg(long)]
         wipe: bool,
-        /// Keep the stores that are there: an image carried by hand, of which only what differs has to come
+        /// Keep the existing stores as a starting point, so that the resync copies only the
+        /// differences
         ///
-        /// For a node that joins a resource that exists, not for the first promotion of one. The files or devices of the volumes are
-        /// read once, and extended where they are too short. The node is Inconsistent until replctl replace on the Primary has
-        /// admitted it and its resync has ended.
+        /// Use it for a node that joins an existing cluster with an image that you copied by hand.
+        /// The stores are read once, and extended if they are too short. The node is Inconsistent
+        /// until you run replctl replace on the Primary and the resync has finished.
         #[arg(long)]
         seed: bool,
-        /// Keep the stores that are there: they are the first image of a new resource
+        /// Keep the existing stores as the initial data of a new cluster
         ///
-        /// For a disk or an image that was used before, also by DRBD, with nothing mounted. It stays in place and is not read whole, and this
-        /// node alone is the resource until replctl replace on it has admitted the others, which are created as usual.
+        /// Use it for a disk or image that already holds data, including a DRBD backing disk.
+        /// Unmount it first. The data stays in place and is not read in full. This node runs alone
+        /// until you create the other nodes as usual and admit each with replctl replace.
         #[arg(long, conflicts_with = "seed")]
         adopt: bool,
-        /// Also where a file system of /etc/fstab or of a mount unit belongs that is not mounted
+        /// Create files below a mount point of /etc/fstab or a mount unit although nothing is mounted there
         #[arg(long)]
         allow_unmounted: bool,
     },
-    /// Shows this node's view of the resource, the volumes, the peers; with --all how every node is
+    /// Show the state of this node, or of all nodes
+    ///
+    /// The first line has the health: ok, degraded or down. If something needs attention, the codes
+    /// under "what to do" name it, and replctl explain describes each code. With --all, the command
+    /// works from any host, even if repld is stopped there.
     Status {
-        /// All nodes, each asked over its replication address, and one verdict: who serves, and whether another one may fail now
+        /// Query every node, and show which one serves and whether another may fail now
         #[arg(long)]
         all: bool,
-        /// As JSON
+        /// Print JSON
         #[arg(long)]
         json: bool,
-        /// Again at every change, until interrupted; with --json a line each
+        /// Print again at every change until interrupted; with --json, one line per change
         #[arg(long)]
         watch: bool,
     },
-    /// Says what a code of status or check means, what it means for the data, and what to type
+    /// Explain a code that status or check printed
+    ///
+    /// Prints the cause, the effect on your data and the commands to type, with the names from your
+    /// config file.
     Explain {
-        /// The code, for example no-quorum
+        /// A code such as no-quorum
         #[arg(required = true)]
         code: Vec<String>,
     },
-    /// Makes this node Primary; answers when the exports serve I/O
+    /// Make this node the Primary
+    ///
+    /// Returns when the volumes accept I/O. A majority of the nodes must agree, so the new Primary
+    /// has every acknowledged write. The first promotion of a new cluster needs all nodes.
     Promote(PromoteArgs),
-    /// Stops serving; refuses while a client is attached
+    /// Make this node a Secondary
+    ///
+    /// The node stops serving its volumes. Unmount and detach them first: the command is refused
+    /// while a client is attached.
     Demote {
-        /// Also while a client is attached
+        /// Disconnect attached clients; a mounted file system loses its unwritten data
         #[arg(long)]
         force: bool,
     },
-    /// Takes up what was changed in the config file, while repld runs
+    /// Reload the config file without a restart
     ///
-    /// Of this node; run it on each, with the same file. Says what it took up, what needs a restart of repld, and what is left to do. A
-    /// mistake in the file changes nothing. On the Primary it also adds volumes that are new and makes larger what is larger in the
-    /// file, on all nodes; nothing is ever made smaller or removed.
+    /// Copy the same file to every host, then run this on each. It lists the changes that it
+    /// applied, those that need a restart of repld, and any remaining steps. If the file has an
+    /// error, nothing changes.
+    ///
+    /// On the Primary it also adds new volumes and grows existing ones, on all nodes. It never
+    /// shrinks or removes a volume.
     Adjust {
-        /// Only say what it would do
+        /// List the changes without applying them
         #[arg(long)]
         dry_run: bool,
-        /// How long volumes may take to come or to grow
+        /// Seconds to wait for new or larger volumes
         #[arg(long, value_name = "SECS", default_value_t = 30,
               value_parser = clap::value_parser!(u64).range(0..=86_400))]
         timeout: u64,
     },
-    /// Lets the resource use what all its nodes know, once each of them runs the new version
+    /// Enable new features after all nodes are upgraded
     ///
-    /// On the Primary. From then on nodes with an older version are refused, so do it when nobody wants to go back. Until then all works as
-    /// before, whichever version a node runs.
+    /// After this command no node can go back to an older version. Run it on the Primary once every
+    /// node runs the new version. Until then, old and new versions work together.
     Upgrade {
-        /// How long to wait for it to be committed
+        /// Give up after this many seconds
         #[arg(long, value_name = "SECS", default_value_t = 10,
               value_parser = clap::value_parser!(u64).range(0..=86_400))]
         timeout: u64,
     },
-    /// Holds writes and brings the stores up to date, so that they can be copied; reads go on
+    /// Hold writes so that the stores can be copied
     ///
-    /// Answers when this node's stores, and those of every peer that keeps up, are the raw images of what was acknowledged;
-    /// they stay so until resume-io. Only the Primary can. Where writes stand still for a snapshot, keep it short.
+    /// Run it on the Primary. It returns when the stores of this node and of every up-to-date peer
+    /// are raw images of all acknowledged writes. They stay unchanged until replctl resume-io.
+    /// Reads continue. Applications that write are blocked meanwhile, so keep the pause short.
     SuspendIo {
-        /// How long to try; then writes go on
+        /// Give up after this many seconds, and let writes continue
         #[arg(long, value_name = "SECS", default_value_t = 10,
               value_parser = clap::value_parser!(u64).range(0..=86_400))]
         timeout: u64,
     },
-    /// Lets writes go on after suspend-io
+    /// Let writes continue after suspend-io
     ///
-    /// Fails if they were not held all the time, since this node ceased to be Primary: what was copied is no snapshot then.
+    /// Exits 0 only if writes were held the whole time. After any other exit code, discard the
+    /// copy: it is not a snapshot.
     ResumeIo,
-    /// Reads all blocks of all data nodes and compares them by their checksums, while I/O goes on
+    /// Read every block on every node and compare checksums
     ///
-    /// Answers 0 if all copies are sound and equal, or were made so; 1 if something is left, or a node was away. On any data node; one
-    /// at a time. It goes on when this command is interrupted: --stop ends it.
+    /// I/O continues meanwhile. Run it on any data node; one verification runs at a time. It exits
+    /// 0 if all copies are intact and equal, or were repaired. It exits 1 if damage remains or a
+    /// node was left out. Ctrl-C does not stop the verification; --stop does.
     Verify {
-        /// Mend what is found
+        /// Repair bad blocks from a good copy
         #[arg(long)]
         repair: bool,
-        /// How fast at most, for example 50MiB a second; else as fast as clients leave room for
+        /// Read at most this much per second, such as 50MiB [default: as fast as the client load allows]
         #[arg(long, value_name = "SIZE", value_parser = rate)]
         rate: Option<u64>,
-        /// The result as JSON
+        /// Print the result as JSON
         #[arg(long)]
         json: bool,
-        /// Only on the Primary; elsewhere do nothing and answer 0, for timers that run on all nodes
+        /// Do nothing and exit 0 unless this node is Primary; for timers that run on every host
         #[arg(long)]
         if_primary: bool,
-        /// End the one that this node runs
+        /// Stop the verification that this node runs
         #[arg(long, conflicts_with_all = ["repair", "rate", "json", "if_primary"])]
         stop: bool,
     },
-    /// Restores replication with a peer
+    /// Resume replication with a peer
+    ///
+    /// Undoes replctl disconnect.
     Connect {
-        /// The peer's name
+        /// Name of the other node
         peer: String,
     },
-    /// Ends replication with a peer; says so when it costs the quorum, and does it
+    /// Stop replication with a peer
     ///
-    /// On a terminal it asks first if it costs the quorum. replctl connect takes it back.
+    /// If this loses the quorum, I/O stops. On a terminal the command then asks for confirmation;
+    /// in a script it warns and goes ahead. replctl connect undoes it.
     Disconnect {
-        /// The peer's name
+        /// Name of the other node
         peer: String,
     },
-    /// Takes a node out of the members and the voters until it is returned; says what redundancy is left
+    /// Remove a node from the cluster until it is returned
     ///
-    /// Only the Primary can. Refused where the nodes that are left would be no majority.
+    /// The node no longer votes, and its copy no longer counts. Run it on the Primary. It reports
+    /// the remaining redundancy, and is refused if the remaining nodes would have no majority.
     Drop {
-        /// The node's name
+        /// Name of the node
         peer: String,
-        /// How long to try
+        /// Give up after this many seconds
         #[arg(long, value_name = "SECS", default_value_t = 30,
               value_parser = clap::value_parser!(u64).range(0..=86_400))]
         timeout: u64,
     },
-    /// Takes a node that was dropped back, with the disks that it had; answers when it counts
+    /// Take a dropped node back, with its old disks
     ///
-    /// Only the Primary can. If the node has to catch up for longer, that goes on and it is admitted by itself.
+    /// Run it on the Primary. It returns when the node is a full member again. If the node needs
+    /// longer than the time-out to catch up, it continues in the background and is admitted
+    /// automatically.
     Return {
-        /// The node's name
+        /// Name of the node
         peer: String,
-        /// How long to wait
+        /// Stop waiting after this many seconds
         #[arg(long, value_name = "SECS", default_value_t = 30,
               value_parser = clap::value_parser!(u64).range(0..=86_400))]
         timeout: u64,
     },
-    /// Admits a node that was created anew, or is new, in place of whatever counted under its name; answers when it counts
+    /// Admit a new node, or a node with new disks
     ///
-    /// Only the Primary can. What the node had on its former disks does not count from then on. Reads the node's name as one
-    /// line from stdin, to confirm it. If the node has to catch up for longer, that goes on and it is admitted by itself.
+    /// The data that the node had on its old disks no longer counts as a copy. Run it on the
+    /// Primary, and confirm with the node's name as one line on stdin.
+    ///
+    /// It returns when the node is a full member. If the node needs longer than the time-out to
+    /// catch up, it continues in the background and is admitted automatically.
     Replace {
-        /// The node's name
+        /// Name of the node
         peer: String,
-        /// How long to wait
+        /// Stop waiting after this many seconds
         #[arg(long, value_name = "SECS", default_value_t = 30,
               value_parser = clap::value_parser!(u64).range(0..=86_400))]
         timeout: u64,
     },
-    /// Discards this node's data and fetches it anew; answers when it is UpToDate again
+    /// Discard this node's data and copy it from the Primary
     ///
-    /// On a Secondary. The Primary first does without this node, for good: refused (10) where the others need its copy. Then it comes
-    /// back as a new incarnation, by itself, and is given what differs from what its stores have. Where no Primary is connected it is
-    /// refused (17), unless forced; then, and where the Primary changes meanwhile, replctl replace on the Primary admits it. This is
-    /// also how a node gives up the data of a history that others left by a forced promotion. Reads the resource's name as one line
-    /// from stdin, to confirm it. If the resync takes longer, it goes on by itself.
+    /// Writes that only this node has are lost. Run it on a Secondary, and confirm with the
+    /// resource's name as one line on stdin. Use it also to rejoin a node after a forced promotion
+    /// elsewhere.
+    ///
+    /// Only blocks that differ are copied. The command returns when the node is UpToDate; after the
+    /// time-out the resync continues in the background.
+    ///
+    /// It exits 10 if the other nodes need this copy, and 17 if no Primary is connected. After
+    /// --force, or if the Primary changes meanwhile, run replctl replace on the Primary to admit
+    /// the node.
     Invalidate {
-        /// Also where no Primary is connected, and nobody is known to have this data
+        /// Discard the data although no Primary is connected; this may be the only copy of some writes
         #[arg(long)]
         force: bool,
-        /// How long to wait
+        /// Stop waiting after this many seconds
         #[arg(long, value_name = "SECS", default_value_t = 30,
               value_parser = clap::value_parser!(u64).range(0..=86_400))]
         timeout: u64,
     },
-    /// Takes your word for it that a node is off, so that it is not waited for
+    /// Confirm that a node is off, so that the other continues
     ///
-    /// For two data nodes alone, which stop when one is lost: on the Primary, it goes on without the other; on the other one, it can
-    /// be promoted after the Primary died, if it has all data. The node must be off for certain, and stay off until this one went on:
-    /// pull its plug. The word is void as soon as the node is heard of, and when repld restarts. Reads the node's name as one line
-    /// from stdin, to confirm it.
+    /// If that node is still running, the writes of its clients are lost. Power it off, and keep it
+    /// off until this node serves. Confirm with the node's name as one line on stdin.
+    ///
+    /// A cluster of two data nodes without a witness stops when one is lost. After this command the
+    /// Primary continues alone, or a Secondary that has all data can be promoted. The confirmation
+    /// expires when the node reconnects or repld restarts.
     ConfirmStopped {
-        /// The name of the node that is off
+        /// Name of the node that is powered off
         peer: String,
     },
-    /// Gives a volume another size, on all data nodes or on none; answers when clients can have it
+    /// Change the size of a volume on all nodes
     ///
-    /// Only the Primary can, and only while all data nodes that count are connected. What a volume gets reads as zeroes. Clients
-    /// that are attached can use it at once, if they learn of it; docs/guides/clients.md has what the kernel's client needs. A smaller size
-    /// needs --force, nothing attached to the volume, and the volume's name as one line on stdin: what is behind the new end is lost.
-    /// Write the new size to the config file on every node afterwards.
+    /// Shrinking destroys all data beyond the new end. It needs --force, a detached volume, and the
+    /// volume's name as one line on stdin.
+    ///
+    /// Run it on the Primary while all data nodes are connected. The size changes on all nodes or
+    /// on none. New space reads as zeroes. An attached device keeps its old size until it is
+    /// attached again. Afterwards, write the new size to the config file on every host.
     Resize {
-        /// The volume's name
+        /// Name of the volume
         volume: String,
-        /// The size: bytes, or a number with KiB, MiB, GiB or TiB; K, M, G and T are the same
+        /// New size: bytes, or a number with KiB, MiB, GiB or TiB (or K, M, G, T)
         size: String,
-        /// Also smaller than it is
+        /// Allow a smaller size; all data beyond the new end is lost
         #[arg(long)]
         force: bool,
-        /// How long to try
+        /// Give up after this many seconds
         #[arg(long, value_name = "SECS", default_value_t = 30,
               value_parser = clap::value_parser!(u64).range(0..=86_400))]
         timeout: u64,
     },
-    /// Adds a volume to the running resource, on all data nodes or on none; answers when it can be attached
+    /// Add a volume on all nodes
     ///
-    /// Only the Primary can, and only while all data nodes that count are connected. Write the volume to the config file of every
-    /// node first, with the same size: each reads its own file again for it. Its store must be blank, or not be there.
+    /// First add the volume to the config file on every host, with the same size. Its store must be
+    /// blank or not exist. Then run this on the Primary while all data nodes are connected. The
+    /// volume is added on all nodes or on none, and can be attached when the command returns.
     AddVolume {
-        /// The volume's name
+        /// Name of the volume
         volume: String,
-        /// How long to try
+        /// Give up after this many seconds
         #[arg(long, value_name = "SECS", default_value_t = 30,
               value_parser = clap::value_parser!(u64).range(0..=86_400))]
         timeout: u64,
     },
-    /// Removes a volume from the running resource, on all data nodes or on none
+    /// Remove a volume from all nodes
     ///
-    /// Only the Primary can, and only with nothing attached to the volume. Reads its name as one line from stdin, to confirm it. A
-    /// store that is a file is kept beside its former place, under a name that ends in .removed; a device is left as it is. Remove the
-    /// volume from the config file on every node afterwards.
+    /// The volume's data is no longer served or replicated. A store file is renamed to end in
+    /// .removed, and a device is left as it is.
+    ///
+    /// Detach the volume, run this on the Primary, and confirm with the volume's name as one line
+    /// on stdin. Afterwards, remove the volume from the config file on every host.
     RemoveVolume {
-        /// The volume's name
+        /// Name of the volume
         volume: String,
-        /// How long to try
+        /// Give up after this many seconds
         #[arg(long, value_name = "SECS", default_value_t = 30,
               value_parser = clap::value_parser!(u64).range(0..=86_400))]
         timeout: u64,
     },
-    /// Shows the present state, then every change, a line each; or what happened before
+    /// Follow state changes, or show past ones
+    ///
+    /// Prints the current state, then one line for each change until interrupted.
     Events {
-        /// What happened to this node since then, over restarts, and what it was told to do: 12h, 30min, 2days, or a time in UTC such as
-        /// 2026-01-31T22:00:00Z
+        /// Show this node's history instead, including commands and restarts: 12h, 30min, 2days, or
+        /// a UTC time such as 2026-01-31T22:00:00Z
         #[arg(long, value_name = "TIME", value_parser = ago)]
         since: Option<SystemTime>,
-        /// As JSON
+        /// Print JSON
         #[arg(long)]
         json: bool,
     },
-    /// Attaches a volume's export as a block device; answers when the device is usable
+    /// Attach a volume as a block device
     ///
-    /// With the kernel's client for /dev/nbdN; else nbdfuse makes a file of the export, a loop device is laid over it, and DEVICE is a
-    /// link to that. On the Primary, as root. If it is attached already, that is fine.
+    /// Run it as root on the Primary. It returns when the device is usable, and succeeds if the
+    /// volume is already attached there. /dev/nbdN uses the kernel's NBD client. Any other DEVICE
+    /// becomes a link to a loop device on top of nbdfuse.
     ///
-    /// While there is no majority the device waits, without a time-out. Nothing else may write to the volume meanwhile: a second device of
-    /// it on this host is refused, and a backup is restored while it is detached, since the device's cache would spoil it.
+    /// Without a quorum, I/O on the device waits indefinitely. No other client may write to an
+    /// attached volume, because the device's cache would corrupt it: detach before you restore a
+    /// backup. A second device for the same volume on this host is refused.
     Attach(AttachArgs),
-    /// Takes a device that was attached away, also when the server is gone
+    /// Detach a block device
     ///
-    /// Refused while a file system on it is mounted, unless forced. If nothing is attached, that is fine. What was mounted when it was
-    /// forced keeps the device's name until it is unmounted; detach it again then.
+    /// Works even if repld has stopped, and succeeds if nothing is attached. It is refused while
+    /// the device is mounted, unless --force is given. After a forced detach, unmount the file
+    /// system and detach again to free the device's name.
     Detach(DetachArgs),
-    /// Shows what is on this node's disks, without repld, for the day when it does not start
+    /// Inspect this node's disks without repld
     ///
-    /// Reads only. Each batch of the journal is a line: the byte where it begins, its records as EPOCH.FIRST..LAST, and what
-    /// they do to which bytes of which volume. Damage is named with file and byte; then the exit code is 1. Of the checksums there is
-    /// a line for each volume; --sums --verify also reads the stores, all of them, and names the blocks that are not as recorded.
+    /// Use it when repld does not start. It writes nothing. Each journal batch is one line: its
+    /// byte offset, its records as EPOCH.FIRST..LAST, and the volume ranges that they change. The
+    /// checksums get one line per volume. Damage is reported with file and offset, and the exit
+    /// code is then 1.
     Dump {
-        /// Only the journal
+        /// Show only the journal
         #[arg(long, conflicts_with_all = ["meta", "sums"])]
         journal: bool,
-        /// Only the metadata
+        /// Show only the metadata
         #[arg(long, conflicts_with = "sums")]
         meta: bool,
-        /// Only the checksums
+        /// Show only the checksums
         #[arg(long)]
         sums: bool,
-        /// Compares the stores with their checksums
+        /// Read the stores completely and list the blocks that do not match their checksums
         #[arg(long, requires = "sums")]
         verify: bool,
-        /// As JSON, an object a line
+        /// Print one JSON object per line
         #[arg(long)]
         json: bool,
     },
-    /// Keeps the service of [failover] running where the resource is Primary, and promotes a node when none is
+    /// Fail over automatically, without a cluster manager
     ///
-    /// For sites without a cluster manager; one of these runs on every data node (replicator-failover@.service). When the lease of a
-    /// lost Primary is over, the node with the newest data is promoted and starts the service. It is stopped before the lease of
-    /// its node ends, so that it runs on one node at a time. SIGTERM stops the service and demotes the node, which leaves it to
-    /// another one. The first promotion of a resource is not its work, and it does nothing without a majority.
+    /// Runs on every data node as replicator-failover@.service, and keeps the [failover] service
+    /// running on the Primary. When a lost Primary's lease expires, the node with the newest data
+    /// is promoted and starts the service. A node stops the service before its own lease expires,
+    /// so it runs on one host at a time.
+    ///
+    /// On SIGTERM it stops the service and demotes the node, and another node takes over. It needs
+    /// a majority. Do the first promotion of a new cluster by hand.
     AutoFailover,
-    /// Serves the page of [web], from which all nodes and what runs on them are seen and run
+    /// Serve the web page
     ///
-    /// One of these runs beside repld on every node (replicator-web@.service), and each serves the page for all. Without [web] in the
-    /// config it ends at once.
+    /// Runs on every host as replicator-web@.service. Each host's page shows all nodes, and starts
+    /// and stops their services. It exits at once if the config has no [web] table.
     Web {
-        /// Only print the line of [web.passwords] with which NAME can log in; the password is a line of stdin
+        /// Read a password from stdin, print the [web.passwords] line for user NAME, and exit
         #[arg(long, value_name = "NAME")]
         hash_password: Option<String>,
     },
     /// An action of the resource agent ocf:replicator:volume, for its shell
     #[command(hide = true)]
     Ocf(OcfArgs),
-    /// Shows the main job with three nodes on loopback: kills the Primary, promotes, checks every acknowledged write
+    /// Demonstrate a failover with three local nodes
+    ///
+    /// Starts three nodes on loopback, writes to them, kills the Primary, promotes another node and
+    /// checks every acknowledged write. It needs neither root nor a config file.
     Demo(DemoArgs),
 }
 
 #[derive(Debug, Args)]
 pub(super) struct PromoteArgs {
-    /// How long to try
+    /// Give up after this many seconds
     #[arg(long, value_name = "SECS", default_value_t = 30,
           value_parser = clap::value_parser!(u64).range(0..=86_400))]
     pub(super) timeout: u64,
-    /// Only for disasters: alone, with whatever data this node has, in a history of its own
+    /// Promote without a majority; ACKNOWLEDGED WRITES CAN BE LOST
     ///
-    /// For the day on which the other nodes are gone for good, or for too long. They must be stopped, and what they hold beyond this
-    /// node's data is not in it. They never exchange data with this node again, until theirs is given up. Reads the resource's name
-    /// as one line from stdin, to confirm it.
+    /// Every write that had not reached this node is lost, even if it was acknowledged. Use it only
+    /// if the other hosts are permanently gone.
+    ///
+    /// Power the other hosts off first, and keep them off: together they form a majority and could
+    /// serve different data (a split brain). They can rejoin only by discarding their data with
+    /// replctl invalidate. Confirm with the resource's name as one line on stdin.
     #[arg(long)]
     pub(super) force: bool,
 }
@@ -342,7 +401,7 @@ fn ago(text: &str) -> Result<SystemTime, String> {
     if let Ok(ago) = humantime::parse_duration(text.trim()) {
         return SystemTime::now()
             .checked_sub(ago)
-            .ok_or_else(|| "that is before all times".to_owned());
+            .ok_or_else(|| "that is too long ago; write a time such as 12h or 2days".to_owned());
     }
     humantime::parse_rfc3339_weak(text.trim()).map_err(|_| {
         "write how long ago, such as 12h, 30min or 2days, or a time in UTC such as 2026-01-31T22:00:00Z".to_owned()

@@ -44,10 +44,10 @@ use workload::{End, Job, Pace, Running, Stream, Tally, Volume};
 /// The options of `replctl demo`.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct DemoArgs {
-    /// Work in a new directory below this one; it has to support O_DIRECT
+    /// Work in a new directory below DIR, which must support O_DIRECT
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
-    /// Leave the cluster running at the end and say how to use it
+    /// Leave the cluster running, and print how to use it
     #[arg(long)]
     pub keep: bool,
     /// Print the result as one JSON object

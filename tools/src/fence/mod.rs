@@ -29,14 +29,14 @@ const USAGE: u8 = 2;
 /// How long the new Primary's name may take to be known here, once it serves.
 const NEWS_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Fences nodes of a replicated disk: what is fenced commits nothing, and is not promoted
+/// Fence a node of a replicated disk, so that it cannot commit writes or be promoted
 #[derive(Debug, Parser)]
-#[command(name = "repl-fence", version, about, after_help = EXIT_CODES)]
+#[command(name = "repl-fence", version, after_help = EXIT_CODES)]
 pub struct Cli {
-    /// The config file, the same on every node
+    /// The config file, identical on every host
     #[arg(long, global = true, value_name = "FILE", default_value = DEFAULT_FILE)]
     config: PathBuf,
-    /// The node whose repld is asked to do it [default: this host's name]
+    /// The node that carries out the command [default: this host's name]
     #[arg(long, global = true, value_name = "NAME")]
     node: Option<String>,
     #[command(subcommand)]
@@ -54,56 +54,66 @@ Under the name fence_repl it is a fence agent for Pacemaker, which takes its opt
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Makes sure that NODE commits nothing more, whether it is dead, frozen, cut off, or alive and busy
+    /// Stop NODE from committing writes
     ///
-    /// A majority of the voters durably refuses it, and its lease is over when this answers. If it can still be reached, it stops
-    /// serving at once. It remains a Secondary and is given the data, but is not promoted before it is unfenced. What it does not
-    /// stop is what runs on that host besides.
+    /// Works whether NODE is dead, frozen, cut off or busy. When the command returns, a majority
+    /// has durably recorded the fence and NODE's lease has expired. A reachable NODE stops serving
+    /// at once.
+    ///
+    /// NODE remains a Secondary and still receives data, but cannot be promoted until it is
+    /// unfenced. Other programs on that host keep running.
     Fence {
-        /// The node's name
+        /// Name of the node
         #[arg(value_name = "NODE")]
         target: String,
-        /// NODE is off, for certain: where two data nodes are all there is, that stands for its vote
+        /// Confirm that NODE is powered off; needed with two data nodes and no witness
         ///
-        /// Only for who has cut its power, and knows that it is cut. If NODE still runs, what its clients write is lost.
+        /// If NODE is still running, the writes of its clients are lost. Use it only after you have
+        /// cut the power and verified that.
         #[arg(long)]
         confirmed_off: bool,
-        /// How long to try
+        /// Give up after this many seconds
         #[arg(long, value_name = "SECS", default_value_t = 30,
               value_parser = clap::value_parser!(u64).range(1..=86_400))]
         timeout: u64,
     },
-    /// Lets NODE be promoted again
+    /// Allow NODE to be promoted again
     Unfence {
-        /// The node's name
+        /// Name of the node
         #[arg(value_name = "NODE")]
         target: String,
-        /// How long to try
+        /// Give up after this many seconds
         #[arg(long, value_name = "SECS", default_value_t = 30,
               value_parser = clap::value_parser!(u64).range(1..=86_400))]
         timeout: u64,
     },
-    /// Shows who is fenced; 1 if this node reaches no majority, since what it knows may be old then
+    /// Show which nodes are fenced
+    ///
+    /// Exits 1 if this node reaches no majority, because its information may be out of date.
     Status {
-        /// As JSON
+        /// Print JSON
         #[arg(long)]
         json: bool,
     },
-    /// As a fence-peer handler of DRBD's kind: fences the peer that the environment names
+    /// Fence the peer named in DRBD's environment variables
     ///
-    /// The peer is DRBD_NODE_ID_n with n from DRBD_PEER_NODE_ID, or DRBD_PEER; the config is that of DRBD_RESOURCE in /etc/replicator
-    /// unless it is named. Exit codes: 3 its data is inconsistent, 4 it is fenced and knows it, 5 it is fenced by a majority and was
-    /// not reached itself, 6 it is Primary and lives, 1 it could not be verified, 2 usage or config error. What is fenced is let go
-    /// with repl-fence unfence.
+    /// A fence-peer handler for scripts written for DRBD. The peer is DRBD_NODE_ID_n, with n from
+    /// DRBD_PEER_NODE_ID, or else DRBD_PEER. The config file is /etc/replicator/$DRBD_RESOURCE.toml
+    /// unless --config is given. repl-fence unfence lifts the fence.
+    ///
+    /// Exit codes: 1 not verified, 2 usage or config error, 3 the peer is Inconsistent, 4 the peer
+    /// is fenced and connected, 5 the peer is fenced but unreachable, 6 the peer is a live Primary.
     FencePeer {
-        /// How long to try
+        /// Give up after this many seconds
         #[arg(long, value_name = "SECS", default_value_t = 30,
               value_parser = clap::value_parser!(u64).range(1..=86_400))]
         timeout: u64,
     },
-    /// Fences the present Primary, promotes the node with the best data, and says which that is
+    /// Fence the Primary and promote the node with the newest data
+    ///
+    /// Prints the name of the new Primary.
     Failover {
-        /// How long to try
+        /// Give up after this many seconds
         #[arg(long, value_name = "SECS", default_value_t = 30,
               value_parser = clap::value_parser!(u64).range(1..=86_400))]
         timeout: u64,

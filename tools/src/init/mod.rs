@@ -33,33 +33,33 @@ const RESOURCE: &str = "pbx";
 /// What the config is made of, as it was typed.
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct InitArgs {
-    /// The resource's name [default: pbx]
+    /// Name of the resource [default: pbx]
     resource: Option<String>,
-    /// A host, by the name that hostname prints there, and the address at which the others reach it; one for each
+    /// A data host: the name that hostname prints there, and its replication address; repeat for each host
     #[arg(long, value_name = "NAME=ADDRESS")]
     node: Vec<String>,
-    /// A host that votes and keeps no data
+    /// A host that votes but stores no data
     #[arg(long, value_name = "NAME=ADDRESS")]
     witness: Vec<String>,
-    /// A volume: its size, or the block device that it has on every host
+    /// A volume: its size, or a block device with the same path on every host
     #[arg(long, value_name = "NAME=SIZE|DEVICE")]
     volume: Vec<String>,
-    /// The journal's size, or the block device that it has on every host [default: 1GiB, less for small volumes]
+    /// Size of the journal, or a block device with the same path on every host [default: 1GiB, less for small volumes]
     #[arg(long, value_name = "SIZE|DEVICE")]
     journal: Option<String>,
-    /// For journal, metadata and stores that are files, on every host [default: /var/lib/replicator/RESOURCE]
+    /// Directory for the journal, metadata and store files [default: /var/lib/replicator/RESOURCE]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// For the sockets, on every host [default: /run/replicator/RESOURCE]
+    /// Directory for the sockets [default: /run/replicator/RESOURCE]
     #[arg(long, value_name = "DIR")]
     run_dir: Option<PathBuf>,
-    /// The secret that the first host printed [default: a new one, unless there is one]
+    /// The secret that the first host printed [default: the existing secret, or a new one]
     #[arg(long)]
     secret: Option<String>,
-    /// Also format this host's node and start it, now and at each boot
+    /// Also format this node, and start repld now and at every boot
     #[arg(long)]
     start: bool,
-    /// Also over a config file that is there
+    /// Overwrite an existing config file
     #[arg(long)]
     force: bool,
 }
