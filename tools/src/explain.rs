@@ -1,6 +1,6 @@
 //! Codes for what needs a hand, and what they mean. The entries are those of the page that everybody reads, in the same order.
 
-use nbd_server::admin::{Connection, DiskState, Status, Suspended};
+use nbd_server::admin::{Connection, DiskState, Report, Status, Suspended};
 use nbd_server::config::Config;
 
 use crate::Failure;
@@ -18,7 +18,6 @@ macro_rules! codes {
         }
 
         impl Code {
-            #[cfg(test)]
             const ALL: &[Self] = &[$(Self::$code),*];
 
             /// As people and scripts see it. These names stay.
@@ -73,6 +72,24 @@ codes! {
     OtherVolumes "other-volumes",
     NotConnected "not-connected",
     LostPackets "lost-packets",
+}
+
+impl Code {
+    /// The code with this name. A later version may report codes that this one lacks.
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|code| code.name() == name)
+    }
+}
+
+/// The codes of a node's state, followed by those of its findings.
+pub(crate) fn all_codes(report: &Report, config: &Config) -> Vec<Code> {
+    let mut all = codes(report, config);
+    for code in report.findings.iter().filter_map(|f| Code::named(&f.code)) {
+        if !all.contains(&code) {
+            all.push(code);
+        }
+    }
+    all
 }
 
 /// What needs a hand, the worst first.

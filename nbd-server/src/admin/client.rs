@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
 
-use super::{LineBuffer, LineError, Request, Response, Status, remote, to_line};
+use super::finding::findings_in;
+use super::{Finding, LineBuffer, LineError, Report, Request, Response, Status, remote, to_line};
 use crate::config::{Config, Node};
 use crate::tls::Stream;
 use crate::unix;
@@ -144,6 +145,8 @@ pub struct Client {
     meant: Option<Meant>,
     /// What was answered to the question who it is, where that was no status.
     refusal: Option<Response>,
+    /// The findings that came with the last status.
+    findings: Vec<Finding>,
 }
 
 impl Client {
@@ -190,6 +193,7 @@ impl Client {
             lines: LineBuffer::default(),
             meant: None,
             refusal: None,
+            findings: Vec::new(),
         })
     }
 
@@ -207,6 +211,7 @@ impl Client {
             lines: LineBuffer::default(),
             meant: None,
             refusal: None,
+            findings: Vec::new(),
         })
     }
 
@@ -263,7 +268,11 @@ impl Client {
         let mut buffer = [0; 4096];
         loop {
             if let Some(line) = self.lines.next_line()? {
-                return Ok(serde_json::from_slice(&line)?);
+                let response = serde_json::from_slice(&line)?;
+                if matches!(response, Response::Status(_)) {
+                    self.findings = findings_in(&line)?;
+                }
+                return Ok(response);
             }
             if let Some((timeout, deadline)) = deadline {
                 let left = deadline.saturating_duration_since(Instant::now());
@@ -292,6 +301,13 @@ impl Client {
                 },
             }
         }
+    }
+
+    /// Adds the findings to the status that this connection received last.
+    #[must_use]
+    pub fn report(&self, status: Status) -> Report {
+        let findings = self.findings.clone();
+        Report { status, findings }
     }
 
     /// The process that answers. It is certain once it has answered.
@@ -357,6 +373,7 @@ pub(super) fn patience(request: &Request) -> Duration {
         | Request::ResumeIo
         | Request::Verify { .. }
         | Request::StopVerify
+        | Request::SetFindings { .. }
         | Request::Connect { .. }
         | Request::Disconnect { .. } => ANSWER_TIMEOUT,
     };
@@ -372,6 +389,38 @@ pub fn status_of(node: &Node) -> Result<Status, ClientError> {
         Response::Status(status) => Ok(*status),
         _ => Err(ClientError::Closed),
     }
+}
+
+/// The status of a node, with its findings.
+///
+/// # Errors
+/// As [`status_of`].
+pub fn report_of(node: &Node) -> Result<Report, ClientError> {
+    let mut client = Client::connect_to(node)?;
+    match client.call(&Request::Status)? {
+        Response::Status(status) => Ok(client.report(*status)),
+        _ => Err(ClientError::Closed),
+    }
+}
+
+/// Replaces the findings of `source` on this host's node. Returns whether `repld` accepted them;
+/// version 0.1 does not. `repld` forgets them when it ends, so send lasting ones periodically.
+///
+/// # Errors
+/// Why `repld` did not answer.
+pub fn set_findings(
+    node: &Node,
+    source: &str,
+    findings: &[Finding],
+    lifetime: Option<Duration>,
+) -> Result<bool, ClientError> {
+    let request = Request::SetFindings {
+        source: source.to_owned(),
+        findings: findings.to_vec(),
+        lifetime_ms: lifetime.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
+    };
+    let answer = Client::connect_to(node)?.call(&request)?;
+    Ok(matches!(answer, Response::Done { .. }))
 }
 
 /// The status of the node whose admin socket this is.

@@ -8,6 +8,7 @@
 
 pub mod client;
 mod event;
+mod finding;
 mod line;
 pub mod remote;
 mod status;
@@ -17,6 +18,8 @@ mod verdict;
 mod verify;
 
 pub use event::{Event, EventKind, EventObject, changes, timestamp};
+pub(crate) use finding::ReportLine;
+pub use finding::{Finding, Report, Severity};
 pub use line::{LineBuffer, LineError};
 pub use status::{
     Connection, DiskState, EarlyStatus, Health, IntegrityStatus, JournalStatus, Limits, Membership,
@@ -172,6 +175,16 @@ pub enum Request {
     },
     /// Ends the verification that this node runs.
     StopVerify,
+    /// Replaces the findings that a program on this host reports about the node.
+    SetFindings {
+        /// The program's name for this group of findings.
+        source: String,
+        /// The findings. An empty list clears them.
+        findings: Vec<Finding>,
+        /// How long they stay unless they are sent again; without it, until `repld` ends.
+        #[serde(default)]
+        lifetime_ms: Option<u64>,
+    },
     /// Restores replication with a peer.
     Connect {
         /// Its name.
@@ -190,7 +203,11 @@ impl Request {
     pub fn command(&self) -> Option<String> {
         if matches!(
             self,
-            Self::Status | Self::Watch | Self::Events | Self::Adjust { dry_run: true, .. }
+            Self::Status
+                | Self::Watch
+                | Self::Events
+                | Self::Adjust { dry_run: true, .. }
+                | Self::SetFindings { .. }
         ) {
             return None;
         }

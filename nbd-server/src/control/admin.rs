@@ -18,8 +18,8 @@ use super::listen::Slot;
 use super::runtime::{self, Socket, UnixListener};
 use super::waiting::Place;
 use crate::admin::{
-    AdminError, ExitCode, LineBuffer, Request, Response, Status, changes, read_request, timestamp,
-    to_line,
+    AdminError, ExitCode, LineBuffer, ReportLine, Request, Response, Status, changes, read_request,
+    timestamp, to_line,
 };
 use crate::config::{Config, NodeRole};
 use crate::handle::{DataCommand, Stream, ToData};
@@ -140,6 +140,10 @@ pub(super) async fn requests(
         let answer = match read_request(&line) {
             Err(error) => Response::Error(error),
             Ok(request) if !origin.may_ask(&request) => Response::Error(shared.only_on_its_host()),
+            Ok(Request::Status) => {
+                say_status(shared, socket).await?;
+                continue;
+            }
             Ok(Request::Watch) => return stream(shared, socket, false).await,
             Ok(Request::Events) => return stream(shared, socket, true).await,
             Ok(request) => {
@@ -195,7 +199,12 @@ async fn next_line(socket: &Socket, lines: &mut LineBuffer) -> io::Result<Option
     }
 }
 
-async fn say(socket: &Socket, response: &Response) -> io::Result<()> {
+async fn say_status(shared: &Shared, socket: &Socket) -> io::Result<()> {
+    let status = &shared.report();
+    say(socket, &ReportLine { status }).await
+}
+
+async fn say(socket: &Socket, response: &impl serde::Serialize) -> io::Result<()> {
     let line = to_line(response).ok_or(io::ErrorKind::InvalidData)?;
     tokio::time::timeout(WRITE_TIMEOUT, socket.write_all(line))
         .await
@@ -211,15 +220,15 @@ async fn stream(shared: &Shared, socket: &Socket, events: bool) -> io::Result<()
     loop {
         // Whatever changes from here on wakes the wait below.
         changed.mark_unchanged();
-        let status = shared.status();
         if events {
+            let status = shared.status();
             let time = timestamp(SystemTime::now());
             for event in changes(before.as_ref(), &status, &time) {
                 say(socket, &Response::Event(event)).await?;
             }
             before = Some(status);
         } else {
-            say(socket, &Response::Status(Box::new(status))).await?;
+            say_status(shared, socket).await?;
         }
         tokio::select! {
             read = &mut hung_up => return read.map(drop),
@@ -248,6 +257,14 @@ impl Shared {
         let done = |notice| Ok(Response::Done { notice });
         match request {
             Request::Status => Ok(Response::Status(Box::new(self.status()))),
+            Request::SetFindings {
+                source,
+                findings,
+                lifetime_ms,
+            } => {
+                self.set_findings_of_program(source, &findings, lifetime_ms)?;
+                done(None)
+            }
             Request::Promote { timeout_ms, force } => {
                 let promotion = (!force).then(|| self.fencing.promotion());
                 let promoted = if force {

@@ -102,7 +102,7 @@ fn page(shared: &Shared, asked: Asked) -> Reply {
     match asked {
         Asked::Page { format, head } => {
             let snapshot = shared.data.snapshot();
-            let status = shared.status.borrow_mut().build(shared, &snapshot);
+            let status = shared.report_at(&snapshot);
             let scrape = exposition::Scrape {
                 peers: shared.config().peers_of(shared.me),
                 verify_clean_at: shared.status.borrow().dates.clean_at(),

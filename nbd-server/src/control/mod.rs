@@ -15,6 +15,7 @@
 //! | [`packets`] | whether large packets arrive there |
 //! | `metrics` | collectors of metrics |
 //! | `fencing` | the configured fence-peer handler |
+//! | `findings` | faults that lower the health, and the probes that look for them |
 //! | `notify` | who is told when this node's health changes |
 //! | `programs` | how such programs are run |
 //! | `history` | events that are kept |
@@ -26,6 +27,7 @@ mod adjust;
 mod admin;
 mod clients;
 mod fencing;
+mod findings;
 mod history;
 mod listen;
 mod metrics;
@@ -47,7 +49,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nix::sys::signal::{SigSet, Signal};
 use nix::time::{ClockId, clock_gettime};
@@ -56,9 +58,9 @@ use replicator::types::{NODES_MAX, Time};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
-use crate::admin::Status;
+use crate::admin::{Report, Status};
 use crate::config::{Config, Node, Volume};
-use crate::handle::{DataCommand, DataHandle, ToControl, ToData};
+use crate::handle::{DataCommand, DataHandle, Snapshot, ToControl, ToData};
 use crate::history::Writer;
 use crate::nbd::{Export, ExportTable, ExportTableError};
 use crate::reactor::{CLIENTS_MAX, file};
@@ -165,6 +167,7 @@ pub fn run(
             links: Default::default(),
             refusals: RefCell::default(),
             status: RefCell::new(StatusBuilder::new(&config, me)),
+            findings: findings::Findings::default(),
             adjusted: Notify::new(),
             changed: watch::Sender::new(0),
             admin_slots: Slots::new(ADMIN_CONNECTIONS_MAX),
@@ -285,6 +288,7 @@ struct Shared {
     /// What was wrong with the last connections that no peer could be made out of.
     refusals: RefCell<VecDeque<String>>,
     status: RefCell<StatusBuilder>,
+    findings: findings::Findings,
     /// The config has changed.
     adjusted: Notify,
     /// Counts up with everything that status watchers want to see.
@@ -420,7 +424,16 @@ impl Shared {
     }
 
     fn status(&self) -> Status {
-        let snapshot = self.data.snapshot();
-        self.status.borrow_mut().build(self, &snapshot)
+        self.report().status
+    }
+
+    fn report(&self) -> Report {
+        self.report_at(&self.data.snapshot())
+    }
+
+    /// The one judgement that status, metrics and notifications share.
+    fn report_at(&self, snapshot: &Snapshot) -> Report {
+        let status = self.status.borrow_mut().build(self, snapshot);
+        Report::merge(status, self.findings.current(Instant::now()))
     }
 }

@@ -4,14 +4,14 @@
 //! few the oldest are left out, since the newest says how things are.
 
 use std::cell::RefCell;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::Notify as Wakener;
 
 use super::{Shared, programs, runtime};
-use crate::admin::{Health, Status};
+use crate::admin::{Health, Report};
 
 /// Things that nobody is told of are looked at this often.
 const TICK: Duration = Duration::from_secs(1);
@@ -23,7 +23,7 @@ const WAITING_MAX: usize = 4;
 struct Change {
     /// `None` of a node that was not well when its `repld` started.
     before: Option<Health>,
-    status: Status,
+    status: Report,
 }
 
 /// Which changes last.
@@ -31,6 +31,8 @@ struct Change {
 struct Watcher {
     /// What people know; `None` until this node has been well, or they were told.
     told: Option<Health>,
+    /// The codes of the findings that were reported with `told` and still exist.
+    told_codes: BTreeSet<String>,
     /// Since when it is otherwise.
     since: Option<Instant>,
 }
@@ -47,8 +49,16 @@ enum Look {
 }
 
 impl Watcher {
-    fn look(&mut self, health: Health, now: Instant, after: Duration) -> Look {
-        if health == self.told.unwrap_or(Health::Ok) {
+    /// A new finding is a change even if the health stays: one fault must not hide the next.
+    fn look(
+        &mut self,
+        health: Health,
+        codes: BTreeSet<String>,
+        now: Instant,
+        after: Duration,
+    ) -> Look {
+        self.told_codes.retain(|code| codes.contains(code));
+        if health == self.told.unwrap_or(Health::Ok) && codes == self.told_codes {
             self.told = Some(health);
             self.since = None;
             return Look::Known;
@@ -58,6 +68,7 @@ impl Watcher {
             Some(left) if !left.is_zero() => Look::Wait(left),
             _ => {
                 self.since = None;
+                self.told_codes = codes;
                 Look::Tell(self.told.replace(health))
             }
         }
@@ -102,8 +113,9 @@ pub(super) async fn run(shared: Rc<Shared>) {
         if shared.stopping.get() {
             return;
         }
-        let status = shared.status();
-        let pause = match watcher.look(status.health, Instant::now(), notify.after) {
+        let status = shared.report();
+        let pause = match watcher.look(status.health, codes(&status), Instant::now(), notify.after)
+        {
             Look::Known => TICK,
             Look::Wait(left) => left.min(TICK),
             Look::Tell(before) => {
@@ -116,6 +128,15 @@ pub(super) async fn run(shared: Rc<Shared>) {
             () = tokio::time::sleep(pause) => {}
         }
     }
+}
+
+/// The codes of the findings that lower the health.
+fn codes(report: &Report) -> BTreeSet<String> {
+    let faults = report
+        .findings
+        .iter()
+        .filter(|f| f.severity.health() != Health::Ok);
+    faults.map(|finding| finding.code.clone()).collect()
 }
 
 /// Runs the command for one change after the other.
@@ -146,7 +167,7 @@ async fn tell(shared: Rc<Shared>, queue: Rc<Queue>) {
 }
 
 /// What the command finds in its environment, besides the config file.
-fn environment(change: &Change) -> [(&'static str, String); 5] {
+fn environment(change: &Change) -> [(&'static str, String); 6] {
     let status = &change.status;
     let before = change.before.map_or("", Health::as_str);
     [
@@ -155,6 +176,10 @@ fn environment(change: &Change) -> [(&'static str, String); 5] {
         ("REPLICATOR_OLD_HEALTH", before.to_owned()),
         ("REPLICATOR_HEALTH", status.health.to_string()),
         ("REPLICATOR_REASON", one_line(&status.health_reason)),
+        (
+            "REPLICATOR_FINDINGS",
+            Vec::from_iter(codes(status)).join(" "),
+        ),
     ]
 }
 
@@ -165,7 +190,7 @@ fn sentence(change: &Change) -> String {
         "{} on {} is {}",
         status.resource, status.node, status.health
     );
-    if let Some(before) = change.before {
+    if let Some(before) = change.before.filter(|before| *before != status.health) {
         text += &format!(", was {before}");
     }
     if !status.health_reason.is_empty() {
@@ -187,8 +212,14 @@ mod tests {
     fn a_change_is_told_once_when_it_has_lasted() {
         let (start, after) = (Instant::now(), Duration::from_secs(10));
         let mut watcher = Watcher::default();
-        let mut at =
-            |second, health| watcher.look(health, start + Duration::from_secs(second), after);
+        let mut at = |second, health| {
+            watcher.look(
+                health,
+                [].into(),
+                start + Duration::from_secs(second),
+                after,
+            )
+        };
         let wait = |seconds| Look::Wait(Duration::from_secs(seconds));
         // It starts, and is soon well.
         assert_eq!(at(0, Health::Down), wait(10));
@@ -206,11 +237,25 @@ mod tests {
     }
 
     #[test]
+    fn a_new_finding_is_reported_while_the_node_is_already_degraded() {
+        let (now, mut watcher) = (Instant::now(), Watcher::default());
+        let mut look = |codes: &[&str]| {
+            let codes = codes.iter().map(|code| (*code).to_owned()).collect();
+            watcher.look(Health::Degraded, codes, now, Duration::ZERO)
+        };
+        assert_eq!(look(&[]), Look::Tell(None));
+        assert_eq!(look(&["x"]), Look::Tell(Some(Health::Degraded)));
+        assert_eq!(look(&["x"]), Look::Known);
+        assert_eq!(look(&[]), Look::Known);
+        assert_eq!(look(&["x"]), Look::Tell(Some(Health::Degraded)));
+    }
+
+    #[test]
     fn a_node_that_starts_unwell_is_told_of() {
         let (now, mut watcher) = (Instant::now(), Watcher::default());
-        let told = watcher.look(Health::Degraded, now, Duration::ZERO);
+        let told = watcher.look(Health::Degraded, [].into(), now, Duration::ZERO);
         assert_eq!(told, Look::Tell(None));
-        let told = watcher.look(Health::Ok, now, Duration::ZERO);
+        let told = watcher.look(Health::Ok, [].into(), now, Duration::ZERO);
         assert_eq!(told, Look::Tell(Some(Health::Degraded)));
     }
 }

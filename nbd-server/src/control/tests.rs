@@ -1,6 +1,7 @@
 //! The control thread against a data thread that the test plays.
 
 mod fencing;
+mod findings;
 mod metrics;
 mod notify;
 mod operators;

@@ -5,6 +5,7 @@ mod contents;
 mod host;
 mod peers;
 mod places;
+mod running;
 mod services;
 mod tls;
 
@@ -105,6 +106,7 @@ pub(crate) fn check(config: &Config, node: &Node) -> Result<(), Failure> {
     )];
     findings.extend(tls::look(config, node));
     findings.extend(this_host(config, node, running));
+    findings.extend(running::look(config, node));
     findings.extend(peers::look(config, node, running));
 
     let mut text: String = findings

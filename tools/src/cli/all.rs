@@ -7,7 +7,7 @@ use std::time::Duration;
 use nbd_server::admin::client::{Client, ClientError};
 use nbd_server::admin::remote::OLDER_PAUSE;
 use nbd_server::admin::{
-    AdminError, Answer, ExitCode, Request, Response, Status, Verdict, verdict,
+    AdminError, Answer, ExitCode, Report, Request, Response, Verdict, verdict,
 };
 use nbd_server::config::{Config, Node};
 use serde::Serialize;
@@ -22,7 +22,7 @@ const SILENCE: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// What a node said, or why it was not heard.
-type Said = Result<Box<Status>, String>;
+type Said = Result<Report, String>;
 
 /// All nodes as JSON.
 #[derive(Serialize)]
@@ -101,13 +101,14 @@ fn ask_all(config: &Config, node: &Node) -> Vec<Said> {
 }
 
 fn ask(config: &Config, node: &Node, to: &Node) -> Said {
-    let answer = connect(config, node, to).and_then(|mut client| client.call(&Request::Status));
-    status_of(answer.map_err(|error| error.to_string())?)
+    let mut client = connect(config, node, to).map_err(|error| error.to_string())?;
+    let answer = client.call(&Request::Status);
+    status_of(&client, answer.map_err(|error| error.to_string())?)
 }
 
-fn status_of(answer: Response) -> Said {
+fn status_of(client: &Client, answer: Response) -> Said {
     match answer {
-        Response::Status(status) => Ok(status),
+        Response::Status(status) => Ok(client.report(*status)),
         Response::Error(error) => Err(error.message),
         _ => Err(Failure::UnexpectedAnswer.to_string()),
     }
@@ -136,7 +137,7 @@ fn follow(config: &Config, node: &Node, index: usize, heard: &Sender<(usize, Sai
                 let answer = client
                     .next(Some(SILENCE))
                     .map_err(|error| error.to_string());
-                match answer.and_then(status_of) {
+                match answer.and_then(|answer| status_of(&client, answer)) {
                     Ok(status) => {
                         if heard.send((index, Ok(status))).is_err() {
                             return;
@@ -176,13 +177,13 @@ fn text(config: &Config, said: &[Said], screen: &Screen, line: bool) -> Result<S
     });
     let answers: Vec<_> = answers.collect();
     let verdict = verdict(config, &answers);
-    let codes = |status| explain::codes(status, config);
+    let codes = |status| explain::all_codes(status, config);
     if screen.json {
-        let nodes = answers.iter().map(|answer| One {
+        let nodes = answers.iter().zip(said).map(|(answer, said)| One {
             node: answer.node,
             error: answer.said.err(),
-            status: answer
-                .said
+            status: said
+                .as_ref()
                 .ok()
                 .map(|status| Coded::new(status, &codes(status))),
         });
@@ -194,7 +195,7 @@ fn text(config: &Config, said: &[Said], screen: &Screen, line: bool) -> Result<S
         return screen.json(&all, line);
     }
     let mut all = Vec::new();
-    for code in answers.iter().filter_map(|a| a.said.ok()).flat_map(codes) {
+    for code in said.iter().flatten().flat_map(codes) {
         if !all.contains(&code) {
             all.push(code);
         }

@@ -4,7 +4,7 @@ use std::io::IsTerminal;
 use std::time::{Duration, Instant, SystemTime};
 
 use nbd_server::admin::client::{Client, ClientError};
-use nbd_server::admin::{DiskState, Event, Request, Response, Status};
+use nbd_server::admin::{DiskState, Event, Report, Request, Response, Status};
 use nbd_server::config::{Config, Node};
 use nbd_server::history;
 use serde::Serialize;
@@ -148,12 +148,12 @@ fn first_status(node: &Node, named: bool) -> Result<(Client, Box<Status>), Failu
 #[derive(Serialize)]
 pub(super) struct Coded<'a> {
     #[serde(flatten)]
-    status: &'a Status,
+    status: &'a Report,
     codes: Vec<&'static str>,
 }
 
 impl<'a> Coded<'a> {
-    pub(super) fn new(status: &'a Status, codes: &[explain::Code]) -> Self {
+    pub(super) fn new(status: &'a Report, codes: &[explain::Code]) -> Self {
         let codes = codes.iter().map(|code| code.name()).collect();
         Self { status, codes }
     }
@@ -212,8 +212,8 @@ pub(super) fn show_status(
     watch: bool,
 ) -> Result<(), Failure> {
     let screen = Screen::new(json);
-    let text = |status: &Status| {
-        let codes = explain::codes(status, config);
+    let text = |status: &Report| {
+        let codes = explain::all_codes(status, config);
         if json {
             return screen.json(&Coded::new(status, &codes), watch);
         }
@@ -222,7 +222,7 @@ pub(super) fn show_status(
     };
     let (mut client, status) = first_status(node, named)?;
     if !watch {
-        return print(&text(&status)?).map(drop);
+        return print(&text(&client.report(*status))?).map(drop);
     }
     client.send(&Request::Watch)?;
     let mut last = None;
@@ -237,7 +237,7 @@ pub(super) fn show_status(
             continue;
         }
         last = Some(shown);
-        if screen.again(&text(&status)?)? == Reader::Gone {
+        if screen.again(&text(&client.report(*status))?)? == Reader::Gone {
             return Ok(());
         }
     }

@@ -2,6 +2,7 @@
 //!
 //! `docs/reference/metrics.md` has every line of this for operators; a test holds the two against each other.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ use super::super::{ADMIN_CONNECTIONS_MAX, NBD_NEGOTIATING_MAX, REMOTE_CONNECTION
 use super::CONNECTIONS_MAX;
 use super::http::Format;
 use super::page::{Label, Number, Page, one_of, seconds, words_of};
-use crate::admin::{Connection, DiskState, Health, Replication, Role, Status, Suspended};
+use crate::admin::{Connection, DiskState, Health, Replication, Report, Role, Suspended};
 use crate::handle::{Snapshot, Usage};
 use crate::meters::{DiskFile, DiskKind, Meters, PeerMeters, RequestKind, Work};
 
@@ -27,7 +28,7 @@ pub(super) struct Scrape {
     /// This node's index; the peers are the others in their order.
     /// The numbers of the peers, in the order in which the status has them.
     pub(super) peers: Vec<usize>,
-    pub(super) status: Status,
+    pub(super) status: Report,
     /// When all copies were last known to be sound and equal, in seconds.
     pub(super) verify_clean_at: Option<u64>,
     pub(super) snapshot: Snapshot,
@@ -77,6 +78,22 @@ impl Scrape {
         page.gauges(("build_info", None, "The version of repld"), version)?;
         let health = one_of!(Health, status.health);
         page.word("health", "The verdict over everything", "health", &health)?;
+        let mut findings = BTreeMap::<_, u64>::new();
+        for finding in &status.findings {
+            let labels = [
+                ("code", finding.code.as_str()),
+                ("severity", finding.severity.as_str()),
+            ];
+            *findings.entry(labels).or_default() += 1;
+        }
+        page.gauges(
+            (
+                "findings",
+                None,
+                "How many findings with this code the node has",
+            ),
+            findings.into_iter().map(|(labels, n)| (labels, n.into())),
+        )?;
         page.word(
             "role",
             "The role of this node",

@@ -1,0 +1,251 @@
+//! Findings: faults that a part of the product reports about a node, in addition to the state of
+//! the replication.
+//!
+//! `repld` merges its findings into `health`, `health_reason` and `notice`, so a program that reads
+//! only a [`Status`] shows them too. A [`Report`] also carries them as a list.
+
+use std::fmt;
+use std::ops::Deref;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Health, Status};
+
+/// The most findings in a report. With the limits below, a report always fits into one line.
+const FINDINGS_MAX: usize = 12;
+/// The longest code, in bytes.
+const CODE_BYTES_MAX: usize = 32;
+/// The longest text or remedy, in bytes.
+const TEXT_BYTES_MAX: usize = 512;
+
+/// How a finding affects the node's `health`. No severity stops, moves or blocks a service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Severity {
+    /// The health is unchanged, and the finding appears in `notice`.
+    Notice,
+    /// The node is `down`. On the Primary, `status --all` then says that nobody serves.
+    Down,
+    /// The node is `degraded` at best. A severity from a later version is read as this one.
+    #[serde(other)]
+    Degraded,
+}
+
+impl Severity {
+    /// The best health of a node that has such a finding.
+    #[must_use]
+    pub const fn health(self) -> Health {
+        match self {
+            Self::Notice => Health::Ok,
+            Self::Degraded => Health::Degraded,
+            Self::Down => Health::Down,
+        }
+    }
+
+    /// The word in JSON and in metrics.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Notice => "notice",
+            Self::Degraded => "degraded",
+            Self::Down => "down",
+        }
+    }
+}
+
+/// One fault of a node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Finding {
+    /// A stable code that `replctl explain` has an entry for.
+    pub code: String,
+    /// How it affects the health.
+    pub severity: Severity,
+    /// The cause and the host. It contains no running counter, because each change is an event.
+    pub text: String,
+    /// What to type, and on which host.
+    pub remedy: String,
+}
+
+impl Finding {
+    /// A finding. Each text becomes one line, and is cut if it is too long.
+    #[must_use]
+    pub fn new(
+        code: &str,
+        severity: Severity,
+        text: impl AsRef<str>,
+        remedy: impl AsRef<str>,
+    ) -> Self {
+        let allowed = |c: &char| c.is_ascii_alphanumeric() || *c == '-';
+        Self {
+            code: code.chars().filter(allowed).take(CODE_BYTES_MAX).collect(),
+            severity,
+            text: bounded_line(text.as_ref()),
+            remedy: bounded_line(remedy.as_ref()),
+        }
+    }
+
+    /// Applies the limits of [`Finding::new`] to a finding that came over a socket.
+    pub(crate) fn bounded(&self) -> Self {
+        Self::new(&self.code, self.severity, &self.text, &self.remedy)
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.remedy.as_str() {
+            "" => f.write_str(&self.text),
+            remedy => write!(f, "{}; {remedy}", self.text),
+        }
+    }
+}
+
+fn bounded_line(text: &str) -> String {
+    let mut line = text.replace(char::is_control, " ");
+    if line.len() > TEXT_BYTES_MAX {
+        line.truncate(line.floor_char_boundary(TEXT_BYTES_MAX - 3));
+        line.push_str("...");
+    }
+    line
+}
+
+/// A status and its findings. In JSON it is the status with one more key, which version 0.1 ignores.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Report {
+    /// The status. Its health and texts already include the findings.
+    #[serde(flatten)]
+    pub status: Status,
+    /// The findings, the worst first. A node of version 0.1 reports none.
+    #[serde(default)]
+    pub findings: Vec<Finding>,
+}
+
+impl Report {
+    /// Merges findings into a status that does not include them yet.
+    #[must_use]
+    pub fn merge(mut status: Status, mut findings: Vec<Finding>) -> Self {
+        findings.sort_by_key(|finding| std::cmp::Reverse(rank(finding.severity.health())));
+        findings.truncate(FINDINGS_MAX);
+        let mut reasons = vec![(status.health, std::mem::take(&mut status.health_reason))];
+        let mut notices = vec![std::mem::take(&mut status.notice)];
+        for finding in &findings {
+            match finding.severity.health() {
+                Health::Ok => notices.push(finding.to_string()),
+                health => reasons.push((health, finding.to_string())),
+            }
+        }
+        reasons.sort_by_key(|(health, _)| std::cmp::Reverse(rank(*health)));
+        status.health = reasons[0].0;
+        status.health_reason = join(reasons.into_iter().map(|(_, reason)| reason));
+        status.notice = join(notices.into_iter());
+        Self { status, findings }
+    }
+
+    /// Whether there is a finding with this code.
+    #[must_use]
+    pub fn has(&self, code: &str) -> bool {
+        self.findings.iter().any(|finding| finding.code == code)
+    }
+}
+
+/// A report without findings.
+impl From<Status> for Report {
+    fn from(status: Status) -> Self {
+        let findings = Vec::new();
+        Self { status, findings }
+    }
+}
+
+impl Deref for Report {
+    type Target = Status;
+
+    fn deref(&self) -> &Status {
+        &self.status
+    }
+}
+
+/// The line that answers `status` and `watch`. It also parses as a `Response::Status`.
+#[derive(Serialize)]
+pub(crate) struct ReportLine<'a> {
+    pub(crate) status: &'a Report,
+}
+
+/// The findings in a line that has already parsed as a `Response::Status`.
+pub(super) fn findings_in(line: &[u8]) -> serde_json::Result<Vec<Finding>> {
+    #[derive(Deserialize)]
+    struct Line {
+        status: Listed,
+    }
+    #[derive(Deserialize)]
+    struct Listed {
+        #[serde(default)]
+        findings: Vec<Finding>,
+    }
+    let line: Line = serde_json::from_slice(line)?;
+    Ok(line.status.findings.iter().map(Finding::bounded).collect())
+}
+
+/// Higher is worse.
+fn rank(health: Health) -> u8 {
+    match health {
+        Health::Ok => 0,
+        Health::Degraded => 1,
+        Health::Down => 2,
+    }
+}
+
+fn join(texts: impl Iterator<Item = String>) -> String {
+    let texts: Vec<_> = texts.filter(|text| !text.is_empty()).collect();
+    texts.join("; ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::admin::tests::example;
+    use crate::admin::{Response, to_line};
+
+    fn finding(severity: Severity, text: &str) -> Finding {
+        Finding::new("a-code", severity, text, "type this")
+    }
+
+    #[test]
+    fn the_worst_cause_sets_the_health_and_comes_first() {
+        let report = Report::merge(example(), vec![finding(Severity::Notice, "soon")]);
+        assert_eq!((report.health, &*report.health_reason), (Health::Ok, ""));
+        assert_eq!(report.notice, "soon; type this");
+
+        let mut status = example();
+        (status.health, status.health_reason) = (Health::Degraded, "b is behind".into());
+        let findings = vec![
+            finding(Severity::Degraded, "worn"),
+            finding(Severity::Down, "dead"),
+        ];
+        let report = Report::merge(status, findings);
+        assert_eq!(report.health, Health::Down);
+        let reason = "dead; type this; b is behind; worn; type this";
+        assert_eq!(report.health_reason, reason);
+    }
+
+    #[test]
+    fn old_and_new_versions_read_each_others_status() {
+        let report = Report::merge(example(), vec![finding(Severity::Degraded, "worn")]);
+        let new = to_line(&ReportLine { status: &report }).unwrap();
+        let read: Response = serde_json::from_slice(&new).unwrap();
+        assert_eq!(read, Response::Status(Box::new(report.status.clone())));
+        assert_eq!(findings_in(&new).unwrap(), report.findings);
+        assert_eq!(findings_in(&to_line(&read).unwrap()).unwrap(), []);
+        let later: Severity = serde_json::from_str("\"grave\"").unwrap();
+        assert_eq!(later, Severity::Degraded);
+    }
+
+    #[test]
+    fn any_number_of_long_findings_fits_into_a_line() {
+        let long = "\"".repeat(100_000);
+        let findings = vec![Finding::new(&long, Severity::Down, &long, &long); 100];
+        let report = Report::merge(example(), findings);
+        assert!(to_line(&ReportLine { status: &report }).is_some());
+    }
+}

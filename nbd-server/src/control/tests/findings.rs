@@ -1,0 +1,47 @@
+//! Findings that another program reports.
+
+use super::*;
+use crate::admin::client::{report_of, set_findings};
+use crate::admin::{Finding, Severity};
+
+fn healthy(daemon: &Daemon) {
+    daemon.publish(|snapshot| snapshot.view.health = Health::Ok);
+}
+
+#[test]
+fn a_finding_reaches_other_hosts_until_it_is_cleared_or_expires() {
+    let dir = TempDir::new().unwrap();
+    let config = config(&dir, 2);
+    let daemon = Daemon::start(&config, 0);
+    let (a, b) = (&config.nodes[0], &config.nodes[1]);
+    let found = [Finding::new(
+        "x",
+        Severity::Degraded,
+        "x fails on a",
+        "fix x",
+    )];
+    set_findings(a, "test", &found, None).unwrap();
+
+    let mut remote = Client::connect_remote(&config, b, a).unwrap();
+    healthy(&daemon);
+    let Response::Status(status) = remote.call(&Request::Status).unwrap() else {
+        panic!()
+    };
+    let report = remote.report(*status);
+    assert_eq!(report.health, crate::admin::Health::Degraded);
+    assert_eq!(report.health_reason, "x fails on a; fix x");
+    assert_eq!(report.findings, found);
+
+    let clear = Request::SetFindings {
+        source: "test".into(),
+        findings: Vec::new(),
+        lifetime_ms: None,
+    };
+    assert!(matches!(remote.call(&clear), Ok(Response::Error(_))));
+    assert!(report_of(a).unwrap().has("x"));
+    set_findings(a, "test", &[], None).unwrap();
+    assert!(!report_of(a).unwrap().has("x"));
+
+    set_findings(a, "test", &found, Some(Duration::ZERO)).unwrap();
+    assert!(!report_of(a).unwrap().has("x"));
+}

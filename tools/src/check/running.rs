@@ -1,0 +1,48 @@
+//! The health of this node's running `repld`, so that `check` and `status` agree.
+
+use nbd_server::admin::client::report_of;
+use nbd_server::admin::{Health, Report, Severity};
+use nbd_server::config::{Config, Node};
+
+use super::{Finding, Verdict, fine};
+use crate::explain::{self, Code};
+
+const WHAT: &str = "status";
+
+/// Returns nothing if `repld` does not answer.
+pub(super) fn look(config: &Config, node: &Node) -> Vec<Finding> {
+    report_of(node).map_or(Vec::new(), |report| lines(config, &report))
+}
+
+/// One line for each finding, and one for the rest of `health_reason`.
+fn lines(config: &Config, report: &Report) -> Vec<Finding> {
+    if report.health == Health::Ok && report.findings.is_empty() {
+        return vec![fine(WHAT, "repld runs, and reports no fault")];
+    }
+    let mut rest = format!("{}; ", report.health_reason);
+    let mut lines = Vec::new();
+    for finding in &report.findings {
+        rest = rest.replacen(&format!("{finding}; "), "", 1);
+        lines.push(Finding {
+            verdict: match finding.severity {
+                Severity::Notice => Verdict::Warning,
+                _ => Verdict::Wrong,
+            },
+            what: WHAT,
+            text: finding.to_string(),
+            code: Code::named(&finding.code),
+        });
+    }
+    // The state of the replication is only a warning: a new cluster has to pass `check` before
+    // its first promotion, and so does a node that is catching up.
+    let rest = rest.trim_end_matches("; ");
+    if !rest.is_empty() {
+        lines.push(Finding {
+            verdict: Verdict::Warning,
+            what: WHAT,
+            text: format!("{} is {}: {rest}", report.node, report.health),
+            code: explain::codes(report, config).first().copied(),
+        });
+    }
+    lines
+}
