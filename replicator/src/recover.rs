@@ -9,12 +9,9 @@ use crate::meta::config::ConfigAt;
 use crate::meta::label::{self, LabelError};
 use crate::meta::superblock::{COPIES, Chosen, MetaError, Resync, Superblock, choose, copy_offset};
 use crate::store::recognition::Strange;
-use crate::store::sums::{Found, Regions, SumTable, SummaryAt, Table, is_of_stop};
+use crate::store::sums::{Found, Regions, SUMS_PAGES_MAX, SumTable, SummaryAt, Table, is_of_stop};
 use crate::types::*;
 use crate::wire::hello::FEATURE_LEVEL;
-
-/// Pages of the checksums that stay in memory: what was used last of the volumes, up to 28 GiB.
-const SUMS_PAGES_MAX: usize = 8192;
 
 /// What was found on this node's disks.
 #[derive(Debug)]

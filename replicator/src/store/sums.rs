@@ -178,6 +178,21 @@ pub fn memory_bytes(volumes: impl Iterator<Item = u64>) -> u64 {
     volumes.map(|bytes| u64::from(pages_of(bytes))).sum::<u64>() * page as u64
 }
 
+/// The most pages that a table caches. They cover the 28 GiB of the volumes that were used last.
+pub(crate) const SUMS_PAGES_MAX: usize = 8192;
+
+/// The most memory that the checksums of volumes of these sizes take, in bytes.
+///
+/// The peak comes during a resync, which has a second table, while a summary is being made.
+pub fn peak_memory_bytes(volumes: impl Iterator<Item = u64> + Clone) -> u64 {
+    let pages: u64 = volumes
+        .clone()
+        .map(|bytes| u64::from(pages_of(bytes)))
+        .sum();
+    let cache = pages.min(SUMS_PAGES_MAX as u64) * size_of::<contents::Each>() as u64;
+    2 * (memory_bytes(volumes) + cache) + pages * summary::BYTES_PER_PAGE
+}
+
 impl SumTable {
     /// A new node's table, for volumes of these sizes in bytes.
     #[must_use]

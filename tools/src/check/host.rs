@@ -14,6 +14,9 @@ use crate::status::bytes;
 /// Open files that a busy `repld` may need: its connections, disks and some to spare.
 const FILES_WANTED: u64 = 2048;
 
+/// An allowance for the program itself, its threads and its connections.
+const PROCESS_BYTES: u64 = 32 << 20;
+
 pub(super) fn look(config: &Config, running: bool) -> Vec<Finding> {
     let mut findings = vec![ring()];
     findings.extend(memory(config, running));
@@ -40,12 +43,14 @@ fn ring() -> Finding {
     }
 }
 
+/// The most memory that `repld` uses with a data path of `pool_bytes` and volumes of these sizes.
+fn peak_bytes(pool_bytes: u64, volumes: impl Iterator<Item = u64> + Clone) -> u64 {
+    pool_bytes + PROCESS_BYTES + sums::peak_memory_bytes(volumes)
+}
+
 fn memory(config: &Config, running: bool) -> Vec<Finding> {
-    // In memory a checksum is as large as in one of the four places that it has in the file, once its block was written.
-    let volumes = config.volumes.iter().map(|volume| volume.size_bytes);
     let pool = data_path_bytes(config.policy.memory_bytes);
-    let checksums: u64 = sums::used(volumes).map(|(_, bytes)| bytes).sum();
-    let needed = pool + checksums / 4;
+    let needed = peak_bytes(pool, config.volumes.iter().map(|volume| volume.size_bytes));
     let text = bytes(needed);
     let mut findings = Vec::new();
     if let Some(available) = available_bytes().filter(|_| !running) {
@@ -54,12 +59,12 @@ fn memory(config: &Config, running: bool) -> Vec<Finding> {
                 "memory",
                 Code::LittleMemory,
                 format!(
-                    "repld needs {text} when the volumes are full, {} are available; make [policy] memory smaller, or add memory",
+                    "repld needs up to {text}, but only {} is available; lower [policy] memory, or add memory",
                     bytes(available)
                 ),
             )
         } else {
-            fine("memory", format!("repld needs {text} when the volumes are full, {} are available", bytes(available)))
+            fine("memory", format!("repld needs up to {text}, and {} is available", bytes(available)))
         });
     }
     let (soft, hard) = getrlimit(Resource::RLIMIT_MEMLOCK).unwrap_or((0, 0));
@@ -98,5 +103,17 @@ fn files() -> Finding {
         warning("nofile", Code::FewFiles, text)
     } else {
         fine("nofile", format!("{hard} open files are allowed"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_memory_estimate_is_that_of_the_sizing_table() {
+        let mib = |volume_bytes| peak_bytes(256 << 20, [volume_bytes].into_iter()) >> 20;
+        let sizes = [32 << 30, 1 << 40, 4 << 40, 8 << 40];
+        assert_eq!(sizes.map(mib), [351, 377, 456, 561]);
     }
 }

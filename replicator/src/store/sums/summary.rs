@@ -44,6 +44,9 @@ struct RawState {
     kind: U32,
 }
 
+/// The size of a summary for each page of the table.
+pub(super) const BYTES_PER_PAGE: u64 = size_of::<RawState>() as u64;
+
 const EACH: u32 = 0;
 const SAME: u32 = 1;
 const SAME_MARKED: u32 = 2;
