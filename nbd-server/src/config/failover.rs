@@ -5,16 +5,17 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::Refusal;
+use super::keys;
 use super::table::{Result, Table};
 
 /// How long a new Primary waits before it starts the service where the config says nothing.
-const START_DELAY_MS_DEFAULT: u32 = 0;
+pub(super) const START_DELAY_MS_DEFAULT: u32 = 0;
 /// The times that can be configured for it, in milliseconds.
-const START_DELAY_MS_RANGE: RangeInclusive<u32> = 0..=600_000;
+pub(super) const START_DELAY_MS_RANGE: RangeInclusive<u32> = 0..=600_000;
 /// How long a service may take to stop while the lease runs where the config says nothing.
-const STOP_TIMEOUT_MS_DEFAULT: u32 = 60_000;
+pub(super) const STOP_TIMEOUT_MS_DEFAULT: u32 = 60_000;
 /// The times that can be configured for it, in milliseconds.
-const STOP_TIMEOUT_MS_RANGE: RangeInclusive<u32> = 100..=3_600_000;
+pub(super) const STOP_TIMEOUT_MS_RANGE: RangeInclusive<u32> = 100..=3_600_000;
 
 /// What runs where this resource is Primary.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,13 +43,7 @@ pub(super) fn failover(root: &Table<'_>) -> Result<Option<Failover>> {
     let Some(table) = root.section("failover", "a table [failover]")? else {
         return Ok(None);
     };
-    table.only(&[
-        "command",
-        "unit",
-        "early",
-        "start_delay_ms",
-        "stop_timeout_ms",
-    ])?;
+    table.only(&keys::FAILOVER)?;
     let early = table.opt_bool("early", "early = true or early = false")?;
     let early = early.unwrap_or(false);
     let command = table.opt_text("command", "command = \"/usr/local/sbin/pbx\"")?;

@@ -4,17 +4,18 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::keys;
 use super::table::{Result, Table};
 use super::{Node, NodeRole, OnNoQuorum, Policy, Refusal};
 
 /// How long a handler may take where the config says nothing.
-const HANDLER_TIMEOUT_MS_DEFAULT: u32 = 120_000;
+pub(super) const HANDLER_TIMEOUT_MS_DEFAULT: u32 = 120_000;
 /// The times that can be configured for it, in milliseconds.
-const HANDLER_TIMEOUT_MS_RANGE: RangeInclusive<u32> = 1000..=3_600_000;
+pub(super) const HANDLER_TIMEOUT_MS_RANGE: RangeInclusive<u32> = 1000..=3_600_000;
 /// How long a watchdog is fed after a lease is over where the config says nothing.
-const WATCHDOG_AFTER_MS_DEFAULT: u32 = 5000;
+pub(super) const WATCHDOG_AFTER_MS_DEFAULT: u32 = 5000;
 /// The times that can be configured for it, in milliseconds.
-const WATCHDOG_AFTER_MS_RANGE: RangeInclusive<u32> = 0..=3_600_000;
+pub(super) const WATCHDOG_AFTER_MS_RANGE: RangeInclusive<u32> = 0..=3_600_000;
 
 /// Who makes sure that the other one of two nodes is off.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,7 +43,7 @@ pub(super) fn fencing(
     let Some(table) = root.section("fencing", "a table [fencing]")? else {
         return Ok(None);
     };
-    table.only(&["handler", "timeout_ms"])?;
+    table.only(&keys::FENCING)?;
     let located = table.text("handler", "handler = \"/usr/local/sbin/fence-peer\"")?;
     let handler = table.path("handler", &located)?;
     let two = nodes.len() == 2 && nodes.iter().all(|node| node.role == NodeRole::Data);
@@ -62,7 +63,7 @@ pub(super) fn watchdog(root: &Table<'_>) -> Result<Option<Watchdog>> {
     let Some(table) = root.section("watchdog", "a table [watchdog]")? else {
         return Ok(None);
     };
-    table.only(&["device", "after_ms"])?;
+    table.only(&keys::WATCHDOG)?;
     let located = table.text("device", "device = \"/dev/watchdog\"")?;
     let device = table.path("device", &located)?;
     let after = table.milliseconds(

@@ -7,6 +7,7 @@ mod adjust;
 mod error;
 mod failover;
 mod fencing;
+pub mod keys;
 mod notify;
 mod parse;
 mod replica;

@@ -4,16 +4,17 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::keys;
 use super::table::{Result, Table};
 
 /// How long a change has to last where the config says nothing: restarts and failovers that go well are over by then.
-const AFTER_MS_DEFAULT: u32 = 10_000;
+pub(super) const AFTER_MS_DEFAULT: u32 = 10_000;
 /// The times that can be configured for it, in milliseconds.
-const AFTER_MS_RANGE: RangeInclusive<u32> = 0..=3_600_000;
+pub(super) const AFTER_MS_RANGE: RangeInclusive<u32> = 0..=3_600_000;
 /// How long the command may take where the config says nothing.
-const TIMEOUT_MS_DEFAULT: u32 = 30_000;
+pub(super) const TIMEOUT_MS_DEFAULT: u32 = 30_000;
 /// The times that can be configured for it, in milliseconds.
-const TIMEOUT_MS_RANGE: RangeInclusive<u32> = 1000..=3_600_000;
+pub(super) const TIMEOUT_MS_RANGE: RangeInclusive<u32> = 1000..=3_600_000;
 
 /// What is called when a node's health has changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,7 +31,7 @@ pub(super) fn notify(root: &Table<'_>) -> Result<Option<Notify>> {
     let Some(table) = root.section("notify", "a table [notify]")? else {
         return Ok(None);
     };
-    table.only(&["command", "after_ms", "timeout_ms"])?;
+    table.only(&keys::NOTIFY)?;
     let located = table.text("command", "command = \"/usr/local/sbin/notify\"")?;
     Ok(Some(Notify {
         command: table.path("command", &located)?,

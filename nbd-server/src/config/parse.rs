@@ -8,6 +8,7 @@ use std::path::Path;
 
 use toml::de::DeTable;
 
+use super::keys;
 use super::table::{Located, Refused, Result, Table, line_of};
 use super::text;
 use super::{
@@ -51,10 +52,7 @@ fn config(file: &Path, text: &str) -> Result<Config> {
         span: root.span(),
         table: root.get_ref(),
     };
-    root.only(&[
-        "resource", "node", "volume", "journal", "policy", "tls", "metrics", "scrub", "fencing",
-        "watchdog", "notify", "failover", "web",
-    ])?;
+    root.only(&keys::TOP)?;
 
     let resource = root.name("resource", "resource = \"pbx\" at the top")?.0;
     let tls = super::tls::tls(&root)?;
@@ -92,7 +90,7 @@ fn volumes(root: &Table<'_>) -> Result<Vec<Located<Volume>>> {
     let tables = root.tables("volume", "[[volume]]")?;
     let count = tables.len();
     for table in tables {
-        table.only(&["name", "size", "store", "read_only"])?;
+        table.only(&keys::VOLUME)?;
         let (name, name_span) = table.name("name", "name = \"db\"")?;
         if volumes.iter().any(|other| other.value.name == name) {
             return table.refuse(
@@ -143,7 +141,7 @@ fn journal(root: &Table<'_>) -> Result<Located<Journal>> {
             },
         );
     };
-    table.only(&["size", "device"])?;
+    table.only(&keys::JOURNAL)?;
     let size = table.size("size", "size = \"1GiB\"")?;
     if size.value < JOURNAL_BYTES_MIN {
         return table.refuse(&size.span, Refusal::JournalTooSmall(size.value));
@@ -178,16 +176,7 @@ fn policy(root: &Table<'_>) -> Result<Policy> {
     let Some(table) = root.section("policy", "a table [policy]")? else {
         return Ok(policy);
     };
-    table.only(&[
-        "on_no_quorum",
-        "ack",
-        "lease_ms",
-        "disk_timeout_ms",
-        "drop_after_ms",
-        "disconnect_clients_after_ms",
-        "resync_without_room",
-        "memory",
-    ])?;
+    table.only(&keys::POLICY)?;
 
     let known = "\"suspend-io\" or \"io-error\"";
     if let Some(word) = table.opt_text("on_no_quorum", known)? {
@@ -278,7 +267,7 @@ fn metrics(root: &Table<'_>, nodes: &mut [Node]) -> Result<()> {
     let Some(table) = root.section("metrics", "a table [metrics]")? else {
         return Ok(());
     };
-    table.only(&["listen"])?;
+    table.only(&keys::METRICS)?;
     let listen = table.text("listen", "listen = \"127.0.0.1:9783\"")?;
     for index in 0..nodes.len() {
         let place = if listen.value.starts_with('/') {
@@ -402,14 +391,7 @@ fn node(
     volumes: &[Located<Volume>],
     journal: &Located<Journal>,
 ) -> Result<Node> {
-    table.only(&[
-        "name",
-        "address",
-        "data_dir",
-        "run_dir",
-        "nbd_listen",
-        "role",
-    ])?;
+    table.only(&keys::NODE)?;
     let (name, name_span) = table.name("name", "name = \"pbx-a\"")?;
     if before.iter().any(|other| other.name == name) {
         return table.refuse(&name_span, Refusal::DuplicateName { what: "node", name });

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use super::Refusal;
+use super::keys;
 use super::table::{Result, Table};
 
 /// How often where the config says nothing.
 const EVERY_DEFAULT: Duration = Duration::from_secs(7 * 86_400);
 /// How fast where the config says nothing, in bytes per second.
-const RATE_DEFAULT: u64 = 20 << 20;
+pub(super) const RATE_DEFAULT: u64 = 20 << 20;
 
 /// Verifications that begin by themselves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,7 +34,7 @@ pub(super) fn scrub(root: &Table<'_>) -> Result<Scrub> {
     let Some(table) = root.section("scrub", "a table [scrub]")? else {
         return Ok(scrub);
     };
-    table.only(&["every", "rate"])?;
+    table.only(&keys::SCRUB)?;
     let known = "\"off\", or a time such as \"7d\", \"12h\" or \"30m\"";
     if let Some(text) = table.opt_text("every", known)? {
         scrub.every = match (text.value, time(text.value)) {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
+use super::keys::Section;
 use super::{BLOCK_BYTES, NAME_BYTES_MAX, Refusal, VOLUME_BYTES_MAX, size};
 
 /// A refusal and the line that it is about.
@@ -44,8 +45,9 @@ impl<'t> Table<'t> {
         })
     }
 
-    /// Refuses every key that is not one of `known`.
-    pub(super) fn only(&self, known: &[&'static str]) -> Result<()> {
+    /// Refuses every key that `section` does not have.
+    pub(super) fn only(&self, section: &Section) -> Result<()> {
+        let known = section.names();
         // The first in the file is the one to name; the map is sorted by name.
         let unknown = self
             .table

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+use super::keys;
 use super::table::{Result, Table, expanded};
 use super::{Config, Node, Refusal};
 
@@ -36,7 +37,7 @@ pub(super) fn tls(root: &Table<'_>) -> Result<Tls> {
     let Some(table) = root.section("tls", "a table [tls]")? else {
         return Ok(Tls::default());
     };
-    table.only(&["insecure", "secret", "ca", "cert", "key"])?;
+    table.only(&keys::TLS)?;
     let ca = table.opt_expandable("ca", "ca = \"/etc/replicator/tls/ca.pem\"")?;
     let cert = table.opt_expandable("cert", "cert = \"/etc/replicator/tls/%n.pem\"")?;
     let key = table.opt_expandable("key", "key = \"/etc/replicator/tls/%n-key.pem\"")?;

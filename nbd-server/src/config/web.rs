@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use toml::de::DeValue;
 
 use super::failover::is_unit;
+use super::keys;
 use super::parse::collide;
 use super::table::{Result, Table, expanded, is_name};
 use super::{Node, Refusal};
@@ -78,15 +79,7 @@ pub(super) fn web(root: &Table<'_>, nodes: &mut [Node]) -> Result<Option<Web>> {
     let Some(table) = root.section("web", "a table [web]")? else {
         return Ok(None);
     };
-    table.only(&[
-        "listen",
-        "read",
-        "phones",
-        "passwords",
-        "service",
-        "cert",
-        "key",
-    ])?;
+    table.only(&keys::WEB)?;
     listen(&table, nodes)?;
     let known = "\"login\" or \"anyone\"";
     let read = match table.opt_text("read", known)? {
@@ -208,7 +201,7 @@ fn services(web: &Table<'_>) -> Result<Vec<WebService>> {
         return Ok(services);
     }
     for table in web.tables("service", "[[web.service]]")? {
-        table.only(&["name", "unit", "status", "start", "stop"])?;
+        table.only(&keys::WEB_SERVICE)?;
         let unit = table.opt_text("unit", "unit = \"asterisk.service\"")?;
         let status = line(&table, "status", "status = \"supervisorctl status pbx\"")?;
         let start = line(&table, "start", "start = \"supervisorctl start pbx\"")?;
