@@ -64,6 +64,7 @@ put 644 usr/share/replicator tools/monitoring/{alerts.yml,dashboard.json}
 
 "$programs/pages" "$work/pages" > /dev/null
 put 644 usr/share/man/man8 "$work"/pages/man/man8/*
+put 644 usr/share/man/man5 "$work"/pages/man/man5/*
 ln -s repl-fence.8 "$tree/usr/share/man/man8/fence_repl.8"
 for name in repld replctl repl-fence; do
     install -D -m 644 "$work/pages/completions/bash/$name.bash" "$tree/usr/share/bash-completion/completions/$name"

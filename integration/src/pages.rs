@@ -1,12 +1,15 @@
-//! Man pages and shell completions, made from the command lines of the programs: so they say what `--help` says.
+//! Generates man pages, shell completions and two reference pages from the programs' help and
+//! the table of config keys.
 
-use std::fs::{self, File};
+mod man;
+mod markdown;
+
+use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::Command;
 use clap_complete::Shell;
-use clap_mangen::Man;
 
 /// The manual's section of commands for administrators.
 const SECTION: &str = "8";
@@ -34,7 +37,7 @@ pub fn verbs(command: &Command) -> impl Iterator<Item = (&Command, String)> {
     })
 }
 
-/// Writes a page for each program and each verb to `DIR/man/man8`, and completions to `DIR/completions/SHELL`; the files.
+/// Writes man pages to `DIR/man` and completions to `DIR/completions/SHELL`, and returns the files.
 ///
 /// # Errors
 /// If something can not be written.
@@ -66,15 +69,67 @@ pub fn generate(dir: &Path) -> io::Result<Vec<PathBuf>> {
         let page = command.get_name().to_owned();
         files.push(write(&man, command, &page)?);
     }
+    let config = dir.join("man/man5/pbx.toml.5");
+    fs::create_dir_all(dir.join("man/man5"))?;
+    fs::write(&config, man::config())?;
+    files.push(config);
     Ok(files)
 }
 
 fn write(dir: &Path, command: Command, page: &str) -> io::Result<PathBuf> {
     let path = dir.join(format!("{page}.{SECTION}"));
-    Man::new(command)
-        .section(SECTION)
-        .source(concat!("replicator ", env!("CARGO_PKG_VERSION")))
-        .manual("Replicated disk")
-        .render(&mut File::create(&path)?)?;
+    fs::write(&path, man::command(command)?)?;
     Ok(path)
 }
+
+/// The generated pages of `docs/reference`: each file's name and text.
+#[must_use]
+pub fn reference() -> [(&'static str, String); 2] {
+    [
+        ("commands.md", markdown::commands()),
+        ("config.md", markdown::config()),
+    ]
+}
+
+/// The sections that follow the options in a command's long help: each heading, and its lines
+/// without their indentation.
+#[must_use]
+pub fn sections(command: &Command) -> Vec<(String, String)> {
+    let text = command.get_after_long_help().or(command.get_after_help());
+    let mut sections: Vec<(String, String)> = Vec::new();
+    for line in text.map(ToString::to_string).unwrap_or_default().lines() {
+        match (line.strip_suffix(':'), sections.last_mut()) {
+            (Some(heading), _) if !line.starts_with(' ') => {
+                sections.push((heading.to_owned(), String::new()));
+            }
+            (_, Some((_, body))) => {
+                body.push_str(line.strip_prefix("  ").unwrap_or(line));
+                body.push('\n');
+            }
+            (_, None) => {}
+        }
+    }
+    for (_, body) in &mut sections {
+        body.truncate(body.trim_end().len());
+    }
+    sections
+}
+
+/// The paragraphs that introduce the config file.
+const CONFIG_INTRO: [&str; 5] = [
+    "`repld`, `replctl` and `repl-fence` read `/etc/replicator/pbx.toml`, unless `--config` names \
+     another file. Keep the file identical on every host. `replctl init` writes it, and \
+     `replctl adjust` reloads it after a change.",
+    "A size is a number of bytes, or a string with KiB, MiB, GiB or TiB, such as `\"1.5GiB\"`. K, M, \
+     G and T mean the same, in either case. `\"2GB\"` is refused because it is ambiguous. Sizes must \
+     be multiples of 4 KiB. Keys that end in `_ms` are milliseconds.",
+    "Where a path allows `%n` for the node's name, write `%%` for a percent sign.",
+    "The file is TOML in UTF-8, with or without a byte order mark, or in UTF-16, with any line \
+     endings. Invisible characters outside comments, such as no-break spaces, are refused; write an \
+     intended one as `\"\\u00A0\"`.",
+    "An error names the file, the line and the correction. Unknown keys are errors, and so are two \
+     nodes with one address and a volume that is larger than its device.",
+];
+
+/// A complete config with only the required keys.
+pub const CONFIG_EXAMPLE: &str = include_str!("pages/example.toml");

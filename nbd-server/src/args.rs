@@ -6,17 +6,36 @@ use clap::{CommandFactory, Parser};
 
 use crate::config::{Character, DEFAULT_FILE};
 
-/// The daemon of the replicated disk: serves the volumes over NBD on the Primary, keeps a copy everywhere.
+/// Keep a copy of a replicated disk, and serve it over NBD while Primary
+///
+/// Runs in the foreground, logs to stderr, and always starts as a Secondary. SIGTERM stops it
+/// cleanly, and SIGHUP reloads the config file. Run replctl create once before the first start.
 #[derive(Debug, Parser)]
-#[command(name = "repld", version, about)]
+#[command(name = "repld", version, after_long_help = AFTER_HELP)]
 pub struct Args {
-    /// The config file, the same on every node.
+    /// The config file, identical on every host
     #[arg(long, value_name = "FILE", default_value = DEFAULT_FILE)]
     pub config: PathBuf,
-    /// Which node of the config this is; the host's name if not given.
+    /// The node to run as [default: this host's name]
     #[arg(long, value_name = "NAME")]
     pub node: Option<String>,
 }
+
+const AFTER_HELP: &str = "\
+Examples:
+  # Start the node of /etc/replicator/pbx.toml, now and at every boot
+  systemctl enable --now repld@pbx
+
+  # Run it in the foreground
+  repld --config /etc/replicator/pbx.toml --node pbx-a
+
+Exit codes:
+  0  stopped cleanly
+  1  could not start, or failed; the last line on stderr says why
+  2  usage or config error, or the node is not created
+
+See also:
+  replctl(8), pbx.toml(5)";
 
 /// The whole command line, for completions and man pages.
 #[must_use]

@@ -34,4 +34,5 @@ mv %{buildroot}/usr/share/zsh/vendor-completions %{buildroot}/usr/share/zsh/site
 /usr/share/fish/vendor_completions.d/*
 /usr/share/replicator
 %doc /usr/share/doc/replicator
+%doc /usr/share/man/man5/*
 %doc /usr/share/man/man8/*

@@ -4,6 +4,7 @@ mod all;
 mod ask;
 mod confirm;
 mod guess;
+mod help;
 mod verb;
 
 use std::ffi::OsString;
@@ -26,13 +27,13 @@ use verb::{PromoteArgs, Verb};
 
 /// Set up, operate and diagnose a replicated disk
 #[derive(Debug, Parser)]
-#[command(name = "replctl", version, after_help = EXIT_CODES)]
+#[command(name = "replctl", version)]
 pub struct Cli {
     /// The config file, identical on every host
-    #[arg(long, global = true, value_name = "FILE", default_value = DEFAULT_FILE)]
+    #[arg(long, global = true, display_order = 100, value_name = "FILE", default_value = DEFAULT_FILE)]
     config: PathBuf,
     /// The node to operate on [default: this host's name]
-    #[arg(long, global = true, value_name = "NAME")]
+    #[arg(long, global = true, display_order = 100, value_name = "NAME")]
     node: Option<String>,
     #[command(subcommand)]
     verb: Verb,
@@ -52,7 +53,7 @@ Exit codes:
 /// Runs a command line, prints what went wrong, and says what to exit with.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
     let args: Vec<_> = args.into_iter().collect();
-    let cli = match Cli::try_parse_from(&args) {
+    let cli = match crate::help::parse::<Cli>(command(), &args) {
         Ok(cli) => cli,
         Err(error) if error.use_stderr() => {
             let hint = "no verb is given; write replctl VERB, for example replctl status";
@@ -82,7 +83,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
 
 /// The whole command line, for completions and man pages.
 pub fn command() -> clap::Command {
-    Cli::command()
+    help::complete(Cli::command())
 }
 
 /// What clap says, without its usage and in one line; the hint is for a line without a verb.

@@ -13,6 +13,7 @@ mod failover;
 mod failure;
 pub mod fence;
 mod group;
+mod help;
 mod init;
 mod known;
 mod ocf;

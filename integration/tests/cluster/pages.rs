@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::process::Command;
 
-use integration::pages::{commands, generate, verbs};
+use integration::pages::{CONFIG_EXAMPLE, commands, generate, reference, verbs};
+use nbd_server::config::{Config, keys};
 
 fn read(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
@@ -80,6 +81,24 @@ fn every_program_and_every_verb_has_a_page_and_is_completed() {
         .expect("pages")
         .count();
     assert_eq!(all, pages);
+    for file in files
+        .iter()
+        .filter(|file| file.starts_with(dir.path().join("man")))
+    {
+        let page = read(file);
+        for heading in [".SH EXAMPLES", ".SH \"SEE ALSO\""] {
+            assert!(page.contains(heading), "{} lacks {heading}", file.display());
+        }
+    }
+    let config = plain(&read(&dir.path().join("man/man5/pbx.toml.5")));
+    for key in keys::SECTIONS.iter().flat_map(|section| section.keys) {
+        assert!(
+            config.contains(&format!(".TP {} ", key.name)),
+            "{}",
+            key.name
+        );
+    }
+    Config::parse(Path::new("pbx.toml"), CONFIG_EXAMPLE).expect("the example in pbx.toml(5)");
     assert!(pages > 30, "{pages}");
 
     // The verb that an agent's shell calls is no operator's.
@@ -88,5 +107,16 @@ fn every_program_and_every_verb_has_a_page_and_is_completed() {
         let file = dir.path().join(format!("completions/bash/{name}.bash"));
         let checked = Command::new("bash").arg("-n").arg(&file).status();
         assert!(checked.expect("bash runs").success(), "{}", file.display());
+    }
+}
+
+#[test]
+fn the_generated_reference_is_current() {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference");
+    for (name, text) in reference() {
+        assert!(
+            read(&dir.join(name)) == text,
+            "docs/reference/{name} is out of date: run cargo pages -- --reference"
+        );
     }
 }

@@ -86,7 +86,7 @@ pub(crate) struct DetachArgs {
 /// Who makes a device of an export.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Way {
-    /// The kernel's client where DEVICE is an NBD device, else nbdfuse
+    /// The kernel's client if DEVICE is /dev/nbdN, otherwise nbdfuse
     Auto,
     /// The kernel's client
     Kernel,

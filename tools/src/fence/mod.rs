@@ -4,6 +4,7 @@
 //! that did, and else what could not be verified. Under the name `fence_repl` it speaks the FenceAgentAPI, for Pacemaker.
 
 mod agent;
+mod help;
 mod peer;
 
 use std::ffi::OsString;
@@ -30,14 +31,16 @@ const USAGE: u8 = 2;
 const NEWS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Fence a node of a replicated disk, so that it cannot commit writes or be promoted
+///
+/// Under the name fence_repl it is a fence agent for Pacemaker, and reads its options from stdin.
 #[derive(Debug, Parser)]
-#[command(name = "repl-fence", version, after_help = EXIT_CODES)]
+#[command(name = "repl-fence", version)]
 pub struct Cli {
     /// The config file, identical on every host
-    #[arg(long, global = true, value_name = "FILE", default_value = DEFAULT_FILE)]
+    #[arg(long, global = true, display_order = 100, value_name = "FILE", default_value = DEFAULT_FILE)]
     config: PathBuf,
     /// The node that carries out the command [default: this host's name]
-    #[arg(long, global = true, value_name = "NAME")]
+    #[arg(long, global = true, display_order = 100, value_name = "NAME")]
     node: Option<String>,
     #[command(subcommand)]
     verb: Verb,
@@ -48,9 +51,7 @@ Exit codes:
   0  done, and verified
   1  not verified; the message says what
   2  usage or config error
-fence-peer has codes of its own, see repl-fence fence-peer --help.
-
-Under the name fence_repl it is a fence agent for Pacemaker, which takes its options from stdin.";
+  fence-peer has its own codes: see repl-fence fence-peer --help";
 
 #[derive(Debug, Subcommand)]
 enum Verb {
@@ -129,7 +130,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
     if name == Some(agent::NAME) {
         return agent::main(&args[1..]);
     }
-    let cli = match Cli::try_parse_from(args) {
+    let cli = match crate::help::parse::<Cli>(command(), &args) {
         Ok(cli) => cli,
         Err(error) if error.use_stderr() => {
             let hint = "no verb is given; write repl-fence VERB, for example repl-fence status";
@@ -165,7 +166,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
 
 /// The whole command line, for completions and man pages.
 pub fn command() -> clap::Command {
-    Cli::command()
+    help::complete(Cli::command())
 }
 
 fn exit_code(failure: &Failure) -> u8 {

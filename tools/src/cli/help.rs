@@ -1,0 +1,406 @@
+//! The overview in `replctl --help`, and the examples of each verb.
+
+use std::fmt::Write;
+
+use clap::Command;
+
+use crate::help::{self, VerbHelp};
+
+/// The verbs by task, in the order of the overview.
+const GROUPS: &[(&str, &[&str])] = &[
+    (
+        "Setup",
+        &["init", "create", "certs", "auto-failover", "web", "demo"],
+    ),
+    (
+        "Daily use",
+        &[
+            "status",
+            "promote",
+            "demote",
+            "attach",
+            "detach",
+            "adjust",
+            "suspend-io",
+            "resume-io",
+            "upgrade",
+        ],
+    ),
+    (
+        "Membership",
+        &[
+            "replace",
+            "drop",
+            "return",
+            "invalidate",
+            "confirm-stopped",
+            "connect",
+            "disconnect",
+        ],
+    ),
+    ("Volumes", &["add-volume", "resize", "remove-volume"]),
+    (
+        "Diagnosis",
+        &["check", "explain", "events", "verify", "dump"],
+    ),
+];
+
+const EXAMPLES: &[(&str, &str)] = &[
+    ("See which host serves", "replctl status --all"),
+    (
+        "Show the options and examples of a verb",
+        "replctl help promote",
+    ),
+];
+
+/// Completes the derived command line with the grouped overview and the examples.
+pub(super) fn complete(command: Command) -> Command {
+    let mut command = help::add_to_verbs(command, VERBS);
+    let mut overview = String::new();
+    let mut order = 0..;
+    for (heading, verbs) in GROUPS {
+        let _ = writeln!(overview, "{heading}:");
+        for (verb, order) in verbs.iter().zip(&mut order) {
+            command = command.mut_subcommand(verb, |command| {
+                let about = command.get_about().cloned().unwrap_or_default();
+                let _ = writeln!(overview, "  {verb:<17}{about}");
+                command.display_order(order)
+            });
+        }
+        overview.push('\n');
+    }
+    let sections = [
+        help::examples(EXAMPLES),
+        super::EXIT_CODES.to_owned(),
+        help::see_also("repld(8), repl-fence(8), pbx.toml(5)", "guides/operate.md"),
+    ];
+    command
+        .after_help(sections.join("\n\n"))
+        .help_template(format!(
+            "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{overview}Options:\n{{options}}{{after-help}}"
+        ))
+}
+
+const VERBS: &[VerbHelp] = &[
+    VerbHelp {
+        verb: "init",
+        examples: &[(
+            "Set up three hosts with one volume, and start this one",
+            "replctl init pbx --node pbx-a=10.0.0.1 --node pbx-b=10.0.0.2 \\\n  --node pbx-c=10.0.0.3 --volume data=32GiB --start",
+        )],
+        related: &["check", "create", "promote"],
+        page: "guides/install.md",
+    },
+    VerbHelp {
+        verb: "check",
+        examples: &[(
+            "Check this host before you format it, or when repld does not start",
+            "replctl check",
+        )],
+        related: &["explain", "status"],
+        page: "guides/install.md",
+    },
+    VerbHelp {
+        verb: "create",
+        examples: &[
+            ("Format a new node", "replctl create"),
+            (
+                "Reformat a node whose disk was replaced; this destroys its data",
+                "replctl create --wipe",
+            ),
+        ],
+        related: &["replace", "check"],
+        page: "guides/recovery.md",
+    },
+    VerbHelp {
+        verb: "certs",
+        examples: &[(
+            "Show whether this host encrypts its connections",
+            "replctl certs",
+        )],
+        related: &["certs new", "certs roll"],
+        page: "guides/tls.md",
+    },
+    VerbHelp {
+        verb: "certs new",
+        examples: &[("On the first host", "replctl certs new")],
+        related: &["certs join"],
+        page: "guides/tls.md",
+    },
+    VerbHelp {
+        verb: "certs join",
+        examples: &[(
+            "On every other host; type or paste the secret",
+            "replctl certs join -",
+        )],
+        related: &["certs new"],
+        page: "guides/tls.md",
+    },
+    VerbHelp {
+        verb: "certs roll",
+        examples: &[
+            (
+                "On one host; it prints the command for the others",
+                "replctl certs roll",
+            ),
+            (
+                "On every host, once all have the new secret",
+                "replctl certs roll --finish",
+            ),
+        ],
+        related: &["certs client"],
+        page: "guides/tls.md",
+    },
+    VerbHelp {
+        verb: "certs client",
+        examples: &[(
+            "Create files for a backup server in ./backup",
+            "replctl certs client backup",
+        )],
+        related: &["certs roll"],
+        page: "guides/tls.md",
+    },
+    VerbHelp {
+        verb: "certs nodes",
+        examples: &[(
+            "Create certificates that are valid for a year",
+            "replctl certs nodes --days 365",
+        )],
+        related: &["adjust"],
+        page: "guides/tls.md",
+    },
+    VerbHelp {
+        verb: "auto-failover",
+        examples: &[(
+            "Run it in the foreground; normally replicator-failover@pbx does",
+            "replctl auto-failover",
+        )],
+        related: &["status"],
+        page: "guides/failover.md",
+    },
+    VerbHelp {
+        verb: "web",
+        examples: &[(
+            "Print the config line for anna's password",
+            "replctl web --hash-password anna",
+        )],
+        related: &["status"],
+        page: "guides/web.md",
+    },
+    VerbHelp {
+        verb: "status",
+        examples: &[
+            (
+                "See which host serves, and whether you can reboot another",
+                "replctl status --all",
+            ),
+            ("Show this node, for a script", "replctl status --json"),
+        ],
+        related: &["explain", "events"],
+        page: "guides/status.md",
+    },
+    VerbHelp {
+        verb: "promote",
+        examples: &[("Serve the volumes from this host", "replctl promote")],
+        related: &["demote", "attach"],
+        page: "guides/operate.md",
+    },
+    VerbHelp {
+        verb: "demote",
+        examples: &[(
+            "Stop serving, after unmounting and detaching",
+            "replctl demote",
+        )],
+        related: &["promote", "detach"],
+        page: "guides/operate.md",
+    },
+    VerbHelp {
+        verb: "attach",
+        examples: &[
+            (
+                "Attach the volume data; then mount /dev/nbd0",
+                "replctl attach data /dev/nbd0",
+            ),
+            (
+                "Test whether it is attached",
+                "replctl attach --check data /dev/nbd0",
+            ),
+        ],
+        related: &["detach", "promote"],
+        page: "guides/clients.md",
+    },
+    VerbHelp {
+        verb: "detach",
+        examples: &[(
+            "Detach the device after unmounting it",
+            "replctl detach /dev/nbd0",
+        )],
+        related: &["attach", "demote"],
+        page: "guides/clients.md",
+    },
+    VerbHelp {
+        verb: "adjust",
+        examples: &[
+            (
+                "Preview the effect of an edited config file",
+                "replctl adjust --dry-run",
+            ),
+            ("Apply it", "replctl adjust"),
+        ],
+        related: &["check"],
+        page: "guides/operate.md",
+    },
+    VerbHelp {
+        verb: "suspend-io",
+        examples: &[(
+            "Hold writes; copy a store, then run resume-io",
+            "replctl suspend-io",
+        )],
+        related: &["resume-io"],
+        page: "guides/backup.md",
+    },
+    VerbHelp {
+        verb: "resume-io",
+        examples: &[(
+            "Release the writes; keep the copy only if this exits 0",
+            "replctl resume-io",
+        )],
+        related: &["suspend-io"],
+        page: "guides/backup.md",
+    },
+    VerbHelp {
+        verb: "upgrade",
+        examples: &[(
+            "On the Primary, after the last host was upgraded",
+            "replctl upgrade",
+        )],
+        related: &["status"],
+        page: "guides/install.md",
+    },
+    VerbHelp {
+        verb: "connect",
+        examples: &[("Replicate with pbx-c again", "replctl connect pbx-c")],
+        related: &["disconnect"],
+        page: "guides/operate.md",
+    },
+    VerbHelp {
+        verb: "disconnect",
+        examples: &[("Stop replicating with pbx-c", "replctl disconnect pbx-c")],
+        related: &["connect", "drop"],
+        page: "guides/operate.md",
+    },
+    VerbHelp {
+        verb: "drop",
+        examples: &[("Take pbx-c out for a long repair", "replctl drop pbx-c")],
+        related: &["return", "replace"],
+        page: "guides/operate.md",
+    },
+    VerbHelp {
+        verb: "return",
+        examples: &[("Take pbx-c back after the repair", "replctl return pbx-c")],
+        related: &["drop", "replace"],
+        page: "guides/operate.md",
+    },
+    VerbHelp {
+        verb: "replace",
+        examples: &[(
+            "On the Primary, after pbx-c was formatted and started",
+            "echo pbx-c | replctl replace pbx-c",
+        )],
+        related: &["create", "return"],
+        page: "guides/recovery.md",
+    },
+    VerbHelp {
+        verb: "invalidate",
+        examples: &[(
+            "Discard this Secondary's copy of the resource pbx",
+            "echo pbx | replctl invalidate",
+        )],
+        related: &["replace", "verify"],
+        page: "guides/recovery.md",
+    },
+    VerbHelp {
+        verb: "confirm-stopped",
+        examples: &[(
+            "After you have powered off pbx-b",
+            "echo pbx-b | replctl confirm-stopped pbx-b",
+        )],
+        related: &["promote"],
+        page: "guides/recovery.md",
+    },
+    VerbHelp {
+        verb: "resize",
+        examples: &[(
+            "Grow the volume data to 64 GiB",
+            "replctl resize data 64GiB",
+        )],
+        related: &["adjust", "add-volume"],
+        page: "guides/operate.md",
+    },
+    VerbHelp {
+        verb: "add-volume",
+        examples: &[(
+            "After adding recordings to the config file on every host",
+            "replctl add-volume recordings",
+        )],
+        related: &["adjust", "attach"],
+        page: "guides/operate.md",
+    },
+    VerbHelp {
+        verb: "remove-volume",
+        examples: &[(
+            "Remove the detached volume recordings",
+            "echo recordings | replctl remove-volume recordings",
+        )],
+        related: &["detach", "add-volume"],
+        page: "guides/operate.md",
+    },
+    VerbHelp {
+        verb: "explain",
+        examples: &[("Look up a code", "replctl explain no-quorum")],
+        related: &["status", "check"],
+        page: "reference/messages.md",
+    },
+    VerbHelp {
+        verb: "events",
+        examples: &[(
+            "Show the events of last night",
+            "replctl events --since 12h",
+        )],
+        related: &["status"],
+        page: "guides/status.md",
+    },
+    VerbHelp {
+        verb: "verify",
+        examples: &[
+            (
+                "Compare all copies, and repair bad blocks",
+                "replctl verify --repair",
+            ),
+            (
+                "Only compare, at 50 MiB per second",
+                "replctl verify --rate 50MiB",
+            ),
+        ],
+        related: &["dump", "status"],
+        page: "guides/operate.md",
+    },
+    VerbHelp {
+        verb: "dump",
+        examples: &[
+            ("Show the node's metadata", "replctl dump --meta"),
+            (
+                "With repld stopped, check the stores against their checksums",
+                "replctl dump --sums --verify",
+            ),
+        ],
+        related: &["check", "verify"],
+        page: "reference/contract.md",
+    },
+    VerbHelp {
+        verb: "demo",
+        examples: &[("Run the demonstration", "replctl demo")],
+        related: &["init"],
+        page: "guides/install.md",
+    },
+];
