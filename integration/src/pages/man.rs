@@ -13,7 +13,10 @@ const SOURCE: &str = concat!("replicator ", env!("CARGO_PKG_VERSION"));
 const MANUAL: &str = "Replicated disk";
 
 /// The page of a program or a verb.
-pub(super) fn command(command: Command) -> io::Result<String> {
+pub(super) fn command(mut command: Command) -> io::Result<String> {
+    // clap_mangen's own synopsis leaves out the options' values.
+    let usage = command.render_usage().to_string().replace("Usage: ", "");
+    let command = command.override_usage(usage);
     let sections = sections(&command);
     // clap_mangen would fill these sections into one paragraph named EXTRA.
     let command = command.after_help(None).after_long_help(None);

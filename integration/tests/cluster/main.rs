@@ -10,6 +10,7 @@ mod damage;
 mod data;
 mod early;
 mod encryption;
+mod examples;
 mod failover;
 mod fence_peer;
 mod fencing;

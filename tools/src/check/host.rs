@@ -112,8 +112,10 @@ mod tests {
 
     #[test]
     fn the_memory_estimate_is_that_of_the_sizing_table() {
-        let mib = |volume_bytes| peak_bytes(256 << 20, [volume_bytes].into_iter()) >> 20;
+        let mib = |volume_bytes| {
+            peak_bytes(data_path_bytes(256 << 20), [volume_bytes].into_iter()).div_ceil(1 << 20)
+        };
         let sizes = [32 << 30, 1 << 40, 4 << 40, 8 << 40];
-        assert_eq!(sizes.map(mib), [351, 377, 456, 561]);
+        assert_eq!(sizes.map(mib), [376, 402, 481, 586]);
     }
 }

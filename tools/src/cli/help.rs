@@ -330,10 +330,7 @@ const VERBS: &[VerbHelp] = &[
     },
     VerbHelp {
         verb: "resize",
-        examples: &[(
-            "Grow the volume data to 64 GiB",
-            "replctl resize data 64GiB",
-        )],
+        examples: &[("Grow the volume data to 2 GiB", "replctl resize data 2GiB")],
         related: &["adjust", "add-volume"],
         page: "guides/operate.md",
     },
