@@ -19,6 +19,7 @@ mod holding;
 mod membership;
 mod metrics;
 mod names;
+mod needrestart;
 mod newcomer;
 mod pages;
 mod partition;
