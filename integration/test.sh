@@ -7,7 +7,7 @@
 #   integration/test.sh              everything but eleven, hosts, units and upgrade
 #   integration/test.sh PART...      only these: format lint scripts build compile core tests
 #                                    demo copy tools qemu reconnect fio flips filesystems compare postgres resync released full devices alone attach metrics web init tls sip
-#                                    agents cluster pbx pbx-pacemaker soak kernel oldest package eleven hosts units upgrade
+#                                    agents cluster pbx pbx-serve pbx-pacemaker soak kernel oldest package eleven hosts units upgrade
 #   integration/test.sh eleven hosts units upgrade
 #                                    what install.md says of the package, install.md and operate.md of three hosts, failover.md of failover, resets
 #                                    and watchdogs, and install.md of upgrades, under systemd in a guest: by hand, since they take minutes
@@ -200,7 +200,7 @@ run() {
 computing=(build compile core lint)
 quick=(format scripts)
 # So many at a time, the longest first: most of the time they wait for leases, disks, packages and guests.
-real=(cluster agents released flips kernel oldest resync soak filesystems postgres compare full devices tools demo fio copy alone qemu reconnect attach metrics web init tls sip package)
+real=(cluster agents released flips kernel oldest resync soak filesystems postgres compare full devices tools demo fio copy alone qemu reconnect attach metrics web init tls sip pbx-serve package)
 at_once=${AT_ONCE:-3}
 # Beside them, with clusters of their own.
 suites=(tests)

@@ -3,6 +3,8 @@
 # config, and loading modules and some 170 libraries. So they are started early, and wait where they open a FIFO that nobody writes to yet.
 
 run=/run/pbx address=${ADDRESS%/*}
+# The directory of PostgreSQL's socket. Only Kamailio uses it until `serve` opens the database.
+database=/run/pbx-postgresql
 declare -A pid=()
 
 # make_fifo PROGRAM: makes the one that it waits at
@@ -21,11 +23,11 @@ start_kamailio() {
         for protocol in udp tcp; do
             echo "listen=$protocol:$address:5060${PUBLIC_ADDRESS:+ advertise $PUBLIC_ADDRESS:5060}"
             # For phones that know the host's name: one process is enough, and what it says of itself is always the virtual address.
-            [ "$own" = "$address" ] || printf 'socket_workers=1\nlisten=%s:%s:5060 advertise %s:5060\n' $protocol "$own" "${PUBLIC_ADDRESS:-$address}"
+            [ -z "$own" ] || [ "$own" = "$address" ] || printf 'socket_workers=1\nlisten=%s:%s:5060 advertise %s:5060\n' $protocol "$own" "${PUBLIC_ADDRESS:-$address}"
         done
         printf 'include_file "%s"\n' "$KAMAILIO_CONFIG" "$run/kamailio.go"
-    } > "$run/kamailio.cfg"
-    (as kamailio kamailio -DD -E -m 64 -M 8 -Y "$run" -f "$run/kamailio.cfg" -A "DOMAIN=\"$DOMAIN\"" -A "ADDRESS=\"$address\"" -A "CONTROL=\"unix:$run/kamailio\"") &
+    } > "$run/kamailio.cfg" || return
+    (PGHOST=$database as kamailio kamailio -DD -E -m 64 -M 8 -Y "$run" -f "$run/kamailio.cfg" -A "DOMAIN=\"$DOMAIN\"" -A "ADDRESS=\"$address\"" -A "CONTROL=\"unix:$run/kamailio\"") &
     pid[kamailio]=$!
 }
 
@@ -33,7 +35,7 @@ start_kamailio() {
 start_rtpengine() {
     make_fifo rtpengine || return
     # It wants to see these; the volume is mounted over them.
-    install -d -o rtpengine -g rtpengine "$RECORDINGS"/{pcaps,tmp,metadata}
+    install -d -o rtpengine -g rtpengine "$RECORDINGS"/{pcaps,tmp,metadata} || return
     (as rtpengine env OPENSSL_CONF="$run/rtpengine.go" rtpengine --foreground --log-stderr --log-level=4 --table=-1 \
         --interface="$address${PUBLIC_ADDRESS:+!$PUBLIC_ADDRESS}" --port-min=30000 --port-max=39999 --listen-ng=127.0.0.1:2223 \
         --redis=127.0.0.1:6379/0 --recording-dir="$RECORDINGS" --recording-method=pcap) &
@@ -46,7 +48,9 @@ mkdir -p "$run" && exec {lock}> "$run/lock" || fail "$run/lock can not be opened
 start_waiting() {
     mkdir -p "$DATA" "$RECORDINGS" && chown kamailio "$run" || return
     # What serves on the address starts before that is here.
-    echo 1 > /proc/sys/net/ipv4/ip_nonlocal_bind
+    local nonlocal=/proc/sys/net/ipv4/ip_nonlocal_bind
+    # In a container the setting may be read-only and correct.
+    [ "$(< $nonlocal)" = 1 ] || echo 1 > $nonlocal || return
     start_kamailio && start_rtpengine
 }
 
