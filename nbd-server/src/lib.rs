@@ -4,6 +4,7 @@ pub mod admin;
 pub mod args;
 pub mod config;
 pub mod control;
+pub mod early_start;
 pub mod handle;
 pub mod history;
 pub mod lock;

@@ -52,6 +52,9 @@ Exit codes:
 
 /// Runs a command line, prints what went wrong, and says what to exit with.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
+    if let Some(code) = crate::failover::run_supervisor_if_asked() {
+        return code;
+    }
     let args: Vec<_> = args.into_iter().collect();
     let cli = match crate::help::parse::<Cli>(command(), &args) {
         Ok(cli) => cli,

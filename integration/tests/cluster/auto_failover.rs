@@ -9,6 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use integration::{BOUND, MEMORY, Scene, dropped, roomy};
+use nbd_server::nbd::client::{Client, ClientError, Uri};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tempfile::TempDir;
@@ -183,11 +184,16 @@ impl Kept {
         to
     }
 
-    fn end(mut self, primary: usize) {
+    /// Kills every `auto-failover`; their supervisors then kill the services.
+    fn kill_keepers(&mut self) {
         for keeper in &mut self.keepers {
             keeper.kill().expect("killed");
             keeper.wait().expect("it was ours");
         }
+    }
+
+    fn end(mut self, primary: usize) {
+        self.kill_keepers();
         // As systemd would do: nothing is left of what it ran.
         std::fs::write(
             self.place
@@ -360,6 +366,62 @@ fn a_service_is_started_early_and_told_when_its_node_is_primary() {
     assert!(kept.starts()[1..].iter().all(|start| start == name));
     kept.scene.verify(second);
     kept.end(second);
+}
+
+/// Replaces the service's script, before any `auto-failover` has started it.
+fn with_script(spec: Spec, script: &str) -> Spec {
+    let program = spec.more.split('"').nth(1).expect("the command");
+    let script = format!("#!/bin/sh\ncd \"${{0%/*}}\"\n{script}");
+    std::fs::write(program, script).expect("written");
+    spec
+}
+
+#[test]
+fn a_daemon_of_an_early_start_is_served_early_and_other_programs_are_not() {
+    // The client has a session of its own, another parent and an empty environment.
+    let script = r#"[ -n "$REPLICATOR_EARLY" ] || { echo "start $REPLICATOR_NODE" >> log; exec sleep 600; }
+        setsid -f env -i PATH="$PATH" sh -c 'nbdinfo --size "$0" && echo "early $1" >> log' \
+            "nbd+unix:///db?socket=$REPLICATOR_NBD_SOCKET" "$REPLICATOR_NODE"
+        exec sleep 600"#;
+    let mut kept = Kept::watching(|spec| Scene::serving(with_script(early(spec), script)));
+    assert_eq!(kept.next_start(0), A);
+    kept.scene.await_caught_up(1, A);
+    kept.scene.await_caught_up(2, A);
+    kept.scene.cluster.freeze(A).expect("frozen");
+    let early = kept.next_early(0);
+    let stranger = Client::connect(&Uri::unix("db", kept.scene.cluster.nbd_socket(early)));
+    let status = kept.scene.cluster.status(early).expect("a status");
+    assert!(status.early.is_some_and(|early| !early.committed));
+    assert!(matches!(stranger.err(), Some(ClientError::Policy { .. })));
+    kept.kill_keepers();
+}
+
+#[test]
+fn daemons_end_when_auto_failover_or_the_supervisor_is_killed() {
+    let script = r#"setsid -f sh -c 'echo $$ $0 > pids; echo "start $REPLICATOR_NODE" >> log; exec sleep 600' $PPID
+        exec sleep 600"#;
+    let mut kept = Kept::watching(|spec| Scene::serving(with_script(spec, script)));
+    for kills_supervisor in [false, true] {
+        assert_eq!(kept.next_start(kills_supervisor.into()), A);
+        let pids = std::fs::read_to_string(kept.place.path().join("pids")).expect("written");
+        let (daemon, supervisor) = pids.trim().split_once(' ').expect("two numbers");
+        if kills_supervisor {
+            let supervisor = Pid::from_raw(supervisor.parse().expect("a number"));
+            kill(supervisor, Signal::SIGKILL).expect("it is ours");
+        } else {
+            kept.keepers[A].kill().expect("killed");
+            kept.keepers[A].wait().expect("it was ours");
+        }
+        let began = Instant::now();
+        while Path::new("/proc").join(daemon).exists() {
+            assert!(began.elapsed() < BOUND, "{}", kept.said(A));
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        if !kills_supervisor {
+            kept.keepers[A] = kept.spawn(A);
+        }
+    }
+    kept.kill_keepers();
 }
 
 /// A number that is different each time, and is told: so a life can be had again.

@@ -2,7 +2,9 @@
 //! anywhere. P1 (acknowledged is durable), P2 (one order of writes).
 
 use integration::{MEMORY, Scene, roomy};
-use nbd_server::nbd::client::ClientError;
+use nbd_server::admin::Status;
+use nbd_server::early_start::Claim;
+use nbd_server::nbd::client::{Client, ClientError, Uri};
 use tools::cluster::Spec;
 
 /// The lease is long enough for a busy machine to do something meanwhile.
@@ -22,13 +24,60 @@ fn await_early(scene: &mut Scene, node: usize, committed: bool) {
     });
 }
 
+/// Waits for an early phase, and makes this process its client, as a supervisor does.
+fn claim(scene: &mut Scene, node: usize) -> Claim {
+    await_early(scene, node, false);
+    let status = scene.cluster.expect_done(node, &["status", "--json"]);
+    let status: Status = serde_json::from_str(&status.expect("a status").stdout).expect("JSON");
+    let since_ms = status.early.expect("an early phase").since_ms;
+    let socket = scene.cluster.nbd_socket(node);
+    Claim::take(socket.parent().expect("run_dir"), since_ms).expect("claimed")
+}
+
+/// Expects that a node refuses this process with a text that contains `why`.
+fn expect_refusal(scene: &Scene, node: usize, why: &str) {
+    let uri = Uri::unix("db", scene.cluster.nbd_socket(node));
+    match Client::connect(&uri).err() {
+        Some(ClientError::Policy { text }) => assert!(text.contains(why), "{text}"),
+        other => panic!("no refusal: {other:?}"),
+    }
+}
+
+#[test]
+fn a_start_that_was_given_up_is_refused_in_the_next_phase_and_on_the_primary() {
+    let mut scene = Scene::serving(early());
+    scene.await_caught_up(1, 0);
+    scene.cluster.freeze(0).expect("frozen");
+    await_early(&mut scene, 1, false);
+    expect_refusal(&scene, 1, "Primary of");
+    let claim = claim(&mut scene, 1);
+    let mut client = scene.open(1, "db");
+    client
+        .write_at(0, &[1; 4096], true)
+        .expect("it is answered");
+    scene.cluster.thaw(0).expect("thawed");
+    scene.await_status(1, "the phase ends", |status| status.early.is_none());
+    scene.cluster.expect_done(0, &["demote"]).expect("demoted");
+    await_early(&mut scene, 1, false);
+    expect_refusal(&scene, 1, "was given up");
+    scene.promote(1);
+    expect_refusal(&scene, 1, "was given up");
+    // A new repld refuses it as well.
+    scene.cluster.terminate(1).expect("stopped");
+    scene.cluster.start(1).expect("it starts again");
+    scene.promote(1);
+    expect_refusal(&scene, 1, "was given up");
+    drop(claim);
+    scene.verify(1);
+}
+
 #[test]
 fn what_was_written_early_is_there_after_the_promotion_and_after_another_loss() {
     let mut scene = Scene::serving(early());
     let load = scene.work(0, scene.calm_streams());
     scene.await_writes(&load, 200);
     let streams = scene.kill_under(0, load);
-    await_early(&mut scene, 1, false);
+    let _claim = claim(&mut scene, 1);
     let load = scene.work(1, streams);
     scene.await_writes(&load, 200);
     // They go on over the promotion as if nothing had been.
@@ -52,7 +101,7 @@ fn nothing_of_it_is_left_when_the_primary_is_heard_again() {
     scene.await_writes(&load, 200);
     scene.finish(load);
     scene.cluster.freeze(0).expect("frozen");
-    await_early(&mut scene, 1, false);
+    let claim = claim(&mut scene, 1);
     let mut client = scene.open(1, "db");
     let (data, mut read) = (vec![0xee; 100_000], vec![0; 100_000]);
     client.write_at(3000, &data, true).expect("it is answered");
@@ -66,6 +115,7 @@ fn nothing_of_it_is_left_when_the_primary_is_heard_again() {
         }
     };
     assert!(matches!(end, ClientError::Lost(_)), "{end}");
+    drop(claim);
     scene.verify(0);
     let load = scene.work(0, scene.calm_streams());
     scene.await_writes(&load, 100);

@@ -11,6 +11,7 @@ use replicator::types::VolumeId;
 use super::runtime::{self, Socket, TcpListener, UnixListener};
 use super::waiting::Place;
 use super::{NBD_CONNECTIONS_MAX, Shared};
+use crate::early_start::{EarlyStart, may_serve};
 use crate::handle::{Stream, ToData};
 use crate::nbd::{Export, ExportIndex, Limits, NegotiationEvent, Session, Terms};
 use crate::tls::{Handshake, explain_io};
@@ -55,12 +56,13 @@ async fn take(shared: &Rc<Shared>, accepted: io::Result<Stream>) {
 }
 
 async fn negotiate(shared: Rc<Shared>, stream: Stream, place: Place) {
+    let start = shared.early_start_of(&stream);
     let socket = match Socket::new(stream) {
         Ok(socket) => socket,
         Err(error) => return tracing::warn!("an NBD client is turned away: {error}"),
     };
     let chosen = tokio::select! {
-        chosen = tokio::time::timeout(NEGOTIATION_TIMEOUT, choose(&shared, &socket)) => chosen,
+        chosen = tokio::time::timeout(NEGOTIATION_TIMEOUT, choose(&shared, &socket, start)) => chosen,
         () = place.lost() => return,
     };
     match chosen {
@@ -73,6 +75,7 @@ async fn negotiate(shared: Rc<Shared>, stream: Stream, place: Place) {
                 return;
             };
             let volume = VolumeId(volume);
+            EarlyStart::hand_over(start, &stream);
             if !shared.data.send(ToData::Client {
                 stream,
                 tls,
@@ -93,7 +96,11 @@ async fn negotiate(shared: Rc<Shared>, stream: Stream, place: Place) {
 type Choice = (ExportIndex, Terms, Vec<u8>);
 
 /// What the client chose; `None` if it chose nothing.
-async fn choose(shared: &Shared, socket: &Socket) -> io::Result<Option<Choice>> {
+async fn choose(
+    shared: &Shared,
+    socket: &Socket,
+    start: Option<EarlyStart>,
+) -> io::Result<Option<Choice>> {
     // Nobody but this host reaches a Unix socket.
     let of_host = socket.reached_at().is_none();
     let identity = shared.identity().filter(|_| !of_host);
@@ -107,7 +114,7 @@ async fn choose(shared: &Shared, socket: &Socket) -> io::Result<Option<Choice>> 
     loop {
         let event = {
             let mut exports = shared.exports.borrow_mut();
-            exports.set_serving(shared.serving(of_host));
+            exports.set_serving(shared.serving(start));
             if shared.stopping.get() {
                 exports.stop();
             }
@@ -171,9 +178,21 @@ impl Shared {
         (snapshot.at.0 != 0).then_some(snapshot.volumes)
     }
 
-    /// Whether exports may be opened, or what a client is told. Those of this host may be served before it is Primary.
-    fn serving(&self, of_host: bool) -> Result<(), String> {
+    /// The early start of the failover command that a connection belongs to, if there is one.
+    fn early_start_of(&self, stream: &Stream) -> Option<EarlyStart> {
+        let config = self.config();
+        config.failover.as_ref().filter(|failover| failover.early)?;
+        EarlyStart::of(stream, &config.nodes[self.me].run_dir)
+    }
+
+    /// Whether a client may open exports, or the reason why not.
+    fn serving(&self, start: Option<EarlyStart>) -> Result<(), String> {
         let view = self.data.snapshot().view;
+        if start.is_some_and(|start| !start.is_current(&view)) {
+            let text = "this early start of the failover command was given up, and its writes \
+                        were discarded; exit, and replctl auto-failover starts the command again";
+            return Err(text.into());
+        }
         if view.serving && self.turns_away.get() {
             return Err(format!(
                 "{} reaches no majority of the nodes of {}, and serves nobody until it does",
@@ -181,8 +200,7 @@ impl Shared {
                 self.config().resource
             ));
         }
-        let early = of_host && view.serves_early();
-        if (view.serving || early) && !self.stopping.get() {
+        if may_serve(&view, start) && !self.stopping.get() {
             return Ok(());
         }
         let config = self.config();

@@ -450,9 +450,9 @@ fn is_refused(mut client: impl Read + Write, why: &str) {
     }
 }
 
-/// Whoever reads before the promotion may see what no failover keeps, so it must not leave the host.
+/// Early writes may be discarded, so only the failover command may make them (P1).
 #[test]
-fn only_clients_of_the_host_are_served_early() {
+fn ordinary_clients_are_refused_during_an_early_phase() {
     let dir = TempDir::new().unwrap();
     let config = config(&dir, 2);
     let daemon = Daemon::start(&config, 0);
@@ -466,13 +466,9 @@ fn only_clients_of_the_host_are_served_early() {
     let tcp = TcpStream::connect(config.nodes[0].nbd_listen.unwrap()).unwrap();
     tcp.set_read_timeout(Some(WAIT)).unwrap();
     is_refused(tcp, "b is Primary of pbx");
-    let mut unix = UnixStream::connect(config.nodes[0].nbd_socket()).unwrap();
-    unix.write_all(GO).unwrap();
-    let message = daemon.next();
-    let ToData::Client { stream, .. } = &message else {
-        panic!("{message:?}")
-    };
-    assert!(stream.is_of_host());
+    let unix = UnixStream::connect(config.nodes[0].nbd_socket()).unwrap();
+    unix.set_read_timeout(Some(WAIT)).unwrap();
+    is_refused(unix, "b is Primary of pbx");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use nbd_server::admin::EarlyStatus;
+use nbd_server::admin::{EarlyStatus, Status};
 
 use super::{Keeper, Moment, say};
 
@@ -11,6 +11,12 @@ use super::{Keeper, Moment, say};
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 /// After that it is not started early for so long: a Primary that stutters would have it started again and again.
 const REST: Duration = Duration::from_secs(10);
+
+/// The node's early phase, if it is safe to use. `repld` 0.1 lets a start that was given up connect
+/// again, so beside that version the service starts after the promotion.
+pub(super) fn phase(status: &Status) -> Option<EarlyStatus> {
+    status.early.filter(|_| !status.version.starts_with("0.1."))
+}
 
 /// What is known of a service that was started early.
 pub(super) struct Early {
@@ -53,7 +59,7 @@ impl Keeper<'_> {
             return;
         }
         say("the Primary is silent: the service is started, and may not speak to the outside yet");
-        match self.service.start(true) {
+        match self.service.start_early(status.since_ms) {
             Ok(()) => self.early.since_ms = Some(status.since_ms),
             Err(why) => {
                 say(&why);
@@ -80,7 +86,8 @@ impl Keeper<'_> {
             Some(EarlyStatus {
                 committed: true, ..
             }) => {
-                if now >= since.after(self.failover.start_delay) {
+                // The lease may have ended during the delay, and another node may serve by now.
+                if now >= since.after(self.failover.start_delay) && self.holds(Moment::now()) {
                     say("this node is Primary: the service may speak to the outside");
                     self.service.tell();
                     self.early.since_ms = None;

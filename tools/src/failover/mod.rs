@@ -20,11 +20,14 @@
 //!
 //! [`news`] asks `repld` without ever holding anything else up, [`judge`] says what a status means, [`service`] starts and stops.
 
+mod command;
+mod descendants;
 mod early;
 mod judge;
 mod news;
 mod process;
 mod service;
+mod supervisor;
 mod term;
 
 use std::path::Path;
@@ -42,6 +45,7 @@ use early::Early;
 use judge::{Standing, judge};
 use news::{Asked, News};
 use service::Service;
+pub(crate) use supervisor::run_if_asked as run_supervisor_if_asked;
 use term::Term;
 
 /// How often everything is looked at, without news.
@@ -190,7 +194,7 @@ impl<'a> Keeper<'a> {
         let now = Moment::now();
         let answer = self.news.newest(now);
         let asked_at = answer.as_ref().map(|answer| answer.at);
-        let early = answer.as_ref().and_then(|answer| answer.status.early);
+        let early = answer.as_ref().and_then(|a| early::phase(&a.status));
         if let Some(answer) = &answer {
             self.heed_length(&answer.status);
         }
@@ -314,7 +318,7 @@ impl<'a> Keeper<'a> {
             return;
         }
         say("this node is Primary: the service is started");
-        if let Err(why) = self.service.start(false) {
+        if let Err(why) = self.service.start() {
             say(&why);
             self.give_up("the service can not be started", now);
         }

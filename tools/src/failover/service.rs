@@ -1,20 +1,21 @@
-//! The service: a program of which the process group is this process's to end, or a unit of systemd.
+//! The service: a command under a supervisor, or a unit of systemd.
 
 use std::ffi::OsStr;
-use std::io::{Read, Write};
-use std::os::unix::process::CommandExt;
+use std::io::Read;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use nbd_server::config;
-use nix::sys::signal::Signal;
 
 use super::Moment;
-use crate::group::{has_ended, signal};
+use super::command::Supervised;
 
 /// How often systemd is asked about a unit.
 const ASK: Duration = Duration::from_secs(1);
+
+/// The exit code of `systemctl stop` for a unit that does not exist.
+const NOT_LOADED: i32 = 5;
 
 /// What is started and stopped.
 pub(super) struct Service {
@@ -27,6 +28,18 @@ pub(super) struct Service {
     kill_at: Option<Moment>,
     /// A unit was, since it was told to stop.
     killed: bool,
+    /// Why the unit may never have been started.
+    doubt: Option<Doubt>,
+}
+
+/// `systemctl` exits with 1 both when a job fails and when it can not reach systemd, as during
+/// `daemon-reexec`. The next answer to `is-active` tells the two apart.
+#[derive(Clone, Copy)]
+enum Doubt {
+    /// `systemctl start` failed.
+    StartFailed(ExitStatus),
+    /// systemd was not reachable at the start of the unit or of this process.
+    Unreachable,
 }
 
 enum State {
@@ -38,7 +51,7 @@ enum State {
 
 enum Running {
     /// The program.
-    Program(Child),
+    Program(Supervised),
     /// What systemd was told or asked last, while `systemctl` waits for its answer, and when it is asked again.
     Unit(Option<(Word, Child)>, Moment),
 }
@@ -84,11 +97,13 @@ impl Service {
         environment: &[(&'static str, String)],
     ) -> Self {
         // A unit outlives whoever started it.
-        let state = match what {
-            config::Service::Unit(unit) if runs(systemctl, unit) => {
-                State::Runs(Running::Unit(None, Moment::now()))
-            }
-            _ => State::Stopped,
+        let active = match what {
+            config::Service::Unit(unit) => ask_now(systemctl, unit),
+            config::Service::Command(_) => Some(false),
+        };
+        let state = match active {
+            Some(false) => State::Stopped,
+            _ => State::Runs(Running::Unit(None, Moment::now())),
         };
         Self {
             systemctl,
@@ -97,6 +112,7 @@ impl Service {
             state,
             kill_at: None,
             killed: false,
+            doubt: active.is_none().then_some(Doubt::Unreachable),
         }
     }
 
@@ -109,40 +125,36 @@ impl Service {
         matches!(self.state, State::Stopped)
     }
 
-    /// Starts it; `early` if it is told later that it may speak to the outside.
-    pub(super) fn start(&mut self, early: bool) -> Result<(), String> {
+    /// Starts the service on a Primary.
+    pub(super) fn start(&mut self) -> Result<(), String> {
+        self.launch(None)
+    }
+
+    /// Starts the command as the only client of the early phase that began at `since_ms`.
+    pub(super) fn start_early(&mut self, since_ms: u64) -> Result<(), String> {
+        self.launch(Some(since_ms))
+    }
+
+    fn launch(&mut self, early_since_ms: Option<u64>) -> Result<(), String> {
         let running = match &self.what {
             config::Service::Command(program) => {
-                let (stdin, word) = if early {
-                    (Stdio::piped(), Some(("REPLICATOR_EARLY", "yes")))
-                } else {
-                    (Stdio::null(), None)
-                };
-                let child = Command::new(program)
-                    .envs(self.environment.iter().map(|(k, v)| (k, v)))
-                    .envs(word)
-                    .stdin(stdin)
-                    .process_group(0)
-                    .spawn();
-                Running::Program(child.map_err(|error| cannot_run(program, &error))?)
+                let command = Supervised::start(program, &self.environment, early_since_ms);
+                Running::Program(command.map_err(|error| cannot_run(program, &error))?)
             }
             config::Service::Unit(unit) => {
                 let told = say(self.systemctl, Word::Start, &[unit])?;
                 Running::Unit(Some(told), Moment::now().after(ASK))
             }
         };
-        self.kill_at = None;
+        (self.kill_at, self.doubt) = (None, None);
         self.state = State::Runs(running);
         Ok(())
     }
 
     /// Tells what was started early that this node is Primary.
     pub(super) fn tell(&mut self) {
-        if let State::Runs(Running::Program(child)) = &mut self.state
-            && let Some(mut stdin) = child.stdin.take()
-        {
-            // One that does not listen any more has ended, and that is seen by itself.
-            let _ = stdin.write_all(b"primary\n");
+        if let State::Runs(Running::Program(command)) = &self.state {
+            command.tell_primary();
         }
     }
 
@@ -153,9 +165,9 @@ impl Service {
             State::Runs(running) | State::Stops(running) => running,
         };
         let running = match (running, &self.what) {
-            (Running::Program(child), _) => {
-                signal(&child, Signal::SIGTERM);
-                Running::Program(child)
+            (Running::Program(command), _) => {
+                command.stop();
+                Running::Program(command)
             }
             (Running::Unit(former, _), config::Service::Unit(unit)) => {
                 // It waits for the unit to start, and need not any more.
@@ -186,13 +198,13 @@ impl Service {
         }
         match &mut self.state {
             State::Stopped => None,
-            State::Runs(Running::Program(child)) => {
-                let how = ended(child)?;
+            State::Runs(Running::Program(command)) => {
+                let how = command.ended()?.to_owned();
                 self.state = State::Stopped;
                 Some(format!("the service ended by itself: {how}"))
             }
-            State::Stops(Running::Program(child)) => {
-                if ended(child).is_some() {
+            State::Stops(Running::Program(command)) => {
+                if command.ended().is_some() {
                     self.state = State::Stopped;
                 }
                 None
@@ -204,10 +216,27 @@ impl Service {
                 match answer(word) {
                     Answer::Waits => None,
                     Answer::Ended(Word::Start, status, _) if !status.success() => {
-                        Some(format!("the unit can not be started: systemctl: {status}"))
+                        self.doubt = Some(Doubt::StartFailed(status));
+                        *word = say(self.systemctl, Word::Ask, &[unit]).ok();
+                        None
                     }
-                    Answer::Ended(Word::Ask, status, _) if !is_active(status) => {
-                        Some(format!("{unit} is not active any more"))
+                    Answer::Ended(Word::Ask, status, _) => {
+                        match (is_active(status), self.doubt.take()) {
+                            (Some(true), _) | (None, None) => None,
+                            (None, Some(_)) => {
+                                self.doubt = Some(Doubt::Unreachable);
+                                None
+                            }
+                            // The unit has not failed. The keeper starts it if it is wanted.
+                            (Some(false), Some(Doubt::Unreachable)) => {
+                                self.state = State::Stopped;
+                                None
+                            }
+                            (Some(false), Some(Doubt::StartFailed(start))) => {
+                                Some(format!("the unit can not be started: systemctl: {start}"))
+                            }
+                            (Some(false), None) => Some(format!("{unit} is not active any more")),
+                        }
                     }
                     _ => {
                         if now >= *ask_at {
@@ -227,6 +256,16 @@ impl Service {
                     Answer::Waits => {}
                     Answer::Ended(Word::Stop, status, _) if status.success() => {
                         *word = say(self.systemctl, Word::Parts, &[unit]).ok();
+                    }
+                    Answer::Ended(Word::Stop, status, _) if status.code() == Some(NOT_LOADED) => {
+                        self.state = State::Stopped;
+                    }
+                    // A target has no processes to kill, or systemd was not reachable.
+                    Answer::Ended(Word::Kill, status, _) if !status.success() => {
+                        *word = say(self.systemctl, Word::Ask, &[unit]).ok();
+                    }
+                    Answer::Ended(Word::Ask, status, _) if is_active(status).is_none() => {
+                        self.killed = false;
                     }
                     Answer::Ended(Word::Parts, status, parts) if status.success() => {
                         let parts: Vec<_> = parts.split_whitespace().collect();
@@ -253,7 +292,7 @@ impl Service {
 
     fn kill(&mut self) {
         match (&mut self.state, &self.what) {
-            (State::Stops(Running::Program(child)), _) => signal(child, Signal::SIGKILL),
+            (State::Stops(Running::Program(command)), _) => command.kill(),
             (State::Stops(Running::Unit(word, ask_at)), config::Service::Unit(unit)) => {
                 // Of a target there is nothing to kill: its units stop as fast as they do.
                 if std::mem::replace(&mut self.killed, true) {
@@ -270,28 +309,8 @@ impl Service {
     }
 }
 
-impl Drop for Service {
-    fn drop(&mut self) {
-        if let State::Runs(Running::Program(child)) | State::Stops(Running::Program(child)) =
-            &self.state
-        {
-            signal(child, Signal::SIGKILL);
-        }
-    }
-}
-
 fn cannot_run(program: &Path, error: &std::io::Error) -> String {
     format!("{} can not be run: {error}", program.display())
-}
-
-/// How a program has ended, if it has. What it leaves running is killed before its number can become another's.
-fn ended(child: &mut Child) -> Option<String> {
-    if !has_ended(child) {
-        return None;
-    }
-    signal(child, Signal::SIGKILL);
-    let status = child.wait();
-    Some(status.map_or_else(|error| error.to_string(), |status| status.to_string()))
 }
 
 /// Tells systemd something about units, or asks it.
@@ -353,13 +372,18 @@ fn answer(word: &mut Option<(Word, Child)>) -> Answer {
     }
 }
 
-/// What `systemctl is-active` says. One that was killed says nothing, and that is no reason to stop the unit.
-fn is_active(status: ExitStatus) -> bool {
-    status.success() || status.code().is_none()
+/// The answer of `systemctl is-active`; `None` if it was killed or could not ask systemd.
+fn is_active(status: ExitStatus) -> Option<bool> {
+    match status.code()? {
+        0 => Some(true),
+        // The unit is not running, or does not exist.
+        3 | 4 => Some(false),
+        _ => None,
+    }
 }
 
-/// Whether a unit is active, before anything else depends on an answer.
-fn runs(systemctl: &str, unit: &str) -> bool {
-    let asked = say(systemctl, Word::Ask, &[unit]);
-    asked.map_or(true, |(_, mut child)| child.wait().map_or(true, is_active))
+/// Asks whether a unit is active, and waits for the answer.
+fn ask_now(systemctl: &str, unit: &str) -> Option<bool> {
+    let (_, mut child) = say(systemctl, Word::Ask, &[unit]).ok()?;
+    is_active(child.wait().ok()?)
 }

@@ -192,6 +192,54 @@ fn a_lease_of_another_length_leaves_the_service_alone() {
     }
 }
 
+#[test]
+fn an_early_start_is_told_primary_only_while_the_lease_runs() {
+    let dir = tempfile::TempDir::new().expect("a directory");
+    let program = dir.path().join("program");
+    let script = "#!/bin/sh\nread -r word; touch \"$REPLICATOR_RUN_DIR/$word\"; exec sleep 60\n";
+    std::fs::write(&program, script).expect("written");
+    std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).expect("a program");
+    let mut config = config();
+    config.nodes[1].run_dir = dir.path().to_owned();
+    config.failover = Some(Failover {
+        service: nbd_server::config::Service::Command(program),
+        start_delay: Duration::ZERO,
+        stop_timeout: Duration::from_secs(1),
+        early: true,
+    });
+    let mut status = lost();
+    status.lease_left_ms = Some(500);
+    status.early = Some(nbd_server::admin::EarlyStatus {
+        since_ms: 7,
+        committed: false,
+    });
+    let mut released = status.clone();
+    released.version = "0.1.0".into();
+    assert_eq!(early::phase(&released), None);
+    let shared = Arc::new(Mutex::new(status.clone()));
+    say(&config, &shared);
+    let failover = config.failover.as_ref().expect("it is there");
+    let mut keeper = Keeper::new(&config, &config.nodes[1], failover).expect("it starts");
+    until("the service is started early", || {
+        keeper.is_done(false);
+        keeper.early.is_quiet()
+    });
+    status.role = Role::Primary;
+    status.lease_left_ms = Some(0);
+    status.early.as_mut().expect("it was set").committed = true;
+    *shared.lock().expect("nobody panicked") = status;
+    until("the promotion is seen", || {
+        keeper.is_done(false);
+        keeper.primary_since.is_some()
+    });
+    assert!(keeper.early.is_quiet(), "it was told after the lease");
+    shared.lock().expect("nobody panicked").lease_left_ms = Some(60_000);
+    until("it is told once the lease is renewed", || {
+        keeper.is_done(false);
+        dir.path().join("primary").exists()
+    });
+}
+
 mod service {
     use super::*;
     use crate::failover::service::Service;
@@ -213,7 +261,7 @@ mod service {
             &dir,
             "trap '' TERM; (trap '' TERM; exec 9> \"$PLACE/held\"; flock 9; echo > \"$PLACE/up\"; sleep 600) & wait; sleep 600",
         );
-        service.start(false).expect("it starts");
+        service.start().expect("it starts");
         until("it is up", || dir.path().join("up").exists());
         assert!(service.is_wanted() && service.look(Moment::now()).is_none());
         service.stop(Moment::now().after(Duration::from_millis(300)));
@@ -234,7 +282,7 @@ mod service {
     fn what_ends_by_itself_is_told_once() {
         let dir = tempfile::TempDir::new().expect("a directory");
         let mut service = program(&dir, "exit 3");
-        service.start(false).expect("it starts");
+        service.start().expect("it starts");
         let mut said = None;
         until("it has ended", || {
             said = service.look(Moment::now());
@@ -243,7 +291,7 @@ mod service {
         assert!(said.expect("it is said").contains("exit status: 3"));
         assert!(service.is_stopped() && service.look(Moment::now()).is_none());
         let nothing = config::Service::Command(dir.path().join("nothing"));
-        let refused = Service::new(&nothing, &[]).start(false);
+        let refused = Service::new(&nothing, &[]).start();
         assert!(
             refused
                 .expect_err("it is not there")
@@ -254,9 +302,10 @@ mod service {
     /// A unit as systemd would have it: what is started, and stopped, is a file.
     fn unit(dir: &tempfile::TempDir) -> impl Fn() -> Service + use<> {
         let path = dir.path().join("systemctl");
-        let script = "#!/bin/sh\ncd PLACE\necho \"$*\" >> said\ncase $1 in\nstart) [ ! -e broken ] && touch \"active-$2\" ;;\n\
+        let script = "#!/bin/sh\ncd PLACE\necho \"$*\" >> said\n[ ! -e reexec ] || { echo \"$1\" >> missed; exit 1; }\n\
+            case $1 in\nstart) [ ! -e broken ] && touch \"active-$2\" ;;\n\
             stop) shift; [ -e broken ] || for u; do while [ -e \"slow-$u\" ]; do sleep 0.02; done; rm -f \"active-$u\"; done ;;\n\
-            show) [ ! -e parts ] || cat parts ;;\nis-active) while [ -e hangs ]; do sleep 0.02; done; [ -e \"active-$3\" ] ;;\nesac\n";
+            show) [ ! -e parts ] || cat parts ;;\nis-active) while [ -e hangs ]; do sleep 0.02; done; [ -e \"active-$3\" ] || exit 3 ;;\nesac\n";
         let script = script.replace("PLACE", &dir.path().display().to_string());
         std::fs::write(&path, script).expect("written");
         let mode = std::fs::Permissions::from_mode(0o755);
@@ -272,7 +321,7 @@ mod service {
         let put = |name: &str, text: &str| std::fs::write(file(name), text).expect("written");
         put("parts", "srv-pbx.mount pbx.service\n\nextra.service\n");
         let mut service = unit(&dir)();
-        service.start(false).expect("it starts");
+        service.start().expect("it starts");
         until("it is active", || file("active-pbx.target").exists());
         for part in ["srv-pbx.mount", "pbx.service", "extra.service"] {
             put(&format!("active-{part}"), "");
@@ -296,13 +345,81 @@ mod service {
     }
 
     #[test]
+    fn a_systemd_that_is_not_reachable_is_asked_again_and_is_no_failure_of_the_unit() {
+        let dir = tempfile::TempDir::new().expect("a directory");
+        let file = |name: &str| dir.path().join(name);
+        let count = |name: &str, verb: &str| {
+            let text = std::fs::read_to_string(file(name)).unwrap_or_default();
+            text.lines().filter(|line| line.starts_with(verb)).count()
+        };
+        let run_until = |service: &mut Service, what: &str, is: &dyn Fn(&Service) -> bool| {
+            until(what, || {
+                assert_eq!(service.look(Moment::now()), None, "{what}");
+                is(service)
+            });
+        };
+        // Lets two calls fail, so that the first failure has been handled.
+        let miss = |service: &mut Service, verb: &str| {
+            let before = count("missed", verb);
+            run_until(service, verb, &|_| count("missed", verb) >= before + 2);
+            std::fs::remove_file(file("reexec")).expect("removed");
+        };
+        let reexec = || std::fs::write(file("reexec"), "").expect("written");
+
+        reexec();
+        let mut service = unit(&dir)();
+        assert!(!service.is_stopped(), "the unit may be running");
+        std::fs::remove_file(file("reexec")).expect("removed");
+        run_until(&mut service, "it is found stopped", &Service::is_stopped);
+
+        reexec();
+        service.start().expect("systemctl is there");
+        miss(&mut service, "is-active");
+        run_until(&mut service, "the start was lost", &Service::is_stopped);
+
+        service.start().expect("it starts");
+        until("it is active", || file("active-pbx.target").exists());
+        reexec();
+        miss(&mut service, "is-active");
+        assert!(service.is_wanted());
+
+        reexec();
+        service.stop(Moment::now());
+        miss(&mut service, "kill");
+        run_until(&mut service, "it is stopped", &Service::is_stopped);
+        assert!(!file("active-pbx.target").exists());
+    }
+
+    #[test]
+    fn daemons_in_sessions_of_their_own_end_with_the_command() {
+        let daemon = "setsid -f sh -c 'echo $$ > \"$PLACE/new\"; mv \"$PLACE/new\" \"$PLACE/pid\"; exec sleep 60'\n\
+            until [ -e \"$PLACE/pid\" ]; do sleep 0.01; done";
+        for (rest, is_stopped) in [("exit 0", false), ("trap '' TERM; sleep 60", true)] {
+            let dir = tempfile::TempDir::new().expect("a directory");
+            let mut service = program(&dir, &format!("{daemon}\n{rest}"));
+            service.start().expect("it starts");
+            until("the daemon runs", || dir.path().join("pid").exists());
+            if is_stopped {
+                service.stop(Moment::now().after(Duration::from_millis(100)));
+            }
+            until("the service is stopped", || {
+                service.look(Moment::now());
+                service.is_stopped()
+            });
+            let pid = std::fs::read_to_string(dir.path().join("pid")).expect("a number");
+            let process = Path::new("/proc").join(pid.trim());
+            until("the daemon is gone", || !process.exists());
+        }
+    }
+
+    #[test]
     fn a_unit_is_started_watched_and_stopped() {
         let dir = tempfile::TempDir::new().expect("a directory");
         let make = unit(&dir);
         let active = dir.path().join("active-pbx.target");
         let mut service = make();
         assert!(service.is_stopped());
-        service.start(false).expect("it starts");
+        service.start().expect("it starts");
         until("it is active", || active.exists());
         until("nothing is wrong", || service.look(Moment::now()).is_none());
         // Whoever comes later finds it as it is.
@@ -315,7 +432,7 @@ mod service {
         assert!(!active.exists());
 
         // It goes by itself, or does not start.
-        service.start(false).expect("it starts");
+        service.start().expect("it starts");
         until("it is active", || active.exists());
         std::fs::remove_file(&active).expect("removed");
         let mut said = None;
@@ -332,7 +449,7 @@ mod service {
         // systemd hangs when it is asked: nobody waits for that, least of all a stop.
         let said = || std::fs::read_to_string(dir.path().join("said")).unwrap_or_default();
         let asked = |verb: &str| said().lines().filter(|l| l.starts_with(verb)).count();
-        service.start(false).expect("it starts");
+        service.start().expect("it starts");
         until("it is active", || active.exists());
         std::fs::write(dir.path().join("hangs"), "").expect("written");
         let before = asked("is-active");
@@ -352,7 +469,7 @@ mod service {
         std::fs::remove_file(dir.path().join("hangs")).expect("removed");
 
         std::fs::write(dir.path().join("broken"), "").expect("written");
-        service.start(false).expect("systemctl is there");
+        service.start().expect("systemctl is there");
         let mut said = None;
         until("that is said", || {
             said = service.look(Moment::now());

@@ -1,6 +1,7 @@
 //! What the control thread sends: connections that are past their handshake, and commands.
 
 use super::*;
+use crate::early_start::{EarlyStart, may_serve};
 use replicator::wire::numbers::Numbers;
 
 impl<C: Core> Server<C> {
@@ -16,7 +17,7 @@ impl<C: Core> Server<C> {
                     leftover,
                 }) => {
                     let view = self.engine.core.view();
-                    let serving = view.serving || stream.is_of_host() && view.serves_early();
+                    let serving = may_serve(&view, EarlyStart::take_over(&stream));
                     let link = Link::new(stream, tls, &leftover, &self.pool);
                     self.add_client(link, (volume, terms), serving);
                 }

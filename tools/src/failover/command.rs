@@ -1,0 +1,129 @@
+//! One start of the failover command, controlled through its [`supervisor`].
+
+use std::ffi::OsStr;
+use std::io::{self, BufRead, BufReader, Write};
+use std::net::Shutdown;
+use std::os::fd::OwnedFd;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::Command;
+use std::sync::{Arc, OnceLock};
+
+use nix::sys::prctl;
+
+use super::{descendants, supervisor};
+
+/// A command that was started. Dropping this value kills all its processes.
+pub(super) struct Supervised {
+    socket: UnixStream,
+    /// The exit status, once all processes have been killed.
+    end: Arc<OnceLock<String>>,
+}
+
+impl Supervised {
+    /// Starts `program`; with `early_since_ms` as the client of that early phase.
+    pub(super) fn start(
+        program: &Path,
+        environment: &[(&'static str, String)],
+        early_since_ms: Option<u64>,
+    ) -> io::Result<Self> {
+        // If the supervisor is killed, its descendants become children of this process.
+        prctl::set_child_subreaper(true)?;
+        // Children that exist already, as after `repld & exec replctl`, are not the service's.
+        let spared = descendants::list(&[]);
+        let (socket, theirs) = UnixStream::pair()?;
+        let mut report = BufReader::new(socket.try_clone()?).lines();
+        // This path still works after an upgrade has replaced the program file.
+        let mut child = Command::new("/proc/self/exe")
+            .arg0(OsStr::from_bytes(supervisor::NAME.to_bytes()))
+            .args(ARGUMENTS)
+            .envs(environment.iter().map(|(name, value)| (name, value)))
+            .env(supervisor::PROGRAM, program)
+            .envs(early_since_ms.map(|ms| (supervisor::EARLY_SINCE_MS, ms.to_string())))
+            .stdin(OwnedFd::from(theirs))
+            .process_group(0)
+            .spawn()?;
+        if let Some(Ok(line)) = report.next()
+            && line != supervisor::STARTED
+        {
+            child.wait()?;
+            return Err(io::Error::other(line));
+        }
+        let started = Self {
+            socket,
+            end: Arc::default(),
+        };
+        let (end, keeper) = (Arc::clone(&started.end), std::thread::current());
+        let wait = move || {
+            let status = report.next().and_then(Result::ok).unwrap_or_else(|| {
+                let _ = child.wait();
+                descendants::kill(&spared);
+                "its supervisor was killed".to_owned()
+            });
+            end.get_or_init(|| status);
+            keeper.unpark();
+            let _ = child.wait();
+        };
+        let thread = std::thread::Builder::new().name("command".into());
+        thread.spawn(wait)?;
+        Ok(started)
+    }
+
+    /// Writes `primary` to a command that was started early.
+    pub(super) fn tell_primary(&self) {
+        self.order(supervisor::PRIMARY);
+    }
+
+    /// Sends SIGTERM to the command's process group.
+    pub(super) fn stop(&self) {
+        self.order(supervisor::STOP);
+    }
+
+    /// Kills the command and every process that it started.
+    pub(super) fn kill(&self) {
+        // This only fails if the supervisor has exited.
+        let _ = self.socket.shutdown(Shutdown::Write);
+    }
+
+    /// How the command ended, once none of its processes can run any more.
+    pub(super) fn ended(&self) -> Option<&str> {
+        self.end.get().map(String::as_str)
+    }
+
+    fn order(&self, order: u8) {
+        // This only fails if the supervisor has exited or is killing the command.
+        let _ = (&self.socket).write_all(&[order]);
+    }
+}
+
+impl Drop for Supervised {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
+
+/// The supervisor's arguments. In unit tests this program is the test harness, which needs the name
+/// of the test that runs the supervisor.
+const ARGUMENTS: &[&str] = if cfg!(test) {
+    &[
+        "--quiet",
+        "only_a_process_that_is_asked_to_becomes_a_supervisor",
+    ]
+} else {
+    &[]
+};
+
+/// Also the entry point of the supervisors that other unit tests start.
+#[cfg(test)]
+#[test]
+fn only_a_process_that_is_asked_to_becomes_a_supervisor() {
+    match supervisor::run_if_asked() {
+        Some(code) => std::process::exit(code.into()),
+        None => assert_eq!(
+            prctl::get_name().map(|name| *name == *supervisor::NAME),
+            Ok(false)
+        ),
+    }
+}
