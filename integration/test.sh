@@ -5,15 +5,17 @@
 # What computes runs beside what waits for leases, disks and guests. All of it runs on one build, of the profile "ci".
 #
 #   integration/test.sh              everything but eleven, hosts, units and upgrade
-#   integration/test.sh PART...      only these: format lint scripts build compile core tests
+#   integration/test.sh PART...      only these: format lint scripts links build compile core tests
 #                                    demo copy tools qemu reconnect fio flips filesystems compare postgres resync released full devices alone attach metrics web init tls sip
 #                                    agents cluster pbx pbx-serve pbx-pacemaker soak kernel oldest package eleven hosts units upgrade
+#                                    recovery backup operate
 #   integration/test.sh eleven hosts units upgrade
 #                                    what install.md says of the package, install.md and operate.md of three hosts, failover.md of failover, resets
 #                                    and watchdogs, and install.md of upgrades, under systemd in a guest: by hand, since they take minutes
 #   NO_INSTALL=1                     install nothing
 #   SWEEP=N                          of what is swept in turn the Nth sixth, or "all"; else the commit chooses. A run without parts has
 #                                    the released version with 1, 3 and 5, the guests with other kernels with 2, 4 and 6
+#   REFRESH=1                        recovery, backup and operate write the real screens to the guides
 #   AT_ONCE=N                        so many scripts with real clusters at the same time, beside the tests
 #
 # As root it installs the Debian packages that are missing, without starting or enabling a service, while the parts run
@@ -179,6 +181,7 @@ run() {
         packages) install_packages "${missing[@]}" ;;
         format) cargo fmt --all --check ;;
         scripts) check_scripts ;;
+        links) integration/links.py ;;
         # With the features that the tests want: else all of it would be built once more.
         build) cargo build --locked --profile ci --bins -p nbd-server -p tools -p integration -p benches --features nbd-server/record ;;
         lint) cargo clippy --locked --profile ci --workspace --all-targets --features simulator/planted,benches/pieces -- -D warnings ;;
@@ -198,9 +201,9 @@ run() {
 # One after the other, with all cores, and giving way to all others; first the programs, then the tests that use them, since much waits for
 # them. All of it is built in one directory, and so what they have in common only once.
 computing=(build compile core lint)
-quick=(format scripts)
+quick=(format scripts links)
 # So many at a time, the longest first: most of the time they wait for leases, disks, packages and guests.
-real=(cluster agents released flips kernel oldest resync soak filesystems postgres compare full devices tools demo fio copy alone qemu reconnect attach metrics web init tls sip pbx-serve package)
+real=(cluster agents released flips kernel oldest resync soak filesystems postgres compare full devices tools demo recovery operate backup fio copy alone qemu reconnect attach metrics web init tls sip pbx-serve package)
 at_once=${AT_ONCE:-3}
 # Beside them, with clusters of their own.
 suites=(tests)

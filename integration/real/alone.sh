@@ -1,5 +1,5 @@
 #!/bin/bash
-# The playbook of docs/guides/pacemaker.md for the day when two of three are gone: the one that is left is promoted by force and has everything that was
+# The procedure of docs/guides/recovery.md for the day when two of three are gone: the one that is left is promoted by force and has everything that was
 # there, and later takes one host with new disks and one that gives its old data up.
 . "$(dirname "$0")/lib.sh"
 need nbdcopy cmp

@@ -15,9 +15,9 @@ done
 
 # The one that is lost later.
 page pbx-b eleven-2
-run pbx-b "dd if=/dev/urandom of=/srv/recording bs=1M count=16 conv=fsync status=none"
-sum=$(run pbx-b "sha256sum < /srv/recording")
-say "mounted on pbx-b: $(run pbx-b "df -h --output=size /srv | tail -n 1") for files"
+run pbx-b "dd if=/dev/urandom of=/srv/pbx/recording bs=1M count=16 conv=fsync status=none"
+sum=$(run pbx-b "sha256sum < /srv/pbx/recording")
+say "mounted on pbx-b: $(run pbx-b "df -h --output=size /srv/pbx | tail -n 1") for files"
 # A changed file is taken up while they serve.
 for n in pbx-a pbx-b pbx-c; do
     run $n "printf '\n[scrub]\nevery = \"1d\"\n' >> /etc/replicator/pbx.toml && systemctl reload repld@pbx"
@@ -26,9 +26,9 @@ done
 kill -KILL "${holder[pbx-b]}"
 run pbx-c "replctl promote"
 # All of them have one kernel, which still has the first device of the host that is gone.
-run pbx-c "modprobe nbd && replctl attach data /dev/nbd1 && mount -o _netdev /dev/nbd1 /srv"
-[ "$(run pbx-c "sha256sum < /srv/recording")" = "$sum" ] || fail "pbx-c has other contents"
+run pbx-c "modprobe nbd && replctl attach data /dev/nbd1 && mount -o _netdev,X-mount.mkdir /dev/nbd1 /srv/pbx"
+[ "$(run pbx-c "sha256sum < /srv/pbx/recording")" = "$sum" ] || fail "pbx-c has other contents"
 say "pbx-b is gone; pbx-c has what was written"
-run pbx-c "umount /srv && e2fsck -fn /dev/nbd1 && replctl detach /dev/nbd1"
+run pbx-c "umount /srv/pbx && e2fsck -fn /dev/nbd1 && replctl detach /dev/nbd1"
 touch $share/passed
 off

@@ -64,12 +64,11 @@ share_hosts() {
     cp "$1" "$share/guest"
     cp "$here/guest-systemd.sh" "$share/"
 
-    # The code blocks of these sections, numbered.
-    awk -v to="$share/block-" '
-        /^## / { on = /^## (Three hosts|Move the service|Go on when the others|Bringing an existing image in)/ }
-        on && /^```/ { if (open) { open = 0; close(file) } else { open = 1; n += 1; file = to n } next }
-        on && open { print > file }
-    ' "$root"/docs/guides/{install,operate,clients}.md
+    blocks setup "Three hosts, step by step" install
+    blocks move "Move the service by hand" operate
+    blocks import "Copy an existing disk in" clients
+    # The guests refer to the four setup blocks by number alone.
+    for n in 1 2 3 4; do mv "$share/block-setup-$n" "$share/block-$n" || die "install.md has no setup block $n"; done
 
     # The config is the page's, with sizes that fit here.
     cat > "$share/resize" << 'END'

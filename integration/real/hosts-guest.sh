@@ -31,13 +31,12 @@ say "promoted, attached, made ext4 and mounted on pbx-a"
 run pbx-a "dd if=/dev/urandom of=/srv/pbx/first bs=1M count=24 conv=fsync status=none"
 before=$(sums pbx-a)
 
-run pbx-b "mkdir -p /srv/pbx"
-page pbx-a 5 1
-page pbx-b 5 2
-page pbx-b 5 3
+page pbx-a move-1 1
+page pbx-b move-1 2
+page pbx-b move-1 3
 [ "$(sums pbx-b)" = "$before" ] || fail "pbx-b has other contents"
 say "moved to pbx-b: same checksum"
-page pbx-b 5 1
+page pbx-b move-1 1
 
 run pbx-a "replctl promote"
 mark=$(date +%s.%N)
@@ -51,8 +50,8 @@ run pbx-a "systemctl start repld@pbx"
 run pbx-a "systemctl restart repld@pbx"
 say "stopped as Primary: $stopped; started and restarted"
 
-page pbx-a 5 2
-page pbx-a 5 3
+page pbx-a move-1 2
+page pbx-a move-1 3
 run pbx-a "dd if=/dev/urandom of=/srv/pbx/second bs=300K count=40 status=none && sync -f /srv/pbx"
 before=$(sums pbx-a)
 run pbx-a "kill -KILL $(systemctl show -P MainPID repld@pbx)"
@@ -61,8 +60,8 @@ on pbx-a "timeout 20 dd if=/dev/zero of=/srv/pbx/lost bs=1M count=1 conv=fsync s
 # On hosts with a kernel of their own this can come later.
 run pbx-a "umount -l /srv/pbx"
 run pbx-a "replctl detach --force /dev/nbd0"
-page pbx-b 5 2
-page pbx-b 5 3
+page pbx-b move-1 2
+page pbx-b move-1 3
 [ "$(sums pbx-b)" = "$before" ] || fail "pbx-b has other contents after the failover"
 run pbx-b "umount /srv/pbx && e2fsck -fn /dev/nbd0"
 say "killed under the mount on pbx-a, promoted on pbx-b: same checksums, ext4 is clean"
@@ -83,19 +82,19 @@ image() {
 image 1024
 run pbx-b "qemu-img convert -O qcow2 $loop /tmp/old.qcow2 && losetup -d $loop"
 run pbx-b "qemu-img convert -n -O raw /tmp/old.qcow2 'nbd+unix:///data?socket=/run/replicator/pbx/nbd.sock'"
-run pbx-b "$(block 5 3 | sed 's/attach/attach --block-size 512/')"
+run pbx-b "$(block move-1 3 | sed 's/attach/attach --block-size 512/')"
 [ "$(sums pbx-b)" = "$before" ] || fail "the file system of the first image has other contents"
 run pbx-b "umount /srv/pbx && replctl detach /dev/nbd0"
 say "a qcow2 image with blocks of 1 KiB was copied in with qemu-img, and attached with sectors of 512 bytes"
 image 4096
 run pbx-b "ln -s $loop /dev/vg0/old-pbx"
-page pbx-b 7
+page pbx-b import-1
 run pbx-b "losetup -d $loop && replctl demote"
 say "an image was copied in with nbdcopy, and compares equal"
 
 # The whole machine is shut down with the disk mounted and not all written.
-page pbx-a 5 2
-page pbx-a 5 3
+page pbx-a move-1 2
+page pbx-a move-1 3
 [ "$(sums pbx-a)" = "$before" ] || fail "the file system of the image has other contents"
 run pbx-a "dd if=/dev/urandom of=/srv/pbx/last bs=1M count=12 status=none"
 sums pbx-a > $share/sums

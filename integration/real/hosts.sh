@@ -1,5 +1,5 @@
 #!/bin/bash
-# "Three hosts" of docs/guides/install.md, moving the service of docs/guides/operate.md, and "Bringing an existing image in" of docs/guides/clients.md, command by command as they are
+# "Three hosts" of docs/guides/install.md, moving the service of docs/guides/operate.md, and "Copy an existing disk in" of docs/guides/clients.md, command by command as they are
 # printed there, and the systemd unit under systemd as PID 1, in a User-mode Linux guest in which each
 # host is a mount and a host name namespace with a disk of its own.
 . "$(dirname "$0")/lib.sh"

@@ -136,11 +136,12 @@ does 0 detach /dev/nbd0
 detached nbd0 || fail "/dev/nbd0 is still attached"
 say "what is written down of a device ends with it"
 
-# docs/guides/clients.md, as it is printed there.
+# docs/guides/backup.md, as it is printed there.
 restore() {
     local line
     while read -r line; do
         line=${line//\/run\/replicator\/pbx/\/run\/pbx-a}
+        line=${line//\/mnt\/backup\/data.img/$disk/backup.img}
         eval "${line//\/srv\/pbx/\/mnt\/fs}" || fail "$line: exit $?"
     done < $share/restore
 }
@@ -151,10 +152,9 @@ must umount /mnt/fs
 must nbdcopy 'nbd+unix:///data?socket=/run/pbx-a/nbd.sock' $disk/backup.img
 must mount /dev/nbd0 /mnt/fs
 echo new > /mnt/fs/text
-cd $disk || fail "cd"
 restore
 [ "$(cat /mnt/fs/text)" = old ] || fail "the file is not that of the backup"
-say "a backup is restored as docs/guides/clients.md says"
+say "a backup is restored as docs/guides/backup.md says"
 
 # One that is restored under the device is warned of.
 must umount /mnt/fs

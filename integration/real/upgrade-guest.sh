@@ -42,14 +42,14 @@ up_to_date() { is $primary "[p['disk_state'] == 'UpToDate' and p['connection'] =
 for n in pbx-c pbx-b pbx-a; do
     before=$(pid_of $n)
     run $n "apt install ./replicator_*.deb"
-    page $n packages-3
+    page $n packages-1
     goes_on
     [ "$(pid_of $n)" = "$before" ] || fail "the package has restarted repld on $n"
     if [ $n = $primary ]; then
         # Its clients are none that could be stopped first.
         run $primary "replctl demote --force"
         primary=pbx-b
-        page $primary 5 2
+        page $primary move-1 2
         goes_on
     fi
     run $n "systemctl try-restart repld@pbx replicator-failover@pbx"

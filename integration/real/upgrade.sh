@@ -1,6 +1,6 @@
 #!/bin/bash
 # Three hosts whose nodes run the released version, installed from its source, get the package one after the other, as docs/guides/install.md says under
-# "Upgrades" and "From the source to the package". Each host has systemd as its first process, in a User-mode Linux guest. Clients write all the
+# "Upgrades", and docs/reference/packages.md. Each host has systemd as its first process, in a User-mode Linux guest. Clients write all the
 # time, and have to find everything that they were told is durable.
 . "$(dirname "$0")/lib.sh"
 . "$(dirname "$0")/guest.sh"
@@ -16,7 +16,7 @@ build_released
 
 share_hosts "$here/upgrade-guest.sh"
 share_package
-blocks packages "Packages" install
+blocks packages "From source to the package" ../reference/packages
 cp "$released/ci/"{repld,replctl,repl-fence} "$share/source/target/release/"
 rm -r "$share/source/tools"
 git -C "$root" archive "$commit" tools/systemd tools/reset-when-fenced | tar x -C "$share/source" || die "no units of $commit"

@@ -1,0 +1,34 @@
+#!/bin/bash
+# Runs the commands of docs/guides/backup.md, and checks the restored data. REFRESH=1 writes the
+# real screens to the page.
+# shellcheck source=console.sh
+. "$(dirname "$0")/console.sh"
+need fsfreeze e2fsck
+
+head -c 1M /dev/urandom > "$T/greeting.wav"
+has_greeting() { on "$1" "cmp $T/greeting.wav /srv/pbx/greeting.wav"; }
+install_cluster "${names[@]}"
+
+# The file is not synced: the backup procedure has to flush it.
+on pbx-a "mkdir /mnt/backup && cp $T/greeting.wav /srv/pbx/"
+at_end "$T/bin/on pbx-a 'replctl resume-io; timeout 10 fsfreeze --unfreeze /srv/pbx'"
+follow backup "Back up a volume"
+on pbx-a "e2fsck -fn /mnt/backup/data.img"
+
+on pbx-a "rm /srv/pbx/greeting.wav && echo later > /srv/pbx/later"
+follow backup "Restore one file"
+has_greeting pbx-a
+on pbx-a "grep -x later /srv/pbx/later"
+
+on pbx-a "echo damaged > /srv/pbx/greeting.wav"
+follow backup "Restore a whole volume"
+has_greeting pbx-a
+on pbx-a "test ! -e /srv/pbx/later"
+
+power_off pbx-a
+serve pbx-b
+on pbx-b "mount $T/pbx-b/disk0 /srv/pbx && test ! -e /srv/pbx/later"
+has_greeting pbx-b
+say "the restored volume survives a failover"
+
+all_followed backup

@@ -1,0 +1,140 @@
+# shellcheck shell=bash
+# Three hosts on which the guides' commands run as printed: see console.py. Source this file in
+# place of lib.sh.
+#
+# Each host is a mount and host name namespace with the paths of docs/guides/install.md. All hosts
+# share one private loopback interface, and a script stands in for systemd.
+if [ -z "${CONSOLE_NAMESPACE:-}" ] && unshare --mount --net true 2> /dev/null; then
+    CONSOLE_NAMESPACE=1 exec unshare --mount --net -- "$0" "$@"
+fi
+# shellcheck source=lib.sh
+. "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+need_root
+need ip nsenter nbdfuse nbdcopy fusermount3 losetup mkfs.ext4 /usr/bin/python3
+[ -n "${CONSOLE_NAMESPACE:-}" ] || skip "no namespaces here"
+[ -e /dev/fuse ] || skip "no /dev/fuse"
+scratch
+guides=$(realpath "$here/../../docs/guides")
+declare -A address=([pbx-a]=10.0.0.1 [pbx-b]=10.0.0.2 [pbx-c]=10.0.0.3)
+
+mkdir "$T/bin"
+cat > "$T/bin/on" << END
+#!/bin/bash
+exec nsenter -t "\$(cat "$T/\$1/pid")" -m -u env -u RUST_LOG PATH="$T/bin:$(realpath "$bin"):$PATH" \\
+    LOG="$T/\$1.log" bash -o pipefail -c "\$2"
+END
+cat > "$T/bin/systemctl" << 'END'
+#!/bin/bash
+unit=${!#}
+case $unit in
+    repld@pbx) program=(repld) ;;
+    replicator-failover@pbx) program=(replctl auto-failover) ;;
+    *) exit 5 ;;
+esac
+runs() { [ -e "/run/$unit.pid" ] && grep -qs '^State:.[^Z]' "/proc/$(cat "/run/$unit.pid")/status"; }
+stop() {
+    ! runs || kill "-$1" "$(cat "/run/$unit.pid")"
+    while runs; do sleep 0.05; done
+    rm -f "/run/$unit.pid"
+}
+start() {
+    ! runs || return 0
+    setsid "${program[@]}" >> "$LOG" 2>&1 < /dev/null &
+    echo $! > "/run/$unit.pid"
+    until replctl status --json > /dev/null 2>&1; do runs && sleep 0.05 || exit 1; done
+}
+case ${*:1:$#-1} in
+    start | "enable --now") start ;;
+    stop) stop TERM ;;
+    restart) stop TERM && start ;;
+    "kill -s KILL") stop KILL ;;
+    *) exit 2 ;;
+esac
+END
+printf '#!/bin/sh\n[ "$*" = nbd ]\n' > "$T/bin/modprobe"
+chmod 755 "$T"/bin/*
+
+# on HOST COMMAND: runs a shell command on that host, and fails the test if the command fails
+on() { "$T/bin/on" "$@" > "$T/on.out" 2>&1 || die "$1# $2: $(cat "$T/on.out")"; }
+
+# follow PAGE HEADING [N]: runs the console blocks under a heading, or only the Nth one
+follow() {
+    /usr/bin/python3 "$here/console.py" "$T" "$guides/$1.md" "${@:2}" || die "$1.md, \"$2\""
+    say "$1.md: ${*:2}"
+}
+
+# all_followed PAGE: fails the test if a console block of the page has not been run
+all_followed() { /usr/bin/python3 "$here/console.py" "$T" "$guides/$1.md" || die "$1.md"; }
+
+# printed PAGE HEADING LANGUAGE: prints the blocks of that language under a heading
+printed() {
+    awk -v title="$2" -v fence='```'"$3" '
+        /^```/ { open = !open; wanted = open && on && $0 == fence; next }
+        !open && sub(/^#+ /, "") { on = $0 == title }
+        wanted { print; found = 1 }
+        END { exit !found }' "$guides/$1.md" || die "$1.md has no $3 block under \"$2\""
+}
+
+# power_off HOST: kills the host's daemons, and removes its mounts and its address
+power_off() {
+    "$T/bin/on" "$1" "
+        systemctl kill -s KILL repld@pbx; systemctl kill -s KILL replicator-failover@pbx
+        umount -l /mnt/old /srv/*
+        for disk in $T/$1/disk?; do replctl detach --force --timeout 2 \$disk; done" > /dev/null 2>&1
+    ip address del "${address[$1]}/32" dev lo 2> /dev/null
+}
+
+# power_on HOST: gives the host its address back. The caller starts repld.
+power_on() { ip address replace "${address[$1]}/32" dev lo || die "no address for $1"; }
+
+# holds HOST OPTIONS EXPRESSION: evaluates a Python expression on s, the JSON of `replctl status OPTIONS`
+holds() {
+    "$T/bin/on" "$1" "replctl status $2 --json" 2> /dev/null |
+        /usr/bin/python3 -c 'import json, sys; s = json.load(sys.stdin); sys.exit(not eval(sys.argv[1]))' "$3" 2> /dev/null
+}
+until_healthy() { wait_for 30 "the cluster is healthy" holds "$1" --all 's["verdict"]["health"] == "ok"'; }
+
+# serve HOST: promotes the host, and attaches the volume as the guides' /dev/nbd0
+serve() { on "$1" "replctl promote && replctl attach data $T/$1/disk0"; }
+
+# configure SED-SCRIPT: gives all hosts the config of install.md, edited, with sizes that fit here
+configure() {
+    local n
+    for n in "${names[@]}"; do
+        printed install "Three hosts, step by step" toml |
+            sed -e 's/"32GiB"/"256MiB"/; s/"1GiB"/"16MiB"/' -e "$1" > "$T/$n/etc/replicator/pbx.toml"
+        # All hosts share one disk, which other tests use too.
+        printf '\n[policy]\nmemory = "64MiB"\ndisk_timeout_ms = 30000\n' >> "$T/$n/etc/replicator/pbx.toml"
+    done
+}
+
+# install_cluster HOST...: creates a new resource on these hosts, with ext4 mounted on the first
+install_cluster() {
+    local n
+    for n in "$@"; do
+        power_on "$n"
+        on "$n" "rm -rf /var/lib/replicator/pbx && replctl create && systemctl start repld@pbx"
+    done
+    serve "$1"
+    on "$1" "mkfs.ext4 -q $T/$1/disk0 && mount $T/$1/disk0 /srv/pbx"
+    until_healthy "$1"
+}
+
+ip link set lo up && ip route add unreachable 10.0.0.0/24 || die "no loopback interface"
+for n in "${names[@]}"; do
+    mkdir -p "$T/$n/srv/pbx"
+    unshare --mount --uts --propagation private sleep infinity &
+    node_pid[$n]=$!
+    disown
+    echo $! > "$T/$n/pid"
+    wait_for 5 "the namespace of $n" grep -q sleep "/proc/$!/comm"
+    for dir in /etc/replicator /var/lib/replicator /run /srv /mnt; do
+        mkdir -p "$T/$n$dir" $dir
+        on "$n" "mount --bind $T/$n$dir $dir"
+    done
+    on "$n" "hostname $n"
+    at_end "power_off $n"
+done
+configure ""
+on pbx-a "replctl certs new"
+for n in pbx-b pbx-c; do cp -p "$T"/{pbx-a,$n}/etc/replicator/pbx.secret; done

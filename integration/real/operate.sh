@@ -1,0 +1,64 @@
+#!/bin/bash
+# Runs the console blocks of from-drbd.md, status.md, clients.md and operate.md in docs/guides, and
+# the README's. REFRESH=1 writes the real screens to the pages.
+# shellcheck source=console.sh
+. "$(dirname "$0")/console.sh"
+need e2fsck resize2fs
+
+# edit_configs SED-SCRIPT: changes the config on all hosts
+edit_configs() { sed -i "$1" "$T"/pbx-?/etc/replicator/pbx.toml; }
+has_file() { on "$1" "grep -x old /srv/pbx/file"; }
+
+# pbx-a and pbx-b each have a disk with a file system, as under DRBD.
+mkdir "$T/files"
+echo old > "$T/files/file"
+for n in "${names[@]}"; do power_on "$n"; done
+for n in pbx-a pbx-b; do
+    on $n "mkdir /var/lib/replicator/pbx && mkfs.ext4 -q -b 4096 -d $T/files /var/lib/replicator/pbx/data.img 256M"
+done
+follow from-drbd "Adopt a disk" 1
+has_file pbx-a
+follow from-drbd "Adopt a disk" 2
+on pbx-c "replctl create && systemctl start repld@pbx"
+on pbx-a "echo pbx-c | replctl replace pbx-c"
+until_healthy pbx-a
+
+follow status "Which node serves?"
+follow ../../README "Quick start"
+power_off pbx-c
+follow status "One node in detail"
+power_on pbx-c
+on pbx-c "systemctl start repld@pbx"
+until_healthy pbx-a
+
+follow clients "Detach"
+follow clients "Attach and mount a volume"
+
+edit_configs '$a[scrub]\nevery = "1d"'
+follow operate "Change the config while it runs"
+for n in pbx-b pbx-c; do on $n "replctl adjust"; done
+
+volume=$(printed operate "Add a volume" toml) || exit
+for n in "${names[@]}"; do echo "${volume/GiB/MiB}" >> "$T/$n/etc/replicator/pbx.toml"; done
+follow operate "Add a volume"
+on pbx-a "mountpoint /srv/recordings"
+follow operate "Remove a volume"
+on pbx-a "test -e /var/lib/replicator/pbx/recordings.img.removed"
+edit_configs '/^\[\[volume\]\]/ { N; /recordings/ { N; d } }'
+
+follow operate "Grow a volume"
+edit_configs 's/"256MiB"/"512MiB"/'
+follow clients "After a resize"
+on pbx-a "test \$(df --output=size -m /srv/pbx | tail -n 1) -gt 400"
+
+follow operate "Take a host out of service"
+until_healthy pbx-a
+
+on pbx-a "umount /srv/pbx && replctl detach $T/pbx-a/disk0"
+printf '#!/bin/sh\nexec sleep infinity\n' > "$T/bin/service"
+chmod 755 "$T/bin/service"
+edit_configs "\$a[failover]\ncommand = \"$T/bin/service\""
+for n in "${names[@]}"; do on "$n" "replctl adjust && systemctl start replicator-failover@pbx"; done
+follow operate "Move the service"
+
+for page in from-drbd status clients operate ../../README; do all_followed $page; done
