@@ -48,7 +48,7 @@ packages=(
     corosync:corosync pacemakerd:pacemaker crm_mon:pacemaker-cli-utils crm:crmsh ocf-tester:resource-agents xmllint:libxml2-utils
     dh:debhelper mmdebstrap:mmdebstrap arping:iputils-arping fuser:psmisc shellcheck:shellcheck /usr/share/cluster/relaxng/metadata.rng:fence-agents pcs:pcs
     /usr/lib/python3/dist-packages/psycopg2:python3-psycopg2
-    chromium:chromium chromedriver:chromium-driver /usr/lib/python3/dist-packages/selenium:python3-selenium curl:curl
+    chromium:chromium chromedriver:chromium-driver /usr/lib/python3/dist-packages/selenium:python3-selenium curl:curl nginx:nginx-light
     kamailio:kamailio /usr/share/doc/kamailio-postgres-modules:kamailio-postgres-modules rtpengine:rtpengine-daemon redis-server:redis-server sipp:sip-tester
     baresip:baresip-core dnsmasq:dnsmasq-base
 )

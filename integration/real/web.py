@@ -24,7 +24,8 @@ FLAGS = [
     "--disable-extensions",
     "--disable-component-update",
     "--disable-background-networking",
-    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+    "--ignore-certificate-errors",
+    "--host-resolver-rules=MAP pbx.example.com 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
 ]
 
 
@@ -73,6 +74,23 @@ class Browser:
             return True
 
         wait(f"{selector} can be clicked", clicked)
+
+    def login(self, name: str, password: str) -> None:
+        """Fills in the form and submits it with the Enter key."""
+        self.see("form", "Password")
+        self.type("[name=name]", name)
+        self.type("[name=password]", password + "\n")
+
+    def tab(self, url: str) -> None:
+        self.driver.switch_to.new_window("tab")
+        self.open(url)
+
+    def back(self) -> None:
+        self.driver.back()
+
+    def holds(self, expression: str) -> None:
+        """Waits until a JavaScript expression is true."""
+        wait(expression, lambda: self.driver.execute_script(f"return Boolean({expression})"))
 
     def mark(self) -> None:
         """What the page would forget if it were loaded again."""

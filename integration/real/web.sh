@@ -1,18 +1,19 @@
 #!/bin/bash
 # The page of three nodes in a real browser: it says who serves, and says so anew through a failover without being loaded again; a login, a
-# service that is stopped from another host, what users named, and the loss of the host that served the page.
+# service that is stopped from another host, what users named, and the loss of the host that served the page. Then the page behind nginx,
+# with many tabs and the back button.
 #
 #   integration/real/web.sh
 #   SHOTS=DIR integration/real/web.sh      keeps pictures of it there
 . "$(dirname "$0")/lib.sh"
-need /usr/bin/python3 chromium chromedriver curl nbdcopy
+need /usr/bin/python3 chromium chromedriver curl nbdcopy nginx openssl
 /usr/bin/python3 -c 'import selenium' 2> /dev/null || skip "no selenium for Python"
 scratch
 shots=${SHOTS:-$T}
 mkdir -p "$shots"
 
 password=$(echo "a secret" | "$bin/replctl" web --hash-password anna) || die "no hash"
-port=$(free_ports 3)
+port=$(free_ports 5)
 touch "$T"/asterisk-pbx-{a,b}
 printf 'Phone\tName\tAddress\n100\tFront desk\t10.0.0.100\n101\t<img src=x onerror=alert(1)> "R&D"\t10.0.0.101\n102\t\xe2\x80\xaeksed\t10.0.0.102\n' > "$T/phones"
 MORE_CONFIG="[web]
@@ -64,10 +65,11 @@ browser type "[name=password]" wrong
 browser click button
 browser see .refused "name or password is wrong"
 shot login 390 844
-browser type "[name=name]" anna
-browser type "[name=password]" "a secret"
-browser click button
+browser login "Anna " "a secret"
 browser see "#verdict h1" "pbx-a serves"
+for line in "failed from 127.0.0.1: wrong password for anna" "accepted from 127.0.0.1: user anna"; do
+    grep -q "login $line" "$T/pbx-c-web.log" || die "not logged: login $line"
+done
 say "who has logged in sees that pbx-a serves"
 
 # --- A failover is seen without a reload, on a host that had no part in it.
@@ -79,6 +81,8 @@ browser see "#history" "pbx-a"
 shot well 1280 800
 shot well-phone 390 844
 browser mark
+browser click "[id='service-pbx-b-asterisk'] summary"
+browser holds "window.menu = document.activeElement"
 kill9 pbx-a
 browser see "#node-pbx-a .mark" "no answer"
 shot lost 1280 800 dark
@@ -92,7 +96,8 @@ say "pbx-a was killed and pbx-b promoted, and the page says so"
 
 # --- A service is stopped on one host from the page of another one, and that is in the history there.
 
-browser click "[id='service-pbx-b-asterisk'] summary"
+# The menu was opened before the failover, and is still open and focused.
+browser holds "menu === document.activeElement && menu.parentNode.open"
 browser click "[id='service-pbx-b-asterisk'] button[value=stop]"
 browser see "#said" "stop asterisk on pbx-b: done"
 [ ! -e "$T/asterisk-pbx-b" ] || die "asterisk was not stopped on pbx-b"
@@ -126,5 +131,42 @@ wait "${web_pid[pbx-c]}" 2> /dev/null
 browser see "#stale" "No connection to pbx-c"
 shot stale 390 844
 serve_page pbx-c
-browser see "[name=password]" "" # its sessions ended with it
+browser see .refused "Your session has ended"
 say "the page says when it is old"
+
+# --- Behind nginx: with the guide's config, and with nothing but proxy_pass.
+
+openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=pbx.example.com -keyout "$T/pbx-key.pem" -out "$T/pbx.pem" 2> /dev/null ||
+    die "no certificate for nginx"
+{
+    echo "daemon off; master_process off; pid $T/nginx.pid; events {} http { access_log off;"
+    for kind in client_body proxy fastcgi uwsgi scgi; do echo "${kind}_temp_path $T/nginx-$kind;"; done
+    awk '/^```/ { on = /nginx/; next } on' "$here/../../docs/guides/web.md" |
+        sed "s|listen 443|listen 127.0.0.1:$((port + 3))|; s|/etc/ssl|$T|; s|:9784|:$((port + 2))|"
+    echo "server { listen 127.0.0.1:$((port + 4)); location / { proxy_pass $(page pbx-c); } } }"
+} > "$T/nginx.conf"
+nginx -e stderr -c "$T/nginx.conf" 2>> "$T/nginx.log" < /dev/null &
+at_end "kill $!"
+wait_for 10 nginx curl -sfo /dev/null "http://127.0.0.1:$((port + 4))/"
+
+guide=https://pbx.example.com:$((port + 3))/cluster/
+browser open "$guide"
+browser login anna "a secret"
+browser see "#verdict h1" "pbx-b serves"
+browser click ".account button"
+browser see form Password
+browser back
+browser holds "document.querySelector('[name=password]') && !document.querySelector('#nodes')"
+say "the guide's nginx config works, and the back button shows nothing after a logout"
+
+bare=http://pbx.example.com:$((port + 4))/
+browser open "$bare"
+browser login anna "a secret"
+browser see "#verdict h1" "pbx-b serves"
+# A browser has six connections to a host for all its tabs.
+for _ in 1 2 3 4 5; do browser tab "$bare"; done
+browser click "[id='service-pbx-b-asterisk'] summary"
+browser click "[id='service-pbx-b-asterisk'] button[value=start]"
+browser see "#said" "start asterisk on pbx-b: done"
+browser see "[id='service-pbx-b-asterisk']" "takes calls"
+say "a command works through a bare proxy_pass with six tabs open"

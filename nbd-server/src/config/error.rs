@@ -373,8 +373,8 @@ pub enum Refusal {
     },
     /// An address that only one host has.
     #[error(
-        "listen = {found:?} under [web] is one host's address, and this file is the same on every host; write \"0.0.0.0:9784\" for all \
-         addresses that a host has, or \"127.0.0.1:9784\" for itself alone"
+        "listen = {found:?} under [web] is the address of one host, but this file is the same on every host. Use \"0.0.0.0:9784\" for all \
+         addresses, or \"127.0.0.1:9784\" for local access only"
     )]
     WebListen {
         /// The value.
@@ -382,14 +382,14 @@ pub enum Refusal {
     },
     /// Something else than the hash of a password.
     #[error(
-        "{name} under [web.passwords] is no hash of a password; replctl web --hash-password {name} makes the line"
+        "{name} under [web.passwords] is not a password hash. Replace the line with the output of: replctl web --hash-password {name}"
     )]
     NoHash {
         /// Whose it is.
         name: String,
     },
     /// Too many of something under `[web]`.
-    #[error("there are {count} {what}; write 1 to {most}")]
+    #[error("[web] has {count} {what}, but 1 to {most} are allowed")]
     WebCount {
         /// What is counted.
         what: &'static str,
@@ -399,7 +399,9 @@ pub enum Refusal {
         most: usize,
     },
     /// A unit that is to be started by commands.
-    #[error("unit: systemd starts and stops it; write unit alone, or name, status, start and stop")]
+    #[error(
+        "a service with unit cannot have status, start or stop, because systemd controls it. Remove unit, or remove the commands"
+    )]
     UnitAndCommands,
     /// Certificates are given.
     #[deprecated(note = "certificates are read")]

@@ -169,7 +169,7 @@ fn passwords(web: &Table<'_>) -> Result<Vec<(String, String)>> {
     let Some(table) = web.section("passwords", example)? else {
         return web.missing(
             "passwords",
-            "[web.passwords] with a line that replctl web --hash-password NAME makes",
+            "[web.passwords] with a line from replctl web --hash-password NAME",
         );
     };
     let mut passwords = Vec::new();

@@ -1,12 +1,19 @@
 //! What is known of every node, and whether anybody looks at it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use nbd_server::admin::Status;
 use nbd_server::config::{Config, Node};
 use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
 
 use super::facts::Facts;
+
+/// How long the nodes are polled after the last request of a browser.
+const VIEW_LASTS: Duration = Duration::from_secs(15);
+/// How long the first request waits for the nodes' answers.
+const FIRST_ANSWERS: Duration = Duration::from_millis(1500);
 
 /// What is known of a node; of what was not asked yet, nothing.
 #[derive(Debug, Clone, Default)]
@@ -23,26 +30,25 @@ pub(super) struct Board {
     /// The node of this host.
     pub(super) me: usize,
     infos: watch::Sender<Vec<NodeInfo>>,
-    viewers: watch::Sender<usize>,
+    viewed: watch::Sender<Viewed>,
 }
 
-/// Somebody who looks. Nobody is asked for anything while there is none.
-pub(super) struct Viewer(Arc<Board>);
-
-impl Drop for Viewer {
-    fn drop(&mut self) {
-        self.0.viewers.send_modify(|viewers| *viewers -= 1);
-    }
+/// A period in which browsers show the page. Nodes are polled only during such a period.
+#[derive(Clone, Copy)]
+struct Viewed {
+    since: Instant,
+    until: Instant,
 }
 
 impl Board {
     pub(super) fn new(config: Config, me: usize) -> Self {
         let infos = vec![NodeInfo::default(); config.nodes.len()];
+        let (since, until) = (Instant::now(), Instant::now());
         Self {
             config,
             me,
             infos: watch::Sender::new(infos),
-            viewers: watch::Sender::new(0),
+            viewed: watch::Sender::new(Viewed { since, until }),
         }
     }
 
@@ -50,25 +56,32 @@ impl Board {
         &self.config.nodes[self.me]
     }
 
-    /// Somebody looks, until this is dropped.
-    pub(super) fn look(self: &Arc<Self>) -> Viewer {
-        self.viewers.send_modify(|viewers| *viewers += 1);
-        Viewer(Arc::clone(self))
+    /// Returns the current state of all nodes, and keeps them polled for a while.
+    pub(super) async fn view(&self) -> Vec<NodeInfo> {
+        let (now, mut viewed) = (Instant::now(), *self.viewed.borrow());
+        if viewed.until <= now {
+            // The last answers may be days old.
+            self.infos
+                .send_modify(|infos| infos.fill(NodeInfo::default()));
+            viewed.since = now;
+        }
+        viewed.until = now + VIEW_LASTS;
+        self.viewed.send_replace(viewed);
+        let is_known = |info: &NodeInfo| info.disk.is_some() && info.host.is_some();
+        let mut infos = self.infos.subscribe();
+        let known = infos.wait_for(|infos| infos.iter().all(is_known));
+        // Slower answers come with a later update.
+        let _ = timeout_at(viewed.since + FIRST_ANSWERS, known).await;
+        self.infos.borrow().clone()
     }
 
-    /// Waits until somebody looks.
+    /// Waits until a browser shows the page.
     pub(super) async fn is_wanted(&self) {
-        // The sender is this board's own.
-        let _ = self
-            .viewers
-            .subscribe()
-            .wait_for(|viewers| *viewers > 0)
+        let mut viewed = self.viewed.subscribe();
+        // The board owns the sender, so the wait cannot fail.
+        let _ = viewed
+            .wait_for(|viewed| Instant::now() < viewed.until)
             .await;
-    }
-
-    /// Everything, and what comes.
-    pub(super) fn watch(&self) -> watch::Receiver<Vec<NodeInfo>> {
-        self.infos.subscribe()
     }
 
     /// Takes note of something about a node.

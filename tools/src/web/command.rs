@@ -10,8 +10,8 @@ use nix::sys::signal::Signal;
 
 use crate::group::{has_ended, signal};
 
-/// The most bytes that a command may say.
-const OUTPUT_BYTES_MAX: u64 = 256 << 10;
+/// The most output that is kept, enough for about 100,000 phones.
+pub(super) const OUTPUT_BYTES_MAX: u64 = 16 << 20;
 /// How often it is looked whether it has ended.
 const LOOK: Duration = Duration::from_millis(5);
 
@@ -21,6 +21,8 @@ pub(super) struct Said {
     pub(super) code: i32,
     pub(super) stdout: String,
     pub(super) stderr: String,
+    /// `stdout` holds all the output, so it can be counted.
+    pub(super) is_complete: bool,
 }
 
 impl Said {
@@ -64,7 +66,7 @@ pub(super) fn run(mut command: Command, timeout: Duration) -> Result<Said, Strin
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
     let spawned = command.process_group(0).spawn();
-    let mut child = spawned.map_err(|error| format!("{program} can not be run: {error}"))?;
+    let mut child = spawned.map_err(|error| format!("cannot run {program}: {error}"))?;
     let (stdout, stderr) = (read(child.stdout.take()), read(child.stderr.take()));
     let deadline = Instant::now() + timeout;
     while !has_ended(&child) && Instant::now() < deadline {
@@ -75,34 +77,37 @@ pub(super) fn run(mut command: Command, timeout: Duration) -> Result<Said, Strin
     signal(&child, Signal::SIGKILL);
     let status = child.wait().map_err(|error| error.to_string())?;
     if !in_time {
-        return Err(format!("no end within {} s", timeout.as_secs()));
+        return Err(format!("timed out after {} s", timeout.as_secs()));
     }
     // Whoever left the group may still hold the pipes.
-    let text = |pipe: Receiver<Vec<u8>>| {
-        let bytes = pipe
+    let text = |pipe: Receiver<(Vec<u8>, bool)>| {
+        let (bytes, is_complete) = pipe
             .recv_timeout(Duration::from_secs(1))
             .unwrap_or_default();
-        String::from_utf8_lossy(&bytes).into_owned()
+        (String::from_utf8_lossy(&bytes).into_owned(), is_complete)
     };
-    match status.code() {
-        Some(code) => Ok(Said {
-            code,
-            stdout: text(stdout),
-            stderr: text(stderr),
-        }),
-        None => Err(status.to_string()),
-    }
+    let code = status.code().ok_or_else(|| status.to_string())?;
+    let ((stdout, is_complete), (stderr, _)) = (text(stdout), text(stderr));
+    Ok(Said {
+        code,
+        stdout,
+        stderr,
+        is_complete,
+    })
 }
 
-fn read(pipe: Option<impl Read + Send + 'static>) -> Receiver<Vec<u8>> {
+/// Reads a pipe to its end. Sends the start of the output, and whether that is all of it.
+fn read(pipe: Option<impl Read + Send + 'static>) -> Receiver<(Vec<u8>, bool)> {
     let (sender, receiver) = channel();
     std::thread::spawn(move || {
         let mut bytes = Vec::new();
-        if let Some(pipe) = pipe {
-            // What was read before an error is what there is.
-            let _ = pipe.take(OUTPUT_BYTES_MAX).read_to_end(&mut bytes);
-        }
-        let _ = sender.send(bytes);
+        let is_complete = pipe.is_some_and(|mut pipe| {
+            let kept = pipe.by_ref().take(OUTPUT_BYTES_MAX).read_to_end(&mut bytes);
+            // Closing the pipe early would kill the command and change its exit code.
+            let dropped = std::io::copy(&mut pipe, &mut std::io::sink());
+            kept.is_ok() && matches!(dropped, Ok(0))
+        });
+        let _ = sender.send((bytes, is_complete));
     });
     receiver
 }
@@ -121,7 +126,7 @@ mod tests {
         );
         let began = Instant::now();
         let late = run(shell("sleep 600"), Duration::from_millis(50));
-        assert_eq!(late, Err("no end within 0 s".to_owned()));
+        assert_eq!(late, Err("timed out after 0 s".to_owned()));
         // What it leaves running neither lives on nor is waited for.
         let left = run(shell("sleep 600 & echo $!"), second).unwrap();
         let pid = left.stdout.trim();
@@ -134,10 +139,9 @@ mod tests {
             assert!(began.elapsed() < second);
             std::thread::sleep(LOOK);
         }
-        let much = run(shell("yes"), second);
-        assert!(
-            much.is_err() || much.is_ok_and(|said| said.stdout.len() as u64 <= OUTPUT_BYTES_MAX)
-        );
+        let much = run(shell("head -c 20000000 /dev/zero"), second).unwrap();
+        assert_eq!((much.code, much.is_complete), (0, false));
+        assert!(much.stdout.len() as u64 <= OUTPUT_BYTES_MAX);
         assert!(began.elapsed() < second);
     }
 }

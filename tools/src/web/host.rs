@@ -129,13 +129,13 @@ impl Host {
     pub(super) async fn act(&self, service: &str, action: Action, by: &str) -> Result<(), String> {
         let Some(found) = self.services.find(service).cloned() else {
             return Err(format!(
-                "{} has no service {service:?} in its config",
+                "the config on {} has no service {service:?}",
                 self.node.name
             ));
         };
         let Ok(_alone) = self.acting.try_lock() else {
             return Err(format!(
-                "{} is starting or stopping something else: try again when that is done",
+                "another start or stop is running on {}. Try again when it has finished",
                 self.node.name
             ));
         };
@@ -163,7 +163,7 @@ impl Host {
         };
         if let Err(error) = history::add(&self.node, &event) {
             eprintln!(
-                "replctl: {}: {error}: this is not in the history",
+                "replctl: cannot record the command in {}: {error}",
                 self.node.events_file().display()
             );
         }

@@ -39,6 +39,8 @@ const THEIRS: &str = "replicator-nonce";
 const OURS: &str = "replicator-own-nonce";
 const SEAL: &str = "replicator-seal";
 
+const UNEXPECTED: &str = "unexpected reply from its web server";
+
 /// What hosts ask each other.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -77,7 +79,7 @@ pub(super) async fn follow(board: Arc<Board>, host: Arc<Host>, trust: Arc<Trust>
             .await
             {
                 Ok(Answer::Facts(facts)) => Ok(facts),
-                Ok(Answer::Acted(_)) => Err("it answered something else".to_owned()),
+                Ok(Answer::Acted(_)) => Err(UNEXPECTED.to_owned()),
                 Err(why) => Err(why),
             }
         };
@@ -108,7 +110,7 @@ pub(super) async fn act(
     .await?
     {
         Answer::Acted(done) => done,
-        Answer::Facts(_) => Err("it answered something else".to_owned()),
+        Answer::Facts(_) => Err(UNEXPECTED.to_owned()),
     }
 }
 
@@ -116,13 +118,13 @@ pub(super) async fn act(
 async fn ask(trust: &Trust, me: &Node, node: &Node, question: &Question) -> Result<Answer, String> {
     let Some(address) = node.web_address() else {
         return Err(format!(
-            "its page listens for its own host alone: write listen = \"0.0.0.0:PORT\" under [web], or look at it on {}",
+            "its web server listens on loopback only. Set listen = \"0.0.0.0:PORT\" under [web], or open the page on {}",
             node.name
         ));
     };
     let absent = || {
         format!(
-            "its page does not answer at {address}; on {}: systemctl start replicator-web@{}",
+            "its web server at {address} does not answer. On {}, run: systemctl start replicator-web@{}",
             node.name, node.resource
         )
     };
@@ -174,7 +176,11 @@ async fn ask(trust: &Trust, me: &Node, node: &Node, question: &Question) -> Resu
         patience,
         send(&mut sender, request(ASK_PATH, &headers, body.clone())?),
     );
-    let (status, headers, body) = answer.await.map_err(|_| absent())??;
+    let answer = answer.await.unwrap_or_else(|_| Err(absent()));
+    let (status, headers, body) = answer.map_err(|why| match question {
+        Question::Facts => why,
+        Question::Act { .. } => format!("the command was sent, but its result is unknown: {why}"),
+    })?;
     let answered = Sealed {
         kind: "answer",
         from: &node.name,
@@ -184,12 +190,12 @@ async fn ask(trust: &Trust, me: &Node, node: &Node, question: &Question) -> Resu
     };
     if status != StatusCode::OK || !trust.is_answer(&answered, header(&headers, SEAL)) {
         return Err(format!(
-            "its page has another config file than this one: write the same file to every host, then systemctl restart replicator-web@{} on each",
+            "its web server rejected the request, probably because its [web.passwords] differ. Copy the same config file to every host, then run on each: systemctl restart replicator-web@{}",
             node.resource
         ));
     }
     serde_json::from_slice(&body)
-        .map_err(|error| format!("its page is of another version: {error}"))
+        .map_err(|error| format!("its web server runs an incompatible version: {error}"))
 }
 
 fn request(
@@ -203,14 +209,16 @@ fn request(
     }
     request
         .body(Full::from(body))
-        .map_err(|error| format!("its page answers what is no nonce: {error}"))
+        .map_err(|error| format!("{UNEXPECTED}: {error}"))
 }
 
 async fn send(
     sender: &mut SendRequest<Full<Bytes>>,
     request: Request<Full<Bytes>>,
 ) -> Result<(StatusCode, HeaderMap, Bytes), String> {
-    let broken = |error: &dyn std::fmt::Display| format!("its page hung up: {error}");
+    let broken = |error: &dyn std::fmt::Display| {
+        format!("the connection to its web server was lost: {error}")
+    };
     let response = sender
         .send_request(request)
         .await

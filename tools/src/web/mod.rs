@@ -11,27 +11,36 @@
 //!
 //! Nobody is asked for anything while nobody looks.
 
+mod app;
 mod board;
+mod client;
 mod command;
 mod disks;
 mod facts;
+mod forms;
 mod host;
 mod hosts;
 mod login;
+mod orders;
 mod password;
 mod routes;
 mod server;
 mod services;
+mod sessions;
 #[cfg(test)]
 mod tests;
+mod throttle;
 mod timeline;
 mod tls;
 mod trust;
 mod view;
 
+use std::io::ErrorKind;
+use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use nbd_server::config::{Config, Node, Web};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
@@ -43,7 +52,7 @@ pub(crate) use password::hash_password;
 pub(crate) fn run(config: &Config, node: &Node) -> Result<(), Failure> {
     let (Some(web), Some(address)) = (&config.web, node.web_listen) else {
         eprintln!(
-            "replctl: {} has no [web]: there is no page to serve",
+            "replctl: {} has no [web] section, so the web page is off",
             config.file.display()
         );
         return Ok(());
@@ -51,7 +60,7 @@ pub(crate) fn run(config: &Config, node: &Node) -> Result<(), Failure> {
     let file = std::fs::metadata(&config.file);
     if file.is_ok_and(|file| file.permissions().mode() & 0o004 != 0) {
         eprintln!(
-            "replctl: whoever reads the hashes in {0} can say to be one of the hosts: chmod 600 {0}",
+            "replctl: warning: every local user can read {0}, and its password hashes let them impersonate a node. Run: chmod 600 {0}",
             config.file.display()
         );
     }
@@ -60,24 +69,25 @@ pub(crate) fn run(config: &Config, node: &Node) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
-    let runtime = runtime.map_err(|error| failed("there is no runtime", &error))?;
+    let runtime = runtime.map_err(|error| failed("cannot start the web server", &error))?;
     runtime.block_on(async {
-        let listener = TcpListener::bind(address).await;
-        let listener =
-            listener.map_err(|error| failed(&format!("[web] listen {address}"), &error))?;
+        let listeners = listen(node, address).await?;
         let acceptor = tls::Acceptor::of(config, node).map_err(|error| failed("[web]", &error))?;
-        let app = start(config, node, web).map_err(|error| failed("no random numbers", &error))?;
+        let app = start(config, node, web)
+            .map_err(|error| failed("cannot generate random numbers", &error))?;
         let mut ends = [SignalKind::terminate(), SignalKind::interrupt()].map(signal);
         let [Ok(terminate), Ok(interrupt)] = &mut ends else {
-            return Err(Failure::Failed("signals can not be handled".to_owned()));
+            return Err(Failure::Failed("cannot install signal handlers".to_owned()));
         };
         eprintln!(
-            "replctl: the page of {} is served at {}://{address}/",
+            "replctl: serving the web page of {} at {}://{address}/",
             node.name,
             if acceptor.is_some() { "https" } else { "http" }
         );
+        let router = routes::router(app);
+        let serve = |listener| server::serve(listener, router.clone(), acceptor.clone());
         tokio::select! {
-            () = server::serve(listener, routes::router(app), acceptor) => {}
+            _ = join_all(listeners.into_iter().map(serve)) => {}
             _ = terminate.recv() => {}
             _ = interrupt.recv() => {}
         }
@@ -85,8 +95,32 @@ pub(crate) fn run(config: &Config, node: &Node) -> Result<(), Failure> {
     })
 }
 
+/// Binds `address`. Other nodes connect to this node's own address, so that is bound as well if it
+/// belongs to the other IP version.
+async fn listen(node: &Node, address: SocketAddr) -> Result<Vec<TcpListener>, Failure> {
+    let failed = |address, error| {
+        Failure::Failed(format!(
+            "cannot listen on {address}: {error}. Check listen under [web]"
+        ))
+    };
+    let first = TcpListener::bind(address).await;
+    let mut listeners = vec![first.map_err(|error| failed(address, error))?];
+    if let Some(own) = node
+        .web_address()
+        .filter(|own| own.is_ipv6() != address.is_ipv6())
+    {
+        match TcpListener::bind(own).await {
+            Ok(listener) => listeners.push(listener),
+            // `[::]` usually covers IPv4 too.
+            Err(error) if error.kind() == ErrorKind::AddrInUse && address.is_ipv6() => {}
+            Err(error) => return Err(failed(own, error)),
+        }
+    }
+    Ok(listeners)
+}
+
 /// Begins to follow all nodes.
-fn start(config: &Config, node: &Node, web: &Web) -> Result<Arc<routes::App>, getrandom::Error> {
+fn start(config: &Config, node: &Node, web: &Web) -> Result<Arc<app::App>, getrandom::Error> {
     let me = config
         .nodes
         .iter()
@@ -104,5 +138,5 @@ fn start(config: &Config, node: &Node, web: &Web) -> Result<Arc<routes::App>, ge
             index,
         ));
     }
-    Ok(Arc::new(routes::App::new(board, host, trust, web)))
+    Ok(Arc::new(app::App::new(board, host, trust, web)))
 }

@@ -12,14 +12,21 @@ use crate::output::print;
 pub(crate) fn hash_password(name: &str) -> Result<(), Failure> {
     let known = |b: u8| b.is_ascii_alphanumeric() || b"._-".contains(&b);
     if !name.starts_with(|c: char| c.is_ascii_alphanumeric()) || !name.bytes().all(known) {
-        let text = "write a name of letters, digits, '.', '_' or '-', the first a letter or digit";
+        let text = "a user name may contain only letters, digits, '.', '_' and '-', and must start with a letter or digit";
         return Err(Failure::Usage(text.to_owned()));
     }
-    let password =
-        read(name).map_err(|error| Failure::Failed(format!("stdin can not be read: {error}")))?;
+    let password = read(name).map_err(|error| {
+        Failure::Failed(format!(
+            "cannot read the password from standard input: {error}"
+        ))
+    })?;
+    // The password may come from a file that an editor saved with a BOM and CRLF.
+    let password = password.trim_start_matches('\u{feff}');
     let password = password.trim_end_matches(['\r', '\n']);
     if password.is_empty() || password.len() > PASSWORD_BYTES_MAX {
-        let text = format!("a password is a line of 1 to {PASSWORD_BYTES_MAX} bytes on stdin");
+        let text = format!(
+            "the password must be one line of 1 to {PASSWORD_BYTES_MAX} bytes on standard input"
+        );
         return Err(Failure::Usage(text));
     }
     let hash = hash(password).map_err(Failure::Failed)?;
@@ -32,7 +39,7 @@ fn read(name: &str) -> std::io::Result<String> {
     let stdin = std::io::stdin();
     let shown = stdin.is_terminal().then(|| tcgetattr(&stdin)).transpose()?;
     if let Some(shown) = &shown {
-        eprint!("Password of {name}: ");
+        eprint!("Password for {name}: ");
         let mut hidden = shown.clone();
         hidden.local_flags.remove(LocalFlags::ECHO);
         tcsetattr(&stdin, SetArg::TCSAFLUSH, &hidden)?;

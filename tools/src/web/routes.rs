@@ -1,7 +1,9 @@
-//! What is to be had under which path, and for whom.
+//! Maps paths to handlers, and serves the page and its updates.
+//!
+//! Every link and redirect is relative, so the page works under any sub-path of a proxy.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
+use std::hash::{BuildHasher, DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,40 +11,29 @@ use axum::Router;
 use axum::body::to_bytes;
 use axum::extract::{Request, State};
 use axum::http::header::{self, HeaderName};
-use axum::http::{HeaderMap, HeaderValue, StatusCode};
-use axum::middleware::map_response;
-use axum::response::sse::{Event, Sse};
+use axum::http::{HeaderValue, StatusCode, Uri};
+use axum::middleware::{map_request, map_response};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::{get, post};
-use futures_util::stream::unfold;
 use maud::Markup;
 use nbd_server::config::WebRead;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::timeout;
 
-use super::board::{Board, NodeInfo, Viewer};
-use super::facts::Action;
-use super::host::Host;
-use super::login::{Logins, PASSWORD_BYTES_MAX, Session};
-use super::server::From;
+use super::app::App;
+use super::client::Client;
+use super::server::Peer;
+use super::sessions::{Cause, Session};
 use super::tls::ChannelBinding;
-use super::trust::{Trust, is_equal};
-use super::{hosts, view};
+use super::view::Controls;
+use super::{forms, hosts, view};
 
-/// The most pages that look on.
-const LIVE_MAX: usize = 32;
-/// How long a page waits for what is not known yet.
-const FIRST_ANSWERS: Duration = Duration::from_millis(1500);
-/// The shortest time between two changes of a page.
-const PACE: Duration = Duration::from_millis(250);
-/// A page that hears nothing for several of these says so.
-const BEAT: Duration = Duration::from_secs(2);
-/// How long a form may take to arrive.
-const FORM_TIMEOUT: Duration = Duration::from_secs(10);
-/// The longest form.
-const FORM_BYTES_MAX: usize = 4 * PASSWORD_BYTES_MAX;
+/// How long the body of a request may take to arrive.
+pub(super) const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Nothing is loaded from elsewhere, nothing is run that is not a file of this program, and no other site can show the page as its own.
+const STYLE: &str = include_str!("style.css");
+const SCRIPT: &str = include_str!("script.js");
+
+/// The page loads and runs only this program's files, and no other site can embed it.
 const HEADERS: [(HeaderName, &str); 6] = [
     (
         header::CONTENT_SECURITY_POLICY,
@@ -59,116 +50,31 @@ const HEADERS: [(HeaderName, &str); 6] = [
     ),
 ];
 
-/// All that a request may need.
-pub(super) struct App {
-    pub(super) board: Arc<Board>,
-    pub(super) host: Arc<Host>,
-    pub(super) trust: Arc<Trust>,
-    pub(super) logins: Logins,
-    pub(super) read: WebRead,
-    pub(super) live: Arc<Semaphore>,
-}
+pub(super) type Shared = State<Arc<App>>;
 
-type Shared = State<Arc<App>>;
-
-impl App {
-    pub(super) fn new(
-        board: Arc<Board>,
-        host: Arc<Host>,
-        trust: Arc<Trust>,
-        web: &nbd_server::config::Web,
-    ) -> Self {
-        Self {
-            board,
-            host,
-            trust,
-            logins: Logins::new(&web.passwords),
-            read: web.read,
-            live: Arc::new(Semaphore::new(LIVE_MAX)),
-        }
-    }
-
-    /// Cookies are those of a host, whatever the port: nodes that share one have names of their own for theirs.
-    fn cookie_name(&self) -> String {
-        let node = self.board.node();
-        format!("replicator-{}-{}", node.resource, node.name)
-    }
-
-    fn session(&self, headers: &HeaderMap) -> Option<Session> {
-        let name = self.cookie_name();
-        let cookies = headers
-            .get_all(header::COOKIE)
-            .iter()
-            .filter_map(|value| value.to_str().ok());
-        let mut pairs = cookies
-            .flat_map(|cookies| cookies.split(';'))
-            .filter_map(|pair| pair.trim().split_once('='));
-        pairs.find_map(|(key, value)| (key == name).then(|| self.logins.session(value))?)
-    }
-
-    /// Who has not logged in may look where the config lets everybody, under a name that can only be this host's: else a site elsewhere
-    /// could give its own name this address, and read the page in the browser of somebody who is here.
-    fn may_look(&self, session: Option<&Session>, headers: &HeaderMap) -> bool {
-        session.is_some() || (self.read == WebRead::Anyone && self.is_own_name(host_name(headers)))
-    }
-
-    fn is_own_name(&self, name: &str) -> bool {
-        let ip = name.trim_matches(['[', ']']).parse::<std::net::IpAddr>();
-        let own = crate::cli::host_name().unwrap_or_default();
-        let names = ["localhost", &self.board.node().name, &own];
-        ip.is_ok() || names.iter().any(|own| own.eq_ignore_ascii_case(name))
-    }
-}
-
-/// The name under which this host was asked, without the port.
-fn host_name(headers: &HeaderMap) -> &str {
-    let host = headers
-        .get(header::HOST)
-        .and_then(|host| host.to_str().ok())
-        .unwrap_or("");
-    match host.rsplit_once(':') {
-        Some((name, port)) if port.bytes().all(|b| b.is_ascii_digit()) => name,
-        _ => host,
-    }
-}
-
-/// Whether a form was sent by a page of this host: browsers say from where it comes, and no site can make them say anything else.
-fn is_own_form(headers: &HeaderMap) -> bool {
-    let text = |name| {
-        headers
-            .get(name)
-            .and_then(|value: &HeaderValue| value.to_str().ok())
-    };
-    let origin = text(header::ORIGIN).and_then(|origin| origin.split_once("://"));
-    match (origin, text(header::HOST)) {
-        (Some(("http" | "https", origin)), Some(host)) => origin.eq_ignore_ascii_case(host),
-        _ => false,
-    }
-}
-
-/// The routes of the page.
+/// All routes of the web server.
 pub(super) fn router(app: Arc<App>) -> Router {
     let file = |kind: &'static str, text: &'static str| {
         get(move || async move { ([(header::CONTENT_TYPE, kind)], text) })
     };
-    Router::new()
+    // A restored tab or a bookmark requests a form's address with GET.
+    let back = || get(async || to_page());
+    let routes = Router::new()
         .route("/", get(page))
-        .route("/live", get(live))
-        .route("/login", get(login_page).post(log_in))
-        .route("/logout", post(log_out))
-        .route("/act", post(act))
-        .route(
-            "/style.css",
-            file("text/css; charset=utf-8", include_str!("style.css")),
-        )
-        .route(
-            "/script.js",
-            file("text/javascript; charset=utf-8", include_str!("script.js")),
-        )
+        .route("/live", get(update))
+        .route("/login", get(forms::login_page).post(forms::log_in))
+        .route("/logout", back().post(forms::log_out))
+        .route("/act", back().post(forms::act))
+        .route("/style.css", file("text/css; charset=utf-8", STYLE))
+        .route("/script.js", file("text/javascript; charset=utf-8", SCRIPT))
         .route("/icon.svg", file("image/svg+xml", include_str!("icon.svg")))
         .route(hosts::NONCE_PATH, post(nonce))
         .route(hosts::ASK_PATH, post(ask))
-        .fallback(async || said(StatusCode::NOT_FOUND, "there is nothing here"))
+        .fallback(async || message(StatusCode::NOT_FOUND, "Page not found."))
+        .with_state(app);
+    Router::new()
+        .fallback_service(routes)
+        .layer(map_request(strip_sub_path))
         .layer(map_response(async |mut response: Response| {
             for (name, value) in HEADERS {
                 response
@@ -177,247 +83,126 @@ pub(super) fn router(app: Arc<App>) -> Router {
             }
             response
         }))
-        .with_state(app)
 }
 
-fn html(status: StatusCode, markup: Markup) -> Response {
+/// Removes the sub-path that a proxy on this host has left in the request.
+async fn strip_sub_path(mut request: Request) -> Request {
+    let (uri, peer) = (request.uri(), request.extensions().get::<Peer>());
+    let is_for_nodes = [hosts::NONCE_PATH, hosts::ASK_PATH].contains(&uri.path());
+    if peer.is_some_and(|peer| peer.is_local) && !is_for_nodes {
+        let file = uri.path().rsplit('/').next().unwrap_or("");
+        if let Ok(uri) = format!("/{file}?{}", uri.query().unwrap_or("")).parse() {
+            *request.uri_mut() = uri;
+        }
+    }
+    request
+}
+
+pub(super) fn html(status: StatusCode, markup: Markup) -> Response {
     (status, Html(markup.into_string())).into_response()
 }
 
-/// A sentence, with the way back.
-fn said(status: StatusCode, text: &str) -> Response {
-    html(status, view::said(text))
+/// A page with one message and a link back.
+pub(super) fn message(status: StatusCode, text: &str) -> Response {
+    html(status, view::message(text))
 }
 
-fn see(path: &'static str) -> Response {
-    (StatusCode::SEE_OTHER, [(header::LOCATION, path)]).into_response()
+/// Redirects to the main page.
+pub(super) fn to_page() -> Response {
+    (StatusCode::SEE_OTHER, [(header::LOCATION, "./")]).into_response()
 }
 
-async fn page(State(app): Shared, headers: HeaderMap) -> Response {
-    let session = app.session(&headers);
-    if !app.may_look(session.as_ref(), &headers) {
-        return html(StatusCode::OK, view::login(&app.board, None));
+async fn page(app: Shared, client: Client) -> Response {
+    let session = app.session(&client, Cause::Refresh);
+    if session.is_none() && client.is_from_foreign_link() {
+        return html(StatusCode::OK, view::reopen());
     }
-    let _viewer = app.board.look();
-    let mut infos = app.board.watch();
-    let is_known = |infos: &Vec<NodeInfo>| {
-        infos
-            .iter()
-            .all(|info| info.disk.is_some() && info.host.is_some())
-    };
-    // What is not known by then comes later.
-    let _ = timeout(FIRST_ANSWERS, infos.wait_for(is_known)).await;
-    let parts = view::parts(&app.board, &infos.borrow(), session.as_ref());
+    if !app.may_view(session.as_ref(), &client) {
+        let note = if client.cookies(&app.cookie).next().is_some() {
+            Some("Your session has ended. Log in again.")
+        } else if app.read == WebRead::Anyone {
+            Some("To view the page without a login, open it by the host's own name or IP address.")
+        } else {
+            None
+        };
+        return forms::login_form(&app, &client, StatusCode::OK, note);
+    }
+    let infos = app.board.view().await;
+    let session = session.as_ref();
+    let token = session.map(Session::token).unwrap_or_default();
+    let parts = view::parts(&app.board, &infos, controls(session, &token));
+    let frame = frame_id(&app, session);
     html(
         StatusCode::OK,
-        view::page(&app.board, session.as_ref(), &parts),
+        view::page(&app.board, session, &frame, &parts),
     )
 }
 
-/// A page that looks on.
-struct Live {
-    app: Arc<App>,
-    headers: HeaderMap,
-    infos: watch::Receiver<Vec<NodeInfo>>,
-    /// What it shows.
-    shown: BTreeMap<&'static str, String>,
-    _viewer: Viewer,
-    _place: OwnedSemaphorePermit,
+fn controls<'a>(session: Option<&Session>, token: &'a str) -> Option<Controls<'a>> {
+    session.filter(|s| s.may_act()).map(|_| Controls { token })
 }
 
-impl Live {
-    /// What is new, after a moment without news nothing; `None` once nobody may look any more.
-    async fn next(mut self) -> Option<(Result<Event, Infallible>, Self)> {
-        if !self.shown.is_empty() {
-            tokio::time::sleep(PACE).await;
-            // The page is to hear that it is still connected.
-            let _ = timeout(BEAT, self.infos.changed()).await;
-        }
-        let session = self.app.session(&self.headers);
-        if !self.app.may_look(session.as_ref(), &self.headers) {
-            return None;
-        }
-        let parts = {
-            let infos = self.infos.borrow_and_update();
-            view::parts(&self.app.board, &infos, session.as_ref())
-        };
-        let mut news = BTreeMap::new();
-        for (name, markup) in parts {
-            let text = markup.into_string();
-            if self.shown.get(name) != Some(&text) {
-                self.shown.insert(name, text.clone());
-                news.insert(name, text);
-            }
-        }
-        let event = serde_json::to_string(&news).ok()?;
-        Some((Ok(Event::default().data(event)), self))
+/// Identifies everything outside the updated parts. The script reloads the page when it changes.
+fn frame_id(app: &App, session: Option<&Session>) -> String {
+    let user = session.map(|session| (&session.name, session.may_act()));
+    let nodes = app.board.config.nodes.iter();
+    let links: Vec<_> = nodes.map(|node| (&node.name, node.web_address())).collect();
+    let mut hasher = DefaultHasher::new();
+    (STYLE, SCRIPT, &app.cookie, links, user).hash(&mut hasher);
+    format!("{:x}", hasher.finish())
+}
+
+/// Returns the parts of the page that differ from those that the browser has.
+///
+/// The page polls instead of holding a stream open. A browser allows six connections per host for
+/// all its tabs, and proxies buffer streams or cut them.
+async fn update(app: Shared, client: Client, uri: Uri) -> Response {
+    let query = form_urlencoded::parse(uri.query().unwrap_or("").as_bytes());
+    let query: BTreeMap<_, _> = query.collect();
+    let cause = match query.contains_key("input") {
+        true => Cause::Input,
+        false => Cause::Refresh,
+    };
+    let session = app.session(&client, cause);
+    let session = session.as_ref();
+    if !app.may_view(session, &client) {
+        return message(StatusCode::FORBIDDEN, "Log in first.");
     }
-}
-
-async fn live(State(app): Shared, headers: HeaderMap) -> Response {
-    if !app.may_look(app.session(&headers).as_ref(), &headers) {
-        return said(StatusCode::FORBIDDEN, "log in first");
-    }
-    let Ok(place) = Arc::clone(&app.live).try_acquire_owned() else {
-        return said(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "too many pages look on; close some",
-        );
-    };
-    let live = Live {
-        infos: app.board.watch(),
-        shown: BTreeMap::new(),
-        _viewer: app.board.look(),
-        _place: place,
-        headers,
-        app,
-    };
-    Sse::new(unfold(live, Live::next)).into_response()
-}
-
-/// The fields of a form that a page of this host has sent.
-async fn form(request: Request) -> Result<BTreeMap<String, String>, Response> {
-    if !is_own_form(request.headers()) {
-        return Err(said(
-            StatusCode::FORBIDDEN,
-            "this was not sent by this page: open it anew, and do it there",
-        ));
-    }
-    let Ok(Ok(body)) = timeout(FORM_TIMEOUT, to_bytes(request.into_body(), FORM_BYTES_MAX)).await
-    else {
-        return Err(said(
-            StatusCode::BAD_REQUEST,
-            "the form did not arrive, or is too long",
-        ));
-    };
-    Ok(form_urlencoded::parse(&body).into_owned().collect())
-}
-
-async fn login_page(State(app): Shared) -> Response {
-    html(StatusCode::OK, view::login(&app.board, None))
-}
-
-async fn log_in(State(app): Shared, request: Request) -> Response {
-    let from = request.extensions().get::<From>().map(|from| from.0);
-    let channel = request.extensions().get::<ChannelBinding>();
-    let secure = match channel.is_some_and(|channel| *channel != ChannelBinding::default()) {
-        true => "; Secure",
-        false => "",
-    };
-    let mut form = match form(request).await {
-        Ok(form) => form,
-        Err(refusal) => return refusal,
-    };
-    let mut field = |name: &str| form.remove(name).unwrap_or_default();
-    let (name, password) = (field("name"), field("password"));
-    let Some(from) = from else {
-        return said(StatusCode::BAD_REQUEST, "nobody knows where you are");
-    };
-    match app.logins.log_in(name.trim(), password, from).await {
-        Ok(cookie) => {
-            let cookie = format!(
-                "{}={cookie}; HttpOnly; SameSite=Strict; Path=/{secure}",
-                app.cookie_name()
-            );
-            ([(header::SET_COOKIE, cookie)], see("/")).into_response()
+    let infos = app.board.view().await;
+    let have = query.get("have").map_or("", |have| have);
+    let (mut hashes, mut changed) = (Vec::new(), BTreeMap::new());
+    // The script fills in the token, so that a new token does not change a part.
+    for (id, markup) in view::parts(&app.board, &infos, controls(session, "")) {
+        let text = markup.into_string();
+        let hash = format!("{:x}", app.part_key.hash_one((id, &text)));
+        if !have.split('.').any(|known| known == hash) {
+            changed.insert(id, text);
         }
-        Err(refused) => html(
-            StatusCode::FORBIDDEN,
-            view::login(&app.board, Some(&refused.to_string())),
-        ),
+        hashes.push(hash);
     }
-}
-
-/// Who sent a form, and its fields. It has to name the token of the session besides the cookie.
-async fn own_form(
-    app: &App,
-    request: Request,
-) -> Result<(Session, BTreeMap<String, String>), Response> {
-    let session = app.session(request.headers());
-    let form = form(request).await?;
-    let token = form.get("token").map_or("", String::as_str);
-    match session.filter(|session| is_equal(&session.token, token)) {
-        Some(session) => Ok((session, form)),
-        None => Err(said(
-            StatusCode::FORBIDDEN,
-            "you are not logged in any more: log in, and do it again",
-        )),
-    }
-}
-
-async fn log_out(State(app): Shared, request: Request) -> Response {
-    match own_form(&app, request).await {
-        Ok((session, _)) => {
-            app.logins.log_out(&session);
-            see("/")
-        }
-        Err(refusal) => refusal,
-    }
-}
-
-/// Starts or stops a service on one of the hosts.
-async fn act(State(app): Shared, request: Request) -> Response {
-    let from = request
-        .extensions()
-        .get::<From>()
-        .map_or_else(String::new, |from| format!(" ({})", from.0));
-    let (session, form) = match own_form(&app, request).await {
-        Ok(form) => form,
-        Err(refusal) => return refusal,
-    };
-    let field = |name: &str| form.get(name).map_or("", String::as_str);
-    let node = app
-        .board
-        .config
-        .nodes
-        .iter()
-        .position(|node| node.name == field("node"));
-    let (Some(node), Some(action)) = (node, Action::from_word(field("action"))) else {
-        return said(
-            StatusCode::BAD_REQUEST,
-            "there is no such node, or it can not do that",
-        );
-    };
-    let (service, by) = (field("service").to_owned(), session.name + &from);
-    let name = app.board.config.nodes[node].name.clone();
-    let what = format!("{} {service} on {name}", action.word());
-    // It goes on when nobody waits for it any more.
-    let work = tokio::spawn(async move {
-        if node == app.board.me {
-            app.host.act(&service, action, &by).await
-        } else {
-            let nodes = &app.board.config.nodes;
-            hosts::act(
-                &app.trust,
-                app.board.node(),
-                &nodes[node],
-                service,
-                action,
-                by,
-            )
-            .await
-        }
+    let update = serde_json::json!({
+        "frame": frame_id(&app, session),
+        "token": session.map(Session::token),
+        "have": hashes.join("."),
+        "parts": changed,
     });
-    match work.await {
-        Ok(Ok(())) => said(StatusCode::OK, &format!("{what}: done")),
-        Ok(Err(why)) => said(StatusCode::CONFLICT, &format!("{what}: {why}")),
-        Err(error) => said(
-            StatusCode::INTERNAL_SERVER_ERROR,
-            &format!("{what}: {error}"),
-        ),
-    }
+    (
+        [(header::CONTENT_TYPE, "application/json")],
+        update.to_string(),
+    )
+        .into_response()
 }
 
-async fn nonce(State(app): Shared) -> Response {
+async fn nonce(app: Shared) -> Response {
     match app.trust.nonce() {
         Ok(nonce) => nonce.into_response(),
-        Err(error) => said(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
+        Err(error) => forms::no_random(&error),
     }
 }
 
 async fn ask(State(app): Shared, request: Request) -> Response {
     let (head, body) = request.into_parts();
-    let Ok(Ok(body)) = timeout(FORM_TIMEOUT, to_bytes(body, hosts::QUESTION_BYTES_MAX)).await
+    let Ok(Ok(body)) = timeout(BODY_TIMEOUT, to_bytes(body, hosts::QUESTION_BYTES_MAX)).await
     else {
         return StatusCode::BAD_REQUEST.into_response();
     };

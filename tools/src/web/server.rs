@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -22,16 +23,25 @@ const CONNECTIONS_MAX: usize = 256;
 const CONNECTIONS_OF_ONE_MAX: usize = 48;
 /// How long the head of a request may take, and how long a connection may be idle.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
-/// The longest head of a request.
-const HEAD_BYTES_MAX: usize = 16 << 10;
+/// The longest head of a request. Browsers also send the cookies of every other application on
+/// the host, up to this size.
+const HEAD_BYTES_MAX: usize = 256 << 10;
+/// The most header lines. Some proxies send each cookie on its own line.
+const HEADERS_MAX: usize = 256;
 /// How long a client may leave what it was sent without an answer.
 const SILENCE_MS_MAX: u32 = 20_000;
-/// How long a connection lasts. A page that looks on connects again by itself.
+/// How long a connection accepts new requests.
 const LIFE: Duration = Duration::from_secs(600);
+/// How long its last request may take. The longest is a restart that another node requested.
+const LAST_REQUEST: Duration = Duration::from_secs(240);
 
-/// Whose connection it is.
+/// The other end of a connection.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct From(pub(super) IpAddr);
+pub(super) struct Peer {
+    pub(super) ip: IpAddr,
+    /// The connection comes from this host.
+    pub(super) is_local: bool,
+}
 
 /// How many connections each address has.
 #[derive(Default)]
@@ -84,7 +94,7 @@ pub(super) async fn serve(listener: TcpListener, router: Router, acceptor: Optio
         let (stream, from) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(_) => {
-                // There are no more files, or he has left already.
+                // The process is out of file descriptors, or the client has already left.
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
             }
@@ -95,7 +105,7 @@ pub(super) async fn serve(listener: TcpListener, router: Router, acceptor: Optio
         };
         let (router, acceptor) = (router.clone(), acceptor.clone());
         tokio::spawn(async move {
-            let _ = tokio::time::timeout(LIFE, connection(stream, from, router, acceptor)).await;
+            connection(stream, from, router, acceptor).await;
             drop(counted);
         });
     }
@@ -110,12 +120,13 @@ async fn connection(
     // Without them a client that is gone has its place for longer, and that is all.
     let _ = setsockopt(&stream, sockopt::TcpUserTimeout, &SILENCE_MS_MAX);
     let _ = stream.set_nodelay(true);
-    let from = from.ip().to_canonical();
+    let ip = from.ip().to_canonical();
+    let is_own = |own: SocketAddr| own.ip().to_canonical() == ip;
+    let is_local = ip.is_loopback() || stream.local_addr().is_ok_and(is_own);
     let (stream, channel, router): (Box<dyn Stream>, _, _) = match acceptor {
         None => (Box::new(stream), ChannelBinding::default(), router),
         Some(acceptor) => {
-            let accepted =
-                tokio::time::timeout(HEAD_TIMEOUT, acceptor.accept(stream, from, router));
+            let accepted = tokio::time::timeout(HEAD_TIMEOUT, acceptor.accept(stream, ip, router));
             let Ok(Ok(accepted)) = accepted.await else {
                 return;
             };
@@ -124,7 +135,7 @@ async fn connection(
     };
     let router = TowerToHyperService::new(router);
     let service = service_fn(move |mut request: Request<hyper::body::Incoming>| {
-        request.extensions_mut().insert(From(from));
+        request.extensions_mut().insert(Peer { ip, is_local });
         request.extensions_mut().insert(channel.clone());
         router.call(request)
     });
@@ -132,7 +143,11 @@ async fn connection(
     server
         .timer(TokioTimer::new())
         .header_read_timeout(HEAD_TIMEOUT)
+        .max_headers(HEADERS_MAX)
         .max_buf_size(HEAD_BYTES_MAX);
-    // How it ended concerns nobody.
-    let _ = server.serve_connection(TokioIo::new(stream), service).await;
+    let mut served = pin!(server.serve_connection(TokioIo::new(stream), service));
+    if tokio::time::timeout(LIFE, &mut served).await.is_err() {
+        served.as_mut().graceful_shutdown();
+        let _ = tokio::time::timeout(LAST_REQUEST, served).await;
+    }
 }

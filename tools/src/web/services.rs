@@ -6,7 +6,7 @@ use std::time::Duration;
 use nbd_server::config::{Config, Node, WebControl, WebService};
 use nix::time::{ClockId, clock_gettime};
 
-use super::command::{Said, run, shell, shortened};
+use super::command::{OUTPUT_BYTES_MAX, Said, run, shell, shortened};
 use super::facts::{Action, Service, State, Table};
 
 /// How long a question may take.
@@ -15,6 +15,8 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(10);
 const ACT_TIMEOUT: Duration = Duration::from_secs(100);
 
 const ROWS_MAX: usize = 1000;
+/// Keeps a table small enough to send to other nodes every second.
+const TABLE_BYTES_MAX: usize = 256 << 10;
 const COLUMNS_MAX: usize = 12;
 const CELL_CHARS_MAX: usize = 200;
 
@@ -109,7 +111,7 @@ impl Services {
         for step in steps {
             let Some(line) = step else {
                 let word = action.word();
-                return Err(format!("the config has no command that could {word} it"));
+                return Err(format!("the config has no command to {word} this service"));
             };
             done(self.shell(line))?;
         }
@@ -120,7 +122,11 @@ impl Services {
     pub(super) fn phones(&self) -> Option<Result<Table, String>> {
         let said = run(self.shell(self.phones.as_ref()?), ASK_TIMEOUT);
         Some(said.and_then(|said| match said.code {
-            0 => Ok(table(&said.stdout)),
+            0 if said.is_complete => Ok(table(&said.stdout)),
+            0 => Err(format!(
+                "the phones command printed more than {} MiB, or left a process running",
+                OUTPUT_BYTES_MAX >> 20
+            )),
             _ => Err(said.complaint()),
         }))
     }
@@ -168,7 +174,7 @@ fn by_systemd(name: &str, answer: &str, now_us: u64) -> Service {
         line.and_then(|rest| rest.strip_prefix('=')).unwrap_or("")
     };
     if value("LoadState") == "not-found" {
-        return unknown(name, "this host has no such unit".to_owned());
+        return unknown(name, "unit not found on this host".to_owned());
     }
     let (active, sub) = (value("ActiveState"), value("SubState"));
     let state = match active {
@@ -238,20 +244,53 @@ fn actions(state: State, starts: bool, stops: bool) -> Vec<Action> {
 /// Columns with tabs between them, the first line has their names.
 fn table(text: &str) -> Table {
     let text = text.trim_start_matches('\u{feff}');
-    let mut lines = text.lines().filter(|line| !line.trim().is_empty());
-    let cells = |line: &str| -> Vec<String> {
+    let mut lines = records(text).into_iter();
+    let cells = |line: String| -> Vec<String> {
         let cells = line.split('\t').take(COLUMNS_MAX);
         cells
             .map(|cell| shortened(cell.trim(), CELL_CHARS_MAX))
             .collect()
     };
     let columns = lines.next().map(cells).unwrap_or_default();
-    let rows: Vec<_> = lines.by_ref().take(ROWS_MAX).map(cells).collect();
+    let (count, mut bytes) = (lines.len(), 0);
+    let fits = |row: &Vec<String>| {
+        bytes += row.iter().map(String::len).sum::<usize>();
+        bytes <= TABLE_BYTES_MAX
+    };
+    let rows: Vec<_> = lines.take(ROWS_MAX).map(cells).take_while(fits).collect();
     Table {
         columns,
+        more: count - rows.len(),
         rows,
-        more: lines.count(),
     }
+}
+
+/// The non-empty lines of a table. A phone can fold a SIP header over several lines; a
+/// continuation starts with white space, and is joined to its row if the columns then fit.
+fn records(text: &str) -> Vec<String> {
+    let mut records: Vec<String> = Vec::new();
+    let (mut header_tabs, mut row_tabs) = (0, 0);
+    for line in text.lines().filter(|line| !line.trim().is_empty()) {
+        let tabs = |text: &str| text.matches('\t').count();
+        let rest = line.trim_start();
+        // After a complete row, a leading tab is an empty first cell.
+        let is_folded = line.starts_with(' ') || (line.starts_with('\t') && row_tabs < header_tabs);
+        let fits = header_tabs > 0 && row_tabs + tabs(rest) <= header_tabs;
+        match records.as_mut_slice() {
+            [_, .., row] if is_folded && fits => {
+                row.extend([" ", rest]);
+                row_tabs += tabs(rest);
+            }
+            earlier => {
+                row_tabs = tabs(line);
+                if earlier.is_empty() {
+                    header_tabs = row_tabs;
+                }
+                records.push(line.to_owned());
+            }
+        }
+    }
+    records
 }
 
 #[cfg(test)]
@@ -329,6 +368,34 @@ mod tests {
                 .unwrap_err()
                 .contains("no database")
         );
+    }
+
+    #[test]
+    fn many_phones_are_counted_exactly_or_not_at_all() {
+        let phones = |command: &str| {
+            let services = Services {
+                services: Vec::new(),
+                phones: Some(command.to_owned()),
+                environment: ["A", "B", "C"].map(|key| (key, String::new())),
+            };
+            services.phones().unwrap()
+        };
+        let many = phones("echo phone; seq -f %0150g 5000").unwrap();
+        assert_eq!(many.rows.len() + many.more, 5000);
+        let cut = phones("echo phone; head -c 20000000 /dev/zero").unwrap_err();
+        assert!(cut.contains("more than 16 MiB"), "{cut}");
+    }
+
+    #[test]
+    fn a_folded_header_stays_in_its_row() {
+        let found = table("a\tb\tc\n1\tx\r\n y\t2\n3\tx\r\n\ty\t4\n\t5\t6\n 7\t8\tx\n y\n");
+        let rows = [
+            ["1", "x y", "2"],
+            ["3", "x y", "4"],
+            ["", "5", "6"],
+            ["7", "8", "x y"],
+        ];
+        assert_eq!(found.rows, rows);
     }
 
     #[test]

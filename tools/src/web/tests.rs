@@ -1,20 +1,26 @@
 //! The page as a browser, another site, and another host see it.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+mod browser;
+mod commands;
+mod connections;
+mod logins;
+mod proxies;
+
+use std::net::Ipv4Addr;
 use std::path::Path;
 use std::time::Duration;
 
-use axum::Router;
 use axum::body::{Body, to_bytes};
-use axum::http::header::{COOKIE, HOST, LOCATION, ORIGIN, SET_COOKIE};
-use axum::http::{Request, Response, StatusCode};
+use axum::http::Request;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 use tempfile::TempDir;
 
+use self::browser::Browser;
+use super::app::App;
 use super::facts::Action;
-use super::routes::{App, router};
-use super::server::From;
+use super::routes::router;
+use super::server::Peer;
 use super::*;
 
 const PASSWORD: &str = "right";
@@ -48,8 +54,12 @@ struct Scene {
 
 impl Scene {
     fn new(read: &str) -> Self {
+        Self::with_password(read, PASSWORD)
+    }
+
+    fn with_password(read: &str, password: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let config = config(dir.path(), 9784, PASSWORD, read);
+        let config = config(dir.path(), 9784, password, read);
         for name in ["a", "b"] {
             std::fs::create_dir(dir.path().join(name)).unwrap();
         }
@@ -62,25 +72,14 @@ impl Scene {
         self.dir.path().join("runs").exists()
     }
 
-    async fn send(&self, request: Request<Body>) -> Response<Body> {
-        send(router(Arc::clone(&self.app)), request).await
+    /// Advances the clock of sessions and tokens.
+    fn skip(&self, time: Duration) {
+        *login::lock(&self.app.skipped) += time;
     }
 
-    /// The cookie of somebody who has logged in.
-    async fn log_in(&self) -> String {
-        let answer = self
-            .send(form("/login", "name=anna&password=right").request())
-            .await;
-        assert_eq!(
-            (answer.status(), &answer.headers()[LOCATION]),
-            (StatusCode::SEE_OTHER, &"/".parse().unwrap())
-        );
-        let cookie = answer.headers()[SET_COOKIE].to_str().unwrap().to_owned();
-        assert!(
-            cookie.ends_with("; HttpOnly; SameSite=Strict; Path=/"),
-            "{cookie}"
-        );
-        cookie.split(';').next().unwrap().to_owned()
+    fn history(&self) -> Vec<String> {
+        let events = nbd_server::history::read_since(&self.config.nodes[0], std::time::UNIX_EPOCH);
+        events.unwrap().iter().map(ToString::to_string).collect()
     }
 }
 
@@ -88,77 +87,22 @@ fn app(config: &Config, me: usize) -> Arc<App> {
     start(config, &config.nodes[me], config.web.as_ref().unwrap()).unwrap()
 }
 
-async fn send(router: Router, mut request: Request<Body>) -> Response<Body> {
-    request
-        .extensions_mut()
-        .insert(From(IpAddr::V4(Ipv4Addr::LOCALHOST)));
-    TowerToHyperService::new(router)
-        .call(request)
-        .await
-        .unwrap()
-}
-
-async fn text(answer: Response<Body>) -> String {
-    let body = to_bytes(answer.into_body(), 1 << 20).await.unwrap();
-    String::from_utf8(body.to_vec()).unwrap()
-}
-
-/// A form as the page itself sends it.
-struct Form {
-    path: &'static str,
-    fields: String,
-    origin: Option<&'static str>,
-    cookie: String,
-}
-
-fn form(path: &'static str, fields: &str) -> Form {
-    Form {
-        path,
-        fields: fields.to_owned(),
-        origin: Some("http://127.0.0.1:9784"),
-        cookie: String::new(),
-    }
-}
-
-impl Form {
-    fn request(&self) -> Request<Body> {
-        let mut request = Request::post(self.path)
-            .header(HOST, ADDRESS)
-            .header(COOKIE, &self.cookie);
-        if let Some(origin) = self.origin {
-            request = request.header(ORIGIN, origin);
-        }
-        request.body(Body::from(self.fields.clone())).unwrap()
-    }
-}
-
-fn get(path: &str, host: &str, cookie: &str) -> Request<Body> {
-    let request = Request::get(path).header(HOST, host).header(COOKIE, cookie);
-    request.body(Body::empty()).unwrap()
-}
-
 #[tokio::test]
-async fn looking_needs_what_the_config_asks_for() {
-    let closed = Scene::new("login");
-    let page = text(closed.send(get("/", ADDRESS, "")).await).await;
+async fn viewing_needs_a_login_unless_the_config_allows_anyone() {
+    let mut browser = Browser::new(&Scene::new("login"));
+    let page = browser.get("/").await.text;
     assert!(
         page.contains("type=\"password\"") && !page.contains("id=\"nodes\""),
         "{page}"
     );
-    assert_eq!(
-        closed.send(get("/live", ADDRESS, "")).await.status(),
-        StatusCode::FORBIDDEN
-    );
-    let cookie = closed.log_in().await;
-    let page = closed
-        .send(get("/", ADDRESS, &format!("x=y; {cookie}")))
-        .await;
-    let policy = page.headers()["content-security-policy"].to_str().unwrap();
+    browser.get("/live").await.assert(403, "");
+    let page = browser.logged_in().await.get("/").await;
+    let policy = page.headers["content-security-policy"].to_str().unwrap();
     assert!(
         policy.starts_with("default-src 'none'; script-src 'self';"),
         "{policy}"
     );
-    assert!(text(page).await.contains("id=\"nodes\""));
+    page.assert(200, "id=\"nodes\"");
 
     let open = Scene::new("anyone");
     for (host, is_shown) in [
@@ -169,93 +113,9 @@ async fn looking_needs_what_the_config_asks_for() {
         ("elsewhere.example", false),
         ("", false),
     ] {
-        let page = text(open.send(get("/", host, "")).await).await;
+        let page = Browser::new(&open).with("host", host).get("/").await.text;
         assert_eq!(page.contains("id=\"nodes\""), is_shown, "{host}");
     }
-}
-
-#[tokio::test]
-async fn only_a_form_of_the_page_changes_something_and_the_history_says_who_did() {
-    let scene = Scene::new("anyone");
-    let cookie = scene.log_in().await;
-    let session = text(scene.send(get("/", ADDRESS, &cookie)).await).await;
-    let token = session
-        .split("name=\"token\" value=\"")
-        .nth(1)
-        .unwrap()
-        .split('"')
-        .next()
-        .unwrap();
-    let fields = format!("token={token}&node=a&service=sip&action=stop");
-    let good = Form {
-        cookie: cookie.clone(),
-        ..form("/act", &fields)
-    };
-    for bad in [
-        Form {
-            cookie: String::new(),
-            ..form("/act", &fields)
-        },
-        Form {
-            cookie: cookie.clone(),
-            ..form("/act", "node=a&service=sip&action=stop")
-        },
-        Form {
-            cookie: cookie.clone(),
-            ..form("/act", &fields.replace(token, "x"))
-        },
-        Form {
-            cookie: cookie.clone(),
-            origin: None,
-            ..form("/act", &fields)
-        },
-        Form {
-            cookie: cookie.clone(),
-            origin: Some("null"),
-            ..form("/act", &fields)
-        },
-        Form {
-            cookie: cookie.clone(),
-            origin: Some("http://elsewhere.example"),
-            ..form("/act", &fields)
-        },
-        Form {
-            origin: Some("http://elsewhere.example"),
-            ..form("/login", "name=anna&password=right")
-        },
-    ] {
-        let answer = scene.send(bad.request()).await;
-        assert_eq!(
-            answer.status(),
-            StatusCode::FORBIDDEN,
-            "{}",
-            text(answer).await
-        );
-        assert!(scene.runs());
-    }
-    let answer = text(scene.send(good.request()).await).await;
-    assert!(answer.contains("stop sip on a: done"), "{answer}");
-    assert!(!scene.runs());
-    let events =
-        nbd_server::history::read_since(&scene.config.nodes[0], std::time::UNIX_EPOCH).unwrap();
-    let told = events.last().unwrap().to_string();
-    assert!(
-        told.ends_with("by:\"anna (127.0.0.1)\" command:\"stop sip\" outcome:done"),
-        "{told}"
-    );
-
-    let out = Form {
-        cookie: cookie.clone(),
-        ..form("/logout", &format!("token={token}"))
-    };
-    assert_eq!(
-        scene.send(out.request()).await.status(),
-        StatusCode::SEE_OTHER
-    );
-    assert_eq!(
-        scene.send(good.request()).await.status(),
-        StatusCode::FORBIDDEN
-    );
 }
 
 #[tokio::test]
@@ -289,7 +149,7 @@ async fn hosts_ask_each_other_and_nobody_else_can() {
     let other = super::tests::config(scene.dir.path(), 9784, "another", "login");
     let refused = stop(web(&other)).await.unwrap_err();
     assert!(
-        refused.contains("write the same file to every host") && scene.runs(),
+        refused.contains("Copy the same config file to every host") && scene.runs(),
         "{refused}"
     );
     assert_eq!(stop(web(&config)).await, Ok(()));
@@ -301,15 +161,17 @@ async fn hosts_ask_each_other_and_nobody_else_can() {
     let board = Arc::new(board::Board::new(config.clone(), 0));
     let host = Arc::new(host::Host::new(&config, a));
     tokio::spawn(hosts::follow(Arc::clone(&board), host, web(&config), 1));
-    let _viewer = board.look();
-    let mut infos = board.watch();
-    let known = infos
-        .wait_for(|infos| matches!(&infos[1].host, Some(Ok(facts)) if !facts.history.is_empty()));
-    let known = tokio::time::timeout(Duration::from_secs(60), known)
+    let known = async {
+        loop {
+            match board.view().await[1].host.clone() {
+                Some(Ok(facts)) if !facts.history.is_empty() => break facts,
+                _ => tokio::time::sleep(Duration::from_millis(50)).await,
+            }
+        }
+    };
+    let facts = tokio::time::timeout(Duration::from_secs(60), known)
         .await
-        .unwrap()
         .unwrap();
-    let facts = known[1].host.clone().unwrap().unwrap();
     assert!(
         facts
             .history

@@ -55,7 +55,7 @@ impl Past {
             EventObject::Resource => {
                 if event.kind == EventKind::Exists {
                     self.is_primary = false;
-                    say(Weight::Note, "repld has started".to_owned());
+                    say(Weight::Note, "repld started".to_owned());
                 }
                 if let Some(command) = text("command") {
                     let outcome = text("outcome").unwrap_or("done");
@@ -63,7 +63,7 @@ impl Past {
                         Weight::Note,
                         match text("by") {
                             Some(by) => format!("{by}: {command}: {outcome}"),
-                            None => format!("told to {command}: {outcome}"),
+                            None => format!("command {command}: {outcome}"),
                         },
                     );
                 }
@@ -76,10 +76,13 @@ impl Past {
                             .map(|epoch| format!(", epoch {epoch}"));
                         say(
                             Weight::Move,
-                            format!("is Primary now{}: it serves", epoch.unwrap_or_default()),
+                            format!("is Primary now{}", epoch.unwrap_or_default()),
                         );
                     } else if self.is_primary && !is_primary {
-                        say(Weight::Note, format!("is {role} now: it serves no more"));
+                        say(
+                            Weight::Note,
+                            format!("is {role} now and has stopped serving"),
+                        );
                     }
                     self.is_primary = is_primary;
                 }
@@ -87,7 +90,7 @@ impl Past {
                     (
                         "bad_blocks",
                         Weight::Warn,
-                        "blocks were found bad since it started",
+                        "damaged blocks found since repld started",
                     ),
                     (
                         "lost_blocks",
@@ -105,7 +108,7 @@ impl Past {
                     }
                 }
                 if let Some(result) = text("verified") {
-                    say(Weight::Note, format!("a verification ended: {result}"));
+                    say(Weight::Note, format!("verification finished: {result}"));
                 }
                 if let Some(epoch) = event.changes.get("epoch").and_then(Value::as_u64) {
                     self.is_new = epoch == 0;
@@ -127,13 +130,13 @@ impl Past {
                     let (weight, words) = match primary.as_str() {
                         // The one that does says so itself.
                         Some(_) => (Weight::Good, String::new()),
-                        None => (Weight::Bad, "nobody serves".to_owned()),
+                        None => (Weight::Bad, "no node is Primary".to_owned()),
                     };
                     self.trouble(event, "primary", weight, words, lines);
                 }
                 if let Some(held) = text("suspended") {
                     let (weight, words) = match held {
-                        "no" => (Weight::Good, "I/O goes on".to_owned()),
+                        "no" => (Weight::Good, "I/O resumed".to_owned()),
                         why => (Weight::Warn, format!("I/O is suspended ({why})")),
                     };
                     self.trouble(event, "suspended", weight, words, lines);
@@ -155,7 +158,9 @@ impl Past {
             EventObject::Peer => {
                 let (name, replication) = (&event.name, text("replication"));
                 let (weight, words) = match replication {
-                    Some("SyncSource") => (Weight::Note, format!("a resync of {name} has begun")),
+                    Some("SyncSource") => {
+                        (Weight::Note, format!("the resync of {name} has started"))
+                    }
                     Some("Established") => {
                         (Weight::Good, format!("the resync of {name} is complete"))
                     }
@@ -292,16 +297,16 @@ mod tests {
             event(52, Resource, "pbx", &[("role", "Secondary")]),
         ];
         let expected = [
-            (Weight::Note, "repld has started"),
-            (Weight::Move, "is Primary now: it serves"),
+            (Weight::Note, "repld started"),
+            (Weight::Move, "is Primary now"),
             (Weight::Warn, "degraded: pbx-a can not be reached"),
-            (Weight::Note, "a resync of pbx-a has begun"),
+            (Weight::Note, "the resync of pbx-a has started"),
             (Weight::Good, "the resync of pbx-a is complete"),
             (Weight::Good, "ok"),
             (Weight::Bad, "volume db is Failed"),
             (Weight::Note, "anna: restart asterisk: done"),
-            (Weight::Note, "told to demote: in use"),
-            (Weight::Note, "is Secondary now: it serves no more"),
+            (Weight::Note, "command demote: in use"),
+            (Weight::Note, "is Secondary now and has stopped serving"),
         ];
         assert_eq!(
             told(&events),
@@ -328,6 +333,6 @@ mod tests {
         ];
         let lines = timeline(&events);
         let told: Vec<_> = lines.iter().map(|l| (&l.time[17..19], &*l.text)).collect();
-        assert_eq!(told, [("30", "nobody serves")]);
+        assert_eq!(told, [("30", "no node is Primary")]);
     }
 }

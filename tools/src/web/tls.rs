@@ -94,8 +94,9 @@ async fn redirect(request: Request) -> impl IntoResponse {
     let host = host.and_then(|host| host.to_str().ok()).unwrap_or_default();
     let path = request.uri().path();
     let location = format!("https://{host}{path}");
+    // Browsers cache a permanent redirect, and would follow it after the config has changed.
     (
-        StatusCode::PERMANENT_REDIRECT,
+        StatusCode::TEMPORARY_REDIRECT,
         [(header::LOCATION, location)],
     )
 }

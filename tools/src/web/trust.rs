@@ -64,7 +64,12 @@ impl Trust {
     }
 
     fn own_seal(&self, text: &str) -> String {
-        hex(&mac(&self.own_key, &[text.as_bytes()]))
+        sign(&self.own_key, text)
+    }
+
+    /// A short public name for `text` that differs between clusters.
+    pub(super) fn label(&self, text: &str) -> String {
+        hex(&mac(&self.key, &[b"label", text.as_bytes()])[..4])
     }
 
     fn is_fresh(&self, nonce: &str) -> bool {
@@ -105,6 +110,11 @@ impl Trust {
     }
 }
 
+/// The HMAC of a text, in hexadecimal.
+pub(super) fn sign(key: &[u8], text: &str) -> String {
+    hex(&mac(key, &[text.as_bytes()]))
+}
+
 /// The HMAC of parts, each with its length before it.
 fn mac(key: &[u8], parts: &[&[u8]]) -> [u8; 32] {
     // A key of any length will do.
@@ -129,9 +139,12 @@ pub(super) fn is_equal(a: &str, b: &str) -> bool {
             == 0
 }
 
+/// The length of a result of [`random`].
+pub(super) const RANDOM_CHARS: usize = 64;
+
 /// A number that nobody guesses.
 pub(super) fn random() -> Result<String, getrandom::Error> {
-    let mut bytes = [0; 32];
+    let mut bytes = [0; RANDOM_CHARS / 2];
     getrandom::fill(&mut bytes)?;
     Ok(hex(&bytes))
 }

@@ -13,10 +13,17 @@ use maud::{DOCTYPE, Markup, html};
 use nbd_server::admin::{Role, Status};
 
 use super::board::{Board, NodeInfo};
-use super::login::Session;
+use super::sessions::{IDLE, Session};
 
 /// A part of the page, which is replaced when it changes, by its id.
 pub(super) type Part = (&'static str, Markup);
+
+/// Present if the user may start and stop services.
+#[derive(Clone, Copy)]
+pub(super) struct Controls<'a> {
+    /// The token that the forms carry.
+    pub(super) token: &'a str,
+}
 
 /// A node's own status.
 fn status(info: &NodeInfo) -> Option<&Status> {
@@ -49,17 +56,21 @@ fn time(text: &str) -> Markup {
 }
 
 /// Everything that changes.
-pub(super) fn parts(board: &Board, infos: &[NodeInfo], session: Option<&Session>) -> Vec<Part> {
+pub(super) fn parts(
+    board: &Board,
+    infos: &[NodeInfo],
+    controls: Option<Controls<'_>>,
+) -> Vec<Part> {
     vec![
         ("verdict", verdict::part(board, infos)),
-        ("nodes", nodes::part(board, infos, session)),
+        ("nodes", nodes::part(board, infos, controls)),
         ("disk", disk::part(board, infos)),
         ("history", history::part(board, infos)),
         ("phones", phones::part(board, infos)),
     ]
 }
 
-fn frame(title: &str, class: &str, live: bool, body: &Markup) -> Markup {
+fn frame(title: &str, class: &str, head: &Markup, body: &Markup) -> Markup {
     html! {
         (DOCTYPE)
         html lang="en" {
@@ -68,12 +79,9 @@ fn frame(title: &str, class: &str, live: bool, body: &Markup) -> Markup {
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 meta name="color-scheme" content="light dark";
                 title { (title) }
-                link rel="icon" href="/icon.svg";
-                link rel="stylesheet" href="/style.css";
-                @if live {
-                    script src="/script.js" defer {}
-                    noscript { meta http-equiv="refresh" content="5"; }
-                }
+                link rel="icon" href="icon.svg";
+                link rel="stylesheet" href="style.css";
+                (head)
             }
             body class=(class) { (body) }
         }
@@ -81,14 +89,21 @@ fn frame(title: &str, class: &str, live: bool, body: &Markup) -> Markup {
 }
 
 /// The whole page.
-pub(super) fn page(board: &Board, session: Option<&Session>, parts: &[Part]) -> Markup {
+pub(super) fn page(
+    board: &Board,
+    session: Option<&Session>,
+    frame_id: &str,
+    parts: &[Part],
+) -> Markup {
     let node = board.node();
     let others = board
         .config
         .nodes
         .iter()
         .filter(|other| other.name != node.name);
-    let others = others.filter_map(|other| Some((other, other.web_address()?)));
+    let others: Vec<_> = others
+        .filter_map(|other| Some((other, other.web_address()?)))
+        .collect();
     let scheme = if node.web_is_encrypted() {
         "https"
     } else {
@@ -97,60 +112,81 @@ pub(super) fn page(board: &Board, session: Option<&Session>, parts: &[Part]) -> 
     let body = html! {
         header.top {
             span.resource { (name(&board.config.resource)) }
-            span.from { "seen from " (name(&node.name)) }
-            @match session {
-                Some(session) => form action="/logout" method="post" {
-                    input type="hidden" name="token" value=(session.token);
-                    button { "Log out " (name(&session.name)) }
-                },
-                None => a href="/login" { "Log in" },
+            span.from { "served by " (name(&node.name)) }
+            span.account {
+                @if session.is_some_and(|session| !session.may_act()) {
+                    span { "View only after " (IDLE.as_secs() / 60) " idle minutes" }
+                }
+                @if !session.is_some_and(Session::may_act) { a href="login" { "Log in" } }
+                @if let Some(session) = session {
+                    form action="logout" method="post" {
+                        input type="hidden" name="token" value=(session.token());
+                        button { "Log out " (name(&session.name)) }
+                    }
+                }
             }
         }
         p #stale role="alert" hidden {
             strong { "No connection to " (name(&node.name)) ". " }
-            "What is below is old. This page is also at "
+            "The information below is out of date."
+            @if !others.is_empty() { " Open the page on another node:" }
             @for (other, address) in others {
-                a href={ (scheme) "://" (address) "/" } { (name(&other.name)) } " "
+                " " a href={ (scheme) "://" (address) "/" } { (name(&other.name)) }
             }
         }
         p #said role="status" hidden {}
-        main {
+        main data-frame=(frame_id) {
             @for (id, part) in parts {
                 section id=(id) { (part) }
             }
         }
     };
-    frame(&board.config.resource, "page", true, &body)
+    let head = html! {
+        script src="script.js" defer {}
+        noscript { meta http-equiv="refresh" content="5"; }
+    };
+    frame(&board.config.resource, "page", &head, &body)
 }
 
-/// The way in.
-pub(super) fn login(board: &Board, refused: Option<&str>) -> Markup {
+/// The login form, with the reason why it is shown again.
+pub(super) fn login(board: &Board, token: &str, note: Option<&str>) -> Markup {
     let body = html! {
         main {
             h1 { (name(&board.config.resource)) }
-            @if let Some(refused) = refused { p.refused role="alert" { (refused) } }
-            form action="/login" method="post" {
-                label { "Name" input name="name" autocomplete="username" autocapitalize="none" required autofocus; }
-                label { "Password" input name="password" type="password" autocomplete="current-password" required; }
+            @if let Some(note) = note { p.refused role="alert" { (note) } }
+            form action="login" method="post" {
+                input type="hidden" name="login" value=(token);
+                label {
+                    "Name"
+                    input #name name="name" type="text" autocomplete="username" autocapitalize="none"
+                        autocorrect="off" spellcheck="false" required autofocus;
+                }
+                label {
+                    "Password"
+                    input #password name="password" type="password" autocomplete="current-password" required;
+                }
                 button { "Log in" }
             }
         }
     };
-    frame(
-        &format!("{}: log in", board.config.resource),
-        "small",
-        false,
-        &body,
-    )
+    let title = format!("{}: log in", board.config.resource);
+    frame(&title, "small", &html! {}, &body)
 }
 
-/// A sentence, with the way back.
-pub(super) fn said(text: &str) -> Markup {
+/// Opens the page again from its own site, so that the browser sends the session cookie.
+pub(super) fn reopen() -> Markup {
+    let head = html! { meta http-equiv="refresh" content="0; url=./"; };
+    let body = html! { main { p { a href="./" { "Open the page" } } } };
+    frame("replicator", "small", &head, &body)
+}
+
+/// One message with a link back.
+pub(super) fn message(text: &str) -> Markup {
     let body = html! {
         main {
             p #said { (text) }
-            p { a href="/" { "Back" } }
+            p { a href="./" { "Back" } }
         }
     };
-    frame("replicator", "small", false, &body)
+    frame("replicator", "small", &html! {}, &body)
 }

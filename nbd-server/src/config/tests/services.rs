@@ -178,7 +178,7 @@ fn a_page_is_served_by_every_node_and_by_those_of_one_host_on_ports_of_their_own
         (
             "127.0.0.1:9784",
             "[[web.service]]\nunit = \"a.service\"\nstop = \"x\"",
-            "write unit alone",
+            "Remove unit",
         ),
         (
             "127.0.0.1:9784",

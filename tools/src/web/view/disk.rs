@@ -34,7 +34,7 @@ pub(super) fn part(board: &Board, infos: &[NodeInfo]) -> Markup {
                     nbd_server::config::Service::Unit(unit) => (name(unit)),
                     nbd_server::config::Service::Command(command) => (name(&command.display().to_string())),
                 }
-                " running where the disk is Primary."
+                " running on the Primary."
             }
         }
     }
@@ -54,9 +54,9 @@ fn volumes(told: &Status, is_primary: bool, board: &Board, infos: &[NodeInfo]) -
                     span { (size::text(volume.size)) }
                     span.attached {
                         @match volume.nbd_clients.filter(|_| is_primary) {
-                            None | Some(0) => "nobody is attached",
-                            Some(1) => { "1 client is attached on " (name(&told.node)) }
-                            Some(count) => { (count) " clients are attached on " (name(&told.node)) }
+                            None | Some(0) => "no clients",
+                            Some(1) => { "1 client on " (name(&told.node)) }
+                            Some(count) => { (count) " clients on " (name(&told.node)) }
                         }
                         @for attached in attached.iter().filter(|attached| attached.volume == volume.name) {
                             ": " (attached.device)
@@ -162,7 +162,7 @@ fn verification(told: &VerifyStatus, infos: &[NodeInfo]) -> Markup {
         div.verify {
             @if let Some(run) = running {
                 p {
-                    (name(&run.by)) " verifies all copies"
+                    (name(&run.by)) " is verifying all copies"
                     @if let (Some(percent), Some(left)) = (run.percent, run.left_bytes) {
                         ": " (format!("{percent:.1}%")) ", " (size::text(left)) " left"
                         (bar("verification", percent))
@@ -171,11 +171,11 @@ fn verification(told: &VerifyStatus, infos: &[NodeInfo]) -> Markup {
             }
             @match (&told.last, &told.last_clean) {
                 (Some(last), _) if last.counts.left_blocks > 0 => p.why {
-                    "The verification of " (time(&last.ended)) " left " (last.counts.left_blocks)
-                    " blocks that are not as they should be: replctl verify --repair mends them"
+                    "The verification at " (time(&last.ended)) " left " (last.counts.left_blocks)
+                    " damaged or differing blocks. To repair them, run: replctl verify --repair"
                 },
-                (_, Some(at)) => p.quiet { "All copies were verified sound and equal at " (time(at)) "." },
-                _ => p.quiet { "The copies were not yet verified as a whole." },
+                (_, Some(at)) => p.quiet { "Last verified " (time(at)) ": all copies are intact and identical." },
+                _ => p.quiet { "No full verification has run yet." },
             }
         }
     }

@@ -90,7 +90,7 @@ pub(super) fn news(board: &Board, infos: &[NodeInfo]) -> Markup {
         p.news {
             a href="#history" {
                 "Last 24 hours: "
-                @if all.is_empty() { "nothing was wrong" } @else { (all.join(", ")) }
+                @if all.is_empty() { "no faults" } @else { (all.join(", ")) }
             }
         }
     }
@@ -107,19 +107,19 @@ pub(super) fn part(board: &Board, infos: &[NodeInfo]) -> Markup {
         .filter_map(|(node, info)| match info.host.as_ref()? {
             Ok(facts) => Some((&node.name, facts.no_history.as_deref()?)),
             // Why, its card says.
-            Err(_) => Some((&node.name, "its host does not answer")),
+            Err(_) => Some((&node.name, "its web server is not reachable")),
         });
     html! {
-        h2 { "What happened" }
-        @if told.is_empty() { p.quiet { "Nothing in the last seven days." } }
+        h2 { "History" }
+        @if told.is_empty() { p.quiet { "No events in the last seven days." } }
         ol.lines { @for told in shown { (row(told)) } }
         @if !older.is_empty() {
             details #older {
-                summary { "Older" }
+                summary { "Older events" }
                 ol.lines { @for told in older { (row(told)) } }
             }
         }
-        @for (node, why) in silent { p.quiet { "Not known of " (name(node)) ": " (name(why)) } }
+        @for (node, why) in silent { p.quiet { "No history from " (name(node)) ": " (name(why)) } }
     }
 }
 

@@ -4,24 +4,28 @@ use maud::{Markup, html};
 use nbd_server::admin::{Connection, DiskState, Health, Role, Status};
 use nbd_server::config::{Node, NodeRole};
 
-use super::{name, primary, status};
+use super::{Controls, name, primary, status};
 use crate::web::board::{Board, NodeInfo};
 use crate::web::facts::{Service, State};
-use crate::web::login::Session;
 
-pub(super) fn part(board: &Board, infos: &[NodeInfo], session: Option<&Session>) -> Markup {
+pub(super) fn part(board: &Board, infos: &[NodeInfo], controls: Option<Controls<'_>>) -> Markup {
     let seen = primary(infos);
     html! {
         h2 { "Nodes" }
         div.cards {
             @for (node, info) in board.config.nodes.iter().zip(infos) {
-                (card(node, info, seen, session))
+                (card(node, info, seen, controls))
             }
         }
     }
 }
 
-fn card(node: &Node, info: &NodeInfo, seen: Option<&Status>, session: Option<&Session>) -> Markup {
+fn card(
+    node: &Node,
+    info: &NodeInfo,
+    seen: Option<&Status>,
+    controls: Option<Controls<'_>>,
+) -> Markup {
     let own = status(info);
     let class = match own.map(|status| status.health) {
         Some(Health::Ok) => "good",
@@ -42,10 +46,10 @@ fn card(node: &Node, info: &NodeInfo, seen: Option<&Status>, session: Option<&Se
             @if let Some(Err(why)) = &info.disk {
                 p.why { (why) }
                 @if seen.is_some_and(|status| is_reached(status, node)) {
-                    p.facts { "The Primary reaches it: look at the network between it and this host." }
+                    p.facts { "The Primary is connected to this node. Check the network between this node and the host that serves this page." }
                 }
             }
-            (services(node, info, is_primary, session))
+            (services(node, info, is_primary, controls))
         }
     }
 }
@@ -60,7 +64,7 @@ fn role(node: &Node, own: Option<&Status>) -> &'static str {
 
 fn health(info: &NodeInfo) -> &'static str {
     match &info.disk {
-        None => "asked",
+        None => "connecting",
         Some(Err(_)) => "no answer",
         Some(Ok(status)) => status.health.as_str(),
     }
@@ -103,14 +107,19 @@ fn is_reached(primary: &Status, node: &Node) -> bool {
     peers.any(|peer| peer.name == node.name && peer.connection == Connection::Connected)
 }
 
-fn services(node: &Node, info: &NodeInfo, is_primary: bool, session: Option<&Session>) -> Markup {
+fn services(
+    node: &Node,
+    info: &NodeInfo,
+    is_primary: bool,
+    controls: Option<Controls<'_>>,
+) -> Markup {
     match &info.host {
         None => html! {},
-        Some(Err(why)) => html! { p.quiet { "Services are not known: " (why) } },
+        Some(Err(why)) => html! { p.quiet { "Service status unavailable: " (why) } },
         Some(Ok(facts)) => html! {
             @if !facts.services.is_empty() {
-                ul.services {
-                    @for service in &facts.services { li { (row(node, service, is_primary, session)) } }
+                ul.services id={ "services-" (node.name) } {
+                    @for service in &facts.services { li { (row(node, service, is_primary, controls)) } }
                 }
             }
         },
@@ -118,7 +127,7 @@ fn services(node: &Node, info: &NodeInfo, is_primary: bool, session: Option<&Ses
 }
 
 /// A service; who may change it opens it first, so that nothing is stopped by a slip of the hand.
-fn row(node: &Node, service: &Service, is_primary: bool, session: Option<&Session>) -> Markup {
+fn row(node: &Node, service: &Service, is_primary: bool, controls: Option<Controls<'_>>) -> Markup {
     let class = match service.state {
         State::Runs => "good",
         // Where the disk is not, most services wait for their turn.
@@ -132,18 +141,20 @@ fn row(node: &Node, service: &Service, is_primary: bool, session: Option<&Sessio
         span.name { (name(&service.name)) }
         span.state { (name(&service.detail)) @if let Some(seconds) = service.seconds { ", " (age(seconds)) } }
     };
-    let Some(session) = session.filter(|_| !service.actions.is_empty()) else {
+    let Some(controls) = controls.filter(|_| !service.actions.is_empty()) else {
         return html! { div.service { (text) } };
     };
+    let id = format!("service-{}-{}", node.name, service.name);
     html! {
-        details id={ "service-" (node.name) "-" (service.name) } {
-            summary.service { (text) }
-            form.act action="/act" method="post" {
-                input type="hidden" name="token" value=(session.token);
+        details id=(id) {
+            summary.service id={ (id) ":summary" } { (text) }
+            form.act action="act" method="post" {
+                input type="hidden" name="token" value=(controls.token);
                 input type="hidden" name="node" value=(node.name);
                 input type="hidden" name="service" value=(service.name);
                 @for action in &service.actions {
-                    button name="action" value=(action.word()) { (action.word()) }
+                    // The id keeps an update from turning a focused button into another action.
+                    button id={ (id) ":" (action.word()) } name="action" value=(action.word()) { (action.word()) }
                 }
             }
         }

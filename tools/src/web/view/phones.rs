@@ -24,7 +24,12 @@ pub(super) fn part(board: &Board, infos: &[NodeInfo]) -> Markup {
     let known = known
         .into_iter()
         .filter_map(|(node, found)| Some((node, found.as_ref().ok()?)));
-    let known: Vec<_> = known.filter(|(_, table)| !table.rows.is_empty()).collect();
+    let known: Vec<_> = known.collect();
+    let is_complete = known.len() == infos.len();
+    let known: Vec<_> = known
+        .into_iter()
+        .filter(|(_, table)| !table.rows.is_empty())
+        .collect();
     let count: usize = known
         .iter()
         .map(|(_, table)| table.rows.len() + table.more)
@@ -37,7 +42,14 @@ pub(super) fn part(board: &Board, infos: &[NodeInfo]) -> Markup {
     kinds.sort_unstable();
     kinds.dedup();
     html! {
-        h2 { "Phones " span.count { (count) " registered" } }
+        h2 { "Phones " span.count {
+            // A host that gave no list may have phones too.
+            @match (is_complete, count) {
+                (true, _) => { (count) " registered" }
+                (false, 0) => "number unknown",
+                (false, _) => { "at least " (count) " registered" }
+            }
+        } }
         @for columns in kinds {
             (list(columns, known.iter().filter(|(_, table)| table.columns == columns)))
         }
@@ -45,7 +57,7 @@ pub(super) fn part(board: &Board, infos: &[NodeInfo]) -> Markup {
             p.quiet { "and " (table.more) " more on " (name(node)) }
         }
         @for (node, found) in unknown {
-            @if let Err(why) = found { p.quiet { "Not known of " (name(node)) ": " (why) } }
+            @if let Err(why) = found { p.quiet { "No phone list from " (name(node)) ": " (why) } }
         }
     }
 }

@@ -61,7 +61,7 @@ fn shown(text: &str) -> String {
             host: Some(Err(text.into())),
         },
     ];
-    page(&board, None, &parts(&board, &infos, None)).into_string()
+    page(&board, None, "", &parts(&board, &infos, None)).into_string()
 }
 
 #[test]
@@ -87,6 +87,34 @@ fn what_somebody_named_is_text() {
     }
     let long = "x".repeat(100_000);
     assert_eq!(tags(&shown(&long)), tags(&plain));
+}
+
+#[test]
+fn a_missing_phone_list_is_not_counted_as_zero() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut config = config(dir.path(), 9784, "x", "anyone");
+    config.web.as_mut().unwrap().phones = Some("phones".into());
+    let board = Board::new(config, 0);
+    let host = |phones| NodeInfo {
+        disk: None,
+        host: Some(Ok(Arc::new(Facts {
+            phones,
+            ..Facts::default()
+        }))),
+    };
+    let (none, one) = (host(Some(Ok(Table::default()))), host(facts("100").phones));
+    let (failed, pending) = (host(Some(Err("no database".into()))), host(None));
+    for (infos, count) in [
+        ([&none, &none], ">0 registered"),
+        ([&one, &none], ">1 registered"),
+        ([&one, &failed], ">at least 1 registered"),
+        ([&failed, &none], ">number unknown"),
+        ([&pending, &none], ">number unknown"),
+        ([&NodeInfo::default(), &none], ">number unknown"),
+    ] {
+        let shown = phones::part(&board, &infos.map(Clone::clone)).into_string();
+        assert!(shown.contains(count), "{shown}");
+    }
 }
 
 #[test]
@@ -121,5 +149,5 @@ fn a_resync_has_a_bar_and_the_page_says_who_serves() {
         disk.contains("value=\"25.0\"") && disk.contains("3 GiB left, 0:51:12 to go"),
         "{disk}"
     );
-    assert!(part("nodes").contains("asked"));
+    assert!(part("nodes").contains("connecting"));
 }

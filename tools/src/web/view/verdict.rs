@@ -22,7 +22,7 @@ pub(super) fn part(board: &Board, infos: &[NodeInfo]) -> Markup {
     });
     let answers: Vec<_> = answers.collect();
     if answers.is_empty() {
-        return html! { div.verdict { h1 { "The nodes are asked" } } };
+        return html! { div.verdict { h1 { "Connecting to the nodes" } } };
     }
     let found = verdict(&board.config, &answers);
     let class = match found.health {

@@ -1,0 +1,72 @@
+//! Requests over real sockets.
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use super::*;
+
+async fn exchange(mut stream: impl tls::Stream, request: &str) -> String {
+    stream.write_all(request.as_bytes()).await.unwrap();
+    let mut reply = String::new();
+    stream.read_to_string(&mut reply).await.unwrap();
+    reply
+}
+
+#[tokio::test]
+async fn head_requests_and_large_cookies_are_served() {
+    let scene = Scene::new("login");
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(server::serve(listener, router(scene.app), None));
+    let cookies = format!("Cookie: other={}\r\n", "x".repeat(1000)).repeat(150);
+    let request = format!("HEAD / HTTP/1.0\r\n{cookies}\r\n");
+    let reply = exchange(TcpStream::connect(address).await.unwrap(), &request).await;
+    assert!(
+        reply.starts_with("HTTP/1.0 200") && reply.ends_with("\r\n\r\n"),
+        "{reply}"
+    );
+}
+
+#[tokio::test]
+async fn plain_http_from_the_network_is_redirected_to_https() {
+    let mut scene = Scene::new("anyone");
+    scene.config.nodes[0].web_listen = Some((Ipv4Addr::UNSPECIFIED, 9784).into());
+    let acceptor = tls::Acceptor::of(&scene.config, &scene.config.nodes[0]);
+    let acceptor = acceptor.unwrap().unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let client = TcpStream::connect(listener.local_addr().unwrap())
+        .await
+        .unwrap();
+    let (stream, _) = listener.accept().await.unwrap();
+    tokio::spawn(async move {
+        let from = Ipv4Addr::new(192, 0, 2, 1).into();
+        let accepted = acceptor.accept(stream, from, router(scene.app)).await;
+        let (stream, _, router) = accepted.unwrap();
+        let server = hyper::server::conn::http1::Builder::new();
+        let stream = hyper_util::rt::TokioIo::new(stream);
+        server
+            .serve_connection(stream, TowerToHyperService::new(router))
+            .await
+    });
+    let reply = exchange(client, "GET / HTTP/1.0\r\nHost: [2001:db8::1]:9784\r\n\r\n").await;
+    assert!(reply.starts_with("HTTP/1.0 307"), "{reply}");
+    assert!(
+        reply.contains("location: https://[2001:db8::1]:9784/\r\n"),
+        "{reply}"
+    );
+}
+
+#[tokio::test]
+async fn a_node_with_an_ipv6_address_listens_there_too() {
+    if TcpListener::bind("[::1]:0").await.is_err() {
+        return eprintln!("skipped: this host has no IPv6");
+    }
+    let mut node = Scene::new("login").config.nodes[0].clone();
+    let any = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
+    (node.address, node.web_listen) = ("[::1]:1".parse().unwrap(), Some(any));
+    let listeners = listen(&node, any).await.unwrap();
+    let bound = listeners
+        .iter()
+        .map(|listener| listener.local_addr().unwrap().ip());
+    assert_eq!(bound.collect::<Vec<_>>(), [any.ip(), node.address.ip()]);
+}
