@@ -5,9 +5,11 @@
 //! one histogram may be a step apart. So the numbers can be read also when the data thread hangs.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
 
 use replicator::io::SideFile;
 use replicator::types::{NODES_MAX, VOLUMES_MAX};
+use replicator::view::Diagnosis;
 
 /// The upper ends of all buckets of a [`Histogram`] but the last, which has none, in nanoseconds.
 pub const BUCKET_NANOS: [u64; 18] = [
@@ -175,6 +177,7 @@ pub struct Meters {
     sums: [Work; DISK_KINDS],
     stage: [Work; DISK_KINDS],
     peers: [PeerMeters; NODES_MAX],
+    diagnosis: Mutex<Diagnosis>,
     /// Turns of the data thread.
     pub turns: Counter,
     /// Nanoseconds that it had nothing to do.
@@ -182,6 +185,19 @@ pub struct Meters {
 }
 
 impl Meters {
+    /// The diagnosis that the data thread published last.
+    pub(crate) fn diagnosis(&self) -> Diagnosis {
+        let diagnosis = self.diagnosis.lock();
+        diagnosis.unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Publishes a diagnosis. The data thread never waits: if the lock is held, a later turn does it.
+    pub(crate) fn publish_diagnosis(&self, diagnosis: Diagnosis) {
+        if let Ok(mut published) = self.diagnosis.try_lock() {
+            *published = diagnosis;
+        }
+    }
+
     /// Requests of a kind to a volume.
     pub fn requests(&self, volume: usize, kind: RequestKind) -> &Work {
         &self.requests[volume][kind as usize]

@@ -5,6 +5,7 @@ use std::ops::Deref;
 
 use arrayvec::{ArrayString, ArrayVec};
 
+use crate::meta::config::Standing;
 use crate::types::*;
 use crate::wire::frame::Verified;
 
@@ -338,6 +339,19 @@ pub struct View {
     pub verify: VerifyView,
     /// The peers, by node.
     pub peers: ArrayVec<PeerView, NODES_MAX>,
+}
+
+/// Facts about the node's health, in addition to its [`View`].
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct Diagnosis {
+    /// Nodes that count towards the majority, but are missing from this node's config.
+    pub unlisted: ArrayVec<Standing, NODES_MAX>,
+    /// The same number as [`VerifyView::ended`].
+    pub verifications_ended: u64,
+    /// One bit for each node on which the last verification left damaged blocks. A node that did
+    /// not run that verification knows only its own bit.
+    pub damaged_nodes: u8,
 }
 
 /// How far the log has come, here and at the peers: what can be asked for in each turn, since next to nothing is worked out for it.

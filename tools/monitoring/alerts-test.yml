@@ -40,6 +40,48 @@ tests:
               summary: "pbx: pbx-b is degraded"
               description: "The next failure may stop the service. replctl status --all says what is missing."
 
+  - name: a Prometheus that sees only one Secondary alerts when the Primary is lost, and not before
+    interval: 15s
+    input_series:
+      - {series: 'repld_serving{resource="pbx",node="pbx-b"}', values: '0x40'}
+      - {series: 'repld_peer_role{resource="pbx",node="pbx-b",peer="pbx-a",role="Primary"}', values: '1x20 0x19'}
+      - {series: 'repld_peer_role{resource="pbx",node="pbx-b",peer="pbx-c",role="Secondary"}', values: '1x40'}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: ReplicatorNobodyServes}
+      - eval_time: 7m
+        alertname: ReplicatorNobodyServes
+        exp_alerts: &nobody-serves
+          - exp_labels: {severity: critical, resource: pbx}
+            exp_annotations:
+              summary: "pbx: no node serves"
+              description: "No node is Primary, or its exports are closed. On any host: replctl status --all says why, and what to type."
+
+  - name: a Primary that is scraped counts only while it serves, even if a Secondary follows it
+    interval: 15s
+    input_series:
+      - {series: 'repld_serving{resource="pbx",node="pbx-a"}', values: '1x20 0x19'}
+      - {series: 'repld_serving{resource="pbx",node="pbx-b"}', values: '0x40'}
+      - {series: 'repld_peer_role{resource="pbx",node="pbx-b",peer="pbx-a",role="Primary"}', values: '1x40'}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: ReplicatorNobodyServes}
+      - {eval_time: 7m, alertname: ReplicatorNobodyServes, exp_alerts: *nobody-serves}
+
+  - name: a cluster that was never verified alerts only after its deadline, and a witness never does
+    interval: 1m
+    input_series:
+      - {series: 'repld_verify_clean_timestamp_seconds{resource="pbx",node="pbx-a"}', values: '0x300'}
+      - {series: 'repld_verify_overdue_timestamp_seconds{resource="pbx",node="pbx-a"}', values: '7200x300'}
+      - {series: 'repld_verify_clean_timestamp_seconds{resource="mail",node="witness"}', values: '0x300'}
+    alert_rule_test:
+      - {eval_time: 2h, alertname: ReplicatorVerifiedLongAgo}
+      - eval_time: 4h
+        alertname: ReplicatorVerifiedLongAgo
+        exp_alerts:
+          - exp_labels: {severity: warning, resource: pbx}
+            exp_annotations:
+              summary: "pbx: for two weeks or more no verification has found all copies sound and equal"
+              description: "replctl status says what the last one came to."
+
   - name: two nodes serve after a promotion by force, one of another resource does not matter
     interval: 15s
     input_series:

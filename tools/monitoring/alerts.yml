@@ -1,4 +1,5 @@
-# Prometheus alert rules for repld. In prometheus.yml, with a job called "repld" that scrapes every node:
+# Prometheus alert rules for repld. In prometheus.yml, with a job called "repld" that scrapes
+# this host's node, or every node:
 #
 #   rule_files: [/usr/share/replicator/alerts.yml]
 #
@@ -8,7 +9,13 @@ groups:
     rules:
       # The service.
       - alert: ReplicatorNobodyServes
-        expr: sum by (resource) (repld_serving) == 0
+        # A Primary that is not scraped here counts as serving while a scraped node follows it.
+        expr: >-
+          sum by (resource) (repld_serving) == 0
+          unless on (resource) (
+            repld_peer_role{role="Primary"} == 1
+            unless on (resource, peer) label_replace(repld_serving, "peer", "$1", "node", "(.*)")
+          )
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -93,11 +100,16 @@ groups:
           summary: "{{ $labels.resource }}: a store of {{ $labels.node }} did not give back what was written to it"
           description: "See to that disk, also if all blocks were repaired."
       - alert: ReplicatorVerifiedLongAgo
-        expr: max by (resource) (repld_verify_clean_timestamp_seconds) < time() - 14 * 86400
+        # The second part is for nodes of version 0.1, which report no deadline.
+        expr: >-
+          (
+            max by (resource) (repld_verify_overdue_timestamp_seconds)
+            or max by (resource) (repld_verify_clean_timestamp_seconds > 0) + 14 * 86400
+          ) < time()
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.resource }}: for two weeks no verification has found all copies sound and equal"
+          summary: "{{ $labels.resource }}: for two weeks or more no verification has found all copies sound and equal"
           description: "replctl status says what the last one came to."
 
       # Disks, memory and time.

@@ -41,6 +41,12 @@ codes! {
     LostBlocks "lost-blocks",
     Standalone "standalone",
     StaleConfig "stale-config",
+    DiskHangs "disk-hangs",
+    DiskFull "disk-full",
+    FilesGone "files-gone",
+    DamagedBlocks "damaged-blocks",
+    NotInConfig "not-in-config",
+    NoRestart "no-restart",
     Held "held",
     NoTls "no-tls",
     NoSecret "no-secret",
@@ -84,7 +90,13 @@ impl Code {
 /// The codes of a node's state, followed by those of its findings.
 pub(crate) fn all_codes(report: &Report, config: &Config) -> Vec<Code> {
     let mut all = codes(report, config);
-    for code in report.findings.iter().filter_map(|f| Code::named(&f.code)) {
+    let unlisted = (!report.unlisted_nodes.is_empty()).then_some(Code::NotInConfig);
+    for code in report
+        .findings
+        .iter()
+        .filter_map(|f| Code::named(&f.code))
+        .chain(unlisted)
+    {
         if !all.contains(&code) {
             all.push(code);
         }

@@ -14,6 +14,7 @@ mod examples;
 mod failover;
 mod fence_peer;
 mod fencing;
+mod findings;
 mod force;
 mod holding;
 mod membership;

@@ -5,7 +5,7 @@ use integration::{BOUND, Scene, roomy};
 use tools::cluster::{Spec, exit};
 
 /// pbx-a and pbx-b keep the data, pbx-w votes.
-fn with_witness() -> Spec {
+pub(crate) fn with_witness() -> Spec {
     Spec {
         nodes: ["pbx-a", "pbx-b", "pbx-w"].map(String::from).to_vec(),
         witnesses: vec!["pbx-w".into()],

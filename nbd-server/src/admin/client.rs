@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
 
-use super::finding::findings_in;
+use super::finding::Extras;
 use super::{Finding, LineBuffer, LineError, Report, Request, Response, Status, remote, to_line};
 use crate::config::{Config, Node};
 use crate::tls::Stream;
@@ -146,7 +146,7 @@ pub struct Client {
     /// What was answered to the question who it is, where that was no status.
     refusal: Option<Response>,
     /// The findings that came with the last status.
-    findings: Vec<Finding>,
+    extras: Extras,
 }
 
 impl Client {
@@ -193,7 +193,7 @@ impl Client {
             lines: LineBuffer::default(),
             meant: None,
             refusal: None,
-            findings: Vec::new(),
+            extras: Extras::default(),
         })
     }
 
@@ -211,7 +211,7 @@ impl Client {
             lines: LineBuffer::default(),
             meant: None,
             refusal: None,
-            findings: Vec::new(),
+            extras: Extras::default(),
         })
     }
 
@@ -270,7 +270,7 @@ impl Client {
             if let Some(line) = self.lines.next_line()? {
                 let response = serde_json::from_slice(&line)?;
                 if matches!(response, Response::Status(_)) {
-                    self.findings = findings_in(&line)?;
+                    self.extras = Extras::in_line(&line)?;
                 }
                 return Ok(response);
             }
@@ -306,8 +306,7 @@ impl Client {
     /// Adds the findings to the status that this connection received last.
     #[must_use]
     pub fn report(&self, status: Status) -> Report {
-        let findings = self.findings.clone();
-        Report { status, findings }
+        self.extras.clone().with(status)
     }
 
     /// The process that answers. It is certain once it has answered.

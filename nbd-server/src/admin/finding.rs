@@ -18,6 +18,9 @@ const CODE_BYTES_MAX: usize = 32;
 /// The longest text or remedy, in bytes.
 const TEXT_BYTES_MAX: usize = 512;
 
+/// The code for a disk that does not answer. The verdict does not count such a node's copy.
+pub(crate) const DISK_HANGS: &str = "disk-hangs";
+
 /// How a finding affects the node's `health`. No severity stops, moves or blocks a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -110,7 +113,19 @@ fn bounded_line(text: &str) -> String {
     line
 }
 
-/// A status and its findings. In JSON it is the status with one more key, which version 0.1 ignores.
+/// A node that counts towards the majority, but is missing from the reporting node's config.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct UnlistedNode {
+    /// Its name.
+    pub name: String,
+    /// Whether it has a vote.
+    pub votes: bool,
+    /// Whether its copy counts for commits.
+    pub holds_data: bool,
+}
+
+/// A status and its findings. In JSON it is the status with more keys, which version 0.1 ignores.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Report {
@@ -120,6 +135,9 @@ pub struct Report {
     /// The findings, the worst first. A node of version 0.1 reports none.
     #[serde(default)]
     pub findings: Vec<Finding>,
+    /// Nodes that were removed from the config file without `replctl drop`.
+    #[serde(default)]
+    pub unlisted_nodes: Vec<UnlistedNode>,
 }
 
 impl Report {
@@ -128,7 +146,7 @@ impl Report {
     pub fn merge(mut status: Status, mut findings: Vec<Finding>) -> Self {
         findings.sort_by_key(|finding| std::cmp::Reverse(rank(finding.severity.health())));
         findings.truncate(FINDINGS_MAX);
-        let mut reasons = vec![(status.health, std::mem::take(&mut status.health_reason))];
+        let mut reasons = Vec::new();
         let mut notices = vec![std::mem::take(&mut status.notice)];
         for finding in &findings {
             match finding.severity.health() {
@@ -136,11 +154,15 @@ impl Report {
                 health => reasons.push((health, finding.to_string())),
             }
         }
+        reasons.push((status.health, std::mem::take(&mut status.health_reason)));
         reasons.sort_by_key(|(health, _)| std::cmp::Reverse(rank(*health)));
         status.health = reasons[0].0;
         status.health_reason = join(reasons.into_iter().map(|(_, reason)| reason));
         status.notice = join(notices.into_iter());
-        Self { status, findings }
+        Self {
+            findings,
+            ..Self::from(status)
+        }
     }
 
     /// Whether there is a finding with this code.
@@ -153,8 +175,7 @@ impl Report {
 /// A report without findings.
 impl From<Status> for Report {
     fn from(status: Status) -> Self {
-        let findings = Vec::new();
-        Self { status, findings }
+        Extras::default().with(status)
     }
 }
 
@@ -172,19 +193,33 @@ pub(crate) struct ReportLine<'a> {
     pub(crate) status: &'a Report,
 }
 
-/// The findings in a line that has already parsed as a `Response::Status`.
-pub(super) fn findings_in(line: &[u8]) -> serde_json::Result<Vec<Finding>> {
-    #[derive(Deserialize)]
-    struct Line {
-        status: Listed,
+/// The keys that a [`Report`] has in addition to a [`Status`].
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Extras {
+    findings: Vec<Finding>,
+    unlisted_nodes: Vec<UnlistedNode>,
+}
+
+impl Extras {
+    /// Reads them from a line that has already parsed as a `Response::Status`.
+    pub(super) fn in_line(line: &[u8]) -> serde_json::Result<Self> {
+        #[derive(Deserialize)]
+        struct Line {
+            status: Extras,
+        }
+        let mut extras = serde_json::from_slice::<Line>(line)?.status;
+        extras.findings = extras.findings.iter().map(Finding::bounded).collect();
+        Ok(extras)
     }
-    #[derive(Deserialize)]
-    struct Listed {
-        #[serde(default)]
-        findings: Vec<Finding>,
+
+    pub(super) fn with(self, status: Status) -> Report {
+        Report {
+            status,
+            findings: self.findings,
+            unlisted_nodes: self.unlisted_nodes,
+        }
     }
-    let line: Line = serde_json::from_slice(line)?;
-    Ok(line.status.findings.iter().map(Finding::bounded).collect())
 }
 
 /// Higher is worse.
@@ -225,7 +260,7 @@ mod tests {
         ];
         let report = Report::merge(status, findings);
         assert_eq!(report.health, Health::Down);
-        let reason = "dead; type this; b is behind; worn; type this";
+        let reason = "dead; type this; worn; type this; b is behind";
         assert_eq!(report.health_reason, reason);
     }
 
@@ -235,8 +270,9 @@ mod tests {
         let new = to_line(&ReportLine { status: &report }).unwrap();
         let read: Response = serde_json::from_slice(&new).unwrap();
         assert_eq!(read, Response::Status(Box::new(report.status.clone())));
-        assert_eq!(findings_in(&new).unwrap(), report.findings);
-        assert_eq!(findings_in(&to_line(&read).unwrap()).unwrap(), []);
+        assert_eq!(Extras::in_line(&new).unwrap().findings, report.findings);
+        let old = to_line(&read).unwrap();
+        assert_eq!(Extras::in_line(&old).unwrap().findings, []);
         let later: Severity = serde_json::from_str("\"grave\"").unwrap();
         assert_eq!(later, Severity::Degraded);
     }

@@ -18,15 +18,15 @@ mod verdict;
 mod verify;
 
 pub use event::{Event, EventKind, EventObject, changes, timestamp};
-pub(crate) use finding::ReportLine;
-pub use finding::{Finding, Report, Severity};
+pub(crate) use finding::{DISK_HANGS, ReportLine};
+pub use finding::{Finding, Report, Severity, UnlistedNode};
 pub use line::{LineBuffer, LineError};
 pub use status::{
     Connection, DiskState, EarlyStatus, Health, IntegrityStatus, JournalStatus, Limits, Membership,
     MemoryStatus, PeerStatus, Replication, Role, SeqStatus, Status, Suspended, VolumeStatus,
 };
 
-pub use verdict::{Answer, Verdict, verdict};
+pub use verdict::{Answer, Verdict, verdict, verdict_of_reports};
 pub use verify::{VerifyCounts, VerifyFinding, VerifyResult, VerifyRun, VerifyStatus};
 
 use serde::{Deserialize, Serialize};

@@ -6,7 +6,8 @@ use replicator::meta::config::majority;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Connection, DiskState, Health, Membership, PeerStatus, Replication, Role, Status, Suspended,
+    Connection, DISK_HANGS, DiskState, Health, Membership, PeerStatus, Replication, Report, Role,
+    Severity, Status, Suspended, UnlistedNode,
 };
 use crate::config::{Config, NodeRole};
 
@@ -47,9 +48,52 @@ struct Standing<'a> {
     lacks: Option<&'static str>,
 }
 
-/// The verdict over what the nodes of a config answered.
+/// The verdict over what the nodes of a config answered. Prefer [`verdict_of_reports`]: a status
+/// does not list the nodes that left the config file, so `may_fail` can be too high here.
 #[must_use]
 pub fn verdict(config: &Config, answers: &[Answer<'_>]) -> Verdict {
+    verdict_of_reports(config, answers, &[])
+}
+
+/// The verdict over the nodes' answers and the reports that these came with.
+#[must_use]
+pub fn verdict_of_reports(config: &Config, answers: &[Answer<'_>], reports: &[&Report]) -> Verdict {
+    let mut verdict = who_serves(config, answers, reports);
+    let mut faults: Vec<(&Status, Vec<&str>)> = Vec::new();
+    for status in answers.iter().filter_map(|answer| answer.said.ok()) {
+        let reason = &status.health_reason;
+        if status.health == Health::Ok || verdict.text.contains(reason) {
+            continue;
+        }
+        let is_same =
+            |other: &Status| (other.health, &other.health_reason) == (status.health, reason);
+        match faults.iter_mut().find(|(other, _)| is_same(other)) {
+            Some((_, names)) => names.push(&status.node),
+            None => faults.push((status, vec![&status.node])),
+        }
+    }
+    for (status, names) in faults {
+        // "b is down" would read as if its host were off.
+        let verb = if names.len() == 1 {
+            "reports"
+        } else {
+            "report"
+        };
+        let (health, reason) = (status.health, &status.health_reason);
+        verdict.text += &format!("; {} {verb} {health} ({reason})", names.join(" and "));
+    }
+    verdict
+}
+
+/// Whether a node reports that a disk of its own does not answer.
+fn disk_hangs(node: &str, answers: &[Answer<'_>], reports: &[&Report]) -> bool {
+    // Version 0.1 says so only in words.
+    let in_words = |s: &Status| s.node == node && s.health_reason.contains("is not answered");
+    reports.iter().any(|r| r.node == node && r.has(DISK_HANGS))
+        || answers.iter().any(|a| a.said.is_ok_and(in_words))
+}
+
+fn who_serves(config: &Config, answers: &[Answer<'_>], reports: &[&Report]) -> Verdict {
     let statuses = || answers.iter().filter_map(|answer| answer.said.ok());
     let mut primaries: Vec<_> = statuses().filter(|s| s.role == Role::Primary).collect();
     // The newest one is right: one that was cut off learns last that it is Primary no more.
@@ -72,20 +116,28 @@ pub fn verdict(config: &Config, answers: &[Answer<'_>]) -> Verdict {
         if primary.health == Health::Down
             || !matches!(primary.suspended, Suspended::No | Suspended::User)
         {
+            let own = reports.iter().filter(|report| report.node == primary.node);
+            let mut findings = own.flat_map(|report| &report.findings);
+            let has_fault = findings.any(|finding| finding.severity == Severity::Down);
+            let how = if has_fault && primary.quorum == Some(true) {
+                "but cannot serve"
+            } else {
+                "and I/O waits"
+            };
             return nobody(format!(
-                "{} is Primary, and I/O waits: {}",
+                "{} is Primary, {how}: {}",
                 primary.node, primary.health_reason
             ));
         }
         let peers = primary.peers.iter();
         let others = peers.map(|peer| seen_by_primary(peer, answers)).collect();
-        return served(config, &primary.node, others, answers);
+        return served(config, &primary.node, others, answers, reports);
     }
     let follows = |s: &&Status| leader(s).is_some_and(|p| p.connection == Connection::Connected);
     if let Some(primary) = statuses().find(follows).and_then(|s| s.primary.as_deref()) {
         let others = answers.iter().filter(|answer| answer.node != primary);
         let others = others.map(|other| seen_by_itself(config, primary, *other, answers));
-        let mut verdict = served(config, primary, others.collect(), answers);
+        let mut verdict = served(config, primary, others.collect(), answers, reports);
         let why = answers.iter().find(|answer| answer.node == primary);
         let why = why.and_then(|answer| answer.said.err()).unwrap_or("");
         verdict.health = Health::Degraded;
@@ -111,14 +163,25 @@ fn why_no_primary(answers: &[Answer<'_>]) -> String {
     if statuses().next().is_none() {
         return "no node answers; start repld on them".to_owned();
     }
-    if statuses().any(|s| s.quorum == Some(true)) {
+    let is_new = statuses().all(|s| s.epoch == 0);
+    let is_fit = |s: &Status| {
+        let is_current = |volume: &super::VolumeStatus| volume.disk_state == DiskState::UpToDate;
+        let has_data = !s.volumes.is_empty() && s.volumes.iter().all(is_current);
+        s.quorum == Some(true)
+            && s.fenced != Some(true)
+            && (has_data || is_new && silent.is_empty())
+    };
+    if statuses().any(|s| is_fit(s) && s.health != Health::Down) {
         return "no node is Primary; run replctl promote on the node that is to serve".to_owned();
+    }
+    if !is_new && statuses().any(|s| s.quorum == Some(true)) {
+        return "no node is Primary, and no node that answers is ready to be promoted".to_owned();
     }
     let away = match silent.as_slice() {
         [] => "; they answer here, so look at the network between them".to_owned(),
         silent => format!(": {} down; start what is", are(silent)),
     };
-    if statuses().all(|s| s.epoch == 0) {
+    if is_new {
         return format!("it was never promoted, which the first time needs all nodes{away}");
     }
     format!("no majority of the nodes reach each other{away}")
@@ -220,6 +283,20 @@ fn seen_by_itself<'a>(
     }
 }
 
+/// A node that left the config file without `drop` counts as one that is down.
+fn unlisted(node: &UnlistedNode) -> Standing<'_> {
+    Standing {
+        name: &node.name,
+        votes: node.votes,
+        is_dropped: false,
+        is_member: node.holds_data,
+        is_connected: false,
+        is_whole: false,
+        is_fenced: false,
+        lacks: Some("missing from the config file, but still counts"),
+    }
+}
+
 /// Before the first promotion nobody knows who counts, and all do.
 fn is_member(membership: Option<Membership>) -> bool {
     membership.is_none_or(|membership| membership == Membership::Member)
@@ -253,6 +330,8 @@ struct Quorum<'a> {
     others: Vec<Standing<'a>>,
     /// Whether a member is dropped where the others can go on without it and not with it.
     drops: bool,
+    /// The Primary's own disk does not answer, so commits need a majority of the other copies.
+    own_disk_hangs: bool,
 }
 
 impl Quorum<'_> {
@@ -277,7 +356,11 @@ impl Quorum<'_> {
     /// Whether the Primary commits with such others alone.
     fn goes_on(&self, which: impl Fn(&Standing<'_>) -> bool) -> bool {
         let (votes, copies) = self.count(which);
-        let (votes, copies, members) = (votes + 1, copies + 1, self.members());
+        let (votes, members) = (votes + 1, self.members());
+        if self.own_disk_hangs {
+            return votes >= majority(self.voters()) && copies >= majority(members);
+        }
+        let copies = copies + 1;
         votes >= majority(self.voters())
             && (copies >= majority(members) || self.drops && copies >= majority(members - 1))
     }
@@ -311,15 +394,40 @@ impl Quorum<'_> {
 }
 
 /// The verdict while there is a Primary that serves.
-fn served(
+fn served<'a>(
     config: &Config,
     primary: &str,
-    others: Vec<Standing<'_>>,
+    mut others: Vec<Standing<'a>>,
     answers: &[Answer<'_>],
+    reports: &[&'a Report],
 ) -> Verdict {
+    // A node knows of its hung disk before the Primary does.
+    for node in others
+        .iter_mut()
+        .filter(|n| disk_hangs(n.name, answers, reports))
+    {
+        node.is_whole = false;
+        node.lacks = Some("waiting for its disk");
+    }
+    let of_primary = reports.iter().find(|report| report.node == primary);
+    let of_follower = || {
+        reports
+            .iter()
+            .find(|r| r.primary.as_deref() == Some(primary))
+    };
+    for node in of_primary
+        .or_else(of_follower)
+        .iter()
+        .flat_map(|report| &report.unlisted_nodes)
+    {
+        if others.iter().all(|other| other.name != node.name) {
+            others.push(unlisted(node));
+        }
+    }
     let mut quorum = Quorum {
         others,
         drops: config.policy.drop_after_ms > 0,
+        own_disk_hangs: disk_hangs(primary, answers, reports),
     };
     // Of two alone one is dropped only by the word that it is off, which takes its vote, too.
     let mut voters = quorum.others.iter_mut().filter(|n| n.votes);
@@ -331,7 +439,12 @@ fn served(
         .others
         .iter()
         .filter_map(|n| Some((n.name, n.lacks?)));
-    let lacking: Vec<_> = lacking
+    let own = quorum
+        .own_disk_hangs
+        .then_some((primary, "waiting for its disk"));
+    let lacking: Vec<_> = own
+        .into_iter()
+        .chain(lacking)
         .map(|(name, what)| format!("{name} is {what}"))
         .collect();
     let there: Vec<_> = quorum.others.iter().filter(|n| n.is_connected).collect();
@@ -343,7 +456,9 @@ fn served(
         [] => String::new(),
         lacking => format!(": {}", lacking.join(", ")),
     };
-    let text = if quorum.others.is_empty() {
+    let text = if quorum.own_disk_hangs && !quorum.goes_on(|_| true) {
+        format!("writes wait, because there is no majority without its own copy{because}")
+    } else if quorum.others.is_empty() {
         "it is the only node".to_owned()
     } else if !needed.is_empty() && lacking.is_empty() {
         format!(

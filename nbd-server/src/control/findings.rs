@@ -23,6 +23,9 @@ const NAME_BYTES_MAX: usize = 64;
 /// The most findings that are kept for one source.
 const PER_SOURCE_MAX: usize = 16;
 
+/// How often a probe checks whether the data thread has started.
+const START_PAUSE: Duration = Duration::from_millis(20);
+
 /// Programs have their own names, so they cannot clear what `repld` found.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Source {
@@ -141,18 +144,20 @@ pub(super) fn probe(
     let shared = Rc::clone(shared);
     runtime::spawn(async move {
         while !shared.stopping.get() {
-            if shared.volumes().is_some() {
-                let subject = Subject {
-                    config: shared.config(),
-                    node: shared.node(),
-                    status: shared.status(),
-                };
-                let (answer, answered) = oneshot::channel();
-                // If the thread has ended, the next line notices.
-                let _ = jobs.send((subject, answer));
-                let Ok(findings) = answered.await else { return };
-                shared.set_findings(name, findings);
+            if shared.volumes().is_none() {
+                tokio::time::sleep(START_PAUSE).await;
+                continue;
             }
+            let subject = Subject {
+                config: shared.config(),
+                node: shared.node(),
+                status: shared.status(),
+            };
+            let (answer, answered) = oneshot::channel();
+            // If the thread has ended, the next line notices.
+            let _ = jobs.send((subject, answer));
+            let Ok(findings) = answered.await else { return };
+            shared.set_findings(name, findings);
             tokio::time::sleep(period).await;
         }
     });

@@ -106,6 +106,7 @@ fn page(shared: &Shared, asked: Asked) -> Reply {
             let scrape = exposition::Scrape {
                 peers: shared.config().peers_of(shared.me),
                 verify_clean_at: shared.status.borrow().dates.clean_at(),
+                verify_overdue_at: shared.status.borrow().dates.overdue_at(),
                 status,
                 snapshot,
                 meters: shared.data.meters.clone(),

@@ -16,6 +16,9 @@
 //! | `metrics` | collectors of metrics |
 //! | `fencing` | the configured fence-peer handler |
 //! | `findings` | faults that lower the health, and the probes that look for them |
+//! | `health` | findings that follow from the snapshot and the clock |
+//! | `files` | findings about deleted files and full file systems |
+//! | `siblings` | the other Secondaries, as the Primary sees them |
 //! | `notify` | who is told when this node's health changes |
 //! | `programs` | how such programs are run |
 //! | `history` | events that are kept |
@@ -27,7 +30,9 @@ mod adjust;
 mod admin;
 mod clients;
 mod fencing;
+mod files;
 mod findings;
+mod health;
 mod history;
 mod listen;
 mod metrics;
@@ -38,6 +43,7 @@ mod programs;
 pub mod runtime;
 mod scrub;
 mod selffence;
+mod siblings;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -49,7 +55,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::signal::{SigSet, Signal};
 use nix::time::{ClockId, clock_gettime};
@@ -168,6 +174,7 @@ pub fn run(
             refusals: RefCell::default(),
             status: RefCell::new(StatusBuilder::new(&config, me)),
             findings: findings::Findings::default(),
+            primary_status: RefCell::default(),
             adjusted: Notify::new(),
             changed: watch::Sender::new(0),
             admin_slots: Slots::new(ADMIN_CONNECTIONS_MAX),
@@ -229,6 +236,8 @@ async fn serve(
     runtime::spawn(selffence::run(Rc::clone(shared)));
     runtime::spawn(history::run(Rc::clone(shared)));
     runtime::spawn(notify::run(Rc::clone(shared)));
+    runtime::spawn(siblings::run(Rc::clone(shared)));
+    files::watch(shared);
     ready();
 
     loop {
@@ -289,6 +298,8 @@ struct Shared {
     refusals: RefCell<VecDeque<String>>,
     status: RefCell<StatusBuilder>,
     findings: findings::Findings,
+    /// The last status of the Primary that this node follows.
+    primary_status: RefCell<Option<Box<Status>>>,
     /// The config has changed.
     adjusted: Notify,
     /// Counts up with everything that status watchers want to see.
@@ -433,7 +444,10 @@ impl Shared {
 
     /// The one judgement that status, metrics and notifications share.
     fn report_at(&self, snapshot: &Snapshot) -> Report {
-        let status = self.status.borrow_mut().build(self, snapshot);
-        Report::merge(status, self.findings.current(Instant::now()))
+        let mut status = self.status.borrow_mut().build(self, snapshot);
+        if let Some(primary) = &*self.primary_status.borrow() {
+            siblings::complete(&mut status, primary);
+        }
+        self.add_findings(status, snapshot)
     }
 }

@@ -3,6 +3,9 @@
 //! What the last one came to is kept in `DATA_DIR/verify.json`, on every data node: who runs one tells the others how it ended. The
 //! Primary begins one when it is due. A file that is lost or damaged costs the dates, and nothing else.
 
+mod damage;
+
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -31,6 +34,9 @@ const RETRY: Duration = Duration::from_secs(60);
 /// For so long dates may be ahead of the clock, which is behind until a host that has just started is told the time.
 const CLOCK_SETTLES: Duration = Duration::from_secs(86_400);
 
+/// The shortest time without a clean verification that is worth an alert.
+const OVERDUE_MIN: Duration = Duration::from_secs(14 * 86_400);
+
 /// What is kept over restarts.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 struct Kept {
@@ -39,6 +45,12 @@ struct Kept {
     /// When all copies were last known to be sound and equal.
     clean_at: Option<u64>,
     last: Option<VerifyResult>,
+    /// When this node first started, in seconds. Version 0.1 did not record it.
+    #[serde(default)]
+    began_at: Option<u64>,
+    /// The nodes on which a verification left damaged blocks, as far as this node knows.
+    #[serde(default)]
+    damaged: BTreeSet<String>,
 }
 
 /// When verifications ended, and what the last one came to.
@@ -51,6 +63,10 @@ pub(super) struct Dates {
     ahead_since: Option<Instant>,
     /// How many ended that the data thread has told of.
     seen: u64,
+    /// The same for `Kept::damaged`.
+    damage_seen: u64,
+    /// The count of lost blocks when a verification last left nothing damaged.
+    lost_repaired: u64,
     saver: Arc<Mutex<Saver>>,
 }
 
@@ -98,16 +114,19 @@ impl Dates {
             );
         }
         let is_new = kept.is_none();
-        let kept = kept.unwrap_or_else(|| Kept {
+        let mut kept = kept.unwrap_or_else(|| Kept {
             counts_from: now(),
             ..Kept::default()
         });
+        kept.began_at.get_or_insert(kept.counts_from);
         let dates = Self {
             file,
             every,
             kept,
             ahead_since: None,
             seen: 0,
+            damage_seen: 0,
+            lost_repaired: 0,
             saver: Arc::default(),
         };
         if is_new && node.role == NodeRole::Data {
@@ -226,6 +245,18 @@ impl Dates {
     /// When all copies were last known to be sound and equal, in seconds.
     pub(super) fn clean_at(&self) -> Option<u64> {
         self.kept.clean_at
+    }
+
+    /// When the next clean verification is overdue, in seconds: after two intervals, and after two
+    /// weeks at the earliest.
+    pub(super) fn overdue_at(&self) -> u64 {
+        let grace = self
+            .every
+            .unwrap_or_default()
+            .saturating_mul(2)
+            .max(OVERDUE_MIN);
+        let since = self.kept.clean_at.or(self.kept.began_at).unwrap_or(0);
+        since.saturating_add(grace.as_secs())
     }
 
     fn next(&self) -> Option<u64> {

@@ -18,7 +18,7 @@ use crate::admin::{
     MemoryStatus, PeerStatus, Replication, Role, SeqStatus, Status, Suspended, VolumeStatus,
 };
 use crate::config::NodeRole;
-use crate::handle::{Snapshot, Trouble};
+use crate::handle::Snapshot;
 
 /// A data thread that did not move for so long hangs.
 const HANGS_AFTER_MS: u64 = 5_000;
@@ -119,11 +119,7 @@ impl StatusBuilder {
                     ms / 1000
                 ),
             ),
-            Some(_) => with_trouble(
-                (health(view.health), reason(shared, view)),
-                view,
-                &snapshot.trouble,
-            ),
+            Some(_) => (health(view.health), reason(shared, view)),
         };
         let health_reason = match shared.fencing.note(config) {
             Some(note) if !health_reason.is_empty() => format!("{health_reason}; {note}"),
@@ -326,59 +322,6 @@ fn lease_left_ms(config: &Config, view: &view::View) -> u64 {
     let until = view.lease_until.max(view.heard_lease_until);
     let left = until.since(super::boottime()) / 1_000_000;
     left.min(u64::from(config.policy.lease_ms) * 2)
-}
-
-/// Which device it is, and what to do, when the core's verdict comes from a disk or hides one.
-fn with_trouble(
-    (health, reason): (Health, String),
-    view: &view::View,
-    trouble: &Trouble,
-) -> (Health, String) {
-    let Trouble {
-        failure,
-        advice,
-        silence,
-    } = trouble;
-    let and_reason = if reason.is_empty() {
-        String::new()
-    } else {
-        format!("; {reason}")
-    };
-    match (failure, silence) {
-        (Some(failure), _) if view.failed => (
-            Health::Down,
-            format!("{reason}: {failure}; {advice}, then restart repld"),
-        ),
-        // The node that serves goes on with the others' disks; any other one is of no use meanwhile.
-        (_, Some(silence)) => {
-            let verdict = if view.serving && health != Health::Down {
-                Health::Degraded
-            } else {
-                Health::Down
-            };
-            (
-                verdict,
-                format!("{silence}; look at that device{and_reason}"),
-            )
-        }
-        (Some(failure), None) => {
-            let verdict = if health == Health::Ok {
-                Health::Degraded
-            } else {
-                health
-            };
-            let what_to_do = if view.serving {
-                "promote another node, "
-            } else {
-                ""
-            };
-            (
-                verdict,
-                format!("{failure}; {what_to_do}{advice}, then restart repld{and_reason}"),
-            )
-        }
-        (None, None) => (health, reason),
-    }
 }
 
 /// How much of `most` is there when `behind` is missing, with one decimal; 100 only when nothing is.

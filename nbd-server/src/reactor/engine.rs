@@ -10,7 +10,7 @@ use replicator::memory::{Memory, Purpose};
 use replicator::meta::volumes::Volumes;
 use replicator::replica::{CLIENT_BLOCKS_MIN, Capacity, UNAPPLIED_MAX};
 use replicator::types::*;
-use replicator::view::{Acknowledged, View};
+use replicator::view::{Acknowledged, Diagnosis, View};
 
 use super::CLIENTS_MAX;
 use super::holes::{Cover, Mapper};
@@ -38,6 +38,10 @@ pub trait Core {
     fn memory_mut(&mut self) -> &mut Pool;
     /// A snapshot.
     fn view(&self) -> View;
+    /// The facts about its health that the snapshot lacks.
+    fn diagnosis(&self) -> Diagnosis {
+        Diagnosis::default()
+    }
     /// How far the log has come, where this node is Primary.
     fn acknowledged(&self) -> Option<Acknowledged> {
         None
@@ -84,6 +88,9 @@ impl Core for Replica<Pool> {
     }
     fn view(&self) -> View {
         Self::view(self)
+    }
+    fn diagnosis(&self) -> Diagnosis {
+        Self::diagnosis(self)
     }
     fn acknowledged(&self) -> Option<Acknowledged> {
         Self::acknowledged(self)

@@ -571,6 +571,9 @@ impl<C: Core> Server<C> {
         }
         let about_to_wait = !self.has_work();
         let view = self.engine.core.view();
+        self.engine
+            .meters
+            .publish_diagnosis(self.engine.core.diagnosis());
         let queues = || {
             let connections = (&self.clients, &self.peers, self.parked.len());
             queues::gather(

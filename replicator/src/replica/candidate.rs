@@ -122,6 +122,11 @@ impl<M: Memory> Replica<M> {
         voters.retain(|(_, r)| !fences(r));
         match self.quorum(&voters) {
             Err(_) if voters.len() < nodes.len() => return Err(self.fenced_error()),
+            Err(AdminError::NoQuorum(text)) => {
+                let needed = self.who_is_needed().filter(|_| self.has_quorum());
+                let needed = needed.map_or(String::new(), |needed| format!("; {needed}"));
+                return Err(AdminError::NoQuorum(text + &needed));
+            }
             result => result?,
         }
         let own = self.disk.superblock().incarnation;

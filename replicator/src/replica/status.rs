@@ -1,5 +1,6 @@
 //! What a replica shows of itself.
 
+mod diagnosis;
 mod health;
 
 use super::Replica;
@@ -165,8 +166,10 @@ impl<M: Memory> Replica<M> {
             return DiskState::Outdated;
         }
         let tail = self.disk.log().durable_id();
-        let mut reports = self.peers.iter().filter_map(Peer::report);
-        let newer = reports.any(|r| r.tail > tail && !r.fresh);
+        // A witness has no log, but the record that brought its config proves that one is longer.
+        let is_newer = |p: &Peer, r: &Report| !r.fresh && self.kept_by(p.node(), r) > tail;
+        let mut peers = self.peers.iter();
+        let newer = peers.any(|p| p.report().is_some_and(|r| is_newer(p, r)));
         match (newer, quorum) {
             (true, _) => DiskState::Outdated,
             (false, true) => DiskState::UpToDate,
@@ -176,7 +179,7 @@ impl<M: Memory> Replica<M> {
 
     fn own_membership(&self) -> Membership {
         let own = self.disk.superblock().incarnation;
-        match self.disk.log().config() {
+        match self.newest_known_config() {
             Some(config) => membership(config.config.standing(own), self.is_witness()),
             None => Membership::Unknown,
         }

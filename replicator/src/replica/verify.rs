@@ -310,8 +310,7 @@ impl<M: Memory> Replica<M> {
         } else {
             self.env.warn(text);
         }
-        self.verify.ended += 1;
-        self.verify.last = Some((self.env.me(), tally));
+        self.verify.end(self.env.me(), tally);
         self.send_all(&Frame::Verify(VerifyFrame::Verified(tally)));
     }
 
@@ -331,8 +330,7 @@ impl<M: Memory> Replica<M> {
                     return;
                 }
                 self.verify.heard = None;
-                self.verify.ended += 1;
-                self.verify.last = Some((node, verified));
+                self.verify.end(node, verified);
                 self.verify.findings.clear();
             }
         }

@@ -106,7 +106,7 @@ pub(crate) fn check(config: &Config, node: &Node) -> Result<(), Failure> {
     )];
     findings.extend(tls::look(config, node));
     findings.extend(this_host(config, node, running));
-    findings.extend(running::look(config, node));
+    findings.extend(running::look(config, node, &findings));
     findings.extend(peers::look(config, node, running));
 
     let mut text: String = findings

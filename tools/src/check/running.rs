@@ -9,9 +9,19 @@ use crate::explain::{self, Code};
 
 const WHAT: &str = "status";
 
-/// Returns nothing if `repld` does not answer.
-pub(super) fn look(config: &Config, node: &Node) -> Vec<Finding> {
-    report_of(node).map_or(Vec::new(), |report| lines(config, &report))
+/// Returns nothing if `repld` does not answer. `earlier` are the lines that `check` already has.
+pub(super) fn look(config: &Config, node: &Node, earlier: &[Finding]) -> Vec<Finding> {
+    let mut lines = report_of(node).map_or(Vec::new(), |report| lines(config, &report));
+    // Scripts rely on the exit code: a fault that `check` rates as a warning stays one.
+    for line in lines.iter_mut().filter(|line| line.code.is_some()) {
+        if earlier
+            .iter()
+            .any(|e| e.code == line.code && e.verdict == Verdict::Warning)
+        {
+            line.verdict = Verdict::Warning;
+        }
+    }
+    lines
 }
 
 /// One line for each finding, and one for the rest of `health_reason`.
@@ -41,7 +51,9 @@ fn lines(config: &Config, report: &Report) -> Vec<Finding> {
             verdict: Verdict::Warning,
             what: WHAT,
             text: format!("{} is {}: {rest}", report.node, report.health),
-            code: explain::codes(report, config).first().copied(),
+            code: explain::all_codes(report, config)
+                .into_iter()
+                .find(|code| !report.has(code.name())),
         });
     }
     lines

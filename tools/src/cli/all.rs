@@ -7,7 +7,7 @@ use std::time::Duration;
 use nbd_server::admin::client::{Client, ClientError};
 use nbd_server::admin::remote::OLDER_PAUSE;
 use nbd_server::admin::{
-    AdminError, Answer, ExitCode, Report, Request, Response, Verdict, verdict,
+    AdminError, Answer, ExitCode, Report, Request, Response, Verdict, verdict_of_reports,
 };
 use nbd_server::config::{Config, Node};
 use serde::Serialize;
@@ -176,7 +176,7 @@ fn text(config: &Config, said: &[Said], screen: &Screen, line: bool) -> Result<S
         said: said.as_deref().map_err(String::as_str),
     });
     let answers: Vec<_> = answers.collect();
-    let verdict = verdict(config, &answers);
+    let verdict = verdict_of_reports(config, &answers, &Vec::from_iter(said.iter().flatten()));
     let codes = |status| explain::all_codes(status, config);
     if screen.json {
         let nodes = answers.iter().zip(said).map(|(answer, said)| One {

@@ -44,7 +44,10 @@ pub(crate) fn all(
             Err(why) => silent(answer.node, why, answers),
         };
         // What is wrong with all of them is said once.
-        for text in about.into_iter().filter(|text| said.insert(text.clone())) {
+        let is_reason = |text: &String| answer.said.is_ok_and(|s| s.health_reason == *text);
+        let in_verdict = |text: &String| is_reason(text) && verdict.text.contains(text);
+        let about = about.into_iter().filter(|text| !in_verdict(text));
+        for text in about.filter(|text| said.insert(text.clone())) {
             // Who could not be asked is named in the reason.
             let begins = text.strip_prefix(answer.node);
             let named = begins.is_some_and(|rest| rest.starts_with(' '));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nbd_server::admin::Status;
+use nbd_server::admin::Report;
 use nbd_server::config::{Config, Node};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -19,7 +19,7 @@ const FIRST_ANSWERS: Duration = Duration::from_millis(1500);
 #[derive(Debug, Clone, Default)]
 pub(super) struct NodeInfo {
     /// What its `repld` says, or why it says nothing.
-    pub(super) disk: Option<Result<Arc<Status>, String>>,
+    pub(super) disk: Option<Result<Arc<Report>, String>>,
     /// What its host says of itself, or why it says nothing.
     pub(super) host: Option<Result<Arc<Facts>, String>>,
 }

@@ -26,8 +26,9 @@ pub(super) async fn follow(board: Arc<Board>, node: usize) {
         let mut pause = EVERY;
         let disk = match answer.await {
             Ok(Ok((client, status))) => {
+                let report = Arc::new(client.report(status));
                 connection = Some(client);
-                Ok(Arc::new(status))
+                Ok(report)
             }
             Ok(Err(error)) => {
                 if matches!(error, ClientError::Older { .. }) {

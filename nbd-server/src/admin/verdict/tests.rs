@@ -3,12 +3,13 @@
 use std::path::Path;
 
 use super::*;
-use crate::admin::{IntegrityStatus, Limits, SeqStatus, VerifyStatus, VolumeStatus};
+use crate::admin::{Finding, IntegrityStatus, Limits, SeqStatus, VerifyStatus, VolumeStatus};
 
 /// A cluster whose nodes all answer, `a` as Primary; a witness is called `w`.
 struct Scene {
     config: Config,
     statuses: Vec<Result<Status, String>>,
+    reports: Vec<Report>,
 }
 
 impl Scene {
@@ -26,7 +27,11 @@ impl Scene {
         let config = Config::parse(Path::new("pbx.toml"), &text).unwrap();
         let names: Vec<_> = config.nodes.iter().map(|n| n.name.clone()).collect();
         let statuses = names.iter().map(|name| Ok(status(name, &names))).collect();
-        Self { config, statuses }
+        Self {
+            config,
+            statuses,
+            reports: Vec::new(),
+        }
     }
 
     fn index(&self, name: &str) -> usize {
@@ -80,7 +85,7 @@ impl Scene {
                 said: status.as_ref().map_err(String::as_str),
             })
             .collect();
-        verdict(&self.config, &answers)
+        verdict_of_reports(&self.config, &answers, &Vec::from_iter(&self.reports))
     }
 
     #[track_caller]
@@ -223,6 +228,57 @@ fn two_data_nodes_alone_need_each_other() {
     back.resync("b", Membership::Dropped);
     let text = "a serves; no other node can take over from it now: b is in a resync";
     back.is(Health::Degraded, 1, text);
+}
+
+#[test]
+fn a_copy_on_a_hung_disk_does_not_count() {
+    let hangs = |names: &str, node: &str| {
+        let mut scene = Scene::new(names);
+        let finding = Finding::new(DISK_HANGS, Severity::Degraded, "/j hangs", "");
+        let report = Report::merge(scene.of(node).clone(), vec![finding]);
+        *scene.of(node) = report.status.clone();
+        scene.reports.push(report);
+        scene
+    };
+    let text = "a serves; if another node fails now, I/O stops: a is waiting for its disk; a reports degraded (/j hangs)";
+    hangs("abc", "a").is(Health::Degraded, 0, text);
+    let text = "a serves; if c fails now, I/O stops: b is waiting for its disk; b reports degraded (/j hangs)";
+    hangs("abc", "b").is(Health::Degraded, 0, text);
+    assert_eq!(hangs("abcde", "a").verdict().may_fail, Some(1));
+    assert!(hangs("abw", "a").verdict().text.contains("writes wait"));
+}
+
+#[test]
+fn a_node_that_left_the_config_file_without_drop_counts_as_down() {
+    let mut scene = Scene::new("abc");
+    let mut report = Report::from(scene.of("a").clone());
+    report.unlisted_nodes.push(UnlistedNode {
+        name: "d".into(),
+        votes: true,
+        holds_data: true,
+    });
+    scene.reports.push(report);
+    let text = "a serves; if another node fails now, I/O stops: d is missing from the config file, but still counts";
+    scene.is(Health::Degraded, 0, text);
+}
+
+#[test]
+fn each_reason_is_named_once_with_its_nodes() {
+    let mut scene = Scene::new("abc");
+    for name in ["b", "c"] {
+        scene.of(name).health = Health::Degraded;
+        scene.of(name).health_reason = "worn".into();
+    }
+    let text = "a serves; any one of the others may fail; b and c report degraded (worn)";
+    scene.is(Health::Degraded, 1, text);
+}
+
+#[test]
+fn promote_is_not_advised_where_no_node_has_the_data() {
+    let mut scene = Scene::new("abw");
+    scene.kill("a");
+    scene.of("b").volumes[0].disk_state = DiskState::Outdated;
+    assert!(!scene.verdict().text.contains("replctl promote"));
 }
 
 #[test]

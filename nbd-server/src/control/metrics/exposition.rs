@@ -31,6 +31,8 @@ pub(super) struct Scrape {
     pub(super) status: Report,
     /// When all copies were last known to be sound and equal, in seconds.
     pub(super) verify_clean_at: Option<u64>,
+    /// When the next such verification is overdue, in seconds.
+    pub(super) verify_overdue_at: u64,
     pub(super) snapshot: Snapshot,
     pub(super) meters: Arc<Meters>,
     pub(super) nbd_negotiating: u32,
@@ -78,7 +80,8 @@ impl Scrape {
         page.gauges(("build_info", None, "The version of repld"), version)?;
         let health = one_of!(Health, status.health);
         page.word("health", "The verdict over everything", "health", &health)?;
-        let mut findings = BTreeMap::<_, u64>::new();
+        // The series `none` is always 0, so that sums over this metric are never empty.
+        let mut findings = BTreeMap::from([([("code", "none"), ("severity", "none")], 0_u64)]);
         for finding in &status.findings {
             let labels = [
                 ("code", finding.code.as_str()),
@@ -511,6 +514,12 @@ impl Scrape {
         ] {
             page.gauges((name, unit, help), sample(value))?;
         }
+        let help = "When the next clean verification is overdue; absent on a witness";
+        let overdue = sample(self.verify_overdue_at).into_iter();
+        page.gauges(
+            ("verify_overdue_timestamp", Some(Unit::Seconds), help),
+            overdue.filter(|_| self.status.role != Role::Witness),
+        )?;
         page.gauges(
             (
                 "verify_clean_timestamp",

@@ -105,6 +105,9 @@ impl<M: Memory> Replica<M> {
         if view.serving || takes_epoch {
             return self.health_of_primary(view);
         }
+        if let Some(needed) = self.who_is_needed().filter(|_| view.quorum) {
+            return down(format_args!("no node can be promoted: {needed}"));
+        }
         if view.fenced && view.quorum && view.disk_state == DiskState::UpToDate {
             return degraded(format_args!(
                 "this node is fenced: it can not be promoted before repl-fence unfence {}",
@@ -116,9 +119,10 @@ impl<M: Memory> Replica<M> {
             DiskState::UpToDate | DiskState::Diskless | DiskState::Consistent => {
                 down(format_args!("{NO_MAJORITY}{}", self.not_connected()))
             }
-            _ if view.membership == Membership::Out => {
-                down("this node does not count: it was dropped, or replaced by another life of it")
-            }
+            _ if view.membership == Membership::Out => down(format_args!(
+                "this node does not count: it was dropped or replaced; run `replctl return {}` on the Primary",
+                self.env.name(self.env.me())
+            )),
             _ if self.resync_view().is_some_and(|r| r.full) => {
                 degraded("there is no room to stage a resync: free some in the data directory")
             }
@@ -130,6 +134,14 @@ impl<M: Memory> Replica<M> {
             }
             _ => degraded("behind the newest data: catching up"),
         }
+    }
+
+    /// Names the nodes that a promotion has to wait for because of their data, and what to do.
+    pub(in crate::replica) fn who_is_needed(&self) -> Option<Sentence> {
+        let names = joined(self.needed_members().iter().map(|n| n.name), " or ");
+        (!names.is_empty()).then(|| {
+            sentence!("the newest data may be only on {names}; start repld there, or repair the network to it")
+        })
     }
 
     /// Of a node that holds nothing of the resource yet.
@@ -292,7 +304,8 @@ impl<M: Memory> Replica<M> {
     pub(super) fn notice(&self, view: &View) -> Sentence {
         // Who was left by a node that went on alone would be a second Primary.
         let is_left = self.peers.iter().any(Peer::has_other_history);
-        if view.quorum && !self.fresh() && !is_left && self.nobody_is_primary() {
+        let can_promote = view.quorum && !self.fresh() && self.needed_members().is_empty();
+        if can_promote && !is_left && self.nobody_is_primary() {
             Sentence::new(
                 "nobody serves: no node is Primary; run replctl promote on the node that is to serve",
             )

@@ -92,6 +92,9 @@ impl<M: Memory> Replica<M> {
                 }
                 Step::Answer { is_known } => {
                     let checked = Box::new(self.checked(&check, is_known.then_some(blocks)));
+                    if ask.read && checked.left > 0 {
+                        self.verify.damaged |= patches::bit(self.env.me());
+                    }
                     match check.conn {
                         Some(conn) => {
                             self.send(conn, Frame::Verify(VerifyFrame::Checked(checked)));

@@ -120,6 +120,7 @@ impl<M: Memory> Replica<M> {
         let hopeless = wrong.iter().all(|w| w.right.is_none()) || page.stalls > STALLS_MAX;
         if !run.tally.repair || hopeless {
             run.tally.left += new(&wrong);
+            self.verify.damaged |= wrong.iter().fold(0, |all, w| all | bit(w.node));
             let count = page.answers[0].1.sums.len() as u64;
             self.page_is_done(run, &page, count);
             return;
@@ -198,6 +199,9 @@ impl<M: Memory> Replica<M> {
         }
         run.tally.bad += u64::from(a.bad);
         run.tally.left += u64::from(a.left);
+        if a.left > 0 {
+            self.verify.damaged |= bit(node);
+        }
         for n in &a.named {
             let block = start + u64::from(*n);
             self.note_finding(node, page.volume, block, FindingKind::Bad);

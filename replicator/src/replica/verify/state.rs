@@ -31,12 +31,28 @@ pub(in crate::replica) struct Verify {
     pub(super) ended: u64,
     pub(super) last: Option<(NodeId, Verified)>,
     pub(super) findings: ArrayVec<Finding, FINDINGS_MAX>,
+    /// The nodes on which damaged blocks were left since the last verification ended.
+    pub(super) damaged: Nodes,
+    /// The same during the last one.
+    pub(super) last_damaged: Nodes,
     /// Which peer asked last, and when.
     pub(super) heard: Option<(NodeId, Time)>,
     pub(super) told: u64,
 }
 
 impl Verify {
+    /// Records the end of a verification that the node `by` ran.
+    pub(super) fn end(&mut self, by: NodeId, verified: Verified) {
+        self.ended += 1;
+        self.last = Some((by, verified));
+        self.last_damaged = std::mem::take(&mut self.damaged);
+    }
+
+    /// How many verifications have ended, and the nodes on which the last one left damaged blocks.
+    pub(in crate::replica) fn damage(&self) -> (u64, Nodes) {
+        (self.ended, self.last_damaged)
+    }
+
     /// Somebody is gone.
     pub(in crate::replica) fn forget(&mut self, conn: ConnId, node: NodeId) {
         self.checks.retain(|c| c.conn != Some(conn));

@@ -53,7 +53,7 @@ fn shown(text: &str) -> String {
     status.peers[0].connection_reason = Some(text.into());
     let infos = [
         NodeInfo {
-            disk: Some(Ok(Arc::new(status))),
+            disk: Some(Ok(Arc::new(status.into()))),
             host: Some(Ok(Arc::new(facts(text)))),
         },
         NodeInfo {
@@ -131,7 +131,7 @@ fn a_resync_has_a_bar_and_the_page_says_who_serves() {
         peer.sync_seconds_left,
     ) = (Some(25.0), Some(3 << 30), Some(3072));
     let info = NodeInfo {
-        disk: Some(Ok(Arc::new(status))),
+        disk: Some(Ok(Arc::new(status.into()))),
         host: None,
     };
     let parts = parts(&board, &[info, NodeInfo::default()], None);

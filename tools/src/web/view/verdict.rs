@@ -1,7 +1,7 @@
 //! The first thing that one sees: which host serves, whether another one may fail now, and whether there is news of the last day.
 
 use maud::{Markup, html};
-use nbd_server::admin::{Answer, Health, verdict};
+use nbd_server::admin::{Answer, Health, verdict_of_reports};
 
 use super::history::news;
 use super::name;
@@ -13,7 +13,7 @@ pub(super) fn part(board: &Board, infos: &[NodeInfo]) -> Markup {
         let said = info.disk.as_ref()?;
         let said = said
             .as_ref()
-            .map(|status| &**status)
+            .map(|report| &report.status)
             .map_err(String::as_str);
         Some(Answer {
             node: &node.name,
@@ -24,7 +24,10 @@ pub(super) fn part(board: &Board, infos: &[NodeInfo]) -> Markup {
     if answers.is_empty() {
         return html! { div.verdict { h1 { "Connecting to the nodes" } } };
     }
-    let found = verdict(&board.config, &answers);
+    let reports = infos
+        .iter()
+        .filter_map(|info| info.disk.as_ref()?.as_deref().ok());
+    let found = verdict_of_reports(&board.config, &answers, &Vec::from_iter(reports));
     let class = match found.health {
         Health::Ok => "good",
         Health::Degraded => "warn",

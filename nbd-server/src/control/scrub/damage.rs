@@ -1,0 +1,85 @@
+//! Damaged blocks stay a finding, also across restarts, until a verification finds them repaired.
+
+use replicator::view::{Diagnosis, View};
+
+use super::Dates;
+use crate::admin::{DiskState, Finding, Severity, Status};
+use crate::config::Config;
+
+impl Dates {
+    /// Updates which nodes have damaged blocks, and returns the findings.
+    pub(in crate::control) fn damage(
+        &mut self,
+        status: &Status,
+        config: &Config,
+        view: &View,
+        diagnosis: &Diagnosis,
+    ) -> Vec<Finding> {
+        let before = self.kept.damaged.clone();
+        let ended = diagnosis.verifications_ended;
+        if ended != self.damage_seen
+            && ended == view.verify.ended
+            && let Some((_, verified)) = view.verify.last
+        {
+            self.damage_seen = ended;
+            let names = |nodes: u8| {
+                let listed = config.nodes.iter().enumerate();
+                let listed = listed.filter(move |(index, _)| nodes >> index & 1 == 1);
+                listed.map(|(_, node)| node.name.clone())
+            };
+            if verified.finished {
+                let was_missed = |name: &String| names(verified.missed).any(|n| n == *name);
+                self.kept.damaged.retain(was_missed);
+            }
+            if verified.finished && verified.left == 0 {
+                self.lost_repaired = view.integrity.lost_blocks;
+            }
+            if !verified.is_clean() {
+                self.kept.damaged.extend(names(diagnosis.damaged_nodes));
+            }
+        }
+        self.kept
+            .damaged
+            .retain(|name| keeps_its_data(status, name));
+        if self.kept.damaged != before {
+            self.save();
+        }
+
+        let mut findings = Vec::new();
+        if !self.kept.damaged.is_empty() {
+            let names: Vec<_> = self.kept.damaged.iter().map(String::as_str).collect();
+            let text = format!("verify found damaged blocks on {}", names.join(" and "));
+            let remedy = "run replctl verify --repair";
+            findings.push(Finding::new(
+                "damaged-blocks",
+                Severity::Degraded,
+                text,
+                remedy,
+            ));
+        }
+        if view.integrity.lost_blocks > self.lost_repaired {
+            let text = format!(
+                "{} has damaged blocks of which no connected node had a good copy",
+                status.node
+            );
+            let remedy = "start all data nodes, then run replctl verify --repair";
+            findings.push(Finding::new(
+                "lost-blocks",
+                Severity::Degraded,
+                text,
+                remedy,
+            ));
+        }
+        findings
+    }
+}
+
+/// False for a node that has left the resource, or whose stores are being filled anew.
+fn keeps_its_data(status: &Status, name: &str) -> bool {
+    let kept = |state| state != DiskState::Inconsistent;
+    if name == status.node {
+        return status.volumes.iter().all(|volume| kept(volume.disk_state));
+    }
+    let mut peers = status.peers.iter();
+    peers.any(|peer| peer.name == name && kept(peer.disk_state))
+}

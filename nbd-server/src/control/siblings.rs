@@ -1,0 +1,117 @@
+//! The state of the other Secondaries, as the Primary sees it.
+//!
+//! Secondaries exchange no data, so one cannot tell whether another is up to date. It therefore
+//! watches the Primary's status, as `replctl status --all` does. The result is only displayed.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use replicator::view::{self, ConnectionState};
+use tokio::sync::mpsc;
+
+use super::Shared;
+use crate::admin::client::{Client, ClientError};
+use crate::admin::remote::OLDER_PAUSE;
+use crate::admin::{Connection, PeerStatus, Replication, Request, Response, Role, Status};
+use crate::config::Config;
+
+/// The Primary sends its status every second. After this long the last one is discarded.
+const SILENCE: Duration = Duration::from_secs(3);
+/// The pauses between attempts. They grow, because the Primary may log each refusal.
+const PAUSE_MIN: Duration = Duration::from_millis(500);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+
+/// Keeps `Shared::primary_status` current while this node follows a Primary.
+pub(super) async fn run(shared: Rc<Shared>) {
+    let mut changed = shared.changed.subscribe();
+    let mut pause = PAUSE_MIN;
+    loop {
+        changed.mark_unchanged();
+        let Some(primary) = primary_to_watch(&shared) else {
+            pause = PAUSE_MIN;
+            let _ = changed.changed().await;
+            continue;
+        };
+        let (sender, mut statuses) = mpsc::channel(1);
+        let (config, me) = (shared.config(), shared.me);
+        let work = move || {
+            if let Err(error) = watch(&config, me, primary, &sender) {
+                let _ = sender.blocking_send(Err(error));
+            }
+        };
+        // Without a thread the channel is closed, and this is tried again.
+        let _ = std::thread::Builder::new()
+            .name("siblings".into())
+            .spawn(work);
+        while let Ok(Some(answer)) = tokio::time::timeout(SILENCE, statuses.recv()).await {
+            match answer {
+                Ok(status) if primary_to_watch(&shared) == Some(primary) => {
+                    pause = PAUSE_MIN;
+                    shared.primary_status.replace(Some(status));
+                    continue;
+                }
+                Err(ClientError::Older { .. }) => pause = OLDER_PAUSE,
+                _ => {}
+            }
+            break;
+        }
+        drop(statuses);
+        shared.primary_status.replace(None);
+        let other_primary = changed.wait_for(|_| primary_to_watch(&shared) != Some(primary));
+        let _ = tokio::time::timeout(pause, other_primary).await;
+        pause = PAUSE_MAX.min(2 * pause);
+    }
+}
+
+/// The index of the Primary, if this node follows one and is connected to another Secondary.
+fn primary_to_watch(shared: &Shared) -> Option<usize> {
+    let view = shared.data.snapshot().view;
+    let connected = |role| {
+        let mut peers = view.peers.iter();
+        peers.find(|peer| peer.role == role && peer.connection == ConnectionState::Connected)
+    };
+    let has_sibling = connected(view::Role::Secondary).or(connected(view::Role::Witness));
+    let primary = has_sibling.and(connected(view::Role::Primary))?;
+    (!shared.stopping.get()).then_some(usize::from(primary.node.0))
+}
+
+/// Forwards the Primary's statuses until the receiver is dropped. This blocks.
+fn watch(
+    config: &Arc<Config>,
+    me: usize,
+    primary: usize,
+    statuses: &mpsc::Sender<Result<Box<Status>, ClientError>>,
+) -> Result<(), ClientError> {
+    let mut client = Client::connect_remote(config, &config.nodes[me], &config.nodes[primary])?;
+    client.send(&Request::Watch)?;
+    while let Response::Status(status) = client.next(Some(SILENCE))? {
+        if statuses.blocking_send(Ok(status)).is_err() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Fills in the state of the other nodes that both this node and its Primary are connected to.
+pub(super) fn complete(own: &mut Status, primary: &Status) {
+    let is_current = primary.role == Role::Primary && primary.epoch == own.epoch;
+    if !is_current || own.primary.as_ref() != Some(&primary.node) {
+        return;
+    }
+    let is_connected = |peer: &PeerStatus| peer.connection == Connection::Connected;
+    for peer in own.peers.iter_mut().filter(|peer| is_connected(peer)) {
+        let mut seen = primary.peers.iter();
+        let Some(seen) = seen.find(|seen| seen.name == peer.name && is_connected(seen)) else {
+            continue;
+        };
+        peer.replication = match seen.replication {
+            // The resync does not come from this node.
+            Replication::SyncSource => Replication::Behind,
+            other => other,
+        };
+        peer.disk_state = seen.disk_state;
+        peer.behind_bytes = seen.behind_bytes;
+        peer.sync_percent = seen.sync_percent;
+    }
+}
