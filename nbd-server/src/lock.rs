@@ -14,10 +14,12 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
 use nix::sys::stat::{major, minor};
 
 use crate::lossy;
+use crate::stores::loops::{WritableLoop, writable_loop};
 
 /// Who is busy with a file for so long uses it. Programs that only look at one are done sooner.
 const PASSING: Duration = Duration::from_secs(5);
@@ -144,6 +146,9 @@ pub enum ClaimError {
     /// A device that is no longer for this.
     #[error("{} is in use, mounted or part of another device; release it or name another", .0.display())]
     DeviceBusy(PathBuf),
+    /// A loop device can write to it.
+    #[error("{0}: run {remedy}", remedy = .0.remedy())]
+    Loop(WritableLoop),
     /// It can not be opened.
     #[error("{}: {source}", path.display())]
     Open {
@@ -173,7 +178,15 @@ pub fn claim(
     let mut waiting = Waiting::new(path, tell);
     loop {
         if let Some(file) = attempt(path, options, flags, tell).map_err(failed)? {
-            return Ok(file);
+            let Some(found) = writable_loop(path) else {
+                return Ok(file);
+            };
+            // The kernel detaches a loop device a moment after its file system is unmounted.
+            if waiting.since.elapsed() >= PASSING {
+                return Err(ClaimError::Loop(found));
+            }
+            waiting.pause("a loop device is attached to it");
+            continue;
         }
         let error = match user(path) {
             // It has just become free.
@@ -265,7 +278,12 @@ fn attempt(
         file.try_lock()
     };
     match locked {
-        Ok(()) => Ok(Some(file)),
+        Ok(()) => {
+            if !device {
+                keep_qemu_from_writing(&file);
+            }
+            Ok(Some(file))
+        }
         Err(TryLockError::WouldBlock) => Ok(None),
         Err(TryLockError::Error(error)) => {
             tell(&format!(
@@ -275,6 +293,21 @@ fn attempt(
             Ok(Some(file))
         }
     }
+}
+
+/// Keeps QEMU and `qemu-nbd` from opening a file for writing. They ignore `flock`, and treat a
+/// lock on byte 201 as "no other writers". Reading, as for a backup, stays possible.
+fn keep_qemu_from_writing(file: &File) {
+    #[expect(clippy::cast_possible_truncation, reason = "both constants are 0")]
+    let lock = libc::flock {
+        l_type: libc::F_RDLCK as libc::c_short,
+        l_whence: libc::SEEK_SET as libc::c_short,
+        l_start: 201,
+        l_len: 1,
+        l_pid: 0,
+    };
+    // A file system without such locks has no such protection, and works all the same.
+    let _ = fcntl(file, FcntlArg::F_OFD_SETLK(&lock));
 }
 
 /// Who has locked a file or the node of a device.

@@ -48,8 +48,21 @@ pub fn unmounted(config: &Config, node: &Node) -> Option<(PathBuf, Unmounted)> {
 /// The mount point above a file that is to be made, if nothing is mounted there; not one that `beside` is below as well, which is there.
 pub fn unmounted_above(new: &Path, beside: &Path) -> Option<Unmounted> {
     let table = lossy::read("/proc/self/mountinfo").ok()?;
-    let found = above(&real(new), &wanted(), &mounted(&table))?;
-    (!real(beside).starts_with(&found.place)).then_some(found)
+    // A file that is gone was on a disk that was unmounted while repld ran, and excuses nothing.
+    let beside = beside.canonicalize().ok();
+    above_new(&real(new), beside.as_deref(), wanted(), &mounted(&table))
+}
+
+/// Skips the mount points above `beside`: the operator put the node there with
+/// `--allow-unmounted`. Mount points further down still count.
+fn above_new(
+    new: &Path,
+    beside: Option<&Path>,
+    mut wanted: Vec<Unmounted>,
+    mounted: &[PathBuf],
+) -> Option<Unmounted> {
+    wanted.retain(|w| beside.is_none_or(|beside| !beside.starts_with(&w.place)));
+    above(new, &wanted, mounted)
 }
 
 /// A path without links, as the kernel lists it. They are followed also where nothing is at their end yet: a file would be made there.
@@ -244,6 +257,23 @@ UUID=2  none            swap  sw                 0 0
         for elsewhere in ["/srv/pbx2", "/srv/old/x", "/var/lib/replicator"] {
             assert_eq!(found(elsewhere, ""), None, "{elsewhere}");
         }
+    }
+
+    #[test]
+    fn a_node_below_an_unmounted_place_excuses_only_that_place() {
+        let found = |new: &str, beside: Option<&str>| {
+            let wanted = in_fstab(TABLE).into_iter().map(|place| Unmounted {
+                place,
+                file: FSTAB.into(),
+            });
+            let (new, beside) = (Path::new(new), beside.map(Path::new));
+            above_new(new, beside, wanted.collect(), &mounted(MOUNTED)).map(|found| found.place)
+        };
+        let sums = Some("/srv/pbx/sums");
+        assert_eq!(found("/srv/pbx/v.img", sums), None);
+        assert_eq!(found("/srv/pbx/v.img", None), Some("/srv/pbx".into()));
+        let inner = found("/srv/pbx/big disk/v.img", sums);
+        assert_eq!(inner, Some("/srv/pbx/big disk".into()));
     }
 
     #[test]

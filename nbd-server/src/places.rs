@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use nbd_server::config::{Config, Node, NodeRole, Volume, size};
 use nbd_server::reactor::places::{Finder, Places, Store};
+use nbd_server::stores;
 use replicator::io::DiskError;
 use replicator::meta::config::Name;
 use replicator::meta::superblock::Superblock;
@@ -75,7 +76,7 @@ pub(crate) fn of(config: &Config, node: &Node) -> Result<Places, Failure> {
         {
             return Err(Failure::usage(format!(
                 "the volumes of {} are not those that this node was created with ({}), and it holds nothing yet: create it anew with \
-                 replctl create --wipe",
+                 replctl create --wipe, which destroys whatever the stores in that file hold",
                 config.file.display(),
                 list(&superblock.volumes),
             )));
@@ -119,6 +120,9 @@ pub(crate) fn of(config: &Config, node: &Node) -> Result<Places, Failure> {
             node.stage_path().display()
         );
     }
+    if resync == Some(None) {
+        places.free_unused_sums();
+    }
     if let Some(resync) = resync.flatten().filter(|r| r.merging) {
         places.complete(resync.moved).map_err(Failure::failed)?;
     }
@@ -150,6 +154,10 @@ fn compare(config: &Config, volumes: &Volumes, in_file: &Volumes) {
                 size::format(bytes)
             ),
         }
+    }
+    let names = |volumes: &Volumes| volumes.iter().map(|(_, v)| v.name).collect::<Vec<_>>();
+    if let Some(hint) = stores::rename_hint(&names(volumes), &names(in_file)) {
+        tracing::warn!("{hint}");
     }
     for (_, listed) in in_file
         .iter()

@@ -2,6 +2,8 @@
 //! are on. `repld` looks before it uses them, `replctl check` before `repld` does.
 
 mod devices;
+pub mod loops;
+pub mod space;
 
 use std::fmt::Write;
 use std::fs::File;
@@ -71,6 +73,25 @@ pub fn about_journal(config: &Config, node: &Node) -> String {
             "if devices have other names since a reboot, correct [journal] device in {file}, and wipe nothing: "
         ),
     }
+}
+
+/// A warning if the config file lacks a volume of the resource and has a new one: it may be an
+/// attempt to rename the volume.
+#[must_use]
+pub fn rename_hint<T: AsRef<str>>(of_resource: &[T], in_file: &[T]) -> Option<String> {
+    let only_in = |these: &[T], others: &[T]| {
+        let names = these.iter().map(AsRef::as_ref);
+        let names = names.filter(|name| others.iter().all(|other| other.as_ref() != *name));
+        Some(names.collect::<Vec<_>>().join(", ")).filter(|names| !names.is_empty())
+    };
+    let (old, new) = (
+        only_in(of_resource, in_file)?,
+        only_in(in_file, of_resource)?,
+    );
+    Some(format!(
+        "the config file has {new} and no longer {old}. A volume cannot be renamed: the data stays \
+         in {old}, and a new volume starts empty. To keep using the data, write the old name again"
+    ))
 }
 
 /// What was found.

@@ -404,6 +404,9 @@ pub enum DiskOp<B> {
     /// Make stores, and the files beside them, as long as these volumes need, durably, and never shorter. What is new need not read
     /// as zeroes. Where a volume can not have its place yet ([`Volumes::may_have`]), the store that is there stays, and the new
     /// one is made by [`DiskOp::Fit`].
+    ///
+    /// If `volumes` equals `own`, the change did not happen: the room that earlier operations of
+    /// this kind made beyond `own` may be given back.
     MakeRoom {
         /// Those whose stores they are.
         own: Box<Volumes>,

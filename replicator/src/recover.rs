@@ -70,8 +70,8 @@ pub enum RecoverError {
     },
     /// Data node or witness: the config says the other.
     #[error(
-        "this node was created as a {found}, the config makes it a {expected}: restore the config, or wipe and create \
-         the node"
+        "this node was created as a {found}, the config makes it a {expected}: restore the config. To change the role, \
+         first make sure that the other nodes have the data: `replctl create --wipe` gives up this node's copy"
     )]
     Kind {
         /// As it was created.
@@ -89,8 +89,8 @@ pub enum RecoverError {
     },
     /// What a resync brought is damaged, and it is the image already.
     #[error(
-        "what a resync has brought is damaged, and had not all reached the stores: wipe and create the node, it catches up from \
-         its peers"
+        "what a resync has brought is damaged, and had not all reached the stores. If the other nodes have the data \
+         (replctl status --all), `replctl create --wipe --seed` discards this node's journal and keeps its stores"
     )]
     Staged,
 }

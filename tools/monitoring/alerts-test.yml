@@ -96,7 +96,7 @@ tests:
           - exp_labels: {severity: critical, resource: pbx}
             exp_annotations:
               summary: "pbx: more than one node serves"
-              description: "Each has data of its own since a promotion by force: stop the service on all but one, then replctl invalidate there."
+              description: "Each has data of its own since a promotion by force: stop the service on all but one, save what you need there, and discard that data with replctl invalidate."
 
   - name: I/O is held
     interval: 15s

@@ -27,7 +27,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.resource }}: more than one node serves"
-          description: "Each has data of its own since a promotion by force: stop the service on all but one, then replctl invalidate there."
+          description: "Each has data of its own since a promotion by force: stop the service on all but one, save what you need there, and discard that data with replctl invalidate."
       - alert: ReplicatorSuspended
         expr: repld_suspended{reason!="no"} == 1
         for: 30s

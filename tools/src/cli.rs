@@ -5,6 +5,7 @@ mod ask;
 mod confirm;
 mod guess;
 mod help;
+mod storage;
 mod verb;
 
 use std::ffi::OsString;
@@ -146,6 +147,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
             wipe,
             seed,
             adopt,
+            allow_stale,
             allow_unmounted,
         } => {
             if !allow_unmounted {
@@ -156,7 +158,14 @@ fn run(cli: Cli) -> Result<(), Failure> {
                 (_, true) => Contents::Image,
                 _ => Contents::Zeroed,
             };
+            if adopt && !allow_stale && (wipe || !node.meta_path().exists()) {
+                create::refuse_stale(&config, node)?;
+            }
+            if wipe && confirm::is_asked() {
+                confirm::wipe(&config, node, contents)?;
+            }
             create::create(&config, node, wipe, contents)?;
+            storage::warn_of_sparse_stores(node, &config.volumes);
         }
         Verb::Invalidate { force, timeout } => {
             confirm::invalidate(&config.resource, &node.name)?;
@@ -185,7 +194,9 @@ fn run(cli: Cli) -> Result<(), Failure> {
             );
         }
         Verb::Demote { force } => return send(node, &Request::Demote { force }),
-        Verb::Adjust { dry_run, timeout } => return adjust(node, dry_run, timeout * 1000),
+        Verb::Adjust { dry_run, timeout } => {
+            return storage::growing(node, || adjust(node, dry_run, timeout * 1000));
+        }
         Verb::SuspendIo { timeout } => {
             let timeout_ms = timeout * 1000;
             let bar = Waiting::start("suspend-io", timeout_ms);
@@ -195,7 +206,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
             let timeout_ms = timeout * 1000;
             return send(node, &Request::Upgrade { timeout_ms });
         }
-        Verb::ResumeIo => return send(node, &Request::ResumeIo),
+        Verb::ResumeIo { expect_hold } => return storage::resume_io(node, expect_hold),
         Verb::Verify { stop: true, .. } => return send(node, &Request::StopVerify),
         Verb::Verify {
             repair,
@@ -257,25 +268,21 @@ fn run(cli: Cli) -> Result<(), Failure> {
             if force {
                 confirm::volume(&volume, "loses what is behind its new end, on all nodes")?;
             }
-            let bar = Waiting::start("resize", timeout * 1000);
-            return send_under(
-                bar,
-                node,
-                &Request::Resize {
-                    volume,
-                    size,
-                    force,
-                    timeout_ms: timeout * 1000,
-                },
-            );
+            let timeout_ms = timeout * 1000;
+            let request = Request::Resize {
+                volume,
+                size,
+                force,
+                timeout_ms,
+            };
+            let resize = || send_under(Waiting::start("resize", timeout_ms), node, &request);
+            return storage::growing(node, resize);
         }
         Verb::AddVolume { volume, timeout } => {
-            let timeout_ms = timeout * 1000;
-            let bar = Waiting::start("add-volume", timeout_ms);
-            return send_under(bar, node, &Request::AddVolume { volume, timeout_ms });
+            return storage::add_volume(&config, node, volume, timeout * 1000);
         }
         Verb::RemoveVolume { volume, timeout } => {
-            confirm::volume(&volume, "is removed from all nodes")?;
+            confirm::volume(&volume, "is removed from all nodes, with its data")?;
             let timeout_ms = timeout * 1000;
             let bar = Waiting::start("remove-volume", timeout_ms);
             return send_under(bar, node, &Request::RemoveVolume { volume, timeout_ms });

@@ -608,6 +608,10 @@ impl Cluster {
         own: &Volumes,
         volumes: &Volumes,
     ) -> Result<(), DiskError> {
+        if own == volumes {
+            // The room of a change that did not happen is given back.
+            return self.fit(node, own);
+        }
         if std::mem::take(&mut self.nodes[node].no_room) {
             return Err(DiskError::Os(ENOSPC));
         }

@@ -54,6 +54,58 @@ fn stores_copied_while_writes_are_held_are_what_was_acknowledged() {
 }
 
 #[test]
+fn a_job_whose_hold_ended_early_is_told_to_discard_its_copy() {
+    let mut scene = Scene::serving(small());
+    let done = |scene: &Scene, verb: &str| {
+        let (code, text) = ctl(scene, 0, &[verb]);
+        assert_eq!(code, exit::DONE, "{verb}: {text}");
+    };
+    let discards = |scene: &Scene, verb: &[&str]| {
+        let (code, text) = ctl(scene, 0, verb);
+        assert!(code == exit::FAILED && text.contains("discard"), "{text}");
+    };
+    // Two jobs overlap. The first resume-io lets writes continue, also if the other job crashed.
+    for verb in ["suspend-io", "suspend-io", "resume-io"] {
+        done(&scene, verb);
+    }
+    assert_eq!(scene.cluster.status(0).expect("answers").suspended, "no");
+    discards(&scene, &["resume-io"]);
+
+    // repld restarts during a job.
+    done(&scene, "suspend-io");
+    scene.cluster.kill(0).expect("killed");
+    scene.cluster.start(0).expect("started again");
+    scene.promote(0);
+    discards(&scene, &["resume-io"]);
+
+    // The node is demoted during one job, and a second job starts before the first one ends.
+    done(&scene, "suspend-io");
+    done(&scene, "demote");
+    scene.promote(0);
+    done(&scene, "suspend-io");
+    discards(&scene, &["resume-io"]);
+    assert_eq!(scene.cluster.status(0).expect("answers").suspended, "no");
+    discards(&scene, &["resume-io"]);
+
+    // Nothing is outstanding now.
+    done(&scene, "resume-io");
+    discards(&scene, &["resume-io", "--expect-hold"]);
+    done(&scene, "suspend-io");
+    assert_eq!(
+        ctl(&scene, 0, &["resume-io", "--expect-hold"]).0,
+        exit::DONE
+    );
+
+    // Without a quorum the node cannot know whether another node took writes.
+    done(&scene, "suspend-io");
+    for peer in [1, 2] {
+        scene.cluster.kill(peer).expect("killed");
+    }
+    scene.await_status(0, "no quorum", |status| status.health == "down");
+    discards(&scene, &["resume-io"]);
+}
+
+#[test]
 fn who_resumes_hears_whether_the_copy_is_worth_anything() {
     let mut scene = Scene::serving(Spec {
         volumes: vec![("db".into(), 1 << 20)],

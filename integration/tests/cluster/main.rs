@@ -2,6 +2,7 @@
 //! One program, so that it is linked once; each test has a [`integration::Scene`] of its own.
 
 mod adjust;
+mod advice;
 mod all_nodes;
 mod auto_failover;
 mod commands;

@@ -1,6 +1,6 @@
 //! A file system without room for a sparse store.
 
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{MetadataExt, symlink};
 use std::process::Command;
 
 use integration::{BOUND, MIB, Scene, small};
@@ -69,6 +69,48 @@ pub(crate) fn a_full_disk_makes_a_node_step_aside_until_there_is_room() {
     scene.promote(1);
     scene.verify(1);
     scene.stop_and_compare(1);
+}
+
+pub(crate) fn a_refused_resize_leaves_every_disk_as_free_as_before() {
+    let disks = ["512m", "512m", "96m"].map(SmallDisk::new);
+    let mut scene = Scene::laid_out(small());
+    for (node, disk) in disks.iter().enumerate() {
+        let dir = scene.cluster.data_dir(node).to_owned();
+        std::fs::create_dir_all(dir.parent().expect("a node's")).expect("made");
+        symlink(disk.0.path(), &dir).expect("in place of the directory");
+        scene.cluster.create(node).expect("created");
+    }
+    scene.cluster.start_all().expect("all start");
+    scene.promote(0);
+    let files = |scene: &Scene| {
+        let dirs = (0..3).map(|node| scene.cluster.data_dir(node).to_owned());
+        dirs.flat_map(|dir| ["sums", "stage", "db.img"].map(|name| dir.join(name)))
+            .collect::<Vec<_>>()
+    };
+    let files = files(&scene);
+    let sizes = || {
+        let files = files.iter().map(|file| file.metadata().expect("there"));
+        files.map(|m| (m.len(), m.blocks())).collect::<Vec<_>>()
+    };
+    let before = sizes();
+    // No node has room for the first size, and only the third node lacks it for the second.
+    for size in ["1TiB", "20GiB"] {
+        let refused = scene.cluster.ctl(0, &["resize", "db", size], BOUND);
+        let refused = refused.expect("it runs");
+        assert!(refused.stderr.contains("no room"), "{}", refused.stderr);
+        let given_back = scene.cluster.wait("the room is given back", BOUND, |_| {
+            let now = sizes();
+            Ok((now == before).then_some(()).ok_or(format!("{now:?}")))
+        });
+        given_back.unwrap_or_else(|error| panic!("{error}"));
+    }
+    // A sparse store may be larger than its disk, with a warning.
+    let grown = scene.cluster.expect_done(0, &["resize", "db", "1GiB"]);
+    let said = grown.expect("it fits").stderr;
+    assert!(said.contains("full stores need"), "{said}");
+    let check = scene.cluster.ctl(0, &["check"], BOUND).expect("it runs");
+    assert!(check.stdout.contains("[little-space]"), "{}", check.stdout);
+    scene.await_logged(2, "full stores need");
 }
 
 /// A file system of so many bytes, as long as it lives.

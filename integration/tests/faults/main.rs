@@ -8,6 +8,7 @@ mod devices;
 mod disks;
 mod full;
 mod links;
+mod loops;
 mod mounts;
 mod stage;
 
@@ -62,6 +63,7 @@ fn main() {
     let on_devices = cases!(Device:
         devices::what_a_killed_node_wrote_is_over_before_its_successor_begins,
         devices::a_device_of_a_node_that_runs_is_nobody_elses,
+        loops::a_writable_loop_device_on_a_store_is_reported_and_stops_a_start,
     );
     let on_links = cases!(Network:
         links::a_cut_between_any_two_nodes_stops_nobody,
@@ -72,6 +74,7 @@ fn main() {
     );
     let on_mounts = cases!(Mount:
         full::a_full_disk_makes_a_node_step_aside_until_there_is_room,
+        full::a_refused_resize_leaves_every_disk_as_free_as_before,
         mounts::a_disk_that_is_not_mounted_is_no_new_node,
         mounts::a_new_volume_is_not_made_where_its_disk_is_not_mounted,
     );

@@ -43,6 +43,10 @@ pub(crate) fn a_new_volume_is_not_made_where_its_disk_is_not_mounted() {
     let refused = add(&scene);
     assert_eq!(refused.code, exit::FAILED, "{}", refused.stderr);
     assert!(refused.stderr.contains("not mounted"), "{}", refused.stderr);
+    let named = format!("nothing is mounted on {}", disk.display());
+    assert!(refused.stderr.contains(&named), "{}", refused.stderr);
+    let adjusted = scene.cluster.ctl(0, &["adjust"], BOUND).expect("it runs");
+    assert_eq!(adjusted.code, exit::FAILED, "{}", adjusted.stderr);
     let is_empty = std::fs::read_dir(&disk).expect("there").next().is_none();
     assert!(is_empty, "nothing is made there");
     let place = disk.display();

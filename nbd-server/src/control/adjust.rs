@@ -240,7 +240,8 @@ impl Shared {
             if let Some(has) = has.filter(|has| *has > bytes) {
                 let (has, text) = (size::format(has), size::format(bytes));
                 adjusted.left.push(format!(
-                    "volume {name} has {has}, and {text} in the file: write size = \"{has}\" there, or replctl resize {name} {text} --force"
+                    "volume {name} has {has}, and {text} in the file: write size = \"{has}\" there. To destroy \
+                     the data past {text} on all nodes instead: replctl resize {name} {text} --force"
                 ));
                 continue;
             }
@@ -248,6 +249,15 @@ impl Shared {
                 None => format!("volume {name} is new"),
                 Some(_) => format!("volume {name} has {}", size::format(bytes)),
             };
+            let store = self.node().store_path(volume);
+            if let Some(why) = self.store_taken(&store, volumes).filter(|_| has.is_none()) {
+                let list = match view.serving && timeout_ms.is_some() {
+                    true => &mut adjusted.failed,
+                    false => &mut adjusted.left,
+                };
+                list.push(format!("{what}: {why}"));
+                continue;
+            }
             if !view.serving {
                 let primary = view.primary.map(|primary| self.name_of(primary));
                 let there = primary.map_or_else(String::new, |name| format!(", {name}"));
@@ -285,7 +295,8 @@ impl Shared {
         let known = |name: &str| wanted.iter().any(|v| v.name == name);
         for (_, volume) in volumes.iter().filter(|(_, v)| !known(&v.name)) {
             adjusted.left.push(format!(
-                "volume {0} is not in the file: write it there, or replctl remove-volume {0}",
+                "volume {0} is not in the file: write it there again (a volume cannot be renamed). To \
+                 give up its data on all nodes instead: replctl remove-volume {0}",
                 volume.name
             ));
         }

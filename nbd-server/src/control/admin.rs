@@ -31,7 +31,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long an answer may take to be read.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the data thread may take where nothing else is said.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(8);
+pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long it may take to apply what is pending.
 const DEMOTE_TIMEOUT: Duration = Duration::from_secs(110);
 /// How long volumes may take to come or to grow where nobody says so.
@@ -304,16 +304,11 @@ impl Shared {
                 timeout_ms,
             } => done(Some(self.adjust(dry_run, timeout_ms).await?)),
             Request::SuspendIo { timeout_ms } => {
-                let timeout_ms = timeout_ms.min(86_400_000);
-                let timeout = COMMAND_TIMEOUT + Duration::from_millis(timeout_ms);
-                self.command(DataCommand::SuspendIo { timeout_ms }, timeout)
-                    .await?;
-                done(self.elsewhere_notice())
+                let mut notices = self.suspend_io(timeout_ms).await?;
+                notices.extend(self.elsewhere_notice());
+                done((!notices.is_empty()).then(|| notices.join("; ")))
             }
-            Request::ResumeIo => {
-                self.command(DataCommand::ResumeIo, COMMAND_TIMEOUT).await?;
-                done(None)
-            }
+            Request::ResumeIo => done(self.resume_io().await?),
             Request::Verify {
                 repair,
                 bytes_per_second,
@@ -512,6 +507,14 @@ impl Shared {
                 "{file} has no volume {name:?}: write it there on every node, with its size, and try again"
             ))
         })?;
+        let volumes = self.volumes().unwrap_or_default();
+        if volumes.find(name).is_none()
+            && self.is_done_elsewhere().is_none()
+            && let Ok((_, node)) = config.node(&self.node().name)
+            && let Some(why) = self.store_taken(&node.store_path(volume), &volumes)
+        {
+            return Err(AdminError::new(ExitCode::Failed, why));
+        }
         let name =
             Name::from(&volume.name).map_err(|_| usage("the name is too long".to_owned()))?;
         Ok((name, volume.size_bytes))

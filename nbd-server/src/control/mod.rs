@@ -22,6 +22,8 @@
 //! | `notify` | who is told when this node's health changes |
 //! | `programs` | how such programs are run |
 //! | `history` | events that are kept |
+//! | `holds` | which `resume-io` belongs to which `suspend-io` |
+//! | `stores` | loop devices on the stores, and renamed volumes |
 //! | `selffence` | clients and a watchdog, when a Primary's lease is over |
 //! | `scrub` | dates of verifications, and when one is due |
 //! | `status` | from a snapshot to what operators read |
@@ -34,6 +36,7 @@ mod files;
 mod findings;
 mod health;
 mod history;
+mod holds;
 mod listen;
 mod metrics;
 mod notify;
@@ -45,6 +48,7 @@ mod scrub;
 mod selffence;
 mod siblings;
 mod status;
+mod stores;
 #[cfg(test)]
 mod tests;
 mod waiting;
@@ -186,6 +190,7 @@ pub fn run(
             fencing: fencing::Fencing::default(),
             watchdog: RefCell::new(watchdog),
             history: history.ok(),
+            holds: holds::Holds::load(&config.nodes[me]),
             last_command: RefCell::default(),
             turns_away: Cell::new(false),
             listening: RefCell::default(),
@@ -235,6 +240,8 @@ async fn serve(
     runtime::spawn(fencing::run(Rc::clone(shared)));
     runtime::spawn(selffence::run(Rc::clone(shared)));
     runtime::spawn(history::run(Rc::clone(shared)));
+    runtime::spawn(holds::run(Rc::clone(shared)));
+    stores::watch(shared);
     runtime::spawn(notify::run(Rc::clone(shared)));
     runtime::spawn(siblings::run(Rc::clone(shared)));
     files::watch(shared);
@@ -315,6 +322,7 @@ struct Shared {
     watchdog: RefCell<Option<selffence::Watchdog>>,
     /// Where events are kept.
     history: Option<Writer>,
+    holds: holds::Holds,
     /// What an operator or a program had this node do last, and what came of it.
     last_command: RefCell<(String, String)>,
     /// Clients are turned away, since the lease has been over for too long.

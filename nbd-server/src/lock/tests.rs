@@ -99,3 +99,24 @@ fn a_process_lives_whatever_it_is_called() {
     child.wait().unwrap();
     assert!(name.is_some());
 }
+
+#[test]
+fn a_claimed_file_has_the_lock_that_keeps_qemu_from_writing() {
+    let dir = TempDir::new().unwrap();
+    let path = dir.path().join("store");
+    let other = File::create(&path).unwrap();
+    let is_locked = || {
+        let mut lock = libc::flock {
+            l_type: libc::F_WRLCK.try_into().unwrap(),
+            l_whence: 0,
+            l_start: 201,
+            l_len: 1,
+            l_pid: 0,
+        };
+        fcntl(&other, FcntlArg::F_OFD_GETLK(&mut lock)).unwrap();
+        i32::from(lock.l_type) != libc::F_UNLCK
+    };
+    assert!(!is_locked());
+    let _claim = claimed(&path);
+    assert!(is_locked());
+}

@@ -149,8 +149,8 @@ pub enum ReactorError {
     Open(#[from] OpenError),
     /// A file beside the stores is not there.
     #[error(
-        "{path} is not there: it was removed, or this node was created before there were checksums; replctl create --wipe \
-         makes the node anew, and it gets its data from its peers (if they have it: the wipe destroys what is here)"
+        "{path} is not there: it was removed, or this node was created before there were checksums. If the other nodes \
+         have the data (replctl status --all), replctl create --wipe --seed discards this node's journal and keeps its stores"
     )]
     NoSideFile {
         /// Which.
@@ -158,8 +158,8 @@ pub enum ReactorError {
     },
     /// A file beside the stores is too short.
     #[error(
-        "{path}: has {bytes} bytes, the volumes need {needed}: it was cut short; replctl create --wipe makes the node \
-         anew, and it gets its data from its peers (if they have it: the wipe destroys what is here)"
+        "{path}: has {bytes} bytes, the volumes need {needed}: it was cut short. If the other nodes have the data \
+         (replctl status --all), replctl create --wipe --seed discards this node's journal and keeps its stores"
     )]
     SideFileTooSmall {
         /// Which.

@@ -1,12 +1,14 @@
 //! Stores, and the files beside them, that get longer or shorter while the data path runs. Lengths are changed and made durable by a
 //! thread of their own, for each time, which opens them anew then: a file system may take as long as it likes for that.
 
+mod room;
+
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 
 use nix::errno::Errno;
@@ -21,7 +23,7 @@ use replicator::types::{Ticket, VolumeId};
 
 use super::available_bytes;
 use super::file::{OpenError, OpenedFile};
-use crate::lock::{self, ClaimError};
+use crate::lock::{self, ClaimError, User};
 use crate::mounts;
 
 /// How much of both ends of a device has to be zero for it to count as blank.
@@ -67,6 +69,7 @@ impl std::fmt::Debug for Places {
 #[derive(Debug)]
 pub enum Wanted {
     /// Nothing may be shorter than volumes need. The stores of those that the node has stay.
+    /// If `volumes` equals `own`, room that was made earlier is given back.
     Room {
         /// Those that the node has.
         own: Box<Volumes>,
@@ -108,25 +111,31 @@ pub struct Movers {
     done: Receiver<Moved>,
     tell: Sender<Moved>,
     bell: Option<Arc<EventFd>>,
+    /// Store files that were created for a change, and are removed if it does not happen.
+    created: Arc<Mutex<Vec<PathBuf>>>,
 }
 
 impl Movers {
     /// None yet. They ring `bell`.
     pub fn new(bell: Option<Arc<EventFd>>) -> Self {
         let (tell, done) = channel();
-        Self { done, tell, bell }
+        Self {
+            done,
+            tell,
+            bell,
+            created: Arc::default(),
+        }
     }
 
     /// Begins. `open` is what is open until then.
     pub fn begin(&self, ticket: Ticket, wanted: Wanted, places: Places, open: Vec<OpenedFile>) {
         let before = places.clone();
         let (tell, bell) = (self.tell.clone(), self.bell.clone());
+        let created = Arc::clone(&self.created);
         let work = move || {
-            tell_of(
-                &tell,
-                bell.as_deref(),
-                places.changed(ticket, &wanted, open),
-            )
+            let mut created = created.lock().unwrap_or_else(PoisonError::into_inner);
+            let moved = places.changed(ticket, &wanted, open, &mut created);
+            tell_of(&tell, bell.as_deref(), moved);
         };
         if let Err(error) = thread::Builder::new().name("places".to_owned()).spawn(work) {
             let moved = Moved {
@@ -233,9 +242,19 @@ impl Places {
     }
 
     /// Does what is wanted, and opens everything that is not open: both may take long.
-    fn changed(mut self, ticket: Ticket, wanted: &Wanted, open: Vec<OpenedFile>) -> Moved {
+    fn changed(
+        mut self,
+        ticket: Ticket,
+        wanted: &Wanted,
+        open: Vec<OpenedFile>,
+        created: &mut Vec<PathBuf>,
+    ) -> Moved {
         let done = match wanted {
-            Wanted::Room { own, volumes } => self.make_room(own, volumes),
+            Wanted::Room { own, volumes } if own == volumes => {
+                self.give_back(own, created);
+                Ok(())
+            }
+            Wanted::Room { own, volumes } => self.make_room(own, volumes, created),
             Wanted::Fit { volumes } => self.fit(volumes),
         };
         let result = done.and_then(|()| self.open(open));
@@ -296,13 +315,19 @@ impl Places {
         })
     }
 
-    fn make_room(&mut self, own: &Volumes, volumes: &Volumes) -> Result<(), DiskError> {
+    fn make_room(
+        &mut self,
+        own: &Volumes,
+        volumes: &Volumes,
+        created: &mut Vec<PathBuf>,
+    ) -> Result<(), DiskError> {
         let more =
             sums::memory_bytes(volumes.sizes()).saturating_sub(sums::memory_bytes(own.sizes()));
         if available_bytes().is_some_and(|available| more > available) {
             // Once the change is in the log there is no way back: every start would need it.
             return Err(DiskError::Os(Errno::ENOMEM as i32));
         }
+        self.check_space(own, volumes)?;
         for (id, volume) in volumes.iter() {
             let place = usize::from(id.0);
             if self.stores.len() <= place {
@@ -321,11 +346,15 @@ impl Places {
             }
             let store = self.place_for(volume)?;
             if may_have {
+                self.refuse_in_use(own, &store.path)?;
                 blank(&store.path)?;
+                if !store.path.exists() && !created.contains(&store.path) {
+                    created.push(store.path.clone());
+                }
                 lengthen(&store.path, volume.bytes)?;
                 self.stores[place] = Some(store);
             } else if !self.is_file_of(own, &store.path) {
-                // A file that a volume has until then will be put aside. A device can not be: whoever has it is asked to wipe it.
+                // A file that a volume has until then will be put aside. A device cannot be put aside, so it must be blank.
                 blank(&store.path)?;
                 if store.path.exists() && !is_file(&store.path) {
                     lengthen(&store.path, volume.bytes)?;
@@ -339,7 +368,27 @@ impl Places {
         if let Some(stage) = &self.stage {
             lengthen(stage, volumes.sizes().sum())?;
         }
+        self.warn_of_sparse_stores();
         Ok(())
+    }
+
+    /// Refuses a place for a new store that belongs to a volume of this node or to another
+    /// process, even if it is still blank.
+    fn refuse_in_use(&self, own: &Volumes, path: &Path) -> Result<(), DiskError> {
+        let mut stores = self.stores.iter().flatten();
+        let real = mounts::real(path);
+        let owner = stores.find(|s| own.find(&s.name).is_some() && mounts::real(&s.path) == real);
+        if let Some(owner) = owner {
+            tracing::error!("{} is the store of volume {}", path.display(), owner.name);
+            return Err(VolumeTrouble::NotBlank.into());
+        }
+        match lock::user(path) {
+            Some(User::Process(pid, name)) if u32::try_from(pid) != Ok(std::process::id()) => {
+                tracing::error!("{} is in use by process {pid} ({name})", path.display());
+                Err(DiskError::Os(Errno::EBUSY as i32))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Whether this is the file of a volume that the node has.

@@ -58,6 +58,13 @@ impl Devices {
         )
     }
 
+    /// The volume whose store was last known to be the device at `path`.
+    #[must_use]
+    pub fn volume_at(&self, path: &Path) -> Option<&str> {
+        let mut volumes = self.stores.keys();
+        volumes.find(|v| self.is_at(v, path)).map(String::as_str)
+    }
+
     /// Whether what is at `path` is another device than the one that is known of a volume.
     pub(super) fn is_another(&self, volume: &str, path: &Path) -> bool {
         self.stores.contains_key(volume) && !self.is_at(volume, path)

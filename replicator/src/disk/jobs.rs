@@ -148,6 +148,11 @@ impl<M: Memory> Disk<M> {
         self.has_job(|job| matches!(job, Job::Fit { .. }))
     }
 
+    /// Whether the areas of an ended resync are being cleared, or wait for that.
+    pub(super) fn is_to_clear(&self) -> bool {
+        self.has_job(|job| matches!(job, Job::Clear { .. }))
+    }
+
     /// Whether the log is about to begin anew.
     pub(crate) fn begins_anew(&self) -> bool {
         self.has_job(|job| matches!(job, Job::Switch { .. }))

@@ -26,6 +26,8 @@ pub(crate) enum HasRoom {
 enum Piece {
     /// Stores and files get their length.
     Files,
+    /// Stores and files give back the room of a change that did not happen.
+    GiveBack,
     /// A range of a store is to read as zeroes.
     Store(VolumeId, u64, u64),
     /// A range of the checksums is to be blank.
@@ -46,6 +48,19 @@ pub(super) struct Room {
     flushes: bool,
     /// Not to be tried again before, and why.
     failed: Option<(DiskError, Time)>,
+    /// Room that was made, in full or in part, for volumes that the stores do not have yet.
+    spare: Spare,
+}
+
+/// Whether the files are larger than the stores' volumes need.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum Spare {
+    #[default]
+    None,
+    /// A change may still use the room.
+    Wanted,
+    /// The change was refused or abandoned, so the room is to be given back.
+    Unwanted,
 }
 
 impl Room {
@@ -113,6 +128,7 @@ impl<M: Memory> Disk<M> {
         let room = &mut self.room;
         room.failed = None;
         room.target = volumes.clone();
+        room.spare = Spare::Wanted;
         room.pieces = Some(room.pieces(own));
         self.room_ended(env, Ok(()));
         HasRoom::NotYet
@@ -127,7 +143,9 @@ impl<M: Memory> Disk<M> {
         let room = &mut self.room;
         if let Err(error) = result {
             room.pieces = None;
-            room.failed = Some((error, env.now().after(NO_ROOM_NS)));
+            if room.target != Volumes::default() {
+                room.failed = Some((error, env.now().after(NO_ROOM_NS)));
+            }
             return;
         }
         let Some(piece) = room.pieces.as_mut().and_then(Vec::pop) else {
@@ -141,6 +159,11 @@ impl<M: Memory> Disk<M> {
                 own: Box::new(self.log.applied_volumes().clone()),
                 volumes: Box::new(room.target.clone()),
             },
+            Piece::GiveBack => {
+                let own = Box::new(self.log.applied_volumes().clone());
+                let volumes = own.clone();
+                DiskOp::MakeRoom { own, volumes }
+            }
             Piece::Store(volume, offset, length) => DiskOp::StoreZero {
                 volume,
                 offset,
@@ -179,11 +202,40 @@ impl<M: Memory> Disk<M> {
     /// Room that was made for a change that did not come is none: whoever was told that nothing is changed may have taken its files
     /// away, or named others. It is made again for the next one, but what is being made for the `wanted` one goes on.
     pub(crate) fn forget_room(&mut self, wanted: &Volumes) {
+        if self.room.spare == Spare::Wanted && self.room.target != *wanted {
+            self.room.spare = Spare::Unwanted;
+        }
         if self.log.unapplied_volumes().is_empty() && !self.is_to_fit() {
             self.room.ready = Volumes::default();
             if !self.room_rests() && self.room.target != *wanted {
                 self.room.target = Volumes::default();
+                // Zeroing the rest could take long, and fill a file system that has no holes.
+                self.room.pieces = Some(Vec::new());
             }
+        }
+    }
+
+    /// Whether room is kept for a change that may still happen.
+    pub(crate) fn keeps_spare_room(&self) -> bool {
+        self.room.spare == Spare::Wanted
+    }
+
+    /// Gives back the room of a change that did not happen. Waits while a record or a resync may
+    /// need more than the stores' volumes, or while other work changes the files' lengths.
+    pub(crate) fn give_room_back(&mut self, env: &mut Env<M>) {
+        let may_begin = self.room.spare == Spare::Unwanted
+            && self.room_rests()
+            && self.log.unapplied_volumes().is_empty()
+            && self.superblock().resync.is_none()
+            && !self.is_to_fit()
+            && !self.is_to_clear()
+            && !self.begins_anew();
+        if may_begin {
+            self.room = Room {
+                pieces: Some(vec![Piece::GiveBack]),
+                ..Room::default()
+            };
+            self.room_ended(env, Ok(()));
         }
     }
 
@@ -203,5 +255,6 @@ impl<M: Memory> Disk<M> {
         self.sums.count_written(at);
         self.pages.forget_reads();
         self.room.ready = next.clone();
+        self.room.spare = Spare::None;
     }
 }

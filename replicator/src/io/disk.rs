@@ -17,6 +17,7 @@ pub enum DiskError {
 /// What those mean that an operator can do something about: they are told on other nodes, too, where nobody has this one's log.
 fn meaning(errno: i32) -> &'static str {
     match errno {
+        2 => " (a file or its directory does not exist)",
         5 => " (the disk failed)",
         12 => " (not enough memory)",
         16 => " (in use by somebody else)",
@@ -53,7 +54,8 @@ pub enum VolumeTrouble {
     },
     /// There is something that may be needed.
     #[error(
-        "there is something at the place of the new volume's store already: move it away, or wipe it"
+        "there is something at the place of the new volume's store already, perhaps the data of a \
+         renamed or removed volume: name another store, or copy that data away before you clear the place"
     )]
     NotBlank,
 }

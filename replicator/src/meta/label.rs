@@ -29,13 +29,15 @@ pub enum LabelError {
     /// The block is no label.
     #[error(
         "the journal does not begin with a journal's label: it is not a journal, or damaged there. Give this node its journal \
-         back, or wipe it and create it anew; it catches up from its peers"
+         back. If the journal is lost and the other nodes have the data (replctl status --all), \
+         `replctl create --wipe --seed` overwrites what is in its place and keeps the stores"
     )]
     NoLabel,
     /// Another node's, or an older life's.
     #[error(
-        "the journal belongs to another node or to an earlier life of this one. Give this node its journal back, or wipe it \
-         and create it anew; it catches up from its peers"
+        "the journal belongs to another node or to an earlier life of this one. Give this node its journal back. \
+         If that is lost and the other nodes have the data (replctl status --all), name an unused device for \
+         the journal and run `replctl create --wipe --seed`, which keeps the stores"
     )]
     Foreign,
     /// Of another version.
@@ -45,8 +47,8 @@ pub enum LabelError {
     Version(u16),
     /// Of another size than the metadata says.
     #[error(
-        "the journal's label says another size than the metadata: wipe this node and create it anew; it catches up from its \
-         peers"
+        "the journal's label says another size than the metadata. If the other nodes have the data \
+         (replctl status --all), `replctl create --wipe --seed` discards this journal and keeps the stores"
     )]
     Size,
 }

@@ -176,7 +176,8 @@ pub enum MetaError {
     /// Superblocks, but no two intact copies of one version.
     #[error(
         "the metadata is damaged: {intact} of {COPIES} copies are intact and no two agree. \
-         Wipe this node and create it anew; it catches up from its peers"
+         If the other nodes have the data (replctl status --all), `replctl create --wipe --seed` discards \
+         this node's journal and keeps its stores"
     )]
     Damaged {
         /// How many copies verify.
@@ -198,8 +199,8 @@ fn advice(found: u16) -> &'static str {
     if found > META_VERSION {
         "a newer program created this node, run that one"
     } else {
-        "a node of before keeps its checksums elsewhere, or has none; create it anew with `replctl create --wipe`, and it gets its \
-         data from its peers (if they have it: else copy the volumes first, with the program that this node was created with)"
+        "a node of before keeps its checksums elsewhere, or has none; copy the volumes with the program that created \
+         this node unless the other nodes have the data, because `replctl create --wipe` destroys this node's copy"
     }
 }
 

@@ -165,7 +165,7 @@ impl<M: Memory> Replica<M> {
         } else if let Some((node, _)) = nodes.iter().find(other) {
             format!(
                 "{} was created with other volumes or sizes than this node: use one file on all nodes, and create them from it with \
-                 `replctl create --wipe`",
+                 `replctl create --wipe`, which destroys whatever the stores in that file hold",
                 self.env.name(*node)
             )
         } else {

@@ -80,7 +80,8 @@ impl<M: Memory> Replica<M> {
         } else if self.disk.strange().missing != 0 {
             "a store of this node is not there: replctl status names it; attach it, or put an empty one in its place, and restart repld"
         } else if self.holds_nothing() {
-            "this node holds nothing of the resource yet: replctl create --wipe makes it anew with the stores that are there"
+            "this node holds nothing of the resource yet: check that the config names the right stores; \
+             replctl create --wipe destroys what they hold and creates the node anew"
         } else if self.followed().is_some() || insists {
             return Ok(());
         } else {

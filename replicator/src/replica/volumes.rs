@@ -2,7 +2,7 @@
 //!
 //! Two steps. First the Primary asks all data nodes that count, itself too, to *make room* for the new table: stores and the files
 //! beside them get as long as they have to be, and read as zeroes where nothing was. All have to say yes, or nothing
-//! happens; room that is not needed in the end is harmless. Then a record with the whole new table is appended. It is
+//! happens; room that is not needed in the end is given back. Then a record with the whole new table is appended. It is
 //! committed like any other, and each node comes to it in its own time and in the one order: records behind it are about the new
 //! volumes, and when the stores come to it, they are made to fit, the superblock says so in the same write that moves the applied
 //! floor past it, and clients see it. A node that was away makes room then, and waits if it can not.
@@ -79,7 +79,24 @@ impl<M: Memory> Replica<M> {
             || pending.any(|t| !leader.is_opened() || self.takes_away(&t.volumes))
     }
 
+    /// Gives back the room of a change that was refused or abandoned.
+    fn give_room_back(&mut self) {
+        // A former Primary may have asked this node for room, and failed before it said more.
+        if self.disk.keeps_spare_room()
+            && self.serving()
+            && !self.volumes_change()
+            && self.disk.log().unapplied_volumes().is_empty()
+        {
+            let own = self.volumes().clone();
+            self.forget_room(&own);
+        }
+        if self.resync.is_none() {
+            self.disk.give_room_back(&mut self.env);
+        }
+    }
+
     pub(super) fn pump_volumes(&mut self) {
+        self.give_room_back();
         let asked = self.volume_changes.preparation.take();
         if let Some(asked) = asked.filter(|a| self.role.follows(a.conn)) {
             let result = match self.has_room_for_next(&asked.volumes) {
@@ -99,6 +116,7 @@ impl<M: Memory> Replica<M> {
             leader.open();
         }
         self.pump_change();
+        self.give_room_back();
     }
 
     /// The same for a table that is to come behind all that this node's log has: until the stores have come to those, a place that is

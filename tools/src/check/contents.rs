@@ -1,12 +1,13 @@
 //! Whether journal and stores hold what this node wrote there: after a reboot a device can have another one's name.
 
+use std::io::ErrorKind;
 use std::path::Path;
 
-use nbd_server::config::{Config, Node};
+use nbd_server::config::{Config, Node, Volume};
 use nbd_server::stores;
 use replicator::recover::{RecoverError, recover};
 
-use super::{Finding, fine, wrong};
+use super::{Finding, fine, places, wrong};
 use crate::dump::Disk;
 use crate::explain::Code;
 
@@ -33,6 +34,16 @@ pub(super) fn look(config: &Config, node: &Node) -> Vec<Finding> {
         }
         Err(_) => return Vec::new(),
     };
+    // A store that cannot be located or opened is reported with its cause, not as a wrong disk.
+    let is_hidden = |name: &str| {
+        let opened = std::fs::File::open(node.store_path(&Volume::named(name, 0)));
+        let is_denied = opened.is_err_and(|error| error.kind() == ErrorKind::PermissionDenied);
+        is_denied || places::lacks_path(config, node, name)
+    };
+    let volumes = &recovered.superblock.volumes;
+    if volumes.iter().any(|(_, v)| is_hidden(&v.name)) {
+        return Vec::new();
+    }
     let findings = stores::look(config, node, &recovered, |at| {
         let bytes = recovered.superblock.volumes.bytes(at.volume);
         open(&at.path).filter(|store| store.bytes() >= bytes)

@@ -211,7 +211,7 @@ fn other_volumes(config: &Config, node: &Node, other: &Node) -> Option<String> {
     (own != theirs).then(|| {
         format!(
             "it has other volumes, {theirs}, than this node, {own}: use one config file on all nodes; where it was another one stop repld, and \
-             `replctl create --wipe`"
+             run `replctl create --wipe`, which destroys whatever the stores in that file hold"
         )
     })
 }

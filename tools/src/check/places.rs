@@ -9,8 +9,10 @@ use std::path::{Path, PathBuf};
 use nbd_server::config::{Config, Node, Volume, size};
 use nbd_server::lock::{self, User};
 use nbd_server::mounts;
-use nbd_server::reactor::file::{DirectFile, syncs_writes};
+use nbd_server::reactor::file::{DirectFile, OpenError, syncs_writes};
 use nbd_server::reactor::places::device_is_blank;
+use nbd_server::stores::loops::writable_loop;
+use nbd_server::stores::{Devices, rename_hint, space};
 use nix::errno::Errno;
 use nix::sys::statvfs::statvfs;
 use replicator::meta::superblock::META_BYTES;
@@ -19,7 +21,7 @@ use replicator::recover::read_superblock;
 use replicator::store::sums;
 
 use super::{Finding, Trouble, fine, keeps_data, warning, wrong};
-use crate::create::CreateError;
+use crate::create::{self, CreateError};
 use crate::demo::probe_direct_io;
 use crate::dump::Disk;
 use crate::explain::Code;
@@ -28,11 +30,24 @@ use crate::status::bytes;
 
 pub(super) fn look(config: &Config, node: &Node, running: bool) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let created = node.meta_path().exists();
+    let created = match node.meta_path().try_exists() {
+        Ok(created) => created,
+        Err(error) if error.kind() == io::ErrorKind::NotADirectory => false,
+        Err(error) => {
+            let unknown = finding(
+                "node",
+                &node.data_dir,
+                Err(unreadable(&node.meta_path(), &error)),
+            );
+            let directories = data_dir(config, node, true).into_iter();
+            return directories.chain([run_dir(node), unknown]).collect();
+        }
+    };
     findings.extend(data_dir(config, node, created));
     findings.push(run_dir(node));
     if keeps_data(node) {
         findings.extend(volumes_of_the_file(config, node));
+        findings.extend(sparse_stores(config, node, created));
     }
     if running {
         findings.push(fine(
@@ -64,6 +79,10 @@ pub(super) fn look(config: &Config, node: &Node, running: bool) -> Vec<Finding> 
             None => fine("node", "not created yet: replctl create does that"),
         });
     }
+    if !created && let Err(error) = create::refuse_foreign(config, node) {
+        findings.push(wrong("store", Code::InUse, error.to_string()));
+        return findings;
+    }
     if keeps_data(node) {
         let journal = node.journal_path();
         let place = place(&journal, created, REPLACED, |bytes| {
@@ -81,6 +100,16 @@ pub(super) fn look(config: &Config, node: &Node, running: bool) -> Vec<Finding> 
         };
         for volume in volumes {
             let store = node.store_path(&volume);
+            if lacks_path(config, node, &volume.name) {
+                let text = format!(
+                    "volume {} is not in {}, so its store cannot be found: write the volume there \
+                     again, with its store",
+                    volume.name,
+                    config.file.display()
+                );
+                findings.push(wrong("store", Code::StaleConfig, text));
+                continue;
+            }
             let place = self::place(&store, created, SEED, |bytes| {
                 config
                     .check_store(&volume, &store, bytes)
@@ -91,6 +120,47 @@ pub(super) fn look(config: &Config, node: &Node, running: bool) -> Vec<Finding> 
         findings.extend(beside_the_stores(config, node, created));
     }
     findings
+}
+
+/// Whether the config file no longer says where the store of a volume is.
+pub(super) fn lacks_path(config: &Config, node: &Node, volume: &str) -> bool {
+    let is_listed = config.volumes.iter().any(|v| v.name == volume);
+    !is_listed && !node.store_path(&Volume::named(volume, 0)).exists()
+}
+
+/// Warns of file systems that cannot hold their stores once these are full. Before the node is
+/// created, [`data_dir`] covers the file system of that directory.
+fn sparse_stores(config: &Config, node: &Node, created: bool) -> Vec<Finding> {
+    let volumes = known::volumes(config, node);
+    let store = |v: &VolumeRecord| (node.store_path(&Volume::named(&v.name, v.bytes)), v.bytes);
+    let stores = volumes.iter().map(|(_, v)| store(v));
+    let stores = stores.filter(|(path, _)| created || !is_beside_meta(node, path));
+    let shortages = space::shortages(stores).into_iter();
+    shortages
+        .map(|shortage| warning("space", Code::LittleSpace, shortage.warning()))
+        .collect()
+}
+
+/// Whether a file is on the file system of `data_dir`.
+fn is_beside_meta(node: &Node, path: &Path) -> bool {
+    let id = |path: &Path| space::file_system(path).map(|(id, _)| id);
+    id(path) == id(&node.meta_path())
+}
+
+/// A file that cannot be read. Nothing is known about its contents, so it is not called damaged.
+fn unreadable(path: &Path, error: &io::Error) -> Trouble {
+    let remedy = match error.kind() {
+        io::ErrorKind::PermissionDenied => {
+            "run replctl check as root or as the user of repld, or correct the file's owner and mode"
+        }
+        io::ErrorKind::ReadOnlyFilesystem => "mount its file system writable",
+        _ => "look for errors of its disk in dmesg, and check again",
+    };
+    let text = format!(
+        "{} cannot be read or opened ({error}), so it was not checked; {remedy}",
+        path.display()
+    );
+    (Code::Unreadable, text)
 }
 
 /// Volumes that the file has otherwise than the node.
@@ -117,12 +187,24 @@ fn volumes_of_the_file(config: &Config, node: &Node) -> Vec<Finding> {
     };
     let has = known.iter().map(|(_, v)| (v.name.as_str(), v.bytes));
     let mut findings: Vec<_> = has.filter_map(differs).collect();
+    let has: Vec<_> = known.iter().map(|(_, v)| v.name.as_str()).collect();
+    let listed: Vec<_> = config.volumes.iter().map(|v| v.name.as_str()).collect();
+    let hint = rename_hint(&has, &listed);
+    findings.extend(hint.map(|text| warning("config", Code::StaleConfig, text)));
     let unknown = |v: &&Volume| known.find(&v.name).is_none();
+    let devices = Devices::load(node);
     findings.extend(config.volumes.iter().filter(unknown).map(|v| {
-        let name = &v.name;
-        let text = format!(
-            "volume {name} of {file} is not part of the resource: replctl add-volume {name} adds it"
-        );
+        let (name, store) = (&v.name, node.store_path(v));
+        let text = match devices.volume_at(&store).filter(|old| has.contains(old)) {
+            Some(old) => format!(
+                "{}, the store of volume {name} in {file}, holds the data of volume {old}: write \
+                 name = \"{old}\" again, or name another store",
+                store.display()
+            ),
+            None => format!(
+                "volume {name} of {file} is not part of the resource: replctl add-volume {name} adds it"
+            ),
+        };
         warning("config", Code::StaleConfig, text)
     }));
     findings
@@ -142,7 +224,7 @@ fn beside_the_stores(config: &Config, node: &Node, created: bool) -> Vec<Finding
                 return Ok(());
             }
             Err(format!(
-                "{} has {found} bytes, the volumes need {needed}: it was cut short; wipe the node: replctl create --wipe",
+                "{} has {found} bytes, the volumes need {needed}: it was cut short. {ANEW}",
                 path.display()
             ))
         };
@@ -225,7 +307,7 @@ fn data_dir(config: &Config, node: &Node, created: bool) -> Vec<Finding> {
     let Some(free) = free_bytes(&base).filter(|_| !created && keeps_data(node)) else {
         return findings;
     };
-    let on_it = |path: &Path| !mounts::is_for_devices(path);
+    let on_it = |path: &Path| !mounts::is_for_devices(path) && is_beside_meta(node, path);
     let journal = if on_it(&node.journal_path()) {
         config.journal.size_bytes
     } else {
@@ -298,9 +380,13 @@ fn run_dir(node: &Node) -> Finding {
 }
 
 /// What can be done about a file that is there before its node is created.
-const REPLACED: &str = "remove it, or let replctl create --wipe replace it";
-const SEED: &str =
-    "replctl create --seed keeps what it holds as a seed, replctl create --wipe replaces it";
+const REPLACED: &str = "if its contents may be destroyed, add --wipe to replctl create";
+const SEED: &str = "to keep its contents, run replctl create --adopt (the first node of a new \
+                    resource) or replctl create --seed (a node that joins one). To destroy them \
+                    instead, run replctl create --wipe";
+/// What to do about a node that has lost one of its files.
+const ANEW: &str = "If the other nodes have the data (replctl status --all), replctl create --wipe \
+                    --seed discards this node's journal and keeps its stores";
 
 /// What is to be opened by `repld`, or formatted. `None` if there is nothing to look at yet.
 fn place(
@@ -321,12 +407,16 @@ fn place(
         Err(_) if is_missing && !created => return None,
         Err(_) if is_missing => {
             let text = format!(
-                "{} is not there, and this node was created with it; restore it, or wipe the node: replctl create --wipe",
+                "{} is not there, and this node was created with it; mount its disk, correct the \
+                 config, or restore it. {ANEW}",
                 path.display()
             );
             return Some(Err((Code::BadFile, text)));
         }
-        Err(error) => return Some(Err((Code::BadFile, format!("{}: {error}", path.display())))),
+        Err(error) if error.kind() == io::ErrorKind::NotADirectory => {
+            return Some(Err((Code::BadFile, format!("{}: {error}", path.display()))));
+        }
+        Err(error) => return Some(Err(unreadable(path, &error))),
     };
     let kind = metadata.file_type();
     if !kind.is_block_device() && !kind.is_file() {
@@ -343,16 +433,21 @@ fn place(
         );
         return Some(Err((Code::NotBlank, text)));
     }
-    Some(open(path, kind.is_block_device(), created, fits))
+    Some(open(path, kind.is_block_device(), created, remedy, fits))
 }
 
 fn open(
     path: &Path,
     device: bool,
     created: bool,
+    remedy: &str,
     fits: impl Fn(u64) -> Result<(), String>,
 ) -> Result<String, Trouble> {
     let shown = path.display();
+    if let Some(found) = writable_loop(path) {
+        let text = format!("{found}: run {}", found.remedy());
+        return Err((Code::StoreMounted, text));
+    }
     if let Some(user) = lock::user(path) {
         return Err(match user {
             User::Ended(pid) => (
@@ -389,19 +484,28 @@ fn open(
                 format!("{shown} has no medium; attach it, or name another device"),
             ));
         }
-        if !created && !device_is_blank(&mut file, end).unwrap_or(true) {
+        if !created && !device_is_blank(&mut file, end).map_err(|e| unreadable(path, &e))? {
             return Err((
                 Code::NotBlank,
                 format!(
-                    "{shown} is not blank, there is something in its first or last MiB; name another device, or let \
-                 replctl create --wipe destroy it"
+                    "{shown} is not blank, there is something in its first or last MiB; name another device, or \
+                     {remedy}"
                 ),
             ));
         }
     }
-    let file = DirectFile::look_at(path).map_err(|error| (Code::BadFile, error.to_string()))?;
+    let file = DirectFile::look_at(path).map_err(|error| match &error {
+        OpenError::Other { error: cause, .. } if !error.is_absence() => unreadable(path, cause),
+        _ => (Code::BadFile, error.to_string()),
+    })?;
     fits(file.bytes()).map_err(|text| (Code::TooSmall, text))?;
     Ok(format!("{}, takes O_DIRECT", bytes(file.bytes())))
+}
+
+/// Reads the metadata file, to tell an unreadable file from a damaged one.
+fn read_through(meta: &Path) -> io::Result<u64> {
+    let mut file = io::Read::take(File::open(meta)?, META_BYTES);
+    io::copy(&mut file, &mut io::sink())
 }
 
 /// Whether the metadata is there, whole, and this node's.
@@ -421,6 +525,9 @@ fn superblock(config: &Config, node: &Node) -> Finding {
         }
         Ok(chosen) => chosen.superblock,
         Err(text) => {
+            if let Err(error) = read_through(&path) {
+                return finding("node", &path, Err(unreadable(&path, &error)));
+            }
             let text = format!("{}: {text}; {again}", path.display());
             return wrong("node", Code::DamagedMeta, text);
         }

@@ -3,9 +3,11 @@
 use std::io::{BufRead, IsTerminal, Read};
 
 use nbd_server::admin::{Connection, Membership, Role, Status};
+use nbd_server::config::{Config, Node, NodeRole};
 use replicator::meta::config::majority;
 
 use crate::Failure;
+use crate::create::Contents;
 
 /// More than any resource's name.
 const LINE_BYTES_MAX: u64 = 256;
@@ -73,6 +75,27 @@ pub(super) fn volume(volume: &str, what: &str) -> Result<(), Failure> {
     }
     Err(Failure::Usage(format!(
         "nothing is changed: to confirm that {volume} {what}, give its name, {volume}, as one line on stdin"
+    )))
+}
+
+/// Lists what `create --wipe` destroys, and asks for the node's name. Only for terminals.
+pub(super) fn wipe(config: &Config, node: &Node, contents: Contents) -> Result<(), Failure> {
+    let mut lost = vec![node.meta_path()];
+    if node.role == NodeRole::Data {
+        lost.push(node.journal_path());
+        let stores = config.volumes.iter().map(|volume| node.store_path(volume));
+        lost.extend(stores.filter(|_| contents == Contents::Zeroed));
+    }
+    let lost = lost.iter().filter(|path| path.exists());
+    let lost: String = lost.map(|path| format!("  {}\n", path.display())).collect();
+    let name = &node.name;
+    let question =
+        format!("This destroys all data in:\n{lost}Type the name of the node, {name}, to go on: ");
+    if lost.is_empty() || confirmed(&question, name)? {
+        return Ok(());
+    }
+    Err(Failure::Usage(format!(
+        "nothing was wiped: to confirm that this data is destroyed, type the name of the node, {name}"
     )))
 }
 

@@ -35,7 +35,7 @@ pub(super) enum Verb {
     /// a device that is not blank is refused unless --wipe is given. Missing directories are
     /// created, except below a mount point where nothing is mounted.
     Create {
-        /// Destroy the existing node's data, or the contents of the devices
+        /// Destroy the existing node's data, or the contents of the devices; asks first on a terminal
         #[arg(long)]
         wipe: bool,
         /// Keep the existing stores as a starting point, so that the resync copies only the
@@ -53,6 +53,12 @@ pub(super) enum Verb {
         /// until you create the other nodes as usual and admit each with replctl replace.
         #[arg(long, conflicts_with = "seed")]
         adopt: bool,
+        /// Adopt a disk although DRBD marked it Inconsistent or Outdated
+        ///
+        /// Newer data on other DRBD hosts is lost, and an Inconsistent disk may hold no usable file
+        /// system. Use it only if no better disk is left.
+        #[arg(long, requires = "adopt")]
+        allow_stale: bool,
         /// Create files below a mount point of /etc/fstab or a mount unit although nothing is mounted there
         #[arg(long)]
         allow_unmounted: bool,
@@ -138,7 +144,12 @@ pub(super) enum Verb {
     ///
     /// Exits 0 only if writes were held the whole time. After any other exit code, discard the
     /// copy: it is not a snapshot.
-    ResumeIo,
+    ResumeIo {
+        /// Also fail if this node holds no writes, for example because it became Primary after
+        /// suspend-io
+        #[arg(long)]
+        expect_hold: bool,
+    },
     /// Read every block on every node and compare checksums
     ///
     /// I/O continues meanwhile. Run it on any data node; one verification runs at a time. It exits

@@ -3,8 +3,10 @@
 //! Everything is looked at before anything is written. The metadata is written last and removed first, so a node is
 //! either created in full or not created: `repld` starts only where there is metadata.
 
+mod drbd;
 mod format;
 mod image;
+mod owners;
 mod place;
 mod seed;
 #[cfg(test)]
@@ -18,10 +20,13 @@ use std::path::{Path, PathBuf};
 use nbd_server::config::{Config, ConfigError, Node, NodeRole, size};
 use nbd_server::lock::{ClaimError, DataDirLock, LockError};
 use nbd_server::mounts::{self, Unmounted};
-use nbd_server::stores::Devices;
+use nbd_server::stores::{Devices, space};
+use replicator::meta::superblock::META_BYTES;
 use replicator::store::sums;
 
 use crate::known;
+pub(crate) use drbd::refuse_stale;
+pub(crate) use owners::refuse_foreign;
 use place::Place;
 
 /// Why a node was not created.
@@ -59,14 +64,14 @@ pub enum CreateError {
     },
     /// There is a node, or what is left of one.
     #[error(
-        "{} exists: this node was created before, or a create was interrupted; replctl create --wipe \
-         replaces it and destroys this node's data", .0.display()
+        "{} exists: this node was created before, or a create was interrupted. To use the node, start repld. \
+         To destroy all its data and start empty, run replctl create --wipe", .0.display()
     )]
     Exists(PathBuf),
     /// The same, where what the stores hold is kept.
     #[error(
-        "{} is in the way: this node was created before, or a create was interrupted; replctl create {option} --wipe replaces it, and \
-         keeps what the stores hold", path.display()
+        "{} is in the way: this node was created before, or a create was interrupted. To discard its journal, with \
+         any writes that the stores lack, and keep what the stores hold, run replctl create {option} --wipe", path.display()
     )]
     BesideStores {
         /// What is there.
@@ -76,10 +81,42 @@ pub enum CreateError {
     },
     /// A device with something on it.
     #[error(
-        "{} is not blank, there is something in its first or last MiB; name another device, or let \
-         replctl create --wipe destroy it", .0.display()
+        "{} is not blank, there is something in its first or last MiB; name another device. To destroy \
+         everything on it instead, add --wipe to replctl create", .0.display()
     )]
     NotBlank(PathBuf),
+    /// A store that holds data.
+    #[error(
+        "{} is not blank: it may hold files. To keep them, run replctl create --adopt (the first node of a new \
+         resource) or replctl create --seed (a node that joins one). To destroy everything on it instead, run \
+         replctl create --wipe", .0.display()
+    )]
+    StoreHasData(PathBuf),
+    /// A store or journal of another resource.
+    #[error(
+        "{} is {owner}: name another file or device in the config. If that resource is no longer used and its data \
+         may be destroyed, remove {} first", path.display(), meta.display()
+    )]
+    OtherResource {
+        /// The file or device.
+        path: PathBuf,
+        /// Its use, and the resource.
+        owner: String,
+        /// The metadata of that resource's node.
+        meta: PathBuf,
+    },
+    /// A DRBD disk that does not have the current data.
+    #[error(
+        "DRBD's metadata marks {} as {state}. Adopting it would copy that data to every node. Run create --adopt \
+         on the host that was DRBD's last Primary, or let DRBD resync this disk first. If no better disk is left, \
+         accept the loss with replctl create --adopt --allow-stale, and run fsck on the volume", path.display()
+    )]
+    StaleDrbd {
+        /// The disk.
+        path: PathBuf,
+        /// DRBD's disk state, and its meaning.
+        state: &'static str,
+    },
     /// A file or device that somebody uses.
     #[error(transparent)]
     InUse(#[from] ClaimError),
@@ -231,13 +268,14 @@ pub fn create(
     let keeps = contents != Contents::Zeroed;
     // Before the lock is looked at: to stop that node would be the wrong thing to do.
     refuse_other_node(config, node)?;
+    refuse_foreign(config, node)?;
     make_dir(&node.data_dir)?;
     make_dir(&node.run_dir)?;
     let _lock = DataDirLock::take(&node.data_dir, &tell)?;
 
     let meta = node.meta_path();
     let in_the_way = |error| match error {
-        CreateError::Exists(path) | CreateError::NotBlank(path) if keeps => {
+        CreateError::Exists(path) if keeps => {
             let option = contents.option();
             CreateError::BesideStores { path, option }
         }
@@ -263,7 +301,13 @@ pub fn create(
     }
     let mut stores: Vec<(Place, u64)> = Vec::new();
     for volume in &config.volumes {
-        let store = Place::inspect(&node.store_path(volume), wipe || keeps)?;
+        let store = Place::inspect(&node.store_path(volume), wipe || keeps);
+        let store = store.map_err(|error| match error {
+            CreateError::Exists(path) | CreateError::NotBlank(path) => {
+                CreateError::StoreHasData(path)
+            }
+            other => other,
+        })?;
         match contents {
             Contents::Zeroed => {}
             Contents::Seed => store.check_seed(volume.size_bytes)?,
@@ -296,6 +340,8 @@ pub fn create(
     }
     places.iter().try_for_each(|place| place.await_quiet())?;
     let volumes = || config.volumes.iter().map(|volume| volume.size_bytes);
+    let replaced = stores.iter().filter(|_| !keeps).map(|(store, _)| store);
+    check_space(config, node, replaced.chain([&stage]))?;
     let format = format::node_format(config, node, contents)?;
 
     // From here on there is no node until the metadata is back.
@@ -306,7 +352,7 @@ pub fn create(
     let mut made = Made::default();
     for (store, bytes) in &stores {
         if keeps && store.is_there() {
-            store.keep_store(*bytes)?;
+            store.keep_store(*bytes, &mut made)?;
         } else {
             store.make_store(*bytes, &mut made)?;
         }
@@ -331,6 +377,50 @@ pub fn create(
         .map_err(failed("write to", &node.data_dir))
 }
 
+/// Refuses a node whose journal and checksums do not fit, before the old node is destroyed.
+/// `replaced` are the other places that will be emptied.
+fn check_space<'p>(
+    config: &Config,
+    node: &Node,
+    replaced: impl Iterator<Item = &'p Place> + Clone,
+) -> Result<(), CreateError> {
+    let sizes = config.volumes.iter().map(|volume| volume.size_bytes);
+    let files = [
+        (node.journal_path(), config.journal.size_bytes),
+        (node.sums_path(), sums::used(sizes).map(|(_, b)| b).sum()),
+        (node.meta_path(), META_BYTES),
+    ];
+    let id = |path: &Path| space::file_system(path).map(|(id, _)| id);
+    for shortage in space::shortages(files.clone()) {
+        let is_here = |path: &Path| id(path) == id(&shortage.files[0]);
+        let here = files.iter().filter(|(path, _)| is_here(path));
+        // An old file may be larger than its replacement.
+        let shrink =
+            |(path, bytes): &(PathBuf, u64)| space::allocated_bytes(path).saturating_sub(*bytes);
+        let emptied = replaced.clone().map(Place::path).filter(|p| is_here(p));
+        let freed: u64 = emptied
+            .map(space::allocated_bytes)
+            .chain(here.clone().map(shrink))
+            .sum();
+        let free = shortage.free_bytes + freed;
+        if let Some((path, bytes)) = here.max_by_key(|(_, bytes)| *bytes)
+            && shortage.needed_bytes > free
+        {
+            let text = format!(
+                "journal and checksums need {}, {} are free, and nothing was changed",
+                space::rounded(shortage.needed_bytes),
+                space::rounded(free)
+            );
+            return Err(CreateError::NoSpace {
+                path: path.clone(),
+                bytes: *bytes,
+                source: io::Error::new(io::ErrorKind::StorageFull, text),
+            });
+        }
+    }
+    Ok(())
+}
+
 fn remove_meta(meta: &Path, node: &Node) -> Result<(), CreateError> {
     match std::fs::remove_file(meta) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed("remove", meta)(error)),
@@ -340,21 +430,31 @@ fn remove_meta(meta: &Path, node: &Node) -> Result<(), CreateError> {
 
 /// Files that were made; they are removed again unless all goes well.
 #[derive(Debug, Default)]
-struct Made(Vec<PathBuf>);
+struct Made {
+    files: Vec<PathBuf>,
+    /// Kept stores that were extended, with their former length in bytes.
+    extended: Vec<(PathBuf, u64)>,
+}
 
 impl Made {
     fn file(&mut self, path: &Path) {
-        self.0.push(path.to_owned());
+        self.files.push(path.to_owned());
     }
 
     fn keep(mut self) {
-        self.0.clear();
+        self.files.clear();
+        self.extended.clear();
     }
 }
 
 impl Drop for Made {
     fn drop(&mut self) {
-        for path in self.0.drain(..) {
+        for (path, bytes) in self.extended.drain(..) {
+            let file = OpenOptions::new().write(true).open(path);
+            // The first failure is the one that is reported.
+            let _ = file.and_then(|file| file.set_len(bytes));
+        }
+        for path in self.files.drain(..) {
             // The first failure is what is reported.
             let _ = std::fs::remove_file(path);
         }

@@ -150,12 +150,13 @@ impl Place {
     }
 
     /// Keeps a store that is there, and makes it as long as its volume.
-    pub(super) fn keep_store(&self, bytes: u64) -> Result<(), CreateError> {
+    pub(super) fn keep_store(&self, bytes: u64, made: &mut Made) -> Result<(), CreateError> {
         match self {
             Self::File(path) => OpenOptions::new()
                 .write(true)
                 .open(path)
                 .and_then(|file| {
+                    made.extended.push((path.clone(), file.metadata()?.len()));
                     file.set_len(bytes)?;
                     file.sync_all()
                 })

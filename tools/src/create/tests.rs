@@ -373,3 +373,82 @@ fn an_image_is_kept_and_everything_in_it_is_to_be_given_to_others() {
     file.read_exact_at(&mut kept, 1 << 20).unwrap();
     assert_eq!(kept, [7; 8192]);
 }
+
+#[test]
+fn a_store_with_files_is_offered_for_adoption_before_wiping() {
+    let dir = TempDir::new().unwrap();
+    let config = config(dir.path(), "");
+    let node = &config.nodes[0];
+    fs::create_dir_all(&node.data_dir).unwrap();
+    fs::write(node.store_path(&config.volumes[0]), "files").unwrap();
+    let error = create(&config, node, false, Contents::Zeroed).unwrap_err();
+    let text = error.to_string();
+    let places = ["--adopt", "--seed", "destroy", "--wipe"].map(|word| text.find(word).unwrap());
+    assert!(places.is_sorted(), "{text}");
+}
+
+#[test]
+fn the_store_of_another_resource_is_named_and_not_wiped() {
+    let dir = TempDir::new().unwrap();
+    let root = dir.path().display();
+    let written = |resource: &str, data_dir: &str, store: &str| {
+        let file = dir.path().join(format!("{resource}.toml"));
+        let text = format!(
+            "resource = \"{resource}\"\njournal = {{ size = \"17MiB\" }}\n[[node]]\nname = \"a\"\n\
+             address = \"127.0.0.1:7001\"\ndata_dir = \"{root}/{data_dir}\"\n\
+             run_dir = \"{root}/run/{resource}\"\n\
+             [[volume]]\nname = \"rec\"\nsize = \"4MiB\"\nstore = \"{root}/{store}\"\n"
+        );
+        fs::write(&file, text).unwrap();
+        Config::load(&file).unwrap()
+    };
+    // The owner is found by its config file, or by its metadata beside the store.
+    for (store, has_config) in [("disk.img", true), ("one/d/rec.img", false)] {
+        let first = written("first", "one/d", store);
+        create(&first, &first.nodes[0], true, Contents::Zeroed).unwrap();
+        fs::write(dir.path().join(store), "calls").unwrap();
+        if !has_config {
+            fs::remove_file(&first.file).unwrap();
+        }
+        let second = written("second", "two/d", store);
+        for (wipe, contents) in [
+            (false, Contents::Zeroed),
+            (true, Contents::Zeroed),
+            (false, Contents::Image),
+        ] {
+            let error = create(&second, &second.nodes[0], wipe, contents).unwrap_err();
+            let text = error.to_string();
+            assert!(text.contains("volume rec of resource first"), "{text}");
+            assert!(!text.contains("--wipe"), "{text}");
+        }
+        assert_eq!(fs::read(dir.path().join(store)).unwrap(), b"calls");
+    }
+    fs::remove_file(dir.path().join("one/d/meta")).unwrap();
+    let second = written("second", "two/d", "one/d/rec.img");
+    create(&second, &second.nodes[0], true, Contents::Zeroed).unwrap();
+}
+
+#[test]
+fn a_node_that_does_not_fit_is_refused_before_the_old_one_is_wiped() {
+    let dir = TempDir::new().unwrap();
+    let mut config = config(dir.path(), "");
+    create(&config, &config.nodes[0], false, Contents::Zeroed).unwrap();
+    let meta = fs::read(config.nodes[0].meta_path()).unwrap();
+    config.journal.size_bytes = 1 << 50;
+    let error = create(&config, &config.nodes[0], true, Contents::Zeroed).unwrap_err();
+    assert!(matches!(error, CreateError::NoSpace { .. }), "{error}");
+    assert_eq!(fs::read(config.nodes[0].meta_path()).unwrap(), meta);
+}
+
+#[test]
+fn a_failed_create_leaves_a_seed_as_long_as_it_was() {
+    let dir = TempDir::new().unwrap();
+    let config = config(dir.path(), "");
+    let node = &config.nodes[0];
+    // A directory in this place makes the last step fail.
+    fs::create_dir_all(node.data_dir.join("meta.new")).unwrap();
+    let store = node.store_path(&config.volumes[0]);
+    fs::write(&store, "image").unwrap();
+    create(&config, node, false, Contents::Seed).unwrap_err();
+    assert_eq!(fs::metadata(&store).unwrap().len(), 5);
+}

@@ -37,6 +37,12 @@ fn places(dir: &TempDir, volumes: &Volumes) -> Places {
     }
 }
 
+impl Places {
+    fn room(&mut self, own: &Volumes, volumes: &Volumes) -> Result<(), DiskError> {
+        self.make_room(own, volumes, &mut Vec::new())
+    }
+}
+
 fn name(text: &str) -> Name {
     Name::from(text).unwrap()
 }
@@ -74,7 +80,7 @@ fn room_is_made_and_made_again_and_given_back() {
     let grown = one().resized("db", 300 * MIB).unwrap();
     for _ in 0..2 {
         let mut places = places(&dir, &one());
-        places.make_room(&one(), &grown).unwrap();
+        places.room(&one(), &grown).unwrap();
         assert_eq!(length(&dir, "db.img"), 300 * MIB);
         assert_eq!(length(&dir, "stage"), 300 * MIB);
         assert_eq!(length(&dir, "sums"), sums::file_bytes(grown.sizes()));
@@ -101,14 +107,14 @@ fn a_new_volume_goes_where_the_config_file_says_if_nothing_is_there() {
     let dir = TempDir::new().unwrap();
     let two = one().with(name("mail"), MIB).unwrap();
     let mut made = places(&dir, &one());
-    made.make_room(&one(), &two).unwrap();
+    made.room(&one(), &two).unwrap();
     assert_eq!(made.paths(), paths(&dir, &["db", "mail"]));
     // A file that is one hole was made for a change that did not come.
-    places(&dir, &one()).make_room(&one(), &two).unwrap();
+    places(&dir, &one()).room(&one(), &two).unwrap();
     std::fs::write(dir.path().join("mail.img"), [1; 4096]).unwrap();
     let refused = |volumes: &Volumes| {
         let mut places = places(&dir, &one());
-        places.make_room(&one(), volumes).unwrap_err()
+        places.room(&one(), volumes).unwrap_err()
     };
     assert_eq!(refused(&two), VolumeTrouble::NotBlank.into());
     let nowhere = one().with(name("nowhere"), MIB).unwrap();
@@ -122,8 +128,8 @@ fn a_new_volume_goes_where_the_config_file_says_if_nothing_is_there() {
 fn a_place_that_was_made_for_a_change_that_did_not_come_is_given_to_the_next_one() {
     let dir = TempDir::new().unwrap();
     let mut places = places(&dir, &one());
-    places.make_room(&one(), &table(&["db", "mail"])).unwrap();
-    places.make_room(&one(), &table(&["db", "fax"])).unwrap();
+    places.room(&one(), &table(&["db", "mail"])).unwrap();
+    places.room(&one(), &table(&["db", "fax"])).unwrap();
     assert_eq!(places.paths(), paths(&dir, &["db", "fax"]));
 }
 
@@ -148,7 +154,7 @@ fn what_a_node_has_stays_until_others_are_its_volumes() {
         for (file, byte) in [("db.img", 1), ("mail.img", 2), ("voice.img", 3)] {
             std::fs::write(dir.path().join(file), [byte; 4096]).unwrap();
         }
-        places.make_room(&own, &volumes).unwrap();
+        places.room(&own, &volumes).unwrap();
         assert_eq!(places.paths(), paths(&dir, &["db", "mail", "", "voice"]));
         assert_eq!((has(&dir, "db.img"), has(&dir, "mail.img")), (1, 2));
         places.fit(&volumes).unwrap();
@@ -169,10 +175,10 @@ fn what_a_node_has_stays_until_others_are_its_volumes() {
 fn whoever_gets_a_place_later_is_looked_for_before() {
     let dir = TempDir::new().unwrap();
     let mut places = places(&dir, &one());
-    let nowhere = places.make_room(&one(), &table(&["nowhere"]));
+    let nowhere = places.room(&one(), &table(&["nowhere"]));
     assert_eq!(nowhere, Err(VolumeTrouble::NotInConfig.into()));
     std::fs::write(dir.path().join("fax.img"), [1; 4096]).unwrap();
-    let full = places.make_room(&one(), &table(&["fax"]));
+    let full = places.room(&one(), &table(&["fax"]));
     assert_eq!(full, Err(VolumeTrouble::NotBlank.into()));
     assert_eq!(places.paths(), paths(&dir, &["db"]));
 }
@@ -184,7 +190,7 @@ fn what_was_done_is_known_also_if_the_rest_can_not_be() {
     let wanted = Wanted::Fit {
         volumes: Box::new(table(&["nowhere"])),
     };
-    let moved = places.changed(Ticket(1), &wanted, Vec::new());
+    let moved = places.changed(Ticket(1), &wanted, Vec::new(), &mut Vec::new());
     assert_eq!(moved.result.err(), Some(VolumeTrouble::NotInConfig.into()));
     assert_eq!(moved.places.paths(), [None]);
     assert_eq!(length(&dir, "db.img.removed"), MIB);
@@ -220,21 +226,21 @@ fn a_store_of_a_change_that_did_not_come_is_looked_at_like_any_other_place() {
     let (before, after) = (table(&["db"]), table(&["db", "v2"]));
     let mut places = places(&dir, &before);
     let store = dir.path().join("v2.img");
-    places.make_room(&before, &after).unwrap();
+    places.room(&before, &after).unwrap();
     assert_eq!(length(&dir, "v2.img"), MIB);
     // Nothing was written there: it is as good as a new one.
-    places.make_room(&before, &after).unwrap();
+    places.room(&before, &after).unwrap();
     // Whoever was told that nothing is changed has removed it.
     std::fs::remove_file(&store).unwrap();
-    places.make_room(&before, &after).unwrap();
+    places.room(&before, &after).unwrap();
     assert_eq!(length(&dir, "v2.img"), MIB);
     // Or has something else there by now.
     std::fs::write(&store, [7; 4096]).unwrap();
-    let refused = places.make_room(&before, &after);
+    let refused = places.room(&before, &after);
     assert_eq!(refused, Err(VolumeTrouble::NotBlank.into()));
     assert_eq!(has(&dir, "v2.img"), 7);
     // Once the node has the volume, it is its own.
-    places.make_room(&after, &after).unwrap();
+    places.room(&after, &after).unwrap();
 }
 
 #[test]
@@ -247,7 +253,7 @@ fn a_volume_whose_blocks_nobody_could_remember_gets_no_room() {
     let after = names.fold(before.resized("db", 1 << 50).unwrap(), |volumes, name| {
         volumes.with(name, 1 << 50).unwrap()
     });
-    let refused = places.make_room(&before, &after);
+    let refused = places.room(&before, &after);
     assert_eq!(refused, Err(DiskError::Os(Errno::ENOMEM as i32)));
     assert_eq!(length(&dir, "db.img"), MIB, "nothing was changed");
 }
@@ -258,8 +264,58 @@ fn a_link_to_a_device_that_is_not_there_makes_no_file_in_memory() {
     let mut places = places(&dir, &one());
     let device = Path::new("/dev/no-such-device-of-a-volume");
     std::os::unix::fs::symlink(device, dir.path().join("new.img")).unwrap();
-    let made = places.make_room(&one(), &one().with(name("new"), MIB).unwrap());
+    let made = places.room(&one(), &one().with(name("new"), MIB).unwrap());
     let left = std::fs::remove_file(device);
     assert_eq!(made, Err(DiskError::Os(Errno::ENOENT as i32)));
     assert!(left.is_err(), "nothing was made there");
+}
+
+#[test]
+fn the_room_of_a_change_that_did_not_happen_is_given_back() {
+    use std::os::unix::fs::FileExt;
+
+    let dir = TempDir::new().unwrap();
+    let own = table(&["db", "mail"]);
+    let mut places = places(&dir, &own);
+    let sums = dir.path().join("sums");
+    let file = File::options().read(true).write(true).open(&sums).unwrap();
+    for (offset, bytes) in sums::used(own.sizes()) {
+        file.write_all_at(&[7], offset + bytes - 1).unwrap();
+    }
+    // The operator prepared one of the two new files.
+    File::create(dir.path().join("fax.img")).unwrap();
+    let wanted = table(&["db", "mail", "voice", "fax"]);
+    let wanted = wanted.resized("db", 8192 * MIB).unwrap();
+    let mut created = Vec::new();
+    places.make_room(&own, &wanted, &mut created).unwrap();
+    let allocated = || crate::stores::space::allocated_bytes(&sums);
+    assert!(allocated() > 30 * MIB);
+
+    places.give_back(&own, &mut created);
+    assert!(allocated() < 3 * MIB);
+    assert_eq!(length(&dir, "sums"), sums::file_bytes(own.sizes()));
+    assert_eq!(length(&dir, "db.img"), MIB);
+    assert_eq!(length(&dir, "stage"), 2 * MIB);
+    assert!(!dir.path().join("voice.img").exists());
+    assert!(dir.path().join("fax.img").exists());
+    assert!(places.sizes().eq([MIB, MIB, 0, 0]));
+
+    // After a crash the next start frees the checksums.
+    places.clone().room(&own, &wanted).unwrap();
+    places.free_unused_sums();
+    assert!(allocated() < 3 * MIB);
+    for (offset, bytes) in sums::used(own.sizes()) {
+        let mut byte = [0];
+        file.read_exact_at(&mut byte, offset + bytes - 1).unwrap();
+        assert_eq!(byte, [7], "checksums in use stay");
+    }
+}
+
+#[test]
+fn a_new_volume_does_not_get_the_blank_store_of_another_volume() {
+    let dir = TempDir::new().unwrap();
+    let mut places = places(&dir, &one());
+    std::os::unix::fs::symlink(dir.path().join("db.img"), dir.path().join("new.img")).unwrap();
+    let refused = places.room(&one(), &table(&["db", "new"]));
+    assert_eq!(refused, Err(VolumeTrouble::NotBlank.into()));
 }

@@ -87,7 +87,8 @@ impl<M: Memory> Replica<M> {
         let known = |i: Incarnation| entry.filter(|e| e.incarnation == i);
         let text = match peer.and_then(Peer::report) {
             None if peer.is_some_and(Peer::has_other_history) => format!(
-                "{name} has another history: run `replctl invalidate --force` there first, and try again in a moment"
+                "{name} has another history: copy what you need from it, because `replctl invalidate --force` \
+                 there discards its data; run that, and try again in a moment"
             ),
             None => {
                 format!("{name} is not connected: create it anew, start repld there, and try again")
@@ -97,7 +98,10 @@ impl<M: Memory> Replica<M> {
                     "{name} has the disks that it was dropped with: `replctl return` takes it back"
                 ),
                 None if !there.fresh => {
-                    format!("{name} is not freshly created: wipe it and create it anew first")
+                    format!(
+                        "{name} is not freshly created: if its data may be discarded, stop repld there, run \
+                         `replctl create --wipe --seed`, start repld and try again"
+                    )
                 }
                 known => {
                     self.can_lose(entry.filter(|_| known.is_none()))?;

@@ -53,7 +53,7 @@ impl Apart {
     pub(in crate::replica) fn reason(self) -> &'static str {
         match self {
             Self::Resource => {
-                "it belongs to another resource, of the same name: one side has to be created anew (replctl create --wipe)"
+                "it belongs to another resource, of the same name: check the addresses; one side has to be created anew, which destroys its data (replctl create --wipe)"
             }
             Self::History(_) => ANOTHER_HISTORY,
         }

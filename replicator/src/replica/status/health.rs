@@ -250,7 +250,7 @@ impl<M: Memory> Replica<M> {
         let listed = config.and_then(|c| c.entry(&name)).map(|s| s.incarnation);
         match there {
             Some(there) if listed != Some(there) && report.is_some_and(|r| !r.fresh) => sentence!(
-                "it has the disks of before it was replaced; `replctl invalidate` on {name} lets it join"
+                "it has the disks of before it was replaced; `replctl invalidate` on {name} discards their data and lets it join"
             ),
             Some(there) if listed != Some(there) => {
                 sentence!("it was created anew; `replctl replace {name}` lets it join")

@@ -1,0 +1,302 @@
+//! Matches each `resume-io` with a `suspend-io`, so that no backup job is told that a bad copy is
+//! good.
+//!
+//! The core has one hold. Any `resume-io` ends it, so a crashed job cannot keep writes waiting
+//! after the next job or an operator has resumed them. This module counts the jobs whose hold
+//! ended before their own `resume-io`. Requests do not identify their job, so every `resume-io`
+//! fails while such a job is outstanding. The counts are kept in `DATA_DIR/holds.json`, because a
+//! restart of `repld` also ends a hold.
+
+use std::cell::{Cell, RefCell};
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::time::{Duration, Instant, SystemTime};
+
+use replicator::view::Suspended;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Mutex, oneshot};
+
+use super::Shared;
+use super::admin::COMMAND_TIMEOUT;
+use crate::admin::{AdminError, ExitCode};
+use crate::config::Node;
+use crate::handle::DataCommand;
+use crate::whole;
+
+/// A job that has not resumed this long after its hold ended is taken to have crashed, and does not
+/// make later jobs fail.
+const ABANDONED_AFTER_S: u64 = 30 * 60;
+/// The most outstanding jobs that are counted.
+const JOBS_MAX: usize = 256;
+/// How long a command waits for the counts to reach the disk.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long `resume-io` waits for a majority to confirm that this node is still Primary.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
+const QUORUM_PAUSE: Duration = Duration::from_millis(50);
+
+/// The jobs that have run `suspend-io` and not yet `resume-io`.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+struct Jobs {
+    /// How many share the current hold.
+    holding: usize,
+    /// When the holds of the others ended, in Unix seconds, oldest first.
+    ended_s: Vec<u64>,
+}
+
+/// The result of a `resume-io` for its job.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Resumed {
+    /// No job was outstanding.
+    Nothing,
+    /// Writes were held the whole time.
+    Held,
+    /// The hold of this job, or of one that cannot be told from it, ended early.
+    Interrupted,
+}
+
+impl Jobs {
+    fn suspend(&mut self, now_s: u64) {
+        let is_recent = |ended_s: &u64| now_s.abs_diff(*ended_s) < ABANDONED_AFTER_S;
+        self.ended_s.retain(is_recent);
+        self.holding = (self.holding + 1).min(JOBS_MAX);
+    }
+
+    fn hold_ended(&mut self, now_s: u64) {
+        let jobs = std::mem::take(&mut self.holding).min(JOBS_MAX);
+        self.ended_s.extend(std::iter::repeat_n(now_s, jobs));
+        let excess = self.ended_s.len().saturating_sub(JOBS_MAX);
+        self.ended_s.drain(..excess);
+    }
+
+    fn resume(&mut self, now_s: u64) -> Resumed {
+        let resumed = match (self.holding, self.ended_s.len()) {
+            (0, 0) => Resumed::Nothing,
+            (_, 0) => Resumed::Held,
+            _ => Resumed::Interrupted,
+        };
+        self.hold_ended(now_s);
+        // Removing the newest entry lets the entry of a crashed job grow old.
+        self.ended_s.pop();
+        resumed
+    }
+}
+
+/// The jobs, and their file.
+#[derive(Debug)]
+pub(super) struct Holds {
+    jobs: RefCell<Jobs>,
+    /// Counts `resume-io` requests.
+    resumes: Cell<u64>,
+    path: PathBuf,
+    /// The contents of the file. The lock keeps the writes in order.
+    saved: Mutex<Jobs>,
+}
+
+impl Holds {
+    /// Reads the jobs that were outstanding when `repld` last ran.
+    pub(super) fn load(node: &Node) -> Self {
+        let path = node.data_dir.join("holds.json");
+        let text = std::fs::read(&path).unwrap_or_default();
+        let saved: Jobs = serde_json::from_slice(&text).unwrap_or_default();
+        let mut jobs = saved.clone();
+        jobs.hold_ended(now_s());
+        Self {
+            jobs: RefCell::new(jobs),
+            resumes: Cell::new(0),
+            path,
+            saved: Mutex::new(saved),
+        }
+    }
+
+    /// Writes the file on another thread, because the disk may hang.
+    async fn save(&self) -> Result<(), String> {
+        let mut saved = self.saved.lock().await;
+        let jobs = self.jobs.borrow().clone();
+        if *saved == jobs {
+            return Ok(());
+        }
+        let text = serde_json::to_string(&jobs).map_err(|error| error.to_string())?;
+        let (path, (answer, answered)) = (self.path.clone(), oneshot::channel());
+        let write = move || answer.send(whole::write(&path, &text, 0o600, true));
+        let thread = std::thread::Builder::new().name("holds".into());
+        thread.spawn(write).map_err(|error| error.to_string())?;
+        let written = answered.await.map_err(|error| error.to_string())?;
+        written.map_err(|error| error.to_string())?;
+        *saved = jobs;
+        Ok(())
+    }
+}
+
+fn now_s() -> u64 {
+    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+    since.map_or(0, |since| since.as_secs())
+}
+
+/// Records when a demotion, a failover or a failed disk ends the hold.
+pub(super) async fn run(shared: Rc<Shared>) {
+    let mut changed = shared.changed.subscribe();
+    loop {
+        shared.note_end_of_hold();
+        // The next change tries again.
+        let _ = shared.holds.save().await;
+        if changed.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+impl Shared {
+    fn note_end_of_hold(&self) {
+        let mut jobs = self.holds.jobs.borrow_mut();
+        if jobs.holding > 0 && self.data.snapshot().view.suspended != Suspended::User {
+            jobs.hold_ended(now_s());
+        }
+    }
+
+    /// Saves the jobs within a bounded time. The write goes on after a time-out.
+    async fn save_holds(self: &Rc<Self>) -> Result<(), String> {
+        let (shared, (answer, answered)) = (Rc::clone(self), oneshot::channel());
+        super::runtime::spawn(async move {
+            // The command may have stopped waiting.
+            let _ = answer.send(shared.holds.save().await);
+        });
+        match tokio::time::timeout(SAVE_TIMEOUT, answered).await {
+            Ok(Ok(saved)) => saved,
+            _ => Err("the disk does not answer".to_owned()),
+        }
+    }
+
+    /// Holds writes for one more job. Returns warnings for that job.
+    pub(super) async fn suspend_io(
+        self: &Rc<Self>,
+        timeout_ms: u64,
+    ) -> Result<Vec<String>, AdminError> {
+        self.note_end_of_hold();
+        let resumes = self.holds.resumes.get();
+        let timeout_ms = timeout_ms.min(86_400_000);
+        let timeout = COMMAND_TIMEOUT + Duration::from_millis(timeout_ms);
+        self.command(DataCommand::SuspendIo { timeout_ms }, timeout)
+            .await?;
+        if self.holds.resumes.get() != resumes {
+            let text = "a resume-io ended the hold as it began; run suspend-io again";
+            return Err(AdminError::new(ExitCode::Failed, text));
+        }
+        self.holds.jobs.borrow_mut().suspend(now_s());
+        let jobs = self.holds.jobs.borrow().clone();
+        let mut warnings = Vec::new();
+        if !jobs.ended_s.is_empty() {
+            warnings.push(
+                "an earlier hold ended early and its job has not run resume-io yet, so the next \
+                 resume-io will fail"
+                    .to_owned(),
+            );
+        } else if jobs.holding > 1 {
+            warnings.push(
+                "writes are already held: the first resume-io lets them continue, and the later \
+                 ones fail"
+                    .to_owned(),
+            );
+        }
+        if let Err(error) = self.save_holds().await {
+            warnings.push(format!(
+                "cannot write {} ({error}): resume-io will not notice a restart of repld",
+                self.holds.path.display()
+            ));
+        }
+        Ok(warnings)
+    }
+
+    /// Lets writes continue in any case. Fails unless they were held for the caller's whole job.
+    pub(super) async fn resume_io(self: &Rc<Self>) -> Result<Option<String>, AdminError> {
+        self.note_end_of_hold();
+        self.holds.resumes.set(self.holds.resumes.get() + 1);
+        let resumed = self.holds.jobs.borrow_mut().resume(now_s());
+        let others = self.holds.jobs.borrow().ended_s.len();
+        let mut result = self.command(DataCommand::ResumeIo, COMMAND_TIMEOUT).await;
+        if resumed == Resumed::Held && result.is_ok() {
+            result = self.confirm_primary().await;
+        }
+        // A stale file can only make a later resume-io fail, never succeed.
+        let _ = self.save_holds().await;
+        let outstanding = (others > 0).then(|| {
+            format!(
+                "other jobs that have not run resume-io yet: {others}. Their copies are not valid. For \
+                 each job that has crashed, run replctl resume-io once more"
+            )
+        });
+        match resumed {
+            Resumed::Nothing => result.map(|()| {
+                Some(format!(
+                    "no writes were held on {}; if suspend-io ran on another node, discard the copy",
+                    self.node().name
+                ))
+            }),
+            Resumed::Held => result.map(|()| outstanding),
+            Resumed::Interrupted => {
+                let code = result.err().map_or(ExitCode::Failed, |error| error.code);
+                let text = "discard the copy and start again: a hold ended early, through another \
+                            job's resume-io, a restart of repld or a change of the Primary. Writes \
+                            are not held now";
+                let more = outstanding.map_or_else(String::new, |more| format!("; {more}"));
+                Err(AdminError::new(code, format!("{text}{more}")))
+            }
+        }
+    }
+
+    /// A Primary that is cut off keeps its hold, while a new Primary writes to the other stores.
+    async fn confirm_primary(&self) -> Result<(), AdminError> {
+        let deadline = Instant::now() + QUORUM_TIMEOUT;
+        loop {
+            let view = self.data.snapshot().view;
+            if view.serving && view.quorum {
+                return Ok(());
+            }
+            if !view.serving || Instant::now() >= deadline {
+                let text = "this node has no quorum or is no longer Primary, so another node may \
+                            have taken writes: discard the copy and start again. Writes are not \
+                            held now";
+                return Err(AdminError::new(ExitCode::Failed, text));
+            }
+            tokio::time::sleep(QUORUM_PAUSE).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Resumed::{Held, Interrupted, Nothing};
+    use super::*;
+
+    #[test]
+    fn only_the_first_of_two_overlapping_jobs_has_a_good_copy() {
+        let mut jobs = Jobs::default();
+        jobs.suspend(0);
+        jobs.suspend(1);
+        let late = 10 * ABANDONED_AFTER_S;
+        let results = [2, late, late].map(|now_s| jobs.resume(now_s));
+        assert_eq!(results, [Held, Interrupted, Nothing]);
+    }
+
+    #[test]
+    fn a_new_hold_does_not_hide_the_end_of_an_earlier_one() {
+        let mut jobs = Jobs::default();
+        jobs.suspend(0);
+        jobs.hold_ended(1);
+        jobs.suspend(2);
+        let results = [3, 4, 5].map(|now_s| jobs.resume(now_s));
+        assert_eq!(results, [Interrupted, Interrupted, Nothing]);
+    }
+
+    #[test]
+    fn a_crashed_job_does_not_fail_later_jobs_for_ever() {
+        let mut jobs = Jobs::default();
+        jobs.suspend(0);
+        jobs.hold_ended(0);
+        let results = [1, 2, 3, 4].map(|third| {
+            let now_s = third * ABANDONED_AFTER_S / 3;
+            jobs.suspend(now_s);
+            jobs.resume(now_s)
+        });
+        assert_eq!(results, [Interrupted, Interrupted, Held, Held]);
+    }
+}

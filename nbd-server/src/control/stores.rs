@@ -1,0 +1,59 @@
+//! Guards the stores of a running node against loop mounts and renamed volumes.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use replicator::meta::volumes::Volumes;
+
+use super::Shared;
+use super::findings::{self, Subject};
+use crate::admin::{Finding, Severity};
+use crate::config::{NodeRole, Volume};
+use crate::mounts;
+use crate::stores::loops::writable_loop;
+
+/// How often the loop devices are listed.
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// Reports each store that has a writable loop device on top of it.
+pub(super) fn watch(shared: &Rc<Shared>) {
+    if shared.node().role == NodeRole::Data {
+        findings::probe(shared, "loop devices", PERIOD, mounted_stores);
+    }
+}
+
+fn mounted_stores(subject: &Subject) -> Vec<Finding> {
+    let (node, name) = (&subject.node, &subject.node.name);
+    let volumes = subject.status.volumes.iter();
+    let stores = volumes.map(|v| node.store_path(&Volume::named(&v.name, v.size)));
+    let loops = stores.filter_map(|store| writable_loop(&store));
+    loops
+        .map(|found| {
+            Finding::new(
+                "store-mounted",
+                Severity::Degraded,
+                format!("on {name}, {found}"),
+                format!(
+                    "on {name} run {}, then replctl verify --repair",
+                    found.remedy()
+                ),
+            )
+        })
+        .collect()
+}
+
+impl Shared {
+    /// Why a volume of the config file cannot be added, if its store belongs to one of `volumes`.
+    pub(super) fn store_taken(&self, new: &std::path::Path, volumes: &Volumes) -> Option<String> {
+        let (node, real) = (self.node(), mounts::real(new));
+        let store = |name: &str| mounts::real(&node.store_path(&Volume::named(name, 0)));
+        let (_, owner) = volumes.iter().find(|(_, v)| store(&v.name) == real)?;
+        Some(format!(
+            "{}: {} is the store of volume {owner} and holds its data; a volume cannot be renamed, \
+             so write name = \"{owner}\" again, or give the new volume another store",
+            node.name,
+            new.display(),
+            owner = owner.name,
+        ))
+    }
+}

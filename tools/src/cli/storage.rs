@@ -1,0 +1,81 @@
+//! Checks and warnings around the verbs that create, grow or copy stores.
+
+use nbd_server::admin::client::status_of;
+use nbd_server::admin::{AdminError, ExitCode, Request, Suspended};
+use nbd_server::config::{Config, Node, NodeRole, Volume};
+use nbd_server::mounts;
+use nbd_server::stores::space;
+
+use super::ask::{send, send_under};
+use crate::Failure;
+use crate::bar::Waiting;
+
+/// Warns if this host's file systems cannot hold the stores of these volumes once they are full.
+pub(super) fn warn_of_sparse_stores(node: &Node, volumes: &[Volume]) {
+    if node.role != NodeRole::Data {
+        return;
+    }
+    let stores = volumes.iter().map(|v| (node.store_path(v), v.size_bytes));
+    for shortage in space::shortages(stores) {
+        eprintln!("replctl: warning: {}", shortage.warning());
+    }
+}
+
+/// Runs a command that may add or grow volumes, and warns if they have outgrown the disk.
+pub(super) fn growing(
+    node: &Node,
+    command: impl FnOnce() -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let volumes = || -> Vec<Volume> {
+        let volumes = status_of(node)
+            .into_iter()
+            .flat_map(|status| status.volumes);
+        volumes.map(|v| Volume::named(&v.name, v.size)).collect()
+    };
+    let before = volumes();
+    command()?;
+    let after = volumes();
+    if after != before {
+        warn_of_sparse_stores(node, &after);
+    }
+    Ok(())
+}
+
+/// Adds a volume. Nodes report only an error number, so this names the mount point that this host
+/// lacks.
+pub(super) fn add_volume(
+    config: &Config,
+    node: &Node,
+    volume: String,
+    timeout_ms: u64,
+) -> Result<(), Failure> {
+    let listed = config.volumes.iter().find(|v| v.name == volume);
+    let request = Request::AddVolume { volume, timeout_ms };
+    let add = || send_under(Waiting::start("add-volume", timeout_ms), node, &request);
+    growing(node, add).map_err(|failure| {
+        let store = listed.map(|volume| node.store_path(volume));
+        let unmounted = store.and_then(|s| mounts::unmounted_above(&s, &node.sums_path()));
+        match (failure, unmounted) {
+            (Failure::Refused(error), Some(why)) if error.code == ExitCode::Failed => {
+                let text = format!("{error}. On {}, {why}: mount it first", node.name);
+                AdminError::new(error.code, text).into()
+            }
+            (failure, _) => failure,
+        }
+    })
+}
+
+/// Lets writes continue. With `expect_hold` it fails on a node that holds nothing.
+pub(super) fn resume_io(node: &Node, expect_hold: bool) -> Result<(), Failure> {
+    let is_held = || status_of(node).is_ok_and(|status| status.suspended == Suspended::User);
+    let lacks_hold = expect_hold && !is_held();
+    send(node, &Request::ResumeIo)?;
+    if lacks_hold {
+        return Err(Failure::Failed(format!(
+            "discard the copy and start again: {} held no writes, so the hold ended early or was on \
+             a former Primary",
+            node.name
+        )));
+    }
+    Ok(())
+}

@@ -1,0 +1,104 @@
+//! Reads the disk state from DRBD's internal metadata, so that `--adopt` takes no stale copy.
+//!
+//! Formats 08 and 09 both keep their superblock in the last aligned 4 KiB of the disk. Its fields
+//! are big-endian: the data size in sectors at byte 0, the flags at byte 56, the magic at byte 60.
+
+use std::fs::File;
+use std::io::{self, Seek, SeekFrom};
+use std::ops::RangeInclusive;
+use std::os::unix::fs::{FileExt, FileTypeExt};
+use std::path::Path;
+
+use nbd_server::config::{Config, Node};
+use replicator::types::{BLOCK_BYTES, BLOCK_BYTES_U64};
+
+use super::{CreateError, failed};
+
+/// Format 08, format 08 after an unclean stop of DRBD 8.4, and format 09.
+const MAGICS: RangeInclusive<u32> = 0x8374_026b..=0x8374_026d;
+const MDF_CONSISTENT: u32 = 1 << 0;
+const MDF_WAS_UP_TO_DATE: u32 = 1 << 4;
+
+/// Refuses a store that DRBD marked Inconsistent or Outdated.
+pub(crate) fn refuse_stale(config: &Config, node: &Node) -> Result<(), CreateError> {
+    for volume in &config.volumes {
+        let path = node.store_path(volume);
+        // `create` reports a store that cannot be opened, or is neither a file nor a device.
+        let kind = std::fs::metadata(&path).map(|m| m.file_type());
+        if !kind.is_ok_and(|kind| kind.is_file() || kind.is_block_device()) {
+            continue;
+        }
+        if let Ok(disk) = File::open(&path) {
+            refuse(&path, flags(&disk).map_err(failed("read", &path))?)?;
+        }
+    }
+    Ok(())
+}
+
+fn refuse(path: &Path, flags: Option<u32>) -> Result<(), CreateError> {
+    let state = match flags {
+        Some(flags) if flags & MDF_CONSISTENT == 0 => {
+            "Inconsistent: a resync did not finish, so it may hold no usable file system"
+        }
+        Some(flags) if flags & MDF_WAS_UP_TO_DATE == 0 => "Outdated: another host has newer data",
+        _ => return Ok(()),
+    };
+    let path = path.to_owned();
+    Err(CreateError::StaleDrbd { path, state })
+}
+
+/// The flags of DRBD's internal metadata; `None` if the disk has none.
+#[expect(clippy::big_endian_bytes, reason = "DRBD's metadata is big-endian")]
+fn flags(mut disk: &File) -> io::Result<Option<u32>> {
+    let blocks = disk.seek(SeekFrom::End(0))? / BLOCK_BYTES_U64;
+    let Some(at) = blocks.checked_sub(1).map(|block| block * BLOCK_BYTES_U64) else {
+        return Ok(None);
+    };
+    let mut block = [0; BLOCK_BYTES];
+    disk.read_exact_at(&mut block, at)?;
+    let word = |at: usize| u32::from_be_bytes(block[at..at + 4].try_into().expect("4 bytes"));
+    // The size is 0 until DRBD has attached the disk for the first time.
+    let sectors = u64::from(word(0)) << 32 | u64::from(word(4));
+    let is_drbd = MAGICS.contains(&word(60)) && sectors <= at / 512;
+    Ok(is_drbd.then(|| word(56)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[expect(clippy::big_endian_bytes, reason = "DRBD's metadata is big-endian")]
+    fn judged(magic: u32, sectors: u64, mdf: u32) -> Option<String> {
+        let disk = tempfile::tempfile().unwrap();
+        disk.set_len((8 << 20) + 512).unwrap();
+        let at = (8 << 20) - 4096;
+        disk.write_all_at(&sectors.to_be_bytes(), at).unwrap();
+        disk.write_all_at(&mdf.to_be_bytes(), at + 56).unwrap();
+        disk.write_all_at(&magic.to_be_bytes(), at + 60).unwrap();
+        let refused = refuse(Path::new("/dev/sdb"), flags(&disk).unwrap()).err();
+        refused.map(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_disk_that_drbd_marked_stale_is_refused_in_each_format() {
+        for magic in [0x8374_026b, 0x8374_026c, 0x8374_026d] {
+            // A clean stop, and a crashed Primary.
+            for good in [0x91, 0x53] {
+                assert_eq!(judged(magic, 15_000, good), None);
+            }
+            for (sectors, mdf, state) in [
+                (15_000, 0x81, "Outdated"),
+                (15_000, 0x88, "Inconsistent"),
+                (15_000, 0x90, "Inconsistent"),
+                (0, 0x80, "Inconsistent"),
+            ] {
+                let text = judged(magic, sectors, mdf).unwrap();
+                assert!(
+                    text.contains(state) && text.contains("--allow-stale"),
+                    "{text}"
+                );
+            }
+        }
+        assert_eq!(judged(0, 0, 0), None, "a disk without DRBD");
+    }
+}
