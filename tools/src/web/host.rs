@@ -18,6 +18,8 @@ use crate::attach::{self, Attached};
 const SERVICES_AGE: Duration = Duration::from_secs(1);
 /// For how long the phones are news.
 const PHONES_AGE: Duration = Duration::from_secs(5);
+/// An answer this old dates from an earlier visit to the page, and is no longer shown.
+const EXPIRED: Duration = Duration::from_secs(30);
 /// How long an answer is waited for that takes its time.
 const PATIENCE: Duration = Duration::from_millis(500);
 /// How far back the history goes.
@@ -70,9 +72,10 @@ impl<T: Clone + Send + 'static> Newest<T> {
             .as_ref()
             .is_none_or(|(at, _)| at.elapsed() >= age);
         if is_old && let Ok(alone) = Arc::clone(&self.asking).try_lock_owned() {
+            let last = self.lock().clone();
+            self.lock().take_if(|(at, _)| at.elapsed() >= EXPIRED);
             let newest = Arc::clone(self);
             let work = tokio::task::spawn_blocking(move || {
-                let last = newest.lock().clone();
                 let found = ask(last.map(|(_, last)| last));
                 *newest.lock() = Some((Instant::now(), found));
                 drop(alone);
@@ -189,6 +192,22 @@ fn read_history(node: &Node, last: Option<Timeline>) -> Timeline {
                 stamp,
                 told.map_err(|error| format!("{}: {error}", node.events_file().display())),
             )
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_slow_command_is_bridged_by_a_recent_answer_but_not_by_an_expired_one() {
+        for (age, expected) in [(Duration::ZERO, Some(1)), (EXPIRED, None)] {
+            let newest = Newest::new();
+            *newest.lock() = Some((Instant::now() - age, 1));
+            let (_release, blocked) = std::sync::mpsc::channel();
+            let slow = move |_| blocked.recv().unwrap_or(2);
+            assert_eq!(newest.get(Duration::ZERO, slow).await, expected);
         }
     }
 }

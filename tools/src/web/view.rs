@@ -112,7 +112,7 @@ pub(super) fn page(
     let body = html! {
         header.top {
             span.resource { (name(&board.config.resource)) }
-            span.from { "served by " (name(&node.name)) }
+            span.from { "viewed from " (name(&node.name)) }
             span.account {
                 @if session.is_some_and(|session| !session.may_act()) {
                     span { "View only after " (IDLE.as_secs() / 60) " idle minutes" }
