@@ -34,3 +34,4 @@ mod strangers;
 mod two_nodes;
 mod verify;
 mod volumes;
+mod witness_access;

@@ -4,6 +4,7 @@ use super::Replica;
 use super::ballots::Aim;
 use super::reads::Reader;
 use super::role::Item;
+use super::witness;
 use crate::env::For;
 use crate::io::*;
 use crate::memory::Memory;
@@ -28,6 +29,10 @@ impl<M: Memory> Replica<M> {
         };
         if peer.report().is_none() && !matches!(frame, Frame::Report(_)) {
             self.breaks_protocol(conn, "its first frame was no report");
+            return;
+        }
+        if self.env.config().is_witness(node) && (batch.is_some() || !witness::may_send(&frame)) {
+            self.breaks_protocol(conn, "a witness may not ask for data, send data or lead");
             return;
         }
         match (frame, batch) {

@@ -50,6 +50,11 @@ impl<M: Memory> Replica<M> {
         };
         peer.is_told(now);
         peer.link.queued += u32::from(batch.is_some());
+        let node = peer.node();
+        debug_assert!(
+            batch.is_none() || !self.env.config().is_witness(node),
+            "a witness gets no data"
+        );
         self.env.put(Output::Send { conn, frame, batch });
     }
 

@@ -9,7 +9,48 @@ use crate::io::*;
 use crate::memory::Memory;
 use crate::meta::config::ConfigAt;
 use crate::types::*;
-use crate::wire::frame::{Frame, Report, Told};
+use crate::wire::frame::{Frame, Report, Told, VerifyFrame};
+
+/// Whether a witness may send this frame. A witness votes, fences and gives empty answers. It gets
+/// no data and no checksums, and it cannot change a data node's blocks by acting as Primary.
+pub(super) fn may_send(frame: &Frame) -> bool {
+    match frame {
+        Frame::Report(_)
+        | Frame::Ask { .. }
+        | Frame::Ack { .. }
+        | Frame::HeartbeatAck { .. }
+        | Frame::Refused { .. }
+        | Frame::Ping
+        | Frame::Fence(_)
+        | Frame::Lead { .. }
+        | Frame::Fetched { .. }
+        | Frame::Renewed { .. }
+        | Frame::Prepared { .. } => true,
+        Frame::Blocks(blocks) => blocks.sums.is_empty(),
+        Frame::Changed(changed) => changed.groups.is_empty(),
+        Frame::Verify(VerifyFrame::Checked(checked)) => checked.blocks == 0,
+        // Requests for data or checksums, and the steps of a resync.
+        Frame::Fetch { .. }
+        | Frame::BlocksAsk { .. }
+        | Frame::ChangedAsk { .. }
+        | Frame::Compare(_)
+        | Frame::Compared(_)
+        | Frame::ResyncAsk { .. }
+        | Frame::Staged { .. }
+        | Frame::Renew { .. }
+        | Frame::Verify(VerifyFrame::Ask(_) | VerifyFrame::Mend(_) | VerifyFrame::Verified(_))
+        // Frames of a candidate or a Primary.
+        | Frame::Promise { .. }
+        | Frame::Append { .. }
+        | Frame::Heartbeat { .. }
+        | Frame::Demoted { .. }
+        | Frame::TooFarBehind { .. }
+        | Frame::Config(_)
+        | Frame::Invite(_)
+        | Frame::ResyncFrom(_)
+        | Frame::Prepare { .. } => false,
+    }
+}
 
 impl<M: Memory> Replica<M> {
     /// Whether this node is a witness: it keeps no log and is never Primary.
