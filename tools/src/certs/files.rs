@@ -1,7 +1,7 @@
 //! Certificates as files: for NBD clients, and for the nodes of who wants them.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -9,7 +9,9 @@ use nbd_server::config::{Config, Node, is_name};
 use nbd_server::tls::authority::{Authority, Validity, new_key};
 use nbd_server::tls::files::date;
 use nbd_server::tls::identity::{CLOCKS_DIFFER, replctl, secrets};
+use nbd_server::tls::names::dns_name;
 use nbd_server::whole;
+use tokio_rustls::rustls::pki_types::DnsName;
 
 use super::secret::failed;
 use crate::Failure;
@@ -108,7 +110,10 @@ fn calls(config: &Config, node: &Node, name: &str, dir: &Path, validity: Validit
         "{shown} has what the client {name} needs, until {}. Copy it to the client; the key is a password.\n{missing}\n\
          \x20 nbdinfo {}\n\
          \x20 qemu-img info --object {} --image-opts {}\n\
-         \x20 nbd-client -N {volume} -b 4096 -cacertfile {} -certfile {} -keyfile {} {ip} {port} /dev/nbd0\n",
+         \x20 nbd-client -N {volume} -b 4096 -cacertfile {} -certfile {} -keyfile {} {ip} {port} /dev/nbd0\n\n\
+         nbdfuse takes no directory in its URI. As root it reads /etc/pki/libnbd:\n\n\
+         \x20 install -D -m 600 -t /etc/pki/libnbd {}/*.pem\n\
+         \x20 mkdir -p nbd && nbdfuse nbd/disk {}\n",
         date(validity.to),
         quoted(&format!(
             "nbds://{address}/{volume}?tls-certificates={shown}"
@@ -122,10 +127,42 @@ fn calls(config: &Config, node: &Node, name: &str, dir: &Path, validity: Validit
         path("ca-cert.pem"),
         path("client-cert.pem"),
         path("client-key.pem"),
+        quoted(&shown),
+        quoted(&format!("nbds://{address}/{volume}")),
     )
 }
 
-pub(super) fn nodes(config: &Config, dir: Option<PathBuf>, days: u32) -> Result<(), Failure> {
+/// Sorts the values of `--name` into DNS names and addresses.
+fn shared_names<'a>(
+    config: &Config,
+    typed: &'a [String],
+) -> Result<(Vec<&'a str>, Vec<IpAddr>), Failure> {
+    let (mut names, mut addresses) = (Vec::new(), Vec::new());
+    for name in typed.iter().map(|name| name.trim().trim_end_matches('.')) {
+        let is_it = |node: &Node| dns_name(&node.name).eq_ignore_ascii_case(name);
+        if let Ok(address) = name.parse() {
+            addresses.push(address);
+        } else if DnsName::try_from(name).is_err() {
+            let text = format!("--name {name:?} is neither a DNS name nor an address");
+            return Err(Failure::Usage(text));
+        } else if config.nodes.iter().any(is_it) {
+            return Err(Failure::Usage(format!(
+                "--name {name} would let every node pass for the node {name}; leave it out"
+            )));
+        } else {
+            names.push(name);
+        }
+    }
+    Ok((names, addresses))
+}
+
+pub(super) fn nodes(
+    config: &Config,
+    dir: Option<PathBuf>,
+    days: u32,
+    names: &[String],
+) -> Result<(), Failure> {
+    let (names, shared_addresses) = shared_names(config, names)?;
     let beside = config.file.parent().unwrap_or(Path::new("/")).join("tls");
     let dir = std::path::absolute(dir.unwrap_or(beside)).map_err(failed)?;
     // The same authority again where there is one: then the others go on believing it.
@@ -154,8 +191,9 @@ pub(super) fn nodes(config: &Config, dir: Option<PathBuf>, days: u32) -> Result<
             .map(|a| a.ip())
             .filter(|ip| !ip.is_unspecified())
             .collect();
+        addresses.extend(&shared_addresses);
         addresses.dedup();
-        let certificate = authority.node(&node.name, &[], &addresses, &key, validity);
+        let certificate = authority.node(&node.name, &names, &addresses, &key, validity);
         let certificate = certificate.map_err(failed)?;
         let files = [
             format!("{}-key.pem", node.name),

@@ -50,6 +50,9 @@ enum Verb {
         /// Remove the old secret
         #[arg(long, conflicts_with = "secret")]
         finish: bool,
+        /// Lock out hosts that are off or lack the new secret; I/O stops if the rest is no majority
+        #[arg(long, requires = "finish")]
+        force: bool,
     },
     /// Create a certificate and key for an NBD client
     ///
@@ -75,6 +78,9 @@ enum Verb {
         /// Days until the certificates expire
         #[arg(long, value_name = "N", default_value_t = 3650, value_parser = clap::value_parser!(u32).range(1..=36_500))]
         days: u32,
+        /// Another DNS name or address under which clients reach the nodes; may be repeated
+        #[arg(long = "name", value_name = "NAME")]
+        names: Vec<String>,
     },
 }
 
@@ -93,9 +99,13 @@ pub(crate) fn certs(
         Some(Verb::Join { secret, force }) => {
             secret::join(config, node, secret.as_deref(), force, adjust)
         }
-        Some(Verb::Roll { finish: true, .. }) => secret::finish(config, node, adjust, answers),
+        Some(Verb::Roll {
+            finish: true,
+            force,
+            ..
+        }) => secret::finish(config, node, force, adjust, answers),
         Some(Verb::Roll { secret, .. }) => secret::roll(config, node, secret.as_deref(), adjust),
         Some(Verb::Client { name, dir, days }) => files::client(config, node, &name, dir, days),
-        Some(Verb::Nodes { dir, days }) => files::nodes(config, dir, days),
+        Some(Verb::Nodes { dir, days, names }) => files::nodes(config, dir, days, &names),
     }
 }

@@ -179,6 +179,7 @@ pub(super) fn roll(
 pub(super) fn finish(
     config: &Config,
     node: &Node,
+    force: bool,
     adjust: &dyn Fn() -> Result<(), Failure>,
     answers: &dyn Fn(&Config, &Node) -> bool,
 ) -> Result<(), Failure> {
@@ -194,21 +195,38 @@ pub(super) fn finish(
         [.., newest] => newest.clone(),
     };
     let others = config.nodes.iter().filter(|other| other.name != node.name);
-    let reached: Vec<&Node> = others.filter(|other| answers(config, other)).collect();
     let (later, _secret) = with_only(config, &newest).map_err(failed)?;
-    // Who answers no more has only the former one.
-    if let Some(behind) = reached.into_iter().find(|other| !answers(&later, other)) {
+    // Only an answer to the new secret alone proves that a host has it.
+    let unproven: Vec<&Node> = others.filter(|other| !answers(&later, other)).collect();
+    let names: Vec<_> = unproven.iter().map(|other| other.name.as_str()).collect();
+    let (names, replctl, secret) = (names.join(" and "), replctl(config), newest.text());
+    if !unproven.is_empty() && !force {
+        let problem = |other: &&Node| {
+            let why = if answers(config, other) {
+                "does not have the new secret yet"
+            } else {
+                "does not answer, so it may lack the new secret"
+            };
+            format!("{} {why}", other.name)
+        };
+        let problems: Vec<_> = unproven.iter().map(problem).collect();
         return Err(Failure::Failed(format!(
-            "{} does not have the new secret yet, and nothing is changed: type there `{} certs roll {}`, and then this again",
-            behind.name,
-            replctl(config),
-            newest.text()
+            "{}. Nothing is changed. Run `{replctl} certs roll {secret}` on {names}, make sure \
+             that repld runs there, and try again. To lock {names} out of the cluster, which \
+             stops I/O if the other nodes are no majority, add --force",
+            problems.join("; ")
         )));
     }
     write(config, node, std::slice::from_ref(&newest), true)?;
     adjust()?;
-    let text = "The former secret is gone here. Once that is so on every host, it opens nothing any more.\n";
-    print(text).map(drop)
+    let mut text = "The former secret is gone here. Once that is so on every host, it opens nothing any more.\n".to_owned();
+    if !unproven.is_empty() {
+        text += &format!(
+            "A host without the new secret is locked out. To let {names} in again, run there:\n\n  \
+             {replctl} certs join --force {secret}\n"
+        );
+    }
+    print(&text).map(drop)
 }
 
 /// The config as it is for a host that has this secret only, and the secret's file, which has no name: whoever interrupts a look at the

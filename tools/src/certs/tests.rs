@@ -141,7 +141,7 @@ fn a_secret_is_made_brought_and_replaced() {
     let config = a.config("");
     let node = &config.nodes[0];
     refused(
-        secret::finish(&config, node, &nothing, &lacks),
+        secret::finish(&config, node, false, &nothing, &lacks),
         &[
             "b does not have the new secret",
             "certs roll ",
@@ -153,7 +153,7 @@ fn a_secret_is_made_brought_and_replaced() {
         let config = host.config("");
         let node = &config.nodes[0];
         for _ in 0..2 {
-            secret::finish(&config, node, &nothing, &|_, _| true)
+            secret::finish(&config, node, false, &nothing, &|_, _| true)
                 .expect("it ends, or nothing is left");
             assert_eq!(host.secrets(), both[1..]);
         }
@@ -184,7 +184,7 @@ fn what_repld_did_not_take_up_it_does_when_the_same_is_typed_again() {
     refused(roll(&fails), &["did not answer"]);
     roll(&works).expect("it is there, and taken up");
     assert_eq!(taken_up.get(), 2);
-    let finish = |adjust| secret::finish(&config, node, adjust, &|_, _| true);
+    let finish = |adjust| secret::finish(&config, node, false, adjust, &|_, _| true);
     refused(finish(&fails), &["did not answer"]);
     finish(&works).expect("it is there, and taken up");
     assert_eq!(taken_up.get(), 3);
@@ -202,7 +202,7 @@ fn the_former_secret_stays_while_other_hosts_are_asked_for_the_new_one() {
         assert_eq!(host.secrets().len(), 2);
         true
     };
-    secret::finish(&config, node, &nothing, &asked).expect("it ends");
+    secret::finish(&config, node, false, &nothing, &asked).expect("it ends");
     assert_eq!(host.secrets().len(), 1);
 }
 
@@ -235,7 +235,7 @@ fn certificates_for_nodes_are_those_that_the_config_takes() {
     let host = Host::new();
     let dir = host.path("tls %1");
     let make =
-        |days| files::nodes(&host.config(""), Some(dir.clone()), days).expect("certificates");
+        |days| files::nodes(&host.config(""), Some(dir.clone()), days, &[]).expect("certificates");
     make(365);
     let place = dir.display().to_string().replace('%', "%%");
     let tls =
@@ -295,4 +295,31 @@ fn a_clients_files_have_the_names_that_clients_look_for() {
     let key = fs::metadata(host.path("backup/client-key.pem")).expect("the key");
     assert_eq!(key.permissions().mode() & 0o777, 0o600);
     refused(make("backup"), &["is there already", "--dir"]);
+}
+
+#[test]
+fn the_former_secret_stays_while_a_host_is_off_unless_forced() {
+    let host = Host::new();
+    let config = host.config("");
+    let node = &config.nodes[0];
+    secret::new(&config, node, &nothing).expect("a new one");
+    secret::roll(&config, node, None, &nothing).expect("it begins");
+    let finish = |force| secret::finish(&config, node, force, &nothing, &|_, _| false);
+    let words = ["b does not answer", "lock b out", "--force"];
+    refused(finish(false), &words);
+    assert_eq!(host.secrets().len(), 2);
+    finish(true).expect("it is forced");
+    assert_eq!(host.secrets().len(), 1);
+}
+
+#[test]
+fn node_certificates_take_further_names_but_not_those_of_nodes() {
+    let host = Host::new();
+    let make = |name: &str| files::nodes(&host.config(""), None, 10, &[name.to_owned()]);
+    refused(make("B"), &["pass for the node"]);
+    refused(make("a b"), &["neither a DNS name nor an address"]);
+    make("pbx.example.org").expect("certificates");
+    let chain = nbd_server::tls::files::certificates(&host.path("tls/a.pem")).expect("the file");
+    let named = nbd_server::tls::names::Named::of(&chain[0]).expect("a certificate");
+    assert_eq!(named.names, ["a", "pbx.example.org"]);
 }
