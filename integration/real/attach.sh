@@ -35,7 +35,16 @@ does 1 pbx-a attach --timeout 1 --socket "$T/none/nbd.sock" data "$T/other"
 says "no repld listens at $T/none/nbd.sock"
 say "who can not attach a volume is told why"
 
+mkdir "$T/path"
+for program in nbdfuse losetup setsid dd; do ln -s "$(command -v $program)" "$T/path/"; done
+PATH=$T/path "$bin/replctl" attach --socket "$T/pbx-a/run/nbd.sock" data "$T/disk" 2> "$T/said" && die "attached without fusermount3"
+says "fusermount3 is not found: install the package fuse3"
+[ ! -e "$(kept disk)" ] || die "the refused attach left something behind"
+say "attach refuses to make a device that detach could not remove"
+
 does 0 pbx-a attach data "$T/disk"
+does 0 pbx-a detach "$T/dsik"
+says "$T/dsik is not attached, so nothing was detached; attached on this host:"
 mkfs.ext4 -q "$T/disk" && mount "$T/disk" "$T/files" || die "no file system"
 echo text > "$T/files/text" && sync -f "$T/files"
 does 1 pbx-a attach data "$T/other"
@@ -119,3 +128,26 @@ mount "$T/disk" "$T/files" && [ "$(cat "$T/files/text")" = text ] || die "the fi
 umount "$T/files"
 does 0 pbx-a detach "$T/disk"
 say "a device that is taken away under a mount keeps its name until that is gone"
+
+does 0 pbx-a attach data "$T/disk"
+mount "$T/disk" "$T/files" || die "mount"
+kill9 pbx-a
+ctl pbx-a check > "$T/said" 2>&1
+says "[dead-mount]"
+start pbx-a
+wait_for 30 "pbx-a answers" answers pbx-a
+promote pbx-a
+names_it() { ctl "$@" 2>&1 | tr -s ' \n' ' ' > "$T/said"; grep -qF "the mount at $T/files on pbx-a gets I/O errors" "$T/said"; }
+wait_for 10 "status names the dead mount" names_it pbx-a status
+names_it pbx-b status --all || die "status --all does not name the dead mount: $(cat "$T/said")"
+names_it pbx-a check || die "check does not name the dead mount: $(cat "$T/said")"
+# The advice leaves out the promotion once repld has looked again.
+advice() {
+    commands=$(ctl pbx-a status --json | grep -o 'then run: [^";]*' | head -n 1)
+    [[ $commands = *attach* && $commands != *promote* ]]
+}
+wait_for 10 "the advice fits a Primary" advice
+PATH=$bin:$PATH bash -c "${commands#then run: }" || die "the advice fails: $commands"
+[ "$(cat "$T/files/text")" = text ] || die "the file is not there"
+wait_for 10 "the finding is gone" eval '! names_it pbx-a status'
+say "a dead mount is named, with commands that bring it back"

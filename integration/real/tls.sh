@@ -7,7 +7,7 @@ need nbdinfo nbdcopy qemu-img nbd-client ip unshare
 # A network of its own, with the addresses of three hosts.
 if [ -z "${OWN_NETWORK:-}" ]; then
     unshare --net true 2> /dev/null || skip "no network namespaces here"
-    OWN_NETWORK=yes exec unshare --net "$0" "$@"
+    OWN_NETWORK=yes exec unshare --net --mount "$0" "$@"
 fi
 ip link set lo up
 for i in 1 2 3; do ip address add 10.0.0.$i/32 dev lo; done
@@ -51,6 +51,31 @@ qemu-img compare --object "tls-creds-x509,id=tls,dir=$T/laptop,endpoint=client" 
 nbd-client -cacertfile "$T/laptop/ca-cert.pem" -certfile "$T/laptop/client-cert.pem" -keyfile "$T/laptop/client-key.pem" -l 10.0.0.1 > "$T/list" 2>&1 &&
     grep -q '^db$' "$T/list" || die "nbd-client with TLS: $(cat "$T/list")"
 say "nbdinfo, nbdcopy, qemu-img and nbd-client talk TLS"
+
+# The next checks change /etc, so this mount namespace gets an overlay on it.
+private_etc() {
+    mkdir "$T/layer" && mount -t tmpfs tmpfs "$T/layer" || return
+    at_end "umount -l $T/layer"
+    mkdir "$T/layer/upper" "$T/layer/work"
+    mount -t overlay overlay -o "lowerdir=/etc,upperdir=$T/layer/upper,workdir=$T/layer/work" /etc
+}
+if private_etc; then
+    echo "10.0.0.1 first.example second.example" >> /etc/hosts
+    qemu-img info "${qemu[@]/host=10.0.0.1/host=second.example}" | grep -q '16 MiB' || die "qemu-img with another name of the host"
+    say "QEMU accepts another DNS name of the host"
+    if [ -e /dev/fuse ] && command -v nbdfuse > /dev/null; then
+        at_end "umount -l $T/nbd"
+        (cd "$T" && bash -ec "$(grep -E '^  (install|mkdir) ' laptop.txt)") > "$T/nbdfuse.log" 2>&1 &
+        nbdfuse=$!
+        wait_for 10 "the printed nbdfuse command mounts the volume" test -e "$T/nbd/disk"
+        cmp -n $((1 << 20)) "$T/image" "$T/nbd/disk" || die "nbdfuse reads something else"
+        umount "$T/nbd" && wait $nbdfuse || die "nbdfuse does not end"
+        say "the printed nbdfuse commands work"
+    fi
+    umount -l /etc
+else
+    say "no overlay file system: other DNS names and nbdfuse are not tested"
+fi
 
 # Nobody else gets in: in the clear, without a certificate, with one of another authority.
 nbdinfo --size "nbd://10.0.0.1/db" 2> /dev/null && die "a client in the clear"

@@ -2,6 +2,7 @@
 
 pub mod admin;
 pub mod args;
+pub mod attached;
 pub mod config;
 pub mod control;
 pub mod early_start;

@@ -2,13 +2,14 @@
 //! have given up: once it is full, the system has the next one wait for ever.
 
 use std::io;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsRawFd, BorrowedFd};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, UnixAddr};
 
 /// The pause between attempts.
@@ -45,6 +46,29 @@ pub fn listens(path: &Path) -> bool {
         Ok(_) => true,
         Err(error) => error.kind() == io::ErrorKind::WouldBlock,
     }
+}
+
+/// Whether a process listens on a socket that it created at this path. The kernel still lists such
+/// a socket after its file has been deleted.
+#[must_use]
+pub fn is_bound(path: &Path) -> bool {
+    const LISTENING: &str = "00010000";
+    let ending = format!(" {}", path.display());
+    let sockets = crate::lossy::read("/proc/net/unix").unwrap_or_default();
+    let mut named = sockets
+        .lines()
+        .filter_map(|line| line.strip_suffix(&ending));
+    named.any(|fields| {
+        let fields: Vec<_> = fields.split_whitespace().collect();
+        matches!(fields[..], [_, _, _, LISTENING, _, _, _])
+    })
+}
+
+/// Whether a socket of any family is closed in both directions.
+pub(crate) fn is_hung_up(socket: BorrowedFd<'_>) -> bool {
+    let mut polled = [PollFd::new(socket, PollFlags::empty())];
+    let events = poll(&mut polled, PollTimeout::ZERO).map(|_| polled[0].revents());
+    matches!(events, Ok(Some(events)) if events.contains(PollFlags::POLLHUP))
 }
 
 #[cfg(test)]

@@ -48,6 +48,8 @@ codes! {
     NotInConfig "not-in-config",
     NoRestart "no-restart",
     StoreMounted "store-mounted",
+    DeadMount "dead-mount",
+    SocketLost "socket-lost",
     Held "held",
     NoTls "no-tls",
     NoSecret "no-secret",

@@ -29,6 +29,7 @@ mod places;
 mod released;
 mod renewal;
 mod sizes;
+mod sockets;
 mod stores;
 mod strangers;
 mod two_nodes;

@@ -13,6 +13,7 @@ use nix::sys::socket::sockopt::PeerCredentials;
 use super::finding::Extras;
 use super::{Finding, LineBuffer, LineError, Report, Request, Response, Status, remote, to_line};
 use crate::config::{Config, Node};
+use crate::lock::{self, User};
 use crate::tls::Stream;
 use crate::unix;
 
@@ -21,6 +22,12 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a `repld` is waited for that accepts nobody, and has its queue full of others.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long a running `repld` gets to create a socket that was deleted.
+const SOCKET_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The pause between attempts to reach such a socket.
+const SOCKET_PAUSE: Duration = Duration::from_millis(20);
 
 /// Why `repld` did not answer.
 #[derive(Debug, thiserror::Error)]
@@ -34,6 +41,13 @@ pub enum ClientError {
         /// What the system said.
         source: io::Error,
     },
+    /// `repld` runs, but no socket file leads to it.
+    #[error(
+        "repld runs, but its socket {} is not there: either repld is still starting, or the socket \
+         was deleted and repld has not created it again; see its log, and restart it if this lasts",
+        .0.display()
+    )]
+    SocketGone(PathBuf),
     /// Another node can not be asked, or it is not the one that is meant.
     #[error("{node} can not be asked at {address}: {why}")]
     Remote {
@@ -157,12 +171,16 @@ impl Client {
     /// As [`Client::connect`]. That it is another node is said by the first request.
     pub fn connect_to(node: &Node) -> Result<Self, ClientError> {
         let mut path = node.admin_socket();
-        let mut client = Self::connect(&path);
-        if matches!(client, Err(ClientError::Absent { .. })) {
+        let attempt = || {
+            path = node.admin_socket();
+            let client = Self::connect_once(&path);
+            if !matches!(client, Err(ClientError::Absent { .. })) {
+                return client;
+            }
             path = as_it_runs(node).admin_socket();
-            client = Self::connect(&path);
-        }
-        let mut client = client?;
+            Self::connect_once(&path)
+        };
+        let mut client = await_socket(attempt, |_| is_running(node))?;
         client.meant = Some(Meant {
             path,
             node: node.name.clone(),
@@ -175,7 +193,12 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError::Absent`] if nobody listens there, [`ClientError::Late`] if too many wait to be accepted.
+    /// [`ClientError::SocketGone`] if the socket file was deleted and does not come back.
     pub fn connect(path: &Path) -> Result<Self, ClientError> {
+        await_socket(|| Self::connect_once(path), unix::is_bound)
+    }
+
+    fn connect_once(path: &Path) -> Result<Self, ClientError> {
         let stream = unix::connect(path, Some(QUEUE_TIMEOUT));
         let stream = stream.map_err(|source| match source.kind() {
             io::ErrorKind::WouldBlock => ClientError::Late(QUEUE_TIMEOUT),
@@ -325,6 +348,40 @@ impl Client {
     pub fn call(&mut self, request: &Request) -> Result<Response, ClientError> {
         self.send(request)?;
         self.next(Some(self.timeout.unwrap_or_else(|| patience(request))))
+    }
+}
+
+/// Repeats an attempt to connect while the socket file is missing and `repld` runs. A caller that
+/// took this gap for a stopped `repld` would leave a Primary behind that nobody demotes.
+fn await_socket(
+    mut attempt: impl FnMut() -> Result<Client, ClientError>,
+    runs: impl Fn(&Path) -> bool,
+) -> Result<Client, ClientError> {
+    let deadline = Instant::now() + SOCKET_TIMEOUT;
+    loop {
+        match attempt() {
+            Err(ClientError::Absent { path, source })
+                if source.kind() == io::ErrorKind::NotFound && runs(&path) =>
+            {
+                if Instant::now() >= deadline {
+                    return Err(ClientError::SocketGone(path));
+                }
+                std::thread::sleep(SOCKET_PAUSE);
+            }
+            other => return other,
+        }
+    }
+}
+
+/// Whether the `repld` of a node runs, judged without its socket file.
+fn is_running(node: &Node) -> bool {
+    let lock = node.data_dir.join("lock");
+    match lock::user(&lock) {
+        // `replctl create` takes the same lock.
+        Some(User::Process(_, name)) if name == "repld" => true,
+        Some(User::Ended(_)) => false,
+        // The lock file may have been deleted too.
+        _ => unix::is_bound(&node.admin_socket()),
     }
 }
 

@@ -13,7 +13,7 @@ mod line;
 pub mod remote;
 mod status;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod verdict;
 mod verify;
 

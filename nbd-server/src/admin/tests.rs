@@ -12,7 +12,7 @@ use super::client::{Client, ClientError};
 use super::*;
 use crate::config::Config;
 
-pub(super) fn example() -> Status {
+pub(crate) fn example() -> Status {
     Status {
         resource: "pbx".into(),
         node: "pbx-a".into(),

@@ -90,6 +90,8 @@ impl Shared {
             let text = "what connections are encrypted with (`replctl certs` shows it)";
             adjusted.changed.push(text.to_owned());
         }
+        let closed = self.untrusted(&config, identity.as_ref());
+        adjusted.changed.extend(closed);
         adjusted.left = self.who_can_write(&runs, &config, &volumes);
         adjusted.left.extend(self.who_still_counts(&runs, &config));
         if !dry_run {
@@ -201,6 +203,7 @@ impl Shared {
         self.identity.replace(identity);
         self.config.replace(Arc::clone(&config));
         self.status.borrow_mut().dates.adjust(&config, self.me);
+        self.close_untrusted();
         self.listen(moved);
         for (peer, node) in config.nodes.iter().enumerate() {
             match runs.nodes.get(peer) {

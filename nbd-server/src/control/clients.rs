@@ -9,6 +9,7 @@ use replicator::meta::volumes::Volumes;
 use replicator::types::VolumeId;
 
 use super::runtime::{self, Socket, TcpListener, UnixListener};
+use super::trust::Party;
 use super::waiting::Place;
 use super::{NBD_CONNECTIONS_MAX, Shared};
 use crate::early_start::{EarlyStart, may_serve};
@@ -70,6 +71,9 @@ async fn negotiate(shared: Rc<Shared>, stream: Stream, place: Place) {
             let Ok(volume) = u16::try_from(index) else {
                 return;
             };
+            if let Err(why) = shared.admit(&socket, Party::Client) {
+                return tracing::warn!("an NBD client is turned away: {why}");
+            }
             // With an operation in flight it would be no socket to hand on.
             let Some((stream, tls)) = socket.into_parts() else {
                 return;
@@ -115,6 +119,9 @@ async fn choose(
         let event = {
             let mut exports = shared.exports.borrow_mut();
             exports.set_serving(shared.serving(start));
+            if let Err(why) = shared.trusts(socket, &Party::Client) {
+                exports.set_serving(Err(format!("this client is refused: {why}")));
+            }
             if shared.stopping.get() {
                 exports.stop();
             }
@@ -157,14 +164,18 @@ async fn choose(
                 let Some(identity) = &identity else {
                     return Ok(None);
                 };
+                let names = shared.aliases.of(socket.reached_at()).await;
                 let config = identity
-                    .nbd_server(socket.reached_at())
+                    .nbd_server_named(socket.reached_at(), names)
                     .map_err(io::Error::other)?;
                 let handshake = Handshake::server(config).map_err(io::Error::other)?;
                 if let Err(error) = socket.secure(handshake).await {
                     let why = explain_io(&error, "the client").unwrap_or_else(|| error.to_string());
                     tracing::info!("an NBD client is turned away: {why}");
                     return Ok(None);
+                }
+                if let Err(why) = shared.trusts(socket, &Party::Client) {
+                    tracing::warn!("an NBD client gets no export: {why}");
                 }
             }
         }

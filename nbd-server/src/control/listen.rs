@@ -110,14 +110,7 @@ impl Listeners {
     /// # Errors
     /// Which one can not be had, and why.
     pub fn bind(node: &Node) -> Result<Self, ListenError> {
-        std::fs::DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(&node.run_dir)
-            .map_err(|source| ListenError::Directory {
-                path: node.run_dir.clone(),
-                source,
-            })?;
+        make_private(&node.run_dir)?;
         // Addresses first: a second daemon does not get as far as the sockets.
         let peers = tcp_listener(node.address)?;
         let nbd_tcp = nbd_tcp(node)?;
@@ -155,8 +148,40 @@ impl MetricsListener {
     }
 }
 
+fn make_private(dir: &Path) -> Result<(), ListenError> {
+    let mut builder = std::fs::DirBuilder::new();
+    let made = builder.recursive(true).mode(0o700).create(dir);
+    made.map_err(|source| ListenError::Directory {
+        path: dir.to_owned(),
+        source,
+    })
+}
+
+/// Listens on the admin socket or the NBD socket again, with the modes of a start.
+pub(super) fn rebind(path: &Path) -> Result<runtime::UnixListener, ListenError> {
+    make_private(path.parent().unwrap_or(path))?;
+    watched(path, RUN_DIR, unix_listener(path, RUN_DIR)?)
+}
+
+/// Listens on the metrics socket again, with the modes of a start.
+pub(super) fn rebind_metrics(path: &Path) -> Result<WatchedMetrics, ListenError> {
+    watched(path, METRICS, open_to_all(path)?).map(WatchedMetrics::Unix)
+}
+
+fn watched(
+    path: &Path,
+    setting: &'static str,
+    listener: UnixListener,
+) -> Result<runtime::UnixListener, ListenError> {
+    runtime::UnixListener::new(listener).map_err(|source| ListenError::Unix {
+        path: path.to_owned(),
+        setting,
+        source,
+    })
+}
+
 /// Says where these sockets are, for when the config has another `run_dir`. Nothing else depends on it.
-fn leave_word(node: &Node) {
+pub(super) fn leave_word(node: &Node) {
     let link = node.run_link();
     // That of the last start.
     let _ = std::fs::remove_file(&link);

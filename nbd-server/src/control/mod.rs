@@ -8,6 +8,10 @@
 //! |---|---|
 //! | [`runtime`] | the only one that knows which asynchronous runtime this is |
 //! | `listen` | sockets that listen: stale ones replaced, modes, limits |
+//! | `sockets` | socket files that were deleted while `repld` runs |
+//! | `trust` | which TCP connections may stay open |
+//! | `aliases` | the DNS names of this host, for its certificate |
+//! | `devices` | mounted devices that have lost their connection |
 //! | `admin` | operators |
 //! | `adjust` | a config file that was changed |
 //! | `clients` | NBD clients, until they have chosen an export |
@@ -30,7 +34,9 @@
 
 mod adjust;
 mod admin;
+mod aliases;
 mod clients;
+mod devices;
 mod fencing;
 mod files;
 mod findings;
@@ -47,10 +53,12 @@ pub mod runtime;
 mod scrub;
 mod selffence;
 mod siblings;
+mod sockets;
 mod status;
 mod stores;
 #[cfg(test)]
 mod tests;
+mod trust;
 mod waiting;
 
 pub use listen::{ListenError, Listeners};
@@ -194,6 +202,8 @@ pub fn run(
             last_command: RefCell::default(),
             turns_away: Cell::new(false),
             listening: RefCell::default(),
+            admitted: trust::Admitted::default(),
+            aliases: aliases::Aliases::default(),
             config: RefCell::new(config),
         });
         let ended = serve(&shared, listeners, from_data, ready).await;
@@ -223,10 +233,8 @@ async fn serve(
     let waited = SigSet::from(Signal::SIGHUP).thread_unblock();
     waited.map_err(|errno| ControlError::Signals(errno.into()))?;
     let listeners = listeners.into_runtime().map_err(ControlError::Listen)?;
-    runtime::spawn(admin::accept(Rc::clone(shared), listeners.admin));
-    if let Some(nbd_unix) = listeners.nbd_unix {
-        runtime::spawn(clients::accept_unix(Rc::clone(shared), nbd_unix));
-    }
+    sockets::serve(shared, listeners.admin, listeners.nbd_unix);
+    runtime::spawn(trust::prune(Rc::clone(shared)));
     shared.listen(Moved {
         peers: Some(listeners.peers),
         nbd_tcp: Some(listeners.nbd_tcp),
@@ -235,6 +243,7 @@ async fn serve(
     for peer in shared.config().peers_of(shared.me) {
         peers::seek(shared, peer);
     }
+    findings::probe(shared, "devices", devices::PERIOD, devices::watcher());
     runtime::spawn(peers::compare(Rc::clone(shared)));
     runtime::spawn(scrub::run(Rc::clone(shared)));
     runtime::spawn(fencing::run(Rc::clone(shared)));
@@ -301,6 +310,8 @@ struct Shared {
     /// One per node, this one included.
     links: [Link; NODES_MAX],
     listening: RefCell<Listening>,
+    admitted: trust::Admitted,
+    aliases: aliases::Aliases,
     /// What was wrong with the last connections that no peer could be made out of.
     refusals: RefCell<VecDeque<String>>,
     status: RefCell<StatusBuilder>,

@@ -28,6 +28,7 @@ use super::admin::{self, Origin};
 use super::clients::ACCEPT_PAUSE;
 use super::packets::{self, SMALL_SEGMENT_BYTES};
 use super::runtime::{self, Socket, TcpListener};
+use super::trust::Party;
 use super::waiting::{Place, WaitingRoom};
 use crate::admin::remote;
 use crate::config::Config;
@@ -317,6 +318,11 @@ impl Shared {
             );
             return Err(PeerError::Refused(text));
         }
+        let party = Party::Peer {
+            name: name.clone(),
+            dialled: self.dials(peer),
+        };
+        self.admit(&socket, party).map_err(PeerError::Refused)?;
         let (stream, tls) = socket.into_parts().ok_or(PeerError::HungUp)?;
         self.links[peer].encrypted.set(tls.is_some());
         self.links[peer].digest.set(Some(hello.digest));
@@ -483,6 +489,9 @@ async fn welcome(shared: Rc<Shared>, stream: Stream, place: Place) {
     };
     let done = match done {
         Ok((None, socket, _)) => {
+            if let Err(why) = shared.admit(&socket, Party::Watcher) {
+                return shared.note_stranger(why);
+            }
             let done = admin::requests(&shared, &socket, place, Origin::Network).await;
             if let Err(error) = done {
                 tracing::debug!("another node's operator left: {error}");

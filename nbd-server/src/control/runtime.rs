@@ -9,17 +9,18 @@ use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::io;
 use std::net::{IpAddr, Shutdown, SocketAddr};
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 
-use nix::sys::socket::{setsockopt, sockopt};
-use rustls::pki_types::CertificateDer;
+use nix::sys::socket::{MsgFlags, send, setsockopt, sockopt};
+use rustls::pki_types::{CertificateDer, UnixTime};
 use tokio::net::TcpSocket;
 use tokio::sync::oneshot;
 use tokio_uring::net::UnixStream as UringStream;
 
 use super::packets::packet_bytes;
 use crate::handle::Stream;
+use crate::tls::identity::Presented;
 use crate::tls::records::RECORD_BYTES_MAX;
 use crate::tls::{Channel, Encryption, Handshake, RecordError};
 
@@ -57,6 +58,13 @@ pub fn spawn(task: impl Future<Output = ()> + 'static) {
     tokio_uring::spawn(task);
 }
 
+/// Runs a function that may block on another thread. Returns `None` if the runtime is ending.
+pub(super) async fn unblocked<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Option<T> {
+    tokio::task::spawn_blocking(work).await.ok()
+}
+
 /// A task that ends when this is dropped.
 pub struct Task(#[expect(dead_code, reason = "it is only dropped")] oneshot::Sender<()>);
 
@@ -92,6 +100,10 @@ pub struct Socket {
     in_flight: Cell<usize>,
     /// Its encryption.
     tls: RefCell<Option<Channel>>,
+    /// The certificates of the other side, once the connection is encrypted.
+    presented: RefCell<Option<Presented>>,
+    /// A write has begun and not completed, so the stream may end within a record.
+    writing: Cell<bool>,
 }
 
 impl Socket {
@@ -119,6 +131,8 @@ impl Socket {
             stream: Some(stream),
             in_flight: Cell::new(0),
             tls: RefCell::default(),
+            presented: RefCell::default(),
+            writing: Cell::new(false),
         })
     }
 
@@ -139,6 +153,8 @@ impl Socket {
             }
             if done.map_err(io::Error::other)? {
                 let certificate = handshake.certificate();
+                let (chain, at) = (handshake.chain(), UnixTime::now());
+                self.presented.replace(Some(Presented { chain, at }));
                 let channel = handshake.finish().map_err(io::Error::other)?;
                 self.tls.replace(Some(channel));
                 return Ok(certificate);
@@ -153,6 +169,19 @@ impl Socket {
     /// Whether it is encrypted.
     pub fn is_encrypted(&self) -> bool {
         self.tls.borrow().is_some()
+    }
+
+    /// The certificates of the other side; `None` for a connection in clear text.
+    pub(super) fn presented(&self) -> Option<Presented> {
+        self.presented.borrow().clone()
+    }
+
+    /// The TCP socket; `None` for a Unix socket.
+    pub(super) fn tcp(&self) -> Option<&std::net::TcpStream> {
+        match &self.stream {
+            Some(Stream::Tcp(stream)) => Some(stream),
+            _ => None,
+        }
     }
 
     /// The address at which the other side has reached this host.
@@ -226,7 +255,10 @@ impl Socket {
     }
 
     async fn write_bytes(&self, bytes: Vec<u8>) -> io::Result<()> {
-        self.counted(self.uring.write_all(bytes)).await.0
+        self.writing.set(true);
+        self.counted(self.uring.write_all(bytes)).await.0?;
+        self.writing.set(false);
+        Ok(())
     }
 
     /// How large a full packet to the other host is, and how much it holds, in bytes; without TCP there are none.
@@ -275,6 +307,13 @@ impl Socket {
 
 impl Drop for Socket {
     fn drop(&mut self) {
+        if let (Some(Stream::Tcp(stream)), Some(tls)) = (&self.stream, self.tls.get_mut())
+            && !self.writing.get()
+        {
+            // The close does not wait for a peer that reads nothing.
+            let flags = MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL;
+            let _ = send(stream.as_raw_fd(), &tls.close(), flags);
+        }
         // Ends whatever is in flight; fails only if there is no connection left.
         let _ = match &self.stream {
             Some(Stream::Unix(stream)) => stream.shutdown(Shutdown::Both),

@@ -6,7 +6,9 @@ mod metrics;
 mod notify;
 mod operators;
 mod remote;
+mod sockets;
 mod tls;
+mod trust;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -190,7 +190,7 @@ impl Client {
         }
         self.give_back(reads, blocks);
         self.intake = Intake::Ended;
-        self.link.shut_down();
+        self.link.close();
     }
 
     fn give_back(&mut self, reads: &mut ReadBudget, blocks: u32) {
@@ -206,6 +206,14 @@ impl Client {
     /// The end of that.
     pub fn watch_ended(&mut self, result: Result<u32, Errno>) {
         self.hung_up = self.link.watch_ended(result);
+    }
+
+    /// Keeps watching a client that has only half-closed its socket.
+    pub(super) fn watch_on<C: Core>(&mut self, engine: &mut Engine<C>, key: u32) {
+        if !self.hung_up && self.over.is_none() {
+            let tag = Tag::ClientEnd(key);
+            self.link.watch_after_half_close(&mut engine.ring, tag);
+        }
     }
 
     /// The end of a receive.

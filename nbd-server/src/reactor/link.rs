@@ -1,11 +1,12 @@
 //! A connected socket: its receive buffer, and the one send that is in flight.
 
 use std::io::{self, Write};
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::rc::Rc;
 
 use nix::errno::Errno;
-use nix::sys::socket::{Shutdown, shutdown};
+use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
+use nix::sys::socket::{MsgFlags, Shutdown, send, shutdown};
 use replicator::memory::Buffer;
 use replicator::types::BLOCK_BYTES;
 
@@ -16,8 +17,9 @@ use super::stage::Stage;
 use super::tag::Tag;
 use crate::handle::Stream;
 use crate::tls::kernel::KernelRecords;
-use crate::tls::records::{HANDSHAKE, KEY_UPDATE};
+use crate::tls::records::{ALERT, CLOSE_ALERT, HANDSHAKE, KEY_UPDATE};
 use crate::tls::{Encryption, RecordError};
+use crate::unix::is_hung_up;
 
 /// Blocks of the buffer that small requests and frames are received in.
 pub const BULK_BLOCKS: u32 = 16;
@@ -59,7 +61,10 @@ pub struct Link {
     sending: bool,
     /// Whether the kernel is to tell when the other side closes the socket.
     watched: bool,
-    is_unix: bool,
+    /// Whether the other side has closed its sending direction.
+    half_closed: bool,
+    /// Whether [`Link::close`] has run.
+    closed: bool,
     out: Segments,
     /// Whether the last payload was large.
     expect_large: bool,
@@ -86,13 +91,26 @@ impl Link {
         pool: &Pool,
     ) -> io::Result<Self> {
         // A socket that does not block would make the ring report that nothing is there, instead of waiting.
-        match &stream {
-            Stream::Unix(socket) => socket.set_nonblocking(false)?,
-            Stream::Tcp(socket) => {
-                socket.set_nonblocking(false)?;
-                socket.set_nodelay(true)?;
-            }
-        }
+        let blocks = match &stream {
+            Stream::Unix(socket) => socket.set_nonblocking(false),
+            Stream::Tcp(socket) => socket
+                .set_nonblocking(false)
+                .and_then(|()| socket.set_nodelay(true)),
+        };
+        let fd = Rc::new(OwnedFd::from(stream));
+        let link = blocks.and_then(|()| Self::on(Rc::clone(&fd), tls, leftover, pool));
+        link.inspect_err(|_| {
+            // The control thread has a duplicate, which would keep the connection open.
+            let _ = shutdown(fd.as_raw_fd(), Shutdown::Both);
+        })
+    }
+
+    fn on(
+        fd: Rc<OwnedFd>,
+        tls: Option<Encryption>,
+        leftover: &[u8],
+        pool: &Pool,
+    ) -> io::Result<Self> {
         let no_memory = || io::Error::from(io::ErrorKind::OutOfMemory);
         let mut bulk = pool.alloc_connection(BULK_BLOCKS).ok_or_else(no_memory)?;
         let mut room = bulk.bytes_mut();
@@ -111,14 +129,12 @@ impl Link {
             room.write_all(bytes)?;
         }
         let end = leftover.len() + opened.len();
-        let is_unix = matches!(stream, Stream::Unix(_));
-        let fd = stream.into();
         if matches!(stage, Stage::Kernel(_)) {
             // Where it is not known, it goes more slowly.
             let _ = expect_no_padding(&fd);
         }
         Ok(Self {
-            fd: Rc::new(fd),
+            fd,
             stage,
             bulk,
             start: 0,
@@ -127,7 +143,8 @@ impl Link {
             receiving: false,
             sending: false,
             watched: false,
-            is_unix,
+            half_closed: false,
+            closed: false,
             out: Segments::new(),
             expect_large: false,
         })
@@ -148,19 +165,37 @@ impl Link {
         self.receiving || self.sending || self.watched
     }
 
-    /// Asks to be told when the other side closes the socket, also while nothing is received. Not over TCP: there it looks the same when the
-    /// other side only sends no more, and still waits for answers.
+    /// Asks to be told when the other side closes the socket, also while nothing is received. Over
+    /// TCP a close looks like a half-close until a reset arrives or the keepalive probes fail.
     pub fn watch(&mut self, ring: &mut Ring<Tag>, tag: Tag) {
-        if self.is_unix {
+        if !self.half_closed {
             self.watched = true;
             ring.poll_end(tag, &self.fd);
+        } else if let Ok(epoll) = self.hang_up_signal() {
+            self.watched = true;
+            ring.poll_readable(tag, &Rc::new(epoll));
         }
+    }
+
+    /// A descriptor that becomes readable when the socket hangs up. A poll of the ring would end at
+    /// once on a half-closed socket, whatever events it asks for; epoll reports only the hang-up.
+    fn hang_up_signal(&self) -> nix::Result<OwnedFd> {
+        let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?;
+        epoll.add(&*self.fd, EpollEvent::new(EpollFlags::EPOLLHUP, 0))?;
+        Ok(epoll.0)
     }
 
     /// The end of a [`Link::watch`]: whether the other side has closed the socket.
     pub fn watch_ended(&mut self, result: Result<u32, Errno>) -> bool {
         self.watched = false;
-        is_closed(result)
+        is_closed(result) || is_hung_up(self.fd.as_fd())
+    }
+
+    /// Continues a watch that a half-close has ended: the other side may still wait for replies.
+    pub(super) fn watch_after_half_close(&mut self, ring: &mut Ring<Tag>, tag: Tag) {
+        if !std::mem::replace(&mut self.half_closed, true) {
+            self.watch(ring, tag);
+        }
     }
 
     /// Bytes received and not taken yet.
@@ -354,10 +389,35 @@ impl Link {
         }
     }
 
+    /// Sends close_notify if the connection is encrypted, and shuts it down. There is no alert
+    /// during a send, because the stream is then cut short, and no wait for room in the socket.
+    pub(super) fn close(&mut self) {
+        if std::mem::replace(&mut self.closed, true) {
+            return;
+        }
+        // An error means that the other side is gone or does not read.
+        let _ = match &mut self.stage {
+            Stage::Tls(tls) if !self.sending && tls.is_sent() => {
+                let flags = MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL;
+                send(self.fd.as_raw_fd(), &tls.close(), flags).map(drop)
+            }
+            Stage::Kernel(_) if !self.sending => send_record(&self.fd, ALERT, &CLOSE_ALERT),
+            _ => Ok(()),
+        };
+        self.shut_down();
+    }
+
     /// Ends the connection in both directions. What is in flight ends soon after.
     pub fn shut_down(&self) {
         // It may be gone already, which is as good.
         let _ = shutdown(self.fd.as_raw_fd(), Shutdown::Both);
+    }
+}
+
+/// Covers connections that are turned away, and those that are open when the daemon stops.
+impl Drop for Link {
+    fn drop(&mut self) {
+        self.close();
     }
 }
 

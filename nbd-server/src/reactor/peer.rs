@@ -140,7 +140,7 @@ impl Peer {
         self.over = Some(reason);
         self.intake = Intake::Ended;
         self.queue.clear();
-        self.link.shut_down();
+        self.link.close();
     }
 
     /// The end of a receive.

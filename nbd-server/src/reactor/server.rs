@@ -326,6 +326,7 @@ impl<C: Core> Server<C> {
             Tag::ClientEnd(key) => {
                 if let Some(client) = self.clients.get_mut(key) {
                     client.watch_ended(result);
+                    client.watch_on(&mut self.engine, key);
                 }
                 self.wake_client(key);
             }

@@ -148,6 +148,11 @@ impl Tls {
         Ok(())
     }
 
+    /// The close_notify record.
+    pub(super) fn close(&mut self) -> Vec<u8> {
+        self.records.close()
+    }
+
     /// So many bytes are out.
     pub fn sent(&mut self, bytes: usize) {
         self.start = self.end.min(self.start + bytes);

@@ -94,11 +94,16 @@ impl Handshake {
 
     /// The certificate of the other side, if it has shown one.
     pub fn certificate(&self) -> Option<CertificateDer<'static>> {
+        self.chain().into_iter().next()
+    }
+
+    /// The certificate of the other side, followed by its intermediate certificates.
+    pub(crate) fn chain(&self) -> Vec<CertificateDer<'static>> {
         let certificates = match &self.side {
             Side::Client(side) => side.peer_certificates(),
             Side::Server(side) => side.peer_certificates(),
         };
-        Some(certificates?.first()?.clone().into_owned())
+        certificates.unwrap_or_default().to_vec()
     }
 
     /// The connection, once it is done.
@@ -115,6 +120,7 @@ impl Handshake {
             records,
             sealed: self.arrived,
             opened: self.opened,
+            closed: false,
         })
     }
 }
@@ -163,6 +169,8 @@ pub struct Channel {
     sealed: Vec<u8>,
     /// What was opened, and nobody has read yet.
     opened: Vec<u8>,
+    /// The other side has sent close_notify.
+    closed: bool,
 }
 
 impl Channel {
@@ -171,6 +179,9 @@ impl Channel {
     /// # Errors
     /// The connection is over. What came before can still be read.
     pub fn arrived(&mut self, bytes: &[u8]) -> Result<(), RecordError> {
+        if self.closed {
+            return Err(RecordError::Closed);
+        }
         self.sealed.extend_from_slice(bytes);
         let mut from = 0;
         let end = loop {
@@ -184,7 +195,10 @@ impl Channel {
                 }
             }
         };
-        self.sealed.drain(..from);
+        self.closed = end == Err(RecordError::Closed);
+        // A record can be opened only once, and nothing after close_notify counts.
+        let done = if self.closed { self.sealed.len() } else { from };
+        self.sealed.drain(..done);
         end
     }
 
@@ -224,7 +238,6 @@ impl Channel {
     }
 
     /// As [`Records::close`].
-    #[cfg(test)]
     pub(crate) fn close(&mut self) -> Vec<u8> {
         self.records.close()
     }
@@ -235,6 +248,7 @@ impl Channel {
             records,
             sealed,
             opened,
+            closed: false,
         }
     }
 
@@ -303,7 +317,7 @@ impl<S: io::Read + io::Write> io::Read for Stream<S> {
         };
         loop {
             let bytes = channel.take(into.len());
-            if !bytes.is_empty() || into.is_empty() {
+            if !bytes.is_empty() || into.is_empty() || channel.closed {
                 into[..bytes.len()].copy_from_slice(&bytes);
                 return Ok(bytes.len());
             }

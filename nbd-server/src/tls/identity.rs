@@ -67,6 +67,16 @@ enum By {
     Files(Arc<CertifiedKey>),
 }
 
+/// The certificates that the other side presented in a successful handshake.
+#[derive(Debug, Clone)]
+pub(crate) struct Presented {
+    /// Its own certificate, then the intermediate ones.
+    pub(crate) chain: Vec<CertificateDer<'static>>,
+    /// The time of the handshake. Validity is judged as of then, because a connection may outlive
+    /// its certificate.
+    pub(crate) at: UnixTime,
+}
+
 /// Why there is no identity. Its text says what to type.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -253,7 +263,7 @@ impl Identity {
     /// # Errors
     /// Never, unless the libraries changed what they take.
     pub fn server(&self, reached_at: Option<IpAddr>) -> Result<Arc<ServerConfig>, IdentityError> {
-        self.server_with(&[&TLS13], reached_at)
+        self.server_with(&[&TLS13], reached_at, Vec::new())
     }
 
     /// The same for one of an NBD client. `nbd-client` knows nothing newer than TLS 1.2.
@@ -264,13 +274,41 @@ impl Identity {
         &self,
         reached_at: Option<IpAddr>,
     ) -> Result<Arc<ServerConfig>, IdentityError> {
-        self.server_with(&[&TLS13, &TLS12], reached_at)
+        self.nbd_server_named(reached_at, Vec::new())
+    }
+
+    /// Like [`Identity::nbd_server`], with more DNS names for a certificate that the secret signs.
+    pub(crate) fn nbd_server_named(
+        &self,
+        reached_at: Option<IpAddr>,
+        names: Vec<String>,
+    ) -> Result<Arc<ServerConfig>, IdentityError> {
+        self.server_with(&[&TLS13, &TLS12], reached_at, names)
+    }
+
+    /// Verifies the chain of an earlier handshake against the authorities that are trusted now.
+    /// `dialled` is the node that was the server; `None` if the other side was the client.
+    pub(crate) fn verify(
+        &self,
+        presented: &Presented,
+        dialled: Option<&str>,
+    ) -> Result<(), rustls::Error> {
+        let chain = presented.chain.split_first();
+        let (own, between) = chain.ok_or(rustls::Error::NoCertificatesPresented)?;
+        let (Inner { clients, nodes, .. }, at) = (&*self.0, presented.at);
+        match dialled.map(Self::name_of) {
+            None => clients.verify_client_cert(own, between, at).map(drop),
+            Some(name) => nodes
+                .verify_server_cert(own, between, &name, &[], at)
+                .map(drop),
+        }
     }
 
     fn server_with(
         &self,
         versions: &[&'static SupportedProtocolVersion],
         reached_at: Option<IpAddr>,
+        names: Vec<String>,
     ) -> Result<Arc<ServerConfig>, IdentityError> {
         let config = ServerConfig::builder_with_provider(Arc::clone(&self.0.provider));
         let config = config.with_protocol_versions(versions).map_err(setup)?;
@@ -279,6 +317,7 @@ impl Identity {
             .with_cert_resolver(Arc::new(Server {
                 identity: self.clone(),
                 reached_at,
+                names,
             }));
         config.ignore_client_order = true;
         config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -342,7 +381,7 @@ impl Identity {
         &self,
         believed: &[&[u8]],
         reached_at: Option<IpAddr>,
-        asked: Option<&str>,
+        names: &[&str],
     ) -> Option<Arc<CertifiedKey>> {
         let inner = &*self.0;
         let is_believed = |shown: &&Shown| {
@@ -367,7 +406,11 @@ impl Identity {
                 .iter()
                 .any(|other| other.eq_ignore_ascii_case(name))
         };
-        let hosts: Vec<&str> = asked.into_iter().filter(|name| !is_other(name)).collect();
+        let hosts: Vec<&str> = names
+            .iter()
+            .copied()
+            .filter(|name| !is_other(name))
+            .collect();
         let validity = Validity::around(SystemTime::now(), CLOCKS_DIFFER);
         let made = authority.node(
             &inner.node,
@@ -395,7 +438,7 @@ impl fmt::Debug for Identity {
     deprecated,
     reason = "the other provider has key exchange that quantum computers do not break, and needs a C library"
 )]
-pub(super) fn provider() -> CryptoProvider {
+pub(crate) fn provider() -> CryptoProvider {
     CryptoProvider {
         cipher_suites: vec![
             cipher_suite::TLS13_AES_128_GCM_SHA256,
@@ -468,20 +511,25 @@ fn signed(
 struct Server {
     identity: Identity,
     reached_at: Option<IpAddr>,
+    /// The names of this host, for clients that do not send the name they dialled.
+    names: Vec<String>,
 }
 
 impl ResolvesServerCert for Server {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let believed = hello.certificate_authorities().unwrap_or_default();
         let believed: Vec<&[u8]> = believed.iter().map(AsRef::as_ref).collect();
-        self.identity
-            .certified(&believed, self.reached_at, hello.server_name())
+        let names = match hello.server_name() {
+            Some(asked) => vec![asked],
+            None => self.names.iter().map(String::as_str).collect(),
+        };
+        self.identity.certified(&believed, self.reached_at, &names)
     }
 }
 
 impl ResolvesClientCert for Identity {
     fn resolve(&self, believed: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        self.certified(believed, None, None)
+        self.certified(believed, None, &[])
     }
 
     fn has_certs(&self) -> bool {

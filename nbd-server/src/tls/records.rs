@@ -29,11 +29,13 @@ pub const RECORD_BYTES_MAX: usize = HEADER_BYTES + PAYLOAD_BYTES_MAX + 256;
 /// So many records are sealed with one key. AES-GCM stays safe for 2^24.5 (RFC 8446, 5.5).
 const RECORDS_PER_KEY: u64 = 1 << 23;
 
-pub(super) const ALERT: u8 = 21;
+pub(crate) const ALERT: u8 = 21;
 /// The kind of a record with [`KEY_UPDATE`].
 pub const HANDSHAKE: u8 = 22;
 const DATA: u8 = 23;
 const CLOSE_NOTIFY: u8 = 0;
+/// The payload of a close_notify record: the level "warning", and the alert.
+pub(crate) const CLOSE_ALERT: [u8; 2] = [1, CLOSE_NOTIFY];
 /// The handshake message that says that the sender goes on with a new key. Its last byte asks for the same in return.
 pub const KEY_UPDATE: [u8; 5] = [24, 0, 0, 1, 0];
 
@@ -281,10 +283,11 @@ impl Records {
             HEADER_BYTES + length + 1
         };
         let bytes = u16::try_from(end - HEADER_BYTES + TAG_BYTES).expect("at most 16 KiB");
-        let mut header = [DATA, 3, 3, 0, 0];
+        // TLS 1.2 has the kind in the header, and 1.3 hides it.
+        let mut header = [if self.is_old { kind } else { DATA }, 3, 3, 0, 0];
         header[3..].copy_from_slice(U16::new(bytes).as_bytes());
         record[..HEADER_BYTES].copy_from_slice(&header);
-        let header_12 = self.sends.header_12(DATA, length);
+        let header_12 = self.sends.header_12(kind, length);
         let header: &[u8] = if self.is_old { &header_12 } else { &header };
         let nonce = self.sends.nonce();
         let plain = &mut record[HEADER_BYTES..end];
@@ -350,17 +353,16 @@ impl Records {
         record
     }
 
-    /// Says that nothing more comes.
-    #[cfg(test)]
-    pub(super) fn close(&mut self) -> Vec<u8> {
-        self.say(ALERT, &[1, CLOSE_NOTIFY])
+    /// Seals the close_notify alert, which marks the end of the stream as intended.
+    pub(crate) fn close(&mut self) -> Vec<u8> {
+        self.say(ALERT, &CLOSE_ALERT)
     }
 
-    #[cfg(test)]
     fn say(&mut self, kind: u8, payload: &[u8]) -> Vec<u8> {
         let mut record = vec![0; OVERHEAD_BYTES + payload.len()];
         record[HEADER_BYTES..][..payload.len()].copy_from_slice(payload);
-        self.seal_as(kind, &mut record, payload.len());
+        let bytes = self.seal_as(kind, &mut record, payload.len());
+        record.truncate(bytes);
         record
     }
 }

@@ -376,3 +376,20 @@ fn a_client_that_hangs_up_while_its_writes_wait_is_not_attached_any_more() {
     node.command(DataCommand::Demote { force: false }).unwrap();
     node.stop();
 }
+
+#[test]
+fn a_client_that_half_closes_and_hangs_up_later_is_not_attached_any_more() {
+    let node = Node::holding();
+    let mut client = node.client();
+    client.write_all(&header(WRITE, 0, 0, 4096)).unwrap();
+    client.write_all(&[1; 4096]).unwrap();
+    client.write_all(&header(DISCONNECT, 1, 0, 0)).unwrap();
+    client.shutdown(std::net::Shutdown::Write).unwrap();
+    node.wait_for(|s| s.nbd_clients[0] == 1 && s.queues.memory[0].used >= 1);
+    // The client still waits for its reply. The command also gives the half-close time to arrive.
+    let refused = node.command(DataCommand::Demote { force: false });
+    assert_eq!(refused.unwrap_err().code, 12);
+    drop(client);
+    node.wait_for(|s| s.nbd_clients[0] == 0);
+    node.stop();
+}

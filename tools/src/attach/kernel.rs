@@ -83,10 +83,6 @@ fn client(args: &[&OsStr], device: &Path) -> Result<String, Failure> {
 /// Attaches it; it is usable then.
 pub(super) fn attach(state: &State, wanted: &Wanted<'_>, deadline: Instant) -> Result<(), Failure> {
     let device = wanted.device;
-    if !device.exists() {
-        // If that does not help, nbd-client says what is wrong.
-        let _ = run("modprobe", &["nbd".as_ref()]);
-    }
     let size = wanted.block_size.to_string();
     // One connection and no time-out: only so does the kernel wait for as long as there is no majority.
     let mut args = vec![

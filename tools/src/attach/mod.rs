@@ -12,6 +12,7 @@ mod kernel;
 mod lock;
 mod others;
 mod probe;
+mod programs;
 mod server;
 mod state;
 
@@ -46,7 +47,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub(crate) struct AttachArgs {
     /// Name of the volume
     volume: String,
-    /// /dev/nbdN, or for nbdfuse the path of the link to create
+    /// /dev/nbdN (or nbdN), or for nbdfuse the path of the link to create
     device: PathBuf,
     /// The NBD client to use
     #[arg(long, value_enum, default_value_t = Way::Auto)]
@@ -183,6 +184,9 @@ pub(crate) fn attach(
             device.display()
         )));
     }
+    if !way.holds(&state) {
+        programs::require(way, &device)?;
+    }
     let deadline = Instant::now() + Duration::from_secs(args.timeout);
     loop {
         let failure = {
@@ -230,8 +234,11 @@ pub(crate) fn attach(
                 Way::Kernel => kernel::attach(&state, &wanted, deadline),
                 _ => fuse::attach(&state, &wanted, deadline),
             });
-            let Err(failure) = tried else {
+            let Err(failure) = tried.and_then(|()| state.keep_time()) else {
                 warn(&wanted, clients);
+                if is_bare(&args.device) && !kernel::is_nbd(&device) {
+                    eprintln!("replctl: the device is the link {}", device.display());
+                }
                 return Ok(());
             };
             clear(&state, way, false)?;
@@ -331,6 +338,11 @@ pub(crate) fn detach(args: &DetachArgs) -> Result<(), Failure> {
     }
     // Whoever attaches it for long does not keep it from being taken away.
     let _lock = Lock::take(&device, Instant::now() + timeout / 2);
+    if !state.exists() && !way.holds(&state) {
+        let attached: Vec<_> = State::all().filter(State::holds).collect();
+        eprintln!("replctl: {}", not_attached(&device, &attached));
+        return Ok(());
+    }
     loop {
         let used = if args.force { None } else { user_of(&state) };
         let tried = match used {
@@ -346,6 +358,17 @@ pub(crate) fn detach(args: &DetachArgs) -> Result<(), Failure> {
         }
         sleep(PAUSE);
     }
+}
+
+/// The warning for a `detach` that has nothing to do, which may be due to a typing mistake.
+fn not_attached(device: &Path, attached: &[State]) -> String {
+    let names = attached.iter().map(|s| s.device().display().to_string());
+    let others = match names.collect::<Vec<_>>().join(", ") {
+        names if names.is_empty() => names,
+        names => format!("; attached on this host: {names}"),
+    };
+    let device = device.display();
+    format!("warning: {device} is not attached, so nothing was detached{others}")
 }
 
 /// Takes away whatever there is of an attached device; by force also from those who use it.
@@ -382,8 +405,21 @@ fn socket_of(config: &Path, node: Option<String>, volume: &str) -> Result<PathBu
     Ok(as_it_runs(node).nbd_socket())
 }
 
+/// Whether a device is named without a directory.
+fn is_bare(device: &Path) -> bool {
+    device.parent() == Some(Path::new(""))
+}
+
+/// The full path of a device. `nbd0` means `/dev/nbd0`, as it does for nbd-client, unless a link of
+/// that name is attached in the current directory.
 fn absolute(device: &Path) -> Result<PathBuf, Failure> {
-    std::path::absolute(device).map_err(|error| {
+    let here = std::path::absolute(device);
+    let in_dev = Path::new("/dev").join(device);
+    let is_attached_here = here.as_ref().is_ok_and(|here| State::of(here).exists());
+    if is_bare(device) && kernel::is_nbd(&in_dev) && !is_attached_here {
+        return Ok(in_dev);
+    }
+    here.map_err(|error| {
         Failure::Usage(format!(
             "{}: no path of a device: {error}",
             device.display()
@@ -493,7 +529,10 @@ fn run(program: &str, args: &[&std::ffi::OsStr]) -> Result<String, Failure> {
         .args(args)
         .stdin(Stdio::null())
         .output()
-        .map_err(|error| Failure::Failed(format!("{program} can not be run: {error}")))?;
+        .map_err(|error| match error.kind() {
+            ErrorKind::NotFound => Failure::Failed(programs::missing(program)),
+            _ => Failure::Failed(format!("{program} can not be run: {error}")),
+        })?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
     if output.status.success() {
         return Ok(text(&output.stdout));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use nbd_server::admin;
 use nbd_server::nbd::client::{Client, ClientError, Options, Uri};
-use nbd_server::unix::listens;
+use nbd_server::unix::{is_bound, listens};
 
 use super::probe::{self, Answer};
 use super::state::State;
@@ -27,11 +27,13 @@ pub(super) enum Link {
 
 /// Looks at it.
 pub(super) fn link(state: &State, wanted: &Wanted<'_>) -> Link {
+    // A deleted socket file does not end the connections that were made through it.
+    let runs = || listens(wanted.socket) || is_bound(wanted.socket);
     match probe::ask(&state.past_cache(), bytes(state.device())) {
         Answer::Data => Link::Whole,
         Answer::Errors if fails(wanted) => Link::Errors,
         Answer::Errors => Link::Lost,
-        Answer::Nothing if !listens(wanted.socket) || clients(wanted) == Some(0) => Link::Lost,
+        Answer::Nothing if !runs() || clients(wanted) == Some(0) => Link::Lost,
         Answer::Nothing => Link::Whole,
     }
 }

@@ -5,11 +5,10 @@ use std::fs;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use nbd_server::attached::{ROOT, SINCE_FILE, device_of, now_ms};
+
 use super::{Wanted, Way, kernel};
 use crate::Failure;
-
-/// Where all of them are.
-const ROOT: &str = "/run/replicator-attached";
 
 /// What is said of a device that was taken away by force; of an attached one it is two lines.
 const TAKEN_AWAY: &str = "taken away\n";
@@ -41,7 +40,7 @@ impl State {
     /// All that there are.
     pub(super) fn all() -> impl Iterator<Item = Self> {
         let dirs = fs::read_dir(ROOT).into_iter().flatten().flatten();
-        dirs.filter_map(|dir| Some(Self::of(&device(dir.file_name().to_str()?))))
+        dirs.filter_map(|dir| Some(Self::of(&device_of(dir.file_name().to_str()?))))
     }
 
     /// The name of its directory.
@@ -100,6 +99,16 @@ impl State {
         self.write("what", &Self::text(wanted))
     }
 
+    /// Records that the device is connected now, so a `repld` that starts later knows it is dead.
+    pub(super) fn keep_time(&self) -> Result<(), Failure> {
+        self.write(SINCE_FILE, &now_ms().to_string())
+    }
+
+    /// Whether there is a record of the device, even an incomplete one.
+    pub(super) fn exists(&self) -> bool {
+        self.dir.exists()
+    }
+
     /// Writes down that it was taken away by force, while the kernel keeps it for those who use it.
     pub(super) fn keep_taken_away(&self) -> Result<(), Failure> {
         self.write("what", TAKEN_AWAY)
@@ -131,7 +140,7 @@ impl State {
 
     /// Nothing is attached any more.
     pub(super) fn forget(&self) {
-        for name in ["what", "pid", "loop", "seq", "log"] {
+        for name in ["what", "pid", "loop", "seq", "log", SINCE_FILE] {
             let _ = fs::remove_file(self.dir.join(name));
         }
         // What is left keeps the directory, and is looked at by the next attempt.
@@ -182,13 +191,4 @@ impl State {
     pub(super) fn log(&self) -> PathBuf {
         self.dir.join("log")
     }
-}
-
-/// The device whose directory has this name.
-pub(super) fn device(name: &str) -> PathBuf {
-    let name = name
-        .replace('-', "/")
-        .replace("%2d", "-")
-        .replace("%25", "%");
-    Path::new("/").join(name)
 }

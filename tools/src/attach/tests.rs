@@ -35,7 +35,10 @@ fn devices_with_different_names_share_no_state() {
 fn a_directory_tells_its_device() {
     for name in ["/dev/nbd0", "/dev/a-b", "/dev/a/b", "/dev/a%2db", "/a%25"] {
         let state = State::of(Path::new(name));
-        assert_eq!(state::device(state.name()), Path::new(name));
+        assert_eq!(
+            nbd_server::attached::device_of(state.name()),
+            Path::new(name)
+        );
     }
 }
 
@@ -85,4 +88,14 @@ fn detaching_what_is_not_attached_is_done() {
         timeout: 0,
     };
     detach(&args).expect("nothing is to be done");
+}
+
+#[test]
+fn a_bare_nbd_name_means_the_kernels_device() {
+    let path = |name: &str| absolute(Path::new(name)).expect("a path");
+    assert_eq!(path("nbd0"), Path::new("/dev/nbd0"));
+    let here = std::env::current_dir().expect("a directory");
+    for (typed, name) in [("./nbd0", "nbd0"), ("nbd", "nbd"), ("disk", "disk")] {
+        assert_eq!(path(typed), here.join(name));
+    }
 }

@@ -1,17 +1,18 @@
 //! The health of this node's running `repld`, so that `check` and `status` agree.
 
-use nbd_server::admin::client::report_of;
+use nbd_server::admin::client::{ClientError, report_of};
 use nbd_server::admin::{Health, Report, Severity};
+use nbd_server::attached::{UsedDevice, used_devices};
 use nbd_server::config::{Config, Node};
 
-use super::{Finding, Verdict, fine};
+use super::{Finding, Verdict, fine, wrong};
 use crate::explain::{self, Code};
 
 const WHAT: &str = "status";
 
-/// Returns nothing if `repld` does not answer. `earlier` are the lines that `check` already has.
+/// `earlier` are the lines that `check` already has.
 pub(super) fn look(config: &Config, node: &Node, earlier: &[Finding]) -> Vec<Finding> {
-    let mut lines = report_of(node).map_or(Vec::new(), |report| lines(config, &report));
+    let mut lines = ask(config, node);
     // Scripts rely on the exit code: a fault that `check` rates as a warning stays one.
     for line in lines.iter_mut().filter(|line| line.code.is_some()) {
         if earlier
@@ -22,6 +23,22 @@ pub(super) fn look(config: &Config, node: &Node, earlier: &[Finding]) -> Vec<Fin
         }
     }
     lines
+}
+
+/// If `repld` does not answer, returns only the faults that follow from that.
+fn ask(config: &Config, node: &Node) -> Vec<Finding> {
+    let dead = |device: &UsedDevice| {
+        let text = device.finding(config, node, None).to_string();
+        wrong(WHAT, Code::DeadMount, text)
+    };
+    match report_of(node) {
+        Ok(report) => lines(config, &report),
+        Err(ClientError::Absent { .. }) => used_devices(node).iter().map(dead).collect(),
+        Err(error @ ClientError::SocketGone(_)) => {
+            vec![wrong(WHAT, Code::SocketLost, error.to_string())]
+        }
+        Err(_) => Vec::new(),
+    }
 }
 
 /// One line for each finding, and one for the rest of `health_reason`.

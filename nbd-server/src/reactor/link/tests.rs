@@ -146,3 +146,26 @@ fn converse(
     }
     Ok(heard)
 }
+
+/// In user space, and in the kernel where that can renew keys.
+#[test]
+fn a_link_that_is_closed_or_dropped_sends_close_notify_once() {
+    for (may_use_kernel, closes) in [(false, true), (false, false), (true, true)] {
+        let (near, mut far) = connected();
+        let (ours, mut theirs) = pair(5000);
+        let tls = if may_use_kernel {
+            Encryption::hand_over(ours, &near)
+        } else {
+            Encryption::Records(Box::new(ours))
+        };
+        let mut link = Link::new(Stream::Tcp(near), Some(tls), &[], &pool()).unwrap();
+        if closes {
+            link.close();
+        }
+        drop(link);
+        let mut arrived = Vec::new();
+        far.read_to_end(&mut arrived).unwrap();
+        assert_eq!(theirs.arrived(&arrived), Err(RecordError::Closed));
+        assert_eq!(theirs.arrived(&[]), Err(RecordError::Closed));
+    }
+}

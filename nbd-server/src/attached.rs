@@ -1,0 +1,196 @@
+//! Finds block devices that are in use but have lost their connection to `repld`.
+//!
+//! A device does not reconnect after `repld` was restarted or dropped its clients, and its file
+//! system then returns I/O errors. This module reads the records of `replctl attach`, `/sys` and
+//! `/proc`. It never opens a device, so it cannot block on one.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use nix::time::{ClockId, clock_gettime};
+
+use crate::admin::{Finding, Severity, Status};
+use crate::config::{Config, Node};
+use crate::lossy;
+use crate::mounts::unescape;
+use crate::shell::quoted;
+use crate::tls::identity::replctl;
+
+/// The directory in which `replctl attach` keeps one directory per device.
+pub const ROOT: &str = "/run/replicator-attached";
+
+/// The file of a record with the time of the attachment, as [`now_ms`] gives it.
+pub const SINCE_FILE: &str = "since";
+
+/// Milliseconds since the host booted. Setting the clock does not change them.
+#[must_use]
+pub fn now_ms() -> u64 {
+    let now = clock_gettime(ClockId::CLOCK_BOOTTIME).map(std::time::Duration::from);
+    now.map_or(0, |now| u64::try_from(now.as_millis()).unwrap_or(u64::MAX))
+}
+
+/// The device whose record has this directory name.
+#[must_use]
+pub fn device_of(name: &str) -> PathBuf {
+    let name = name
+        .replace('-', "/")
+        .replace("%2d", "-")
+        .replace("%25", "%");
+    Path::new("/").join(name)
+}
+
+/// A device of one of a node's volumes that is mounted or otherwise in use.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UsedDevice {
+    path: PathBuf,
+    volume: String,
+    /// When it was attached; version 0.1 did not record that.
+    since_ms: Option<u64>,
+    /// Empty if the user is not a mount that this process can see.
+    mounts: Vec<PathBuf>,
+    /// The options of `replctl attach` that give the same device again.
+    options: String,
+}
+
+/// The devices in use that `replctl attach` made from the volumes of a node.
+#[must_use]
+pub fn used_devices(node: &Node) -> Vec<UsedDevice> {
+    used_below(Path::new("/"), node)
+}
+
+fn used_below(root: &Path, node: &Node) -> Vec<UsedDevice> {
+    let records = fs::read_dir(root.join(ROOT.trim_start_matches('/')));
+    let records = records.into_iter().flatten().flatten();
+    let mut devices: Vec<_> = records
+        .filter_map(|record| UsedDevice::read(root, &record.path(), node))
+        .collect();
+    devices.sort_by(|a, b| a.path.cmp(&b.path));
+    devices
+}
+
+fn word(file: &Path) -> Option<String> {
+    Some(lossy::read(file).ok()?.trim().to_owned())
+}
+
+impl UsedDevice {
+    fn read(root: &Path, record: &Path, node: &Node) -> Option<Self> {
+        let what = lossy::read(record.join("what")).ok()?;
+        let (volume, socket) = what.trim_end().split_once('\n')?;
+        let real = |path: &Path| fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+        if real(Path::new(socket)) != real(&node.nbd_socket()) {
+            return None;
+        }
+        let path = device_of(record.file_name()?.to_str()?);
+        let kernel_path = word(&record.join("loop")).map_or_else(|| path.clone(), PathBuf::from);
+        let name = kernel_path.file_name()?;
+        let block = root.join("sys/block").join(name);
+        // Another program may have taken the device's number since.
+        for (recorded, current) in [("seq", "diskseq"), ("pid", "pid")] {
+            let both = word(&record.join(recorded)).zip(word(&block.join(current)));
+            if both.is_some_and(|(recorded, current)| recorded != current) {
+                return None;
+            }
+        }
+        let partitions = fs::read_dir(&block).ok()?.flatten().map(|e| e.path());
+        let partitions = partitions.filter(|dir| dir.join("partition").exists());
+        let parts: Vec<_> = partitions.chain([block.clone()]).collect();
+        let mounts = mounts_of(root, &parts);
+        if mounts.is_empty() && !parts.iter().any(|part| is_claimed(root, part)) {
+            return None;
+        }
+        let mut options = String::new();
+        if word(&block.join("queue/logical_block_size")).is_some_and(|bytes| bytes == "512") {
+            options += " --block-size 512";
+        }
+        if word(&block.join("ro")).is_some_and(|ro| ro != "0") {
+            options += " --read-only";
+        }
+        Some(Self {
+            path,
+            volume: volume.to_owned(),
+            since_ms: word(&record.join(SINCE_FILE)).and_then(|ms| ms.parse().ok()),
+            mounts,
+            options,
+        })
+    }
+
+    /// Whether the device has no connection to the `repld` that started at `started_ms`. The time
+    /// decides when another client of the volume, such as a backup, is connected.
+    pub(crate) fn is_dead(&self, status: &Status, started_ms: u64) -> bool {
+        // The export without a name is the only volume.
+        let mut volumes = status.volumes.iter();
+        let volume = volumes.find(|v| self.volume.is_empty() || v.name == self.volume);
+        volume.is_none_or(|volume| volume.nbd_clients == Some(0))
+            || self.since_ms.is_some_and(|since| since < started_ms)
+    }
+
+    /// Names this device as dead, with the commands that bring it back. `status` is `None` if
+    /// `repld` does not run.
+    #[must_use]
+    pub fn finding(&self, config: &Config, node: &Node, status: Option<&Status>) -> Finding {
+        let show = |path: &Path| quoted(&path.display().to_string());
+        let (name, device, volume) = (&node.name, show(&self.path), quoted(&self.volume));
+        let mut replctl = replctl(config);
+        let host = nix::unistd::gethostname().unwrap_or_default();
+        if host != name.as_str() {
+            replctl += &format!(" --node {name}");
+        }
+        let unmount = |place: &PathBuf| format!("umount {}", show(place));
+        let mut commands: Vec<_> = self.mounts.iter().rev().map(unmount).collect();
+        commands.push(format!("replctl detach {device}"));
+        let primary = status.and_then(|status| status.primary.as_ref());
+        if status.is_none() {
+            commands.push(format!("systemctl start repld@{}", config.resource));
+        }
+        if primary.is_none() {
+            commands.push(format!("{replctl} promote"));
+        }
+        // The service belongs on the Primary, so another node only cleans up.
+        if primary.is_none_or(|primary| primary == name) {
+            commands.push(format!(
+                "{replctl} attach{} {volume} {device}",
+                self.options
+            ));
+            let mount = |place: &PathBuf| format!("mount {device} {}", show(place));
+            commands.extend(self.mounts.first().map(mount));
+        }
+        let user = match self.mounts.first() {
+            Some(place) => format!("the mount at {}", place.display()),
+            None => format!("the user of {device}"),
+        };
+        Finding::new(
+            "dead-mount",
+            Severity::Degraded,
+            format!(
+                "{user} on {name} gets I/O errors: {device} (volume {volume}) has lost its \
+                 connection to repld and does not reconnect"
+            ),
+            format!(
+                "on {name} stop the programs that use it, then run: {}",
+                commands.join(" && ")
+            ),
+        )
+    }
+}
+
+/// The mount points of a device and its partitions, given their directories in `/sys`.
+fn mounts_of(root: &Path, parts: &[PathBuf]) -> Vec<PathBuf> {
+    let numbers: Vec<_> = parts.iter().filter_map(|p| word(&p.join("dev"))).collect();
+    let table = lossy::read(root.join("proc/self/mountinfo")).unwrap_or_default();
+    let place = |line: &str| match line.split(' ').collect::<Vec<_>>()[..] {
+        [_, _, dev, _, place, ..] if numbers.iter().any(|n| n == dev) => Some(unescape(place)),
+        _ => None,
+    };
+    table.lines().filter_map(place).collect()
+}
+
+/// Whether LVM, RAID, or a file system in another mount namespace uses a device.
+fn is_claimed(root: &Path, part: &Path) -> bool {
+    let name = part.file_name().unwrap_or_default();
+    let mounted = |kind: &&str| root.join("sys/fs").join(kind).join(name).exists();
+    fs::read_dir(part.join("holders")).is_ok_and(|mut holders| holders.next().is_some())
+        || ["ext4", "xfs"].iter().any(mounted)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,89 @@
+//! The programs and kernel modules that `attach` and `detach` need.
+//!
+//! `attach` checks all of them first. Otherwise it could make a device that `detach` cannot remove.
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+use super::{Way, run};
+use crate::Failure;
+
+/// Each program with its package on Debian and on RHEL.
+const PACKAGES: [(&str, &str, &str); 7] = [
+    ("nbd-client", "nbd-client", "nbd"),
+    ("nbdfuse", "libnbd-bin", "nbdfuse"),
+    ("fusermount3", "fuse3", "fuse3"),
+    ("losetup", "mount", "util-linux"),
+    ("setsid", "util-linux", "util-linux"),
+    ("dd", "coreutils", "coreutils"),
+    ("modprobe", "kmod", "kmod"),
+];
+
+fn is_in(dir: &Path, program: &str) -> bool {
+    let file = std::fs::metadata(dir.join(program));
+    file.is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
+}
+
+fn is_in_path(program: &str) -> bool {
+    // The C library searches these directories if there is no PATH.
+    let path = std::env::var_os("PATH").unwrap_or_else(|| "/bin:/usr/bin".into());
+    std::env::split_paths(&path).any(|dir| is_in(&dir, program))
+}
+
+/// Says how to get a program that is not in `PATH`.
+pub(super) fn missing(program: &str) -> String {
+    let mut text = format!("{program} is not found");
+    if let Some((_, debian, rhel)) = PACKAGES.iter().find(|(name, ..)| *name == program) {
+        text += &format!(": install the package {debian}");
+        if rhel != debian {
+            text += &format!(" ({rhel} on RHEL)");
+        }
+    }
+    // cron and plain `su` leave these directories out.
+    let mut dirs = ["/usr/sbin", "/sbin"].into_iter();
+    if let Some(dir) = dirs.find(|dir| is_in(Path::new(dir), program)) {
+        text += &format!(", or add {dir} to PATH");
+    }
+    text
+}
+
+/// Refuses unless this host can both attach and detach a device in the given way.
+pub(super) fn require(way: Way, device: &Path) -> Result<(), Failure> {
+    let programs: &[&str] = match way {
+        Way::Kernel => &["nbd-client", "dd"],
+        _ => &["nbdfuse", "fusermount3", "losetup", "setsid", "dd"],
+    };
+    let absent = programs.iter().filter(|program| !is_in_path(program));
+    let mut problems: Vec<_> = absent.map(|program| missing(program)).collect();
+    if problems.is_empty() {
+        problems.extend(missing_module(way, device));
+    }
+    if problems.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::Failed(format!(
+        "{} cannot be attached: {}",
+        device.display(),
+        problems.join("; ")
+    )))
+}
+
+/// Loads the kernel module of a way if necessary. Returns the problem if it is still missing.
+fn missing_module(way: Way, device: &Path) -> Option<String> {
+    let (module, advice) = match way {
+        Way::Kernel => ("nbd", "name a link such as /dev/pbx to use nbdfuse"),
+        _ => ("fuse", "name /dev/nbd0 to use the kernel's NBD client"),
+    };
+    let is_loaded = || match way {
+        // The module creates further devices on demand.
+        Way::Kernel => device.exists() || Path::new("/sys/module/nbd").exists(),
+        _ => Path::new("/dev/fuse").exists(),
+    };
+    if is_loaded() {
+        return None;
+    }
+    let failure = run("modprobe", &[module.as_ref()]).err()?;
+    Some(format!(
+        "the kernel module {module} is not loaded ({failure}); install it, or {advice}"
+    ))
+}
