@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use integration::{BOUND, Scene, small};
-use tools::cluster::exit;
+use tools::cluster::{Cluster, exit};
 
 /// A loop device, detached when this is dropped.
 struct Loop(String);
@@ -37,6 +37,17 @@ pub(crate) fn a_writable_loop_device_on_a_store_is_reported_and_stops_a_start() 
     });
     drop(writable);
     scene.await_status(1, "a read-only one is allowed", |s| s.health == "ok");
+    let is_reminded = |cluster: &Cluster| {
+        let check = cluster.ctl(1, &["check"], BOUND).expect("it runs");
+        check.stdout.contains("[store-mounted]")
+    };
+    assert!(is_reminded(&scene.cluster), "the store may be damaged");
+    let repaired = scene.cluster.expect_done(0, &["verify", "--repair"]);
+    repaired.expect("all copies are intact");
+    let cleared = scene.cluster.wait("the notice ends", BOUND, |cluster| {
+        Ok((!is_reminded(cluster)).then_some(()).ok_or(String::new()))
+    });
+    cleared.unwrap_or_else(|error| panic!("{error}"));
 
     scene.cluster.kill(1).expect("killed");
     let writable = Loop::attach(&store, &[]);

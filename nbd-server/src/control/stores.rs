@@ -18,8 +18,31 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// Reports each store that has a writable loop device on top of it.
 pub(super) fn watch(shared: &Rc<Shared>) {
     if shared.node().role == NodeRole::Data {
-        findings::probe(shared, "loop devices", PERIOD, mounted_stores);
+        let mut unverified = None;
+        let look = move |subject: &Subject| with_reminder(subject, &mut unverified);
+        findings::probe(shared, "loop devices", PERIOD, look);
     }
+}
+
+/// Keeps a notice after the loop device is gone, until a verification finds all copies intact.
+/// `unverified` is the date of the last such verification when a loop device was last seen.
+fn with_reminder(subject: &Subject, unverified: &mut Option<Option<String>>) -> Vec<Finding> {
+    let (mounted, last_clean) = (mounted_stores(subject), &subject.status.verify.last_clean);
+    if !mounted.is_empty() {
+        *unverified = Some(last_clean.clone());
+        return mounted;
+    }
+    unverified.take_if(|then| then != last_clean);
+    let name = &subject.node.name;
+    let reminder = || {
+        Finding::new(
+            "store-mounted",
+            Severity::Notice,
+            format!("a store of {name} had a writable loop device, and may be damaged"),
+            "run replctl verify --repair",
+        )
+    };
+    unverified.iter().map(|_| reminder()).collect()
 }
 
 fn mounted_stores(subject: &Subject) -> Vec<Finding> {
