@@ -13,6 +13,7 @@ pub mod lossy;
 pub mod meters;
 pub mod mounts;
 pub mod nbd;
+pub mod pacemaker;
 pub mod reactor;
 pub mod shell;
 pub mod stores;

@@ -141,6 +141,10 @@ fn run(cli: Cli) -> Result<(), Failure> {
                 &answers,
             );
         }
+        Verb::Move(args) => {
+            ask::refuse_other_node(node)?;
+            return crate::relocate::run(&config, node, &args);
+        }
         Verb::AutoFailover => return failover::run(&config, node),
         Verb::Web { .. } => return web::run(&config, node),
         Verb::Create {

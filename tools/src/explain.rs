@@ -50,6 +50,8 @@ codes! {
     StoreMounted "store-mounted",
     DeadMount "dead-mount",
     SocketLost "socket-lost",
+    ServiceFailed "service-failed",
+    NoAutoFailover "no-auto-failover",
     Held "held",
     NoTls "no-tls",
     NoSecret "no-secret",

@@ -18,6 +18,7 @@ mod init;
 mod known;
 mod ocf;
 mod output;
+mod relocate;
 mod signals;
 mod status;
 mod verify;

@@ -1,6 +1,9 @@
 //! `replctl auto-failover` with three real nodes: whatever happens to the Primary, another node takes over by itself, the service runs on one
 //! node at a time, and nothing that was acknowledged is lost (P1).
 
+mod moves;
+mod verdicts;
+
 use std::fs::File;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;

@@ -18,6 +18,7 @@ const RUN_ELSEWHERE: &[(&str, &str)] = &[
     ("replctl attach ", "kernel"),
     ("replctl detach ", "kernel"),
     ("replctl auto-failover", "pbx"),
+    ("replctl move ", "tests"),
     ("replctl demo", "demo"),
     ("systemctl ", "hosts"),
     ("repld ", "demo"),

@@ -75,6 +75,7 @@ fn a_command_for_another_node_changes_nothing_here() {
         (&["remove-volume", "db"], "db"),
         (&["attach", "db", "/dev/nbd0"], ""),
         (&["auto-failover"], ""),
+        (&["move", "pbx-a"], ""),
         (&["check"], ""),
         (&["create", "--wipe"], ""),
     ];

@@ -430,6 +430,7 @@ pub(super) fn patience(request: &Request) -> Duration {
         | Request::Verify { .. }
         | Request::StopVerify
         | Request::SetFindings { .. }
+        | Request::Service { .. }
         | Request::Connect { .. }
         | Request::Disconnect { .. } => ANSWER_TIMEOUT,
     };

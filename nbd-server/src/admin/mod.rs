@@ -4,13 +4,15 @@
 //! answered by one [`Response`], or for `watch` and `events` by one after the other until the client hangs up.
 //! After an answer that is not an error the client may send its next request on the same connection.
 //!
-//! Other nodes can be asked for `status` and `watch` ([`remote`]).
+//! Other nodes can be asked for `status` and `watch` ([`remote`]). Data nodes can also move the
+//! service ([`service`]).
 
 pub mod client;
 mod event;
 mod finding;
 mod line;
 pub mod remote;
+pub mod service;
 mod status;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -185,6 +187,11 @@ pub enum Request {
         #[serde(default)]
         lifetime_ms: Option<u64>,
     },
+    /// Reports, shows or moves the service of `[failover]`: [`Response::Service`].
+    Service {
+        /// The operation.
+        request: service::ServiceRequest,
+    },
     /// Restores replication with a peer.
     Connect {
         /// Its name.
@@ -208,6 +215,7 @@ impl Request {
                 | Self::Events
                 | Self::Adjust { dry_run: true, .. }
                 | Self::SetFindings { .. }
+                | Self::Service { .. }
         ) {
             return None;
         }
@@ -232,6 +240,8 @@ pub enum Response {
     Status(Box<Status>),
     /// To `events`.
     Event(Event),
+    /// To `service`.
+    Service(service::ServiceView),
     /// A command was carried out.
     Done {
         /// What the operator should know besides, for example that the quorum is lost now.

@@ -3,7 +3,7 @@
 //!
 //! It begins with a hello that refuses, as every question between nodes does, so that nobody takes it for a peer's connection. A node
 //! that knows this question answers with a hello that does not refuse, and from there on the connection is one of an operator who may
-//! ask for `status` and `watch`. The first release refuses and hangs up.
+//! ask for `status` and `watch`; a data node may also move the service. The first release refuses and hangs up.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;

@@ -17,6 +17,7 @@ use super::clients::ACCEPT_PAUSE;
 use super::listen::Slot;
 use super::runtime::{self, Socket, UnixListener};
 use super::waiting::Place;
+use crate::admin::service::ServiceRequest;
 use crate::admin::{
     AdminError, ExitCode, LineBuffer, ReportLine, Request, Response, Status, changes, read_request,
     timestamp, to_line,
@@ -62,6 +63,8 @@ pub(super) enum Origin {
     Host,
     /// The replication address. Whoever reaches that may look, and change nothing.
     Network,
+    /// The replication address, from the host of a data node. It may also move the service.
+    DataNode,
 }
 
 async fn connection(shared: Rc<Shared>, stream: Stream) {
@@ -105,7 +108,7 @@ pub(super) async fn requests(
 ) -> io::Result<()> {
     let slots = match origin {
         Origin::Host => &shared.admin_slots,
-        Origin::Network => &shared.remote_slots,
+        Origin::Network | Origin::DataNode => &shared.remote_slots,
     };
     let mut lines = LineBuffer::default();
     let mut timeout = FIRST_REQUEST_TIMEOUT;
@@ -240,7 +243,17 @@ async fn stream(shared: &Shared, socket: &Socket, events: bool) -> io::Result<()
 
 impl Origin {
     fn may_ask(self, request: &Request) -> bool {
-        self == Self::Host || matches!(request, Request::Status | Request::Watch)
+        match request {
+            Request::Status | Request::Watch => true,
+            Request::Service { request } => match request {
+                ServiceRequest::Show => true,
+                ServiceRequest::Report(_) => self == Self::Host,
+                ServiceRequest::Prepare(_)
+                | ServiceRequest::Begin(_)
+                | ServiceRequest::Cancel(_) => self != Self::Network,
+            },
+            _ => self == Self::Host,
+        }
     }
 }
 
@@ -265,6 +278,7 @@ impl Shared {
                 self.set_findings_of_program(source, &findings, lifetime_ms)?;
                 done(None)
             }
+            Request::Service { request } => self.answer_service(request),
             Request::Promote { timeout_ms, force } => {
                 let promotion = (!force).then(|| self.fencing.promotion());
                 let promoted = if force {
@@ -283,7 +297,7 @@ impl Shared {
             Request::Demote { force } => {
                 self.command(DataCommand::Demote { force }, DEMOTE_TIMEOUT)
                     .await?;
-                done(None)
+                done(self.demotion_notice())
             }
             Request::Invalidate { timeout_ms, force } => {
                 self.change(timeout_ms, |timeout_ms| DataCommand::Invalidate {
@@ -590,7 +604,7 @@ impl Shared {
             Ok(Ok(Ok(()))) => Ok(()),
             Ok(Ok(Err(error))) => {
                 let code = ExitCode::try_from(error.code).unwrap_or(ExitCode::Failed);
-                Err(AdminError::new(code, error.message))
+                Err(AdminError::new(code, self.advise_move(error.message)))
             }
             Ok(Err(_)) => Err(stopping()),
             Err(_) => {

@@ -29,6 +29,7 @@
 //! | `holds` | which `resume-io` belongs to which `suspend-io` |
 //! | `stores` | loop devices on the stores, and renamed volumes |
 //! | `selffence` | clients and a watchdog, when a Primary's lease is over |
+//! | `service` | the state of the `[failover]` service, and planned moves |
 //! | `scrub` | dates of verifications, and when one is due |
 //! | `status` | from a snapshot to what operators read |
 
@@ -52,6 +53,7 @@ mod programs;
 pub mod runtime;
 mod scrub;
 mod selffence;
+mod service;
 mod siblings;
 mod sockets;
 mod status;
@@ -187,6 +189,7 @@ pub fn run(
             status: RefCell::new(StatusBuilder::new(&config, me)),
             findings: findings::Findings::default(),
             primary_status: RefCell::default(),
+            service: service::Relay::default(),
             adjusted: Notify::new(),
             changed: watch::Sender::new(0),
             admin_slots: Slots::new(ADMIN_CONNECTIONS_MAX),
@@ -246,6 +249,7 @@ async fn serve(
     findings::probe(shared, "devices", devices::PERIOD, devices::watcher());
     runtime::spawn(peers::compare(Rc::clone(shared)));
     runtime::spawn(scrub::run(Rc::clone(shared)));
+    service::watch(shared);
     runtime::spawn(fencing::run(Rc::clone(shared)));
     runtime::spawn(selffence::run(Rc::clone(shared)));
     runtime::spawn(history::run(Rc::clone(shared)));
@@ -318,6 +322,7 @@ struct Shared {
     findings: findings::Findings,
     /// The last status of the Primary that this node follows.
     primary_status: RefCell<Option<Box<Status>>>,
+    service: service::Relay,
     /// The config has changed.
     adjusted: Notify,
     /// Counts up with everything that status watchers want to see.

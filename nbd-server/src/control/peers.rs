@@ -488,11 +488,17 @@ async fn welcome(shared: Rc<Shared>, stream: Stream, place: Place) {
         () = place.lost() => return,
     };
     let done = match done {
-        Ok((None, socket, _)) => {
+        Ok((None, socket, hello)) => {
             if let Err(why) = shared.admit(&socket, Party::Watcher) {
                 return shared.note_stranger(why);
             }
-            let done = admin::requests(&shared, &socket, place, Origin::Network).await;
+            // `listen_to` has checked the name against the certificate, as it does for a peer.
+            let origin = if shared.is_data_node(&hello.from) {
+                Origin::DataNode
+            } else {
+                Origin::Network
+            };
+            let done = admin::requests(&shared, &socket, place, origin).await;
             if let Err(error) = done {
                 tracing::debug!("another node's operator left: {error}");
             }

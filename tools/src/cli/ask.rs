@@ -45,7 +45,7 @@ pub(super) fn send_under<B>(bar: B, node: &Node, request: &Request) -> Result<()
             Ok(())
         }
         Response::Error(error) => Err(error.into()),
-        Response::Status(_) | Response::Event(_) => Err(Failure::UnexpectedAnswer),
+        _ => Err(Failure::UnexpectedAnswer),
     }
 }
 

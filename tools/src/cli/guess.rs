@@ -11,9 +11,17 @@ use nbd_server::shell::quoted;
 
 /// Words, and the verb that does it.
 const VERBS: &[(&[&str], &str)] = &[
+    (&["primary", "master", "activate", "takeover"], "promote"),
     (
-        &["primary", "master", "activate", "takeover", "switchover"],
-        "promote",
+        &[
+            "switchover",
+            "switch",
+            "migrate",
+            "relocate",
+            "handover",
+            "failback",
+        ],
+        "move",
     ),
     (&["secondary", "slave", "standby", "deactivate"], "demote"),
     (&["create-md", "format"], "create"),

@@ -18,6 +18,7 @@ const GROUPS: &[(&str, &[&str])] = &[
             "status",
             "promote",
             "demote",
+            "move",
             "attach",
             "detach",
             "adjust",
@@ -211,8 +212,14 @@ const VERBS: &[VerbHelp] = &[
             "Stop serving, after unmounting and detaching",
             "replctl demote",
         )],
-        related: &["promote", "detach"],
+        related: &["promote", "detach", "move"],
         page: "guides/operate.md",
+    },
+    VerbHelp {
+        verb: "move",
+        examples: &[("Run the service on pbx-b from now on", "replctl move pbx-b")],
+        related: &["auto-failover", "status"],
+        page: "guides/failover.md",
     },
     VerbHelp {
         verb: "attach",

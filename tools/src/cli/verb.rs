@@ -9,6 +9,7 @@ use crate::certs::CertsArgs;
 use crate::demo::DemoArgs;
 use crate::init::InitArgs;
 use crate::ocf::OcfArgs;
+use crate::relocate::MoveArgs;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
@@ -93,6 +94,15 @@ pub(super) enum Verb {
     /// Returns when the volumes accept I/O. A majority of the nodes must agree, so the new Primary
     /// has every acknowledged write. The first promotion of a new cluster needs all nodes.
     Promote(PromoteArgs),
+    /// Move the service to another node
+    ///
+    /// Run it on the host of any data node. It stops the service of [failover] on the Primary,
+    /// promotes NODE, and returns when the service runs there. If NODE cannot take over, the
+    /// command is refused before anything stops. If NODE fails during the move, another node takes
+    /// over.
+    ///
+    /// Under Pacemaker, or without [failover], it prints the commands to use instead.
+    Move(MoveArgs),
     /// Make this node a Secondary
     ///
     /// The node stops serving its volumes. Unmount and detach them first: the command is refused

@@ -19,16 +19,20 @@
 //! The service ends by itself, or can not be started: this node stops being Primary, and leaves it to the others for a while.
 //!
 //! [`news`] asks `repld` without ever holding anything else up, [`judge`] says what a status means, [`service`] starts and stops.
+//! [`track`] and [`reporter`] tell `repld` the state of the service, and [`handover`] follows a move.
 
 mod command;
 mod descendants;
 mod early;
+mod handover;
 mod judge;
 mod news;
 mod process;
+mod reporter;
 mod service;
 mod supervisor;
 mod term;
+mod track;
 
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -36,17 +40,21 @@ use std::thread::park_timeout;
 use std::time::Duration;
 
 use nbd_server::admin::client::as_it_runs;
+use nbd_server::admin::service::Phase;
 use nbd_server::admin::{Request, Status};
 use nbd_server::config::{Config, Failover, Node, NodeRole};
 use nix::time::{ClockId, clock_gettime};
 
 use crate::{Failure, signals};
 use early::Early;
+use handover::{Duty, Handover};
 use judge::{Standing, judge};
 use news::{Asked, News};
+use reporter::Reporter;
 use service::Service;
 pub(crate) use supervisor::run_if_asked as run_supervisor_if_asked;
 use term::Term;
+use track::Track;
 
 /// How often everything is looked at, without news.
 const TICK: Duration = Duration::from_millis(25);
@@ -141,6 +149,9 @@ struct Keeper<'a> {
     /// No demotion is asked for before this.
     demote_at: Moment,
     early: Early,
+    handover: Handover,
+    track: Track,
+    reporter: Reporter,
 }
 
 impl<'a> Keeper<'a> {
@@ -186,6 +197,9 @@ impl<'a> Keeper<'a> {
             giving_up: false,
             demote_at: Moment::now(),
             early: Early::new(Moment::now()),
+            handover: Handover::default(),
+            track: Track::default(),
+            reporter: Reporter::start(node)?,
         })
     }
 
@@ -209,6 +223,9 @@ impl<'a> Keeper<'a> {
                 self.former.as_deref(),
             )
         });
+        let status = answer.as_ref().map(|answer| &*answer.status);
+        let standing = status.map_or(standing, |status| self.follow_move(status, standing, now));
+        self.report(status, now);
         self.note(&standing, now);
         if let (Standing::Primary { lease_until }, Some(answer)) = (&standing, answer) {
             self.term = Term::of(answer, *lease_until);
@@ -217,6 +234,7 @@ impl<'a> Keeper<'a> {
         if let Some(said) = self.service.look(now) {
             say(&said);
             if !self.early.has_ended(now) {
+                self.track.fail(&said, now);
                 self.give_up("the service has ended", now);
             }
         }
@@ -260,6 +278,47 @@ impl<'a> Keeper<'a> {
             _ => {}
         }
         false
+    }
+
+    /// Applies a planned move. Returns the standing that this node acts on.
+    fn follow_move(&mut self, status: &Status, standing: Standing, now: Moment) -> Standing {
+        let view = self.reporter.view();
+        match self.handover.duty(view, status, standing, now) {
+            Duty::None => standing,
+            Duty::Wait => Standing::Secondary,
+            Duty::TakeOver(first) => {
+                self.not_before = now;
+                first
+            }
+            Duty::Release(to) => {
+                if !std::mem::replace(&mut self.giving_up, true) {
+                    say(&format!(
+                        "moving to {to}: stopping the service and demoting this node"
+                    ));
+                }
+                standing
+            }
+        }
+    }
+
+    /// Tells `repld` the state of the service.
+    fn report(&mut self, status: Option<&Status>, now: Moment) {
+        let served = status.filter(|status| status.primary.is_some() && !self.giving_up);
+        let epoch = served.map(|status| status.epoch);
+        self.track.follow(epoch, self.failover.start_delay, now);
+        let phase = if self.service.is_stopped() {
+            Phase::Stopped
+        } else if !self.service.is_wanted() || self.giving_up {
+            Phase::Stopping
+        } else if self.service.has_started() && !self.early.is_quiet() {
+            Phase::Running
+        } else {
+            Phase::Starting
+        };
+        let mut report = self.track.report(phase, now);
+        // A promotion that is still being tried would succeed as soon as the Primary steps down.
+        report.accepted = self.handover.accepted().filter(|_| !self.asked.is_open());
+        self.reporter.offer(report);
     }
 
     /// `replctl adjust` changes how long leases are. The one that was given before holds until its end: no node forgets the longest that it
@@ -320,6 +379,7 @@ impl<'a> Keeper<'a> {
         say("this node is Primary: the service is started");
         if let Err(why) = self.service.start() {
             say(&why);
+            self.track.fail(&why, now);
             self.give_up("the service can not be started", now);
         }
     }

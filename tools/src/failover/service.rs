@@ -121,6 +121,15 @@ impl Service {
         matches!(self.state, State::Runs(_))
     }
 
+    /// Whether the start is complete. systemd may take minutes to start a unit.
+    pub(super) fn has_started(&self) -> bool {
+        let starts = matches!(
+            self.state,
+            State::Runs(Running::Unit(Some((Word::Start, _)), _))
+        );
+        self.is_wanted() && !starts && self.doubt.is_none()
+    }
+
     pub(super) fn is_stopped(&self) -> bool {
         matches!(self.state, State::Stopped)
     }

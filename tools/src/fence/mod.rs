@@ -267,7 +267,7 @@ fn send(node: &Node, request: &Request) -> Result<(), Failure> {
     match Client::connect_to(node)?.call(request)? {
         Response::Done { .. } => Ok(()),
         Response::Error(error) => Err(error.into()),
-        Response::Status(_) | Response::Event(_) => Err(Failure::UnexpectedAnswer),
+        _ => Err(Failure::UnexpectedAnswer),
     }
 }
 

@@ -1,0 +1,86 @@
+//! Messages about the service of `[failover]`: its state on each node, and planned moves.
+//!
+//! `repld` only relays them. `replctl auto-failover` reports to the `repld` of its host and gets
+//! the pending move in return. `replctl move` reads the reports of all nodes and sets that move.
+
+use serde::{Deserialize, Serialize};
+
+/// A request about the service. The answer is always a [`ServiceView`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum ServiceRequest {
+    /// Changes nothing.
+    Show,
+    /// The periodic report of this host's `replctl auto-failover`.
+    Report(ServiceReport),
+    /// Gives the target priority in the next promotion. Stops nothing.
+    Prepare(Move),
+    /// Tells the Primary to stop the service and to demote itself, for a prepared move.
+    Begin(Move),
+    /// Withdraws a move that has not begun.
+    Cancel(Move),
+}
+
+/// A planned move of the service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Move {
+    /// The node that takes over.
+    pub to: String,
+    /// The epoch when the move was planned. The move ends with the first Primary of a later epoch.
+    pub epoch: u64,
+}
+
+impl Move {
+    /// A move to the node `to`, planned in `epoch`.
+    #[must_use]
+    pub fn new(to: &str, epoch: u64) -> Self {
+        let to = to.to_owned();
+        Self { to, epoch }
+    }
+}
+
+/// The state of the service on one node.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Phase {
+    /// No process of the service exists.
+    #[default]
+    Stopped,
+    /// The service was started, and does not count as running yet.
+    Starting,
+    /// The service has started and has stayed up for a moment.
+    Running,
+    /// The service was told to stop.
+    Stopping,
+}
+
+/// The report of one `replctl auto-failover`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ServiceReport {
+    /// The state of the service.
+    pub phase: Phase,
+    /// How the service last failed on this node, until it has run stably on any node.
+    pub failure: Option<String>,
+    /// How often the service has failed on this node since `replctl auto-failover` started.
+    pub failures: u64,
+    /// The move that `replctl auto-failover` has received, once it has no promotion in progress.
+    pub accepted: Option<Move>,
+}
+
+/// The state of the service as one `repld` has it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ServiceView {
+    /// The latest report. `None` if `replctl auto-failover` does not run on that host.
+    pub report: Option<ServiceReport>,
+    /// The latest move, until it expires.
+    pub planned: Option<Move>,
+    /// Whether this node must give up the service for that move.
+    pub begun: bool,
+}

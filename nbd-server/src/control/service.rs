@@ -1,0 +1,299 @@
+//! Relays the state of the `[failover]` service and planned moves ([`crate::admin::service`]), and
+//! reports a failed service or a missing `replctl auto-failover` as findings.
+
+use std::rc::Rc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use super::Shared;
+use super::findings::{self, Subject};
+use crate::admin::service::{Move, ServiceReport, ServiceRequest, ServiceView};
+use crate::admin::{AdminError, Connection, ExitCode, Finding, Response, Role, Severity};
+use crate::config::{NodeRole, Service};
+use crate::pacemaker;
+
+/// `replctl auto-failover` counts as absent when its last report is older than this.
+const REPORT_LIFETIME: Duration = Duration::from_secs(3);
+/// How long it may be absent before the node is degraded. systemd restarts it within a second.
+const RESTART_GRACE: Duration = Duration::from_secs(5);
+/// The same if it has never reported: an operator starts it after the first promotion.
+const FIRST_START_GRACE: Duration = Duration::from_secs(30);
+/// How often the absence is checked.
+const CHECK_PERIOD: Duration = Duration::from_secs(1);
+/// How long a move that has not begun excludes other moves. Its command may have been interrupted.
+const RESERVATION: Duration = Duration::from_secs(10);
+/// How long a move lasts beyond the time that the service may take to stop.
+const MOVE_MARGIN: Duration = Duration::from_secs(120);
+
+/// The core's advice for changing the Primary. With `[failover]` a manual demotion starts a race.
+const DEMOTE_ADVICE: [&str; 5] = [
+    "demote it first, or fence it",
+    "demote it first",
+    "demote it and promote another one first",
+    "demote this one first",
+    "promote another one first",
+];
+
+/// The latest report and the latest move. The periodic check reads them from its own thread.
+#[derive(Debug, Default, Clone)]
+pub(super) struct Relay(Arc<Mutex<State>>);
+
+impl Relay {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[derive(Debug, Default)]
+struct State {
+    report: Option<(Instant, ServiceReport)>,
+    planned: Option<Planned>,
+}
+
+#[derive(Debug)]
+struct Planned {
+    what: Move,
+    begun: bool,
+    reserved_until: Instant,
+    expires: Instant,
+}
+
+impl State {
+    fn view(&mut self, now: Instant) -> ServiceView {
+        self.planned.take_if(|planned| now >= planned.expires);
+        let fresh = self.report.as_ref();
+        let fresh = fresh.filter(|(at, _)| now < *at + REPORT_LIFETIME);
+        ServiceView {
+            report: fresh.map(|(_, report)| report.clone()),
+            planned: self.planned.as_ref().map(|planned| planned.what.clone()),
+            begun: self.planned.as_ref().is_some_and(|planned| planned.begun),
+        }
+    }
+
+    fn prepare(&mut self, what: Move, lifetime: Duration, now: Instant) -> Result<(), String> {
+        let current = self.planned.as_ref();
+        let current = current.filter(|p| p.what.epoch >= what.epoch && now < p.expires);
+        if let Some(other) = current
+            && other.what != what
+            && (other.begun || now < other.reserved_until)
+        {
+            return Err(format!(
+                "a move to {} is in progress; try again when it has ended",
+                other.what.to
+            ));
+        }
+        self.planned = Some(Planned {
+            begun: current.is_some_and(|same| same.begun),
+            what,
+            reserved_until: now + RESERVATION,
+            expires: now + lifetime,
+        });
+        Ok(())
+    }
+
+    fn begin(&mut self, what: &Move) -> Result<(), String> {
+        let planned = self.planned.as_mut().filter(|p| p.what == *what);
+        let planned = planned.ok_or("the move was cancelled or replaced; try again")?;
+        planned.begun = true;
+        Ok(())
+    }
+
+    fn cancel(&mut self, what: &Move) {
+        self.planned.take_if(|p| p.what == *what && !p.begun);
+    }
+}
+
+impl Shared {
+    /// Carries out a request whose origin has been checked.
+    pub(super) fn answer_service(&self, request: ServiceRequest) -> Result<Response, AdminError> {
+        let now = Instant::now();
+        let refused = |why| AdminError::new(ExitCode::Failed, why);
+        match request {
+            ServiceRequest::Show => {}
+            ServiceRequest::Report(report) => {
+                let failed = report.failure.as_deref().map(|how| self.failed(how));
+                self.service.lock().report = Some((now, report));
+                let lifetime_ms = u64::try_from(REPORT_LIFETIME.as_millis()).ok();
+                let source = "auto-failover".to_owned();
+                self.set_findings_of_program(source, failed.as_slice(), lifetime_ms)?;
+            }
+            ServiceRequest::Prepare(what) => {
+                let lifetime = self.move_lifetime(&what).map_err(refused)?;
+                let prepared = self.service.lock().prepare(what, lifetime, now);
+                prepared.map_err(refused)?;
+            }
+            ServiceRequest::Begin(what) => {
+                let begun = self.check_begin(&what);
+                let begun = begun.and_then(|()| self.service.lock().begin(&what));
+                begun.map_err(refused)?;
+                tracing::info!("the service moves to {}", what.to);
+                let done = Ok(Response::Done { notice: None });
+                self.keep_command(format!("move {}", what.to), &done);
+            }
+            ServiceRequest::Cancel(what) => self.service.lock().cancel(&what),
+        }
+        Ok(Response::Service(self.service.lock().view(now)))
+    }
+
+    /// How long a move stays planned, if this node's config allows it.
+    fn move_lifetime(&self, what: &Move) -> Result<Duration, String> {
+        let config = self.config();
+        let (me, to) = (&config.nodes[self.me].name, &what.to);
+        if !self.is_data_node(to) {
+            return Err(format!(
+                "the config of {me} has no data node {to:?}; use the same file on all hosts"
+            ));
+        }
+        let stop = config.failover.as_ref().map(|f| f.stop_timeout);
+        Ok(stop.unwrap_or_default() + MOVE_MARGIN)
+    }
+
+    /// The last check before the service stops. The state may have changed since the command's own.
+    fn check_begin(&self, what: &Move) -> Result<(), String> {
+        let (status, to) = (self.status(), &what.to);
+        if status.role != Role::Primary || status.epoch != what.epoch {
+            return Err("the Primary has just changed; try again".to_owned());
+        }
+        let mut peers = status.peers.iter();
+        if !peers.any(|peer| peer.name == *to && peer.connection == Connection::Connected) {
+            return Err(format!(
+                "{to} is not connected to the Primary; run replctl status --all"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Whether the config has a node with this name that is no witness.
+    pub(super) fn is_data_node(&self, name: &str) -> bool {
+        let config = self.config();
+        let mut nodes = config.nodes.iter();
+        nodes.any(|node| node.name == name && node.role == NodeRole::Data)
+    }
+
+    fn failed(&self, how: &str) -> Finding {
+        let config = self.config();
+        let (me, resource) = (&config.nodes[self.me].name, &config.resource);
+        let own_unit = format!("replicator-failover@{resource}");
+        let (name, units) = match config.failover.as_ref().map(|f| &f.service) {
+            Some(Service::Command(path)) => (path.display().to_string(), own_unit),
+            Some(Service::Unit(unit)) => (unit.clone(), format!("{own_unit} -u {unit}")),
+            None => ("of [failover]".to_owned(), own_unit),
+        };
+        Finding::new(
+            "service-failed",
+            Severity::Degraded,
+            format!("the service {name} failed on {me} ({how})"),
+            format!("on {me} run journalctl -u {units}"),
+        )
+    }
+
+    /// Replaces the advice to demote the Primary where `[failover]` is configured.
+    pub(super) fn advise_move(&self, message: String) -> String {
+        let kept = DEMOTE_ADVICE.iter().find_map(|a| message.split_once(a));
+        let (Some((before, after)), Some(_)) = (kept, &self.config().failover) else {
+            return message;
+        };
+        if self.data.snapshot().view.serving {
+            format!("{before}move the service to another node first with replctl move NODE{after}")
+        } else {
+            let me = self.node().name;
+            format!("{before}to move the service here, run replctl move {me}{after}")
+        }
+    }
+
+    /// A notice for `demote`, whose effect does not last while `replctl auto-failover` runs.
+    pub(super) fn demotion_notice(&self) -> Option<String> {
+        let runs = self.service.lock().view(Instant::now()).report.is_some();
+        runs.then(|| {
+            "auto-failover promotes a node of its own choice; to choose one, run replctl move NODE"
+                .to_owned()
+        })
+    }
+}
+
+/// Starts the periodic check that `replctl auto-failover` runs where it is configured.
+pub(super) fn watch(shared: &Rc<Shared>) {
+    let relay = shared.service.clone();
+    let mut absent_since = None;
+    findings::probe(shared, "auto-failover", CHECK_PERIOD, move |subject| {
+        let now = Instant::now();
+        let (runs, has_run) = {
+            let mut state = relay.lock();
+            (state.view(now).report.is_some(), state.report.is_some())
+        };
+        let expected = subject.config.failover.is_some()
+            && subject.node.role == NodeRole::Data
+            && subject.status.epoch > 0
+            && (has_run || !pacemaker::manages(&subject.node));
+        if runs || !expected {
+            absent_since = None;
+            return Vec::new();
+        }
+        let absent_for = now - *absent_since.get_or_insert(now);
+        vec![absent(subject, severity(has_run, absent_for))]
+    });
+}
+
+fn severity(has_run: bool, absent_for: Duration) -> Severity {
+    let grace = if has_run {
+        RESTART_GRACE
+    } else {
+        FIRST_START_GRACE
+    };
+    if absent_for < grace {
+        Severity::Notice
+    } else {
+        Severity::Degraded
+    }
+}
+
+fn absent(subject: &Subject, severity: Severity) -> Finding {
+    let (me, resource) = (&subject.node.name, &subject.config.resource);
+    let effect = if subject.status.role == Role::Primary {
+        "nothing starts or watches the service there"
+    } else {
+        "that node cannot take over"
+    };
+    // A restart also replaces a process of version 0.1, which sends no reports.
+    Finding::new(
+        "no-auto-failover",
+        severity,
+        format!("auto-failover is not running on {me}, so {effect}"),
+        format!("on {me} run systemctl restart replicator-failover@{resource}"),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LIFETIME: Duration = Duration::from_secs(100);
+
+    #[test]
+    fn one_move_excludes_another_until_it_is_abandoned_or_its_epoch_ends() {
+        let (mut state, now) = (State::default(), Instant::now());
+        let (b, c) = (Move::new("b", 1), Move::new("c", 1));
+        state.prepare(b.clone(), LIFETIME, now).unwrap();
+        assert!(state.prepare(c.clone(), LIFETIME, now).is_err());
+        assert!(state.begin(&c).is_err());
+
+        let later = now + RESERVATION;
+        state.prepare(c.clone(), LIFETIME, later).unwrap();
+        assert!(state.begin(&b).is_err());
+        state.begin(&c).unwrap();
+        state.prepare(c.clone(), LIFETIME, later).unwrap();
+        state.cancel(&c);
+        assert!(state.view(later).begun);
+        assert!(state.prepare(b, LIFETIME, later + RESERVATION).is_err());
+
+        state.prepare(Move::new("b", 2), LIFETIME, later).unwrap();
+        assert!(!state.view(later).begun);
+        assert_eq!(state.view(later + LIFETIME).planned, None);
+    }
+
+    #[test]
+    fn auto_failover_that_never_started_degrades_the_node_after_a_grace_period() {
+        assert_eq!(severity(false, RESTART_GRACE), Severity::Notice);
+        assert_eq!(severity(false, FIRST_START_GRACE), Severity::Degraded);
+    }
+}

@@ -1,0 +1,33 @@
+//! Detects whether Pacemaker manages a node, from the files on its host.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use crate::config::Node;
+
+/// Where resource agents keep their state, unless `HA_RSCTMP` names another directory.
+const AGENT_STATE: &str = "/run/resource-agents";
+/// Pacemaker's configuration, unless `CIB_file` names another file.
+const CIB: &str = "/var/lib/pacemaker/cib/cib.xml";
+
+/// Whether the agent `ocf:replicator:volume` has started this node, or is configured on this host.
+/// The second test covers a host in standby, where the agent has removed its state.
+#[must_use]
+pub fn manages(node: &Node) -> bool {
+    let path = |name, default: &str| std::env::var_os(name).map_or(default.into(), PathBuf::from);
+    has_started(&path("HA_RSCTMP", AGENT_STATE), &node.admin_socket())
+        || fs::read_to_string(path("CIB_file", CIB))
+            .is_ok_and(|cib| cib.contains("provider=\"replicator\""))
+}
+
+/// The agent writes the admin socket of each node that it has started into a state file.
+fn has_started(directory: &Path, socket: &Path) -> bool {
+    let mut entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    entries.any(|entry| {
+        let name = entry.file_name();
+        let name = name.to_string_lossy();
+        name.starts_with("replicator-volume-")
+            && name.ends_with(".socket")
+            && fs::read_to_string(entry.path()).is_ok_and(|text| Path::new(text.trim()) == socket)
+    })
+}

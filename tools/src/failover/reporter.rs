@@ -1,0 +1,68 @@
+//! Sends the state of the service to `repld` and fetches the planned move, on a separate thread.
+
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use nbd_server::admin::client::Client;
+use nbd_server::admin::service::{ServiceReport, ServiceRequest, ServiceView};
+use nbd_server::admin::{Request, Response};
+use nbd_server::config::Node;
+
+use crate::Failure;
+
+/// The pause between two reports.
+const PERIOD: Duration = Duration::from_millis(100);
+/// The pause after a refusal. A `repld` of version 0.1 refuses every report.
+const REFUSED_PAUSE: Duration = Duration::from_secs(1);
+
+pub(super) struct Reporter {
+    reports: SyncSender<ServiceReport>,
+    view: Arc<Mutex<ServiceView>>,
+}
+
+impl Reporter {
+    pub(super) fn start(node: &Node) -> Result<Self, Failure> {
+        // Without a buffer every report is current, and the reports end if the main loop hangs.
+        let (reports, received) = sync_channel(0);
+        let view = Arc::default();
+        let (node, shared) = (node.clone(), Arc::clone(&view));
+        std::thread::Builder::new()
+            .name("reporter".into())
+            .spawn(move || relay(&node, &received, &shared))
+            .map_err(|error| Failure::Failed(format!("cannot start a thread: {error}")))?;
+        Ok(Self { reports, view })
+    }
+
+    /// Sends the report if one is due. Never blocks.
+    pub(super) fn offer(&self, report: ServiceReport) {
+        let _ = self.reports.try_send(report);
+    }
+
+    /// The latest answer of `repld`. It is empty while `repld` does not answer.
+    pub(super) fn view(&self) -> ServiceView {
+        let view = self.view.lock().unwrap_or_else(PoisonError::into_inner);
+        view.clone()
+    }
+}
+
+fn relay(node: &Node, reports: &Receiver<ServiceReport>, view: &Mutex<ServiceView>) {
+    let mut client = None;
+    for report in reports {
+        client = client.or_else(|| Client::connect_to(node).ok());
+        let request = ServiceRequest::Report(report);
+        let answer = client
+            .as_mut()
+            .map(|client| client.call(&Request::Service { request }));
+        let (new, pause) = match answer {
+            Some(Ok(Response::Service(new))) => (Some(new), PERIOD),
+            Some(Ok(_)) => (None, REFUSED_PAUSE),
+            Some(Err(_)) | None => (None, PERIOD),
+        };
+        if new.is_none() {
+            client = None;
+        }
+        *view.lock().unwrap_or_else(PoisonError::into_inner) = new.unwrap_or_default();
+        std::thread::sleep(pause);
+    }
+}

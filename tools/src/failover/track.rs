@@ -1,0 +1,103 @@
+//! Tracks whether the service runs on this node, and whether its last failure here still counts.
+//!
+//! A failure counts until the service has stayed up on one node for longer than it did before it
+//! failed. A service that starts and dies again and again is therefore never reported as healthy.
+
+use std::time::Duration;
+
+use nbd_server::admin::service::{Phase, ServiceReport};
+
+use super::Moment;
+
+/// A started service counts as running after this time. A command has no way to signal readiness.
+const SETTLE: Duration = Duration::from_secs(1);
+/// The shortest stable run that clears a failure.
+const STABLE_MIN: Duration = Duration::from_secs(5);
+/// A failure this soon after the previous one is a repetition.
+const REPEAT_WINDOW: Duration = Duration::from_secs(1800);
+/// The most that the length of the failed run adds to [`STABLE_MIN`], after a single failure.
+const EXTRA_MAX_ONCE: Duration = Duration::from_secs(5);
+/// The same after a repetition.
+const EXTRA_MAX_REPEATED: Duration = Duration::from_secs(300);
+
+#[derive(Default)]
+pub(super) struct Track {
+    /// The current Primary's epoch, and since when it should be running the service.
+    term: Option<(u64, Moment)>,
+    /// Since when the service is up on this node.
+    up_since: Option<Moment>,
+    /// How the service failed, and how long a run clears that.
+    failure: Option<(String, Duration)>,
+    failed_at: Option<Moment>,
+    failures: u64,
+}
+
+impl Track {
+    /// Records that the service ended by itself or could not be started.
+    pub(super) fn fail(&mut self, how: &str, now: Moment) {
+        let lasted = self.term.take();
+        let lasted = lasted.map_or(Duration::ZERO, |(_, since)| now.0.saturating_sub(since.0));
+        let previous = self.failed_at.replace(now);
+        let extra_max = if previous.is_some_and(|at| now < at.after(REPEAT_WINDOW)) {
+            EXTRA_MAX_REPEATED
+        } else {
+            EXTRA_MAX_ONCE
+        };
+        self.failure = Some((how.to_owned(), STABLE_MIN + lasted.min(extra_max)));
+        self.failures += 1;
+    }
+
+    /// Records the epoch of the Primary that runs the service, if any. A node whose service fails
+    /// is demoted, so an epoch that lasts shows a stable service, also on another node.
+    pub(super) fn follow(&mut self, epoch: Option<u64>, start_delay: Duration, now: Moment) {
+        let same = self.term.filter(|(known, _)| Some(*known) == epoch);
+        self.term = same.or(epoch.map(|epoch| (epoch, now.after(start_delay))));
+        if let Some((_, since)) = self.term {
+            self.failure
+                .take_if(|(_, stable)| now >= since.after(*stable));
+        }
+    }
+
+    /// The report for a service in this phase. A service that has just come up is still starting.
+    pub(super) fn report(&mut self, phase: Phase, now: Moment) -> ServiceReport {
+        self.up_since = (phase == Phase::Running).then(|| self.up_since.unwrap_or(now));
+        let settles = self.up_since.is_some_and(|since| now < since.after(SETTLE));
+        let mut report = ServiceReport::default();
+        report.phase = if settles { Phase::Starting } else { phase };
+        report.failure = self.failure.as_ref().map(|(how, _)| how.clone());
+        report.failures = self.failures;
+        report
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(second: u64) -> Moment {
+        Moment(Duration::from_secs(second))
+    }
+
+    /// Whether the failure still counts after an epoch that lasts from `from` to `to`.
+    fn counts_after(track: &mut Track, epoch: u64, from: u64, to: u64) -> bool {
+        track.follow(Some(epoch), Duration::ZERO, at(from));
+        track.follow(Some(epoch), Duration::ZERO, at(to));
+        track.report(Phase::Stopped, at(to)).failure.is_some()
+    }
+
+    #[test]
+    fn a_failure_counts_until_the_service_outlasts_the_run_that_failed() {
+        let mut track = Track::default();
+        assert!(!counts_after(&mut track, 1, 0, 1000));
+        track.fail("exit status: 1", at(1000));
+        assert!(counts_after(&mut track, 2, 1000, 1009));
+        assert!(!counts_after(&mut track, 3, 1009, 1019));
+
+        // From now on the service dies after 40 s on every node.
+        counts_after(&mut track, 4, 1100, 1140);
+        track.fail("exit status: 1", at(1140));
+        assert!(counts_after(&mut track, 5, 1140, 1180));
+        assert!(counts_after(&mut track, 6, 1180, 1220));
+        assert!(!counts_after(&mut track, 7, 1220, 1265));
+    }
+}

@@ -1,0 +1,269 @@
+//! The reasons to refuse a move before anything is stopped.
+
+use nbd_server::admin::client::ClientError;
+use nbd_server::admin::{
+    AdminError, Connection, DiskState, ExitCode, Membership, Replication, Status, Suspended,
+};
+use nbd_server::config::{Config, Node, NodeRole};
+use nbd_server::pacemaker;
+
+use super::nodes::{Seen, Survey};
+use crate::Failure;
+
+fn refuse<T>(code: ExitCode, text: impl Into<String>) -> Result<T, Failure> {
+    Err(AdminError::new(code, text).into())
+}
+
+/// The command runs on a data node, and names one.
+pub(super) fn names(config: &Config, here: &Node, to: &str) -> Result<(), Failure> {
+    let data = config.nodes.iter().filter(|n| n.role == NodeRole::Data);
+    let data: Vec<_> = data.map(|node| node.name.as_str()).collect();
+    let problem = if here.role == NodeRole::Witness {
+        let here = &here.name;
+        format!("{here} is a witness and may not move the service; run this on one of")
+    } else if data.contains(&to) {
+        return Ok(());
+    } else if config.nodes.iter().any(|node| node.name == to) {
+        format!("{to} is a witness and has no data; name one of")
+    } else {
+        format!("there is no node {to:?}; name one of")
+    };
+    refuse(ExitCode::Usage, format!("{problem} {}", data.join(", ")))
+}
+
+/// Pacemaker would undo a move that it did not make.
+pub(super) fn manager(
+    config: &Config,
+    here: &Node,
+    survey: &Survey,
+    to: &str,
+) -> Result<(), Failure> {
+    // Pacemaker's files may be left over from before a change to auto-failover.
+    if survey.answering().any(|node| node.report().is_some()) || !pacemaker::manages(here) {
+        return Ok(());
+    }
+    let text = format!(
+        "Pacemaker manages {}: run crm resource move GROUP {to} and then crm resource clear GROUP, \
+         or pcs resource move GROUP {to}; crm_mon -1 shows the name of the service's group",
+        config.resource
+    );
+    refuse(ExitCode::Failed, text)
+}
+
+/// Without `[failover]` only the operator can stop and start the users of the volumes.
+pub(super) fn without_failover(survey: &Survey, to: &str) -> Result<(), Failure> {
+    let mut known = survey.answering().map(|n| n.status.primary.as_deref());
+    let primary = survey.primary().map(Seen::name);
+    let first = match primary.or_else(|| known.find_map(|name| name)) {
+        Some(name) if name == to => {
+            eprintln!("replctl: {to} is already the Primary");
+            return Ok(());
+        }
+        Some(name) => {
+            format!("on {name} unmount and detach the volumes and run replctl demote, then ")
+        }
+        None => String::new(),
+    };
+    let target = survey.get(to).or_else(|why| unreachable(to, why));
+    can_be_primary(&target?.status)?;
+    let text = format!(
+        "the config has no [failover], so move by hand: {first}on {to} run replctl promote"
+    );
+    refuse(ExitCode::Failed, text)
+}
+
+/// The target can take over, and every node that could race it takes part. Returns the target.
+pub(super) fn cluster<'a>(
+    config: &Config,
+    survey: &'a Survey,
+    to: &str,
+) -> Result<&'a Seen, Failure> {
+    let target = survey.get(to).or_else(|why| unreachable(to, why))?;
+    if target.status.epoch == 0 {
+        let text = format!("the cluster has never had a Primary; on {to} run replctl promote");
+        return refuse(ExitCode::Failed, text);
+    }
+    runs_auto_failover(config, target)?;
+    let source = survey.primary();
+    if source.is_some_and(|source| source.name() == to) {
+        return Ok(target);
+    }
+    can_be_primary(&target.status)?;
+    if let Some(source) = source {
+        runs_auto_failover(config, source)?;
+        can_hand_over(&source.status, to)?;
+    }
+    for (name, answer) in &survey.0 {
+        let mut peers = survey.answering().flat_map(|node| &node.status.peers);
+        let alive = peers.any(|p| p.name == *name && p.connection == Connection::Connected);
+        match answer {
+            Ok(node) if node.service.is_none() => return too_old(name),
+            Err(why) if alive => return unreachable(name, why),
+            _ => {}
+        }
+    }
+    Ok(target)
+}
+
+fn unreachable<T>(name: &str, why: &Failure) -> Result<T, Failure> {
+    match why {
+        Failure::Daemon(ClientError::Older { .. }) => too_old(name),
+        why => refuse(ExitCode::Failed, why.to_string()),
+    }
+}
+
+fn too_old<T>(name: &str) -> Result<T, Failure> {
+    let text = format!(
+        "{name} runs an older version, which cannot take part in a move; upgrade it first. \
+         Stopping auto-failover on the Primary also moves the service, but not to a chosen node"
+    );
+    refuse(ExitCode::Failed, text)
+}
+
+fn runs_auto_failover(config: &Config, node: &Seen) -> Result<(), Failure> {
+    let (name, resource) = (node.name(), &config.resource);
+    if node.service.is_none() {
+        return too_old(name);
+    }
+    if node.report().is_some() {
+        return Ok(());
+    }
+    let text = format!(
+        "auto-failover is not running on {name}; on {name} run systemctl restart replicator-failover@{resource}"
+    );
+    refuse(ExitCode::Failed, text)
+}
+
+/// Checks the target's own view.
+fn can_be_primary(status: &Status) -> Result<(), Failure> {
+    let name = &status.node;
+    let mut states = status.volumes.iter().map(|volume| volume.disk_state);
+    let stale = states.find(|state| *state != DiskState::UpToDate);
+    if status.fenced == Some(true) {
+        let text = format!("{name} is fenced; when it is repaired, run repl-fence unfence {name}");
+        return refuse(ExitCode::NoQuorum, text);
+    }
+    let (code, problem) = if status.membership.is_some_and(|m| m != Membership::Member) {
+        (ExitCode::NotUpToDate, "is not a full member".to_owned())
+    } else if status.quorum != Some(true) {
+        (ExitCode::NoQuorum, "reaches no majority".to_owned())
+    } else if let Some(state) = stale.filter(|_| status.epoch > 0) {
+        (ExitCode::NotUpToDate, format!("is {state}, not UpToDate"))
+    } else {
+        return Ok(());
+    };
+    let text = format!("{name} {problem}; run replctl status --all for the cause");
+    refuse(code, text)
+}
+
+/// Checks the Primary's view.
+fn can_hand_over(primary: &Status, to: &str) -> Result<(), Failure> {
+    let name = &primary.node;
+    if primary.suspended == Suspended::User {
+        let text = format!(
+            "{name} holds writes for a snapshot, which a move would spoil; when the copy is \
+             complete, run replctl resume-io on {name}"
+        );
+        return refuse(ExitCode::Failed, text);
+    }
+    let peer = primary.peers.iter().find(|peer| peer.name == to);
+    let Some(peer) = peer.filter(|peer| peer.connection == Connection::Connected) else {
+        let text = format!("{to} is not connected to {name}; run replctl status --all");
+        return refuse(ExitCode::Failed, text);
+    };
+    if peer.disk_state != DiskState::UpToDate || peer.replication != Replication::Established {
+        let text = format!(
+            "{to} is behind {name}; try again when replctl status --all shows it as UpToDate"
+        );
+        return refuse(ExitCode::NotUpToDate, text);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use nbd_server::admin::Role;
+    use nbd_server::admin::service::{ServiceReport, ServiceView};
+
+    use super::*;
+
+    /// A Primary and two Secondaries, all healthy. The first Secondary is the target.
+    fn healthy() -> Vec<Seen> {
+        let mut status = crate::status::example();
+        status.peers.truncate(2);
+        let names = [&status.node, &status.peers[0].name, &status.peers[1].name].map(String::clone);
+        for peer in &mut status.peers {
+            peer.connection = Connection::Connected;
+            peer.replication = Replication::Established;
+            peer.disk_state = DiskState::UpToDate;
+        }
+        let mut service = ServiceView::default();
+        service.report = Some(ServiceReport::default());
+        let roles = [Role::Primary, Role::Secondary, Role::Secondary];
+        let seen = |(node, role)| Seen {
+            status: Status {
+                node,
+                role,
+                ..status.clone()
+            },
+            service: Some(service.clone()),
+        };
+        names.into_iter().zip(roles).map(seen).collect()
+    }
+
+    fn check(nodes: Vec<Seen>) -> Result<(), Failure> {
+        let text = "resource = \"r\"\njournal = { size = \"16MiB\" }\nvolume = [{ name = \"db\", size = \"8GiB\" }]\n\
+            [[node]]\nname = \"a\"\naddress = \"127.0.0.1:7001\"\ndata_dir = \"/d\"\nrun_dir = \"/r\"\n";
+        let config = Config::parse("r.toml".as_ref(), text).unwrap();
+        let to = nodes[1].name().to_owned();
+        let named = |node: Seen| (node.name().to_owned(), Ok(node));
+        let survey = Survey(nodes.into_iter().map(named).collect());
+        cluster(&config, &survey, &to).map(drop)
+    }
+
+    #[test]
+    fn a_move_that_cannot_succeed_is_refused_with_its_cause() {
+        check(healthy()).unwrap();
+        type Change = fn(&mut [Seen]);
+        let cases: [(Change, u8, &str); 11] = [
+            (|n| n[1].status.fenced = Some(true), 10, "unfence"),
+            (|n| n[1].status.quorum = Some(false), 10, "no majority"),
+            (|n| n[1].status.epoch = 0, 1, "replctl promote"),
+            (|n| n[1].service = None, 1, "older version"),
+            (|n| n[2].service = None, 1, "older version"),
+            (|n| n[0].status.suspended = Suspended::User, 1, "resume-io"),
+            (
+                |n| n[0].service = Some(ServiceView::default()),
+                1,
+                "auto-failover is not running",
+            ),
+            (
+                |n| n[1].status.membership = Some(Membership::Dropped),
+                17,
+                "not a full member",
+            ),
+            (
+                |n| n[1].status.volumes[0].disk_state = DiskState::Outdated,
+                17,
+                "Outdated",
+            ),
+            (
+                |n| n[0].status.peers[0].replication = Replication::SyncSource,
+                17,
+                "is behind",
+            ),
+            (
+                |n| n[0].status.peers[0].connection = Connection::Connecting,
+                1,
+                "not connected",
+            ),
+        ];
+        for (change, code, cause) in cases {
+            let mut nodes = healthy();
+            change(&mut nodes);
+            let failure = check(nodes).expect_err(cause);
+            assert!(failure.line().contains(cause), "{failure}");
+            assert_eq!(u8::from(failure.exit_code()), code, "{failure}");
+        }
+    }
+}

@@ -1,0 +1,200 @@
+//! `replctl move`: moves the service of `[failover]` to a chosen node.
+//!
+//! 1. Check that the target can take over ([`checks`]).
+//! 2. Announce the move to every data node, and wait until each `replctl auto-failover` has it.
+//!    No other node will now race the target for the promotion.
+//! 3. Tell the Primary to give up the service. From here the move continues without this command.
+//! 4. Wait until the service runs on the target.
+
+mod checks;
+mod nodes;
+
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use nbd_server::admin::AdminError;
+use nbd_server::admin::service::{Move, Phase, ServiceRequest};
+use nbd_server::config::{Config, Node};
+
+use crate::Failure;
+use nodes::{Nodes, Seen, Survey};
+
+/// The pause between two surveys of the nodes.
+const POLL: Duration = Duration::from_millis(100);
+/// How long an `auto-failover` that has just been started may take to send its first report.
+const FIRST_REPORT: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Args)]
+pub(crate) struct MoveArgs {
+    /// The node that takes over
+    #[arg(id = "target_node", value_name = "NODE")]
+    target: String,
+    /// How long to wait until the service runs there
+    #[arg(long, value_name = "SECS", default_value_t = 120,
+          value_parser = clap::value_parser!(u64).range(0..=86_400))]
+    timeout: u64,
+}
+
+/// Runs the command on the host of `here`.
+pub(crate) fn run(config: &Config, here: &Node, args: &MoveArgs) -> Result<(), Failure> {
+    let to = args.target.as_str();
+    let mut wait = Wait::new(args.timeout);
+    checks::names(config, here, to)?;
+    let nodes = Nodes { config, here };
+    let survey = first_survey(&nodes);
+    checks::manager(config, here, &survey, to)?;
+    if config.failover.is_none() {
+        return checks::without_failover(&survey, to);
+    }
+    let target = checks::cluster(config, &survey, to).map_err(unchanged)?;
+    let source = survey.primary();
+    let planned = Move::new(to, source.unwrap_or(target).status.epoch);
+    if source.is_none_or(|source| source.name() != to)
+        && let Err(failure) = hand_over(&nodes, &survey, &planned, &wait)
+    {
+        for node in survey.answering() {
+            // A move that cannot be cancelled expires.
+            let _ = nodes.tell(node.name(), ServiceRequest::Cancel(planned.clone()));
+        }
+        return Err(failure);
+    }
+    let failures = target.report().map_or(0, |report| report.failures);
+    while let Some(step) = next_step(&nodes.survey(), &planned, failures)? {
+        wait.pause(step).map_err(|late| {
+            Failure::Failed(format!(
+                "{late}; the move continues, and replctl status --all shows how it ends"
+            ))
+        })?;
+    }
+    eprintln!("replctl: the service runs on {to}");
+    Ok(())
+}
+
+fn first_survey(nodes: &Nodes<'_>) -> Survey {
+    let deadline = Instant::now() + FIRST_REPORT;
+    loop {
+        let survey = nodes.survey();
+        let complete = survey.answering().all(|node| node.report().is_some());
+        if complete || nodes.config.failover.is_none() || Instant::now() >= deadline {
+            return survey;
+        }
+        std::thread::sleep(POLL);
+    }
+}
+
+/// Steps 2 and 3.
+fn hand_over(
+    nodes: &Nodes<'_>,
+    survey: &Survey,
+    planned: &Move,
+    wait: &Wait,
+) -> Result<(), Failure> {
+    let source = survey.primary().map(Seen::name);
+    // The Primary comes first, so it decides between two moves that start together.
+    let others = survey.answering().map(Seen::name);
+    let others = others.filter(|name| Some(*name) != source);
+    for name in source.into_iter().chain(others) {
+        let prepare = ServiceRequest::Prepare(planned.clone());
+        nodes.tell(name, prepare).map_err(unchanged)?;
+    }
+    let Some(source) = source else {
+        return Ok(());
+    };
+    loop {
+        std::thread::sleep(POLL);
+        let survey = nodes.survey();
+        checks::cluster(nodes.config, &survey, &planned.to).map_err(unchanged)?;
+        if survey.primary().map(|node| node.status.epoch) != Some(planned.epoch) {
+            let text = "the Primary has just changed; try again";
+            return Err(unchanged(Failure::Failed(text.to_owned())));
+        }
+        let lacks = |node: &&Seen| {
+            let report = node.report();
+            report.is_some_and(|report| report.accepted.as_ref() != Some(planned))
+        };
+        let Some(slow) = survey.answering().find(lacks) else {
+            return nodes.tell(source, ServiceRequest::Begin(planned.clone()));
+        };
+        let step = format!("auto-failover on {} to accept the move", slow.name());
+        wait.check(step)
+            .map_err(|late| unchanged(Failure::Failed(late)))?;
+    }
+}
+
+/// The step that the move waits for, or `None` once the service runs on the target.
+fn next_step(survey: &Survey, planned: &Move, failures: u64) -> Result<Option<String>, Failure> {
+    let to = planned.to.as_str();
+    let target = survey.get(to);
+    let report = target.ok().and_then(Seen::report);
+    if let Some(report) = report.filter(|report| report.failures > failures) {
+        let how = report.failure.as_deref().unwrap_or("see its log");
+        return Err(Failure::Failed(format!(
+            "the service failed on {to} ({how}), so another node takes over; run replctl status --all"
+        )));
+    }
+    let Some(primary) = survey.primary() else {
+        return Ok(Some(match target {
+            Ok(_) => format!("{to} to become Primary"),
+            Err(_) => format!("a new Primary, because {to} does not answer"),
+        }));
+    };
+    let name = primary.name();
+    if name == to {
+        let runs = report.is_some_and(|report| report.phase == Phase::Running);
+        return Ok((!runs).then(|| format!("the service to start on {to}")));
+    }
+    if primary.status.epoch > planned.epoch {
+        let why = match target {
+            Err(why) => why.to_string(),
+            Ok(_) if report.is_none() => format!("auto-failover is not running on {to}"),
+            Ok(_) => format!("the log of auto-failover on {to} has the cause"),
+        };
+        return Err(Failure::Failed(format!(
+            "{name} took over instead of {to}: {why}"
+        )));
+    }
+    Ok(Some(format!("{name} to stop the service")))
+}
+
+/// Adds to a refusal that it had no effect.
+fn unchanged(failure: Failure) -> Failure {
+    let text = format!("nothing was stopped: {failure}");
+    AdminError::new(failure.exit_code(), text).into()
+}
+
+/// The time limit of the whole command.
+struct Wait {
+    seconds: u64,
+    deadline: Instant,
+    announced: String,
+}
+
+impl Wait {
+    fn new(seconds: u64) -> Self {
+        Self {
+            seconds,
+            deadline: Instant::now() + Duration::from_secs(seconds),
+            announced: String::new(),
+        }
+    }
+
+    /// Returns a message that names the step if the time is up.
+    fn check(&self, step: impl std::fmt::Display) -> Result<(), String> {
+        if Instant::now() < self.deadline {
+            return Ok(());
+        }
+        let seconds = self.seconds;
+        Err(format!("timed out after {seconds} s waiting for {step}"))
+    }
+
+    /// Prints each step once, and sleeps until the next survey.
+    fn pause(&mut self, step: String) -> Result<(), String> {
+        self.check(&step)?;
+        if step != self.announced {
+            eprintln!("replctl: waiting for {step}");
+            self.announced = step;
+        }
+        std::thread::sleep(POLL);
+        Ok(())
+    }
+}

@@ -1,0 +1,106 @@
+//! Talks to the data nodes over their replication addresses.
+
+use nbd_server::admin::client::{Client, ClientError};
+use nbd_server::admin::service::{ServiceReport, ServiceRequest, ServiceView};
+use nbd_server::admin::{Request, Response, Role, Status};
+use nbd_server::config::{Config, Node, NodeRole};
+
+use crate::Failure;
+
+/// The version that both releases without `replctl move` report.
+const VERSION_WITHOUT_MOVES: &str = "0.1.0";
+
+/// The answer of one node.
+pub(super) struct Seen {
+    pub(super) status: Status,
+    /// `None` if the node is too old to take part in a move.
+    pub(super) service: Option<ServiceView>,
+}
+
+impl Seen {
+    pub(super) fn name(&self) -> &str {
+        &self.status.node
+    }
+
+    /// The report of the node's `replctl auto-failover`, if that runs.
+    pub(super) fn report(&self) -> Option<&ServiceReport> {
+        self.service.as_ref()?.report.as_ref()
+    }
+}
+
+/// The answers of all data nodes, by name.
+pub(super) struct Survey(pub(super) Vec<(String, Result<Seen, Failure>)>);
+
+impl Survey {
+    /// The answer of a data node of the config.
+    pub(super) fn get(&self, name: &str) -> Result<&Seen, &Failure> {
+        let found = self.0.iter().find(|(node, _)| node == name);
+        found.expect("the name was checked").1.as_ref()
+    }
+
+    pub(super) fn answering(&self) -> impl Iterator<Item = &Seen> {
+        self.0.iter().filter_map(|(_, seen)| seen.as_ref().ok())
+    }
+
+    /// The Primary of the newest epoch. A node that was cut off may still report an older one.
+    pub(super) fn primary(&self) -> Option<&Seen> {
+        let primaries = self.answering().filter(|n| n.status.role == Role::Primary);
+        primaries.max_by_key(|node| node.status.epoch)
+    }
+}
+
+/// The cluster, as reached from the host of `here`.
+pub(super) struct Nodes<'a> {
+    pub(super) config: &'a Config,
+    pub(super) here: &'a Node,
+}
+
+impl Nodes<'_> {
+    /// Asks all data nodes in parallel, because a dead one costs two seconds.
+    pub(super) fn survey(&self) -> Survey {
+        let nodes = self.config.nodes.iter();
+        let nodes = nodes.filter(|node| node.role == NodeRole::Data);
+        std::thread::scope(|scope| {
+            let asked = nodes.map(|node| (node, scope.spawn(|| self.ask(node))));
+            let asked: Vec<_> = asked.collect();
+            let answers = asked.into_iter().map(|(node, thread)| {
+                let answer = thread.join().unwrap_or(Err(Failure::UnexpectedAnswer));
+                (node.name.clone(), answer)
+            });
+            Survey(answers.collect())
+        })
+    }
+
+    fn ask(&self, node: &Node) -> Result<Seen, Failure> {
+        let mut client = Client::connect_remote(self.config, self.here, node)?;
+        let status = match client.call(&Request::Status).map_err(|e| named(node, &e))? {
+            Response::Status(status) => *status,
+            Response::Error(error) => return Err(error.into()),
+            _ => return Err(Failure::UnexpectedAnswer),
+        };
+        let service = (status.version != VERSION_WITHOUT_MOVES)
+            .then(|| call(&mut client, node, ServiceRequest::Show))
+            .transpose()?;
+        Ok(Seen { status, service })
+    }
+
+    pub(super) fn tell(&self, name: &str, request: ServiceRequest) -> Result<(), Failure> {
+        let (_, node) = self.config.node(name)?;
+        let mut client = Client::connect_remote(self.config, self.here, node)?;
+        call(&mut client, node, request).map(drop)
+    }
+}
+
+fn call(client: &mut Client, node: &Node, request: ServiceRequest) -> Result<ServiceView, Failure> {
+    let answer = client.call(&Request::Service { request });
+    match answer.map_err(|error| named(node, &error))? {
+        Response::Service(view) => Ok(view),
+        Response::Error(error) => Err(error.into()),
+        _ => Err(Failure::UnexpectedAnswer),
+    }
+}
+
+/// An error on an open connection does not name the node by itself.
+fn named(node: &Node, error: &ClientError) -> Failure {
+    Failure::Failed(format!("{}: {error}", node.name))
+}
