@@ -52,9 +52,9 @@ start_early() {
 
 say "the database opens with the promotion"
 start_early
-logged "Kamailio listens" || die "Kamailio was not started early"
+logged "Kamailio is listening" || die "Kamailio was not started early"
 echo primary >&3
-wait_for 10 "the address is added" logged "the address is here"
+wait_for 10 "the address is added" logged "virtual address added"
 has_address || die "there is no address"
 for user in kamailio postgres; do connects $user /run/postgresql || die "$user does not reach the database"; done
 wait_for 10 "the failure of arping is logged" logged "arping failed"
@@ -66,6 +66,6 @@ ip address add 10.9.9.9/32 dev lo && ln -s /run/pbx-postgresql/.s.PGSQL.5432 /ru
 touch no-address
 start_early
 echo primary >&3
-wait_for 10 "the service gives up" logged "can not be added"
+wait_for 10 "the service gives up" logged "cannot add"
 wait $serve && die "the service exited with 0"
-! logged "the address is here" || die "the service reported an address that it does not have"
+! logged "virtual address added" || die "the service reported an address that it does not have"

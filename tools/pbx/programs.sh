@@ -43,7 +43,7 @@ start_rtpengine() {
 }
 
 # Whoever starts them holds this, and so do they.
-mkdir -p "$run" && exec {lock}> "$run/lock" || fail "$run/lock can not be opened"
+mkdir -p "$run" && exec {lock}> "$run/lock" || fail "cannot open $run/lock; run this as root"
 
 start_waiting() {
     mkdir -p "$DATA" "$RECORDINGS" && chown kamailio "$run" || return

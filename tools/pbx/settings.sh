@@ -16,7 +16,7 @@ DATA=/srv/pbx DATA_DEVICE=/dev/nbd0
 RECORDINGS=/srv/recordings RECORDINGS_DEVICE=/dev/nbd1
 KAMAILIO_CONFIG=${BASH_SOURCE[0]%/*}/kamailio.cfg
 
-[ -r "$settings" ] || fail "$settings can not be read: write ADDRESS, INTERFACE and DOMAIN there, as docs/guides/pbx.md has them"
+[ -r "$settings" ] || fail "cannot read $settings; create it with ADDRESS, INTERFACE and DOMAIN (see docs/guides/pbx.md)"
 number=0
 while IFS= read -r line || [ -n "$line" ]; do
     number=$((number + 1))
@@ -24,7 +24,7 @@ while IFS= read -r line || [ -n "$line" ]; do
     line=${line#$'\xef\xbb\xbf'} line=${line#$'\xff\xfe'} line=${line#$'\xfe\xff'} line=${line%$'\r'}
     [[ $line =~ ^[[:space:]]*(#.*)?$ ]] && continue
     [[ $line =~ ^[[:space:]]*(export[[:space:]]+)?([A-Z_]+)[[:space:]]*=(.*)$ ]] ||
-        fail "$settings, line $number: write NAME=VALUE, not '$line'"
+        fail "$settings, line $number: expected NAME=VALUE, found '$line'"
     name=${BASH_REMATCH[2]} value=${BASH_REMATCH[3]}
     if [[ $value =~ ^[[:space:]]*(\"([^\"]*)\"|\'([^\']*)\')[[:space:]]*(#.*)?$ ]]; then
         value=${BASH_REMATCH[2]}${BASH_REMATCH[3]}
@@ -34,15 +34,15 @@ while IFS= read -r line || [ -n "$line" ]; do
     fi
     case $name in
         ADDRESS | INTERFACE | DOMAIN | PUBLIC_ADDRESS | WHEN_HERE | DATA | DATA_DEVICE | RECORDINGS | RECORDINGS_DEVICE | KAMAILIO_CONFIG) [ -z "$value" ] || printf -v "$name" %s "$value" ;;
-        *) fail "$settings, line $number: there is no setting $name" ;;
+        *) fail "$settings, line $number: unknown setting $name (see docs/reference/pbx.md)" ;;
     esac
 done < "$settings"
-[[ $ADDRESS =~ ^[0-9.]+/[0-9]+$ ]] || fail "$settings: ADDRESS is '$ADDRESS'; write one with the length of its network, as in 192.168.1.100/24"
-[[ $INTERFACE =~ ^[A-Za-z0-9_.:@-]{1,15}$ ]] || fail "$settings: INTERFACE is '$INTERFACE'; write that of the phones' network, as in eth1"
-[[ $DOMAIN =~ ^[A-Za-z0-9.-]+$ ]] || fail "$settings: DOMAIN is '$DOMAIN'; write that of the phones' addresses, as in pbx.example"
-[[ $PUBLIC_ADDRESS =~ ^[0-9.]*$ ]] || fail "$settings: PUBLIC_ADDRESS is '$PUBLIC_ADDRESS'; write an address alone, as in 203.0.113.10"
+[[ $ADDRESS =~ ^[0-9.]+/[0-9]+$ ]] || fail "$settings: ADDRESS is '$ADDRESS'; set it to an IPv4 address with its prefix length, such as 192.168.1.100/24"
+[[ $INTERFACE =~ ^[A-Za-z0-9_.:@-]{1,15}$ ]] || fail "$settings: INTERFACE is '$INTERFACE'; set it to the interface on the phones' network, such as eth1"
+[[ $DOMAIN =~ ^[A-Za-z0-9.-]+$ ]] || fail "$settings: DOMAIN is '$DOMAIN'; set it to the SIP domain, such as pbx.example"
+[[ $PUBLIC_ADDRESS =~ ^[0-9.]*$ ]] || fail "$settings: PUBLIC_ADDRESS is '$PUBLIC_ADDRESS'; set it to an IPv4 address without a prefix length, such as 203.0.113.10"
 for name in DATA DATA_DEVICE RECORDINGS RECORDINGS_DEVICE; do
-    [[ ${!name} = /* ]] || fail "$settings: $name is '${!name}'; write a path that begins with /"
+    [[ ${!name} = /* ]] || fail "$settings: $name is '${!name}'; set it to an absolute path"
 done
 
 # as USER COMMAND...: runs it as that user, in place of this shell

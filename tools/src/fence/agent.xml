@@ -1,28 +1,29 @@
 <?xml version="1.0" ?>
 <resource-agent name="fence_repl" shortdesc="Storage fencing for a replicated disk (repld)">
-<longdesc>Takes from a node what it could do to the data of a replicated disk, as fence_scsi does with reservations. "off" answers when a
-majority of the voters durably refuses the node and its lease is over: from then on the node commits nothing and can not be promoted.
-"on" lets it be promoted again; Pacemaker does that by itself when the node has joined anew.
+<longdesc>Blocks a node's access to the data of a replicated disk, as fence_scsi does with reservations.
+"off" succeeds when a majority of the voters has durably recorded the fence and the node's lease has
+expired. The node then cannot commit writes or be promoted. "on" lifts the fence; Pacemaker runs it
+when the node rejoins.
 
-It protects data. It does not stop the node, so it does not keep it from holding an address, or a file system that is mounted and can
-write no more: pair it with a power fence or a watchdog where that matters. The node that runs the agent needs a running repld, which reaches
-a majority.</longdesc>
+The agent protects only the data. The fenced host keeps running, and keeps its IP addresses and
+mounts. Add a power fence or a watchdog to stop the host too. The node that runs the agent needs a
+running repld that reaches a majority.</longdesc>
 <vendor-url></vendor-url>
 <parameters>
 <parameter name="action" unique="0" required="1">
 <getopt mixed="-o, --action=[action]"/>
 <content type="string" default="off"/>
-<shortdesc lang="en">What to do</shortdesc>
+<shortdesc lang="en">Fencing action</shortdesc>
 </parameter>
 <parameter name="port" unique="0" required="0">
 <getopt mixed="-n, --plug=[node]"/>
 <content type="string"/>
-<shortdesc lang="en">The node to act on, by its name in the config of the replicated disk</shortdesc>
+<shortdesc lang="en">The target node's name in the config file</shortdesc>
 </parameter>
 <parameter name="plug" unique="0" required="0" obsoletes="port">
 <getopt mixed="-n, --plug=[node]"/>
 <content type="string"/>
-<shortdesc lang="en">The node to act on, by its name in the config of the replicated disk</shortdesc>
+<shortdesc lang="en">The target node's name in the config file</shortdesc>
 </parameter>
 <parameter name="config" unique="0" required="0">
 <getopt mixed="--config=[file]"/>
@@ -32,12 +33,12 @@ a majority.</longdesc>
 <parameter name="local_node" unique="0" required="0">
 <getopt mixed="--local-node=[node]"/>
 <content type="string"/>
-<shortdesc lang="en">The node whose repld is asked; default: the name of the host that runs the agent</shortdesc>
+<shortdesc lang="en">The node whose repld the agent contacts; default: the local host name</shortdesc>
 </parameter>
 <parameter name="power_timeout" unique="0" required="0">
 <getopt mixed="--power-timeout=[seconds]"/>
 <content type="second" default="30"/>
-<shortdesc lang="en">How long off and on try</shortdesc>
+<shortdesc lang="en">Time-out for the off and on actions, in seconds</shortdesc>
 </parameter>
 </parameters>
 <actions>
