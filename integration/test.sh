@@ -7,7 +7,7 @@
 #   integration/test.sh              everything but eleven, hosts, units and upgrade
 #   integration/test.sh PART...      only these: format lint scripts links build compile core tests
 #                                    demo copy tools qemu reconnect fio flips filesystems compare postgres resync released full devices alone attach metrics web phones init tls sip
-#                                    agents cluster pbx pbx-serve pbx-pacemaker soak kernel oldest package eleven hosts units upgrade
+#                                    agents cluster pbx pbx-serve pbx-setup pbx-pacemaker soak kernel oldest package eleven hosts units upgrade
 #                                    recovery backup operate
 #   integration/test.sh eleven hosts units upgrade
 #                                    what install.md says of the package, install.md and operate.md of three hosts, failover.md of failover, resets
@@ -203,7 +203,7 @@ run() {
 computing=(build compile core lint)
 quick=(format scripts links)
 # So many at a time, the longest first: most of the time they wait for leases, disks, packages and guests.
-real=(cluster agents released flips kernel oldest resync soak filesystems postgres compare full devices tools demo recovery operate backup fio copy alone qemu reconnect attach metrics web phones init tls sip pbx-serve package)
+real=(cluster agents released flips kernel oldest resync soak filesystems postgres compare full devices tools demo recovery operate backup fio copy alone qemu reconnect attach metrics web phones init tls sip pbx-serve pbx-setup package)
 at_once=${AT_ONCE:-3}
 # Beside them, with clusters of their own.
 suites=(tests)

@@ -214,7 +214,7 @@ resets() {
 for which in cut frozen; do resets $which 20 || die "a host that was $which does not reset itself"; done
 for which in booted peer demoted; do ! resets $which 3 || die "a host resets itself: $which"; done
 
-say "the configurations in docs/guides/pacemaker.md are ones, and the same in crm's and in pcs's words"
+say "the configurations in the Pacemaker guide and reference are valid, and equal in crmsh and pcs"
 config() { /usr/bin/python3 "$here/cluster-config.py" "$@" > "$T/page.log" 2>&1; }
 # What adds to the main one is loaded after it.
 adds() { [ "$1" = witness ] || [ "$1" = mariadb ]; }
@@ -255,8 +255,10 @@ for name in "" witness mariadb awseip; do
     crm_verify -x "$T/pcs-$name.xml" -V > "$T/page.log" 2>&1 || die "the page's configuration $name in pcs's words is not valid"
     config same "$T/crm-$name.xml" "$T/pcs-$name.xml" || die "the page's configuration $name is another one in pcs's words"
 done
-# What that page says of faults is what the cluster test does.
-for fault in $(sed -n '/^## What happens when/,/^## /s/^|.*| \(`.*\) |$/\1/p' "$page" | tr -d '`,' | tr ' ' '\n' | grep -v /); do
-    grep -q "^fault_${fault//-/_}()" "$here/cluster-faults.sh" || die "docs/guides/pacemaker.md tells of a test $fault that is not there"
+# The cluster test must have every fault that the reference lists.
+faults=$(sed -n '/^## What happens when/,/^## /s/^|.*| \(`.*\) |$/\1/p' "$(reference)" | tr -d '`,' | tr ' ' '\n' | grep -v /) ||
+    die "docs/reference/pacemaker.md lists no faults"
+for fault in $faults; do
+    grep -q "^fault_${fault//-/_}()" "$here/cluster-faults.sh" || die "docs/reference/pacemaker.md names a test $fault that does not exist"
 done
 say "agents done"

@@ -102,7 +102,7 @@ compare_after() {
     fi
 }
 
-# softphone NAME PASSWORD: one that knows no address, but the domain, by the records of docs/guides/pbx.md
+# softphone NAME PASSWORD: one that knows no address, but the domain, by the records of docs/reference/pbx.md
 softphone() {
     local dir=$T/softphone
     mkdir -p "$dir"

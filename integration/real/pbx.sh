@@ -64,8 +64,10 @@ network
         printf '\n[[node]]\nname = "%s"\naddress = "%s.%d:7789"\ndata_dir = "%s/%%n/data"\nrun_dir = "/run/replicator/pbx"\n' \
             "${names[i - 1]}" $net $i "$T"
     done
+    # The volume from install.md. pbx-setup.sh tests the steps that add the rest to a running cluster.
+    printf '\n[[volume]]\nname = "data"\nsize = "512MiB"\n\n'
     # Pacemaker could not tell a service that was started early how it goes on.
-    said toml volumes | sed "s/32GiB/512MiB/; s/256GiB/128MiB/; ${pacemaker:+/^early = /d}"
+    said toml volumes | sed "s/256GiB/128MiB/; ${pacemaker:+/^early = /d}"
     printf '\n[[volume]]\nname = "probe"\nsize = "4MiB"\n\n[journal]\nsize = "128MiB"\n'
     # All disks are one disk, and it has others to serve.
     printf '\n[policy]\nmemory = "96MiB"\ndisk_timeout_ms = 30000\n\n[tls]\ninsecure = true\n'

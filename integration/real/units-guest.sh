@@ -209,7 +209,7 @@ third_boot() {
     mark
     kill -KILL "${daemon[pbx-b]}" "${daemon[pbx-c]}"
     for ((n = 0; n < 150; n++)); do is_down && break; sleep 0.2; done
-    # The kernel keeps what was on its way: docs/guides/failover.md says what to do.
+    # The kernel keeps what was on its way: docs/reference/failover.md says what to do.
     is_down || run pbx-a "replctl detach --force /dev/nbd0"
     # What was caught in it may take as long as systemd lets it (90 s).
     within 150 is_down
