@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use nbd_server::admin::client::{Client, ClientError, as_it_runs};
-use nbd_server::admin::{Connection, DiskState, ExitCode, Request, Response, Role, Status};
+use nbd_server::admin::{Connection, DiskState, ExitCode, Health, Request, Response, Role, Status};
 use nbd_server::config::{Config, Node};
 
 use crate::Failure;
@@ -311,7 +311,7 @@ impl Call {
 
     fn monitor(&self) -> Outcome {
         match self.status() {
-            Ok(status) => judge(&status, self.started),
+            Ok(status) => with_health(judge(&status, self.started), &status),
             Err(Silent::Dead) => Outcome::new(Code::NotRunning, Score::Keep),
             // It may be Primary still, and serve nobody.
             Err(Silent::Hangs(why)) if self.promoted => {
@@ -460,6 +460,17 @@ fn judge(status: &Status, started: bool) -> Outcome {
         }
         _ => Outcome::new(Code::NotRunning, Score::None),
     }
+}
+
+/// Adds the node's health to Pacemaker's log. The exit code and the score stay: a fault that lets
+/// the node serve must not stop or move the service.
+fn with_health(mut outcome: Outcome, status: &Status) -> Outcome {
+    let runs = matches!(outcome.code, Code::Success | Code::RunningPromoted);
+    if runs && status.health != Health::Ok {
+        let (node, health, reason) = (&status.node, status.health, &status.health_reason);
+        outcome.warning = Some(format!("{node} is {health}: {reason}"));
+    }
+    outcome
 }
 
 /// How fit a node is for promotion, by its data.

@@ -215,9 +215,9 @@ pub(crate) fn table(status: &Status, colour: bool) -> String {
                 Some("dropped: it counts again by itself once it has everything")
             }
             Some(Membership::Joining) => Some("joining: it counts once it has everything"),
-            Some(Membership::Out) => {
-                Some("does not count: replctl return takes it back, with new disks replctl replace")
-            }
+            Some(Membership::Out) => Some(
+                "does not count: the first line of replctl status on the Primary says how it joins",
+            ),
         };
         if let Some(text) = outside {
             out.push_str(&format!("  {}: {text}\n", peer.name));

@@ -101,6 +101,23 @@ fn damaged_blocks_degrade_their_node_across_a_restart_until_they_are_repaired() 
 }
 
 #[test]
+fn after_a_forced_promotion_nobody_is_advised_to_return_the_other_nodes() {
+    let mut scene = Scene::serving(small());
+    await_ok(&mut scene, 0);
+    for node in [0, 2] {
+        scene.cluster.kill(node).expect("killed");
+    }
+    scene.await_status(1, "it is alone", |status| status.primary.is_none());
+    let (code, text) = scene.confirmed(1, &["promote", "--force"], "pbx\n");
+    assert_eq!(code, exit::DONE, "{text}");
+    let reason = scene.cluster.status(1).expect("a status").health_reason;
+    assert!(
+        reason.contains("forced promotion") && !reason.contains("return"),
+        "{reason}"
+    );
+}
+
+#[test]
 fn a_secondary_shows_the_other_secondary_as_the_primary_sees_it() {
     let mut scene = Scene::serving(small());
     for (node, other) in [(1, "pbx-c"), (2, "pbx-b")] {

@@ -124,6 +124,12 @@ fn nodes_are_added_under_load_without_a_restart() {
     scene.await_status(FIRST, "who still counts is named", |s| {
         s.health_reason.contains("pbx-e still counts")
     });
+    let all = scene
+        .cluster
+        .ctl(FIRST, &["status", "--all", "--json"], BOUND);
+    let all = all.expect("it runs").stdout;
+    assert!(all.contains("\"not-in-config\""), "{all}");
+    assert!(!all.contains("\"may_fail\": 2"), "{all}");
     fs::write(&config, &five).expect("written");
     assert_eq!(adjust(&scene, FIRST), "changed: pbx-e is back\n");
     scene.await_caught_up(LAST, FIRST);

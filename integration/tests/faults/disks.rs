@@ -207,6 +207,11 @@ pub(crate) fn a_journal_that_hangs_on_the_primary_stops_nobody() {
     // A majority has what is written without this disk, for as long as the memory reaches.
     scene.await_writes(&load, 50);
     await_blame(&mut scene, 0, &disk, "degraded", &["is not answered"]);
+    let said = |verb: &[&str]| scene.cluster.ctl(0, verb, BOUND).expect("it ends").stdout;
+    let all = said(&["status", "--all", "--json"]);
+    assert!(all.contains("\"may_fail\": 0"), "{all}");
+    let check = said(&["check"]);
+    assert!(check.contains("[disk-hangs]"), "{check}");
     scene.await_writes(&load, 50);
     disk.wake();
     let well = scene

@@ -1,5 +1,6 @@
 //! A file system without room for a sparse store.
 
+use std::io::Write;
 use std::os::unix::fs::{MetadataExt, symlink};
 use std::process::Command;
 
@@ -111,6 +112,26 @@ pub(crate) fn a_refused_resize_leaves_every_disk_as_free_as_before() {
     let check = scene.cluster.ctl(0, &["check"], BOUND).expect("it runs");
     assert!(check.stdout.contains("[little-space]"), "{}", check.stdout);
     scene.await_logged(2, "full stores need");
+}
+
+pub(crate) fn a_full_data_dir_is_reported_before_a_write_fails() {
+    let disk = SmallDisk::new("200m");
+    let mut scene = Scene::laid_out(small());
+    let dir = scene.cluster.data_dir(1).to_owned();
+    std::fs::create_dir_all(dir.parent().expect("a node's")).expect("made");
+    symlink(disk.0.path(), &dir).expect("in place of the directory");
+    scene.cluster.create_and_start().expect("all start");
+    scene.promote(0);
+    scene.await_status(1, "it is ok", |status| status.health == "ok");
+    let log = std::fs::File::create(dir.join("other.log")).expect("made");
+    while (&log).write_all(&[1; 1 << 16]).is_ok() {}
+    log.set_len(log.metadata().expect("a length").len() - MIB)
+        .expect("nearly full");
+    scene.await_status(1, "the full disk is named", |status| {
+        status.health != "ok" && status.health_reason.contains("on pbx-b is full")
+    });
+    log.set_len(0).expect("emptied");
+    scene.await_status(1, "it is ok again", |status| status.health == "ok");
 }
 
 /// A file system of so many bytes, as long as it lives.

@@ -75,6 +75,7 @@ fn main() {
     let on_mounts = cases!(Mount:
         full::a_full_disk_makes_a_node_step_aside_until_there_is_room,
         full::a_refused_resize_leaves_every_disk_as_free_as_before,
+        full::a_full_data_dir_is_reported_before_a_write_fails,
         mounts::a_disk_that_is_not_mounted_is_no_new_node,
         mounts::a_new_volume_is_not_made_where_its_disk_is_not_mounted,
     );

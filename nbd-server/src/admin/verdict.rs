@@ -179,7 +179,7 @@ fn why_no_primary(answers: &[Answer<'_>]) -> String {
     }
     let away = match silent.as_slice() {
         [] => "; they answer here, so look at the network between them".to_owned(),
-        silent => format!(": {} down; start what is", are(silent)),
+        silent => format!(": {} down; start repld there", are(silent)),
     };
     if is_new {
         return format!("it was never promoted, which the first time needs all nodes{away}");

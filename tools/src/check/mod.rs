@@ -89,7 +89,9 @@ fn wrong(what: &'static str, code: Code, text: impl Into<String>) -> Finding {
 
 /// Looks at everything, and prints a line about each; fails if something is wrong.
 pub(crate) fn check(config: &Config, node: &Node) -> Result<(), Failure> {
-    let running = is_running(&node.data_dir);
+    let report = nbd_server::admin::client::report_of(node).ok();
+    // The lock file may have been deleted under a running `repld`.
+    let running = report.is_some() || is_running(&node.data_dir);
     let count = |number: usize, noun: &str| {
         format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
     };
@@ -105,7 +107,13 @@ pub(crate) fn check(config: &Config, node: &Node) -> Result<(), Failure> {
         ),
     )];
     findings.extend(tls::look(config, node));
-    findings.extend(this_host(config, node, running));
+    // A test write to a hung disk would never return.
+    if !report
+        .as_ref()
+        .is_some_and(|report| report.has(Code::DiskHangs.name()))
+    {
+        findings.extend(this_host(config, node, running));
+    }
     findings.extend(running::look(config, node, &findings));
     findings.extend(peers::look(config, node, running));
 

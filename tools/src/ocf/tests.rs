@@ -266,6 +266,19 @@ fn stubborn(dir: &Path, connections: usize) -> std::thread::JoinHandle<()> {
 }
 
 #[test]
+fn a_finding_is_logged_and_changes_neither_the_exit_code_nor_the_score() {
+    for role in ["Primary", "Secondary"] {
+        let mut status = status(role, true, "UpToDate", "Connected", false);
+        let healthy = with_health(judge(&status, true), &status);
+        assert_eq!(healthy.warning, None);
+        (status.health, status.health_reason) = (Health::Down, "a mount is dead".into());
+        let faulty = with_health(judge(&status, true), &status);
+        assert_eq!((faulty.code, faulty.score), (healthy.code, healthy.score));
+        assert!(faulty.text().contains("is down: a mount is dead"));
+    }
+}
+
+#[test]
 fn a_stop_that_leaves_a_primary_is_none() {
     let dir = tempfile::tempdir().expect("a directory");
     let repld = stubborn(dir.path(), 3);

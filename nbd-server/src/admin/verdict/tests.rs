@@ -318,11 +318,11 @@ fn without_a_primary_nobody_serves_and_it_is_said_why() {
     scene.kill("b");
     scene.of("c").quorum = Some(false);
     scene.nobody(
-        "nobody serves: no majority of the nodes reach each other: a and b are down; start what is",
+        "nobody serves: no majority of the nodes reach each other: a and b are down; start repld there",
     );
     scene.of("c").epoch = 0;
     scene.nobody(
-        "nobody serves: it was never promoted, which the first time needs all nodes: a and b are down; start what is",
+        "nobody serves: it was never promoted, which the first time needs all nodes: a and b are down; start repld there",
     );
     scene.kill("c");
     scene.nobody("nobody serves: no node answers; start repld on them");

@@ -31,7 +31,8 @@ impl Dates {
                 let was_missed = |name: &String| names(verified.missed).any(|n| n == *name);
                 self.kept.damaged.retain(was_missed);
             }
-            if verified.finished && verified.left == 0 {
+            let is_compared = names(verified.missed).all(|name| name != status.node);
+            if verified.finished && verified.left == 0 && is_compared {
                 self.lost_repaired = view.integrity.lost_blocks;
             }
             if !verified.is_clean() {

@@ -119,8 +119,11 @@ impl<M: Memory> Replica<M> {
             DiskState::UpToDate | DiskState::Diskless | DiskState::Consistent => {
                 down(format_args!("{NO_MAJORITY}{}", self.not_connected()))
             }
+            _ if self.was_replaced() => down(
+                "this node does not count: it has the disks from before it was replaced; `replctl invalidate` discards them and lets it join",
+            ),
             _ if view.membership == Membership::Out => down(format_args!(
-                "this node does not count: it was dropped or replaced; run `replctl return {}` on the Primary",
+                "this node does not count: it was dropped; run `replctl return {}` on the Primary",
                 self.env.name(self.env.me())
             )),
             _ if self.resync_view().is_some_and(|r| r.full) => {
@@ -134,6 +137,15 @@ impl<M: Memory> Replica<M> {
             }
             _ => degraded("behind the newest data: catching up"),
         }
+    }
+
+    /// Whether the resource knows this node's name with other disks.
+    fn was_replaced(&self) -> bool {
+        let name = self.env.name(self.env.me());
+        let entry = self
+            .newest_known_config()
+            .and_then(|c| c.config.entry(&name));
+        entry.is_some_and(|entry| entry.incarnation != self.disk.superblock().incarnation)
     }
 
     /// Names the nodes that a promotion has to wait for because of their data, and what to do.
@@ -249,6 +261,10 @@ impl<M: Memory> Replica<M> {
         let config = self.disk.log().config().map(|c| &c.config);
         let listed = config.and_then(|c| c.entry(&name)).map(|s| s.incarnation);
         match there {
+            // A forced promotion leaves the other nodes out of the config, so `return` is refused.
+            None if listed.is_none() => sentence!(
+                "it is new, or a forced promotion left it out; start it, and `replctl status` there says how it joins"
+            ),
             Some(there) if listed != Some(there) && report.is_some_and(|r| !r.fresh) => sentence!(
                 "it has the disks of before it was replaced; `replctl invalidate` on {name} discards their data and lets it join"
             ),
