@@ -118,7 +118,7 @@ rm -rf "$T/pbx-c/data"
 head -c 4M /dev/urandom | nbdcopy --flush - "$(uri pbx-a rec)" || die "nbdcopy"
 ctl pbx-c create > "$T/refused" 2>&1 && die "devices with somebody's data were formatted unasked"
 ctl pbx-c create --seed > "$T/refused" 2>&1 && die "a journal that was in use was overwritten unasked"
-ctl pbx-c create --seed --wipe || die "create --seed"
+ctl pbx-c create --seed --wipe < /dev/null || die "create --seed"
 start pbx-c
 wait_for 30 "pbx-c answers" answers pbx-c
 admitted() { echo pbx-c | ctl pbx-a replace pbx-c --timeout 5 2> "$T/refused"; }
