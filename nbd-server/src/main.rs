@@ -22,8 +22,8 @@ use nbd_server::reactor::pool::Pool;
 use nbd_server::reactor::record::Recorder;
 use nbd_server::reactor::{self, Ground, ReactorParams, flusher};
 use nbd_server::shell::quoted;
-use nbd_server::stores;
 use nbd_server::tls::identity::Identity;
+use nbd_server::{running, startup, stores};
 use nix::sys::eventfd::{EfdFlags, EventFd};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::signal::{SigSet, Signal};
@@ -122,7 +122,8 @@ fn one_line(text: &str) -> String {
 }
 
 fn run(args: &Args) -> Result<(), Failure> {
-    let config = Config::load(&args.config).map_err(Failure::usage)?;
+    let config_bytes = Config::read(&args.config).map_err(Failure::usage)?;
+    let config = Config::from_bytes(&args.config, &config_bytes).map_err(Failure::usage)?;
     let host = || nix::unistd::gethostname().map(|n| n.to_string_lossy().into_owned());
     let name = match &args.node {
         Some(name) => name.clone(),
@@ -160,12 +161,14 @@ fn run(args: &Args) -> Result<(), Failure> {
     }
     let tell = |text: &str| tracing::warn!("{text}");
     let _lock = DataDirLock::take(&node.data_dir, &tell).map_err(Failure::failed)?;
+    running::publish(&name, &config_bytes);
     // A process before this one may have been killed, and what it wrote be on its way to a disk that does not answer.
     for path in [&meta, &node.journal_path()] {
         lock::await_quiet(path, &tell).map_err(Failure::failed)?;
     }
     lengthen(&meta).map_err(Failure::failed)?;
     raise_limits()?;
+    startup::check_memory(&config, nix::unistd::getpid().as_raw()).map_err(Failure::failed)?;
     let places = places::of(&config, node)?;
     let listeners = Listeners::bind(node).map_err(Failure::failed)?;
 

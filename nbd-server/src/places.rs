@@ -6,13 +6,11 @@ use std::sync::Arc;
 
 use nbd_server::config::{Config, Node, NodeRole, Volume, size};
 use nbd_server::reactor::places::{Finder, Places, Store};
-use nbd_server::stores;
+use nbd_server::{startup, stores};
 use replicator::io::DiskError;
 use replicator::meta::config::Name;
-use replicator::meta::superblock::Superblock;
 use replicator::meta::volumes::{VolumeRecord, Volumes};
 use replicator::recover::{BlockRead, read_superblock};
-use replicator::types::ResourceUuid;
 
 use super::Failure;
 
@@ -35,11 +33,6 @@ fn of_file(config: &Config) -> Result<Volumes, Failure> {
         Ok(VolumeRecord { name, bytes })
     };
     config.volumes.iter().map(volume).collect()
-}
-
-/// Whether a node has had no part in any resource yet, and is not getting one: its volumes are those that it was created with.
-fn is_nobodys(superblock: &Superblock) -> bool {
-    superblock.fresh() && superblock.uuid == ResourceUuid(0) && superblock.resync.is_none()
 }
 
 /// Where everything of a node is.
@@ -71,17 +64,8 @@ pub(crate) fn of(config: &Config, node: &Node) -> Result<Places, Failure> {
     let found = read_superblock(&mut { meta }).ok().map(|c| c.superblock);
     let volumes = match &found {
         None => in_file,
-        Some(superblock)
-            if is_nobodys(superblock) && !superblock.volumes.has_same_places(&in_file) =>
-        {
-            return Err(Failure::usage(format!(
-                "the volumes of {} are not those that this node was created with ({}), and it holds nothing yet: create it anew with \
-                 replctl create --wipe, which destroys whatever the stores in that file hold",
-                config.file.display(),
-                list(&superblock.volumes),
-            )));
-        }
         Some(superblock) => {
+            startup::check_unused_volumes(config, superblock).map_err(Failure::usage)?;
             compare(config, &superblock.volumes, &in_file);
             superblock.volumes.clone()
         }
@@ -127,13 +111,6 @@ pub(crate) fn of(config: &Config, node: &Node) -> Result<Places, Failure> {
         places.complete(resync.moved).map_err(Failure::failed)?;
     }
     Ok(places)
-}
-
-fn list(volumes: &Volumes) -> String {
-    let text = volumes
-        .iter()
-        .map(|(_, v)| format!("{} {}", v.name, size::text(v.bytes)));
-    text.collect::<Vec<_>>().join(", ")
 }
 
 /// Says what is to be changed in the config file.

@@ -115,7 +115,13 @@ pub fn read_superblock(meta: &mut impl BlockRead) -> Result<Chosen, MetaError> {
 }
 
 /// Reads the superblock and checks that it is this node's.
-fn identified(meta: &mut impl BlockRead, config: &ReplicaConfig) -> Result<Chosen, RecoverError> {
+///
+/// # Errors
+/// If it cannot be used, or has another resource, node name or role than `config`.
+pub fn identified(
+    meta: &mut impl BlockRead,
+    config: &ReplicaConfig,
+) -> Result<Chosen, RecoverError> {
     let chosen = read_superblock(meta)?;
     let superblock = &chosen.superblock;
     let me = config.nodes[usize::from(config.me.0)];

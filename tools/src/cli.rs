@@ -1,8 +1,10 @@
 //! The command line of `replctl`, and what each verb does.
 
+mod adjust;
 mod all;
 mod ask;
 mod confirm;
+mod delay;
 mod guess;
 mod help;
 mod storage;
@@ -18,12 +20,13 @@ use nbd_server::config::{Config, DEFAULT_FILE, Node};
 
 use crate::bar::{Waiting, Watcher};
 use crate::create::Contents;
+use crate::in_use::{self, Renamed};
 use crate::output::{fold, print};
 use crate::{
     Failure, attach, certs, check, create, demo, dump, explain, failover, init, ocf, verify, web,
 };
 
-use ask::{adjust, invalidate, send, send_under, show_events, show_history, show_status};
+use ask::{invalidate, send, send_under, show_events, show_history, show_status};
 use verb::{PromoteArgs, Verb};
 
 /// Set up, operate and diagnose a replicated disk
@@ -121,13 +124,32 @@ fn run(cli: Cli) -> Result<(), Failure> {
         } => return web::hash_password(&name),
         _ => {}
     }
-    let config = Config::load(&cli.config)?;
     let named = cli.node.is_some();
     let name = cli.node.map_or_else(host_name, Ok)?;
+    let config = match cli.verb {
+        Verb::Adjust { dry_run, timeout } => {
+            return adjust::adjust(&cli.config, &name, dry_run, timeout * 1000);
+        }
+        // These verbs work on the file or the disks, or start a service from the file.
+        Verb::Check
+        | Verb::Certs(_)
+        | Verb::Create { .. }
+        | Verb::Dump { .. }
+        | Verb::AddVolume { .. }
+        | Verb::AutoFailover
+        | Verb::Web { .. } => Config::load(&cli.config)?,
+        Verb::Status { .. } | Verb::Events { .. } => {
+            in_use::load(&cli.config, &name, Renamed::Follow)?
+        }
+        _ => in_use::load(&cli.config, &name, Renamed::Refuse)?,
+    };
     let (_, node) = config.node(&name)?;
     match cli.verb {
         Verb::Check => {
-            ask::refuse_other_node(node)?;
+            // If the daemon was started with this file, check itself reports a changed name.
+            if nbd_server::running::find(&config.file, &name).is_none() {
+                ask::refuse_other_node(node)?;
+            }
             return check::check(&config, node);
         }
         Verb::Certs(args) => {
@@ -198,9 +220,6 @@ fn run(cli: Cli) -> Result<(), Failure> {
             );
         }
         Verb::Demote { force } => return send(node, &Request::Demote { force }),
-        Verb::Adjust { dry_run, timeout } => {
-            return storage::growing(node, || adjust(node, dry_run, timeout * 1000));
-        }
         Verb::SuspendIo { timeout } => {
             let timeout_ms = timeout * 1000;
             let bar = Waiting::start("suspend-io", timeout_ms);
@@ -208,7 +227,8 @@ fn run(cli: Cli) -> Result<(), Failure> {
         }
         Verb::Upgrade { timeout } => {
             let timeout_ms = timeout * 1000;
-            return send(node, &Request::Upgrade { timeout_ms });
+            let bar = Waiting::start("upgrade", timeout_ms);
+            return send_under(bar, node, &Request::Upgrade { timeout_ms });
         }
         Verb::ResumeIo { expect_hold } => return storage::resume_io(node, expect_hold),
         Verb::Verify { stop: true, .. } => return send(node, &Request::StopVerify),
@@ -313,6 +333,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         } => return show_history(node, since, json),
         Verb::Events { since: None, json } => return show_events(node, json),
         Verb::Init(_)
+        | Verb::Adjust { .. }
         | Verb::Explain { .. }
         | Verb::Demo(_)
         | Verb::Attach(_)

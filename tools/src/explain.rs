@@ -75,6 +75,8 @@ codes! {
     LittleMemory "little-memory",
     NotLocked "not-locked",
     FewFiles "few-files",
+    JournalSize "journal-size",
+    Sandbox "sandbox",
     NoProgram "no-program",
     NoWatchdog "no-watchdog",
     NoSystemd "no-systemd",

@@ -14,6 +14,7 @@ mod failure;
 pub mod fence;
 mod group;
 mod help;
+mod in_use;
 mod init;
 mod known;
 mod ocf;

@@ -15,6 +15,7 @@ use nbd_server::config::{Config, Node};
 
 use crate::Failure;
 use crate::cli::host_name;
+use crate::in_use::{self, Renamed};
 use crate::output::print;
 
 /// The exit codes of resource agents that are used here.
@@ -178,17 +179,18 @@ pub(crate) fn run(config: &Path, node: Option<String>, args: &OcfArgs) -> u8 {
     // To say whether the config is right, it has to be read.
     let looks = args.started && args.action != Action::ValidateAll;
     let known = args.socket.clone().filter(|_| looks);
-    let outcome = match (configured(config, node), known, args.action) {
+    let name = node.clone().map_or_else(host_name, Ok).ok();
+    let name = name.filter(|_| args.action != Action::ValidateAll);
+    let earlier = name.and_then(|name| earlier_config(config, &name));
+    let (configured, mut fault) = match earlier {
+        Some((node, fault)) => (Ok(node), Some(fault)),
+        None => (configured(config, node), None),
+    };
+    let mut outcome = match (configured, known, args.action) {
         // A mistake in the file is no reason to stop what runs, nor to say that it was stopped.
         (Err((_, why)), Some(socket), action) => {
-            let mut outcome = Call::new(socket, args).act(action);
-            let warning =
-                format!("the config is needed at the next start, and can not be used: {why}");
-            outcome.warning = Some(match outcome.warning.take() {
-                Some(other) => format!("{other}; {warning}"),
-                None => warning,
-            });
-            outcome
+            fault = Some(why);
+            Call::new(socket, args).act(action)
         }
         // What has no config here does not run here either, and stopping it is done.
         (Err(_), None, Action::Stop) => Outcome::new(Code::Success, Score::None),
@@ -208,9 +210,23 @@ pub(crate) fn run(config: &Path, node: Option<String>, args: &OcfArgs) -> u8 {
             outcome
         }
     };
+    if let Some(fault) = fault {
+        let warning =
+            format!("the config is needed at the next start, and can not be used: {fault}");
+        outcome.warning = Some(match outcome.warning.take() {
+            Some(other) => format!("{other}; {warning}"),
+            None => warning,
+        });
+    }
     // Who does not read the answer still gets the code.
     print(&outcome.text()).ok();
     outcome.code as u8
+}
+
+/// The node as the running `repld` has it and the file's fault, if the file does not lead to it.
+fn earlier_config(path: &Path, name: &str) -> Option<(Node, String)> {
+    let (config, fault) = in_use::choose(path, name, Renamed::Follow).ok()?;
+    Some((config.node(name).ok()?.1.clone(), fault?))
 }
 
 /// The node that is meant, or what to answer if there is none.

@@ -1,10 +1,13 @@
 //! `replctl verify`: begins a verification, shows how far it is, and says what it came to.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 use nbd_server::admin::client::Client;
-use nbd_server::admin::{Request, Response, Role, Status, VerifyResult, VerifyRun, VerifyStatus};
+use nbd_server::admin::{
+    Connection, DiskState, Membership, PeerStatus, Request, Response, Role, Status, VerifyResult,
+    VerifyRun, VerifyStatus, VolumeStatus,
+};
 use nbd_server::config::{Node, size};
 
 use crate::output::print;
@@ -12,6 +15,12 @@ use crate::{Failure, bar};
 
 /// How often it is looked at.
 const PAUSE: Duration = Duration::from_millis(200);
+
+/// How long a node that is behind gets to catch up before the refusal is passed on.
+const CATCH_UP: Duration = Duration::from_secs(10);
+
+/// How long the daemon's data thread may stand still before the command gives up.
+const STALL_MS: u64 = 30_000;
 
 /// What to do.
 pub(crate) struct Wanted {
@@ -24,28 +33,29 @@ pub(crate) struct Wanted {
 
 /// Begins one and waits for its end.
 pub(crate) fn verify(node: &Node, wanted: &Wanted) -> Result<(), Failure> {
-    let mut client = Client::connect_to(node)?;
-    let first = status(&mut client)?;
+    let first = status(&mut Client::connect_to(node)?)?;
     if wanted.if_primary && first.role != Role::Primary {
         return Ok(());
     }
-    let before = first.verify.last;
-    let request = Request::Verify {
-        repair: wanted.repair,
-        bytes_per_second: wanted.bytes_per_second,
-    };
-    match client.call(&request)? {
-        Response::Done { .. } => {}
-        Response::Error(error) => return Err(error.into()),
-        _ => return Err(Failure::UnexpectedAnswer),
+    let mut client = begin(node, wanted)?;
+    for reason in unfit_peers(&first) {
+        eprintln!("replctl: {reason}; verify waits 10 s for it after the other nodes are compared");
     }
     let bar = bar::bytes(0, "verify");
-    let result = loop {
-        let verify = status(&mut client)?.verify;
-        match verify.running.filter(|run| run.counts.is_some()) {
+    let (result, unfit) = loop {
+        let status = status(&mut client)?;
+        let unfit = unfit_peers(&status);
+        // The answer to the request comes after the status shows the run, so no run means it ended.
+        match status.verify.running.filter(|run| run.counts.is_some()) {
             Some(run) => show(&bar, &run),
-            None if verify.last.is_some() && verify.last != before => break verify.last,
-            None => {}
+            None => break (status.verify.last, unfit),
+        }
+        if status.last_progress_ms > Some(STALL_MS) {
+            return Err(Failure::Failed(format!(
+                "the verification is stuck, because the data thread of repld has not moved for {} \
+                 s; a disk may hang, see replctl status",
+                STALL_MS / 1000
+            )));
         }
         std::thread::sleep(PAUSE);
     };
@@ -61,7 +71,52 @@ pub(crate) fn verify(node: &Node, wanted: &Wanted) -> Result<(), Failure> {
     if result.clean {
         return Ok(());
     }
-    Err(Failure::Failed(why(&result, wanted.repair)))
+    let mut reasons = vec![why(&result, wanted.repair)];
+    if !result.missed.is_empty() {
+        reasons.extend(unfit);
+    }
+    Err(Failure::Failed(reasons.join("; ")))
+}
+
+/// Starts a verification. A node that has just started may need a moment to catch up first.
+fn begin(node: &Node, wanted: &Wanted) -> Result<Client, Failure> {
+    let request = Request::Verify {
+        repair: wanted.repair,
+        bytes_per_second: wanted.bytes_per_second,
+    };
+    let began = Instant::now();
+    loop {
+        let mut client = Client::connect_to(node)?;
+        let before = status(&mut client)?;
+        let is_behind = |v: &VolumeStatus| {
+            matches!(v.disk_state, DiskState::Outdated | DiskState::Inconsistent)
+        };
+        let may_catch_up =
+            before.volumes.iter().any(is_behind) && before.strange_stores != Some(true);
+        match client.call(&request)? {
+            Response::Done { .. } => return Ok(client),
+            Response::Error(_) if may_catch_up && began.elapsed() < CATCH_UP => {}
+            Response::Error(error) => return Err(error.into()),
+            _ => return Err(Failure::UnexpectedAnswer),
+        }
+        std::thread::sleep(PAUSE);
+    }
+}
+
+/// One sentence for each data node that counts but cannot be compared now.
+fn unfit_peers(status: &Status) -> Vec<String> {
+    let peers = status.peers.iter();
+    let peers = peers.filter(|p| p.role != Role::Witness && p.membership != Some(Membership::Out));
+    let reason = |peer: &PeerStatus| {
+        let state = match (peer.connection, peer.disk_state) {
+            (Connection::Connected, DiskState::Inconsistent) => "Inconsistent",
+            (Connection::Connected, DiskState::Outdated) => "Outdated",
+            (Connection::Connected, _) => return None,
+            _ => "not connected",
+        };
+        Some(format!("{} is {state}", peer.name))
+    };
+    peers.filter_map(reason).collect()
 }
 
 fn status(client: &mut Client) -> Result<Status, Failure> {
@@ -162,7 +217,7 @@ fn told(result: &VerifyResult, repair: bool) -> String {
 /// What is not as it should be, and what to do.
 fn why(result: &VerifyResult, repair: bool) -> String {
     if !result.finished {
-        return "it ended before its end: begin it again".to_owned();
+        return "the verification was stopped before it finished: run it again".to_owned();
     }
     if result.counts.left_blocks > 0 {
         let blocks = result.counts.left_blocks;
@@ -175,7 +230,7 @@ fn why(result: &VerifyResult, repair: bool) -> String {
         };
     }
     format!(
-        "not all was compared: {} was away or behind; begin again when it is back",
+        "the copy on {} was not fully compared: run replctl status there, and verify again when it is UpToDate",
         result.missed.join(", ")
     )
 }

@@ -73,7 +73,7 @@ pub enum ClientError {
     #[error("repld hung up without an answer; look at its log")]
     Closed,
     /// It does not answer.
-    #[error("repld did not answer within {} s; look at its log", .0.as_secs())]
+    #[error("repld did not answer within {} s: it is still starting, or is stopped or hangs. A command that was sent may still take effect; look at its log", .0.as_secs())]
     Late(Duration),
     /// Another node than the one that is meant, or one of another resource, answers on the socket that the config names.
     #[error(
@@ -429,6 +429,7 @@ pub(super) fn patience(request: &Request) -> Duration {
         | Request::ResumeIo
         | Request::Verify { .. }
         | Request::StopVerify
+        | Request::PreviewConfig { .. }
         | Request::SetFindings { .. }
         | Request::Service { .. }
         | Request::Connect { .. }

@@ -159,6 +159,11 @@ pub enum Request {
         /// How long volumes may take to come or to grow, in milliseconds.
         timeout_ms: u64,
     },
+    /// Says what [`Request::Adjust`] would do if the config file had this text. Changes nothing.
+    PreviewConfig {
+        /// The text of the file.
+        text: String,
+    },
     /// Holds writes; answers when the stores are the image, and stay so.
     SuspendIo {
         /// How long to try, in milliseconds.
@@ -214,6 +219,7 @@ impl Request {
                 | Self::Watch
                 | Self::Events
                 | Self::Adjust { dry_run: true, .. }
+                | Self::PreviewConfig { .. }
                 | Self::SetFindings { .. }
                 | Self::Service { .. }
         ) {

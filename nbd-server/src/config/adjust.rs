@@ -4,7 +4,7 @@ use replicator::meta::volumes::Volumes;
 use replicator::types::NODES_MAX;
 
 use super::parse::collide;
-use super::{Config, Node, Volume};
+use super::{Config, Node, NodeRole, Volume};
 
 /// What a running node makes of its file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -138,7 +138,18 @@ impl Config {
                 });
                 continue;
             };
-            let mut node = file.remove(at);
+            let node = file.remove(at);
+            if runs.role != node.role {
+                if !runs.gone {
+                    return Err(role_change_refusal(runs, &node));
+                }
+                // A place keeps its role while the daemon runs, so the node stays gone until then.
+                sorter
+                    .restart
+                    .push(format!("{name} is back with another role"));
+                nodes.push(runs.clone());
+                continue;
+            }
             if runs.gone {
                 sorter.changed.push(format!("{name} is back"));
             }
@@ -147,7 +158,6 @@ impl Config {
                 &runs.address,
                 &node.address,
             );
-            sorter.by_restart(format!("role of {name}"), &runs.role, &mut node.role);
             nodes.push(node);
         }
         sorter
@@ -177,6 +187,24 @@ impl Config {
         peers.sort_by_key(|n| &self.nodes[*n].name);
         peers
     }
+}
+
+/// A node does not start with another role than it was created with, and nodes that disagree about
+/// a role refuse each other.
+fn role_change_refusal(runs: &Node, file: &Node) -> String {
+    let role = |node: &Node| match node.role {
+        NodeRole::Data => "data node",
+        NodeRole::Witness => "witness",
+    };
+    let (name, old, new) = (&runs.name, role(runs), role(file));
+    format!(
+        "{name} is a {old} and the file makes it a {new}: {name} would not start again, and a \
+         restarted node would refuse the others. Restore its role in the file. Changing a role \
+         destroys the data on {name}: run replctl drop {name} on the Primary and stop repld on \
+         {name}; remove {name} from the file and run replctl adjust on the others; add it with the \
+         new role and restart them one at a time; on {name} run replctl create --wipe and start \
+         repld; then run replctl replace {name} on the Primary"
+    )
 }
 
 /// What concerns the node itself.

@@ -56,6 +56,15 @@ pub enum Refusal {
     /// Bytes that are no text.
     #[error("is not text, and so no config of this program; name the file with --config FILE")]
     NotText,
+    /// A file without any setting.
+    #[error(
+        "the config file is empty{}; copy it from another host of the resource, or create one with replctl init",
+        if *.has_comments { " except for comments" } else { "" }
+    )]
+    Empty {
+        /// Whether the file has comments.
+        has_comments: bool,
+    },
     /// A character that came with a copy from elsewhere.
     #[error("has {character}{}", so_have(*.more))]
     Character {

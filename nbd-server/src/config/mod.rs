@@ -239,6 +239,17 @@ pub enum Ack {
 impl Config {
     /// Reads and checks a config file.
     pub fn load(file: &Path) -> Result<Self, ConfigError> {
+        Self::from_bytes(file, &Self::read(file)?)
+    }
+
+    /// The text in the bytes of a config file, however an editor saved it. `None` if it is no text.
+    #[must_use]
+    pub fn text(bytes: &[u8]) -> Option<String> {
+        text::decode(bytes)
+    }
+
+    /// Reads a config file without checking its contents.
+    pub fn read(file: &Path) -> Result<Vec<u8>, ConfigError> {
         let read_error = |source| ConfigError::Read {
             file: file.to_owned(),
             source,
@@ -252,7 +263,7 @@ impl Config {
                 file: file.to_owned(),
             });
         }
-        Self::from_bytes(file, &bytes)
+        Ok(bytes)
     }
 
     /// Checks the bytes of a config file, however an editor saved it; `file` is what errors name.

@@ -20,6 +20,13 @@ use super::{
 };
 
 pub(super) fn parse(file: &Path, text: &str) -> Result<Config> {
+    let is_blank = |c: char| c.is_whitespace() || c == '\u{feff}';
+    let mut lines = text.lines().map(|line| line.trim_matches(is_blank));
+    if lines.all(|line| line.is_empty() || line.starts_with('#')) {
+        let has_comments = text.contains('#');
+        let refusal = Box::new(Refusal::Empty { has_comments });
+        return Err(Refused { line: 1, refusal });
+    }
     if let Some((line, character, more)) = text::invisible(text) {
         let refusal = Box::new(Refusal::Character { character, more });
         return Err(Refused { line, refusal });

@@ -623,7 +623,15 @@ fn bad_configs_are_told_what_to_write() {
     for (tail, wanted) in BAD_TAIL {
         check(&format!("{SMALL}{tail}\n"), wanted);
     }
-    check("", &["pbx.toml:1: ", "resource"]);
+    for empty in [
+        "",
+        " \r\n\t\n",
+        "\u{feff}",
+        "\u{a0}\n",
+        "# resource = \"r\"\n",
+    ] {
+        check(empty, &["pbx.toml:1: ", "is empty"]);
+    }
     check("resource = \"r\"\nnode = []\n", &["there is no volume"]);
 }
 

@@ -1,20 +1,28 @@
 //! A config file that was changed is taken up while the node runs, when an operator says so. A mistake in it changes nothing.
 
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use replicator::meta::config::Name;
+use replicator::meta::label::LABEL_BLOCKS;
 use replicator::meta::volumes::Volumes;
-use replicator::types::NodeId;
+use replicator::types::{BLOCK_BYTES_U64, NodeId};
 use replicator::view::Membership;
+use tokio::sync::oneshot;
 
 use super::listen::{Moved, socket_files};
 use super::{Shared, peers};
 use crate::admin::{AdminError, ExitCode};
-use crate::config::{Adjustment, Config, NodeRole, Volume, size};
+use crate::config::{Adjustment, Config, NodeRole, Service, Volume, size};
 use crate::handle::{DataCommand, ToData};
+use crate::startup::{self, Daemon};
 use crate::tls::identity::Identity;
+use crate::{program, running};
+
+/// How long the checks of a changed config may take. Clients wait 10 s for the answer.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// What came of a changed file.
 #[derive(Default)]
@@ -57,6 +65,18 @@ fn refused(text: impl ToString) -> AdminError {
     )
 }
 
+/// The programs that a config names.
+fn programs(config: &Config) -> Vec<&Path> {
+    let notify = config.notify.iter().map(|notify| &notify.command);
+    let fencing = config.fence_peer.iter().map(|fencing| &fencing.handler);
+    let failover = config.failover.iter().filter_map(|f| match &f.service {
+        Service::Command(command) => Some(command),
+        Service::Unit(_) => None,
+    });
+    let all = notify.chain(fencing).chain(failover);
+    all.map(|path| path.as_path()).collect()
+}
+
 impl Shared {
     /// Takes up what the file has by now, or only says what that would be.
     pub(super) async fn adjust(
@@ -64,11 +84,60 @@ impl Shared {
         dry_run: bool,
         timeout_ms: u64,
     ) -> Result<String, AdminError> {
-        let runs = self.config();
-        let file = Config::load(&runs.file).map_err(refused)?;
+        let bytes = Config::read(&self.config().file).map_err(refused)?;
+        self.adjust_to(&bytes, dry_run, timeout_ms).await
+    }
+
+    /// Refuses a config with which the next start would fail. Returns what else is left to do.
+    async fn check_next_start(
+        &self,
+        file: Config,
+        volumes: Arc<Volumes>,
+    ) -> Result<Vec<String>, AdminError> {
+        let (runs, node, view) = (self.config(), self.node(), self.data.snapshot().view);
+        let check = move || {
+            let pid = nix::unistd::getpid().as_raw();
+            let daemon = Daemon::new(pid, &runs, &node, &volumes, view.strange_stores);
+            startup::check_changes(&daemon, &file)?;
+            let has_bytes = view.journal_bytes + LABEL_BLOCKS * BLOCK_BYTES_U64;
+            let journal = startup::journal_size_advice(&file, &node, has_bytes);
+            let journal = journal.filter(|_| view.journal_bytes > 0);
+            let known = programs(&runs);
+            let new = programs(&file).into_iter().filter(|p| !known.contains(p));
+            let faults = new.filter_map(|path| program::check(path).err());
+            Ok::<_, String>(journal.into_iter().chain(faults).collect())
+        };
+        // A disk may hang, and this thread has to keep answering.
+        let (sender, receiver) = oneshot::channel();
+        let thread = std::thread::Builder::new().name("adjust".into());
+        let spawned = thread.spawn(move || drop(sender.send(check())));
+        spawned.map_err(|error| refused(format!("cannot start a thread: {error}")))?;
+        match tokio::time::timeout(CHECK_TIMEOUT, receiver).await {
+            Ok(Ok(result)) => result.map_err(refused),
+            _ => Err(AdminError::new(
+                ExitCode::Failed,
+                "a changed path of the config does not answer, so nothing is changed; check its \
+                 disk or mount",
+            )),
+        }
+    }
+
+    /// As [`Self::adjust`], with `bytes` as the contents of the file.
+    pub(super) async fn adjust_to(
+        self: &Rc<Self>,
+        bytes: &[u8],
+        dry_run: bool,
+        timeout_ms: u64,
+    ) -> Result<String, AdminError> {
+        let file = Config::from_bytes(&self.config().file, bytes).map_err(refused)?;
+        self.await_first_snapshot().await;
         let volumes = self
             .volumes()
             .ok_or_else(|| refused("repld is starting: try again"))?;
+        let left = self
+            .check_next_start(file.clone(), Arc::clone(&volumes))
+            .await?;
+        let runs = self.config();
         let wanted = file.volumes.clone();
         let Adjustment {
             config,
@@ -80,6 +149,7 @@ impl Shared {
         let mut adjusted = Adjusted {
             changed,
             restart,
+            left,
             ..Adjusted::default()
         };
         let same = match (&self.identity(), &identity) {
@@ -92,10 +162,14 @@ impl Shared {
         }
         let closed = self.untrusted(&config, identity.as_ref());
         adjusted.changed.extend(closed);
-        adjusted.left = self.who_can_write(&runs, &config, &volumes);
+        adjusted
+            .left
+            .extend(self.who_can_write(&runs, &config, &volumes));
         adjusted.left.extend(self.who_still_counts(&runs, &config));
+        self.refuse_to_close(&runs, identity.is_some() && !config.tls.insecure)?;
         if !dry_run {
             self.take_up(&runs, config, identity)?;
+            running::publish(&runs.nodes[self.me].name, bytes);
             let text = adjusted.text(false).trim_end().replace('\n', "; ");
             tracing::info!("the config file was read again: {text}");
         }
@@ -190,7 +264,6 @@ impl Shared {
     ) -> Result<(), AdminError> {
         let replica = config.replica(self.me).map_err(refused)?;
         let (before, now) = (&runs.nodes[self.me], &config.nodes[self.me]);
-        self.refuse_to_close(runs, identity.is_some() && !config.tls.insecure)?;
         let moved = Moved::bind(before, now).map_err(refused)?;
         let needed = socket_files(now);
         for file in socket_files(before) {

@@ -317,6 +317,9 @@ impl Shared {
                 dry_run,
                 timeout_ms,
             } => done(Some(self.adjust(dry_run, timeout_ms).await?)),
+            Request::PreviewConfig { text } => {
+                done(Some(self.adjust_to(text.as_bytes(), true, 0).await?))
+            }
             Request::SuspendIo { timeout_ms } => {
                 let mut notices = self.suspend_io(timeout_ms).await?;
                 notices.extend(self.elsewhere_notice());
@@ -566,9 +569,10 @@ impl Shared {
     pub(super) async fn change(
         &self,
         timeout_ms: u64,
-        command: impl FnOnce(u64) -> DataCommand,
+        command: impl Fn(u64) -> DataCommand,
     ) -> Result<(), AdminError> {
         let timeout_ms = timeout_ms.min(86_400_000);
+        let timeout_ms = self.await_peers(command(timeout_ms), timeout_ms).await;
         let timeout = COMMAND_TIMEOUT + Duration::from_millis(timeout_ms);
         self.command(command(timeout_ms), timeout).await
     }

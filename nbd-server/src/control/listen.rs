@@ -250,7 +250,7 @@ fn metrics(node: &Node) -> Result<Option<MetricsListener>, ListenError> {
     })
 }
 
-fn tcp_listener(address: SocketAddr) -> Result<TcpListener, ListenError> {
+pub(super) fn tcp_listener(address: SocketAddr) -> Result<TcpListener, ListenError> {
     TcpListener::bind(address).map_err(|source| ListenError::Tcp { address, source })
 }
 
@@ -278,7 +278,7 @@ fn unix_listener(path: &Path, setting: &'static str) -> Result<UnixListener, Lis
 }
 
 /// A listening Unix socket for whoever can reach its directory: a collector is rarely root.
-fn open_to_all(path: &Path) -> Result<UnixListener, ListenError> {
+pub(super) fn open_to_all(path: &Path) -> Result<UnixListener, ListenError> {
     let parent = path.parent().unwrap_or(path);
     std::fs::DirBuilder::new()
         .recursive(true)

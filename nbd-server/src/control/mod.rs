@@ -14,6 +14,8 @@
 //! | `devices` | mounted devices that have lost their connection |
 //! | `admin` | operators |
 //! | `adjust` | a config file that was changed |
+//! | `trial` | whether the sockets of a changed config can be bound |
+//! | `readiness` | commands that wait for peers to connect |
 //! | `clients` | NBD clients, until they have chosen an export |
 //! | `peers` | other nodes, until the hellos are exchanged |
 //! | [`packets`] | whether large packets arrive there |
@@ -50,6 +52,7 @@ mod notify;
 pub mod packets;
 mod peers;
 mod programs;
+mod readiness;
 pub mod runtime;
 mod scrub;
 mod selffence;
@@ -60,10 +63,12 @@ mod status;
 mod stores;
 #[cfg(test)]
 mod tests;
+mod trial;
 mod trust;
 mod waiting;
 
 pub use listen::{ListenError, Listeners};
+pub(crate) use trial::try_listeners;
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;

@@ -9,6 +9,8 @@ use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use tokio::sync::oneshot;
 
+use crate::program;
+
 /// How often it is looked at whether one has ended.
 const POLL: Duration = Duration::from_millis(20);
 
@@ -19,10 +21,7 @@ pub(super) fn command(program: &Path) -> Command {
         .env_clear()
         .env("HOME", "/")
         .env("TERM", "linux")
-        .env(
-            "PATH",
-            "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
-        )
+        .env("PATH", program::PATH)
         .stdin(Stdio::null())
         .process_group(0);
     command
@@ -36,10 +35,16 @@ pub(super) async fn run_to_end(
 ) -> Result<ExitStatus, String> {
     let (sender, receiver) = oneshot::channel();
     let work = move || {
+        let path = Path::new(command.get_program()).to_owned();
         let ended = command
             .spawn()
-            .map_err(|error| format!("it can not be run: {error}"))
-            .and_then(|child| wait(child, timeout));
+            .map_err(|error| program::start_error(&path, &error))
+            .and_then(|child| wait(child, timeout))
+            .and_then(|status| match status.code() {
+                // env and shells exit with these codes for a missing interpreter or CRLF lines.
+                Some(2 | 126 | 127) => program::check(&path).map(|()| status),
+                _ => Ok(status),
+            });
         // Whoever asked may have gone.
         let _ = sender.send(ended);
     };

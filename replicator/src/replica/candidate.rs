@@ -150,7 +150,13 @@ impl<M: Memory> Replica<M> {
         let other = |(n, r): &&Said| r.volumes != own && !self.env.config().is_witness(*n);
         let seeded = nodes.iter().filter(|(_, r)| r.inconsistent).map(|n| n.0);
         let text = if nodes.iter().any(|(_, r)| !r.fresh) {
-            "this node is new or was wiped and holds nothing of the resource".into()
+            let has_data = |(n, r): &&Said| !r.fresh && !self.env.config().is_witness(*n);
+            let mut text = "this node is new or was wiped and holds nothing of the resource".into();
+            if let Some((node, _)) = nodes.iter().filter(has_data).max_by_key(|(_, r)| r.tail) {
+                let name = self.env.name(*node);
+                text = format!("{text}: run replctl promote on {name}, which has data");
+            }
+            text
         } else if nodes.len() < self.env.nodes().count() {
             return Err(AdminError::NoQuorum(format!(
                 "the first promotion needs all nodes of the resource; not reached: {}",

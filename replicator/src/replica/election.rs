@@ -196,8 +196,7 @@ impl<M: Memory> Replica<M> {
         };
         let confirmed = self.has_confirmed_vote(&config.config);
         quorum(config, self.rules().first(), confirmed, nodes).map_err(|text| {
-            let hint = self.confirmation_hint(&config.config);
-            AdminError::NoQuorum(format!("{text}; missing: {}{hint}", self.missing(nodes)))
+            AdminError::NoQuorum(text + &self.explain_shortfall(&config.config, nodes))
         })
     }
 

@@ -42,6 +42,7 @@ mod resync;
 mod role;
 mod seen;
 mod serve;
+mod shortfall;
 mod status;
 mod verify;
 mod volumes;

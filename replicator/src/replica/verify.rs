@@ -180,10 +180,11 @@ impl<M: Memory> Replica<M> {
             if now.since(page.since) < ANSWER_NS {
                 return Go::Wait;
             }
-            for node in each(page.waiting) {
-                run.unable[usize::from(node.0)] = now.after(PATIENCE_NS / 2);
+            let silent = page.waiting;
+            page.lose(silent);
+            for node in each(silent) {
+                run.failed(node, now, PATIENCE_NS / 2);
             }
-            page.lose(page.waiting);
         }
         let is_to_ask = |p: &Page| p.answers.is_empty() && p.nodes != 0;
         match &run.page {
@@ -208,6 +209,13 @@ impl<M: Memory> Replica<M> {
     /// Takes the next page that somebody has to be compared by.
     fn next_page(&mut self, run: &mut Run) -> Go {
         let (now, able, me) = (self.env.now(), self.able(run), bit(self.env.me()));
+        // A connected node may never become comparable, for example while it is Inconsistent.
+        let is_stalled = now.since(run.progress_at) >= PATIENCE_NS;
+        let wanted = if is_stalled {
+            able & !run.given_up
+        } else {
+            able
+        };
         // Once around, with the pages before the first one at the end.
         let (volume, mut from) = run.next;
         let volumes = run.todo.iter().enumerate().cycle().skip(volume);
@@ -215,14 +223,14 @@ impl<M: Memory> Replica<M> {
         let found = volumes.find_map(|(volume, todo)| {
             let first = std::mem::take(&mut from);
             let mut pages = todo.iter().enumerate().skip(first);
-            let (page, nodes) = pages.find(|(_, nodes)| **nodes & able != 0)?;
+            let (page, nodes) = pages.find(|(_, nodes)| **nodes & wanted != 0)?;
             Some((volume, page, nodes & able | me))
         });
-        let Some((volume, page, nodes)) = found.filter(|_| able & me != 0) else {
+        let Some((volume, page, nodes)) = found.filter(|_| wanted & me != 0) else {
             // A peer may come back; a node that does not count any more is not waited for.
             let all = self.to_verify();
             let is_wanted = run.todo.iter().flatten().any(|nodes| nodes & all != 0);
-            if is_wanted && now.since(run.progress_at) < PATIENCE_NS {
+            if is_wanted && !is_stalled {
                 run.not_before = now.after(UNABLE_NS);
                 return Go::Wait;
             }

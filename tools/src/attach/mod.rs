@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use nbd_server::admin::client::as_it_runs;
-use nbd_server::config::{Config, Node, NodeRole};
+use nbd_server::config::{Node, NodeRole};
 use nbd_server::lossy;
 use nbd_server::mounts::unescape;
 use nix::fcntl::OFlag;
@@ -386,8 +386,8 @@ fn clear(state: &State, way: Way, by_force: bool) -> Result<(), Failure> {
 
 /// The NBD socket of the node's `repld`.
 fn socket_of(config: &Path, node: Option<String>, volume: &str) -> Result<PathBuf, Failure> {
-    let config = Config::load(config)?;
     let name = node.map_or_else(host_name, Ok)?;
+    let config = crate::in_use::load(config, &name, crate::in_use::Renamed::Refuse)?;
     let (_, node): (_, &Node) = config.node(&name)?;
     if node.role == NodeRole::Witness {
         return Err(Failure::Usage(format!(

@@ -4,6 +4,7 @@ use nbd_server::config::Config;
 use nbd_server::control::FILES_MIN;
 use nbd_server::reactor::ring::Ring;
 use nbd_server::reactor::{OPERATIONS_MAX, available_bytes, data_path_bytes};
+use nbd_server::startup;
 use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit};
 use replicator::store::sums;
 
@@ -53,7 +54,11 @@ fn memory(config: &Config, running: bool) -> Vec<Finding> {
     let needed = peak_bytes(pool, config.volumes.iter().map(|volume| volume.size_bytes));
     let text = bytes(needed);
     let mut findings = Vec::new();
-    if let Some(available) = available_bytes().filter(|_| !running) {
+    // A running node has its memory already, and `start` checks a changed setting.
+    let fits = (!running).then(|| startup::check_memory(config, nix::unistd::getpid().as_raw()));
+    if let Some(Err(text)) = fits {
+        findings.push(wrong("memory", Code::LittleMemory, text));
+    } else if let Some(available) = available_bytes().filter(|_| !running) {
         findings.push(if available < needed {
             wrong(
                 "memory",

@@ -7,6 +7,7 @@ mod peers;
 mod places;
 mod running;
 mod services;
+mod start;
 mod tls;
 
 use std::fmt;
@@ -91,7 +92,8 @@ fn wrong(what: &'static str, code: Code, text: impl Into<String>) -> Finding {
 pub(crate) fn check(config: &Config, node: &Node) -> Result<(), Failure> {
     let report = nbd_server::admin::client::report_of(node).ok();
     // The lock file may have been deleted under a running `repld`.
-    let running = report.is_some() || is_running(&node.data_dir);
+    let daemon = start::daemon(config, node);
+    let running = report.is_some() || daemon.is_some() || is_running(&node.data_dir);
     let count = |number: usize, noun: &str| {
         format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
     };
@@ -112,7 +114,8 @@ pub(crate) fn check(config: &Config, node: &Node) -> Result<(), Failure> {
         .as_ref()
         .is_some_and(|report| report.has(Code::DiskHangs.name()))
     {
-        findings.extend(this_host(config, node, running));
+        findings.extend(start::look(config, node, daemon.as_ref()));
+        findings.extend(this_host(&start::as_created(config, node), node, running));
     }
     findings.extend(running::look(config, node, &findings));
     findings.extend(peers::look(config, node, running));
@@ -177,7 +180,8 @@ fn this_host(config: &Config, node: &Node, running: bool) -> Vec<Finding> {
         findings.extend(contents::look(config, node));
     }
     findings.extend(host::look(config, running));
-    findings.extend(services::look(config));
+    findings.extend(services::look(config, running));
+    findings.extend(start::sandbox(config, node));
     if !running {
         findings.extend(peers::own_addresses(node));
     }

@@ -17,7 +17,7 @@ use nix::sys::time::TimeVal;
 use nbd_server::admin::client::{Client, status_of};
 use nbd_server::admin::remote::{GreetError, exchange, greet, unreachable};
 use nbd_server::admin::{Connection, Request, Response};
-use nbd_server::config::{Config, Node};
+use nbd_server::config::{Config, MetricsListen, Node};
 use nbd_server::control::packets::packet_bytes;
 use replicator::meta::config::Name;
 use replicator::wire::hello::{FEATURE_LEVEL, Hello, HelloError, WIRE_VERSION};
@@ -77,6 +77,10 @@ pub(super) fn own_addresses(node: &Node) -> Vec<Finding> {
     let addresses = [
         Some(("address", node.address)),
         node.nbd_listen.map(|a| ("nbd_listen", a)),
+        match node.metrics_listen {
+            Some(MetricsListen::Tcp(address)) => Some(("[metrics] listen", address)),
+            _ => None,
+        },
     ];
     let addresses = addresses.into_iter().flatten();
     addresses.map(|(key, address)| own(key, address)).collect()

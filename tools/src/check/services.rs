@@ -1,15 +1,16 @@
 //! What the config names besides the disks: a fence-peer handler, a watchdog, the service of a failover. Nothing of it is run, and the
 //! watchdog is not opened, which would arm it.
 
-use std::os::unix::fs::{FileTypeExt, PermissionsExt};
+use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
 use nbd_server::config::{Config, Service};
+use nbd_server::startup;
 
 use super::{Finding, fine, warning, wrong};
 use crate::explain::Code;
 
-pub(super) fn look(config: &Config) -> Vec<Finding> {
+pub(super) fn look(config: &Config, running: bool) -> Vec<Finding> {
     let mut findings = Vec::new();
     if let Some(fence_peer) = &config.fence_peer {
         findings.push(program("fencing", &fence_peer.handler, "[fencing] handler"));
@@ -19,19 +20,18 @@ pub(super) fn look(config: &Config) -> Vec<Finding> {
     }
     if let Some(watchdog) = &config.watchdog {
         let device = watchdog.device.display();
-        findings.push(match std::fs::metadata(&watchdog.device) {
-            Ok(file) if file.file_type().is_char_device() => {
-                fine("watchdog", format!("{device} resets this host when it is fed no more"))
-            }
-            Ok(_) => warning(
+        let is_device =
+            std::fs::metadata(&watchdog.device).is_ok_and(|file| file.file_type().is_char_device());
+        findings.push(match startup::check_watchdog(&watchdog.device, !running) {
+            Err(text) => wrong("watchdog", Code::NoWatchdog, text),
+            Ok(()) if is_device => fine(
+                "watchdog",
+                format!("{device} resets this host when it is fed no more"),
+            ),
+            Ok(()) => warning(
                 "watchdog",
                 Code::NoWatchdog,
                 format!("{device} is no device: nothing will reset this host"),
-            ),
-            Err(error) => wrong(
-                "watchdog",
-                Code::NoWatchdog,
-                format!("{device}: {error}; load its driver, for example softdog, or leave [watchdog] out"),
             ),
         });
     }
@@ -51,26 +51,16 @@ pub(super) fn look(config: &Config) -> Vec<Finding> {
 
 /// Whether there is a program that can be run.
 fn program(what: &'static str, path: &Path, key: &str) -> Finding {
-    let shown = path.display();
-    match std::fs::metadata(path) {
-        Ok(file) if file.is_file() && file.permissions().mode() & 0o111 != 0 => {
-            fine(what, format!("{shown} is there"))
-        }
-        Ok(_) => wrong(
-            what,
-            Code::NoProgram,
-            format!("{key} = {shown} is no program: chmod +x it, or name another one"),
-        ),
-        Err(error) => wrong(
-            what,
-            Code::NoProgram,
-            format!("{key} = {shown}: {error}; put it there"),
-        ),
+    match nbd_server::program::check(path) {
+        Ok(()) => fine(what, format!("{} can be run", path.display())),
+        Err(cause) => wrong(what, Code::NoProgram, format!("{key} = {cause}")),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
     use super::super::Verdict;
     use super::*;
 
@@ -92,11 +82,12 @@ mod tests {
         for (device, verdict) in [
             ("/dev/null".to_owned(), Verdict::Fine),
             (place.display().to_string(), Verdict::Warning),
+            ("/dev".to_owned(), Verdict::Wrong),
             ("/dev/no-such-watchdog".to_owned(), Verdict::Wrong),
         ] {
             let text = text.replace("DEVICE", &device);
             let config = Config::parse(Path::new("r.toml"), &text).expect("a config");
-            assert_eq!(look(&config)[0].verdict, verdict, "{device}");
+            assert_eq!(look(&config, false)[0].verdict, verdict, "{device}");
         }
     }
 }

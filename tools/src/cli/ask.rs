@@ -9,6 +9,7 @@ use nbd_server::config::{Config, Node};
 use nbd_server::history;
 use serde::Serialize;
 
+use super::delay;
 use crate::bar::{Waiting, Watcher};
 use crate::output::{Reader, print, readable, to_json};
 use crate::{Failure, explain, status};
@@ -33,10 +34,11 @@ pub(super) fn send(node: &Node, request: &Request) -> Result<(), Failure> {
 
 /// Sends a command that may take its time, under a bar that shows so until there is an answer.
 pub(super) fn send_under<B>(bar: B, node: &Node, request: &Request) -> Result<(), Failure> {
+    let explained = delay::explain(node);
     let answer = Client::connect_to(node)
         .map_err(Failure::from)
         .and_then(|mut client| Ok(client.call(request)?));
-    drop(bar);
+    drop((explained, bar));
     match answer? {
         Response::Done { notice } => {
             if let Some(notice) = notice {
@@ -56,8 +58,9 @@ pub(super) fn adjust(node: &Node, dry_run: bool, timeout_ms: u64) -> Result<(), 
         timeout_ms,
     };
     let bar = Waiting::start("adjust", timeout_ms);
+    let explained = delay::explain(node);
     let answer = Client::connect_to(node)?.call(&request)?;
-    drop(bar);
+    drop((explained, bar));
     match answer {
         Response::Done { notice } => print(&readable(notice.unwrap_or_default())).map(drop),
         Response::Error(error) => Err(error.into()),
@@ -76,6 +79,9 @@ pub(super) fn adjust_if_running(node: &Node) -> Result<(), Failure> {
 
 /// How long a status is waited for where one that does not come is no reason to stop.
 const SHORT: Duration = Duration::from_secs(1);
+
+/// How long a watched `repld` may be silent. It normally sends a status every second.
+const WATCH_SILENCE: Duration = Duration::from_secs(5);
 
 /// How often it is looked whether a node is UpToDate.
 const LOOK: Duration = Duration::from_millis(200);
@@ -227,7 +233,15 @@ pub(super) fn show_status(
     client.send(&Request::Watch)?;
     let mut last = None;
     loop {
-        let status = match client.next(None)? {
+        let answer = match client.next(Some(WATCH_SILENCE)) {
+            Err(ClientError::Late(_)) => {
+                eprintln!("replctl: repld stopped answering, so the status above is old; waiting");
+                last = None;
+                client.next(None)
+            }
+            answer => answer,
+        };
+        let status = match answer? {
             Response::Status(status) => status,
             Response::Error(error) => return Err(error.into()),
             _ => return Err(Failure::UnexpectedAnswer),

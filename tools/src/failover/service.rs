@@ -210,7 +210,15 @@ impl Service {
             State::Runs(Running::Program(command)) => {
                 let how = command.ended()?.to_owned();
                 self.state = State::Stopped;
-                Some(format!("the service ended by itself: {how}"))
+                // With `#!/usr/bin/env` a missing interpreter shows only as exit code 127.
+                let cause = match &self.what {
+                    config::Service::Command(path) if how.contains("status: 127") => {
+                        nbd_server::program::check(path).err()
+                    }
+                    _ => None,
+                };
+                let cause = cause.map_or_else(String::new, |cause| format!("; {cause}"));
+                Some(format!("the service ended by itself: {how}{cause}"))
             }
             State::Stops(Running::Program(command)) => {
                 if command.ended().is_some() {
@@ -319,7 +327,7 @@ impl Service {
 }
 
 fn cannot_run(program: &Path, error: &std::io::Error) -> String {
-    format!("{} can not be run: {error}", program.display())
+    nbd_server::program::start_error(program, error)
 }
 
 /// Tells systemd something about units, or asks it.

@@ -13,6 +13,7 @@ use nbd_server::config::{Config, DEFAULT_FILE, Node};
 use super::{fence, fenced, named, say, status, unfence};
 use crate::Failure;
 use crate::cli::host_name;
+use crate::in_use::{self, Renamed};
 
 /// What it is called by.
 pub(super) const NAME: &str = "fence_repl";
@@ -176,8 +177,11 @@ fn act(options: &Options) -> Result<u8, Failure> {
         "help" => return say(HELP).map(|()| DONE),
         _ => {}
     }
-    let config = Config::load(options.config.as_ref())?;
     let local = options.local_node.clone().map_or_else(host_name, Ok)?;
+    let config = match options.action.as_str() {
+        "validate-all" => Config::load(options.config.as_ref())?,
+        _ => in_use::load(options.config.as_ref(), &local, Renamed::Follow)?,
+    };
     let (_, node) = config.node(&local)?;
     match options.action.as_str() {
         "validate-all" => return Ok(DONE),

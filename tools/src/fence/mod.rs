@@ -17,6 +17,7 @@ use nbd_server::admin::{Connection, Membership, PeerStatus, Request, Response, R
 use nbd_server::config::{Config, DEFAULT_FILE, Node};
 
 use crate::cli::{host_name, usage_text};
+use crate::in_use::{self, Renamed};
 use crate::output::{fold, print};
 use crate::{Failure, output};
 
@@ -180,8 +181,8 @@ fn exit_code(failure: &Failure) -> u8 {
 }
 
 fn run(cli: Cli) -> Result<(), Failure> {
-    let config = Config::load(&cli.config)?;
     let name = cli.node.map_or_else(host_name, Ok)?;
+    let config = in_use::load(&cli.config, &name, Renamed::Refuse)?;
     let (_, node) = config.node(&name)?;
     match cli.verb {
         Verb::Fence {

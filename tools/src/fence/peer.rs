@@ -14,6 +14,7 @@ use nbd_server::config::{Config, DEFAULT_FILE, Node};
 
 use super::{fence, status};
 use crate::Failure;
+use crate::in_use::{self, Renamed};
 
 /// After three leases a connection that is silent is given up; one more to hear of it.
 const SILENCE_LEASES: u32 = 4;
@@ -103,19 +104,19 @@ pub(super) fn run(
     environment: &dyn Fn(&str) -> Option<String>,
 ) -> Result<Answer, Failure> {
     let called = Called(environment);
-    let config = Config::load(&config_file(config, &called))?;
-    if let Some(resource) = called.resource().filter(|name| *name != config.resource) {
-        return Err(Failure::Usage(format!(
-            "DRBD_RESOURCE is {resource}, and the config is that of {}: name the other one with --config",
-            config.resource
-        )));
-    }
     let me = (environment("DRBD_MY_NODE_ID"))
         .and_then(|number| environment(&format!("DRBD_NODE_ID_{number}")));
     let name = match node.or(me) {
         Some(name) => name,
         None => crate::cli::host_name()?,
     };
+    let config = in_use::load(&config_file(config, &called), &name, Renamed::Follow)?;
+    if let Some(resource) = called.resource().filter(|name| *name != config.resource) {
+        return Err(Failure::Usage(format!(
+            "DRBD_RESOURCE is {resource}, and the config is that of {}: name the other one with --config",
+            config.resource
+        )));
+    }
     let (_, node) = config.node(&name)?;
     let target = match called.peer()? {
         PeerName::Is(name) => name,

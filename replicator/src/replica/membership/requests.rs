@@ -364,12 +364,29 @@ impl<M: Memory> Replica<M> {
             Goal::Out if self.lease_runs() => AdminError::Failed(format!(
                 "{name} is not dropped yet: the change waits for a majority; status shows when it is"
             )),
+            Goal::In(_)
+                if !self.peer(request.node).is_some_and(Peer::is_connected)
+                    && self.lease_runs() =>
+            {
+                AdminError::Failed(format!(
+                    "{name} does not count yet, because it is not connected: start repld there. \
+                     It is admitted by itself as soon as it has everything"
+                ))
+            }
             Goal::In(_) if self.lease_runs() => AdminError::Failed(format!(
                 "{name} does not count yet: it is admitted by itself as soon as it has everything; status shows how far it is"
             )),
-            _ => AdminError::NoQuorum(
-                "a majority did not take the change in time: it is not committed, and may be once they are back".into(),
-            ),
+            _ => {
+                let absent = self.peers.iter().filter(|p| !p.is_connected());
+                let absent: Vec<_> = absent
+                    .map(|p| format!("; {} is not connected", self.name_of(p.node())))
+                    .collect();
+                AdminError::NoQuorum(format!(
+                    "a majority did not take the change in time: it is not committed, and may be \
+                     once they are back{}",
+                    absent.concat()
+                ))
+            }
         }
     }
 

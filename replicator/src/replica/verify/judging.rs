@@ -23,7 +23,7 @@ impl<M: Memory> Replica<M> {
         for at in (0..page.answers.len()).rev() {
             let (node, answer) = &page.answers[at];
             if usize::from(answer.blocks) != count || count == 0 {
-                run.unable[usize::from(node.0)] = now.after(UNABLE_NS);
+                run.failed(*node, now, UNABLE_NS);
                 let node = bit(*node);
                 page.lose(node);
             }
@@ -67,7 +67,7 @@ impl<M: Memory> Replica<M> {
             return;
         }
         for (node, _) in page.answers.iter().filter(|(_, a)| a.as_of < seq) {
-            run.unable[usize::from(node.0)] = self.env.now().after(UNABLE_NS);
+            run.failed(*node, self.env.now(), UNABLE_NS);
         }
     }
 
@@ -232,14 +232,18 @@ impl<M: Memory> Replica<M> {
     }
 
     fn page_is_done(&mut self, run: &mut Run, page: &Page, blocks: u64) {
+        run.compared(page.nodes);
         let todo = &mut run.todo[usize::from(page.volume.0)][page.page as usize];
+        // Reading this node's own copy again, for a peer that then failed, is no progress.
+        if *todo & page.nodes != 0 {
+            run.progress_at = self.env.now();
+        }
         *todo &= !page.nodes;
         let bytes = blocks * BLOCK_BYTES_U64;
         if *todo & self.to_verify() == 0 {
             run.tally.bytes += bytes;
             run.left_bytes = run.left_bytes.saturating_sub(bytes);
         }
-        run.progress_at = self.env.now();
         if run.bytes_per_second > 0 {
             let nanos = u128::from(bytes) * 1_000_000_000 / u128::from(run.bytes_per_second);
             let nanos = u64::try_from(nanos).unwrap_or(u64::MAX);

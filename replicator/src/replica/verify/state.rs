@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 
 use arrayvec::ArrayVec;
 
-use crate::replica::patches::{Nodes, bit};
+use super::PATIENCE_NS;
+use crate::replica::patches::{Nodes, bit, each};
 use crate::types::*;
 use crate::view::Finding;
 use crate::wire::frame::{BAD_NAMED_MAX, CHECKED_BLOCKS_MAX, CheckAsk, Checked, Verified};
@@ -92,8 +93,31 @@ pub(super) struct Run {
     pub(super) progress_at: Time,
     /// Who could not answer: when to ask again.
     pub(super) unable: [Time; NODES_MAX],
+    /// For each node, when its current series of failures began.
+    pub(super) failing_since: [Option<Time>; NODES_MAX],
+    /// Nodes that have kept failing for [`PATIENCE_NS`]. The run does not go on for them alone.
+    pub(super) given_up: Nodes,
     pub(super) tally: Verified,
     pub(super) left_bytes: u64,
+}
+
+impl Run {
+    /// Records that a node gave no usable answer, and leaves it out for `pause_ns`.
+    pub(super) fn failed(&mut self, node: NodeId, now: Time, pause_ns: u64) {
+        let index = usize::from(node.0);
+        self.unable[index] = now.after(pause_ns);
+        if now.since(*self.failing_since[index].get_or_insert(now)) >= PATIENCE_NS {
+            self.given_up |= bit(node);
+        }
+    }
+
+    /// Records that these nodes were compared on a page.
+    pub(super) fn compared(&mut self, nodes: Nodes) {
+        self.given_up &= !nodes;
+        for node in each(nodes) {
+            self.failing_since[usize::from(node.0)] = None;
+        }
+    }
 }
 
 /// The page that is being compared.

@@ -1,0 +1,123 @@
+//! Delays a command until the peers that it needs are connected.
+//!
+//! The core refuses such a command at once. A script that starts a node and sends the next command
+//! straight away would then fail, although the command works a second later.
+
+use std::time::{Duration, Instant};
+
+use replicator::meta::config::majority;
+use replicator::meta::volumes::Volumes;
+use replicator::view::{
+    ConnectionState, DiskState, Membership, PeerView, ReplicationState, Role, View,
+};
+
+use super::Shared;
+use crate::handle::DataCommand;
+
+/// How often the snapshot is read.
+const POLL: Duration = Duration::from_millis(20);
+/// The longest wait for a state that the next message of a peer changes, or else nothing does.
+const BRIEF: Duration = Duration::from_secs(3);
+/// The least time that a delayed command gets for its own work, if its time-out was that long.
+const WORK_MS_MIN: u64 = 1000;
+
+/// How long a command is worth delaying.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Delay {
+    None,
+    Brief,
+    UntilTimeout,
+}
+
+impl Shared {
+    /// Waits until `command` can succeed or its time-out is over, and returns the time that is left
+    /// for it. The caller sends the command either way, so that the core names the reason.
+    pub(super) async fn await_peers(&self, command: DataCommand, timeout_ms: u64) -> u64 {
+        let began = Instant::now();
+        let timeout = Duration::from_millis(timeout_ms);
+        let mut brief_since = began;
+        let mut left_ms = timeout_ms;
+        while began.elapsed() < timeout && !self.stopping.get() {
+            let snapshot = self.data.snapshot();
+            match delay(command, &snapshot.view, &snapshot.volumes) {
+                Delay::UntilTimeout => brief_since = Instant::now(),
+                Delay::Brief if brief_since.elapsed() < BRIEF => {}
+                Delay::Brief | Delay::None => break,
+            }
+            tokio::time::sleep(POLL).await;
+            let left = timeout.saturating_sub(began.elapsed());
+            left_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
+        }
+        left_ms.max(WORK_MS_MIN.min(timeout_ms))
+    }
+
+    /// Waits briefly for the data thread's first snapshot, which follows the start at once.
+    pub(super) async fn await_first_snapshot(&self) {
+        let began = Instant::now();
+        while self.volumes().is_none() && began.elapsed() < BRIEF {
+            tokio::time::sleep(POLL).await;
+        }
+    }
+}
+
+fn delay(command: DataCommand, view: &View, volumes: &Volumes) -> Delay {
+    let for_peers = |needed: &dyn Fn(&PeerView) -> bool| {
+        let delays = || view.peers.iter().filter(|p| needed(p)).map(peer_delay);
+        let mut longest_first = [Delay::UntilTimeout, Delay::Brief].into_iter();
+        let longest = longest_first.find(|delay| delays().any(|other| other == *delay));
+        longest.unwrap_or(Delay::None)
+    };
+    let for_members =
+        || for_peers(&|p| p.membership == Membership::Full && p.role != Role::Witness);
+    let size_of = |name: &str| volumes.find(name).map(|(_, volume)| volume.bytes);
+    match command {
+        DataCommand::Invalidate { force: false, .. }
+            if view.role == Role::Secondary && view.primary.is_none() =>
+        {
+            match for_peers(&|_| true) {
+                Delay::UntilTimeout if view.peers.iter().all(|p| p.apart.is_none()) => {
+                    Delay::UntilTimeout
+                }
+                _ => Delay::Brief,
+            }
+        }
+        // Only the Primary accepts the remaining commands.
+        _ if !view.serving => Delay::None,
+        DataCommand::Replace { peer, .. } => for_peers(&|p| p.node == peer),
+        DataCommand::Upgrade { .. } => for_peers(&|p| p.membership != Membership::Out),
+        DataCommand::Drop { peer, .. } => {
+            let stays = |p: &PeerView| p.node != peer && p.membership == Membership::Full;
+            let staying = || view.peers.iter().filter(|p| stays(p));
+            let connected = staying().filter(|p| p.connection == ConnectionState::Connected);
+            if 1 + connected.count() < majority(1 + staying().count()) {
+                for_peers(&stays)
+            } else {
+                Delay::None
+            }
+        }
+        DataCommand::Resize { volume, bytes, .. }
+        | DataCommand::AddVolume { volume, bytes, .. }
+            if size_of(&volume) != Some(bytes) =>
+        {
+            for_members()
+        }
+        DataCommand::RemoveVolume { .. } => for_members(),
+        _ => Delay::None,
+    }
+}
+
+/// How long it may take until a peer is connected and has reported its state.
+fn peer_delay(peer: &PeerView) -> Delay {
+    let has_reported = match peer.role {
+        // The view does not show whether a witness that is not being fed has reported.
+        Role::Witness => peer.replication == ReplicationState::Established,
+        _ => peer.disk_state != DiskState::DUnknown,
+    };
+    match peer.connection {
+        ConnectionState::Connecting => Delay::UntilTimeout,
+        ConnectionState::Connected if !has_reported => Delay::Brief,
+        // A peer from another history reconnects shortly after it was invalidated.
+        ConnectionState::StandAlone if peer.apart.is_some() => Delay::Brief,
+        ConnectionState::Connected | ConnectionState::StandAlone => Delay::None,
+    }
+}

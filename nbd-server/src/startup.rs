@@ -1,0 +1,189 @@
+//! The conditions under which `repld` starts. The daemon checks them at its start. `adjust` and
+//! `check` apply the same functions to a changed config, so that the next reboot does not fail.
+
+mod changes;
+
+use std::fs::File;
+use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt};
+use std::path::Path;
+
+use nix::sys::stat::{major, minor};
+use nix::unistd::{AccessFlags, access};
+use replicator::io::DiskError;
+use replicator::meta::config::Name;
+use replicator::meta::superblock::Superblock;
+use replicator::meta::volumes::{VolumeRecord, Volumes};
+use replicator::recover::{BlockRead, RecoverError, identified, read_superblock};
+use replicator::types::ResourceUuid;
+
+pub use self::changes::{Daemon, check_changes};
+use crate::config::{Config, Node, NodeRole, Volume, size};
+use crate::lossy;
+use crate::reactor::data_path_bytes;
+
+/// The metadata file, read through the page cache.
+struct Meta(File);
+
+impl BlockRead for Meta {
+    fn read(&mut self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
+        let read = self.0.read_exact_at(buffer, offset);
+        read.map_err(|error| error.raw_os_error().map_or(DiskError::Short, DiskError::Os))
+    }
+}
+
+/// The superblock in a node's `data_dir`, if one can be read.
+#[must_use]
+pub fn superblock(node: &Node) -> Option<Superblock> {
+    let mut meta = Meta(File::open(node.meta_path()).ok()?);
+    Some(read_superblock(&mut meta).ok()?.superblock)
+}
+
+/// Checks that the node was created with the role that the config gives it.
+///
+/// # Errors
+/// The mismatch, and what to do.
+pub fn check_role(config: &Config, node: &Node) -> Result<(), String> {
+    let (me, _) = config.node(&node.name).map_err(|error| error.to_string())?;
+    let replica = config.replica(me)?;
+    let found = File::open(node.meta_path()).map(|meta| identified(&mut Meta(meta), &replica));
+    match found {
+        Ok(Err(error @ RecoverError::Kind { .. })) => Err(error.to_string()),
+        _ => Ok(()),
+    }
+}
+
+/// Checks that a node which has not joined a resource yet still has the volumes it was created
+/// with.
+///
+/// # Errors
+/// The mismatch, and what to do.
+pub fn check_unused_volumes(config: &Config, superblock: &Superblock) -> Result<(), String> {
+    let record = |v: &Volume| VolumeRecord {
+        name: Name::from(&v.name).unwrap_or_default(),
+        bytes: v.size_bytes,
+    };
+    let in_file: Volumes = config.volumes.iter().map(record).collect();
+    let is_unused =
+        superblock.fresh() && superblock.uuid == ResourceUuid(0) && superblock.resync.is_none();
+    if !is_unused || superblock.volumes.has_same_places(&in_file) {
+        return Ok(());
+    }
+    let created = superblock.volumes.iter();
+    let created: Vec<_> = created
+        .map(|(_, v)| format!("{} {}", v.name, size::text(v.bytes)))
+        .collect();
+    Err(format!(
+        "the volumes of {} are not those that this node was created with ({}), and it holds \
+         nothing yet: create it anew with replctl create --wipe, which destroys whatever the \
+         stores in that file hold",
+        config.file.display(),
+        created.join(", "),
+    ))
+}
+
+/// Checks that the data path fits into the host and into the control group of process `pid`.
+/// `repld` touches all of that memory at its start, so too much would invoke the OOM killer.
+///
+/// # Errors
+/// The amounts, and what to do.
+pub fn check_memory(config: &Config, pid: i32) -> Result<(), String> {
+    let meminfo = lossy::read("/proc/meminfo").unwrap_or_default();
+    let total = |key| Some(number_after(&meminfo, key)? << 10);
+    let with_swap = |bytes: u64| bytes.saturating_add(total("SwapTotal:").unwrap_or(0));
+    let process = lossy::read(format!("/proc/{pid}/limits")).unwrap_or_default();
+    let limits = [
+        (total("MemTotal:").map(with_swap), "this host has"),
+        (cgroup_limit_bytes(pid).map(with_swap), "MemoryMax allows"),
+        (
+            number_after(&process, "Max address space"),
+            "ulimit -v allows",
+        ),
+    ];
+    let check = |(limit, what): (Option<u64>, _)| memory_fits(config, limit, what);
+    limits.into_iter().try_for_each(check)
+}
+
+fn memory_fits(config: &Config, limit_bytes: Option<u64>, what: &str) -> Result<(), String> {
+    let needed = data_path_bytes(config.policy.memory_bytes);
+    match limit_bytes {
+        Some(limit) if limit < needed => Err(format!(
+            "[policy] memory = \"{}\" needs {} at the start, and {what} {}: make [policy] memory \
+             smaller",
+            size::format(config.policy.memory_bytes),
+            size::text(needed),
+            size::text(limit)
+        )),
+        _ => Ok(()),
+    }
+}
+
+fn number_after(table: &str, key: &str) -> Option<u64> {
+    let rest = table.lines().find_map(|line| line.strip_prefix(key))?;
+    rest.split_whitespace().next()?.parse().ok()
+}
+
+/// The lowest `memory.max` of a process's control group and its parents.
+fn cgroup_limit_bytes(pid: i32) -> Option<u64> {
+    let groups = lossy::read(format!("/proc/{pid}/cgroup")).ok()?;
+    let group = groups.lines().find_map(|line| line.strip_prefix("0::/"))?;
+    let limit = |group: &Path| {
+        let file = Path::new("/sys/fs/cgroup").join(group).join("memory.max");
+        lossy::read(file).ok()?.trim().parse().ok()
+    };
+    Path::new(group).ancestors().filter_map(limit).min()
+}
+
+/// Checks that a watchdog device can be opened for writing. Opening it would arm it, so this only
+/// inspects the device. `must_be_free` is false if the running `repld` already holds a watchdog.
+///
+/// # Errors
+/// The cause, and what to do.
+pub fn check_watchdog(device: &Path, must_be_free: bool) -> Result<(), String> {
+    let no_driver = "load its driver, for example softdog, or leave [watchdog] out";
+    let fault = match std::fs::metadata(device) {
+        Err(error) => format!("{error}; {no_driver}"),
+        Ok(file) if !file.is_file() && !file.file_type().is_char_device() => {
+            "it is not a watchdog device; name one, such as /dev/watchdog".to_owned()
+        }
+        Ok(file) => match access(device, AccessFlags::W_OK) {
+            Err(errno) => format!("{errno}; repld has to write to it"),
+            Ok(()) if must_be_free && is_armed(file.rdev()) => {
+                "another program uses it, for example systemd (RuntimeWatchdogSec) or sbd; stop \
+                 that, or name another device"
+                    .to_owned()
+            }
+            Ok(()) => return Ok(()),
+        },
+    };
+    Err(format!(
+        "[watchdog] device {} can not be opened: {fault}",
+        device.display()
+    ))
+}
+
+fn is_armed(device: u64) -> bool {
+    let state = match (major(device), minor(device)) {
+        // /dev/watchdog is the old name of the first watchdog.
+        (10, 130) => "/sys/class/watchdog/watchdog0/state".to_owned(),
+        (major, minor) => format!("/sys/dev/char/{major}:{minor}/state"),
+    };
+    lossy::read(state).is_ok_and(|state| state.trim() == "active")
+}
+
+/// Explains how to apply a journal size that differs from `has_bytes`, which the node was created
+/// with. The node starts either way.
+#[must_use]
+pub fn journal_size_advice(config: &Config, node: &Node, has_bytes: u64) -> Option<String> {
+    let (name, wanted) = (&node.name, config.journal.size_bytes);
+    (node.role == NodeRole::Data && has_bytes != wanted).then(|| {
+        format!(
+            "the journal has {0}, and {1} in the file: only replctl create sets its size, so a \
+             restart keeps {0}. Write size = \"{0}\" under [journal], or create {name} anew. That \
+             discards its journal, so do it on one Secondary at a time while all nodes are ok: \
+             stop repld, replctl create --wipe --seed, start repld, then replctl replace {name} \
+             on the Primary",
+            size::format(has_bytes),
+            size::format(wanted),
+        )
+    })
+}

@@ -1,0 +1,167 @@
+//! Decides whether a running node would start again with a changed config.
+//!
+//! Only changed settings are tested. An unrelated fault must not block, say, a new certificate.
+
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::Path;
+
+use replicator::meta::volumes::Volumes;
+
+use super::{check_memory, check_unused_volumes, check_watchdog, memory_fits, superblock};
+use crate::config::{Config, Node, NodeRole, Volume, size};
+use crate::control::try_listeners;
+use crate::reactor::file::DirectFile;
+use crate::reactor::{available_bytes, data_path_bytes};
+use crate::sandbox::Sandbox;
+use crate::{lock, lossy, mounts};
+
+/// The running daemon that a changed config is compared with.
+#[derive(Debug)]
+pub struct Daemon<'a> {
+    pid: i32,
+    config: &'a Config,
+    node: &'a Node,
+    volumes: &'a Volumes,
+    strange_stores: bool,
+}
+
+impl<'a> Daemon<'a> {
+    /// Process `pid` runs as `node` of `config`, and the resource has `volumes`. `strange_stores`
+    /// says that the process rejected one of its stores, so a corrected path is expected.
+    #[must_use]
+    pub fn new(
+        pid: i32,
+        config: &'a Config,
+        node: &'a Node,
+        volumes: &'a Volumes,
+        strange_stores: bool,
+    ) -> Self {
+        Self {
+            pid,
+            config,
+            node,
+            volumes,
+            strange_stores,
+        }
+    }
+}
+
+/// Checks that the daemon would start with `file`, and with its own data. May block on a disk.
+///
+/// # Errors
+/// The first setting with which it would not, and what to do.
+pub fn check_changes(daemon: &Daemon<'_>, file: &Config) -> Result<(), String> {
+    let (runs, old) = (daemon.config, daemon.node);
+    let (me, _) = runs.node(&old.name).map_err(|error| error.to_string())?;
+    runs.adjusted(me, daemon.volumes, file.clone())?;
+    let (_, new) = file.node(&old.name).map_err(|error| error.to_string())?;
+    let checked = check_settings(daemon, file, new);
+    checked.map_err(|fault| format!("the next start of repld would fail: {fault}"))
+}
+
+fn check_settings(daemon: &Daemon<'_>, file: &Config, new: &Node) -> Result<(), String> {
+    let (runs, old) = (daemon.config, daemon.node);
+    let cgroup = lossy::read(format!("/proc/{}/cgroup", daemon.pid)).unwrap_or_default();
+    let sandbox = cgroup.contains("/repld@").then(|| Sandbox::of(file));
+    let sandbox = sandbox.flatten();
+    if let Some(sandbox) = &sandbox {
+        let known = sandbox.conflicts(runs, old);
+        let mut conflicts = sandbox.conflicts(file, new).into_iter();
+        if let Some(conflict) = conflicts.find(|conflict| !known.contains(conflict)) {
+            return Err(conflict);
+        }
+    }
+    check_disks(daemon, file, new)?;
+    try_listeners(old, new, sandbox.is_some()).map_err(|(key, error)| format!("{key}: {error}"))?;
+    if file.policy.memory_bytes > runs.policy.memory_bytes {
+        check_memory(file, daemon.pid)?;
+        let held = data_path_bytes(runs.policy.memory_bytes);
+        let free = available_bytes().map(|bytes| bytes + held);
+        memory_fits(file, free, "other programs leave only")?;
+    }
+    let device = |config: &Config| config.watchdog.as_ref().map(|w| w.device.clone());
+    match (device(runs), device(file)) {
+        (before, Some(now)) if before.as_ref() != Some(&now) => {
+            check_watchdog(&now, before.is_none())
+        }
+        _ => Ok(()),
+    }
+}
+
+fn check_disks(daemon: &Daemon<'_>, file: &Config, new: &Node) -> Result<(), String> {
+    let old = daemon.node;
+    check_path("data_dir", &old.meta_path(), &new.meta_path())?;
+    if new.role == NodeRole::Witness {
+        return Ok(());
+    }
+    check_path("[journal] device", &old.journal_path(), &new.journal_path())?;
+    for (_, record) in daemon.volumes.iter() {
+        let volume = Volume::named(&record.name, record.bytes);
+        let (before, now) = (old.store_path(&volume), new.store_path(&volume));
+        let key = format!("store of volume {}", volume.name);
+        if before == now {
+            continue;
+        }
+        if file.volumes.iter().all(|v| v.name != volume.name) && !now.exists() {
+            return Err(format!(
+                "volume {} is part of the resource, with its store at {}, and is not in {}: put it \
+                 back into the file",
+                volume.name,
+                before.display(),
+                file.file.display()
+            ));
+        }
+        // The daemon knows no path for a volume that `add-volume` added since its start.
+        if !daemon.strange_stores && before.exists() {
+            check_path(&key, &before, &now)?;
+            continue;
+        }
+        let store = DirectFile::look_at(&now).map_err(|error| format!("{key}: {error}"))?;
+        if store.bytes() < record.bytes {
+            let (has, needs) = size::texts(store.bytes(), record.bytes);
+            return Err(format!(
+                "{key}: {} has {has}, and the volume needs {needs}; name a larger one",
+                now.display()
+            ));
+        }
+    }
+    let sizes = |config: &Config| -> Vec<_> {
+        let volumes = config.volumes.iter();
+        volumes.map(|v| (v.name.clone(), v.size_bytes)).collect()
+    };
+    let changed = sizes(daemon.config) != sizes(file);
+    let superblock = changed.then(|| superblock(new)).flatten();
+    superblock.map_or(Ok(()), |found| check_unused_volumes(file, &found))
+}
+
+/// A new path has to lead to the file that the daemon has open. A copy that was made while the
+/// daemon runs is stale, and a start from it would lose acknowledged writes.
+fn check_path(key: &str, old: &Path, new: &Path) -> Result<(), String> {
+    let was_renamed = || !old.exists() && lock::user(new).is_some();
+    if old == new || is_same_file(old, new) || was_renamed() {
+        return Ok(());
+    }
+    let (from, to) = (old.display(), new.display());
+    let fault = match mounts::unmounted_above(new, old) {
+        _ if new.exists() => format!("{to} is not the {from} that repld is writing to"),
+        Some(unmounted) => format!("{to} does not exist, and {unmounted}"),
+        None => format!("{to} does not exist"),
+    };
+    Err(format!(
+        "{key}: {fault}. Restore the setting. To move the data, stop repld first, then move the \
+         data, change the setting, run replctl check and start repld"
+    ))
+}
+
+fn is_same_file(a: &Path, b: &Path) -> bool {
+    let identity = |path: &Path| {
+        let file = std::fs::metadata(path).ok()?;
+        let is_device = file.file_type().is_block_device();
+        Some(if is_device {
+            (file.rdev(), None)
+        } else {
+            (file.dev(), Some(file.ino()))
+        })
+    };
+    identity(a).is_some_and(|a| Some(a) == identity(b))
+}

@@ -1,0 +1,91 @@
+//! Checks that the next start of `repld` works: the role, the systemd unit's sandbox, and settings
+//! that were changed while the daemon runs.
+
+use std::path::Path;
+
+use nbd_server::admin::client::{Client, as_it_runs, status_of};
+use nbd_server::config::{Config, Node};
+use nbd_server::running::{self, Running};
+use nbd_server::sandbox::Sandbox;
+use nbd_server::startup::{self, Daemon};
+
+use super::{Finding, fine, keeps_data, warning, wrong};
+use crate::explain::Code;
+use crate::known;
+
+/// The running daemon of the node, also if it was started with another file than this draft.
+pub(super) fn daemon(config: &Config, node: &Node) -> Option<Running> {
+    running::find(&config.file, &node.name).or_else(|| {
+        let pid = Client::connect_to(node).ok()?.process().ok()?;
+        running::find(&running::config_file(pid)?, &node.name)
+    })
+}
+
+/// Compares the config with what the node was created with, and with the running daemon.
+pub(super) fn look(config: &Config, node: &Node, running: Option<&Running>) -> Vec<Finding> {
+    let superblock = startup::superblock(node);
+    let created_as = || {
+        startup::check_role(config, node)?;
+        let superblock = superblock.as_ref().filter(|_| keeps_data(node));
+        superblock.map_or(Ok(()), |found| startup::check_unused_volumes(config, found))
+    };
+    let changes = running.map_or(Ok(()), |running| changes(config, node, running));
+    if let Err(text) = changes.and_then(|()| created_as()) {
+        return vec![wrong("config", Code::NoRestart, text)];
+    }
+    let advice =
+        superblock.and_then(|s| startup::journal_size_advice(config, node, s.journal_bytes));
+    let advice = advice.map(|text| warning("journal", Code::JournalSize, text));
+    advice.into_iter().collect()
+}
+
+/// The config with the journal size that the start uses: the one that the node was created with.
+pub(super) fn as_created(config: &Config, node: &Node) -> Config {
+    let mut config = config.clone();
+    if let Some(superblock) = startup::superblock(node).filter(|s| s.journal_bytes > 0) {
+        config.journal.size_bytes = superblock.journal_bytes;
+    }
+    config
+}
+
+/// The checks of `replctl adjust`.
+fn changes(config: &Config, node: &Node, running: &Running) -> Result<(), String> {
+    let runs = &running.config;
+    let (_, old) = runs.node(&node.name).map_err(|error| error.to_string())?;
+    if runs == config {
+        return Ok(());
+    }
+    let old = as_it_runs(old);
+    let volumes = known::volumes(runs, &old);
+    let strange_stores = status_of(&old).is_ok_and(|status| status.strange_stores == Some(true));
+    let daemon = Daemon::new(running.pid, runs, &old, &volumes, strange_stores);
+    startup::check_changes(&daemon, config)
+}
+
+/// Compares the config with the sandbox of the unit that would run it.
+pub(super) fn sandbox(config: &Config, node: &Node) -> Vec<Finding> {
+    let Some(sandbox) = Sandbox::of(config) else {
+        return Vec::new();
+    };
+    // Without systemd, as in a container, the installed unit may never be used.
+    let has_systemd = Path::new("/run/systemd/system").exists();
+    let conflict = |text| {
+        if has_systemd {
+            wrong("unit", Code::Sandbox, text)
+        } else {
+            warning("unit", Code::Sandbox, text)
+        }
+    };
+    let conflicts = sandbox.conflicts(config, node);
+    let mut findings: Vec<_> = conflicts.into_iter().map(conflict).collect();
+    // The script is only searched for the names of mail programs, so this is no more than a
+    // warning.
+    let notify = config.notify.as_ref();
+    let mail = notify.and_then(|notify| sandbox.mail_conflict(&notify.command));
+    findings.extend(mail.map(|text| warning("unit", Code::Sandbox, text)));
+    if findings.is_empty() {
+        let text = format!("{} may use every path of the config", sandbox.name());
+        findings.push(fine("unit", text));
+    }
+    findings
+}

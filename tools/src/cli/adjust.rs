@@ -1,0 +1,61 @@
+//! `replctl adjust`. The daemon reads only the file that it was started with, so another file can
+//! be previewed but not applied: the next start would silently undo it.
+
+use std::path::Path;
+
+use nbd_server::admin::client::Client;
+use nbd_server::admin::{AdminError, ExitCode, Request, Response};
+use nbd_server::config::Config;
+use nbd_server::mounts::real;
+use nbd_server::running;
+use nbd_server::shell::quoted;
+
+use super::{ask, storage};
+use crate::Failure;
+use crate::in_use::{self, Renamed};
+use crate::output::{print, readable};
+
+/// Applies or previews `file` on node `name`.
+pub(super) fn adjust(
+    file: &Path,
+    name: &str,
+    dry_run: bool,
+    timeout_ms: u64,
+) -> Result<(), Failure> {
+    let bytes = Config::read(file)?;
+    Config::from_bytes(file, &bytes)?;
+    // The daemon explains what is wrong with a file that no longer leads to it.
+    let (config, _) = in_use::choose(file, name, Renamed::Follow)?;
+    let (_, node) = config.node(name)?;
+    let mut client = Client::connect_to(node)?;
+    let is_other = |own: &_| {
+        let is_same = std::path::absolute(file).is_ok_and(|file| real(&file) == real(own));
+        !is_same && Config::read(own).ok().as_ref() != Some(&bytes)
+    };
+    let own = client.process().ok().and_then(running::config_file);
+    let Some(own) = own.filter(|own| is_other(own.as_path())) else {
+        drop(client);
+        return storage::growing(node, || ask::adjust(node, dry_run, timeout_ms));
+    };
+    let [new, own] = [file, &own].map(|path| quoted(&path.display().to_string()));
+    let refuse = |text: String| Err(AdminError::new(ExitCode::Usage, text).into());
+    let adjust = format!("replctl --config {own} --node {name} adjust");
+    if !dry_run {
+        // Nothing was asked yet, and the advice must not be about another resource's file.
+        client.call(&Request::Status)?;
+        return refuse(format!(
+            "repld reads {own}, not {new}, so nothing is changed. Add --dry-run to see what {new} \
+             would change. To apply it, run: cp {new} {own} && {adjust}"
+        ));
+    }
+    let text = Config::text(&bytes).unwrap_or_default();
+    match client.call(&Request::PreviewConfig { text })? {
+        Response::Done { notice } => print(&readable(notice.unwrap_or_default())).map(drop),
+        Response::Error(error) if error.code == ExitCode::Usage => Err(error.into()),
+        // An older repld does not know the request.
+        Response::Error(error) => refuse(format!(
+            "repld cannot preview {new} ({error}). Copy it to {own}, then run: {adjust} --dry-run"
+        )),
+        _ => Err(Failure::UnexpectedAnswer),
+    }
+}
