@@ -15,6 +15,14 @@ at_end "$T/bin/on pbx-a 'replctl resume-io; timeout 10 fsfreeze --unfreeze /srv/
 follow backup "Back up a volume"
 on pbx-a "e2fsck -fn /mnt/backup/data.img"
 
+printed backup "Back up every night" sh > "$T/bin/nightly"
+chmod 755 "$T/bin/nightly"
+on pbx-b "mkdir /mnt/backup && nightly && test ! -e /mnt/backup/data.img"
+on pbx-a "mkdir /mnt/backup/data.new /mnt/backup/data.new/data.img && ! nightly && rm -r /mnt/backup/data.new"
+on pbx-a "timeout 60 sync -f /srv/pbx && timeout 60 touch /srv/pbx/thawed && e2fsck -fn /mnt/backup/data.img"
+say "the nightly script skips a Secondary, and keeps the last image if the copy fails"
+on pbx-a "rm /mnt/backup/data.img && nightly && e2fsck -fn /mnt/backup/data.img"
+
 on pbx-a "rm /srv/pbx/greeting.wav && echo later > /srv/pbx/later"
 follow backup "Restore one file"
 has_greeting pbx-a
