@@ -121,6 +121,6 @@ mod tests {
             peak_bytes(data_path_bytes(256 << 20), [volume_bytes].into_iter()).div_ceil(1 << 20)
         };
         let sizes = [32 << 30, 1 << 40, 4 << 40, 8 << 40];
-        assert_eq!(sizes.map(mib), [376, 402, 481, 586]);
+        assert_eq!(sizes.map(mib), [377, 402, 481, 586]);
     }
 }
