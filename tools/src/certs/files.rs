@@ -30,10 +30,10 @@ fn validity(days: u32) -> Validity {
 fn write(file: &Path, text: &str, mode: u32, over: bool) -> Result<(), Failure> {
     whole::write(file, text, mode, over).map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => Failure::Failed(format!(
-            "{} is there already, and is left as it is: name another directory with --dir DIR",
+            "{} already exists and was not changed: choose another directory with --dir DIR",
             file.display()
         )),
-        _ => Failure::Failed(format!("can not write {}: {error}", file.display())),
+        _ => Failure::Failed(format!("cannot write {}: {error}", file.display())),
     })
 }
 
@@ -46,7 +46,8 @@ pub(super) fn client(
 ) -> Result<(), Failure> {
     if !is_name(name) {
         return Err(Failure::Usage(format!(
-            "{name:?} can not be a client's name: write letters, digits, '.', '_' or '-', the first a letter or digit"
+            "{name:?} is not a valid client name: use letters, digits, '.', '_' or '-', and \
+             start with a letter or digit"
         )));
     }
     let secrets = secrets(config, node).map_err(failed)?.unwrap_or_default();
@@ -56,10 +57,13 @@ pub(super) fn client(
         let replctl = replctl(config);
         return Err(Failure::Failed(match config.tls.files(&node.name) {
             Some(files) => format!(
-                "the authority in {} has to make it, for clients only (extendedKeyUsage = clientAuth)",
+                "this resource uses your own certificates: have the authority in {} issue the \
+                 client's, with extendedKeyUsage = clientAuth only",
                 files.ca.display()
             ),
-            None => format!("there is no secret to make it from: `{replctl} certs new` makes one"),
+            None => format!(
+                "there is no secret to derive a certificate from: run `{replctl} certs new` first"
+            ),
         }));
     };
     let dir = dir.unwrap_or_else(|| PathBuf::from(name));
@@ -92,7 +96,8 @@ fn calls(config: &Config, node: &Node, name: &str, dir: &Path, validity: Validit
     let missing = match listen {
         Some(_) => String::new(),
         None => format!(
-            "\n{} has no NBD address yet: write nbd_listen = \"0.0.0.0:10809\" to its [[node]] in {}, and type `{} adjust`.\n",
+            "\n{} has no NBD address yet: set nbd_listen = \"0.0.0.0:10809\" in its [[node]] in \
+             {}, and run `{} adjust`.\n",
             node.name,
             config.file.display(),
             replctl(config)
@@ -107,11 +112,15 @@ fn calls(config: &Config, node: &Node, name: &str, dir: &Path, validity: Validit
     let shown = dir.display().to_string();
     let path = |file: &str| quoted(&dir.join(file).display().to_string());
     format!(
-        "{shown} has what the client {name} needs, until {}. Copy it to the client; the key is a password.\n{missing}\n\
+        "{shown} contains the certificate and key of client {name}, valid until {}. Copy it to \
+         the client, and keep the key secret.\n\
+         {missing}\n\
          \x20 nbdinfo {}\n\
          \x20 qemu-img info --object {} --image-opts {}\n\
-         \x20 nbd-client -N {volume} -b 4096 -cacertfile {} -certfile {} -keyfile {} {ip} {port} /dev/nbd0\n\n\
-         nbdfuse takes no directory in its URI. As root it reads /etc/pki/libnbd:\n\n\
+         \x20 nbd-client -N {volume} -b 4096 -cacertfile {} -certfile {} -keyfile {} {ip} {port} \
+         /dev/nbd0\n\n\
+         nbdfuse does not accept a certificate directory in its URI. As root it reads \
+         /etc/pki/libnbd:\n\n\
          \x20 install -D -m 600 -t /etc/pki/libnbd {}/*.pem\n\
          \x20 mkdir -p nbd && nbdfuse nbd/disk {}\n",
         date(validity.to),
@@ -147,7 +156,7 @@ fn shared_names<'a>(
             return Err(Failure::Usage(text));
         } else if config.nodes.iter().any(is_it) {
             return Err(Failure::Usage(format!(
-                "--name {name} would let every node pass for the node {name}; leave it out"
+                "--name {name} would let every node impersonate node {name}; leave it out"
             )));
         } else {
             names.push(name);
@@ -170,7 +179,7 @@ pub(super) fn nodes(
     let authority = match std::fs::read_to_string(&ca_key) {
         Ok(pem) => Authority::from_key_pem(&pem).map_err(|error| {
             Failure::Failed(format!(
-                "{}: is no key that this made ({error})",
+                "{} is not a key created by replctl certs nodes ({error})",
                 ca_key.display()
             ))
         })?,
@@ -218,8 +227,15 @@ pub(super) fn nodes(
     let place = dir.display().to_string().replace('%', "%%");
     let toml = |file: &str| serde_json::Value::from(format!("{place}/{file}")).to_string();
     print(&format!(
-        "{} has certificates for all nodes, until {}. Each host needs its own:\n\n{copies}\nThen write to {} on every host, and type `{} adjust`:\n\n  \
-         [tls]\n  ca = {}\n  cert = {}\n  key = {}\n\nKeep {} where no other host reaches it: it makes the next ones, when this is typed again.\n",
+        "{} contains certificates for all nodes, valid until {}. Copy them to the hosts:\n\n\
+         {copies}\n\
+         Then add this to {} on every host, and run `{} adjust`:\n\n\
+         \x20 [tls]\n\
+         \x20 ca = {}\n\
+         \x20 cert = {}\n\
+         \x20 key = {}\n\n\
+         Keep {} secret, and do not copy it to other hosts. This command needs it to renew the \
+         certificates.\n",
         dir.display(),
         date(validity.to),
         config.file.display(),

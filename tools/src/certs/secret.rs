@@ -42,7 +42,8 @@ pub(crate) fn given(config: &Config, node: &Node, typed: Option<&str>) -> Result
                 return Ok(Given::There(secret));
             }
             Err(Failure::Failed(format!(
-                "{} has another secret: remove it if nothing uses it any more, or leave out --secret",
+                "{} contains a different secret: remove the file if no node uses that secret, or \
+                 omit --secret",
                 file.display()
             )))
         }
@@ -61,16 +62,19 @@ pub(super) fn new(
     let file = config.secret_file(&node.name);
     let file = file.display();
     let begin = match &given {
-        Given::There(_) => format!("{file} is there already, and stays as it is."),
+        Given::There(_) => format!("{file} already exists and was not changed."),
         Given::New(secret) => {
             write(config, node, std::slice::from_ref(secret), false)?;
-            format!("{file} is written.")
+            format!("Wrote {file}.")
         }
     };
     // Also if it is there: this may have been interrupted before. The others need the secret whatever comes of it.
     let taken_up = adjust();
     print(&format!(
-        "{begin} On every other host, as root:\n\n  {}\n\nIt is a password: who has it can read and change all data.\n{}",
+        "{begin} On every other host, run as root:\n\n\
+         \x20 {}\n\n\
+         Keep the secret safe: anyone who has it can read and change all data.\n\
+         {}",
         join_command(config, given.secret()),
         clear_text(config)
     ))?;
@@ -88,8 +92,9 @@ fn clear_text(config: &Config) -> String {
         return String::new();
     }
     format!(
-        "\nClear text is accepted too, by insecure = true in {}. Once `{} status` says on every host that all connections are\nencrypted, take \
-         that line out, on every host, and type `{} adjust`.\n",
+        "\nUnencrypted connections are still accepted, because of insecure = true in {}.\n\
+         When `{} status` shows \"all connections are encrypted\" on every host,\n\
+         remove that line on every host and run `{} adjust`.\n",
         config.file.display(),
         replctl(config),
         replctl(config)
@@ -113,11 +118,17 @@ pub(super) fn join(
     if there.contains(&secret) {
         // Whoever types it again may have been interrupted before repld took it up.
         adjust()?;
-        return print(&format!("{} has it already.\n", file.display())).map(drop);
+        return print(&format!(
+            "{} already contains this secret.\n",
+            file.display()
+        ))
+        .map(drop);
     }
     if !there.is_empty() && !force {
         return Err(Failure::Failed(format!(
-            "{} has another secret: `{replctl} certs roll SECRET` replaces it on a running cluster, --force at once",
+            "{} contains a different secret. To change the secret of a running cluster, run \
+             `{replctl} certs roll SECRET`. To overwrite it, which disconnects this node from \
+             peers with the old secret, add --force",
             file.display(),
             replctl = replctl(config)
         )));
@@ -125,7 +136,7 @@ pub(super) fn join(
     write(config, node, &[secret], force)?;
     adjust()?;
     print(&format!(
-        "{} is written.\n{}",
+        "Wrote {}.\n{}",
         file.display(),
         clear_text(config)
     ))
@@ -142,7 +153,7 @@ pub(super) fn roll(
     let mut there = secrets(config, node).map_err(failed)?.unwrap_or_default();
     if there.is_empty() {
         return Err(Failure::Failed(format!(
-            "there is no secret to replace; `{replctl} certs` says what to do"
+            "there is no secret to replace; run `{replctl} certs` for the next step"
         )));
     }
     let wanted = match typed {
@@ -155,7 +166,8 @@ pub(super) fn roll(
         (None, Some(newest)) if is_begun => newest.clone(),
         (Some(_), _) if is_begun => {
             return Err(Failure::Failed(format!(
-                "another replacement is under way: `{replctl} certs roll --finish` ends it, on every host"
+                "another change of the secret is in progress: first run `{replctl} certs roll \
+                 --finish` on every host"
             )));
         }
         (wanted, _) => {
@@ -168,9 +180,12 @@ pub(super) fn roll(
     // Also if it is there: this may have been interrupted before.
     adjust()?;
     print(&format!(
-        "This host believes the former secret and the new one. On every other host, as root, in any order:\n\n  {replctl} certs roll {}\n\n\
-         NBD clients need new certificates, which `{replctl} certs client NAME` makes. Once all that is done, on every host:\n\n  {replctl} certs \
-         roll --finish\n",
+        "This host now accepts both the old and the new secret. On every other host, in any \
+         order, run as root:\n\n\
+         \x20 {replctl} certs roll {}\n\n\
+         Create new certificates for NBD clients with `{replctl} certs client NAME`. Then run on \
+         every host:\n\n\
+         \x20 {replctl} certs roll --finish\n",
         newest.text()
     ))
     .map(drop)
@@ -189,7 +204,7 @@ pub(super) fn finish(
         [_] => {
             // This may have been interrupted before.
             adjust()?;
-            let text = "There is one secret: nothing is left to be done here.\n";
+            let text = "This host has only one secret: there is nothing to finish.\n";
             return print(text).map(drop);
         }
         [.., newest] => newest.clone(),
@@ -219,7 +234,10 @@ pub(super) fn finish(
     }
     write(config, node, std::slice::from_ref(&newest), true)?;
     adjust()?;
-    let mut text = "The former secret is gone here. Once that is so on every host, it opens nothing any more.\n".to_owned();
+    let mut text =
+        "Removed the old secret from this host. It stays valid on hosts that have not run this \
+         command yet.\n"
+            .to_owned();
     if !unproven.is_empty() {
         text += &format!(
             "A host without the new secret is locked out. To let {names} in again, run there:\n\n  \
@@ -248,7 +266,8 @@ pub(crate) fn write(
 ) -> Result<(), Failure> {
     let file = config.secret_file(&node.name);
     let mut text = format!(
-        "# The secret of the resource {}, the same on every host: who has it can read and change all data. See replctl certs.\n",
+        "# The secret of resource {}, the same on every host. Anyone who has it can read and \
+         change all data. See replctl certs.\n",
         config.resource
     );
     for secret in secrets {
@@ -259,7 +278,7 @@ pub(crate) fn write(
             io::ErrorKind::PermissionDenied => "; run this as root",
             _ => "",
         };
-        Failure::Failed(format!("can not write {}: {error}{remedy}", file.display()))
+        Failure::Failed(format!("cannot write {}: {error}{remedy}", file.display()))
     })
 }
 
@@ -268,7 +287,7 @@ fn read(typed: Option<&str>) -> Result<Secret, Failure> {
     match typed {
         Some("-") | None => {
             if typed.is_none() && io::stdin().is_terminal() {
-                eprint!("The secret, as `replctl certs new` prints it on another host: ");
+                eprint!("Enter the secret that `replctl certs new` printed on another host: ");
                 io::stderr().flush().map_err(Failure::Output)?;
             }
             let mut saved = Vec::new();
@@ -276,7 +295,7 @@ fn read(typed: Option<&str>) -> Result<Secret, Failure> {
             // The file itself can be given too, however it was saved: its first line says what it is.
             while input
                 .read_until(b'\n', &mut saved)
-                .map_err(|error| Failure::Failed(format!("can not read the secret: {error}")))?
+                .map_err(|error| Failure::Failed(format!("cannot read the secret: {error}")))?
                 > 0
             {
                 match Secret::parse_file(&saved) {
@@ -286,7 +305,7 @@ fn read(typed: Option<&str>) -> Result<Secret, Failure> {
                     Ok(mut secrets) => return Ok(secrets.swap_remove(0)),
                 }
             }
-            Err(Failure::Usage("no secret is given".to_owned()))
+            Err(Failure::Usage("no secret was given".to_owned()))
         }
         Some(typed) => parse(typed),
     }
@@ -297,12 +316,15 @@ fn parse(typed: &str) -> Result<Secret, Failure> {
 }
 
 fn no_secret(error: &SecretError) -> Failure {
-    Failure::Usage(format!("that is no secret: {error}"))
+    Failure::Usage(format!("the secret is not valid: {error}"))
 }
 
 fn generate() -> Result<Secret, Failure> {
-    Secret::generate()
-        .map_err(|error| Failure::Failed(format!("this host has no random numbers: {error}")))
+    Secret::generate().map_err(|error| {
+        Failure::Failed(format!(
+            "cannot get random numbers from the system: {error}"
+        ))
+    })
 }
 
 pub(super) fn failed(error: impl ToString) -> Failure {

@@ -21,8 +21,9 @@ pub(super) fn text(config: &Config, node: &Node, now: SystemTime) -> Result<Stri
         Err(error @ IdentityError::Missing { .. }) => {
             let file = config.secret_file(&node.name);
             return Ok(format!(
-                "There is no secret yet, and repld does not start without one: {error}\n\nnext: on the first host `{replctl} certs new`, which says \
-                 what to type here; or copy {} from another host\n",
+                "There is no secret yet, and repld does not start without one: {error}\n\n\
+                 next: run `{replctl} certs new` on the first host, which prints the command for \
+                 this host; or copy {} from another host\n",
                 file.display()
             ));
         }
@@ -30,7 +31,8 @@ pub(super) fn text(config: &Config, node: &Node, now: SystemTime) -> Result<Stri
     };
     let Some(identity) = identity else {
         return Ok(format!(
-            "Connections over TCP are in the clear.\nnext: `{replctl} certs new`, on one host, makes the secret with which they are encrypted\n"
+            "Connections over TCP are not encrypted.\nnext: to encrypt them, run `{replctl} \
+             certs new` on one host\n"
         ));
     };
     let mut out = String::new();
@@ -41,11 +43,11 @@ pub(super) fn text(config: &Config, node: &Node, now: SystemTime) -> Result<Stri
         for (what, file) in [("certificate", &files.cert), ("authority", &files.ca)] {
             let end = ends(file).map_err(failed)?;
             let end = end.map_or("never".to_owned(), date);
-            line(what, format!("{}, ends {end}", file.display()));
+            line(what, format!("{}, expires {end}", file.display()));
         }
         if !secrets.is_empty() {
             next.push(format!(
-                "once every host has certificates, remove {} on each and type `{replctl} adjust`",
+                "once every host has certificates, remove {} on each and run `{replctl} adjust`",
                 config.secret_file(&node.name).display()
             ));
         }
@@ -53,7 +55,10 @@ pub(super) fn text(config: &Config, node: &Node, now: SystemTime) -> Result<Stri
     if !secrets.is_empty() {
         line(
             "secret",
-            format!("{}, never ends", config.secret_file(&node.name).display()),
+            format!(
+                "{}, never expires",
+                config.secret_file(&node.name).display()
+            ),
         );
     }
     // Where it is compared with another host's.
@@ -65,23 +70,24 @@ pub(super) fn text(config: &Config, node: &Node, now: SystemTime) -> Result<Stri
     }
     if secrets.len() > 1 {
         next.push(format!(
-            "the secret is being replaced: `{replctl} certs roll` says what is to be typed on the other hosts"
+            "the secret is being replaced: `{replctl} certs roll` prints the commands for the \
+             other hosts"
         ));
     }
     if config.tls.insecure {
-        line("clear text", "accepted too (insecure = true)".to_owned());
+        line("clear text", "also accepted (insecure = true)".to_owned());
         next.push(format!(
-            "once `{replctl} status` says on every host that all connections are encrypted, take insecure = true out of {} there, and type \
-             `{replctl} adjust`",
+            "when `{replctl} status` shows on every host that all connections are encrypted, \
+             remove insecure = true from {} on each, and run `{replctl} adjust`",
             config.file.display()
         ));
     }
     next.extend(identity.expires().and_then(|expiry| expiry.warning(now)));
     if next.is_empty() {
         next.push(if secrets.is_empty() {
-            "nothing; one more host needs a certificate of this authority".to_owned()
+            "nothing; a new host needs a certificate from this authority".to_owned()
         } else {
-            format!("nothing; `{replctl} certs new` says what to type on one more host")
+            format!("nothing; `{replctl} certs new` prints the command for a new host")
         });
     }
     out.extend(next.iter().map(|text| format!("next: {text}\n")));

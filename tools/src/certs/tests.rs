@@ -78,7 +78,7 @@ fn a_secret_is_made_brought_and_replaced() {
             false,
             &nothing,
         ),
-        &["that is no secret", "copy all of it"],
+        &["the secret is not valid", "copy all of it"],
     );
     secret::join(
         &b.config(""),
@@ -106,7 +106,7 @@ fn a_secret_is_made_brought_and_replaced() {
             false,
             &nothing,
         ),
-        &["another secret", "certs roll", "--force"],
+        &["a different secret", "certs roll", "--force"],
     );
 
     secret::roll(&a.config(""), &a.config("").nodes[0], None, &nothing).expect("it begins");
@@ -123,7 +123,7 @@ fn a_secret_is_made_brought_and_replaced() {
             Some(&stranger),
             &nothing,
         ),
-        &["under way", "--finish"],
+        &["in progress", "--finish"],
     );
     secret::roll(
         &b.config(""),
@@ -211,13 +211,13 @@ fn what_is_there_is_shown_with_what_comes_next() {
     let host = Host::new();
     let clear = host.show("insecure = true");
     assert!(
-        clear.contains("in the clear") && clear.contains("certs new"),
+        clear.contains("not encrypted") && clear.contains("certs new"),
         "{clear}"
     );
     secret::new(&host.config(""), &host.config("").nodes[0], &nothing).expect("a new one");
     let text = host.show("");
     assert!(
-        text.contains("never ends") && text.contains("next: nothing"),
+        text.contains("never expires") && text.contains("next: nothing"),
         "{text}"
     );
     let config = host.config("");
@@ -227,7 +227,7 @@ fn what_is_there_is_shown_with_what_comes_next() {
     assert!(text.contains(&identity.fingerprints()[0]), "{text}");
     assert!(!text.contains(&host.secrets()[0].text()), "{text}");
     let moving = host.show("insecure = true");
-    assert!(moving.contains("take insecure = true out"), "{moving}");
+    assert!(moving.contains("remove insecure = true"), "{moving}");
 }
 
 #[test]
@@ -257,7 +257,7 @@ fn certificates_for_nodes_are_those_that_the_config_takes() {
     let text = host.show(&tls);
     assert!(
         text.contains("certificate  ")
-            && text.contains("next: nothing; one more host needs a certificate"),
+            && text.contains("next: nothing; a new host needs a certificate"),
         "{text}"
     );
 
@@ -286,7 +286,7 @@ fn a_clients_files_have_the_names_that_clients_look_for() {
     let make = |name: &str| files::client(&config, node, name, Some(host.path("backup")), 10);
     refused(make("backup"), &["certs new"]);
     secret::new(&config, node, &nothing).expect("a new one");
-    refused(make("../x"), &["can not be a client's name"]);
+    refused(make("../x"), &["not a valid client name"]);
     make("backup").expect("files");
     for name in ["ca-cert.pem", "client-cert.pem", "client-key.pem"] {
         let text = fs::read_to_string(host.path("backup").join(name)).expect("the file");
@@ -294,7 +294,7 @@ fn a_clients_files_have_the_names_that_clients_look_for() {
     }
     let key = fs::metadata(host.path("backup/client-key.pem")).expect("the key");
     assert_eq!(key.permissions().mode() & 0o777, 0o600);
-    refused(make("backup"), &["is there already", "--dir"]);
+    refused(make("backup"), &["already exists", "--dir"]);
 }
 
 #[test]
@@ -316,7 +316,7 @@ fn the_former_secret_stays_while_a_host_is_off_unless_forced() {
 fn node_certificates_take_further_names_but_not_those_of_nodes() {
     let host = Host::new();
     let make = |name: &str| files::nodes(&host.config(""), None, 10, &[name.to_owned()]);
-    refused(make("B"), &["pass for the node"]);
+    refused(make("B"), &["impersonate node"]);
     refused(make("a b"), &["neither a DNS name nor an address"]);
     make("pbx.example.org").expect("certificates");
     let chain = nbd_server::tls::files::certificates(&host.path("tls/a.pem")).expect("the file");
