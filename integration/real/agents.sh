@@ -135,7 +135,7 @@ echo >&"${ALONE[1]}"
 wait "$ALONE_PID"
 kill9 pbx-b
 by_hand pbx-b 1 attach --timeout 0 data "$T/disk"
-grep -q "whoever reads from it gets errors" "$T/by-hand" || die "no reason: $(cat "$T/by-hand")"
+grep -q "so reads fail" "$T/by-hand" || die "no reason: $(cat "$T/by-hand")"
 by_hand pbx-b 0 detach "$T/disk"
 # Others may have attached something on this host.
 find /run/replicator-attached -name "*${T##*-}*" 2> /dev/null | grep -q . && die "something is left of it"

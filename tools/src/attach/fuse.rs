@@ -44,12 +44,12 @@ pub(super) fn is_foreign(device: &Path) -> bool {
 /// Attaches it; it is usable then.
 pub(super) fn attach(state: &State, wanted: &Wanted<'_>, deadline: Instant) -> Result<(), Failure> {
     let (mount, pid) = (state.mount(), state.pid());
-    fs::create_dir_all(&mount).map_err(|error| failed("can not be made", &mount, &error))?;
+    fs::create_dir_all(&mount).map_err(|error| failed("cannot be created", &mount, &error))?;
     let log = state.log();
-    let output = File::create(&log).map_err(|error| failed("can not be made", &log, &error))?;
+    let output = File::create(&log).map_err(|error| failed("cannot be created", &log, &error))?;
     let again = output
         .try_clone()
-        .map_err(|error| failed("can not be made", &log, &error))?;
+        .map_err(|error| failed("cannot be created", &log, &error))?;
     let uri = nbd_server::nbd::client::Uri::unix(wanted.volume, wanted.socket).to_string();
     let volume = state.volume();
     // It outlives this command, and the session that it is given in.
@@ -61,7 +61,7 @@ pub(super) fn attach(state: &State, wanted: &Wanted<'_>, deadline: Instant) -> R
         .stdout(output)
         .stderr(again)
         .spawn()
-        .map_err(|error| Failure::Failed(format!("nbdfuse can not be run: {error}")))?;
+        .map_err(|error| Failure::Failed(format!("cannot run nbdfuse: {error}")))?;
     // It writes its number down when the file is there; until then it is ours to end.
     await_mount(&mut child, state, deadline)?;
     let size = wanted.block_size.to_string();
@@ -76,19 +76,19 @@ pub(super) fn attach(state: &State, wanted: &Wanted<'_>, deadline: Instant) -> R
         ],
     )?;
     let kept = state.loop_device();
-    fs::write(&kept, &made).map_err(|error| failed("can not be written", &kept, &error))?;
+    fs::write(&kept, &made).map_err(|error| failed("cannot be written", &kept, &error))?;
     number(state);
     if let Some(dir) = wanted.device.parent() {
-        fs::create_dir_all(dir).map_err(|error| failed("can not be made", dir, &error))?;
+        fs::create_dir_all(dir).map_err(|error| failed("cannot be created", dir, &error))?;
     }
     let _ = fs::remove_file(wanted.device);
     symlink(&made, wanted.device)
-        .map_err(|error| failed("can not be made", wanted.device, &error))?;
+        .map_err(|error| failed("cannot be created", wanted.device, &error))?;
     if holds(state) {
         return Ok(());
     }
     Err(Failure::Failed(format!(
-        "{} was attached, and is gone again: {}",
+        "{} was attached, but disappeared at once: {}",
         wanted.device.display(),
         said(state)
     )))
@@ -112,7 +112,7 @@ fn await_mount(child: &mut Child, state: &State, deadline: Instant) -> Result<()
         let _ = child.wait();
         let why = match ended {
             Some(_) => said(state),
-            None => "it does not get an answer".to_owned(),
+            None => "repld did not answer in time".to_owned(),
         };
         return Err(Failure::Failed(format!("nbdfuse failed: {}", why.trim())));
     }

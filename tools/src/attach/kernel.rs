@@ -100,7 +100,7 @@ pub(super) fn attach(state: &State, wanted: &Wanted<'_>, deadline: Instant) -> R
         // That is all that nbd-client says of it.
         Some(opener) if failure.to_string().contains("Failed to setup device") => {
             Failure::Failed(format!(
-                "{} can not be attached while {opener} has it open: end that first",
+                "{} cannot be attached while {opener} has it open: stop that process first",
                 device.display()
             ))
         }
@@ -109,7 +109,7 @@ pub(super) fn attach(state: &State, wanted: &Wanted<'_>, deadline: Instant) -> R
     while !(holds(device) && is_usable(device)) {
         if Instant::now() >= deadline {
             return Err(Failure::Failed(format!(
-                "{} is attached and does not become usable; see the kernel's log",
+                "{} is attached, but did not become usable in time; see dmesg",
                 device.display()
             )));
         }

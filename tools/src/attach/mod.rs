@@ -128,7 +128,7 @@ fn block_size(text: &str) -> Result<u32, String> {
     match text {
         "512" => Ok(512),
         "4096" => Ok(4096),
-        _ => Err("it is 512 or 4096".to_owned()),
+        _ => Err("the block size must be 512 or 4096".to_owned()),
     }
 }
 
@@ -159,7 +159,7 @@ pub(crate) fn attach(
     let way = args.client.of(&device);
     if way == Way::Kernel && !kernel::is_nbd(&device) {
         return Err(Failure::Usage(format!(
-            "{} is no device of the kernel's NBD client: write /dev/nbd0, or --client fuse",
+            "{} is not a kernel NBD device: use a name such as /dev/nbd0, or --client fuse",
             device.display()
         )));
     }
@@ -192,7 +192,7 @@ pub(crate) fn attach(
         let failure = {
             let busy = |what: &str| {
                 Failure::Failed(format!(
-                    "another replctl attaches or detaches {what}: try again"
+                    "another replctl is attaching or detaching {what}: try again"
                 ))
             };
             // Another attempt would take away what this one makes, or not see it.
@@ -207,7 +207,7 @@ pub(crate) fn attach(
             }
             if way == Way::Fuse && fuse::is_foreign(&device) {
                 return Err(Failure::Failed(format!(
-                    "{} exists and is no link to a loop device: take another name",
+                    "{} exists and is not a link to a loop device: choose another name",
                     device.display()
                 )));
             }
@@ -226,7 +226,7 @@ pub(crate) fn attach(
             let clients = server::clients(&wanted);
             if let Some(other) = others::find(&wanted, clients) {
                 return Err(Failure::Failed(format!(
-                    "{} is attached on this host already, as {other}",
+                    "{} is already attached on this host, as {other}",
                     wanted.volume
                 )));
             }
@@ -256,8 +256,8 @@ pub(crate) fn attach(
 fn warn(wanted: &Wanted<'_>, clients: Option<u32>) {
     if clients > Some(0) {
         eprintln!(
-            "replctl: other clients are connected to {}: what they write damages a file system that is mounted from {}; restore a backup \
-             while it is detached",
+            "replctl: other clients are connected to {}: their writes would damage a file system \
+             mounted from {}; detach the volume before you restore a backup",
             wanted.volume,
             wanted.device.display()
         );
@@ -267,9 +267,9 @@ fn warn(wanted: &Wanted<'_>, clients: Option<u32>) {
 /// What is said of a device that was detached by force.
 fn taken_away(device: &Path, user: Option<String>) -> String {
     format!(
-        "{} was detached by force, and the kernel keeps it for {}: end that first",
+        "{} was detached by force, but is still held by {}: stop or unmount that first",
         device.display(),
-        user.unwrap_or_else(|| "whoever has it open".to_owned())
+        user.unwrap_or_else(|| "a process that has it open".to_owned())
     )
 }
 
@@ -277,8 +277,8 @@ fn taken_away(device: &Path, user: Option<String>) -> String {
 fn lost(device: &Path) -> String {
     let shown = device.display();
     format!(
-        "{shown} is attached, and its server is gone, or was restarted: whoever reads from it gets errors. End what uses it, replctl detach \
-         {shown}, and attach it again"
+        "{shown} is attached, but its server has stopped or restarted, so reads fail. Stop or \
+         unmount what uses it, run replctl detach {shown}, and attach it again"
     )
 }
 
@@ -290,23 +290,24 @@ fn judge(state: &State, wanted: &Wanted<'_>, only_asks: bool) -> Result<(), Fail
     let why = match state.what() {
         Some(_) if state.is_taken_away() => taken_away(device, user(device)),
         Some(what) if !state.is_of(wanted) => format!(
-            "{shown} is attached to something else, {}: replctl detach it first",
+            "{shown} is attached to something else, {}: run replctl detach {shown} first",
             what.trim().replace('\n', " at ")
         ),
         None if served.is_some() => format!(
-            "{shown} is attached already, by {}: take another device",
+            "{shown} is already attached by {}: choose another device",
             served.unwrap_or_default()
         ),
         None if !only_asks => format!(
-            "{shown} is attached already, and not by replctl: use it as it is, or replctl detach {shown} first"
+            "{shown} is already attached, but not by replctl: use it as it is, or run replctl \
+             detach {shown} first"
         ),
         _ if wanted.read_only && !is_read_only(device) => {
-            format!("{shown} is attached, and can be written to: replctl detach it first")
+            format!("{shown} is already attached read-write: run replctl detach {shown} first")
         }
         _ => match server::link(state, wanted) {
             Link::Lost => lost(device),
             Link::Errors if !only_asks => format!(
-                "{shown} is attached, and whoever reads from it gets errors, as everybody does from {}: see replctl status",
+                "{shown} is attached, but reads from {} fail for all clients: see replctl status",
                 wanted.volume
             ),
             _ => return Ok(()),
@@ -327,7 +328,7 @@ pub(crate) fn detach(args: &DetachArgs) -> Result<(), Failure> {
         && let Some(server) = kernel::server(&device)
     {
         let text = format!(
-            "{} is served by {server}, and not attached by replctl: it stays as it is",
+            "{} is served by {server} and was not attached by replctl, so it stays attached",
             device.display()
         );
         if !args.force {
@@ -347,7 +348,7 @@ pub(crate) fn detach(args: &DetachArgs) -> Result<(), Failure> {
         let used = if args.force { None } else { user_of(&state) };
         let tried = match used {
             Some(user) => Err(Failure::Failed(format!(
-                "{} is in use by {user}: end that first",
+                "{} is in use by {user}: stop or unmount that first",
                 device.display()
             ))),
             None => clear(&state, way, args.force),
@@ -398,7 +399,7 @@ fn socket_of(config: &Path, node: Option<String>, volume: &str) -> Result<PathBu
     if volumes.find(volume).is_none() {
         let known: Vec<_> = volumes.iter().map(|(_, v)| v.name.to_string()).collect();
         return Err(Failure::Usage(format!(
-            "there is no volume {volume:?}; there are {}",
+            "there is no volume {volume:?}; the volumes are {}",
             known.join(", ")
         )));
     }
@@ -421,7 +422,7 @@ fn absolute(device: &Path) -> Result<PathBuf, Failure> {
     }
     here.map_err(|error| {
         Failure::Usage(format!(
-            "{}: no path of a device: {error}",
+            "{} is not a valid device path: {error}",
             device.display()
         ))
     })
@@ -531,7 +532,7 @@ fn run(program: &str, args: &[&std::ffi::OsStr]) -> Result<String, Failure> {
         .output()
         .map_err(|error| match error.kind() {
             ErrorKind::NotFound => Failure::Failed(programs::missing(program)),
-            _ => Failure::Failed(format!("{program} can not be run: {error}")),
+            _ => Failure::Failed(format!("cannot run {program}: {error}")),
         })?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
     if output.status.success() {

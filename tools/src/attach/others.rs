@@ -35,7 +35,8 @@ impl std::fmt::Display for Other {
         }
         write!(
             f,
-            ". Two devices of one volume damage its file system: use that one, or end what uses it and {} first",
+            ". Two devices for one volume would damage its file system: use that device, or stop \
+             what uses it and run {} first",
             self.remedy
         )
     }

@@ -65,13 +65,13 @@ pub(super) fn refusal(wanted: &Wanted<'_>) -> Option<Failure> {
     let why = match open(wanted).err()? {
         ClientError::Policy { text } | ClientError::Refused { text, .. } => text,
         ClientError::Connect(error) => format!(
-            "no repld listens at {}: {error}; start it",
+            "repld is not listening at {}: {error}; start it",
             wanted.socket.display()
         ),
         _ => return None,
     };
     Some(Failure::Failed(format!(
-        "{} can not be attached: {why}",
+        "{} cannot be attached: {why}",
         wanted.volume
     )))
 }

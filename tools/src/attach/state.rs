@@ -132,7 +132,7 @@ impl State {
         made.and_then(|()| fs::write(self.dir.join(name), text))
             .map_err(|error| {
                 Failure::Failed(format!(
-                    "{}: can not be written: {error}; attach as root",
+                    "cannot write to {}: {error}; run replctl attach as root",
                     self.dir.display()
                 ))
             })

@@ -41,7 +41,8 @@ pub enum CreateError {
     Lock(#[from] LockError),
     /// A place that is below a mount point without its file system.
     #[error(
-        "{}: {why}; mount it first, or say with --allow-unmounted that the node is to be on the file system around it", place.display()
+        "{}: {why}; mount it first, or add --allow-unmounted to create the node on the parent \
+         file system", place.display()
     )]
     Unmounted {
         /// The place.
@@ -51,8 +52,8 @@ pub enum CreateError {
     },
     /// The data of another node.
     #[error(
-        "{} is that of node {found}, and this would be {meant}: run this on the host of {meant}, or write --node for the right one; \
-         remove the file first if that node's data is to be given up", path.display()
+        "{} belongs to node {found}, not to {meant}: run this command on the host of {meant}, or \
+         correct --node. To discard the data of that node instead, remove the file first", path.display()
     )]
     OtherNode {
         /// Its metadata.
@@ -81,7 +82,7 @@ pub enum CreateError {
     },
     /// A device with something on it.
     #[error(
-        "{} is not blank, there is something in its first or last MiB; name another device. To destroy \
+        "{} is not blank: its first or last MiB contains data. Choose another device. To destroy \
          everything on it instead, add --wipe to replctl create", .0.display()
     )]
     NotBlank(PathBuf),
@@ -121,18 +122,18 @@ pub enum CreateError {
     #[error(transparent)]
     InUse(#[from] ClaimError),
     /// A device that is not there.
-    #[error("there is no device {}; make it, or correct the config or the link that names it", .0.display())]
+    #[error("there is no device {}; create it, or correct the path in the config or the link to it", .0.display())]
     NoDevice(PathBuf),
     /// Neither file nor block device.
     #[error("{} is neither a regular file nor a block device; name another path", .0.display())]
     WrongType(PathBuf),
     /// A device where a file belongs.
-    #[error("{} is a device, and has to be a regular file; remove it", .0.display())]
+    #[error("{} is a device, but must be a regular file; remove it", .0.display())]
     NoFile(PathBuf),
     /// A seed that is larger than its volume.
     #[error(
-        "{} has {} and its volume only {}: a seed that is larger than the volume is another image; correct the config, or take \
-         the right file", path.display(), size::texts(*bytes, *volume).0, size::texts(*bytes, *volume).1
+        "{} has {}, but its volume has only {}: a seed cannot be larger than its volume; correct \
+         the size in the config, or use the right image", path.display(), size::texts(*bytes, *volume).0, size::texts(*bytes, *volume).1
     )]
     SeedTooLarge {
         /// The seed.
@@ -144,7 +145,8 @@ pub enum CreateError {
     },
     /// An image and a volume of different sizes.
     #[error(
-        "{} has {} of data{after}: write size = \"{}\" for its volume in the config file of every node", path.display(),
+        "{} has {} of data{after}: set size = \"{}\" for its volume in the config file of every \
+         node", path.display(),
         size::text(*data), size::format(*data)
     )]
     ImageSize {
@@ -156,16 +158,17 @@ pub enum CreateError {
         after: &'static str,
     },
     /// No image.
-    #[error("there is nothing to adopt: {} does not exist; name the disk or image as `store` of its volume", .0.display())]
+    #[error("there is nothing to adopt: {} does not exist; set `store` of its volume to the disk or \
+         image", .0.display())]
     NoImage(PathBuf),
     /// A witness has no stores.
     #[error("a witness has no data: create it without {0}")]
     NoStores(&'static str),
     /// Two paths that lead to one thing.
-    #[error("{} and {} are the same file or device; give each its own", .0.display(), .1.display())]
+    #[error("{} and {} are the same file or device; set a separate path for each in the config", .0.display(), .1.display())]
     SamePlace(PathBuf, PathBuf),
     /// No room.
-    #[error("no room for {} of {}: {source}; free some space or make it smaller", path.display(), size::text(*bytes))]
+    #[error("no room for {} of {}: {source}; free some space, or reduce its size in the config", path.display(), size::text(*bytes))]
     NoSpace {
         /// What there is no room for.
         path: PathBuf,
@@ -175,7 +178,7 @@ pub enum CreateError {
         source: io::Error,
     },
     /// The system refused something.
-    #[error("can not {what} {}: {source}", path.display())]
+    #[error("cannot {what} {}: {source}", path.display())]
     Io {
         /// What was tried.
         what: &'static str,
@@ -185,7 +188,7 @@ pub enum CreateError {
         source: io::Error,
     },
     /// No randomness.
-    #[error("the system has no random numbers: {0}")]
+    #[error("cannot get random numbers from the system: {0}")]
     Random(getrandom::Error),
     /// A name that does not fit the metadata.
     #[error("{0:?} is too long; names have at most 63 bytes")]
@@ -466,13 +469,13 @@ fn make_dir(dir: &Path) -> Result<(), CreateError> {
         .recursive(true)
         .mode(0o700)
         .create(dir)
-        .map_err(failed("make the directory", dir))
+        .map_err(failed("create the directory", dir))
 }
 
 fn sync_dir(dir: &Path) -> Result<(), CreateError> {
     File::open(dir)
         .and_then(|dir| dir.sync_all())
-        .map_err(failed("make durable", dir))
+        .map_err(failed("sync", dir))
 }
 
 fn sync_parent(path: &Path) -> Result<(), CreateError> {

@@ -37,7 +37,7 @@ impl Place {
         let kind = match std::fs::metadata(path) {
             Ok(metadata) => metadata.file_type(),
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Self::file(path),
-            Err(error) => return Err(failed("look at", path)(error)),
+            Err(error) => return Err(failed("inspect", path)(error)),
         };
         if kind.is_file() {
             return if wipe {
@@ -142,7 +142,7 @@ impl Place {
             path: path.clone(),
             data,
             after: if is_drbd {
-                " before the metadata of DRBD"
+                " before DRBD's metadata"
             } else {
                 ""
             },
@@ -194,12 +194,12 @@ impl Place {
                 let file = make_file(path, 0, made)?;
                 file.set_len(bytes)
                     .and_then(|()| file.sync_all())
-                    .map_err(|error| no_space(error, "make", path, bytes))?;
+                    .map_err(|error| no_space(error, "create", path, bytes))?;
                 sync_parent(path)
             }
             Self::Device { path, file, .. } => {
                 zero_device(file, path, bytes)?;
-                file.sync_all().map_err(failed("make durable", path))
+                file.sync_all().map_err(failed("sync", path))
             }
         }
     }
@@ -216,7 +216,7 @@ impl Place {
         file.set_len(bytes)
             .and_then(|()| used.try_for_each(|range| preallocate(&file, range)))
             .and_then(|()| file.sync_all())
-            .map_err(|error| no_space(error, "make", path, bytes))?;
+            .map_err(|error| no_space(error, "create", path, bytes))?;
         sync_parent(path)
     }
 
@@ -250,7 +250,7 @@ impl Place {
                 file
             }
         };
-        file.sync_all().map_err(failed("make durable", path))?;
+        file.sync_all().map_err(failed("sync", path))?;
         let mut aligned = Aligned::zeroed(BLOCK_BYTES);
         aligned.bytes_mut()[..label.len()].copy_from_slice(label);
         file.write_all_at(aligned.bytes(), 0)
@@ -270,7 +270,7 @@ fn make_file(path: &Path, flags: i32, made: &mut Made) -> Result<File, CreateErr
         builder.recursive(true).mode(0o700);
         builder
             .create(parent)
-            .map_err(failed("make the directory", parent))?;
+            .map_err(failed("create the directory", parent))?;
     }
     match std::fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -285,7 +285,7 @@ fn make_file(path: &Path, flags: i32, made: &mut Made) -> Result<File, CreateErr
         .mode(0o600)
         .custom_flags(flags)
         .open(path)
-        .map_err(failed("make", path))
+        .map_err(failed("create", path))
 }
 
 fn no_space(source: io::Error, what: &'static str, path: &Path, bytes: u64) -> CreateError {

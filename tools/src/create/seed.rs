@@ -43,7 +43,7 @@ pub(super) fn write(table: &mut SumTable, sums: &Path) -> Result<(), CreateError
         file.write_all_at(&page, offset)
             .map_err(failed("write", sums))?;
     }
-    file.sync_all().map_err(failed("make durable", sums))
+    file.sync_all().map_err(failed("sync", sums))
 }
 
 fn sum_store(
