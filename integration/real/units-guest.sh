@@ -116,7 +116,7 @@ first_boot() {
     within 120 is pbx-a '(s["verify"]["last"]["by"], s["verify"]["last"]["clean"])' "('pbx-a', True)"
     [ "$(systemctl show -P Result replicator-verify@pbx.service)" = success ] || fail "the verification that the timer began"
     run pbx-a "systemctl stop replicator-verify@pbx.timer"
-    say "the timer begins a verification while the service runs: all copies are sound and equal"
+    say "the timer begins a verification while the service runs: all copies are intact and identical"
 
     run pbx-a "systemctl stop $failover"
     down "after the stop of the failover"
@@ -133,7 +133,7 @@ first_boot() {
 
     mark
     run pbx-a "systemctl kill -s KILL asterisk.service"
-    within 20 logged $failover "rests for 30 s"
+    within 20 logged $failover "to other nodes for 30 s"
     within 20 logged repld@pbx "demoted: epoch"
     serves 60
     nothing_lost || fail "it was demoted before its units were stopped"
@@ -141,13 +141,13 @@ first_boot() {
 
     mark
     run pbx-a "systemctl kill -s KILL repld@pbx"
-    within 20 logged $failover "the service is stopped"
+    within 20 logged $failover "stopping the service"
     serves 60
     say "repld killed under the target: up again, with all that was acknowledged"
 
     mark
     kill -KILL "${daemon[pbx-b]}" "${daemon[pbx-c]}"
-    within 20 logged $failover "the service is stopped"
+    within 20 logged $failover "stopping the service"
     within 20 is_state asterisk.service deactivating
     sleep 3
     is_state asterisk.service deactivating && mountpoint -q /srv/pbx || fail "without the disk its units have stopped: $(units)"

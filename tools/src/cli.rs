@@ -63,7 +63,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
     let cli = match crate::help::parse::<Cli>(command(), &args) {
         Ok(cli) => cli,
         Err(error) if error.use_stderr() => {
-            let hint = "no verb is given; write replctl VERB, for example replctl status";
+            let hint = "no verb is given; run replctl VERB, for example replctl status";
             let text = guess::meant(&args, &error).unwrap_or_else(|| usage_text(&error, hint));
             let failure = Failure::Usage(text);
             eprintln!("replctl: {}", failure.line());
@@ -290,7 +290,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         } => {
             let size = size_of(&size)?;
             if force {
-                confirm::volume(&volume, "loses what is behind its new end, on all nodes")?;
+                confirm::volume(&volume, "loses all data beyond its new size, on all nodes")?;
             }
             let timeout_ms = timeout * 1000;
             let request = Request::Resize {
@@ -345,8 +345,11 @@ fn run(cli: Cli) -> Result<(), Failure> {
 
 /// The name that a node has if nothing else is said.
 pub(crate) fn host_name() -> Result<String, Failure> {
-    let name = nix::unistd::gethostname()
-        .map_err(|errno| Failure::Usage(format!("no host name ({errno}): write --node NAME")))?;
+    let name = nix::unistd::gethostname().map_err(|errno| {
+        Failure::Usage(format!(
+            "cannot read the host name ({errno}): add --node NAME"
+        ))
+    })?;
     Ok(name.to_string_lossy().into_owned())
 }
 
@@ -362,7 +365,7 @@ fn known_peer(config: &Config, node: &Node, name: String) -> Result<String, Fail
     }
     if name == node.name {
         return Err(Failure::Usage(format!(
-            "{name} is this node itself: name one of its peers, or type that on the Primary"
+            "{name} is this node: name one of its peers, or run the command on the Primary"
         )));
     }
     let known: Vec<_> = peers().map(|peer| peer.name.as_str()).collect();

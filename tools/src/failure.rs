@@ -33,13 +33,13 @@ pub enum Failure {
     #[error(transparent)]
     Refused(#[from] AdminError),
     /// `repld` answered something else than was asked for.
-    #[error("repld answered something unexpected; use the replctl of its version")]
+    #[error("unexpected answer from repld; use the same version of replctl and repld")]
     UnexpectedAnswer,
     /// `create` failed.
     #[error(transparent)]
     Create(#[from] CreateError),
     /// The answer could not be written.
-    #[error("can not write to stdout: {0}")]
+    #[error("cannot write to stdout: {0}")]
     Output(std::io::Error),
     /// Anything else that failed, in one sentence.
     #[error("{0}")]

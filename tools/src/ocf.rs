@@ -212,7 +212,7 @@ pub(crate) fn run(config: &Path, node: Option<String>, args: &OcfArgs) -> u8 {
     };
     if let Some(fault) = fault {
         let warning =
-            format!("the config is needed at the next start, and can not be used: {fault}");
+            format!("the config file cannot be used, so repld will not start again: {fault}");
         outcome.warning = Some(match outcome.warning.take() {
             Some(other) => format!("{other}; {warning}"),
             None => warning,
@@ -299,7 +299,7 @@ impl Call {
         match self.ask(&Request::Status, self.look) {
             Ok(Response::Status(status)) => Ok(status),
             Err(ClientError::Absent { .. } | ClientError::Closed) => Err(Silent::Dead),
-            Ok(_) => Err(Silent::Hangs("repld answers something else".into())),
+            Ok(_) => Err(Silent::Hangs("unexpected answer from repld".into())),
             Err(error) => Err(Silent::Hangs(error.to_string())),
         }
     }
@@ -355,7 +355,9 @@ impl Call {
                     }
                     outcome.reason.unwrap_or_default()
                 }
-                Err(Silent::Dead) => "repld does not run on this node: start repld@RESOURCE".into(),
+                Err(Silent::Dead) => {
+                    "repld is not running on this node: run systemctl start repld@RESOURCE".into()
+                }
                 Err(Silent::Hangs(_)) => return Outcome::starting(),
             };
             if Instant::now() >= until {
@@ -383,7 +385,7 @@ impl Call {
             Ok(status) if status.role == Role::Primary => match self.demoted() {
                 Ok(()) => None,
                 Err(why) if self.is_primary() => {
-                    let why = format!("this node is Primary still, and can not be demoted: {why}");
+                    let why = format!("this node is still Primary, and cannot be demoted: {why}");
                     return Outcome::because(Code::Generic, Score::Keep, why);
                 }
                 Err(why) => Some(why),
@@ -392,7 +394,7 @@ impl Call {
             Err(Silent::Hangs(why)) => Some(why),
         };
         let mut outcome = Outcome::new(Code::Success, Score::None);
-        outcome.warning = warning.map(|why| format!("stopped without an answer of repld: {why}"));
+        outcome.warning = warning.map(|why| format!("stopped without an answer from repld: {why}"));
         outcome
     }
 

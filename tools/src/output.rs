@@ -79,7 +79,7 @@ pub(crate) fn to_json<T: serde::Serialize>(value: &T, pretty: bool) -> Result<St
     } else {
         serde_json::to_string(value)
     }
-    .map_err(|error| Failure::Failed(format!("can not write JSON: {error}")))
+    .map_err(|error| Failure::Failed(format!("cannot write JSON: {error}")))
 }
 
 #[cfg(test)]

@@ -116,7 +116,7 @@ pub(crate) fn table(status: &Status, colour: bool) -> String {
     facts.push(match (&status.primary, status.epoch) {
         (Some(primary), epoch) => format!("primary {primary}, epoch {epoch}"),
         (None, 0) => "never promoted".to_owned(),
-        (None, epoch) => format!("no Primary in sight, epoch {epoch}"),
+        (None, epoch) => format!("no known Primary, epoch {epoch}"),
     });
     facts.push(match status.quorum {
         Some(true) => "quorum".to_owned(),
@@ -147,7 +147,7 @@ pub(crate) fn table(status: &Status, colour: bool) -> String {
         facts.push("MEMORY NOT LOCKED".to_owned());
     }
     if let Some(ms) = status.last_progress_ms.filter(|ms| *ms >= 1000) {
-        facts.push(format!("DATA THREAD STANDS STILL for {} s", ms / 1000));
+        facts.push(format!("DATA THREAD STALLED for {} s", ms / 1000));
     }
     if !facts.is_empty() {
         out.push_str(&format!("  {}\n", facts.join("; ")));
@@ -212,19 +212,19 @@ pub(crate) fn table(status: &Status, colour: bool) -> String {
             // Why it stands alone says what is to be done first.
             _ if peer.connection == Connection::StandAlone => None,
             Some(Membership::Dropped) => {
-                Some("dropped: it counts again by itself once it has everything")
+                Some("dropped: it rejoins the quorum automatically when it has caught up")
             }
-            Some(Membership::Joining) => Some("joining: it counts once it has everything"),
-            Some(Membership::Out) => Some(
-                "does not count: the first line of replctl status on the Primary says how it joins",
-            ),
+            Some(Membership::Joining) => Some("joining: it becomes a member when it has caught up"),
+            Some(Membership::Out) => {
+                Some("not a member: run replctl status on the Primary to see how to add it")
+            }
         };
         if let Some(text) = outside {
             out.push_str(&format!("  {}: {text}\n", peer.name));
         }
         if peer.fenced == Some(true) {
             out.push_str(&format!(
-                "  {0}: fenced: it is not promoted before repl-fence unfence {0}\n",
+                "  {0}: fenced: it cannot be promoted until you run repl-fence unfence {0}\n",
                 peer.name
             ));
         }
@@ -233,7 +233,10 @@ pub(crate) fn table(status: &Status, colour: bool) -> String {
         }
     }
     if status.volumes.iter().any(|v| v.nbd_clients > Some(0)) {
-        out.push_str("  clients: detach a volume before a backup is restored to it, its cache would damage that\n");
+        out.push_str(
+            "  clients: detach a volume before you restore a backup to it, or cached writes will \
+             damage it\n",
+        );
     }
     out
 }

@@ -63,7 +63,7 @@ pub(crate) fn verify(node: &Node, wanted: &Wanted) -> Result<(), Failure> {
     let result = result.ok_or(Failure::UnexpectedAnswer)?;
     if wanted.json {
         let text = serde_json::to_string_pretty(&result)
-            .map_err(|error| Failure::Failed(format!("can not write JSON: {error}")))?;
+            .map_err(|error| Failure::Failed(format!("cannot write JSON: {error}")))?;
         print(&(text + "\n"))?;
     } else {
         print(&told(&result, wanted.repair))?;
@@ -148,10 +148,10 @@ pub(crate) fn facts(verify: &VerifyStatus) -> Vec<String> {
     match (&verify.last, &verify.last_clean) {
         (Some(last), _) if last.counts.left_blocks > 0 => {
             let (blocks, ended) = (last.counts.left_blocks, &last.ended);
-            facts.push(format!("VERIFY LEFT {blocks} BLOCKS at {ended}"));
+            facts.push(format!("VERIFY: {blocks} BLOCKS NOT REPAIRED at {ended}"));
         }
         (_, Some(at)) => facts.push(format!("verified clean at {at}")),
-        (Some(last), None) => facts.push(format!("verified at {}, not all of it", last.ended)),
+        (Some(last), None) => facts.push(format!("partly verified at {}", last.ended)),
         (None, None) => {}
     }
     facts
@@ -179,15 +179,15 @@ fn told(result: &VerifyResult, repair: bool) -> String {
         counts.differing_blocks,
         counts.left_blocks,
         if repair {
-            "not mended"
+            "could not be repaired"
         } else {
-            "left as they are"
+            "not repaired"
         }
     ));
     for finding in &result.findings {
         let what = match finding.kind.as_str() {
             "bad" => "is bad in the store",
-            "differs" => "differs from the right copy",
+            "differs" => "differs from the correct copy",
             _ => "has no checksum",
         };
         out.push_str(&format!(
@@ -204,12 +204,12 @@ fn told(result: &VerifyResult, repair: bool) -> String {
     }
     if !result.missed.is_empty() {
         out.push_str(&format!(
-            "not compared in whole: {}\n",
+            "not fully compared: {}\n",
             result.missed.join(", ")
         ));
     }
     if result.clean {
-        out.push_str("all copies are sound and equal\n");
+        out.push_str("all copies are intact and identical\n");
     }
     out
 }
@@ -223,10 +223,11 @@ fn why(result: &VerifyResult, repair: bool) -> String {
         let blocks = result.counts.left_blocks;
         return if repair {
             format!(
-                "{blocks} blocks could not be mended: no good copy was in reach; see the log of repld"
+                "{blocks} blocks could not be repaired: no good copy was reachable; see repld's \
+                 log"
             )
         } else {
-            format!("{blocks} blocks are not as they should be: replctl verify --repair mends them")
+            format!("{blocks} blocks are damaged or differ: run replctl verify --repair")
         };
     }
     format!(

@@ -88,7 +88,7 @@ fn auto_failover_outlives_the_terminal_under_nohup() {
         let begins = said.lines().map_while(Result::ok).next();
         let process = std::fs::read_to_string(format!("/proc/{}/status", keeper.id()));
         keeper.kill().and_then(|()| keeper.wait()).expect("it ends");
-        assert!(begins.is_some_and(|line| line.contains("is watched")));
+        assert!(begins.is_some_and(|line| line.contains("watching node")));
         let process = process.unwrap();
         let ignored = process.lines().find_map(|l| l.strip_prefix("SigIgn:"));
         let mask = u64::from_str_radix(ignored.unwrap().trim(), 16).unwrap();
@@ -124,7 +124,7 @@ fn usage_errors_exit_with_2() {
     refused(
         &["--config", &config, "--node", "a", "return", "a"],
         2,
-        &["a is this node itself", "on the Primary"],
+        &["a is this node:", "on the Primary"],
     );
     let text = std::fs::read_to_string(&config).unwrap();
     std::fs::write(&config, text.replace("resource", "resorce")).unwrap();
@@ -241,7 +241,7 @@ fn init_writes_a_config_with_which_a_node_is_created() {
     let args = init(dir.path(), 7003);
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     let busy = "another program listens on it";
-    refused(&args, 1, &["nothing is written", busy]);
+    refused(&args, 1, &["nothing was written", busy]);
     assert!(!file.exists());
 
     let args = init(dir.path(), 7001);
@@ -357,12 +357,12 @@ fn verbs_of_other_programs_lead_to_the_right_one() {
     let dir = TempDir::new().unwrap();
     let config = write_config(dir.path());
     for (args, command) in [
-        (&["primary"][..], "write replctl promote;"),
-        (&["primary", "pbx"], "write replctl promote;"),
-        (&["primary", "--force"], "write replctl promote --force;"),
+        (&["primary"][..], "run replctl promote;"),
+        (&["primary", "pbx"], "run replctl promote;"),
+        (&["primary", "--force"], "run replctl promote --force;"),
         (
             &["--node", "a", "secondary"],
-            "write replctl --node a demote;",
+            "run replctl --node a demote;",
         ),
         (&["up"], "write systemctl start repld@pbx;"),
         (&["down", "office"], "write systemctl stop repld@office;"),
@@ -372,10 +372,10 @@ fn verbs_of_other_programs_lead_to_the_right_one() {
         ),
         (
             &["map", "db", "/dev/nbd0"],
-            "write replctl attach db /dev/nbd0;",
+            "run replctl attach db /dev/nbd0;",
         ),
-        (&["map"], "write replctl attach VOLUME DEVICE;"),
-        (&["mount"], "write replctl attach VOLUME DEVICE;"),
+        (&["map"], "run replctl attach VOLUME DEVICE;"),
+        (&["mount"], "run replctl attach VOLUME DEVICE;"),
         (&["restore", "b.img"], "nbdcopy --flush b.img URI"),
     ] {
         refused(args, 2, &["there is no verb", command]);

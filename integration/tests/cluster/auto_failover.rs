@@ -289,7 +289,7 @@ fn a_clean_stop_moves_the_service_and_one_that_fails_is_left_to_the_others() {
     let third = kept.taken_over(second, Instant::now());
     assert!(
         kept.said(second)
-            .contains("the service ended by itself: exit status: 1")
+            .contains("the service exited unexpectedly: exit status: 1")
     );
     std::fs::remove_file(end).expect("removed");
     // Without a majority nobody serves, and nothing runs.
@@ -311,7 +311,7 @@ fn what_is_promoted_by_hand_serves_and_after_a_restart_of_all_whoever_has_everyt
     let mut kept = Kept::watching(Scene::started);
     // Nobody but an operator can know which data a resource is to begin with.
     let began = Instant::now();
-    while !(0..3).all(|node| kept.said(node).contains("is watched")) {
+    while !(0..3).all(|node| kept.said(node).contains("watching node")) {
         assert!(began.elapsed() < BOUND, "{}", kept.said(A));
         std::thread::sleep(Duration::from_millis(10));
     }
@@ -348,7 +348,7 @@ fn a_service_is_started_early_and_told_when_its_node_is_primary() {
     assert_eq!(kept.starts(), ["pbx-a"], "it may do nothing yet");
     let second = kept.taken_over(A, Instant::now());
     assert_eq!(second, early);
-    let told = "the service may speak to the outside\n";
+    let told = "the service may now answer clients\n";
     assert!(kept.said(second).contains(told), "{}", kept.said(second));
     kept.scene.cluster.thaw(A).expect("thawed");
     kept.scene.dropped_since(before, load);
@@ -360,7 +360,7 @@ fn a_service_is_started_early_and_told_when_its_node_is_primary() {
     let early = kept.next_early(1);
     kept.scene.cluster.thaw(second).expect("thawed");
     let began = Instant::now();
-    while !kept.said(early).contains("started in vain") {
+    while !kept.said(early).contains("early start was cancelled") {
         assert!(began.elapsed() < BOUND, "{}", kept.said(early));
         std::thread::sleep(Duration::from_millis(10));
     }

@@ -115,7 +115,7 @@ fn a_volume_grows_under_load() {
     assert!(
         check
             .stdout
-            .contains("volume db has 24 MiB since it was resized: write size = \"24MiB\""),
+            .contains("volume db was resized to 24 MiB: set size = \"24MiB\""),
         "{}",
         check.stdout
     );
@@ -348,7 +348,7 @@ fn nodes_created_with_other_volumes_are_found_before_the_first_promotion() {
     let check = |scene: &Scene, node| scene.cluster.ctl(node, &["check"], BOUND).expect("runs");
     for node in [A, B] {
         let found = check(&scene, node).stdout;
-        assert!(found.contains("it has other volumes, "), "{found}");
+        assert!(found.contains("differ from this node's ("), "{found}");
     }
 
     // What it says is enough.

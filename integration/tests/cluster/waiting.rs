@@ -55,7 +55,7 @@ fn verify_ends_and_names_a_node_that_is_inconsistent() {
     scene.await_status(1, "it follows", |status| status.primary.is_some());
     let done = scene.cluster.ctl(0, &["verify"], BOUND).expect("it ends");
     assert_eq!(done.code, exit::FAILED, "{}", done.message());
-    assert!(done.stdout.contains("in whole: pbx-b\n"), "{}", done.stdout);
+    assert!(done.stdout.contains("compared: pbx-b\n"), "{}", done.stdout);
     assert!(done.stderr.contains("pbx-b is "), "{}", done.stderr);
 }
 

@@ -51,6 +51,6 @@ pub(super) fn look(config: &Config, node: &Node) -> Vec<Finding> {
     if findings.strange.any() {
         vec![wrong("store", Code::WrongStore, findings.advice)]
     } else {
-        vec![fine("store", "the stores hold what this node wrote there")]
+        vec![fine("store", "the stores match this node's metadata")]
     }
 }

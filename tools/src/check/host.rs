@@ -31,8 +31,8 @@ fn ring() -> Finding {
         .map(|text| text.trim().to_owned())
         .unwrap_or_default();
     match Ring::<u32>::new(OPERATIONS_MAX) {
-        Ok(ring) if ring.defers_work() => fine("io_uring", "everything that is needed is there"),
-        Ok(_) => fine("io_uring", "there; Linux 6.1 or later would be faster"),
+        Ok(ring) if ring.defers_work() => fine("io_uring", "all required features are available"),
+        Ok(_) => fine("io_uring", "available; Linux 6.1 or later would be faster"),
         Err(error) if matches!(disabled.as_str(), "1" | "2") => wrong(
             "io_uring",
             Code::NoIoUring,
@@ -86,8 +86,9 @@ fn memory(config: &Config, running: bool) -> Vec<Finding> {
             "memlock",
             Code::NotLocked,
             format!(
-                "RLIMIT_MEMLOCK is {} here, the data path has {text}: it is not locked, and may be swapped out while the \
-                 disk is needed for swapping; set LimitMEMLOCK=infinity in the unit, or ulimit -l",
+                "RLIMIT_MEMLOCK is {} here, but the data path needs {text}: unlocked memory can \
+                 be swapped out, which stalls I/O; set LimitMEMLOCK=infinity in the unit, or \
+                 raise ulimit -l",
                 bytes(most)
             ),
         )
@@ -97,13 +98,14 @@ fn memory(config: &Config, running: bool) -> Vec<Finding> {
 
 fn files() -> Finding {
     let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).unwrap_or((0, 0));
-    let remedy = "set LimitNOFILE=65536 in the unit, or ulimit -n";
+    let remedy = "set LimitNOFILE=65536 in the unit, or raise ulimit -n";
     if hard < FILES_MIN {
-        let text = format!("RLIMIT_NOFILE is {hard} here, {FILES_MIN} are needed; {remedy}");
+        let text = format!("RLIMIT_NOFILE is {hard} here, but repld needs {FILES_MIN}; {remedy}");
         wrong("nofile", Code::FewFiles, text)
     } else if hard < FILES_WANTED {
         let text = format!(
-            "RLIMIT_NOFILE is {hard} here: with many connections some are turned away; {remedy}"
+            "RLIMIT_NOFILE is {hard} here: repld may refuse connections when there are many; \
+             {remedy}"
         );
         warning("nofile", Code::FewFiles, text)
     } else {

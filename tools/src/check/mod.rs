@@ -157,8 +157,8 @@ pub(crate) fn before_writing(config: &Config, node: &Node) -> Result<Vec<String>
         .partition(|finding| OF_THE_CONFIG.contains(&finding.what));
     let wrong = texts(&of_config, Verdict::Wrong);
     if !wrong.is_empty() {
-        let wrong = wrong.join("; besides, ");
-        return Err(Failure::Failed(format!("nothing is written: {wrong}")));
+        let wrong = wrong.join("; also, ");
+        return Err(Failure::Failed(format!("nothing was written: {wrong}")));
     }
     let rest = [
         texts(&of_host, Verdict::Wrong),

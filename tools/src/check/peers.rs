@@ -52,12 +52,12 @@ pub(super) fn look(config: &Config, node: &Node, running: bool) -> Vec<Finding> 
             findings.push(
                 match answer
                     .join()
-                    .unwrap_or_else(|_| Err((Code::Unreachable, "asking failed".into())))
+                    .unwrap_or_else(|_| Err((Code::Unreachable, "the query failed".into())))
                 {
                     Ok(Some((code, text))) => warning("peer", code, about(text)),
                     Ok(None) if running && !connected => {
                         let text =
-                            "answers, and this node is not connected to it; see replctl status";
+                            "answers, but this node is not connected to it; see replctl status";
                         warning("peer", Code::NotConnected, about(text.into()))
                     }
                     Ok(None) => fine(
@@ -91,7 +91,7 @@ fn own(key: &'static str, address: SocketAddr) -> Finding {
     match take(address) {
         Ok(_) => fine(
             "address",
-            format!("{key} {address} is this host's, and free"),
+            format!("{key} {address} belongs to this host and is free"),
         ),
         Err(error) => {
             let text = match error.kind() {
@@ -99,7 +99,7 @@ fn own(key: &'static str, address: SocketAddr) -> Finding {
                     "another program listens on it; stop it, or use another port".into()
                 }
                 io::ErrorKind::AddrNotAvailable => {
-                    "this host does not have it; correct it, or --node".into()
+                    "this host does not have that address; correct the config or --node".into()
                 }
                 _ => error.to_string(),
             };
@@ -179,7 +179,7 @@ fn ask(config: &Config, node: &Node, other: &Node) -> Result<Option<Trouble>, Tr
         })
         .map_err(refused)?;
     if let Some(text) = refusal {
-        let text = format!("answers, and refuses: {text}");
+        let text = format!("answers, but refuses the connection: {text}");
         return Ok(Some((Code::Refused, text)));
     }
     if let Some(text) = other_volumes(config, node, other) {
@@ -214,8 +214,9 @@ fn other_volumes(config: &Config, node: &Node, other: &Node) -> Option<String> {
     let theirs = text(&mut status.volumes.iter().map(|v| (v.name.as_str(), v.size)));
     (own != theirs).then(|| {
         format!(
-            "it has other volumes, {theirs}, than this node, {own}: use one config file on all nodes; where it was another one stop repld, and \
-             run `replctl create --wipe`, which destroys whatever the stores in that file hold"
+            "its volumes ({theirs}) differ from this node's ({own}): copy one config file to all \
+             nodes. On each node whose file changed, stop repld and run `replctl create --wipe`, \
+             which destroys the contents of the stores in that file"
         )
     })
 }
@@ -244,12 +245,14 @@ fn lost_packets(address: SocketAddr, question: &[u8]) -> Option<String> {
     });
     let remedy = match arrives {
         Some(bytes) => format!(
-            "packets of {bytes} bytes do: set the MTU of this host's interface to {bytes}, or correct"
+            "packets of {bytes} bytes do: set the MTU of this host's interface to {bytes}, or \
+             correct"
         ),
-        None => "small ones do: make the MTU of this host's interface smaller, or correct".into(),
+        None => "small ones do: lower the MTU of this host's interface, or correct".into(),
     };
     Some(format!(
-        "answers, but packets of {lost_bytes} bytes do not arrive there, and {remedy} the switch, VLAN or tunnel between"
+        "answers, but packets of {lost_bytes} bytes do not arrive there, while {remedy} the \
+         switch, VLAN or tunnel between the hosts"
     ))
 }
 

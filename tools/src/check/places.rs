@@ -50,17 +50,15 @@ pub(super) fn look(config: &Config, node: &Node, running: bool) -> Vec<Finding> 
         findings.extend(sparse_stores(config, node, created));
     }
     if running {
-        findings.push(fine(
-            "node",
-            "repld runs: its disks are looked at by itself",
-        ));
+        findings.push(fine("node", "repld is running, and checks its own disks"));
         let waits = |(path, pid): (PathBuf, i32)| {
             let path = path.display();
             warning(
                 "node",
                 Code::LateWrites,
                 format!(
-                    "what process {pid} wrote before it ended has not reached {path} yet, and repld waits for that; look at that device"
+                    "writes of the terminated process {pid} have not reached {path} yet, and \
+                     repld waits for them; look for errors of that device in dmesg"
                 ),
             )
         };
@@ -74,9 +72,9 @@ pub(super) fn look(config: &Config, node: &Node, running: bool) -> Vec<Finding> 
             Some((place, why)) => wrong(
                 "node",
                 Code::NotMounted,
-                format!("{} is not there: {why}; mount it", place.display()),
+                format!("{} is missing: {why}; mount it", place.display()),
             ),
-            None => fine("node", "not created yet: replctl create does that"),
+            None => fine("node", "not created yet: run replctl create"),
         });
     }
     if !created && let Err(error) = create::refuse_foreign(config, node) {
@@ -102,8 +100,8 @@ pub(super) fn look(config: &Config, node: &Node, running: bool) -> Vec<Finding> 
             let store = node.store_path(&volume);
             if lacks_path(config, node, &volume.name) {
                 let text = format!(
-                    "volume {} is not in {}, so its store cannot be found: write the volume there \
-                     again, with its store",
+                    "volume {} is not in {}, so its store cannot be found: add the volume to the \
+                     file again, with its store",
                     volume.name,
                     config.file.display()
                 );
@@ -174,12 +172,13 @@ fn volumes_of_the_file(config: &Config, node: &Node) -> Vec<Finding> {
         let text = match listed {
             Some(volume) if volume.size_bytes == has => return None,
             Some(_) => format!(
-                "volume {name} has {} since it was resized: write size = \"{}\" to {file} on every node",
+                "volume {name} was resized to {}: set size = \"{}\" in {file} on every node",
                 bytes(has),
                 size::format(has)
             ),
             None => format!(
-                "volume {name}, size = \"{}\", is part of the resource and not in {file}: write it there on every node",
+                "volume {name}, size = \"{}\", is part of the resource but missing from {file}: \
+                 add it there on every node",
                 size::format(has)
             ),
         };
@@ -197,12 +196,13 @@ fn volumes_of_the_file(config: &Config, node: &Node) -> Vec<Finding> {
         let (name, store) = (&v.name, node.store_path(v));
         let text = match devices.volume_at(&store).filter(|old| has.contains(old)) {
             Some(old) => format!(
-                "{}, the store of volume {name} in {file}, holds the data of volume {old}: write \
+                "{}, the store of volume {name} in {file}, holds the data of volume {old}: set \
                  name = \"{old}\" again, or name another store",
                 store.display()
             ),
             None => format!(
-                "volume {name} of {file} is not part of the resource: replctl add-volume {name} adds it"
+                "volume {name} of {file} is not part of the resource: to add it, run replctl \
+                 add-volume {name}"
             ),
         };
         warning("config", Code::StaleConfig, text)
@@ -224,7 +224,7 @@ fn beside_the_stores(config: &Config, node: &Node, created: bool) -> Vec<Finding
                 return Ok(());
             }
             Err(format!(
-                "{} has {found} bytes, the volumes need {needed}: it was cut short. {ANEW}",
+                "{} has {found} bytes, but the volumes need {needed}: it is truncated. {ANEW}",
                 path.display()
             ))
         };
@@ -260,23 +260,26 @@ fn refused(setting: &str, dir: &Path, error: &io::Error) -> String {
     let errno = Errno::from_raw(error.raw_os_error().unwrap_or(0));
     let (why, remedy) = match errno {
         Errno::EINVAL => (
-            "its file system has no O_DIRECT".to_owned(),
-            "put it on ext4, XFS, btrfs or a block device (tmpfs can since Linux 6.6)",
+            "its file system does not support O_DIRECT".to_owned(),
+            "put it on ext4, XFS, btrfs or a block device (tmpfs works from Linux 6.6)",
         ),
         Errno::EROFS => (
             "it is read-only".to_owned(),
-            "mount it writable, or choose another",
+            "mount it writable, or choose another directory",
         ),
         Errno::EACCES | Errno::EPERM => (
             "this user may not write there".to_owned(),
-            "give it to the user that repld runs as, or run this as that user",
+            "chown it to the user that repld runs as, or run this command as that user",
         ),
         Errno::ENOSPC | Errno::EDQUOT => (
             format!("it is full ({errno})"),
-            "free some space, or choose another",
+            "free some space, or choose another directory",
         ),
-        Errno::ENOTDIR => ("a part of it is no directory".to_owned(), "correct it"),
-        _ => (error.to_string(), "choose another"),
+        Errno::ENOTDIR => (
+            "part of the path is not a directory".to_owned(),
+            "correct the path",
+        ),
+        _ => (error.to_string(), "choose another directory"),
     };
     format!("{setting} {}: {why}; {remedy}", dir.display())
 }
@@ -288,7 +291,11 @@ fn data_dir(config: &Config, node: &Node, created: bool) -> Vec<Finding> {
         let text = refused("data_dir", dir, &error);
         return vec![wrong("data_dir", Code::BadDirectory, text)];
     }
-    let made = if base == *dir { "" } else { ", will be made" };
+    let made = if base == *dir {
+        ""
+    } else {
+        ", will be created"
+    };
     let mut findings = vec![fine(
         "data_dir",
         format!("{}: writable, with O_DIRECT{made}", dir.display()),
@@ -298,8 +305,9 @@ fn data_dir(config: &Config, node: &Node, created: bool) -> Vec<Finding> {
             "data_dir",
             Code::FileSystem,
             format!(
-                "{}: its file system leaves it to a server when a write is durable, or is not known: a flush follows each write to journal \
-                 and metadata, and has to be one there as well; a local file system is faster and safer",
+                "{}: its file system is remote or unknown, so repld flushes after each write to \
+                 journal and metadata, and relies on that flush being durable; a local file \
+                 system is faster and safer",
                 dir.display()
             ),
         ));
@@ -326,8 +334,8 @@ fn data_dir(config: &Config, node: &Node, created: bool) -> Vec<Finding> {
             "space",
             Code::LittleSpace,
             format!(
-                "data_dir {} has {free_text} free, journal, metadata and checksums need {}; free some space or make the \
-                 journal smaller",
+                "data_dir {} has {free_text} free, but journal, metadata and checksums need {}; \
+                 free some space or make the journal smaller",
                 dir.display(),
                 bytes(needed)
             ),
@@ -337,7 +345,8 @@ fn data_dir(config: &Config, node: &Node, created: bool) -> Vec<Finding> {
             "space",
             Code::LittleSpace,
             format!(
-                "data_dir {} has {free_text} free, full stores need {}: writes fail when it is used up",
+                "data_dir {} has {free_text} free, but full stores need {}: writes fail when the \
+                 disk is full",
                 dir.display(),
                 bytes(most)
             ),
@@ -347,14 +356,17 @@ fn data_dir(config: &Config, node: &Node, created: bool) -> Vec<Finding> {
             "space",
             Code::LittleSpace,
             format!(
-                "data_dir {} has {free_text} free, a resync of all volumes may need {} while it runs: it waits for room \
-                 if there is less",
+                "data_dir {} has {free_text} free, but a resync of all volumes may need up to \
+                 {}: it waits if it runs out of space",
                 dir.display(),
                 bytes(all)
             ),
         )
     } else {
-        fine("space", format!("{free_text} free, {} needed at most", bytes(all)))
+        fine(
+            "space",
+            format!("{free_text} free, {} needed at most", bytes(all)),
+        )
     });
     findings
 }
@@ -368,8 +380,15 @@ fn run_dir(node: &Node) -> Finding {
     let _ = std::fs::remove_file(&probe);
     match made {
         Ok(()) => {
-            let made = if base == *dir { "" } else { ", will be made" };
-            fine("run_dir", format!("{}: takes sockets{made}", dir.display()))
+            let made = if base == *dir {
+                ""
+            } else {
+                ", will be created"
+            };
+            fine(
+                "run_dir",
+                format!("{}: sockets can be created{made}", dir.display()),
+            )
         }
         Err(error) => wrong(
             "run_dir",
@@ -407,7 +426,7 @@ fn place(
         Err(_) if is_missing && !created => return None,
         Err(_) if is_missing => {
             let text = format!(
-                "{} is not there, and this node was created with it; mount its disk, correct the \
+                "{} is not there, but this node was created with it; mount its disk, correct the \
                  config, or restore it. {ANEW}",
                 path.display()
             );
@@ -428,7 +447,7 @@ fn place(
     }
     if kind.is_file() && !created {
         let text = format!(
-            "{} exists, and this node is not created; {remedy}",
+            "{} already exists, but this node is not created; {remedy}",
             path.display()
         );
         return Some(Err((Code::NotBlank, text)));
@@ -453,7 +472,8 @@ fn open(
             User::Ended(pid) => (
                 Code::LateWrites,
                 format!(
-                    "what process {pid} wrote before it ended has not reached {shown} yet, and repld waits for that; look at that device"
+                    "writes of the terminated process {pid} have not reached {shown} yet, and \
+                     repld waits for them; look for errors of that device in dmesg"
                 ),
             ),
             User::Process(pid, name) => (
@@ -465,7 +485,8 @@ fn open(
             User::Unseen => (
                 Code::InUse,
                 format!(
-                    "{shown} is locked from another container or host, and repld waits for that"
+                    "{shown} is locked from another container or host, and repld waits for the \
+                     lock"
                 ),
             ),
             User::Other => (
@@ -488,8 +509,8 @@ fn open(
             return Err((
                 Code::NotBlank,
                 format!(
-                    "{shown} is not blank, there is something in its first or last MiB; name another device, or \
-                     {remedy}"
+                    "{shown} is not blank: its first or last MiB contains data. Choose another \
+                     device, or {remedy}"
                 ),
             ));
         }
@@ -499,7 +520,7 @@ fn open(
         _ => (Code::BadFile, error.to_string()),
     })?;
     fits(file.bytes()).map_err(|text| (Code::TooSmall, text))?;
-    Ok(format!("{}, takes O_DIRECT", bytes(file.bytes())))
+    Ok(format!("{}, supports O_DIRECT", bytes(file.bytes())))
 }
 
 /// Reads the metadata file, to tell an unreadable file from a damaged one.
@@ -511,14 +532,15 @@ fn read_through(meta: &Path) -> io::Result<u64> {
 /// Whether the metadata is there, whole, and this node's.
 fn superblock(config: &Config, node: &Node) -> Finding {
     let path = node.meta_path();
-    let again = "replctl dump shows what is there";
+    let again = "run replctl dump for details";
     let chosen = Disk::open(&path)
         .map_err(|error| error.line())
         .and_then(|mut disk| read_superblock(&mut disk).map_err(|error| error.to_string()));
     let superblock = match chosen {
         Ok(chosen) if !chosen.whole => {
             let text = format!(
-                "{}: a copy of the superblock is damaged or old; repld mends it when it starts, {again}",
+                "{}: one copy of the superblock is damaged or old; repld repairs it when it \
+                 starts; {again}",
                 path.display()
             );
             return warning("node", Code::DamagedMeta, text);
@@ -538,8 +560,8 @@ fn superblock(config: &Config, node: &Node) -> Finding {
             "node",
             Code::WrongNode,
             format!(
-                "{} belongs to node {name} of resource {resource}, this is {} of {}: was a disk moved, or data_dir \
-                 changed?",
+                "{} belongs to node {name} of resource {resource}, not to {} of {}: was a disk \
+                 moved, or data_dir changed?",
                 path.display(),
                 node.name,
                 config.resource
@@ -549,7 +571,7 @@ fn superblock(config: &Config, node: &Node) -> Finding {
     fine(
         "node",
         format!(
-            "created; its superblock is whole, version {}",
+            "created; its superblock is intact, version {}",
             superblock.version
         ),
     )

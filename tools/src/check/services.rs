@@ -26,12 +26,12 @@ pub(super) fn look(config: &Config, running: bool) -> Vec<Finding> {
             Err(text) => wrong("watchdog", Code::NoWatchdog, text),
             Ok(()) if is_device => fine(
                 "watchdog",
-                format!("{device} resets this host when it is fed no more"),
+                format!("{device} resets this host when repld stops feeding it"),
             ),
             Ok(()) => warning(
                 "watchdog",
                 Code::NoWatchdog,
-                format!("{device} is no device: nothing will reset this host"),
+                format!("{device} is not a device: nothing will reset this host"),
             ),
         });
     }
@@ -41,7 +41,7 @@ pub(super) fn look(config: &Config, running: bool) -> Vec<Finding> {
             Service::Unit(_) if !Path::new("/run/systemd/system").exists() => wrong(
                 "failover",
                 Code::NoSystemd,
-                "systemd does not run here: write command under [failover] in place of unit",
+                "systemd is not running here: set command instead of unit under [failover]",
             ),
             Service::Unit(unit) => fine("failover", format!("replctl auto-failover starts {unit}")),
         });

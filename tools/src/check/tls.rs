@@ -24,7 +24,8 @@ pub(super) fn look(config: &Config, node: &Node) -> Vec<Finding> {
     if let Some(identity) = &identity {
         let fingerprints = identity.fingerprints().join(", ");
         let text = format!(
-            "connections are encrypted; the fingerprint is {fingerprints}, as on every host"
+            "connections are encrypted; the fingerprint is {fingerprints}, and must be the same \
+             on every host"
         );
         findings.push(fine("tls", text));
         if let Some(text) = identity
@@ -37,11 +38,12 @@ pub(super) fn look(config: &Config, node: &Node) -> Vec<Finding> {
     if config.tls.insecure && node.network_address().is_some() {
         let text = match identity {
             Some(_) => {
-                "insecure = true: clear text is accepted too; take it out once replctl status says that all connections are encrypted"
+                "insecure = true: unencrypted connections are also accepted; remove that line \
+                 once replctl status shows that all connections are encrypted"
             }
             None => {
-                "insecure = true: whoever reaches the replication addresses can read and write everything; type replctl certs new, or keep \
-                 them on a network of the nodes' own"
+                "insecure = true: anyone who can reach the replication addresses can read and \
+                 write all data; run replctl certs new, or use a private network for the nodes"
             }
         };
         findings.push(warning("tls", Code::NoTls, text));
@@ -51,7 +53,7 @@ pub(super) fn look(config: &Config, node: &Node) -> Vec<Finding> {
         let mode = std::fs::metadata(&file).map_or(0, |file| file.permissions().mode());
         if mode & 0o077 != 0 {
             let text = format!(
-                "others than root may read {0}: chmod 600 {0}",
+                "other users have access to {0}: run chmod 600 {0}",
                 file.display()
             );
             findings.push(warning("tls", Code::OpenSecret, text));

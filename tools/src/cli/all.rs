@@ -95,7 +95,7 @@ fn ask_all(config: &Config, node: &Node) -> Vec<Said> {
         let asked: Vec<_> = config.nodes.iter().map(ask).collect();
         let joined = asked.into_iter().map(|asked| asked.join());
         joined
-            .map(|said| said.unwrap_or_else(|_| Err("asking failed".to_owned())))
+            .map(|said| said.unwrap_or_else(|_| Err("the query failed".to_owned())))
             .collect()
     })
 }

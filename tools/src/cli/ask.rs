@@ -93,7 +93,8 @@ pub(super) fn invalidate(node: &Node, force: bool, timeout_ms: u64) -> Result<()
     send_under(bar, node, &Request::Invalidate { timeout_ms, force })?;
     if force {
         eprintln!(
-            "replctl: {} has given its data up; a Primary that it heard takes it back by itself, on another one replctl replace {} does",
+            "replctl: {} has discarded its data. A Primary that was connected admits it again \
+             automatically; otherwise run replctl replace {} on the Primary",
             node.name, node.name
         );
         return Ok(());
@@ -115,8 +116,9 @@ pub(super) fn invalidate(node: &Node, force: bool, timeout_ms: u64) -> Result<()
         }
         if began.elapsed() >= Duration::from_millis(timeout_ms) {
             return Err(Failure::Failed(format!(
-                "{} has given its data up and is not UpToDate yet: that goes on by itself, replctl status shows how far it is; if it \
-                 does not begin, run replctl replace {} on the Primary",
+                "{} has discarded its data and is not UpToDate yet: the resync continues in the \
+                 background, see replctl status; if it does not start, run replctl replace {} on \
+                 the Primary",
                 node.name, node.name
             )));
         }
@@ -135,7 +137,8 @@ fn first_status(node: &Node, named: bool) -> Result<(Client, Box<Status>), Failu
             ..
         }) if !named && found_resource == node.resource => {
             eprintln!(
-                "replctl: this host is called {}, and the repld that runs here is node {found_node}: other verbs need --node {found_node}",
+                "replctl: this host is named {}, but the repld here is node {found_node}: other \
+                 commands need --node {found_node}",
                 node.name
             );
             client = Client::connect(&path)?;

@@ -15,49 +15,54 @@ const LINE_BYTES_MAX: u64 = 256;
 /// Reads the resource's name from stdin; anything else is no confirmation.
 pub(super) fn force(resource: &str, node: &str) -> Result<(), Failure> {
     let what = format!(
-        "{node} goes on alone, with the data that it has. What the other nodes hold beyond that is lost to it, and they must be \
-         stopped.\nType the name of the resource to go on: "
+        "This can lose acknowledged writes: {node} continues alone, without any writes that only \
+         the other nodes have. The other nodes must be stopped.\nType the name of the resource \
+         to continue: "
     );
     if confirmed(&what, resource)? {
         return Ok(());
     }
     Err(Failure::Usage(format!(
-        "not forced: to confirm that the other nodes are stopped, give the resource's name, {resource}, as one line on stdin"
+        "not promoted: --force can lose acknowledged writes. To confirm that, and that the other \
+         nodes are stopped, give the resource's name, {resource}, as one line on stdin"
     )))
 }
 
 /// Reads the resource's name from stdin; anything else is no confirmation.
 pub(super) fn invalidate(resource: &str, node: &str) -> Result<(), Failure> {
     let what = format!(
-        "What {node} holds is discarded, and fetched anew from the Primary.\nType the name of the resource to go on: "
+        "This discards all data on {node}, and copies it again from the Primary.\nType the name \
+         of the resource to continue: "
     );
     if confirmed(&what, resource)? {
         return Ok(());
     }
     Err(Failure::Usage(format!(
-        "not discarded: to confirm that the data of {node} is given up, give the resource's name, {resource}, as one line on stdin"
+        "nothing was discarded: to confirm that the data on {node} may be lost, give the \
+         resource's name, {resource}, as one line on stdin"
     )))
 }
 
 /// Reads a node's name from stdin; anything else is no confirmation.
 pub(super) fn replace(peer: &str) -> Result<(), Failure> {
     let what = format!(
-        "What {peer} had on its former disks does not count from now on; it is given everything anew.\n\
-         Type the name of the node to go on: "
+        "This gives up the data on the former disks of {peer}, and copies the volumes to it from \
+         the Primary.\nType the name of the node to continue: "
     );
     if confirmed(&what, peer)? {
         return Ok(());
     }
     Err(Failure::Usage(format!(
-        "not replaced: to confirm that the former disks of {peer} are given up, give its name, {peer}, as one line on stdin"
+        "not replaced: to confirm that the former disks of {peer} are no longer needed, give its \
+         name, {peer}, as one line on stdin"
     )))
 }
 
 /// Reads a node's name from stdin; anything else is no confirmation.
 pub(super) fn stopped(peer: &str) -> Result<(), Failure> {
     let what = format!(
-        "{peer} must be off, for certain. If it still runs, what clients write to it is lost.\n\
-         Type the name of the node to go on: "
+        "If {peer} is still running, what clients write to it is lost. Make sure that it is \
+         off.\nType the name of the node to continue: "
     );
     if confirmed(&what, peer)? {
         return Ok(());
@@ -69,12 +74,13 @@ pub(super) fn stopped(peer: &str) -> Result<(), Failure> {
 
 /// Reads a volume's name from stdin; anything else is no confirmation.
 pub(super) fn volume(volume: &str, what: &str) -> Result<(), Failure> {
-    let question = format!("{volume} {what}.\nType the name of the volume to go on: ");
+    let question = format!("{volume} {what}.\nType the name of the volume to continue: ");
     if confirmed(&question, volume)? {
         return Ok(());
     }
     Err(Failure::Usage(format!(
-        "nothing is changed: to confirm that {volume} {what}, give its name, {volume}, as one line on stdin"
+        "nothing was changed: to confirm that {volume} {what}, give its name, {volume}, as one \
+         line on stdin"
     )))
 }
 
@@ -89,8 +95,9 @@ pub(super) fn wipe(config: &Config, node: &Node, contents: Contents) -> Result<(
     let lost = lost.iter().filter(|path| path.exists());
     let lost: String = lost.map(|path| format!("  {}\n", path.display())).collect();
     let name = &node.name;
-    let question =
-        format!("This destroys all data in:\n{lost}Type the name of the node, {name}, to go on: ");
+    let question = format!(
+        "This destroys all data in:\n{lost}Type the name of the node, {name}, to continue: "
+    );
     if lost.is_empty() || confirmed(&question, name)? {
         return Ok(());
     }
@@ -110,14 +117,14 @@ pub(super) fn disconnect(status: &Status, peer: &str) -> Result<(), Failure> {
         return Ok(());
     }
     let what = format!(
-        "Without {peer} this node reaches no majority, and serves nobody until replctl connect {peer}.
-         Type the name of the node to go on: "
+        "Without {peer} this node loses quorum, and cannot serve I/O until you run replctl \
+         connect {peer}.\nType the name of the node to continue: "
     );
     if confirmed(&what, peer)? {
         return Ok(());
     }
     Err(Failure::Usage(format!(
-        "not disconnected: to confirm that the quorum is given up, type the name of the node, {peer}"
+        "not disconnected: to confirm the loss of quorum, type the name of the node, {peer}"
     )))
 }
 
@@ -153,7 +160,7 @@ fn confirmed(what: &str, name: &str) -> Result<bool, Failure> {
         .lock()
         .take(LINE_BYTES_MAX)
         .read_line(&mut line)
-        .map_err(|error| Failure::Failed(format!("can not read from stdin: {error}")))?;
+        .map_err(|error| Failure::Failed(format!("cannot read from stdin: {error}")))?;
     Ok(line.lines().next().map(str::trim) == Some(name))
 }
 

@@ -71,7 +71,7 @@ pub(super) fn meant(args: &[OsString], error: &clap::Error) -> Option<String> {
     } else {
         return None;
     };
-    Some(format!("there is no verb {word}; write {command}"))
+    Some(format!("there is no verb {word}; run {command}"))
 }
 
 /// The command line with the right verb, and with what followed the wrong one if that verb takes it.
@@ -142,11 +142,12 @@ fn restore(before: &[OsString], after: &[OsString]) -> String {
     };
     let uri = uri().map_or("URI".to_owned(), |uri| format!("'{uri}'"));
     let whose = if uri == "URI" {
-        ", with the volume's URI of replctl status"
+        ", with the volume's URI from replctl status"
     } else {
         ""
     };
     format!(
-        "there is no verb restore; on the Primary, with the volume detached, write nbdcopy --flush {image} {uri}{whose}"
+        "there is no verb restore; to overwrite a volume with a backup, detach it and run on the \
+         Primary: nbdcopy --flush {image} {uri}{whose}"
     )
 }

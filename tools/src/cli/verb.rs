@@ -422,10 +422,11 @@ fn ago(text: &str) -> Result<SystemTime, String> {
     if let Ok(ago) = humantime::parse_duration(text.trim()) {
         return SystemTime::now()
             .checked_sub(ago)
-            .ok_or_else(|| "that is too long ago; write a time such as 12h or 2days".to_owned());
+            .ok_or_else(|| "that is too long ago; give a time such as 12h or 2days".to_owned());
     }
     humantime::parse_rfc3339_weak(text.trim()).map_err(|_| {
-        "write how long ago, such as 12h, 30min or 2days, or a time in UTC such as 2026-01-31T22:00:00Z".to_owned()
+        "give an age such as 12h, 30min or 2days, or a time in UTC such as 2026-01-31T22:00:00Z"
+            .to_owned()
     })
 }
 

@@ -74,8 +74,9 @@ pub(super) fn kill(spared: &[Pid]) {
                 // Unlike `say`, this does not panic when the reader of the log is gone.
                 let _ = writeln!(
                     std::io::stderr(),
-                    "replctl: the service left processes of another user, which may now run beside \
-                     the next host's service: type sudo kill -KILL {pids}, and run auto-failover as root"
+                    "replctl: cannot kill processes of the service that belong to another user; \
+                     they may still run when another host starts the service. Run sudo kill \
+                     -KILL {pids}, and run auto-failover as root"
                 );
             }
             return;

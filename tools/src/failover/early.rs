@@ -58,7 +58,10 @@ impl Keeper<'_> {
         if !self.failover.early || !self.service.is_stopped() || now < due {
             return;
         }
-        say("the Primary is silent: the service is started, and may not speak to the outside yet");
+        say(
+            "the Primary does not answer: starting the service early; it must not answer clients \
+             yet",
+        );
         match self.service.start_early(status.since_ms) {
             Ok(()) => self.early.since_ms = Some(status.since_ms),
             Err(why) => {
@@ -88,14 +91,14 @@ impl Keeper<'_> {
             }) => {
                 // The lease may have ended during the delay, and another node may serve by now.
                 if now >= since.after(self.failover.start_delay) && self.holds(Moment::now()) {
-                    say("this node is Primary: the service may speak to the outside");
+                    say("this node is Primary: the service may now answer clients");
                     self.service.tell();
                     self.early.since_ms = None;
                 }
             }
             Some(_) => {}
             None => {
-                say("the service was started in vain: it is stopped");
+                say("the early start was cancelled: stopping the service");
                 self.early.not_before = now.after(REST);
                 self.service.stop(now.after(STOP_TIMEOUT));
             }

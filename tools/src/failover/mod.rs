@@ -96,18 +96,19 @@ impl Moment {
 pub(crate) fn run(config: &Config, node: &Node) -> Result<(), Failure> {
     let Some(failover) = &config.failover else {
         return Err(Failure::Usage(format!(
-            "{} has no [failover]: write one with unit = \"pbx.target\" or command = \"/usr/local/sbin/pbx\", on every node",
+            "{} has no [failover] table: add one on every node, with unit = \"pbx.target\" or \
+             command = \"/usr/local/sbin/pbx\"",
             config.file.display()
         )));
     };
     if node.role == NodeRole::Witness {
         return Err(Failure::Usage(format!(
-            "{} is a witness: it is never Primary, and nothing is to be run there",
+            "{} is a witness and never becomes Primary: run auto-failover on the data nodes only",
             node.name
         )));
     }
     let ended = signals::told_to_end()
-        .map_err(|error| Failure::Failed(format!("signals can not be handled: {error}")))?;
+        .map_err(|error| Failure::Failed(format!("cannot install signal handlers: {error}")))?;
     let node = as_it_runs(node);
     let mut keeper = Keeper::new(config, &node, failover)?;
     while !keeper.is_done(ended.load(Ordering::Relaxed) || keeper.news.is_of_other_node()) {
@@ -167,7 +168,10 @@ impl<'a> Keeper<'a> {
             ),
             ("REPLICATOR_RUN_DIR", place.display().to_string()),
         ];
-        say(&format!("{} of {} is watched", node.name, config.resource));
+        say(&format!(
+            "watching node {} of resource {}",
+            node.name, config.resource
+        ));
         let news = News::start(node)?;
         // What runs from before is judged by what is known then.
         let began = Moment::now();
@@ -240,9 +244,9 @@ impl<'a> Keeper<'a> {
         }
         if told_to_end && !self.giving_up {
             say(if self.news.is_of_other_node() {
-                "the repld that runs here is another node's: the service is stopped"
+                "the repld on this host belongs to another node: stopping the service"
             } else {
-                "told to end: the service is stopped, and this node demoted"
+                "shutting down: stopping the service and demoting this node"
             });
             self.giving_up = true;
         }
@@ -376,11 +380,11 @@ impl<'a> Keeper<'a> {
         {
             return;
         }
-        say("this node is Primary: the service is started");
+        say("this node is Primary: starting the service");
         if let Err(why) = self.service.start() {
             say(&why);
             self.track.fail(&why, now);
-            self.give_up("the service can not be started", now);
+            self.give_up("the service cannot be started", now);
         }
     }
 
@@ -388,7 +392,10 @@ impl<'a> Keeper<'a> {
         let kill_at = if holds {
             now.after(self.failover.stop_timeout)
         } else {
-            say("the lease is not renewed, or this node is not Primary: the service is stopped");
+            say(
+                "the lease was not renewed, or this node is no longer Primary: stopping the \
+                 service",
+            );
             self.end_of_service(now)
         };
         self.service.stop(kill_at);
@@ -397,7 +404,7 @@ impl<'a> Keeper<'a> {
     /// Leaves the service to the others.
     fn give_up(&mut self, why: &str, now: Moment) {
         say(&format!(
-            "{why}: this node is demoted, and rests for {} s",
+            "{why}: demoting this node, and leaving the service to other nodes for {} s",
             REST.as_secs()
         ));
         self.giving_up = true;
@@ -431,7 +438,7 @@ impl<'a> Keeper<'a> {
         if now < due.max(self.retry_at) || self.asked.is_open() || !free {
             return;
         }
-        say("no Primary is there, and this node has the newest data: it is promoted");
+        say("there is no Primary, and this node has the newest data: promoting it");
         let request = Request::Promote {
             timeout_ms: PROMOTE_TIMEOUT_MS,
             force: false,

@@ -98,11 +98,11 @@ impl News {
         let thread = std::thread::Builder::new().name("news".into());
         let thread = thread
             .spawn(ask)
-            .map_err(|error| Failure::Failed(format!("there is no thread: {error}")))?;
+            .map_err(|error| Failure::Failed(format!("cannot start a thread: {error}")))?;
         let asker = thread.thread().clone();
         let wake = std::thread::Builder::new().name("watch".into());
         wake.spawn(move || wake_at_changes(&watched, &asker))
-            .map_err(|error| Failure::Failed(format!("there is no thread: {error}")))?;
+            .map_err(|error| Failure::Failed(format!("cannot start a thread: {error}")))?;
         Ok(Self {
             newest,
             thread: thread.thread().clone(),
@@ -173,7 +173,7 @@ impl Asked {
         };
         match std::thread::Builder::new().name("asked".into()).spawn(work) {
             Ok(thread) => self.open = Some(thread),
-            Err(error) => say(&format!("there is no thread: {error}")),
+            Err(error) => say(&format!("cannot start a thread: {error}")),
         }
     }
 

@@ -218,7 +218,7 @@ impl Service {
                     _ => None,
                 };
                 let cause = cause.map_or_else(String::new, |cause| format!("; {cause}"));
-                Some(format!("the service ended by itself: {how}{cause}"))
+                Some(format!("the service exited unexpectedly: {how}{cause}"))
             }
             State::Stops(Running::Program(command)) => {
                 if command.ended().is_some() {
@@ -250,9 +250,9 @@ impl Service {
                                 None
                             }
                             (Some(false), Some(Doubt::StartFailed(start))) => {
-                                Some(format!("the unit can not be started: systemctl: {start}"))
+                                Some(format!("the unit cannot be started: systemctl: {start}"))
                             }
-                            (Some(false), None) => Some(format!("{unit} is not active any more")),
+                            (Some(false), None) => Some(format!("{unit} is no longer active")),
                         }
                     }
                     _ => {

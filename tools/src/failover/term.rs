@@ -35,13 +35,15 @@ impl Term {
         if now >= self.lease_until {
             return;
         }
-        say("repld has ended, and the service too: the others need not wait for the lease");
+        say("repld and the service have stopped: telling the peers not to wait for the lease");
         let epoch = self.epoch;
         for other in config.nodes.iter().filter(|other| other.name != node.name) {
             let (config, node, other) = (config.clone(), node.clone(), other.clone());
             let tell = move || {
                 if let Err(error) = remote::tell_end(&config, &node, &other, epoch) {
-                    say(&format!("it was not told: {error}"));
+                    say(&format!(
+                        "could not tell a peer, which will wait for the lease: {error}"
+                    ));
                 }
             };
             // Without a thread it waits for the lease, as it would have.

@@ -440,7 +440,7 @@ mod service {
             said = service.look(Moment::now());
             said.is_some()
         });
-        assert!(said.expect("it is").contains("is not active any more"));
+        assert!(said.expect("it is").contains("is no longer active"));
         service.stop(Moment::now());
         until("it is stopped", || {
             service.look(Moment::now());
@@ -475,7 +475,7 @@ mod service {
             said = service.look(Moment::now());
             said.is_some()
         });
-        assert!(said.expect("it is").contains("can not be started"));
+        assert!(said.expect("it is").contains("cannot be started"));
     }
 }
 

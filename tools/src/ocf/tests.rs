@@ -285,7 +285,7 @@ fn a_stop_that_leaves_a_primary_is_none() {
     let outcome = call(dir.path(), Action::Stop, false).act(Action::Stop);
     assert_eq!(outcome.code, Code::Generic);
     let reason = outcome.reason.expect("a reason");
-    assert!(reason.contains("Primary still"), "{reason}");
+    assert!(reason.contains("still Primary"), "{reason}");
     assert!(reason.contains("the disk hangs"), "{reason}");
     repld.join().expect("it was asked for all of it");
     // Nobody listens any more: what does not run is stopped.

@@ -40,7 +40,7 @@ pbx on pbx-a: Primary, degraded (pbx-c can not be reached)
   pbx-b  Secondary  Connected   Established  UpToDate  0 B     100.0%
   pbx-c  Unknown    Connecting  Off          DUnknown  ?       ?
   pbx-c: connection refused
-  clients: detach a volume before a backup is restored to it, its cache would damage that
+  clients: detach a volume before you restore a backup to it, or cached writes will damage it
 ";
     assert_eq!(table(&example(), false), expected);
     assert!(table(&example(), true).contains("\x1b[33mdegraded\x1b[0m"));
@@ -193,7 +193,7 @@ fn what_hurts_is_said_loudly() {
         "BAD BLOCKS 3, 2 of them repaired",
         "LOST BLOCKS 1",
         "CHECKSUMS LOST (5 pages)",
-        "DATA THREAD STANDS STILL for 4 s",
+        "DATA THREAD STALLED for 4 s",
     ] {
         assert!(text.contains(loud), "{text}");
     }
