@@ -146,10 +146,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
     let (_, node) = config.node(&name)?;
     match cli.verb {
         Verb::Check => {
-            // If the daemon was started with this file, check itself reports a changed name.
-            if nbd_server::running::find(&config.file, &name).is_none() {
-                ask::refuse_other_node(node)?;
-            }
+            ask::refuse_other_node(node)?;
             return check::check(&config, node);
         }
         Verb::Certs(args) => {

@@ -73,10 +73,6 @@ fn adjust_and_check_refuse_what_would_not_start() {
             after("name = \"pbx-a\"\n", &format!("nbd_listen = \"{taken}\"")),
             "nbd_listen",
         ),
-        (
-            good.replace("resource = \"pbx\"", "resource = \"pby\""),
-            "pby",
-        ),
     ] {
         assert_ne!(text, good, "{cause}");
         fs::write(file, text).expect("written");
@@ -93,6 +89,12 @@ fn adjust_and_check_refuse_what_would_not_start() {
             code == exit::FAILED && said.lines().any(names_it),
             "{cause}: {said}"
         );
+    }
+
+    fs::write(file, good.replace("\"pbx\"", "\"pby\"")).expect("written");
+    for verb in ["adjust", "check"] {
+        let (code, _, said) = ctl(&scene, file, &[verb]);
+        assert!(code == exit::USAGE && said.contains("pby"), "{said}");
     }
 
     // Another path to the same data is fine, and a trial leaves nothing behind.

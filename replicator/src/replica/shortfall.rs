@@ -17,8 +17,11 @@ impl<M: Memory> Replica<M> {
         let is_new = |r: &Report| r.fresh || config.standing(r.incarnation).is_none();
         let is_damaged = |r: &Report| !is_new(r) && r.damaged;
         let is_dropped = |r: &Report| !is_new(r) && !r.damaged && !counts(r);
-        let causes: [(&dyn Fn(&Report) -> bool, &str); 3] = [
-            (&is_new, "created anew, without data or vote"),
+        let causes = [
+            (
+                &is_new as &dyn Fn(&Report) -> bool,
+                "created anew, without data or vote",
+            ),
             (&is_damaged, "not counted because of a damaged journal"),
             (&is_dropped, "dropped or not admitted yet"),
         ];
