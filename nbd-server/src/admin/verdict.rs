@@ -144,7 +144,7 @@ fn who_serves(config: &Config, answers: &[Answer<'_>], reports: &[&Report]) -> V
         verdict.text = format!("{}; {primary} is not heard from here: {why}", verdict.text);
         return verdict;
     }
-    nobody(why_no_primary(answers))
+    nobody(why_no_primary(config, answers))
 }
 
 fn nobody(why: String) -> Verdict {
@@ -156,7 +156,7 @@ fn nobody(why: String) -> Verdict {
     }
 }
 
-fn why_no_primary(answers: &[Answer<'_>]) -> String {
+fn why_no_primary(config: &Config, answers: &[Answer<'_>]) -> String {
     let statuses = || answers.iter().filter_map(|answer| answer.said.ok());
     let silent = answers.iter().filter(|answer| answer.said.is_err());
     let silent: Vec<_> = silent.map(|answer| answer.node).collect();
@@ -172,6 +172,9 @@ fn why_no_primary(answers: &[Answer<'_>]) -> String {
             && (has_data || is_new && silent.is_empty())
     };
     if statuses().any(|s| is_fit(s) && s.health != Health::Down) {
+        if config.failover.is_some() && !is_new {
+            return "no node is Primary; auto-failover promotes one where it runs".to_owned();
+        }
         return "no node is Primary; run replctl promote on the node that is to serve".to_owned();
     }
     if !is_new && statuses().any(|s| s.quorum == Some(true)) {

@@ -20,7 +20,12 @@ impl Shared {
     pub(super) fn add_findings(&self, mut status: Status, snapshot: &Snapshot) -> Report {
         let (config, diagnosis) = (self.config(), self.data.meters.diagnosis());
         let mut findings = Vec::new();
-        findings.extend(disk(&mut status, &snapshot.view, &snapshot.trouble));
+        findings.extend(disk(
+            &self.config(),
+            &mut status,
+            &snapshot.view,
+            &snapshot.trouble,
+        ));
         findings.extend(unlisted(&config, &status, &diagnosis));
         let dates = &mut self.status.borrow_mut().dates;
         findings.extend(dates.damage(&status, &config, &snapshot.view, &diagnosis));
@@ -39,7 +44,7 @@ impl Shared {
 }
 
 /// A file or device that fails or hangs.
-fn disk(status: &mut Status, view: &View, trouble: &Trouble) -> Option<Finding> {
+fn disk(config: &Config, status: &mut Status, view: &View, trouble: &Trouble) -> Option<Finding> {
     let advice = trouble.advice;
     Some(match (&trouble.failure, &trouble.silence) {
         (Some(failure), _) if view.failed => {
@@ -57,7 +62,9 @@ fn disk(status: &mut Status, view: &View, trouble: &Trouble) -> Option<Finding> 
             Finding::new(DISK_HANGS, severity, silence, "look at that device")
         }
         (Some(failure), None) => {
-            let first = if view.serving {
+            let first = if view.serving && config.failover.is_some() {
+                "run replctl move NODE to move the service away, "
+            } else if view.serving {
                 "promote another node, "
             } else {
                 ""

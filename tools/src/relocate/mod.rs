@@ -27,7 +27,7 @@ const FIRST_REPORT: Duration = Duration::from_secs(2);
 #[derive(Debug, Args)]
 pub(crate) struct MoveArgs {
     /// The node that takes over
-    #[arg(id = "target_node", value_name = "NODE")]
+    #[arg(value_name = "NODE")]
     target: String,
     /// How long to wait until the service runs there
     #[arg(long, value_name = "SECS", default_value_t = 120,

@@ -58,8 +58,9 @@ fn a_service_that_fails_on_every_node_is_reported_until_it_runs_again() {
     await_verdict(&kept.scene, |_, text| names(text));
     await_verdict(&kept.scene, |health, text| {
         assert!(health != "ok" && names(text), "{health}: {text}");
+        assert!(!text.contains("replctl promote"), "{text}");
         let told = std::fs::read_to_string(place.join("told")).unwrap_or_default();
-        kept.starts().len() >= 3 && names(&told)
+        kept.starts().len() >= 3 && health == "down" && names(&told)
     });
 
     for end in ends {
