@@ -55,12 +55,12 @@ on pbx-a bash -c "$left" || die "$left"
 listens() { on pbx-b bash -c 'exec 3<> /dev/tcp/10.0.0.1/7789' 2> /dev/null; }
 wait_for 30 "pbx-a listens" listens
 on pbx-b "${init[@]}" 2> "$T/second.log" && die "a second secret was made"
-grep -q "pbx-a is set up already.*--secret" "$T/second.log" || die "it does not say which secret is missing"
+grep -q "pbx-a is already set up.*--secret" "$T/second.log" || die "it does not say which secret is missing"
 again=$(grep -- --secret "$T/pbx-a.init.log") || die "it does not print the command for the others"
 for n in pbx-b pbx-c; do on "$n" bash -c "$again" > "$T/$n.init.log" 2>&1 || die "init on $n"; done
 grep -q "replctl promote" "$T/pbx-a.init.log" || die "it does not say what comes next"
 on pbx-b "${init[@]}" 2> "$T/again.log" && die "it was done twice"
-grep -q "is there already" "$T/again.log" || die "what is there is not named"
+grep -q "already exists" "$T/again.log" || die "what is there is not named"
 on pbx-b replctl init fax "${init[@]:3}" 2> "$T/fax.log" && die "two resources have one address"
 grep -q "use another port" "$T/fax.log" || die "it does not say that the address is taken: $(cat "$T/fax.log")"
 on pbx-a replctl promote || die "promote"

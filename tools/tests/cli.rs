@@ -269,7 +269,7 @@ fn init_writes_a_config_with_which_a_node_is_created() {
     let before = std::fs::read(&file).unwrap();
     refused(&args, 1, &["made/r.toml is there already", "--force"]);
     let changed = [&args[..], &["--volume=more=1MiB"]].concat();
-    refused(&changed, 1, &["is there already"]);
+    refused(&changed, 1, &["already exists"]);
     assert_eq!(std::fs::read(&file).unwrap(), before);
     let output = replctl(&[&changed[..], &["--force"]].concat());
     assert_eq!(output.status.code(), Some(0));

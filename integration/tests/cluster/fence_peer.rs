@@ -53,7 +53,7 @@ fn repl_fence_answers_as_a_handler_for_what_it_verified_and_nothing_else() {
     scene.cluster.freeze(A).expect("frozen");
     let (code, said) = fence_peer(&scene, B, A, "20");
     assert!(
-        code == 5 && said.contains("was not reached"),
+        code == 5 && said.contains("is unreachable"),
         "{code}: {said}"
     );
     let before = scene.tally.writes();

@@ -30,7 +30,7 @@ pub mod exit {
 #[non_exhaustive]
 pub enum ClusterError {
     /// A file operation.
-    #[error("can not {what} {}: {source}", path.display())]
+    #[error("cannot {what} {}: {source}", path.display())]
     Io {
         /// The operation.
         what: &'static str,
@@ -40,7 +40,7 @@ pub enum ClusterError {
         source: io::Error,
     },
     /// No place for the stores.
-    #[error("no directory that can do O_DIRECT; tried {tried}; name another one with --dir")]
+    #[error("no directory supports O_DIRECT (tried {tried}); choose one with --dir")]
     NoDirectIo {
         /// The directories, each with its error.
         tried: String,
@@ -52,10 +52,10 @@ pub enum ClusterError {
         source: io::Error,
     },
     /// The system's random numbers failed.
-    #[error("the system gives no random numbers")]
+    #[error("cannot get random numbers from the system")]
     NoRandomness,
     /// A program is missing.
-    #[error("{} is not there: build it with `cargo build --release -p nbd-server -p tools`", path.display())]
+    #[error("{} is missing: build it with `cargo build --release -p nbd-server -p tools`", path.display())]
     NoProgram {
         /// Where it was looked for.
         path: PathBuf,
@@ -73,7 +73,7 @@ pub enum ClusterError {
         message: String,
     },
     /// A daemon ended by itself.
-    #[error("repld of {node} ended by itself: {status}; the end of its log:\n{log}")]
+    #[error("repld of {node} exited unexpectedly: {status}; the end of its log:\n{log}")]
     Ended {
         /// The node.
         node: String,
@@ -83,7 +83,7 @@ pub enum ClusterError {
         log: String,
     },
     /// A bound passed.
-    #[error("{what}: not within {} s; last seen: {last}", bound.as_secs())]
+    #[error("timed out waiting until {what} ({} s); last state: {last}", bound.as_secs())]
     TooLate {
         /// What was waited for.
         what: String,
@@ -93,7 +93,7 @@ pub enum ClusterError {
         last: String,
     },
     /// `status --json` was not what the contract says.
-    #[error("`replctl status --json` of {node} is not as documented: {source}: {text}")]
+    #[error("cannot parse `replctl status --json` of {node}: {source}: {text}")]
     Status {
         /// The node.
         node: String,

@@ -69,7 +69,7 @@ pub enum DemoError {
     #[error(transparent)]
     Verify(#[from] VerifyError),
     /// A stream of requests ended while the Primary was well.
-    #[error("while {phase}, a client was let down: {end:?}")]
+    #[error("a client failed while {phase}: {end:?}")]
     LetDown {
         /// What was going on.
         phase: &'static str,
@@ -77,10 +77,10 @@ pub enum DemoError {
         end: End,
     },
     /// Signals can not be handled.
-    #[error("can not handle signals: {0}")]
+    #[error("cannot handle signals: {0}")]
     Signals(std::io::Error),
     /// The path of this program is unknown, so its neighbours are too.
-    #[error("can not tell where this program is: {0}")]
+    #[error("cannot find the path of this program: {0}")]
     Whereabouts(std::io::Error),
 }
 
@@ -109,7 +109,7 @@ pub fn run(args: DemoArgs) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::Failed(
-        "the demo found what must not be; its findings are above".into(),
+        "the demo found errors; they are listed above".into(),
     ))
 }
 
@@ -181,7 +181,10 @@ impl Demo {
         let mut prompts = prompts(&self.volumes[1]);
         prompts.fill(&cluster.nbd_socket(first), &self.tally)?;
         streams.push(prompts);
-        self.say("prompts are loaded; the PBX works: commits, recordings, a log, prompts");
+        self.say(
+            "prompts are loaded; simulating a PBX: database commits, recordings, a log, \
+             prompts",
+        );
         let load = Running::start(streams, &cluster.nbd_socket(first), &self.tally)?;
         let random = getrandom::u32().map_err(|_| ClusterError::NoRandomness)?;
         let until_kill = LOAD_BEFORE_KILL + Duration::from_millis(u64::from(random % 1000));
@@ -192,7 +195,7 @@ impl Demo {
 
         let wrong = verify(&cluster.nbd_socket(second), &self.volumes, &self.tally)?;
         self.say(format_args!(
-            "every acknowledged byte was read through {}: {wrong} wrong ranges",
+            "read back every acknowledged byte from {}: {wrong} wrong ranges",
             cluster.name(second)
         ));
 
@@ -229,13 +232,13 @@ impl Demo {
             Ok(if over {
                 Ok(())
             } else {
-                Err("the time is not over".into())
+                Err("the demo is still running".into())
             })
         })?;
         if load.any_ended() {
             let (_, ends) = load.stop(BOUND);
             expect_stopped("the Primary was up", ends)?;
-            return Err(connection::lost("a client stopped by itself").into());
+            return Err(connection::lost("a client stopped unexpectedly").into());
         }
         Ok(load)
     }

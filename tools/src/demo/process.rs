@@ -69,7 +69,7 @@ pub fn finish(
         let join = |handle: std::thread::ScopedJoinHandle<'_, String>| {
             handle
                 .join()
-                .map_err(|_| io::Error::other("the reader of a pipe failed"))
+                .map_err(|_| io::Error::other("cannot read the command's output"))
         };
         let (stdout, stderr) = (join(stdout)?, join(stderr)?);
         Ok(Finished {

@@ -168,7 +168,7 @@ impl fmt::Display for Kept {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "The cluster goes on; {} is Primary. Its exports:",
+            "The cluster is still running; {} is Primary. Its exports:",
             self.primary
         )?;
         for uri in &self.uris {
@@ -187,7 +187,7 @@ impl fmt::Display for Kept {
                 self.primary
             )?;
         }
-        write!(f, "Stop and remove it:\n  kill")?;
+        write!(f, "To stop and remove it:\n  kill")?;
         for pid in &self.pids {
             write!(f, " {pid}")?;
         }

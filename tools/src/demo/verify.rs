@@ -36,7 +36,7 @@ pub fn verify(socket: &Path, volumes: &[Arc<Volume>], tally: &Tally) -> Result<u
             }
             let answer = connection.wait()?;
             let Some(offset) = pending.remove(&answer.cookie) else {
-                return Err(ClientError::Protocol("an answer to nothing").into());
+                return Err(ClientError::Protocol("a reply to an unknown request").into());
             };
             let data = answer.result.map_err(|error| VerifyError::Read {
                 volume: volume.name.clone(),

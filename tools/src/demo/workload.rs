@@ -226,7 +226,7 @@ impl Stream {
             let answer = connection.wait()?;
             if self.answered(answer, &mut pending, tally).is_some() {
                 return Err(ClientError::Protocol(
-                    "an error while the volume was filled",
+                    "a write failed while filling the volume",
                 ));
             }
         }
@@ -428,7 +428,7 @@ impl Stream {
         tally: &Tally,
     ) -> Option<End> {
         let Some(request) = pending.remove(&answer.cookie) else {
-            let error = ClientError::Protocol("an answer to nothing");
+            let error = ClientError::Protocol("a reply to an unknown request");
             return Some(End::Lost {
                 error,
                 unanswered: pending.len(),

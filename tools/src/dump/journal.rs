@@ -106,8 +106,8 @@ pub(super) fn dump(
     match label {
         Ok(()) => {
             let state = match superblock {
-                Some(_) => "intact, of this node",
-                None => "not compared: there is no metadata that says whose it should be",
+                Some(_) => "intact, belongs to this node",
+                None => "owner not checked: the metadata is missing",
             };
             let state = state.to_owned();
             out.line(Line::Label { state })?;
@@ -120,7 +120,7 @@ pub(super) fn dump(
     }
     let bytes = superblock.map_or(disk.bytes, |s| s.journal_bytes);
     if bytes > disk.bytes {
-        let text = format!("the journal was {bytes} bytes long; it is cut short");
+        let text = format!("the journal is truncated: it should have {bytes} bytes");
         out.line(damage(disk.bytes, text))?;
     }
     let blocks = (bytes / BLOCK_BYTES_U64).saturating_sub(1);
@@ -182,11 +182,11 @@ pub(super) fn dump(
     if scanned.end.decision == Decision::Damaged {
         let why = match ring.batch(end) {
             Ok((_, _, Some(fault))) => fault.to_string(),
-            Ok(_) => "a batch that does not follow".to_owned(),
+            Ok(_) => "the batch is out of sequence".to_owned(),
             Err(text) => text,
         };
         let text = format!(
-            "here the record after {} should be, up to {} was acknowledged, and {why}",
+            "the record after {} is missing, although records up to {} were acknowledged: {why}",
             id(tail),
             id(scanned.damaged_until.max(superblock.acked))
         );
@@ -216,7 +216,7 @@ fn before_the_log(
     let offset = ring.offset(before);
     let why = match ring.batch(before) {
         Ok((_, _, Some(fault))) => fault.to_string(),
-        Ok((_, _, None)) => "another batch is there".into(),
+        Ok((_, _, None)) => "another batch is in its place".into(),
         Err(text) => text,
     };
     // What was in flight past the end may have taken it, nothing else, before the ring has come round.
@@ -224,12 +224,16 @@ fn before_the_log(
     if end + in_flight <= before + ring.blocks {
         let path = ring.disk.path.display().to_string();
         let text = format!(
-            "{why}; the stores have it, but peers can not be fed from there or from before"
+            "{why}; the stores have this data, but a peer that needs this or an older batch must \
+             resync"
         );
         return out.line(Line::Damage(Damage { path, offset, text }));
     }
     out.line(Line::Note {
-        text: format!("{offset:>10} what was before is overwritten ({why}); the stores have it"),
+        text: format!(
+            "{offset:>10} older batches are overwritten ({why}); the stores have their \
+             data"
+        ),
     })
 }
 
@@ -272,7 +276,7 @@ fn behind_the_end(
         };
         out.line(Line::Note {
             text: format!(
-                "behind the end, at byte {offset}: records {}.{}..{}: {state}",
+                "past the end, at byte {offset}: records {}.{}..{}: {state}",
                 header.epoch,
                 header.first,
                 header.last()
@@ -280,12 +284,12 @@ fn behind_the_end(
         })?;
     }
     if later > 20 {
-        let text = format!("and {} more batches behind the end", later - 20);
+        let text = format!("and {} more batches past the end", later - 20);
         out.line(Line::Note { text })?;
     }
     for (text, (first, count)) in unreadable {
         let path = ring.disk.path.display().to_string();
-        let text = format!("{count} blocks from here on can not be read: {text}");
+        let text = format!("{count} blocks from this offset cannot be read: {text}");
         out.line(Line::Damage(Damage {
             path,
             offset: first,
@@ -298,7 +302,8 @@ fn behind_the_end(
 /// Every batch that is there, in the order of the file, when nothing says where the log begins.
 fn without_metadata(ring: &mut Ring<'_>, out: &mut Out) -> Result<(), Failure> {
     out.line(Line::Note {
-        text: "without metadata nothing says where the log begins: these are all batches, in the order of the file".into(),
+        text: "without metadata the start of the log is unknown: listing all batches in file order"
+            .into(),
     })?;
     let mut position = 0;
     let mut unreadable = None;
@@ -384,19 +389,20 @@ fn seen(seen: Seen) -> &'static str {
         Seen::Next => "the next batch is there",
         Seen::NextTorn => "the next batch's header is there, its payload does not verify",
         Seen::Blank => "zeroes, never written",
-        Seen::Stale => "what an earlier lap or a cut tail left",
+        Seen::Stale => "old data from an earlier pass or a truncated tail",
         Seen::Garbage => "neither zeroes nor a batch",
-        Seen::Unreadable => "the disk does not give it",
+        Seen::Unreadable => "the block cannot be read",
     }
 }
 
 fn decided(decision: Decision) -> &'static str {
     match decision {
-        Decision::Accept => "it goes on",
+        Decision::Accept => "the log continues",
         Decision::End => "nothing was lost",
-        Decision::Cut => "a write that nobody was told about was torn and is cut",
+        Decision::Cut => "an unacknowledged write was torn and is discarded",
         Decision::Damaged => {
-            "acknowledged records are missing: repld starts, and does not count until it has caught up"
+            "acknowledged records are missing: repld starts, but the node does not count until \
+             it has caught up"
         }
     }
 }

@@ -203,7 +203,7 @@ impl fmt::Display for Superblock {
         writeln!(f, "  committed    {}", self.committed)?;
         write!(f, "  applied      {}", self.applied)?;
         if let Some(offset) = self.applied_offset {
-            write!(f, "; the log goes on at byte {offset} of the journal")?;
+            write!(f, "; the log continues at byte {offset} of the journal")?;
         }
         writeln!(f)?;
         if let Some(until) = &self.damaged_until {
@@ -217,9 +217,9 @@ impl fmt::Display for Superblock {
         }
         if let Some(resync) = &self.resync {
             let state = if resync.merging {
-                "whole, is being laid over the stores"
+                "complete, being applied to the stores"
             } else {
-                "not whole yet"
+                "incomplete"
             };
             writeln!(
                 f,
@@ -239,7 +239,7 @@ impl fmt::Display for Superblock {
         match &self.config {
             None => writeln!(
                 f,
-                "  config       none: this node was never part of a promotion"
+                "  config       none: this node has not taken part in a promotion"
             )?,
             Some(config) => {
                 writeln!(
@@ -253,7 +253,7 @@ impl fmt::Display for Superblock {
                         (true, false) => "voter",
                         (false, true) => "member",
                         (false, false) if node.joining => "joining",
-                        (false, false) if node.stopped => "dropped as confirmed to be off",
+                        (false, false) if node.stopped => "dropped after confirm-stopped",
                         (false, false) => "neither voter nor member",
                     };
                     writeln!(f, "    {} {} ({role})", node.name, node.incarnation)?;
@@ -324,8 +324,8 @@ impl fmt::Display for Line {
             ),
             Self::Verified(verified) => write!(
                 f,
-                "  {}: {} of {} blocks are as recorded, {} differ, {} can not be read; {} were skipped, the journal or a \
-                 resync has newer ones; of {} nothing is known",
+                "  {}: {} of {} blocks match their checksums, {} differ, {} cannot be read; {} \
+                 were skipped (newer in the journal or a resync); {} have no checksum",
                 verified.volume,
                 verified.same,
                 verified.blocks,

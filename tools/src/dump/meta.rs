@@ -20,7 +20,7 @@ pub(super) fn dump(disk: &mut Disk, out: &mut Out) -> Result<Option<Superblock>,
         bytes: disk.bytes,
     })?;
     if disk.bytes < META_BYTES {
-        let text = format!("the file was {META_BYTES} bytes long; it is cut short");
+        let text = format!("the file is truncated: it should have {META_BYTES} bytes");
         out.line(Line::Damage(Damage {
             path: path.clone(),
             offset: disk.bytes,
@@ -31,7 +31,7 @@ pub(super) fn dump(disk: &mut Disk, out: &mut Out) -> Result<Option<Superblock>,
     let mut unreadable: [Option<String>; COPIES] = Default::default();
     for (copy, block) in blocks.iter_mut().enumerate() {
         if let Err(error) = disk.read(copy_offset(copy), block) {
-            unreadable[copy] = Some(format!("can not be read: {}", reading(error)));
+            unreadable[copy] = Some(format!("cannot be read: {}", reading(error)));
             block.fill(0xff);
         }
     }
@@ -51,9 +51,7 @@ pub(super) fn dump(disk: &mut Disk, out: &mut Out) -> Result<Option<Superblock>,
         let chosen = agreed.as_ref().ok().map(|c| c.superblock.version);
         let state = match (&fault, version) {
             (Some(_), _) => "damaged",
-            (None, version) if chosen.is_some() && version != chosen => {
-                "intact, not the chosen one"
-            }
+            (None, version) if chosen.is_some() && version != chosen => "intact, not in use",
             _ => "intact",
         };
         out.line(Line::Copy {
@@ -75,8 +73,8 @@ pub(super) fn dump(disk: &mut Disk, out: &mut Out) -> Result<Option<Superblock>,
         Err(error) => {
             let text = match (&error, &newest) {
                 (MetaError::Damaged { .. }, Some(newest)) => format!(
-                    "no two copies agree, so that repld does not start; what follows is from the newest one that \
-                     is intact, version {}",
+                    "no two copies agree, so repld cannot start; showing the newest intact copy, \
+                     version {}",
                     newest.version
                 ),
                 _ => error.to_string(),
@@ -105,7 +103,7 @@ fn fault(copy: usize, block: &[u8]) -> String {
     match other.filter(|&other| other != copy) {
         Some(other) => format!("copy {other} is in its place"),
         None if block.starts_with(b"RPLSUPER") => "its checksum is wrong".into(),
-        None => "it does not begin as a superblock does".into(),
+        None => "it has no superblock signature".into(),
     }
 }
 

@@ -36,13 +36,14 @@ pub(crate) struct Wanted {
 pub(crate) fn dump(config: &Config, node: &Node, wanted: Wanted) -> Result<(), Failure> {
     if is_running(&node.data_dir) {
         eprintln!(
-            "replctl: repld of {} runs: what it writes meanwhile may look like damage",
+            "replctl: repld of {} is running: writes in progress may look like damage",
             node.name
         );
     }
     for (path, pid) in known::unanswered(config, node) {
         eprintln!(
-            "replctl: what process {pid} wrote before it ended has not reached {} yet: that may look like damage",
+            "replctl: process {pid} has exited, but its writes to {} are still in progress and \
+             may look like damage",
             path.display()
         );
     }
@@ -69,7 +70,8 @@ pub(crate) fn dump(config: &Config, node: &Node, wanted: Wanted) -> Result<(), F
         if wanted.verify {
             let superblock = superblock.as_ref().ok_or_else(|| {
                 Failure::Failed(
-                    "without metadata it is not known what of the journal the stores have, so they are not compared"
+                    "the stores are not checked: without metadata it is unknown which records \
+                     were applied"
                         .to_owned(),
                 )
             })?;
@@ -126,7 +128,7 @@ impl Out {
         }
         let text = if self.json {
             serde_json::to_string(&line)
-                .map_err(|error| Failure::Failed(format!("can not write JSON: {error}")))?
+                .map_err(|error| Failure::Failed(format!("cannot write JSON: {error}")))?
         } else {
             line.to_string()
         };
@@ -145,7 +147,7 @@ pub(crate) struct Disk {
 impl Disk {
     pub(crate) fn open(path: &Path) -> Result<Self, Failure> {
         let failed = |what: &str, error: io::Error| {
-            Failure::Failed(format!("can not {what} {}: {error}", path.display()))
+            Failure::Failed(format!("cannot {what} {}: {error}", path.display()))
         };
         let file = File::open(path).map_err(|error| failed("open", error))?;
         let bytes = io::Seek::seek(&mut &file, io::SeekFrom::End(0))
@@ -175,7 +177,7 @@ impl BlockRead for Disk {
 /// What went wrong with a read, for people.
 fn reading(error: DiskError) -> String {
     match error {
-        DiskError::Short | DiskError::Volume(_) => "the file ends before it".to_owned(),
+        DiskError::Short | DiskError::Volume(_) => "unexpected end of file".to_owned(),
         DiskError::Os(number) => io::Error::from_raw_os_error(number).to_string(),
     }
 }

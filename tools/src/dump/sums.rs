@@ -67,7 +67,7 @@ pub(super) fn dump(
         out.line(Line::Damage(Damage {
             path: path.clone(),
             offset: disk.bytes,
-            text: format!("the file was {needed} bytes long; it is cut short"),
+            text: format!("the file is truncated: it should have {needed} bytes"),
         }))?;
     }
     let applied = superblock.map_or(Seq(0), |s| s.applied.id.seq);
@@ -129,8 +129,8 @@ fn show(
         }))?;
         for page in of_volume().filter(|page| page.found.lost > 0) {
             let text = format!(
-                "both versions of a page of volume {} are damaged, the other one is at byte {}: nothing is known of its \
-                 blocks until they are written again",
+                "both copies of a checksum page of volume {} are damaged (the second is at byte \
+                 {}): its blocks cannot be checked until they are rewritten",
                 volume.name, page.slots[1]
             );
             // What is staged can be had again: a crash may leave such a page there.
@@ -157,8 +157,7 @@ fn unapplied(
 ) -> Result<Unapplied, Failure> {
     let scanned = scan(superblock, journal);
     if scanned.end.decision == Decision::Damaged {
-        let text =
-            "the journal is damaged: blocks that differ may be of records that are missing there";
+        let text = "the journal is damaged: its missing records may explain blocks that differ";
         out.line(Line::Note { text: text.into() })?;
     }
     Ok(Unapplied::of(&scanned.parts.descriptors))
@@ -226,14 +225,14 @@ fn verify_volume(
             match read {
                 Err(text) => {
                     counts.unreadable += 1;
-                    faults.add(block, format!("can not be read: {text}"), out)?;
+                    faults.add(block, format!("cannot be read: {text}"), out)?;
                 }
                 Ok(()) if skipped => counts.skipped += 1,
                 Ok(()) if sum == BlockSum::UNKNOWN => counts.unknown += 1,
                 Ok(()) if sum.admits(volume.id, block, bytes) => counts.same += 1,
                 Ok(()) => {
                     counts.differ += 1;
-                    let text = "not what was recorded when it was written".to_owned();
+                    let text = "the data does not match its checksum".to_owned();
                     faults.add(block, text, out)?;
                 }
             }
@@ -283,7 +282,7 @@ impl Faults {
         }
         let blocks = match range.end - range.start {
             1 => format!("block {}", range.start),
-            count => format!("{count} blocks from block {} on", range.start),
+            count => format!("{count} blocks from block {}", range.start),
         };
         out.line(Line::Damage(Damage {
             path: self.path.clone(),
@@ -297,7 +296,7 @@ impl Faults {
         match self.ranges.checked_sub(RANGES_MAX) {
             None | Some(0) => Ok(()),
             Some(more) => out.line(Line::Note {
-                text: format!("and {more} more ranges of blocks of {}", self.path),
+                text: format!("and {more} more block ranges of {}", self.path),
             }),
         }
     }

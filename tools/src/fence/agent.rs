@@ -89,7 +89,7 @@ impl Options {
             "power_timeout" => {
                 let number = value.parse().ok().filter(|n| (1..=86_400).contains(n));
                 self.timeout = number.ok_or_else(|| {
-                    Failure::Usage(format!("power_timeout={value} is no number of seconds"))
+                    Failure::Usage(format!("power_timeout={value} is not a number of seconds"))
                 })?;
             }
             _ => {}
@@ -165,7 +165,7 @@ fn run(args: &[String]) -> Result<u8, Failure> {
         std::io::stdin()
             .take(STDIN_BYTES_MAX)
             .read_to_end(&mut text)
-            .map_err(|error| Failure::Failed(format!("can not read from stdin: {error}")))?;
+            .map_err(|error| Failure::Failed(format!("cannot read from stdin: {error}")))?;
         options.read(&String::from_utf8_lossy(&text))?;
     }
     act(&options)
@@ -193,7 +193,7 @@ fn act(options: &Options) -> Result<u8, Failure> {
         _ => {}
     }
     let target = options.port.as_ref().or(options.nodename.as_ref());
-    let target = target.ok_or_else(|| Failure::Usage("no node is given: port=NAME".into()))?;
+    let target = target.ok_or_else(|| Failure::Usage("no node is given: set port=NAME".into()))?;
     named(&config, node, target)?;
     match options.action.as_str() {
         "off" => fence(&config, node, target, options.timeout).map(|()| DONE),
@@ -203,7 +203,7 @@ fn act(options: &Options) -> Result<u8, Failure> {
             Ok(if off { OFF } else { DONE })
         }
         other => Err(Failure::Usage(format!(
-            "there is no action {other:?}: {}",
+            "unknown action {other:?}: {}",
             ACTIONS.join(", ")
         ))),
     }
@@ -213,14 +213,14 @@ fn act(options: &Options) -> Result<u8, Failure> {
 fn is_off(status: &Status, target: &str) -> Result<bool, Failure> {
     if status.quorum != Some(true) {
         return Err(Failure::Failed(format!(
-            "{} reaches no majority: it can not tell",
+            "{} has no quorum: the fencing state is unknown",
             status.node
         )));
     }
     let known = fenced(status).find(|(name, _)| *name == target);
     known
         .and_then(|(_, fenced)| fenced)
-        .ok_or_else(|| Failure::Failed(format!("nothing is known of {target}")))
+        .ok_or_else(|| Failure::Failed(format!("the fencing state of {target} is unknown")))
 }
 
 fn list(config: &Config, node: &Node, with_status: bool) -> Result<(), Failure> {

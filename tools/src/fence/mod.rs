@@ -134,7 +134,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
     let cli = match crate::help::parse::<Cli>(command(), &args) {
         Ok(cli) => cli,
         Err(error) if error.use_stderr() => {
-            let hint = "no verb is given; write repl-fence VERB, for example repl-fence status";
+            let hint = "no verb is given; run repl-fence VERB, for example repl-fence status";
             let text = usage_text(&error, hint);
             eprintln!("repl-fence: {text}; see repl-fence --help");
             return USAGE;
@@ -202,7 +202,8 @@ fn run(cli: Cli) -> Result<(), Failure> {
             }
             fence(&config, node, &target, timeout)?;
             say(&format!(
-                "{target} is fenced: it commits nothing, and is not promoted before repl-fence unfence {target}\n"
+                "{target} is fenced: it cannot commit writes or be promoted until you run \
+                 repl-fence unfence {target}\n"
             ))
         }
         Verb::Unfence { target, timeout } => {
@@ -246,7 +247,8 @@ fn peer_of(config: &Config, node: &Node, target: &str) -> Result<String, Failure
     let peer = named(config, node, target)?.name.clone();
     if peer == node.name {
         return Err(Failure::Failed(format!(
-            "{peer} can not fence itself: run repl-fence on another node, or with --node for another one's repld here"
+            "{peer} cannot fence itself: run repl-fence on another host, or select another node \
+             of this host with --node"
         )));
     }
     Ok(peer)
@@ -343,7 +345,7 @@ fn show_status(node: &Node, json: bool) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::Failed(format!(
-        "{} reaches no majority: who is fenced may have changed since it did",
+        "{} has no quorum: this list may be out of date",
         status.node
     )))
 }
@@ -371,14 +373,16 @@ fn failover(node: &Node, timeout: u64) -> Result<(), Failure> {
     let mut said: Vec<String> = anew.map(|name| format!("{name} is fenced")).collect();
     said.push(match &after.primary {
         Some(primary) => format!("{primary} is Primary of epoch {}", after.epoch),
-        None => "another node was promoted, and is not heard of here any more".to_owned(),
+        None => "another node was promoted, but is no longer reachable from here".to_owned(),
     });
     let done = after.primary.is_some();
     say(&(said.join("; ") + "\n"))?;
     if done {
         return Ok(());
     }
-    Err(Failure::Failed("the new Primary is gone again".to_owned()))
+    Err(Failure::Failed(
+        "the new Primary is no longer reachable; run replctl status --all".to_owned(),
+    ))
 }
 
 /// Who is fenced, and was not before.
@@ -395,7 +399,8 @@ fn half_done(failure: Failure, before: &Status, after: &Status) -> Failure {
     match fenced_since(before, after).next() {
         None => failure,
         Some(name) => Failure::Failed(format!(
-            "{failure}. {name} is fenced already: run repl-fence failover again once that is mended, or repl-fence unfence {name}"
+            "{failure}. {name} is already fenced: fix the cause and run repl-fence failover \
+             again, or run repl-fence unfence {name}"
         )),
     }
 }

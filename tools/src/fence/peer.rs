@@ -38,12 +38,10 @@ pub(super) enum Answer {
 impl Answer {
     fn text(self) -> &'static str {
         match self {
-            Self::Inconsistent => "its data is inconsistent: it can not be promoted",
-            Self::Outdated => "it is fenced, and is not promoted before it is unfenced",
-            Self::NotReached => {
-                "it is fenced and commits nothing, though it was not reached itself"
-            }
-            Self::IsPrimary => "it is Primary and serves: this node is not to be promoted",
+            Self::Inconsistent => "its data is inconsistent: it cannot be promoted",
+            Self::Outdated => "it is fenced, and cannot be promoted until it is unfenced",
+            Self::NotReached => "it is unreachable, but is fenced and cannot commit writes",
+            Self::IsPrimary => "it is Primary and is serving: do not promote this node",
         }
     }
 }
@@ -77,8 +75,9 @@ impl Called<'_> {
         match name {
             Some(name) if !name.is_empty() && !name.contains(' ') => Ok(PeerName::Is(name)),
             _ => Err(Failure::Usage(
-                "there is no DRBD_PEER_NODE_ID with DRBD_NODE_ID_n, and no DRBD_PEER, in the environment: this is a handler, to be \
-                 called by who lost a peer"
+                "fence-peer is a DRBD-style handler and needs DRBD_PEER, or DRBD_PEER_NODE_ID \
+                 with DRBD_NODE_ID_n, in the environment; to fence a node by hand, run repl-fence \
+                 fence NODE"
                     .to_owned(),
             )),
         }
@@ -113,7 +112,8 @@ pub(super) fn run(
     let config = in_use::load(&config_file(config, &called), &name, Renamed::Follow)?;
     if let Some(resource) = called.resource().filter(|name| *name != config.resource) {
         return Err(Failure::Usage(format!(
-            "DRBD_RESOURCE is {resource}, and the config is that of {}: name the other one with --config",
+            "DRBD_RESOURCE is {resource}, but the config is for {}: select the right file with \
+             --config",
             config.resource
         )));
     }
@@ -124,7 +124,7 @@ pub(super) fn run(
             Some(node) => node.name.clone(),
             None => {
                 return Err(Failure::Usage(format!(
-                    "DRBD_PEER_NODE_ID is {number}, and there are {} nodes",
+                    "DRBD_PEER_NODE_ID is {number}, but the config has {} nodes",
                     config.nodes.len()
                 )));
             }

@@ -18,7 +18,7 @@ pub(super) struct Host {
 impl Host {
     pub(super) fn this() -> Result<Self, Failure> {
         let interfaces = getifaddrs().map_err(|errno| {
-            Failure::Failed(format!("can not list this host's addresses: {errno}"))
+            Failure::Failed(format!("cannot list this host's addresses: {errno}"))
         })?;
         let ip = |address: &nix::sys::socket::SockaddrStorage| {
             let v4 = address.as_sockaddr_in().map(|a| IpAddr::from(a.ip()));

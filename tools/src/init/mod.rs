@@ -81,7 +81,7 @@ pub(crate) fn init(file: &Path, mut args: InitArgs, asked: bool) -> Result<(), F
         Questions { input, output }.ask(&mut args, &host)?;
         let config = format!("--config {}", quoted(&file.display().to_string()));
         eprintln!(
-            "The same without questions:\n  {} {config}\n",
+            "The same command without prompts:\n  {} {config}\n",
             args.command()
         );
     }
@@ -97,7 +97,9 @@ pub(crate) fn init(file: &Path, mut args: InitArgs, asked: bool) -> Result<(), F
     let unit = start::unit(&config).filter(|_| !plan.on_one_host());
     if args.start && unit.is_none() {
         return Err(Failure::Usage(
-            "--start is for hosts of their own, with the config where their unit looks for it: leave out --config, or --start".to_owned(),
+            "--start needs one host for each node and the config in /etc/replicator: omit \
+             --config or --start"
+                .to_owned(),
         ));
     }
     // Nodes that share a host need none.
@@ -121,7 +123,8 @@ pub(crate) fn init(file: &Path, mut args: InitArgs, asked: bool) -> Result<(), F
     }
     if config.nodes.len() == 2 {
         eprintln!(
-            "replctl: two hosts alone stop when one is lost: a third one, or a --witness, lets the others go on"
+            "replctl: with only two hosts, I/O stops when one fails: add a third --node or a \
+             --witness"
         );
     }
     let (again, started) = match unit.filter(|_| args.start) {
@@ -177,7 +180,8 @@ impl InitArgs {
 
 fn exists(file: &Path) -> Failure {
     Failure::Failed(format!(
-        "{} is there already, and is left as it is: replctl check looks at it, --force writes over it, --config FILE writes another one",
+        "{} already exists and was not changed: run replctl check to test it, use --config FILE \
+         to write another file, or --force to overwrite it",
         file.display()
     ))
 }
@@ -185,11 +189,11 @@ fn exists(file: &Path) -> Failure {
 fn not_written(file: &Path, error: &io::Error) -> Failure {
     let remedy = match error.kind() {
         io::ErrorKind::PermissionDenied => {
-            "; run this as root, or name another file with --config FILE"
+            "; run this as root, or choose another file with --config FILE"
         }
         _ => "",
     };
-    Failure::Failed(format!("can not write {}: {error}{remedy}", file.display()))
+    Failure::Failed(format!("cannot write {}: {error}{remedy}", file.display()))
 }
 
 /// Writes the file, and over another one only with `force`.

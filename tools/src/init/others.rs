@@ -28,8 +28,9 @@ pub(super) fn refuse_second_secret(config: &Config, me: &Node) -> Result<(), Fai
     match set_up {
         None => Ok(()),
         Some(node) => Err(Failure::Failed(format!(
-            "{} is set up already, and this host needs the same secret: type the command that `replctl init` printed there, or this one again \
-             with --secret SECRET, which `replctl certs new` prints on {}",
+            "{} is already set up, and this host needs the same secret: run the command that \
+             `replctl init` printed there, or add --secret SECRET (`replctl certs new` on {} \
+             prints it)",
             node.name, node.name
         ))),
     }

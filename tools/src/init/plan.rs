@@ -106,13 +106,13 @@ impl Plan {
     /// The config file.
     pub(super) fn text(&self) -> String {
         let mut text = format!(
-            "# The resource {}. This file is the same on every host: what is changed here is to be changed on all.\n\
-             # replctl check looks at it.{}\nresource = {}\n",
+            "# Resource {}. Keep this file identical on every host.\n# Run replctl check after a \
+             change.{}\nresource = {}\n",
             self.resource,
             if self.on_one_host() {
                 ""
             } else {
-                " Connections are encrypted with the secret that is beside it, see replctl certs."
+                " Connections are encrypted with the secret in this directory; see replctl certs."
             },
             toml(&self.resource)
         );
@@ -125,7 +125,7 @@ impl Plan {
                 toml(&self.run_dir)
             );
             if node.witness {
-                text += "role     = \"witness\"                 # it votes, and keeps no data\n";
+                text += "role     = \"witness\"                 # votes, but stores no data\n";
             }
         }
         let room = |room: &Room, key: &str| {
@@ -166,7 +166,7 @@ fn usage<T>(text: String) -> Result<T, Failure> {
 fn too_little(resource: &str, args: &InitArgs, host: &Host) -> Failure {
     let lacks = match args.node.len() + args.witness.len() {
         0 => "no hosts are given",
-        1 => "there is one host, and the data is to be on several",
+        1 => "replication needs at least two hosts",
         _ => "no volume is given",
     };
     let address = host
@@ -195,7 +195,7 @@ fn too_little(resource: &str, args: &InitArgs, host: &Host) -> Failure {
         start: args.start,
         force: args.force,
     };
-    Failure::Usage(format!("{lacks}; write {}", whole.command()))
+    Failure::Usage(format!("{lacks}; run {}", whole.command()))
 }
 
 /// `NAME=ADDRESS`, with or without a port.
@@ -203,16 +203,17 @@ pub(super) fn node(text: &str) -> Result<Node, Failure> {
     let Some((name, address)) = text.split_once('=') else {
         return match socket_address(text) {
             Ok(_) => usage(format!(
-                "{text} has no name; write NAME={text}, with the name that hostname prints there"
+                "{text} has no name; use NAME={text}, where NAME is the output of hostname on \
+                 that host"
             )),
             Err(_) => usage(format!(
-                "{text} has no address; write {text}=ADDRESS, for example {text}=10.0.0.1"
+                "{text} has no address; use {text}=ADDRESS, for example {text}=10.0.0.1"
             )),
         };
     };
     if name.parse::<IpAddr>().is_ok() {
         return usage(format!(
-            "{name} is where a name belongs; write {address}={name}"
+            "{name} is an address, but the name comes first; use {address}={name}"
         ));
     }
     Ok(Node {
@@ -231,11 +232,11 @@ fn socket_address(text: &str) -> Result<SocketAddr, String> {
     let Ok(address) = address else {
         return Err(match text.split_once('/') {
             Some((ip, length)) if ip.parse::<IpAddr>().is_ok() => {
-                format!("write {ip}, without /{length}")
+                format!("use {ip}, without /{length}")
             }
             _ => format!(
-                "{text:?} is no address; write 10.0.0.1, 10.0.0.1:{PORT}, fd00::1 or [fd00::1]:{PORT}: no names, getent hosts NAME says \
-                 which address one has"
+                "{text:?} is not an IP address; use the form 10.0.0.1, 10.0.0.1:{PORT}, fd00::1 \
+                 or [fd00::1]:{PORT} (getent hosts NAME shows the address of a host)"
             ),
         });
     };
@@ -243,12 +244,12 @@ fn socket_address(text: &str) -> Result<SocketAddr, String> {
     if let (None, Ok(IpAddr::V6(_)), Some(ip)) = (bare, ip, text.strip_suffix(&format!(":{PORT}")))
     {
         return Err(format!(
-            "write [{ip}]:{PORT} if {PORT} is the port, else [{text}]"
+            "use [{ip}]:{PORT} if {PORT} is the port, otherwise [{text}]"
         ));
     }
     if is_link_local(address.ip()) {
         return Err(format!(
-            "{} is reached only by a host that knows which of its interfaces to take; write an address that does without",
+            "{} is a link-local address, which is not supported; use another address of that host",
             address.ip()
         ));
     }
@@ -260,10 +261,10 @@ pub(super) fn volume(text: &str) -> Result<(String, Room), Failure> {
     match text.split_once('=') {
         Some((name, value)) => Ok((name.to_owned(), room(text, value)?)),
         None if size::parse(text).is_ok() || text.starts_with('/') => {
-            usage(format!("{text} has no name; write data={text}"))
+            usage(format!("{text} has no name; use data={text}"))
         }
         None => usage(format!(
-            "{text} has no size; write {text}=32GiB, or the path of a block device in place of 32GiB"
+            "{text} has no size; use {text}=32GiB, or the path of a block device instead of 32GiB"
         )),
     }
 }
@@ -283,18 +284,19 @@ fn room(place: &str, text: &str) -> Result<Room, Failure> {
         Ok(found) if found.file_type().is_block_device() => {}
         Ok(_) => {
             return Err(refused(format!(
-                "{text} is no block device; write a size, and a file of data_dir is used"
+                "{text} is not a block device; give a size instead to use a file in data_dir"
             )));
         }
         Err(error) => {
             return Err(refused(format!(
-                "{text}: {error}; make the device on every host, or write a size, and a file of data_dir is used"
+                "{text}: {error}; create the device on every host, or give a size instead to use \
+                 a file in data_dir"
             )));
         }
     }
     let bytes = File::open(path)
         .and_then(|mut device| device.seek(SeekFrom::End(0)))
-        .map_err(|error| refused(format!("can not read the size of {text}: {error}")))?;
+        .map_err(|error| refused(format!("cannot read the size of {text}: {error}")))?;
     Ok(Room {
         bytes: bytes / BLOCK_BYTES * BLOCK_BYTES,
         device: Some(text.to_owned()),
@@ -310,12 +312,14 @@ fn apart(nodes: &[Node]) -> Result<(), Failure> {
         let (name, ip) = (&node.name, node.address.ip());
         if ip.is_loopback() {
             return usage(format!(
-                "{name}={ip}: only {name} itself reaches that address; write the one at which the other hosts reach it"
+                "{name}={ip}: other hosts cannot reach a loopback address; use the network \
+                 address of {name}"
             ));
         }
         if let Some(other) = nodes[..index].iter().find(|other| other.address.ip() == ip) {
             return usage(format!(
-                "{} and {name} have one address, {ip}, and would be lost together; give each its own host",
+                "{} and {name} have the same address, {ip}, and would fail together; give each \
+                 node its own host",
                 other.name
             ));
         }
@@ -336,7 +340,8 @@ fn this_node<'n>(nodes: &'n [Node], host: &Host) -> Result<&'n Node, Failure> {
     ) {
         (Some(named), Some(here)) if named.name == here.name => Ok(named),
         (_, Some(here)) => usage(format!(
-            "{}={}: this host has that address and is called {name}; write {name}={1}, or run hostnamectl hostname {0}",
+            "{}={}: that address belongs to this host, which is named {name}; use {name}={1}, or \
+             run hostnamectl hostname {0}",
             here.name,
             here.address.ip()
         )),
@@ -345,7 +350,8 @@ fn this_node<'n>(nodes: &'n [Node], host: &Host) -> Result<&'n Node, Failure> {
             named.address.ip()
         )),
         (None, None) => usage(format!(
-            "this host, {name}, is none of the nodes; run this on one of them, or add {name} with one of its addresses: {has}"
+            "this host, {name}, is not one of the nodes; run this on one of them, or add {name} \
+             with one of its addresses: {has}"
         )),
     }
 }

@@ -24,17 +24,14 @@ impl<I: BufRead, O: Write> Questions<I, O> {
         let node = |text: &str| plan::node(text).map(drop);
         if args.node.is_empty() {
             let here = |address: &str| format!("{}={address}", host.name);
-            let what = format!(
-                "This host is {}. Its address for the other hosts",
-                host.name
-            );
+            let what = format!("This host is {}. Its address for replication", host.name);
             let usual = host.addresses.first().map(ToString::to_string);
             let address = self.until(&what, usual.as_deref(), |text| node(&here(text)))?;
             args.node.push(here(&address));
             args.node
                 .push(self.until("Second host, NAME=ADDRESS", None, node)?);
             let third = self.until(
-                "Third host, without which the two stop when one is lost; NAME=ADDRESS or none",
+                "Third host (needed to survive a host failure), NAME=ADDRESS or none",
                 Some("none"),
                 |text| {
                     if text == "none" { Ok(()) } else { node(text) }
@@ -60,7 +57,7 @@ impl<I: BufRead, O: Write> Questions<I, O> {
         usual: Option<&str>,
         look: impl Fn(&str) -> Result<(), Failure>,
     ) -> Result<String, Failure> {
-        let failed = |error| Failure::Failed(format!("can not ask: {error}"));
+        let failed = |error| Failure::Failed(format!("cannot prompt: {error}"));
         loop {
             let hint = usual.map_or_else(String::new, |usual| format!(" [{usual}]"));
             write!(self.output, "{what}{hint}: ")
@@ -69,7 +66,7 @@ impl<I: BufRead, O: Write> Questions<I, O> {
             let mut line = String::new();
             if self.input.read_line(&mut line).map_err(failed)? == 0 {
                 return Err(Failure::Failed(
-                    "nothing is written: there was no answer".into(),
+                    "no answer was given; nothing was written".into(),
                 ));
             }
             let answer = match (line.trim(), usual) {

@@ -28,11 +28,12 @@ pub(super) fn start(config: &Config, node: &Node, unit: &str) -> Result<(), Fail
     match ended {
         Ok(status) if status.success() => Ok(()),
         Ok(status) => Err(Failure::Failed(format!(
-            "{} is created and not started: {command} ended with {status}; journalctl -u {unit} says why",
+            "{} was created but did not start: {command} ended with {status}; see journalctl -u \
+             {unit}",
             node.name
         ))),
         Err(error) => Err(Failure::Failed(format!(
-            "{} is created and not started: {command}: {error}",
+            "{} was created but did not start: {command}: {error}",
             node.name
         ))),
     }

@@ -34,10 +34,7 @@ pub(super) fn text(
         [create, start(node)]
     };
 
-    let mut out = format!(
-        "{} is written. What is left, as root:\n",
-        config.file.display()
-    );
+    let mut out = format!("Wrote {}. Next steps, as root:\n", config.file.display());
     let mut step = |heading: &str, commands: Vec<String>| {
         out += &format!("\n{heading}\n");
         out.extend(commands.iter().map(|command| format!("  {command}\n")));
@@ -51,7 +48,7 @@ pub(super) fn text(
             } else {
                 vec![create, start]
             };
-            step("Here, once what keeps it from starting is mended:", left);
+            step("On this host, after fixing the error:", left);
         }
         step("On every other host:", vec![again]);
     } else if local {
@@ -74,7 +71,7 @@ pub(super) fn text(
             ]
         };
         step(
-            "Here, so that every host has the config and the secret:",
+            "On this host, to copy the config and the secret to the others:",
             others.flat_map(copy).collect(),
         );
         step("On every host:", begin(me).into());
@@ -103,14 +100,11 @@ pub(super) fn text(
     }
     let heading = match (local, first.name == me.name) {
         (true, _) => "Then:".to_owned(),
-        (false, true) => "Here, once repld runs on all of them:".to_owned(),
-        (false, false) => format!("On {}, once repld runs on all of them:", first.name),
+        (false, true) => "On this host, once repld runs on all hosts:".to_owned(),
+        (false, false) => format!("On {}, once repld runs on all hosts:", first.name),
     };
     step(&heading, commands);
     let check = format!("replctl{named}{} check", node_of(me));
-    step(
-        "Where something does not start, this says why:",
-        vec![check],
-    );
+    step("If something does not start:", vec![check]);
     out
 }

@@ -84,13 +84,13 @@ fn what_is_typed_wrongly_gets_the_cause_and_what_to_type() {
             &["\"pbx-b.example\" is no address", "getent hosts"],
         ),
         ("pbx-b=10.0.0.2/24", &["write 10.0.0.2, without /24"]),
-        ("pbx-b=10.0.0.2:port", &["is no address"]),
+        ("pbx-b=10.0.0.2:port", &["is not an IP address"]),
         ("pbx-b=fd00::2:7789", &["[fd00::2]:7789", "[fd00::2:7789]"]),
         ("pbx-b=fe80::2", &["interfaces"]),
         ("pbx-b=127.0.1.1", &["only pbx-b itself"]),
         (
             "pbx-b=10.0.0.1:7790",
-            &["pbx-a and pbx-b have one address, 10.0.0.1"],
+            &["pbx-a and pbx-b have the same address, 10.0.0.1"],
         ),
     ] {
         refused(&args(&["pbx-a=10.0.0.1", second], &["data=1G"]), &a, words);
@@ -101,11 +101,11 @@ fn what_is_typed_wrongly_gets_the_cause_and_what_to_type() {
         ("data=32GB", &["data=32GB", "\"32GiB\""]),
         (
             "data=/dev/no-such-device",
-            &["data=/dev/no-such-device", "make the device"],
+            &["data=/dev/no-such-device", "create the device"],
         ),
         (
             "data=/dev/null",
-            &["/dev/null is no block device", "write a size"],
+            &["/dev/null is not a block device", "give a size"],
         ),
     ] {
         refused(&three(&[volume]), &a, words);
@@ -117,7 +117,11 @@ fn what_is_missing_is_named_with_what_is_known() {
     let a = host("pbx-a");
     let whole = "replctl init pbx --node pbx-a=10.0.0.1 --node NAME=ADDRESS --node NAME=ADDRESS --volume data=32GiB";
     refused(&args(&[], &[]), &a, &["no hosts are given", whole]);
-    refused(&args(&["pbx-a=10.0.0.1"], &[]), &a, &["one host", whole]);
+    refused(
+        &args(&["pbx-a=10.0.0.1"], &[]),
+        &a,
+        &["at least two hosts", whole],
+    );
     refused(
         &three(&[]),
         &a,
@@ -228,7 +232,7 @@ fn a_question_is_asked_until_its_answer_is_good() {
         result
             .unwrap_err()
             .to_string()
-            .contains("nothing is written")
+            .contains("nothing was written")
     );
 }
 
