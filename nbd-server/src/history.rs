@@ -49,7 +49,7 @@ fn write_all(path: &Path, events: &Receiver<Event>) {
             Ok(()) => is_told = false,
             Err(error) => {
                 if !std::mem::replace(&mut is_told, true) {
-                    tracing::warn!("{}: events are not kept: {error}", path.display());
+                    tracing::warn!("{}: cannot save events: {error}", path.display());
                 }
                 file = None;
             }

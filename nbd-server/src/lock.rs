@@ -45,7 +45,7 @@ pub struct DataDirLock {
 pub enum LockError {
     /// Another process has it.
     #[error(
-        "{} is in use by another repld or replctl create (its lock is held); stop that one first",
+        "{} is locked by another repld or replctl create; stop that process first",
         data_dir.display()
     )]
     Held {
@@ -54,7 +54,8 @@ pub enum LockError {
     },
     /// The lock file can not be opened or locked.
     #[error(
-        "can not lock {}: {source}; data_dir has to be a directory that this user may write to, with room in it", path.display()
+        "cannot lock {}: {source}; data_dir must be a directory with free space that this user \
+         can write to", path.display()
     )]
     Io {
         /// The lock file.
@@ -95,11 +96,11 @@ impl DataDirLock {
             // Whoever only looks whether it is held shares it, for a moment. Who has it shares it with nobody.
             if file.try_lock_shared().is_ok() {
                 file.unlock().map_err(failed)?;
-                waiting.pause("somebody looks whether it is in use");
+                waiting.pause("another process is checking the lock");
                 continue;
             }
             match locked_by(&path) {
-                User::Ended(_) => waiting.pause("a process that was killed has not ended yet"),
+                User::Ended(_) => waiting.pause("a killed process has not exited yet"),
                 _ => {
                     let data_dir = data_dir.to_owned();
                     return Err(LockError::Held { data_dir });
@@ -128,7 +129,8 @@ pub enum User {
 pub enum ClaimError {
     /// A process has it.
     #[error(
-        "{} is in use by process {pid} ({name}); stop it, or name another file or device in the config", path.display()
+        "{} is in use by process {pid} ({name}); stop it, or set another file or device in the \
+         config", path.display()
     )]
     InUse {
         /// The file or device.
@@ -140,11 +142,13 @@ pub enum ClaimError {
     },
     /// It is used for two things.
     #[error(
-        "{} is in use by this node already; journal and volumes each need a file or device of their own, correct the config", .0.display()
+        "{} is in use by this node already; the journal and each volume need their own file or \
+         device: correct the config", .0.display()
     )]
     Twice(PathBuf),
     /// A device that is no longer for this.
-    #[error("{} is in use, mounted or part of another device; release it or name another", .0.display())]
+    #[error("{} is in use, mounted or part of another device; release it, or set another device \
+         in the config", .0.display())]
     DeviceBusy(PathBuf),
     /// A loop device can write to it.
     #[error("{0}: run {remedy}", remedy = .0.remedy())]
@@ -196,7 +200,8 @@ pub fn claim(
             }
             Some(User::Ended(pid)) => {
                 waiting.pause(&format!(
-                    "what process {pid} wrote before it ended has not reached it yet; look at that device"
+                    "process {pid} has exited, but its writes are still in progress; check that \
+                     device"
                 ));
                 continue;
             }
@@ -287,7 +292,7 @@ fn attempt(
         Err(TryLockError::WouldBlock) => Ok(None),
         Err(TryLockError::Error(error)) => {
             tell(&format!(
-                "{} can not be locked ({error}): nothing keeps other programs from it",
+                "cannot lock {} ({error}): other programs can write to it",
                 path.display()
             ));
             Ok(Some(file))

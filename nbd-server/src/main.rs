@@ -92,7 +92,7 @@ fn main() -> ExitCode {
     std::panic::set_hook(Box::new(move |info| {
         end_log(&log_of_hook);
         default_hook(info);
-        eprintln!("repld: a bug: {}", one_line(&info.to_string()));
+        eprintln!("repld: internal error: {}", one_line(&info.to_string()));
         std::process::abort();
     }));
     if let Err(error) = io_flusher {
@@ -136,14 +136,15 @@ fn run(args: &Args) -> Result<(), Failure> {
     let created = meta.try_exists().map_err(|error| {
         let path = meta.display();
         Failure::failed(format!(
-            "can not look at {path}: {error}; repld needs its data_dir, and a user that may read it"
+            "cannot access {path}: {error}; check that data_dir exists and that this user can \
+             read it"
         ))
     })?;
     // What is not there may only be hidden: to create it anew would be the wrong thing to do.
     match &unmounted {
         Some((place, why)) if !created || !place.exists() => {
             return Err(Failure::usage(format!(
-                "{} is not there: {why}; mount it and start repld again",
+                "{} is missing: {why}; mount it and start repld again",
                 if created { place } else { &meta }.display(),
             )));
         }
@@ -152,8 +153,8 @@ fn run(args: &Args) -> Result<(), Failure> {
     }
     if !created {
         return Err(Failure::usage(format!(
-            "{} does not exist: if {} is on a disk of its own, mount that; if this node was never created, run `replctl create` for it, \
-             with --config {} --node {name}",
+            "{} does not exist: if {} is on a separate disk, mount it; if this node was never \
+             created, run `replctl create` with --config {} --node {name}",
             meta.display(),
             node.data_dir.display(),
             quoted(&args.config.display().to_string()),
@@ -239,14 +240,15 @@ fn run(args: &Args) -> Result<(), Failure> {
 fn lengthen(meta: &Path) -> Result<(), String> {
     let short = |error: std::io::Error| {
         format!(
-            "{}: the metadata file is cut short and can not be lengthened: {error}",
+            "{}: the metadata file is truncated and cannot be extended: {error}",
             meta.display()
         )
     };
     let bytes = std::fs::metadata(meta).map_err(short)?.len();
     if bytes < META_BYTES {
         tracing::warn!(
-            "{} has {bytes} bytes and had {META_BYTES}: it was cut short; what is missing is written anew if enough is left",
+            "{} is truncated to {bytes} of {META_BYTES} bytes; the missing copies of the \
+             metadata are rewritten if enough are intact",
             meta.display()
         );
         let file = std::fs::OpenOptions::new().write(true).open(meta);
@@ -300,15 +302,12 @@ fn open_core(
         )
     })?;
     let Found { whole, lost, .. } = recovered.sums_found;
-    tracing::info!(
-        "{} pages of checksums were read to start with",
-        whole + lost
-    );
+    tracing::info!("read {} checksum pages at startup", whole + lost);
     let needed = recovered.superblock.journal_bytes;
     if needed > journal_bytes {
         let path: &Path = &paths[1];
         return Err(format!(
-            "{}: has {journal_bytes} bytes, the node was created with a journal of {needed}",
+            "{}: has {journal_bytes} bytes, but the node was created with a journal of {needed}",
             path.display()
         ));
     }
@@ -316,7 +315,7 @@ fn open_core(
         recovered.strange = look_at_stores(config, node, &recovered, stores, &pool, advice);
     }
     let mut seed = [0; 32];
-    getrandom::fill(&mut seed).map_err(|error| format!("no randomness: {error}"))?;
+    getrandom::fill(&mut seed).map_err(|error| format!("cannot get random numbers: {error}"))?;
     let mut replica = Replica::open(replica_config, recovered, pool, now, seed);
     if config.failover.as_ref().is_some_and(|f| f.early) {
         replica.allow_early_clients();
@@ -343,7 +342,7 @@ fn look_at_stores(
         let _ = advice.set(findings.advice);
     } else if let Err(error) = stores::devices_of(recovered, node).save(node) {
         tracing::warn!(
-            "which devices the stores are on can not be kept in {}: {error}",
+            "cannot record the stores' devices in {}: {error}",
             node.data_dir.display()
         );
     }
@@ -357,12 +356,13 @@ fn raise_limits() -> Result<(), Failure> {
             && soft < hard
             && let Err(error) = setrlimit(resource, hard, hard)
         {
-            tracing::info!("{resource:?} stays at {soft}: {error}");
+            tracing::info!("cannot raise {resource:?} above {soft}: {error}");
         }
     }
     match getrlimit(Resource::RLIMIT_NOFILE) {
         Ok((files, _)) if files < FILES_MIN => Err(Failure::failed(format!(
-            "RLIMIT_NOFILE is {files}: {FILES_MIN} open files are needed at least; set LimitNOFILE=65536 in the unit, or ulimit -n"
+            "RLIMIT_NOFILE is {files}, but repld needs at least {FILES_MIN} open files; set \
+             LimitNOFILE=65536 in the unit, or raise ulimit -n"
         ))),
         _ => Ok(()),
     }

@@ -25,7 +25,7 @@ impl fmt::Display for Unmounted {
         let (place, file) = (self.place.display(), self.file.display());
         write!(
             f,
-            "nothing is mounted on {place}, which {file} has as a mount point"
+            "nothing is mounted on {place}, which {file} lists as a mount point"
         )
     }
 }

@@ -79,7 +79,8 @@ pub(crate) fn of(config: &Config, node: &Node) -> Result<Places, Failure> {
         let listed = config.volumes.iter().any(|other| other.name == volume.name);
         if !listed && !path.exists() {
             return Err(Failure::usage(format!(
-                "volume `{}` is part of the resource and not in {}, and {} is not there: put the volume back into the file",
+                "volume `{}` is part of the resource but not in {}, and {} is missing: add the \
+                 volume to the file again",
                 v.name,
                 config.file.display(),
                 path.display()
@@ -100,7 +101,7 @@ pub(crate) fn of(config: &Config, node: &Node) -> Result<Places, Failure> {
         && let Err(error) = places.empty_stage()
     {
         tracing::warn!(
-            "{}: its room can not be given back: {error}",
+            "{}: cannot release unused space: {error}",
             node.stage_path().display()
         );
     }
@@ -120,14 +121,15 @@ fn compare(config: &Config, volumes: &Volumes, in_file: &Volumes) {
         let (name, bytes) = (volume.name, volume.bytes);
         match in_file.find(&name) {
             Some((_, listed)) if listed.bytes != bytes => tracing::warn!(
-                "volume {name} has {}, and {} in {file}: write size = \"{}\" there on every node",
+                "volume {name} has {}, but {} in {file}: set size = \"{}\" there on every node",
                 size::texts(bytes, listed.bytes).0,
                 size::texts(bytes, listed.bytes).1,
                 size::format(bytes)
             ),
             Some(_) => {}
             None => tracing::warn!(
-                "volume {name} with size = \"{}\" is part of the resource and not in {file}: write it there on every node",
+                "volume {name} with size = \"{}\" is part of the resource but not in {file}: add \
+                 it there on every node",
                 size::format(bytes)
             ),
         }
@@ -141,7 +143,8 @@ fn compare(config: &Config, volumes: &Volumes, in_file: &Volumes) {
         .filter(|(_, v)| volumes.find(&v.name).is_none())
     {
         tracing::warn!(
-            "volume {} of {file} is not part of the resource: replctl add-volume {} adds it",
+            "volume {} in {file} is not part of the resource: run replctl add-volume {} on the \
+             Primary",
             listed.name,
             listed.name
         );

@@ -58,7 +58,7 @@ fn sighup_while_a_node_starts_waits_until_it_runs() {
     let started = scene.cluster.wait("it waits", BOUND, |cluster| {
         cluster.ensure_running(0)?;
         let log = cluster.log(0);
-        let waits = log.contains("somebody looks whether it is in use");
+        let waits = log.contains("another process is checking the lock");
         Ok(if waits { Ok(()) } else { Err(log) })
     });
     started.expect("it has read its config");

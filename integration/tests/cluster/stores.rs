@@ -96,7 +96,7 @@ fn pages_read(scene: &mut Scene) -> u64 {
     scene.await_caught_up(VICTIM, 0);
     let log = scene.cluster.log(VICTIM);
     let said = log.lines().rev().find_map(|line| {
-        let (before, _) = line.split_once(" pages of checksums")?;
+        let (before, _) = line.split_once(" checksum pages")?;
         before.split(' ').next_back()?.parse().ok()
     });
     said.expect("it says so")

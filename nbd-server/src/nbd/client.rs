@@ -29,7 +29,7 @@ pub enum ClientError {
     #[error(transparent)]
     Uri(#[from] UriError),
     /// No connection came about.
-    #[error("can not connect to the NBD server")]
+    #[error("cannot connect to the NBD server")]
     Connect(#[source] io::Error),
     /// The server does not serve the export at present, or not to us. On a node that is not
     /// Primary the text names the node that is.
@@ -51,7 +51,7 @@ pub enum ClientError {
     Lost(#[source] Option<io::Error>),
     /// Nothing moved on the connection for as long as the caller wanted to wait. The connection
     /// can be waited on again.
-    #[error("no answer from the NBD server in time")]
+    #[error("timed out waiting for the NBD server")]
     TimedOut,
     /// The server sent something that the protocol does not allow.
     #[error("protocol violation by the NBD server: {0}")]

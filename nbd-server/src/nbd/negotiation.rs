@@ -49,10 +49,10 @@ pub enum CloseReason {
     #[error("the client ended the negotiation")]
     Aborted,
     /// The client set a flag that was not offered.
-    #[error("client flags {0:#x} contain one that was not offered")]
+    #[error("client flags {0:#x} include a flag that was not offered")]
     BadClientFlags(u32),
     /// An option does not start with its magic number.
-    #[error("option starts with {0:#018x} and not with the magic number")]
+    #[error("option has the wrong magic number {0:#018x}")]
     BadOptionMagic(u64),
     /// An option has more data than is worth reading.
     #[error("option {option} has {len} bytes of data")]
@@ -72,7 +72,7 @@ pub enum CloseReason {
     #[error("EXPORT_NAME with an invalid name")]
     InvalidName,
     /// EXPORT_NAME for an export that does not exist.
-    #[error("EXPORT_NAME with the name of no export")]
+    #[error("EXPORT_NAME with an unknown export")]
     UnknownExport,
     /// EXPORT_NAME while the exports are not served here.
     #[error("EXPORT_NAME while this node does not serve the exports")]
@@ -319,7 +319,7 @@ impl Negotiation {
             _ if exports.is_stopping() => {
                 reply.error(
                     ReplyCode::ErrShutdown,
-                    "this repld is stopping: connect again, to the node that is Primary then",
+                    "repld is stopping: reconnect to the next Primary",
                 );
             }
             O::StartTls if received.len > 0 => {
@@ -363,7 +363,7 @@ impl Negotiation {
             O::StructuredReply if self.headers == Headers::Extended => {
                 reply.error(
                     ReplyCode::ErrExtHeaderReqd,
-                    "extended headers are in use, and replies made of chunks with them",
+                    "extended headers are in use and already include structured replies",
                 );
             }
             O::StructuredReply => {
@@ -385,14 +385,9 @@ impl Negotiation {
                 }
             }
             O::PeekExport => {
-                reply.error(
-                    ReplyCode::ErrUnsup,
-                    "this server does not offer that option",
-                );
+                reply.error(ReplyCode::ErrUnsup, "unsupported option");
             }
-            O::Other(_) => {
-                reply.error(ReplyCode::ErrUnsup, "this server does not know that option")
-            }
+            O::Other(_) => reply.error(ReplyCode::ErrUnsup, "unknown option"),
         }
         Ok(Outcome::Answered)
     }
@@ -502,8 +497,8 @@ fn find<'a>(
     let found = exports.find(name);
     if found.is_none() {
         let text = match name {
-            "" => "there is no default export: name one of those that LIST shows",
-            _ => "there is no export of that name: LIST shows those that exist",
+            "" => "there is no default export: specify a volume name (LIST shows them)",
+            _ => "there is no export of that name: specify a volume name (LIST shows them)",
         };
         reply.error(ReplyCode::ErrUnknown, text);
     }
@@ -558,8 +553,8 @@ impl Reply<'_> {
     }
 }
 
-const TOO_SHORT: &str = "the option's data is shorter than its contents";
-const BAD_NAME: &str = "export names are UTF-8 of up to 4096 bytes, no NUL";
+const TOO_SHORT: &str = "the option's data is too short";
+const BAD_NAME: &str = "an export name must be UTF-8, at most 4096 bytes, without NUL";
 
 /// A string that begins with its length, and what follows it.
 fn split_string(data: &[u8]) -> Option<(&[u8], &[u8])> {

@@ -118,10 +118,10 @@ pub enum Op {
 #[non_exhaustive]
 pub enum FatalReason {
     /// A request does not start with its magic number.
-    #[error("request starts with {0:#010x} and not with the magic number")]
+    #[error("request has the wrong magic number {0:#010x}")]
     BadMagic(u32),
     /// A request has more payload than is worth reading for the sake of an error.
-    #[error("payload of {len} bytes is longer than what is read and thrown away")]
+    #[error("payload of {len} bytes is too long to skip")]
     PayloadTooLong {
         /// The payload's length in bytes.
         len: u64,
@@ -336,10 +336,10 @@ impl Transmission {
         let names_context = self.names_context();
         let command = match command {
             None | Some(Command::Disconnect | Command::Resize) => {
-                return invalid("this server does not know that command");
+                return invalid("unknown command");
             }
             Some(Command::BlockStatus) if !self.terms.allocation => {
-                return invalid("base:allocation was not chosen for this export");
+                return invalid("base:allocation was not negotiated for this export");
             }
             Some(command) => command,
         };
@@ -360,7 +360,7 @@ impl Transmission {
         };
         // FUA is offered, so every command has to accept it, also where it means nothing.
         if !accepted.with(F::FUA).contains(flags) {
-            return invalid("the command does not take those flags");
+            return invalid("invalid flags for this command");
         }
         if names_context {
             let (_, payload) = self.partial.split_at(EXTENDED_REQUEST_BYTES);
@@ -377,7 +377,7 @@ impl Transmission {
                 return invalid("the payload is longer than the largest block size, 32 MiB");
             }
             Command::BlockStatus if len == 0 => {
-                return invalid("the status of zero bytes has no extent");
+                return invalid("BLOCK_STATUS needs a length above zero");
             }
             _ => {}
         }
@@ -389,11 +389,14 @@ impl Transmission {
                 Command::Write | Command::WriteZeroes => NbdError::NoSpc,
                 _ => NbdError::Inval,
             };
-            return Err(Refusal(error, "the range reaches beyond the export"));
+            return Err(Refusal(
+                error,
+                "the range extends past the end of the export",
+            ));
         }
         let whole = flags.contains(F::DF);
         if whole && len > UNFRAGMENTED_BYTES_MAX.into() {
-            let text = "more than 1 MiB is not read in one piece";
+            let text = "a read with the DF flag is limited to 1 MiB";
             return Err(Refusal(NbdError::Overflow, text));
         }
         if len == 0 {

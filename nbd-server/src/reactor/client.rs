@@ -43,7 +43,7 @@ pub(super) const READ_AHEAD: usize = 4;
 const REQUESTS_PER_TURN: u32 = 32;
 
 /// What a client that takes sentences is told of an error of the core.
-const FAILED: &str = "this node could not do it: its log and replctl status say why";
+const FAILED: &str = "the request failed on the server: see replctl status and the repld log there";
 
 const _: () = assert!(UNFRAGMENTED_BYTES_MAX <= READ_BYTES_MAX);
 
@@ -60,7 +60,7 @@ pub enum CloseReason {
     #[error("{0}")]
     Fatal(FatalReason),
     /// A read failed after a part of its data was on the way.
-    #[error("a read failed when a part of it had been sent")]
+    #[error("a read failed after part of its reply was sent")]
     ReadBroke,
     /// This node does not serve any more.
     #[error("this node has stopped serving")]

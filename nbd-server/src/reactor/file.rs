@@ -33,8 +33,8 @@ const PASSING_PAUSE: Duration = Duration::from_millis(10);
 pub enum OpenError {
     /// The filesystem has no O_DIRECT.
     #[error(
-        "{path}: the filesystem has no O_DIRECT (ramfs, tmpfs before Linux 6.6 and some network and FUSE \
-         filesystems do not): put it on ext4, XFS, btrfs or a block device"
+        "{path}: the filesystem does not support O_DIRECT (ramfs, tmpfs before Linux 6.6, some \
+         network and FUSE filesystems): use ext4, XFS, btrfs or a block device"
     )]
     NoDirect {
         /// Which file.
@@ -42,7 +42,8 @@ pub enum OpenError {
     },
     /// A device whose smallest write is larger than what is written.
     #[error(
-        "{path}: has sectors of {bytes} bytes, the largest that work are {BLOCK_BYTES}; use another device"
+        "{path}: has sectors of {bytes} bytes, but at most {BLOCK_BYTES} are supported; use \
+         another device"
     )]
     Sectors {
         /// Which device.

@@ -133,8 +133,8 @@ pub enum ReactorError {
     Ring(#[from] RingError),
     /// No memory.
     #[error(
-        "no {} MiB of memory for the data path: {error}; make [policy] memory smaller, or raise the limit on memory \
-         (ulimit -v, MemoryMax)",
+        "cannot allocate {} MiB of memory for the data path: {error}; lower [policy] memory, or \
+         raise the memory limit (ulimit -v, MemoryMax)",
         bytes >> 20
     )]
     Memory {
@@ -149,8 +149,9 @@ pub enum ReactorError {
     Open(#[from] OpenError),
     /// A file beside the stores is not there.
     #[error(
-        "{path} is not there: it was removed, or this node was created before there were checksums. If the other nodes \
-         have the data (replctl status --all), replctl create --wipe --seed discards this node's journal and keeps its stores"
+        "{path} is missing: it was removed, or this node was created by a version without \
+         checksums. If the other nodes have the data (replctl status --all), replctl create \
+         --wipe --seed discards this node's journal and keeps its stores"
     )]
     NoSideFile {
         /// Which.
@@ -158,8 +159,9 @@ pub enum ReactorError {
     },
     /// A file beside the stores is too short.
     #[error(
-        "{path}: has {bytes} bytes, the volumes need {needed}: it was cut short. If the other nodes have the data \
-         (replctl status --all), replctl create --wipe --seed discards this node's journal and keeps its stores"
+        "{path} is truncated: it has {bytes} bytes, and the volumes need {needed}. If the other \
+         nodes have the data (replctl status --all), replctl create --wipe --seed discards this \
+         node's journal and keeps its stores"
     )]
     SideFileTooSmall {
         /// Which.
@@ -188,10 +190,10 @@ pub fn prepare<C: Core>(
 ) -> Result<Server<C>, ReactorError> {
     let ring = Ring::new(OPERATIONS_MAX)?;
     if ring.defers_work() {
-        tracing::info!("io_uring works for one thread, when that waits");
+        tracing::info!("io_uring uses SINGLE_ISSUER and DEFER_TASKRUN");
     } else {
         tracing::info!(
-            "io_uring works without SINGLE_ISSUER and DEFER_TASKRUN, which this kernel lacks"
+            "io_uring runs without SINGLE_ISSUER and DEFER_TASKRUN, which this kernel lacks"
         );
     }
     let journal = params
@@ -314,7 +316,7 @@ pub fn spawn<C: Core + 'static>(
         Ok(Ok(())) => Ok(handle),
         Ok(Err(error)) => Err(error),
         Err(_) => Err(ReactorError::Core(
-            "the data thread ended before it began".to_owned(),
+            "the data thread exited during startup".to_owned(),
         )),
     }
 }

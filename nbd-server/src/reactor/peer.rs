@@ -42,7 +42,7 @@ pub enum PeerError {
     #[error("{0}")]
     Frame(#[from] FrameError),
     /// The peer takes nothing.
-    #[error("the peer takes too little of what is sent")]
+    #[error("the peer receives too slowly, and the send queue is full")]
     Overflow,
     /// The core wants it gone; the text says why.
     #[error("{0}")]

@@ -303,7 +303,7 @@ impl Places {
             && let Some(unmounted) = mounts::unmounted_above(&path, beside)
         {
             tracing::error!(
-                "{}: {unmounted}: mount it first, or take it out of that file",
+                "{}: {unmounted}: mount it first, or remove the entry from that file",
                 path.display()
             );
             return Err(DiskError::Os(Errno::ENODEV as i32));
@@ -566,7 +566,7 @@ fn put_aside(path: &Path) -> Result<(), DiskError> {
     let free = (0..10_000).map(named).find(|p| !p.exists());
     let to = free.ok_or(DiskError::Os(Errno::EEXIST as i32))?;
     std::fs::rename(path, &to).map_err(|error| os(&error))?;
-    tracing::info!("{} is kept as {}", path.display(), to.display());
+    tracing::info!("{} was renamed to {}", path.display(), to.display());
     sync_parent(path)
 }
 

@@ -93,8 +93,9 @@ pub struct Completion<T> {
 pub enum RingError {
     /// The kernel has none, or keeps it from us.
     #[error(
-        "io_uring is not available ({0}): this needs Linux 6.1 or later, `sysctl kernel.io_uring_disabled` at 0, and a \
-         seccomp profile that allows io_uring_setup, io_uring_enter and io_uring_register"
+        "io_uring is not available ({0}): repld needs Linux 6.1 or later, `sysctl \
+         kernel.io_uring_disabled` set to 0, and a seccomp profile that allows io_uring_setup, \
+         io_uring_enter and io_uring_register"
     )]
     Unavailable(#[source] io::Error),
     /// A part of it that is needed is missing.

@@ -210,7 +210,10 @@ impl<C: Core> Server<C> {
                 && (stop.done || now >= stop.deadline)
             {
                 if !stop.done {
-                    tracing::warn!("stopping before all of the journal was applied to the stores");
+                    tracing::warn!(
+                        "stopping with records not yet applied to the stores; they \
+                         remain in the journal"
+                    );
                 }
                 self.summary.leave(&self.engine.core);
                 return Ok(());
@@ -411,7 +414,7 @@ impl<C: Core> Server<C> {
         let Some(reason) = client.over() else { return };
         if client.counted {
             let volume = name_of(&self.volumes, client.volume());
-            tracing::info!("an NBD client of volume {volume} is gone: {reason}");
+            tracing::info!("an NBD client of volume {volume} disconnected: {reason}");
             client.counted = false;
             self.nbd_clients[usize::from(client.volume().0)] -= 1;
         }

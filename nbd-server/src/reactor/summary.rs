@@ -78,7 +78,7 @@ impl SummaryFile {
 
     fn tell(&self, error: &io::Error) {
         tracing::info!(
-            "{}: the summary of the checksums can not be written: {error}; the next start reads more of them",
+            "{}: cannot write the checksum summary: {error}; the next start will be slower",
             self.path.display()
         );
     }

@@ -128,7 +128,7 @@ fn advice(error: DiskError) -> &'static str {
     if is_no_room(error) {
         "free space there"
     } else {
-        "mend or replace that device"
+        "repair or replace that device"
     }
 }
 
@@ -141,7 +141,7 @@ fn log(operation: &Operation<'_>, error: DiskError) -> String {
     let text = format!("{} failed: {reason}", operation.sentence());
     // A resync waits for room.
     let unless = if is_no_room(error) {
-        " if it has stepped aside"
+        " if the node has stopped serving or replicating"
     } else {
         ""
     };
@@ -269,7 +269,7 @@ impl Watch {
                 let text = format!("{} is not answered", operation.sentence());
                 if self.silent_since.is_none() {
                     tracing::warn!(
-                        "{text} for {} ms; look at that device",
+                        "{text} after {} ms; check that device",
                         self.silent_for_nanos / 1_000_000
                     );
                 }
@@ -279,7 +279,7 @@ impl Watch {
             Some(_) => {}
             None => {
                 if self.silent_since.take().is_some() {
-                    tracing::info!("the disks answer again");
+                    tracing::info!("the disks are responding again");
                     self.trouble.silence = None;
                 }
             }

@@ -105,7 +105,7 @@ impl Client {
                     }
                 }
                 HandshakeEvent::Open(_) if !link.pending_input().is_empty() => {
-                    return Err(ClientError::Protocol("data that nobody asked for"));
+                    return Err(ClientError::Protocol("unexpected data"));
                 }
                 HandshakeEvent::Open(details) => {
                     return Ok(Self {
@@ -159,7 +159,7 @@ impl Client {
         }
         self.check_alive()?;
         if self.pipeline.is_idle() {
-            return Err(ClientError::Usage("nothing is in flight to wait for"));
+            return Err(ClientError::Usage("no request is in flight"));
         }
         self.drive(|client| {
             loop {

@@ -65,9 +65,7 @@ impl Handshake {
     /// not allow the name.
     pub fn new(export: &str) -> Result<Self, ClientError> {
         if export.len() > STRING_BYTES_MAX || export.contains('\0') {
-            return Err(ClientError::Usage(
-                "the protocol does not allow this export name",
-            ));
+            return Err(ClientError::Usage("invalid export name"));
         }
         Ok(Self {
             export: export.to_owned(),
@@ -125,7 +123,9 @@ impl Handshake {
     fn greeting(&mut self, bytes: &[u8], output: &mut Vec<u8>) -> Result<(), ClientError> {
         let greeting: Greeting = exactly(bytes)?;
         if greeting.magic != GREETING_MAGIC || greeting.option_magic != OPTION_MAGIC {
-            return Err(ClientError::Protocol("this is no newstyle NBD server"));
+            return Err(ClientError::Protocol(
+                "the server does not use newstyle negotiation",
+            ));
         }
         let flags = greeting.flags.get();
         if flags & FLAG_FIXED_NEWSTYLE == 0 {
@@ -198,7 +198,7 @@ impl Handshake {
                     code => ClientError::Refused { code, text },
                 })
             }
-            _ => Err(ClientError::Protocol("a reply that does not belong to GO")),
+            _ => Err(ClientError::Protocol("an unexpected reply to GO")),
         }
     }
 
@@ -210,7 +210,7 @@ impl Handshake {
             InfoType::Name => {
                 let name = std::str::from_utf8(rest).ok();
                 let name = name.filter(|name| name.len() <= STRING_BYTES_MAX);
-                let name = name.ok_or(ClientError::Protocol("an export's name is no name"))?;
+                let name = name.ok_or(ClientError::Protocol("an invalid export name"))?;
                 self.details.name = Some(name.to_owned());
             }
             InfoType::BlockSize => {
@@ -223,9 +223,7 @@ impl Handshake {
                     && preferred >= min.max(512)
                     && (max == u32::MAX || (max >= min && max.is_multiple_of(min)));
                 if !valid {
-                    return Err(ClientError::Protocol(
-                        "block sizes that contradict each other",
-                    ));
+                    return Err(ClientError::Protocol("inconsistent block sizes"));
                 }
                 self.details.block_bytes_min = min;
                 self.details.block_bytes_preferred = preferred;

@@ -208,9 +208,7 @@ impl Pipeline {
         let len = self
             .unanswered
             .remove(&cookie)
-            .ok_or(ClientError::Protocol(
-                "a reply to no request that is in flight",
-            ))?;
+            .ok_or(ClientError::Protocol("a reply to an unknown request"))?;
         let result = match NbdError::from_wire(header.error.get()) {
             Some(error) => Err(error),
             None if len == 0 => Ok(Vec::new()),

@@ -40,16 +40,18 @@ pub enum Endpoint {
 #[non_exhaustive]
 pub enum UriError {
     /// It starts with something else.
-    #[error("not an NBD address: want nbd+unix:///EXPORT?socket=PATH or nbd://HOST:PORT/EXPORT")]
+    #[error(
+        "not an NBD address: expected nbd+unix:///EXPORT?socket=PATH or nbd://HOST:PORT/EXPORT"
+    )]
     Scheme,
     /// TLS was asked for.
     #[error("nbds addresses (TLS) are not supported by this client")]
     Tls,
     /// No server's socket in it.
-    #[error("the address does not say where the server is: {0}")]
+    #[error("the address has no valid server: {0}")]
     Endpoint(&'static str),
     /// Something after the `?` has no meaning here.
-    #[error("unknown parameter {0:?}: only socket=PATH is known")]
+    #[error("unknown parameter {0:?}: only socket=PATH is supported")]
     Parameter(String),
     /// A `%` is not followed by two hexadecimal digits, or what they make is not UTF-8.
     #[error("bad %XX sequence in {0:?}")]
@@ -105,7 +107,7 @@ impl FromStr for Uri {
         }
         let endpoint = match (scheme, socket) {
             ("nbd+unix", Some(path)) if authority.is_empty() => Endpoint::Unix(path),
-            ("nbd+unix", Some(_)) => return Err(UriError::Endpoint("want three slashes")),
+            ("nbd+unix", Some(_)) => return Err(UriError::Endpoint("expected three slashes")),
             ("nbd+unix", None) => return Err(UriError::Endpoint("want ?socket=PATH")),
             ("nbd", None) => tcp_endpoint(authority)?,
             ("nbd", Some(_)) => return Err(UriError::Endpoint("socket= is for nbd+unix")),

@@ -68,13 +68,16 @@ impl<'a> Query<'a> {
         };
         for _ in 0..count.get() {
             let (text, tail) = split_string(rest).ok_or(TOO_SHORT)?;
-            let text = valid_name(text).ok_or("queries are UTF-8 of up to 4096 bytes, no NUL")?;
+            let text = valid_name(text).ok_or(
+                "a query must be UTF-8, at most 4096 bytes, \
+                 without NUL",
+            )?;
             query.named |= text == ALLOCATION_CONTEXT;
             query.wildcard |= text == WILDCARD;
             rest = tail;
         }
         if !rest.is_empty() {
-            return Err("the option's data is longer than its contents");
+            return Err("the option's data is too long");
         }
         Ok(query)
     }

@@ -35,8 +35,8 @@ impl Places {
         match space::file_system(path) {
             Some((_, free)) if free < needed + needed.min(SPARE_BYTES_MAX) => {
                 tracing::error!(
-                    "{}: the checksums of the larger volumes need {} more, and {} are free; check \
-                     the size for a typo, or free some space",
+                    "{}: the checksums of the larger volumes need {} more, but only {} are free; \
+                     check the size for a typo, or free some space",
                     path.display(),
                     space::rounded(needed),
                     space::rounded(free),
@@ -59,7 +59,7 @@ impl Places {
     /// `make_room` created; no other file is removed. A failure costs only space, and is logged.
     pub(super) fn give_back(&mut self, own: &Volumes, created: &mut Vec<PathBuf>) {
         let warn = |path: &Path, error: &dyn std::fmt::Display| {
-            tracing::warn!("{}: its unused room stays: {error}", path.display());
+            tracing::warn!("{}: cannot release unused space: {error}", path.display());
         };
         let cut = |path: &Path, bytes| {
             if is_file(path)
@@ -109,7 +109,7 @@ impl Places {
         if space::allocated_bytes(path) > used + used / 16 + 16 * STRIPE_BYTES
             && let Err(error) = punch_unused(path, self.sizes())
         {
-            tracing::warn!("{}: its unused room stays: {error}", path.display());
+            tracing::warn!("{}: cannot release unused space: {error}", path.display());
         }
     }
 }

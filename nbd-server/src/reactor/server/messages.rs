@@ -72,22 +72,25 @@ impl<C: Core> Server<C> {
         let serving = serving && self.stop.is_none();
         let known = self.engine.core.volumes().get(volume);
         let (Some(&VolumeRecord { bytes, .. }), true) = (known, serving) else {
-            tracing::info!("an NBD client is turned away: this node does not serve");
+            tracing::info!("refused an NBD client: this node is not serving");
             return;
         };
         let link = match link {
             Ok(link) if !self.clients.is_full() => link,
             Ok(_) => {
-                tracing::warn!("an NBD client is turned away: {CLIENTS_MAX} are attached");
+                tracing::warn!(
+                    "refused an NBD client: the limit of {CLIENTS_MAX} clients is \
+                     reached"
+                );
                 return;
             }
             Err(error) => {
-                tracing::warn!("an NBD client is turned away: {error}");
+                tracing::warn!("refused an NBD client: {error}");
                 return;
             }
         };
         let Some(replies) = Replies::new(&self.pool, terms.headers) else {
-            tracing::warn!("an NBD client is turned away: no memory for its connection");
+            tracing::warn!("refused an NBD client: no memory for its connection");
             return;
         };
         let export = ExportIndex(usize::from(volume.0));
@@ -118,13 +121,13 @@ impl<C: Core> Server<C> {
             Ok(_) => None,
             Err(error) => {
                 let name = self.engine.core.name_of(node);
-                tracing::warn!("the connection to {name} can not be used: {error}");
+                tracing::warn!("the connection to {name} cannot be used: {error}");
                 None
             }
         };
         let Some(key) = peer.and_then(|peer| self.peers.insert(peer)) else {
             let name = self.engine.core.name_of(node);
-            tracing::warn!("there is no room for one more connection to {name}");
+            tracing::warn!("refused a connection to {name}: too many connections");
             self.peer_is_down(node);
             return;
         };
@@ -160,7 +163,7 @@ impl<C: Core> Server<C> {
         if let (DataCommand::Promote { .. }, false, Some(silence)) =
             (command, serving, &self.disks.watch().trouble().silence)
         {
-            let message = format!("{silence}; promote another node, or look at that device");
+            let message = format!("{silence}; promote another node, or check that device");
             self.commands.answer(answer, Err(refusal(17, &message)));
             return;
         }
@@ -216,12 +219,14 @@ impl<C: Core> Server<C> {
                 epoch: Epoch(epoch),
             },
             DataCommand::Resize { volume, bytes, .. } if self.in_use(&volume, bytes) => {
-                let message = "in use: an NBD client is attached to this volume; detach it before it is made smaller";
+                let message = "in use: an NBD client is attached to this volume; detach it \
+                     before shrinking the volume";
                 self.commands.answer(answer, Err(refusal(12, message)));
                 return;
             }
             DataCommand::RemoveVolume { volume, .. } if self.in_use(&volume, 0) => {
-                let message = "in use: an NBD client is attached to this volume; detach it before it is removed";
+                let message = "in use: an NBD client is attached to this volume; detach it \
+                     before removing the volume";
                 self.commands.answer(answer, Err(refusal(12, message)));
                 return;
             }

@@ -40,7 +40,8 @@ impl<C: Core> Server<C> {
             return;
         };
         tracing::error!(
-            "clients have waited for this node's disks for {} ms, and another node could serve them: demoting; promote it",
+            "clients have waited {} ms for this node's disks: demoting so that an UpToDate peer \
+             can serve; without automatic failover, run replctl promote there",
             self.disk_timeout_nanos / 1_000_000
         );
         let (answer, _nobody) = tokio::sync::oneshot::channel();

@@ -171,7 +171,7 @@ fn a_bad_disk_is_told_again_once_another_one_has_room() {
     assert!(told(&watch).contains("/dev/vg0/journal"));
     watch.succeeded(&write(5));
     assert!(told(&watch).contains("/dev/vg0/db: reading"));
-    assert_eq!(watch.trouble().advice, "mend or replace that device");
+    assert_eq!(watch.trouble().advice, "repair or replace that device");
 }
 
 #[test]
