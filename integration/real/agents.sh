@@ -79,7 +79,7 @@ by_hand() {
     [ $code = "$2" ] || die "${*:3}: exit $code, not $2: $(cat "$T/by-hand")"
 }
 by_hand pbx-b 1 attach --timeout 0 data "$T/disk"
-grep -q "can not be promoted\|is not Primary" "$T/by-hand" || grep -q nbdfuse "$T/by-hand" || die "no reason: $(cat "$T/by-hand")"
+grep -q "can \?not be promoted\|is not Primary" "$T/by-hand" || grep -q nbdfuse "$T/by-hand" || die "no reason: $(cat "$T/by-hand")"
 [ ! -e "$T/disk" ] || die "a device without a server"
 promote pbx-b
 by_hand pbx-b 2 attach nonsense "$T/disk"

@@ -109,7 +109,7 @@ head -c 80M /dev/urandom > "$T/db"
 nbdcopy --flush "$T/db" "$(uri pbx-a db)" || die "nbdcopy"
 start pbx-c
 everybody
-grep -q "past the Primary's journal" "$T/pbx-c.log" || die "the journal held all of it"
+grep -q "too far behind the Primary's journal" "$T/pbx-c.log" || die "the journal held all of it"
 say "pbx-c was away for longer than the journal reaches back"
 
 # A new machine, with a device that was carried to it: what it has is compared, and only the rest is brought.
@@ -131,7 +131,7 @@ echo rec | ctl pbx-a remove-volume rec || die "remove-volume"
 for n in "${names[@]}"; do
     cmp -n $((4 << 20)) "$DEVICES/pbx-a-rec" "$DEVICES/$n-rec" || die "a removed volume's device was touched"
 done
-refused 1 "there is something at the place" add-volume rec --timeout 5
+refused 1 "store already contains data" add-volume rec --timeout 5
 /usr/bin/python3 - "$config" << 'PY'
 import sys
 text = open(sys.argv[1]).read()

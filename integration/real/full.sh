@@ -24,7 +24,7 @@ merged() {
     [ "$(grep -c "resync: this node has everything" "$T/pbx-c.log")" -eq "$(grep -c "the resync is complete" "$T/pbx-c.log")" ] &&
         [ "$(stat -c %b "$T/pbx-c/data/stage")" -lt 2048 ] # what was staged is given back after that
 }
-says_full() { grep -q "there is no room to stage the resync: free up to" "$T/pbx-c.log"; }
+says_full() { grep -q "there is no space to stage the resync: free up to" "$T/pbx-c.log"; }
 # Leaves room for a part of it.
 fill() {
     local free

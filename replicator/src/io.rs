@@ -485,16 +485,17 @@ pub enum ClientError {
 }
 
 /// Why nodes stay apart after a forced promotion.
-pub const ANOTHER_HISTORY: &str = "it belongs to another history, by a forced promotion: one side's data has to be given up (replctl invalidate)";
+pub const ANOTHER_HISTORY: &str = "it has another history after a forced promotion: replctl \
+     invalidate discards the data of one side; see recovery.md, Rejoin after a forced promotion";
 
 /// Why the core wants a connection closed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum DropReason {
     /// Nothing was heard for too long.
-    #[error("the peer was silent for too long")]
+    #[error("the peer timed out")]
     Silent,
     /// A frame that breaks the protocol.
-    #[error("the peer broke the protocol: {0}")]
+    #[error("protocol error by the peer: {0}")]
     Protocol(&'static str),
     /// A newer connection to the same peer replaced it.
     #[error("a newer connection to this peer replaced it")]
@@ -503,22 +504,22 @@ pub enum DropReason {
     #[error("disconnected by an operator")]
     Operator,
     /// This node begins a history of its own.
-    #[error("this node begins a history of its own")]
+    #[error("this node was promoted with --force")]
     Forked,
     /// This node gives its data up.
-    #[error("this node gives its data up")]
+    #[error("this node is discarding its data")]
     Renewed,
     /// The peer let this node go, which has given up waiting for that.
-    #[error("this node has its data still, and counts again")]
+    #[error("invalidate was cancelled, and this node keeps its data")]
     Stays,
     /// The peer belongs to another resource or history.
-    #[error("the peer's data has another identity: {0}")]
+    #[error("the peer's data is unrelated: {0}")]
     Unrelated(&'static str),
     /// The peer runs an older version than the resource needs.
     #[error("it runs an older version than the resource needs: upgrade it")]
     TooOld,
     /// This node failed.
-    #[error("this node has failed and stepped aside")]
+    #[error("this node has failed")]
     Failed,
 }
 

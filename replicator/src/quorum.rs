@@ -60,7 +60,8 @@ pub(crate) fn quorum(
     let members_needed = config.members() - majority(config.members()) + 1;
     if votes < votes_needed || members < members_needed {
         return Err(format!(
-            "{votes} of {} voters and {members} of {} data nodes can be counted on, {votes_needed} and {members_needed} are needed",
+            "{votes} of {} voters and {members} of {} data nodes are available, but \
+             {votes_needed} and {members_needed} are needed",
             config.voters(),
             config.members()
         ));
@@ -76,8 +77,8 @@ pub(crate) fn quorum(
     };
     match before.and_then(|c| c.config.nodes.iter().find(may_not_know)) {
         Some(Standing { name, .. }) => Err(format!(
-            "a change of the membership was under way among two data nodes alone, and {name} may not know of it: both are needed; \
-             start {name} and try again"
+            "a membership change was in progress between two data nodes, and {name} may have \
+             missed it: both are needed; start {name} and try again"
         )),
         None => Ok(()),
     }

@@ -50,10 +50,10 @@ pub enum RecoverError {
     #[error(transparent)]
     Label(#[from] LabelError),
     /// The journal's label can not be read.
-    #[error("the journal can not be read: {0}")]
+    #[error("the journal cannot be read: {0}")]
     Journal(DiskError),
     /// The metadata is another resource's.
-    #[error("the metadata belongs to resource `{found}`, the config is for `{expected}`")]
+    #[error("the metadata belongs to resource `{found}`, but the config is for `{expected}`")]
     Resource {
         /// In the metadata.
         found: String,
@@ -61,7 +61,9 @@ pub enum RecoverError {
         expected: String,
     },
     /// The metadata is another node's.
-    #[error("the metadata belongs to node `{found}`, this is `{expected}`: was the disk moved?")]
+    #[error(
+        "the metadata belongs to node `{found}`, but this is `{expected}`: was the disk moved?"
+    )]
     Node {
         /// In the metadata.
         found: String,
@@ -70,8 +72,9 @@ pub enum RecoverError {
     },
     /// Data node or witness: the config says the other.
     #[error(
-        "this node was created as a {found}, the config makes it a {expected}: restore the config. To change the role, \
-         first make sure that the other nodes have the data: `replctl create --wipe` gives up this node's copy"
+        "this node was created as a {found}, but the config makes it a {expected}: restore the \
+         config. Changing the role with `replctl create --wipe` destroys this node's copy: first \
+         make sure that the other nodes have the data"
     )]
     Kind {
         /// As it was created.
@@ -81,7 +84,8 @@ pub enum RecoverError {
     },
     /// The resource uses what this version does not know.
     #[error(
-        "the resource has feature level {found}, and this version knows {FEATURE_LEVEL}: install the version that the other nodes run"
+        "the resource has feature level {found}, but this version supports {FEATURE_LEVEL}: \
+         install the version that the other nodes run"
     )]
     TooOld {
         /// The resource's.
@@ -89,8 +93,9 @@ pub enum RecoverError {
     },
     /// What a resync brought is damaged, and it is the image already.
     #[error(
-        "what a resync has brought is damaged, and had not all reached the stores. If the other nodes have the data \
-         (replctl status --all), `replctl create --wipe --seed` discards this node's journal and keeps its stores"
+        "the staged resync data is damaged, and was only partly applied to the stores. If the \
+         other nodes have the data (replctl status --all), `replctl create --wipe --seed` \
+         discards this node's journal and keeps its stores"
     )]
     Staged,
 }

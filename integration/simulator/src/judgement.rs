@@ -86,7 +86,8 @@ impl Cluster {
                 Ok(()) => return (!self.checks.is_beyond()).then_some(node),
                 Err(error) => {
                     // It was told to give its data up, and waits for the Primary's word: until that comes, or its connection ends.
-                    if matches!(&error, AdminError::Failed(why) if why.contains("being given up")) {
+                    if matches!(&error, AdminError::Failed(why) if why.contains("discarding its data"))
+                    {
                         self.run_for(SECOND);
                     }
                     said.push((node, error));

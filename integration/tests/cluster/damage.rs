@@ -176,7 +176,7 @@ fn disks_that_belong_elsewhere_are_refused_by_name() {
     fs::copy(file(&scene, 1, "meta"), &meta).expect("copied");
     let said = refuses(&scene);
     assert!(
-        said.contains("belongs to node `pbx-b`, this is `pbx-c`"),
+        said.contains("belongs to node `pbx-b`, but this is `pbx-c`"),
         "{said}"
     );
     restore();
@@ -197,10 +197,7 @@ fn disks_that_belong_elsewhere_are_refused_by_name() {
     // No label, and not all of the journal.
     flip(&journal, 17);
     let said = refuses(&scene);
-    assert!(
-        said.contains("does not begin with a journal's label"),
-        "{said}"
-    );
+    assert!(said.contains("has no valid label"), "{said}");
     restore();
     cut(&journal, 5 << 20);
     let said = refuses(&scene);
@@ -247,16 +244,16 @@ fn a_node_without_its_checksums_does_not_start_and_says_what_to_do() {
         let said = refuses(&scene);
         let gone = format!("{shown} is not there");
         assert!(
-            said.contains(&gone) && said.contains("create --wipe"),
+            said.contains(&format!("{shown} is missing")) && said.contains("create --wipe"),
             "{said}"
         );
         check_fails(&gone);
         fs::copy(&kept, &path).expect("copied");
         cut(&path, 4096);
         let said = refuses(&scene);
-        let short = format!("{shown}: has 4096 bytes");
+        let short = format!("{shown} is truncated: it has 4096 bytes");
         assert!(
-            said.contains(&short) && said.contains("cut short"),
+            said.contains(&short) && said.contains("create --wipe"),
             "{said}"
         );
         check_fails(&format!("{shown} has 4096 bytes"));
@@ -404,7 +401,7 @@ fn a_damaged_journal_is_named_and_mended_from_the_peers() {
             let agrees = scene.cluster.wait(&what, BOUND, |cluster| {
                 let log = cluster.log(VICTIM);
                 let start = log.get(before..).unwrap_or_default();
-                let lost = start.contains("is damaged or missing");
+                let lost = start.contains("are damaged or missing");
                 let same = named.first() == lost.then_some(&place);
                 Ok(if start.contains("the log was recovered") && same {
                     Ok(())

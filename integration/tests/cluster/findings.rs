@@ -61,7 +61,7 @@ fn files_that_disappear_under_a_running_node_are_reported_and_the_advice_works()
     scene.cluster.create(1).expect("created");
     scene.cluster.start(1).expect("started");
     scene.await_status(0, "it asks for replace", |s| {
-        s.health_reason.contains("created anew")
+        s.health_reason.contains("was recreated")
     });
     let (code, text) = scene.confirmed(0, &["replace", "pbx-b"], "pbx-b\n");
     assert_eq!(code, exit::DONE, "{text}");

@@ -220,7 +220,7 @@ fn check_passes_a_good_cluster_and_leaves_nothing_behind() {
             format!(
                 "{good}\n[[node]]\nname = \"pbx-x\"\naddress = \"127.0.0.1:9\"\ndata_dir = \"/nowhere/x\"\nrun_dir = \"/nowhere/x\"\n"
             ),
-            "other nodes, roles or addresses",
+            "different nodes, roles or addresses",
         ),
         (
             swapped.replace('@', addresses[2]),

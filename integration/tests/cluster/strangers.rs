@@ -321,7 +321,7 @@ fn whoever_takes_a_nodes_name_is_found_out_and_the_node_returns() {
                 ..own
             }
             .encode(),
-            "wanted to reach node \"pbx-c\"",
+            "tried to reach node \"pbx-c\"",
         ),
         (
             Hello {
@@ -329,7 +329,7 @@ fn whoever_takes_a_nodes_name_is_found_out_and_the_node_returns() {
                 ..own
             }
             .encode(),
-            "other nodes, roles or addresses",
+            "different nodes, roles or addresses",
         ),
     ] {
         let mut wire = TcpStream::connect(config.nodes[1].address).expect("it listens");

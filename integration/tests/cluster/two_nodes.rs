@@ -93,7 +93,7 @@ fn a_word_that_may_be_wrong_is_good_for_nothing() {
     scene.await_gone(B, A);
     confirmed(&scene, B, A);
     scene.cluster.start(A).expect("it starts again");
-    scene.await_logged(B, "is void");
+    scene.await_logged(B, "is off is cancelled");
     scene.cluster.kill(A).expect("killed");
     scene.await_gone(B, A);
     assert!(refused(&scene, B).contains("replctl confirm-stopped pbx-a"));
@@ -116,10 +116,7 @@ fn a_word_that_may_be_wrong_is_good_for_nothing() {
     scene.cluster.start(B).expect("it starts again");
     confirmed(&scene, B, A);
     let said = refused(&scene, B);
-    assert!(
-        said.contains("it may have gone on without this node"),
-        "{said}"
-    );
+    assert!(said.contains("but may have newer data"), "{said}");
     scene.cluster.start(A).expect("it starts again");
     scene.promote(A);
     scene.await_membership(A, B, "member");

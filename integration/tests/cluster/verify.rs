@@ -154,7 +154,7 @@ fn it_says_who_was_away_and_can_be_stopped() {
             .expect("replctl runs");
         assert_eq!(second.code, exit::FAILED);
         assert!(
-            second.stderr.contains("is verifying already"),
+            second.stderr.contains("is already verifying"),
             "{}",
             second.stderr
         );

@@ -391,7 +391,7 @@ pub(crate) fn a_store_that_hangs_while_volumes_change_stops_no_node() {
     let resize = ["resize", "recordings", "40MiB", "--timeout", "5"];
     let refused = scene.cluster.ctl(0, &resize, BOUND).expect("answers");
     assert_eq!(refused.code, exit::FAILED, "{}", refused.message());
-    let waits = "pbx-c has not made room in time";
+    let waits = "timed out waiting for pbx-c to allocate space";
     assert!(refused.message().contains(waits), "{}", refused.message());
     // Its journal is a sound disk: it is fed all the time.
     scene.await_status(0, "pbx-c acknowledges", |status| {

@@ -98,7 +98,7 @@ pub(crate) fn a_refused_resize_leaves_every_disk_as_free_as_before() {
     for size in ["1TiB", "20GiB"] {
         let refused = scene.cluster.ctl(0, &["resize", "db", size], BOUND);
         let refused = refused.expect("it runs");
-        assert!(refused.stderr.contains("no room"), "{}", refused.stderr);
+        assert!(refused.stderr.contains("no space"), "{}", refused.stderr);
         let given_back = scene.cluster.wait("the room is given back", BOUND, |_| {
             let now = sizes();
             Ok((now == before).then_some(()).ok_or(format!("{now:?}")))

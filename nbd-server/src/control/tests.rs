@@ -642,8 +642,8 @@ fn nodes_with_other_configs_do_not_meet() {
     other.nodes[0].role = NodeRole::Witness;
     let a = Daemon::start(&config, 0);
     let b = Daemon::start(&Arc::new(other), 1);
-    a.peer_reason(0, "the peer refused: the peer's config has other nodes");
-    b.peer_reason(0, "the peer's config has other nodes");
+    a.peer_reason(0, "the peer refused: the peer's config has different nodes");
+    b.peer_reason(0, "the peer's config has different nodes");
     assert!(a.from_control.try_recv().is_err() && b.from_control.try_recv().is_err());
 
     // A stranger is told what is wrong and changes nothing.
@@ -651,7 +651,7 @@ fn nodes_with_other_configs_do_not_meet() {
     stranger.write_all(&[b'x'; 512]).unwrap();
     let mut answer = Vec::new();
     stranger.read_to_end(&mut answer).unwrap();
-    assert!(String::from_utf8_lossy(&answer).contains("is no node of a replicated disk"));
+    assert!(String::from_utf8_lossy(&answer).contains("is not a repld node"));
 }
 
 #[test]
@@ -682,10 +682,13 @@ fn a_node_that_nobody_dials_says_why() {
     b.peer_reason(0, "refused");
     let a = Daemon::start(&config, 0);
     a.peer_reason(0, "refused");
-    b.peer_reason(0, "the peer's config has other nodes, roles or addresses");
+    b.peer_reason(
+        0,
+        "the peer's config has different nodes, roles or addresses",
+    );
     a.peer_reason(
         0,
-        "it calls, and the peer's config has other nodes, roles or addresses",
+        "it calls, and the peer's config has different nodes, roles or addresses",
     );
     assert!(a.from_control.try_recv().is_err() && b.from_control.try_recv().is_err());
 }

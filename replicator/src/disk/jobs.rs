@@ -559,7 +559,7 @@ impl<M: Memory> Disk<M> {
     }
 }
 
-const STORE: &str = "a store can not be written";
+const STORE: &str = "a store cannot be written";
 
 /// An operation of the job has failed.
 fn failed<M: Memory>(
@@ -567,8 +567,8 @@ fn failed<M: Memory>(
     current: &mut Current<M::Buffer>,
     error: DiskError,
 ) -> Result<Next, Failure> {
-    const STAGE: &str = "what a resync brings can not be staged";
-    const SUMS: &str = "the checksums can not be written";
+    const STAGE: &str = "resync data cannot be staged";
+    const SUMS: &str = "the checksums cannot be written";
     let why = match &mut current.job {
         Job::Merge(merge) => {
             if merge.failed() {
@@ -582,13 +582,13 @@ fn failed<M: Memory>(
                 merge.begin_again();
             }
             format!(
-                "a store has no room for what a resync has brought ({error}): free some; it is tried again every few seconds, and until \
-                 then this node can not be promoted"
+                "a store has no space for the resync data ({error}): free some; retrying every \
+                 few seconds, and until then this node cannot be promoted"
             )
         }
         Job::Fit { needed: true, .. } => format!(
-            "the stores of the volumes that a resync has brought can not be made: {error}; until they can, what it brought stays beside \
-             them, and it tries again every few seconds"
+            "cannot create the stores for the volumes of a resync: {error}; the data stays \
+             staged; retrying every few seconds"
         ),
         Job::Fit { .. } => return Ok(Next::Over(Err(error))),
         Job::Clear { .. } | Job::Save { .. } if is_no_room(error) => {

@@ -137,7 +137,7 @@ impl<M: Memory> Disk<M> {
         group: u64,
         result: Result<(), DiskError>,
     ) -> Result<(), Failure> {
-        result.map_err(failure("the journal can not be written"))?;
+        result.map_err(failure("the journal cannot be written"))?;
         if let Some(end) = self.writer.written(group) {
             self.log.set_durable(end);
         }

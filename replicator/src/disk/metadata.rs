@@ -211,7 +211,7 @@ impl<M: Memory> Disk<M> {
         env: &mut Env<M>,
         result: Result<(), DiskError>,
     ) -> Result<(), Failure> {
-        result.map_err(failure("the metadata file can not be written"))?;
+        result.map_err(failure("the metadata file cannot be written"))?;
         let metadata = &mut self.metadata;
         let writing = metadata.writing.as_mut().expect("it was begun");
         writing.left -= 1;

@@ -213,7 +213,7 @@ impl<M: Memory> Disk<M> {
         result: Result<(), DiskError>,
     ) -> Result<(), Failure> {
         self.pages.writes.pages[index] = Place::Free;
-        result.map_err(failure("the checksums can not be written"))
+        result.map_err(failure("the checksums cannot be written"))
     }
 
     /// Writes what is dirty of the stores' checksums, as far as there is room, once the superblock says that a start has to read it. `true`

@@ -241,7 +241,7 @@ fn a_merge_without_room_says_so_once_until_there_is_room() {
 
 /// A disk says once that a flush has lost something, to whoever asked for that one.
 #[test]
-#[should_panic(expected = "a store can not be written")]
+#[should_panic(expected = "a store cannot be written")]
 fn what_an_apply_wrote_may_be_lost_with_a_flush_that_was_not_its_own() {
     let mut rig = Rig::new(9);
     rig.append(&[(WRITE, 1, 1)]);

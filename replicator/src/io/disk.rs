@@ -7,7 +7,7 @@ pub enum DiskError {
     #[error("operating system error {}{}", .0, meaning(*.0))]
     Os(i32),
     /// The device moved fewer bytes than asked, and went on doing so.
-    #[error("fewer bytes than asked for were moved")]
+    #[error("short read or write")]
     Short,
     /// A store can not have the volume that it should.
     #[error(transparent)]
@@ -20,9 +20,9 @@ fn meaning(errno: i32) -> &'static str {
         2 => " (a file or its directory does not exist)",
         5 => " (the disk failed)",
         12 => " (not enough memory)",
-        16 => " (in use by somebody else)",
-        19 => " (a disk is not there, or not mounted)",
-        28 | 122 => " (no room on the disk)",
+        16 => " (device or resource busy)",
+        19 => " (a disk is missing or not mounted)",
+        28 | 122 => " (no space left on the disk)",
         30 => " (the file system is read-only)",
         _ => "",
     }
@@ -32,21 +32,21 @@ fn meaning(errno: i32) -> &'static str {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum VolumeTrouble {
     /// A device has its own size.
-    #[error(
-        "the store's device has {bytes} bytes, less than the volume: make the device larger first"
-    )]
+    #[error("the store's device has {bytes} bytes, less than the volume: enlarge the device first")]
     Device {
         /// How many.
         bytes: u64,
     },
     /// The config file does not say where it goes.
     #[error(
-        "its config file has no volume of this name, or can not be read: write it there first, on every node"
+        "its config file has no volume of this name, or cannot be read: add the volume to the \
+         file on every node first"
     )]
     NotInConfig,
     /// The config file says otherwise.
     #[error(
-        "its config file gives the volume {bytes} bytes: write the same size there on every node"
+        "its config file gives the volume {bytes} bytes: set the same size in the file on every \
+         node"
     )]
     OtherSize {
         /// How many.
@@ -54,8 +54,8 @@ pub enum VolumeTrouble {
     },
     /// There is something that may be needed.
     #[error(
-        "there is something at the place of the new volume's store already, perhaps the data of a \
-         renamed or removed volume: name another store, or copy that data away before you clear the place"
+        "the new volume's store already contains data, perhaps of a renamed or removed volume: \
+         set another store, or back up that data before you clear the store"
     )]
     NotBlank,
 }

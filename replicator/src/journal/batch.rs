@@ -201,13 +201,13 @@ pub enum BatchFault {
     #[error("the batch header's checksum is wrong")]
     HeaderChecksum,
     /// A header of another version of the format.
-    #[error("the batch is of format version {0}, this program knows {JOURNAL_VERSION}")]
+    #[error("the batch has format version {0}, but this program supports {JOURNAL_VERSION}")]
     Version(u16),
     /// A header with a good checksum and fields that no writer makes.
-    #[error("the batch header contradicts itself")]
+    #[error("the batch header is inconsistent")]
     Field,
     /// Fewer bytes than the header says.
-    #[error("the batch is cut short")]
+    #[error("the batch is truncated")]
     Short,
     /// A payload block is damaged.
     #[error("payload block {0} of the batch has a wrong checksum")]

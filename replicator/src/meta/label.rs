@@ -28,27 +28,31 @@ const JOURNAL_BYTES_AT: usize = 32;
 pub enum LabelError {
     /// The block is no label.
     #[error(
-        "the journal does not begin with a journal's label: it is not a journal, or damaged there. Give this node its journal \
-         back. If the journal is lost and the other nodes have the data (replctl status --all), \
-         `replctl create --wipe --seed` overwrites what is in its place and keeps the stores"
+        "the journal has no valid label: it is damaged, or is not a journal. Restore this node's \
+         journal device. If the journal is lost and the other nodes have the data (replctl status \
+         --all), `replctl create --wipe --seed` overwrites that file or device and keeps the \
+         stores"
     )]
     NoLabel,
     /// Another node's, or an older life's.
     #[error(
-        "the journal belongs to another node or to an earlier life of this one. Give this node its journal back. \
-         If that is lost and the other nodes have the data (replctl status --all), name an unused device for \
-         the journal and run `replctl create --wipe --seed`, which keeps the stores"
+        "the journal belongs to another node, or to an earlier incarnation of this node. Restore \
+         this node's journal device. If it is lost and the other nodes have the data (replctl \
+         status --all), set an unused device as the journal and run `replctl create --wipe \
+         --seed`, which keeps the stores"
     )]
     Foreign,
     /// Of another version.
     #[error(
-        "the journal is of format version {0}, this program knows {JOURNAL_VERSION}: run the version that created this node"
+        "the journal has format version {0}, but this program supports {JOURNAL_VERSION}: run \
+         the version that created this node"
     )]
     Version(u16),
     /// Of another size than the metadata says.
     #[error(
-        "the journal's label says another size than the metadata. If the other nodes have the data \
-         (replctl status --all), `replctl create --wipe --seed` discards this journal and keeps the stores"
+        "the journal's label and the metadata give different sizes. If the other nodes have the \
+         data (replctl status --all), `replctl create --wipe --seed` discards this journal and \
+         keeps the stores"
     )]
     Size,
 }

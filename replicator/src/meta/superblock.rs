@@ -185,22 +185,23 @@ pub enum MetaError {
     },
     /// Of another version of this program.
     #[error(
-        "the metadata is of format version {found}, this program knows {META_VERSION}: {advice}",
+        "the metadata has format version {found}, but this program supports {META_VERSION}: \
+         {advice}",
         found = .0,
         advice = advice(*.0)
     )]
     Version(u16),
     /// The disk failed.
-    #[error("the metadata can not be read: {0}")]
+    #[error("the metadata cannot be read: {0}")]
     Read(crate::io::DiskError),
 }
 
 fn advice(found: u16) -> &'static str {
     if found > META_VERSION {
-        "a newer program created this node, run that one"
+        "a newer version created this node; install that version"
     } else {
-        "a node of before keeps its checksums elsewhere, or has none; copy the volumes with the program that created \
-         this node unless the other nodes have the data, because `replctl create --wipe` destroys this node's copy"
+        "an older version created this node, and `replctl create --wipe` destroys this node's \
+         copy; unless the other nodes have the data, first back up the volumes with that version"
     }
 }
 

@@ -37,13 +37,13 @@ pub enum VolumesError {
     #[error("there is no such volume")]
     Unknown,
     /// The name is taken.
-    #[error("there is a volume of this name")]
+    #[error("a volume of this name already exists")]
     Exists,
     /// There are as many as there can be.
-    #[error("there are {VOLUMES_MAX} volumes, which is the most")]
+    #[error("the limit of {VOLUMES_MAX} volumes is reached")]
     Full,
     /// No size for a volume.
-    #[error("a volume has a size that is a multiple of 4 KiB, at least 4 KiB and at most 1 PiB")]
+    #[error("a volume's size must be a multiple of 4 KiB, from 4 KiB to 1 PiB")]
     Size,
 }
 

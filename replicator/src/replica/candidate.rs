@@ -49,8 +49,9 @@ impl<M: Memory> Replica<M> {
         let is_new = !self.role.is_primary() && !self.ballots.is_candidate();
         let may = self.may_begin(Aim::Lead, None).is_ok() && !self.is_fenced(self.env.me());
         if is_new && may {
-            self.env
-                .info("a peer asks this node to become Primary: it has the best data".into());
+            self.env.info(
+                "a peer asked this node to become Primary, because it has the newest data".into(),
+            );
             let time_ns = u64::from(for_ms.min(LEAD_MS_MAX)) * 1_000_000;
             self.lead(None, self.env.now().after(time_ns));
         }
@@ -59,12 +60,15 @@ impl<M: Memory> Replica<M> {
     /// Why a node whose stores are no image is not promoted.
     pub(super) fn why_inconsistent(&self) -> AdminError {
         let text = if self.disk.strange().any() {
-            "this node is Inconsistent: a store is not the one that it wrote; replctl status says what to do"
+            "this node is Inconsistent: a store is not the one that it wrote; run replctl status \
+             for the next step"
         } else if self.fresh() {
-            "this node is Inconsistent: it was made of a seed, which is only compared with what a Primary has. To begin a resource \
-             with what its stores hold, create it with --adopt in place of --seed"
+            "this node is Inconsistent: it was created with --seed and needs a resync from a \
+             Primary. To start a new resource from its stores, create it with --adopt instead of \
+             --seed"
         } else {
-            "this node is Inconsistent: a resync goes straight to its stores, and they are no image until it is whole"
+            "this node is Inconsistent: a resync is writing directly to its stores; wait until \
+             it is complete, or promote another node"
         };
         AdminError::NoData(text.into())
     }
@@ -72,7 +76,7 @@ impl<M: Memory> Replica<M> {
     pub(super) fn fenced_error(&self) -> AdminError {
         let name = self.env.name(self.env.me());
         AdminError::NoQuorum(format!(
-            "this node is fenced: run repl-fence unfence {name} once it is fit to be Primary"
+            "this node is fenced: when it is safe to promote, run repl-fence unfence {name}"
         ))
     }
 
@@ -131,11 +135,12 @@ impl<M: Memory> Replica<M> {
         }
         let own = self.disk.superblock().incarnation;
         let text = if !newest_config(&voters).is_some_and(|c| c.config.is_member(own)) {
-            "this node is no member of the resource under its present incarnation"
+            "this node is not a member of the resource: promote another node, then run replctl \
+             status there to see how this node can join"
         } else if self.merging() {
-            "this node is laying what a resync brought over its stores: it can be promoted when that is done"
+            "this node is applying a resync to its stores: promote it when that is done"
         } else if self.damaged() {
-            "this node's log is damaged and has to catch up from a Primary first"
+            "this node's journal is damaged and must catch up from a Primary: promote another node"
         } else if self.inconsistent() {
             return Err(self.why_inconsistent());
         } else {
@@ -151,7 +156,7 @@ impl<M: Memory> Replica<M> {
         let seeded = nodes.iter().filter(|(_, r)| r.inconsistent).map(|n| n.0);
         let text = if nodes.iter().any(|(_, r)| !r.fresh) {
             let has_data = |(n, r): &&Said| !r.fresh && !self.env.config().is_witness(*n);
-            let mut text = "this node is new or was wiped and holds nothing of the resource".into();
+            let mut text = "this node is new or was wiped and has no data".into();
             if let Some((node, _)) = nodes.iter().filter(has_data).max_by_key(|(_, r)| r.tail) {
                 let name = self.env.name(*node);
                 text = format!("{text}: run replctl promote on {name}, which has data");
@@ -159,19 +164,21 @@ impl<M: Memory> Replica<M> {
             text
         } else if nodes.len() < self.env.nodes().count() {
             return Err(AdminError::NoQuorum(format!(
-                "the first promotion needs all nodes of the resource; not reached: {}",
+                "the first promotion needs all nodes of the resource; unreachable: {}",
                 self.missing(nodes)
             )));
         } else if seeded.clone().next().is_some() {
             format!(
-                "{} was made of a seed, and this is the first promotion: create it without one, or, if its stores are to be the first \
-                 image of the resource, with --adopt",
+                "{} was created with --seed, but this is the first promotion: create it with \
+                 --adopt to start from the data in its stores, or without either option to \
+                 discard that data",
                 self.names(seeded)
             )
         } else if let Some((node, _)) = nodes.iter().find(other) {
             format!(
-                "{} was created with other volumes or sizes than this node: use one file on all nodes, and create them from it with \
-                 `replctl create --wipe`, which destroys whatever the stores in that file hold",
+                "{} was created with other volumes or sizes than this node: use the same config \
+                 file on all nodes; `replctl create --wipe` then destroys the data in a node's \
+                 stores and recreates them",
                 self.env.name(*node)
             )
         } else {
@@ -221,7 +228,8 @@ impl<M: Memory> Replica<M> {
         let lacks = |r: &Report| self.common_with(r).next() < r.journal_floor;
         match newest.filter(|(n, r)| *n != self.env.me() && lacks(r)) {
             Some((node, _)) => Err(AdminError::NoData(format!(
-                "this node is Outdated: {} has data that its journal no longer holds; promote that node",
+                "this node is Outdated: {} has newer data, and its journal no longer reaches \
+                 back far enough; promote that node",
                 self.env.name(*node)
             ))),
             None => Ok(()),
@@ -251,7 +259,8 @@ impl<M: Memory> Replica<M> {
         }
         if keep < self.disk.log().tail().id.seq {
             if self.disk.log().tail_with(keep).id.seq != keep {
-                let text = "the newest log of a peer does not fit this one";
+                let text = "the peer with the newest data has a journal that does not match this \
+                     node's";
                 return Err(AdminError::Failed(text.into()));
             }
             // Judged again when the writes in flight have ended.
@@ -269,8 +278,8 @@ impl<M: Memory> Replica<M> {
         // The first is this node's own.
         match self.reports(|r| r.committed > end).get(1) {
             Some((node, report)) if newest.is_some() => Err(AdminError::NoData(format!(
-                "{} has committed records through {}, and nobody else has them any more: a disk was put back to an older state. \
-                 Promote that node",
+                "only {} has the committed records through {}: another node's disk was rolled \
+                 back to an older state. Promote that node",
                 self.env.name(*node),
                 report.committed
             ))),
@@ -293,7 +302,7 @@ impl<M: Memory> Replica<M> {
         } else if self.peer_of(from).is_none() {
             "the connection to the node with the newest data ended"
         } else if ballot.is_late(self.env.now()) {
-            "the node with the newest data does not deliver it"
+            "timed out fetching from the node with the newest data"
         } else {
             if ballot.token == 0 && self.disk.is_recorded(self.promises.until(Held::Appends)) {
                 (ballot.token, ballot.since) = (self.env.next_token(), self.env.now());
@@ -316,8 +325,8 @@ impl<M: Memory> Replica<M> {
         };
         let mut ballot = ballot.clone();
         let Some(buffer) = buffer else {
-            let text =
-                "the node with the newest data no longer has in its journal what this one lacks";
+            let text = "the node with the newest data no longer has the missing records in its journal: \
+                 promote that node";
             self.go_on(ballot, Next::Retry(AdminError::NoData(text.into()), None));
             return;
         };
@@ -330,14 +339,18 @@ impl<M: Memory> Replica<M> {
                 && self.records_make_sense(h, buffer.bytes(), self.disk.log().volumes())
         };
         let Some(header) = batch::verify(buffer.bytes()).ok().filter(follows) else {
-            let reason = DropReason::Protocol("it sent a batch that does not follow");
+            let reason = DropReason::Protocol("it sent a batch out of sequence");
             self.give_up(conn, reason);
             return;
         };
         let log = self.disk.log();
         if !log.has_room(header.blocks(), usize::from(header.records), 0) {
             self.disk.hurry();
-            let error = AdminError::Failed("the journal is full of what is not applied yet".into());
+            let error = AdminError::Failed(
+                "the journal is full of records that are not applied \
+                 yet"
+                .into(),
+            );
             self.go_on(ballot, Next::Retry(error, None));
             return;
         }
@@ -359,7 +372,7 @@ impl<M: Memory> Replica<M> {
         } else {
             let log = self.disk.log();
             let Some(adopted) = log.config_at(at.seq).filter(|_| log.contains(at)) else {
-                let text = "no log within reach holds the record of the latest config";
+                let text = "no reachable node has the record of the latest membership change";
                 return Err(AdminError::NoData(text.into()));
             };
             self.config_to_carry(adopted.config.clone(), &grants)

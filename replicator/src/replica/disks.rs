@@ -51,16 +51,19 @@ impl<M: Memory> Replica<M> {
     /// A batch is not on the disk as it was written. If it is applied, only a peer that lacks it misses it. If not, then this
     /// node can not do its work any more.
     fn load_failed(&mut self, why: LoadFor, applied: bool, error: Option<DiskError>) {
-        const TEXT: &str = "a batch of the journal can not be read back as it was written";
+        const TEXT: &str = "a journal batch is unreadable or damaged";
         match why {
             LoadFor::Feed(conn) if applied => {
-                self.env
-                    .error(format!("{TEXT}; it is applied, and a peer needs it"));
+                self.env.error(format!(
+                    "{TEXT}; the stores have its data, but a peer needs the batch"
+                ));
                 self.feed_ends(conn);
             }
             LoadFor::Fetch(conn, token) if applied => {
-                self.env
-                    .error(format!("{TEXT}; it is applied, and a candidate needs it"));
+                self.env.error(format!(
+                    "{TEXT}; the stores have its data, but a node being promoted \
+                         needs the batch"
+                ));
                 self.fetch_loaded(conn, token, None);
             }
             _ => self.fail(TEXT, error),

@@ -12,7 +12,7 @@ use crate::store::sums::Table;
 use crate::types::*;
 use crate::wire::frame::Frame;
 
-const NO_SUCH_BATCH: &str = "a frame with a batch that it can not have";
+const NO_SUCH_BATCH: &str = "a frame with an unexpected batch";
 
 impl<M: Memory> Replica<M> {
     pub(super) fn frame(&mut self, conn: ConnId, mut frame: Frame, batch: Option<M::Buffer>) {
@@ -28,7 +28,7 @@ impl<M: Memory> Replica<M> {
             return;
         };
         if peer.report().is_none() && !matches!(frame, Frame::Report(_)) {
-            self.breaks_protocol(conn, "its first frame was no report");
+            self.breaks_protocol(conn, "its first frame was not a report");
             return;
         }
         if self.env.config().is_witness(node) && (batch.is_some() || !witness::may_send(&frame)) {
@@ -142,14 +142,14 @@ impl<M: Memory> Replica<M> {
             Err(Table::Stores) => {
                 self.life.loses_sums_page();
                 self.env.error(
-                    "a page of the checksums can not be read back: its blocks are not checked until they are written, or verified \
-                     against a peer"
+                    "a checksum page cannot be read: its blocks are not checked until they are \
+                     rewritten or verified against a peer"
                         .into(),
                 );
             }
             // A restart finds out what of it is left.
             Err(Table::Staged | Table::Image) => self.fail(
-                "what is known of what a resync has brought can not be read back",
+                "the index of the staged resync data cannot be read",
                 result.err(),
             ),
         }
@@ -176,7 +176,7 @@ impl<M: Memory> Replica<M> {
     pub(super) fn admin(&mut self, id: AdminId, command: AdminCommand) {
         let result = match self.life.failed() {
             Some(reason) if command != AdminCommand::Drain => Some(Err(AdminError::Failed(
-                format!("this node has stepped aside: {reason}; mend that and restart it"),
+                format!("this node has failed: {reason}; fix the cause and restart repld"),
             ))),
             _ => self.carry_out(id, command),
         };
@@ -191,7 +191,7 @@ impl<M: Memory> Replica<M> {
             AdminCommand::Promote { deadline } => self.promote(id, deadline),
             AdminCommand::Force { deadline } => self.force(id, deadline),
             AdminCommand::Demote => {
-                let result = Err(AdminError::Failed("demoted meanwhile".into()));
+                let result = Err(AdminError::Failed("cancelled by a demotion".into()));
                 self.end_ballots(|b| b.aim == Aim::Lead, &result);
                 self.demote(Some(id));
             }
@@ -208,7 +208,7 @@ impl<M: Memory> Replica<M> {
                 bytes,
                 deadline,
             } => {
-                let text = format!("{volume} gets {bytes} bytes");
+                let text = format!("resize {volume} to {bytes} bytes");
                 self.change_volumes(id, deadline, text, |v| v.resized(&volume, bytes));
             }
             AdminCommand::AddVolume {
@@ -216,11 +216,11 @@ impl<M: Memory> Replica<M> {
                 bytes,
                 deadline,
             } => {
-                let text = format!("{volume} comes, with {bytes} bytes");
+                let text = format!("add {volume} with {bytes} bytes");
                 self.change_volumes(id, deadline, text, |v| v.with(volume, bytes));
             }
             AdminCommand::RemoveVolume { volume, deadline } => {
-                let text = format!("{volume} goes");
+                let text = format!("remove {volume}");
                 self.change_volumes(id, deadline, text, |v| v.without(&volume));
             }
             AdminCommand::ConfirmStopped { peer } => return Some(self.confirm_stopped(peer)),

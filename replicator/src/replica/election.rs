@@ -22,23 +22,24 @@ impl<M: Memory> Replica<M> {
         let text = if aim == Aim::Lead && self.is_witness() {
             "this node is a witness and has no data to serve: promote a data node"
         } else if aim == Aim::Failover && self.role.is_primary() {
-            "this node is Primary: run it on another one, or demote this one first"
+            "this node is Primary: run the command on another node, or demote this node first"
         } else if self.life.drain().is_some() {
             "this node is stopping"
         } else if self.is_renewing() {
-            "this node's data is being given up"
+            "this node is discarding its data"
         } else if aim == Aim::Lead {
             return Ok(());
         } else if self.forking() {
-            "this node goes on alone, by force: it knows nobody to fence"
+            "a forced promotion is in progress on this node: it has no peers to fence"
         } else if self.fresh() {
-            "this node is new or was wiped, and knows nobody to fence"
+            "this node is new or was wiped, and cannot fence: run the command on another node"
         } else if aim == Aim::Fence && node == Some(self.env.me()) {
-            "a node can not fence itself: do it on another one"
+            "a node cannot fence itself: run the command on another node"
         } else if node.is_some_and(|n| is_foreign(n) && !self.is_confirmed(n)) {
-            "it has another history, by a forced promotion: nothing that is said here stops it"
+            "that node has another history after a forced promotion, so it cannot be fenced from \
+             here: switch its host off"
         } else if self.ballots.is_decided(aim, node) {
-            "this node is being fenced or unfenced already: wait for that"
+            "a fence or unfence of that node is already in progress: wait until it ends"
         } else {
             return Ok(());
         };
@@ -107,7 +108,7 @@ impl<M: Memory> Replica<M> {
             return Next::Wait;
         }
         if promised != ballot.epoch {
-            return Next::retry("another node was promised a newer epoch meanwhile");
+            return Next::retry("another node started a promotion with a newer epoch");
         }
         let next = match ballot.phase {
             Phase::Beginning => self.begin_to_lead(ballot),
@@ -163,13 +164,14 @@ impl<M: Memory> Replica<M> {
             return ballot.last.clone();
         }
         let error = if !self.serving() || !self.exports_wait() {
-            AdminError::NoQuorum("a majority did not take the epoch record".into())
+            AdminError::NoQuorum("a majority did not acknowledge the new epoch".into())
         } else if self.lacks_room() {
-            let text = "there is no room on this node for volumes as large as the resource has them: its log says what to do. \
-                        Another node may have it";
+            let text = "this node has no space for the resource's volumes: see the repld log, or \
+                 promote another node";
             AdminError::Failed(text.into())
         } else {
-            let text = "this node's stores have not come to the last change of the volumes in time: give it more with --timeout";
+            let text = "timed out applying the last volume change to this node's stores: try a \
+                 longer --timeout";
             AdminError::Failed(text.into())
         };
         // Clients of a Primary that took a higher epoch wait for its majority, as they would in the old one.
@@ -192,7 +194,9 @@ impl<M: Memory> Replica<M> {
     /// Whether nodes make a quorum, by the newest config that any of them has.
     pub(super) fn quorum(&self, nodes: &[Said]) -> Result<(), AdminError> {
         let Some(config) = newest_config(nodes) else {
-            return Err(AdminError::NoQuorum("nobody knows the config".into()));
+            return Err(AdminError::NoQuorum(
+                "no reachable node has the membership record".into(),
+            ));
         };
         let confirmed = self.has_confirmed_vote(&config.config);
         quorum(config, self.rules().first(), confirmed, nodes).map_err(|text| {
@@ -229,7 +233,7 @@ impl<M: Memory> Replica<M> {
         let waits = || nodes.iter().filter(|(_, r)| r.lease_wait_ms > 0);
         let wait_ms = waits().map(|(_, r)| r.lease_wait_ms).max().unwrap_or(0);
         let text = format!(
-            "the lease of the last Primary is not over for {} ({wait_ms} ms)",
+            "the lease of the last Primary has not expired on {} ({wait_ms} ms left)",
             self.names(waits().map(|(n, _)| *n))
         );
         // If its term is over only the news of that is under way.

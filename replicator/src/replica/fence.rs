@@ -112,11 +112,11 @@ impl<M: Memory> Replica<M> {
             }
             let name = self.env.name(node);
             self.env
-                .info(format!("{name} is fenced: it commits nothing any more"));
+                .info(format!("{name} is fenced: it can no longer commit writes"));
             return Ok(Next::End(Ok(())));
         }
         if ballot.phase == Phase::Promising {
-            let text = "not enough voters promised an epoch to this node";
+            let text = "not enough voters accepted a new epoch from this node";
             return Err(AdminError::NoQuorum(text.into()));
         }
         if let Some((primary, _)) = keepers.iter().find(|(n, r)| r.serving && *n != node) {
@@ -126,7 +126,7 @@ impl<M: Memory> Replica<M> {
             return Ok(Next::retry(text));
         }
         if self.role.is_primary() || self.ballots.has_epoch_to_lead() {
-            return Ok(Next::retry("this node's own promotion is under way"));
+            return Ok(Next::retry("this node is being promoted"));
         }
         if self.quorum(&self.without_lease(&keepers)).is_err() {
             return Ok(self.await_lease(ballot, &keepers));
@@ -144,7 +144,7 @@ impl<M: Memory> Replica<M> {
             newest_log(config, reports.iter().filter(fit))
         });
         let Some((node, _)) = best else {
-            let text = "no node within reach has data that it could be promoted with";
+            let text = "no reachable node has the data needed for a promotion";
             return Err(AdminError::NoData(text.into()));
         };
         if *node != self.env.me() {
@@ -160,14 +160,14 @@ impl<M: Memory> Replica<M> {
         let conn = self.peer(node).and_then(|p| p.conn());
         ballot.chosen = conn.map(|_| node);
         let Some(conn) = conn else {
-            return Next::retry("the node that was to become Primary is gone");
+            return Next::retry("the node chosen as Primary is no longer reachable");
         };
         let now = self.env.now();
         let left_ms = ballot.deadline.since(now) / 1_000_000;
         let for_ms = u32::try_from(left_ms).unwrap_or(LEAD_MS_MAX);
         self.send(conn, Frame::Lead { for_ms });
         let name = self.env.name(node);
-        let text = format!("{name} has the best data, was asked to become Primary, and is not");
+        let text = format!("{name} has the newest data, but its promotion has not completed");
         Next::Retry(AdminError::NoQuorum(text), Some(now))
     }
 
@@ -186,6 +186,6 @@ impl<M: Memory> Replica<M> {
 }
 
 fn decided_otherwise() -> Next {
-    let text = "somebody else decided otherwise meanwhile";
+    let text = "a conflicting fence or unfence command overrode this one";
     Next::End(Err(AdminError::Failed(text.into())))
 }

@@ -121,7 +121,7 @@ impl<M: Memory> Replica<M> {
         buffer: M::Buffer,
     ) {
         if self.is_witness() {
-            self.breaks_protocol(conn, "it sent a witness a log");
+            self.breaks_protocol(conn, "it sent journal records to a witness");
             return;
         }
         if !self.hear_primary(conn, epoch) {
@@ -136,7 +136,7 @@ impl<M: Memory> Replica<M> {
         };
         follower.hear_committed(committed);
         if !follower.take(Item::Append(buffer)) {
-            self.breaks_protocol(conn, "it sends more than its window");
+            self.breaks_protocol(conn, "it exceeded its send window");
         }
     }
 
@@ -214,7 +214,7 @@ impl<M: Memory> Replica<M> {
     fn take_batch(&mut self, conn: ConnId, header: &Header, buffer: M::Buffer) -> bool {
         let volumes = self.disk.log().volumes_after(header.prev_id().seq);
         if volumes.is_some_and(|v| !self.records_make_sense(header, buffer.bytes(), v)) {
-            self.breaks_protocol(conn, "it sent records that no volume can hold");
+            self.breaks_protocol(conn, "it sent records that fit no volume");
             return true;
         }
         let following = self.role.following();
@@ -247,15 +247,14 @@ impl<M: Memory> Replica<M> {
             return self.cut_for(conn, header);
         }
         if header.prev_checksum != tail.checksum {
-            self.fail("a batch has the name of another and different bytes", None);
+            self.fail("two batches have the same id but different contents", None);
             return true;
         }
         let records = usize::from(header.records);
         if !self.disk.log().has_room(header.blocks(), records, 0) {
             if self.disk.merge_lacks_room() && self.is_one_of_two() {
                 // The other one can go on only once this one is gone.
-                let reason =
-                    "a store has no room for what a resync has brought, and the journal is full";
+                let reason = "a store has no space for the resync data, and the journal is full";
                 self.fail(reason, None);
                 return true;
             }
@@ -303,7 +302,7 @@ impl<M: Memory> Replica<M> {
     /// would be a bug.
     pub(super) fn cut(&mut self, seq: Seq) -> bool {
         if seq < self.disk.committed() {
-            self.fail("a cut would take committed records", None);
+            self.fail("it asked to discard committed records", None);
             return false;
         }
         if !self.disk.journal_rests() {
@@ -313,7 +312,7 @@ impl<M: Memory> Replica<M> {
         let version = self.disk.cut_after(seq);
         self.promises.hold(Held::Appends, version);
         self.env.info(format!(
-            "uncommitted records after {} are cut, the last was {before}",
+            "discarding uncommitted records after {}, through {before}",
             self.disk.log().tail().id
         ));
         true
@@ -349,7 +348,8 @@ impl<M: Memory> Replica<M> {
             self.send(following.conn, frame);
         }
         if self.damaged() && self.kept() >= self.disk.superblock().damaged_until {
-            self.env.info("this node's log is whole again".into());
+            self.env
+                .info("this node's journal has caught up and is no longer damaged".into());
             // All that was ever committed is in the log again, and nothing else was applied.
             let tail = self.disk.log().tail().id.seq;
             let former_until = self.disk.former_until().min(tail);
@@ -391,7 +391,8 @@ impl<M: Memory> Replica<M> {
             return;
         }
         if !self.seen.is_outdated() {
-            let text = "this node is past the Primary's journal: Outdated, it needs a resync";
+            let text = "this node is too far behind the Primary's journal: it is Outdated and \
+                 needs a resync";
             self.env.warn(text.into());
         }
         self.seen.set_outdated(true);
@@ -445,7 +446,7 @@ impl<M: Memory> Replica<M> {
             self.was_rolled_back(at.max(tail));
         } else {
             self.env
-                .info("this node has joined the resource's first config".into());
+                .info("this node has joined the new resource".into());
         }
         self.heed_too_far();
     }

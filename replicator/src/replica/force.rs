@@ -27,7 +27,7 @@ impl<M: Memory> Replica<M> {
         if self.forking() && self.ballots.join(Some(id), deadline) {
             return;
         }
-        let text = "this node goes on alone, by force";
+        let text = "cancelled by a forced promotion";
         self.end_ballots(|_| true, &Err(AdminError::Failed(text.into())));
         if self.role.is_primary() {
             self.step_down();
@@ -37,7 +37,7 @@ impl<M: Memory> Replica<M> {
         self.promises.forget();
         let now = self.env.now();
         let mut ballot = Ballot::new(Aim::Lead, Some(id), now, deadline);
-        ballot.last = AdminError::Failed("this node's own disks did not answer".into());
+        ballot.last = AdminError::Failed("this node's disks did not respond".into());
         ballot.enter(Phase::Forking, now);
         self.ballots.add(ballot);
     }
@@ -45,7 +45,7 @@ impl<M: Memory> Replica<M> {
     fn may_force(&self) -> AdminResult {
         self.may_begin(Aim::Lead, None)?;
         if self.disk.log().tail().id == RecordId::NONE {
-            let text = "this node is new or was wiped and holds nothing of the resource: force one that has data";
+            let text = "this node is new or was wiped and has no data: force a node that has data";
             return Err(AdminError::NoData(text.into()));
         }
         if self.inconsistent() {
@@ -55,7 +55,8 @@ impl<M: Memory> Replica<M> {
             return Err(self.why_merge_waits());
         }
         if self.merging() {
-            let text = "this node is laying what a resync brought over its stores: try again when that is done, it needs nobody";
+            let text = "this node is applying a resync to its stores, which needs no peer: try \
+                 again when that is done";
             return Err(AdminError::Failed(text.into()));
         }
         match self.role.following() {
@@ -109,17 +110,20 @@ impl<M: Memory> Replica<M> {
         let damaged = self.disk.superblock().damaged_until;
         if damaged != RecordId::NONE {
             self.env.error(format!(
-                "forced: this node's journal was damaged, records after {tail} up to {damaged} are given up"
+                "forced promotion: this node's journal was damaged, so records after {tail} up \
+                 to {damaged} are lost"
             ));
         }
         let committed = self.disk.committed();
         if committed < tail.seq {
             self.env.warn(format!(
-                "forced: records after {committed} up to {tail} were not known to be committed, and are part of the new history"
+                "forced promotion: records after {committed} up to {tail} may not have been \
+                 committed, and are kept"
             ));
         }
         self.env.warn(format!(
-            "forced: this node goes on alone from record {tail}; what other nodes hold beyond that is not in its data"
+            "forced promotion: this node continues alone from record {tail}; later writes on \
+             other nodes are not in its data"
         ));
     }
 }

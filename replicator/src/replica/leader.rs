@@ -412,10 +412,10 @@ impl<M: Memory> Replica<M> {
         let (is_due, is_served) = (leader.heartbeat_at <= now, leader.committed);
         let tells_commit = leader.tell_commit_at.take_if(|at| *at <= now).is_some();
         if turned && is_served && runs {
-            self.env.info("the lease runs: I/O is served".into());
+            self.env.info("the lease is valid: serving I/O".into());
         } else if turned && is_served {
             self.env.warn(format!(
-                "the lease is over: a majority can not be reached, I/O waits{}",
+                "the lease has expired: a majority cannot be reached, I/O waits{}",
                 self.not_connected()
             ));
         }
@@ -474,7 +474,7 @@ impl<M: Memory> Replica<M> {
         };
         if self.rules().iter().any(lost) {
             self.env
-                .warn("a majority promised a newer epoch to another node".into());
+                .warn("a majority accepted a newer epoch from another node".into());
             self.step_down();
             return;
         }
@@ -483,8 +483,11 @@ impl<M: Memory> Replica<M> {
             .clone()
             .any(|(_, r)| self.env.now().since(r.since) >= grace_ns);
         if stays && !self.ballots.is_candidate() && !self.demoting() {
-            self.env
-                .info("a peer keeps to a newer epoch that nobody won: taking a higher one".into());
+            self.env.info(
+                "a peer holds a newer epoch from a failed promotion: moving to a higher \
+                     epoch"
+                    .into(),
+            );
             let deadline = self.env.now().after(10 * self.env.config().lease_ns());
             self.lead(None, deadline);
         }

@@ -192,7 +192,7 @@ impl<M: Memory> Replica<M> {
         let meant = |s: &Standing| s.joining && s.name == sb.node;
         let standing = told.config.config.standing(sb.incarnation);
         if self.is_witness() || !standing.is_some_and(meant) {
-            let reason = DropReason::Protocol("it invited a node that it does not mean");
+            let reason = DropReason::Protocol("it sent an invitation for another node");
             self.give_up(conn, reason);
             return;
         }
@@ -201,7 +201,7 @@ impl<M: Memory> Replica<M> {
         }
         if self.take_identity(told.uuid, told.history) {
             self.env
-                .info("this node is to join: it takes the log from its beginning".into());
+                .info("this node is joining: replicating from the start of the journal".into());
         }
     }
 
@@ -341,7 +341,7 @@ impl<M: Memory> Replica<M> {
             return None;
         }
         let why = format!(
-            "{} is dropped, so that the others go on; it returns by itself",
+            "{} is dropped so that I/O can continue; it returns automatically",
             missing.name
         );
         let member = false;
@@ -365,7 +365,7 @@ impl<M: Memory> Replica<M> {
             };
             ready.then(|| Standing::full(n.name, n.incarnation, !witness))
         })?;
-        let why = format!("{} counts from here on", full.name);
+        let why = format!("{} now counts towards the quorum", full.name);
         Some((config.with(full)?, why))
     }
 
@@ -392,7 +392,7 @@ impl<M: Memory> Replica<M> {
         }
         let mut restored = stopped.unwrap_or_else(|| base.clone());
         restored.version = newest.config.version + 1;
-        let why = "the change before it can not be committed, and is taken back";
+        let why = "the previous change cannot be committed and is reverted";
         Some((restored, why.into()))
     }
 }

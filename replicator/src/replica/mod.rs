@@ -207,7 +207,8 @@ impl<M: Memory> Replica<M> {
         }
         let tail = replica.disk.log().tail().id;
         let mut text = format!(
-            "the log was recovered up to record {tail} (committed {}, applied {}); row {} of the table: {:?} at the end, {:?}",
+            "the log was recovered up to record {tail} (committed {}, applied {}); recovery case \
+             {}: {:?} at the end, {:?}",
             replica.disk.committed(),
             replica.disk.log().applied_id().seq,
             end.label,
@@ -215,11 +216,15 @@ impl<M: Memory> Replica<M> {
             end.decision,
         );
         if replica.is_witness() {
-            text = format!("a witness, with the config of record {}", replica.kept());
+            text = format!(
+                "started as a witness, with the membership of record {}",
+                replica.kept()
+            );
         }
         replica.env.info(text);
         if replica.damaged() {
-            let text = "what this node has acknowledged is damaged or missing: it does not count until it has caught up";
+            let text = "acknowledged records are damaged or missing on this node: it does not \
+                 count until it has caught up";
             replica.env.error(text.into());
         }
         if strange.any() {
@@ -228,20 +233,21 @@ impl<M: Memory> Replica<M> {
         }
         if sums_forgotten {
             replica.env.error(
-                "the file of checksums is older than the superblock: that disk lost writes, or a file was put back. What differs \
-                 from it is compared with the peers' copies"
+                "the checksum file is older than the metadata: its disk lost writes, or an old \
+                 file was restored. Blocks that do not match it are compared with the peers' \
+                 copies"
                     .into(),
             );
         }
         replica.take_up_resync(staged_forgotten);
         if staged_forgotten {
-            let text = "not all is known any more of what a resync had brought: it begins anew";
+            let text = "the index of the staged resync data is incomplete: restarting the resync";
             replica.env.warn(text.into());
         }
         if sums_found.lost > 0 {
             replica.env.error(format!(
-                "{} pages of the checksums are damaged beyond repair: their blocks are not checked until they are written, or \
-                 verified against a peer",
+                "{} checksum pages are damaged beyond repair: their blocks are not checked until \
+                 they are rewritten or verified against a peer",
                 sums_found.lost
             ));
         }
@@ -405,7 +411,7 @@ impl<M: Memory> Replica<M> {
         }
         let detail = error.map_or(String::new(), |e| format!(" ({e})"));
         self.env.error(format!(
-            "{reason}{detail}: this node steps aside until it is restarted"
+            "{reason}{detail}: this node stops serving and replicating until repld is restarted"
         ));
         self.end_ballots(|_| true, &Err(AdminError::Failed(reason.into())));
         self.end_renewal(Err(AdminError::Failed(reason.into())));
@@ -413,7 +419,7 @@ impl<M: Memory> Replica<M> {
         if self.role.is_primary() {
             self.step_down();
         }
-        self.drop_early("this node has stepped aside");
+        self.drop_early("this node has failed");
         self.give_up_all(DropReason::Failed);
         self.life.fail(reason);
     }

@@ -73,7 +73,9 @@ impl<M: Memory> Replica<M> {
             _ if self.life.failed().is_some() => Some(DropReason::Failed),
             _ if self.is_renewing() => Some(DropReason::Renewed),
             _ if self.forking() => Some(DropReason::Forked),
-            None => Some(DropReason::Protocol("this is no node of the resource")),
+            None => Some(DropReason::Protocol(
+                "that node is not part of the resource",
+            )),
             Some(peer) if !peer.is_wanted() => Some(DropReason::Operator),
             Some(_) => None,
         };
@@ -144,7 +146,7 @@ impl<M: Memory> Replica<M> {
     /// An operator wants a connection to a peer, or none.
     pub(super) fn reach(&mut self, node: NodeId, wanted: bool) -> AdminResult {
         let Some(peer) = self.peer_mut(node) else {
-            return Err(AdminError::Failed("this is no peer".into()));
+            return Err(AdminError::Failed("that node is not a peer".into()));
         };
         let is_new = peer.want(wanted);
         let ends = peer.any_conn().filter(|_| !wanted);
@@ -229,7 +231,7 @@ impl<M: Memory> Replica<M> {
         if peer.is_some_and(|p| p.leave_alone(why, went_on_alone)) {
             let name = self.env.name(node);
             self.env
-                .warn(format!("{name} is left alone: {}", why.reason()));
+                .warn(format!("not replicating with {name}: {}", why.reason()));
         }
         self.forget_link(conn, node);
     }
@@ -303,8 +305,8 @@ impl<M: Memory> Replica<M> {
     pub(super) fn was_rolled_back(&mut self, acked: RecordId) {
         let kept = self.kept();
         self.env.error(format!(
-            "this node holds nothing after record {kept}, and has acknowledged more: it was rolled back; it does not count until it \
-             has caught up with {acked}"
+            "this node was rolled back: it has no records after {kept}, but acknowledged more; \
+             it does not count until it has caught up to {acked}"
         ));
         // What was rolled back may have been applied before.
         let former_until = self.disk.former_until().max(acked.seq);
@@ -361,7 +363,7 @@ impl<M: Memory> Replica<M> {
             let conn = connection.conn;
             if now.since(connection.heard_at) >= silence_ns {
                 let name = self.env.name(peer.node());
-                let text = format!("{name} has been silent for too long: connection closed");
+                let text = format!("{name} timed out: connection closed");
                 self.env.warn(text);
                 self.give_up(conn, DropReason::Silent);
             } else if now.since(connection.sent_at) >= ping_ns {

@@ -78,14 +78,16 @@ impl<M: Memory> Replica<M> {
         let text = if self.life.drain().is_some() {
             "this node is stopping"
         } else if self.disk.strange().missing != 0 {
-            "a store of this node is not there: replctl status names it; attach it, or put an empty one in its place, and restart repld"
+            "a store of this node is missing (replctl status names it): reconnect its disk or \
+             provide an empty one, then restart repld"
         } else if self.holds_nothing() {
-            "this node holds nothing of the resource yet: check that the config names the right stores; \
-             replctl create --wipe destroys what they hold and creates the node anew"
+            "this node has not joined the resource yet: check that the config names the right \
+             stores; replctl create --wipe destroys their data and recreates the node"
         } else if self.followed().is_some() || insists {
             return Ok(());
         } else {
-            let text = "no Primary is connected that could fill the store: promote a node first, or insist with --force";
+            let text = "no Primary is connected to refill the store: promote a node first, or \
+                 discard the store's data anyway with --force";
             return Err(AdminError::NoData(text.into()));
         };
         Err(AdminError::Failed(text.into()))
@@ -109,25 +111,27 @@ impl<M: Memory> Replica<M> {
 
     fn can_invalidate(&self, insists: bool) -> AdminResult {
         let text = if self.is_witness() {
-            "a witness has no data to give up"
+            "a witness has no data to discard"
         } else if self.life.drain().is_some() {
             "this node is stopping"
         } else if self.role.is_primary() {
-            "this node is Primary, its data is the resource's: demote it and promote another one first"
+            "this node is Primary, so its data cannot be discarded: demote it and promote \
+             another node first"
         } else if self.ballots.is_candidate() {
-            "this node is being promoted: wait for the end of that"
+            "this node is being promoted: wait until that ends"
         } else if self.ballots.is_fencing() {
-            "this node is fencing another one: wait for the end of that"
+            "this node is fencing another node: wait until that ends"
         } else if self.life.renewal.is_some() {
-            "this node's data is being given up already"
+            "this node is already discarding its data"
         } else if self.disk.merge_lacks_room() {
             return Err(self.why_merge_waits());
         } else if self.holds_nothing() {
-            "this node holds nothing of the resource: replctl replace on the Primary lets it join"
+            "this node has no data to discard: to let it join, run replctl replace on the Primary"
         } else if self.followed().is_some() || self.is_left_behind() || insists {
             return Ok(());
         } else {
-            let text = "no Primary is connected, so nobody is known to have this data: promote a node first, or insist with --force";
+            let text = "no Primary is connected, so this may be the only copy of the data: \
+                 promote a node first, or discard it anyway with --force";
             return Err(AdminError::NoData(text.into()));
         };
         Err(AdminError::Failed(text.into()))
@@ -170,10 +174,13 @@ impl<M: Memory> Replica<M> {
         match refused {
             LET_GO => self.falls_silent(),
             COSTS_THE_QUORUM => self.end_renewal(Err(AdminError::NoQuorum(
-                "the others need this node's copy: without it there would be no majority that has everything".into(),
+                "this node's copy is needed: without it there would be no up-to-date majority"
+                    .into(),
             ))),
             _ => self.end_renewal(Err(AdminError::Failed(
-                "the Primary could not take this node out of the resource: see its log, and try again".into(),
+                "the Primary could not remove this node from the membership: see the repld log \
+                 there, and try again"
+                    .into(),
             ))),
         }
     }
@@ -190,14 +197,15 @@ impl<M: Memory> Replica<M> {
         let failed = |text: &str| Err(AdminError::Failed(text.into()));
         let result = match renewal.phase {
             Phase::Asked(conn) if self.peers.iter().all(|p| p.conn() != Some(conn)) => failed(
-                "the connection to the Primary ended meanwhile: this node has its data still; try again",
+                "the connection to the Primary was lost: this node still has its data; try again",
             ),
-            Phase::Asked(_) if self.env.now() >= renewal.deadline => failed(
-                "the Primary has not let this node go in time: this node has its data still; try again",
-            ),
+            Phase::Asked(_) if self.env.now() >= renewal.deadline => {
+                failed("timed out waiting for the Primary: this node still has its data; try again")
+            }
             Phase::Doubting if self.disk.merge_lacks_room() => Err(self.why_merge_waits()),
             Phase::Writing(version) if self.disk.is_recorded(version) => {
-                let text = "this node has given its data up: it is a new incarnation, and what its stores hold is a seed for its resync";
+                let text = "this node has discarded its data and is a new incarnation; its \
+                     stores are the seed for its resync";
                 self.env.warn(text.into());
                 Ok(())
             }
@@ -301,9 +309,8 @@ impl<M: Memory> Replica<M> {
                 }
             }
             let name = self.env.name(node);
-            self.env.warn(format!(
-                "{name} wants to give its data up, and can not be let go: {error}"
-            ));
+            self.env
+                .warn(format!("refused invalidate on {name}: {error}"));
         }
         self.send(conn, Frame::Renewed { token, refused });
     }

@@ -90,11 +90,11 @@ impl<M: Memory> Replica<M> {
         if (if worn { counts.worn } else { counts.found }) <= TOLD_MAX {
             let name = self.volume_name(volume);
             let what = if worn {
-                "was mended, and is bad again: its disk does not keep what it is given. Whoever reads it gets a peer's copy; replace that disk"
+                "is bad again after a repair, so reads use a peer's copy; replace that disk"
             } else if right.is_some() {
-                "is another one than on the nodes that are right: a peer is asked for it"
+                "differs from the correct copy: fetching it from a peer"
             } else {
-                "is bad: the store does not give back what was written there; a peer is asked for it. See to that disk"
+                "is bad (unreadable, or wrong checksum): fetching it from a peer; check that disk"
             };
             self.env
                 .error(format!("block {block} of volume {name} {what}"));
@@ -155,7 +155,8 @@ impl<M: Memory> Replica<M> {
         if self.reads.patches.counts().lost <= TOLD_MAX {
             let name = self.volume_name(volume);
             self.env.error(format!(
-                "block {block} of volume {name} is bad and no peer has a good copy now: whoever reads it gets an error"
+                "block {block} of volume {name} is bad and no reachable peer has a good copy: \
+                 reading it returns an error"
             ));
         }
     }
@@ -326,7 +327,7 @@ impl<M: Memory> Replica<M> {
             if mended && self.reads.patches.counts().mended <= TOLD_MAX {
                 let name = self.volume_name(volume);
                 self.env.warn(format!(
-                    "block {block} of volume {name} is mended with a peer's copy"
+                    "block {block} of volume {name} was repaired from a peer's copy"
                 ));
             }
         }

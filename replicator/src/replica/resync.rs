@@ -133,7 +133,7 @@ impl<M: Memory> Replica<M> {
             resync.base = applied;
             return;
         }
-        self.resync_again("the stores have gone on");
+        self.resync_again("the stores have changed");
     }
 
     fn own_volumes(&self) -> TableAt {
@@ -269,8 +269,8 @@ impl<M: Memory> Replica<M> {
             // The mark that it makes names the end of the log, and has to name all of it.
             if self.disk.journal_is_durable() {
                 self.env.error(
-                    "there is no room to stage the resync: it goes straight to the stores. This node is Inconsistent, and can not be \
-                     promoted, until it is whole"
+                    "there is no space to stage the resync: writing directly to the stores. This \
+                     node is Inconsistent and cannot be promoted until the resync is complete"
                         .into(),
                 );
                 self.resync_in_place();
@@ -285,10 +285,11 @@ impl<M: Memory> Replica<M> {
             return;
         }
         let text = if self.inconsistent() {
-            "this node is Inconsistent: what its stores lack is brought straight to them, and until it is whole they are no image"
+            "this node is Inconsistent until the resync, which writes directly to its stores, is \
+             complete"
         } else {
-            "this node is past the Primary's journal: what changed since is staged beside the stores, which stay as they are until it \
-             is whole"
+            "this node is too far behind the Primary's journal: staging a resync; the stores \
+             stay unchanged until it is complete"
         };
         self.env.warn(text.into());
         // What the superblock says of one that began anew in place is over first: a restart would look for that.
@@ -313,7 +314,9 @@ impl<M: Memory> Replica<M> {
         if result.is_err() {
             resync.phase = Phase::Full(until);
             self.env.error(
-                "there is no room to empty the stage: free some in the data directory; it is tried again every few seconds".into(),
+                "there is no space to clear the stage: free some in data_dir; retrying every few \
+                 seconds"
+                    .into(),
             );
             return;
         }
@@ -333,8 +336,8 @@ impl<M: Memory> Replica<M> {
         self.disk.commit_no_further();
         self.disk.record(|sb| sb.replaced |= strange.other);
         self.env.warn(
-            "the stores that this node did not write are its own from here on: they get everything anew, and it is Inconsistent until \
-             they have it"
+            "overwriting the replaced stores with a full resync: this node is Inconsistent until \
+             it is complete"
                 .into(),
         );
         self.resync_in_place();
@@ -356,8 +359,9 @@ impl<M: Memory> Replica<M> {
 
     /// Nothing of what was brought is relied upon: it begins anew, with what is there.
     fn resync_again(&mut self, why: &str) {
-        self.env
-            .info(format!("{why}: the resync begins anew, with what is there"));
+        self.env.info(format!(
+            "{why}: restarting the resync, and keeping the data copied so far"
+        ));
         let source = self.resync.as_ref().and_then(|r| r.source);
         let (volumes, serial) = (self.own_volumes(), self.env.next_token());
         if let Some(resync) = self.resync.as_mut().filter(|r| r.in_place) {

@@ -63,8 +63,7 @@ impl<M: Memory> Replica<M> {
         let asked = queue.iter().filter(|q| q.conn == conn).count();
         let too_long = blocks.end - blocks.start > ASKED_BLOCKS_MAX as u64;
         if blocks.is_empty() || too_long && wants != Wants::Changes || asked >= ASKS_MAX {
-            let reason =
-                DropReason::Protocol("it asks for blocks that there are not, or too much at once");
+            let reason = DropReason::Protocol("it requested invalid blocks, or too many at once");
             self.give_up(conn, reason);
             return;
         }

@@ -57,16 +57,16 @@ impl<M: Memory> Replica<M> {
     /// Why nothing can be said of this node's blocks now.
     fn cannot_verify(&self) -> Option<&'static str> {
         if self.is_witness() {
-            return Some("this node is a witness and has no blocks: verify on a data node");
+            return Some("this node is a witness and has no data: run verify on a data node");
         }
         if self.fresh() {
-            return Some("this node holds nothing yet");
+            return Some("this node has no data yet");
         }
         if self.damaged() || self.merging() || self.resync.is_some() {
-            return Some("this node is behind, and has to catch up first");
+            return Some("this node is behind: wait until it has caught up");
         }
         if self.clients.holds_writes() {
-            return Some("an operator holds writes: replctl resume-io lets them go on");
+            return Some("writes are held by suspend-io: run replctl resume-io first");
         }
         if self.life.drain().is_some() || self.life.failed().is_some() || self.forking() {
             return Some("this node is stopping");
@@ -79,12 +79,16 @@ impl<M: Memory> Replica<M> {
             return Err(AdminError::Failed(reason.into()));
         }
         if self.verify.run.is_some() {
-            let text = "a verification is under way already: see replctl status, and replctl verify --stop ends it";
+            let text = "a verification is already running: follow it with replctl status, or run \
+                 replctl verify --stop";
             return Err(AdminError::Failed(text.into()));
         }
         if let Some(node) = self.verifier() {
             let name = self.env.name(node);
-            let text = format!("{name} is verifying already: wait for its end, or end it there");
+            let text = format!(
+                "{name} is already verifying: wait, or run replctl verify --stop \
+                 there"
+            );
             return Err(AdminError::Failed(text));
         }
         let mut run = Box::new(Run {
@@ -103,8 +107,8 @@ impl<M: Memory> Replica<M> {
         self.verify.told = 0;
         self.verify.run = Some(run);
         self.env.info(format!(
-            "verify: all blocks are read and compared with the peers' checksums{}",
-            if repair { ", and mended" } else { "" }
+            "verify: reading all blocks and comparing them with the peers' checksums{}",
+            if repair { ", with repair" } else { "" }
         ));
         Ok(())
     }
@@ -117,7 +121,10 @@ impl<M: Memory> Replica<M> {
         match self.verifier() {
             Some(node) => {
                 let name = self.env.name(node);
-                let text = format!("it is {name} that is verifying: stop it there");
+                let text = format!(
+                    "the verification runs on {name}: run replctl verify --stop \
+                     there"
+                );
                 Err(AdminError::Failed(text))
             }
             None => Ok(()),
@@ -304,14 +311,13 @@ impl<M: Memory> Replica<M> {
         let missed = run.todo.iter().flatten().fold(0, |all, n| all | n);
         tally.missed = missed & self.to_verify();
         let (found, left) = (tally.bad + tally.differing, tally.left);
-        let end = if finished {
-            "done"
-        } else {
-            "ended before its end"
-        };
-        let mut text = format!("verify: {end}; {found} blocks found, {left} left as they are");
+        let end = if finished { "done" } else { "stopped early" };
+        let mut text = format!(
+            "verify: {end}; {found} bad or differing blocks, {left} not \
+             repaired"
+        );
         for node in each(tally.missed) {
-            text += &format!("; {} was not compared in whole", self.env.name(node));
+            text += &format!("; {} was not fully compared", self.env.name(node));
         }
         if tally.is_clean() {
             self.env.info(text);

@@ -168,7 +168,7 @@ impl<M: Memory> Replica<M> {
     pub(super) fn stores_fit(&mut self, result: Result<(), DiskError>) {
         if let Err(error) = result {
             self.env.warn(format!(
-                "what volumes had before they were made smaller or removed keeps its room: {error}"
+                "cannot release the space of shrunk or removed volumes: {error}"
             ));
         }
     }
@@ -176,7 +176,7 @@ impl<M: Memory> Replica<M> {
     /// Whoever wants something of a node whose merge can not go on.
     pub(super) fn why_merge_waits(&self) -> AdminError {
         AdminError::Failed(
-            "this node has no room for the stores of what a resync has brought: its log says what to do".into(),
+            "this node has no space for the stores of a resync: see the repld log".into(),
         )
     }
 
@@ -192,8 +192,8 @@ impl<M: Memory> Replica<M> {
             .map(|(_, v)| format!("{} with {} bytes", v.name, v.bytes))
             .collect();
         self.env.error(format!(
-            "there is no room for volume {}, which the resource has: {error}; until there is, this node's stores stay as they \
-             are, and it tries again every few seconds",
+            "there is no space for volume {}: {error}; this node's stores are not updated until \
+             there is; retrying every few seconds",
             more.join(", ")
         ));
     }

@@ -103,7 +103,7 @@ impl<M: Memory> Replica<M> {
         }
         if self.role.is_primary() {
             self.env.warn(format!(
-                "{} asks for epoch {epoch} and this node's lease is over",
+                "{} requests epoch {epoch}, and this node's lease has expired",
                 self.env.name(node)
             ));
             self.step_down();
@@ -117,7 +117,7 @@ impl<M: Memory> Replica<M> {
     pub(super) fn term_ended(&mut self, node: NodeId, epoch: Epoch) {
         if self.seen.see_over(node, epoch) {
             self.env.info(format!(
-                "the repld of {}, Primary of epoch {epoch}, has ended: its lease is not waited for",
+                "repld on {}, Primary of epoch {epoch}, has exited: not waiting for its lease",
                 self.env.name(node)
             ));
             self.ballots.hurry(self.env.now());
@@ -181,10 +181,10 @@ impl<M: Memory> Replica<M> {
         }
         let name = self.env.name(node);
         if before {
-            self.env.info(format!("{name} is not fenced any more"));
+            self.env.info(format!("{name} is no longer fenced"));
         } else if node == self.env.me() {
             self.env
-                .warn("this node is fenced: it is not Primary before it is unfenced".into());
+                .warn("this node is fenced: it cannot be Primary until it is unfenced".into());
             let result = Err(self.fenced_error());
             self.end_ballots(|b| b.aim == Aim::Lead, &result);
             if self.role.is_primary() && !self.demoting() {
@@ -192,7 +192,7 @@ impl<M: Memory> Replica<M> {
             }
         } else {
             self.env
-                .warn(format!("{name} is fenced: it is promised no epoch"));
+                .warn(format!("{name} is fenced: it cannot be promoted"));
         }
     }
 

@@ -115,7 +115,7 @@ impl<M: Memory> Replica<M> {
             return;
         }
         if !self.is_witness() || told.config.config.standing(sb.incarnation).is_none() {
-            let reason = DropReason::Protocol("it sent a config that is not for this node");
+            let reason = DropReason::Protocol("it sent a config for another node");
             self.give_up(conn, reason);
             return;
         }
@@ -125,10 +125,7 @@ impl<M: Memory> Replica<M> {
         }
         let own = self.disk.log().config();
         if own.is_some_and(|own| own.at == at && own.config != told.config.config) {
-            self.fail(
-                "a config has the name of another and different contents",
-                None,
-            );
+            self.fail("two configs have the same id but different contents", None);
             return;
         }
         if own.is_none_or(|own| own.at < at) {

@@ -386,13 +386,13 @@ pub enum FrameError {
     #[error("the frame's body is damaged")]
     BodyChecksum,
     /// No such kind.
-    #[error("unknown kind of frame {0}")]
+    #[error("unknown frame type {0}")]
     Kind(u16),
     /// A length beyond its bound, or one that does not fit the kind.
-    #[error("the frame has a length that its kind can not have")]
+    #[error("the frame has an invalid length for its type")]
     Length,
     /// A field has a value that it can not have.
-    #[error("the frame has a field with an impossible value")]
+    #[error("the frame has an invalid field")]
     Field,
 }
 

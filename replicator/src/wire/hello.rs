@@ -102,29 +102,30 @@ impl Place<Option<Reason>> for RefusalAt {
 #[non_exhaustive]
 pub enum HelloError {
     /// Not one of ours.
-    #[error(
-        "what connected is no node of a replicated disk; make sure that the addresses in the config are right"
-    )]
+    #[error("the other end is not a repld node; check the addresses in the config")]
     NotAHello,
     /// Damaged on its way.
-    #[error("the peer's hello was damaged on its way; look at the network between the nodes")]
+    #[error("the peer's hello was damaged in transit; check the network between the nodes")]
     Checksum,
     /// A field that makes no sense.
     #[error("the peer's hello has a bad {0}; run the same version on all nodes")]
     Field(&'static str),
     /// Another version.
     #[error(
-        "the peer speaks protocol version {0}, this node {WIRE_VERSION}; run versions that go together on all nodes"
+        "the peer speaks protocol version {0}, this node {WIRE_VERSION}; install compatible \
+         versions on all nodes"
     )]
     Version(u16),
     /// Its feature level is lower than what the resource has.
     #[error(
-        "node \"{0}\" runs an older version than this resource needs since it was upgraded; install the present one there"
+        "node \"{0}\" runs an older version than this upgraded resource needs; install the \
+         current version there"
     )]
     TooOld(String),
     /// Another resource.
     #[error(
-        "the peer is a node of resource \"{theirs}\", this is \"{ours}\"; correct the addresses in the config"
+        "the peer is a node of resource \"{theirs}\", but this is \"{ours}\"; correct the \
+         addresses in the config"
     )]
     Resource {
         /// What it said.
@@ -144,7 +145,8 @@ pub enum HelloError {
     },
     /// Meant for another node.
     #[error(
-        "the peer wanted to reach node \"{theirs}\", this is \"{ours}\"; correct the addresses in its config"
+        "the peer tried to reach node \"{theirs}\", but this is \"{ours}\"; correct the \
+         addresses in its config"
     )]
     To {
         /// What it said.
@@ -154,7 +156,7 @@ pub enum HelloError {
     },
     /// Another config.
     #[error(
-        "the peer's config has other nodes, roles or addresses than this node's; use the same file on all \
+        "the peer's config has different nodes, roles or addresses; use the same file on all \
          nodes, and run replctl adjust where it changed"
     )]
     Digest,

@@ -89,7 +89,7 @@ fn resync_based_on_disk_states() {
             c.must_promote(next);
             c.until_fed(next);
             for node in [A, B, C] {
-                assert!(!said(&c, node, "are cut"));
+                assert!(!said(&c, node, "discarding uncommitted records"));
                 // The record that both have in common is sent, to show that it is; and the epoch record.
                 assert!(c.sent(next, node) - before[node] < 10);
             }
@@ -138,7 +138,7 @@ fn resync_downstream_upstream() {
             c.heal();
             c.until_fed(next);
             for node in [A, B, C] {
-                assert!(said(&c, node, "are cut"), "{node}");
+                assert!(said(&c, node, "discarding uncommitted records"), "{node}");
             }
             assert!(
                 tails
@@ -158,7 +158,7 @@ fn resync_upstream_downstream() {
         c.heal_link(B, C);
         assert_eq!(c.outcome(tails[C], 5 * SECOND), Some(Outcome::Done));
         c.until_follows(C, B);
-        assert!(said(&c, B, "are cut"));
+        assert!(said(&c, B, "discarding uncommitted records"));
         c.heal();
         c.until_fed(C);
         assert_eq!(c.outcome(tails[B], 0), Some(Outcome::Dropped));

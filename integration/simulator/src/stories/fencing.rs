@@ -345,7 +345,7 @@ fn whoever_is_let_go_late_is_not_let_go_of_a_later_fence() {
     c.heal();
     let answer = c.answer(late, 20 * SECOND);
     assert!(
-        matches!(&answer, Some(Err(AdminError::Failed(why))) if why.contains("otherwise")),
+        matches!(&answer, Some(Err(AdminError::Failed(why))) if why.contains("overrode this one")),
         "{answer:?}"
     );
     c.run_for(SECOND);
@@ -383,7 +383,7 @@ fn who_fences_keeps_its_data_and_who_gives_it_up_fences_nobody() {
     let (deadline, insists) = (c.deadline(C, 8 * SECOND), true);
     let give_up = AdminCommand::Invalidate { deadline, insists };
     let refused = c.command(C, give_up);
-    assert!(says(&refused, "wait for the end"), "{refused:?}");
+    assert!(says(&refused, "wait until that ends"), "{refused:?}");
     let missed = c.answer(fence, 3 * SECOND).expect("an answer");
     assert!(no_quorum(&missed), "{missed:?}");
     // The superblock that ends this life is long on its way.
@@ -391,7 +391,7 @@ fn who_fences_keeps_its_data_and_who_gives_it_up_fences_nobody() {
     let begun = c.admin(C, give_up);
     c.run_for(10 * MS);
     for refused in [c.fences(C, A, SECOND), c.fails_over(C)] {
-        assert!(says(&refused, "given up"), "{refused:?}");
+        assert!(says(&refused, "discarding its data"), "{refused:?}");
     }
     assert_eq!(c.answer(begun, 8 * SECOND), Some(Ok(())));
     c.heal();
@@ -409,7 +409,10 @@ fn who_is_about_to_go_on_alone_fences_nobody() {
     let forced = c.force(C, 8 * SECOND);
     c.run_for(10 * MS);
     for refused in [c.fences(C, A, SECOND), c.fails_over(C)] {
-        assert!(says(&refused, "goes on alone"), "{refused:?}");
+        assert!(
+            says(&refused, "a forced promotion is in progress"),
+            "{refused:?}"
+        );
     }
     assert_eq!(c.answer(forced, 8 * SECOND), Some(Ok(())));
     c.heal();

@@ -34,7 +34,7 @@ pub(super) fn until_apart(c: &mut Cluster, node: usize, peer: usize) {
 fn the_last_of_three_goes_on_alone_and_the_others_without_it() {
     for seed in in_turn(0..60) {
         let mut c = alone(seed);
-        assert!(said(&c, A, "goes on alone"));
+        assert!(said(&c, A, "continues alone"));
         c.must_write(A, 0, 4, 2);
         let alone = c.log_of(A);
         // The others come back. They are a majority of the old history, and nothing of the new one reaches them.
@@ -246,7 +246,7 @@ fn what_was_under_way_is_part_of_the_new_history_and_is_reported() {
     assert!(durable > committed);
     assert_eq!(forced(&mut c, A), Ok(()));
     assert_eq!(c.outcomes.get(&id), Some(&Outcome::Dropped));
-    assert!(said(&c, A, "were not known to be committed"));
+    assert!(said(&c, A, "may not have been committed"));
     assert!(c.log_of(A).1 > durable);
     c.must_promote(B);
     c.must_write(B, 0, 8, 2);
@@ -300,7 +300,7 @@ fn a_damaged_journal_is_no_obstacle() {
     assert!(c.answer(id, 5 * SECOND).expect("an answer").is_err());
     assert!(said(&c, A, "damaged or missing"));
     assert_eq!(forced(&mut c, A), Ok(()));
-    assert!(said(&c, A, "are given up"));
+    assert!(said(&c, A, "are lost"));
     assert_eq!(c.nodes[A].view.health, Health::Degraded);
     c.must_write(A, 0, 4, 2);
 }

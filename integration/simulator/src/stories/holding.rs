@@ -142,7 +142,7 @@ fn a_slow_store_ends_an_attempt_to_hold_writes_and_a_slow_peer_does_not() {
         assert_eq!(c.outcome(write, 500 * MS), None);
         let answer = c.answer(held, 600 * MS).expect("it has a deadline");
         if slow == A {
-            assert!(failed(&answer, "in time"), "{answer:?}");
+            assert!(failed(&answer, "timed out"), "{answer:?}");
             assert_eq!(c.nodes[A].view.suspended, Suspended::No);
         } else {
             assert_eq!(answer, Ok(()));
@@ -240,7 +240,7 @@ fn only_a_primary_with_a_majority_holds_writes() {
     assert_eq!(c.nodes[A].view.suspended, Suspended::Quorum);
     // The majority comes back in time.
     let begun = c.begin_suspend(A, 8 * SECOND);
-    assert!(failed(&c.suspend(A, SECOND), "under way"));
+    assert!(failed(&c.suspend(A, SECOND), "in progress"));
     c.heal();
     assert_eq!(c.answer(begun, 6 * SECOND), Some(Ok(())));
     assert_eq!(c.outcome(write, 0), Some(Outcome::Done));

@@ -263,7 +263,7 @@ fn a_node_that_is_replaced_by_one_with_another_name_votes_no_more() {
         c.must_promote(A);
         assert_eq!(c.replaces(A, last), Ok(()));
         c.until_stands(A, last, Membership::Full);
-        let text = "is in the config file no more, and does not count";
+        let text = "is no longer in the config file, and does not count";
         assert!(said(&c, A, text));
         // One more is lost, and two have everything.
         c.crash(if nodes == 3 { B } else { 2 }, POWER);
@@ -351,7 +351,7 @@ fn a_drop_that_another_loss_overtakes_is_taken_back() {
         let done = c.outcome(write, 15 * SECOND) == Some(Outcome::Done);
         let dropped = c.stands(A, C) == Membership::Out && !c.nodes[A].view.changing;
         assert!(done || dropped, "delay {delay}: {:?}", c.nodes[A].view);
-        taken_back += usize::from(said(&c, A, "is taken back"));
+        taken_back += usize::from(said(&c, A, "is reverted"));
         c.restart(B);
         c.until_fed(A);
         c.conclude();
@@ -380,7 +380,7 @@ fn nothing_is_committed_past_a_change_that_is_taken_back() {
             c.isolate(D);
         }
         c.run_for(6 * SECOND);
-        taken_back += usize::from(said(&c, A, "is taken back"));
+        taken_back += usize::from(said(&c, A, "is reverted"));
         c.heal();
         c.nodes[B].slow[JOURNAL] = 1;
         c.must_write(A, 0, 11, 1);
@@ -550,7 +550,7 @@ fn a_word_that_a_node_is_off_is_void_once_it_is_heard_of() {
     assert_eq!(c.confirms(B, A), Ok(()));
     c.restart(A);
     c.run_for(2 * SECOND);
-    assert!(said(&c, B, "is void"));
+    assert!(said(&c, B, "is off is cancelled"));
     c.crash(A, POWER);
     assert!(no_quorum(&c.promote(B, 4 * SECOND)));
     c.restart(A);
@@ -627,7 +627,7 @@ fn who_belongs_to_nothing_yet_and_is_past_the_journal_comes_when_it_hears_what_i
     assert!(c.answer(drop, 0).is_some_and(|a| a.is_err()) && c.nodes[A].view.changing);
     c.restart(B);
     c.until_fed(A);
-    assert!(said(&c, C, "joined the resource's first config"));
+    assert!(said(&c, C, "joined the new resource"));
     c.must_write(A, 0, 3, 2);
     c.conclude();
 }
@@ -717,7 +717,7 @@ fn a_node_is_dropped_though_somebody_once_waited_for_it_to_count() {
     c.run_for(SECOND);
     assert_eq!(c.drops(A, C), Ok(()));
     let ended = c.answer(waits, SECOND).expect("an answer");
-    assert!(failed(&ended, "dropped now"), "{ended:?}");
+    assert!(failed(&ended, "cancelled by replctl drop"), "{ended:?}");
     c.restart(C);
     c.run_for(2 * SECOND);
     assert_eq!(c.stands(A, C), Membership::Out);

@@ -50,7 +50,7 @@ fn old_records_that_can_not_be_read_cost_the_peer_that_needs_them_and_nobody_els
         c.restart(C);
         assert!(c.run_until(10 * SECOND, |c| c.is_too_far(A, C)));
         c.must_write(A, 0, 9, 1);
-        assert!(said(&c, A, "can not be read back"));
+        assert!(said(&c, A, "a journal batch is unreadable"));
         // The other node has what is needed.
         assert!(c.promote(B, SECOND).is_err());
         assert_eq!(c.command(A, AdminCommand::Demote), Ok(()));
@@ -63,8 +63,8 @@ fn old_records_that_can_not_be_read_cost_the_peer_that_needs_them_and_nobody_els
 /// Whether a node has found out that its disk did not keep what it acknowledged, and is whole again.
 fn found_out_and_mended(c: &mut Cluster, node: usize) -> bool {
     c.run_until(20 * SECOND, |c| {
-        let found = ["does not count", "it was rolled back"];
-        found.iter().any(|what| said(c, node, what)) && said(c, node, "is whole again")
+        let found = ["does not count", "this node was rolled back"];
+        found.iter().any(|what| said(c, node, what)) && said(c, node, "is no longer damaged")
     })
 }
 
@@ -137,7 +137,7 @@ fn an_old_copy_that_fits_an_old_checksum_is_no_good_copy() {
         c.nodes[A].disks.sums = sums;
         (c.nodes[A].hurt, c.nodes[A].sums_rotted) = (true, true);
         c.restart(A);
-        let noticed = |c: &Cluster| said(c, A, "checksums is older than the superblock");
+        let noticed = |c: &Cluster| said(c, A, "checksum file is older than the metadata");
         assert!(c.run_until(5 * SECOND, noticed));
         c.crash(B, KILL);
         c.heal();
@@ -177,7 +177,7 @@ fn a_resync_passes_by_records_that_its_source_can_not_read_again() {
         c.nodes[A].hurt = true;
         c.heal();
         c.until_follows(A, C);
-        assert!(said(&c, A, "can not be read back"), "seed {seed}");
+        assert!(said(&c, A, "a journal batch is unreadable"), "seed {seed}");
         c.conclude();
     }
 }

@@ -131,8 +131,8 @@ fn revert_older_data() {
         c.crash(A, KILL);
         c.roll_back(A, snapshot);
         c.restart_and_feed(B, A);
-        assert_eq!(said(&c, A, "it was rolled back"), written);
-        assert_eq!(said(&c, A, "is whole again"), written);
+        assert_eq!(said(&c, A, "this node was rolled back"), written);
+        assert_eq!(said(&c, A, "is no longer damaged"), written);
         c.nodes[A].hurt = false;
         c.conclude();
     }
@@ -182,7 +182,7 @@ fn rolled_back_under_a_newer_primary(restarted: bool) {
         c.restart(C);
     }
     c.heal_link(C, A);
-    assert!(c.run_until(5 * SECOND, |c| said(c, C, "it was rolled back")));
+    assert!(c.run_until(5 * SECOND, |c| said(c, C, "this node was rolled back")));
     c.crash(A, POWER);
     let refused = c.promote(B, 10 * SECOND);
     assert!(no_quorum(&refused), "{refused:?}");
@@ -249,7 +249,7 @@ fn what_a_peer_knows_to_be_committed_is_missed_though_nobody_remembers_who_had_i
     }
     let refused = c.promote(C, 2 * SECOND);
     assert!(
-        matches!(&refused, Err(AdminError::NoData(text)) if text.contains("ann has committed records")),
+        matches!(&refused, Err(AdminError::NoData(text)) if text.contains("only ann has the committed records")),
         "{refused:?}"
     );
     c.heal();

@@ -390,7 +390,7 @@ fn a_primary_that_wins_a_peer_back_keeps_its_clients() {
         assert!(c.run_until(30 * SECOND, |c| c.nodes[A].view.epoch > epoch));
         c.nodes[B].slow[META] = 1;
         c.must_write(A, 0, 5, 1);
-        assert!(!said(&c, A, "a majority promised"), "seed {seed}");
+        assert!(!said(&c, A, "a majority accepted"), "seed {seed}");
         c.conclude();
     }
 }

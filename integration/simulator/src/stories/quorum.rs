@@ -124,7 +124,7 @@ fn quorum_failover_reconnect() {
         c.must_write(B, 0, 5, 1);
         c.heal_link(A, B);
         c.until_fed(B);
-        assert!(said(&c, A, "are cut"));
+        assert!(said(&c, A, "discarding uncommitted records"));
         c.conclude();
     }
 }
@@ -147,7 +147,7 @@ fn quorum_isolate_primary() {
         c.must_write(B, 0, 4, 1);
         c.heal();
         c.until_fed(B);
-        assert!(said(&c, A, "are cut"));
+        assert!(said(&c, A, "discarding uncommitted records"));
         assert!((0..3).all(|n| !said(&c, n, "rolled back")));
         c.conclude();
     }

@@ -211,7 +211,7 @@ fn split_brain() {
         c.heal();
         c.until_fed(B);
         // Everybody knows what happened to whom: A's writes were cut.
-        assert!(said(&c, A, "are cut"));
+        assert!(said(&c, A, "discarding uncommitted records"));
         let known = |c: &Cluster| {
             (0..3).all(|n| {
                 let view = &c.nodes[n].view;

@@ -209,7 +209,7 @@ fn what_its_new_log_took_before_it_was_heard_is_not_sent_again() {
         // that in its journal only.
         c.nodes[C].slow[META] = 20;
         c.hold(C, A, REPORT);
-        let whole = |c: &Cluster| said(c, C, "the stores have everything");
+        let whole = |c: &Cluster| said(c, C, "resync: the stores are up to date");
         assert!(c.run_until(20 * SECOND, whole));
         c.run_for(20 * MS);
         c.stop_clients();
@@ -378,7 +378,7 @@ fn who_did_not_hear_that_it_was_let_go_counts_again() {
         }
         let missed = c.answer(id, SECOND);
         assert!(
-            matches!(&missed, Some(Err(AdminError::Failed(why))) if why.contains("has its data still")),
+            matches!(&missed, Some(Err(AdminError::Failed(why))) if why.contains("still has its data")),
             "{missed:?}"
         );
         c.heal();
@@ -538,7 +538,7 @@ fn a_node_that_was_rolled_back_to_its_seed_counts_for_nothing_until_it_is_whole(
         }
         c.restart(C);
         let told = |c: &Cluster| c.peer_view(C, A).sync.is_some_and(|s| s.total_bytes > 0);
-        let noticed = |c: &Cluster| said(c, C, "it was rolled back");
+        let noticed = |c: &Cluster| said(c, C, "this node was rolled back");
         assert!(c.run_until(10 * SECOND, |c| noticed(c) && (told(c) || !remembered)));
         c.run_for(100 * MS);
         c.crash(C, KILL);
@@ -570,7 +570,7 @@ fn a_full_store_is_waited_for_in_place() {
     let mut c = without_room(7);
     assert!(c.run_until(10 * SECOND, |c| c.nodes[C].in_place));
     c.nodes[C].next_fate[STORE] = Some(Fate::Fails(DiskError::Os(ENOSPC)));
-    assert!(c.run_until(10 * SECOND, |c| said(c, C, "a store has no room")));
+    assert!(c.run_until(10 * SECOND, |c| said(c, C, "a store has no space")));
     c.until_follows(A, C);
     assert!(
         c.nodes[C]
@@ -600,7 +600,7 @@ fn what_is_told_to_a_life_that_was_given_up_is_heard_by_nobody() {
     c.run_for(10 * MS);
     c.heal();
     assert!(c.answer(id, 10 * SECOND).is_some());
-    assert!(said(&c, A, "counts from here on"), "the life that is over");
+    assert!(said(&c, A, "now counts towards"), "the life that is over");
     assert_eq!(replace(&mut c, A, C), Ok(()));
     c.until_fed(A);
     c.conclude();

@@ -394,7 +394,7 @@ fn without_room_it_waits_and_says_so() {
     let discarded = |c: &Cluster| !c.nodes[C].flights.values().any(|f| f.writes_to(STAGE));
     assert!(c.run_until(5 * SECOND, discarded));
     c.nodes[C].next_fate[STAGE] = Some(Fate::Fails(DiskError::Os(ENOSPC)));
-    let full = |c: &Cluster| said(c, C, "there is no room to stage");
+    let full = |c: &Cluster| said(c, C, "there is no space to stage");
     assert!(c.run_until(5 * SECOND, full));
     assert_eq!(c.nodes[C].view.disk_state, DiskState::Outdated);
     assert_eq!(c.nodes[C].view.health, Health::Degraded);
@@ -413,7 +413,7 @@ fn without_room_in_the_stores_it_waits_with_the_image_beside_them() {
         c.restart(C);
         assert!(c.run_until(10 * SECOND, merges));
         c.nodes[C].next_fate[STORE] = Some(Fate::Fails(DiskError::Os(ENOSPC)));
-        let full = |c: &Cluster| said(c, C, "a store has no room for what a resync has brought");
+        let full = |c: &Cluster| said(c, C, "a store has no space for the resync data (");
         assert!(c.run_until(5 * SECOND, full));
         assert!(c.up(C));
         if restarted {
@@ -432,10 +432,10 @@ fn what_a_flush_had_no_room_for_comes_again_or_is_laid_over_the_stores_again() {
         let mut c = past_the_journal(seed, Options::default());
         c.restart(C);
         let (kind, text) = if seed % 2 == 0 {
-            (STAGE, "there is no room for what a resync brings")
+            (STAGE, "there is no space for the resync data")
         } else {
             assert!(c.run_until(10 * SECOND, merges));
-            (STORE, "a store has no room for what a resync has brought")
+            (STORE, "a store has no space for the resync data (")
         };
         c.nodes[C].next_flush[kind] = Some(DiskError::Os(ENOSPC));
         let full = |c: &Cluster| said(c, C, text);
@@ -473,7 +473,7 @@ fn without_room_to_empty_the_stage_it_waits() {
     let mut c = past_the_journal(6, Options::default());
     c.restart(C);
     c.nodes[C].next_fate[STAGE] = Some(Fate::Fails(DiskError::Os(ENOSPC)));
-    let full = |c: &Cluster| said(c, C, "there is no room to empty the stage");
+    let full = |c: &Cluster| said(c, C, "there is no space to clear the stage");
     assert!(c.run_until(5 * SECOND, full));
     c.until_follows(A, C);
     c.conclude();
@@ -490,7 +490,7 @@ fn a_bad_block_of_the_source_is_mended_first() {
             _ => c.nodes[A].disks.stores[0].misdirect(140, 150),
         }
         c.restart_and_feed(A, C);
-        assert!(said(&c, A, "is mended"));
+        assert!(said(&c, A, "was repaired"));
         c.conclude();
     }
 }
@@ -519,7 +519,7 @@ fn what_rots_in_the_stage_comes_from_a_peer_when_it_is_read() {
         c.calm = true;
         c.read_all(C);
         c.calm = false;
-        assert!(said(&c, C, "is mended with a peer's copy"));
+        assert!(said(&c, C, "was repaired from a peer's copy"));
         c.conclude();
     }
 }

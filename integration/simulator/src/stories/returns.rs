@@ -21,7 +21,7 @@ fn returning(seed: u64, options: Options, back: usize) -> Cluster {
     c.must_write(A, 0, 3, 2);
     let (deadline, peer) = (c.deadline(A, 5 * SECOND), node_id(back));
     c.admin(A, AdminCommand::Return { peer, deadline });
-    assert!(c.run_until(5 * SECOND, |c| said(c, A, "counts from here on")));
+    assert!(c.run_until(5 * SECOND, |c| said(c, A, "now counts towards")));
     c
 }
 
@@ -45,7 +45,7 @@ fn a_return_that_breaks_off_is_taken_back() {
             Some(Outcome::Done),
             "{tenths}"
         );
-        taken_back += usize::from(said(&c, A, "is taken back"));
+        taken_back += usize::from(said(&c, A, "is reverted"));
         c.restart_and_feed(A, B);
         c.until_stands(A, B, Membership::Full);
         c.conclude();
@@ -68,7 +68,7 @@ fn a_return_that_only_witnesses_could_commit_is_taken_back() {
             c.run_for(tenths * MS / 20);
             c.crash(C, POWER);
             c.must_write(A, 0, 9, 1);
-            taken_back += usize::from(said(&c, A, "is taken back"));
+            taken_back += usize::from(said(&c, A, "is reverted"));
             c.restart_and_feed(A, C);
             c.until_stands(A, C, Membership::Full);
             c.conclude();
@@ -85,12 +85,12 @@ fn who_gives_its_data_up_while_it_is_to_count_again_holds_nobody_up() {
         let mut c = serving(tenths, options(3, 3));
         c.must_write(A, 0, 3, 2);
         assert_eq!(c.gives_up(C), Ok(()));
-        assert!(c.run_until(5 * SECOND, |c| said(c, A, "counts from here on")));
+        assert!(c.run_until(5 * SECOND, |c| said(c, A, "now counts towards")));
         c.run_for(tenths * MS / 20);
         pending += usize::from(c.nodes[A].view.changing);
         assert_eq!(c.gives_up(C), Ok(()), "{tenths}");
         c.must_write(A, 0, 9, 1);
-        assert!(!said(&c, A, "is taken back"), "{tenths}");
+        assert!(!said(&c, A, "is reverted"), "{tenths}");
         c.until_stands(A, C, Membership::Full);
         c.conclude();
     }

@@ -46,7 +46,7 @@ fn a_bad_block_of_the_primary_is_mended_when_it_is_read() {
             harm(&mut c, A);
             assert!(is_bad(&c, A, 3));
             assert_eq!(reads(&mut c, A, block, blocks), Some(Outcome::Done));
-            assert!(said(&c, A, "is mended"), "harm {seed}");
+            assert!(said(&c, A, "was repaired"), "harm {seed}");
             assert!(!is_bad(&c, A, 3), "harm {seed}");
             c.conclude();
         }
@@ -241,7 +241,7 @@ fn three_bad_copies_are_an_error() {
     }
     assert_eq!(reads(&mut c, A, 3, 1), Some(Outcome::Error));
     assert_eq!(reads(&mut c, A, 4, 30), Some(Outcome::Done));
-    assert!(said(&c, A, "no peer has a good copy"));
+    assert!(said(&c, A, "no reachable peer has a good copy"));
     // A whole write ends that.
     c.must_write(A, 0, 3, 1);
     c.conclude();
@@ -329,7 +329,7 @@ fn a_write_that_the_store_lost_or_put_elsewhere_is_noticed() {
                 c.must_promote(A);
             }
             c.read_all(A);
-            assert!(!is_bad(&c, A, 3) && said(&c, A, "is mended"));
+            assert!(!is_bad(&c, A, 3) && said(&c, A, "was repaired"));
         }
         c.conclude();
     }

@@ -112,7 +112,7 @@ fn an_old_primary_that_returns_cuts_its_uncommitted_tail() {
     c.must_write(1, 0, 4, 1);
     c.heal();
     assert!(c.run_until(20 * SECOND, |c| c.fed(1)));
-    assert!(said(&c, 0, "are cut"));
+    assert!(said(&c, 0, "discarding uncommitted records"));
     assert_eq!(c.outcome(lost, 0), Some(Outcome::Dropped));
     c.conclude();
 }
@@ -310,7 +310,7 @@ fn rot_in_an_acknowledged_record_is_noticed_and_mended_by_catching_up() {
     c.run_for(100 * MS);
     assert!(said(&c, 2, "does not count"));
     c.heal();
-    assert!(c.run_until(10 * SECOND, |c| said(c, 2, "is whole again")));
+    assert!(c.run_until(10 * SECOND, |c| said(c, 2, "is no longer damaged")));
     c.nodes[2].hurt = false;
     c.conclude();
 }
@@ -331,8 +331,8 @@ fn a_node_that_was_rolled_back_counts_for_nothing_until_it_has_caught_up() {
     c.crash(2, false);
     c.roll_back(2, snapshot);
     c.restart(2);
-    assert!(c.run_until(10 * SECOND, |c| said(c, 2, "is whole again")));
-    assert!(said(&c, 2, "it was rolled back"));
+    assert!(c.run_until(10 * SECOND, |c| said(c, 2, "is no longer damaged")));
+    assert!(said(&c, 2, "this node was rolled back"));
     c.nodes[2].hurt = false;
     c.conclude();
 }

@@ -95,7 +95,7 @@ fn all_nodes_or_none() {
     c.crash(C, POWER);
     c.run_for(4 * SECOND);
     let refused = c.resizes(A, AFTER);
-    assert!(failed(&refused, "cat can not be reached"), "{refused:?}");
+    assert!(failed(&refused, "cat cannot be reached"), "{refused:?}");
     c.restart(C);
     c.until_fed(A);
     // One has no room.
@@ -161,7 +161,7 @@ fn a_change_that_the_primary_recorded_last_is_cut_or_brought_with_the_rest_of_th
         }
         let late = c.resizes(A, AFTER);
         assert!(
-            matches!(&late, Err(AdminError::NoQuorum(text)) if text.contains("it may be")),
+            matches!(&late, Err(AdminError::NoQuorum(text)) if text.contains("it may complete")),
             "{late:?}"
         );
         assert_eq!(c.blocks_at(A, 0), BEFORE);
@@ -240,7 +240,7 @@ fn a_node_that_did_not_count_gets_it_with_the_log_and_waits_for_room() {
     c.admin(A, AdminCommand::Return { peer, deadline });
     assert!(
         c.run_until(5 * SECOND, |c| c.nodes[C].view.health == Health::Degraded
-            && c.nodes[C].view.health_reason.contains("no room"))
+            && c.nodes[C].view.health_reason.contains("no space"))
     );
     let says =
         |(node, text): &(usize, String)| *node == C && text.contains("no room for volume v0");
@@ -294,7 +294,7 @@ fn who_has_no_room_for_what_clients_have_seen_is_not_promoted_and_says_why() {
     });
     for id in asked {
         let refused = c.answered(id);
-        assert!(failed(&refused, "no room"), "{refused:?}");
+        assert!(failed(&refused, "no space"), "{refused:?}");
     }
     assert_eq!(c.promote(C, 20 * SECOND), Ok(()), "there is room now");
     assert_eq!(c.blocks_at(C, 0), AFTER);
@@ -477,7 +477,7 @@ fn stores_do_not_change_while_an_operator_copies_them() {
     let held = c.command(A, AdminCommand::SuspendIo { deadline });
     assert_eq!(held, Ok(()));
     let refused = c.resizes(A, AFTER);
-    assert!(failed(&refused, "resume them first"), "{refused:?}");
+    assert!(failed(&refused, "resume-io first"), "{refused:?}");
     assert_eq!(c.command(A, AdminCommand::ResumeIo), Ok(()));
     assert_eq!(c.resizes(A, AFTER), Ok(()));
     c.conclude();
@@ -514,7 +514,7 @@ fn a_change_that_can_not_be_recorded_fails_in_time_and_costs_nothing_meanwhile()
     let turns = c.tally().turns - before;
     assert!(turns < 1000, "{turns}");
     let refused = c.answered(id);
-    assert!(failed(&refused, "in time"), "{refused:?}");
+    assert!(failed(&refused, "timed out"), "{refused:?}");
     drop(taken);
     assert_eq!(c.resizes(A, AFTER), Ok(()));
     c.conclude();
@@ -563,7 +563,7 @@ fn one_change_of_the_volumes_at_a_time() {
     let first = c.resize(A, 0, AFTER, 5 * SECOND);
     let second = c.add_volume(A, "v2", 100, 5 * SECOND);
     let refused = c.answered(second);
-    assert!(failed(&refused, "another change"), "{refused:?}");
+    assert!(failed(&refused, "another volume change"), "{refused:?}");
     assert_eq!(c.answered(first), Ok(()));
     let second = c.add_volume(A, "v2", 100, 5 * SECOND);
     assert_eq!(c.answered(second), Ok(()));
@@ -661,7 +661,7 @@ fn a_volume_that_grew_meanwhile_is_no_reason_to_give_up_an_image_for_want_of_roo
     c.restart(C);
     let (deadline, peer) = (c.deadline(A, 60 * SECOND), node_id(C));
     let id = c.admin(A, AdminCommand::Return { peer, deadline });
-    let full = |c: &Cluster| said(c, C, "there is no room to stage the resync");
+    let full = |c: &Cluster| said(c, C, "there is no space to stage the resync");
     assert!(c.run_until(10 * SECOND, full));
     let given_up = |c: &Cluster| c.nodes[C].view.disk_state == DiskState::Inconsistent;
     assert!(!c.run_until(4 * SECOND, given_up));

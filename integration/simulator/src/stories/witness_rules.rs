@@ -234,7 +234,10 @@ fn a_promotion_that_only_a_witness_knows_of_is_not_lost_sight_of() {
     let Err(AdminError::NoData(why)) = refused else {
         panic!("{refused:?}");
     };
-    assert!(why.contains("the record of the latest config"), "{why}");
+    assert!(
+        why.contains("the record of the latest membership change"),
+        "{why}"
+    );
 }
 
 #[test]
@@ -283,8 +286,8 @@ fn a_witness_that_was_rolled_back_counts_for_nothing_until_it_was_told_again() {
     c.crash(3, false);
     c.roll_back(3, snapshot);
     c.restart(3);
-    assert!(c.run_until(SECOND, |c| said(c, 3, "is whole again")));
-    assert!(said(&c, 3, "it was rolled back"));
+    assert!(c.run_until(SECOND, |c| said(c, 3, "is no longer damaged")));
+    assert!(said(&c, 3, "this node was rolled back"));
     assert_eq!(told(&c, 3), Some(2));
     c.nodes[3].hurt = false;
     c.conclude();

@@ -36,7 +36,7 @@ fn a_block_that_stays_unreadable_is_answered_from_a_peer_each_time() {
         assert_eq!(reads(&mut c, 3, 1), Some(Outcome::Done));
         assert_eq!(reads(&mut c, 0, 40), Some(Outcome::Done));
     }
-    assert!(said(&c, A, "does not keep what it is given"));
+    assert!(said(&c, A, "is bad again after a repair"));
     let view = &c.nodes[A].view;
     assert_eq!(view.health, Health::Degraded);
     assert!(view.health_reason.contains("replace its disk"));

@@ -234,7 +234,7 @@ fn what_can_not_be_used_is_named() {
         seal(copy);
     }
     assert_eq!(chosen(&newer), Err(MetaError::Version(4)));
-    assert!(MetaError::Version(4).to_string().contains("newer program"));
+    assert!(MetaError::Version(4).to_string().contains("newer version"));
     assert!(MetaError::Version(2).to_string().contains("create --wipe"));
 }
 

@@ -171,14 +171,15 @@ impl<M: Memory> Replica<M> {
                 self.clients.early.phase = Phase::Open;
                 self.clients.early.since = self.env.now();
                 self.env.info(
-                    "the Primary is silent: clients of this host are served early, and what they write is kept until this node is promoted"
+                    "the Primary is not responding: starting to serve local clients early; their \
+                     writes are buffered until this node is promoted"
                         .into(),
                 );
             }
             Phase::Open | Phase::Shown(_)
                 if !self.may_serve_early() || self.has_shown_other(self.disk.log().tail().id) =>
             {
-                self.drop_early("the Primary is back, or another one is there");
+                self.drop_early("a Primary is reachable again");
             }
             Phase::Admitting => self.admit_kept(),
             _ => {}
@@ -205,8 +206,7 @@ impl<M: Memory> Replica<M> {
     /// Clients that were served early are dropped, if there are any, and what they wrote is nowhere.
     pub(in crate::replica) fn drop_early(&mut self, why: &str) {
         if self.clients.early.serves() {
-            self.env
-                .info(format!("nobody is served early any more: {why}"));
+            self.env.info(format!("early start cancelled: {why}"));
             self.drop_clients();
             self.disk.clear_overlay();
         }
@@ -223,7 +223,7 @@ impl<M: Memory> Replica<M> {
     /// This node leads, with a log that ended with `tail` before its epoch record.
     pub(in crate::replica) fn early_leads(&mut self, tail: RecordId) {
         if self.has_shown_other(tail) {
-            self.drop_early("this node leads with another log than they were shown");
+            self.drop_early("the promotion changed the data that the clients had read");
         } else if self.clients.early.serves() {
             self.clients.early.phase = Phase::Admitting;
             self.clients.read_anew();
@@ -244,7 +244,7 @@ impl<M: Memory> Replica<M> {
         if self.serving() && all_admitted && !self.clients.has_kept_under_way() {
             self.clients.early.phase = Phase::Committed;
             self.clients.kept = VecDeque::new();
-            let text = "what clients wrote early is committed: they are served like any others";
+            let text = "early writes are committed: their clients are now served normally";
             self.env.info(text.into());
         }
     }

@@ -11,7 +11,7 @@ use crate::types::*;
 const ASK_NS: u64 = 20_000_000;
 
 /// What is done on the Primary alone.
-const WHERE: &str = "writes are held and resumed";
+const WHERE: &str = "run suspend-io and resume-io";
 
 /// Whether an operator holds writes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -42,9 +42,9 @@ impl<M: Memory> Replica<M> {
     ) -> Option<AdminResult> {
         let busy = match self.clients.hold {
             Hold::On => return Some(Ok(())),
-            Hold::Waiting(_) => Some("another suspend-io is under way; wait for its end"),
+            Hold::Waiting(_) => Some("another suspend-io is in progress; wait until it ends"),
             _ if self.volumes_change() => {
-                Some("the volumes are being changed; wait for the end of that")
+                Some("a volume change is in progress; wait until it ends")
             }
             _ => None,
         };
@@ -53,7 +53,7 @@ impl<M: Memory> Replica<M> {
             return Some(Err(error));
         }
         self.env
-            .info("writes are held for an operator: the stores are brought up to date".into());
+            .info("suspend-io: holding writes and bringing the stores up to date".into());
         self.clients.hold = Hold::Waiting(Waiting {
             id,
             deadline,
@@ -65,15 +65,14 @@ impl<M: Memory> Replica<M> {
 
     pub(in crate::replica) fn resume_io(&mut self) -> AdminResult {
         if self.clients.holds_writes() {
-            let early = "resume-io came before the stores were up to date";
+            let early = "resume-io was run before the stores were up to date";
             self.end_hold(Err(AdminError::Failed(early.into())));
-            self.env
-                .info("writes go on: the operator holds them no more".into());
+            self.env.info("resume-io: writes continue".into());
             return Ok(());
         }
         if matches!(std::mem::take(&mut self.clients.hold), Hold::Lost) {
-            let text = "writes have not been held all the time: this node ceased to be Primary meanwhile; discard what was copied \
-                        from the stores and begin again";
+            let text = "the hold ended early because this node stopped being Primary; discard \
+                 the copy of the stores and start again";
             return Err(AdminError::Failed(text.into()));
         }
         self.not_primary(WHERE).map_or(Ok(()), Err)
@@ -98,20 +97,22 @@ impl<M: Memory> Replica<M> {
         let done = drained && (late || best);
         if done || (committed && planted!(HoldBeforeApplied)) {
             self.env.info(format!(
-                "the stores hold everything up to record {} and rest until writes go on",
+                "the stores are up to date through record {} and will not change until resume-io",
                 self.disk.committed()
             ));
             self.clients.hold = Hold::On;
             self.env.answer(waiting.id, Ok(()));
         } else if late {
             let error = if self.lease_runs() {
-                let text = "the stores did not get up to date in time, and writes go on: a disk is slow; give it more time with --timeout";
+                let text = "timed out bringing the stores up to date, so writes continue: a disk \
+                     is slow; try a longer --timeout";
                 AdminError::Failed(text.into())
             } else {
-                let text = "a majority of the nodes can not be reached: what was admitted is not committed; nothing is held";
+                let text = "a majority of the nodes cannot be reached, so pending writes cannot \
+                     be committed; writes are not held";
                 AdminError::NoQuorum(text.into())
             };
-            self.env.warn(format!("nothing is held: {error}"));
+            self.env.warn(format!("suspend-io failed: {error}"));
             self.end_hold(Err(error));
         } else if self.env.now() >= waiting.ask_at {
             let ask_at = self.env.now().after(ASK_NS);
@@ -138,8 +139,8 @@ impl<M: Memory> Replica<M> {
     pub(in crate::replica) fn hold_lost(&mut self) {
         if self.clients.holds_writes() {
             self.env
-                .warn("writes are held no more: this node ceases to be Primary".into());
-            let text = "this node ceased to be Primary meanwhile: nothing is held";
+                .warn("the hold has ended: this node is no longer Primary".into());
+            let text = "this node stopped being Primary: writes are not held";
             self.end_hold(Err(AdminError::Failed(text.into())));
             self.clients.hold = Hold::Lost;
         }

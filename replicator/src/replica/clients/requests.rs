@@ -383,8 +383,7 @@ impl<M: Memory> Replica<M> {
         let req = self.clients.release(index);
         if req == KEPT {
             // It was answered when it was kept: as far as its client can tell the disk has died.
-            let text =
-                "a write that was answered early can not be carried out: clients are dropped";
+            let text = "a write that was acknowledged early failed: disconnecting the clients";
             self.env.warn(text.into());
             self.drop_clients();
         } else {

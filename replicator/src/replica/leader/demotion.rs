@@ -52,7 +52,7 @@ impl<M: Memory> Replica<M> {
             self.send_all(&Frame::Demoted { epoch, committed });
             self.step_down();
             self.seen.see_demoted(self.env.me(), epoch);
-            self.env.info(format!("demoted: epoch {epoch} is over"));
+            self.env.info(format!("demoted: epoch {epoch} has ended"));
         } else if record.is_none()
             && committed == tail
             && self.append_control(Kind::Demote, Payload::None)
@@ -68,7 +68,7 @@ impl<M: Memory> Replica<M> {
             return;
         };
         self.env.info(format!(
-            "this node is Secondary: epoch {} is over for it",
+            "this node is Secondary: it is no longer Primary of epoch {}",
             leader.epoch
         ));
         self.discard_open();

@@ -16,15 +16,19 @@ impl<M: Memory> Replica<M> {
         let name = self.name_of(node);
         let entry = self.entry_of(node).copied();
         let text = match (self.peer(node), entry.filter(Standing::counts)) {
-            (None, _) => "this is no peer".into(),
+            (None, _) => "that node is not a peer".into(),
             (Some(peer), _) if peer.any_conn().is_some() => {
-                format!("{name} is connected: what answers is not off")
+                format!("{name} is connected, so it is not off")
             }
-            (_, None) => format!("{name} does not count: nobody waits for it"),
+            (_, None) => format!(
+                "{name} does not count towards the quorum: no confirmation is \
+                 needed"
+            ),
             (_, Some(entry)) => {
                 self.members.confirmed = Some((node, entry.incarnation));
                 self.env.warn(format!(
-                    "an operator confirmed that {name} is off: until it is heard of, it is not waited for"
+                    "an operator confirmed that {name} is off: not waiting for it until it \
+                     reconnects"
                 ));
                 self.ballots.hurry(self.env.now());
                 return Ok(());
@@ -39,7 +43,7 @@ impl<M: Memory> Replica<M> {
             self.members.confirmed = None;
             let name = self.env.name(node);
             self.env.warn(format!(
-                "{name} is heard of: the confirmation that it is off is void"
+                "{name} is reachable again: the confirmation that it is off is cancelled"
             ));
         }
     }
@@ -85,7 +89,7 @@ impl<M: Memory> Replica<M> {
         let config = &self.settled_config()?.config;
         let other = self.stopped_other(config)?;
         let why = format!(
-            "{} is off, as was confirmed: this node goes on alone",
+            "{} is confirmed to be off: this node continues alone",
             other.name
         );
         Some((without_stopped(config, other)?, why))
@@ -110,12 +114,13 @@ impl<M: Memory> Replica<M> {
         };
         if self.stopped_other(config).is_some() {
             format!(
-                "; that {name} is off was confirmed, but it may have gone on without this node: start it, or promote this one with \
-                 --force"
+                "; {name} is confirmed to be off, but may have newer data: start it, or accept \
+                 the loss of those writes and run replctl promote --force"
             )
         } else {
             format!(
-                "; once {name} is off for certain, `replctl confirm-stopped {name}` says so to this node"
+                "; if you are certain that {name} is off, run `replctl confirm-stopped {name}` \
+                 on this node"
             )
         }
     }

@@ -17,7 +17,7 @@ impl<M: Memory> Replica<M> {
 
     /// An operator wants the resource to use what all its nodes know.
     pub(in crate::replica) fn raise_level(&mut self, id: AdminId, deadline: Time) {
-        let refused = self.not_primary("the resource is upgraded");
+        let refused = self.not_primary("run upgrade");
         let goal = refused.map_or_else(|| self.all_know_this_level(), Err);
         let me = self.env.me();
         self.take_request(
@@ -43,7 +43,7 @@ impl<M: Memory> Replica<M> {
             return Ok(());
         }
         Err(AdminError::Failed(format!(
-            "{} can not be reached or runs an older version: upgrade and start it first, or drop it",
+            "{} cannot be reached or runs an older version: upgrade and start it first, or drop it",
             names.join(", ")
         )))
     }

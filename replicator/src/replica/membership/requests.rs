@@ -30,7 +30,7 @@ impl<M: Memory> Replica<M> {
     pub(in crate::replica) fn request_drop(&mut self, id: AdminId, node: NodeId, deadline: Time) {
         self.expect_no_more(node);
         // Whoever waited for it to count may have gone long ago.
-        let text = format!("{} is to be dropped now", self.name_of(node));
+        let text = format!("cancelled by replctl drop {}", self.name_of(node));
         let contrary = |w: &Request| w.node == node && matches!(w.goal, Goal::In(_));
         self.end_requests(contrary, text);
         let goal = self.goal_of_drop(node);
@@ -72,10 +72,12 @@ impl<M: Memory> Replica<M> {
         let name = self.name_of(node);
         let there = self.peer(node).and_then(Peer::incarnation);
         let text = match self.entry_of(node) {
-            None => format!("{name} was never part of the resource: `replctl replace` admits it"),
-            Some(entry) if there.is_some_and(|i| i != entry.incarnation) => format!(
-                "{name} has other disks than those that were part of the resource: `replctl replace` admits it"
-            ),
+            None => {
+                format!("{name} is not part of the resource: run `replctl replace` to admit it")
+            }
+            Some(entry) if there.is_some_and(|i| i != entry.incarnation) => {
+                format!("{name} has new disks: run `replctl replace` to admit it")
+            }
             Some(entry) => return Ok(Goal::In(entry.incarnation)),
         };
         Err(AdminError::Failed(text))
@@ -87,15 +89,19 @@ impl<M: Memory> Replica<M> {
         let known = |i: Incarnation| entry.filter(|e| e.incarnation == i);
         let text = match peer.and_then(Peer::report) {
             None if peer.is_some_and(Peer::has_other_history) => format!(
-                "{name} has another history: copy what you need from it, because `replctl invalidate --force` \
-                 there discards its data; run that, and try again in a moment"
+                "{name} has another history, and `replctl invalidate --force` there discards its \
+                 data: copy what you need from it, run that, and try again"
             ),
             None => {
-                format!("{name} is not connected: create it anew, start repld there, and try again")
+                format!(
+                    "{name} is not connected: start repld there (after replctl create, if \
+                     its disks are new) and try again"
+                )
             }
             Some(there) => match known(there.incarnation) {
                 Some(e) if !e.joining && !e.counts() => format!(
-                    "{name} has the disks that it was dropped with: `replctl return` takes it back"
+                    "{name} still has the disks that it was dropped with: run `replctl return` \
+                     instead"
                 ),
                 None if !there.fresh => {
                     format!(
@@ -134,7 +140,11 @@ impl<M: Memory> Replica<M> {
                 });
                 return;
             }
-            Ok(_) => AdminError::Failed("another change is under way: wait for its end".into()),
+            Ok(_) => AdminError::Failed(
+                "another membership change is in progress: wait until it \
+                 ends"
+                    .into(),
+            ),
         };
         self.answer_asker(who, Err(error));
     }
@@ -190,13 +200,13 @@ impl<M: Memory> Replica<M> {
 
     /// Whether something can be changed about a node here.
     fn can_change(&self, node: NodeId) -> AdminResult {
-        if let Some(error) = self.not_primary("the membership is changed") {
+        if let Some(error) = self.not_primary("change the membership") {
             return Err(error);
         }
         let text = if node == self.env.me() {
-            "this node is Primary: promote another one first, and change it from there"
+            "this node is Primary: demote it, promote another node, and run the command there"
         } else if self.peer(node).is_none() {
-            "this is no peer"
+            "that node is not a peer"
         } else {
             return Ok(());
         };
@@ -227,14 +237,14 @@ impl<M: Memory> Replica<M> {
         };
         let (members, voters) = (next.members(), next.voters());
         if members == 0 || voters == 0 {
-            return Err(AdminError::NoQuorum("nobody would be left".into()));
+            return Err(AdminError::NoQuorum("no data node would be left".into()));
         }
         if self.can_vote(config) && self.can_go_on(&next) {
             return Ok(());
         }
         Err(AdminError::NoQuorum(format!(
-            "without it there would be no majority: {members} data nodes and {voters} voters would be left, and not enough of them are \
-             connected and up to date"
+            "without that node there would be no majority: {members} data nodes and {voters} \
+             voters would be left, and too few of them are connected and up to date"
         )))
     }
 
@@ -252,7 +262,7 @@ impl<M: Memory> Replica<M> {
         let gone = self.gone(config).find(|e| e.is_fed())?;
         self.can_lose(Some(gone)).ok()?;
         let why = format!(
-            "{} is in the config file no more, and does not count",
+            "{} is no longer in the config file, and does not count",
             gone.name
         );
         Some((config.with(out(*gone))?, why))
@@ -290,12 +300,13 @@ impl<M: Memory> Replica<M> {
             (Goal::Level, _) => {
                 let ready = config.level < FEATURE_LEVEL && self.all_know_this_level().is_ok();
                 let why = format!(
-                    "the resource has feature level {FEATURE_LEVEL}; older versions are refused from here on"
+                    "the resource has feature level {FEATURE_LEVEL}; older versions are now \
+                     refused"
                 );
                 return Ok(ready.then(|| (config.at_level(FEATURE_LEVEL), why)));
             }
             (Goal::Out, None) => return Ok(None),
-            (Goal::Out, Some(e)) => (out(*e), format!("{name} is dropped, until it is returned")),
+            (Goal::Out, Some(e)) => (out(*e), format!("{name} is dropped until replctl return")),
             (Goal::In(life), Some(e)) if e.incarnation == life => return Ok(None),
             (Goal::In(life), _) => {
                 let standing = Standing {
@@ -303,9 +314,10 @@ impl<M: Memory> Replica<M> {
                     ..out(Standing::full(name, life, false))
                 };
                 let why = if counts {
-                    "has new disks: what it was before counts no more, and it is to join"
+                    "has new disks: its old incarnation no longer counts, and it joins when it \
+                     has caught up"
                 } else {
-                    "is to join as soon as it has everything"
+                    "joins when it has caught up"
                 };
                 (standing, format!("{name} {why}"))
             }
@@ -316,7 +328,7 @@ impl<M: Memory> Replica<M> {
             config.without(&gone.name).with(standing)
         });
         let Some(next) = next else {
-            let text = "the resource has as many nodes as it can have";
+            let text = "the resource already has the maximum number of nodes";
             return Err(AdminError::Failed(text.into()));
         };
         self.can_lose(entry)?;
@@ -362,7 +374,8 @@ impl<M: Memory> Replica<M> {
         let name = self.name_of(request.node);
         match request.goal {
             Goal::Out if self.lease_runs() => AdminError::Failed(format!(
-                "{name} is not dropped yet: the change waits for a majority; status shows when it is"
+                "{name} is not dropped yet: the change is waiting for a majority; follow it with \
+                 replctl status"
             )),
             Goal::In(_)
                 if !self.peer(request.node).is_some_and(Peer::is_connected)
@@ -370,11 +383,12 @@ impl<M: Memory> Replica<M> {
             {
                 AdminError::Failed(format!(
                     "{name} does not count yet, because it is not connected: start repld there. \
-                     It is admitted by itself as soon as it has everything"
+                     It joins automatically when it has caught up"
                 ))
             }
             Goal::In(_) if self.lease_runs() => AdminError::Failed(format!(
-                "{name} does not count yet: it is admitted by itself as soon as it has everything; status shows how far it is"
+                "{name} does not count yet: it joins automatically when it has caught up; follow \
+                 it with replctl status"
             )),
             _ => {
                 let absent = self.peers.iter().filter(|p| !p.is_connected());
@@ -382,8 +396,8 @@ impl<M: Memory> Replica<M> {
                     .map(|p| format!("; {} is not connected", self.name_of(p.node())))
                     .collect();
                 AdminError::NoQuorum(format!(
-                    "a majority did not take the change in time: it is not committed, and may be \
-                     once they are back{}",
+                    "timed out waiting for a majority: the change is not committed, but may still \
+                     be when the nodes return{}",
                     absent.concat()
                 ))
             }
@@ -392,7 +406,8 @@ impl<M: Memory> Replica<M> {
 
     /// The term is over, and with it what was asked of it.
     pub(in crate::replica) fn membership_requests_lost(&mut self) {
-        let text = "this node ceased to be Primary meanwhile: ask the next one how it ended";
+        let text = "this node stopped being Primary: run replctl status on the next Primary to \
+             see whether the change was made";
         self.end_requests(|_| true, text.into());
         self.members.returning.clear();
     }
@@ -408,12 +423,13 @@ impl<M: Memory> Replica<M> {
         match self.entry_of(node) {
             Some(entry) if there == Some(entry.incarnation) => {
                 format!(
-                    "{name} was dropped and does not count: `replctl return {name}` takes it back"
+                    "{name} was dropped and does not count: run `replctl return {name}` to take \
+                     it back"
                 )
             }
             _ => format!(
-                "{name} has no standing under its present incarnation (a new or wiped node): it does not count; \
-                 `replctl replace {name}` admits it"
+                "{name} is new or was wiped and does not count: run `replctl replace {name}` to \
+                 admit it"
             ),
         }
     }

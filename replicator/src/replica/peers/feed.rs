@@ -58,7 +58,7 @@ impl<M: Memory> Replica<M> {
                 let name = self.env.name(node);
                 let journal_floor = self.disk.log().start().id.seq.next();
                 let text = if is_inconsistent {
-                    format!("{name} is Inconsistent: it is given what its stores lack")
+                    format!("{name} is Inconsistent: starting its resync")
                 } else {
                     format!(
                         "{name} needs records that are no longer in the journal (it begins at {journal_floor}): it is Outdated"

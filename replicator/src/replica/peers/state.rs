@@ -53,7 +53,8 @@ impl Apart {
     pub(in crate::replica) fn reason(self) -> &'static str {
         match self {
             Self::Resource => {
-                "it belongs to another resource, of the same name: check the addresses; one side has to be created anew, which destroys its data (replctl create --wipe)"
+                "it belongs to another resource with the same name: check the addresses; if they \
+                 are right, one side's data must be destroyed (replctl create --wipe)"
             }
             Self::History(_) => ANOTHER_HISTORY,
         }

@@ -33,12 +33,13 @@ impl<M: Memory> Replica<M> {
         }
         // Which of it has arrived is not known.
         let bytes = resync.sizes().iter().sum::<u64>();
-        self.resync_again("not all that was brought is there");
+        self.resync_again("part of the staged data is missing");
         if let Some(resync) = self.resync.as_mut() {
             resync.phase = Phase::Full(now.after(FULL_NS));
         }
         self.env.error(format!(
-            "there is no room for what a resync brings: free up to {bytes} bytes; it begins anew every few seconds"
+            "there is no space for the resync data: free up to {bytes} bytes; retrying every few \
+             seconds"
         ));
     }
 
@@ -101,13 +102,10 @@ impl<M: Memory> Replica<M> {
         }
         let text = if in_place {
             self.report_to_all();
-            format!(
-                "resync: the stores have everything through record {}",
-                at.id
-            )
+            format!("resync: the stores are up to date through record {}", at.id)
         } else {
             format!(
-                "resync: this node has everything through record {}; it is laid over the stores",
+                "resync: staged through record {}; applying it to the stores",
                 at.id
             )
         };
@@ -126,8 +124,7 @@ impl<M: Memory> Replica<M> {
         let Some(resync) = self.resync.take() else {
             return;
         };
-        self.env
-            .info("the resync is complete: the stores have it".into());
+        self.env.info("the resync is complete".into());
         self.disk
             .clear_stage(NOBODY, &resync.sizes(), Version::default());
         if let Some(conn) = resync.again {
@@ -147,7 +144,7 @@ impl<M: Memory> Replica<M> {
         };
         if let Err(error) = result {
             if !is_no_room(error) {
-                self.fail("what a resync brings can not be staged", Some(error));
+                self.fail("resync data cannot be staged", Some(error));
                 return;
             }
             // What was not written is not known.
@@ -184,20 +181,21 @@ impl<M: Memory> Replica<M> {
         }
         resync.phase = Phase::Full(now.after(FULL_NS));
         if resync.is_direct() {
-            let text = "a store has no room for what a resync brings to it: free some; it is tried again every few seconds";
+            let text = "a store has no space for the resync data: free some; retrying every few \
+                 seconds";
             self.env.error(text.into());
             return;
         }
         let until = if resync.in_place {
-            "is Inconsistent: the volumes are others, or at other places, than this node was made with, and those can not go \
-             straight to its stores"
+            "is Inconsistent (its volumes differ from the Primary's, so the resync cannot write \
+             directly to its stores)"
         } else {
-            "stays at its older point"
+            "keeps its older data"
         };
         let left = resync.left_bytes();
         self.env.error(format!(
-            "there is no room to stage the resync: free up to {left} bytes in the data directory; until then this node {until}, \
-             and it tries again every few seconds"
+            "there is no space to stage the resync: free up to {left} bytes in data_dir; until \
+             then this node {until}; retrying every few seconds"
         ));
     }
 }

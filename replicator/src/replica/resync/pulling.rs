@@ -82,7 +82,7 @@ impl<M: Memory> Replica<M> {
         resync.saved_at = now;
         resync.total_bytes = resync.total_bytes.max(resync.left_bytes());
         self.env.info(format!(
-            "resync: the stream of records begins after {}, {common} was staged before",
+            "resync: receiving records after {}; staged earlier through {common}",
             from.at
         ));
         self.say_staged();

@@ -229,13 +229,13 @@ impl<M: Memory> Replica<M> {
         let volumes = &resync.volumes.volumes;
         let sense = self.records_make_sense(&header, buffer.bytes(), volumes);
         if !follows || later || !ours || !sense {
-            let reason = DropReason::Protocol("what it sends for a resync does not follow");
+            let reason = DropReason::Protocol("it sent resync data out of sequence");
             self.give_up(conn, reason);
             return true;
         }
         if batch::volumes_of(buffer.bytes(), &header).is_some() {
             // What is staged is of other volumes.
-            self.resync_again("the volumes change");
+            self.resync_again("the volumes changed");
             return true;
         }
         self.stage_records(&header, buffer)
@@ -463,7 +463,7 @@ impl<M: Memory> Replica<M> {
         if let Some(follower) = self.role.follower_mut()
             && !follower.take(item)
         {
-            let reason = DropReason::Protocol("it answers more than it was asked");
+            let reason = DropReason::Protocol("it sent blocks that were not requested");
             self.give_up(conn, reason);
         }
     }

@@ -49,17 +49,17 @@ impl<M: Memory> Replica<M> {
         let apart = self.names_of(Peer::has_other_history);
         if !apart.is_empty() {
             return degraded(format_args!(
-                "another history than here, by a forced promotion: {apart}; one side's data has to be given up (replctl invalidate)"
+                "another history after a forced promotion: {apart}; replctl invalidate discards \
+                 the data of one side; see recovery.md, Rejoin after a forced promotion"
             ));
         }
         if self.lacks_room() {
-            return degraded(
-                "there is no room for volumes as large as the resource has them: the log says what to do",
-            );
+            return degraded("there is no space for the resource's volumes: see the repld log");
         }
         if verdict.0 == Health::Ok && self.reads.patches.found_worn(self.env.now()) {
             return degraded(
-                "a store does not keep blocks that are put back: peers' copies are read instead; replace its disk",
+                "repaired blocks of a store go bad again, so reads use the peers' copies; \
+                 replace its disk",
             );
         }
         verdict
@@ -76,29 +76,30 @@ impl<M: Memory> Replica<M> {
         }
         if self.inconsistent() {
             return if self.resync_view().is_some_and(|r| r.full) {
-                down("Inconsistent: a store has no room for what a resync brings to it; free some")
+                down("Inconsistent: a store has no space for the resync data; free some")
             } else if self.disk.superblock().uuid == ResourceUuid(0) {
                 down(format_args!(
-                    "Inconsistent: its data is a seed only; {}",
+                    "Inconsistent: its data is only a seed; {}",
                     self.ask_in(view)
                 ))
             } else {
                 down(
-                    "Inconsistent: a resync goes straight to the stores, and they are no image until it is whole",
+                    "Inconsistent: a resync is writing directly to the stores, which are \
+                     unusable until it is complete",
                 )
             };
         }
         if self.life.disks_hang() && !view.serving {
-            return down("the disks of this node do not answer");
+            return down("the disks of this node do not respond");
         }
         if self.fresh() {
             return self.health_of_fresh(view);
         }
         if self.damaged() {
             return down(if self.is_witness() {
-                "this witness was rolled back: a Primary has to tell it the config first"
+                "this witness was rolled back: it cannot vote until a Primary updates it"
             } else {
-                "the journal is damaged: this node has to catch up first"
+                "the journal is damaged: this node must catch up from a Primary"
             });
         }
         let takes_epoch = self.may_have_clients() && !self.serving();
@@ -110,7 +111,7 @@ impl<M: Memory> Replica<M> {
         }
         if view.fenced && view.quorum && view.disk_state == DiskState::UpToDate {
             return degraded(format_args!(
-                "this node is fenced: it can not be promoted before repl-fence unfence {}",
+                "this node is fenced: it cannot be promoted until you run repl-fence unfence {}",
                 self.env.name(self.env.me())
             ));
         }
@@ -127,10 +128,10 @@ impl<M: Memory> Replica<M> {
                 self.env.name(self.env.me())
             )),
             _ if self.resync_view().is_some_and(|r| r.full) => {
-                degraded("there is no room to stage a resync: free some in the data directory")
+                degraded("there is no space to stage a resync: free some in data_dir")
             }
             _ if self.seen.is_outdated() => {
-                degraded("past the Primary's journal: a resync brings what changed")
+                degraded("too far behind the Primary's journal: a resync copies the changed blocks")
             }
             _ if view.primary.is_none() => {
                 degraded("behind the newest data: it catches up once a node is Primary")
@@ -166,13 +167,14 @@ impl<M: Memory> Replica<M> {
         });
         if is_older {
             return down(format_args!(
-                "this node was created anew, and the resource is older: {}",
+                "this node was recreated and has not joined the resource: {}",
                 self.ask_in(view)
             ));
         }
         if self.peers.iter().all(|p| p.is_connected()) {
             degraded(
-                "freshly created: waits for the first promotion; run replctl promote on the node that is to serve",
+                "freshly created: waiting for the first promotion; run replctl promote on the \
+                 node that is to serve",
             )
         } else {
             down(format_args!(
@@ -185,7 +187,8 @@ impl<M: Memory> Replica<M> {
     fn health_of_primary(&self, view: &View) -> Verdict {
         if !view.quorum && self.is_one_of_two() {
             return down(format_args!(
-                "the other node can not be reached{}: I/O waits until it is back, or `replctl confirm-stopped` says that it is off",
+                "the other node cannot be reached{}: I/O waits until it is back; if you are \
+                 certain that it is off, run `replctl confirm-stopped`",
                 self.not_connected()
             ));
         }
@@ -196,7 +199,9 @@ impl<M: Memory> Replica<M> {
             ));
         }
         if view.suspended == Suspended::User {
-            return degraded("an operator holds writes: replctl resume-io lets them go on");
+            return degraded(
+                "writes are held by suspend-io: run replctl resume-io to release them",
+            );
         }
         let peers = || view.peers.iter();
         let outside = joined(peers().filter_map(|p| self.why_outside(p)), "; ");
@@ -206,7 +211,8 @@ impl<M: Memory> Replica<M> {
         let unknown = self.who_is_in_no_file();
         if !unknown.is_empty() {
             return degraded(format_args!(
-                "{unknown} still counts, and the config file has no node of that name: write it there again, and `replctl drop` it first"
+                "{unknown} still counts, but is not in the config file: add it again, and run \
+                 `replctl drop` before removing it"
             ));
         }
         let lacking = joined(peers().filter_map(|p| self.what_lacks(p)), "; ");
@@ -215,7 +221,10 @@ impl<M: Memory> Replica<M> {
         }
         let fenced = peers().filter(|p| p.fenced).map(|p| {
             let name = self.env.name(p.node);
-            sentence!("{name} is fenced: it can not be promoted before repl-fence unfence {name}")
+            sentence!(
+                "{name} is fenced: it cannot be promoted until you run repl-fence unfence \
+                 {name}"
+            )
         });
         let fenced = joined(fenced, "; ");
         if fenced.is_empty() {
@@ -244,10 +253,11 @@ impl<M: Memory> Replica<M> {
         match peer.membership {
             Membership::Full | Membership::Unknown => None,
             Membership::Dropped => Some(sentence!(
-                "{name} was dropped and does not count: it returns by itself once it has everything"
+                "{name} was dropped and does not count: it returns automatically when it has \
+                 caught up"
             )),
             Membership::Joining => Some(sentence!(
-                "{name} does not count yet: it joins once it has everything"
+                "{name} does not count yet: it joins when it has caught up"
             )),
             Membership::Out => Some(sentence!("{name} does not count: {}", self.way_back(peer))),
         }
@@ -261,19 +271,27 @@ impl<M: Memory> Replica<M> {
         let config = self.disk.log().config().map(|c| &c.config);
         let listed = config.and_then(|c| c.entry(&name)).map(|s| s.incarnation);
         match there {
-            // A forced promotion leaves the other nodes out of the config, so `return` is refused.
-            None if listed.is_none() => sentence!(
-                "it is new, or a forced promotion left it out; start it, and `replctl status` there says how it joins"
-            ),
             Some(there) if listed != Some(there) && report.is_some_and(|r| !r.fresh) => sentence!(
-                "it has the disks of before it was replaced; `replctl invalidate` on {name} discards their data and lets it join"
+                "it has the disks from before it was replaced; `replctl invalidate` on {name} \
+                 discards their data and lets it join"
             ),
             Some(there) if listed != Some(there) => {
-                sentence!("it was created anew; `replctl replace {name}` lets it join")
+                sentence!("it was recreated; run `replctl replace {name}`")
             }
-            Some(_) => sentence!("it was dropped; `replctl return {name}` takes it back"),
+            Some(_) => sentence!("it was dropped; run `replctl return {name}`"),
+            // `return` refuses a node that the membership does not list. After a forced promotion
+            // the order of the steps matters: two old nodes that start together form a majority.
+            None if listed.is_none() && self.disk.superblock().fork.is_some() => sentence!(
+                "it has not joined since the forced promotion; see recovery.md, Rejoin after a \
+                 forced promotion"
+            ),
+            None if listed.is_none() => sentence!(
+                "it is new, or a forced promotion left it out; start it (one old host at a time) \
+                 and run `replctl status` there"
+            ),
             None => sentence!(
-                "it was dropped; `replctl return {name}` takes it back, with new disks `replctl replace {name}`"
+                "it was dropped; run `replctl return {name}`, or `replctl replace {name}` if it \
+                 has new disks"
             ),
         }
     }
@@ -286,8 +304,8 @@ impl<M: Memory> Replica<M> {
                 return None;
             }
             _ if peer.connection != ConnectionState::Connected => "is not connected",
-            DiskState::Failed => "has disks that do not answer",
-            _ if peer.sync.is_some() => "is in a resync",
+            DiskState::Failed => "has disks that do not respond",
+            _ if peer.sync.is_some() => "is resyncing",
             _ => "is behind",
         };
         Some(sentence!("{} {what}", self.env.name(peer.node)))
@@ -313,7 +331,7 @@ impl<M: Memory> Replica<M> {
         let own = self.env.name(self.env.me());
         let primary = view.primary.map(|node| self.env.name(node));
         let primary = primary.as_ref().map_or("the Primary", |name| name.as_str());
-        sentence!("`replctl replace {own}` on {primary} lets it join")
+        sentence!("run `replctl replace {own}` on {primary}")
     }
 
     /// What is to be known although this node is well.
@@ -323,7 +341,8 @@ impl<M: Memory> Replica<M> {
         let can_promote = view.quorum && !self.fresh() && self.needed_members().is_empty();
         if can_promote && !is_left && self.nobody_is_primary() {
             Sentence::new(
-                "nobody serves: no node is Primary; run replctl promote on the node that is to serve",
+                "nobody serves: no node is Primary; run replctl promote on the node that is to \
+                 serve",
             )
         } else {
             Sentence::default()
@@ -341,4 +360,4 @@ impl<M: Memory> Replica<M> {
     }
 }
 
-const NO_MAJORITY: &str = "a majority of the nodes can not be reached";
+const NO_MAJORITY: &str = "a majority of the nodes cannot be reached";

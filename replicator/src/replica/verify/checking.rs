@@ -327,8 +327,8 @@ impl<M: Memory> Replica<M> {
         if self.verify.told <= super::TOLD_MAX {
             let name = self.volume_name(volume);
             self.env.error(format!(
-                "verify: block {block} of volume {name} is bad: the store does not give back what was written there; \
-                 replctl verify --repair mends it"
+                "verify: block {block} of volume {name} is bad (unreadable, or wrong checksum); \
+                 run replctl verify --repair"
             ));
         }
     }

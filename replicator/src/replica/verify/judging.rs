@@ -222,7 +222,7 @@ impl<M: Memory> Replica<M> {
             let of = self.volume_name(volume);
             let what = match kind {
                 FindingKind::Bad => "is bad in the store",
-                FindingKind::Differs => "differs from the right copy",
+                FindingKind::Differs => "differs from the correct copy",
                 FindingKind::Unknown => "has no checksum",
             };
             self.env.warn(format!(

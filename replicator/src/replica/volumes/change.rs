@@ -41,13 +41,13 @@ impl<M: Memory> Replica<M> {
         &self,
         change: impl FnOnce(&Volumes) -> Result<Volumes, VolumesError>,
     ) -> Result<Volumes, AdminError> {
-        if let Some(error) = self.not_primary("volumes are changed") {
+        if let Some(error) = self.not_primary("change volumes") {
             return Err(error);
         }
         let text = if self.clients.holds_writes() {
-            "an operator holds writes, and with them the stores: resume them first"
+            "writes are held by suspend-io: run replctl resume-io first"
         } else if self.volumes_change() || !self.disk.log().unapplied_volumes().is_empty() {
-            "another change of the volumes is under way: wait for its end"
+            "another volume change is in progress: wait until it ends"
         } else {
             let target = change(self.volumes()).map_err(|e| AdminError::Failed(e.to_string()))?;
             if target != *self.volumes() {
@@ -75,7 +75,8 @@ impl<M: Memory> Replica<M> {
             return Ok(there);
         }
         Err(AdminError::Failed(format!(
-            "{} can not be reached: volumes are changed on all nodes or on none, and nothing is changed; start it, or drop it",
+            "{} cannot be reached, and a volume change needs all members, so nothing is changed; \
+             start it, or drop it",
             missing.join(", ")
         )))
     }
@@ -169,8 +170,8 @@ impl<M: Memory> Replica<M> {
 
     fn why_change_waits(&self, change: &Change) -> AdminError {
         if change.record.is_some() {
-            let text = "the change is in the journal and not committed and applied yet: it may be once a majority of the nodes is \
-                        reached; status shows the sizes";
+            let text = "the change is in the journal but not yet committed and applied: it may \
+                 complete when a majority is reachable; check the sizes with replctl status";
             return AdminError::NoQuorum(text.into());
         }
         let members = self.other_members().unwrap_or_default();
@@ -182,15 +183,17 @@ impl<M: Memory> Replica<M> {
         };
         let text = if let Some(names) = names(|asked| asked.is_none()) {
             format!(
-                "the stores of {names} have not come to the change before this one in time, as their status says"
+                "timed out waiting for {names} to apply the previous volume change (see replctl \
+                 status there)"
             )
         } else if let Some(names) = names(|asked| asked.is_some_and(|a| a.answer.is_none())) {
-            format!("{names} has not made room in time")
+            format!("timed out waiting for {names} to allocate space")
         } else {
-            "the change could not be made in time".into()
+            "the change timed out".into()
         };
         AdminError::Failed(format!(
-            "{text}; nothing is changed on any node. A device that has to be zeroed takes long: give it more time with --timeout"
+            "{text}; nothing is changed on any node. Zeroing a device can be slow: try a longer \
+             --timeout"
         ))
     }
 
@@ -237,9 +240,10 @@ impl<M: Memory> Replica<M> {
             return;
         };
         let text = if change.record.is_some() {
-            "this node ceased to be Primary meanwhile: the next one knows whether the change was made; status shows the sizes"
+            "this node stopped being Primary: run replctl status on the next Primary to see \
+             whether the change was made"
         } else {
-            "this node ceased to be Primary meanwhile: nothing is changed"
+            "this node stopped being Primary: nothing is changed"
         };
         self.end_change(change, Err(AdminError::Failed(text.into())));
     }

@@ -47,7 +47,7 @@ fn what_does_not_fit_is_named() {
                 resource: name("x"),
                 ..fits
             },
-            "resource \"x\", this is \"pbx\"",
+            "resource \"x\", but this is \"pbx\"",
         ),
         (
             Hello {
@@ -61,7 +61,7 @@ fn what_does_not_fit_is_named() {
                 to: name("x"),
                 ..fits
             },
-            "wanted to reach node \"x\", this is \"pbx-b\"",
+            "tried to reach node \"x\", but this is \"pbx-b\"",
         ),
         (
             Hello {
