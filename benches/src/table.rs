@@ -13,9 +13,10 @@ use crate::results::{Cell, Results, Section};
 pub fn render(results: &Results) -> String {
     let mut text = format!(
         "# Side by side\n\n\
-         Made by `cargo side-by-side`; `docs/internals/performance.md` says what it means. {}.\n\n\
-         The processes of a sum are in this order: of repld the Primary and the two Secondaries, of the quorum the one that the client talks \
-         to and the two behind it.\n",
+         Made by `cargo side-by-side`; `docs/internals/performance.md` explains the method and the results. {}.\n\n\
+         Rates and latencies are medians over the rounds, and \"range\" gives the lowest and highest rate. \"p99\" is the 99th percentile of the \
+         latency. A sum has one term for each process. For repld these are the Primary, then the two Secondaries. For the qemu-nbd quorum they are \
+         the server that the client connects to, then its two back ends.\n",
         results.conditions()
     );
     let measured = |section: &&Section| !section.cells.is_empty();
@@ -27,8 +28,9 @@ pub fn render(results: &Results) -> String {
         if let Some(LoneWrite { median_us, p99_us }) = section.lone_write {
             let _ = writeln!(
                 text,
-                "The limit of the hour for a lone write to three nodes: {median_us:.0} us, 99 of 100 within {p99_us:.0} us. So long takes the same way \
-                 over sockets to three journals, walked by system calls alone.\n"
+                "The measured lower bound for a write at depth 1 to three nodes is \
+                 {median_us:.0} us (p99: {p99_us:.0} us). It is the time that bare system calls need \
+                 to send the write over sockets to three journals.\n"
             );
         }
         section_table(&mut text, section);
@@ -45,8 +47,9 @@ pub fn render(results: &Results) -> String {
 
 fn disk(cost: FlushCost) -> String {
     format!(
-        "4 KiB on this disk: written in {:.0} us, flushed after that in {:.0} us, written durably in {:.0} us. Three files at a time, 8 KiB \
-         each, as three journals are written: {:.0} us, 99 of 100 within {:.0} us. 4 KiB over loopback TCP and back: {:.0} us.",
+        "On this disk a 4 KiB write takes {:.0} us, a flush after it {:.0} us, and a durable write \
+         {:.0} us. Durable 8 KiB writes to three files at once, as to three journals, take {:.0} us \
+         (p99: {:.0} us). A 4 KiB round trip over loopback TCP takes {:.0} us.",
         cost.write_us,
         cost.flush_us,
         cost.durable_write_us,
@@ -59,7 +62,7 @@ fn disk(cost: FlushCost) -> String {
 fn section_table(text: &mut String, section: &Section) {
     let _ = write!(
         text,
-        "| job | system | per second | least to most | mean us | 99 of 100 within us | x {BASELINE} | durable | CPU us per operation | system calls per operation | disk flushes per operation |\n\
+        "| job | system | per second | range | mean us | p99 us | x {BASELINE} | durable | CPU us per operation | system calls per operation | disk flushes per operation |\n\
          |---|---|--:|--:|--:|--:|--:|---|---|---|--:|\n"
     );
     for job in section.jobs() {
@@ -99,7 +102,7 @@ fn hindrance_table(text: &mut String, section: &Section) {
     if !rows.is_empty() {
         let _ = write!(
             text,
-            "\nHow many times as long 99 of 100 operations take as with three healthy nodes:\n\n| system | job | times |\n|---|---|--:|\n{rows}"
+            "\np99 latency with one bad node, as a multiple of p99 latency with three healthy nodes:\n\n| system | job | factor |\n|---|---|--:|\n{rows}"
         );
     }
 }

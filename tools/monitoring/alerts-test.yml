@@ -1,4 +1,4 @@
-# promtool test rules tools/monitoring/alerts-test.yml: what an outage looks like to Prometheus, and which alerts come of it.
+# promtool test rules tools/monitoring/alerts-test.yml: simulated outages and the alerts that they raise.
 rule_files: [alerts.yml]
 evaluation_interval: 15s
 
@@ -13,7 +13,7 @@ tests:
       - {series: 'repld_health{resource="pbx",node="pbx-b",health="ok"}', values: '1x3 0x20'}
       - {series: 'repld_health{resource="pbx",node="pbx-b",health="degraded"}', values: '0x3 1x20'}
     alert_rule_test:
-      # A failover that goes well is not told of.
+      # A successful failover raises no alert.
       - {eval_time: 1m30s, alertname: ReplicatorNobodyServes}
       - eval_time: 2m15s
         alertname: ReplicatorNobodyServes
@@ -21,7 +21,7 @@ tests:
           - exp_labels: {severity: critical, resource: pbx}
             exp_annotations:
               summary: "pbx: no node serves"
-              description: "No node is Primary, or its exports are closed. On any host: replctl status --all says why, and what to type."
+              description: "No node is Primary, or the Primary's exports are closed. Run replctl status --all on any host for the cause and the remedy."
       - {eval_time: 4m, alertname: ReplicatorNobodyServes}
       - eval_time: 2m15s
         alertname: ReplicatorNotScraped
@@ -29,8 +29,8 @@ tests:
           - exp_labels: {severity: critical, job: repld, instance: a}
             exp_annotations:
               summary: "repld at a does not answer"
-              description: "The host or its repld is down, or [metrics] is not in its config. On another host: replctl status --all."
-      # That redundancy is lost can wait for five minutes.
+              description: "The host or its repld is down, or its config has no [metrics] table. Run replctl status --all on another host."
+      # Lost redundancy is reported after five minutes.
       - {eval_time: 5m, alertname: ReplicatorDegraded}
       - eval_time: 6m
         alertname: ReplicatorDegraded
@@ -38,7 +38,7 @@ tests:
           - exp_labels: {severity: warning, resource: pbx, node: pbx-b, health: degraded}
             exp_annotations:
               summary: "pbx: pbx-b is degraded"
-              description: "The next failure may stop the service. replctl status --all says what is missing."
+              description: "Another failure may stop the service. Run replctl status --all for the cause and the remedy."
 
   - name: a Prometheus that sees only one Secondary alerts when the Primary is lost, and not before
     interval: 15s
@@ -54,7 +54,7 @@ tests:
           - exp_labels: {severity: critical, resource: pbx}
             exp_annotations:
               summary: "pbx: no node serves"
-              description: "No node is Primary, or its exports are closed. On any host: replctl status --all says why, and what to type."
+              description: "No node is Primary, or the Primary's exports are closed. Run replctl status --all on any host for the cause and the remedy."
 
   - name: a Primary that is scraped counts only while it serves, even if a Secondary follows it
     interval: 15s
@@ -79,8 +79,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, resource: pbx}
             exp_annotations:
-              summary: "pbx: for two weeks or more no verification has found all copies sound and equal"
-              description: "replctl status says what the last one came to."
+              summary: "pbx: no clean verification for two weeks or more"
+              description: "replctl status shows the last result. Run replctl verify --repair to verify now."
 
   - name: two nodes serve after a promotion by force, one of another resource does not matter
     interval: 15s
@@ -96,7 +96,7 @@ tests:
           - exp_labels: {severity: critical, resource: pbx}
             exp_annotations:
               summary: "pbx: more than one node serves"
-              description: "Each has data of its own since a promotion by force: stop the service on all but one, save what you need there, and discard that data with replctl invalidate."
+              description: "Split brain after a forced promotion: the nodes accept different writes, and one side's writes will be lost. Stop the service on all but one node, then see replctl explain standalone."
 
   - name: I/O is held
     interval: 15s
@@ -110,10 +110,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, resource: pbx, node: pbx-a, reason: quorum}
             exp_annotations:
-              summary: "pbx: I/O on pbx-a is held (quorum)"
-              description: "There is no majority, or an operator said so (replctl suspend-io). replctl status says how it goes on."
+              summary: "pbx: I/O on pbx-a is suspended (quorum)"
+              description: "The node has no quorum, is waiting for a fence, or holds writes after replctl suspend-io. Run replctl status there for the remedy."
 
-  - name: a peer falls behind until the journal will not do
+  - name: a peer falls behind by most of the journal
     interval: 15s
     input_series:
       - {series: 'repld_journal_size_bytes{resource="pbx",node="pbx-a"}', values: '1073741824x20'}
@@ -125,8 +125,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, resource: pbx, node: pbx-a, peer: pbx-c}
             exp_annotations:
-              summary: "pbx: pbx-c lacks 768MiB"
-              description: "Soon the journal no longer reaches back to what the peer has, and a resync has to bring it."
+              summary: "pbx: pbx-c is 768MiB behind"
+              description: "The peer is more than half a journal behind. It needs a resync once it misses more than the journal holds."
 
   - name: blocks are found bad, and one of them has no good copy
     interval: 1m
@@ -140,16 +140,16 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, resource: pbx, node: pbx-a}
             exp_annotations:
-              summary: "pbx: a store of pbx-a did not give back what was written to it"
-              description: "See to that disk, also if all blocks were repaired."
+              summary: "pbx: a store of pbx-a has damaged blocks"
+              description: "Check that disk, even if all blocks were repaired."
       - {eval_time: 80m, alertname: ReplicatorBadBlocks}
       - eval_time: 80m
         alertname: ReplicatorLostBlocks
         exp_alerts:
           - exp_labels: {severity: critical, resource: pbx, node: pbx-a}
             exp_annotations:
-              summary: "pbx: no node has a good copy of 1 blocks"
-              description: "Reads of them fail; the log of pbx-a names them. replctl explain lost-blocks."
+              summary: "pbx: damaged blocks without a good copy: 1"
+              description: "Reads of these blocks fail. The log of pbx-a lists them. See replctl explain lost-blocks."
 
   - name: one write in fifty takes longer than a tenth of a second
     interval: 1m
@@ -164,10 +164,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, resource: pbx, volume: db}
             exp_annotations:
-              summary: "pbx: a write to db in a hundred takes 300ms"
-              description: "ReplicatorSlowJournal and ReplicatorSlowPeer say where the time goes."
+              summary: "pbx: p99 write latency of db is 300ms"
+              description: "ReplicatorSlowJournal and ReplicatorSlowPeer show whether a disk or the network is the cause."
 
-  - name: a certificate ends in twenty days, another one in a hundred, and one node makes its own
+  - name: one certificate expires in twenty days, another in a hundred, and one node uses the secret
     interval: 1m
     input_series:
       - {series: 'repld_certificate_ends_timestamp_seconds{resource="pbx",node="pbx-a"}', values: '1728000x100'}
@@ -179,5 +179,5 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, resource: pbx, node: pbx-a}
             exp_annotations:
-              summary: "pbx: a certificate of pbx-a ends within a month"
-              description: "Without a new one no connection can be made from then on. replctl certs on pbx-a says which, and what to type."
+              summary: "pbx: a certificate of pbx-a expires within a month"
+              description: "New connections fail once it has expired. Run replctl certs on pbx-a to see which certificate, and how to renew it."

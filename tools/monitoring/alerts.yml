@@ -3,7 +3,7 @@
 #
 #   rule_files: [/usr/share/replicator/alerts.yml]
 #
-# severity: "critical" wakes somebody up, "warning" can wait until the morning.
+# severity: "critical" needs action now; "warning" can wait until the morning.
 groups:
   - name: repld
     rules:
@@ -20,42 +20,42 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.resource }}: no node serves"
-          description: "No node is Primary, or its exports are closed. On any host: replctl status --all says why, and what to type."
+          description: "No node is Primary, or the Primary's exports are closed. Run replctl status --all on any host for the cause and the remedy."
       - alert: ReplicatorTwoServe
         expr: sum by (resource) (repld_serving) > 1
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.resource }}: more than one node serves"
-          description: "Each has data of its own since a promotion by force: stop the service on all but one, save what you need there, and discard that data with replctl invalidate."
+          description: "Split brain after a forced promotion: the nodes accept different writes, and one side's writes will be lost. Stop the service on all but one node, then see replctl explain standalone."
       - alert: ReplicatorSuspended
         expr: repld_suspended{reason!="no"} == 1
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.resource }}: I/O on {{ $labels.node }} is held ({{ $labels.reason }})"
-          description: "There is no majority, or an operator said so (replctl suspend-io). replctl status says how it goes on."
+          summary: "{{ $labels.resource }}: I/O on {{ $labels.node }} is suspended ({{ $labels.reason }})"
+          description: "The node has no quorum, is waiting for a fence, or holds writes after replctl suspend-io. Run replctl status there for the remedy."
       - alert: ReplicatorDown
         expr: repld_health{health="down"} == 1
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.resource }}: {{ $labels.node }} can not serve"
-          description: "replctl status on {{ $labels.node }} says why, and what to type."
+          summary: "{{ $labels.resource }}: {{ $labels.node }} cannot serve"
+          description: "Run replctl status on {{ $labels.node }} for the cause and the remedy."
       - alert: ReplicatorNotScraped
         expr: up{job="repld"} == 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "repld at {{ $labels.instance }} does not answer"
-          description: "The host or its repld is down, or [metrics] is not in its config. On another host: replctl status --all."
+          description: "The host or its repld is down, or its config has no [metrics] table. Run replctl status --all on another host."
       - alert: ReplicatorLeaseOver
         expr: repld_lease_remaining_seconds == 0
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.resource }}: the Primary {{ $labels.node }} has lost sight of the majority"
-          description: "It answers no writes. Look at the other hosts and at the network between them."
+          summary: "{{ $labels.resource }}: the lease of the Primary {{ $labels.node }} has expired"
+          description: "The Primary cannot reach a majority and acknowledges no writes. Check the other hosts and the network."
 
       # Redundancy.
       - alert: ReplicatorDegraded
@@ -64,43 +64,43 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.resource }}: {{ $labels.node }} is degraded"
-          description: "The next failure may stop the service. replctl status --all says what is missing."
+          description: "Another failure may stop the service. Run replctl status --all for the cause and the remedy."
       - alert: ReplicatorPeerFarBehind
         expr: repld_peer_behind_bytes > on (resource, node) group_left () (0.5 * repld_journal_size_bytes)
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.resource }}: {{ $labels.peer }} lacks {{ $value | humanize1024 }}B"
-          description: "Soon the journal no longer reaches back to what the peer has, and a resync has to bring it."
+          summary: "{{ $labels.resource }}: {{ $labels.peer }} is {{ $value | humanize1024 }}B behind"
+          description: "The peer is more than half a journal behind. It needs a resync once it misses more than the journal holds."
       - alert: ReplicatorPeerStuck
         expr: repld_peer_unacknowledged_seconds > 5
         for: 30s
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.resource }}: {{ $labels.peer }} takes what is sent and does not acknowledge it"
-          description: "Its disk or its journal may hang: replctl status on {{ $labels.peer }}."
+          summary: "{{ $labels.resource }}: {{ $labels.peer }} is connected but does not acknowledge writes"
+          description: "The peer's journal disk may be hanging. Run replctl status on {{ $labels.peer }}."
       - alert: ReplicatorFlapping
         expr: increase(repld_peer_connections_made_total[10m]) > 5
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.resource }}: the link from {{ $labels.node }} to {{ $labels.peer }} breaks again and again"
-          description: "Look at the network: replctl check on both hosts."
+          summary: "{{ $labels.resource }}: the link from {{ $labels.node }} to {{ $labels.peer }} keeps reconnecting"
+          description: "Check the network, and run replctl check on both hosts."
 
       # Data at rest.
       - alert: ReplicatorLostBlocks
         expr: repld_lost_blocks_total > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.resource }}: no node has a good copy of {{ $value }} blocks"
-          description: "Reads of them fail; the log of {{ $labels.node }} names them. replctl explain lost-blocks."
+          summary: "{{ $labels.resource }}: damaged blocks without a good copy: {{ $value }}"
+          description: "Reads of these blocks fail. The log of {{ $labels.node }} lists them. See replctl explain lost-blocks."
       - alert: ReplicatorBadBlocks
         expr: increase(repld_bad_blocks_total[1h]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.resource }}: a store of {{ $labels.node }} did not give back what was written to it"
-          description: "See to that disk, also if all blocks were repaired."
+          summary: "{{ $labels.resource }}: a store of {{ $labels.node }} has damaged blocks"
+          description: "Check that disk, even if all blocks were repaired."
       - alert: ReplicatorVerifiedLongAgo
-        # The second part is for nodes of version 0.1, which report no deadline.
+        # The second part is for nodes of version 0.1.0, which report no deadline.
         expr: >-
           (
             max by (resource) (repld_verify_overdue_timestamp_seconds)
@@ -109,15 +109,15 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.resource }}: for two weeks or more no verification has found all copies sound and equal"
-          description: "replctl status says what the last one came to."
+          summary: "{{ $labels.resource }}: no clean verification for two weeks or more"
+          description: "replctl status shows the last result. Run replctl verify --repair to verify now."
 
       # Disks, memory and time.
       - alert: ReplicatorDiskFailures
         expr: increase(repld_disk_failures_total[5m]) > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.resource }}: the {{ $labels.file }} of {{ $labels.node }} fails"
+          summary: "{{ $labels.resource }}: I/O errors on the {{ $labels.file }} of {{ $labels.node }}"
           description: "The log of {{ $labels.node }} names the file."
       - alert: ReplicatorDiskSilent
         expr: repld_disk_silent_seconds > 0
@@ -125,60 +125,60 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.resource }}: a disk of {{ $labels.node }} does not answer"
-          description: "replctl status on {{ $labels.node }} names it."
+          description: "Run replctl status on {{ $labels.node }} to see which disk."
       - alert: ReplicatorHangs
         expr: repld_data_thread_stalled_seconds > 2
         for: 15s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.resource }}: the data thread of {{ $labels.node }} does not move"
-          description: "Look at the disks and the load of the host."
+          summary: "{{ $labels.resource }}: the data thread of {{ $labels.node }} is stalled"
+          description: "Check the disks and the load of the host."
       - alert: ReplicatorJournalFills
         expr: repld_journal_used_bytes / repld_journal_size_bytes > 0.7
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.resource }}: the journal of {{ $labels.node }} is {{ $value | humanizePercentage }} full"
-          description: "The stores are slower than the clients write."
+          description: "Clients write faster than the stores can follow. See replctl explain journal-full."
       - alert: ReplicatorQueueFull
         expr: repld_queue_length / repld_queue_limit > 0.9
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.resource }}: {{ $labels.queue }} of {{ $labels.node }} is at its bound"
-          description: "What comes on top waits, or is turned away."
+          summary: "{{ $labels.resource }}: the queue {{ $labels.queue }} of {{ $labels.node }} is almost full"
+          description: "When the queue is full, further requests wait and further connections are refused."
       - alert: ReplicatorMemoryNotLocked
         expr: repld_memory_locked == 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.resource }}: the memory of {{ $labels.node }} is not locked"
-          description: "The kernel may swap the data path out: raise LimitMEMLOCK."
+          description: "The kernel may swap out the I/O buffers. Raise LimitMEMLOCK in the systemd unit."
       - alert: ReplicatorCertificateEnds
         expr: repld_certificate_ends_timestamp_seconds > 0 and repld_certificate_ends_timestamp_seconds - time() < 31 * 86400
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.resource }}: a certificate of {{ $labels.node }} ends within a month"
-          description: "Without a new one no connection can be made from then on. replctl certs on {{ $labels.node }} says which, and what to type."
+          summary: "{{ $labels.resource }}: a certificate of {{ $labels.node }} expires within a month"
+          description: "New connections fail once it has expired. Run replctl certs on {{ $labels.node }} to see which certificate, and how to renew it."
       - alert: ReplicatorSlowWrites
         expr: histogram_quantile(0.99, sum by (resource, volume, le) (rate(repld_request_duration_seconds_bucket{operation="write"}[5m]))) > 0.1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.resource }}: a write to {{ $labels.volume }} in a hundred takes {{ $value | humanizeDuration }}"
-          description: "ReplicatorSlowJournal and ReplicatorSlowPeer say where the time goes."
+          summary: "{{ $labels.resource }}: p99 write latency of {{ $labels.volume }} is {{ $value | humanizeDuration }}"
+          description: "ReplicatorSlowJournal and ReplicatorSlowPeer show whether a disk or the network is the cause."
       - alert: ReplicatorSlowJournal
         expr: histogram_quantile(0.99, sum by (resource, node, le) (rate(repld_disk_duration_seconds_bucket{file="journal",operation="write"}[5m]))) > 0.1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.resource }}: the journal of {{ $labels.node }} is slow"
-          description: "One slow journal of three costs clients nothing, two do."
+          description: "With three nodes, writes wait for the two fastest journals."
       - alert: ReplicatorSlowPeer
         expr: histogram_quantile(0.99, sum by (resource, peer, le) (rate(repld_peer_acknowledgement_duration_seconds_bucket[5m]))) > 0.1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.resource }}: {{ $labels.peer }} acknowledges slowly"
-          description: "The network to that peer, or its journal, is slow."
+          description: "The network to that peer or the peer's journal disk is slow."

@@ -42,7 +42,7 @@ pub(super) async fn accept(shared: Rc<Shared>, listener: WatchedMetrics) {
                 None => turn_away(stream),
             },
             Err(error) => {
-                tracing::warn!("who wants metrics can not be accepted: {error}");
+                tracing::warn!("cannot accept a metrics connection: {error}");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }

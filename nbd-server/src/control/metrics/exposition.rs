@@ -79,7 +79,12 @@ impl Scrape {
         let version = [([("version", status.version.as_str())], Number::Whole(1))];
         page.gauges(("build_info", None, "The version of repld"), version)?;
         let health = one_of!(Health, status.health);
-        page.word("health", "The verdict over everything", "health", &health)?;
+        page.word(
+            "health",
+            "The overall health of this node",
+            "health",
+            &health,
+        )?;
         // The series `none` is always 0, so that sums over this metric are never empty.
         let mut findings = BTreeMap::from([([("code", "none"), ("severity", "none")], 0_u64)]);
         for finding in &status.findings {
@@ -93,7 +98,7 @@ impl Scrape {
             (
                 "findings",
                 None,
-                "How many findings with this code the node has",
+                "Findings on this node, by code and severity",
             ),
             findings.into_iter().map(|(labels, n)| (labels, n.into())),
         )?;
@@ -105,12 +110,16 @@ impl Scrape {
         )?;
         page.gauge(
             "serving",
-            "Whether the exports of this node serve I/O",
+            "Whether this node serves I/O",
             self.snapshot.view.serving,
         )?;
         let quorum = status.quorum.map(|is| ([], Number::from(is)));
         page.gauges(
-            ("quorum", None, "Whether a majority of the nodes is reached"),
+            (
+                "quorum",
+                None,
+                "Whether this node reaches a majority of the voters",
+            ),
             quorum,
         )?;
         let own = std::iter::once((status.node.as_str(), status.fenced));
@@ -120,24 +129,29 @@ impl Scrape {
             (
                 "fenced",
                 None,
-                "Whether a node is fenced, as far as this node knows",
+                "Whether a node is fenced, as seen from this node",
             ),
             fenced.filter_map(|(name, is)| Some(([("fenced_node", name)], Number::from(is?)))),
         )?;
         let ends = Number::from(status.certificate_ends.unwrap_or(0));
-        let help = "When the certificates end that this node was given, since 1970";
+        let help = "When the configured certificates expire, as Unix time; 0 if there are none";
         page.gauges(
             ("certificate_ends_timestamp", Some(Unit::Seconds), help),
             [([], ends)],
         )?;
         let suspended = one_of!(Suspended, status.suspended);
-        page.word("suspended", "Why I/O is held", "reason", &suspended)?;
+        page.word(
+            "suspended",
+            "The reason why I/O is suspended",
+            "reason",
+            &suspended,
+        )?;
         let volumes = &status.volumes;
         page.gauges(
             (
                 "volume_disk_state",
                 None,
-                "The state of the data of a volume on this node",
+                "The disk state of a volume on this node",
             ),
             words_of!(DiskState, volumes, "volume", disk_state, "state"),
         )?;
@@ -149,7 +163,7 @@ impl Scrape {
         )?;
         let lease = u64::from(status.limits.lease_ms) * 1_000_000;
         page.gauges(
-            ("lease", Some(Unit::Seconds), "The configured lease"),
+            ("lease", Some(Unit::Seconds), "The configured lease time"),
             [([], Number::Real(seconds(lease)))],
         )?;
         let until = self.snapshot.view.lease_until;
@@ -159,7 +173,7 @@ impl Scrape {
             (
                 "lease_remaining",
                 Some(Unit::Seconds),
-                "For how long this Primary may still answer; absent on others and where no other node is to be asked",
+                "Time until the lease expires; only on a Primary with peers",
             ),
             left,
         )
@@ -168,29 +182,29 @@ impl Scrape {
     fn records(&self, page: &mut Page<'_>) -> fmt::Result {
         page.gauge(
             "epoch",
-            "The newest epoch in which this node has seen a Primary",
+            "The epoch of the latest Primary known to this node",
             self.status.epoch,
         )?;
         let seq = &self.status.seq;
         for (name, help, number) in [
             (
                 "admitted_seq",
-                "The newest record admitted here",
+                "The last record that this node accepted",
                 seq.admitted,
             ),
             (
                 "durable_seq",
-                "The newest record that is durable here with all before",
+                "The record up to which this node's journal is durable",
                 seq.durable,
             ),
             (
                 "committed_seq",
-                "The newest record known to be committed",
+                "The last record known to be committed",
                 seq.committed,
             ),
             (
                 "applied_seq",
-                "The newest record that is in the stores with all before",
+                "The record up to which the stores are written",
                 seq.applied,
             ),
         ] {
@@ -199,10 +213,10 @@ impl Scrape {
         }
         let journal = &self.status.limits.journal;
         for (name, help, bytes) in [
-            ("journal_size", "The ring of the journal", journal.size),
+            ("journal_size", "The capacity of the journal", journal.size),
             (
                 "journal_used",
-                "What of the ring holds records that are not yet in the stores: the most that a restart replays",
+                "Journal space used by records that are not yet durable in the stores",
                 journal.used,
             ),
         ] {
@@ -251,10 +265,13 @@ impl Scrape {
         let length = all
             .iter()
             .map(|(name, (used, _))| ([("queue", *name)], *used));
-        page.gauges(("queue_length", None, "How much is in a queue"), length)?;
+        page.gauges(
+            ("queue_length", None, "The number of entries in a queue"),
+            length,
+        )?;
         let limits = all.iter();
         let limits = limits.filter_map(|(name, (_, limit))| Some(([("queue", *name)], (*limit)?)));
-        page.gauges(("queue_limit", None, "How much a queue takes"), limits)?;
+        page.gauges(("queue_limit", None, "The capacity of a queue"), limits)?;
 
         let [client, edge, core, apply, peer, connection] = queues.memory;
         let shares = [
@@ -274,7 +291,7 @@ impl Scrape {
             (
                 "memory_used",
                 Some(Unit::Bytes),
-                "What is used of a share of the data path's memory",
+                "Buffer memory in use, by share",
             ),
             used,
         )?;
@@ -285,7 +302,7 @@ impl Scrape {
             (
                 "memory_size",
                 Some(Unit::Bytes),
-                "A share of the data path's memory",
+                "Buffer memory reserved, by share",
             ),
             sizes,
         )?;
@@ -294,7 +311,7 @@ impl Scrape {
             (
                 "memory_locked",
                 None,
-                "Whether the data path's memory is locked",
+                "Whether the buffer memory is locked against swapping",
             ),
             locked,
         )?;
@@ -305,7 +322,7 @@ impl Scrape {
             ))
         });
         page.gauges(
-            ("nbd_clients", None, "NBD connections in transmission"),
+            ("nbd_clients", None, "NBD clients connected to a volume"),
             clients,
         )
     }
@@ -319,19 +336,23 @@ impl Scrape {
             (
                 "data_thread_stalled",
                 Some(Unit::Seconds),
-                "How long ago the data thread last published; over a quarter of a second it hangs",
+                "Time since the data thread last reported its state; normally at most 0.2 s",
             ),
             stalled,
         )?;
         page.counters(
-            ("data_thread_turns", None, "Turns of the data thread"),
+            (
+                "data_thread_turns",
+                None,
+                "Iterations of the data thread's event loop",
+            ),
             [([], self.meters.turns.get().into())],
         )?;
         page.counters(
             (
                 "data_thread_idle",
                 Some(Unit::Seconds),
-                "Time in which it had nothing to do",
+                "Time that the data thread spent idle",
             ),
             [([], Number::Real(seconds(self.meters.idle_nanos.get())))],
         )
@@ -356,7 +377,7 @@ impl Scrape {
         page.durations(
             (
                 "request_duration",
-                "From the admission of a client's request to its answer",
+                "Time from accepting a client request to its reply",
             ),
             all().map(|(labels, work)| (labels, &work.duration)),
         )?;
@@ -364,16 +385,12 @@ impl Scrape {
             (
                 "request",
                 Some(Unit::Bytes),
-                "Bytes of clients' requests that were done",
+                "Bytes in completed client requests",
             ),
             all().map(|(labels, work)| (labels, work.bytes.get().into())),
         )?;
         page.counters(
-            (
-                "request_failures",
-                None,
-                "Clients' requests that were answered with an error",
-            ),
+            ("request_failures", None, "Client requests that failed"),
             all().map(|(labels, work)| (labels, work.failed.get().into())),
         )
     }
@@ -418,7 +435,7 @@ impl Scrape {
         page.durations(
             (
                 "disk_duration",
-                "From the start of a disk operation to its end; writes to journal and metadata are durable then",
+                "Disk latency; for journal and metadata writes, until they are durable",
             ),
             all.iter().map(|(labels, work)| (*labels, &work.duration)),
         )?;
@@ -426,7 +443,7 @@ impl Scrape {
             (
                 "disk",
                 Some(Unit::Bytes),
-                "Bytes of disk operations that were done",
+                "Bytes in completed disk operations",
             ),
             all.iter()
                 .map(|(labels, work)| (*labels, work.bytes.get().into())),
@@ -436,7 +453,7 @@ impl Scrape {
             (
                 "disk_silent",
                 Some(Unit::Seconds),
-                "How long the oldest disk operation has not been answered, once that is two seconds",
+                "Age of the oldest pending disk operation; 0 below two seconds",
             ),
             [([], Number::Real(seconds(silent)))],
         )?;
@@ -453,17 +470,17 @@ impl Scrape {
         for (name, help, count) in [
             (
                 "bad_blocks",
-                "Blocks at rest that were not what was recorded of them",
+                "Store blocks that failed their checksum or could not be read",
                 found.bad_blocks,
             ),
             (
                 "repaired_blocks",
-                "Those that were written anew from a good copy",
+                "Bad blocks that were repaired from a good copy",
                 found.repaired_blocks,
             ),
             (
                 "lost_blocks",
-                "Those that no node has a good copy of",
+                "Bad blocks for which no good copy was found",
                 found.lost_blocks,
             ),
         ] {
@@ -473,7 +490,7 @@ impl Scrape {
             (
                 "sums_pages_lost",
                 None,
-                "Pages of the table of checksums that could not be read",
+                "Pages of the checksum table that could not be read",
             ),
             sample(found.sums_pages_lost.map(u64::from)),
         )
@@ -490,31 +507,32 @@ impl Scrape {
             (
                 "verify_running",
                 None,
-                "Whether this node runs a verification",
+                "Whether this node is running a verification",
                 u64::from(here),
             ),
             (
                 "verify_left",
                 Some(Unit::Bytes),
-                "Bytes of the volumes that the one that runs has to compare yet",
+                "Bytes that the running verification has yet to compare",
                 left,
             ),
             (
                 "verify_last_clean",
                 None,
-                "Whether the last verification found all copies sound and equal, or made them so",
+                "Whether the last verification was clean: all copies intact and equal, or repaired",
                 last.map_or(0, |l| u64::from(l.clean)),
             ),
             (
                 "verify_last_left_blocks",
                 None,
-                "Blocks that the last verification left as they are",
+                "Damaged blocks that the last verification did not repair",
                 last.map_or(0, |l| l.counts.left_blocks),
             ),
         ] {
             page.gauges((name, unit, help), sample(value))?;
         }
-        let help = "When the next clean verification is overdue; absent on a witness";
+        let help =
+            "The deadline for the next clean verification, as Unix time; absent on a witness";
         let overdue = sample(self.verify_overdue_at).into_iter();
         page.gauges(
             ("verify_overdue_timestamp", Some(Unit::Seconds), help),
@@ -524,7 +542,7 @@ impl Scrape {
             (
                 "verify_clean_timestamp",
                 Some(Unit::Seconds),
-                "When a verification last found all copies sound and equal",
+                "When the last clean verification ended, as Unix time; 0 if never",
             ),
             sample(self.verify_clean_at.unwrap_or(0)),
         )
@@ -532,7 +550,7 @@ impl Scrape {
 
     fn peers(&self, page: &mut Page<'_>) -> fmt::Result {
         let peers = &self.status.peers;
-        let help = "The connection to a peer";
+        let help = "The state of the connection to a peer";
         page.gauges(
             ("peer_connection", None, help),
             words_of!(Connection, peers, "peer", connection, "state"),
@@ -542,12 +560,12 @@ impl Scrape {
             .iter()
             .filter_map(|p| Some(([("peer", p.name.as_str())], p.encrypted?.into())));
         page.gauges(("peer_encrypted", None, help), encrypted)?;
-        let help = "What happens on the connection to a peer";
+        let help = "The replication state of a peer";
         page.gauges(
             ("peer_replication", None, help),
             words_of!(Replication, peers, "peer", replication, "state"),
         )?;
-        let help = "The state of a peer's data";
+        let help = "The disk state of a peer";
         page.gauges(
             ("peer_disk_state", None, help),
             words_of!(DiskState, peers, "peer", disk_state, "state"),
@@ -561,7 +579,7 @@ impl Scrape {
             (
                 "peer_durable_seq",
                 None,
-                "The newest record that is known to be durable at a peer",
+                "The last record known to be durable on a peer",
             ),
             peers
                 .iter()
@@ -571,7 +589,7 @@ impl Scrape {
             (
                 "peer_behind",
                 Some(Unit::Bytes),
-                "What of the journal a peer lacks",
+                "Journal data that a peer does not have yet",
             ),
             peers
                 .iter()
@@ -588,11 +606,15 @@ impl Scrape {
             (
                 "peer_unacknowledged",
                 Some(Unit::Seconds),
-                "The age of the oldest of this Primary's batches that a connected peer has not acknowledged",
+                "Age of the oldest batch of writes that a connected peer has not acknowledged",
             ),
             nodes.iter().map(|(node, labels)| {
                 let since = queues.unacknowledged_since[*node];
-                let age = if since == Time(0) { 0 } else { now.since(since) };
+                let age = if since == Time(0) {
+                    0
+                } else {
+                    now.since(since)
+                };
                 (*labels, Number::Real(seconds(age)))
             }),
         )?;
@@ -600,7 +622,7 @@ impl Scrape {
             (
                 "peer_frames_waiting",
                 None,
-                "Frames that wait to be sent to a peer",
+                "Frames in the send queue for a peer",
             ),
             nodes
                 .iter()
@@ -610,7 +632,7 @@ impl Scrape {
             (
                 "peer_frames_waiting_limit",
                 None,
-                "How many may wait; a peer that takes less is dropped",
+                "The capacity of the send queue; the connection is closed when it overflows",
             ),
             nodes
                 .iter()
@@ -619,9 +641,11 @@ impl Scrape {
         page.durations(
             (
                 "peer_acknowledgement_duration",
-                "From the admission of a batch of this Primary to a peer's acknowledgement that it is durable there",
+                "Time from accepting a batch of writes until a peer reports it durable",
             ),
-            nodes.iter().map(|(node, labels)| (*labels, &self.meters.peer(*node).acknowledgement)),
+            nodes
+                .iter()
+                .map(|(node, labels)| (*labels, &self.meters.peer(*node).acknowledgement)),
         )?;
         let counted = |get: fn(&PeerMeters) -> u64| {
             let nodes = nodes.clone().into_iter();
@@ -643,7 +667,7 @@ impl Scrape {
             (
                 "peer_connections_made",
                 None,
-                "Connections to a peer that came to stand",
+                "Connections established with a peer",
             ),
             counted(|peer| peer.connections.get()),
         )

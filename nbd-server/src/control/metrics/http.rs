@@ -58,19 +58,16 @@ pub(super) enum Refusal {
 impl Refusal {
     fn status_and_text(self) -> (&'static str, &'static str) {
         match self {
-            Self::NoRequest => ("400 Bad Request", "this is no HTTP request"),
-            Self::NotFound => ("404 Not Found", "there is nothing here but /metrics"),
-            Self::Method => ("405 Method Not Allowed", "ask with GET"),
-            Self::TooSlow => ("408 Request Timeout", "the request did not come in time"),
+            Self::NoRequest => ("400 Bad Request", "this is not an HTTP request"),
+            Self::NotFound => ("404 Not Found", "the only page is /metrics"),
+            Self::Method => ("405 Method Not Allowed", "use GET or HEAD"),
+            Self::TooSlow => ("408 Request Timeout", "the request did not arrive in time"),
             Self::TooLong => (
                 "431 Request Header Fields Too Large",
                 "the request is longer than 8 KiB or has more than 64 headers",
             ),
-            Self::TooMany => (
-                "503 Service Unavailable",
-                "too many others ask for metrics at this moment",
-            ),
-            Self::Broken => ("500 Internal Server Error", "the page can not be written"),
+            Self::TooMany => ("503 Service Unavailable", "too many connections; try again"),
+            Self::Broken => ("500 Internal Server Error", "cannot encode the metrics"),
         }
     }
 }
