@@ -4,6 +4,7 @@ use nbd_server::admin::{Connection, DiskState, Report, Status, Suspended};
 use nbd_server::config::Config;
 
 use crate::Failure;
+use crate::help::MANUAL_DIR;
 use crate::output::{fold, print};
 
 const PAGE: &str = include_str!("../../docs/reference/messages.md");
@@ -40,6 +41,7 @@ codes! {
     JournalFull "journal-full",
     LostBlocks "lost-blocks",
     Standalone "standalone",
+    HostsLost "hosts-lost",
     StaleConfig "stale-config",
     DiskHangs "disk-hangs",
     DiskFull "disk-full",
@@ -165,6 +167,38 @@ pub(crate) fn hint(codes: &[Code]) -> String {
     format!("  what to do: replctl explain {}\n", names.join(" "))
 }
 
+/// Converts an entry from Markdown to plain text, with one line for each paragraph.
+fn for_terminal(entry: &str) -> String {
+    let text = entry.trim().replace("**", "").replace('`', "");
+    let paragraphs = text.split("\n\n").map(|paragraph| match paragraph {
+        commands if commands.starts_with("    ") => commands.to_owned(),
+        prose => spell_out_links(&prose.replace('\n', " ")),
+    });
+    paragraphs.collect::<Vec<_>>().join("\n\n")
+}
+
+/// Replaces each Markdown link with a command or a path that works from a shell.
+///
+/// The text of a link to another page must be the heading that it leads to.
+fn spell_out_links(mut text: &str) -> String {
+    let mut out = String::new();
+    while let Some((before, after)) = text.split_once("](")
+        && let Some((before, title)) = before.rsplit_once('[')
+        && let Some((target, rest)) = after.split_once(')')
+    {
+        out += before;
+        out += &match target.split_once('#').unwrap_or((target, "")) {
+            ("", code) => format!("replctl explain {code}"),
+            (page, _) => match page.strip_prefix("../") {
+                Some(page) => format!("\"{title}\" in {MANUAL_DIR}/{page}"),
+                None => format!("\"{title}\" in {MANUAL_DIR}/reference/{page}"),
+            },
+        };
+        text = rest;
+    }
+    out + text
+}
+
 /// Prints the entry of each code, with the names that a config has.
 pub(crate) fn explain(codes: &[String], config: Option<&Config>) -> Result<(), Failure> {
     let mut out = Vec::new();
@@ -179,13 +213,7 @@ pub(crate) fn explain(codes: &[String], config: Option<&Config>) -> Result<(), F
             );
             return Err(Failure::Usage(text));
         };
-        let text = text.trim().replace("**", "").replace('`', "");
-        let paragraphs = text.split("\n\n").map(|paragraph| match paragraph {
-            command if command.starts_with("    ") => command.to_owned(),
-            // Its lines are those of the page.
-            text => text.replace('\n', " "),
-        });
-        out.extend([code.to_owned()].into_iter().chain(paragraphs));
+        out.extend([code.to_owned(), for_terminal(text)]);
     }
     let mut text = out.join("\n\n");
     if let Some(config) = config {
@@ -211,9 +239,68 @@ mod tests {
         assert_eq!(listed, codes);
         for (code, text) in entries() {
             assert!(
-                text.contains("**What to type"),
-                "{code} says not what to type"
+                text.contains("**Action:**"),
+                "{code} does not say what to type"
             );
+            assert!(
+                text.contains("**Data:**"),
+                "{code} omits the effect on the data"
+            );
+        }
+    }
+
+    #[test]
+    fn links_become_commands_and_installed_paths() {
+        let entry =
+            "Under `[tls]`, read [`held`](#held),\n[A b](../guides/x.md#a-b) (or [C](y.md)).";
+        assert_eq!(
+            for_terminal(entry),
+            format!(
+                "Under [tls], read replctl explain held, \"A b\" in {MANUAL_DIR}/guides/x.md \
+                 (or \"C\" in {MANUAL_DIR}/reference/y.md)."
+            )
+        );
+    }
+
+    #[test]
+    fn every_printed_reference_names_a_heading_of_the_manual() {
+        let docs = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
+        let mut references = 0;
+        for (code, entry) in entries() {
+            let text = for_terminal(entry);
+            assert!(!text.contains("]("), "{code} prints Markdown: {text}");
+            let parts: Vec<_> = text.split(&format!("\" in {MANUAL_DIR}/")).collect();
+            for (before, after) in parts.iter().zip(&parts[1..]) {
+                let (_, title) = before.rsplit_once('"').expect("a quoted heading");
+                let (page, _) = after.split_once(".md").expect("a page");
+                let page = std::fs::read_to_string(docs.join(format!("{page}.md"))).expect(page);
+                assert!(
+                    page.contains(&format!("# {title}\n")),
+                    "{code}: no heading {title}"
+                );
+                references += 1;
+            }
+        }
+        assert!(references > 0);
+    }
+
+    #[test]
+    fn a_warning_in_bold_precedes_every_command_that_can_lose_data() {
+        let dangerous = [
+            "--force",
+            "--wipe",
+            "--seed",
+            "invalidate",
+            "confirm-stopped",
+        ];
+        for (code, entry) in entries() {
+            let paragraphs: Vec<_> = entry.split("\n\n").collect();
+            for (prose, commands) in paragraphs.iter().zip(&paragraphs[1..]) {
+                if commands.starts_with("    ") && dangerous.iter().any(|d| commands.contains(d)) {
+                    let prose = prose.replace("**Action:**", "");
+                    assert!(prose.contains("**"), "{code}: no warning before {commands}");
+                }
+            }
         }
     }
 

@@ -9,7 +9,7 @@ use std::fmt::Write;
 use clap::{Command, FromArgMatches};
 
 /// The directory in which the packages install the manual.
-const MANUAL_DIR: &str = "/usr/share/doc/replicator/docs";
+pub(crate) const MANUAL_DIR: &str = "/usr/share/doc/replicator/docs";
 
 /// The examples and cross-references of one verb.
 pub(crate) struct VerbHelp {

@@ -322,6 +322,27 @@ fn explain_prints_the_entry_of_the_page() {
 }
 
 #[test]
+fn explain_warns_of_a_forced_promotion_and_leads_to_the_procedure() {
+    let words = |code| {
+        let text = String::from_utf8(replctl(&["explain", code]).stdout).unwrap();
+        text.split_whitespace().collect::<Vec<_>>().join(" ")
+    };
+    let (no_quorum, hosts_lost) = (words("no-quorum"), words("hosts-lost"));
+    for text in [&no_quorum, &hosts_lost] {
+        assert!(text.contains("can lose acknowledged writes"), "{text}");
+    }
+    assert!(
+        no_quorum.contains("replctl explain hosts-lost"),
+        "{no_quorum}"
+    );
+    let rejoin = "\"Rejoin after a forced promotion\" in \
+                  /usr/share/doc/replicator/docs/guides/recovery.md";
+    for text in [hosts_lost, words("standalone")] {
+        assert!(text.contains(rejoin), "{text}");
+    }
+}
+
+#[test]
 fn check_ends_what_needs_a_hand_with_a_code_that_explain_knows() {
     let dir = TempDir::new().unwrap();
     let config = write_config(dir.path());

@@ -84,10 +84,11 @@ fn without_a_majority_promote_is_refused() {
     for node in [0, 2] {
         scene.cluster.kill(node).expect("killed");
     }
-    assert_eq!(
-        code(&scene, 1, &["promote", "--timeout", "3"]),
-        exit::NO_QUORUM
-    );
+    let promote = ["promote", "--timeout", "3"];
+    let refused = scene.cluster.ctl(1, &promote, BOUND).expect("replctl runs");
+    assert_eq!(refused.code, exit::NO_QUORUM);
+    let said = refused.message();
+    assert!(said.contains("replctl explain hosts-lost"), "{said}");
 }
 
 #[test]

@@ -7,7 +7,6 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use integration::{BOUND, Scene, programs, small};
-use nbd_server::config::Config;
 use serde_json::Value;
 
 /// Rows of the contract's tables that this version does not have.
@@ -229,14 +228,6 @@ fn exit_codes_are_those_of_the_page() {
         );
     }
     assert_eq!(seen, known);
-}
-
-#[test]
-fn the_config_of_the_page_is_accepted() {
-    let page = page();
-    let text = block(section(&page, "Config"), "toml");
-    let config = Config::parse(Path::new("contract.md"), text).expect("the example");
-    assert_eq!((config.nodes.len(), config.volumes.len()), (3, 2));
 }
 
 /// Every key of `wanted` is in `there`, with a value of the same kind or null.

@@ -88,6 +88,7 @@ fn promote_leads_to_force_when_two_of_three_nodes_were_created_anew() {
     );
     assert!(loss.is_some() && loss < command, "{said}");
     assert!(!said.contains("nobody"), "{said}");
+    assert!(said.contains("replctl explain hosts-lost"), "{said}");
 
     assert_eq!(
         scene.confirmed(2, &["promote", "--force"], "pbx\n").0,

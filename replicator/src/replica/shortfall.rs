@@ -45,6 +45,10 @@ impl<M: Memory> Replica<M> {
             && left().filter(|n| n.member).count() >= members_needed;
         text += &self.confirmation_hint(config);
         if is_possible {
+            if answers.len() < self.env.nodes().count() {
+                text +=
+                    "; if the missing hosts are gone for good, see `replctl explain hosts-lost`";
+            }
             return text;
         }
         let data_nodes = answers.iter();
@@ -58,6 +62,6 @@ impl<M: Memory> Replica<M> {
                  on {name}, then `replctl replace NODE` there for each new node"
             );
         }
-        text
+        text + "; see `replctl explain hosts-lost` first"
     }
 }
