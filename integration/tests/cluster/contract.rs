@@ -118,7 +118,7 @@ fn whole_help(program: &Path, words: &[String]) -> Option<String> {
 fn words(row: &str) -> Vec<String> {
     let row = row.replace("replctl ", "").replace(" or ", " ");
     row.split_whitespace()
-        .map(|word| word.trim_matches(['[', ']']).to_owned())
+        .map(|word| word.trim_matches(['[', ']', '.']).to_owned())
         .collect()
 }
 

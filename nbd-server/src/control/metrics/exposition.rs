@@ -519,7 +519,7 @@ impl Scrape {
             (
                 "verify_last_clean",
                 None,
-                "Whether the last verification was clean: all copies intact and equal, or repaired",
+                "Whether the last verification was clean: all copies intact and identical, or repaired",
                 last.map_or(0, |l| u64::from(l.clean)),
             ),
             (
