@@ -243,7 +243,7 @@ fn a_node_that_did_not_count_gets_it_with_the_log_and_waits_for_room() {
             && c.nodes[C].view.health_reason.contains("no space"))
     );
     let says =
-        |(node, text): &(usize, String)| *node == C && text.contains("no room for volume v0");
+        |(node, text): &(usize, String)| *node == C && text.contains("no space for volume v0");
     assert!(c.lines.iter().any(says));
     // It tries again by itself.
     c.all_have(AFTER);
@@ -460,7 +460,7 @@ fn who_has_not_come_to_the_change_before_is_named() {
     assert!(
         failed(
             &refused,
-            "the stores of cat have not come to the change before this one"
+            "timed out waiting for cat to apply the previous volume change"
         ),
         "{refused:?}"
     );
