@@ -252,7 +252,7 @@ fn init_writes_a_config_with_which_a_node_is_created() {
     let output = replctl(&args);
     let text = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{text}");
-    assert!(text.contains("a/db.img exists"), "{text}");
+    assert!(text.contains("a/db.img already exists"), "{text}");
     let steps = String::from_utf8(output.stdout).unwrap();
     let create = format!("replctl --config {} --node b create", file.display());
     let line = steps.lines().find(|line| line.trim() == create);
@@ -385,11 +385,11 @@ fn verbs_of_other_programs_lead_to_the_right_one() {
             &["--node", "a", "secondary"],
             "run replctl --node a demote;",
         ),
-        (&["up"], "write systemctl start repld@pbx;"),
-        (&["down", "office"], "write systemctl stop repld@office;"),
+        (&["up"], "run systemctl start repld@pbx;"),
+        (&["down", "office"], "run systemctl stop repld@office;"),
         (
             &["--config", "/etc/replicator/office.toml", "up"],
-            "write systemctl start repld@office;",
+            "run systemctl start repld@office;",
         ),
         (
             &["map", "db", "/dev/nbd0"],
