@@ -308,16 +308,11 @@ fn a_volume_that_could_be_added_only_the_second_time_is_in_files_that_are_there(
     let (code, text) = ctl(&scene, A, &["add-volume", "mail", "--timeout", "10"]);
     assert_eq!(code, exit::FAILED, "{text}");
     assert!(text.contains("nothing is changed"), "{text}");
-    // The others have made room, maybe a moment later. Who was told that takes everything away.
+    // The operator clears the place on every host, while the nodes delete their own new files.
     for store in &stores {
-        let made = scene.cluster.wait("there is a file", BOUND, |_| {
-            let there = store.exists();
-            Ok(there.then_some(()).ok_or_else(|| "there is none".into()))
-        });
-        made.unwrap_or_else(|error| panic!("{error}"));
-    }
-    for store in &stores {
-        std::fs::remove_file(store).expect("removed");
+        if let Err(error) = std::fs::remove_file(store) {
+            assert_eq!(error.kind(), std::io::ErrorKind::NotFound);
+        }
     }
     // Who took one away while it was still being made hears of that, and tries again.
     let added = scene.cluster.wait("it is added", BOUND, |cluster| {
