@@ -151,7 +151,7 @@ impl UsedDevice {
                 "{replctl} attach{} {volume} {device}",
                 self.options
             ));
-            let mount = |place: &PathBuf| format!("mount {device} {}", show(place));
+            let mount = |place: &PathBuf| format!("mount -o _netdev {device} {}", show(place));
             commands.extend(self.mounts.first().map(mount));
         }
         let user = match self.mounts.first() {

@@ -36,8 +36,8 @@ pub fn start_error(path: &Path, error: &io::Error) -> String {
     // A bare name was looked up in PATH, so there is no single file to inspect.
     let cause = path.is_absolute().then(|| check(path).err()).flatten();
     match cause {
-        Some(cause) => format!("the program can not be run: {cause}"),
-        None => format!("{} can not be run: {error}", path.display()),
+        Some(cause) => format!("the program cannot be run: {cause}"),
+        None => format!("{} cannot be run: {error}", path.display()),
     }
 }
 
@@ -137,7 +137,7 @@ fn script_fault(script: &[u8], word: &str, depth_left: u32) -> Option<String> {
         ));
     }
     let Some((interpreter, arguments)) = words.split_first() else {
-        return Some("names no interpreter after #!; write #!/bin/sh, for example".to_owned());
+        return Some("names no interpreter after #!; use #!/bin/sh, for example".to_owned());
     };
     let Some(depth_left) = depth_left.checked_sub(1) else {
         return Some("is one of too many scripts that interpret each other".to_owned());
@@ -159,7 +159,7 @@ fn script_fault(script: &[u8], word: &str, depth_left: u32) -> Option<String> {
         [b"-S", name, ..] | [name] => name,
         // The kernel passes everything after the interpreter as one argument.
         [name, _, ..] if !name.starts_with(b"-") => {
-            return Some("gives env several words in its #! line; write env -S there".to_owned());
+            return Some("gives env several words in its #! line; use env -S there".to_owned());
         }
         _ => return None,
     };
@@ -168,8 +168,7 @@ fn script_fault(script: &[u8], word: &str, depth_left: u32) -> Option<String> {
     let is_in = |dir| file_fault(&Path::new(dir).join(name)).is_none();
     (is_name && !PATH.split(':').any(is_in)).then(|| {
         format!(
-            "cannot start: its interpreter {} is not in {PATH}; install it, or write its full \
-             path after #!",
+            "cannot start: its interpreter {} is not in {PATH}; install it, or put its full path after #!",
             name.display()
         )
     })

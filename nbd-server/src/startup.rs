@@ -73,9 +73,7 @@ pub fn check_unused_volumes(config: &Config, superblock: &Superblock) -> Result<
         .map(|(_, v)| format!("{} {}", v.name, size::text(v.bytes)))
         .collect();
     Err(format!(
-        "the volumes of {} are not those that this node was created with ({}), and it holds \
-         nothing yet: create it anew with replctl create --wipe, which destroys whatever the \
-         stores in that file hold",
+        "the volumes in {} differ from those that this node was created with ({}), and the node holds no data yet: to destroy the contents of the stores in that file and create the node again, run replctl create --wipe",
         config.file.display(),
         created.join(", "),
     ))
@@ -139,14 +137,14 @@ fn cgroup_limit_bytes(pid: i32) -> Option<u64> {
 /// # Errors
 /// The cause, and what to do.
 pub fn check_watchdog(device: &Path, must_be_free: bool) -> Result<(), String> {
-    let no_driver = "load its driver, for example softdog, or leave [watchdog] out";
+    let no_driver = "load its driver, for example softdog, or remove [watchdog]";
     let fault = match std::fs::metadata(device) {
         Err(error) => format!("{error}; {no_driver}"),
         Ok(file) if !file.is_file() && !file.file_type().is_char_device() => {
             "it is not a watchdog device; name one, such as /dev/watchdog".to_owned()
         }
         Ok(file) => match access(device, AccessFlags::W_OK) {
-            Err(errno) => format!("{errno}; repld has to write to it"),
+            Err(errno) => format!("{errno}; repld needs write access"),
             Ok(()) if must_be_free && is_armed(file.rdev()) => {
                 "another program uses it, for example systemd (RuntimeWatchdogSec) or sbd; stop \
                  that, or name another device"
@@ -156,7 +154,7 @@ pub fn check_watchdog(device: &Path, must_be_free: bool) -> Result<(), String> {
         },
     };
     Err(format!(
-        "[watchdog] device {} can not be opened: {fault}",
+        "[watchdog] device {} cannot be opened: {fault}",
         device.display()
     ))
 }
@@ -178,7 +176,7 @@ pub fn journal_size_advice(config: &Config, node: &Node, has_bytes: u64) -> Opti
     (node.role == NodeRole::Data && has_bytes != wanted).then(|| {
         format!(
             "the journal has {0}, and {1} in the file: only replctl create sets its size, so a \
-             restart keeps {0}. Write size = \"{0}\" under [journal], or create {name} anew. That \
+             restart keeps {0}. Set size = \"{0}\" under [journal], or create {name} again. That \
              discards its journal, so do it on one Secondary at a time while all nodes are ok: \
              stop repld, replctl create --wipe --seed, start repld, then replctl replace {name} \
              on the Primary",

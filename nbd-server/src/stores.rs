@@ -65,12 +65,12 @@ pub fn about_journal(config: &Config, node: &Node) -> String {
     let mut stores = config.volumes.iter().map(|v| node.store_path(v));
     match stores.find(holds_journal) {
         Some(store) => format!(
-            "{} holds a journal, and {} does not: exchange them in {file}, and wipe nothing: ",
+            "{} holds a journal, and {} does not: swap them in {file}, and wipe nothing: ",
             store.display(),
             journal.display()
         ),
         None => format!(
-            "if devices have other names since a reboot, correct [journal] device in {file}, and wipe nothing: "
+            "if device names changed at a reboot, correct [journal] device in {file}, and wipe nothing: "
         ),
     }
 }
@@ -89,8 +89,7 @@ pub fn rename_hint<T: AsRef<str>>(of_resource: &[T], in_file: &[T]) -> Option<St
         only_in(in_file, of_resource)?,
     );
     Some(format!(
-        "the config file has {new} and no longer {old}. A volume cannot be renamed: the data stays \
-         in {old}, and a new volume starts empty. To keep using the data, write the old name again"
+        "the config file has {new} and no longer {old}. A volume cannot be renamed: the data stays in {old}, and a new volume starts empty. To keep using the data, restore the old name"
     ))
 }
 
@@ -148,15 +147,14 @@ fn missing(config: &Config, known: &Devices, at: &StoreAt) -> String {
     let (path, name, file) = (at.path.display(), &at.name, config.file.display());
     match known.whereabouts(&at.name) {
         Some((_, Some(now))) => format!(
-            "{path}, the store of volume {name}, is not there, too small or in use: its disk is {} now; write that to {file} and restart repld",
+            "{path}, the store of volume {name}, is missing, too small or in use: its disk is {} now; set store to that path in {file} and restart repld",
             now.display()
         ),
         Some((disk, None)) => format!(
-            "{path}, the store of volume {name}, is not there, too small or in use: attach its disk ({disk}) and restart repld"
+            "{path}, the store of volume {name}, is missing, too small or in use: attach its disk ({disk}) and restart repld"
         ),
         None => format!(
-            "{path}, the store of volume {name}, is not there, too small or in use: mount or attach it and restart repld; if it is lost, make an \
-             empty one of the volume's size there"
+            "{path}, the store of volume {name}, is missing, too small or in use: mount or attach it and restart repld; if it is lost, create an empty store of the volume's size there"
         ),
     }
 }
@@ -165,7 +163,7 @@ fn other(config: &Config, known: &Devices, at: &StoreAt, is_journal: bool) -> St
     let (path, name, file) = (at.path.display(), &at.name, config.file.display());
     let resource = &config.resource;
     let refill = format!(
-        "if it is a replacement, `echo {resource} | replctl invalidate` destroys what it holds and fills it from the Primary"
+        "if it is a replacement, overwrite all its contents from the Primary with `echo {resource} | replctl invalidate`"
     );
     if is_journal {
         return format!(
@@ -174,14 +172,14 @@ fn other(config: &Config, known: &Devices, at: &StoreAt, is_journal: bool) -> St
     }
     match known.whereabouts(&at.name) {
         Some((_, Some(now))) if now != at.path && !known.is_at(&at.name, &at.path) => format!(
-            "{path} is not the disk on which this node has volume {name}: that one is {} now; write it to {file} and restart repld; \
-             {refill}",
+            "{path} is not this node's disk for volume {name}: that disk is {} now; set store to that path in {file} and restart repld; {refill}",
             now.display()
         ),
         Some((disk, None)) => format!(
-            "{path} is not the disk on which this node has volume {name}: that one ({disk}) is not there; attach it and restart repld; \
-             {refill}"
+            "{path} is not this node's disk for volume {name}: that disk ({disk}) is missing; attach it and restart repld; {refill}"
         ),
-        _ => format!("{path} does not hold what this node wrote to volume {name}; {refill}"),
+        _ => {
+            format!("{path} does not hold the data that this node wrote to volume {name}; {refill}")
+        }
     }
 }

@@ -160,7 +160,7 @@ fn without_repld_they_exit_with_3() {
     refused(
         &["--config", &config, "--node", "a", "status"],
         3,
-        &["has nobody listening"],
+        &["refuses connections"],
     );
 }
 
@@ -290,10 +290,13 @@ fn init_refuses_what_the_config_would() {
             &["two nodes with the name", "\"a\""][..],
         ),
         (taken.as_str(), &[":7001 is already used by node", "\"a\""]),
-        ("--node=c d=127.0.0.1:7003", &["\"c d\" can not be a name"]),
+        (
+            "--node=c d=127.0.0.1:7003",
+            &["\"c d\" is not a valid name"],
+        ),
         ("--volume=db=2MiB", &["two volumes with the name"]),
-        ("--volume=x=5000", &["no multiple of 4 KiB"]),
-        ("--journal=1MiB", &["the smallest is 16 MiB"]),
+        ("--volume=x=5000", &["not a multiple of 4 KiB"]),
+        ("--journal=1MiB", &["the minimum is 16 MiB"]),
     ] {
         refused(&[&args[..], &[more]].concat(), 2, fragments);
     }

@@ -135,7 +135,7 @@ fn settings_addresses_and_volumes_change_while_clients_write() {
     assert_eq!((code, said), (exit::DONE, expected));
     for node in [2, 1] {
         let (code, said) = adjust(&scene, node, &[]);
-        let left = "left to do: volume logs is new: once all nodes have the file, replctl adjust on the Primary, pbx-a\n";
+        let left = "left to do: volume logs is new: once all nodes have the file, run replctl adjust on the Primary, pbx-a\n";
         let expected = format!("changed: {changed}by a restart of repld: memory\n{left}");
         assert_eq!((code, said), (exit::DONE, expected));
     }

@@ -45,7 +45,7 @@ fn the_store_of_a_renamed_volume_is_named_as_that_of_the_old_one() {
     let text = said.stdout;
     assert!(text.contains("cannot be renamed"), "{text}");
     assert!(
-        !text.contains("wipe") && !text.contains("empty one"),
+        !text.contains("wipe") && !text.contains("empty store"),
         "{text}"
     );
 }

@@ -48,7 +48,8 @@ fn any_host_sees_all_nodes_also_without_a_daemon_of_its_own() {
     scene.cluster.kill(2).expect("killed");
     let all = next("none may fail", &|all| {
         let error = all["nodes"][2]["error"].as_str().unwrap_or_default();
-        all["verdict"]["may_fail"] == 0 && error.contains("nobody listens there")
+        all["verdict"]["may_fail"] == 0
+            && error.contains("connection refused: repld is not running there")
     });
     watching.kill().expect("it still ran");
     watching.wait().expect("it ended");

@@ -171,7 +171,7 @@ fn a_running_daemon_is_reached_whatever_happened_to_the_file() {
         (Some(good.replace("\"pbx\"", "\"pby\"")), "pby"),
         (Some(good.replace("_dir = \"/", "_dir = \"/x/")), "run_dir"),
         (Some(String::new()), "is empty"),
-        (None, "can not read"),
+        (None, "cannot read"),
     ] {
         match text {
             Some(text) => fs::write(file, text).expect("written"),

@@ -59,14 +59,14 @@ fn a_start_that_was_given_up_is_refused_in_the_next_phase_and_on_the_primary() {
     scene.await_status(1, "the phase ends", |status| status.early.is_none());
     scene.cluster.expect_done(0, &["demote"]).expect("demoted");
     await_early(&mut scene, 1, false);
-    expect_refusal(&scene, 1, "was given up");
+    expect_refusal(&scene, 1, "was abandoned");
     scene.promote(1);
-    expect_refusal(&scene, 1, "was given up");
+    expect_refusal(&scene, 1, "was abandoned");
     // A new repld refuses it as well.
     scene.cluster.terminate(1).expect("stopped");
     scene.cluster.start(1).expect("it starts again");
     scene.promote(1);
-    expect_refusal(&scene, 1, "was given up");
+    expect_refusal(&scene, 1, "was abandoned");
     drop(claim);
     scene.verify(1);
 }

@@ -144,7 +144,7 @@ fn a_handler_that_is_not_certain_leaves_io_waiting_until_the_peer_is_back() {
     scene.await_writes(&load, 100);
     scene.cluster.freeze(B).expect("frozen");
     scene.await_status(A, "why it waits is told", |status| {
-        status.suspended == "quorum" && status.health_reason.contains("ended with 5")
+        status.suspended == "quorum" && status.health_reason.contains("exited with 5")
     });
     scene.cluster.thaw(B).expect("thawed");
     scene.await_writes(&load, 100);
@@ -160,7 +160,7 @@ fn a_handler_that_is_not_certain_leaves_io_waiting_until_the_peer_is_back() {
     assert_eq!(answer.code, exit::NO_QUORUM);
     let said = answer.message();
     assert!(
-        said.contains("the fence-peer handler ended with 5"),
+        said.contains("the fence-peer handler exited with 5"),
         "{said}"
     );
     scene.cluster.thaw(A).expect("thawed");
@@ -192,7 +192,7 @@ fn a_primary_without_a_lease_drops_its_clients_and_lets_the_watchdog_starve() {
     }
     drop(dropped(load));
     // The three share the device; two are gone, and the third one feeds it no more.
-    scene.await_logged(A, "the watchdog is not fed any more");
+    scene.await_logged(A, "the watchdog is no longer fed");
     let bytes = || std::fs::metadata(&device).expect("it is there").len();
     let before = bytes();
     scene.cluster.kill(A).expect("killed");

@@ -313,7 +313,7 @@ fn whoever_takes_a_nodes_name_is_found_out_and_the_node_returns() {
                 ..own
             }
             .encode(),
-            "not the other way round",
+            "not the reverse",
         ),
         (
             Hello {

@@ -260,7 +260,7 @@ pub(crate) fn a_store_that_hangs_on_the_primary_moves_the_service() {
         0,
         &disk,
         "down",
-        &["is not answered", "look at that device"],
+        &["is not answered", "check that device"],
     );
     scene.await_logged(0, "demoting");
     let refused = scene.cluster.ctl(0, &["promote", "--timeout", "2"], BOUND);

@@ -25,7 +25,7 @@ fn a_read_only_volume_is_read_and_refuses_every_way_to_write() {
     let said = edit(&served, name, &format!("{name}read_only = true\n"));
     assert!(said.contains("changed: volume db is read-only"), "{said}");
     assert!(
-        said.contains("left to do: volume db has clients that can write, 1"),
+        said.contains("left to do: volume db still has clients that can write (1)"),
         "{said}"
     );
     // What it was told when it came holds.
@@ -53,10 +53,7 @@ fn a_read_only_volume_is_read_and_refuses_every_way_to_write() {
     assert_eq!(other.write(0, 0, b"x").error, 0);
     drop(other);
     let said = edit(&served, "read_only = true\n", "");
-    assert!(
-        said.contains("changed: volume db can be written to"),
-        "{said}"
-    );
+    assert!(said.contains("changed: volume db is writable"), "{said}");
     assert_eq!(served.open(false).write(0, 0, b"y").error, 0);
     served.ends_well();
 }

@@ -43,13 +43,12 @@ pub enum ClientError {
     },
     /// `repld` runs, but no socket file leads to it.
     #[error(
-        "repld runs, but its socket {} is not there: either repld is still starting, or the socket \
-         was deleted and repld has not created it again; see its log, and restart it if this lasts",
+        "repld is running, but its socket {} is missing: repld is still starting, or the socket was deleted; check the log, and restart repld if this persists",
         .0.display()
     )]
     SocketGone(PathBuf),
     /// Another node can not be asked, or it is not the one that is meant.
-    #[error("{node} can not be asked at {address}: {why}")]
+    #[error("{node} cannot be queried at {address}: {why}")]
     Remote {
         /// Its name.
         node: String,
@@ -60,20 +59,20 @@ pub enum ClientError {
     },
     /// Another node that tells its status on its own host only.
     #[error(
-        "{node} runs an older version, which tells its status on its own host only: upgrade it, or run replctl status there"
+        "{node} runs an older version, which reports its status only on its own host: upgrade it, or run replctl status there"
     )]
     Older {
         /// Its name.
         node: String,
     },
     /// The connection broke.
-    #[error("repld hung up: {0}; look at its log, or try again")]
+    #[error("repld closed the connection: {0}; check its log, or try again")]
     Broken(io::Error),
     /// It closed without an answer.
-    #[error("repld hung up without an answer; look at its log")]
+    #[error("repld closed the connection without an answer; check its log")]
     Closed,
     /// It does not answer.
-    #[error("repld did not answer within {} s: it is still starting, or is stopped or hangs. A command that was sent may still take effect; look at its log", .0.as_secs())]
+    #[error("repld did not answer within {} s: it is starting, suspended or hung. The command may still take effect; check the log", .0.as_secs())]
     Late(Duration),
     /// Another node than the one that is meant, or one of another resource, answers on the socket that the config names.
     #[error(
@@ -93,10 +92,10 @@ pub enum ClientError {
         found_resource: String,
     },
     /// A line that is too long.
-    #[error("repld's answer can not be read: {0}")]
+    #[error("cannot read repld's answer: {0}")]
     Line(#[from] LineError),
     /// A line that is no answer.
-    #[error("repld's answer can not be read: {0}; use the replctl of its version")]
+    #[error("cannot read repld's answer: {0}; use the same version of replctl and repld")]
     Json(#[from] serde_json::Error),
 }
 
@@ -104,23 +103,21 @@ fn absent(path: &Path, error: &io::Error) -> String {
     let path = path.display();
     let why = match error.kind() {
         io::ErrorKind::NotFound => "does not exist".to_owned(),
-        io::ErrorKind::ConnectionRefused => "has nobody listening".to_owned(),
+        io::ErrorKind::ConnectionRefused => "refuses connections".to_owned(),
         // It may well run.
         io::ErrorKind::PermissionDenied => {
-            return format!(
-                "repld can not be asked: {path} may not be opened by this user; run this as root"
-            );
+            return format!("cannot query repld: permission denied on {path}; run this as root");
         }
-        _ => format!("can not be opened ({error})"),
+        _ => format!("cannot be opened ({error})"),
     };
     format!("repld is not running: {path} {why}; start repld for this node")
 }
 
 fn remedy(same_resource: bool, node: &str, found: &str) -> String {
     if same_resource {
-        format!("run this on the host of {node}, or write --node {found} if that one is meant")
+        format!("run this on the host of {node}, or pass --node {found} if you mean that node")
     } else {
-        "name its config file with --config, or give each resource a run_dir of its own".to_owned()
+        "pass its config file with --config, or give each resource its own run_dir".to_owned()
     }
 }
 

@@ -333,7 +333,7 @@ impl From<ExitCode> for std::process::ExitCode {
 
 /// A number that is no exit code of `replctl`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("{0} is no exit code of replctl")]
+#[error("{0} is not an exit code of replctl")]
 pub struct UnknownExitCode(u8);
 
 impl TryFrom<u8> for ExitCode {
@@ -353,7 +353,8 @@ impl TryFrom<u8> for ExitCode {
 /// What the client is to be told.
 pub fn read_request(line: &[u8]) -> Result<Request, AdminError> {
     serde_json::from_slice(line).map_err(|error| {
-        let text = format!("the request can not be read, use the replctl of this version: {error}");
+        let text =
+            format!("cannot read the request; use the same version of replctl and repld: {error}");
         AdminError::new(ExitCode::Failed, text)
     })
 }

@@ -210,15 +210,16 @@ pub fn exchange(
 pub fn unreachable(error: &io::Error, node: &Node, timeout: Duration) -> String {
     match error.kind() {
         io::ErrorKind::ConnectionRefused => format!(
-            "nobody listens there: repld does not run there yet, or a firewall refuses; on {}: systemctl start repld@{}",
+            "connection refused: repld is not running there, or a firewall rejects the connection; on {}: systemctl start repld@{}",
             node.name, node.resource
         ),
         io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock => format!(
-            "no answer within {} s; look at the host, the network and its firewall",
+            "no answer within {} s; check the host, the network and the firewall",
             timeout.as_secs()
         ),
         io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => {
-            "it hung up before its hello; another program may have this address".to_owned()
+            "the connection was closed before the handshake; another program may use this address"
+                .to_owned()
         }
         _ => error.to_string(),
     }

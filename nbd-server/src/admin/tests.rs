@@ -174,7 +174,7 @@ fn whatever_is_asked_the_answer_is_a_line_that_people_can_read() {
     for sent in ["x", "\\n", "\\u0001", "\\u001b[2J", "\\u00e4"] {
         let verb = sent.repeat((LINE_BYTES_MAX - 20) / sent.len());
         let error = read_request(format!("{{\"verb\":\"{verb}\"}}").as_bytes()).unwrap_err();
-        assert!(error.message.contains("use the replctl of this version"));
+        assert!(error.message.contains("use the same version of replctl"));
         assert!(!error.message.contains(char::is_control));
         assert!(to_line(&Response::Error(error)).is_some(), "{sent}");
     }

@@ -2,14 +2,17 @@
 //!
 //! The Primary knows best how the others are; where it can not be asked, they say so themselves.
 
+mod reasons;
+
 use replicator::meta::config::majority;
 use serde::{Deserialize, Serialize};
 
 use super::{
     Connection, DISK_HANGS, DiskState, Health, Membership, PeerStatus, Replication, Report, Role,
-    Severity, Status, Suspended, UnlistedNode,
+    Status, Suspended, UnlistedNode,
 };
 use crate::config::{Config, NodeRole};
+use reasons::Cause;
 
 /// What a node says, or why it was not heard.
 #[derive(Debug, Clone, Copy)]
@@ -58,30 +61,8 @@ pub fn verdict(config: &Config, answers: &[Answer<'_>]) -> Verdict {
 /// The verdict over the nodes' answers and the reports that these came with.
 #[must_use]
 pub fn verdict_of_reports(config: &Config, answers: &[Answer<'_>], reports: &[&Report]) -> Verdict {
-    let mut verdict = who_serves(config, answers, reports);
-    let mut faults: Vec<(&Status, Vec<&str>)> = Vec::new();
-    for status in answers.iter().filter_map(|answer| answer.said.ok()) {
-        let reason = &status.health_reason;
-        if status.health == Health::Ok || verdict.text.contains(reason) {
-            continue;
-        }
-        let is_same =
-            |other: &Status| (other.health, &other.health_reason) == (status.health, reason);
-        match faults.iter_mut().find(|(other, _)| is_same(other)) {
-            Some((_, names)) => names.push(&status.node),
-            None => faults.push((status, vec![&status.node])),
-        }
-    }
-    for (status, names) in faults {
-        // "b is down" would read as if its host were off.
-        let verb = if names.len() == 1 {
-            "reports"
-        } else {
-            "report"
-        };
-        let (health, reason) = (status.health, &status.health_reason);
-        verdict.text += &format!("; {} {verb} {health} ({reason})", names.join(" and "));
-    }
+    let (mut verdict, cause) = who_serves(config, answers, reports);
+    verdict.text += &reasons::additions(config, &cause, answers, reports);
     verdict
 }
 
@@ -93,7 +74,7 @@ fn disk_hangs(node: &str, answers: &[Answer<'_>], reports: &[&Report]) -> bool {
         || answers.iter().any(|a| a.said.is_ok_and(in_words))
 }
 
-fn who_serves(config: &Config, answers: &[Answer<'_>], reports: &[&Report]) -> Verdict {
+fn who_serves(config: &Config, answers: &[Answer<'_>], reports: &[&Report]) -> (Verdict, Cause) {
     let statuses = || answers.iter().filter_map(|answer| answer.said.ok());
     let mut primaries: Vec<_> = statuses().filter(|s| s.role == Role::Primary).collect();
     // The newest one is right: one that was cut off learns last that it is Primary no more.
@@ -102,32 +83,25 @@ fn who_serves(config: &Config, answers: &[Answer<'_>], reports: &[&Report]) -> V
         && let Some(other) = others.iter().find(|other| are_apart(first, other))
     {
         let text = format!(
-            "{} and {} both serve, each with data of its own since a promotion by force: give one side's up, with replctl invalidate there",
+            "{} and {} both serve, with different data since a forced promotion; one side must discard its writes: see replctl explain standalone",
             first.node, other.node
         );
-        return Verdict {
+        let verdict = Verdict {
             health: Health::Degraded,
             serves: Some(first.node.clone()),
             may_fail: Some(0),
             text,
         };
+        return (verdict, Cause::SplitBrain);
     }
     if let Some(primary) = primaries.first() {
         if primary.health == Health::Down
             || !matches!(primary.suspended, Suspended::No | Suspended::User)
         {
-            let own = reports.iter().filter(|report| report.node == primary.node);
-            let mut findings = own.flat_map(|report| &report.findings);
-            let has_fault = findings.any(|finding| finding.severity == Severity::Down);
-            let how = if has_fault && primary.quorum == Some(true) {
-                "but cannot serve"
-            } else {
-                "and I/O waits"
-            };
-            return nobody(format!(
-                "{} is Primary, {how}: {}",
-                primary.node, primary.health_reason
-            ));
+            let (node, reason) = (primary.node.clone(), &primary.health_reason);
+            let verdict = nobody(&format!("{node} is Primary, but cannot serve: {reason}"));
+            let has_quorum = primary.quorum == Some(true);
+            return (verdict, Cause::Primary { node, has_quorum });
         }
         let peers = primary.peers.iter();
         let others = peers.map(|peer| seen_by_primary(peer, answers)).collect();
@@ -137,17 +111,21 @@ fn who_serves(config: &Config, answers: &[Answer<'_>], reports: &[&Report]) -> V
     if let Some(primary) = statuses().find(follows).and_then(|s| s.primary.as_deref()) {
         let others = answers.iter().filter(|answer| answer.node != primary);
         let others = others.map(|other| seen_by_itself(config, primary, *other, answers));
-        let mut verdict = served(config, primary, others.collect(), answers, reports);
+        let (mut verdict, cause) = served(config, primary, others.collect(), answers, reports);
         let why = answers.iter().find(|answer| answer.node == primary);
         let why = why.and_then(|answer| answer.said.err()).unwrap_or("");
         verdict.health = Health::Degraded;
-        verdict.text = format!("{}; {primary} is not heard from here: {why}", verdict.text);
-        return verdict;
+        verdict.text = format!(
+            "{}; {primary} cannot be reached from this host: {why}",
+            verdict.text
+        );
+        return (verdict, cause);
     }
-    nobody(why_no_primary(config, answers))
+    let (why, cause) = why_no_primary(config, answers);
+    (nobody(&why), cause)
 }
 
-fn nobody(why: String) -> Verdict {
+fn nobody(why: &str) -> Verdict {
     Verdict {
         health: Health::Down,
         serves: None,
@@ -156,12 +134,13 @@ fn nobody(why: String) -> Verdict {
     }
 }
 
-fn why_no_primary(config: &Config, answers: &[Answer<'_>]) -> String {
+fn why_no_primary(config: &Config, answers: &[Answer<'_>]) -> (String, Cause) {
     let statuses = || answers.iter().filter_map(|answer| answer.said.ok());
     let silent = answers.iter().filter(|answer| answer.said.is_err());
     let silent: Vec<_> = silent.map(|answer| answer.node).collect();
     if statuses().next().is_none() {
-        return "no node answers; start repld on them".to_owned();
+        let text = "no node answers; start repld on each host";
+        return (text.to_owned(), Cause::NoQuorum);
     }
     let is_new = statuses().all(|s| s.epoch == 0);
     let is_fit = |s: &Status| {
@@ -172,22 +151,31 @@ fn why_no_primary(config: &Config, answers: &[Answer<'_>]) -> String {
             && (has_data || is_new && silent.is_empty())
     };
     if statuses().any(|s| is_fit(s) && s.health != Health::Down) {
-        if config.failover.is_some() && !is_new {
-            return "no node is Primary; auto-failover promotes one where it runs".to_owned();
-        }
-        return "no node is Primary; run replctl promote on the node that is to serve".to_owned();
+        let text = if config.failover.is_some() && !is_new {
+            "no node is Primary; auto-failover promotes one where it runs"
+        } else {
+            "no node is Primary; run replctl promote on the node that should serve"
+        };
+        let cause = if is_new {
+            Cause::NeverPromoted
+        } else {
+            Cause::NoPrimary
+        };
+        return (text.to_owned(), cause);
     }
     if !is_new && statuses().any(|s| s.quorum == Some(true)) {
-        return "no node is Primary, and no node that answers is ready to be promoted".to_owned();
+        let text = "no node is Primary, and no reachable node can be promoted";
+        return (text.to_owned(), Cause::NoPrimary);
     }
     let away = match silent.as_slice() {
-        [] => "; they answer here, so look at the network between them".to_owned(),
+        [] => "; all nodes are running, so check the network between them".to_owned(),
         silent => format!(": {} down; start repld there", are(silent)),
     };
     if is_new {
-        return format!("it was never promoted, which the first time needs all nodes{away}");
+        let text = format!("the first promotion needs all nodes{away}");
+        return (text, Cause::NeverPromoted);
     }
-    format!("no majority of the nodes reach each other{away}")
+    (format!("no node has quorum{away}"), Cause::NoQuorum)
 }
 
 /// Whether two that are Primary have nothing to do with each other any more.
@@ -296,7 +284,7 @@ fn unlisted(node: &UnlistedNode) -> Standing<'_> {
         is_connected: false,
         is_whole: false,
         is_fenced: false,
-        lacks: Some("missing from the config file, but still counts"),
+        lacks: Some("missing from the config file, but still counted"),
     }
 }
 
@@ -318,10 +306,10 @@ fn lack(
     is_witness: bool,
 ) -> Option<&'static str> {
     match (membership, replication, disk) {
-        (_, _, DiskState::Failed) => Some("without its disks"),
+        (_, _, DiskState::Failed) => Some("unable to use its disks"),
         (_, Replication::SyncSource | Replication::SyncTarget, _) => Some("in a resync"),
         (Some(Membership::Joining), ..) => Some("still joining"),
-        (Some(Membership::Out), ..) => Some("out: replctl return or replace takes it in"),
+        (Some(Membership::Out), ..) => Some("out of the quorum"),
         (_, _, DiskState::UpToDate) => None,
         _ if is_witness => None,
         _ => Some("behind"),
@@ -403,7 +391,7 @@ fn served<'a>(
     mut others: Vec<Standing<'a>>,
     answers: &[Answer<'_>],
     reports: &[&'a Report],
-) -> Verdict {
+) -> (Verdict, Cause) {
     // A node knows of its hung disk before the Primary does.
     for node in others
         .iter_mut()
@@ -445,27 +433,26 @@ fn served<'a>(
     let own = quorum
         .own_disk_hangs
         .then_some((primary, "waiting for its disk"));
-    let lacking: Vec<_> = own
-        .into_iter()
-        .chain(lacking)
-        .map(|(name, what)| format!("{name} is {what}"))
-        .collect();
+    let lacking: Vec<_> = own.into_iter().chain(lacking).collect();
+    let fenced = quorum.others.iter().filter(|n| n.is_fenced);
+    let fenced = fenced.map(|n| (n.name, "fenced"));
+    let faults: Vec<_> = lacking.iter().copied().chain(fenced).collect();
     let there: Vec<_> = quorum.others.iter().filter(|n| n.is_connected).collect();
     let needed = there
         .iter()
         .filter(|node| !quorum.goes_on(|n| n.name != node.name));
     let needed: Vec<_> = needed.map(|node| node.name).collect();
-    let because = match lacking.as_slice() {
+    let because = match faults.as_slice() {
         [] => String::new(),
-        lacking => format!(": {}", lacking.join(", ")),
+        faults => format!(": {}", list(faults)),
     };
     let text = if quorum.own_disk_hangs && !quorum.goes_on(|_| true) {
-        format!("writes wait, because there is no majority without its own copy{because}")
+        format!("writes wait, because the other copies are not a majority{because}")
     } else if quorum.others.is_empty() {
         "it is the only node".to_owned()
     } else if !needed.is_empty() && lacking.is_empty() {
         format!(
-            "if {} fails, I/O stops: there is no majority without it",
+            "if {} fails, I/O stops: there is no majority without it{because}",
             needed.join(" or ")
         )
     } else if !needed.is_empty() && needed.len() == there.len() {
@@ -473,17 +460,15 @@ fn served<'a>(
     } else if !needed.is_empty() {
         format!("if {} fails now, I/O stops{because}", needed.join(" or "))
     } else if !quorum.can_take_over() {
-        let fenced = quorum.others.iter().filter(|n| n.is_fenced).map(|n| n.name);
-        let fenced: Vec<_> = fenced.collect();
-        let because = match (lacking.is_empty(), fenced.as_slice()) {
-            (true, [_, ..]) => format!(": {} fenced", are(&fenced)),
-            _ => because,
-        };
-        format!("no other node can take over from it now{because}")
+        format!("no other node can take over now{because}")
     } else {
+        let despite = match faults.as_slice() {
+            [] => String::new(),
+            faults => format!(", although {}", list(faults)),
+        };
         match may_fail {
-            1 => "any one of the others may fail".to_owned(),
-            count => format!("any {count} of the others may fail"),
+            1 => format!("any one of the others may fail{despite}"),
+            count => format!("any {count} of the others may fail{despite}"),
         }
     };
     let mut statuses = answers.iter().filter_map(|answer| answer.said.ok());
@@ -496,7 +481,7 @@ fn served<'a>(
     } else {
         format!("{primary} serves")
     };
-    Verdict {
+    let verdict = Verdict {
         health: if is_well {
             Health::Ok
         } else {
@@ -505,7 +490,18 @@ fn served<'a>(
         serves: Some(primary.to_owned()),
         may_fail: Some(may_fail),
         text: format!("{serves}; {text}"),
-    }
+    };
+    let named = faults.iter().map(|(name, _)| (*name).to_owned());
+    (verdict, Cause::Nodes(named.collect()))
+}
+
+/// Nodes and their faults: `a and b are down, c is behind`.
+fn list(faults: &[(&str, &str)]) -> String {
+    let sentence = |same: &[(&str, &str)]| {
+        let names: Vec<_> = same.iter().map(|(name, _)| *name).collect();
+        format!("{} {}", are(&names), same[0].1)
+    };
+    Vec::from_iter(faults.chunk_by(|a, b| a.1 == b.1).map(sentence)).join(", ")
 }
 
 /// Names as a sentence begins with them: `a is`, `a and b are`.

@@ -74,7 +74,7 @@ fn the_commands_depend_on_where_the_primary_is() {
     };
     let away = "umount '/srv/my pbx' && replctl detach /dev/nbd0";
     let back = "replctl --node node-a attach --block-size 512 db /dev/nbd0 \
-                && mount /dev/nbd0 '/srv/my pbx'";
+                && mount -o _netdev /dev/nbd0 '/srv/my pbx'";
     assert_eq!(commands(Some("node-b")), away);
     assert_eq!(commands(Some("node-a")), format!("{away} && {back}"));
     let promote = "replctl --node node-a promote";

@@ -58,13 +58,13 @@ impl Config {
         let (own, path) = (&self.nodes[me], file.file.display());
         if file.resource != self.resource {
             return Err(format!(
-                "{path} is about resource {} now, and repld runs for {}: correct the name",
+                "{path} now names resource {}, but repld runs for {}: correct the name",
                 file.resource, self.resource
             ));
         }
         if file.nodes.iter().all(|node| node.name != own.name) {
             return Err(format!(
-                "{path} has no node {} any more, and this is it: put it back, or stop repld here",
+                "{path} no longer lists this node, {}: add it again, or stop repld here",
                 own.name
             ));
         }
@@ -79,7 +79,7 @@ impl Config {
             let what = if *read_only {
                 "is read-only"
             } else {
-                "can be written to"
+                "is writable"
             };
             let what = format!("volume {name} {what}");
             sorter.at_once(what, &self.is_read_only(name), read_only);
@@ -112,11 +112,11 @@ impl Config {
         sorter.at_once("[notify]", &self.notify, &file.notify);
         sorter.by_restart("[watchdog]", &self.watchdog, &mut file.watchdog);
         sorter.by_restart(
-            "[failover], of replctl auto-failover",
+            "[failover] (restart replctl auto-failover)",
             &self.failover,
             &mut file.failover,
         );
-        sorter.by_restart("[web], of replctl web", &self.web, &mut file.web);
+        sorter.by_restart("[web] (restart replctl web)", &self.web, &mut file.web);
         Ok(Adjustment {
             config: file,
             changed: sorter.changed,
@@ -166,7 +166,7 @@ impl Config {
         nodes.append(&mut file);
         if nodes.len() > NODES_MAX {
             return Err(format!(
-                "this node has known {} nodes since it was started, and can know {NODES_MAX}: restart repld to have it forget those that are gone",
+                "this node has seen {} nodes since it started, and the limit is {NODES_MAX}: restart repld to forget the removed nodes",
                 nodes.len()
             ));
         }

@@ -14,7 +14,7 @@ use super::{
 #[non_exhaustive]
 pub enum ConfigError {
     /// The file could not be read.
-    #[error("{}: can not read the config: {source}; {}", file.display(), where_else(source))]
+    #[error("{}: cannot read the config: {source}; {}", file.display(), where_else(source))]
     Read {
         /// The file.
         file: PathBuf,
@@ -22,7 +22,7 @@ pub enum ConfigError {
         source: io::Error,
     },
     /// The file is far too large to be a config.
-    #[error("{}: is over 1 MiB and so no config of this program; name the file with --config FILE", file.display())]
+    #[error("{}: is over 1 MiB, too large for a config file; pass the right file with --config FILE", file.display())]
     TooLarge {
         /// The file.
         file: PathBuf,
@@ -54,7 +54,7 @@ pub enum ConfigError {
 #[non_exhaustive]
 pub enum Refusal {
     /// Bytes that are no text.
-    #[error("is not text, and so no config of this program; name the file with --config FILE")]
+    #[error("is not text; pass the config file with --config FILE")]
     NotText,
     /// A file without any setting.
     #[error(
@@ -82,9 +82,7 @@ pub enum Refusal {
         character: Character,
     },
     /// The marks around a text in Markdown.
-    #[error(
-        "begins with {0}, which is a mark of Markdown around a text and no part of it: remove the line, and the one at the end"
-    )]
+    #[error("begins with {0}, a Markdown code fence: remove this line and the closing one")]
     Fence(&'static str),
     /// Not TOML.
     #[error("is not TOML: {0}")]
@@ -100,7 +98,7 @@ pub enum Refusal {
         nearest: &'static str,
     },
     /// A key nobody knows.
-    #[error("unknown key {key:?} in {place}; the keys there are {known}")]
+    #[error("unknown key {key:?} in {place}; valid keys are {known}")]
     UnknownKey {
         /// The key.
         key: String,
@@ -110,7 +108,7 @@ pub enum Refusal {
         known: String,
     },
     /// A key that has to be there.
-    #[error("{place} has no {key:?}; write {example}")]
+    #[error("{place} has no {key:?}; add {example}")]
     Missing {
         /// The table.
         place: &'static str,
@@ -120,7 +118,7 @@ pub enum Refusal {
         example: &'static str,
     },
     /// A value of another type.
-    #[error("{key} is {found}; write {example}")]
+    #[error("{key} is {found}; expected {example}")]
     WrongType {
         /// The key.
         key: &'static str,
@@ -130,7 +128,7 @@ pub enum Refusal {
         example: &'static str,
     },
     /// A word that is none of the known ones.
-    #[error("{key} = {found:?} is unknown; write {known}")]
+    #[error("{key} = {found:?} is unknown; use {known}")]
     UnknownWord {
         /// The key.
         key: &'static str,
@@ -141,8 +139,7 @@ pub enum Refusal {
     },
     /// A name with characters that names do not have.
     #[error(
-        "{key} {found:?} can not be a name; write 1 to {NAME_BYTES_MAX} letters, digits, '.', '_' \
-         or '-', the first a letter or digit"
+        "{key} {found:?} is not a valid name; use 1 to {NAME_BYTES_MAX} letters, digits, '.', '_' or '-', starting with a letter or digit"
     )]
     BadName {
         /// What is being named.
@@ -151,7 +148,7 @@ pub enum Refusal {
         found: String,
     },
     /// Two things with one name.
-    #[error("there are two {what}s with the name {name:?}; give each its own")]
+    #[error("two {what}s are named {name:?}; give each a different name")]
     DuplicateName {
         /// `node` or `volume`.
         what: &'static str,
@@ -159,7 +156,7 @@ pub enum Refusal {
         name: String,
     },
     /// No `[[node]]` or no `[[volume]]`.
-    #[error("there is no {what}; write at least one [[{what}]]")]
+    #[error("there is no {what}; add at least one [[{what}]]")]
     None {
         /// `node` or `volume`.
         what: &'static str,
@@ -168,9 +165,7 @@ pub enum Refusal {
     #[error("there are {0} data nodes; remove some, at most {DATA_NODES_MAX} are supported")]
     TooManyDataNodes(usize),
     /// Witnesses only.
-    #[error(
-        "all nodes are witnesses, which keep no data; make one of them a data node (role = \"data\")"
-    )]
+    #[error("all nodes are witnesses, which store no data; set role = \"data\" for at least one")]
     NoDataNode,
     /// Too many witnesses.
     #[error("there are {0} witnesses; remove some, at most {WITNESSES_MAX} are supported")]
@@ -188,7 +183,7 @@ pub enum Refusal {
     },
     /// A size that is no whole number of blocks.
     #[error(
-        "{key} is {bytes} bytes, which is no multiple of 4 KiB; write {}", whole_blocks(*bytes)
+        "{key} is {bytes} bytes, which is not a multiple of 4 KiB; use {}", whole_blocks(*bytes)
     )]
     SizeUnaligned {
         /// The key.
@@ -198,21 +193,21 @@ pub enum Refusal {
     },
     /// A journal that is too small.
     #[error(
-        "the journal is {}, the smallest is {}; write size = \"16MiB\" or more",
+        "the journal is {}, but the minimum is {}; set size = \"16MiB\" or more",
         size::texts(*.0, JOURNAL_BYTES_MIN).0, size::text(JOURNAL_BYTES_MIN)
     )]
     JournalTooSmall(u64),
     /// Too little memory.
     #[error(
-        "memory is {}, the least is {}; write memory = \"64MiB\" or more",
+        "memory is {}, but the minimum is {}; set memory = \"64MiB\" or more",
         size::texts(*.0, MEMORY_BYTES_MIN).0, size::text(MEMORY_BYTES_MIN)
     )]
     MemoryTooSmall(u64),
     /// A volume without a byte.
-    #[error("the volume's size is 0; write its size, for example size = \"8GiB\"")]
+    #[error("the volume's size is 0; set a size, for example size = \"8GiB\"")]
     VolumeEmpty,
     /// A volume that is too large.
-    #[error("{key} is {}, the largest is {}", size::texts(*bytes, VOLUME_BYTES_MAX).0, size::text(VOLUME_BYTES_MAX))]
+    #[error("{key} is {}, but the maximum is {}", size::texts(*bytes, VOLUME_BYTES_MAX).0, size::text(VOLUME_BYTES_MAX))]
     TooLarge {
         /// The key.
         key: &'static str,
@@ -221,7 +216,7 @@ pub enum Refusal {
     },
     /// A number outside its range.
     #[error(
-        "lease_ms = {found} is out of range; write a number of milliseconds from {} to {}",
+        "lease_ms = {found} is out of range; use {} to {} milliseconds",
         LEASE_MS_RANGE.start(), LEASE_MS_RANGE.end()
     )]
     LeaseOutOfRange {
@@ -230,7 +225,7 @@ pub enum Refusal {
     },
     /// A number outside its range.
     #[error(
-        "disk_timeout_ms = {found} is out of range; write a number of milliseconds from {} to {}",
+        "disk_timeout_ms = {found} is out of range; use {} to {} milliseconds",
         DISK_TIMEOUT_MS_RANGE.start(), DISK_TIMEOUT_MS_RANGE.end()
     )]
     DiskTimeoutOutOfRange {
@@ -239,7 +234,7 @@ pub enum Refusal {
     },
     /// A number outside its range.
     #[error(
-        "drop_after_ms = {found} is out of range; write a number of milliseconds from {} to {}, or 0 for never",
+        "drop_after_ms = {found} is out of range; use {} to {} milliseconds, or 0 for never",
         DROP_AFTER_MS_RANGE.start(), DROP_AFTER_MS_RANGE.end()
     )]
     DropAfterOutOfRange {
@@ -247,9 +242,7 @@ pub enum Refusal {
         found: i128,
     },
     /// A number outside its range.
-    #[error(
-        "{key} = {found} is out of range; write a number of milliseconds from {least} to {most}"
-    )]
+    #[error("{key} = {found} is out of range; use {least} to {most} milliseconds")]
     OutOfRange {
         /// The key.
         key: &'static str,
@@ -262,22 +255,20 @@ pub enum Refusal {
     },
     /// A handler where nobody's word would help, or where I/O does not wait for it.
     #[error(
-        "handler: is for two data nodes alone, with on_no_quorum = \"suspend-io\"; where there are more nodes a majority decides: leave [fencing] out"
+        "handler: needs exactly two data nodes, no witness and on_no_quorum = \"suspend-io\"; with more nodes a majority decides, so remove [fencing]"
     )]
     HandlerForTwo,
     /// A command and a unit.
-    #[error("unit: there is a command already; write one of them, a unit may run the other")]
+    #[error("unit: command is also set; keep only one of the two")]
     TwoServices,
     /// A unit that is to be started early.
     #[error(
-        "unit: early = true is for a command, which can be told when it may speak to the outside; write command in place of unit, \
-         or leave early out"
+        "unit: early = true needs a command, because a unit cannot be told when the node becomes Primary; replace unit with command, or remove early"
     )]
     EarlyUnit,
     /// An address with a host name, or none at all.
     #[error(
-        "{key} = {found:?} is no address; write \"IP:PORT\", for example \"10.0.0.1:7789\" or \
-         \"[fd00::1]:7789\": IPv4 or [IPv6], no names"
+        "{key} = {found:?} is not an address; use \"IP:PORT\", for example \"10.0.0.1:7789\" or \"[fd00::1]:7789\"; host names are not supported"
     )]
     BadAddress {
         /// The key.
@@ -286,7 +277,7 @@ pub enum Refusal {
         found: String,
     },
     /// Port 0.
-    #[error("{key} = {found:?} has port 0; write the port to listen on, for example 7789")]
+    #[error("{key} = {found:?} has port 0; set the port to listen on, for example 7789")]
     PortZero {
         /// The key.
         key: &'static str,
@@ -295,12 +286,11 @@ pub enum Refusal {
     },
     /// 0.0.0.0 or [::].
     #[error(
-        "address = {0:?} is no address that a peer can reach; write the node's own, for example \
-         \"10.0.0.1:7789\""
+        "address = {0:?} is a wildcard, which peers cannot connect to; use the node's own address, for example \"10.0.0.1:7789\""
     )]
     Unspecified(String),
     /// One address used twice, or all addresses of a host beside one of them.
-    #[error("the address {address} is already used by node {node:?}; give each its own")]
+    #[error("the address {address} is already used by node {node:?}; use another address or port")]
     DuplicateAddress {
         /// The address.
         address: String,
@@ -309,8 +299,7 @@ pub enum Refusal {
     },
     /// A path that a socket can not have.
     #[error(
-        "{key} makes the socket path {path:?} of {} bytes, at most {SOCKET_PATH_BYTES_MAX} work; \
-         write a shorter {key}", path.len()
+        "{key} makes the socket path {path:?} {} bytes long, but the maximum is {SOCKET_PATH_BYTES_MAX}; use a shorter {key}", path.len()
     )]
     SocketPathTooLong {
         /// The key.
@@ -319,7 +308,7 @@ pub enum Refusal {
         path: String,
     },
     /// A path that is empty, relative or has a NUL.
-    #[error("{key} = {found:?} is no absolute path; write one that starts with /")]
+    #[error("{key} = {found:?} is not an absolute path; start it with /")]
     BadPath {
         /// The key.
         key: &'static str,
@@ -327,7 +316,9 @@ pub enum Refusal {
         found: String,
     },
     /// A `%` that is not `%n`.
-    #[error("{key} = {found:?} has a % that is not %n; write %n for the node's name, %% for a %")]
+    #[error(
+        "{key} = {found:?} has a % that is not %n; use %n for the node's name, or %% for a literal %"
+    )]
     BadPercent {
         /// The key.
         key: &'static str,
@@ -335,7 +326,7 @@ pub enum Refusal {
         found: String,
     },
     /// Two things would write to one path.
-    #[error("{what} would use {path:?} on node {node:?}, as {other} does; give each its own path")]
+    #[error("{what} and {other} would both use {path:?} on node {node:?}; give each its own path")]
     DuplicatePath {
         /// What is declared here.
         what: String,
@@ -348,8 +339,7 @@ pub enum Refusal {
     },
     /// A volume or journal that does not fit its device.
     #[error(
-        "{what} is {}, larger than {path} with {}; write size = \"{}\" or less, or name a larger \
-         device", size::texts(*bytes, *device_bytes).0, size::texts(*bytes, *device_bytes).1,
+        "{what} is {}, larger than {path} with {}; set size = \"{}\" or less, or use a larger device", size::texts(*bytes, *device_bytes).0, size::texts(*bytes, *device_bytes).1,
         size::format(device_bytes / 4096 * 4096)
     )]
     LargerThanDevice {
@@ -364,8 +354,7 @@ pub enum Refusal {
     },
     /// A certificate without its key, or the like.
     #[error(
-        "ca, cert and key under [tls] belong together, and there is no {missing}; write all three, or none of them and use the secret that \
-         `replctl certs new` makes"
+        "[tls] needs ca, cert and key together, but {missing} is missing; set all three, or remove them and use the secret from `replctl certs new`"
     )]
     TlsIncomplete {
         /// The key that is missing.
@@ -373,8 +362,7 @@ pub enum Refusal {
     },
     /// Metrics for everybody.
     #[error(
-        "listen {found:?} under [metrics] is no loopback address and no absolute path: metrics are not protected, so \
-         only this host may reach them; write listen = \"127.0.0.1:9783\" or listen = \"/run/replicator/%n-metrics.sock\""
+        "listen {found:?} under [metrics] is not a loopback address or an absolute path; metrics have no access control, so set listen = \"127.0.0.1:9783\" or listen = \"/run/replicator/%n-metrics.sock\""
     )]
     MetricsListen {
         /// The value.
@@ -450,7 +438,7 @@ fn whole_blocks(bytes: u64) -> String {
 fn where_else(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::NotFound => {
-            "copy it from another host, write the first one with `replctl init`, or name the file with --config FILE"
+            "copy it from another host, create the first one with `replctl init`, or name the file with --config FILE"
         }
         _ => "name the file with --config FILE",
     }

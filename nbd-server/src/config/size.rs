@@ -7,10 +7,12 @@ const UNITS: [(&str, u32); 4] = [("KiB", 10), ("MiB", 20), ("GiB", 30), ("TiB", 
 #[non_exhaustive]
 pub enum SizeError {
     /// Neither bytes nor a unit.
-    #[error("{0:?} is no size; write a number with KiB, MiB, GiB or TiB, for example \"8GiB\"")]
+    #[error("{0:?} is not a size; use a number with KiB, MiB, GiB or TiB, for example \"8GiB\"")]
     Unknown(String),
     /// A unit that is decimal for some and binary for others.
-    #[error("{found:?} can be counted in thousands or in 1024s; write {instead:?} for the latter")]
+    #[error(
+        "{found:?} is ambiguous (powers of 1000 or of 1024); use {instead:?} for powers of 1024"
+    )]
     DecimalUnit {
         /// The text.
         found: String,
@@ -18,10 +20,10 @@ pub enum SizeError {
         instead: String,
     },
     /// More than 64 bits.
-    #[error("{0:?} is too large; write less than 16384 TiB")]
+    #[error("{0:?} is too large; use less than 16384 TiB")]
     TooLarge(String),
     /// Less than nothing.
-    #[error("{0} is negative; write a number of bytes, or a size such as \"8GiB\"")]
+    #[error("{0} is negative; use a number of bytes, or a size such as \"8GiB\"")]
     Negative(i128),
 }
 

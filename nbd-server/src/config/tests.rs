@@ -11,7 +11,7 @@ const CONTRACT: &str = r#"resource = "pbx"
 
 [[node]]
 name     = "pbx-a"
-address  = "10.0.0.1:7789"              # where its peers reach it; IPv4 or [IPv6], no names
+address  = "10.0.0.1:7789"              # where its peers reach it; host names are not supported
 data_dir = "/var/lib/replicator/pbx"    # journal, metadata, file-backed stores
 run_dir  = "/run/replicator/pbx"        # admin socket and NBD socket
 # nbd_listen = "10.0.0.1:10809"         # NBD over TCP, besides the Unix socket RUN_DIR/nbd.sock
@@ -273,7 +273,7 @@ fn sizes_are_read_and_written() {
     // For some programs that is 2000000000 bytes.
     let error = size::parse("2GB").unwrap_err().to_string();
     assert!(
-        error.contains("\"2GB\"") && error.contains("write \"2GiB\""),
+        error.contains("\"2GB\"") && error.contains("use \"2GiB\""),
         "{error}"
     );
     for (bytes, text) in [(0, "0"), (4095, "4095"), (4096, "4KiB"), (1 << 40, "1TiB")] {
@@ -323,14 +323,14 @@ const BAD: &[(&str, &str, &[&str])] = &[
     (
         "\"r\"",
         "\"a b\"",
-        &["pbx.toml:1: ", "\"a b\" can not be a name", "1 to 63"],
+        &["pbx.toml:1: ", "\"a b\" is not a valid name", "1 to 63"],
     ),
-    ("\"r\"", "\"\"", &["pbx.toml:1: ", "can not be a name"]),
-    ("\"r\"", "\"..\"", &["pbx.toml:1: ", "can not be a name"]),
+    ("\"r\"", "\"\"", &["pbx.toml:1: ", "is not a valid name"]),
+    ("\"r\"", "\"..\"", &["pbx.toml:1: ", "is not a valid name"]),
     (
         "\"a\"",
         "\"\u{e4}\"",
-        &["pbx.toml:3: ", "can not be a name"],
+        &["pbx.toml:3: ", "is not a valid name"],
     ),
     (
         "name = \"a\"",
@@ -340,7 +340,7 @@ const BAD: &[(&str, &str, &[&str])] = &[
     (
         "name = \"a\"",
         "colour = \"a\"",
-        &["pbx.toml:3: ", "the keys there are name, address"],
+        &["pbx.toml:3: ", "valid keys are name, address"],
     ),
     (
         "name = \"a\"",
@@ -350,12 +350,12 @@ const BAD: &[(&str, &str, &[&str])] = &[
     (
         "\"b\"",
         "\"a\"",
-        &["pbx.toml:8: ", "two nodes with the name \"a\""],
+        &["pbx.toml:8: ", "two nodes are named \"a\""],
     ),
     (
         "127.0.0.1:7001",
         "localhost:7001",
-        &["pbx.toml:4: ", "IPv4 or [IPv6], no names"],
+        &["pbx.toml:4: ", "host names are not supported"],
     ),
     (
         "127.0.0.1:7001",
@@ -371,7 +371,7 @@ const BAD: &[(&str, &str, &[&str])] = &[
     (
         "127.0.0.1:7001",
         "0.0.0.0:7001",
-        &["pbx.toml:4: ", "no address that a peer can reach"],
+        &["pbx.toml:4: ", "peers cannot connect"],
     ),
     (
         "127.0.0.1:7002",
@@ -384,19 +384,25 @@ const BAD: &[(&str, &str, &[&str])] = &[
         &[
             "pbx.toml:18: ",
             "\"0.0.0.0:9783\"",
-            "only this host may reach them",
-            "write listen = \"127.0.0.1:9783\" or",
+            "no access control",
+            "set listen = \"127.0.0.1:9783\" or",
         ],
     ),
     (
         "size = \"16MiB\"\n",
         "size = \"16MiB\"\n[metrics]\nlisten = \"10.0.0.1:9783\"\n",
-        &["pbx.toml:18: ", "no loopback address and no absolute path"],
+        &[
+            "pbx.toml:18: ",
+            "not a loopback address or an absolute path",
+        ],
     ),
     (
         "size = \"16MiB\"\n",
         "size = \"16MiB\"\n[metrics]\nlisten = \"metrics.sock\"\n",
-        &["pbx.toml:18: ", "no loopback address and no absolute path"],
+        &[
+            "pbx.toml:18: ",
+            "not a loopback address or an absolute path",
+        ],
     ),
     (
         "size = \"16MiB\"\n",
@@ -414,7 +420,7 @@ const BAD: &[(&str, &str, &[&str])] = &[
         &[
             "pbx.toml:18: ",
             "the socket for metrics",
-            "the admin socket does",
+            "and the admin socket would both",
         ],
     ),
     (
@@ -472,8 +478,8 @@ const BAD: &[(&str, &str, &[&str])] = &[
         "\"/0123456789012345678901234567890123456789012345678901234567890123456789012345678901234567890123456\"\n[[vol",
         &[
             "pbx.toml:11: ",
-            "of 109 bytes",
-            "at most 107",
+            "109 bytes long",
+            "maximum is 107",
             "shorter run_dir",
         ],
     ),
@@ -482,11 +488,11 @@ const BAD: &[(&str, &str, &[&str])] = &[
         "",
         &["there is no volume", "[[volume]]"],
     ),
-    ("64MiB", "64MB", &["pbx.toml:14: ", "write \"64MiB\""]),
+    ("64MiB", "64MB", &["pbx.toml:14: ", "use \"64MiB\""]),
     (
         "64MiB",
         "lots",
-        &["pbx.toml:14: ", "is no size", "\"8GiB\""],
+        &["pbx.toml:14: ", "is not a size", "\"8GiB\""],
     ),
     ("\"64MiB\"", "1.5", &["pbx.toml:14: ", "is a fraction"]),
     ("\"64MiB\"", "-4096", &["pbx.toml:14: ", "negative"]),
@@ -494,12 +500,12 @@ const BAD: &[(&str, &str, &[&str])] = &[
     (
         "\"64MiB\"",
         "10000",
-        &["pbx.toml:14: ", "multiple of 4 KiB", "write 8KiB or 12KiB"],
+        &["pbx.toml:14: ", "multiple of 4 KiB", "use 8KiB or 12KiB"],
     ),
     (
         "64MiB",
         "2048TiB",
-        &["pbx.toml:14: ", "the largest is 1 PiB"],
+        &["pbx.toml:14: ", "the maximum is 1 PiB"],
     ),
     (
         "size = \"64MiB\"",
@@ -514,21 +520,21 @@ const BAD: &[(&str, &str, &[&str])] = &[
     (
         "size = \"64MiB\"",
         "size = 4096\n[[volume]]\nname = \"db\"",
-        &["pbx.toml:16: ", "two volumes with the name \"db\""],
+        &["pbx.toml:16: ", "two volumes are named \"db\""],
     ),
     (
         "size = \"64MiB\"",
         "size = 4096\nstore = \"/d/%n/journal\"",
-        &["pbx.toml:15: ", "volume \"db\"", "as the journal does"],
+        &[
+            "pbx.toml:15: ",
+            "volume \"db\"",
+            "and the journal would both",
+        ],
     ),
     (
         "16MiB",
         "12MiB",
-        &[
-            "pbx.toml:16: ",
-            "the smallest is 16 MiB",
-            "size = \"16MiB\"",
-        ],
+        &["pbx.toml:16: ", "the minimum is 16 MiB", "size = \"16MiB\""],
     ),
     ("16MiB", "17000000", &["pbx.toml:16: ", "multiple of 4 KiB"]),
     (
@@ -559,7 +565,7 @@ const BAD_TAIL: &[(&str, &[&str])] = &[
     ),
     (
         "[policy]\nlease_ms = 100",
-        &["pbx.toml:18: ", "from 200 to 60000"],
+        &["pbx.toml:18: ", "use 200 to 60000"],
     ),
     (
         "[policy]\nlease_ms = -1",
@@ -571,23 +577,23 @@ const BAD_TAIL: &[(&str, &[&str])] = &[
     ),
     (
         "[policy]\ndisk_timeout_ms = 100",
-        &["pbx.toml:18: ", "from 200 to 3600000"],
+        &["pbx.toml:18: ", "use 200 to 3600000"],
     ),
     (
         "[policy]\nmemory = \"32MiB\"",
-        &["pbx.toml:18: ", "the least is 64 MiB"],
+        &["pbx.toml:18: ", "the minimum is 64 MiB"],
     ),
     (
         "[tls]\ncert = \"/x\"",
-        &["there is no ca", "write all three", "certs new"],
+        &["ca is missing", "set all three", "certs new"],
     ),
     (
         "[tls]\nca = \"x.pem\"",
-        &["pbx.toml:18: ", "no absolute path"],
+        &["pbx.toml:18: ", "not an absolute path"],
     ),
     (
         "[tls]\nsecret = \"pbx.secret\"",
-        &["pbx.toml:18: ", "no absolute path"],
+        &["pbx.toml:18: ", "not an absolute path"],
     ),
     (
         "[tls]\ninsecure = \"yes\"",

@@ -54,7 +54,10 @@ impl fmt::Display for Character {
             }
             '\u{ff01}'..='\u{ff5e}' => {
                 let plain = char::from_u32(code - 0xfee0).unwrap_or(c);
-                return write!(f, "the wide character {c} (U+{code:04X}): write {plain}");
+                return write!(
+                    f,
+                    "the wide character {c} (U+{code:04X}): replace it with {plain}"
+                );
             }
             '\u{201c}'..='\u{201f}' | '\u{2033}' | '\u{ab}' | '\u{bb}' => ("curly quote", "\""),
             '\u{2018}'..='\u{201b}' | '\u{2032}' | '\u{b4}' => ("curly quote", "'"),
@@ -62,16 +65,19 @@ impl fmt::Display for Character {
             c if c.is_whitespace() => {
                 let what = match c {
                     '\u{a0}' | '\u{202f}' => "a no-break space",
-                    _ => "a space of another kind",
+                    _ => "a special space",
                 };
-                return write!(f, "{what} (U+{code:04X}): write a plain one");
+                return write!(f, "{what} (U+{code:04X}): replace it with a plain space");
             }
             c if is_invisible(c) => {
                 return write!(f, "an invisible character (U+{code:04X}): remove it");
             }
             _ => return write!(f, "the character {c} (U+{code:04X})"),
         };
-        write!(f, "the {what} {c} (U+{code:04X}): write {instead}")
+        write!(
+            f,
+            "the {what} {c} (U+{code:04X}): replace it with {instead}"
+        )
     }
 }
 

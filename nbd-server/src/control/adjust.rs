@@ -157,7 +157,7 @@ impl Shared {
             (before, now) => before.is_none() && now.is_none(),
         };
         if !same {
-            let text = "what connections are encrypted with (`replctl certs` shows it)";
+            let text = "the TLS secret or certificates (`replctl certs` shows them)";
             adjusted.changed.push(text.to_owned());
         }
         let closed = self.untrusted(&config, identity.as_ref());
@@ -171,7 +171,7 @@ impl Shared {
             self.take_up(&runs, config, identity)?;
             running::publish(&runs.nodes[self.me].name, bytes);
             let text = adjusted.text(false).trim_end().replace('\n', "; ");
-            tracing::info!("the config file was read again: {text}");
+            tracing::info!("reloaded the config file: {text}");
         }
         if self.node().role == NodeRole::Data {
             let timeout_ms = (!dry_run).then_some(timeout_ms);
@@ -185,7 +185,10 @@ impl Shared {
         let failed = adjusted.failed.join("; ");
         Err(AdminError::new(
             ExitCode::Failed,
-            format!("{failed}. All else is done: {}", text.replace('\n', "; ")),
+            format!(
+                "{failed}. Everything else is done: {}",
+                text.replace('\n', "; ")
+            ),
         ))
     }
 
@@ -198,7 +201,7 @@ impl Shared {
         of.filter(|(_, count)| *count > 0)
             .map(|(v, count)| {
                 format!(
-                    "volume {} has clients that can write, {count}, until they are detached and attached again",
+                    "volume {} still has clients that can write ({count}): detach them and attach them again",
                     v.name
                 )
             })
@@ -222,8 +225,7 @@ impl Shared {
         gone.map(|n| {
             let name = &runs.nodes[n].name;
             format!(
-                "{name} still counts, as one that is down: write it to the file again, replctl adjust, replctl drop {name} on the Primary, and \
-                 take it out then"
+                "{name} still counts as a node that is down: add it to the file again and run replctl adjust, then run replctl drop {name} on the Primary, then remove it from the file"
             )
         })
         .collect()
@@ -234,7 +236,7 @@ impl Shared {
         let peers = runs.peers_of(self.me);
         match peers.iter().find(|n| self.links[**n].has_no_numbers()) {
             Some(old) if runs.digest() != config.digest() => Err(refused(format!(
-                "{} runs an older version, for which all nodes need the same file from their start on: upgrade it first",
+                "{} runs an older version, which requires all nodes to start with the same config file: upgrade it first",
                 runs.nodes[*old].name
             ))),
             _ => Ok(()),
@@ -248,8 +250,7 @@ impl Shared {
             Some(peer) if closes => {
                 let name = &runs.nodes[peer].name;
                 Err(refused(format!(
-                    "the connection with {name} is not encrypted yet: give {name} this host's secret, write insecure = true under [tls] until \
-                     `replctl status` says that all are, and take it out then"
+                    "the connection with {name} is not encrypted yet: give {name} this host's secret, and keep insecure = true under [tls] until `replctl status` shows all connections as encrypted"
                 )))
             }
             _ => Ok(()),
@@ -316,8 +317,7 @@ impl Shared {
             if let Some(has) = has.filter(|has| *has > bytes) {
                 let (has, text) = (size::format(has), size::format(bytes));
                 adjusted.left.push(format!(
-                    "volume {name} has {has}, and {text} in the file: write size = \"{has}\" there. To destroy \
-                     the data past {text} on all nodes instead: replctl resize {name} {text} --force"
+                    "volume {name} has {has}, but {text} in the file: set size = \"{has}\" there. To destroy the data past {text} on all nodes instead: replctl resize {name} {text} --force"
                 ));
                 continue;
             }
@@ -338,7 +338,7 @@ impl Shared {
                 let primary = view.primary.map(|primary| self.name_of(primary));
                 let there = primary.map_or_else(String::new, |name| format!(", {name}"));
                 adjusted.left.push(format!(
-                    "{what}: once all nodes have the file, replctl adjust on the Primary{there}"
+                    "{what}: once all nodes have the file, run replctl adjust on the Primary{there}"
                 ));
                 continue;
             }
@@ -371,8 +371,7 @@ impl Shared {
         let known = |name: &str| wanted.iter().any(|v| v.name == name);
         for (_, volume) in volumes.iter().filter(|(_, v)| !known(&v.name)) {
             adjusted.left.push(format!(
-                "volume {0} is not in the file: write it there again (a volume cannot be renamed). To \
-                 give up its data on all nodes instead: replctl remove-volume {0}",
+                "volume {0} is not in the file: add it again (a volume cannot be renamed). To discard its data on all nodes instead: replctl remove-volume {0}",
                 volume.name
             ));
         }

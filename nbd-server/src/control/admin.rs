@@ -47,7 +47,7 @@ pub(super) async fn accept(shared: Rc<Shared>, listener: UnixListener) {
         let stream = match listener.accept().await {
             Ok(stream) => stream,
             Err(error) => {
-                tracing::warn!("an operator can not be accepted: {error}");
+                tracing::warn!("cannot accept an admin connection: {error}");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             }
@@ -72,14 +72,14 @@ async fn connection(shared: Rc<Shared>, stream: Stream) {
     let admitted = admit(&stream);
     let socket = match Socket::new(stream) {
         Ok(socket) => socket,
-        Err(error) => return tracing::warn!("an operator is turned away: {error}"),
+        Err(error) => return tracing::warn!("refused an admin connection: {error}"),
     };
     let done = match admitted {
         Ok(()) => requests(&shared, &socket, place, Origin::Host).await,
         Err(refusal) => say(&socket, &Response::Error(refusal)).await,
     };
     if let Err(error) = done {
-        tracing::debug!("an operator's connection ended: {error}");
+        tracing::debug!("an admin connection ended: {error}");
     }
 }
 
@@ -88,12 +88,12 @@ fn admit(stream: &Stream) -> Result<(), AdminError> {
     let Stream::Unix(stream) = stream else {
         return Err(AdminError::new(
             ExitCode::Failed,
-            "operators come by the Unix socket only",
+            "admin commands are accepted only on the Unix socket",
         ));
     };
     let uid = getsockopt(stream, PeerCredentials).map(|credentials| credentials.uid());
     if !uid.is_ok_and(|uid| uid == 0 || uid == geteuid().as_raw()) {
-        let text = "only root and the user that repld runs as may operate it; become one of them";
+        let text = "permission denied: run this as root, or as the user that runs repld";
         return Err(AdminError::new(ExitCode::Failed, text));
     }
     Ok(())
@@ -136,7 +136,7 @@ pub(super) async fn requests(
         waiting = None;
         slot = slot.or_else(|| slots.take());
         if slot.is_none() {
-            let text = "too many operators are connected; end some of them and try again";
+            let text = "too many admin connections; close some and try again";
             let error = AdminError::new(ExitCode::Failed, text);
             return say(socket, &Response::Error(error)).await;
         }
@@ -182,7 +182,7 @@ pub(super) async fn adjust_by_signal(shared: Rc<Shared>) {
     let result = shared.answer(request).await;
     shared.keep_command(command, &result);
     if let Err(error) = result {
-        tracing::warn!("the config file is not taken up after SIGHUP: {error}");
+        tracing::warn!("cannot reload the config file after SIGHUP: {error}");
     }
 }
 
@@ -260,7 +260,7 @@ impl Origin {
 impl Shared {
     fn only_on_its_host(&self) -> AdminError {
         let text = format!(
-            "other nodes are only told the status: run this on the host of {}",
+            "only the status is available over the network: run this on the host of {}",
             self.node().name
         );
         AdminError::new(ExitCode::Failed, text)
@@ -426,7 +426,7 @@ impl Shared {
                 let (name, before) = self.volume(&volume)?;
                 if size < before && !force {
                     let text = format!(
-                        "{volume} has {}: to make it smaller loses what is behind the new end; use --force, with nothing attached",
+                        "{volume} has {}: shrinking it destroys the data past the new end; to do so, detach its clients and add --force",
                         crate::config::size::texts(before, size).0
                     );
                     let refused = || AdminError::new(ExitCode::Failed, text);
@@ -439,7 +439,7 @@ impl Shared {
                 })
                 .await?;
                 done(Some(format!(
-                    "write the new size of {volume}, size = \"{}\", to the config file on every node",
+                    "set size = \"{}\" for {volume} in the config file on every node",
                     crate::config::size::format(size)
                 )))
             }
@@ -461,12 +461,12 @@ impl Shared {
                 })
                 .await?;
                 done(Some(format!(
-                    "remove {volume} from the config file on every node; files with its contents are kept under a name that ends in .removed"
+                    "remove {volume} from the config file on every node; store files are kept with the suffix .removed"
                 )))
             }
             Request::Watch | Request::Events => Err(AdminError::new(
                 ExitCode::Failed,
-                "a stream has no single answer",
+                "this request returns a stream, not a single answer",
             )),
         }
     }
@@ -481,13 +481,13 @@ impl Shared {
             Some(primary) => AdminError::new(
                 ExitCode::OtherPrimary,
                 format!(
-                    "{} is Primary: volumes are changed there",
+                    "{} is Primary: run this command there",
                     self.name_of(primary)
                 ),
             ),
             None => AdminError::new(
                 ExitCode::Failed,
-                "this node is not Primary: volumes are changed on the Primary",
+                "this node is not Primary: run this command on the Primary",
             ),
         })
     }
@@ -506,7 +506,7 @@ impl Shared {
         }
         let known: Vec<_> = volumes.iter().map(|(_, v)| v.name.to_string()).collect();
         let text = format!(
-            "there is no volume {name:?}; there are {}",
+            "there is no volume {name:?}; the volumes are {}",
             known.join(", ")
         );
         Err(AdminError::new(ExitCode::Usage, text))
@@ -521,7 +521,7 @@ impl Shared {
         let found = config.volumes.iter().find(|v| v.name == name);
         let volume = found.ok_or_else(|| {
             usage(format!(
-                "{file} has no volume {name:?}: write it there on every node, with its size, and try again"
+                "{file} has no volume {name:?}: add it, with its size, on every node and try again"
             ))
         })?;
         let volumes = self.volumes().unwrap_or_default();
@@ -585,11 +585,11 @@ impl Shared {
         let spare = of(voters).min(of(members));
         let name = self.name_of(dropped);
         let bears = match spare {
-            0 => "none of them can be lost without I/O being suspended".to_owned(),
-            n => format!("{n} of them can be lost"),
+            0 => "I/O stops if one of them fails".to_owned(),
+            n => format!("{n} of them may fail"),
         };
         Some(format!(
-            "{name} counts no more: {members} data nodes and {} witnesses are left, and {bears}; replctl return {name} takes it back",
+            "{name} no longer counts: {members} data nodes and {} witnesses are left, and {bears}; to undo this, run replctl return {name}",
             voters - members,
         ))
     }
@@ -612,7 +612,7 @@ impl Shared {
             }
             Ok(Err(_)) => Err(stopping()),
             Err(_) => {
-                let text = "the data thread does not answer; a disk may hang, see replctl status";
+                let text = "the data thread does not answer, possibly because a disk hangs; run replctl status";
                 Err(AdminError::new(ExitCode::Failed, text))
             }
         }
@@ -653,7 +653,7 @@ impl Shared {
         let names: Vec<_> = names.map(|peer| self.name_of(peer.node)).collect();
         (!names.is_empty()).then(|| {
             format!(
-                "writes are held; the stores of {} are at an older point in time: copy those of the other nodes",
+                "writes are held, but the stores of {} are behind: copy the stores of another node",
                 names.join(" and ")
             )
         })

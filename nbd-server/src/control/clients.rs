@@ -42,14 +42,14 @@ async fn take(shared: &Rc<Shared>, accepted: io::Result<Stream>) {
     let stream = match accepted {
         Ok(stream) => stream,
         Err(error) => {
-            tracing::warn!("an NBD client can not be accepted: {error}");
+            tracing::warn!("cannot accept an NBD client: {error}");
             tokio::time::sleep(ACCEPT_PAUSE).await;
             return;
         }
     };
     let transmitting: u32 = shared.data.snapshot().nbd_clients.iter().sum();
     if transmitting >= NBD_CONNECTIONS_MAX {
-        tracing::warn!("an NBD client is turned away: there are too many");
+        tracing::warn!("refused an NBD client: too many connections");
         return;
     }
     let place = shared.nbd_waiting.enter();
@@ -60,7 +60,7 @@ async fn negotiate(shared: Rc<Shared>, stream: Stream, place: Place) {
     let start = shared.early_start_of(&stream);
     let socket = match Socket::new(stream) {
         Ok(socket) => socket,
-        Err(error) => return tracing::warn!("an NBD client is turned away: {error}"),
+        Err(error) => return tracing::warn!("refused an NBD client: {error}"),
     };
     let chosen = tokio::select! {
         chosen = tokio::time::timeout(NEGOTIATION_TIMEOUT, choose(&shared, &socket, start)) => chosen,
@@ -72,7 +72,7 @@ async fn negotiate(shared: Rc<Shared>, stream: Stream, place: Place) {
                 return;
             };
             if let Err(why) = shared.admit(&socket, Party::Client) {
-                return tracing::warn!("an NBD client is turned away: {why}");
+                return tracing::warn!("refused an NBD client: {why}");
             }
             // With an operation in flight it would be no socket to hand on.
             let Some((stream, tls)) = socket.into_parts() else {
@@ -87,11 +87,11 @@ async fn negotiate(shared: Rc<Shared>, stream: Stream, place: Place) {
                 terms,
                 leftover,
             }) {
-                tracing::warn!("an NBD client is turned away: the data thread has ended");
+                tracing::warn!("refused an NBD client: the data thread has ended");
             }
         }
         Ok(Ok(None)) => {}
-        Ok(Err(error)) => tracing::debug!("an NBD client left during its negotiation: {error}"),
+        Ok(Err(error)) => tracing::debug!("an NBD client disconnected during negotiation: {error}"),
         Err(_) => tracing::info!("an NBD client did not choose an export in time"),
     }
 }
@@ -171,7 +171,7 @@ async fn choose(
                 let handshake = Handshake::server(config).map_err(io::Error::other)?;
                 if let Err(error) = socket.secure(handshake).await {
                     let why = explain_io(&error, "the client").unwrap_or_else(|| error.to_string());
-                    tracing::info!("an NBD client is turned away: {why}");
+                    tracing::info!("refused an NBD client: {why}");
                     return Ok(None);
                 }
                 if let Err(why) = shared.trusts(socket, &Party::Client) {
@@ -200,13 +200,12 @@ impl Shared {
     fn serving(&self, start: Option<EarlyStart>) -> Result<(), String> {
         let view = self.data.snapshot().view;
         if start.is_some_and(|start| !start.is_current(&view)) {
-            let text = "this early start of the failover command was given up, and its writes \
-                        were discarded; exit, and replctl auto-failover starts the command again";
+            let text = "this early start of the failover command was abandoned, and its writes were discarded; exit, and replctl auto-failover starts the command again";
             return Err(text.into());
         }
         if view.serving && self.turns_away.get() {
             return Err(format!(
-                "{} reaches no majority of the nodes of {}, and serves nobody until it does",
+                "{} has no quorum for {}, and refuses clients until it reaches a majority of the nodes",
                 self.node().name,
                 self.config().resource
             ));
@@ -230,7 +229,7 @@ impl Shared {
                 )
             }
             None => format!(
-                "{me} is not Primary of {resource} and knows of no other; run replctl promote"
+                "{me} is not Primary of {resource}, and knows of no Primary; run replctl promote"
             ),
         })
     }

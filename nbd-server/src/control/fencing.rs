@@ -66,7 +66,7 @@ impl Fencing {
     pub(super) fn note(&self, config: &Config) -> Option<String> {
         if let Some(peer) = self.running.get() {
             let name = &config.nodes[peer].name;
-            return Some(format!("the fence-peer handler is being run for {name}"));
+            return Some(format!("the fence-peer handler is running for {name}"));
         }
         self.said.borrow().clone()
     }
@@ -77,10 +77,10 @@ fn meaning(code: i32) -> &'static str {
     match code {
         3 => "the peer's data is inconsistent",
         4 => "the peer is outdated",
-        5 => "the peer is not reached",
+        5 => "the peer is unreachable",
         6 => "the peer is Primary",
         7 => "the peer was switched off",
-        _ => "that is no exit code of such a handler",
+        _ => "not a known exit code",
     }
 }
 
@@ -152,7 +152,7 @@ async fn call(shared: &Shared, fence_peer: &FencePeer, peer: usize, view: &View)
     let name = &config.nodes[peer].name;
     let handler = fence_peer.handler.display();
     let ups = shared.links[peer].ups();
-    tracing::warn!("{name} is lost: {handler} is called to make sure of it, and I/O waits");
+    tracing::warn!("lost the connection to {name}: running {handler} to fence it; I/O waits");
     shared.fencing.said.replace(None);
     shared.fencing.running.set(Some(peer));
     shared.bump();
@@ -164,32 +164,34 @@ async fn call(shared: &Shared, fence_peer: &FencePeer, peer: usize, view: &View)
         Err(why) => Some(format!("the fence-peer handler failed: {why}")),
         Ok((Some(code), _)) if shared.links[peer].ups() != ups => {
             tracing::warn!(
-                "{handler} ended with {code} for {name}, which was connected in the meantime: that comes too late"
+                "{handler} exited with {code} for {name}; the result is ignored, because {name} has reconnected"
             );
             None
         }
         Ok((Some(SWITCHED_OFF), _)) => {
             let node = NodeId(u8::try_from(peer).unwrap_or(u8::MAX));
             let command = DataCommand::ConfirmStopped { peer: node };
-            tracing::warn!("{handler} says that {name} was switched off (7)");
+            tracing::warn!("{handler} reports that {name} was switched off (7)");
             let done = shared.command(command, COMMAND_TIMEOUT).await;
             done.err().map(|error| {
                 format!(
-                    "the fence-peer handler has switched {name} off, which does not help: {error}"
+                    "the fence-peer handler switched {name} off, but this node cannot continue alone: {error}"
                 )
             })
         }
         Ok((Some(code), _)) => Some(format!(
-            "the fence-peer handler ended with {code} ({}), which does not say for certain that {name} is off",
+            "the fence-peer handler exited with {code} ({}), which does not confirm that {name} is off",
             meaning(code)
         )),
         Ok((None, status)) => Some(format!(
-            "the fence-peer handler was ended by signal {}",
+            "the fence-peer handler was killed by signal {}",
             status.signal().unwrap_or(0)
         )),
     };
     if let Some(said) = &said {
-        tracing::warn!("{said}; once it is, replctl confirm-stopped {name} says so");
+        tracing::warn!(
+            "{said}; once you are sure that {name} is off, run replctl confirm-stopped {name}"
+        );
     }
     shared.fencing.said.replace(said);
     shared.bump();

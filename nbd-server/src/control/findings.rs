@@ -139,7 +139,7 @@ pub(super) fn probe(
         }
     };
     if let Err(error) = std::thread::Builder::new().name(name.into()).spawn(work) {
-        return tracing::warn!("the periodic check of {name} has no thread: {error}");
+        return tracing::warn!("cannot start a thread for the periodic check of {name}: {error}");
     }
     let shared = Rc::clone(shared);
     runtime::spawn(async move {

@@ -59,7 +59,7 @@ fn disk(config: &Config, status: &mut Status, view: &View, trouble: &Trouble) ->
             } else {
                 Severity::Down
             };
-            Finding::new(DISK_HANGS, severity, silence, "look at that device")
+            Finding::new(DISK_HANGS, severity, silence, "check that device")
         }
         (Some(failure), None) => {
             let first = if view.serving && config.failover.is_some() {

@@ -71,9 +71,9 @@ fn findings(before: &Status, after: &Status) -> BTreeMap<String, Value> {
         && last(before) != last(after)
     {
         let result = match (verified.clean, verified.finished) {
-            (true, _) => "all copies are sound and equal",
-            (false, true) => "something is left, see replctl status",
-            (false, false) => "it did not come to its end",
+            (true, _) => "all copies are intact and identical",
+            (false, true) => "problems remain, see replctl status",
+            (false, false) => "it did not finish",
         };
         found.insert("verified".to_owned(), result.into());
     }

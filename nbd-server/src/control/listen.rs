@@ -27,7 +27,7 @@ const METRICS: &str = "listen under [metrics]";
 #[non_exhaustive]
 pub enum ListenError {
     /// No directory for it.
-    #[error("can not make the directory {}: {source}; make it for this user, or correct the config", path.display())]
+    #[error("cannot create the directory {}: {source}; create it for this user, or correct the config", path.display())]
     Directory {
         /// The directory.
         path: PathBuf,
@@ -35,14 +35,14 @@ pub enum ListenError {
         source: io::Error,
     },
     /// Somebody answers there.
-    #[error("another program answers on {}; stop it, or give this node a path of its own in the config", .0.display())]
+    #[error("another program listens on {}; stop it, or give this node its own path in the config", .0.display())]
     Taken(PathBuf),
     /// Something else is there.
-    #[error("{} exists and is no socket; remove it, or correct the config", .0.display())]
+    #[error("{} exists and is not a socket; remove it, or correct the config", .0.display())]
     NoSocket(PathBuf),
     /// Anything else about a Unix socket.
     #[error(
-        "can not listen on {}: {source}; {setting} has to name a place that this user may write to, with room in it", path.display()
+        "cannot listen on {}: {source}; set {setting} to a location that this user can write to and that has free space", path.display()
     )]
     Unix {
         /// Its path.
@@ -53,7 +53,7 @@ pub enum ListenError {
         source: io::Error,
     },
     /// Anything about a TCP address.
-    #[error("can not listen on {address}: {}", tcp_text(source))]
+    #[error("cannot listen on {address}: {}", tcp_text(source))]
     Tcp {
         /// The address.
         address: SocketAddr,
@@ -64,9 +64,12 @@ pub enum ListenError {
 
 fn tcp_text(error: &io::Error) -> String {
     match error.kind() {
-        io::ErrorKind::AddrInUse => "another program does; stop it, or use another port".to_owned(),
+        io::ErrorKind::AddrInUse => {
+            "the address is in use; stop the program that uses it, or use another port".to_owned()
+        }
         io::ErrorKind::AddrNotAvailable => {
-            "this host does not have the address; correct it, or --node".to_owned()
+            "this host does not have the address; correct the config, or pass the right --node"
+                .to_owned()
         }
         _ => error.to_string(),
     }
@@ -187,7 +190,7 @@ pub(super) fn leave_word(node: &Node) {
     let _ = std::fs::remove_file(&link);
     if let Err(error) = std::os::unix::fs::symlink(&node.run_dir, &link) {
         tracing::warn!(
-            "{} can not be made, by which this node is found after a change of run_dir: {error}",
+            "cannot create {}, which replctl needs to find this node after run_dir changes: {error}",
             link.display()
         );
     }

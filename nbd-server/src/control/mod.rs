@@ -68,6 +68,7 @@ mod trust;
 mod waiting;
 
 pub use listen::{ListenError, Listeners};
+pub(crate) use status::HANGS_AFTER_MS;
 pub(crate) use trial::try_listeners;
 
 use std::cell::{Cell, RefCell};
@@ -119,21 +120,21 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 pub enum ControlError {
     /// No runtime.
     #[error(
-        "the control thread can not start: {0}; io_uring may be disabled, see kernel.io_uring_disabled"
+        "the control thread cannot start: {0}; io_uring may be disabled, see kernel.io_uring_disabled"
     )]
     Runtime(std::io::Error),
     /// No listening sockets.
-    #[error("the control thread can not watch its sockets: {0}")]
+    #[error("the control thread cannot watch its sockets: {0}")]
     Listen(std::io::Error),
     /// No signal handlers.
-    #[error("signals can not be handled: {0}")]
+    #[error("cannot install signal handlers: {0}")]
     Signals(std::io::Error),
     /// Volumes that NBD can not show.
-    #[error("the volumes can not be exported: {0}")]
+    #[error("cannot export the volumes: {0}")]
     Exports(#[from] ExportTableError),
     /// No watchdog.
     #[error(
-        "[watchdog] device = {path:?} can not be opened: {source}; load its driver, for example softdog, or leave [watchdog] out"
+        "[watchdog] device = {path:?} cannot be opened: {source}; load its driver, for example softdog, or remove [watchdog]"
     )]
     Watchdog {
         /// The device.
@@ -146,7 +147,7 @@ pub enum ControlError {
     DataThread(String),
     /// The data thread did not stop in time.
     #[error(
-        "the data thread did not stop within {} s; what was acknowledged is in the journal",
+        "the data thread did not stop within {} s; all acknowledged writes are in the journal",
         STOP_TIMEOUT.as_secs()
     )]
     StopTimeout,
@@ -180,8 +181,9 @@ pub fn run(
         })
     };
     let watchdog = config.watchdog.as_ref().map(open).transpose()?;
-    let history = Writer::start(&config.nodes[me])
-        .inspect_err(|error| tracing::warn!("events are not kept: no thread ({error})"));
+    let history = Writer::start(&config.nodes[me]).inspect_err(|error| {
+        tracing::warn!("events will not be recorded: cannot start a thread ({error})")
+    });
     let runtime = runtime::Runtime::new().map_err(ControlError::Runtime)?;
     runtime.block_on(async move {
         let shared = Rc::new(Shared {
@@ -200,7 +202,7 @@ pub fn run(
             admin_slots: Slots::new(ADMIN_CONNECTIONS_MAX),
             remote_slots: Slots::new(REMOTE_CONNECTIONS_MAX),
             metrics_slots: Slots::new(metrics::CONNECTIONS_MAX),
-            admin_waiting: WaitingRoom::new(ADMIN_CONNECTIONS_MAX, "operators"),
+            admin_waiting: WaitingRoom::new(ADMIN_CONNECTIONS_MAX, "admin connections"),
             nbd_waiting: WaitingRoom::new(NBD_NEGOTIATING_MAX, "NBD clients"),
             stopping: Cell::new(false),
             fencing: fencing::Fencing::default(),
@@ -412,14 +414,16 @@ impl Shared {
             };
             let devices = Devices::of(volumes.iter().map(|(_, v)| store(v)));
             if let Err(error) = devices.save(&node) {
-                tracing::warn!("the names of this node's disks are not kept: {error}");
+                tracing::warn!("cannot record the names of this node's disks: {error}");
             }
         };
         let spawned = std::thread::Builder::new()
             .name("devices".into())
             .spawn(save);
         if let Err(error) = spawned {
-            tracing::warn!("the names of this node's disks are not kept: no thread ({error})");
+            tracing::warn!(
+                "cannot record the names of this node's disks: cannot start a thread ({error})"
+            );
         }
     }
 
@@ -457,7 +461,7 @@ impl Shared {
             }
             Some(ToControl::Changed) => {}
             Some(ToControl::Ended { failed }) => return Some(failed),
-            None => return Some(Some("it is gone without a word".to_owned())),
+            None => return Some(Some("it exited without a reason".to_owned())),
         }
         self.bump();
         None

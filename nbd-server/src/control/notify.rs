@@ -87,7 +87,7 @@ impl Queue {
         let mut waiting = self.waiting.borrow_mut();
         if waiting.len() >= WAITING_MAX {
             waiting.pop_front();
-            tracing::warn!("the notify command takes too long: a change is not told");
+            tracing::warn!("the notify command is too slow: a notification was dropped");
         }
         waiting.push_back(change);
         self.more.notify_one();
@@ -159,8 +159,8 @@ async fn tell(shared: Rc<Shared>, queue: Rc<Queue>) {
         command.arg(sentence(&change));
         let program = notify.command.display();
         match programs::run_to_end("notify", command, notify.timeout).await {
-            Ok(status) if status.success() => tracing::debug!("{program} was told of a change"),
-            Ok(status) => tracing::warn!("{program} was told of a change, and failed: {status}"),
+            Ok(status) if status.success() => tracing::debug!("{program} was notified of a change"),
+            Ok(status) => tracing::warn!("the notify command {program} failed: {status}"),
             Err(why) => tracing::warn!("{program} could not be told of a change: {why}"),
         }
     }

@@ -108,7 +108,7 @@ impl Link {
     pub(super) fn notice(&self, name: &str, config: &Config) -> Option<String> {
         let differs = self.differs_from(config).then(|| {
             format!(
-                "{name} runs with another config file: use the same one on all nodes, and run replctl adjust on each"
+                "{name} runs with another config file: use the same file on all nodes, and run replctl adjust on each"
             )
         });
         let bytes = self.lost_packets.get();
@@ -158,7 +158,7 @@ impl Link {
     /// Why it is not wanted, and what to do.
     pub(super) fn why_alone(&self) -> String {
         match self.alone_for.get() {
-            Some(why) => format!("{why}; when that is settled, run replctl connect"),
+            Some(why) => format!("{why}; after you have fixed that, run replctl connect"),
             None => "disconnected; run replctl connect".to_owned(),
         }
     }
@@ -167,7 +167,7 @@ impl Link {
 /// That packets of so many bytes do not arrive, and what to do.
 fn too_large(bytes: u32, name: &str) -> String {
     format!(
-        "packets of {bytes} bytes do not arrive at {name}: small ones are used; `replctl check` says which MTU is right"
+        "packets of {bytes} bytes do not arrive at {name}, so smaller ones are used; run `replctl check` to find the right MTU"
     )
 }
 
@@ -177,13 +177,13 @@ enum PeerError {
     Io(#[from] io::Error),
     #[error("it did not answer within {} s", HELLO_TIMEOUT.as_secs())]
     Timeout,
-    #[error("it hung up before its hello; its address may be another program's")]
+    #[error("the connection was closed before the handshake; another program may use this address")]
     HungUp,
     #[error("{0}")]
     Hello(#[from] HelloError),
     #[error("{0}")]
     Refused(String),
-    #[error("this is no connection: {why}")]
+    #[error("the peer does not ask for replication: {why}")]
     Asked { from: String, why: String },
     #[error("the data thread has ended")]
     NoDataThread,
@@ -254,7 +254,7 @@ impl Shared {
         }
         let me = self.node().name;
         Err(PeerError::Refused(format!(
-            "{me} has stepped aside, since a disk of it failed: `replctl status` on {me} says which"
+            "{me} has stopped replicating because a disk failed: run `replctl status` on {me}"
         )))
     }
 
@@ -313,7 +313,7 @@ impl Shared {
         let name = &config.nodes[peer].name;
         if translated.is_none() && !config.is_in_order() {
             let text = format!(
-                "{name} runs an older version, which knows nodes by their places in the config file: restart repld on {}, or upgrade {name}",
+                "{name} runs an older version, which identifies nodes by their order in the config file: restart repld on {}, or upgrade {name}",
                 config.nodes[self.me].name
             );
             return Err(PeerError::Refused(text));
@@ -386,8 +386,9 @@ async fn dial(shared: Rc<Shared>, peer: usize) {
             Err(error) => {
                 let address = shared.config().nodes[peer].address;
                 let heard = link.heard.borrow().clone();
-                let heard =
-                    heard.map_or_else(String::new, |heard| format!("; it calls, and {heard}"));
+                let heard = heard.map_or_else(String::new, |heard| {
+                    format!("; its incoming connection failed: {heard}")
+                });
                 shared.note(peer, Some(format!("{address}: {error}{heard}")));
             }
         }
@@ -431,12 +432,12 @@ async fn read_hello(socket: &Socket) -> Result<[u8; HELLO_BYTES], PeerError> {
 
 /// Takes the connections of peers whose names come earlier.
 pub(super) async fn accept(shared: Rc<Shared>, listener: TcpListener) {
-    let strangers = WaitingRoom::new(STRANGERS_MAX, "strangers at the replication address");
+    let strangers = WaitingRoom::new(STRANGERS_MAX, "connections to the replication address");
     loop {
         let stream = match listener.accept().await {
             Ok(stream) => stream,
             Err(error) => {
-                tracing::warn!("a peer can not be accepted: {error}");
+                tracing::warn!("cannot accept a peer connection: {error}");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             }
@@ -500,7 +501,7 @@ async fn welcome(shared: Rc<Shared>, stream: Stream, place: Place) {
             };
             let done = admin::requests(&shared, &socket, place, origin).await;
             if let Err(error) = done {
-                tracing::debug!("another node's operator left: {error}");
+                tracing::debug!("a status connection from another node ended: {error}");
             }
             return;
         }
@@ -515,7 +516,7 @@ async fn welcome(shared: Rc<Shared>, stream: Stream, place: Place) {
             }
             // Those come by themselves, again and again.
             if [ASKS_LARGE, ASKS_CONFIG].contains(&why.as_str()) {
-                tracing::debug!("{from} has a question: {why}");
+                tracing::debug!("query from {from}: {why}");
             } else {
                 tracing::info!("{from} says: {why}");
             }
@@ -554,7 +555,7 @@ impl Shared {
         };
         if self.dials(peer) && hello.refusal.is_none() {
             let text = format!(
-                "{me} dials {from}, not the other way round; run the same version on all nodes"
+                "{me} should connect to {from}, not the reverse; run the same version on all nodes"
             );
             return Err(PeerError::Refused(text));
         }

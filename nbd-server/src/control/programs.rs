@@ -51,10 +51,10 @@ pub(super) async fn run_to_end(
     let thread = std::thread::Builder::new().name(thread.into());
     thread
         .spawn(work)
-        .map_err(|error| format!("there is no thread for it: {error}"))?;
+        .map_err(|error| format!("cannot start a thread: {error}"))?;
     receiver
         .await
-        .unwrap_or_else(|_| Err("its thread is gone".to_owned()))
+        .unwrap_or_else(|_| Err("its thread ended unexpectedly".to_owned()))
 }
 
 fn wait(mut child: Child, timeout: Duration) -> Result<ExitStatus, String> {
@@ -62,14 +62,17 @@ fn wait(mut child: Child, timeout: Duration) -> Result<ExitStatus, String> {
     loop {
         match child.try_wait() {
             Ok(Some(status)) => return Ok(status),
-            Err(error) => return Err(format!("it can not be waited for: {error}")),
+            Err(error) => return Err(format!("cannot wait for it: {error}")),
             Ok(None) if Instant::now() < deadline => std::thread::sleep(POLL),
             Ok(None) => {
                 // Not waited for yet, so the number is still its own, and that of its group.
                 let group = i32::try_from(child.id()).unwrap_or(i32::MAX);
                 let _ = killpg(Pid::from_raw(group), Signal::SIGKILL);
                 let _ = child.wait();
-                return Err(format!("it did not end within {} s", timeout.as_secs()));
+                return Err(format!(
+                    "it did not exit within {} s, and was killed",
+                    timeout.as_secs()
+                ));
             }
         }
     }

@@ -109,7 +109,7 @@ impl Dates {
         };
         if read.is_ok() && kept.is_none() {
             tracing::warn!(
-                "{} can not be read: the date of the last verification is lost; the next one makes it anew",
+                "cannot read {}: the date of the last verification is lost; the next verification rewrites the file",
                 file.display()
             );
         }
@@ -156,7 +156,7 @@ impl Dates {
                 let text = serde_json::to_string_pretty(&kept).map_err(Into::into);
                 if let Err(error) = text.and_then(|text| whole::write(&file, &text, 0o644, true)) {
                     tracing::warn!(
-                        "{}: can not keep the date of a verification: {error}",
+                        "{}: cannot save the date of the verification: {error}",
                         file.display()
                     );
                 }
@@ -166,7 +166,9 @@ impl Dates {
             .name("verify-date".into())
             .spawn(write);
         if let Err(error) = spawned {
-            tracing::warn!("the date of a verification is not kept: no thread ({error})");
+            tracing::warn!(
+                "cannot save the date of the verification: cannot start a thread ({error})"
+            );
             let mut saver = self.saver.lock().unwrap_or_else(PoisonError::into_inner);
             saver.runs = false;
         }
@@ -328,8 +330,8 @@ pub(super) async fn run(shared: Rc<Shared>) {
                 bytes_per_second: shared.config().scrub.bytes_per_second,
             };
             match shared.command(command, COMMAND_TIMEOUT).await {
-                Ok(()) => tracing::info!("a verification was due and has begun"),
-                Err(error) => tracing::warn!("a verification is due and can not begin: {error}"),
+                Ok(()) => tracing::info!("started a scheduled verification"),
+                Err(error) => tracing::warn!("cannot start a scheduled verification: {error}"),
             }
         }
         tokio::select! {

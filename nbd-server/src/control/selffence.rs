@@ -55,11 +55,11 @@ impl Watchdog {
             self.starving = starving;
             if starving {
                 tracing::error!(
-                    "this node serves nobody for {} ms: the watchdog is not fed any more, and will reset this host",
+                    "this node has been unable to serve for {} ms: the watchdog is no longer fed, and will reset this host",
                     self.after.as_millis()
                 );
             } else {
-                tracing::warn!("this node is well again: the watchdog is fed");
+                tracing::warn!("this node has recovered: the watchdog is fed again");
             }
         }
         if starving || self.fed_at.is_some_and(|at| at.elapsed() < FEED) {
@@ -67,18 +67,18 @@ impl Watchdog {
         }
         self.fed_at = Some(Instant::now());
         if let Err(error) = self.device.write_all(b".") {
-            tracing::error!("the watchdog can not be fed: {error}");
+            tracing::error!("cannot feed the watchdog: {error}");
         }
     }
 
     /// Closes it so that it does nothing any more, unless it is to reset the host.
     pub(super) fn close(mut self) {
         if self.starving {
-            tracing::error!("the watchdog is left to reset this host");
+            tracing::error!("the watchdog stays armed, and will reset this host");
             return;
         }
         if let Err(error) = self.device.write_all(MAGIC_CLOSE) {
-            tracing::error!("the watchdog can not be disarmed: {error}");
+            tracing::error!("cannot disarm the watchdog: {error}");
         }
     }
 }
@@ -119,7 +119,7 @@ pub(super) async fn run(shared: Rc<Shared>) {
         let late = over_since.filter(|since| after.is_some_and(|after| since.elapsed() >= after));
         if late.is_some() != shared.turns_away.replace(late.is_some()) && late.is_some() {
             tracing::warn!(
-                "no majority for {after_ms} ms: clients are disconnected, and turned away until there is one"
+                "no majority for {after_ms} ms: clients are disconnected, and refused until the quorum returns"
             );
         }
         let clients: u32 = snapshot.nbd_clients.iter().sum();

@@ -82,7 +82,10 @@ impl Directory {
             }
             // The old listener stays until there is a new one: `replctl` recognises `repld` by it.
             *bound = Some(kind.accept(shared, &self.node, listen::rebind(&path)?));
-            tracing::warn!("a socket file was deleted: {} is created", path.display());
+            tracing::warn!(
+                "a socket file was deleted: created {} again",
+                path.display()
+            );
         }
         Ok(())
     }
@@ -149,7 +152,10 @@ async fn restore_metrics(shared: &Rc<Shared>) -> Result<(), ListenError> {
             metrics: Some(Some(listen::rebind_metrics(path)?)),
             ..Moved::default()
         });
-        tracing::warn!("a socket file was deleted: {} is created", path.display());
+        tracing::warn!(
+            "a socket file was deleted: created {} again",
+            path.display()
+        );
     }
     Ok(())
 }

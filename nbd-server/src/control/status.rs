@@ -21,7 +21,7 @@ use crate::config::NodeRole;
 use crate::handle::Snapshot;
 
 /// A data thread that did not move for so long hangs.
-const HANGS_AFTER_MS: u64 = 5_000;
+pub(crate) const HANGS_AFTER_MS: u64 = 5_000;
 
 /// Makes statuses; remembers how far behind each peer was when it fell behind.
 #[derive(Debug)]
@@ -115,7 +115,7 @@ impl StatusBuilder {
             Some(ms) if ms >= HANGS_AFTER_MS => (
                 Health::Down,
                 format!(
-                    "the data thread has not moved for {} s; look at the disks",
+                    "the data thread has made no progress for {} s; check the disks",
                     ms / 1000
                 ),
             ),

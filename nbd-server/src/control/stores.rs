@@ -72,8 +72,7 @@ impl Shared {
         let store = |name: &str| mounts::real(&node.store_path(&Volume::named(name, 0)));
         let (_, owner) = volumes.iter().find(|(_, v)| store(&v.name) == real)?;
         Some(format!(
-            "{}: {} is the store of volume {owner} and holds its data; a volume cannot be renamed, \
-             so write name = \"{owner}\" again, or give the new volume another store",
+            "{}: {} is the store of volume {owner} and holds its data; a volume cannot be renamed, so set name = \"{owner}\" again, or give the new volume another store",
             node.name,
             new.display(),
             owner = owner.name,

@@ -226,7 +226,7 @@ fn status_is_answered_before_the_data_thread_has_moved() {
     };
     assert_eq!(status.health, crate::admin::Health::Down);
     assert!(
-        status.health_reason.contains("has not moved for 6"),
+        status.health_reason.contains("has made no progress for 6"),
         "{}",
         status.health_reason
     );
@@ -257,7 +257,7 @@ fn status_names_the_disk_that_is_at_fault_and_the_remedy() {
     assert_eq!(health, crate::admin::Health::Degraded);
     assert_eq!(
         reason,
-        "/dev/vg0/j: writing 4096 bytes at byte 0; look at that device"
+        "/dev/vg0/j: writing 4096 bytes at byte 0; check that device"
     );
     // One that could only take over can not.
     let (health, _) = told(|snapshot| snapshot.view.serving = false);
@@ -369,9 +369,9 @@ fn nonsense_is_answered_and_ends_the_connection() {
     let daemon = Daemon::start(&config(&dir, 1), 0);
     let long = vec![b'x'; LINE_BYTES_MAX];
     for (bytes, fragment) in [
-        (&b"hello\n"[..], "can not be read"),
-        (b"{\"verb\":\"format\"}\n", "can not be read"),
-        (b"\xff\n", "can not be read"),
+        (&b"hello\n"[..], "cannot read"),
+        (b"{\"verb\":\"format\"}\n", "cannot read"),
+        (b"\xff\n", "cannot read"),
         (&long, "longer than"),
     ] {
         let mut stream = UnixStream::connect(daemon.config.nodes[0].admin_socket()).unwrap();
@@ -419,12 +419,12 @@ fn a_second_daemon_does_not_take_the_sockets() {
     let mut other = config.nodes[1].clone();
     other.run_dir = config.nodes[0].run_dir.clone();
     let error = Listeners::bind(&other).unwrap_err().to_string();
-    assert!(error.contains("another program answers"), "{error}");
+    assert!(error.contains("another program listens"), "{error}");
     drop(daemon);
     // One that accepts nobody yet is there as well.
     let starting = crate::unix::tests::full(&other.admin_socket());
     let error = Listeners::bind(&other).unwrap_err().to_string();
-    assert!(error.contains("another program answers"), "{error}");
+    assert!(error.contains("another program listens"), "{error}");
     drop(starting);
 
     // Stale ones are replaced, other things are not.
@@ -434,7 +434,7 @@ fn a_second_daemon_does_not_take_the_sockets() {
     std::fs::remove_file(node.nbd_socket()).unwrap();
     std::fs::write(node.nbd_socket(), "x").unwrap();
     let error = Listeners::bind(node).unwrap_err().to_string();
-    assert!(error.contains("is no socket"), "{error}");
+    assert!(error.contains("is not a socket"), "{error}");
 }
 
 /// The client's flags, GO for "db" without information requests, and the first bytes of a request.
@@ -617,7 +617,7 @@ fn two_nodes_meet_and_meet_again() {
         .unwrap();
     b.peer_reason(
         0,
-        "the peer's data has another identity: they went on without each other; when that is settled, run replctl connect",
+        "the peer's data is unrelated: they went on without each other; after you have fixed that, run replctl connect",
     );
     b.to_control
         .send(ToControl::Reach {
@@ -663,9 +663,9 @@ fn who_has_stepped_aside_takes_no_connections_and_says_why() {
     b.publish(|snapshot| snapshot.view.failed = true);
     let others = [0, 2].map(|me| Daemon::start(&config, me));
     // Places among the peers.
-    others[0].peer_reason(0, "b has stepped aside");
-    others[1].peer_reason(1, "b has stepped aside");
-    b.peer_reason(1, "b has stepped aside");
+    others[0].peer_reason(0, "b has stopped replicating");
+    others[1].peer_reason(1, "b has stopped replicating");
+    b.peer_reason(1, "b has stopped replicating");
     assert!(b.from_control.try_recv().is_err());
 }
 
@@ -688,7 +688,7 @@ fn a_node_that_nobody_dials_says_why() {
     );
     a.peer_reason(
         0,
-        "it calls, and the peer's config has different nodes, roles or addresses",
+        "its incoming connection failed: the peer's config has different nodes, roles or addresses",
     );
     assert!(a.from_control.try_recv().is_err() && b.from_control.try_recv().is_err());
 }

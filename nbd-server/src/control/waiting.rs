@@ -55,7 +55,7 @@ impl WaitingRoom {
             if !self.logged_at.get().is_some_and(quiet) {
                 self.logged_at.set(Some(Instant::now()));
                 tracing::warn!(
-                    "{} {} connect and say nothing: those that have waited longest are turned away",
+                    "{} {} are idle before their handshake: closing the oldest",
                     self.max,
                     self.who
                 );

@@ -32,9 +32,9 @@ pub fn after_answer(
     }
     // It may have more to say than that.
     Err(match answer.refusal {
-        Some(refusal) => format!("the peer refused, in the clear: {refusal}"),
-        None => format!(
-            "{to} talks in the clear: give it this host's secret (`replctl certs` says how)"
-        ),
+        Some(refusal) => format!("the peer refused, without encryption: {refusal}"),
+        None => {
+            format!("{to} does not use TLS: give it this host's secret (`replctl certs` shows how)")
+        }
     })
 }

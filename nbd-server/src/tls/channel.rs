@@ -156,7 +156,7 @@ fn step<Data>(
         }
         ConnectionState::BlockedHandshake => Ok(Next::Arrival),
         ConnectionState::WriteTraffic(_) => Ok(Next::Done),
-        _ => Err(Error::General("it hung up".to_owned())),
+        _ => Err(Error::General("the peer closed the connection".to_owned())),
     });
     (status.discard, next)
 }

@@ -13,7 +13,7 @@ pub fn explain(error: &Error, peer: &str) -> String {
     use AlertDescription as Alert;
     let other_secret = || {
         format!(
-            "{peer} has another secret, or certificates of another authority: `replctl certs` has to print the same fingerprint on both hosts"
+            "{peer} has another secret, or certificates from another authority: `replctl certs` must print the same fingerprint on both hosts"
         )
     };
     match error {
@@ -21,26 +21,23 @@ pub fn explain(error: &Error, peer: &str) -> String {
         Error::AlertReceived(alert) => match alert {
             Alert::UnknownCA | Alert::DecryptError | Alert::AccessDenied => other_secret(),
             Alert::CertificateExpired => format!(
-                "{peer} says that this node's certificate is not valid now: the clock of this host or of {peer} is wrong (compare `date`), or the \
-                 certificate ended (`replctl certs`)"
+                "{peer} rejects this node's certificate as not valid now: the clock of this host or of {peer} is wrong (compare `date`), or the certificate expired (run `replctl certs`)"
             ),
-            Alert::CertificateRequired => format!(
-                "{peer} got no certificate: it takes only clients with one of its authority"
-            ),
+            Alert::CertificateRequired => {
+                format!("{peer} got no certificate: it requires one that its authority has signed")
+            }
             Alert::BadCertificate | Alert::UnsupportedCertificate | Alert::CertificateUnknown => {
-                format!(
-                    "{peer} refuses this node's certificate: `replctl check` says what is wrong with it"
-                )
+                format!("{peer} refuses this node's certificate: run `replctl check` for the cause")
             }
             other => format!("{peer} ended the TLS handshake: {other:?}"),
         },
-        Error::NoCertificatesPresented => format!(
-            "{peer} showed no certificate: a client needs one, and `replctl certs client NAME` makes it"
-        ),
+        Error::NoCertificatesPresented => {
+            format!("{peer} presented no certificate: create one with `replctl certs client NAME`")
+        }
         Error::InvalidMessage(_) | Error::InappropriateMessage { .. } => format!(
-            "{peer} does not speak TLS: give it this host's secret (`replctl certs` says how)"
+            "{peer} does not use TLS: give it this host's secret (`replctl certs` shows how)"
         ),
-        Error::PeerIncompatible(_) => format!("{peer} does not speak TLS 1.3 ({error})"),
+        Error::PeerIncompatible(_) => format!("{peer} does not support TLS 1.3 ({error})"),
         other => format!("TLS with {peer} failed: {other}"),
     }
 }
@@ -58,24 +55,22 @@ fn certificate(error: &CertificateError, peer: &str) -> Option<String> {
     Some(match error {
         C::UnknownIssuer | C::BadSignature => return None,
         C::ExpiredContext { time, not_after } => format!(
-            "the certificate of {peer} ended on {}, and here it is {}: the clock of this host or of {peer} is wrong (compare `date`), or a \
-             certificate of your own has to be renewed there",
+            "the certificate of {peer} expired on {}, and today is {} here: the clock of this host or of {peer} is wrong (compare `date`), or the certificate file there must be renewed",
             day(not_after),
             day(time)
         ),
         C::NotValidYetContext { time, not_before } => format!(
-            "the certificate of {peer} begins on {}, and here it is {}: the clock of this host or of {peer} is wrong (compare `date`)",
+            "the certificate of {peer} is not valid before {}, and today is {} here: the clock of this host or of {peer} is wrong (compare `date`)",
             day(not_before),
             day(time)
         ),
         C::NotValidForNameContext { presented, .. } => format!(
-            "who answers at the address of {peer} is somebody else, with a certificate for {}: correct the address in the config, or the \
-             certificate",
+            "another host answers at the address of {peer}, with a certificate for {}: correct the address in the config, or the certificate",
             presented.join(", ")
         ),
         C::InvalidPurposeContext { .. } | C::InvalidPurpose => format!(
-            "{peer} showed the certificate of an NBD client, or one that is not for servers and clients: a node needs its own"
+            "{peer} presented the certificate of an NBD client, or one that lacks serverAuth or clientAuth: give it a node certificate"
         ),
-        other => format!("the certificate of {peer} can not be used: {other}"),
+        other => format!("the certificate of {peer} cannot be used: {other}"),
     })
 }

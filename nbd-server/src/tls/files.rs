@@ -34,14 +34,13 @@ impl Expiry {
         let left = self.at.duration_since(now).unwrap_or_default();
         if left.is_zero() {
             return Some(format!(
-                "the certificate in {file} ended on {day}: no connection can be made with it; put a new one there and type `replctl adjust`, \
-                 or correct this host's clock if that is wrong"
+                "the certificate in {file} expired on {day}, so new connections fail; replace the file and run `replctl adjust`, or correct this host's clock if it is wrong"
             ));
         }
         let days = left.as_secs() / (24 * 3600);
         (left < WARN_BEFORE).then(|| {
             format!(
-                "the certificate in {file} ends on {day}, in {days} days: put a new one there and type `replctl adjust`"
+                "the certificate in {file} expires on {day}, in {days} days: replace the file and run `replctl adjust`"
             )
         })
     }
@@ -56,7 +55,7 @@ pub fn date(time: SystemTime) -> String {
     let time = i64::try_from(seconds).ok();
     let time = time.and_then(|seconds| ASN1Time::from_timestamp(seconds).ok());
     time.map_or_else(
-        || "a day that is no date".to_owned(),
+        || "an invalid date".to_owned(),
         |time| time.to_datetime().date().to_string(),
     )
 }
@@ -66,7 +65,7 @@ pub fn date(time: SystemTime) -> String {
 #[non_exhaustive]
 pub enum FileError {
     /// It can not be read.
-    #[error("{}: can not be read: {source}", file.display())]
+    #[error("{}: cannot be read: {source}", file.display())]
     Read {
         /// The file.
         file: PathBuf,
@@ -74,7 +73,7 @@ pub enum FileError {
         source: std::io::Error,
     },
     /// It is no PEM file.
-    #[error("{0}: is in binary form (DER), and has to be text (PEM): openssl {command} -inform der -in {0} -out {0}.pem makes it so", file.display())]
+    #[error("{0}: is in binary form (DER), but must be PEM; convert it with openssl {command} -inform der -in {0} -out {0}.pem", file.display())]
     Der {
         /// The file.
         file: PathBuf,
@@ -82,7 +81,7 @@ pub enum FileError {
         command: &'static str,
     },
     /// A key with a password.
-    #[error("{0}: the key is encrypted, and nobody can type its password when repld starts: openssl pkey -in {0} -out NEW takes it away", file.display())]
+    #[error("{0}: the key is encrypted, and repld cannot ask for a password; decrypt it with openssl pkey -in {0} -out NEW", file.display())]
     Encrypted {
         /// The file.
         file: PathBuf,
@@ -106,7 +105,7 @@ pub enum FileError {
         problem: String,
     },
     /// A key of another certificate.
-    #[error("{}: is not the key of the certificate in {}: write the two that were made together", key.display(), cert.display())]
+    #[error("{}: is not the key of the certificate in {}: set cert and key to a matching pair", key.display(), cert.display())]
     OtherKey {
         /// The file with the key.
         key: PathBuf,
@@ -159,7 +158,7 @@ pub fn own(cert: &Path, key: &Path, provider: &CryptoProvider) -> Result<Certifi
     let signing = signing.map_err(|error| FileError::Bad {
         file: key.to_owned(),
         problem: format!(
-            "the key is damaged or of a kind that is not supported ({error}): use ECDSA P-256 or P-384, Ed25519 or RSA"
+            "the key is damaged or of an unsupported type ({error}): use ECDSA P-256 or P-384, Ed25519 or RSA"
         ),
     })?;
     let own = CertifiedKey::new(chain, signing);
@@ -193,7 +192,7 @@ pub fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, FileErr
         file: file.to_owned(),
         problem: match error {
             pem::Error::MissingSectionEnd { .. } | pem::Error::IllegalSectionStart { .. } => {
-                "is damaged: -----BEGIN CERTIFICATE----- and -----END CERTIFICATE----- have to be there, each a line of its own".to_owned()
+                "is damaged: it needs -----BEGIN CERTIFICATE----- and -----END CERTIFICATE-----, each on its own line".to_owned()
             }
             error => format!("is damaged ({error}): copy it again"),
         },

@@ -83,8 +83,7 @@ pub(crate) struct Presented {
 pub enum IdentityError {
     /// A network address, and nothing to encrypt with.
     #[error(
-        "{} is not there, and without it connections to {address} can not be encrypted: copy it from another host, or type `{replctl} certs new` \
-         if this is the first one (insecure = true under [tls] is for a network that only these hosts are on)", file.display()
+        "{} is missing, so connections to {address} cannot be encrypted: copy it from another host, or run `{replctl} certs new` on the first host (only on a network private to these hosts, set insecure = true under [tls] instead)", file.display()
     )]
     Missing {
         /// The secret's file.
@@ -95,7 +94,7 @@ pub enum IdentityError {
         replctl: String,
     },
     /// The secret's file is named, and not there or not readable.
-    #[error("{}: can not read the secret: {source}; `{replctl} certs` says how to get it", file.display())]
+    #[error("{}: cannot read the secret: {source}; `{replctl} certs` shows how to get it", file.display())]
     Read {
         /// The secret's file.
         file: PathBuf,
@@ -117,8 +116,7 @@ pub enum IdentityError {
     File(#[from] FileError),
     /// A certificate of something else.
     #[error(
-        "{}: is not a certificate of node {node}: it has to have the DNS name {name:?} and to be for servers and clients; it is for {found} \
-         (subjectAltName = DNS:{name}, extendedKeyUsage = serverAuth, clientAuth)", file.display()
+        "{}: is not a certificate of node {node}: it is for {found}, but needs subjectAltName = DNS:{name} and extendedKeyUsage = serverAuth, clientAuth", file.display()
     )]
     OtherNode {
         /// The file.
@@ -131,7 +129,7 @@ pub enum IdentityError {
         found: String,
     },
     /// A certificate that the authority did not sign.
-    #[error("{}: is not signed by an authority in {}: write the one that signed it, and what is between the two into the file of the certificate ({source})", file.display(), ca.display())]
+    #[error("{}: is not signed by an authority in {}: set ca to the authority that signed it, and append any intermediate certificates to the certificate file ({source})", file.display(), ca.display())]
     OtherAuthority {
         /// The file with the certificate.
         file: PathBuf,
@@ -141,7 +139,7 @@ pub enum IdentityError {
         source: rustls::Error,
     },
     /// The libraries refuse what they are given.
-    #[error("can not set up TLS: {0}")]
+    #[error("cannot set up TLS: {0}")]
     Setup(String),
 }
 

@@ -50,13 +50,13 @@ pub enum RecordError {
     #[error("the other side ended the encryption (TLS alert {0})")]
     Alert(u8),
     /// It can not be opened.
-    #[error("what arrived was changed on its way, or is no TLS")]
+    #[error("the received data was altered in transit, or is not TLS")]
     Tampered,
     /// It is none that belongs there.
-    #[error("the other side sent a TLS message that does not belong there")]
+    #[error("the other side sent an unexpected TLS message")]
     Unexpected,
     /// There are no new keys.
-    #[error("the keys of the connection can not be renewed")]
+    #[error("the keys of the connection cannot be renewed")]
     NoKey,
 }
 

@@ -26,18 +26,16 @@ pub enum SecretError {
     #[error("it is not text")]
     NotText,
     /// No line has one.
-    #[error("there is no secret in it")]
+    #[error("it contains no secret")]
     Empty,
     /// Too many characters, or too few.
-    #[error("it has {0} letters and digits, and a secret has {CHARACTERS}: copy all of it")]
+    #[error("it has {0} letters and digits, but a secret has {CHARACTERS}: copy all of it")]
     Length(usize),
     /// A character that no secret has.
-    #[error(
-        "there is {0:?} in it, and a secret has only digits, and letters without I, L, O and U"
-    )]
+    #[error("it contains {0:?}, but a secret has only digits and letters other than I, L, O and U")]
     Character(char),
     /// The check does not fit.
-    #[error("there is a typing mistake in it: compare it with the one on the other host")]
+    #[error("it contains a typing mistake: compare it with the secret on the other host")]
     Mistake,
     /// What is wrong with one line of several.
     #[error("line {line}: {error}")]

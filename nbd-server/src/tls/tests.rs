@@ -122,7 +122,7 @@ fn hosts_with_one_secret_believe_each_other_by_name() {
     };
     let text = explain(&error, "b");
     assert!(
-        text.contains("somebody else") && text.contains("correct the address"),
+        text.contains("another host answers") && text.contains("correct the address"),
         "{text}"
     );
 }
@@ -283,7 +283,7 @@ fn certificates_of_ones_own_are_believed_beside_a_secret() {
         None
     );
     let later = expiry.warning(SystemTime::now() + Duration::from_secs(11 * 24 * 3600));
-    assert!(later.unwrap().contains("ended on"));
+    assert!(later.unwrap().contains("expired on"));
     assert_eq!(a.expires(), None);
 }
 
@@ -301,7 +301,7 @@ fn a_certificate_that_ended_is_named_by_whoever_refuses_it() {
         .load("b", &own_files(&place, &authority, "b", now))
         .unwrap()
         .unwrap();
-    for (validity, word) in [(past, "ended on"), (ahead, "begins on")] {
+    for (validity, word) in [(past, "expired on"), (ahead, "is not valid before")] {
         // It starts all the same: the clock may be corrected a minute later.
         let bad = place
             .load("b", &own_files(&place, &authority, "b", validity))
@@ -373,12 +373,12 @@ fn what_is_wrong_with_a_file_is_said_with_what_to_type() {
     );
     refused(
         &|place| fs::remove_file(place.path("b.pem")).unwrap(),
-        &["b.pem: can not be read"],
+        &["b.pem: cannot be read"],
     );
     let one_line = authority.pem().replace('\n', " ");
     refused(
         &write("ca.pem", one_line.into()),
-        &["ca.pem: is damaged", "a line of its own"],
+        &["ca.pem: is damaged", "on its own line"],
     );
 }
 
@@ -434,7 +434,7 @@ fn without_a_secret_only_loopback_and_consent_are_in_the_clear() {
     assert!(load("10.0.0.1", "insecure = true").unwrap().is_none());
     let error = load("10.0.0.1", "").unwrap_err().to_string();
     for word in [
-        "pbx.secret is not there",
+        "pbx.secret is missing",
         "10.0.0.1:7001",
         "copy it from another host",
         "certs new`",
@@ -444,7 +444,7 @@ fn without_a_secret_only_loopback_and_consent_are_in_the_clear() {
     // Who names a file means it, unless clear text will do.
     let named = format!("secret = \"{}\"", place.path("%n").display());
     let error = load("127.0.0.1", &named).unwrap_err().to_string();
-    assert!(error.contains("/a: can not read the secret"), "{error}");
+    assert!(error.contains("/a: cannot read the secret"), "{error}");
     let both = format!("insecure = true\n{named}");
     assert!(load("127.0.0.1", &both).unwrap().is_none());
     place.secrets(&[&Secret::generate().unwrap()]);
@@ -456,7 +456,7 @@ fn without_a_secret_only_loopback_and_consent_are_in_the_clear() {
     .unwrap();
     let error = load("127.0.0.1", "").unwrap_err().to_string();
     assert!(
-        error.contains("line 1: there is a typing mistake"),
+        error.contains("line 1: it contains a typing mistake"),
         "{error}"
     );
 

@@ -295,7 +295,7 @@ mod service {
         assert!(
             refused
                 .expect_err("it is not there")
-                .contains("can not be run")
+                .contains("cannot be run")
         );
     }
 

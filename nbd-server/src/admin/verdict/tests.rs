@@ -3,7 +3,9 @@
 use std::path::Path;
 
 use super::*;
-use crate::admin::{Finding, IntegrityStatus, Limits, SeqStatus, VerifyStatus, VolumeStatus};
+use crate::admin::{
+    Finding, IntegrityStatus, Limits, SeqStatus, Severity, VerifyStatus, VolumeStatus,
+};
 
 /// A cluster whose nodes all answer, `a` as Primary; a witness is called `w`.
 struct Scene {
@@ -75,6 +77,16 @@ impl Scene {
         status.membership = Some(membership);
         status.health = Health::Degraded;
         status.volumes[0].disk_state = DiskState::Outdated;
+    }
+
+    /// A node reports a reason of the core, and findings.
+    fn reports(&mut self, name: &str, health: Health, reason: &str, findings: Vec<Finding>) {
+        let status = self.of(name);
+        (status.health, status.health_reason) = (health, reason.into());
+        let report = Report::merge(status.clone(), findings);
+        *status = report.status.clone();
+        self.reports.retain(|other| other.node != name);
+        self.reports.push(report);
     }
 
     fn verdict(&self) -> Verdict {
@@ -207,7 +219,7 @@ fn two_data_nodes_and_a_witness_do_without_any_one() {
     scene.config = config;
     // It was dropped, came back, and is given what it lacks.
     scene.resync("b", Membership::Dropped);
-    let text = "a serves; no other node can take over from it now: b is in a resync";
+    let text = "a serves; no other node can take over now: b is in a resync";
     scene.is(Health::Degraded, 1, text);
     scene.kill("b");
     let text = "a serves; if another node fails now, I/O stops: b is down";
@@ -222,11 +234,11 @@ fn two_data_nodes_alone_need_each_other() {
     // An operator has confirmed that the other one is off.
     scene.kill("b");
     scene.peer("a", "b").membership = Some(Membership::Dropped);
-    let text = "a serves; no other node can take over from it now: b is down";
+    let text = "a serves; no other node can take over now: b is down";
     scene.is(Health::Degraded, 0, text);
     let mut back = Scene::new("ab");
     back.resync("b", Membership::Dropped);
-    let text = "a serves; no other node can take over from it now: b is in a resync";
+    let text = "a serves; no other node can take over now: b is in a resync";
     back.is(Health::Degraded, 1, text);
 }
 
@@ -240,9 +252,10 @@ fn a_copy_on_a_hung_disk_does_not_count() {
         scene.reports.push(report);
         scene
     };
-    let text = "a serves; if another node fails now, I/O stops: a is waiting for its disk; a reports degraded (/j hangs)";
+    let text = "a serves; if another node fails now, I/O stops: a is waiting for its disk; a reports: /j hangs";
     hangs("abc", "a").is(Health::Degraded, 0, text);
-    let text = "a serves; if c fails now, I/O stops: b is waiting for its disk; b reports degraded (/j hangs)";
+    let text =
+        "a serves; if c fails now, I/O stops: b is waiting for its disk; b reports: /j hangs";
     hangs("abc", "b").is(Health::Degraded, 0, text);
     assert_eq!(hangs("abcde", "a").verdict().may_fail, Some(1));
     assert!(hangs("abw", "a").verdict().text.contains("writes wait"));
@@ -258,7 +271,7 @@ fn a_node_that_left_the_config_file_without_drop_counts_as_down() {
         holds_data: true,
     });
     scene.reports.push(report);
-    let text = "a serves; if another node fails now, I/O stops: d is missing from the config file, but still counts";
+    let text = "a serves; if another node fails now, I/O stops: d is missing from the config file, but still counted";
     scene.is(Health::Degraded, 0, text);
 }
 
@@ -269,8 +282,55 @@ fn each_reason_is_named_once_with_its_nodes() {
         scene.of(name).health = Health::Degraded;
         scene.of(name).health_reason = "worn".into();
     }
-    let text = "a serves; any one of the others may fail; b and c report degraded (worn)";
+    let text = "a serves; any one of the others may fail; b and c report: worn";
     scene.is(Health::Degraded, 1, text);
+}
+
+#[test]
+fn a_reason_that_repeats_the_cause_is_omitted_and_findings_are_kept() {
+    let mut scene = Scene::new("abc");
+    scene.kill("c");
+    scene.reports("a", Health::Degraded, "c is away", Vec::new());
+    let text = "a serves; if another node fails now, I/O stops: c is down";
+    scene.is(Health::Degraded, 0, text);
+    let findings = vec![
+        Finding::new("disk-full", Severity::Degraded, "/d is full", "free it"),
+        Finding::new("no-restart", Severity::Notice, "a typo", ""),
+    ];
+    scene.reports("a", Health::Degraded, "c is away", findings);
+    let with_finding = format!("{text}; a reports: /d is full; free it");
+    scene.is(Health::Degraded, 0, &with_finding);
+    scene.of("a").version = "0.1.0".into();
+    scene.reports("a", Health::Degraded, "/j fails", Vec::new());
+    scene.is(Health::Degraded, 0, &format!("{text}; a reports: /j fails"));
+}
+
+#[test]
+fn a_resync_is_named_once_unless_it_lacks_room() {
+    let mut scene = Scene::new("abc");
+    scene.resync("c", Membership::Member);
+    scene.peer("c", "a").replication = Replication::SyncTarget;
+    scene.reports("a", Health::Degraded, "c resyncs", Vec::new());
+    scene.reports("c", Health::Degraded, "resyncing", Vec::new());
+    let text = "a serves; if b fails now, I/O stops: c is in a resync";
+    scene.is(Health::Degraded, 0, text);
+    scene.of("c").resync_lacks_room = Some(true);
+    scene.reports("c", Health::Degraded, "no room", Vec::new());
+    scene.is(Health::Degraded, 0, &format!("{text}; c reports: no room"));
+}
+
+#[test]
+fn a_lost_quorum_is_named_once_and_bad_data_is_added() {
+    let mut scene = Scene::new("abc");
+    scene.kill("a");
+    scene.kill("b");
+    scene.of("c").quorum = Some(false);
+    scene.reports("c", Health::Down, "no majority", Vec::new());
+    let text = "nobody serves: no node has quorum: a and b are down; start repld there";
+    scene.nobody(text);
+    scene.of("c").volumes[0].disk_state = DiskState::Outdated;
+    scene.reports("c", Health::Down, "damaged journal", Vec::new());
+    scene.nobody(&format!("{text}; c reports: damaged journal"));
 }
 
 #[test]
@@ -289,10 +349,10 @@ fn of_five_data_nodes_two_may_fail() {
     scene.is(
         Health::Degraded,
         1,
-        "a serves; any one of the others may fail",
+        "a serves; any one of the others may fail, although e is down",
     );
     scene.kill("d");
-    let text = "a serves; if another node fails now, I/O stops: d is down, e is down";
+    let text = "a serves; if another node fails now, I/O stops: d and e are down";
     scene.is(Health::Degraded, 0, text);
 }
 
@@ -303,8 +363,8 @@ fn a_node_that_an_operator_took_out_is_named_with_the_way_back() {
     peer.membership = Some(Membership::Out);
     peer.replication = Replication::Off;
     peer.disk_state = DiskState::Outdated;
-    let text =
-        "a serves; if b fails now, I/O stops: c is out: replctl return or replace takes it in";
+    scene.reports("a", Health::Degraded, "run replctl return c", Vec::new());
+    let text = "a serves; if b fails now, I/O stops: c is out of the quorum; a reports: run replctl return c";
     scene.is(Health::Degraded, 0, text);
 }
 
@@ -313,19 +373,17 @@ fn without_a_primary_nobody_serves_and_it_is_said_why() {
     let mut scene = Scene::new("abc");
     scene.kill("a");
     scene.nobody(
-        "nobody serves: no node is Primary; run replctl promote on the node that is to serve",
+        "nobody serves: no node is Primary; run replctl promote on the node that should serve",
     );
     scene.kill("b");
     scene.of("c").quorum = Some(false);
-    scene.nobody(
-        "nobody serves: no majority of the nodes reach each other: a and b are down; start repld there",
-    );
+    scene.nobody("nobody serves: no node has quorum: a and b are down; start repld there");
     scene.of("c").epoch = 0;
     scene.nobody(
-        "nobody serves: it was never promoted, which the first time needs all nodes: a and b are down; start repld there",
+        "nobody serves: the first promotion needs all nodes: a and b are down; start repld there",
     );
     scene.kill("c");
-    scene.nobody("nobody serves: no node answers; start repld on them");
+    scene.nobody("nobody serves: no node answers; start repld on each host");
 }
 
 #[test]
@@ -338,7 +396,7 @@ fn a_primary_without_a_majority_does_not_serve() {
     status.suspended = Suspended::Quorum;
     status.health = Health::Down;
     status.health_reason = "a majority can not be reached".into();
-    scene.nobody("nobody serves: a is Primary, and I/O waits: a majority can not be reached");
+    scene.nobody("nobody serves: a is Primary, but cannot serve: a majority can not be reached");
 }
 
 #[test]
@@ -356,7 +414,7 @@ fn of_two_that_say_different_things_the_newer_one_is_right() {
     assert!(
         verdict
             .text
-            .contains("a and b both serve, each with data of its own"),
+            .contains("a and b both serve, with different data"),
         "{}",
         verdict.text
     );
@@ -366,7 +424,7 @@ fn of_two_that_say_different_things_the_newer_one_is_right() {
 fn a_primary_that_is_not_heard_from_here_serves_if_the_others_hear_it() {
     let mut scene = Scene::new("abc");
     scene.statuses[0] = Err("no answer within 2 s".into());
-    let from_here = "a is not heard from here: no answer within 2 s";
+    let from_here = "a cannot be reached from this host: no answer within 2 s";
     let text = format!("a serves; any one of the others may fail; {from_here}");
     scene.is(Health::Degraded, 1, &text);
     // Nor is b, and c does not hear it either.
@@ -381,7 +439,7 @@ fn what_keeps_others_from_taking_over_is_said() {
     for name in ["b", "c"] {
         scene.peer("a", name).fenced = Some(true);
     }
-    let text = "a serves; no other node can take over from it now: b and c are fenced";
+    let text = "a serves; no other node can take over now: b and c are fenced";
     scene.is(Health::Ok, 1, text);
     let mut scene = Scene::new("abc");
     let status = scene.of("a");

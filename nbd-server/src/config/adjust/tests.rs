@@ -141,7 +141,7 @@ fn a_file_that_is_not_this_nodes_is_refused() {
     let runs = parsed(FILE);
     let refused = |from: &str, to: &str| adjusted(&runs, &FILE.replace(from, to)).unwrap_err();
     assert!(refused("\"pbx\"", "\"other\"").contains("resource other"));
-    assert!(refused("\"a\"", "\"b\"").contains("has no node a any more"));
+    assert!(refused("\"a\"", "\"b\"").contains("no longer lists this node, a"));
     let mut config = runs.clone();
     for n in 0..5 {
         let next = format!("{FILE}{}", B.replace("\"b\"", &format!("\"n{n}\"")));

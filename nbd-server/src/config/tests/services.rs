@@ -29,7 +29,7 @@ fn fencing_by_others_and_by_oneself_is_off_unless_the_config_says_so() {
         ("[fencing]\n".to_owned(), "handler"),
         (
             format!("{third}[fencing]\nhandler = \"/h\"\n"),
-            "two data nodes alone",
+            "exactly two data nodes",
         ),
         (
             "[policy]\non_no_quorum = \"io-error\"\n[fencing]\nhandler = \"/h\"\n".to_owned(),
@@ -37,15 +37,15 @@ fn fencing_by_others_and_by_oneself_is_off_unless_the_config_says_so() {
         ),
         (
             "[fencing]\nhandler = \"/h\"\ntimeout_ms = 9\n".to_owned(),
-            "from 1000 to 3600000",
+            "use 1000 to 3600000",
         ),
         (
             "[watchdog]\ndevice = \"/d\"\nafter_ms = -1\n".to_owned(),
-            "from 0 to 3600000",
+            "use 0 to 3600000",
         ),
         (
             "[policy]\ndisconnect_clients_after_ms = 9999999\n".to_owned(),
-            "from 0 to 3600000",
+            "use 0 to 3600000",
         ),
     ] {
         let refused = parse(&format!("{SMALL}{more}")).unwrap_err();
@@ -66,8 +66,8 @@ fn a_notify_command_has_times_of_its_own() {
     for (text, told) in [
         ("", "command = \"/usr/local/sbin/notify\""),
         ("command = \"mail root\"", "command"),
-        ("command = \"/n\"\nafter_ms = -1", "from 0 to 3600000"),
-        ("command = \"/n\"\ntimeout_ms = 9", "from 1000 to 3600000"),
+        ("command = \"/n\"\nafter_ms = -1", "use 0 to 3600000"),
+        ("command = \"/n\"\ntimeout_ms = 9", "use 1000 to 3600000"),
         ("command = \"/n\"\nto = \"root\"", "to"),
     ] {
         let refused = notify(text).unwrap_err();
@@ -105,12 +105,12 @@ fn a_service_is_a_command_or_a_unit_and_not_both() {
         ("unit = \"a b.target\"", "the name of a unit"),
         (
             "command = \"/c\"\nunit = \"p.target\"",
-            "there is a command already",
+            "command is also set",
         ),
-        ("unit = \"p.target\"\nstop_timeout_ms = 1", "from 100 to"),
+        ("unit = \"p.target\"\nstop_timeout_ms = 1", "use 100 to"),
         (
             "unit = \"p.target\"\nearly = true",
-            "early = true is for a command",
+            "early = true needs a command",
         ),
         ("command = \"/c\"\nearly = \"yes\"", "early = true"),
     ] {
@@ -174,7 +174,7 @@ fn a_page_is_served_by_every_node_and_by_those_of_one_host_on_ports_of_their_own
             "bert = \"secret\"",
             "--hash-password bert",
         ),
-        ("127.0.0.1:9784", "\"<b>\" = \"x\"", "can not be a name"),
+        ("127.0.0.1:9784", "\"<b>\" = \"x\"", "is not a valid name"),
         (
             "127.0.0.1:9784",
             "[[web.service]]\nunit = \"a.service\"\nstop = \"x\"",

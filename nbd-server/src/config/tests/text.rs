@@ -76,17 +76,17 @@ fn characters_that_came_with_a_copy_are_named() {
         (
             "\"db\"",
             "\u{201c}db\u{201d}",
-            "pbx.toml:13: has the curly quote \u{201c} (U+201C): write \"",
+            "pbx.toml:13: has the curly quote \u{201c} (U+201C): replace it with \"",
         ),
         (
             "\"db\"",
             "\"db\u{201d}",
-            "pbx.toml:13: has the curly quote \u{201d} (U+201D): write \"",
+            "pbx.toml:13: has the curly quote \u{201d} (U+201D): replace it with \"",
         ),
         (
             "\"db\"",
             "\u{2018}db\u{2019}",
-            "pbx.toml:13: has the curly quote \u{2018} (U+2018): write '",
+            "pbx.toml:13: has the curly quote \u{2018} (U+2018): replace it with '",
         ),
         (
             "size = \"64",
@@ -107,12 +107,12 @@ fn characters_that_came_with_a_copy_are_named() {
         (
             "/d/%n",
             "/d/\u{a0}%n",
-            "pbx.toml:5: has a no-break space (U+00A0): write a plain one",
+            "pbx.toml:5: has a no-break space (U+00A0): replace it with a plain space",
         ),
         (
             "\"a\"",
             "\"pbx\u{2013}a\"",
-            "the line has the dash \u{2013} (U+2013): write -",
+            "the line has the dash \u{2013} (U+2013): replace it with -",
         ),
         (
             "\"a\"",
@@ -122,12 +122,12 @@ fn characters_that_came_with_a_copy_are_named() {
         (
             "127.0.0.1:7001",
             "127.0.0.1\u{ff1a}7001",
-            "the line has the wide character \u{ff1a} (U+FF1A): write :",
+            "the line has the wide character \u{ff1a} (U+FF1A): replace it with :",
         ),
         (
             "resource",
             "```toml\nresource",
-            "pbx.toml:1: begins with ```, which is a mark of Markdown",
+            "pbx.toml:1: begins with ```, a Markdown code fence",
         ),
         (
             "size = \"16MiB\"\n",

@@ -53,7 +53,7 @@ impl Shared {
             return Ok(hello);
         }
         Err(PeerError::Refused(format!(
-            "who says to be \"{}\" shows the certificate of somebody else",
+            "a peer claims to be \"{}\", but presents a certificate for another name",
             hello.from
         )))
     }
@@ -76,7 +76,7 @@ impl Shared {
             return Err(PeerError::Asked { from, why });
         }
         Err(PeerError::Refused(format!(
-            "{me} takes encrypted connections only: give {from} the secret of {me} (`replctl certs` says how)"
+            "{me} accepts only encrypted connections: give {from} the secret of {me} (`replctl certs` shows how)"
         )))
     }
 }
@@ -96,7 +96,7 @@ async fn secure(
     secured.map_err(|error| match explain_io(&error, peer) {
         Some(why) => PeerError::Refused(why),
         None if error.kind() == io::ErrorKind::UnexpectedEof => PeerError::Refused(format!(
-            "{peer} hung up when the connection was to be encrypted: its log says why"
+            "{peer} closed the connection during the TLS handshake: check its log"
         )),
         None => error.into(),
     })

@@ -29,7 +29,7 @@ pub(in crate::control) async fn compare(shared: Rc<Shared>) {
                 && let Err(error) = ask(&shared, peer, ASKS_CONFIG, config.node_list()).await
             {
                 let name = shared.name_at(peer);
-                tracing::debug!("{name} does not say which config it has: {error}");
+                tracing::debug!("cannot compare the config with {name}: {error}");
             }
         }
     }
@@ -149,7 +149,7 @@ pub(super) async fn wonder(shared: Rc<Shared>, peer: usize) {
         let (address, own) = (config.nodes[peer].address, config.nodes[shared.me].address);
         let text = match answer {
             Ok(()) => format!(
-                "{address}: it answers, and does not reach this node at {own}; look at the network and its firewalls"
+                "{address}: the peer answers, but cannot reach this node at {own}; check the network and the firewalls"
             ),
             Err(error) => format!("{address}: {error}"),
         };

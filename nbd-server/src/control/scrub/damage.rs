@@ -60,7 +60,7 @@ impl Dates {
         }
         if view.integrity.lost_blocks > self.lost_repaired {
             let text = format!(
-                "{} has damaged blocks of which no connected node had a good copy",
+                "{} has damaged blocks, and no connected node had a good copy",
                 status.node
             );
             let remedy = "start all data nodes, then run replctl verify --repair";

@@ -97,7 +97,7 @@ fn a_peer_that_the_handler_switched_off_is_confirmed_to_be_stopped() {
     // I/O waits for it, which is told; nothing is believed yet.
     let status = status_of(&daemon);
     assert_eq!(status.suspended, Suspended::Fencing);
-    assert!(status.health_reason.contains("handler is being run for b"));
+    assert!(status.health_reason.contains("handler is running for b"));
     assert!(daemon.from_control.try_recv().is_err());
 
     std::fs::write(dir.path().join("go"), "").unwrap();
@@ -122,12 +122,12 @@ fn a_peer_that_the_handler_switched_off_is_confirmed_to_be_stopped() {
 #[test]
 fn whatever_else_a_handler_says_confirms_nothing_and_is_told() {
     for (code, text) in [
-        (0, "ended with 0 (that is no exit code"),
-        (3, "ended with 3 (the peer's data is inconsistent)"),
-        (4, "ended with 4 (the peer is outdated)"),
-        (5, "ended with 5 (the peer is not reached)"),
-        (6, "ended with 6 (the peer is Primary)"),
-        (8, "ended with 8 (that is no exit code"),
+        (0, "exited with 0 (not a known exit code"),
+        (3, "exited with 3 (the peer's data is inconsistent)"),
+        (4, "exited with 4 (the peer is outdated)"),
+        (5, "exited with 5 (the peer is unreachable)"),
+        (6, "exited with 6 (the peer is Primary)"),
+        (8, "exited with 8 (not a known exit code"),
     ] {
         let dir = TempDir::new().unwrap();
         std::fs::write(dir.path().join("go"), "").unwrap();
@@ -146,7 +146,7 @@ fn whatever_else_a_handler_says_confirms_nothing_and_is_told() {
         assert_eq!(calls(&dir), 1);
         daemon.publish(|s| s.view.peers[0].connection = ConnectionState::Connected);
         until("that it is connected is seen", || {
-            (!status_of(&daemon).health_reason.contains("ended with")).then_some(())
+            (!status_of(&daemon).health_reason.contains("exited with")).then_some(())
         });
         lose(&daemon);
         until("it is called again", || (calls(&dir) == 2).then_some(()));
@@ -164,7 +164,7 @@ fn a_handler_that_can_not_be_run_or_does_not_end_is_told() {
     until("that it was killed is told", || {
         status_of(&daemon)
             .health_reason
-            .contains("did not end within")
+            .contains("did not exit within")
             .then_some(())
     });
     drop(daemon);
@@ -176,7 +176,7 @@ fn a_handler_that_can_not_be_run_or_does_not_end_is_told() {
     until("that it is not there is told", || {
         status_of(&daemon)
             .health_reason
-            .contains("can not be run")
+            .contains("cannot be run")
             .then_some(())
     });
     assert!(daemon.from_control.try_recv().is_err());
@@ -245,7 +245,7 @@ fn a_promotion_calls_the_handler_when_the_other_node_does_not_come() {
         until("it has ended", || {
             status_of(&daemon)
                 .health_reason
-                .contains("ended with 5")
+                .contains("exited with 5")
                 .then_some(())
         });
         let refusal = DataError {
@@ -259,7 +259,7 @@ fn a_promotion_calls_the_handler_when_the_other_node_does_not_come() {
         assert!(
             error
                 .message
-                .contains("1 of 2 voters; the fence-peer handler ended with 5")
+                .contains("1 of 2 voters; the fence-peer handler exited with 5")
         );
         assert_eq!(calls(&dir), count);
     }
@@ -296,7 +296,7 @@ fn clients_of_a_primary_without_a_majority_are_disconnected_after_a_while() {
         }
     };
     // While the lease runs nobody is dropped: a client comes in.
-    assert!(!opens().contains("reaches no majority"));
+    assert!(!opens().contains("has no quorum"));
     assert!(matches!(daemon.next(), ToData::Client { .. }));
 
     let began = Instant::now();
@@ -307,7 +307,7 @@ fn clients_of_a_primary_without_a_majority_are_disconnected_after_a_while() {
     assert_eq!(command, DataCommand::DropClients);
     assert!(began.elapsed() >= Duration::from_millis(300));
     until("clients are turned away", || {
-        opens().contains("reaches no majority").then_some(())
+        opens().contains("has no quorum").then_some(())
     });
     // It is back.
     daemon.publish(|snapshot| {
@@ -315,7 +315,7 @@ fn clients_of_a_primary_without_a_majority_are_disconnected_after_a_while() {
         snapshot.nbd_clients[0] = 0;
     });
     until("clients are served again", || {
-        (!opens().contains("reaches no majority")).then_some(())
+        (!opens().contains("has no quorum")).then_some(())
     });
 }
 

@@ -166,5 +166,5 @@ fn metrics_come_over_loopback_too() {
     config.nodes[0].address = "127.0.0.1:0".parse().unwrap();
     config.nodes[0].nbd_listen = None;
     let error = Listeners::bind(&config.nodes[0]).unwrap_err().to_string();
-    assert!(error.contains("another program does"), "{error}");
+    assert!(error.contains("the address is in use"), "{error}");
 }

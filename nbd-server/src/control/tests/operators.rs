@@ -187,7 +187,7 @@ fn a_witness_names_the_primary_for_changes_of_the_volumes() {
         daemon.error(&remove),
         (
             ExitCode::OtherPrimary,
-            "b is Primary: volumes are changed there".to_owned()
+            "b is Primary: run this command there".to_owned()
         )
     );
 }

@@ -138,7 +138,10 @@ fn it_is_said_why_another_node_can_not_be_asked() {
     let dir = TempDir::new().unwrap();
     let config = config(&dir, 2);
     let text = refusal(&config);
-    assert!(text.contains("nobody listens there"), "{text}");
+    assert!(
+        text.contains("connection refused: repld is not running there"),
+        "{text}"
+    );
     assert!(text.contains("on b: systemctl start repld@pbx"), "{text}");
 
     let name = |text: &str| Name::from(text).unwrap();

@@ -101,11 +101,11 @@ fn who_has_another_secret_or_none_is_told_so() {
     std::fs::remove_file(dir.path().join("b.secret")).unwrap();
     {
         let (a, _b) = (Daemon::start(&a, 0), Daemon::start(&b, 1));
-        a.peer_reason(0, "b talks in the clear");
+        a.peer_reason(0, "b does not use TLS");
     }
     std::fs::rename(dir.path().join("a.secret"), dir.path().join("b.secret")).unwrap();
     let (a, b) = (Daemon::start(&a, 0), Daemon::start(&b, 1));
-    a.peer_reason(0, "b takes encrypted connections only");
+    a.peer_reason(0, "b accepts only encrypted connections");
     // Nothing that anybody says in the clear counts.
     let told = tell_end(&a.config, &a.config.nodes[0], &a.config.nodes[1], 7);
     drop(told);
@@ -138,7 +138,7 @@ fn a_node_does_not_pass_for_another_one() {
     // With the certificate of c.
     let (_, answer) = greet(&config, c, to, &hello, WAIT).unwrap();
     let refusal = answer.refusal.expect("it is refused").to_string();
-    assert!(refusal.contains("somebody else"), "{refusal}");
+    assert!(refusal.contains("for another name"), "{refusal}");
     assert!(b.from_control.try_recv().is_err());
     let (_, answer) = greet(&config, a, to, &hello, WAIT).unwrap();
     assert_eq!(answer.refusal, None);
@@ -172,7 +172,7 @@ fn a_cluster_goes_from_clear_to_encrypted_one_node_at_a_time() {
         Response::Done { notice } => notice.unwrap(),
         other => panic!("{other:?}"),
     };
-    assert!(said(&b).starts_with("changed: what connections are encrypted with"));
+    assert!(said(&b).starts_with("changed: the TLS secret or certificates"));
     assert_eq!(said(&b), "nothing has changed\n");
     // In the clear until the other one has it too: who closes that would be alone.
     std::fs::write(dir.path().join("b.toml"), &text).unwrap();
