@@ -287,14 +287,14 @@ fn init_refuses_what_the_config_would() {
     for (more, fragments) in [
         (
             "--node=a=127.0.0.1:7003",
-            &["two nodes with the name", "\"a\""][..],
+            &["two nodes are named", "\"a\""][..],
         ),
         (taken.as_str(), &[":7001 is already used by node", "\"a\""]),
         (
             "--node=c d=127.0.0.1:7003",
             &["\"c d\" is not a valid name"],
         ),
-        ("--volume=db=2MiB", &["two volumes with the name"]),
+        ("--volume=db=2MiB", &["two volumes are named"]),
         ("--volume=x=5000", &["not a multiple of 4 KiB"]),
         ("--journal=1MiB", &["the minimum is 16 MiB"]),
     ] {

@@ -223,7 +223,7 @@ fn a_question_is_asked_until_its_answer_is_good() {
     for text in [
         "[10.0.0.1]: ",
         "  pbx-b has no address",
-        "\"5GB\" can be counted",
+        "\"5GB\" is ambiguous",
     ] {
         assert!(output.contains(text), "{text:?} is not in {output}");
     }
