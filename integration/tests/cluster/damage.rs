@@ -242,7 +242,7 @@ fn a_node_without_its_checksums_does_not_start_and_says_what_to_do() {
         let kept = path.with_extension("kept");
         fs::rename(&path, &kept).expect("renamed");
         let said = refuses(&scene);
-        let gone = format!("{shown} is not there");
+        let gone = format!("{shown} is missing");
         assert!(
             said.contains(&format!("{shown} is missing")) && said.contains("create --wipe"),
             "{said}"

@@ -29,9 +29,9 @@ const MOVE_MARGIN: Duration = Duration::from_secs(120);
 const DEMOTE_ADVICE: [&str; 5] = [
     "demote it first, or fence it",
     "demote it first",
-    "demote it and promote another one first",
-    "demote this one first",
-    "promote another one first",
+    "demote it and promote another node first",
+    "demote this node first",
+    "demote it, promote another node",
 ];
 
 /// The latest report and the latest move. The periodic check reads them from its own thread.

@@ -426,7 +426,7 @@ fn place(
         Err(_) if is_missing && !created => return None,
         Err(_) if is_missing => {
             let text = format!(
-                "{} is not there, but this node was created with it; mount its disk, correct the \
+                "{} is missing, but this node was created with it; mount its disk, correct the \
                  config, or restore it. {ANEW}",
                 path.display()
             );

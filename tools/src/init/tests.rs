@@ -81,7 +81,7 @@ fn what_is_typed_wrongly_gets_the_cause_and_what_to_type() {
         ("10.0.0.2=pbx-b", &["write pbx-b=10.0.0.2"]),
         (
             "pbx-b=pbx-b.example",
-            &["\"pbx-b.example\" is no address", "getent hosts"],
+            &["\"pbx-b.example\" is not an IP address", "getent hosts"],
         ),
         ("pbx-b=10.0.0.2/24", &["write 10.0.0.2, without /24"]),
         ("pbx-b=10.0.0.2:port", &["is not an IP address"]),
