@@ -190,7 +190,7 @@ fn disks_that_belong_elsewhere_are_refused_by_name() {
     .expect("written");
     let said = refuses(&scene);
     assert!(
-        said.contains("belongs to resource `pbx`, the config is for `other`"),
+        said.contains("belongs to resource `pbx`, but the config is for `other`"),
         "{said}"
     );
     fs::write(&config, text).expect("restored");

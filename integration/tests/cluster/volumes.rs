@@ -110,7 +110,7 @@ fn a_volume_grows_under_load() {
     assert_eq!(after.size(), 24 * MIB);
     assert_eq!(read(&mut after, 24 * MIB - 4096), [5; 4096]);
     scene.cluster.start(A).expect("it starts with the old file");
-    scene.await_logged(A, "write size = \"24MiB\" there on every node");
+    scene.await_logged(A, "set size = \"24MiB\" there on every node");
     let check = scene.cluster.ctl(A, &["check"], BOUND).expect("runs");
     assert!(
         check

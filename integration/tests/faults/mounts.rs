@@ -85,7 +85,7 @@ pub(crate) fn a_disk_that_is_not_mounted_is_no_new_node() {
         )
     };
     let place = dir.display().to_string();
-    let wanted = format!("nothing is mounted on {place}, which /etc/fstab has as a mount point");
+    let wanted = format!("nothing is mounted on {place}, which /etc/fstab lists as a mount point");
 
     let refused = ctl(&["create"]);
     assert_eq!(refused.code, exit::FAILED, "{}", refused.stderr);

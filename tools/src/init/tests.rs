@@ -78,16 +78,16 @@ fn what_is_typed_wrongly_gets_the_cause_and_what_to_type() {
     for (second, words) in [
         ("pbx-b", &["pbx-b has no address", "pbx-b=10.0.0.1"][..]),
         ("10.0.0.2", &["has no name", "NAME=10.0.0.2"]),
-        ("10.0.0.2=pbx-b", &["write pbx-b=10.0.0.2"]),
+        ("10.0.0.2=pbx-b", &["use pbx-b=10.0.0.2"]),
         (
             "pbx-b=pbx-b.example",
             &["\"pbx-b.example\" is not an IP address", "getent hosts"],
         ),
-        ("pbx-b=10.0.0.2/24", &["write 10.0.0.2, without /24"]),
+        ("pbx-b=10.0.0.2/24", &["use 10.0.0.2, without /24"]),
         ("pbx-b=10.0.0.2:port", &["is not an IP address"]),
         ("pbx-b=fd00::2:7789", &["[fd00::2]:7789", "[fd00::2:7789]"]),
-        ("pbx-b=fe80::2", &["interfaces"]),
-        ("pbx-b=127.0.1.1", &["only pbx-b itself"]),
+        ("pbx-b=fe80::2", &["link-local"]),
+        ("pbx-b=127.0.1.1", &["cannot reach a loopback address"]),
         (
             "pbx-b=10.0.0.1:7790",
             &["pbx-a and pbx-b have the same address, 10.0.0.1"],
@@ -132,15 +132,11 @@ fn what_is_missing_is_named_with_what_is_known() {
 #[test]
 fn this_host_is_one_of_the_nodes_by_name_and_address() {
     let typed = three(&["data=1G"]);
-    refused(
-        &typed,
-        &host("mars"),
-        &["called mars", "write mars=10.0.0.1"],
-    );
+    refused(&typed, &host("mars"), &["named mars", "use mars=10.0.0.1"]);
     refused(
         &typed,
         &host("pbx-b"),
-        &["called pbx-b", "write pbx-b=10.0.0.1"],
+        &["named pbx-b", "use pbx-b=10.0.0.1"],
     );
     let elsewhere = args(&["pbx-a=10.0.0.8", "pbx-b=10.0.0.9"], &["data=1G"]);
     refused(
@@ -151,7 +147,7 @@ fn this_host_is_one_of_the_nodes_by_name_and_address() {
     refused(
         &elsewhere,
         &host("mars"),
-        &["mars, is none of the nodes", "10.0.0.1, fd00::1"],
+        &["mars, is not one of the nodes", "10.0.0.1, fd00::1"],
     );
 }
 
@@ -160,9 +156,9 @@ fn the_steps_name_every_host_file_and_volume() {
     let (config, plan) = config(&three(&["data=1G"]));
     let (_, me) = config.node(plan.me()).unwrap();
     let expected = "\
-/etc/replicator/pbx.toml is written. What is left, as root:
+Wrote /etc/replicator/pbx.toml. Next steps, as root:
 
-Here, so that every host has the config and the secret:
+On this host, to copy the config and the secret to the others:
   ssh 10.0.0.2 mkdir -p /etc/replicator
   scp -p /etc/replicator/pbx.toml /etc/replicator/pbx.secret 10.0.0.2:/etc/replicator/
   ssh 10.0.0.3 mkdir -p /etc/replicator
@@ -172,14 +168,14 @@ On every host:
   replctl create
   systemctl enable --now repld@pbx
 
-Here, once repld runs on all of them:
+On this host, once repld runs on all hosts:
   replctl promote
   modprobe nbd
   replctl attach data /dev/nbd0
   mkfs.ext4 /dev/nbd0
   mkdir -p /srv/pbx && mount -o _netdev /dev/nbd0 /srv/pbx
 
-Where something does not start, this says why:
+If something does not start:
   replctl check
 ";
     assert_eq!(steps::text(&config, me, false, None, true), expected);
