@@ -203,7 +203,7 @@ run() {
 computing=(build compile core lint)
 quick=(format scripts links)
 # So many at a time, the longest first: most of the time they wait for leases, disks, packages and guests.
-real=(cluster agents released flips kernel oldest resync soak filesystems postgres compare full devices tools demo recovery operate backup fio copy alone qemu reconnect attach metrics web phones init tls sip pbx-serve pbx-setup package)
+real=(cluster agents released flips kernel oldest resync soak filesystems postgres compare full devices tools demo recovery diagnosis operate backup fio copy alone qemu reconnect attach metrics web phones init tls sip pbx-serve pbx-setup package)
 at_once=${AT_ONCE:-3}
 # Beside them, with clusters of their own.
 suites=(tests)

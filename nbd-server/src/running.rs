@@ -8,6 +8,7 @@ use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
@@ -67,11 +68,23 @@ pub fn find(file: &Path, node: &str) -> Option<Running> {
         std::fs::read(format!("/proc/{pid}/comm")).is_ok_and(|name| name.starts_with(b"repld"))
     };
     pids.filter(is_repld).find_map(|pid| {
-        config_file(pid).filter(|own| real(own) == wanted)?;
+        config_file(pid).filter(|own| real(own) == wanted && sees_same_directory(pid, &wanted))?;
         let copy = config_copy(pid).filter(|copy| copy.node == node)?;
         let config = Config::parse(file, &copy.text).ok()?;
         Some(Running { pid, config })
     })
+}
+
+/// A `repld` in a container can have the same path for another file.
+fn sees_same_directory(pid: i32, file: &Path) -> bool {
+    let dir = file.parent().unwrap_or(file);
+    let id = |path: &Path| std::fs::metadata(path).map(|dir| (dir.dev(), dir.ino()));
+    let theirs = Path::new(&format!("/proc/{pid}/root")).join(dir.strip_prefix("/").unwrap_or(dir));
+    match (id(dir), id(&theirs)) {
+        (Ok(ours), Ok(theirs)) => ours == theirs,
+        // The directory may have been deleted.
+        _ => true,
+    }
 }
 
 /// The config file that process `pid`, a `repld` of any version, was started with.

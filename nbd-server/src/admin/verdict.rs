@@ -475,7 +475,10 @@ fn served<'a>(
     let held = statuses
         .clone()
         .any(|s| s.node == primary && s.suspended == Suspended::User);
-    let is_well = lacking.is_empty() && statuses.all(|s| s.health == Health::Ok);
+    let gaps = network_gaps(primary, &quorum.others, answers);
+    let text = [text].into_iter().chain(gaps.iter().cloned());
+    let text = text.collect::<Vec<_>>().join("; ");
+    let is_well = lacking.is_empty() && gaps.is_empty() && statuses.all(|s| s.health == Health::Ok);
     let serves = if held {
         format!("{primary} serves, with writes held until replctl resume-io")
     } else {
@@ -502,6 +505,39 @@ fn list(faults: &[(&str, &str)]) -> String {
         format!("{} {}", are(&names), same[0].1)
     };
     Vec::from_iter(faults.chunk_by(|a, b| a.1 == b.1).map(sentence)).join(", ")
+}
+
+/// Network faults that the Primary cannot see, because its own connections are up.
+fn network_gaps(primary: &str, others: &[Standing<'_>], answers: &[Answer<'_>]) -> Vec<String> {
+    let well = others.iter().filter(|node| node.lacks.is_none());
+    let well: Vec<_> = well
+        .filter_map(|node| answers.iter().find(|answer| answer.node == node.name))
+        .collect();
+    let misses = |answer: &Answer<'_>, other: &str| {
+        let mut peers = answer.said.iter().flat_map(|status| &status.peers);
+        peers.any(|peer| peer.name == other && peer.connection != Connection::Connected)
+    };
+    let mut gaps = Vec::new();
+    for (index, answer) in well.iter().enumerate() {
+        let name = answer.node;
+        if answer
+            .said
+            .is_err_and(|why| !why.contains("runs an older version"))
+        {
+            gaps.push(format!(
+                "{name} is connected to {primary}, but does not answer new connections from here: run replctl check"
+            ));
+        }
+        for other in &well[index + 1..] {
+            if misses(answer, other.node) && misses(other, name) {
+                gaps.push(format!(
+                    "{name} and {} are not connected to each other, which can prevent a failover: run replctl check on {name}",
+                    other.node
+                ));
+            }
+        }
+    }
+    gaps
 }
 
 /// Names as a sentence begins with them: `a is`, `a and b are`.

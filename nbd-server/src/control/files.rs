@@ -130,8 +130,9 @@ impl OpenFiles {
                 if known != Some(id) && !id.is_open() {
                     "was replaced by another file".to_owned()
                 } else {
-                    self.known.insert(path.to_owned(), id);
+                    // A file that was already too small at the start has its own message.
                     if !metadata.is_file() || metadata.len() >= bytes_min {
+                        self.known.insert(path.to_owned(), id);
                         return None;
                     }
                     "was truncated".to_owned()
@@ -220,7 +221,13 @@ impl StartFiles {
         if let Some(error) = in_file.as_ref().err().filter(|_| self.had_config) {
             let text = format!("repld on {name} runs, but would not start again: {error}");
             let remedy = format!("correct the file, then run replctl check on {name}");
-            findings.push(Finding::new("no-restart", Severity::Notice, text, remedy));
+            // A mistake in the file is usually an edit in progress. A missing file is not.
+            let severity = if config.file.exists() {
+                Severity::Notice
+            } else {
+                Severity::Degraded
+            };
+            findings.push(Finding::new("no-restart", severity, text, remedy));
         }
         // An expired certificate has its own finding.
         let ends = |seconds| UNIX_EPOCH + Duration::from_secs(seconds);

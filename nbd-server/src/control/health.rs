@@ -6,7 +6,9 @@ use std::time::{Duration, SystemTime};
 use replicator::view::{Diagnosis, View};
 
 use super::Shared;
-use crate::admin::{DISK_HANGS, Finding, Health, Report, Role, Severity, Status, UnlistedNode};
+use crate::admin::{
+    Connection, DISK_HANGS, Finding, Health, Report, Role, Severity, Status, UnlistedNode,
+};
 use crate::config::Config;
 use crate::handle::{Snapshot, Trouble};
 use crate::tls::files::{Expiry, date};
@@ -27,6 +29,7 @@ impl Shared {
             &snapshot.trouble,
         ));
         findings.extend(unlisted(&config, &status, &diagnosis));
+        findings.extend(disconnected(&status));
         let dates = &mut self.status.borrow_mut().dates;
         findings.extend(dates.damage(&status, &config, &snapshot.view, &diagnosis));
         let expiry = self.identity().and_then(|identity| identity.expires());
@@ -98,6 +101,26 @@ fn unlisted(config: &Config, status: &Status, diagnosis: &Diagnosis) -> Option<F
         text,
         remedy,
     ))
+}
+
+/// A Secondary that is disconnected from the Primary cannot see that it falls behind.
+fn disconnected(status: &Status) -> Option<Finding> {
+    let mut peers = status.peers.iter();
+    let follows = |name: &String| {
+        let mut peers = status.peers.iter();
+        peers.any(|peer| peer.name == *name && peer.connection == Connection::Connected)
+    };
+    if status.health != Health::Ok
+        || status.role == Role::Primary
+        || status.primary.as_ref().is_some_and(follows)
+    {
+        return None;
+    }
+    let peer = peers.find(|peer| peer.connection == Connection::StandAlone)?;
+    let (node, peer) = (&status.node, &peer.name);
+    let text = format!("{node} is disconnected from {peer}, and follows no Primary");
+    let remedy = "run replctl explain standalone";
+    Some(Finding::new("standalone", Severity::Degraded, text, remedy))
 }
 
 fn certificate(expiry: &Expiry, node: &str, now: SystemTime) -> Option<Finding> {

@@ -46,6 +46,7 @@ mod findings;
 mod health;
 mod history;
 mod holds;
+mod host;
 mod listen;
 mod metrics;
 mod notify;
@@ -265,6 +266,7 @@ async fn serve(
     runtime::spawn(notify::run(Rc::clone(shared)));
     runtime::spawn(siblings::run(Rc::clone(shared)));
     files::watch(shared);
+    host::watch(shared);
     ready();
 
     loop {

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify as Wakener;
 
 use super::{Shared, programs, runtime};
-use crate::admin::{Health, Report};
+use crate::admin::{Finding, Health, Report, Severity};
 
 /// Things that nobody is told of are looked at this often.
 const TICK: Duration = Duration::from_secs(1);
@@ -106,6 +106,7 @@ pub(super) async fn run(shared: Rc<Shared>) {
         let Some(notify) = &config.notify else {
             // When there is one it is told how things are, as at a start.
             watcher = Watcher::default();
+            shared.set_findings("notify", Vec::new());
             let _ = changed.changed().await;
             continue;
         };
@@ -158,11 +159,27 @@ async fn tell(shared: Rc<Shared>, queue: Rc<Queue>) {
         }
         command.arg(sentence(&change));
         let program = notify.command.display();
-        match programs::run_to_end("notify", command, notify.timeout).await {
+        let result = programs::run_to_end("notify", command, notify.timeout).await;
+        match &result {
             Ok(status) if status.success() => tracing::debug!("{program} was notified of a change"),
             Ok(status) => tracing::warn!("the notify command {program} failed: {status}"),
             Err(why) => tracing::warn!("{program} could not be told of a change: {why}"),
         }
+        let failure = match result {
+            Ok(status) => (!status.success()).then(|| status.to_string()),
+            Err(why) => Some(why.to_string()),
+        };
+        // Only a notice: a lower health would be another change for the same command to report.
+        let finding = failure.map(|why| {
+            let node = &change.status.node;
+            let text = format!("the last alert from {node} was not sent: {program} failed ({why})");
+            let remedy = format!(
+                "read its output with journalctl -u repld@{} on {node}, and correct it",
+                config.resource
+            );
+            Finding::new("notify-failed", Severity::Notice, text, remedy)
+        });
+        shared.set_findings("notify", Vec::from_iter(finding));
     }
 }
 

@@ -12,6 +12,7 @@ mod tls;
 
 use std::fmt;
 use std::io::IsTerminal;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use nbd_server::config::{Config, Node, NodeRole};
@@ -90,7 +91,14 @@ fn wrong(what: &'static str, code: Code, text: impl Into<String>) -> Finding {
 
 /// Looks at everything, and prints a line about each; fails if something is wrong.
 pub(crate) fn check(config: &Config, node: &Node) -> Result<(), Failure> {
-    let report = nbd_server::admin::client::report_of(node).ok();
+    let report = match running::report(config, node) {
+        Ok(report) => report,
+        // Most other checks ask `repld` too, and each would wait for its time-out.
+        Err(silent) => {
+            print(&readable(format!("{silent}\n")))?;
+            return Err(Failure::Failed(silent.text));
+        }
+    };
     // The lock file may have been deleted under a running `repld`.
     let daemon = start::daemon(config, node);
     let running = report.is_some() || daemon.is_some() || is_running(&node.data_dir);
@@ -179,6 +187,7 @@ fn this_host(config: &Config, node: &Node, running: bool) -> Vec<Finding> {
     if keeps_data(node) && !running {
         findings.extend(contents::look(config, node));
     }
+    findings.extend(open_data_dir(node));
     findings.extend(host::look(config, running));
     findings.extend(services::look(config, running));
     findings.extend(start::sandbox(config, node));
@@ -186,6 +195,15 @@ fn this_host(config: &Config, node: &Node, running: bool) -> Vec<Finding> {
         findings.extend(peers::own_addresses(node));
     }
     findings
+}
+
+/// Any user could delete or replace the node's files in a directory that is open to all.
+fn open_data_dir(node: &Node) -> Option<Finding> {
+    let mode = node.data_dir.metadata().ok()?.permissions().mode();
+    let dir = node.data_dir.display().to_string();
+    let word = nbd_server::shell::quoted(&dir);
+    let text = format!("every user can change the files in {dir}: run chmod 700 {word}");
+    (mode & 0o002 != 0).then(|| warning("data_dir", Code::BadDirectory, text))
 }
 
 /// Whether the lock on the data directory is held: `repld` runs.

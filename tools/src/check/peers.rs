@@ -16,7 +16,7 @@ use nix::sys::time::TimeVal;
 
 use nbd_server::admin::client::{Client, status_of};
 use nbd_server::admin::remote::{GreetError, exchange, greet, unreachable};
-use nbd_server::admin::{Connection, Request, Response};
+use nbd_server::admin::{Connection, Membership, PeerStatus, Request, Response};
 use nbd_server::config::{Config, MetricsListen, Node};
 use nbd_server::control::packets::packet_bytes;
 use replicator::meta::config::Name;
@@ -185,8 +185,11 @@ fn ask(config: &Config, node: &Node, other: &Node) -> Result<Option<Trouble>, Tr
     if let Some(text) = other_volumes(config, node, other) {
         return Err((Code::OtherVolumes, text));
     }
-    let lost = lost_packets(other.address, &question.encode());
-    Ok(lost.map(|text| (Code::LostPackets, text)))
+    // Before the status is asked for, which needs large packets.
+    if let Some(text) = lost_packets(other.address, &question.encode()) {
+        return Ok(Some((Code::LostPackets, text)));
+    }
+    Ok(disagreement(config, node, other))
 }
 
 /// Says that two nodes were created with different volumes, for which the first promotion is refused. From then on the resource has them,
@@ -218,6 +221,32 @@ fn other_volumes(config: &Config, node: &Node, other: &Node) -> Option<String> {
              nodes. On each node whose file changed, stop repld and run `replctl create --wipe`, \
              which destroys the contents of the stores in that file"
         )
+    })
+}
+
+/// Compares the peer's status with this host's data directory and config.
+fn disagreement(config: &Config, node: &Node, other: &Node) -> Option<Trouble> {
+    let mut client = Client::connect_remote(config, node, other).ok()?;
+    let Ok(Response::Status(status)) = client.call(&Request::Status) else {
+        return None;
+    };
+    let is_member =
+        |peer: &PeerStatus| peer.name == node.name && peer.membership == Some(Membership::Member);
+    if status.epoch > 0 && status.peers.iter().any(is_member) && !node.meta_path().exists() {
+        let (name, dir) = (&node.name, node.data_dir.display());
+        let text = format!(
+            "it knows {name} as a member, but {dir} here has no metadata: mount its disk. If the disk is lost, run replctl create here, start repld, and run replctl replace {name} on the Primary"
+        );
+        return Some((Code::NotMounted, text));
+    }
+    // The lease is the one setting of `[policy]` that a status shows.
+    let (theirs, ours) = (status.limits.lease_ms, config.policy.lease_ms);
+    (theirs != ours).then(|| {
+        let text = format!(
+            "it runs with lease_ms = {theirs}, but {} here has {ours}: use the same file on every host, and run replctl adjust on each",
+            config.file.display()
+        );
+        (Code::OtherSettings, text)
     })
 }
 

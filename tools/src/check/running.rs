@@ -10,6 +10,32 @@ use crate::explain::{self, Code};
 
 const WHAT: &str = "status";
 
+/// The report of `repld` if it runs, or the line that says why it does not answer.
+pub(super) fn report(config: &Config, node: &Node) -> Result<Option<Report>, Finding> {
+    let name = &node.name;
+    let pid = nbd_server::running::find(&config.file, name).map(|daemon| daemon.pid);
+    if let Some(pid) = pid.filter(|pid| is_stopped(*pid)) {
+        let text = format!("repld on {name} is stopped by a signal: run kill -CONT {pid}");
+        return Err(wrong(WHAT, Code::NoAnswer, text));
+    }
+    match report_of(node) {
+        Err(ClientError::Late(waited)) => {
+            let text = format!(
+                "repld on {name} did not answer within {} s: run journalctl -u repld@{} to see what it waits for",
+                waited.as_secs(),
+                config.resource
+            );
+            Err(wrong(WHAT, Code::NoAnswer, text))
+        }
+        answer => Ok(answer.ok()),
+    }
+}
+
+fn is_stopped(pid: i32) -> bool {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status"));
+    status.is_ok_and(|status| status.lines().any(|line| line.starts_with("State:\tT")))
+}
+
 /// `earlier` are the lines that `check` already has.
 pub(super) fn look(config: &Config, node: &Node, earlier: &[Finding]) -> Vec<Finding> {
     let mut lines = ask(config, node);

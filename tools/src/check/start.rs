@@ -36,7 +36,33 @@ pub(super) fn look(config: &Config, node: &Node, running: Option<&Running>) -> V
     let advice =
         superblock.and_then(|s| startup::journal_size_advice(config, node, s.journal_bytes));
     let advice = advice.map(|text| warning("journal", Code::JournalSize, text));
-    advice.into_iter().collect()
+    let pending = running.and_then(|running| not_adjusted(config, node, &running.config));
+    advice.into_iter().chain(pending).collect()
+}
+
+/// Settings that were changed in the file, and that `repld` has not loaded. Volumes are left out:
+/// `resize` and `add-volume` change them before the file does.
+fn not_adjusted(file: &Config, node: &Node, runs: &Config) -> Option<Finding> {
+    let parts = [
+        ("[[node]]", file.digest() != runs.digest()),
+        ("[policy]", file.policy != runs.policy),
+        ("[scrub]", file.scrub != runs.scrub),
+        ("[fencing]", file.fence_peer != runs.fence_peer),
+        ("[notify]", file.notify != runs.notify),
+        ("[failover]", file.failover != runs.failover),
+        ("[tls]", file.tls != runs.tls),
+    ];
+    let changed = parts.iter().filter(|(_, is_changed)| *is_changed);
+    let changed: Vec<_> = changed.map(|(part, _)| *part).collect();
+    (file.file == runs.file && !changed.is_empty()).then(|| {
+        let text = format!(
+            "repld has not loaded the changes to {} in {}: run replctl adjust on {}",
+            changed.join(", "),
+            file.file.display(),
+            node.name
+        );
+        warning("config", Code::OtherSettings, text)
+    })
 }
 
 /// The config with the journal size that the start uses: the one that the node was created with.

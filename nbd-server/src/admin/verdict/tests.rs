@@ -448,3 +448,24 @@ fn what_keeps_others_from_taking_over_is_said() {
     let text = "a serves, with writes held until replctl resume-io; any one of the others may fail";
     scene.is(Health::Degraded, 1, text);
 }
+
+#[test]
+fn network_faults_that_the_primary_cannot_see_degrade_the_verdict() {
+    let mut scene = Scene::new("abc");
+    scene.peer("b", "c").connection = Connection::Connecting;
+    assert_eq!(
+        scene.verdict().health,
+        Health::Ok,
+        "c may just have connected"
+    );
+    scene.peer("c", "b").connection = Connection::Connecting;
+    assert_eq!(scene.verdict().health, Health::Degraded);
+    assert!(scene.verdict().text.contains("b and c"));
+
+    let mut scene = Scene::new("abc");
+    scene.statuses[2] = Err("no answer within 2 s".into());
+    assert_eq!(scene.verdict().health, Health::Degraded);
+    let older = crate::admin::client::ClientError::Older { node: "c".into() };
+    scene.statuses[2] = Err(older.to_string());
+    assert_eq!(scene.verdict().health, Health::Ok, "an upgrade is no fault");
+}
