@@ -11,7 +11,7 @@ use tools::cluster::Spec;
 fn early() -> Spec {
     Spec {
         policy: format!("{MEMORY}lease_ms = 8000\n"),
-        more: "\n[failover]\ncommand = \"/usr/local/sbin/pbx\"\nearly = true\n".into(),
+        more: "\n[failover]\ncommand = \"/bin/true\"\nearly = true\n".into(),
         ..roomy()
     }
 }
