@@ -29,6 +29,7 @@ shows() { wait_for 10 "pbx-$1# $2 shows $3" prints "$@"; }
 also() { grep -qE -- "$1" "$T/out.log" || die "no $1 in the output"; }
 checks() { shows "$1" "replctl check" "$2"; }
 verdict() { shows a "replctl status --all" "^pbx is $1"; }
+advises() { shows a "replctl status --all" "$1" && also "^pbx is degraded"; }
 mended() { verdict ok && say "$1"; }
 
 launch() {
@@ -85,17 +86,17 @@ mended "the cluster runs"
 # --- Commands that somebody forgot to undo.
 
 on a "replctl suspend-io"
-verdict "degraded.*replctl resume-io"
+advises "replctl resume-io"
 on a "replctl resume-io"
 mended "writes held"
 
 on a "repl-fence fence pbx-c"
-verdict "degraded.*repl-fence unfence pbx-c"
+advises "repl-fence unfence pbx-c"
 on a "repl-fence unfence pbx-c"
 mended "a node fenced"
 
 on a "replctl drop pbx-c"
-verdict "degraded.*replctl return pbx-c"
+advises "replctl return pbx-c"
 on a "replctl return pbx-c"
 mended "a node dropped"
 
@@ -214,7 +215,7 @@ verdict "degraded.*pbx-c"
 halt c
 on c "truncate -s 8M $data/data.img && rm $data/journal && replctl create --wipe --seed"
 boot c
-verdict "degraded.*replctl replace pbx-c"
+advises "replctl replace pbx-c"
 on a "echo pbx-c | replctl replace pbx-c"
 mended "a store shrunk; a node created again and not admitted"
 on a "replctl verify"
