@@ -102,8 +102,12 @@ fn the_source_files_that_pages_name_are_there() {
         "integration/tests/cluster",
     ];
     let mut missing = Vec::new();
-    for page in fs::read_dir(root().join("docs")).expect("the pages") {
-        let page = page.expect("a page").path();
+    let entries = |dir| {
+        let entries = fs::read_dir(dir).expect("a directory");
+        entries.map(|entry| entry.expect("an entry").path())
+    };
+    let files = entries(root().join("docs")).flat_map(entries);
+    for page in files.filter(|file| file.extension().is_some_and(|e| e == "md")) {
         let text = fs::read_to_string(&page).expect("text");
         let names = text.split('`').skip(1).step_by(2);
         for name in names.filter(|n| n.ends_with(".rs") && !n.contains([' ', '*'])) {

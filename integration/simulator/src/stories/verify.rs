@@ -406,19 +406,26 @@ fn a_witness_and_a_node_that_holds_nothing_say_why_they_can_not() {
 }
 
 #[test]
-fn whoever_does_not_get_to_its_answers_is_asked_on_and_keeps_its_connection() {
-    // Each question is given up after a while, and C still has all of them.
+fn a_peer_whose_store_hangs_is_named_as_missed_and_keeps_its_connection() {
+    // A gives up each question after a while, but C keeps them all queued, over several runs.
     let mut c = at_rest(31, Options::default());
-    c.nodes[C].hung_until[STORE] = c.now + 150 * SECOND;
-    assert_eq!(c.command(A, VERIFY), Ok(()));
     let until = c.now + 150 * SECOND;
-    while c.now < until {
+    c.nodes[C].hung_until[STORE] = until;
+    assert_eq!(c.command(A, VERIFY), Ok(()));
+    let mut runs_ended = 0;
+    while c.now + 2 * SECOND < until {
         assert!(c.connected(A, C), "at {}", c.now);
         c.run_for(SECOND);
+        if c.nodes[A].view.verify.running.is_none() {
+            assert_eq!(ended(&mut c, A).missed, 1 << C);
+            runs_ended += 1;
+            assert_eq!(c.command(A, VERIFY), Ok(()));
+        }
     }
-    let asked = c.nodes[A].view.verify.running.is_some();
-    assert!(asked, "{:?}", c.nodes[A].view.verify);
-    let verified = ended(&mut c, A);
+    assert!(runs_ended > 0, "{:?}", c.nodes[A].view.verify);
+    c.run_for(3 * SECOND);
+    ended(&mut c, A);
+    let verified = verified(&mut c, A, VERIFY);
     assert_eq!(
         (verified.bad, verified.missed, verified.finished),
         (0, 0, true)
