@@ -92,7 +92,7 @@ for n in "${names[@]}"; do
 done
 litter pbx-c 0
 volume_lines rec 32MiB >> "$config"
-refused 1 "pbx-c: there is something at the place" add-volume rec --timeout 5
+refused 1 "pbx-c: the new volume's store already contains data" add-volume rec --timeout 5
 losetup -d "${loops[pbx-c-rec]}" && rm "$T/pbx-c-rec.disk" "$DEVICES/pbx-c-rec"
 device pbx-c rec 32M
 ctl pbx-a add-volume rec || die "add-volume"

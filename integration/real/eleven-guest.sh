@@ -21,7 +21,7 @@ say "mounted on pbx-b: $(run pbx-b "df -h --output=size /srv/pbx | tail -n 1") f
 # A changed file is taken up while they serve.
 for n in pbx-a pbx-b pbx-c; do
     run $n "printf '\n[scrub]\nevery = \"1d\"\n' >> /etc/replicator/pbx.toml && systemctl reload repld@pbx"
-    on $n "journalctl -b -u repld@pbx --no-pager | grep -q 'read again: changed: \[scrub\]'" || fail "$n has not taken up its config"
+    on $n "journalctl -b -u repld@pbx --no-pager | grep -q 'reloaded the config file: changed: \[scrub\]'" || fail "$n has not taken up its config"
 done
 kill -KILL "${holder[pbx-b]}"
 run pbx-c "replctl promote"

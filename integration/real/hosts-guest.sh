@@ -44,7 +44,7 @@ run pbx-a "systemctl stop repld@pbx"
 stopped=$(systemctl show -P Result -P ExecMainStatus -P ActiveState repld@pbx | paste -sd' ')
 [ "$stopped" = "success 0 inactive" ] || fail "after the stop: $stopped"
 # Since then: it was demoted before as well. The journal may have its lines a moment later.
-demoted() { on pbx-a "journalctl -b -u repld@pbx --no-pager --since @$mark" | grep -q 'demoted: epoch [0-9]* is over'; }
+demoted() { on pbx-a "journalctl -b -u repld@pbx --no-pager --since @$mark" | grep -q 'demoted: epoch [0-9]* has ended'; }
 within 20 demoted
 run pbx-a "systemctl start repld@pbx"
 run pbx-a "systemctl restart repld@pbx"

@@ -77,7 +77,7 @@ mod tests {
         );
         let text = said(&["repld", "\u{2013}\u{2013}config", "x"]);
         assert!(
-            text.ends_with("it has the dash \u{2013} (U+2013): write -"),
+            text.ends_with("it has the dash \u{2013} (U+2013): replace it with -"),
             "{text}"
         );
     }

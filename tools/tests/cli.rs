@@ -267,7 +267,7 @@ fn init_writes_a_config_with_which_a_node_is_created() {
     assert!(dir.path().join("b/meta").exists());
 
     let before = std::fs::read(&file).unwrap();
-    refused(&args, 1, &["made/r.toml is there already", "--force"]);
+    refused(&args, 1, &["made/r.toml already exists", "--force"]);
     let changed = [&args[..], &["--volume=more=1MiB"]].concat();
     refused(&changed, 1, &["already exists"]);
     assert_eq!(std::fs::read(&file).unwrap(), before);
@@ -468,7 +468,7 @@ fn auto_failover_ends_as_it_should_also_when_its_terminal_is_closed() {
         let mut said = BufReader::new(keeper.stderr.take().expect("a pipe"));
         let mut line = String::new();
         said.read_line(&mut line).expect("a line");
-        assert!(line.contains("a of r is watched"), "{line}");
+        assert!(line.contains("watching node a of resource r"), "{line}");
         let mut kill = Command::new("kill");
         kill.args(["-s", signal, &keeper.id().to_string()]);
         assert!(kill.status().expect("kill runs").success());
