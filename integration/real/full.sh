@@ -21,7 +21,7 @@ fresh() {
 }
 health() { ctl "$1" status --json 2> /dev/null | /usr/bin/python3 -c 'import json, sys; s = json.load(sys.stdin); print(s["health"], s["health_reason"])' 2> /dev/null; }
 merged() {
-    [ "$(grep -c "resync: this node has everything" "$T/pbx-c.log")" -eq "$(grep -c "the resync is complete" "$T/pbx-c.log")" ] &&
+    [ "$(grep -c "resync: staged through record" "$T/pbx-c.log")" -eq "$(grep -c "the resync is complete" "$T/pbx-c.log")" ] &&
         [ "$(stat -c %b "$T/pbx-c/data/stage")" -lt 2048 ] # what was staged is given back after that
 }
 says_full() { grep -q "there is no space to stage the resync: free up to" "$T/pbx-c.log"; }
@@ -63,7 +63,7 @@ for n in "${names[@]}"; do wait_for 30 "$n answers" answers "$n"; done
 promote pbx-a
 wait_for 60 "pbx-c has caught up" caught_up pbx-c pbx-a
 fill
-goes_in_place() { [ "$(grep -c "there is no room to stage the resync: it goes straight to the stores" "$T/pbx-c.log")" -gt "$1" ]; }
+goes_in_place() { [ "$(grep -c "there is no space to stage the resync: writing directly to the stores" "$T/pbx-c.log")" -gt "$1" ]; }
 is_inconsistent() { health pbx-c | grep -q "^down .*Inconsistent"; }
 signal_others() { kill "-$1" "${node_pid[pbx-a]}" "${node_pid[pbx-b]}" || die "they do not run"; }
 # What comes first is staged, until there is no room; from then on the stores are no image, also after a crash. A quick machine may be

@@ -39,7 +39,7 @@ fn sighup_has_a_node_take_up_the_file_and_go_on() {
     kill(pid, Signal::SIGHUP).expect("it is ours");
     let taken_up = scene.cluster.wait("it is taken up", BOUND, |cluster| {
         let log = cluster.log(0);
-        let said = log.contains("was read again: changed: lease_ms");
+        let said = log.contains("reloaded the config file: changed: lease_ms");
         Ok(if said { Ok(()) } else { Err(log) })
     });
     taken_up.expect("it is");
@@ -72,7 +72,7 @@ fn sighup_while_a_node_starts_waits_until_it_runs() {
     let taken_up = scene.cluster.wait("it is taken up", BOUND, |cluster| {
         cluster.ensure_running(0)?;
         let log = cluster.log(0);
-        let said = log.contains("was read again: changed: lease_ms");
+        let said = log.contains("reloaded the config file: changed: lease_ms");
         Ok(if said { Ok(()) } else { Err(log) })
     });
     taken_up.expect("it is");

@@ -205,7 +205,7 @@ fn volumes_come_and_go() {
     let (code, text) = ctl(&scene, A, &["add-volume", "mail"]);
     assert_eq!(code, exit::FAILED, "{text}");
     assert!(
-        text.contains("pbx-c: there is something at the place"),
+        text.contains("pbx-c: the new volume's store already contains data"),
         "{text}"
     );
     std::fs::remove_file(&place).expect("removed");
