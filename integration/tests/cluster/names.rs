@@ -255,7 +255,7 @@ fn the_last_line_says_why_repld_ended() {
         let output = ends("pbx-a", &[]);
         let said = last_line(&output);
         assert!(
-            output.status.code() == Some(exit::FAILED) && said.contains("in use"),
+            output.status.code() == Some(exit::FAILED) && said.contains("is locked by"),
             "{said}"
         );
     }

@@ -300,11 +300,7 @@ impl Shared {
                 done(self.demotion_notice())
             }
             Request::Invalidate { timeout_ms, force } => {
-                self.change(timeout_ms, |timeout_ms| DataCommand::Invalidate {
-                    timeout_ms,
-                    force,
-                })
-                .await?;
+                self.invalidate(timeout_ms, force).await?;
                 self.remember_devices();
                 done(None)
             }

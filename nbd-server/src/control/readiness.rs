@@ -12,10 +12,13 @@ use replicator::view::{
 };
 
 use super::Shared;
+use crate::admin::{AdminError, ExitCode};
 use crate::handle::DataCommand;
 
 /// How often the snapshot is read.
 const POLL: Duration = Duration::from_millis(20);
+/// The pause before a refused request is sent to the Primary again.
+const RETRY: Duration = Duration::from_millis(250);
 /// The longest wait for a state that the next message of a peer changes, or else nothing does.
 const BRIEF: Duration = Duration::from_secs(3);
 /// The least time that a delayed command gets for its own work, if its time-out was that long.
@@ -49,6 +52,25 @@ impl Shared {
             left_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
         }
         left_ms.max(WORK_MS_MIN.min(timeout_ms))
+    }
+
+    /// Invalidates this node. The Primary refuses while it needs this copy, which a Secondary cannot
+    /// see beforehand. The third node may be just reconnecting, so the request is repeated briefly.
+    pub(super) async fn invalidate(&self, timeout_ms: u64, force: bool) -> Result<(), AdminError> {
+        let (began, mut first_refusal) = (Instant::now(), None);
+        let mut left_ms = timeout_ms;
+        loop {
+            let command = |timeout_ms| DataCommand::Invalidate { timeout_ms, force };
+            let result = self.change(left_ms, command).await;
+            let left = Duration::from_millis(timeout_ms).saturating_sub(began.elapsed());
+            left_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
+            let is_needed = matches!(&result, Err(error) if error.code == ExitCode::NoQuorum);
+            let refused_for = first_refusal.get_or_insert_with(Instant::now).elapsed();
+            if !is_needed || refused_for >= BRIEF || left_ms < WORK_MS_MIN {
+                return result;
+            }
+            tokio::time::sleep(RETRY).await;
+        }
     }
 
     /// Waits briefly for the data thread's first snapshot, which follows the start at once.
