@@ -5,7 +5,7 @@
 # What computes runs beside what waits for leases, disks and guests. All of it runs on one build, of the profile "ci".
 #
 #   integration/test.sh              everything but eleven, hosts, units and upgrade
-#   integration/test.sh PART...      only these: format lint scripts links build compile core tests
+#   integration/test.sh PART...      only these: format lint scripts python links build compile core tests
 #                                    demo copy tools qemu reconnect fio flips filesystems compare postgres resync released full devices alone attach metrics web phones init tls sip
 #                                    agents cluster pbx pbx-serve pbx-setup pbx-pacemaker soak kernel oldest package eleven hosts units upgrade
 #                                    recovery backup operate
@@ -43,6 +43,7 @@ packages=(
     qemu-img:qemu-utils qemu-storage-daemon:qemu-system-common nbdsh:python3-libnbd stress-ng:stress-ng
     mkfs.ext4:e2fsprogs mkfs.xfs:xfsprogs unshare:util-linux losetup:mount ip:iproute2 pgrep:procps insmod:kmod
     nbdkit:nbdkit nft:nftables linux.uml:user-mode-linux /lib/systemd/systemd-udevd:udev debugfs:e2fsprogs /usr/bin/python3:python3
+    /usr/share/doc/python3-venv:python3-venv
     /usr/lib/python3/dist-packages/prometheus_client:python3-prometheus-client promtool:prometheus
     /usr/lib/postgresql/15/bin/postgres:postgresql-15
     corosync:corosync pacemakerd:pacemaker crm_mon:pacemaker-cli-utils crm:crmsh ocf-tester:resource-agents xmllint:libxml2-utils
@@ -145,6 +146,21 @@ check_scripts() {
     shellcheck tools/ocf/* tools/reset-when-fenced tools/packages/debian/replicator.postinst
 }
 
+# Debian 12 has no ruff, so both linters come from PyPI, into the target directory.
+check_python() {
+    local env=$target/linters files
+    local older='integration/real/(beside-drbd|capture|cluster-config|cluster|pbx|released|tools|web)\.py'
+    if [ ! -x "$env/bin/mypy" ] && [ -z "${NO_INSTALL:-}" ]; then
+        /usr/bin/python3 -m venv "$env" && "$env/bin/pip" install --quiet --no-compile ruff==0.17.8 mypy==2.5.0
+    fi
+    [ -x "$env/bin/mypy" ] || { echo "SKIP: ruff and mypy could not be installed"; return 77; }
+    # The scripts of 0.1.0 are not linted. sip.py is a test, and needs no type annotations.
+    mapfile -t files < <(git ls-files '*.py' | grep -vxE "$older")
+    "$env/bin/ruff" check --no-cache "${files[@]}" || return 1
+    mapfile -t files < <(printf '%s\n' "${files[@]}" | grep -vx integration/real/sip.py)
+    "$env/bin/mypy" --strict --cache-dir "$env/cache" "${files[@]}"
+}
+
 # Each part has mounts of its own: whoever begins with a copy of all mounts, as a guest does, would keep those of another part.
 own_mounts=()
 [ "$(id -u)" != 0 ] || ! unshare --mount true 2> /dev/null || own_mounts=(unshare --mount)
@@ -181,6 +197,7 @@ run() {
         packages) install_packages "${missing[@]}" ;;
         format) cargo fmt --all --check ;;
         scripts) check_scripts ;;
+        python) check_python ;;
         links) integration/links.py ;;
         # With the features that the tests want: else all of it would be built once more.
         build) cargo build --locked --profile ci --bins -p nbd-server -p tools -p integration -p benches --features nbd-server/record ;;
@@ -201,7 +218,7 @@ run() {
 # One after the other, with all cores, and giving way to all others; first the programs, then the tests that use them, since much waits for
 # them. All of it is built in one directory, and so what they have in common only once.
 computing=(build compile core lint)
-quick=(format scripts links)
+quick=(format scripts links python)
 # So many at a time, the longest first: most of the time they wait for leases, disks, packages and guests.
 real=(cluster agents released flips kernel oldest resync soak filesystems postgres compare full devices tools demo recovery diagnosis operate backup fio copy alone qemu reconnect attach metrics web phones init tls sip pbx-serve pbx-setup package)
 at_once=${AT_ONCE:-3}
