@@ -43,7 +43,7 @@ packages=(
     qemu-img:qemu-utils qemu-storage-daemon:qemu-system-common nbdsh:python3-libnbd stress-ng:stress-ng
     mkfs.ext4:e2fsprogs mkfs.xfs:xfsprogs unshare:util-linux losetup:mount ip:iproute2 pgrep:procps insmod:kmod
     nbdkit:nbdkit nft:nftables linux.uml:user-mode-linux /lib/systemd/systemd-udevd:udev debugfs:e2fsprogs /usr/bin/python3:python3
-    /usr/share/doc/python3-venv:python3-venv
+    /usr/lib/python3.11/ensurepip:python3-venv
     /usr/lib/python3/dist-packages/prometheus_client:python3-prometheus-client promtool:prometheus
     /usr/lib/postgresql/15/bin/postgres:postgresql-15
     corosync:corosync pacemakerd:pacemaker crm_mon:pacemaker-cli-utils crm:crmsh ocf-tester:resource-agents xmllint:libxml2-utils
