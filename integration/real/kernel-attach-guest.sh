@@ -121,6 +121,8 @@ for ((i = 0; i < 500; i++)); do
     wait $! 2> /dev/null
 done
 [ -e "/proc/$number" ] || fail "no process has the number $number"
+# The threads of three nodes need more than those 100 numbers when the nodes restart below.
+echo 32768 > /proc/sys/kernel/pid_max
 does 0 detach --force /dev/nbd0
 detached nbd0 || fail "it says that /dev/nbd0 is detached, and it is not"
 say "a process that has the number of an nbd-client of before keeps nothing attached"

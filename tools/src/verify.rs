@@ -220,14 +220,17 @@ fn why(result: &VerifyResult, repair: bool) -> String {
         return "the verification was stopped before it finished: run it again".to_owned();
     }
     if result.counts.left_blocks > 0 {
-        let blocks = result.counts.left_blocks;
+        let blocks = match result.counts.left_blocks {
+            1 => "1 block".to_owned(),
+            count => format!("{count} blocks"),
+        };
         return if repair {
             format!(
-                "{blocks} blocks could not be repaired: no good copy was reachable; see repld's \
+                "{blocks} could not be repaired: no good copy was reachable; see repld's \
                  log"
             )
         } else {
-            format!("{blocks} blocks are damaged or differ: run replctl verify --repair")
+            format!("damage or differences in {blocks}: run replctl verify --repair")
         };
     }
     format!(
