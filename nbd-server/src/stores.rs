@@ -93,6 +93,15 @@ pub fn rename_hint<T: AsRef<str>>(of_resource: &[T], in_file: &[T]) -> Option<St
     ))
 }
 
+/// The advice for a new volume whose `store` on `node` already belongs to the volume `owner`.
+pub(crate) fn store_taken_advice(node: &str, store: &std::path::Path, owner: &str) -> String {
+    format!(
+        "{node}: {} is the store of volume {owner} and holds its data; a volume cannot be renamed, \
+         so set name = \"{owner}\" again, or give the new volume another store",
+        store.display()
+    )
+}
+
 /// What was found.
 #[derive(Clone, Debug, Default)]
 pub struct Findings {

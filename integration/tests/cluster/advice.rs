@@ -51,6 +51,23 @@ fn the_store_of_a_renamed_volume_is_named_as_that_of_the_old_one() {
 }
 
 #[test]
+fn renaming_a_volume_with_a_store_of_its_own_is_refused_with_the_old_name() {
+    let mut scene = Scene::laid_out(small());
+    let path = scene.cluster.config().to_owned();
+    let store = format!("store = \"{}/%n.disk\"", scene.cluster.dir().display());
+    let config = fs::read_to_string(&path).expect("read");
+    let named = |name| config.replace("name = \"db\"", &format!("name = \"{name}\"\n{store}"));
+    fs::write(&path, named("db")).expect("written");
+    scene.cluster.create_and_start().expect("started");
+    fs::write(&path, named("database")).expect("written");
+    let said = scene.cluster.ctl(0, &["adjust"], BOUND).expect("it runs");
+    assert_eq!(said.code, exit::USAGE, "{}", said.stderr);
+    for words in ["is the store of volume db", "cannot be renamed"] {
+        assert!(said.stderr.contains(words), "{}", said.stderr);
+    }
+}
+
+#[test]
 fn a_file_that_check_may_not_read_is_not_called_damaged() {
     let scene = Scene::laid_out(small());
     scene.cluster.create(0).expect("created");

@@ -71,11 +71,10 @@ impl Shared {
         let (node, real) = (self.node(), mounts::real(new));
         let store = |name: &str| mounts::real(&node.store_path(&Volume::named(name, 0)));
         let (_, owner) = volumes.iter().find(|(_, v)| store(&v.name) == real)?;
-        Some(format!(
-            "{}: {} is the store of volume {owner} and holds its data; a volume cannot be renamed, so set name = \"{owner}\" again, or give the new volume another store",
-            node.name,
-            new.display(),
-            owner = owner.name,
+        Some(crate::stores::store_taken_advice(
+            &node.name,
+            new,
+            &owner.name,
         ))
     }
 }

@@ -13,6 +13,7 @@ use crate::control::try_listeners;
 use crate::reactor::file::DirectFile;
 use crate::reactor::{available_bytes, data_path_bytes};
 use crate::sandbox::Sandbox;
+use crate::stores::store_taken_advice;
 use crate::{lock, lossy, mounts};
 
 /// The running daemon that a changed config is compared with.
@@ -103,6 +104,15 @@ fn check_disks(daemon: &Daemon<'_>, file: &Config, new: &Node) -> Result<(), Str
             continue;
         }
         if file.volumes.iter().all(|v| v.name != volume.name) && !now.exists() {
+            let has_store = |v: &&Volume| mounts::real(&new.store_path(v)) == mounts::real(&before);
+            let mut added = file
+                .volumes
+                .iter()
+                .filter(|v| daemon.volumes.find(&v.name).is_none());
+            if let Some(renamed) = added.find(has_store) {
+                let why = store_taken_advice(&new.name, &before, &volume.name);
+                return Err(format!("volume {} is new: {why}", renamed.name));
+            }
             return Err(format!(
                 "volume {} is part of the resource, with its store at {}, and is not in {}: put it \
                  back into the file",
