@@ -54,7 +54,13 @@ page pbx-a move-1 2
 page pbx-a move-1 3
 run pbx-a "dd if=/dev/urandom of=/srv/pbx/second bs=300K count=40 status=none && sync -f /srv/pbx"
 before=$(sums pbx-a)
+# The kernel never completes a write that it sends while the socket is closing, so wait until it
+# has seen the loss.
+losses() { dmesg | grep -c 'nbd0: Receive control failed'; }
+losses_before=$(losses)
+loss_is_seen() { [ "$(losses)" -gt "$losses_before" ]; }
 run pbx-a "kill -KILL $(systemctl show -P MainPID repld@pbx)"
+within 30 loss_is_seen
 on pbx-a "timeout 20 dd if=/dev/zero of=/srv/pbx/lost bs=1M count=1 conv=fsync status=none" && fail "the dead mount takes writes"
 [ $? = 124 ] && fail "a write to the dead mount hangs"
 # On hosts with a kernel of their own this can come later.
