@@ -23,8 +23,8 @@ use crate::config::Node;
 use crate::handle::DataCommand;
 use crate::whole;
 
-/// A job that has not resumed this long after its hold ended is taken to have crashed, and does not
-/// make later jobs fail.
+/// A job that has not resumed this long after its hold ended has probably crashed, and no longer
+/// makes later jobs fail.
 const ABANDONED_AFTER_S: u64 = 30 * 60;
 /// The most outstanding jobs that are counted.
 const JOBS_MAX: usize = 256;
@@ -41,6 +41,10 @@ struct Jobs {
     holding: usize,
     /// When the holds of the others ended, in Unix seconds, oldest first.
     ended_s: Vec<u64>,
+    /// Jobs whose hold ended more than [`ABANDONED_AFTER_S`] before a later job began. A slow
+    /// job may be among them, so a `resume-io` without a hold still fails.
+    #[serde(default)]
+    abandoned: usize,
 }
 
 /// The result of a `resume-io` for its job.
@@ -57,8 +61,15 @@ enum Resumed {
 impl Jobs {
     fn suspend(&mut self, now_s: u64) {
         let is_recent = |ended_s: &u64| now_s.abs_diff(*ended_s) < ABANDONED_AFTER_S;
+        let outstanding = self.outstanding();
         self.ended_s.retain(is_recent);
+        self.abandoned = (outstanding - self.ended_s.len()).min(JOBS_MAX);
         self.holding = (self.holding + 1).min(JOBS_MAX);
+    }
+
+    /// The jobs whose hold has ended and that have not run `resume-io`.
+    fn outstanding(&self) -> usize {
+        self.ended_s.len().saturating_add(self.abandoned)
     }
 
     fn hold_ended(&mut self, now_s: u64) {
@@ -69,14 +80,16 @@ impl Jobs {
     }
 
     fn resume(&mut self, now_s: u64) -> Resumed {
-        let resumed = match (self.holding, self.ended_s.len()) {
-            (0, 0) => Resumed::Nothing,
-            (_, 0) => Resumed::Held,
+        let resumed = match (self.holding, self.ended_s.len(), self.abandoned) {
+            (0, 0, 0) => Resumed::Nothing,
+            (1.., 0, _) => Resumed::Held,
             _ => Resumed::Interrupted,
         };
         self.hold_ended(now_s);
         // Removing the newest entry lets the entry of a crashed job grow old.
-        self.ended_s.pop();
+        if self.ended_s.pop().is_none() {
+            self.abandoned = self.abandoned.saturating_sub(1);
+        }
         resumed
     }
 }
@@ -211,7 +224,7 @@ impl Shared {
         self.note_end_of_hold();
         self.holds.resumes.set(self.holds.resumes.get() + 1);
         let resumed = self.holds.jobs.borrow_mut().resume(now_s());
-        let others = self.holds.jobs.borrow().ended_s.len();
+        let others = self.holds.jobs.borrow().outstanding();
         let mut result = self.command(DataCommand::ResumeIo, COMMAND_TIMEOUT).await;
         if resumed == Resumed::Held && result.is_ok() {
             result = self.confirm_primary().await;
@@ -285,6 +298,18 @@ mod tests {
         jobs.suspend(2);
         let results = [3, 4, 5].map(|now_s| jobs.resume(now_s));
         assert_eq!(results, [Interrupted, Interrupted, Nothing]);
+    }
+
+    #[test]
+    fn a_slow_job_fails_even_if_other_jobs_have_run_for_hours() {
+        let mut jobs = Jobs::default();
+        jobs.suspend(0);
+        for hour in 0..3 {
+            jobs.suspend(hour * 3600 + 600);
+            assert_eq!(jobs.resume(hour * 3600 + 660), Held);
+        }
+        let results = [3 * 3600; 2].map(|now_s| jobs.resume(now_s));
+        assert_eq!(results, [Interrupted, Nothing]);
     }
 
     #[test]
