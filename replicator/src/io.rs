@@ -484,6 +484,10 @@ pub enum ClientError {
     Io,
 }
 
+/// The advice in every refusal that needs another Primary. Where `[failover]` is configured, the
+/// daemon replaces these words with `replctl move`.
+pub const DEMOTE_ADVICE: &str = "demote it first";
+
 /// Why nodes stay apart after a forced promotion.
 pub const ANOTHER_HISTORY: &str = "it has another history after a forced promotion: replctl \
      invalidate discards the data of one side; see recovery.md, Rejoin after a forced promotion";

@@ -5,6 +5,8 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use replicator::io::DEMOTE_ADVICE;
+
 use super::Shared;
 use super::findings::{self, Subject};
 use crate::admin::service::{Move, ServiceReport, ServiceRequest, ServiceView};
@@ -24,15 +26,6 @@ const CHECK_PERIOD: Duration = Duration::from_secs(1);
 const RESERVATION: Duration = Duration::from_secs(10);
 /// How long a move lasts beyond the time that the service may take to stop.
 const MOVE_MARGIN: Duration = Duration::from_secs(120);
-
-/// The core's advice for changing the Primary. With `[failover]` a manual demotion starts a race.
-const DEMOTE_ADVICE: [&str; 5] = [
-    "demote it first, or fence it",
-    "demote it first",
-    "demote it and promote another node first",
-    "demote this node first",
-    "demote it, promote another node",
-];
 
 /// The latest report and the latest move. The periodic check reads them from its own thread.
 #[derive(Debug, Default, Clone)]
@@ -187,9 +180,10 @@ impl Shared {
         )
     }
 
-    /// Replaces the advice to demote the Primary where `[failover]` is configured.
+    /// Replaces the advice to demote the Primary where `[failover]` is configured, because a manual
+    /// demotion starts a race there.
     pub(super) fn advise_move(&self, message: String) -> String {
-        let kept = DEMOTE_ADVICE.iter().find_map(|a| message.split_once(a));
+        let kept = message.split_once(DEMOTE_ADVICE);
         let (Some((before, after)), Some(_)) = (kept, &self.config().failover) else {
             return message;
         };

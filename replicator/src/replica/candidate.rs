@@ -90,7 +90,7 @@ impl<M: Memory> Replica<M> {
                 self.step_down();
             }
             return Ok(Next::End(Err(AdminError::OtherPrimary(format!(
-                "{} is Primary and alive: demote it first, or fence it",
+                "{} is Primary and alive: {DEMOTE_ADVICE}, or fence it",
                 self.env.name(*node)
             )))));
         }

@@ -22,7 +22,7 @@ impl<M: Memory> Replica<M> {
         let text = if aim == Aim::Lead && self.is_witness() {
             "this node is a witness and has no data to serve: promote a data node"
         } else if aim == Aim::Failover && self.role.is_primary() {
-            "this node is Primary: run the command on another node, or demote this node first"
+            &format!("this node is Primary: run the command on another node, or {DEMOTE_ADVICE}")
         } else if self.life.drain().is_some() {
             "this node is stopping"
         } else if self.is_renewing() {

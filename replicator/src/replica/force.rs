@@ -62,7 +62,7 @@ impl<M: Memory> Replica<M> {
         match self.role.following() {
             Some(primary) if self.lease_wait_ns(self.env.me()) > 0 => {
                 Err(AdminError::OtherPrimary(format!(
-                    "{} is Primary and alive: demote it first",
+                    "{} is Primary and alive: {DEMOTE_ADVICE}",
                     self.env.name(primary.node)
                 )))
             }

@@ -115,8 +115,7 @@ impl<M: Memory> Replica<M> {
         } else if self.life.drain().is_some() {
             "this node is stopping"
         } else if self.role.is_primary() {
-            "this node is Primary, so its data cannot be discarded: demote it and promote \
-             another node first"
+            &format!("this node is Primary, so its data cannot be discarded: {DEMOTE_ADVICE}")
         } else if self.ballots.is_candidate() {
             "this node is being promoted: wait until that ends"
         } else if self.ballots.is_fencing() {

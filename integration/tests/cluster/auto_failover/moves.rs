@@ -62,6 +62,8 @@ fn the_service_moves_between_all_pairs_of_nodes_from_any_host() {
     refused(&kept.scene, 1, &["promote"], 11, "run replctl move pbx-b");
     let (_, said) = kept.scene.confirmed(A, &["invalidate"], "pbx\n");
     assert!(said.contains("with replctl move NODE"), "{said}");
+    let (_, said) = kept.scene.confirmed(1, &["promote", "--force"], "pbx\n");
+    assert!(said.contains("run replctl move pbx-b"), "{said}");
     let mut expected = vec!["pbx-a".to_owned()];
     let mut from = A;
     for (number, to) in [2, 1, 0, 1, 2, 0].into_iter().enumerate() {

@@ -204,7 +204,9 @@ impl<M: Memory> Replica<M> {
             return Err(error);
         }
         let text = if node == self.env.me() {
-            "this node is Primary: demote it, promote another node, and run the command there"
+            &format!(
+                "this node is Primary: {DEMOTE_ADVICE}, then run the command on the new Primary"
+            )
         } else if self.peer(node).is_none() {
             "that node is not a peer"
         } else {
