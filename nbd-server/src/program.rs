@@ -12,6 +12,7 @@ use std::path::Path;
 
 use nix::unistd::{AccessFlags, access};
 
+use crate::config::{Config, Service};
 use crate::shell::quoted;
 
 /// The `PATH` of the programs that `repld` runs. It is also systemd's default for services.
@@ -21,6 +22,27 @@ pub const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:
 const HEAD_BYTES: u64 = 64 << 10;
 /// How many scripts the kernel follows when an interpreter is itself a script.
 const INTERPRETERS_MAX: u32 = 4;
+
+/// The key of the one program that `replctl auto-failover` runs. `repld` runs the others.
+pub(crate) const FAILOVER_KEY: &str = "[failover] command";
+
+/// The programs that a config names, each with its key.
+pub(crate) fn in_config(config: &Config) -> impl Iterator<Item = (&'static str, &Path)> {
+    let service = config.failover.as_ref().and_then(|f| match &f.service {
+        Service::Command(command) => Some(command),
+        Service::Unit(_) => None,
+    });
+    let handler = config.fence_peer.as_ref().map(|fencing| &fencing.handler);
+    let notify = config.notify.as_ref().map(|notify| &notify.command);
+    let programs = [
+        (FAILOVER_KEY, service),
+        ("[fencing] handler", handler),
+        ("[notify] command", notify),
+    ];
+    programs
+        .into_iter()
+        .filter_map(|(key, path)| Some((key, path?.as_path())))
+}
 
 /// Checks that a program can be started.
 ///

@@ -16,6 +16,17 @@ use crate::program;
 /// Programs that hand mail to the local mail server through its spool directory.
 const MAIL_PROGRAMS: [&str; 5] = ["mail", "mailx", "sendmail", "mutt", "s-nail"];
 
+/// The directories that `ProtectHome` hides.
+const HOME_DIRS: [&str; 3] = ["/home", "/root", "/run/user"];
+/// The directories that `PrivateTmp` hides.
+const TMP_DIRS: [&str; 2] = ["/tmp", "/var/tmp"];
+
+/// Whether the shipped unit hides `path` from `repld`.
+pub(crate) fn may_hide(path: &Path) -> bool {
+    let mut hidden = HOME_DIRS.iter().chain(&TMP_DIRS);
+    hidden.any(|dir| path.starts_with(dir))
+}
+
 /// What the unit allows below a directory, from most to least.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Access {
@@ -99,10 +110,8 @@ impl Sandbox {
                     .map(|_| ("[tls] secret", config.secret_file(&node.name))),
             ),
         }
-        let notify = config.notify.iter();
-        read.extend(notify.map(|n| ("[notify] command", n.command.clone())));
-        let fencing = config.fence_peer.iter();
-        read.extend(fencing.map(|f| ("[fencing] handler", f.handler.clone())));
+        let programs = program::in_config(config).filter(|(key, _)| *key != program::FAILOVER_KEY);
+        read.extend(programs.map(|(key, path)| (key, path.to_owned())));
 
         let written = written.iter().filter_map(|(key, path)| {
             let is_dir = key.ends_with("_dir");
@@ -237,14 +246,13 @@ fn rules(unit: &Unit) -> Vec<Rule> {
         _ if unit.is_on(system) => add(system, Access::Read, &["/usr", "/boot", "/efi"]),
         _ => {}
     }
-    let homes = ["/home", "/root", "/run/user"];
     if unit.is_on(home) || unit.value(home) == "tmpfs" {
-        add(home, Access::Hidden, &homes);
+        add(home, Access::Hidden, &HOME_DIRS);
     } else if unit.value(home) == "read-only" {
-        add(home, Access::Read, &homes);
+        add(home, Access::Read, &HOME_DIRS);
     }
     if unit.is_on("PrivateTmp") || unit.value("PrivateTmp") == "disconnected" {
-        add("PrivateTmp", Access::Hidden, &["/tmp", "/var/tmp"]);
+        add("PrivateTmp", Access::Hidden, &TMP_DIRS);
     }
     for (key, access, base) in [
         ("ReadWritePaths", Access::Write, ""),

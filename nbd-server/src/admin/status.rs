@@ -76,6 +76,15 @@ pub struct Status {
     pub verify: VerifyStatus,
 }
 
+impl Status {
+    /// Whether the node runs version 0.1, which has no findings, no `move`, and no check of the
+    /// clients that it serves early.
+    #[must_use]
+    pub fn is_version_0_1(&self) -> bool {
+        self.version.starts_with("0.1.")
+    }
+}
+
 /// Clients of this host that are served while the lease of a lost Primary runs out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EarlyStatus {

@@ -1,6 +1,5 @@
 //! A config file that was changed is taken up while the node runs, when an operator says so. A mistake in it changes nothing.
 
-use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,7 +14,7 @@ use tokio::sync::oneshot;
 use super::listen::{Moved, socket_files};
 use super::{Shared, peers};
 use crate::admin::{AdminError, ExitCode};
-use crate::config::{Adjustment, Config, NodeRole, Service, Volume, size};
+use crate::config::{Adjustment, Config, NodeRole, Volume, size};
 use crate::handle::{DataCommand, ToData};
 use crate::startup::{self, Daemon};
 use crate::tls::identity::Identity;
@@ -65,18 +64,6 @@ fn refused(text: impl ToString) -> AdminError {
     )
 }
 
-/// The programs that a config names.
-fn programs(config: &Config) -> Vec<&Path> {
-    let notify = config.notify.iter().map(|notify| &notify.command);
-    let fencing = config.fence_peer.iter().map(|fencing| &fencing.handler);
-    let failover = config.failover.iter().filter_map(|f| match &f.service {
-        Service::Command(command) => Some(command),
-        Service::Unit(_) => None,
-    });
-    let all = notify.chain(fencing).chain(failover);
-    all.map(|path| path.as_path()).collect()
-}
-
 impl Shared {
     /// Takes up what the file has by now, or only says what that would be.
     pub(super) async fn adjust(
@@ -102,9 +89,9 @@ impl Shared {
             let has_bytes = view.journal_bytes + LABEL_BLOCKS * BLOCK_BYTES_U64;
             let journal = startup::journal_size_advice(&file, &node, has_bytes);
             let journal = journal.filter(|_| view.journal_bytes > 0);
-            let known = programs(&runs);
-            let new = programs(&file).into_iter().filter(|p| !known.contains(p));
-            let faults = new.filter_map(|path| program::check(path).err());
+            let known: Vec<_> = program::in_config(&runs).collect();
+            let new = program::in_config(&file).filter(|entry| !known.contains(entry));
+            let faults = new.filter_map(|(_, path)| program::check(path).err());
             Ok::<_, String>(journal.into_iter().chain(faults).collect())
         };
         // A disk may hang, and this thread has to keep answering.

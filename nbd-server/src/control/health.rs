@@ -23,7 +23,7 @@ impl Shared {
         let (config, diagnosis) = (self.config(), self.data.meters.diagnosis());
         let mut findings = Vec::new();
         findings.extend(disk(
-            &self.config(),
+            &config,
             &mut status,
             &snapshot.view,
             &snapshot.trouble,

@@ -3,13 +3,15 @@
 
 use std::io::ErrorKind;
 use std::net::{SocketAddr, UdpSocket};
+use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
 use super::Shared;
 use super::findings::{Subject, probe};
 use crate::admin::{Finding, Severity};
-use crate::config::Service;
+use crate::config::NodeRole;
+use crate::{program, sandbox};
 
 const PERIOD: Duration = Duration::from_secs(2);
 
@@ -38,32 +40,18 @@ fn address(subject: &Subject) -> Option<Finding> {
 }
 
 fn programs(subject: &Subject) -> Vec<Finding> {
-    let (config, name) = (&subject.config, &subject.node.name);
-    // A witness never runs the service.
-    let failover = config.failover.as_ref();
-    let failover = failover.filter(|_| subject.node.role == crate::config::NodeRole::Data);
-    let service = failover.and_then(|failover| match &failover.service {
-        Service::Command(command) => Some(command),
-        Service::Unit(_) => None,
-    });
-    let handler = config.fence_peer.as_ref().map(|fencing| &fencing.handler);
-    let notify = config.notify.as_ref().map(|notify| &notify.command);
-    let programs = [
-        ("[failover] command", service),
-        ("[fencing] handler", handler),
-        ("[notify] command", notify),
-    ];
-    let fault = |(key, path): (&str, Option<&std::path::PathBuf>)| {
-        let path = path?;
-        // The service runs outside the sandbox of `repld`, which hides these directories.
-        let hidden = ["/home", "/root", "/tmp", "/var/tmp", "/run/user"];
-        if Some(path) == service && hidden.iter().any(|dir| path.starts_with(dir)) {
-            return None;
-        }
-        let cause = crate::program::check(path).err()?;
+    let (node, name) = (&subject.node, &subject.node.name);
+    // A witness never runs the service. On a data node the service runs outside the sandbox of
+    // `repld`, which may hide its file from this check.
+    let can_check = |(key, path): &(&str, &Path)| {
+        *key != program::FAILOVER_KEY || node.role == NodeRole::Data && !sandbox::may_hide(path)
+    };
+    let fault = |(key, path)| {
+        let cause = program::check(path).err()?;
         let text = format!("{key} cannot run on {name}: {cause}");
         let remedy = format!("then run replctl check on {name}");
         Some(Finding::new("no-program", Severity::Degraded, text, remedy))
     };
-    programs.into_iter().filter_map(fault).collect()
+    let programs = program::in_config(&subject.config);
+    programs.filter(can_check).filter_map(fault).collect()
 }

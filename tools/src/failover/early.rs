@@ -15,7 +15,7 @@ const REST: Duration = Duration::from_secs(10);
 /// The node's early phase, if it is safe to use. `repld` 0.1 lets a start that was given up connect
 /// again, so beside that version the service starts after the promotion.
 pub(super) fn phase(status: &Status) -> Option<EarlyStatus> {
-    status.early.filter(|_| !status.version.starts_with("0.1."))
+    status.early.filter(|_| !status.is_version_0_1())
 }
 
 /// What is known of a service that was started early.

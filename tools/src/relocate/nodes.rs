@@ -7,9 +7,6 @@ use nbd_server::config::{Config, Node, NodeRole};
 
 use crate::Failure;
 
-/// The version that both releases without `replctl move` report.
-const VERSION_WITHOUT_MOVES: &str = "0.1.0";
-
 /// The answer of one node.
 pub(super) struct Seen {
     pub(super) status: Status,
@@ -78,7 +75,7 @@ impl Nodes<'_> {
             Response::Error(error) => return Err(error.into()),
             _ => return Err(Failure::UnexpectedAnswer),
         };
-        let service = (status.version != VERSION_WITHOUT_MOVES)
+        let service = (!status.is_version_0_1())
             .then(|| call(&mut client, node, ServiceRequest::Show))
             .transpose()?;
         Ok(Seen { status, service })

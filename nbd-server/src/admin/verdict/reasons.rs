@@ -45,7 +45,7 @@ pub(super) fn additions(
         // Version 0.1 has no findings, so its reason may contain any fault.
         let report = reports
             .iter()
-            .find(|report| report.node == status.node && !report.version.starts_with("0.1."));
+            .find(|report| report.node == status.node && !report.is_version_0_1());
         let reason = match report {
             Some(report) if is_named(config, cause, report, answers) => faults(report),
             _ => status.health_reason.clone(),
