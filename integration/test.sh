@@ -6,7 +6,7 @@
 #
 #   integration/test.sh              everything but eleven, hosts, units and upgrade
 #   integration/test.sh PART...      only these: format lint scripts python links build compile core tests
-#                                    demo copy tools qemu reconnect fio flips filesystems compare postgres resync released full devices alone attach metrics web phones init tls sip
+#                                    demo copy tools qemu reconnect fio flips filesystems compare postgres resync released released-final full devices alone attach metrics web phones init tls sip
 #                                    agents cluster pbx pbx-serve pbx-setup pbx-pacemaker soak kernel oldest package eleven hosts units upgrade
 #                                    recovery backup operate
 #   integration/test.sh eleven hosts units upgrade
@@ -14,7 +14,7 @@
 #                                    and watchdogs, and install.md of upgrades, under systemd in a guest: by hand, since they take minutes
 #   NO_INSTALL=1                     install nothing
 #   SWEEP=N                          of what is swept in turn the Nth sixth, or "all"; else the commit chooses. A run without parts has
-#                                    the released version with 1, 3 and 5, the guests with other kernels with 2, 4 and 6
+#                                    the released versions with 1, 3 and 5, the guests with other kernels with 2, 4 and 6
 #   REFRESH=1                        recovery, backup and operate write the real screens to the guides
 #   AT_ONCE=N                        so many scripts with real clusters at the same time, beside the tests
 #
@@ -208,6 +208,7 @@ run() {
         tests) NEXTEST_TEST_THREADS=8 run_tests others "${others[@]}" ;;
         demo) "$REPLICATOR_PROGRAMS/demo" --json ;;
         soak) "${own_mounts[@]}" integration/soak.sh --seconds 30 --seed 1 ;;
+        released-final) RELEASED=cc2b0b3 "${own_mounts[@]}" integration/real/released.sh ;;
         pbx-pacemaker) "${own_mounts[@]}" integration/real/pbx.sh --pacemaker ;;
         *) "${own_mounts[@]}" "integration/real/$1.sh" ;;
     esac
@@ -220,7 +221,7 @@ run() {
 computing=(build compile core lint)
 quick=(format scripts links python)
 # So many at a time, the longest first: most of the time they wait for leases, disks, packages and guests.
-real=(cluster agents released flips kernel oldest resync soak filesystems postgres compare full devices tools demo recovery diagnosis operate backup fio copy alone qemu reconnect attach metrics web phones init tls sip pbx-serve pbx-setup package)
+real=(cluster agents released released-final flips kernel oldest resync soak filesystems postgres compare full devices tools demo recovery diagnosis operate backup fio copy alone qemu reconnect attach metrics web phones init tls sip pbx-serve pbx-setup package)
 at_once=${AT_ONCE:-3}
 # Beside them, with clusters of their own.
 suites=(tests)
@@ -233,7 +234,7 @@ is_in() { local name=$1; shift; [[ " $* " == *" $name "* ]]; }
 # What takes the processors for minutes is not all in one run.
 case $SWEEP in
     [135]) not_now=(kernel oldest) ;;
-    [246]) not_now=(released) ;;
+    [246]) not_now=(released released-final) ;;
     *) not_now=() ;;
 esac
 wanted=("$@")

@@ -103,7 +103,7 @@ volume_lines() {
 # cluster JOURNAL VOLUME=SIZE...: writes the config, formats and starts three nodes.
 # NBD_LISTEN=ADDRESS:PORT lets node i also listen on PORT + i; with NETWORK=10.0.0 its addresses are 10.0.0.1 and so on, encrypted as they are
 # by default, and it listens there for clients too. METRICS=PATH serves metrics there; with DEVICES=DIR journals and
-# stores are DIR/NODE-journal and DIR/NODE-VOLUME. MORE_CONFIG is more of the config, as it is.
+# stores are DIR/NODE-journal and DIR/NODE-VOLUME. ENCRYPTED=1 encrypts on loopback too. MORE_CONFIG is more of the config, as it is.
 cluster() {
     local journal=$1 n i=0 volume port address=127.0.0.1
     shift
@@ -133,7 +133,7 @@ cluster() {
         [ -z "${NBD_LISTEN:-}" ] || printf '\n[tls]\ninsecure = true\n'
         [ -z "${MORE_CONFIG:-}" ] || printf '\n%s\n' "$MORE_CONFIG"
     } > "$config"
-    [ -z "${NETWORK:-}" ] || ctl "${names[0]}" certs new > "$T/certs.txt" || die "no secret"
+    [ -z "${NETWORK:-}${ENCRYPTED:-}" ] || ctl "${names[0]}" certs new > "$T/certs.txt" || die "no secret"
     for n in "${names[@]}"; do
         ctl "$n" create || die "create of $n"
         start "$n"

@@ -1,9 +1,10 @@
 # shellcheck shell=bash disable=SC2154
-# The programs of the released version, in $released/ci. To be sourced after lib.sh, by scripts that may run at the same time.
+# The programs of a released commit, in $released/ci: RELEASED, or the early 0.1.0 build. To be sourced after lib.sh, by scripts that may
+# run at the same time.
 
-commit=c70ab7e
+commit=${RELEASED:-c70ab7e}
 root=$here/../..
-released=$(realpath -m "$bin/../released")
+released=$(realpath -m "$bin/../released-$commit")
 
 # Beside today's, and once. Most libraries are taken from there, for which they need the features that they were built with. What is the
 # product's own is not optimized: that is the sooner done.
@@ -23,10 +24,12 @@ compile_released() {
     rm -rf "$released"
     mkdir -p "$source" "$released/ci/deps"
     git -C "$root" archive "$commit" | tar x -C "$source" || die "no sources of $commit"
-    sed -i -e '/^serde = /s/"derive"/"derive", "alloc"/' \
-        -e 's/^tracing = .*/tracing = { version = "0.1", default-features = false, features = ["std"] }/' \
-        -e 's/^getrandom = .*/getrandom = { version = "0.4", features = ["std", "sys_rng"] }/' "$source/Cargo.toml"
-    sed -n '/^\[profile\.ci\]/,$p' "$root/Cargo.toml" >> "$source/Cargo.toml"
+    if ! grep -q '^\[profile\.ci\]' "$source/Cargo.toml"; then
+        sed -i -e '/^serde = /s/"derive"/"derive", "alloc"/' \
+            -e 's/^tracing = .*/tracing = { version = "0.1", default-features = false, features = ["std"] }/' \
+            -e 's/^getrandom = .*/getrandom = { version = "0.4", features = ["std", "sys_rng"] }/' "$source/Cargo.toml"
+        sed -n '/^\[profile\.ci\]/,$p' "$root/Cargo.toml" >> "$source/Cargo.toml"
+    fi
     # What cargo knows of a library before the library: others build meanwhile, and the one is written after the other.
     cp -a "$bin/.fingerprint" "$bin/build" "$released/ci"
     find "$bin/deps" -name 'lib*' -exec cp -a -t "$released/ci/deps" {} +

@@ -3,6 +3,9 @@
 # three are, the Primary by moving the service. Then released nodes follow a new Primary, and new ones a released Primary: each way a node is
 # away for longer than the journal reaches back, all copies are compared, a node is fenced, and the Primary is killed. Last `replctl upgrade`
 # ends that for good. Clients write all the time, and have to find everything that they were told is durable.
+#
+# With RELEASED=cc2b0b3 the old nodes run the final 0.1.0 build, and all connections are encrypted. That build has today's feature level, so
+# `replctl upgrade` does not shut it out.
 . "$(dirname "$0")/lib.sh"
 /usr/bin/python3 -c 'import nbd' 2> /dev/null || skip "no python3-libnbd"
 scratch
@@ -10,6 +13,8 @@ scratch
 # shellcheck source=released-build.sh
 . "$here/released-build.sh"
 build_released
+is_early_build() { [ "$commit" = c70ab7e ]; }
+is_early_build || ENCRYPTED=1
 
 # by VERSION COMMAND...: by the programs of that version, "old" or "new"
 by() {
@@ -83,6 +88,8 @@ fence() { "$bin/repl-fence" --config "$config" --node "$@"; }
 resyncs() { grep -c "the resync is complete" "$T/$1.log"; }
 more_resyncs() { [ "$(resyncs "$1")" -gt "$2" ]; }
 
+all_ok() { ctl "$1" status --all | grep -q "^pbx is ok"; }
+
 # follows VERSION: pbx-c, which was killed, comes back with it, under a Primary of the other one
 follows() {
     local before n tools
@@ -97,6 +104,7 @@ follows() {
         for tools in old new; do
             by $tools ctl "$n" status > "$T/said" 2>&1 || die "status of $n by the $tools replctl: $(cat "$T/said")"
             by $tools ctl "$n" check > "$T/said" 2>&1 || die "check of $n by the $tools replctl: $(cat "$T/said")"
+            is_early_build || wait_for 30 "status --all on $n by the $tools replctl is ok" by $tools all_ok "$n"
         done
     done
     for tools in old new; do
@@ -108,6 +116,7 @@ follows() {
 
 # refuses_upgrade NODE...: since these have the released version
 refuses_upgrade() {
+    is_early_build || return 0
     ctl "$primary" upgrade 2> "$T/said" && die "the resource was upgraded, with released nodes"
     local n
     for n in "$@"; do grep -qw "$n" "$T/said" || die "upgrade does not say that $n is in the way: $(cat "$T/said")"; done
@@ -122,6 +131,7 @@ install new pbx-c
 install new pbx-b
 move pbx-b
 refuses_upgrade pbx-a
+is_early_build || ctl pbx-b status | grep -q "all connections are encrypted" || die "old and new nodes do not encrypt"
 install new pbx-a
 say "all hosts were upgraded, one after the other, and $(written) blocks written"
 
@@ -144,11 +154,11 @@ say "a new node has taken over from it"
 ctl pbx-b upgrade || die "upgrade"
 kill9 pbx-c
 by old start pbx-c
-wait_for 30 "pbx-b says that pbx-c is too old" too_old pbx-c
+if is_early_build; then wait_for 30 "pbx-b says that pbx-c is too old" too_old pbx-c; else has_everything pbx-c; fi
 kill9 pbx-c
 by new start pbx-c
 has_everything pbx-c
-say "the resource is upgraded, and refuses released nodes"
+say "the resource is upgraded, and admits only nodes with its feature level"
 end_load
 stop_cleanly pbx-b
 say "nothing is lost of $(written) blocks that were written, and stores are equal"
