@@ -35,7 +35,11 @@ for n in "${names[@]}"; do
     } > "$T/$n/etc/replicator/pbx.env"
 done
 step pbx-a setup
-until_healthy pbx-a
+# The health is not checked: without step 6 it turns to degraded after a grace period.
+wait_for 30 "only auto-failover is missing" holds pbx-a "" \
+    '[f["code"] for f in s["findings"] if f["severity"] != "notice" or f["code"] == "no-auto-failover"] == ["no-auto-failover"]'
+wait_for 30 "both Secondaries are up to date" holds pbx-a "" \
+    'all(p["connection"] == "Connected" and p["disk_state"] == "UpToDate" for p in s["peers"])'
 
 say "another host finds the database and the directory for recordings"
 on pbx-a "replctl demote"
