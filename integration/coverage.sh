@@ -5,7 +5,7 @@
 #   integration/coverage.sh [SEEDS]     300 unless told
 #   integration/coverage.sh --report    runs nothing: what the last run reached, again
 #
-# What is worth a story is a coincidence that nothing has reached: memory or the ring is full in the midst of something, a log changes while it
+# What is worth a scenario is a coincidence that nothing has reached: memory or the ring is full in the midst of something, a log changes while it
 # is fetched, a disk fails in the one operation that is meant. The rest has its reasons: bugs that are planted and off here (`planted!`); what the
 # compiler evaluates; refusals, which are a sentence for an operator; frames that no version of this program sends, which the decoders' unit
 # tests and the fuzzer have; and guards, `let ... else { return }` where the caller has looked at the same.
@@ -65,10 +65,10 @@ END
     }
 
     units=$(build replicator test --lib --no-run)
-    stories=$(build simulator test --lib --no-run)
+    scenarios=$(build simulator test --lib --no-run)
     lives=$(build simulator build --bin sim)
     run units "$units" -q
-    SWEEP=all run stories "$stories" -q
+    SWEEP=all run scenarios "$scenarios" -q
     run lives "$lives" --seeds "$seeds" --from 1
 }
 

@@ -31,9 +31,9 @@ mod requests;
 mod resync;
 mod rng;
 mod rot;
-mod start;
 #[cfg(test)]
-mod stories;
+mod scenarios;
+mod start;
 mod summary;
 mod verifying;
 mod volumes;

@@ -238,7 +238,7 @@ fn suffer(c: &mut Cluster, seed: u64, pace: u64, end: u64) {
 
 #[cfg(test)]
 mod tests {
-    use crate::stories::turn::in_turn;
+    use crate::scenarios::shard::in_turn;
 
     use super::*;
 

@@ -2,7 +2,7 @@
 
 use replicator::view::Health;
 
-use super::force::{alone, forced, two_worlds, until_apart};
+use super::forced_promotion::{alone, forced, two_worlds, until_apart};
 use super::*;
 
 /// Node A, which was forced, and those that it left behind.

@@ -4,7 +4,7 @@ use replicator::io::{AdminCommand, AdminError};
 use replicator::view::{DiskState, Suspended};
 use replicator::{AckPolicy, OnNoQuorum};
 
-use super::turn::in_turn;
+use super::shard::in_turn;
 use crate::harness::*;
 
 /// Three nodes, the first of them Primary.

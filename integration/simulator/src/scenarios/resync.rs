@@ -527,7 +527,7 @@ fn what_rots_in_the_stage_comes_from_a_peer_when_it_is_read() {
 #[test]
 fn what_it_staged_that_the_next_primary_does_not_know_to_be_committed_comes_again() {
     for (seed, in_place) in [(0, false), (1, true), (2, false), (3, true)] {
-        let mut c = super::renewal::without_room(seed);
+        let mut c = super::invalidate::without_room(seed);
         c.nodes[C].stage_full = in_place;
         // C asks for the first blocks that it lacks. Of those before it knows that it has them.
         c.hold(C, A, COMPARE);

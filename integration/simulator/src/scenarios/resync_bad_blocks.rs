@@ -1,7 +1,7 @@
 //! A resync of which a block is bad where it comes from, while nobody who is there has a good copy: it is not held up for that,
 //! and the block is an error for whoever reads it, until somebody comes who has it.
 
-use super::renewal::{is_inconsistent, without_room};
+use super::invalidate::{is_inconsistent, without_room};
 use super::*;
 
 /// A block that C lacks, and that has rotted on A's disk.

@@ -3,7 +3,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind, set_hook, take_hook};
 use std::sync::Mutex;
 
-use super::turn::in_turn;
+use super::shard::in_turn;
 use crate::lives::{Tally, live};
 
 /// Always the same ones, so that a failure stays.

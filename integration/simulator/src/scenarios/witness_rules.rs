@@ -4,7 +4,7 @@ use replicator::io::{AdminCommand, AdminError};
 use replicator::view::{ConnectionState, DiskState, ReplicationState, Role, Suspended};
 
 use super::rules::{said, serving};
-use super::turn::in_turn;
+use super::shard::in_turn;
 use crate::drive::META;
 use crate::harness::*;
 

@@ -1,53 +1,53 @@
 //! Stories: short scripted lives of a cluster, each about one thing. `rules` tells the rules of the protocol; the other
 //! files tell the scenarios of DRBD's test suite, under its names (`integration/drbd-tests.md` is the table).
 
-mod apart;
+mod bit_rot;
+mod blank_nodes;
 mod bounds;
 mod catch_up;
 mod config;
-mod directions;
+mod damage;
 mod disk_faults;
-mod early;
+mod drbd_table;
+mod early_start;
+mod existing_image;
+mod failed_repair;
 mod fencing;
-mod force;
-mod fresh;
-mod holding;
-mod holes;
-mod image;
+mod forced_promotion;
+mod foreign_store;
+mod forked_history;
+mod helpers;
+mod hold;
+mod hole_maps;
 mod interruptions;
-mod levels;
+mod invalidate;
 mod lifecycle;
-mod lives;
 mod membership;
-mod mending;
+mod metadata_corruption;
 mod outdated;
-mod page;
-mod places;
 mod promotion;
+mod protocol_levels;
 mod quorum;
 mod quorum_lost;
-mod renewal;
-mod replaced;
+mod random_runs;
+mod rejoin;
 mod resync;
-mod returns;
-mod rot;
+mod resync_bad_blocks;
+mod resync_sources;
 mod rules;
-mod sources;
+pub(crate) mod shard;
 mod status;
-mod sweep;
-pub(crate) mod turn;
+mod sync_direction;
 mod verify;
+mod volume_slots;
 mod volumes;
-mod withheld;
 mod witness_rules;
-mod words;
-mod worn;
 
 use replicator::io::{AdminCommand, AdminError, AdminResult};
 use replicator::view::{ConnectionState, DiskState};
 
-use self::turn::in_turn;
-use self::words::*;
+use self::helpers::*;
+use self::shard::in_turn;
 use crate::drive::JOURNAL;
 use crate::harness::*;
 

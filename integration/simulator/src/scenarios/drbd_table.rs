@@ -98,7 +98,7 @@ fn the_source_files_that_pages_name_are_there() {
         "nbd-server/src",
         "tools/src",
         "integration/simulator/src",
-        "integration/simulator/src/stories",
+        "integration/simulator/src/scenarios",
         "integration/tests/cluster",
     ];
     let mut missing = Vec::new();

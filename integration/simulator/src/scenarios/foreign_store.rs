@@ -3,7 +3,7 @@
 
 use replicator::io::{AdminCommand, AdminError, AdminResult};
 
-use super::renewal::is_inconsistent;
+use super::invalidate::is_inconsistent;
 use super::*;
 use crate::disk::Disk;
 

@@ -252,7 +252,7 @@ fn a_failover_promotes_whoever_has_most() {
 
 #[test]
 fn a_failover_promotes_no_node_whose_stores_are_no_image() {
-    let mut c = super::renewal::without_room(17);
+    let mut c = super::invalidate::without_room(17);
     c.nodes[C].slow[STORE] = 1000;
     assert!(c.run_until(10 * SECOND, |c| c.nodes[C].in_place));
     assert_eq!(c.fences(A, B, 4 * SECOND), Ok(()));
