@@ -1,4 +1,5 @@
-//! What goes into a [`Replica`](crate::Replica) and what comes out: the vocabulary between core and driver.
+//! The inputs and outputs of a [`Replica`](crate::Replica): the interface between the core and its
+//! driver.
 
 pub(crate) mod disk;
 
@@ -16,299 +17,323 @@ use crate::wire::numbers::Numbers;
 /// The most buffers in one vectored disk write.
 pub const PARTS_MAX: usize = 16;
 
-/// The most payload that one client write may carry, in bytes. The driver cuts larger requests into pieces, each
-/// answered for itself.
+/// The largest payload of one client write, in bytes. The driver splits a larger request into
+/// pieces, and each piece gets its own reply.
 pub const WRITE_BYTES_MAX: u32 = 1 << 20;
 
-/// The most that one client read may ask for, in bytes.
+/// The largest client read, in bytes.
 pub const READ_BYTES_MAX: u32 = 1 << 20;
 
-/// The most that one client trim or write-zeroes may cover, in bytes.
+/// The largest client trim or write-zeroes request, in bytes.
 pub const ZERO_BYTES_MAX: u64 = 64 << 20;
 
-/// Blocks that an owned request buffer leaves free in front of its payload, for the header of its batch.
+/// The number of blocks that an owned request buffer leaves free before its payload, for the batch
+/// header.
 pub const HEADER_BLOCKS: u32 = 1;
 
-/// Buffers of one vectored disk operation, in order of their place on the disk. Each is a multiple of 4 KiB.
+/// The buffers of one vectored disk operation, in disk order. Each is a multiple of 4 KiB long.
 pub type Parts<B> = ArrayVec<B, PARTS_MAX>;
 
 /// The payload of a client write.
 #[derive(Debug)]
 pub enum WriteData<'a, B> {
-    /// Bytes that are valid during the call only: the core copies them. For small writes.
+    /// Bytes that are valid only during the call, so the core copies them. Used for small writes.
     Borrowed(&'a [u8]),
-    /// A buffer of [`Purpose::Client`](crate::memory::Purpose) with one free block in front; the payload begins at byte `4096 + offset % 4096`,
-    /// where `offset` is the request's, and the buffer ends with the block in which the payload ends. The driver
-    /// has filled the payload only and keeps no handle. It is journaled and sent from here, without a copy.
+    /// A [`Purpose::Client`](crate::memory::Purpose) buffer that is journaled and sent without a
+    /// copy.
+    ///
+    /// The first block is free. The payload starts at byte `4096 + offset % 4096`, where `offset`
+    /// is the request's offset, and the buffer ends with the payload's last block. The driver fills
+    /// in only the payload, and keeps no handle to the buffer.
     Owned(B),
 }
 
-/// A request of a client. Offsets and lengths are in bytes, within the volume, not 0; the driver has checked them.
+/// A client request. Offsets and lengths are in bytes. The driver has checked that the range is not
+/// empty and lies within the volume.
 #[derive(Debug)]
 pub enum ClientOp<'a, B> {
     /// Reads at most [`READ_BYTES_MAX`].
     Read {
-        /// From which volume.
+        /// The volume to read.
         volume: VolumeId,
-        /// From which byte on.
+        /// The offset of the first byte.
         offset: u64,
-        /// How many bytes.
+        /// The length in bytes.
         length: u32,
     },
-    /// Writes at most [`WRITE_BYTES_MAX`]. Every write is durable when it is answered, so FUA changes nothing.
+    /// Writes at most [`WRITE_BYTES_MAX`]. Every write is durable when it is answered, so FUA
+    /// changes nothing.
     Write {
-        /// To which volume.
+        /// The volume to write.
         volume: VolumeId,
-        /// From which byte on.
+        /// The offset of the first byte.
         offset: u64,
-        /// How many bytes.
+        /// The length in bytes.
         length: u32,
-        /// The bytes.
+        /// The payload.
         data: WriteData<'a, B>,
     },
     /// Makes at most [`ZERO_BYTES_MAX`] read as zeroes.
     Zero {
-        /// On which volume.
+        /// The volume to zero.
         volume: VolumeId,
-        /// From which byte on.
+        /// The offset of the first byte.
         offset: u64,
-        /// How many bytes.
+        /// The length in bytes.
         length: u64,
         /// Whether the stores may deallocate the range (TRIM, and WRITE_ZEROES without NO_HOLE).
         may_deallocate: bool,
     },
-    /// Everything that was answered is durable already; answered as soon as the lease allows.
+    /// A flush. Every completed write is already durable, so the reply waits only for a valid
+    /// lease.
     Flush,
 }
 
-/// What happens to a replica.
+/// An event that the driver passes to a replica.
 #[derive(Debug)]
 pub enum Input<'a, B> {
-    /// A client asks. Only while [`Replica::capacity`](crate::Replica::capacity) says so.
+    /// A client request. Allowed only while [`Replica::capacity`](crate::Replica::capacity) reports
+    /// room for it.
     Client {
-        /// The name that the answer will carry.
+        /// The id that the reply will carry.
         req: ReqId,
-        /// What it wants.
+        /// The requested operation.
         op: ClientOp<'a, B>,
     },
-    /// A connection to a peer stands: both sides have exchanged and checked their hellos.
+    /// A connection to a peer is established: both sides have exchanged and checked their hellos.
     PeerUp {
         /// The new connection.
         conn: ConnId,
-        /// Who is at its other end.
+        /// The node at the other end.
         peer: NodeId,
     },
-    /// What a peer said of itself in its hello: its [`FEATURE_LEVEL`](crate::wire::hello::FEATURE_LEVEL). Before its
-    /// [`Input::PeerUp`]; a driver that does not say it has peers of the first release.
+    /// The contents of a peer's hello. Passed before the peer's [`Input::PeerUp`]. If the driver
+    /// omits this event, the peer is assumed to run the first release.
     PeerKnows {
-        /// Which peer.
+        /// The peer that sent the hello.
         peer: NodeId,
-        /// The level.
+        /// The peer's [`FEATURE_LEVEL`](crate::wire::hello::FEATURE_LEVEL).
         level: u16,
-        /// How its numbers of nodes translate into this node's.
+        /// The translation from the peer's node numbers to this node's.
         numbers: Numbers,
     },
-    /// The operator changed the config. Nodes keep their numbers for as long as the process lives: those that the config has no more are
-    /// still in the list, and what came is behind the others. `me` and `requests_max` stay what they are.
+    /// The operator changed the config.
+    ///
+    /// Node numbers are stable for the lifetime of the process: removed nodes stay in the list, and
+    /// new nodes are appended. `me` and `requests_max` do not change.
     Config {
-        /// What it says now.
+        /// The new config.
         config: Box<ReplicaConfig>,
-        /// The nodes that are not part of it any more.
+        /// The nodes that were removed from the config.
         gone: Vec<NodeId>,
     },
-    /// A connection is gone. Also after the core itself asked for it by [`Output::Drop`].
+    /// A connection was closed. Also reported when the core requested it with [`Output::Drop`].
     PeerDown {
-        /// Which.
+        /// The closed connection.
         conn: ConnId,
     },
-    /// A frame arrived, decoded and its checksum compared. An append or a fetched batch comes with its buffer, of
-    /// [`Purpose::Peer`](crate::memory::Purpose), still unverified.
+    /// A frame arrived. The driver has decoded it and verified its checksum.
     Frame {
-        /// On which connection.
+        /// The connection that delivered the frame.
         conn: ConnId,
-        /// What it says.
+        /// The decoded frame.
         frame: Frame,
-        /// The batch after it, if the frame says that one follows.
+        /// The batch that follows the frame, if any, in a [`Purpose::Peer`](crate::memory::Purpose)
+        /// buffer. The driver has not verified it.
         batch: Option<B>,
     },
-    /// A batch that was given out by [`Output::Send`] has left for the peer, in the order of sending.
+    /// A batch from [`Output::Send`] has been sent. Batches are reported in the order of sending.
     BatchSent {
-        /// On which connection.
+        /// The connection that carried the batch.
         conn: ConnId,
     },
-    /// A disk operation ended. A read's buffer now has its bytes. Anything short of the whole is an error.
+    /// A disk operation completed. After a read, the buffer holds the data. A partial transfer is
+    /// an error.
     DiskDone {
-        /// Which.
+        /// The ticket from [`Output::Disk`].
         ticket: Ticket,
-        /// How.
+        /// The outcome of the operation.
         result: Result<(), DiskError>,
     },
-    /// A disk operation has not ended for longer than anybody should wait (`true`), or all that were so late have ended.
+    /// `true`: a disk operation is overdue. `false`: all overdue operations have completed.
     DisksHang(bool),
-    /// An operator commands.
+    /// An operator's command.
     Admin {
-        /// The name that the answer will carry.
+        /// The id that the reply will carry.
         id: AdminId,
-        /// What to do.
+        /// The command to run.
         command: AdminCommand,
     },
 }
 
-/// What an operator can ask of a replica. (Status is a [`View`](crate::view::View), not a command.)
+/// An operator's command to a replica. Status is not a command: see [`View`](crate::view::View).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AdminCommand {
-    /// Become Primary; keep trying until `deadline`.
+    /// Promotes this node to Primary, and keeps trying until `deadline`.
     Promote {
         /// When to give up.
         deadline: Time,
     },
-    /// Become Primary alone, with the data that is here, in a history of its own, until `deadline` (protocol D2). The driver has
-    /// made sure that the operator means it.
+    /// Forces the promotion of this node alone, with its local data, in a forked history (protocol
+    /// D2). The driver has obtained the operator's confirmation.
     Force {
         /// When to give up.
         deadline: Time,
     },
-    /// Stop being Primary. The driver has checked that no client is attached, or that it is forced.
+    /// Demotes this node. The driver has checked that no client is attached, or that the demotion
+    /// is forced.
     Demote,
-    /// Replicate with this peer again.
+    /// Resumes replication with a peer.
     Connect {
-        /// Which peer.
+        /// The peer to connect.
         peer: NodeId,
     },
-    /// End replication with this peer, until `Connect` or a restart.
+    /// Stops replication with a peer, until `Connect` or a restart.
     Disconnect {
-        /// Which peer.
+        /// The peer to disconnect.
         peer: NodeId,
     },
-    /// Take a node out of the members and the voters, until it is returned. Answered when that is committed and durable here.
+    /// Removes a node from the members and voters, until `Return`. Completes when the change is
+    /// committed and durable on this node.
     Drop {
-        /// Which node.
+        /// The node to drop.
         peer: NodeId,
         /// When to stop waiting.
         deadline: Time,
     },
-    /// Take a node that was dropped, with the disks that it had, back among members and voters. Answered when it counts again;
-    /// if that takes longer, it goes on behind.
+    /// Readmits a dropped node, with its old disks, as member and voter. Completes when the node
+    /// counts again. After the deadline, the readmission continues in the background.
     Return {
-        /// Which node.
+        /// The node to readmit.
         peer: NodeId,
         /// When to stop waiting.
         deadline: Time,
     },
-    /// Admit a node that was wiped, or is new, in place of whatever counted under its name (protocol D4). Answered when it counts;
-    /// if that takes longer, it goes on behind. The driver has made sure that the operator means it.
+    /// Admits a new or wiped node in place of any earlier incarnation with its name (protocol D4).
+    /// Completes when the node counts. After the deadline, the admission continues in the
+    /// background. The driver has obtained the operator's confirmation.
     Replace {
-        /// Which node.
+        /// The node to admit.
         peer: NodeId,
         /// When to stop waiting.
         deadline: Time,
     },
-    /// Give this node's data up, and come back as a new incarnation that is given everything anew, with what the stores hold as a
-    /// seed. Answered when the data is given up. The driver has made sure that the operator means it.
+    /// Invalidates this node's data. The node rejoins as a new incarnation and gets a full resync,
+    /// with its stores as the seed. Completes when the data is invalidated. The driver has obtained
+    /// the operator's confirmation.
     Invalidate {
         /// When to stop waiting for the Primary's consent.
         deadline: Time,
-        /// Also where no Primary is connected.
+        /// Whether to proceed even if no Primary is connected.
         insists: bool,
     },
-    /// This node is off: somebody made sure of that, and answers for it (protocol F0). Void as soon as it is heard of.
+    /// Records the operator's guarantee that a node is switched off (protocol F0). Any contact with
+    /// that node voids the confirmation.
     ConfirmStopped {
-        /// Which node.
+        /// The stopped node.
         peer: NodeId,
     },
-    /// The process in which this node was Primary of this epoch has ended: it answers nothing any more. The driver has that from the
-    /// host of that node, for certain, and may tell it late (protocol L2).
+    /// Reports that the process in which `peer` was Primary of `epoch` has exited, so it serves no
+    /// more requests (protocol L2). The driver has definite proof from the peer's host. The report
+    /// may be late.
     TermEnded {
-        /// Which node.
+        /// The former Primary.
         peer: NodeId,
         /// The epoch, or an earlier one of the same process.
         epoch: Epoch,
     },
-    /// Make sure that a node commits nothing more, and is not promoted before it is unfenced (protocol F1). Answered when that holds,
-    /// whatever that node does.
+    /// Fences a node: it commits nothing more, and cannot be promoted until it is unfenced
+    /// (protocol F1). Completes when that is guaranteed, even without the node's cooperation.
     Fence {
-        /// Which node.
+        /// The node to fence.
         peer: NodeId,
         /// When to give up.
         deadline: Time,
     },
-    /// Let a node that was fenced be promoted again. Answered when enough voters do.
+    /// Allows a fenced node to be promoted again. Completes when enough voters have agreed.
     Unfence {
-        /// Which node; this one too.
+        /// The node to unfence, which may be this node.
         peer: NodeId,
         /// When to give up.
         deadline: Time,
     },
-    /// Fence the present Primary, and promote the node with the best data. Answered when that one serves.
+    /// Fences the current Primary, and promotes the node with the best data. Completes when the new
+    /// Primary serves.
     Failover {
         /// When to give up.
         deadline: Time,
     },
-    /// Give a volume another size, on all data nodes or on none. Answered when it is committed, and clients of this node can have it.
-    /// For a smaller size the driver has made sure that no client is attached, and that the operator means it.
+    /// Resizes a volume, on all data nodes or on none. Completes when the change is committed and
+    /// available to this node's clients. Before shrinking, the driver has checked that no client is
+    /// attached and has obtained the operator's confirmation.
     Resize {
-        /// Which volume.
+        /// The volume's name.
         volume: Name,
-        /// The size.
+        /// The new size in bytes.
         bytes: u64,
         /// When to stop waiting.
         deadline: Time,
     },
-    /// Add a volume, on all data nodes or on none.
+    /// Adds a volume, on all data nodes or on none.
     AddVolume {
-        /// Its name.
+        /// The new volume's name.
         volume: Name,
-        /// Its size.
+        /// The size in bytes.
         bytes: u64,
         /// When to stop waiting.
         deadline: Time,
     },
-    /// Remove a volume, on all data nodes or on none. The driver has made sure that no client is attached, and that the operator
-    /// means it.
+    /// Removes a volume, on all data nodes or on none. The driver has checked that no client is
+    /// attached and has obtained the operator's confirmation.
     RemoveVolume {
-        /// Which volume.
+        /// The volume's name.
         volume: Name,
         /// When to stop waiting.
         deadline: Time,
     },
-    /// Admit no more writes; commit and apply what was admitted, here and on the peers that keep up. Answered when this
-    /// node's stores are the images and stay so until [`AdminCommand::ResumeIo`]. Reads go on.
+    /// Holds new writes, then commits and applies the admitted ones, on this node and on the peers
+    /// that keep up. Completes when this node's stores equal the images. They stay unchanged until
+    /// [`AdminCommand::ResumeIo`]. Reads continue.
     SuspendIo {
-        /// When to stop waiting: for peers, then it is done without them; for this node, then writes go on.
+        /// When to stop waiting. If only peers are late, the command succeeds without them. If this
+        /// node is late, writes resume.
         deadline: Time,
     },
-    /// Read all blocks of all data nodes and compare them by their checksums. Answered when it has begun; what it comes to is in
-    /// the [`View`](crate::view::View).
+    /// Reads all blocks on all data nodes and compares their checksums. Completes when the
+    /// verification has started. The result appears in the [`View`](crate::view::View).
     Verify {
-        /// Mend what is found.
+        /// Whether to repair the blocks that are found to be wrong.
         repair: bool,
-        /// How fast at most; 0 if as fast as clients leave room for.
+        /// The rate limit. 0 uses all the bandwidth that clients leave free.
         bytes_per_second: u64,
     },
-    /// Let the resource use what all its nodes know. Versions that do not are refused from then on. Answered when that is committed.
+    /// Raises the resource's feature level to the highest that all its nodes support. Older
+    /// versions are rejected from then on. Completes when the change is committed.
     RaiseLevel {
         /// When to stop waiting.
         deadline: Time,
     },
-    /// End the verification that this node runs.
+    /// Stops the verification that this node runs.
     StopVerify,
-    /// Admit writes again. Refused if the hold ended by itself meanwhile: the stores may have changed since.
+    /// Admits writes again. Fails if the hold has already ended by itself, because the stores may
+    /// have changed since.
     ResumeIo,
-    /// Demote if Primary, apply what is committed, make the floors durable. Answered when a stop loses nothing and
-    /// the stores are the images. Clients are dropped.
+    /// Prepares for a stop: drops the clients, demotes a Primary, applies the committed records and
+    /// makes the floors durable. Completes when a stop would lose nothing and the stores equal the
+    /// images.
     Drain,
 }
 
-/// What an operator gets.
+/// The result of an operator's command.
 pub type AdminResult = Result<(), AdminError>;
 
 /// Why an operator's command was refused. The numbers are the exit codes of `replctl`.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum AdminError {
-    /// 1: failed; the text says why.
+    /// 1: the command failed for the given reason.
     #[error("{0}")]
     Failed(String),
-    /// 10: a majority of voters can not be reached, or did not promise.
+    /// 10: a majority of the voters is unreachable, or did not promise.
     #[error("{0}")]
     NoQuorum(String),
     /// 11: another node is Primary.
@@ -319,119 +344,121 @@ pub enum AdminError {
     NoData(String),
 }
 
-/// What the driver has to do to a disk. Offsets are bytes from the start of the file or device, all multiples of
-/// 4 KiB.
+/// A disk operation for the driver to perform. Offsets are in bytes from the start of the file or
+/// device, and are multiples of 4 KiB.
 #[derive(Debug)]
 pub enum DiskOp<B> {
-    /// Write to the journal; durable (RWF_DSYNC, or write and flush) before it is reported done.
+    /// Writes to the journal. The write must be durable (`RWF_DSYNC`, or write and flush) before it
+    /// is reported as complete.
     JournalWrite {
-        /// Where the first part goes; the others follow it.
+        /// The offset of the first part. The other parts follow without gaps.
         offset: u64,
-        /// What to write.
+        /// The data to write.
         parts: Parts<B>,
     },
-    /// Fill `buffer` from the journal. The driver returns its handle before it reports this done.
+    /// Fills `buffer` from the journal. The driver drops its handle before it reports completion.
     JournalRead {
-        /// From where.
+        /// The offset to read from.
         offset: u64,
-        /// Where to. The core holds handles to it, but looks only after completion.
+        /// The destination. The core keeps handles to it, but reads it only after completion.
         buffer: B,
     },
-    /// Write to the metadata file; durable before it is reported done.
+    /// Writes to the metadata file. The write must be durable before it is reported as complete.
     MetaWrite {
-        /// Where.
+        /// The offset to write at.
         offset: u64,
-        /// What.
+        /// The data to write.
         parts: Parts<B>,
     },
-    /// Fill `buffer` from a store.
+    /// Fills `buffer` from a store.
     StoreRead {
-        /// From which volume's.
+        /// The volume whose store is read.
         volume: VolumeId,
-        /// From where.
+        /// The offset to read from.
         offset: u64,
-        /// Where to.
+        /// The destination.
         buffer: B,
     },
-    /// Write to a store; need not be durable until [`DiskOp::StoreFlush`].
+    /// Writes to a store. The write need not be durable until [`DiskOp::StoreFlush`].
     StoreWrite {
-        /// To which volume's.
+        /// The volume whose store is written.
         volume: VolumeId,
-        /// Where the first part goes; the others follow it.
+        /// The offset of the first part. The other parts follow without gaps.
         offset: u64,
-        /// What.
+        /// The data to write.
         parts: Parts<B>,
     },
-    /// Make a range of a store read as zeroes; need not be durable until [`DiskOp::StoreFlush`].
+    /// Zeroes a range of a store. The change need not be durable until [`DiskOp::StoreFlush`].
     StoreZero {
-        /// Of which volume's.
+        /// The volume whose store is zeroed.
         volume: VolumeId,
-        /// From where.
+        /// The start of the range.
         offset: u64,
-        /// How many bytes.
+        /// The length in bytes.
         length: u64,
         /// Whether the range may be deallocated.
         may_deallocate: bool,
     },
-    /// Make all completed writes to a store durable.
+    /// Makes all completed writes to a store durable.
     StoreFlush {
-        /// Of which volume's.
+        /// The volume whose store is flushed.
         volume: VolumeId,
     },
-    /// Fill `buffer` from a file beside the stores.
+    /// Fills `buffer` from a side file.
     SideRead {
-        /// Which file.
+        /// The file to read.
         file: SideFile,
-        /// From where.
+        /// The offset to read from.
         offset: u64,
-        /// Where to.
+        /// The destination.
         buffer: B,
     },
-    /// Write to a file beside the stores; need not be durable until [`DiskOp::SideFlush`].
+    /// Writes to a side file. The write need not be durable until [`DiskOp::SideFlush`].
     SideWrite {
-        /// Which file.
+        /// The file to write.
         file: SideFile,
-        /// Where the first part goes; the others follow it.
+        /// The offset of the first part. The other parts follow without gaps.
         offset: u64,
-        /// What.
+        /// The data to write.
         parts: Parts<B>,
     },
-    /// Make all completed writes to a file beside the stores durable.
+    /// Makes all completed writes to a side file durable.
     SideFlush {
-        /// Which file.
+        /// The file to flush.
         file: SideFile,
     },
-    /// Make stores, and the files beside them, as long as these volumes need, durably, and never shorter. What is new need not read
-    /// as zeroes. Where a volume can not have its place yet ([`Volumes::may_have`]), the store that is there stays, and the new
-    /// one is made by [`DiskOp::Fit`].
+    /// Durably extends the stores and side files to the length that `volumes` needs. Never shortens
+    /// them. The new space need not read as zeroes. If a volume cannot take its slot yet
+    /// ([`Volumes::may_have`]), the existing store stays, and [`DiskOp::Fit`] creates the new one
+    /// later.
     ///
-    /// If `volumes` equals `own`, the change did not happen: the room that earlier operations of
-    /// this kind made beyond `own` may be given back.
+    /// If `volumes` equals `own`, the change was abandoned: the driver may release the space that
+    /// earlier operations of this kind allocated beyond `own`.
     MakeRoom {
-        /// Those whose stores they are.
+        /// The volumes that the stores hold now.
         own: Box<Volumes>,
-        /// Those that are to come.
+        /// The volumes to make room for.
         volumes: Box<Volumes>,
     },
-    /// Give back what stores and files have beyond these volumes; put aside the stores of volumes that are gone, and make those that
-    /// are not there. What is new need not read as zeroes.
+    /// Makes the stores and side files match `volumes`: releases excess space, sets aside the
+    /// stores of removed volumes, and creates missing stores. New space need not read as zeroes.
     Fit {
-        /// The volumes.
+        /// The volumes to match.
         volumes: Box<Volumes>,
     },
-    /// Give back the room of a range of a file beside the stores; it reads as zeroes then.
+    /// Deallocates a range of a side file. The range then reads as zeroes.
     SideDiscard {
-        /// Which file.
+        /// The file that contains the range.
         file: SideFile,
-        /// From where.
+        /// The start of the range.
         offset: u64,
-        /// How many bytes.
+        /// The length in bytes.
         length: u64,
     },
 }
 
 impl<B> DiskOp<B> {
-    /// Whether stores, or what they hold, may be others afterwards.
+    /// Returns whether the operation may change a store's size or contents, or replace a store.
     pub(crate) fn changes_stores(&self) -> bool {
         match self {
             Self::StoreWrite { .. }
@@ -451,27 +478,29 @@ impl<B> DiskOp<B> {
     }
 }
 
-/// A file beside the stores, one for all volumes.
+/// A file that is kept beside the stores and shared by all volumes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SideFile {
-    /// The checksums of the stores' blocks, [`sums::file_bytes`](crate::store::sums::file_bytes) long.
+    /// The checksums of the stores' blocks, [`sums::file_bytes`](crate::store::sums::file_bytes)
+    /// long.
     Sums,
-    /// What a resync has brought until it is whole: sparse, as long as all volumes together, in their order.
+    /// The data that an unfinished resync has received. The file is sparse, and holds all volumes
+    /// end to end in slot order.
     Stage,
 }
 
-/// The answer to a client.
+/// A successful reply to a client.
 #[derive(Debug)]
 pub enum Answer<B> {
-    /// Done.
+    /// The request completed and returns no data.
     Done,
-    /// What was read: `length` bytes from byte `start` of `buffer` on.
+    /// The result of a read: `length` bytes of `buffer`, starting at `start`.
     Data {
-        /// The memory.
+        /// The buffer that holds the data.
         buffer: B,
-        /// Where the bytes begin in it.
+        /// The offset of the data in the buffer.
         start: usize,
-        /// How many bytes.
+        /// The length of the data in bytes.
         length: usize,
     },
 }
@@ -492,28 +521,29 @@ pub const DEMOTE_ADVICE: &str = "demote it first";
 pub const ANOTHER_HISTORY: &str = "it has another history after a forced promotion: replctl \
      invalidate discards the data of one side; see recovery.md, Rejoin after a forced promotion";
 
-/// Why the core wants a connection closed.
+/// Why the core closes a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum DropReason {
-    /// Nothing was heard for too long.
+    /// The peer sent nothing for too long.
     #[error("the peer timed out")]
     Silent,
-    /// A frame that breaks the protocol.
+    /// The peer sent a frame that violates the protocol.
     #[error("protocol error by the peer: {0}")]
     Protocol(&'static str),
     /// A newer connection to the same peer replaced it.
     #[error("a newer connection to this peer replaced it")]
     Replaced,
-    /// An operator asked for it.
+    /// An operator disconnected the peer.
     #[error("disconnected by an operator")]
     Operator,
-    /// This node begins a history of its own.
+    /// A forced promotion of this node forked the history.
     #[error("this node was promoted with --force")]
     Forked,
-    /// This node gives its data up.
+    /// This node is invalidating its data.
     #[error("this node is discarding its data")]
     Renewed,
-    /// The peer let this node go, which has given up waiting for that.
+    /// The peer agreed to this node's invalidation, but this node had already stopped waiting for
+    /// that.
     #[error("invalidate was cancelled, and this node keeps its data")]
     Stays,
     /// The peer belongs to another resource or history.
@@ -527,78 +557,79 @@ pub enum DropReason {
     Failed,
 }
 
-/// What a replica wants done, in this order.
+/// An action for the driver. The driver must handle outputs in order.
 #[derive(Debug)]
 pub enum Output<B> {
-    /// Start a disk operation. Operations may run and end in any order.
+    /// Starts a disk operation. Operations may run and complete in any order.
     Disk {
-        /// The name to report it done by.
+        /// The id to report in [`Input::DiskDone`].
         ticket: Ticket,
-        /// What to do.
+        /// The operation to perform.
         op: DiskOp<B>,
     },
-    /// Send a frame, and the batch behind it if there is one. Frames of a connection leave in this order.
+    /// Sends a frame, followed by its batch if it has one. A connection's frames are sent in output
+    /// order.
     Send {
-        /// On which connection.
+        /// The connection to send on.
         conn: ConnId,
-        /// What to say.
+        /// The frame to send.
         frame: Frame,
-        /// The bytes that follow.
+        /// The bytes that follow the frame.
         batch: Option<B>,
     },
-    /// Close a connection to a peer; [`Input::PeerDown`] is still expected.
+    /// Closes a connection to a peer. The driver must still report [`Input::PeerDown`].
     Drop {
-        /// Which.
+        /// The connection to close.
         conn: ConnId,
-        /// Why, for the log.
+        /// The reason, for the log.
         reason: DropReason,
-        /// Whether to stay away (StandAlone) until an operator connects again.
+        /// Whether to stay disconnected (StandAlone) until an operator reconnects the peer.
         stand_alone: bool,
     },
-    /// Stop dialling and accepting this peer (`false`), or begin again (`true`).
+    /// Starts or stops dialling a peer and accepting its connections.
     Reach {
-        /// Which peer.
+        /// The affected peer.
         peer: NodeId,
-        /// Whether to.
+        /// `true` to start, `false` to stop.
         wanted: bool,
     },
-    /// Answer a client.
+    /// Replies to a client.
     Reply {
-        /// Which request.
+        /// The request that is answered.
         req: ReqId,
-        /// What to say.
+        /// The outcome of the request.
         result: Result<Answer<B>, ClientError>,
     },
-    /// Close every client connection, without answering what is pending. No reply follows for those requests, nor for those
-    /// that were handed in after the event that caused this and before the driver has seen it.
+    /// Closes every client connection. Pending requests get no reply. Nor do requests that the
+    /// driver submits between the triggering event and its handling of this output.
     DropClients,
-    /// Answer an operator.
+    /// Replies to an operator.
     AdminReply {
-        /// Which command.
+        /// The command that is answered.
         id: AdminId,
-        /// What to say.
+        /// The outcome of the command.
         result: AdminResult,
     },
-    /// Something that an operator may want to read in the log.
+    /// Writes a line to the operator's log.
     Log(LogLine),
 }
 
-/// How loud a log line is.
+/// The severity of a log line.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LogLevel {
-    /// As expected.
+    /// Normal operation.
     Info,
-    /// Unusual; redundancy or time is being lost.
+    /// An unusual event that costs redundancy or time.
     Warn,
     /// Something is broken.
     Error,
 }
 
-/// A sentence for the log. Never made per request.
+/// A line for the operator's log. The core never logs per request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LogLine {
-    /// How loud.
+    /// The severity.
     pub level: LogLevel,
-    /// The sentence.
+    /// The message.
     pub text: String,
 }

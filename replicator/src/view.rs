@@ -1,4 +1,5 @@
-//! A snapshot of a replica, for status, metrics and tests: made and copied all the time, so nothing in it is allocated.
+//! A snapshot of a replica, for status, metrics and tests. Snapshots are made and copied
+//! constantly, so they use no heap memory.
 
 use std::fmt::{self, Write as _};
 use std::ops::Deref;
@@ -29,94 +30,95 @@ pub enum DiskState {
     /// Not known.
     #[default]
     DUnknown,
-    /// Freshly created: holds nothing of the resource yet.
+    /// The stores are not an image of the resource, for example on a newly created node.
     Inconsistent,
     /// A consistent point in time, known to be behind.
     Outdated,
-    /// A consistent point in time; nobody can be asked whether it is the newest.
+    /// A consistent point in time, but no peer can confirm that it is the newest.
     Consistent,
-    /// The newest.
+    /// The node has the newest data.
     UpToDate,
     /// A device failed.
     Failed,
-    /// There is none: a witness.
+    /// The node is a witness and stores no data.
     Diskless,
 }
 
 /// DRBD's words for a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum ConnectionState {
-    /// Being attempted.
+    /// The node is trying to connect.
     #[default]
     Connecting,
-    /// Stands.
+    /// The connection is established.
     Connected,
-    /// Nothing is exchanged: an operator wanted that, or the data of the two has nothing in common.
+    /// Replication is off, because an operator disconnected the peer or the two nodes' data is
+    /// unrelated.
     StandAlone,
 }
 
-/// DRBD's words for what happens on a connection.
+/// DRBD's words for the replication activity on a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum ReplicationState {
-    /// Nothing.
+    /// No replication.
     #[default]
     Off,
-    /// Live.
+    /// Records are replicated as they are written.
     Established,
-    /// The peer is being fed from the journal.
+    /// The peer is catching up from this node's journal.
     Behind,
-    /// The peer feeds this node from its journal.
+    /// This node is catching up from the peer's journal.
     Ahead,
-    /// This node gives the peer what is past its journal.
+    /// This node is resyncing the peer, which is too far behind for the journal.
     SyncSource,
-    /// The peer gives this node what is past its journal.
+    /// The peer is resyncing this node, which is too far behind for the journal.
     SyncTarget,
 }
 
-/// How far a resync is.
+/// The progress of a resync.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct SyncView {
-    /// Bytes of which it is not known whether they have to come, or known that they have to.
+    /// The bytes that still have to be compared or transferred.
     pub left_bytes: u64,
-    /// The same when it began.
+    /// The value of `left_bytes` when the resync began.
     pub total_bytes: u64,
-    /// There is no room for more.
+    /// Whether the target has run out of space.
     pub full: bool,
-    /// It goes straight to the stores, which are no image meanwhile.
+    /// Whether the resync writes directly to the stores, which are inconsistent until it ends.
     pub in_place: bool,
 }
 
 /// Why I/O is held.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Suspended {
-    /// It is not.
+    /// I/O is not held.
     #[default]
     No,
-    /// The lease is over or a majority can not be reached.
+    /// The lease has expired, or no majority is reachable.
     Quorum,
     /// An operator holds writes. Reads go on while there is a quorum.
     User,
 }
 
-/// A text that is kept in place. What does not fit is cut.
+/// A string that is stored inline. Text beyond the capacity is truncated.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Sentence(ArrayString<{ Self::BYTES_MAX }>);
 
 impl Sentence {
-    /// What fits: a few words on each of seven peers.
+    /// The capacity: enough for a few words about each of seven peers.
     pub const BYTES_MAX: usize = 768;
 
-    /// With this text.
+    /// Formats `text` into a new sentence, truncating it if necessary.
     #[must_use]
     pub fn new(text: impl fmt::Display) -> Self {
         let mut sentence = Self::default();
-        // It ends with an error where the text is cut.
+        // The only possible error is truncation, which is intended.
         let _ = write!(sentence, "{text}");
         sentence
     }
 }
 
-/// Takes what fits, to the last character.
+/// Appends as many complete characters as fit, and fails if the text was truncated.
 impl fmt::Write for Sentence {
     fn write_str(&mut self, text: &str) -> fmt::Result {
         let fits = text.floor_char_boundary(self.0.remaining_capacity());
@@ -155,116 +157,116 @@ impl fmt::Display for Sentence {
     }
 }
 
-/// One verdict over everything.
+/// The overall health of a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Health {
-    /// As it should be.
+    /// Nothing is wrong.
     #[default]
     Ok,
     /// Serving or ready, but redundancy is lost.
     Degraded,
-    /// Can not serve.
+    /// The node cannot serve.
     Down,
 }
 
-/// Whether a node counts, by the newest config.
+/// A node's membership according to the newest config.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Membership {
     /// Not known.
     #[default]
     Unknown,
-    /// It votes and its journal counts; a witness votes.
+    /// The node votes and, unless it is a witness, its journal counts for commits.
     Full,
-    /// Its journal does not count; it returns by itself once it has everything.
+    /// The node's journal does not count. The node returns automatically once it has caught up.
     Dropped,
-    /// It is new, or has new disks, and counts once it has everything.
+    /// The node is new or has new disks. It will count once it has caught up.
     Joining,
-    /// It does not count until an operator says otherwise.
+    /// The node does not count until an operator readmits it.
     Out,
 }
 
-/// What is known of a peer.
+/// This node's view of a peer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct PeerView {
-    /// Which node.
+    /// The peer's node number.
     pub node: NodeId,
-    /// It is promised no epoch.
+    /// Whether the peer is fenced, so that no voter promises it an epoch.
     pub fenced: bool,
-    /// Its role.
+    /// The peer's role.
     pub role: Role,
-    /// The connection.
+    /// The state of the connection to the peer.
     pub connection: ConnectionState,
-    /// Why it is StandAlone, unless an operator wanted that.
+    /// Why the connection is StandAlone. `None` if it is not, or if an operator disconnected it.
     pub apart: Option<&'static str>,
-    /// What happens on it.
+    /// The replication activity on the connection.
     pub replication: ReplicationState,
-    /// Its disk.
+    /// The state of the peer's disks.
     pub disk_state: DiskState,
-    /// Whether it counts.
+    /// The peer's membership.
     pub membership: Membership,
-    /// Its feature level.
+    /// The peer's feature level.
     pub level: u16,
-    /// How far its journal is known to be durable.
+    /// The last record known to be durable in the peer's journal.
     pub durable: Option<Seq>,
-    /// How far its stores are known to have all, in this term.
+    /// The last record that the peer is known to have applied, in this term.
     pub applied: Option<Seq>,
-    /// Journal bytes that it lacks.
+    /// The journal bytes that the peer lacks.
     pub behind_bytes: Option<u64>,
-    /// A resync between it and this node.
+    /// The resync between the peer and this node, if one is running.
     pub sync: Option<SyncView>,
 }
 
-/// What was found of the blocks at rest in this node's stores, since it started.
+/// The damage found in this node's stores since the node started.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Integrity {
-    /// Blocks that were not what was recorded of them when they were written.
+    /// The blocks that did not match their recorded checksums.
     pub bad_blocks: u64,
-    /// Those of them that were written anew from a good copy.
+    /// The bad blocks that were rewritten from a repair copy.
     pub repaired_blocks: u64,
-    /// Those of them that no node has a good copy of.
+    /// The bad blocks of which no node has an intact copy.
     pub lost_blocks: u64,
-    /// Pages of the table of checksums that could not be read: nothing is known of their blocks.
+    /// The pages of the checksum table that could not be read. Their blocks' checksums are unknown.
     pub sums_pages_lost: u32,
 }
 
 /// What is wrong with a copy of a block.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FindingKind {
-    /// The store does not give back what was written there.
+    /// The store does not return the data that was written.
     Bad,
-    /// Another block was recorded than on the nodes that are right.
+    /// The recorded checksum differs from that of the authoritative copy.
     Differs,
-    /// Nothing was recorded.
+    /// No checksum is recorded.
     Unknown,
 }
 
-/// Something that a verification found.
+/// A faulty copy of a block that a verification found.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Finding {
-    /// Whose copy it is.
+    /// The node that holds the copy.
     pub node: NodeId,
     /// The volume.
     pub volume: VolumeId,
-    /// The block.
+    /// The block number.
     pub block: u64,
-    /// What is wrong with it.
+    /// The kind of fault.
     pub kind: FindingKind,
 }
 
-/// Verifications: the one that is under way, and what the last one came to.
+/// The running verification, and the result of the last one.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct VerifyView {
-    /// Who runs one; this node or a peer.
+    /// The node that is running a verification: this node or a peer.
     pub by: Option<NodeId>,
-    /// What it came to so far, if this node runs it.
+    /// The result so far, if this node runs the verification.
     pub running: Option<Verified>,
-    /// Bytes that it has to compare yet.
+    /// The bytes that remain to be compared.
     pub left_bytes: u64,
-    /// How many have ended since this node started, as far as it knows.
+    /// The number of verifications that this node has seen end since it started.
     pub ended: u64,
-    /// Who ran the last of them, and what it came to.
+    /// The node that ran the last verification, and the result.
     pub last: Option<(NodeId, Verified)>,
-    /// The first things that were found, by the newest one that this node has run.
+    /// The first findings of the latest verification that this node ran.
     pub findings: ArrayVec<Finding, 16>,
 }
 
@@ -275,67 +277,75 @@ pub struct View {
     pub role: Role,
     /// The newest epoch in which this node has seen a Primary; 0 before the first promotion.
     pub epoch: Epoch,
-    /// Who is Primary, as far as this node knows.
+    /// The Primary, as last seen by this node.
     pub primary: Option<NodeId>,
-    /// Whether a majority of voters is reached.
+    /// Whether a majority of the voters is reachable.
     pub quorum: bool,
     /// Why I/O is held.
     pub suspended: Suspended,
-    /// The verdict.
+    /// The overall health.
     pub health: Health,
-    /// Why it is not ok; empty if it is.
+    /// Why the health is not ok. Empty if it is ok.
     pub health_reason: Sentence,
-    /// What an operator has to know although this node is well, and what to do; empty if there is nothing.
+    /// A problem that needs the operator's attention although this node is healthy, with advice.
+    /// Empty if there is none.
     pub notice: Sentence,
     /// Whether exports serve: this node is Primary and its epoch record is committed.
     pub serving: bool,
-    /// Whether clients of this host use the volumes before this node is Primary, or did and what they wrote was taken over.
+    /// Set if local clients are being served before this node's promotion, or if their writes were
+    /// committed after it.
     pub early: Option<EarlyView>,
     /// The newest record admitted here.
     pub admitted: Seq,
-    /// The newest record such that it and all before are durable here.
+    /// The last record of the log's durable prefix on this node.
     pub durable: Seq,
     /// The newest record known to be committed.
     pub committed: Seq,
-    /// The newest record such that it and all before are in the stores.
+    /// The last record that has been applied to the stores.
     pub applied: Seq,
-    /// For how long the oldest committed record has waited that no apply is about. They begin late, on purpose.
+    /// How long the oldest committed record has waited for its apply to start. Applies are delayed
+    /// on purpose.
     pub unapplied_ns: u64,
     /// The oldest record that the journal still has.
     pub journal_floor: Seq,
     /// The state of this node's disks.
     pub disk_state: DiskState,
-    /// Whether it has stepped aside: a device failed, and it does nothing more until it is restarted.
+    /// Whether the node has stopped serving because a device failed. It stays idle until it is
+    /// restarted.
     pub failed: bool,
-    /// Whether its disks do not answer.
+    /// Whether a disk operation is overdue.
     pub disks_hang: bool,
-    /// Whether a store is not the one that this node wrote. Nothing is written to any of them then.
+    /// Whether any store is foreign, that is, not the one that this node wrote. If so, no store is
+    /// written.
     pub strange_stores: bool,
-    /// Whether this node counts.
+    /// This node's membership.
     pub membership: Membership,
-    /// Whether this node is promised no epoch, as it knows itself.
+    /// Whether this node is fenced, according to its own fence marks.
     pub fenced: bool,
-    /// The feature level of the resource, by the newest config.
+    /// The resource's feature level according to the newest config.
     pub level: u16,
-    /// Whether a change of the membership is under way, as a Primary knows it.
+    /// Whether a membership change is in progress. Only a Primary reports this.
     pub changing: bool,
-    /// Bytes of the journal ring.
+    /// The size of the journal ring in bytes.
     pub journal_bytes: u64,
-    /// Bytes of it that hold records not yet applied durably.
+    /// The bytes of the ring that hold records that are not durably applied yet.
     pub journal_used_bytes: u64,
-    /// Batches of the Primary that are not in the log yet; at most [`INCOMING_MAX`](crate::replica::INCOMING_MAX).
+    /// The number of batches received from the Primary that are not in the log yet. At most
+    /// [`INCOMING_MAX`](crate::replica::INCOMING_MAX).
     pub incoming: u32,
-    /// Until when a Primary may answer; the beginning of time on others, the end of time where nobody is to be asked.
+    /// When the Primary's lease expires. Zero on other nodes, and the maximum time if the Primary
+    /// needs no other node's vote.
     pub lease_until: Time,
-    /// Until when this node, as a voter, keeps to the lease of a Primary that it has heard of; the beginning of time if to none.
+    /// Until when this node, as a voter, respects another Primary's lease. Zero if there is no such
+    /// lease.
     pub heard_lease_until: Time,
-    /// Client requests being worked on, and their bound.
+    /// The number of client requests in progress.
     pub requests: u32,
-    /// The bound of `requests`.
+    /// The upper limit of `requests`.
     pub requests_max: u32,
-    /// What was found of the blocks at rest.
+    /// The damage found in the stores.
     pub integrity: Integrity,
-    /// Verifications.
+    /// The running and the last verification.
     pub verify: VerifyView,
     /// The peers, by node.
     pub peers: ArrayVec<PeerView, NODES_MAX>,
@@ -354,23 +364,25 @@ pub struct Diagnosis {
     pub damaged_nodes: u8,
 }
 
-/// How far the log has come, here and at the peers: what can be asked for in each turn, since next to nothing is worked out for it.
+/// The progress of the log on this node and its peers. Cheap enough to query in every turn.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Acknowledged {
     /// The epoch of the term.
     pub epoch: Epoch,
     /// The last record that was admitted.
     pub admitted: Seq,
-    /// How far a peer has acknowledged the log, by node; `None` for those that are not given it as it grows.
+    /// The last record that each peer has acknowledged, by node number. `None` for a peer that does
+    /// not receive the live log.
     pub by: [Option<Seq>; NODES_MAX],
 }
 
 /// Clients that are served before this node is Primary (protocol E1).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct EarlyView {
-    /// Since when. With another time they are others: those before were dropped.
+    /// When the early phase began. A different time means a new phase, and the clients of the
+    /// previous phase were dropped.
     pub since: Time,
-    /// This node is Primary, and all that they wrote is committed.
+    /// Whether this node is now Primary and all early writes are committed.
     pub committed: bool,
 }
 
@@ -382,25 +394,25 @@ impl View {
     }
 }
 
-/// A range of blocks for which a store does not have the last word: records that it lacks say otherwise.
+/// A range of blocks that is out of date in the store, because unapplied records change it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Unapplied {
     /// The first block.
     pub start: u64,
-    /// How many blocks; never 0.
+    /// The number of blocks. Never 0.
     pub blocks: u64,
-    /// What the range is known to hold.
+    /// The known contents of the range.
     pub holds: Holds,
 }
 
-/// What is known of a range without a look at its bytes.
+/// The contents of a range, as far as they are known without reading it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Holds {
-    /// Nothing is known: any bytes.
+    /// The range may hold any data.
     Anything,
-    /// It reads as zeroes, and no failover can change that.
+    /// The range reads as zeroes, and no failover can change that.
     Zeroes {
-        /// Whether the stores may deallocate it.
+        /// Whether the stores may deallocate the range.
         may_deallocate: bool,
     },
 }

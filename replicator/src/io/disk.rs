@@ -1,4 +1,4 @@
-//! What disks answer, and how those of a node are read that does not run.
+//! Disk errors, and the blocking reads that are used while a node is not running.
 
 /// Why a disk operation failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -6,15 +6,16 @@ pub enum DiskError {
     /// The operating system's error number.
     #[error("operating system error {}{}", .0, meaning(*.0))]
     Os(i32),
-    /// The device moved fewer bytes than asked, and went on doing so.
+    /// The device repeatedly transferred fewer bytes than requested.
     #[error("short read or write")]
     Short,
-    /// A store can not have the volume that it should.
+    /// A store cannot hold its volume.
     #[error(transparent)]
     Volume(#[from] VolumeTrouble),
 }
 
-/// What those mean that an operator can do something about: they are told on other nodes, too, where nobody has this one's log.
+/// Explains the error numbers that an operator can act on. These errors are also shown on other
+/// nodes, where this node's log is not available.
 fn meaning(errno: i32) -> &'static str {
     match errno {
         2 => " (a file or its directory does not exist)",
@@ -28,31 +29,31 @@ fn meaning(errno: i32) -> &'static str {
     }
 }
 
-/// Why a store can not have the volume that it should.
+/// Why a store cannot hold its volume.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum VolumeTrouble {
-    /// A device has its own size.
+    /// The store is a device, and the device is too small.
     #[error("the store's device has {bytes} bytes, less than the volume: enlarge the device first")]
     Device {
-        /// How many.
+        /// The size of the device.
         bytes: u64,
     },
-    /// The config file does not say where it goes.
+    /// The config file names no store for the volume.
     #[error(
         "its config file has no volume of this name, or cannot be read: add the volume to the \
          file on every node first"
     )]
     NotInConfig,
-    /// The config file says otherwise.
+    /// The config file gives the volume a different size.
     #[error(
         "its config file gives the volume {bytes} bytes: set the same size in the file on every \
          node"
     )]
     OtherSize {
-        /// How many.
+        /// The size in the config file.
         bytes: u64,
     },
-    /// There is something that may be needed.
+    /// The store already contains data, which may still be needed.
     #[error(
         "the new volume's store already contains data, perhaps of a renamed or removed volume: \
          set another store, or back up that data before you clear the store"
@@ -60,16 +61,17 @@ pub enum VolumeTrouble {
     NotBlank,
 }
 
-/// Reads the disks of a node that is not running yet. Blocking.
+/// Blocking reads from the disks of a node that is not running yet.
 pub trait BlockRead {
-    /// Fills `buffer` (a multiple of 4 KiB, any alignment in memory) from byte `offset` (a multiple of 4 KiB) on.
+    /// Fills `buffer` from byte `offset`. The offset and the buffer's length are multiples of 4
+    /// KiB. The buffer may have any alignment in memory.
     ///
     /// # Errors
     /// The operating system's error number, or [`DiskError::Short`] past the end.
     fn read(&mut self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError>;
 
-    /// From byte `offset` on, where something is that may not read as zeroes; `None` if nothing is. Who knows of holes spares others the time
-    /// to read them.
+    /// Returns the first offset at or after `offset` that may hold non-zero data, or `None` if only
+    /// holes follow. An implementation that can detect holes saves callers from reading them.
     fn next_data(&mut self, offset: u64) -> Option<u64> {
         Some(offset)
     }
