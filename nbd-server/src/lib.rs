@@ -2,7 +2,9 @@
 
 pub mod admin;
 pub mod args;
+pub mod atomic_file;
 pub mod attached;
+mod compat;
 pub mod config;
 pub mod control;
 pub mod early_start;
@@ -23,4 +25,6 @@ pub mod startup;
 pub mod stores;
 pub mod tls;
 pub mod unix;
-pub mod whole;
+
+#[allow(deprecated)]
+pub use compat::whole;

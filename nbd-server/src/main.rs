@@ -3,7 +3,7 @@
 //! Two threads: the data thread owns the ring, the disks and the core, the main thread becomes the control thread. All
 //! that can fail fails before readiness is announced.
 
-mod places;
+mod backing_files;
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -170,7 +170,7 @@ fn run(args: &Args) -> Result<(), Failure> {
     lengthen(&meta).map_err(Failure::failed)?;
     raise_limits()?;
     startup::check_memory(&config, nix::unistd::getpid().as_raw()).map_err(Failure::failed)?;
-    let places = places::of(&config, node)?;
+    let places = backing_files::locate(&config, node)?;
     let listeners = Listeners::bind(node).map_err(Failure::failed)?;
 
     let bell = EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK);

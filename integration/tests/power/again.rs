@@ -4,7 +4,7 @@ use std::cell::{OnceCell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use nbd_server::reactor::record::tape::Part;
+use nbd_server::reactor::record::io_trace::Part;
 use replicator::Replica;
 use replicator::io::{DiskOp, Input, Output, Parts, SideFile};
 use replicator::memory::{Buffer, Memory, Purpose};

@@ -17,7 +17,7 @@ use nbd_server::handle::{
 };
 use nbd_server::meters::Meters;
 use nbd_server::nbd::Terms;
-use nbd_server::reactor::places::Places;
+use nbd_server::reactor::backing_files::BackingFiles;
 use nbd_server::reactor::record::Recorder;
 use nbd_server::reactor::ring::RingError;
 use nbd_server::reactor::{ReactorParams, spawn};
@@ -135,7 +135,7 @@ impl Node {
         let params = ReactorParams {
             journal: Some(path("journal")),
             meta: path("meta"),
-            places: Places::fixed(
+            places: BackingFiles::fixed(
                 &volumes().into_iter().collect(),
                 stores.into_iter(),
                 path("sums"),

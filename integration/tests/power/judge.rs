@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use nbd_server::reactor::record::tape::Part;
+use nbd_server::reactor::record::io_trace::Part;
 use replicator::journal::batch::Kind;
 use replicator::journal::scan::Decision;
 use replicator::recover::{Recovered, recover};

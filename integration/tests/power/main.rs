@@ -33,7 +33,7 @@ use std::ops::AddAssign;
 use std::path::Path;
 use std::time::Instant;
 
-use nbd_server::reactor::record::tape::Part;
+use nbd_server::reactor::record::io_trace::Part;
 use replicator::types::VolumeId;
 
 use crate::chance::Chance;

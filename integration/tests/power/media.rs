@@ -21,7 +21,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use nbd_server::reactor::record::tape::Part;
+use nbd_server::reactor::record::io_trace::Part;
 use replicator::io::DiskError;
 use replicator::recover::BlockRead;
 

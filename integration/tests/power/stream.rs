@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use nbd_server::reactor::record::tape::{self, Change, Entry, Noted, Part};
+use nbd_server::reactor::record::io_trace::{self, Change, Entry, Noted, Part};
 use replicator::types::*;
 
 /// What an operation does to its file.
@@ -87,7 +87,7 @@ pub(crate) struct Stream {
 impl Stream {
     /// Reads one from its file.
     pub(crate) fn read(path: &Path) -> Self {
-        let entries = tape::read(path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
+        let entries = io_trace::read(path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
         Self::of(entries)
     }
 

@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 
-use nbd_server::reactor::record::tape::Change;
+use nbd_server::reactor::record::io_trace::Change;
 use replicator::journal::batch::{self, Header, Kind};
 use replicator::store::sums::BlockSum;
 use replicator::types::*;

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use nbd_server::reactor::record::tape::Part;
+use nbd_server::reactor::record::io_trace::Part;
 use replicator::journal::batch::{self, Header};
 use replicator::meta::superblock::{COPIES, COPIES_QUORUM, COPY_STRIDE_BYTES, Superblock};
 use replicator::types::*;

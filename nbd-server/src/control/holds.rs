@@ -19,9 +19,9 @@ use tokio::sync::{Mutex, oneshot};
 use super::Shared;
 use super::admin::COMMAND_TIMEOUT;
 use crate::admin::{AdminError, ExitCode};
+use crate::atomic_file;
 use crate::config::Node;
 use crate::handle::DataCommand;
-use crate::whole;
 
 /// A job that has not resumed this long after its hold ended has probably crashed, and no longer
 /// makes later jobs fail.
@@ -130,7 +130,7 @@ impl Holds {
         }
         let text = serde_json::to_string(&jobs).map_err(|error| error.to_string())?;
         let (path, (answer, answered)) = (self.path.clone(), oneshot::channel());
-        let write = move || answer.send(whole::write(&path, &text, 0o600, true));
+        let write = move || answer.send(atomic_file::write(&path, &text, 0o600, true));
         let thread = std::thread::Builder::new().name("holds".into());
         thread.spawn(write).map_err(|error| error.to_string())?;
         let written = answered.await.map_err(|error| error.to_string())?;

@@ -20,9 +20,9 @@ use serde::{Deserialize, Serialize};
 
 use super::Shared;
 use crate::admin::{VerifyCounts, VerifyFinding, VerifyResult, VerifyRun, VerifyStatus, timestamp};
+use crate::atomic_file;
 use crate::config::{Config, NodeRole};
 use crate::handle::DataCommand;
-use crate::whole;
 
 /// How often it is looked at whether something is due.
 const TICK: Duration = Duration::from_secs(1);
@@ -154,7 +154,9 @@ impl Dates {
         let write = move || {
             while let Some(kept) = Saver::take(&saver) {
                 let text = serde_json::to_string_pretty(&kept).map_err(Into::into);
-                if let Err(error) = text.and_then(|text| whole::write(&file, &text, 0o644, true)) {
+                if let Err(error) =
+                    text.and_then(|text| atomic_file::write(&file, &text, 0o644, true))
+                {
                     tracing::warn!(
                         "{}: cannot save the date of the verification: {error}",
                         file.display()

@@ -18,8 +18,8 @@ use replicator::memory::Buffer;
 use replicator::types::{BLOCK_BYTES_U64, Ticket, Time, VolumeId};
 
 use self::active::{Active, Counted, Next, Work, judge, segments_after};
+use super::backing_files::{BackingFiles, Moved, Movers, Wanted};
 use super::file::{DirectFile, OpenedFile};
-use super::places::{Moved, Movers, Places, Wanted};
 use super::pool::{Pool, PoolBuffer};
 use super::record::{Event, Recorder};
 use super::ring::{Completion, Ring, Segment, Segments, WriteAt};
@@ -95,7 +95,7 @@ pub struct Disks {
     /// When the next of those operations is begun anew.
     again_at: Option<Time>,
     /// Where the files are, and who makes them longer or shorter.
-    places: Option<Places>,
+    places: Option<BackingFiles>,
     movers: Movers,
 }
 
@@ -122,7 +122,7 @@ impl Disks {
 
     /// The same, with files that can get longer and shorter. Whoever does that rings `bell`.
     #[must_use]
-    pub fn at(mut self, places: Places, bell: Arc<EventFd>) -> Self {
+    pub fn at(mut self, places: BackingFiles, bell: Arc<EventFd>) -> Self {
         self.places = Some(places);
         self.movers = Movers::new(Some(bell));
         self

@@ -7,7 +7,7 @@
 //! | [`peer`] | a connection to a peer |
 //! | [`link`], [`stage`], [`sealed`] | a socket, and its encryption |
 //! | [`disk`] | journal, metadata, stores, and the files beside them |
-//! | [`places`] | files that get longer or shorter |
+//! | [`backing_files`] | files that get longer or shorter |
 //! | [`summary`] | what spares the next start to read all checksums |
 //! | [`holes`] | which parts of the stores are holes |
 //! | [`engine`] | what all of them work with |
@@ -22,6 +22,7 @@
 
 pub mod acks;
 pub mod admin;
+pub mod backing_files;
 pub mod client;
 pub mod disk;
 pub mod engine;
@@ -30,7 +31,6 @@ pub mod flusher;
 pub mod holes;
 pub mod link;
 pub mod peer;
-pub mod places;
 pub mod pool;
 pub mod publish;
 pub mod queues;
@@ -54,15 +54,17 @@ use std::thread::{self, JoinHandle};
 use replicator::store::sums;
 use replicator::types::{BLOCK_BYTES_U64, Time};
 
+use self::backing_files::BackingFiles;
 use self::disk::{Disks, Files};
 use self::engine::Core;
 use self::file::{BlockingReader, DirectFile, OpenError};
 use self::holes::Mapper;
-use self::places::Places;
 use self::pool::{Pool, PoolSizes};
 use self::record::Recorder;
 use self::ring::{Ring, RingError};
 use self::server::{Parts, Server};
+#[allow(deprecated)]
+pub use crate::compat::places;
 use crate::handle::ControlHandle;
 
 /// The most NBD connections in transmission.
@@ -93,7 +95,7 @@ pub struct ReactorParams {
     /// The metadata file.
     pub meta: PathBuf,
     /// The stores, the files beside them, and the volumes that the node has.
-    pub places: Places,
+    pub places: BackingFiles,
     /// Memory for payloads. What connections need comes on top.
     pub memory_bytes: u64,
     /// The bound of requests that the core works on.

@@ -5,10 +5,14 @@
 //! before the core hears of it, a promise to a client or a peer before it is sent. Without the feature `record`, which
 //! is off in what is shipped, nothing is noted and nothing is compiled. With it, a [`Recorder`] that has a file writes
 //! one entry for each event, with one `write(2)`, so that also a process that is killed leaves everything that the
-//! kernel can have heard of. `tape` has the format.
+//! kernel can have heard of. `io_trace` has the format.
 
 #[cfg(feature = "record")]
-pub mod tape;
+pub mod io_trace;
+
+#[cfg(feature = "record")]
+#[allow(deprecated)]
+pub use crate::compat::tape;
 
 use std::os::fd::RawFd;
 
@@ -105,7 +109,7 @@ pub enum Event<'a> {
 #[derive(Clone, Debug, Default)]
 pub struct Recorder {
     #[cfg(feature = "record")]
-    tape: Option<std::sync::Arc<std::sync::Mutex<tape::Tape>>>,
+    trace: Option<std::sync::Arc<std::sync::Mutex<io_trace::TraceWriter>>>,
 }
 
 #[cfg(feature = "record")]
@@ -115,9 +119,9 @@ impl Recorder {
     /// # Errors
     /// It exists, or can not be made.
     pub fn create(path: &std::path::Path) -> std::io::Result<Self> {
-        let tape = tape::Tape::create(path)?;
+        let trace = io_trace::TraceWriter::create(path)?;
         Ok(Self {
-            tape: Some(std::sync::Arc::new(std::sync::Mutex::new(tape))),
+            trace: Some(std::sync::Arc::new(std::sync::Mutex::new(trace))),
         })
     }
 
@@ -138,9 +142,9 @@ impl Recorder {
     /// # Panics
     /// If that can not be written: a recording with a gap would be a lie.
     pub fn note<'a>(&self, event: impl FnOnce() -> Event<'a>) {
-        if let Some(tape) = &self.tape {
-            let mut tape = tape.lock().expect("no panic while something is noted");
-            tape.write(&event()).expect("the recording can be written");
+        if let Some(trace) = &self.trace {
+            let mut trace = trace.lock().expect("no panic while something is noted");
+            trace.write(&event()).expect("the recording can be written");
         }
     }
 }

@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 use nix::sys::stat::{major, minor};
 use serde::{Deserialize, Serialize};
 
+use crate::atomic_file;
 use crate::config::Node;
 use crate::lossy;
-use crate::whole;
 
 /// Where udev has the names that a disk keeps.
 const BY_ID: &str = "/dev/disk/by-id";
@@ -50,7 +50,7 @@ impl Devices {
         if Self::load(node) == *self {
             return Ok(());
         }
-        whole::write(
+        atomic_file::write(
             &path(node),
             &serde_json::to_string_pretty(self)?,
             0o644,

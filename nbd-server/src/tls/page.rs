@@ -21,8 +21,8 @@ use rustls::{ClientConfig, DigitallySignedStruct, ServerConfig, SignatureScheme}
 use super::authority::{Validity, new_key, self_signed};
 use super::files::{ends, own};
 use super::identity::{CLOCKS_DIFFER, IdentityError, provider, setup};
+use crate::atomic_file;
 use crate::config::{Config, Node};
-use crate::whole;
 
 /// Some browsers refuse what lasts longer than 825 days.
 const LASTS: Duration = Duration::from_secs(750 * 24 * 3600);
@@ -74,7 +74,7 @@ fn kept(
     let certificate = self_signed(names, addresses, &key, validity).map_err(setup)?;
     // Where it can not be kept people are asked again after the next start.
     let text = certificate.pem() + &key.serialize_pem();
-    let _ = whole::write(file, &text, 0o600, true);
+    let _ = atomic_file::write(file, &text, 0o600, true);
     let der = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.serialize_der()));
     let signing = provider.key_provider.load_private_key(der).map_err(setup)?;
     Ok(CertifiedKey::new(vec![certificate.into()], signing))

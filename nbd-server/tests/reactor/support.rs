@@ -13,9 +13,9 @@ use nbd_server::handle::{
 };
 use nbd_server::meters::Meters;
 use nbd_server::nbd::Terms;
+use nbd_server::reactor::backing_files::BackingFiles;
 use nbd_server::reactor::engine::Core;
 use nbd_server::reactor::holes::Cover;
-use nbd_server::reactor::places::Places;
 use nbd_server::reactor::pool::{Pool, PoolBuffer};
 use nbd_server::reactor::record::Recorder;
 use nbd_server::reactor::ring::RingError;
@@ -377,7 +377,7 @@ impl Node {
         let params = ReactorParams {
             journal: Some(dir.path().join("journal")),
             meta: dir.path().join("meta"),
-            places: Places::fixed(
+            places: BackingFiles::fixed(
                 &volumes(),
                 std::iter::once(dir.path().join("store")),
                 dir.path().join("sums"),

@@ -5,12 +5,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use nbd_server::atomic_file;
 use nbd_server::config::{Config, Node, is_name};
 use nbd_server::tls::authority::{Authority, Validity, new_key};
 use nbd_server::tls::files::date;
 use nbd_server::tls::identity::{CLOCKS_DIFFER, replctl, secrets};
 use nbd_server::tls::names::dns_name;
-use nbd_server::whole;
 use tokio_rustls::rustls::pki_types::DnsName;
 
 use super::secret::failed;
@@ -28,7 +28,7 @@ fn validity(days: u32) -> Validity {
 }
 
 fn write(file: &Path, text: &str, mode: u32, over: bool) -> Result<(), Failure> {
-    whole::write(file, text, mode, over).map_err(|error| match error.kind() {
+    atomic_file::write(file, text, mode, over).map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => Failure::Failed(format!(
             "{} already exists and was not changed: choose another directory with --dir DIR",
             file.display()

@@ -4,10 +4,10 @@ use std::fs::File;
 use std::io::{self, BufRead, IsTerminal, Read, Write};
 use std::os::fd::AsRawFd;
 
+use nbd_server::atomic_file;
 use nbd_server::config::{Config, Node};
 use nbd_server::tls::identity::{replctl, secrets};
 use nbd_server::tls::secret::{Secret, SecretError};
-use nbd_server::whole;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 
 use crate::Failure;
@@ -273,7 +273,7 @@ pub(crate) fn write(
     for secret in secrets {
         text += &format!("{}\n", secret.text());
     }
-    whole::write(&file, &text, 0o600, over).map_err(|error| {
+    atomic_file::write(&file, &text, 0o600, over).map_err(|error| {
         let remedy = match error.kind() {
             io::ErrorKind::PermissionDenied => "; run this as root",
             _ => "",

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use nbd_server::lock::{self, ClaimError};
 use nbd_server::mounts;
-use nbd_server::reactor::places::device_is_blank;
+use nbd_server::reactor::backing_files::device_is_blank;
 use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::libc;

@@ -15,8 +15,8 @@ mod tests;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use nbd_server::atomic_file;
 use nbd_server::config::{Config, ConfigError, DEFAULT_FILE};
-use nbd_server::whole;
 
 use crate::certs::Given;
 use crate::output::print;
@@ -198,7 +198,7 @@ fn not_written(file: &Path, error: &io::Error) -> Failure {
 
 /// Writes the file, and over another one only with `force`.
 fn write(file: &Path, text: &str, force: bool) -> Result<(), Failure> {
-    whole::write(file, text, 0o644, force).map_err(|error| match error.kind() {
+    atomic_file::write(file, text, 0o644, force).map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => exists(file),
         _ => not_written(file, &error),
     })

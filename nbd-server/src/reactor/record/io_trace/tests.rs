@@ -258,5 +258,5 @@ fn a_recording_may_be_cut_short_and_not_be_damaged() {
     assert_eq!(bench.entries().len(), 3);
     bytes[20] ^= 1;
     std::fs::write(&path, &bytes).unwrap();
-    assert!(matches!(read(&path), Err(TapeError::Damaged(0))));
+    assert!(matches!(read(&path), Err(TraceError::Damaged(0))));
 }

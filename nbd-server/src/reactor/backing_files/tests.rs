@@ -6,7 +6,7 @@ use super::*;
 
 const MIB: u64 = 1 << 20;
 
-fn places(dir: &TempDir, volumes: &Volumes) -> Places {
+fn places(dir: &TempDir, volumes: &Volumes) -> BackingFiles {
     let path = |name: &str| dir.path().join(name);
     let file = |name: &str| File::create(path(name)).unwrap();
     file("sums")
@@ -26,7 +26,7 @@ fn places(dir: &TempDir, volumes: &Volumes) -> Places {
         })
     });
     let root = dir.path().to_owned();
-    Places {
+    BackingFiles {
         stores: stores.collect(),
         sums: Some(path("sums")),
         stage: Some(path("stage")),
@@ -37,7 +37,7 @@ fn places(dir: &TempDir, volumes: &Volumes) -> Places {
     }
 }
 
-impl Places {
+impl BackingFiles {
     fn room(&mut self, own: &Volumes, volumes: &Volumes) -> Result<(), DiskError> {
         self.make_room(own, volumes, &mut Vec::new())
     }

@@ -41,13 +41,13 @@ const ASKED_ZERO: u8 = 2;
 
 /// A recording in the making.
 #[derive(Debug)]
-pub struct Tape {
+pub struct TraceWriter {
     file: File,
     /// The entry in the making.
     entry: Vec<u8>,
 }
 
-impl Tape {
+impl TraceWriter {
     /// Begins one.
     ///
     /// # Errors
@@ -312,7 +312,7 @@ pub struct Entry {
 
 /// Why a recording can not be read.
 #[derive(Debug, thiserror::Error)]
-pub enum TapeError {
+pub enum TraceError {
     /// The file can not be read.
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -325,13 +325,13 @@ pub enum TapeError {
 ///
 /// # Errors
 /// It can not be read, or is none.
-pub fn read(path: &Path) -> Result<Vec<Entry>, TapeError> {
+pub fn read(path: &Path) -> Result<Vec<Entry>, TraceError> {
     let bytes = std::fs::read(path)?;
     let mut entries = Vec::new();
     let mut files = Vec::new();
     let mut at = 0;
     while bytes.len() - at >= 8 {
-        let damaged = || TapeError::Damaged(at);
+        let damaged = || TraceError::Damaged(at);
         let mut head = Fields(&bytes[at..at + 8]);
         let (length, crc) = (head.u32().ok_or_else(damaged)?, head.u32());
         let Some(body) = bytes.get(at + 8..at + 8 + length as usize) else {

@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use nbd_server::config::{Config, Node, NodeRole, Volume, size};
-use nbd_server::reactor::places::{Finder, Places, Store};
+use nbd_server::reactor::backing_files::{BackingFiles, Finder, Store};
 use nbd_server::{startup, stores};
 use replicator::io::DiskError;
 use replicator::meta::config::Name;
@@ -36,7 +36,7 @@ fn of_file(config: &Config) -> Result<Volumes, Failure> {
 }
 
 /// Where everything of a node is.
-pub(crate) fn of(config: &Config, node: &Node) -> Result<Places, Failure> {
+pub(crate) fn locate(config: &Config, node: &Node) -> Result<BackingFiles, Failure> {
     let file = config.file.clone();
     let name = node.name.clone();
     let finder: Finder = Arc::new(move |volume| {
@@ -48,7 +48,7 @@ pub(crate) fn of(config: &Config, node: &Node) -> Result<Places, Failure> {
         Some((node.store_path(found), found.size_bytes))
     });
     if node.role == NodeRole::Witness {
-        return Ok(Places {
+        return Ok(BackingFiles {
             stores: Vec::new(),
             sums: None,
             stage: None,
@@ -89,7 +89,7 @@ pub(crate) fn of(config: &Config, node: &Node) -> Result<Places, Failure> {
         let (name, bytes) = (v.name, v.bytes);
         Ok(Some(Store { name, bytes, path }))
     };
-    let places = Places {
+    let places = BackingFiles {
         stores: volumes.slots().map(store).collect::<Result<_, _>>()?,
         sums: Some(node.sums_path()),
         stage: Some(node.stage_path()),

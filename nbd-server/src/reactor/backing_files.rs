@@ -46,7 +46,7 @@ pub struct Store {
 
 /// Where everything is.
 #[derive(Clone)]
-pub struct Places {
+pub struct BackingFiles {
     /// The stores, by the ids of the volumes.
     pub stores: Vec<Option<Store>>,
     /// The table of checksums; a witness has none.
@@ -57,9 +57,9 @@ pub struct Places {
     pub finder: Finder,
 }
 
-impl std::fmt::Debug for Places {
+impl std::fmt::Debug for BackingFiles {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Places")
+        f.debug_struct("BackingFiles")
             .field("stores", &self.stores)
             .finish_non_exhaustive()
     }
@@ -100,7 +100,7 @@ pub struct Moved {
     /// Of which operation.
     pub ticket: Ticket,
     /// Where everything is, also if it could not be done: a part of it may have been.
-    pub places: Places,
+    pub places: BackingFiles,
     /// What the data path goes on with.
     pub result: Result<Opened, DiskError>,
 }
@@ -128,7 +128,13 @@ impl Movers {
     }
 
     /// Begins. `open` is what is open until then.
-    pub fn begin(&self, ticket: Ticket, wanted: Wanted, places: Places, open: Vec<OpenedFile>) {
+    pub fn begin(
+        &self,
+        ticket: Ticket,
+        wanted: Wanted,
+        places: BackingFiles,
+        open: Vec<OpenedFile>,
+    ) {
         let before = places.clone();
         let (tell, bell) = (self.tell.clone(), self.bell.clone());
         let created = Arc::clone(&self.created);
@@ -165,7 +171,7 @@ fn os(error: &io::Error) -> DiskError {
     DiskError::Os(error.raw_os_error().unwrap_or(Errno::EIO as i32))
 }
 
-impl Places {
+impl BackingFiles {
     /// Stores that never change, one for each volume.
     pub fn fixed(
         volumes: &Volumes,

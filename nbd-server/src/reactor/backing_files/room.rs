@@ -11,7 +11,7 @@ use replicator::meta::volumes::Volumes;
 use replicator::store::sums::{self, STRIPE_BYTES};
 use replicator::types::VolumeId;
 
-use super::{Places, blank, is_file, shorten};
+use super::{BackingFiles, blank, is_file, shorten};
 use crate::mounts;
 use crate::stores::space;
 
@@ -23,7 +23,7 @@ fn sums_bytes(sizes: impl Iterator<Item = u64>) -> u64 {
     sums::used(sizes).map(|(_, bytes)| bytes).sum()
 }
 
-impl Places {
+impl BackingFiles {
     /// Refuses volumes whose checksums would fill the disk. Runs before any file is changed.
     pub(super) fn check_space(&self, own: &Volumes, volumes: &Volumes) -> Result<(), DiskError> {
         let Some(path) = &self.sums else {
