@@ -1,4 +1,5 @@
-//! Blocks that a disk harms while they rest (P6): found by their checksums, mended from a peer, never shown to anybody.
+//! Store blocks that are corrupted at rest (P6). Checksums detect them, a peer's copy repairs them,
+//! and no client ever reads the bad bytes.
 
 use replicator::io::AdminCommand;
 use replicator::view::Health;
@@ -7,7 +8,8 @@ use super::*;
 use crate::disk::Fate;
 use crate::drive::{JOURNAL, STORE, SUMS};
 
-/// What a disk may do to block 3 of volume 0, which holds 40 blocks of data, was overwritten once, and is at rest.
+/// Ways to corrupt block 3 of volume 0 in a cluster made by `at_rest`: a flipped bit, two
+/// misdirected writes, a lost write and a read error.
 const HARMS: &[fn(&mut Cluster, usize)] = &[
     |c, n| c.nodes[n].disks.stores[0].rot(3, 20_000),
     |c, n| c.nodes[n].disks.stores[0].misdirect(30, 3),
@@ -16,7 +18,8 @@ const HARMS: &[fn(&mut Cluster, usize)] = &[
     |c, n| c.nodes[n].disks.stores[0].spoil(3),
 ];
 
-/// Everything was written, applied and flushed on all nodes.
+/// Returns a cluster in which blocks 0 to 39 of volume 0 were written twice. All nodes have applied
+/// and flushed every write.
 fn at_rest(seed: u64, options: Options) -> Cluster {
     let mut c = serving(seed, options);
     c.must_write(A, 0, 0, 40);
@@ -40,7 +43,7 @@ fn is_bad(c: &Cluster, node: usize, block: u64) -> bool {
 #[test]
 fn a_bad_block_of_the_primary_is_mended_when_it_is_read() {
     for (seed, harm) in (0..).zip(HARMS) {
-        // Alone, or among others.
+        // Read the bad block alone, and as part of a larger request.
         for (block, blocks) in [(3, 1), (0, 40)] {
             let mut c = at_rest(seed, Options::default());
             harm(&mut c, A);
@@ -55,7 +58,8 @@ fn a_bad_block_of_the_primary_is_mended_when_it_is_read() {
 
 #[test]
 fn a_block_that_is_bad_everywhere_is_not_asked_for_without_end() {
-    // Each finds it bad when the other one asks, and could ask in its turn, and so on.
+    // A peer finds its own copy bad when it serves the request. If it then requested a repair
+    // itself, the nodes would keep asking each other.
     for (seed, harm) in (0..).zip(HARMS) {
         let mut c = at_rest(seed, Options::default());
         for node in [A, B, C] {
@@ -91,7 +95,7 @@ fn a_node_without_standing_is_not_waited_for() {
 fn a_peer_that_hangs_does_not_keep_a_bad_block_from_being_mended() {
     for hung in [B, C] {
         let mut c = at_rest(1, Options::default());
-        // The one that hangs is asked first, in one of the two.
+        // In one of the two rounds, the frozen peer gets the first request.
         c.freeze(hung, 600 * MS);
         c.nodes[A].disks.stores[0].rot(3, 20_000);
         let id = c.read(A, 0, 3, 1);
@@ -107,7 +111,8 @@ fn a_peer_that_does_not_answer_is_not_asked_for_more_and_more() {
         for block in 0..40 {
             c.nodes[A].disks.stores[0].rot(block, 20_000);
         }
-        // What it has not answered it has all at once then, and takes for as much as a sound peer asks.
+        // When the peer thaws, it receives all unanswered requests at once. They must stay within
+        // the limit that it enforces for a correct peer.
         c.freeze(hung, 900 * MS);
         for block in [0, 12, 24] {
             let id = c.read(A, 0, block, 12);
@@ -121,7 +126,8 @@ fn a_peer_that_does_not_answer_is_not_asked_for_more_and_more() {
 
 #[test]
 fn a_bad_block_is_mended_while_its_neighbours_are_written_to() {
-    // No peer has acknowledged the newest write to the neighbourhood yet when the bad block is found; and the peers came as fresh ones.
+    // The bad block is found before any peer has acknowledged the newest write to its group. The
+    // peers were also blank when they connected.
     for tenths in in_turn(0..20) {
         let mut c = at_rest(tenths, Options::default());
         c.nodes[A].disks.stores[0].rot(3, 20_000);
@@ -147,7 +153,8 @@ fn a_block_that_is_written_to_while_its_good_copy_waits_is_not_taken_back() {
             c.nodes[A].disks.stores[0].rot(block, 20_000);
             c.read(A, 0, block, 1)
         });
-        // The store hangs while the first copy goes there. Behind that an apply waits, and behind the apply the second copy.
+        // Hang the store during the first repair write. An apply job queues behind that write, and
+        // the second repair queues behind the apply job.
         let mends = |c: &Cluster| c.nodes[A].flights.values().any(|f| f.writes_to(STORE));
         assert!(c.run_until(SECOND, mends));
         c.nodes[A].hung_until[STORE] = c.now + 1500 * MS;
@@ -157,7 +164,8 @@ fn a_block_that_is_written_to_while_its_good_copy_waits_is_not_taken_back() {
         c.must_write(A, 0, 100, 1);
         c.run_for(500 * MS);
         c.must_write(A, 0, 30, 1);
-        // The next write of the superblock says that this is committed, so that apply takes it along.
+        // The fence forces a superblock write, which records the write to block 30 as committed.
+        // The queued apply job therefore includes that write.
         let (deadline, peer) = (c.deadline(B, 5 * SECOND), node_id(C));
         let fenced = c.command(B, AdminCommand::Fence { peer, deadline });
         assert_eq!(fenced, Ok(()));
@@ -220,7 +228,7 @@ fn without_a_good_copy_that_block_gives_an_error_and_no_other_one() {
 
 #[test]
 fn a_copy_that_is_bad_as_well_is_not_taken() {
-    // Both others are asked; the first one has a bad copy, and mends that too.
+    // One peer's copy is bad too. Whichever peer is asked first, the good copy must be used.
     for (seed, harm) in (0..).zip(HARMS) {
         for other in [B, C] {
             let mut c = at_rest(seed, Options::default());
@@ -242,14 +250,15 @@ fn three_bad_copies_are_an_error() {
     assert_eq!(reads(&mut c, A, 3, 1), Some(Outcome::Error));
     assert_eq!(reads(&mut c, A, 4, 30), Some(Outcome::Done));
     assert!(said(&c, A, "no reachable peer has a good copy"));
-    // A whole write ends that.
+    // Overwriting the whole block makes it readable again.
     c.must_write(A, 0, 3, 1);
     c.conclude();
 }
 
 #[test]
 fn a_block_that_nobody_has_fails_who_waits_for_it_and_nobody_who_has_not_come_to_it() {
-    // Writes are held. A part of the block is written before it is written whole, or after: only the first needs what it held.
+    // During a hold, a partial write to the bad block is queued alone, or behind a full write. It
+    // needs the old contents only when it is alone.
     let partial = crate::client::Kind::Write { owned: false };
     for (seed, before) in [(0, true), (1, false)] {
         let mut c = at_rest(seed, of_nodes(1));
@@ -308,8 +317,9 @@ fn a_crash_while_a_block_is_put_in_place_leaves_a_bad_block_or_a_good_one() {
         c.restart(A);
         c.must_promote(A);
         assert_eq!(reads(&mut c, A, 0, 40), Some(Outcome::Done));
-        // What was read is compared with what was written. (The sectors of a torn write may be just those that were harmed: then the
-        // block is good, and remembered as harmed.)
+        // `conclude` compares the read with the written data. `is_bad` cannot be used here: a torn
+        // write may replace exactly the corrupt sectors, and the block is then good but still
+        // flagged.
         c.conclude();
     }
 }
@@ -354,7 +364,7 @@ fn checksums_that_rot_cost_nothing_while_there_are_peers() {
     for slot in 0..2 {
         let mut c = at_rest(4, Options::default());
         let pages: Vec<u64> = c.nodes[A].disks.sums.written().map(|(b, _)| b).collect();
-        // One slot of each page, and then it is started anew.
+        // Corrupt one of the two slots of each checksum page, then restart the node.
         for page in pages.into_iter().filter(|p| p / 2 % 2 == slot) {
             c.nodes[A].disks.sums.rot(page, 9999);
         }
@@ -371,7 +381,7 @@ fn checksums_that_rot_cost_nothing_while_there_are_peers() {
 
 #[test]
 fn a_snapshot_of_a_store_with_a_bad_block_is_no_excuse_for_the_others() {
-    // Writes are held, and a bad block is mended meanwhile: that is the only change that the store may see.
+    // A bad block is repaired during a hold. The repair is the only write that the store may get.
     let mut c = at_rest(5, Options::default());
     let deadline = c.deadline(A, 5 * SECOND);
     assert_eq!(c.command(A, AdminCommand::SuspendIo { deadline }), Ok(()));
@@ -387,7 +397,8 @@ fn what_a_damaged_node_had_only_recorded_comes_with_its_resync() {
     let mut lost = 0;
     for seed in 0..8 {
         let mut c = at_rest(seed, Options::default());
-        // The checksums of what is applied are durable, and the blocks are not yet when the power fails.
+        // The power fails after the checksums of the applied records are durable, but before their
+        // blocks are.
         c.nodes[C].slow[STORE] = 300;
         let applied = |c: &Cluster| {
             let superblock = c.nodes[C].disks.meta.superblock();
@@ -402,7 +413,7 @@ fn what_a_damaged_node_had_only_recorded_comes_with_its_resync() {
         c.run_for(5 * MS);
         assert_eq!(applied(&c), before);
         c.crash(C, POWER);
-        // Nor can the second one of these records be read again.
+        // Corrupt the second of those records in the journal, so that replay cannot restore it.
         c.rot_journal(C, (1 + before + 2) * 4096);
         super::resync::fill_the_journal(&mut c, A);
         c.restart(C);
@@ -433,7 +444,7 @@ fn checksums_that_a_disk_lost_are_in_doubt_also_after_the_next_start() {
             c.crash(A, POWER);
             c.restart(A);
             c.must_promote(A);
-            // Another page is written.
+            // This write changes a different checksum page.
             c.must_write(A, 0, 20, 1);
             c.run_for(SECOND);
         }
@@ -443,7 +454,8 @@ fn checksums_that_a_disk_lost_are_in_doubt_also_after_the_next_start() {
     }
 }
 
-/// B comes back to A, which lacks block 3 and has a witness besides.
+/// Returns a cluster of A, B and a witness. B has just restarted after a power cut, and block 3 is
+/// bad on A. `meanwhile` runs while B is down, and `slow` is the kind of B's slow disk.
 fn b_comes_back(seed: u64, meanwhile: fn(&mut Cluster), slow: usize) -> Cluster {
     let options = Options {
         nodes: 2,
@@ -466,7 +478,7 @@ fn a_peer_whose_connection_has_just_ended_is_waited_for() {
     for turn in 0..20 {
         let writes = |c: &mut Cluster| c.must_write(A, 0, 4, 1);
         let mut c = b_comes_back(turn, writes, JOURNAL);
-        // The connection from before the crash ends when it is used, and the next one is made.
+        // The stale connection from before the crash breaks on first use, and a new one is opened.
         c.run_for(turn * MS);
         assert_eq!(reads(&mut c, A, 3, 1), Some(Outcome::Done), "turn {turn}");
         c.conclude();
@@ -475,7 +487,7 @@ fn a_peer_whose_connection_has_just_ended_is_waited_for() {
 
 #[test]
 fn a_peer_that_can_not_answer_yet_is_asked_again() {
-    // Also one that is slow to say so.
+    // With `slow`, B's reply that it cannot serve the block yet arrives late.
     for (turn, slow) in (1..10).flat_map(|turn| [(turn, false), (turn, true)]) {
         let mut c = b_comes_back(turn, |c| super::resync::fill_the_journal(c, A), STORE);
         let comes = |c: &Cluster| c.peer_view(A, B).sync.is_some();
@@ -502,7 +514,7 @@ fn a_peer_that_could_not_answer_yet_is_asked_again_while_a_slow_one_is_waited_fo
         c.crash(B, POWER);
         super::resync::fill_the_journal(&mut c, A);
         c.restart(B);
-        // It lays what came over its stores, and has nothing to give until that is done.
+        // B cannot serve blocks until it has merged the resync into its stores.
         c.nodes[B].slow[STORE] = 1500;
         let lays = |c: &Cluster| c.nodes[B].merges.is_some() && c.peer_view(A, B).sync.is_none();
         assert!(c.run_until(60 * SECOND, lays));
@@ -514,7 +526,8 @@ fn a_peer_that_could_not_answer_yet_is_asked_again_while_a_slow_one_is_waited_fo
         let read = c.read(A, 0, 3, 1);
         assert!(c.run_until(60 * SECOND, |c| c.nodes[B].merges.is_none()));
         c.nodes[B].slow[STORE] = 1;
-        // Later than anybody is waited for who does not even answer, and before the slow one says that it has none.
+        // B became ready after the time-out for a silent peer, but before the frozen C replied that
+        // it has no good copy.
         if (2200 * MS..4500 * MS).contains(&(c.now - begun)) {
             let outcome = c.outcome(read, 20 * SECOND);
             assert_eq!(outcome, Some(Outcome::Done), "turn {turn}");
@@ -529,7 +542,7 @@ fn a_peer_that_could_not_answer_yet_is_asked_again_while_a_slow_one_is_waited_fo
 fn who_has_a_bad_block_as_well_is_asked_again_once_it_may_have_mended_it() {
     for seed in 0..4 {
         let mut c = at_rest(seed, Options::default());
-        // B has met C as one that has something.
+        // Reconnect C, so that B gets a report in which C has data.
         c.crash(C, POWER);
         c.restart(C);
         c.until_fed(A);
@@ -537,7 +550,7 @@ fn who_has_a_bad_block_as_well_is_asked_again_once_it_may_have_mended_it() {
         for node in [A, B] {
             c.nodes[node].disks.stores[0].rot(3, 20_000);
         }
-        // A asks B, which finds the same and asks A in its turn, before that has it from C.
+        // A asks B. B finds its own copy bad and asks A, before A has received C's copy.
         c.net.slow.insert((A, C), 5);
         assert_eq!(reads(&mut c, A, 3, 1), Some(Outcome::Done));
         let mended = |c: &Cluster| !is_bad(c, A, 3) && !is_bad(c, B, 3);
@@ -559,7 +572,7 @@ fn a_bad_block_is_not_read_again_and_again_while_too_many_others_are_mended() {
     for id in reads {
         assert!(c.outcome(id, 20 * SECOND).is_some());
     }
-    // Less than one for each 100 us of the two seconds for which B is waited for.
+    // A waits two seconds for B. Allow less than one turn per 100 us in that time.
     assert!(c.tally().turns - before < 20_000);
     c.restart(B);
     c.conclude();
@@ -567,7 +580,8 @@ fn a_bad_block_is_not_read_again_and_again_while_too_many_others_are_mended() {
 
 #[test]
 fn a_copy_counts_also_if_its_neighbourhood_is_taken_to_have_changed_later() {
-    // A resync asks about 256 blocks at once, and takes them all to have changed with the newest; pages of checksums are of 896.
+    // A resync requests 256 blocks at once and dates them all to the newest change among them. A
+    // checksum page covers 896 blocks, so one request can span two pages.
     for seed in 0..4 {
         let options = Options {
             volumes: vec![2000, 64],
@@ -607,7 +621,7 @@ fn a_resync_from_a_node_with_many_blocks_that_nobody_has_comes_to_its_end() {
         c.nodes[A].disks.stores[0].rot(block, 20_000);
     }
     let whole = |c: &Cluster| c.peer_disk(A, B) == DiskState::UpToDate;
-    // Each dozen of them is sought for two seconds.
+    // The search for a repair copy takes two seconds for every 12 blocks.
     assert!(c.run_until(30 * SECOND, whole));
     c.conclude();
 }
@@ -623,7 +637,7 @@ fn a_resync_from_a_node_that_does_not_know_what_belongs_in_its_bad_blocks_comes_
         };
         let mut c = at_rest(seed, options);
         c.crash(B, POWER);
-        // The store has these, and of their checksums those of before are left.
+        // The store gets the new blocks, but the write of their checksums is lost.
         c.nodes[A].next_fate[SUMS] = Some(Fate::Lost);
         c.nodes[A].sums_rotted = true;
         c.must_write(A, 1, 0, 5);
@@ -636,7 +650,7 @@ fn a_resync_from_a_node_that_does_not_know_what_belongs_in_its_bad_blocks_comes_
         c.restart(B);
         let whole = |c: &Cluster| c.peer_disk(A, B) == DiskState::UpToDate;
         assert!(c.run_until(30 * SECOND, whole), "seed {seed}");
-        // B has what was there before, and shows that to nobody.
+        // B still has the old contents, and must not return them to a client.
         c.must_demote(A);
         c.must_promote(B);
         for (block, expected) in [(0, Outcome::Error), (8, Outcome::Done)] {
@@ -669,7 +683,7 @@ fn many_repairs_do_not_keep_what_is_written_from_the_stores() {
         }
         c.conclude();
     }
-    // It comes after those that had begun, and not after all 30.
+    // The apply job waits for the repairs that have already started, but not for all 30.
     assert!(
         mended < 25 * LIVES,
         "it waited for {mended} repairs in {LIVES} lives"

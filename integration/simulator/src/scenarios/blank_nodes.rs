@@ -1,11 +1,12 @@
-//! Nodes that hold nothing yet, and are past the Primary's journal already: it says so once, whether or not they belong to the
-//! resource by then.
+//! Blank nodes that are already past the Primary's journal. The Primary sends `TooFarBehind` only
+//! once, possibly before the node has joined the resource.
 
 use replicator::types::ResourceUuid;
 
 use super::*;
 
-/// A is Primary, and has written more than its journal holds. Nothing of that has come to C, which was there all the time.
+/// Promotes A and writes more than its journal holds. C stays connected, but the records are
+/// delayed on their way to it.
 fn slow_in_the_first_term(c: &mut Cluster) {
     c.hold(A, C, APPEND);
     c.must_promote(A);

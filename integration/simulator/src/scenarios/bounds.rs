@@ -1,4 +1,4 @@
-//! What one node does not do to another, however far behind that is.
+//! Limits on queues and memory (P8), however far a peer lags.
 
 use replicator::io::{AdminCommand, Input};
 use replicator::replica::INCOMING_MAX;
@@ -11,8 +11,8 @@ use crate::drive::JOURNAL;
 
 #[test]
 fn a_peer_whose_disk_hangs_is_not_sent_the_whole_journal() {
-    // C takes what it is sent and writes none of it, while the Primary's journal goes round more than once; and so again
-    // on a new connection, on which it has acknowledged nothing.
+    // C receives batches but writes none, while the Primary's journal wraps around. With
+    // `reconnects`, C has not acknowledged anything on its current connection.
     for reconnects in [false, true] {
         let mut c = serving(1, Options::default());
         c.must_write(A, 0, 0, 8);
@@ -36,7 +36,8 @@ fn a_peer_whose_disk_hangs_is_not_sent_the_whole_journal() {
 
 #[test]
 fn writes_that_cover_blocks_in_part_go_on_when_writes_have_all_memory() {
-    // Each has to read the blocks at its ends first, and all together have all the memory that there is for requests.
+    // Each write must first read the blocks at its two ends. Together, the writes hold all the
+    // memory that is reserved for requests.
     let shares = [700, 800, 1100, 400];
     let mut c = serving(
         1,
@@ -68,14 +69,14 @@ fn a_node_whose_log_was_cut_gives_back_the_memory_of_what_follows() {
     c.until_fed(A);
     assert_eq!(c.command(A, AdminCommand::Demote), Ok(()));
     assert_eq!(c.promote(C, 5 * SECOND), Ok(()));
-    // C alone gets more writes than it keeps in memory.
+    // C, now isolated, admits more writes than it can keep in memory.
     c.isolate(C);
     for _ in 0..45 {
         c.write(C, 0, 0, 40);
         c.run_for(MS);
     }
     assert_eq!(c.promote(A, 20 * SECOND), Ok(()));
-    // B has more from A than C has memory for, and does not know that any of it is committed.
+    // B receives more from A than fits in C's memory, and never learns that any of it is committed.
     c.cut(B, A);
     for _ in 0..6 {
         c.write(A, 0, 0, 254);
@@ -94,7 +95,7 @@ fn a_source_that_answers_more_than_it_was_asked_is_given_up() {
     let conn = conns
         .rposition(|conn| conn.nodes == [A, C] && conn.up[1])
         .expect("they are connected");
-    // What A says from here on is not what it was asked for.
+    // Tell the checks that the following frames from A are forged.
     c.net.conns[conn].spoilt = true;
     let (id, now) = (c.net.conns[conn].ids[1], c.local(C, c.now));
     let mut replica = c.nodes[C].replica.take().expect("it runs");
@@ -109,7 +110,7 @@ fn a_source_that_answers_more_than_it_was_asked_is_given_up() {
     c.nodes[C].replica = Some(replica);
     c.wake_by(C, c.now);
     assert!(c.run_until(MS, |c| !c.net.conns[conn].up[1]));
-    // It goes on with the next connection.
+    // The resync continues on the next connection.
     c.until_follows(A, C);
     c.conclude();
 }

@@ -1,4 +1,4 @@
-//! Nodes that were away get what they lack.
+//! Nodes that were offline catch up from the Primary's journal.
 
 use replicator::io::AdminCommand;
 
@@ -7,8 +7,8 @@ use crate::drive::KINDS;
 
 #[test]
 fn resync() {
-    // Nodes leave one after the other, with a write between; the first to leave is the first to return. Each is sent what
-    // it lacks, and nobody else is sent anything.
+    // Two nodes leave with a write in between, and return in the same order. Each receives only the
+    // records that it lacks, and the other nodes receive nothing.
     let mut c = serving(1, of_nodes(5));
     c.must_write(A, 0, 0, 8);
     c.until_fed(A);
@@ -20,7 +20,7 @@ fn resync() {
         let before: Vec<u64> = (0..5).map(|n| c.sent(A, n)).collect();
         c.restart_and_feed(A, node);
         let got: Vec<u64> = (0..5).map(|n| c.sent(A, n) - before[n]).collect();
-        // The last batch that it has is sent again, and each batch has a header.
+        // The upper bound allows for batch headers, and for resending the node's last batch.
         assert!((lacks + 1..lacks + 130).contains(&got[node]), "{got:?}");
         assert_eq!(got[B] + got[C], 0, "{got:?}");
     }
@@ -29,10 +29,11 @@ fn resync() {
 
 #[test]
 fn uuid_detach_resync() {
-    // A node's disk fails while the Primary writes. It returns with the same disk and lacks what was written since.
+    // C's journal fails while the Primary writes. C returns with the same disk, and lacks the
+    // writes since the failure.
     let mut c = serving(2, Options::default());
     c.must_write(A, 0, 0, 200);
-    // The last batch that it has is sent again: a small one.
+    // Keep the last batch small, because it is sent again when C returns.
     c.must_write(A, 0, 0, 1);
     let has_all = |c: &Cluster| c.nodes[C].view.durable == c.nodes[A].view.admitted;
     assert!(c.run_until(SECOND, has_all));
@@ -50,7 +51,8 @@ fn uuid_detach_resync() {
 
 #[test]
 fn uuid_disconnect_resync() {
-    // A node is disconnected by either end's operator, or its connection is torn, while the Primary writes.
+    // While the Primary writes, C is disconnected by the operator at either end, or by a network
+    // failure.
     for how in 0..3 {
         let mut c = serving(3, Options::default());
         c.must_write(A, 0, 0, 200);
@@ -80,7 +82,8 @@ fn uuid_disconnect_resync() {
 
 #[test]
 fn resync_after_primary_crash() {
-    // The Primary crashes in the middle of writes, another one is promoted and not written to, and the first one returns.
+    // The Primary crashes with writes in flight. Another node is promoted and gets no writes, and
+    // then the old Primary returns.
     for seed in in_turn(0..30) {
         let mut c = serving(seed, Options::default());
         c.must_write(A, 0, 0, 8);
@@ -100,7 +103,8 @@ fn resync_after_primary_crash() {
 
 #[test]
 fn resync_discard() {
-    // What was trimmed while a node was away reads as zeroes there, and is not sent as zeroes.
+    // A range that was trimmed while C was offline reads as zeroes on C. The zeroes are not sent
+    // over the network.
     let mut c = serving(4, Options::default());
     c.must_write(A, 0, 0, 200);
     c.must_write(A, 0, 200, 200);
@@ -121,7 +125,7 @@ fn resync_discard() {
 
 #[test]
 fn resync_double_target() {
-    // Two nodes catch up at the same time while clients write. Each gets its own, at its own pace.
+    // Two nodes catch up at different speeds while clients write.
     for seed in 0..5 {
         let mut c = serving(seed, of_nodes(5));
         c.big_percent = 2;
@@ -142,7 +146,7 @@ fn resync_double_target() {
 
 #[test]
 fn resync_finish2() {
-    // One of two that catch up is done earlier. That changes nothing for the other one, which is done later.
+    // One of two lagging nodes catches up first. This must not change the state of the other node.
     let mut c = serving(6, of_nodes(5));
     c.crash(D, KILL);
     c.crash(E, KILL);
@@ -166,7 +170,7 @@ fn resync_finish2() {
 
 #[test]
 fn busy_resync() {
-    // Clients leave no pause, and the node that returns gets there all the same.
+    // The returning node catches up although clients write continuously.
     for seed in 0..5 {
         let mut c = serving(seed, Options::default());
         c.big_percent = 0;
@@ -184,7 +188,7 @@ fn busy_resync() {
 
 #[test]
 fn busy_resync_start() {
-    // Writes are under way at the moment at which a returning node is connected.
+    // Writes are in flight at the moment when C reconnects.
     for tenths in in_turn(0..40) {
         let mut c = serving(tenths, Options::default());
         c.reset(A, C);
@@ -206,7 +210,8 @@ fn busy_resync_start() {
 
 #[test]
 fn brief_resync_oos() {
-    // A very short time away: writes come before, during and after; the reports or the first batch are late.
+    // C is disconnected very briefly, with writes before, during and after the gap. A report, the
+    // first batch or its acknowledgement is delayed.
     for (i, (from, kind)) in [(C, REPORT), (A, REPORT), (A, APPEND), (C, ACK)]
         .into_iter()
         .enumerate()
@@ -228,7 +233,7 @@ fn brief_resync_oos() {
             c.heal();
             c.write(A, 0, 5, 2);
             c.until_follows(A, C);
-            // C's copy is the one that counts now.
+            // Fail over to C, to check its copy.
             c.crash(A, POWER);
             c.ends_on(C);
         }
@@ -237,7 +242,8 @@ fn brief_resync_oos() {
 
 #[test]
 fn write_during_resync() {
-    // The node that catches up is slow. Writes go on at their own pace, and it gets there.
+    // C's journal or store is slow while it catches up. Client writes stay fast, and C still
+    // catches up.
     for which in [0, 1] {
         let mut c = serving(9, Options::default());
         c.must_write(A, 0, 0, 8);
@@ -260,7 +266,8 @@ fn write_during_resync() {
 
 #[test]
 fn resync_to_older() {
-    // First C is stopped cleanly, then B. C is the first one back, and older; B returns to what both have by then.
+    // C is stopped cleanly, then B. C returns first although its log is older. B then catches up
+    // with the other two.
     let mut c = serving(10, Options::default());
     c.must_write(A, 0, 3, 2);
     for node in [C, B] {

@@ -1,4 +1,4 @@
-//! Configs that change while the nodes run.
+//! Config reloads on running nodes.
 
 use replicator::view::Suspended;
 
@@ -70,7 +70,7 @@ fn io_goes_on_while_the_lease_gets_another_length() {
             ..Options::default()
         };
         let mut c = serving(seed, options);
-        // The next heartbeat by the former length is due in a moment.
+        // Wait until the next heartbeat under the old lease length is almost due.
         let beats = c.nodes[A].view.lease_until;
         assert!(c.run_until(SECOND, |c| c.nodes[A].view.lease_until > beats));
         c.run_for(390 * MS);

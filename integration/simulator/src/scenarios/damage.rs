@@ -1,4 +1,4 @@
-//! Damage that a node has to live with, or mend.
+//! Damage to a node's superblock, journal or checksums, and how the node recovers from it.
 
 use replicator::io::AdminCommand;
 use replicator::meta::label::LABEL_BLOCKS;
@@ -38,7 +38,8 @@ fn old_records_that_can_not_be_read_cost_the_peer_that_needs_them_and_nobody_els
         c.run_for(5 * SECOND);
         let all = c.nodes[A].view.committed;
         assert_eq!(c.nodes[A].view.applied, all, "all is applied");
-        // The label, and before these the first promotion's records: some of what was written since is bad.
+        // Damage some of the client writes. They lie behind the label and the records of the first
+        // promotion.
         for block in 20..24 {
             if rotten {
                 c.nodes[A].disks.journal.rot(block, 4711);
@@ -51,7 +52,7 @@ fn old_records_that_can_not_be_read_cost_the_peer_that_needs_them_and_nobody_els
         assert!(c.run_until(10 * SECOND, |c| c.is_too_far(A, C)));
         c.must_write(A, 0, 9, 1);
         assert!(said(&c, A, "a journal batch is unreadable"));
-        // The other node has what is needed.
+        // B's journal still has the records that C needs.
         assert!(c.promote(B, SECOND).is_err());
         assert_eq!(c.command(A, AdminCommand::Demote), Ok(()));
         assert_eq!(c.promote(B, 5 * SECOND), Ok(()));
@@ -60,7 +61,8 @@ fn old_records_that_can_not_be_read_cost_the_peer_that_needs_them_and_nobody_els
     }
 }
 
-/// Whether a node has found out that its disk did not keep what it acknowledged, and is whole again.
+/// Waits until `node` has detected the loss of acknowledged records and has recovered. Returns
+/// false on time-out.
 fn found_out_and_mended(c: &mut Cluster, node: usize) -> bool {
     c.run_until(20 * SECOND, |c| {
         let found = ["does not count", "this node was rolled back"];
@@ -78,7 +80,7 @@ fn a_journal_that_lies_about_what_is_durable_is_found_out() {
             c.must_write(A, 0, block, 1);
         }
         c.until_fed(A);
-        // The journal keeps some of it at the most; its power fails, and nothing else does.
+        // Only C loses power. Its journal keeps at most some of the writes.
         c.crash(C, true);
         let kept = c.nodes[C].disks.journal.written().count();
         c.nodes[C].disks.journal.settle();
@@ -123,14 +125,14 @@ fn an_old_copy_that_fits_an_old_checksum_is_no_good_copy() {
         c.must_write(A, 0, 3, 2);
         c.run_for(5 * SECOND);
         let sums = c.nodes[A].disks.sums.copy();
-        // C lacks what is written now, which is more than is sent at once.
+        // C misses the next writes, which exceed the send window.
         c.isolate(C);
         for _ in 0..14 {
             c.must_write(A, 0, 100, 200);
         }
         c.must_write(A, 0, 3, 2);
         c.run_for(5 * SECOND);
-        // The superblock says how new the checksums are.
+        // The demotion writes a superblock, which records how new the checksums must be.
         c.must_demote(A);
         c.run_for(SECOND);
         c.crash(A, KILL);
@@ -141,7 +143,8 @@ fn an_old_copy_that_fits_an_old_checksum_is_no_good_copy() {
         assert!(c.run_until(5 * SECOND, noticed));
         c.crash(B, KILL);
         c.heal();
-        // A reads its blocks for C's verification, and asks C about bad ones while that is being fed.
+        // C's verification makes A read its blocks. A then requests repair copies from C, which is
+        // still catching up.
         let verify = AdminCommand::Verify {
             repair: true,
             bytes_per_second: 0,

@@ -1,4 +1,4 @@
-//! Disks that fail, and disks that hang.
+//! Disks that fail or hang.
 
 use replicator::types::Seq;
 use replicator::view::Health;
@@ -20,7 +20,8 @@ fn fails_next_write(c: &mut Cluster, node: usize, journal: bool) {
 
 #[test]
 fn io_errors() {
-    // At a Secondary: clients notice nothing, the node steps aside and says why, and catches up after its restart.
+    // On a Secondary: clients notice nothing. The node fails, reports its health as down, and
+    // catches up after a restart.
     for journal in [true, false] {
         for seed in 0..5 {
             let mut c = serving(seed, Options::default());
@@ -45,7 +46,7 @@ fn io_errors() {
             c.conclude();
         }
     }
-    // At the Primary: it answers nothing any more, another one goes on with all that was acknowledged.
+    // On the Primary: the node stops serving, and the next Primary has every acknowledged write.
     for journal in [true, false] {
         for seed in 0..5 {
             let mut c = serving(seed, Options::default());
@@ -81,7 +82,7 @@ fn a_disk_that_hangs_is_seen_at_the_node_and_at_the_primary() {
                 && c.nodes[A].view.health == Health::Degraded
         };
         assert!(c.run_until(6 * SECOND, seen), "{:?}", c.nodes[A].view);
-        // It did not step aside, and is whole again when its disk is.
+        // A hung disk does not fail the node, and the node recovers when the disk responds again.
         assert!(!failed(&c, C) && c.connected(A, C));
         c.must_write(A, 0, 4, 12);
         assert!(c.run_until(12 * SECOND, |c| c.peer_disk(A, C) == DiskState::UpToDate));
@@ -90,13 +91,15 @@ fn a_disk_that_hangs_is_seen_at_the_node_and_at_the_primary() {
     }
 }
 
-/// Its stores have no record yet, like those of a node that a resync fills; this one is of no use all the same.
+/// C has applied no record yet, like a node whose stores a resync is filling. The Primary must
+/// still show its disk as failed.
 #[test]
 fn a_store_that_hangs_in_its_first_apply_has_failed() {
     let mut c = Cluster::new(3, Options::default());
     c.run_for(SECOND);
     assert_eq!(c.promote(A, 5 * SECOND), Ok(()));
-    // The superblock knows late what is committed, so the first apply is not of the config alone.
+    // Delay the superblock that records the committed floor, so that the first apply job includes
+    // writes and not only the config.
     c.nodes[C].hung_until[META] = c.now + SECOND;
     c.nodes[C].hung_until[STORE] = c.now + 30 * SECOND;
     for _ in 0..100 {
@@ -134,8 +137,8 @@ fn with_ack_all_a_disk_that_hangs_stalls_writes_only_until_its_node_says_so() {
 
 #[test]
 fn disk_timeout() {
-    // A disk hangs for seconds: a Secondary's journal or store, or the Primary's own journal. Writes are answered by the
-    // others. What hung is there in the end.
+    // A Secondary's journal or store, or the Primary's own journal, hangs for seconds. The other
+    // two nodes commit the writes, and the hung disk catches up later.
     for (node, which) in [(C, JOURNAL), (C, STORE), (A, JOURNAL)] {
         let mut c = serving(4, Options::default());
         c.must_write(A, 0, 0, 12);
@@ -150,10 +153,10 @@ fn disk_timeout() {
         c.read_all(A);
         c.conclude();
     }
-    // The Primary's store hangs: reads wait, writes do not, until the disk answers again.
+    // The Primary's store hangs. Reads wait for it, but writes do not.
     let mut c = serving(4, Options::default());
     c.must_write(A, 0, 0, 12);
-    c.run_for(5 * SECOND); // It is applied, and so read from the store.
+    c.run_for(5 * SECOND); // Once applied, the blocks are read from the store.
     c.nodes[A].hung_until[STORE] = c.now + 5 * SECOND;
     let read = c.read(A, 0, 3, 2);
     for block in 20..40 {
@@ -163,7 +166,7 @@ fn disk_timeout() {
     assert_eq!(c.outcome(read, 0), None);
     assert_eq!(c.outcome(read, 6 * SECOND), Some(Outcome::Done));
     c.conclude();
-    // A journal that hangs while its node catches up: nobody waits for that.
+    // A journal hangs while its node catches up. Writes do not wait for it.
     let mut c = serving(5, Options::default());
     c.crash(C, POWER);
     c.must_write(A, 0, 0, 100);
@@ -181,12 +184,13 @@ fn disk_timeout() {
 
 #[test]
 fn a_write_that_waits_for_the_rest_of_its_block_is_overtaken_by_none_about_that_block() {
-    // Its client may be gone by the time the disk answers, and another one have an answer for what it would take back.
+    // If a later write overtook the partial write, the partial write would undo it after it was
+    // acknowledged. That could even happen after the first client has disconnected.
     let partial = crate::client::Kind::Write { owned: false };
     for first in [12..14, 10..14, 14..23] {
         let mut c = serving(4, Options::default());
         c.must_write(A, 0, 0, 12);
-        c.run_for(5 * SECOND); // It is applied, and so read from the store.
+        c.run_for(5 * SECOND); // Once applied, the blocks are read from the store.
         c.nodes[A].hung_until[STORE] = c.now + SECOND;
         let first = c.request(A, partial, 0, first);
         c.run_for(5 * MS);
@@ -224,7 +228,7 @@ fn a_read_of_many_batches_ends_while_memory_is_short_and_the_store_slow() {
     for block in 0..20 {
         c.must_write(A, 0, block, 1);
     }
-    // Reads that wait for the store take nearly all that there is room for.
+    // These reads wait for the store, and hold nearly all the memory for requests.
     for round in 0..3 {
         c.read(A, 0, 100 + round * 150, 150);
     }
@@ -238,8 +242,8 @@ fn a_read_of_many_batches_ends_while_memory_is_short_and_the_store_slow() {
 fn a_write_of_a_part_keeps_its_place_also_while_there_is_no_room() {
     let mut c = serving(4, Options::default());
     c.must_write(A, 0, 0, 12);
-    c.run_for(5 * SECOND); // It is applied, and so read from the store.
-    // Nothing is committed, until nothing more is taken.
+    c.run_for(5 * SECOND); // Once applied, the blocks are read from the store.
+    // Block all commits, so that the Primary runs out of memory for new writes.
     c.cut(B, A);
     c.cut(C, A);
     c.nodes[A].hung_until[STORE] = c.now + 100 * MS;
@@ -264,7 +268,7 @@ fn a_write_of_a_part_keeps_its_place_also_while_there_is_no_room() {
 
 #[test]
 fn a_write_of_a_part_is_taken_under_pressure() {
-    // What the rest of its blocks holds is not sought anew after each apply.
+    // A partial write must not read the rest of its block again after every apply job.
     let mut took = 0;
     for seed in 0..4 {
         let mut c = serving(seed, Options::default());

@@ -1,5 +1,5 @@
-//! `integration/drbd-tests.md` is held against the sources: what it names is there, what has a name of DRBD's it names, and
-//! its sums are right.
+//! Checks `integration/drbd-tests.md` against the sources. Every test that the page names must
+//! exist, every scenario named after a DRBD test must be listed, and the totals must be right.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -9,7 +9,7 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-/// The names of all tests in the Rust files below a directory.
+/// Adds the names of all tests in the Rust files under `dir` to `names`.
 fn tests(dir: &Path, names: &mut BTreeSet<String>) {
     for entry in fs::read_dir(dir).expect("a directory of the sources") {
         let path = entry.expect("an entry").path();

@@ -1,4 +1,4 @@
-//! Clients that are served while the lease of a lost Primary runs out.
+//! Early start (E1 to E4): a Secondary serves clients while the lost Primary's lease runs out.
 
 use replicator::io::AdminCommand;
 
@@ -13,7 +13,7 @@ fn early() -> Options {
 }
 
 impl Cluster {
-    /// Waits until clients of a node are served early.
+    /// Waits until `node` serves clients early.
     fn until_early(&mut self, node: usize) {
         let open = self.run_until(LEASE, |c| c.nodes[node].view.serves_early());
         assert!(open, "{:?}", self.nodes[node].view);
@@ -34,7 +34,7 @@ fn what_clients_wrote_before_the_promotion_is_there_after_it() {
             c.crash(A, power);
             let lost = c.now;
             c.until_early(B);
-            // A quarter of the lease, and the time in which heartbeats are sent anyway.
+            // The limit is a quarter of the lease, plus a margin for the heartbeat interval.
             assert!(c.now - lost < LEASE * 3 / 10, "{}", c.now - lost);
             assert_eq!(power == KILL, c.now - lost < LEASE / 10);
             let before = c.now;
@@ -55,7 +55,7 @@ fn what_clients_wrote_before_the_promotion_is_there_after_it() {
             assert!(!c.nodes[B].view.serving);
             c.must_promote(B);
             assert!(c.is_committed_early(B));
-            // At once another loss.
+            // Lose the new Primary immediately.
             if seed % 2 == 0 {
                 c.crash(B, POWER);
                 c.restart(A);
@@ -76,7 +76,7 @@ fn of_what_was_written_early_a_loss_in_the_midst_leaves_the_first_part() {
         c.crash(A, KILL);
         c.until_early(B);
         for n in 0..80 {
-            // Parts of blocks, which have to be read first, and whole ones.
+            // Mix full-block writes with partial writes, which must read their blocks first.
             let units = n * 5 % 200..n * 5 % 200 + 1 + n % 9;
             let some = c.request(B, Kind::Write { owned: n % 7 == 0 }, 0, units);
             assert_eq!(c.outcome(some, SECOND), Some(Outcome::Done));
@@ -109,7 +109,7 @@ fn nothing_is_left_of_it_when_the_primary_is_heard_again() {
         assert!(c.run_until(LEASE, |c| c.nodes[B].view.early.is_none()));
         let late = c.write(B, 0, 4, 1);
         assert_eq!(c.outcome(late, SECOND), Some(Outcome::Dropped));
-        // With its clients gone it is a Secondary like any other.
+        // Once its early clients are dropped, B is an ordinary Secondary again.
         c.must_write(A, 0, 4, 1);
         c.until_fed(A);
         c.read_all(A);
@@ -127,7 +127,7 @@ fn who_has_to_fetch_something_for_its_promotion_takes_nothing_over() {
         let mut c = serving(seed, early());
         c.must_write(A, 0, 3, 5);
         c.until_fed(A);
-        // B does not get the last write, which is acknowledged all the same.
+        // A and C commit the last write, but B never receives it.
         c.hold(A, B, APPEND);
         c.must_write(A, 0, 4, 2);
         c.crash(A, POWER);
@@ -152,7 +152,7 @@ fn nobody_is_served_early_for_long_or_where_it_is_not_wanted() {
     assert!(c.nodes[B].view.early.is_none());
     c.heal();
     c.until_fed(A);
-    // Nor on who was Primary itself, or is fenced.
+    // A former Primary may serve early, but a fenced node may not.
     c.must_demote(A);
     c.must_promote(B);
     let (peer, deadline) = (node_id(C), c.deadline(B, 5 * SECOND));

@@ -1,4 +1,4 @@
-//! A resource that begins with an image which is there already (protocol D5).
+//! A resource that is created from an existing image (D5).
 
 use replicator::meta::label::{IMAGE, format_image};
 use replicator::store::sums::{SumTable, Table};
@@ -9,7 +9,8 @@ use crate::disks::Disks;
 use crate::volumes::STORES;
 
 impl Cluster {
-    /// Creates a node anew whose stores are the first image of the resource (protocol D5). All of it is zeroes, but nobody knows that.
+    /// Recreates `node` with its stores as the resource's initial image (D5). The image is all
+    /// zeroes, but its checksums are unknown.
     fn adopt(&mut self, node: usize) {
         assert!(!self.up(node));
         let config = self.nodes[node].config.clone();
@@ -33,7 +34,7 @@ impl Cluster {
             disks.sums.hold(offset / BLOCK_BYTES_U64, page.clone());
         }
         self.nodes[node].disks = disks;
-        // Of most blocks nothing is known before somebody reads them.
+        // Most checksums stay unknown until their blocks are read.
         self.nodes[node].sums_rotted = true;
     }
 }
@@ -47,7 +48,7 @@ fn a_resource_begins_with_an_image_and_the_others_get_it() {
         c.adopt(A);
         c.restart(A);
         c.run_for(SECOND);
-        // The others hold nothing, and it needs nobody: it is the resource.
+        // A is the only member, so it needs no vote from the blank nodes.
         c.must_promote(A);
         c.must_write(A, 0, 3, 2);
         for node in [B, C] {

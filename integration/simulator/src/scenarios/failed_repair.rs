@@ -1,10 +1,11 @@
-//! A disk that does not keep what is put back: clients have a peer's copy each time, and the node says so.
+//! Store blocks that stay unreadable after a repair. Every read is served from a peer's copy, and
+//! the node reports the failing disk.
 
 use replicator::view::Health;
 
 use super::*;
 
-/// Everything was written, applied and flushed on all nodes, and some blocks of A's store can not be read any more.
+/// Returns an idle cluster in which `blocks` of A's store are permanently unreadable.
 fn worn(seed: u64, blocks: std::ops::Range<u64>) -> Cluster {
     let mut c = serving(seed, Options::default());
     c.must_write(A, 0, 0, 128);
@@ -22,7 +23,8 @@ fn reads(c: &mut Cluster, block: u64, blocks: u64) -> Option<Outcome> {
     c.outcome(id, 20 * SECOND)
 }
 
-/// The disk is replaced, or the heads moved elsewhere.
+/// Lets A's disk remap the bad blocks, waits until the node trusts the disk again, and runs the
+/// final checks.
 fn end(mut c: Cluster) {
     c.nodes[A].disks.stores[0].renew();
     c.run_for(61 * SECOND);
@@ -42,7 +44,7 @@ fn a_block_that_stays_unreadable_is_answered_from_a_peer_each_time() {
     assert!(view.health_reason.contains("replace its disk"));
     assert_eq!(view.integrity.lost_blocks, 0);
     assert!(view.serving);
-    // It is not written to again and again.
+    // The node stops rewriting the block after a few attempts.
     assert!(view.integrity.repaired_blocks <= 4, "{:?}", view.integrity);
     end(c);
 }
@@ -62,7 +64,7 @@ fn a_write_of_a_part_of_a_block_that_stays_unreadable_keeps_the_rest_of_it() {
     let mut c = worn(3, 3..6);
     c.start_clients(2, 3, 2 * MS);
     for _ in 0..10 {
-        // Both ends lie in such blocks.
+        // Both ends of the write lie in unreadable blocks.
         let write = c.request(
             A,
             crate::client::Kind::Write { owned: false },
@@ -83,7 +85,7 @@ fn without_a_peer_it_is_an_error_and_with_one_again_it_is_not() {
     for _ in 0..5 {
         assert_eq!(reads(&mut c, 3, 1), Some(Outcome::Done));
     }
-    // B is too far behind to say anything of it; C is away.
+    // With C down, B is the only source of a repair copy.
     c.crash(C, POWER);
     c.run_for(SECOND);
     assert_eq!(reads(&mut c, 3, 1), Some(Outcome::Done), "B has it");
@@ -101,7 +103,7 @@ fn without_a_peer_it_is_an_error_and_with_one_again_it_is_not() {
 
 #[test]
 fn a_copy_that_is_lent_is_not_mistaken_for_a_newer_one() {
-    // Writes to the neighbourhood and to the block itself come and are applied while copies are on their way.
+    // Writes to the block and to its neighbours are applied while repair copies are in flight.
     for seed in in_turn(0..20) {
         let mut c = worn(seed, 2..5);
         for round in 0..8 {

@@ -1,5 +1,5 @@
-//! Fencing (protocol F1): from dead, frozen, cut off, and busy Primaries to what must not be said. Data nodes have the first
-//! numbers.
+//! Fencing (F1) of dead, frozen, isolated and busy nodes, and the cases in which a fence must be
+//! refused. Data nodes are numbered before witnesses.
 
 use super::*;
 use crate::drive::{META, STORE};
@@ -57,7 +57,7 @@ fn a_dead_primary_is_fenced_within_its_lease_and_stays_so_when_it_is_back() {
         assert!(c.now - begun < LEASE + 500 * MS, "{}", c.now - begun);
         c.must_promote(B);
         c.must_write(B, 0, 9, 1);
-        // It is fed, and has everything: but it is not promoted, whoever is gone.
+        // A catches up completely, but cannot be promoted while it is fenced, even when B is lost.
         c.restart_and_feed(B, A);
         assert!(c.knows_fenced(A, A) && c.knows_fenced(C, A));
         c.crash(B, power);
@@ -95,7 +95,7 @@ fn a_busy_primary_steps_down_at_once_when_it_is_fenced() {
     }
     let begun = c.now;
     assert_eq!(c.fences(B, A, 8 * SECOND), Ok(()));
-    // It committed its demote record: nobody had to wait for its lease.
+    // A committed a demote record, so the voters did not have to wait for its lease.
     assert!(c.now - begun < LEASE / 2, "{}", c.now - begun);
     assert!(!c.nodes[A].view.serving);
     c.ends_on(C);
@@ -104,7 +104,7 @@ fn a_busy_primary_steps_down_at_once_when_it_is_fenced() {
 #[test]
 fn a_primary_that_only_one_node_still_reaches_is_fenced() {
     let mut c = serving(4, of_nodes(3));
-    // B takes its heartbeats, and C fences it.
+    // B still receives A's heartbeats while C fences A.
     c.cut_both(A, C);
     let begun = c.begin_fence(C, A, 8 * SECOND);
     assert_eq!(c.answer(begun, 9 * SECOND), Some(Ok(())));
@@ -115,7 +115,8 @@ fn a_primary_that_only_one_node_still_reaches_is_fenced() {
 
 #[test]
 fn a_fence_that_is_cut_off_between_two_promises_is_ended_by_another_node() {
-    // B has one promise and loses the connection on which the next one comes; then its power fails, or it goes on. A thaws meanwhile.
+    // B receives one grant, and loses the connection that carries the next. B then loses power or
+    // keeps running. Meanwhile A thaws.
     let mut cut_off = 0;
     for seed in 0..9 {
         let mut c = serving(seed, of_nodes(5));
@@ -145,7 +146,7 @@ fn a_fence_that_is_cut_off_between_two_promises_is_ended_by_another_node() {
 fn what_is_not_sure_is_not_said() {
     let mut c = serving(5, of_nodes(3));
     c.must_write(A, 0, 3, 2);
-    // One of three can not know what the other two do.
+    // An isolated node cannot know whether the other two still commit.
     c.isolate(C);
     let refused = c.fences(C, A, 4 * SECOND);
     assert!(no_quorum(&refused), "{refused:?}");
@@ -173,7 +174,8 @@ fn to_fence_a_secondary_disturbs_no_primary() {
     let mut c = serving(7, of_nodes(3));
     let epoch = c.nodes[A].view.epoch;
     for node in [A, B] {
-        // Dead, and later alive; by the Primary, and by the other Secondary.
+        // Fence C while it is down, and again while it is up. The Primary does this in the first
+        // round, the other Secondary in the second.
         let begun = c.now;
         c.crash(C, POWER);
         assert_eq!(c.fences(node, C, 4 * SECOND), Ok(()));
@@ -228,7 +230,7 @@ fn a_witness_fences_and_says_who_takes_over() {
 fn a_failover_promotes_whoever_has_most() {
     let mut c = serving(10, of_nodes(3));
     c.must_write(A, 0, 3, 2);
-    // C misses what comes next.
+    // C misses the next write.
     c.cut_both(A, C);
     c.run_for(100 * MS);
     c.must_write(A, 0, 9, 2);
@@ -238,7 +240,7 @@ fn a_failover_promotes_whoever_has_most() {
     assert_eq!(c.primary(), Some(B));
     c.read_all(B);
     c.heal();
-    // From the node with the best data it is that one; a clean end needs no fence.
+    // After a clean demotion, a failover promotes a node without fencing the old Primary.
     c.restart_and_feed(B, A);
     assert_eq!(c.unfences(B, A), Ok(()));
     c.until_fed(B);
@@ -258,7 +260,7 @@ fn a_failover_promotes_no_node_whose_stores_are_no_image() {
     assert_eq!(c.fences(A, B, 4 * SECOND), Ok(()));
     c.must_demote(A);
     c.crash(A, POWER);
-    // B has everything and is fenced: nobody is left.
+    // No candidate is left: A is down, B is fenced and C is inconsistent.
     let refused = c.fails_over(B);
     assert!(matches!(refused, Err(AdminError::NoData(_))), "{refused:?}");
     assert_eq!(c.primary(), None);
@@ -309,12 +311,12 @@ fn the_end_of_a_fence_reaches_who_was_away_and_a_late_word_ends_no_later_fence()
     assert_eq!(c.fences(B, A, 4 * SECOND), Ok(()));
     c.must_promote(B);
     c.until_fed(B);
-    // C was not there when it ended: it hears of it later.
+    // C is down during the unfence, and learns of it when it reconnects.
     c.crash(C, KILL);
     assert_eq!(c.unfences(B, A), Ok(()));
     c.restart_and_feed(B, C);
     assert!(!c.knows_fenced(C, A));
-    // An end that only one node knows of is not the end of the next fence.
+    // An unfence that failed on an isolated node must not lift the next fence.
     assert_eq!(c.fences(B, A, 4 * SECOND), Ok(()));
     c.run_for(SECOND);
     c.isolate(C);
@@ -336,7 +338,7 @@ fn whoever_is_let_go_late_is_not_let_go_of_a_later_fence() {
     c.must_write(A, 0, 3, 2);
     assert_eq!(c.fences(B, A, 4 * SECOND), Ok(()));
     c.run_for(SECOND);
-    // It is asked where nobody can be reached, and the node is fenced once more meanwhile.
+    // The unfence waits on the isolated C while B fences A a second time.
     c.isolate(C);
     let (deadline, peer) = (c.deadline(C, 20 * SECOND), node_id(A));
     let late = c.admin(C, AdminCommand::Unfence { peer, deadline });
@@ -386,7 +388,7 @@ fn who_fences_keeps_its_data_and_who_gives_it_up_fences_nobody() {
     assert!(says(&refused, "wait until that ends"), "{refused:?}");
     let missed = c.answer(fence, 3 * SECOND).expect("an answer");
     assert!(no_quorum(&missed), "{missed:?}");
-    // The superblock that ends this life is long on its way.
+    // Delay the superblock write that replaces C's incarnation.
     c.nodes[C].hung_until[META] = c.now + 3 * SECOND;
     let begun = c.admin(C, give_up);
     c.run_for(10 * MS);

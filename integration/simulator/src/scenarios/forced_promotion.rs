@@ -1,4 +1,5 @@
-//! A node is told to go on alone (D2): it serves what it has, in a history of its own, and the others never hear of that history.
+//! Forced promotion (D2). The node serves its own data in a forked history, and no record of that
+//! history reaches the other nodes.
 
 use replicator::types::BLOCK_BYTES_U64;
 use replicator::view::{ConnectionState, Health};
@@ -7,13 +8,13 @@ use super::resync::fill_the_journal;
 use super::*;
 use crate::drive::{STAGE, STORE};
 
-/// Forces a node and waits for the answer.
+/// Forces the promotion of `node` and waits for the result.
 pub(super) fn forced(c: &mut Cluster, node: usize) -> AdminResult {
     let id = c.force(node, 8 * SECOND);
     c.answer(id, 20 * SECOND).expect("an answer")
 }
 
-/// A goes on alone, since B and C are gone.
+/// Returns a cluster in which A was promoted by force after B and C lost power.
 pub(super) fn alone(seed: u64) -> Cluster {
     let mut c = serving(seed, of_nodes(3));
     c.must_write(A, 0, 3, 2);
@@ -37,7 +38,8 @@ fn the_last_of_three_goes_on_alone_and_the_others_without_it() {
         assert!(said(&c, A, "continues alone"));
         c.must_write(A, 0, 4, 2);
         let alone = c.log_of(A);
-        // The others come back. They are a majority of the old history, and nothing of the new one reaches them.
+        // B and C return. They are a majority of the old history, and receive nothing from the new
+        // one.
         c.restart(B);
         c.restart(C);
         c.must_promote(B);
@@ -51,7 +53,7 @@ fn the_last_of_three_goes_on_alone_and_the_others_without_it() {
         }
         c.must_write(A, 0, 6, 2);
         assert!(c.log_of(A) > alone);
-        // Told to talk to each other again, they say the same again.
+        // After `connect`, the nodes detect the fork again and stay apart.
         c.connect(A, B);
         c.run_for(3 * SECOND);
         assert!(!c.connected(A, B) && !c.connected(B, A));
@@ -96,8 +98,9 @@ fn who_was_left_behind_is_admitted_only_once_it_has_given_its_data_up() {
     assert!(c.run_until(5 * SECOND, |c| c.connected(A, B)));
 }
 
-/// A serves five nodes, then all others are lost, and it goes on alone; B, C and D come back and go on without it. E, made anew, is
-/// nobody's yet.
+/// Returns five nodes with two histories. A was promoted by force while all others were down, and
+/// B, C and D then continued the old history with B as Primary. E is wiped and still down. `before`
+/// runs ahead of the fork.
 pub(super) fn two_worlds(seed: u64, before: impl FnOnce(&mut Cluster)) -> Cluster {
     let mut c = serving(seed, of_nodes(5));
     c.must_write(A, 0, 3, 2);
@@ -121,7 +124,7 @@ fn fences(c: &mut Cluster, node: usize, peer: usize) {
     assert_eq!(c.command(node, fence), Ok(()));
 }
 
-/// E hears what nodes of one world have to say, and meets the others only then.
+/// Starts E so that it meets `first` before it meets `others`.
 fn hears_first(c: &mut Cluster, first: usize, others: &[usize]) {
     for &other in others {
         c.cut_both(other, E);
@@ -139,7 +142,7 @@ fn hears_first(c: &mut Cluster, first: usize, others: &[usize]) {
 #[test]
 fn who_is_alone_is_not_fenced_by_what_a_blank_node_heard_of_the_others() {
     let mut c = two_worlds(4, |_| ());
-    // B's world fences it all the same, once an operator there has told B to forget that it met A.
+    // B can fence A in the old history, once `disconnect` has cleared B's record of A's fork.
     c.disconnect(B, A);
     fences(&mut c, B, A);
     hears_first(&mut c, B, &[A]);
@@ -149,7 +152,8 @@ fn who_is_alone_is_not_fenced_by_what_a_blank_node_heard_of_the_others() {
 
 #[test]
 fn a_fence_of_the_others_is_not_ended_by_what_a_blank_node_heard_of_who_is_alone() {
-    // A forgets that D is fenced, since its history is a new one; B and C do not, also when E becomes one of theirs.
+    // A's forced promotion clears D's fence mark in the new history only. B and C keep the mark,
+    // even after E has met A and then joins them.
     let mut c = two_worlds(5, |c| fences(c, A, D));
     hears_first(&mut c, A, &[B, C, D]);
     let (deadline, peer) = (c.deadline(B, 5 * SECOND), node_id(E));
@@ -162,7 +166,7 @@ fn a_fence_of_the_others_is_not_ended_by_what_a_blank_node_heard_of_who_is_alone
     c.conclude();
 }
 
-/// E is to join B's world, and is in a resync: it has no log yet.
+/// Returns the cluster of `two_histories` with E in a slow resync from B. E has no log yet.
 fn joins_slowly(seed: u64) -> Cluster {
     let mut c = two_worlds(seed, |_| ());
     fill_the_journal(&mut c, B);
@@ -227,7 +231,7 @@ fn what_is_forced_stays_so_over_restarts() {
         c.restart(B);
         c.run_for(2 * SECOND);
         assert!(!c.connected(A, B));
-        // No force is needed any more, and nobody else.
+        // B is the only voter of its history, so an ordinary promotion succeeds.
         c.must_promote(B);
         c.must_write(B, 0, 5, 2);
     }
@@ -264,7 +268,7 @@ fn a_crash_in_the_midst_leaves_one_history_or_the_other() {
         c.run_for(100 * MS);
         let node = usize::try_from(seed % 3).expect("small");
         c.isolate(node);
-        // Also while the term, or the lease that it heard of, is not over yet.
+        // With a short wait, the node's own term or the lease that it supports is still running.
         c.run_for(seed % 7 * 700 * MS);
         c.force(node, 4 * SECOND);
         c.run_for(seed * 40 * US);
@@ -284,7 +288,7 @@ fn a_crash_in_the_midst_leaves_one_history_or_the_other() {
 #[test]
 fn a_damaged_journal_is_no_obstacle() {
     let mut c = serving(5, of_nodes(3));
-    // The superblock knows of records that the stores lack.
+    // Hang the store, so that the superblock lists acknowledged records that are not applied.
     c.nodes[A].hung_until[STORE] = c.now + 9 * SECOND;
     c.must_write(A, 0, 3, 2);
     c.run_for(SECOND);
@@ -307,18 +311,18 @@ fn a_damaged_journal_is_no_obstacle() {
 
 #[test]
 fn it_is_refused_where_it_can_only_be_a_mistake() {
-    // A Primary is there.
+    // The node is connected to a Primary.
     let mut c = serving(6, of_nodes(3));
     assert!(other_primary(&forced(&mut c, B)));
     assert_eq!(forced(&mut c, A), Ok(()));
     assert!(!c.is_exile(A) && !c.is_exile(B));
     c.must_write(A, 0, 3, 2);
     c.conclude();
-    // There is nothing to go on with.
+    // The node is blank.
     let mut c = Cluster::new(6, of_nodes(3));
     c.run_for(SECOND);
     assert!(matches!(forced(&mut c, A), Err(AdminError::NoData(_))));
-    // A witness has no data.
+    // The node is a witness.
     let mut c = serving(
         6,
         Options {
@@ -374,7 +378,7 @@ fn who_was_left_behind_by_force_is_outdated_and_fences_nobody_who_went_on() {
     for node in [B, C, B] {
         until_apart(&mut c, node, A);
         c.run_for(300 * MS);
-        // So that no cluster manager starts the service a second time.
+        // Outdated keeps a cluster manager from starting the service a second time.
         assert_eq!(c.nodes[node].view.disk_state, DiskState::Outdated);
         let (deadline, peer) = (c.deadline(node, 5 * SECOND), node_id(A));
         let fence = c.command(node, AdminCommand::Fence { peer, deadline });
@@ -382,19 +386,20 @@ fn who_was_left_behind_by_force_is_outdated_and_fences_nobody_who_went_on() {
             matches!(&fence, Err(AdminError::Failed(why)) if why.contains("another history")),
             "{fence:?}"
         );
-        // It learns that anew after each start.
+        // The state is not durable, so the node must detect the fork again after each restart.
         c.crash(node, KILL);
         c.restart(node);
     }
     c.run_for(2 * SECOND);
     assert_eq!(c.nodes[A].view.disk_state, DiskState::UpToDate);
-    // The other way round it is the one whose data counts, also when it was started again.
+    // The forced node itself stays UpToDate, even after a restart.
     c.crash(A, POWER);
     c.restart(A);
     c.run_for(2 * SECOND);
     assert_eq!(c.nodes[A].view.disk_state, DiskState::UpToDate);
     c.must_promote(A);
-    // An operator can still decide for the others, and then they go on by themselves.
+    // An operator can still promote a node of the old history. After that, its nodes no longer
+    // report Outdated.
     c.must_promote(B);
     c.must_write(B, 0, 9, 2);
     c.run_for(SECOND);

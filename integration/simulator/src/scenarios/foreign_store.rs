@@ -1,5 +1,6 @@
-//! A store is another disk than the one that the node wrote: it got another name, or was replaced. Nothing is written there before an
-//! operator says so, the node is Inconsistent meanwhile, and its log, its vote and its other stores stay what they are.
+//! A node starts with a store that it did not write, because the device was renamed or replaced
+//! (C6). The node is Inconsistent, and writes nothing to that store until an operator invalidates
+//! it. Its log, its vote and its other stores are kept.
 
 use replicator::io::{AdminCommand, AdminError, AdminResult};
 
@@ -16,7 +17,7 @@ fn blank() -> Disk {
     Disk::with(false, &[])
 }
 
-/// Puts another disk in the place of a store of a node that does not run; returns the one that was there.
+/// Replaces a store of a stopped node with `by`, and returns the previous disk.
 fn replace_store(c: &mut Cluster, node: usize, volume: usize, by: Disk) -> Disk {
     assert!(!c.up(node));
     let n = &mut c.nodes[node];
@@ -24,7 +25,7 @@ fn replace_store(c: &mut Cluster, node: usize, volume: usize, by: Disk) -> Disk 
     std::mem::replace(&mut n.disks.stores[volume], by)
 }
 
-/// Whether anything was ever written to a store.
+/// Returns true if nothing was ever written to the store.
 fn is_untouched(c: &Cluster, node: usize, volume: usize) -> bool {
     c.nodes[node].disks.stores[volume]
         .written()
@@ -32,7 +33,7 @@ fn is_untouched(c: &Cluster, node: usize, volume: usize) -> bool {
         .is_none()
 }
 
-/// C has written to its stores, and is down.
+/// Returns a cluster in which C has data in both stores and is down.
 fn before(seed: u64) -> Cluster {
     let mut c = serving(seed, Options::default());
     c.must_write(A, 0, 0, 200);
@@ -122,7 +123,8 @@ fn an_old_copy_and_the_store_of_another_volume_are_known_for_what_they_are() {
 
 #[test]
 fn with_two_replaced_the_third_fills_them_one_after_the_other() {
-    // Their journals and votes are what they were; without them nothing could be committed, nor they be let go.
+    // B and C keep their journals and votes. Without them, A could commit nothing, not even a
+    // record that removes one of them.
     for seed in 0..4 {
         let mut c = before(seed);
         c.crash(B, POWER);
@@ -159,7 +161,7 @@ fn it_crashes_while_it_is_filled() {
         c.restart(C);
         c.run_for(SECOND);
         if c.nodes[C].view.strange_stores {
-            // It was not durable that the operator had said so.
+            // The crash came before the invalidation was durable.
             assert_eq!(invalidate(&mut c, C, false), Ok(()));
         }
         c.stop_clients();

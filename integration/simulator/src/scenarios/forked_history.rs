@@ -1,14 +1,15 @@
-//! Nodes of two histories stay apart (D2), and each of them shows it, whoever heard of it first.
+//! Nodes with different histories stay apart (D2). Both sides report the fork, whichever detects it
+//! first.
 
 use replicator::view::Health;
 
 use super::forced_promotion::{alone, forced, two_worlds, until_apart};
 use super::*;
 
-/// Node A, which was forced, and those that it left behind.
+/// The links between the forced node A and the nodes of the old history, in both directions.
 const ALL: [(usize, usize); 4] = [(A, B), (A, C), (B, A), (C, A)];
 
-/// These nodes come to show these peers as StandAlone, and keep to that.
+/// Asserts that in each pair the node shows its peer as StandAlone, and keeps doing so.
 fn stay_apart(c: &mut Cluster, seed: u64, pairs: &[(usize, usize)]) {
     let apart = |c: &Cluster| {
         pairs.iter().all(|&(node, peer)| {
@@ -162,7 +163,7 @@ fn who_gave_its_data_up_is_met_again_by_all() {
                 .all(|&(n, p)| c.connected(n, p))
         };
         assert!(c.run_until(5 * SECOND, met), "{seed}");
-        // Once it is lost it is looked for, as any other.
+        // When B goes down, A tries to reconnect as for any other peer.
         c.crash(B, KILL);
         let sought = |c: &Cluster| c.peer_view(A, B).connection == ConnectionState::Connecting;
         assert!(c.run_until(5 * SECOND, sought), "{seed}");

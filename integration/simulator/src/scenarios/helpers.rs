@@ -1,4 +1,4 @@
-//! The words that stories are told in.
+//! Constants and helpers that all scenarios share.
 
 use replicator::io::{AdminCommand, AdminError, AdminResult, DiskError};
 use replicator::types::Epoch;
@@ -18,9 +18,9 @@ pub(super) const C: usize = 2;
 pub(super) const D: usize = 3;
 pub(super) const E: usize = 4;
 
-/// The power of a node fails.
+/// Argument of `crash`: the node loses power, and with it all unflushed writes.
 pub(super) const POWER: bool = true;
-/// A node's process is killed.
+/// Argument of `crash`: the process is killed, and the page cache survives.
 pub(super) const KILL: bool = false;
 
 pub(super) const RENEWED: FrameKind = |f| matches!(f, Frame::Renewed { .. });
@@ -53,7 +53,7 @@ pub(super) fn of_nodes(nodes: usize) -> Options {
     }
 }
 
-/// A cluster whose first node is Primary, and everybody has what it has.
+/// Returns a cluster in which A is Primary and all peers have caught up.
 pub(super) fn serving(seed: u64, options: Options) -> Cluster {
     let mut c = Cluster::new(seed, options);
     c.run_for(SECOND);
@@ -75,26 +75,26 @@ pub(super) fn other_primary(result: &AdminResult) -> bool {
 }
 
 impl Cluster {
-    /// Begins to promote a node; it may try for `time`.
+    /// Starts a promotion with a time-out of `time`, and returns the command's id.
     pub(super) fn begin_promote(&mut self, node: usize, time: u64) -> u64 {
         let deadline = self.deadline(node, time);
         self.admin(node, AdminCommand::Promote { deadline })
     }
 
-    /// The end of a story: a node is promoted and has everything, and whatever happened before is over.
+    /// Ends a scenario: promotes `node`, reads all volumes through it and runs the final checks.
     pub(super) fn ends_on(&mut self, node: usize) {
         self.must_promote(node);
         self.read_all(node);
         self.conclude();
     }
 
-    /// What became of a command that was begun.
+    /// Waits up to `time` for the result of the command `id`.
     pub(super) fn answer(&mut self, id: u64, time: u64) -> Option<AdminResult> {
         self.run_until(time, |c| c.admin_results.contains_key(&id));
         self.admin_results.get(&id).cloned()
     }
 
-    /// Ends replication between two nodes, as the operator of the first one does.
+    /// Runs `disconnect` for `peer` on `node`.
     pub(super) fn disconnect(&mut self, node: usize, peer: usize) {
         let peer = node_id(peer);
         assert_eq!(
@@ -103,24 +103,25 @@ impl Cluster {
         );
     }
 
-    /// Begins it again, at both ends.
+    /// Runs `connect` on both nodes.
     pub(super) fn connect(&mut self, a: usize, b: usize) {
         for (node, peer) in [(a, node_id(b)), (b, node_id(a))] {
             assert_eq!(self.command(node, AdminCommand::Connect { peer }), Ok(()));
         }
     }
 
-    /// The connection breaks just before the next frame of a kind is delivered: that and what is under way is lost.
+    /// Breaks the connection just before the next frame of this kind is delivered. That frame and
+    /// all others in flight are lost.
     pub(super) fn break_before(&mut self, from: usize, to: usize, kind: FrameKind) {
         self.snag(from, to, kind, Then::BreakBefore);
     }
 
-    /// The connection breaks as soon as the next frame of a kind was delivered.
+    /// Breaks the connection just after the next frame of this kind is delivered.
     pub(super) fn break_after(&mut self, from: usize, to: usize, kind: FrameKind) {
         self.snag(from, to, kind, Then::BreakAfter);
     }
 
-    /// The next frame of a kind is held up, with all behind it, until that way is healed.
+    /// Delays the next frame of this kind, and all frames behind it, until the link is healed.
     pub(super) fn hold(&mut self, from: usize, to: usize, kind: FrameKind) {
         self.snag(from, to, kind, Then::Hold);
     }
@@ -134,37 +135,37 @@ impl Cluster {
         });
     }
 
-    /// Lets time pass until all that was laid in the way of frames has happened.
+    /// Runs until every pending `break_before`, `break_after` and `hold` has triggered.
     pub(super) fn until_snagged(&mut self) {
         let snagged = self.run_until(20 * SECOND, |c| c.net.snags.is_empty());
         assert!(snagged, "no such frame came");
     }
 
-    /// A scripted zeroing of whole blocks.
+    /// Submits a request that zeroes whole blocks, and returns its id.
     pub(super) fn zero(&mut self, node: usize, volume: usize, block: u64, blocks: u64) -> u64 {
         let units = block * UNITS_PER_BLOCK..(block + blocks) * UNITS_PER_BLOCK;
         let may_deallocate = true;
         self.request(node, Kind::Zero { may_deallocate }, volume, units)
     }
 
-    /// The next write to a node's journal or metadata fails.
+    /// Makes the next write to the journal of `node` fail with EIO.
     pub(super) fn fails_next_journal_write(&mut self, node: usize) {
         self.nodes[node].next_fate[JOURNAL] = Some(Fate::Fails(DiskError::Os(EIO)));
     }
 
-    /// The next write to one of a node's stores fails.
+    /// Makes the next write to a store of `node` fail with EIO.
     pub(super) fn fails_next_store_write(&mut self, node: usize) {
         self.nodes[node].next_fate[STORE] = Some(Fate::Fails(DiskError::Os(EIO)));
     }
 
-    /// Rots a block of a node's journal that holds the batch beginning with the newest record.
+    /// Flips a bit in the journal block at byte `offset` of a stopped node.
     pub(super) fn rot_journal(&mut self, node: usize, offset: u64) {
         assert!(!self.up(node));
         self.nodes[node].hurt = true;
         self.nodes[node].disks.journal.rot(block_at(offset), 617);
     }
 
-    /// Waits until a Primary's peers have all that it has.
+    /// Waits until the peers of `primary` have its whole log.
     pub(super) fn until_fed(&mut self, primary: usize) {
         let has_all = |c: &Cluster| {
             let mut peers = c.nodes[primary].view.peers.iter();
@@ -174,7 +175,7 @@ impl Cluster {
         assert!(fed, "{:?}", self.nodes[primary].view);
     }
 
-    /// Promotes a node, which must succeed.
+    /// Promotes `node` and asserts success.
     pub(super) fn must_promote(&mut self, node: usize) {
         assert_eq!(self.promote(node, 8 * SECOND), Ok(()));
     }
@@ -184,7 +185,7 @@ impl Cluster {
         assert_eq!(demoted, Ok(()));
     }
 
-    /// How a node's view shows a peer's disk.
+    /// Returns the disk state that `node` shows for `peer`.
     pub(super) fn peer_disk(&self, node: usize, peer: usize) -> DiskState {
         self.peer_view(node, peer).disk_state
     }
@@ -201,13 +202,13 @@ impl Cluster {
             .expect("every other node is a peer")
     }
 
-    /// Restarts a node and waits until the Primary has fed it.
+    /// Restarts `node` and waits until it has caught up with `primary`.
     pub(super) fn restart_and_feed(&mut self, primary: usize, node: usize) {
         self.restart(node);
         self.until_follows(primary, node);
     }
 
-    /// Waits until a node has all that the Primary has, and both say so.
+    /// Waits until `node` follows `primary`, and both show it as UpToDate.
     pub(super) fn until_follows(&mut self, primary: usize, node: usize) {
         let follows = |c: &Cluster| {
             let view = &c.nodes[node].view;
@@ -219,12 +220,12 @@ impl Cluster {
         assert!(followed, "{:?}", self.nodes[node].view);
     }
 
-    /// How many blocks of journal went from one node to another so far.
+    /// Returns the number of batch blocks that `from` has sent to `to` so far.
     pub(super) fn sent(&self, from: usize, to: usize) -> u64 {
         *self.net.sent_blocks.get(&(from, to)).unwrap_or(&0)
     }
 
-    /// The ends of a node's log: what is durable, what is known to be committed.
+    /// Returns the last durable and the last committed sequence number of `node`.
     pub(super) fn log_of(&self, node: usize) -> (u64, u64) {
         let view = &self.nodes[node].view;
         (view.durable.0, view.committed.0)

@@ -1,5 +1,6 @@
-//! Writes held for an operator who copies the stores. Whenever a node says that it holds them, the harness compares its
-//! stores, and those of the peers that it vouches for, with what was committed; and while it holds them, none may change.
+//! Holds (`suspend-io`), during which an operator copies the stores. When a node reports a complete
+//! hold, the harness compares the committed data with its stores and with those of the peers that
+//! it reports as applied. It also checks that no store changes during the hold.
 
 use replicator::AckPolicy;
 use replicator::io::AdminCommand;
@@ -25,7 +26,8 @@ impl Cluster {
         self.command(node, AdminCommand::ResumeIo)
     }
 
-    /// Whether the store of a node has all that the Primary has committed, as the Primary and the node itself say.
+    /// Returns true if `node` has applied every committed record, according to both itself and
+    /// `primary`.
     fn has_applied(&self, primary: usize, node: usize) -> bool {
         let committed = self.nodes[primary].view.committed;
         let told = node == primary || self.peer_view(primary, node).applied >= Some(committed);
@@ -44,8 +46,8 @@ fn failed(result: &AdminResult, why: &str) -> bool {
 
 #[test]
 fn consistent_snapshots() {
-    // Both volumes are written to, in all kinds of pieces, and held again and again: each time all stores are what was
-    // committed, and rest.
+    // Clients write requests of all sizes to both volumes. In each of several holds, all stores
+    // must equal the committed data and stay unchanged.
     for policy in [AckPolicy::Majority, AckPolicy::All] {
         for seed in 0..2 {
             let options = Options {
@@ -79,7 +81,8 @@ fn consistent_snapshots() {
 
 #[test]
 fn suspend_io_bdev_freeze() {
-    // Every kind of request: reads and flushes are answered, whatever changes blocks waits; then it is done, in order.
+    // Reads and flushes complete during a hold. Requests that change blocks wait, and complete in
+    // order afterwards.
     for seed in 0..10 {
         let mut c = serving(seed, Options::default());
         c.must_write(A, 0, 0, 40);
@@ -97,7 +100,7 @@ fn suspend_io_bdev_freeze() {
         let flush = c.request(A, Kind::Flush, 0, 0..UNITS_PER_BLOCK);
         assert_eq!(c.outcome(read, SECOND), Some(Outcome::Done));
         assert_eq!(c.outcome(flush, SECOND), Some(Outcome::Done));
-        // Again is no mistake, and says the same.
+        // A repeated `suspend-io` succeeds and changes nothing.
         assert_eq!(c.suspend(A, SECOND), Ok(()));
         assert!(held.iter().all(|id| !c.outcomes.contains_key(id)));
         assert_eq!(c.resume(A), Ok(()));
@@ -111,8 +114,8 @@ fn suspend_io_bdev_freeze() {
 
 #[test]
 fn resync_snapshot() {
-    // C is far behind when writes are held: nobody waits for it. It goes on catching up, at a point in time of its own, and
-    // has everything while they are still held.
+    // The hold does not wait for C, which is far behind. C keeps catching up, and reaches the same
+    // image while the hold lasts.
     for seed in 0..5 {
         let mut c = serving(seed, Options::default());
         c.cut_both(A, C);
@@ -156,7 +159,8 @@ fn a_slow_store_ends_an_attempt_to_hold_writes_and_a_slow_peer_does_not() {
 
 #[test]
 fn a_bad_block_that_is_known_is_mended_and_flushed_before_stores_rest() {
-    // Whoever copies the stores copies the peer's copy with them, and no power cut takes it back.
+    // A copy of the stores must include the repaired block, and a power cut must not undo the
+    // repair.
     for tenths in in_turn(0..30) {
         let mut c = serving(tenths, Options::default());
         c.must_write(A, 0, 0, 60);
@@ -166,7 +170,7 @@ fn a_bad_block_that_is_known_is_mended_and_flushed_before_stores_rest() {
             c.nodes[A].disks.stores[0].rot(block, 4711);
         }
         let read = c.read(A, 0, 0, 12);
-        // It is found out before the operator comes.
+        // Give the read time to find the bad blocks before the hold begins.
         c.run_for(MS + tenths * 100 * US);
         let known = c.nodes[A].view.integrity.bad_blocks;
         assert_eq!(c.suspend(A, 5 * SECOND), Ok(()));
@@ -182,7 +186,8 @@ fn a_bad_block_that_is_known_is_mended_and_flushed_before_stores_rest() {
 
 #[test]
 fn a_hold_ends_with_the_term_and_its_operator_is_told() {
-    // A promotion elsewhere, a demotion, a stop: who asks to resume then hears that the copy is worth nothing, once.
+    // The term ends by a promotion elsewhere, a demotion or a crash. The next `resume-io` fails, so
+    // the operator learns that the copy is unusable. The loss is reported only once.
     for how in 0..3 {
         let mut c = serving(how, Options::default());
         c.must_write(A, 0, 3, 2);
@@ -195,7 +200,7 @@ fn a_hold_ends_with_the_term_and_its_operator_is_told() {
                 c.run_for(2 * SECOND);
                 c.must_promote(B);
                 c.must_write(B, 0, 3, 1);
-                // It can not know yet, and the stores still rest.
+                // The isolated A has not learned of the new term, so it still holds writes.
                 assert_eq!(c.nodes[A].view.suspended, Suspended::User);
                 assert!(!c.nodes[A].view.quorum);
                 c.heal();
@@ -231,20 +236,21 @@ fn only_a_primary_with_a_majority_holds_writes() {
     let mut c = serving(3, Options::default());
     assert!(other_primary(&c.suspend(B, SECOND)));
     assert!(other_primary(&c.resume(B)));
-    // Without a majority nothing that was admitted can be committed: it is tried until the deadline.
+    // Without a majority, the admitted write cannot commit, so the command waits until its
+    // deadline.
     c.isolate(A);
     let write = c.write(A, 0, 3, 1);
     c.run_for(2 * SECOND);
     let held = c.suspend(A, SECOND);
     assert!(no_quorum(&held), "{held:?}");
     assert_eq!(c.nodes[A].view.suspended, Suspended::Quorum);
-    // The majority comes back in time.
+    // The majority returns before the deadline.
     let begun = c.begin_suspend(A, 8 * SECOND);
     assert!(failed(&c.suspend(A, SECOND), "in progress"));
     c.heal();
     assert_eq!(c.answer(begun, 6 * SECOND), Some(Ok(())));
     assert_eq!(c.outcome(write, 0), Some(Outcome::Done));
-    // The majority goes while writes are held: reads wait, and go on with it; writes do not.
+    // The majority is lost during the hold. Reads wait until it returns, and writes stay held.
     let write = c.write(A, 0, 3, 1);
     c.isolate(A);
     c.run_for(2 * SECOND);
@@ -255,7 +261,7 @@ fn only_a_primary_with_a_majority_holds_writes() {
     c.heal();
     assert_eq!(c.outcome(read, 5 * SECOND), Some(Outcome::Done));
     assert_eq!(c.outcome(write, SECOND), None);
-    // Resuming in the midst of an attempt ends that.
+    // `resume-io` cancels a hold that is not complete yet.
     assert_eq!(c.resume(A), Ok(()));
     c.nodes[A].hung_until[STORE] = c.now + SECOND;
     c.must_write(A, 0, 3, 1);
@@ -278,7 +284,7 @@ fn a_node_that_was_dropped_is_not_waited_for() {
     c.until_fed(A);
     let (deadline, peer) = (c.deadline(A, 5 * SECOND), node_id(C));
     assert_eq!(c.command(A, AdminCommand::Drop { peer, deadline }), Ok(()));
-    // It is connected still, and is given nothing.
+    // C stays connected, but receives no records.
     c.must_write(A, 0, 9, 2);
     assert!(c.connected(A, C));
     let id = c.begin_suspend(A, 5 * SECOND);

@@ -1,4 +1,4 @@
-//! Maps of holes: what a node says of the blocks on which its store does not have the last word.
+//! Hole maps: the ranges for which the core overrides the allocation state of the store file.
 
 use std::ops::Range;
 
@@ -32,10 +32,12 @@ fn a_map_of_holes_shows_zeroes_only_when_they_are_committed() {
     c.must_write(A, 0, 0, 12);
     let applied = |c: &Cluster| c.nodes[A].view.applied == c.nodes[A].view.admitted;
     assert!(c.run_until(10 * SECOND, applied));
-    // What the store shows there is not asked: its checksums are not those of zeroes.
+    // These blocks count as data whatever the store file shows, because their checksums are not
+    // those of zeroes.
     assert_eq!(c.unapplied(A, 0..100), [part(0..12, Holds::Anything)]);
     assert_eq!(c.unapplied(A, 12..100), []);
-    // Nobody can confirm these: a failover may take them back, so nothing is said of them.
+    // These requests cannot commit. A failover may undo them, so the zeroed range is not reported
+    // as zeroes.
     c.isolate(A);
     let zero = c.zero(A, 0, 4, 4);
     let write = c.write(A, 0, 10, 1);
@@ -45,7 +47,7 @@ fn a_map_of_holes_shows_zeroes_only_when_they_are_committed() {
     c.heal();
     assert_eq!(c.outcome(zero, 20 * SECOND), Some(Outcome::Done));
     assert_eq!(c.outcome(write, 20 * SECOND), Some(Outcome::Done));
-    // Zeroes that are not in the store yet, and a map of a part of them.
+    // Query a part of a zeroed range that is committed but not applied yet.
     let zero = c.zero(A, 0, 20, 8);
     assert_eq!(c.outcome(zero, 20 * SECOND), Some(Outcome::Done));
     assert_eq!(c.unapplied(A, 22..24), [part(22..24, ZEROES)]);

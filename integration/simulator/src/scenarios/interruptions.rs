@@ -1,4 +1,4 @@
-//! Catching up is interrupted, at all the worst moments.
+//! Interruptions of a catch-up, at the most awkward moments.
 
 use replicator::AckPolicy;
 use replicator::meta::superblock::Resync;
@@ -8,7 +8,7 @@ use replicator::types::{BLOCK_BYTES_U64, Seq};
 use super::*;
 use crate::drive::{KINDS, STAGE};
 
-/// C was away while A wrote; it has just been started again.
+/// Returns a cluster in which C missed some writes and has just restarted.
 fn catching_up(seed: u64) -> Cluster {
     let mut c = serving(seed, Options::default());
     c.must_write(A, 0, 0, 12);
@@ -24,8 +24,8 @@ fn catching_up(seed: u64) -> Cluster {
 
 #[test]
 fn resync_finish() {
-    // The acknowledgement that would end it is lost with the connection, up to three times. It ends all the same, and the
-    // next time that C is away is not forgotten.
+    // The connection breaks up to three times and loses the acknowledgement that would complete the
+    // catch-up. C must still catch up, and also after a second outage.
     for lost in 1..4 {
         for seed in 0..5 {
             let mut c = catching_up(seed);
@@ -45,7 +45,8 @@ fn resync_finish() {
 
 #[test]
 fn resync_missed_end_no_bits() {
-    // Nothing was missed, and the acknowledgement that says so is lost: nothing is sent but the record that shows it.
+    // C missed nothing, but the acknowledgement that shows this is lost. Only the last common
+    // record is sent again.
     for seed in 0..5 {
         let mut c = serving(seed, Options::default());
         c.must_write(A, 0, 0, 200);
@@ -63,7 +64,7 @@ fn resync_missed_end_no_bits() {
     }
 }
 
-/// Ways to interrupt what goes on between two nodes.
+/// The number of different faults that `interrupt` can inject.
 const WAYS: u64 = 6;
 
 fn interrupt(c: &mut Cluster, way: u64, node: usize) {
@@ -106,7 +107,7 @@ fn resync_interrupt_variants() {
                     if c.up(A) {
                         resume(&mut c, way, node);
                     } else {
-                        // The source is gone: another one goes on.
+                        // The source crashed, so B takes over.
                         c.must_promote(B);
                         c.until_follows(B, C);
                         resume(&mut c, way, node);
@@ -123,8 +124,8 @@ fn resync_interrupt_variants() {
 
 #[test]
 fn resync_interrupt_conflict() {
-    // Clients overwrite, at the Primary, what is just being sent to C, whose stores are slow; the connection breaks at the
-    // batches and acknowledgements in between.
+    // Clients overwrite the blocks that are being sent to C, whose stores are slow. The connection
+    // breaks at batches and at acknowledgements.
     for seed in 0..10 {
         let mut c = catching_up(seed);
         c.nodes[C].slow = [5, 100, 5, 5, 5];
@@ -148,7 +149,8 @@ fn resync_interrupt_conflict() {
 
 #[test]
 fn resync_multiple_interrupt() {
-    // Two that catch up are interrupted twice; then they meet each other before they meet the source again.
+    // Two nodes are interrupted twice while they catch up. They then reach each other, but not the
+    // source.
     for seed in 0..5 {
         let mut c = serving(seed, of_nodes(5));
         c.must_write(A, 0, 0, 12);
@@ -185,8 +187,8 @@ fn resync_multiple_interrupt() {
 
 #[test]
 fn resync_target_promote() {
-    // Who catches up is refused while the Primary lives. When that dies, it may be promoted, at whatever point it was: it
-    // fetches the rest first.
+    // A lagging node cannot be promoted while the Primary is up. After the Primary dies, the
+    // promotion succeeds at any point of the catch-up, and first fetches the missing records.
     for offset in in_turn(0..30) {
         let mut c = catching_up(offset);
         c.nodes[C].slow[0] = 20;
@@ -205,7 +207,8 @@ fn resync_target_promote() {
 
 #[test]
 fn resync_target_promote_interrupt() {
-    // The connection over which the rest is fetched breaks, before or after a question or an answer.
+    // The connection breaks while the candidate fetches the missing records, just before or after a
+    // request or a reply.
     for (from, kind) in [(C, FETCH), (B, FETCHED)] {
         for after in [false, true] {
             for before in 0..3 {
@@ -233,7 +236,8 @@ fn resync_target_promote_interrupt() {
 
 #[test]
 fn resync_target_primary() {
-    // A was away and catches up with B; before it is done B goes, and A is promoted. Then B meets what it fed.
+    // A is catching up from B when B is isolated and A is promoted. B then reconnects to its former
+    // target.
     for offset in in_turn(0..20) {
         let mut c = serving(offset, Options::default());
         c.must_write(A, 0, 0, 12);
@@ -258,7 +262,8 @@ fn resync_target_primary() {
 
 #[test]
 fn switch_sync_source() {
-    // A feeds two nodes and dies when the quick one is done and the slow one is not. The quick one goes on feeding it.
+    // A feeds two nodes, and dies after only the fast one has caught up. The fast node is promoted
+    // and feeds the slow one.
     for seed in 0..5 {
         let mut c = serving(seed, of_nodes(5));
         c.must_write(A, 0, 0, 12);
@@ -286,8 +291,9 @@ fn switch_sync_source() {
 
 #[test]
 fn suspend_resume_io() {
-    // A write is under way when A loses its peers: neither has it, or C has it and A does not know. It waits; the peers
-    // return in either order, B perhaps after a crash. It is answered once, and everybody has it.
+    // A loses both peers with a write in flight. Either no peer has the write, or C has it and the
+    // acknowledgement is lost. The peers return in either order, B possibly after a crash. The
+    // write is acknowledged once and reaches all nodes.
     for policy in [AckPolicy::Majority, AckPolicy::All] {
         for c_has_it in [false, true] {
             for first in [B, C] {
@@ -334,7 +340,7 @@ fn suspend_resume_io() {
     }
 }
 
-/// What the superblock of C says of its resync.
+/// Returns the resync mark in C's superblock.
 fn mark_of(c: &Cluster) -> Option<Resync> {
     c.nodes[C].disks.meta.superblock()?.resync
 }
@@ -359,7 +365,8 @@ fn what_a_resync_knew_before_it_lost_a_page_is_not_known_after_the_next_restart(
         c.run_for(SECOND);
         c.nodes[C].slow[STAGE] = 5000;
         c.restart(C);
-        // The first page of what is staged is written with each save, and those after it as far as it has come.
+        // Each save writes the first page of the stage table, and the later pages that the resync
+        // has reached.
         let written = |c: &Cluster| mark_of(c).map_or(0, |m| m.written);
         for save in 0..3 {
             c.must_write(A, 0, 30 + save, 1);
@@ -375,7 +382,7 @@ fn what_a_resync_knew_before_it_lost_a_page_is_not_known_after_the_next_restart(
         let (first, _) = areas.next().expect("one volume");
         c.nodes[C].disks.sums.rot(first / BLOCK_BYTES_U64, 700);
         c.restart(C);
-        // What was known of these blocks is not any more, so this is not staged.
+        // C has lost its progress for these blocks, so it does not stage these writes.
         for round in 5..20 {
             c.must_write(A, 0, 20 + round * 150, 150);
         }

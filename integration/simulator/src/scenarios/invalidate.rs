@@ -1,5 +1,5 @@
-//! Nodes whose stores are no image (protocol C3, C4): a resync that goes straight to them since there is no room to stage it, a node
-//! that gave its data up, a node that was made of a seed.
+//! Nodes whose stores are inconsistent (C3, C4): a resync in place when the stage has no space, an
+//! invalidated node, and a node created from a seed.
 
 use replicator::WithoutRoom;
 use replicator::io::{AdminCommand, AdminError, AdminResult, DiskError};
@@ -21,7 +21,8 @@ fn replace(c: &mut Cluster, node: usize, peer: usize) -> AdminResult {
     c.command(node, AdminCommand::Replace { peer, deadline })
 }
 
-/// A and B have written more than their journals hold while C was away; C has no room for it.
+/// Returns a cluster in which C has just restarted past its peers' journals. Its stage is full, and
+/// the policy allows a resync in place.
 pub(super) fn without_room(seed: u64) -> Cluster {
     let options = Options {
         without_room: WithoutRoom::InPlace,
@@ -74,7 +75,8 @@ pub(super) fn without_room_it_goes_in_place_and_is_inconsistent_until_it_is_whol
 
 #[test]
 fn what_is_in_its_journal_stays_there_though_nothing_was_ever_applied() {
-    // It was lost when it had acknowledged the first record and did not know that it is committed.
+    // C crashes after acknowledging the first record, before it learns that the record is
+    // committed.
     let options = Options {
         without_room: WithoutRoom::InPlace,
         ..Options::default()
@@ -124,7 +126,8 @@ fn what_was_to_come_in_place_and_did_not_keeps_its_checksums() {
     for seed in 0..4 {
         let mut c = without_room(seed);
         assert!(c.run_until(10 * SECOND, |c| c.nodes[C].in_place));
-        // Before C has asked what changed, A alone has a record that changes a group that C has.
+        // Before C asks which groups changed, A admits a write to a group that is current on C. No
+        // other node gets that record.
         c.crash(B, POWER);
         c.hold(C, A, CHANGED_ASK);
         c.until_snagged();
@@ -134,7 +137,8 @@ fn what_was_to_come_in_place_and_did_not_keeps_its_checksums() {
         c.heal();
         c.until_snagged();
         c.run_for(50 * MS);
-        // By now C knows nothing of that group any more, since it is to be written. The others never hear of the record.
+        // C has now discarded the group's checksums in order to overwrite it. The record is lost
+        // with A.
         c.crash(C, KILL);
         c.crash(A, POWER);
         c.heal();
@@ -153,7 +157,7 @@ fn what_was_to_come_in_place_and_did_not_keeps_its_checksums() {
 fn what_came_in_the_stream_for_groups_that_were_known_already_is_no_bad_block_after_a_gap() {
     let mut halfway = 0;
     for seed in 0..16 {
-        // So much that not all of it is asked for at once.
+        // The volume is too large for C to request all of it at once.
         let mut c = serving(
             seed,
             Options {
@@ -175,7 +179,7 @@ fn what_came_in_the_stream_for_groups_that_were_known_already_is_no_bad_block_af
         c.restart(C);
         assert!(c.run_until(10 * SECOND, |c| c.nodes[C].in_place));
         c.run_for(seed * 5 * MS);
-        // C has that group as it is; a record about it comes in the stream.
+        // C's copy of this group is current, so the write reaches C through the record stream.
         c.must_write(A, 0, 5800, 2);
         let written = |c: &Cluster| c.nodes[C].disks.stores[0].block(5800).is_some();
         assert!(c.run_until(5 * SECOND, written));
@@ -184,7 +188,8 @@ fn what_came_in_the_stream_for_groups_that_were_known_already_is_no_bad_block_af
         }
         halfway += 1;
         c.isolate(C);
-        // The first one is again what C took it for, and the stream begins anew behind that.
+        // Restore the first block to the zeroes that C had before. The stream then restarts past
+        // this record.
         let trimmed = c.zero(A, 0, 5800, 1);
         assert_eq!(c.outcome(trimmed, SECOND), Some(Outcome::Done));
         super::resync::fill_the_journal(&mut c, A);
@@ -205,8 +210,9 @@ fn what_its_new_log_took_before_it_was_heard_is_not_sent_again() {
         c.start_clients(3, 6, MS);
         assert!(c.run_until(10 * SECOND, |c| is_inconsistent(c, C)));
         assert!(c.run_until(SECOND, |c| c.peer_disk(A, C) == DiskState::Inconsistent));
-        // It says what it is now, and at once what it took of that which was on its way. A hears both together, and has
-        // that in its journal only.
+        // C reports its new log, and immediately acknowledges the records that were in flight. A
+        // receives both frames together, when those records are in its journal but no longer in
+        // memory.
         c.nodes[C].slow[META] = 20;
         c.hold(C, A, REPORT);
         let whole = |c: &Cluster| said(c, C, "resync: the stores are up to date");
@@ -258,7 +264,7 @@ fn invalidated_it_is_let_go_and_comes_back_by_itself_with_little_to_carry() {
 
 #[test]
 fn its_copy_is_not_given_up_while_the_others_lack_it() {
-    // B lacks what A and C have: C is not let go.
+    // B lacks a write that only A and C have, so A must not release C.
     let mut c = serving(2, Options::default());
     c.until_fed(A);
     c.isolate(B);
@@ -304,13 +310,13 @@ fn it_crashes_while_it_gives_its_data_up() {
         c.crash(C, POWER);
         c.must_write(A, 0, 50, 9);
         c.restart(C);
-        // As the one or the other it counts again by itself.
+        // C becomes a member again without an operator, as the old incarnation or as the new one.
         c.until_follows(A, C);
         c.conclude();
     }
 }
 
-/// C can not read a record again that its stores lack, and has just started.
+/// Returns a cluster in which C has just restarted with an unapplied record corrupt in its journal.
 fn damaged(seed: u64) -> Cluster {
     let mut c = serving(seed, Options::default());
     c.must_write(A, 0, 0, 40);
@@ -330,7 +336,7 @@ fn damaged(seed: u64) -> Cluster {
 #[test]
 fn a_damaged_node_gives_its_data_up_and_comes_back() {
     for seed in 0..8 {
-        // Alone it can not be judged whether anybody has what it lost: an operator insists.
+        // An isolated node cannot check that the others have its data, so the operator must insist.
         let alone = seed % 2 == 0;
         let mut c = damaged(seed);
         if alone {
@@ -364,7 +370,7 @@ fn who_did_not_hear_that_it_was_let_go_counts_again() {
         c.must_write(A, 0, 0, 100);
         c.until_fed(A);
         let life = c.checks.life_of(C);
-        // The answer is lost with the connection, or comes when nobody waits for it.
+        // The reply arrives after the deadline, or is lost with the connection.
         c.hold(A, C, RENEWED);
         let deadline = c.deadline(C, patience);
         let insists = false;
@@ -384,7 +390,7 @@ fn who_did_not_hear_that_it_was_let_go_counts_again() {
         c.heal();
         c.until_follows(A, C);
         assert_eq!(c.checks.life_of(C), life);
-        // The second time it is heard.
+        // The second attempt gets its reply.
         assert_eq!(invalidate(&mut c, C, false), Ok(()));
         c.until_follows(A, C);
         assert_ne!(c.checks.life_of(C), life);
@@ -414,7 +420,7 @@ fn who_comes_back_while_nothing_can_be_committed_is_admitted_later() {
     c.must_write(A, 0, 0, 100);
     c.until_fed(A);
     assert_eq!(invalidate(&mut c, C, false), Ok(()));
-    // Longer than anybody waits for a change.
+    // Wait longer than the time-out of any membership change.
     c.isolate(B);
     c.run_for(60 * SECOND);
     c.heal();
@@ -427,7 +433,8 @@ fn a_node_made_of_a_seed_is_given_what_differs() {
     for seed in 0..4 {
         let mut c = serving(seed, Options::default());
         if seed % 2 == 1 {
-            // The volumes are those that it is made with, and were not all the time.
+            // Shrink the volume and grow it back. The seed has the current sizes, but the volume
+            // table has a history.
             for blocks in [500, 600] {
                 let id = c.resize(A, 0, blocks, 5 * SECOND);
                 assert_eq!(c.answered(id), Ok(()));
@@ -459,7 +466,7 @@ fn a_node_made_of_a_seed_is_given_what_differs() {
 fn a_seed_that_lacks_nothing_is_followed_by_what_clients_wrote_while_its_stores_were_slow() {
     for step in in_turn(0..30) {
         let options = Options {
-            // Of which several questions are asked.
+            // The second volume needs several `ChangedAsk` requests.
             volumes: vec![2400, 30_000],
             ..Options::default()
         };
@@ -480,7 +487,7 @@ fn a_seed_that_lacks_nothing_is_followed_by_what_clients_wrote_while_its_stores_
         assert!(c.run_until(SECOND, |c| c.peer_view(A, C).replication
             == ReplicationState::SyncSource));
         c.run_for(step * MS);
-        // More than is on its way to a peer at once.
+        // Write more than the send window holds.
         c.nodes[C].slow[STORE] = 20;
         for at in 0..20 {
             c.must_write(A, 0, at * 100, 100);
@@ -491,7 +498,8 @@ fn a_seed_that_lacks_nothing_is_followed_by_what_clients_wrote_while_its_stores_
 
 #[test]
 fn a_node_that_was_rolled_back_to_its_seed_is_made_whole_again() {
-    // It counts, and knows of no resource: what it is told first says that it belongs to one.
+    // C is a member, but its restored disks belong to no resource. The first frames from the
+    // Primary must give it the resource's identity.
     let mut c = serving(3, Options::default());
     c.must_write(A, 0, 0, 250);
     c.crash(C, POWER);
@@ -514,8 +522,8 @@ fn a_node_that_was_rolled_back_to_its_seed_is_made_whole_again() {
 
 #[test]
 fn a_node_that_was_rolled_back_to_its_seed_counts_for_nothing_until_it_is_whole() {
-    // What it had acknowledged, B lacks. The Primary remembers that, and begins to make it whole; or it is off itself for a moment,
-    // and has forgotten.
+    // B lacks a write that C had acknowledged. Either the Primary remembers the acknowledgement and
+    // starts C's resync, or it has restarted and forgotten it.
     for remembered in [true, false] {
         let mut c = serving(5, Options::default());
         c.must_write(A, 0, 0, 250);
@@ -590,13 +598,14 @@ fn what_is_told_to_a_life_that_was_given_up_is_heard_by_nobody() {
     let (deadline, peer) = (c.deadline(A, 5 * SECOND), node_id(C));
     assert_eq!(c.command(A, AdminCommand::Drop { peer, deadline }), Ok(()));
     c.must_write(A, 0, 9, 2);
-    // C is to count again, and that it has everything is under way when it gives that up, and asks nobody.
+    // C is rejoining. While its last acknowledgement is in flight, C is invalidated without asking
+    // the Primary.
     c.hold(C, A, ACK);
     let (deadline, peer) = (c.deadline(A, 5 * SECOND), node_id(C));
     let id = c.admin(A, AdminCommand::Return { peer, deadline });
     c.until_snagged();
     assert_eq!(invalidate(&mut c, C, true), Ok(()));
-    // That the connection ended is known to A a little later.
+    // A receives the acknowledgement before it notices that the connection has closed.
     c.run_for(10 * MS);
     c.heal();
     assert!(c.answer(id, 10 * SECOND).is_some());
@@ -608,7 +617,8 @@ fn what_is_told_to_a_life_that_was_given_up_is_heard_by_nobody() {
 
 #[test]
 fn what_a_power_cut_took_from_a_store_is_not_taken_for_there_when_the_log_is_given_up() {
-    // The table of sums has what was applied last, the store has lost it, and what would mend that goes with the log.
+    // The checksum table has the last applied write, but the power cut removes it from the store.
+    // Invalidation then discards the log that could have replayed it.
     let mut cut = 0;
     for tenths in 0..40 {
         let mut c = serving(tenths, Options::default());
@@ -616,7 +626,7 @@ fn what_a_power_cut_took_from_a_store_is_not_taken_for_there_when_the_log_is_giv
         c.until_fed(A);
         c.run_for(SECOND);
         c.must_write(A, 0, 10, 20);
-        // It begins to write to its store; the flush of that takes longer than the one of the sums.
+        // Make the store's flush slower than that of the checksums.
         (c.nodes[C].slow[STORE], c.nodes[C].slow[SUMS]) = (20, 1);
         let before = c.nodes[C].view.applied;
         assert!(c.run_until(5 * SECOND, |c| !c.is_flushed(C)));

@@ -1,4 +1,4 @@
-//! Nodes come, connect, leave and return.
+//! Nodes start, connect, leave and return.
 
 use replicator::io::AdminCommand;
 use replicator::view::{ConnectionState, DiskState};
@@ -19,7 +19,7 @@ fn connect() {
             })
         };
         assert!(c.run_until(SECOND, all), "{nodes} nodes do not meet");
-        // Nothing has been promoted yet: nobody holds anything, and everybody says so.
+        // Before the first promotion, all nodes are blank and report Inconsistent.
         assert!((0..nodes).all(|n| c.nodes[n].view.disk_state == DiskState::Inconsistent));
         c.must_promote(nodes - 1);
         c.must_write(nodes - 1, 0, 3, 2);
@@ -32,8 +32,8 @@ fn connect() {
 
 #[test]
 fn connect_abort() {
-    // A and B break off in the middle of getting to know each other, C has both. Nothing of the attempt is left behind:
-    // each of them can be promoted.
+    // The connection between A and B breaks during the first exchange of reports. C reaches both.
+    // The aborted exchange must not keep any node from being promoted.
     for (from, to) in [(A, B), (B, A)] {
         for promoted in [A, B, C] {
             let mut c = serving(3, Options::default());
@@ -79,7 +79,7 @@ fn concurrent_disconnect() {
 #[test]
 fn attach_concurrent() {
     for writes in [false, true] {
-        // Two of five return at the same time, with and without something to catch up with.
+        // Two of five nodes return at the same time, with and without missed writes.
         let mut c = serving(5, of_nodes(5));
         c.must_write(A, 0, 0, 8);
         c.until_fed(A);
@@ -104,8 +104,8 @@ fn attach_concurrent() {
 
 #[test]
 fn upgrade() {
-    // Every node is stopped and started in turn, the Primary last and after a handover; clients see to it that each
-    // one has something to catch up with.
+    // Restart one node after the other, the Primary last and after a handover. Clients keep
+    // writing, so each node has to catch up.
     let mut c = serving(11, Options::default());
     c.start_clients(2, 3, 5 * MS);
     for node in [C, B] {
@@ -127,8 +127,8 @@ fn upgrade() {
 
 #[test]
 fn uuid_send_receive_race() {
-    // What C said of itself is under way while its log goes on; whoever gets it late must not feed C from there, nor
-    // take C for one that was rolled back.
+    // C's report is delayed while its log grows. A must not feed C from the stale position, nor
+    // conclude that C was rolled back.
     for seed in 0..10 {
         let mut c = serving(seed, Options::default());
         c.must_write(A, 0, 3, 2);
@@ -154,8 +154,8 @@ fn uuid_send_receive_race() {
 
 #[test]
 fn a_voter_that_the_first_term_never_reached_hears_of_it_from_the_others() {
-    // B takes the first config while it is connected to C, and then the Primary dies for good: C must be told on the connection that
-    // stands, or nobody can ever be promoted again.
+    // B receives the first config while it is connected to C, and then the Primary dies for good. B
+    // must pass the config to C on the existing connection, or no node can ever be promoted.
     let mut c = Cluster::new(3, of_nodes(3));
     c.run_for(SECOND);
     c.hold(A, C, APPEND);

@@ -1,4 +1,4 @@
-//! Changes of the membership (protocol M1 to M6, P6, D4, F2, F3), one short story each. Data nodes have the first numbers.
+//! Membership changes (M1 to M6, T6, D4, F2, F3). Data nodes are numbered before witnesses.
 
 use replicator::view::{Membership, ReplicationState, Suspended};
 
@@ -51,7 +51,7 @@ impl Cluster {
         assert!(stood, "{:?}", self.nodes[node].view);
     }
 
-    /// A node's disks are lost, and it is created anew.
+    /// Cuts the power of `node`, and restarts it with blank disks.
     fn loses_its_disks(&mut self, node: usize) {
         self.crash(node, POWER);
         self.wipe(node);
@@ -70,11 +70,11 @@ fn two_data_nodes_and_a_witness_go_on_after_the_primary_is_lost() {
         assert_eq!(c.stands(B, A), Membership::Dropped);
         c.must_write(B, 0, 9, 2);
         c.read_all(B);
-        // The old one returns by itself, and counts again.
+        // The old Primary becomes a member again without an operator.
         c.restart_and_feed(B, A);
         c.until_stands(B, A, Membership::Full);
         c.must_write(B, 0, 12, 2);
-        // So that now it can go on alone, and B not without it.
+        // As a member, A can now take over from B.
         c.crash(B, power);
         c.must_promote(A);
         c.read_all(A);
@@ -94,7 +94,7 @@ fn two_data_nodes_and_a_witness_go_on_after_the_secondary_is_lost() {
     assert_eq!(c.outcome(write, 3 * SECOND), Some(Outcome::Done));
     assert_eq!(c.stands(A, B), Membership::Dropped);
     assert!(c.nodes[A].view.health_reason.contains("dropped"));
-    // Now it is A alone that has everything: B may not be promoted without it.
+    // Only A has the last write, so B must not be promoted without A.
     c.crash(A, POWER);
     c.restart(B);
     let refused = c.promote(B, 3 * SECOND);
@@ -153,7 +153,7 @@ fn four_data_nodes_and_a_witness_go_on_with_two() {
     c.crash(A, KILL);
     c.restart(C);
     c.restart(D);
-    // Whoever can be promoted has what was acknowledged.
+    // Any node that can be promoted must have all acknowledged writes.
     let promoted = [B, C, D]
         .into_iter()
         .find(|&n| c.promote(n, 4 * SECOND) == Ok(()));
@@ -192,13 +192,13 @@ fn an_operator_drops_a_node_and_returns_it() {
     assert_eq!(c.stands(A, C), Membership::Out);
     assert_eq!(c.peer_view(A, C).replication, ReplicationState::Off);
     c.must_write(A, 0, 9, 2);
-    // It does not return by itself, also not to the next Primary, and can not be promoted.
+    // C does not return automatically, not even under the next Primary, and cannot be promoted.
     c.run_for(5 * SECOND);
     c.must_demote(A);
     c.must_promote(B);
     assert_eq!(c.stands(B, C), Membership::Out);
     assert!(c.promote(C, SECOND).is_err());
-    // A node may be dropped until one is left, which has everything.
+    // Nodes can be dropped until only the Primary is left.
     assert_eq!(c.drops(B, A), Ok(()));
     c.must_write(B, 0, 11, 1);
     assert_eq!(c.returns(B, A), Ok(()));
@@ -216,7 +216,7 @@ fn what_would_cost_the_quorum_is_refused() {
     c.crash(C, POWER);
     c.run_for(4 * SECOND);
     assert!(no_quorum(&c.drops(A, B)));
-    // The one that is gone is not needed.
+    // Dropping the node that is down keeps the quorum.
     assert_eq!(c.drops(A, C), Ok(()));
     c.restart(C);
     c.run_for(2 * SECOND);
@@ -235,7 +235,7 @@ fn a_wiped_node_is_replaced_and_counts() {
     assert!(failed(&c.returns(A, C), "replctl replace"));
     assert_eq!(c.replaces(A, C), Ok(()));
     assert_eq!(c.stands(A, C), Membership::Full);
-    // Its vote and its journal are one of two now.
+    // With B down, every majority needs C's vote and journal.
     c.crash(B, POWER);
     c.must_write(A, 0, 9, 2);
     c.crash(A, POWER);
@@ -253,7 +253,7 @@ fn a_node_that_is_replaced_by_one_with_another_name_votes_no_more() {
         let mut c = serving(9, options(nodes, witnesses));
         c.must_write(A, 0, 3, 200);
         let all = 0..nodes + witnesses;
-        // The machine is lost, and the new one has a name of its own, which is in the file of all nodes.
+        // The machine is lost. Its replacement has a new name, which all config files list.
         for node in all.clone() {
             c.crash(node, POWER);
             c.nodes[node].config.nodes[last] = "zoe".parse().expect("a name");
@@ -265,7 +265,7 @@ fn a_node_that_is_replaced_by_one_with_another_name_votes_no_more() {
         c.until_stands(A, last, Membership::Full);
         let text = "is no longer in the config file, and does not count";
         assert!(said(&c, A, text));
-        // One more is lost, and two have everything.
+        // Lose another node. The remaining two must be a majority.
         c.crash(if nodes == 3 { B } else { 2 }, POWER);
         c.must_write(A, 0, 9, 2);
         c.crash(A, POWER);
@@ -295,7 +295,7 @@ fn a_node_is_replaced_whatever_breaks_off() {
         }
         let primary = c.primary().expect("there is one");
         c.must_write(primary, 0, 9, 2);
-        // The command is repeated where the first one was not heard.
+        // Repeat the command, because the crash may have aborted the first one.
         assert_eq!(c.replaces(primary, C), Ok(()), "after {tenths}");
         assert_eq!(c.stands(primary, C), Membership::Full);
         c.conclude();
@@ -323,7 +323,7 @@ fn a_joining_node_counts_for_nothing() {
     let mut c = serving(11, options(3, 0));
     c.must_write(A, 0, 3, 2);
     c.loses_its_disks(C);
-    // It is fed, and what it acknowledges does not get back.
+    // C receives records, but its acknowledgements never reach A.
     c.cut(C, A);
     let (deadline, peer) = (c.deadline(A, 2 * SECOND), node_id(C));
     let id = c.admin(A, AdminCommand::Replace { peer, deadline });
@@ -337,7 +337,8 @@ fn a_joining_node_counts_for_nothing() {
 
 #[test]
 fn a_drop_that_another_loss_overtakes_is_taken_back() {
-    // C is being dropped, and B dies before that is committed: neither A and B nor A and C are a majority of both configs.
+    // B dies before the drop of C is committed. The remaining nodes are not a majority of both
+    // configs.
     let mut taken_back = 0;
     for delay in 0..12 {
         let mut c = serving(delay, options(3, 1));
@@ -361,7 +362,8 @@ fn a_drop_that_another_loss_overtakes_is_taken_back() {
 
 #[test]
 fn nothing_is_committed_past_a_change_that_is_taken_back() {
-    // C is being dropped, and A loses all others. When they are back its lease runs before any of them has what A has.
+    // A is isolated while it drops C. After the partition, its lease resumes before any peer has
+    // caught up.
     let mut taken_back = 0;
     for delay in 0..24 {
         let mut c = serving(delay, options(3, 2));
@@ -420,7 +422,7 @@ fn a_promotion_that_leaves_one_out_may_break_off_anywhere() {
         c.run_for(900 * MS + tenths * 4 * MS);
         c.crash(B, POWER);
         c.restart(A);
-        // Either of them has it, unless B went on alone already.
+        // A can be promoted, unless B's epoch record has already dropped it.
         if c.promote(A, 4 * SECOND).is_err() {
             c.restart(B);
             c.must_promote(B);
@@ -444,12 +446,12 @@ fn two_nodes_alone_stop_until_somebody_answers_for_it_that_the_other_is_off() {
     assert_eq!(c.outcome(write, 8 * SECOND), None);
     assert_eq!(c.confirms(A, B), Ok(()));
     assert_eq!(c.outcome(write, SECOND), Some(Outcome::Done));
-    // That holds over a restart: it was durable before anything relied on it.
+    // The drop survives a restart, because it was durable before any write relied on it.
     c.crash(A, POWER);
     c.restart(A);
     c.must_promote(A);
     c.must_write(A, 0, 12, 2);
-    // B alone knows that it does not know.
+    // B has restarted, so it cannot rule out that A continued alone (F3).
     c.crash(A, POWER);
     c.restart(B);
     assert!(no_quorum(&c.promote(B, 3 * SECOND)));
@@ -460,7 +462,7 @@ fn two_nodes_alone_stop_until_somebody_answers_for_it_that_the_other_is_off() {
     );
     c.restart(A);
     c.must_promote(A);
-    // It returns by itself.
+    // B becomes a member again without an operator.
     c.until_stands(A, B, Membership::Full);
     c.read_all(A);
     c.conclude();
@@ -486,7 +488,7 @@ fn of_two_nodes_alone_a_return_that_breaks_off_is_taken_back_by_somebodys_word()
             assert_eq!(c.confirms(A, B), Ok(()));
             assert_eq!(c.outcome(write, 5 * SECOND), Some(Outcome::Done));
         }
-        // What B has of it makes it no Primary: nobody but A knows whether that was taken back.
+        // B's log does not allow a promotion, because only A knows whether the return was reverted.
         c.crash(A, KILL);
         c.restart(B);
         assert!(no_quorum(&c.promote(B, 2 * SECOND)));
@@ -509,7 +511,7 @@ fn of_two_nodes_the_other_is_promoted_once_the_primary_is_confirmed_to_be_off() 
     c.crash(A, POWER);
     assert!(no_quorum(&c.promote(B, 4 * SECOND)));
     assert_eq!(c.confirms(B, A), Ok(()));
-    // There is no lease to wait for.
+    // After a confirmed stop, the promotion does not wait for the lease.
     assert_eq!(c.promote(B, 300 * MS), Ok(()));
     c.read_all(B);
     c.must_write(B, 0, 9, 2);
@@ -560,7 +562,8 @@ fn a_word_that_a_node_is_off_is_void_once_it_is_heard_of() {
 
 #[test]
 fn of_two_nodes_nobody_goes_by_a_change_that_the_other_may_not_know_of() {
-    // A drops B, and goes off before B hears of it. B is promoted by somebody's word for that.
+    // A drops B, and loses power before B receives the record. B is promoted after the operator
+    // confirms that A is stopped.
     let mut refused = 0;
     for tenths in 0..40 {
         let mut c = serving(tenths, options(2, 0));
@@ -611,14 +614,15 @@ fn of_two_nodes_a_wiped_one_is_replaced_after_it_was_confirmed_to_be_off() {
 fn who_belongs_to_nothing_yet_and_is_past_the_journal_comes_when_it_hears_what_it_belongs_to() {
     let mut c = Cluster::new(7, options(3, 0));
     c.run_for(SECOND);
-    // C grants the first epoch, and is gone before it hears of its config.
+    // C grants the first epoch, and crashes before it receives the config.
     c.hold(A, C, APPEND);
     c.must_promote(A);
     c.crash(C, POWER);
     c.net.snags.clear();
     c.heal();
     super::resync::fill_the_journal(&mut c, A);
-    // The newest config is one that may yet be lost, so C does not take it from A; it takes the first one from B.
+    // The newest config is not committed, so C does not adopt it from A. C adopts the first config
+    // from B instead.
     let (deadline, peer) = (c.deadline(A, SECOND), node_id(B));
     let drop = c.admin(A, AdminCommand::Drop { peer, deadline });
     c.crash(B, KILL);
@@ -640,7 +644,7 @@ fn a_node_that_returns_counts_only_once_it_has_what_was_written_meanwhile() {
     assert_eq!(c.drops(A, B), Ok(()));
     c.must_write(A, 0, 9, 40);
     let end = c.nodes[A].view.committed;
-    // It was connected all the time, and takes nothing for a while.
+    // B has stayed connected, but its journal hangs for a while.
     c.nodes[B].hung_until[JOURNAL] = c.now + 2 * SECOND;
     let (deadline, peer) = (c.deadline(A, 5 * SECOND), node_id(B));
     let id = c.admin(A, AdminCommand::Return { peer, deadline });
@@ -661,13 +665,13 @@ fn who_is_to_join_counts_without_the_record_by_which_another_one_came_to_count()
     assert_eq!(c.drops(A, C), Ok(()));
     assert_eq!(c.drops(A, B), Ok(()));
     c.must_write(A, 0, 9, 2);
-    // C has everything from before it was to join, and A hears of that late.
+    // C has every record from before its return began, but its acknowledgement is delayed.
     c.hold(C, A, ACK);
     let (deadline, peer) = (c.deadline(A, 5 * SECOND), node_id(C));
     let id = c.admin(A, AdminCommand::Return { peer, deadline });
     c.until_snagged();
     let before = c.nodes[A].view.committed;
-    // Meanwhile it takes nothing, and B comes to count.
+    // Meanwhile C's journal hangs, and B becomes a member.
     c.nodes[C].hung_until[JOURNAL] = c.now + SECOND;
     c.must_write(A, 0, 12, 2);
     assert_eq!(c.returns(A, B), Ok(()));
@@ -741,7 +745,7 @@ fn of_two_nodes_one_that_lays_a_resync_over_its_stores_is_not_needed_yet() {
         let (deadline, peer) = (c.deadline(A, 60 * SECOND), node_id(B));
         let id = c.admin(A, AdminCommand::Replace { peer, deadline });
         assert!(c.run_until(20 * SECOND, |c| c.nodes[B].merges.is_some()));
-        // More than its journal holds.
+        // Write more than B's journal holds while B merges.
         super::resync::fill_the_journal(&mut c, A);
         assert!(c.nodes[B].merges.is_some(), "the store is slow");
         assert_ne!(c.stands(A, B), Membership::Full);

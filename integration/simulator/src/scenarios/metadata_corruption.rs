@@ -1,6 +1,8 @@
-//! Every byte of a node's metadata is flipped, one after the other: superblocks, the journal's label and headers, the table of checksums, of
-//! the stores and of what a resync has staged. The node finds what it had, or less and says so, or does not start and says what
-//! to do; and whatever it starts from, it ends with everything and the right bytes (P6, P9).
+//! Corrupts a node's metadata one byte at a time: the superblocks, the journal's label and batches,
+//! and the checksum tables of the stores and of the stage (P6, P9).
+//!
+//! Recovery must find the original state, or report a loss, or refuse to start and give advice. A
+//! node that starts must end up with all the correct data.
 
 use replicator::meta::superblock::{COPIES, copy_offset};
 use replicator::recover::{RecoverError, Recovered, read_superblock, recover};
@@ -11,10 +13,10 @@ use super::*;
 use crate::disk::{Disk, Reading};
 use crate::drive::Flight;
 
-/// Which of C's disks.
+/// Selects one of C's disks.
 type DiskOfC = fn(&mut Cluster) -> &mut Disk;
 
-/// What a node that is down would start from.
+/// Runs recovery on the disks of a stopped node, without starting it.
 fn found(c: &Cluster, node: usize) -> Result<Recovered, RecoverError> {
     let n = &c.nodes[node];
     let (mut meta, mut journal) = (Reading(&n.disks.meta), Reading(&n.disks.journal));
@@ -32,12 +34,13 @@ fn says_what_to_do(error: &RecoverError) {
     assert!(advice.iter().any(|a| text.contains(a)), "{text}");
 }
 
-/// A bit of a byte, another one for each.
+/// Returns the index of a bit in `byte`. The position within the byte varies.
 fn bit(byte: usize) -> usize {
     byte * 8 + byte % 7
 }
 
-/// Runs with a bit of each chosen byte of some blocks flipped, some of them in each run, and flips it back.
+/// For each of `bytes` in the current shard, flips one bit in all `blocks`, calls `look`, and
+/// restores the bit.
 fn with_each(
     c: &mut Cluster,
     disk: impl Fn(&mut Cluster) -> &mut Disk,
@@ -69,7 +72,8 @@ fn journal_of_c(c: &mut Cluster) -> &mut Disk {
     &mut c.nodes[C].disks.journal
 }
 
-/// C is down after some writes, with records in its journal that are not in its stores yet if it is `busy`.
+/// Returns a cluster in which C was killed after some writes. If `busy`, its journal has unapplied
+/// records.
 fn down(busy: bool) -> Cluster {
     let mut c = serving(1, Options::default());
     c.must_write(A, 0, 0, 40);
@@ -83,31 +87,31 @@ fn down(busy: bool) -> Cluster {
         }
         c.until_fed(A);
     }
-    // No write of the superblock is under way.
+    // Wait until no superblock write is in flight.
     assert!(c.run_until(SECOND, is_settled));
     c.crash(C, KILL);
     c.nodes[C].slow[crate::drive::STORE] = 1;
     c
 }
 
-/// Whether all copies of C's superblock are the same.
+/// Returns true if all copies of C's superblock are equal.
 fn is_whole(c: &Cluster) -> bool {
     let read = read_superblock(&mut Reading(&c.nodes[C].disks.meta));
     read.is_ok_and(|chosen| chosen.whole)
 }
 
-/// The same, and none is being written.
+/// Returns true if all copies of C's superblock are equal and none is being written.
 fn is_settled(c: &Cluster) -> bool {
     !c.nodes[C].flights.values().any(Flight::is_of_meta) && is_whole(c)
 }
 
-/// C is down in the midst of a resync, of which it has saved something.
+/// Returns a cluster in which C was killed during a resync, after saving some progress.
 fn down_in_resync() -> Cluster {
-    // What is saved is the image a moment later: few moments of few seeds are between.
+    // The merge begins shortly after the save, so only a few seeds and times hit the gap.
     for (seed, tenths) in (1..20).flat_map(|seed| (30..100).map(move |tenths| (seed, tenths))) {
         let mut c = super::resync::some_time_into_it(seed, tenths);
         c.crash(C, KILL);
-        // Else a write of the superblock was under way.
+        // Skip crashes that interrupted a superblock write.
         if !is_whole(&c) {
             continue;
         }
@@ -120,10 +124,10 @@ fn down_in_resync() -> Cluster {
     panic!("it never saved anything");
 }
 
-/// C is down in a merge: what it has staged is its image.
+/// Returns a cluster in which C was killed during a merge, so the stage is part of its image.
 fn down_in_merge() -> Cluster {
     let mut c = super::resync::in_resync(1);
-    // Its stores take their time.
+    // Slow stores keep the merge running.
     c.nodes[C].slow[crate::drive::STORE] = 300;
     let merges = |c: &Cluster| c.nodes[C].merges.is_some() && is_settled(c);
     assert!(c.run_until(20 * SECOND, merges));
@@ -209,7 +213,8 @@ fn every_byte_of_the_journals_batches() {
     for (position, blocks, last) in places {
         for nth in 0..u64::from(blocks) {
             let block = 1 + (position + nth) % ring;
-            // Of payload, which is all alike, some.
+            // Try every byte of the headers around the applied floor, and a sample of all other
+            // blocks.
             let header = nth == 0 && (last == applied || last > applied && last.0 <= applied.0 + 2);
             let step = if header { 1 } else { 61 };
             with_each(
@@ -223,7 +228,8 @@ fn every_byte_of_the_journals_batches() {
                     let damaged = now.scanned.damaged_until != RecordId::NONE;
                     let left = named(&now, applied);
                     if last <= applied {
-                        // It is in the stores: nothing is missing but a part of what a peer could be fed from.
+                        // The batch is already applied. The node only loses the ability to send it
+                        // to a peer.
                         assert_eq!(left, unapplied, "{what}");
                         assert!(!damaged, "{what}");
                         return;
@@ -241,7 +247,8 @@ fn every_byte_of_the_journals_batches() {
     }
 }
 
-/// What is known of groups that a damaged slot leaves: what was, or what makes it be asked about again.
+/// Asserts that the damaged table `now` claims nothing false. Each group must equal that of
+/// `sound`, or count as changed at `applied` so that a resync requests it again.
 fn expect_no_more(sound: &SumTable, now: &SumTable, applied: Seq, what: &str) {
     for v in 0..sound.volumes() {
         let volume = VolumeId(v);
@@ -274,13 +281,13 @@ fn checksums(mut c: Cluster) {
     for page in pages {
         with_each(&mut c, sums_of_c, &[page], 0..BLOCK_BYTES, |c, byte| {
             let what = format!("byte {byte} of page {page}");
-            // The scan of the journal has nothing to do with it.
+            // Load only the table, because the journal scan does not depend on it.
             let disk = &mut Reading(&c.nodes[C].disks.sums);
             if !is_of_staged(page) {
                 let (now, _) = SumTable::load(Table::Stores, sizes(), disk, applied);
                 expect_no_more(&sound.sums, &now, applied, &what);
             } else if let Some(staged) = &sound.staged {
-                // Nothing that was not staged is taken for staged.
+                // A block that was not staged must not appear as staged.
                 let (now, _) = SumTable::load(Table::Staged, sizes(), disk, Seq(0));
                 expect_no_more(staged, &now, Seq(0), &what);
             }
@@ -295,7 +302,7 @@ fn c_sizes() -> impl Iterator<Item = u64> {
         .map(|blocks| blocks * BLOCK_BYTES_U64)
 }
 
-/// Whether a block of the file of checksums is of the table of what is staged.
+/// Returns true if this block of the checksum file belongs to the stage table.
 fn is_of_staged(block: u64) -> bool {
     let at = block * BLOCK_BYTES_U64;
     let mut areas = sums::areas(Table::Staged, c_sizes());
@@ -309,7 +316,7 @@ fn every_byte_of_the_checksums() {
     checksums(down_in_resync());
 }
 
-/// Whether two tables say the same.
+/// Returns true if both tables have the same checksums and change records.
 fn is_same(one: &SumTable, other: &SumTable) -> bool {
     one.volumes() == other.volumes()
         && (0..one.volumes()).map(VolumeId).all(|volume| {
@@ -329,7 +336,8 @@ fn the_table_of_what_is_staged_once_it_is_the_image() {
     let pages: Vec<u64> = pages.filter(|&b| is_of_staged(b)).collect();
     let (mut goes_on, mut refused) = (0, 0);
     for (nth, page) in pages.into_iter().enumerate() {
-        // Only one of its slots is the newest, and of what that says nothing else is known. Of the other pages, some bytes.
+        // Only the newest slot of a page is valid, and its contents exist nowhere else. Sample the
+        // first page densely and the others sparsely.
         let step = if nth == 0 { 7 } else { 397 };
         let bytes = (0..BLOCK_BYTES).step_by(step);
         with_each(&mut c, sums_of_c, &[page], bytes, |c, byte| {
@@ -349,7 +357,7 @@ fn the_table_of_what_is_staged_once_it_is_the_image() {
     assert!(refused > 0, "{goes_on} {refused}");
 }
 
-/// Starts C, which may not be able to; else it ends with everything, and its bytes are right.
+/// Starts C. Asserts that it either refuses with advice, or catches up and serves the correct data.
 fn whole_life(mut c: Cluster, what: &str) {
     c.nodes[C].hurt = true;
     let starts = found(&c, C);
@@ -361,7 +369,7 @@ fn whole_life(mut c: Cluster, what: &str) {
         }
         Ok(_) => {
             c.until_follows(A, C);
-            // C is Primary, and gives all of it.
+            // Promote C and read all its data.
             c.must_write(A, 0, 9, 2);
             c.until_fed(A);
             c.must_demote(A);
@@ -372,9 +380,11 @@ fn whole_life(mut c: Cluster, what: &str) {
     c.conclude();
 }
 
-/// A bit is flipped in one place after the other, and each time the node lives on to the end.
+/// For each kind of metadata block, flips one bit in a new cluster from `begin` and runs the node
+/// to the end.
 fn whatever_is_flipped(begin: fn() -> Cluster) {
-    // A copy of the superblock, a page of each table in each slot, the label, the headers of a batch that is applied and of one that is not.
+    // The targets are a superblock copy, the label, the headers of the first and the last batch,
+    // and every written slot of the checksum tables.
     let c = begin();
     let sound = found(&c, C).expect("it can start");
     let (parts, ring) = (&sound.scanned.parts, sound.scanned.parts.ring_blocks);

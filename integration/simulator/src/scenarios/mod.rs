@@ -1,5 +1,7 @@
-//! Stories: short scripted lives of a cluster, each about one thing. `rules` tells the rules of the protocol; the other
-//! files tell the scenarios of DRBD's test suite, under its names (`integration/drbd-tests.md` is the table).
+//! Scenarios: short scripted runs of a simulated cluster, each of which checks one property.
+//!
+//! `rules` and `witness_rules` cover the protocol rules one by one. Scenarios that correspond to a
+//! test of DRBD's suite have that test's name, and `integration/drbd-tests.md` lists them.
 
 mod bit_rot;
 mod blank_nodes;
@@ -51,5 +53,5 @@ use self::shard::in_turn;
 use crate::drive::JOURNAL;
 use crate::harness::*;
 
-/// The lease, unless a story wants another one.
+/// The lease length of the default options.
 const LEASE: u64 = 1000 * MS;

@@ -1,4 +1,4 @@
-//! Who has the newest data, who only thinks so.
+//! Nodes with outdated or rolled-back data must not act as if they had the newest.
 
 use replicator::view::Health;
 
@@ -7,8 +7,8 @@ use crate::disks::Disks;
 
 #[test]
 fn outdate_early() {
-    // A no longer reaches B, and B does not notice. A goes on with C. B must not go on from what it has: C is needed, and
-    // what it has is fetched.
+    // A's frames stop reaching B, and B does not notice. A keeps committing with C. B's promotion
+    // must then wait for C and fetch the missing records.
     for seed in 0..10 {
         let mut c = serving(seed, Options::default());
         c.must_write(A, 0, 3, 2);
@@ -32,8 +32,8 @@ fn outdate_early() {
 
 #[test]
 fn outdate_not_all() {
-    // The Primary loses C, and writes with B. Then B is lost too: C alone is asked, and is nobody's Primary; with B it is,
-    // and has what B has.
+    // The Primary loses C and commits with B. Then both A and B are lost. C cannot be promoted
+    // alone. Once B is back, C is promoted and has B's records.
     for nodes_up in [[C, B], [B, C]] {
         let mut c = serving(21, Options::default());
         c.must_write(A, 0, 3, 2);
@@ -61,7 +61,8 @@ fn outdate_not_all() {
 
 #[test]
 fn outdate() {
-    // A Primary that C can not see writes with B. C sees B, and stops calling its own data the newest; its health says so.
+    // C cannot reach the Primary, which commits with B. C learns from B that it is behind, and
+    // reports Outdated and bad health.
     let mut c = serving(22, Options::default());
     c.must_write(A, 0, 3, 2);
     c.until_fed(A);
@@ -75,14 +76,14 @@ fn outdate() {
         assert_ne!(view.health, Health::Ok);
     }
     assert!(c.promote(C, SECOND).is_err());
-    // A's last words are B's to tell; then C has the newest again, and may be promoted.
+    // C fetches A's last records from B during its promotion.
     c.must_demote(A);
     c.ends_on(C);
 }
 
 #[test]
 fn lost_primary_after_no_writes() {
-    // A is promoted, writes nothing, and is lost to C first, then to all. Nobody is left in a state that it can not leave.
+    // A is promoted and writes nothing. It loses C first, then all peers. No node may get stuck.
     for demotes in [false, true] {
         for promoted in [B, C] {
             let mut c = serving(23, of_nodes(4));
@@ -111,8 +112,8 @@ fn lost_primary_after_no_writes() {
 
 #[test]
 fn revert_older_data() {
-    // A's disks are put back to an older state while nothing was written since its peers saw it (nothing is lost), or
-    // after something was: then it does not count until it has caught up.
+    // A's disks are restored from a snapshot. If nothing was written since, nothing is lost.
+    // Otherwise A must not count until it has caught up.
     for written in [false, true] {
         let mut c = serving(24, Options::default());
         c.must_write(A, 0, 3, 2);
@@ -145,7 +146,8 @@ fn a_rollback_is_noticed_though_a_newer_primary_is_heard_before_the_reminder() {
     }
 }
 
-/// A is Primary, and B lacks what A and C have. With C's disks as they were before that.
+/// Returns a cluster in which the Primary A and C have a write that B lacks, and a snapshot of C's
+/// disks from before that write.
 fn lacked_by_one(seed: u64) -> (Cluster, Disks) {
     let mut c = serving(seed, Options::default());
     c.run_for(SECOND);
@@ -162,7 +164,7 @@ fn rolled_back_under_a_newer_primary(restarted: bool) {
     c.must_demote(A);
     c.crash(C, POWER);
     c.roll_back(C, snapshot);
-    // A is to lead again, and nobody has its log yet.
+    // A starts a new term, but its records reach no peer yet.
     c.hold(A, B, APPEND);
     c.restart(B);
     c.begin_promote(A, 20 * SECOND);
@@ -176,7 +178,7 @@ fn rolled_back_under_a_newer_primary(restarted: bool) {
         superblock.is_some_and(|s| s.promised >= epoch)
     };
     assert!(c.run_until(5 * SECOND, heard));
-    // It has promised, and is started once more.
+    // Restart C after it has promised the new epoch.
     if restarted {
         c.crash(C, KILL);
         c.restart(C);
@@ -201,8 +203,8 @@ fn day0_uuid_three_node() {
     day0(3);
 }
 
-/// Nothing but the first promotion has happened. A node that returns with new disks looks like one that was just created,
-/// as all of them did; it is not taken for one of them.
+/// A node returns with blank disks soon after the first promotion. It looks as all nodes did at
+/// creation, but must not count as the original member.
 fn day0(nodes: usize) {
     for written in [false, true] {
         let mut c = serving(nodes as u64, of_nodes(nodes));
@@ -219,7 +221,7 @@ fn day0(nodes: usize) {
         c.run_for(2 * SECOND);
         assert_eq!(c.nodes[new].view.disk_state, DiskState::Inconsistent);
         assert_eq!(c.nodes[A].view.quorum, nodes == 3);
-        // Without A it can not make anybody Primary, itself or the third node.
+        // Without A, the wiped node's vote cannot promote itself or the third node.
         c.crash(A, KILL);
         for node in 1..nodes {
             let refused = c.promote(node, 3 * SECOND);
@@ -238,11 +240,11 @@ fn day0(nodes: usize) {
 fn what_a_peer_knows_to_be_committed_is_missed_though_nobody_remembers_who_had_it() {
     let (mut c, snapshot) = lacked_by_one(8);
     c.run_for(SECOND);
-    // A forgets that C had it.
+    // The restart makes A forget C's acknowledgement.
     c.crash(C, KILL);
     c.crash(A, KILL);
     c.roll_back(C, snapshot);
-    // A is there, and does not promise anything.
+    // A is reachable, but its grant never arrives.
     c.hold(A, C, GRANT);
     for node in [A, B, C] {
         c.restart(node);

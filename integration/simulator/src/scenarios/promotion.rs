@@ -1,4 +1,4 @@
-//! Who becomes Primary, and what comes between.
+//! Promotions, demotions and the races between them.
 
 use replicator::io::AdminCommand;
 use replicator::types::Epoch;
@@ -41,7 +41,7 @@ fn concurrent_promote_demote() {
         let mut c = serving(tenths, Options::default());
         c.start_clients(1, 3, MS);
         c.run_for(20 * MS);
-        // B wants to be Primary around the time at which A ceases to be.
+        // B's promotion starts shortly before or after A's demotion.
         let (demote, promote);
         if tenths % 2 == 0 {
             demote = c.admin(A, AdminCommand::Demote);
@@ -68,7 +68,8 @@ fn concurrent_promote_demote() {
 
 #[test]
 fn double_promote_diskless() {
-    // While C is away another node is promoted and demoted twice. (No node of ours is diskless.)
+    // A is demoted and promoted twice while C is isolated. Unlike in DRBD's test, all nodes have
+    // disks.
     for writes in [false, true] {
         let mut c = serving(2, Options::default());
         c.must_write(A, 0, 3, 2);
@@ -92,7 +93,7 @@ fn double_promote_diskless() {
 
 #[test]
 fn may_promote() {
-    // With every set of links cut: a node that says that it is well can be promoted, one that says that it is down can not.
+    // For every combination of cut links, a node can be promoted exactly if its health is ok.
     let links = [(A, B), (A, C), (B, C)];
     let mut seen = [0, 0];
     for set in 0..8 {
@@ -105,7 +106,7 @@ fn may_promote() {
                     c.cut_both(a, b);
                 }
             }
-            c.run_for(4 * SECOND); // A silent peer is noticed.
+            c.run_for(4 * SECOND); // Long enough to detect a silent peer.
             let health = c.nodes[node].view.health;
             let well = health == Health::Ok;
             assert!(well || health == Health::Down);
@@ -116,7 +117,7 @@ fn may_promote() {
             c.conclude();
         }
     }
-    // Each node is cut off by two of the eight sets.
+    // Two of the eight combinations isolate each node.
     assert_eq!(seen, [6, 18]);
 }
 
@@ -148,7 +149,8 @@ fn two_primaries_reject() {
         assert!(other_primary(&refused), "{refused:?}");
         assert!(c.now - before < SECOND / 2, "it is refused at once");
     }
-    // A loses contact, and B takes over. Whomever A meets first, it serves nobody, and B is not disturbed.
+    // A is isolated and B takes over. Whichever node A reaches first, A serves no client and does
+    // not disturb B.
     for first in [B, C] {
         let mut c = serving(4, Options::default());
         c.isolate(A);
@@ -157,7 +159,7 @@ fn two_primaries_reject() {
         let epoch = c.nodes[B].view.epoch;
         c.heal_link(A, first);
         c.run_for(5 * SECOND);
-        // Only B itself, or a majority, convinces it that its term is over.
+        // A steps down only when it hears from B itself or from a majority.
         let view = &c.nodes[A].view;
         assert!(!view.serving || (first == C && view.suspended == Suspended::Quorum));
         assert!(c.promote(A, 2 * SECOND).is_err());
@@ -207,8 +209,8 @@ fn stress_connect_and_2pc() {
 
 #[test]
 fn twopc_abort_connect() {
-    // The connection over which a promotion is agreed breaks at each of its steps; B's other connection is cut, so that A
-    // is the only one who can help. The next attempt, B's own or A's, is not held up by what is left of the first.
+    // The connection between A and B breaks at each step of B's promotion. C is isolated, so B
+    // needs A's vote. The aborted attempt must not block the next one, by B or by A.
     let steps = [
         (B, ASK),
         (A, ANSWER),
@@ -250,7 +252,8 @@ fn twopc_abort_connect() {
 
 #[test]
 fn twopc_conflict_one_initiator() {
-    // Two nodes seek promises at the same time: one of them wins, the other is told who, and everybody can go on.
+    // Two nodes request promises at the same time. One wins, and the other reports that another
+    // node is Primary.
     let mut won = [0, 0];
     for tenths in 0..50 {
         let mut c = serving(tenths, Options::default());
@@ -273,8 +276,8 @@ fn twopc_conflict_one_initiator() {
 
 #[test]
 fn twopc_timeout() {
-    // The promises that B gets never arrive, and nobody is told that the connections are dead. B's attempt fails within its
-    // time; the promises made to it keep nobody from promising C.
+    // The grants for B never arrive, although the connections stay open. B's promotion fails by its
+    // deadline, and the promises to B do not block C's promotion.
     for seed in 0..10 {
         let mut c = serving(seed, Options::default());
         c.must_demote(A);
@@ -290,7 +293,7 @@ fn twopc_timeout() {
         c.must_promote(C);
         assert!(c.now - before < SECOND);
         c.must_write(C, 0, 3, 1);
-        // What was held up arrives, and changes nothing.
+        // The delayed grants arrive and change nothing.
         c.heal();
         c.run_for(SECOND);
         assert_eq!(c.primary(), Some(C));
@@ -303,7 +306,7 @@ fn twopc_timeout() {
 #[test]
 fn a_demote_record_says_nothing_of_a_later_term_also_after_a_restart() {
     for seed in 0..4 {
-        // Long enough for a restart.
+        // The lease must outlast a restart.
         let options = Options {
             lease_ms: 4000,
             ..Options::default()
@@ -313,7 +316,7 @@ fn a_demote_record_says_nothing_of_a_later_term_also_after_a_restart() {
         c.until_fed(A);
         c.must_demote(A);
         c.run_for(SECOND);
-        // C supports B's lease, and has no record of its term.
+        // C answers B's heartbeats, but its journal never gets a record of B's term.
         c.nodes[C].hung_until[JOURNAL] = c.now + 60 * SECOND;
         c.must_promote(B);
         c.cut_both(A, B);
@@ -321,7 +324,7 @@ fn a_demote_record_says_nothing_of_a_later_term_also_after_a_restart() {
         c.crash(C, KILL);
         c.nodes[C].hung_until[JOURNAL] = c.now;
         c.restart(C);
-        // Whether that lease is over only time can tell.
+        // C must wait for B's lease to expire, despite the old demote record in its log.
         let id = c.begin_promote(A, 8 * SECOND);
         c.answer(id, 20 * SECOND);
         c.heal();
@@ -353,7 +356,8 @@ fn a_disk_that_takes_long_to_write_a_promise_is_waited_for() {
         c.must_write(A, 0, 3, 2);
         c.until_fed(A);
         c.crash(A, POWER);
-        // A quarter of a second for each write, on average, and a promise takes several.
+        // Each superblock write takes a quarter of a second on average, and a promise needs
+        // several.
         c.nodes[C].slow[META] = 800;
         assert_eq!(c.promote(B, 30 * SECOND), Ok(()), "seed {seed}");
         c.nodes[C].slow[META] = 1;
@@ -375,7 +379,8 @@ fn a_primary_that_wins_a_peer_back_keeps_its_clients() {
         let mut c = serving(seed, options);
         c.must_write(A, 0, 3, 2);
         c.until_fed(A);
-        // B takes an epoch while A can not be reached, and dies before anybody hears of it.
+        // B promises itself an epoch while A is unreachable, and dies before any voter learns of
+        // it.
         c.isolate(A);
         c.break_before(B, W, PROMISE);
         c.begin_promote(B, 10 * SECOND);
@@ -383,7 +388,7 @@ fn a_primary_that_wins_a_peer_back_keeps_its_clients() {
         c.crash(B, POWER);
         c.heal();
         assert!(c.run_until(5 * SECOND, |c| c.nodes[A].view.quorum));
-        // It keeps to that epoch, and takes long to promise a higher one.
+        // B rejects A's older epoch, and is slow to promise a higher one.
         c.nodes[B].slow[META] = 400 + seed * 200;
         let epoch = c.nodes[A].view.epoch;
         c.restart(B);
@@ -395,7 +400,7 @@ fn a_primary_that_wins_a_peer_back_keeps_its_clients() {
     }
 }
 
-/// B and C are told that the process has ended in which A was Primary of this epoch.
+/// Tells B and C that the process in which A was Primary of `epoch` has exited.
 fn tell_that_a_has_ended(c: &mut Cluster, epoch: Epoch) {
     let peer = node_id(A);
     for node in [B, C] {
@@ -446,7 +451,7 @@ fn those_who_are_left_know_each_others_logs_before_the_lease_is_over() {
         c.must_write(A, 0, block, 1);
     }
     c.until_fed(A);
-    // Its connections stand: nobody is told that it is gone.
+    // The connections stay open, so B and C get no sign that A is gone.
     c.isolate(A);
     c.run_for(LEASE * 9 / 10);
     for (node, peer) in [(B, C), (C, B)] {

@@ -1,4 +1,4 @@
-//! Versions that know more than others, side by side.
+//! Nodes with different feature levels in one cluster.
 
 use replicator::wire::hello::FEATURE_LEVEL;
 
@@ -21,7 +21,7 @@ fn nothing_changes_before_an_operator_says_so() {
     for node in [A, B, C] {
         assert_eq!(c.nodes[node].view.level, FEATURE_LEVEL, "node {node}");
     }
-    // Once is enough.
+    // Raising the level again succeeds and changes nothing.
     assert_eq!(c.upgrades(A), Ok(()));
     c.must_write(A, 0, 8, 8);
     c.conclude();
@@ -37,7 +37,7 @@ fn an_old_node_that_counts_keeps_the_others_from_it_and_works_with_them() {
     let refused = c.upgrades(A);
     assert!(matches!(&refused, Err(AdminError::Failed(why)) if why.contains("older version")));
     c.must_write(A, 0, 0, 8);
-    // It is upgraded, and connects again.
+    // C is upgraded and reconnects.
     c.crash(C, POWER);
     c.nodes[C].level = FEATURE_LEVEL;
     c.restart(C);

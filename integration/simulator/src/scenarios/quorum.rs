@@ -1,4 +1,4 @@
-//! Who may serve while nodes are away, and when it goes on.
+//! Which nodes may serve while others are down, and when I/O resumes.
 
 use replicator::OnNoQuorum;
 use replicator::io::AdminCommand;
@@ -18,7 +18,7 @@ fn who_stood_still_for_longer_than_its_lease_fails_nobody() {
     for turn in 0..20 {
         let mut c = serving(turn, io_error(3));
         c.must_write(A, 0, 3, 1);
-        // As in a move of the virtual machine. The others are there all the while.
+        // A pauses as in a live migration of its virtual machine. Its peers stay up.
         c.freeze(A, 1500 * MS + turn * 10 * MS);
         let ids = [c.write(A, 0, 4, 1), c.read(A, 0, 3, 1)];
         for id in ids {
@@ -30,8 +30,8 @@ fn who_stood_still_for_longer_than_its_lease_fails_nobody() {
 
 #[test]
 fn quorum() {
-    // Peers leave one after the other. As long as a majority is there everything is answered, then nothing, and when one
-    // returns everything is again.
+    // Peers leave one after the other. Requests succeed while a majority is up, fail without one,
+    // and succeed again when it is restored.
     for nodes in [3, 4, 5] {
         let mut c = serving(nodes as u64, io_error(nodes));
         let majority = nodes / 2 + 1;
@@ -65,7 +65,8 @@ fn quorum() {
         c.must_write(A, 0, 4, 1);
         c.conclude();
     }
-    // Both peers go at the same time, around a write: whatever is answered stays.
+    // Both peers are lost around the time of a write. If the write was acknowledged, it must
+    // survive.
     for offset in in_turn(0..40) {
         let mut c = serving(offset, io_error(3));
         c.cut_both(A, B);
@@ -83,7 +84,7 @@ fn quorum() {
 
 #[test]
 fn quorum_degraded_join() {
-    // Four nodes need three. The third one to come makes the difference, whichever it is.
+    // A cluster of four needs three nodes. Either of the two missing nodes restores the quorum.
     for joins in [C, D] {
         let mut c = serving(5, io_error(4));
         c.must_write(A, 0, 3, 2);
@@ -96,7 +97,7 @@ fn quorum_degraded_join() {
         c.restart_and_feed(A, joins);
         assert!(c.run_until(SECOND, |c| c.nodes[A].view.quorum));
         c.must_write(A, 0, 3, 1);
-        // One of the others goes, and the quorum with it; then it is the last one's turn.
+        // Losing B costs the quorum again, until the other missing node returns.
         c.crash(B, POWER);
         c.run_for(2 * SECOND);
         let failed = c.write(A, 0, 3, 1);
@@ -110,7 +111,7 @@ fn quorum_degraded_join() {
 
 #[test]
 fn quorum_failover_reconnect() {
-    // The network fails over A, B takes over, and A's first contact afterwards is C, who was Secondary all the time.
+    // A is isolated and B takes over. A first reconnects to C, which was Secondary throughout.
     for seed in 0..10 {
         let mut c = serving(seed, io_error(3));
         c.must_write(A, 0, 3, 2);
@@ -131,8 +132,8 @@ fn quorum_failover_reconnect() {
 
 #[test]
 fn quorum_isolate_primary() {
-    // One peer is lost and noticed, then the other one, silently; what is written then is not acknowledged. The rest goes
-    // on elsewhere, and A returns without a split brain: it drops what nobody was told of.
+    // A loses B and notices, then loses C silently. The next write is not acknowledged. B takes
+    // over, and A returns without a split brain by discarding that write.
     for seed in 0..10 {
         let mut c = serving(seed, io_error(3));
         c.must_write(A, 0, 3, 2);
@@ -151,7 +152,7 @@ fn quorum_isolate_primary() {
         assert!((0..3).all(|n| !said(&c, n, "rolled back")));
         c.conclude();
     }
-    // The others are as quick as they can be: A's lease must be over all the same.
+    // Even the fastest possible promotion must wait until A's lease has expired.
     for seed in 0..10 {
         let mut c = serving(seed, Options::default());
         c.start_clients(2, 3, MS);
@@ -168,8 +169,8 @@ fn quorum_isolate_primary() {
 
 #[test]
 fn quorum_lost_uuid() {
-    // B is away. A is promoted with C and writes; what would tell C of that is lost, and so is A. Then B and C meet: they
-    // may go on only from what A may have acknowledged.
+    // B is isolated. A is promoted with C's vote and writes. A frame to C is lost, and then A is
+    // isolated too. B and C must continue with every write that A may have acknowledged.
     let frames = [APPEND, HEARTBEAT];
     for (i, kind) in frames.into_iter().enumerate() {
         for skipped in 0..4 {
@@ -200,7 +201,8 @@ fn quorum_lost_uuid() {
 
 #[test]
 fn quorum_tiebreaker() {
-    // The link between A and B is cut, C sees both. A goes on, and B gets nothing, however often C is asked.
+    // The link between A and B is cut, and C reaches both. A keeps serving, and B never gets C's
+    // vote.
     let mut c = serving(6, Options::default());
     c.big_percent = 0;
     c.start_clients(1, 2, 50 * MS);
@@ -212,7 +214,8 @@ fn quorum_tiebreaker() {
     }
     c.must_write(A, 0, 3, 1);
     let epoch = c.nodes[A].view.epoch;
-    // C changes sides while B asks: as long as A may answer, B does not serve (the checkers look), and then it does.
+    // C loses A during B's promotion. B serves only after A's lease has expired, which the harness
+    // checks.
     let promoted = c.begin_promote(B, 5 * SECOND);
     c.cut_both(A, C);
     let read = c.read(A, 0, 3, 1);
@@ -220,7 +223,7 @@ fn quorum_tiebreaker() {
     assert_eq!(c.answer(promoted, 6 * SECOND), Some(Ok(())));
     let late = c.read(A, 0, 3, 1);
     assert_eq!(c.outcome(late, SECOND), None);
-    // And back again: the old Primary gets C, and still nothing.
+    // C switches back to A. The old Primary still answers nothing until it is promoted again.
     c.heal_link(A, C);
     c.cut_both(B, C);
     assert_eq!(c.outcome(late, 400 * MS), None);
@@ -232,8 +235,8 @@ fn quorum_tiebreaker() {
 
 #[test]
 fn quorum_suspend_timeout() {
-    // D is away and C's journal hangs, so that two of the three that are needed have what is written. It is answered as
-    // soon as C's journal works again, or D returns.
+    // D is down and C's journal hangs, so only two of the required three nodes have the write. It
+    // completes when C's journal recovers or D returns.
     for thaws in [false, true] {
         let mut c = serving(8, of_nodes(4));
         c.crash(D, POWER);
@@ -246,11 +249,11 @@ fn quorum_suspend_timeout() {
         if !thaws {
             c.restart(D);
         }
-        // What hung in C's journal may take as long as ten of its writes did then.
+        // The write in flight on C may take ten times the slow mean.
         assert_eq!(c.outcome(write, 20 * SECOND), Some(Outcome::Done));
         c.must_write(A, 0, 3, 1);
         if !thaws {
-            // What still hangs in C is given up with its process.
+            // Kill C to abandon its hung write.
             c.crash(C, KILL);
             c.nodes[C].slow[0] = 1;
         }
@@ -260,7 +263,8 @@ fn quorum_suspend_timeout() {
 
 #[test]
 fn quorum_suspended_cancel() {
-    // While I/O waits for a majority the operator may end it: the clients are dropped, within a lease.
+    // The operator can demote a Primary whose I/O waits for a majority. The clients are dropped at
+    // once, and the demotion ends after about one lease.
     let mut c = serving(9, Options::default());
     c.must_write(A, 0, 3, 2);
     c.isolate(A);
@@ -276,7 +280,8 @@ fn quorum_suspended_cancel() {
     assert_eq!(c.answer(demote, 5 * SECOND), Some(Ok(())));
     assert!(c.now - before < 1500 * MS);
     assert!(!c.nodes[A].view.serving);
-    // It has said so to nobody: the others wait for the lease, which is over already.
+    // No peer received the demote record. They wait for the lease instead, which has already
+    // expired.
     c.must_promote(B);
     c.heal();
     c.conclude();
@@ -284,7 +289,7 @@ fn quorum_suspended_cancel() {
 
 #[test]
 fn demotions_are_answered_when_they_are_over() {
-    // The first one waits for a majority when the second one is asked for.
+    // The second demotion arrives while the first waits for a majority.
     let mut c = serving(9, Options::default());
     c.isolate(A);
     c.run_for(10 * MS);

@@ -1,4 +1,4 @@
-//! A Primary that lost its majority meets those who went on.
+//! A Primary that has lost its majority reconnects to the other nodes.
 
 use replicator::AckPolicy;
 use replicator::OnNoQuorum;
@@ -6,12 +6,13 @@ use replicator::view::{Role, Suspended};
 
 use super::*;
 
-/// A is Primary again after a while without the others, and C keeps to a higher epoch that it wanted meanwhile, and did not get.
+/// Returns a cluster in which A is still Primary after a partition. C rejects A's epoch, because it
+/// promised a higher one in its own failed promotion.
 pub(super) fn refused_by_one(seed: u64, options: Options) -> Cluster {
     let mut c = serving(seed, options);
     c.isolate(A);
     c.run_for(1500 * MS);
-    // What C asks for is lost, not late.
+    // Reset the connection, so that C's requests to A are lost instead of delayed.
     c.reset(A, C);
     c.break_before(C, B, PROMISE);
     c.begin_promote(C, 5 * SECOND);
@@ -61,8 +62,8 @@ fn who_loses_the_majority_again_while_it_takes_a_higher_epoch_keeps_its_clients(
 
 #[test]
 fn quorum_suspend_failover_busy() {
-    // I/O is under way when the quorum is lost; it waits. Another node is promoted and writes; the suspended one meets it,
-    // ceases to be Primary, and its clients are dropped, not answered.
+    // Requests are in flight when A loses the quorum, and wait. B is promoted and writes. When A
+    // reconnects, it steps down and drops those requests without a reply.
     for seed in 0..10 {
         for reaches in [B, C] {
             let mut c = serving(seed, Options::default());
@@ -98,8 +99,8 @@ fn quorum_suspend_failover_busy() {
 
 #[test]
 fn what_a_large_journal_takes_fits_into_the_others() {
-    // Clients write all that they may at once while no peer hears of it. When the Primary comes back its peers, whose journals are smaller,
-    // have to hold all of that before the first record is committed: with the record of the new epoch.
+    // The isolated Primary admits as many writes as it can. After its restart, the smaller journals
+    // of its peers must hold all of them, because none commits before the new epoch record.
     for seed in 0..4 {
         let options = Options {
             larger_journals: 1 << A,
@@ -123,7 +124,7 @@ fn what_a_large_journal_takes_fits_into_the_others() {
 
 #[test]
 fn quorum_multi_volume() {
-    // The disk of one volume fails at the Primary: both volumes move to another node together, neither stays behind.
+    // The store of one volume fails on the Primary. Both volumes fail over together.
     for volume in [0, 1] {
         let mut c = serving(volume as u64, Options::default());
         c.must_write(A, 0, 3, 2);
@@ -147,7 +148,8 @@ fn quorum_multi_volume() {
 
 #[test]
 fn quorate_data_divergence() {
-    // In each stage another node is away while the rest writes, and the one who was away before is needed for it.
+    // In each round a different node is down, so the majority needs the node that has just
+    // returned.
     for policy in [AckPolicy::Majority, AckPolicy::All] {
         let mut c = serving(
             13,
@@ -176,7 +178,7 @@ fn quorate_data_divergence() {
 
 #[test]
 fn split_brain() {
-    // Two halves of two nodes: neither can do anything alone, whoever was Primary.
+    // A two-node cluster is partitioned. Neither side can commit or be promoted.
     for seed in 0..10 {
         let mut c = serving(seed, of_nodes(2));
         c.must_write(A, 0, 3, 2);
@@ -189,8 +191,8 @@ fn split_brain() {
         assert_eq!(c.outcome(write, 10 * SECOND), Some(Outcome::Done));
         c.conclude();
     }
-    // Three nodes, and both sides of the cut write as much as they can: one side's writes are answered, and both sides
-    // agree in the end which.
+    // A three-node cluster is partitioned, and both sides get writes. Only the majority's writes
+    // succeed, and all nodes end up with those.
     for seed in 0..10 {
         let mut c = serving(
             seed,
@@ -210,7 +212,7 @@ fn split_brain() {
         }
         c.heal();
         c.until_fed(B);
-        // Everybody knows what happened to whom: A's writes were cut.
+        // A reports that it discarded its writes, and all nodes show B as Primary.
         assert!(said(&c, A, "discarding uncommitted records"));
         let known = |c: &Cluster| {
             (0..3).all(|n| {

@@ -1,4 +1,4 @@
-//! Random lives, as `cargo sim` has them, and bugs that are planted in the core and that such lives must find.
+//! Random runs as in `cargo sim`, and the planted bugs that those runs must find.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, set_hook, take_hook};
 use std::sync::Mutex;
@@ -6,10 +6,10 @@ use std::sync::Mutex;
 use super::shard::in_turn;
 use crate::lives::{Tally, live};
 
-/// Always the same ones, so that a failure stays.
+/// The seeds are fixed, so that a failure can be reproduced.
 const SEEDS: std::ops::RangeInclusive<u64> = 1..=1050;
 
-/// Every so many of them one is lived twice, and what it did is compared.
+/// One run in this many is repeated, to check that it is deterministic.
 const TWICE: u64 = 16;
 
 fn attempt(seed: u64, trace: bool) -> Result<Tally, String> {
@@ -20,7 +20,7 @@ fn attempt(seed: u64, trace: bool) -> Result<Tally, String> {
     })
 }
 
-/// What fails is told in the end, and not by each panic.
+/// Runs `work` without printing panics. The caller reports all failures at the end.
 fn quietly<T>(work: impl FnOnce() -> T) -> T {
     let hook = take_hook();
     set_hook(Box::new(|_| {}));

@@ -1,4 +1,4 @@
-//! Nodes that are lost, or given up, in the very moment in which they are to count again (protocol M4, M5, P6, C4).
+//! Nodes that crash or are invalidated just as they become members again (M4, M5, T6, C4).
 
 use replicator::view::Membership;
 
@@ -13,7 +13,8 @@ impl Cluster {
     }
 }
 
-/// A node that was dropped is to count again, as the last record says, which may not be committed yet.
+/// Returns a cluster whose last record makes the dropped node `back` a member again. That record
+/// may be uncommitted.
 fn returning(seed: u64, options: Options, back: usize) -> Cluster {
     let mut c = serving(seed, options);
     assert_eq!(c.drops(A, back), Ok(()));
@@ -27,7 +28,7 @@ fn returning(seed: u64, options: Options, back: usize) -> Cluster {
 
 #[test]
 fn a_return_that_breaks_off_is_taken_back() {
-    // B returns, and dies in the very moment in which it is to count again.
+    // B returns, and dies while the record that makes it a member is pending.
     let mut taken_back = 0;
     for tenths in 0..60 {
         let mut c = serving(tenths, options(2, 1));
@@ -55,8 +56,9 @@ fn a_return_that_breaks_off_is_taken_back() {
 
 #[test]
 fn a_return_that_only_witnesses_could_commit_is_taken_back() {
-    // C is to count again, and dies for good. A and B are a majority of the members then, and of the voters only with witnesses, who
-    // can not be told of a config before the node that it adds has it.
+    // C dies while the record that makes it a member is pending. A and B are a majority of the
+    // members, but need a witness for a majority of the voters. A witness may not receive that
+    // config before C has it (M4).
     let mut taken_back = 0;
     for (witnesses, policy) in [(1, DROP_AFTER_MS), (2, 0), (3, DROP_AFTER_MS)] {
         for tenths in 0..20 {
@@ -79,7 +81,7 @@ fn a_return_that_only_witnesses_could_commit_is_taken_back() {
 
 #[test]
 fn who_gives_its_data_up_while_it_is_to_count_again_holds_nobody_up() {
-    // C gives its data up, is brought all of it, and gives it up once more.
+    // C is invalidated, resynced, and invalidated again while its return is pending.
     let mut pending = 0;
     for tenths in 0..40 {
         let mut c = serving(tenths, options(3, 3));
@@ -114,7 +116,8 @@ fn who_was_dropped_by_an_operator_and_gives_its_data_up_is_not_admitted_by_itsel
 fn who_gives_its_data_up_counts_again_though_an_operator_wanted_back_what_it_was() {
     let mut c = serving(8, options(3, 1));
     c.must_write(A, 0, 3, 2);
-    // It takes a while to forget, and speaks to nobody meanwhile: on the Primary it looks like a node that was dropped and is away.
+    // C disconnects during the slow superblock write. To the Primary it looks like a dropped node
+    // that is offline.
     c.nodes[C].slow[META] = 200;
     let (deadline, insists) = (c.deadline(C, 10 * SECOND), false);
     let given_up = c.admin(C, AdminCommand::Invalidate { deadline, insists });
@@ -133,10 +136,12 @@ fn who_gives_its_data_up_counts_again_though_an_operator_wanted_back_what_it_was
 
 #[test]
 fn a_return_that_breaks_off_holds_up_no_promotion() {
-    // A node is to count again, and is lost as soon as the record says so, with others. Whoever is left is a majority by the vote of a
-    // witness, who can not be told of that record without the node.
+    // A node is lost, together with others, just after the record that makes it a member. The
+    // remaining nodes need a witness's vote, and the witness may not receive that record before the
+    // lost node has it (M4).
     let mut left_out = 0;
-    // With three data nodes the two that are left are a majority of them, and no policy is asked.
+    // With three data nodes, the remaining two are a majority of the members, so the drop policy
+    // does not matter.
     for (nodes, back, lost, policy) in [
         (3, 2, &[2, 4][..], DROP_AFTER_MS),
         (3, 2, &[2, 4], 0),
@@ -174,7 +179,7 @@ fn a_return_that_breaks_off_holds_up_no_promotion() {
 
 #[test]
 fn a_promotion_waits_for_whose_return_is_pending_if_it_is_there() {
-    // Its promise takes longer than those of the others, who would be enough with the vote of a witness.
+    // C's grant is slower than the others, which would be enough together with a witness's vote.
     let mut pending = 0;
     for tenths in 0..20 {
         let mut c = returning(tenths, options(3, 2), C);

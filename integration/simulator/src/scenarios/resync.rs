@@ -1,5 +1,6 @@
-//! Nodes that are past the Primary's journal (protocol C2): what changed is pulled into the stage, and laid over the stores when
-//! it is whole. At each write of the superblock the harness compares the node's image with what was committed.
+//! Resync of nodes that are past the Primary's journal (C2). The target pulls the changed blocks
+//! into its stage, and merges them into its stores once the stage is complete. At each superblock
+//! write, the harness compares the node's image with the committed data.
 
 use replicator::WithoutRoom;
 use replicator::io::{AdminCommand, DiskError};
@@ -13,7 +14,8 @@ use crate::drive::{Flight, KINDS, META, STAGE, STORE, SUMS};
 use crate::forge::Forgery;
 use crate::net::FrameKind;
 
-/// C was away while more was written than A's and B's journals hold. Blocks 0 to 7 of volume 0 it has as they are.
+/// Returns a cluster in which C is down and has missed more than the journals of A and B hold.
+/// Blocks 0 to 7 of volume 0 are still current on C.
 pub(super) fn past_the_journal(seed: u64, options: Options) -> Cluster {
     let mut c = serving(seed, options);
     c.must_write(A, 0, 0, 8);
@@ -26,7 +28,8 @@ pub(super) fn past_the_journal(seed: u64, options: Options) -> Cluster {
     c
 }
 
-/// Writes more than a journal holds, to blocks 20 to 320.
+/// Writes more than a journal holds, to blocks 20 to 369 of volume 0. Also writes to volume 1 and
+/// trims blocks 100 to 119.
 pub(super) fn fill_the_journal(c: &mut Cluster, primary: usize) {
     for round in 0..40 {
         c.must_write(primary, 0, 20 + round % 5 * 50, 150);
@@ -41,7 +44,7 @@ fn replicates(c: &Cluster, node: usize, peer: usize) -> ReplicationState {
     c.peer_view(node, peer).replication
 }
 
-/// C is started, and in its resync from A.
+/// Returns a cluster in which C has just begun a resync from A.
 pub(super) fn in_resync(seed: u64) -> Cluster {
     let mut c = past_the_journal(seed, Options::default());
     c.restart(C);
@@ -50,7 +53,7 @@ pub(super) fn in_resync(seed: u64) -> Cluster {
     c
 }
 
-/// C writes a superblock that makes what it staged the image.
+/// Returns true while C writes the superblock that makes the stage part of its image.
 fn switches_image(c: &Cluster) -> bool {
     let mut written = c.nodes[C].flights.values().filter_map(Flight::superblock);
     written.any(|s| s.resync.is_some_and(|resync| resync.merging))
@@ -60,14 +63,15 @@ fn merges(c: &Cluster) -> bool {
     c.nodes[C].merges.is_some()
 }
 
-/// C is in its resync, and has come as far as a power cut and `at` allow: `tenths` tenths of a millisecond later.
+/// Returns a cluster in which C's resync began `tenths` tenths of a millisecond ago.
 pub(super) fn some_time_into_it(seed: u64, tenths: u64) -> Cluster {
     let mut c = in_resync(seed);
     c.run_for(tenths * 100 * US);
     c
 }
 
-/// 300 blocks, and what C does not see that it has; not 5,000 blocks of journal, nor 664 of the volumes.
+/// Asserts that a resync sent roughly the blocks that `fill_the_journal` changed. Replaying the log
+/// would send over 5,000 blocks, and a full copy 664.
 pub(super) fn is_what_changed(blocks: u64) {
     assert!((270..345).contains(&blocks), "{blocks} blocks");
 }
@@ -102,11 +106,11 @@ fn while_it_lasts_both_say_so_and_the_target_stays_what_it_was() {
     assert_eq!(c.nodes[A].view.health, Health::Degraded);
     assert!(!merges(&c));
     c.image_is_prefix(C);
-    // It counts for no commit: without B nothing is answered.
+    // C does not count for commits, so no write completes without B.
     c.crash(B, POWER);
     let waits = c.write(A, 0, 3, 1);
     assert_eq!(c.outcome(waits, 300 * MS), None);
-    // When it is whole, it does.
+    // C counts again once its resync is complete.
     c.nodes[C].slow[STAGE] = 1;
     assert_eq!(c.outcome(waits, 10 * SECOND), Some(Outcome::Done));
     c.conclude();
@@ -148,7 +152,7 @@ fn it_arrives_also_where_the_stage_is_slow_and_clients_never_pause() {
 
 #[test]
 fn it_goes_on_wherever_the_journal_begins_once_its_disk_answers_again() {
-    // Of 100 blocks each: 10 are sent to it, and the journal holds 40.
+    // Each record has 100 blocks. The send window holds 10 records and the journal 40.
     for records in 47..54 {
         let mut c = in_resync(records);
         c.nodes[C].hung_until[STAGE] = c.now + 3 * SECOND;
@@ -161,7 +165,8 @@ fn it_goes_on_wherever_the_journal_begins_once_its_disk_answers_again() {
 
 #[test]
 fn two_nodes_with_one_past_the_journal_are_a_majority() {
-    // B is lost for good. A's epoch record needs C, which is past A's journal: C ends its resync first, at what is committed.
+    // B is lost for good. A's epoch record needs C, which is past A's journal. C must first finish
+    // a resync up to the committed floor.
     for seed in 0..5 {
         let mut c = past_the_journal(seed, Options::default());
         c.crash(A, POWER);
@@ -211,7 +216,7 @@ fn the_target_crashes_in_the_merge_and_needs_nobody_to_end_it() {
             c.isolate(C);
             c.restart(C);
             c.nodes[C].slow[STORE] = 10;
-            // It promises nothing before it is through: the harness looks at each report.
+            // C must grant nothing until the merge ends. The harness checks each of its reports.
             c.begin_promote(B, 200 * MS);
         }
         assert!(c.run_until(20 * SECOND, |c| !merges(c)), "alone it ends it");
@@ -231,7 +236,7 @@ fn the_source_is_lost_while_the_target_switches_its_image() {
         assert!(c.run_until(20 * SECOND, switches_image));
         c.run_for(seed * 2 * MS);
         c.crash(A, POWER);
-        // Whoever asks it to be Primary now waits until its stores are the image.
+        // The promotion waits until the merge has ended.
         assert_eq!(c.promote(C, 20 * SECOND), Ok(()));
         assert!(!merges(&c));
         c.read_all(C);
@@ -242,7 +247,7 @@ fn the_source_is_lost_while_the_target_switches_its_image() {
 
 #[test]
 fn an_operator_promotes_the_target_while_it_switches_its_image() {
-    // The source is not lost, only no Primary any more.
+    // The source stays up, but is demoted.
     for seed in 0..12 {
         let mut c = past_the_journal(seed, Options::default());
         c.nodes[C].slow[META] = 300;
@@ -273,7 +278,8 @@ fn the_source_crashes_and_another_one_goes_on() {
 
 #[test]
 fn what_it_has_saved_does_not_come_again() {
-    // The stage is slow, so that some of it is saved; then the target's power fails. The same with another source.
+    // The stage is slow, so C saves some progress before its power fails. With `other`, the resync
+    // continues from B.
     for other in [false, true] {
         let mut c = past_the_journal(3, Options::default());
         c.nodes[C].slow[STAGE] = 2000;
@@ -368,10 +374,11 @@ fn forced_in_mid_resync_the_target_goes_on_from_its_old_point() {
         c.run_for(5 * SECOND);
         let id = c.force(C, 30 * SECOND);
         assert_eq!(c.answer(id, 40 * SECOND), Some(Ok(())), "after {tenths}");
-        // From what it had: the old point, or the new one if the superblock said so already. Its world's checkers compare it.
+        // C continues from its old image, or from the new one if the merge had begun. The checks of
+        // its forked history compare the contents.
         assert!(was || merges(&c) || c.log_of(C).0 >= before.0);
         c.must_write(C, 0, 3, 2);
-        // What was staged for the other history is given back.
+        // The data that was staged for the old history is discarded.
         let empty = |c: &Cluster| {
             let mut blocks = c.nodes[C].disks.stage.written();
             blocks.all(|(_, b)| b.iter().all(|&byte| byte == 0))
@@ -386,7 +393,7 @@ fn forced_in_mid_resync_the_target_goes_on_from_its_old_point() {
 fn without_room_it_waits_and_says_so() {
     let mut c = past_the_journal(4, Options::default());
     c.restart(C);
-    // The first write to the stage is a discard; a full disk is met by the next.
+    // The first write to the stage is a discard. Let the next write fail.
     let begun = c.run_until(5 * SECOND, |c| {
         c.nodes[C].flights.values().any(|f| f.writes_to(STAGE))
     });
@@ -400,7 +407,7 @@ fn without_room_it_waits_and_says_so() {
     assert_eq!(c.nodes[C].view.health, Health::Degraded);
     c.must_write(A, 0, 3, 1);
     c.image_is_prefix(C);
-    // There is room again.
+    // Only one write failed, so the retry finds space.
     c.until_follows(A, C);
     c.conclude();
 }
@@ -501,7 +508,7 @@ fn what_rots_in_the_stage_comes_from_a_peer_when_it_is_read() {
         let mut c = past_the_journal(seed, Options::default());
         c.nodes[C].slow[META] = 20;
         c.restart(C);
-        // All is staged, and nothing of it is in the stores yet.
+        // Wait until everything is staged and nothing is merged yet.
         assert!(c.run_until(20 * SECOND, switches_image));
         for block in 0..600 {
             if c.nodes[C].disks.stage.block(block).is_some() && block % 7 == 0 {
@@ -529,11 +536,13 @@ fn what_it_staged_that_the_next_primary_does_not_know_to_be_committed_comes_agai
     for (seed, in_place) in [(0, false), (1, true), (2, false), (3, true)] {
         let mut c = super::invalidate::without_room(seed);
         c.nodes[C].stage_full = in_place;
-        // C asks for the first blocks that it lacks. Of those before it knows that it has them.
+        // C requests the first blocks that it lacks. It has already found the blocks before them to
+        // be current.
         c.hold(C, A, COMPARE);
         c.until_snagged();
         c.must_write(A, 0, 3, 2);
-        // That is committed, and C stages it. B has it, and does not hear that it is committed.
+        // The write is committed and C stages it. B has the record, but never learns that it is
+        // committed.
         c.cut(A, B);
         c.run_for(100 * MS);
         assert!(c.nodes[B].view.committed < c.nodes[A].view.committed);
@@ -554,7 +563,7 @@ fn past_the_journal_again_while_it_lays_the_stage_over_its_stores() {
         c.restart(C);
         assert!(c.run_until(20 * SECOND, merges));
         c.nodes[C].hung_until[STORE] = c.now + 12 * SECOND;
-        // C's journal takes as much as it holds.
+        // C's journal fills up, because the hung store lets it apply nothing.
         for _ in 0..3 {
             fill_the_journal(&mut c, A);
         }
@@ -562,7 +571,7 @@ fn past_the_journal_again_while_it_lays_the_stage_over_its_stores() {
         c.run_for(100 * MS);
         assert!(merges(&c), "the store hangs");
         if cut_off {
-            // On the next connection it is told so anew.
+            // A must send `TooFarBehind` again on the next connection.
             c.reset(A, C);
         }
         c.until_follows(A, C);
@@ -574,7 +583,8 @@ fn past_the_journal_again_while_it_lays_the_stage_over_its_stores() {
 
 #[test]
 fn a_new_primary_with_less_known_committed_takes_over_the_stream() {
-    // A writes without a pause while C stages, and dies in it: what C has staged is committed, so nothing of it is undone.
+    // A dies under continuous writes while C stages. C stages only committed records, so none of
+    // them is undone.
     for seed in in_turn(0..20) {
         let mut c = past_the_journal(seed, Options::default());
         c.nodes[C].slow[STAGE] = 10;
@@ -612,7 +622,7 @@ fn stores_that_are_being_merged_are_no_image_for_an_operator() {
     c.nodes[C].slow[STORE] = 100;
     c.restart(C);
     assert!(c.run_until(10 * SECOND, merges));
-    // It has everything, and not yet in its stores.
+    // C has all the data, but part of it is still in the stage.
     let deadline = c.deadline(A, 5 * MS);
     let held = c.admin(A, AdminCommand::SuspendIo { deadline });
     let drain = c.admin(C, AdminCommand::Drain);
@@ -631,7 +641,8 @@ fn stores_that_are_being_merged_are_no_image_for_an_operator() {
 
 #[test]
 fn a_late_report_makes_nobody_wait_for_a_resync_that_is_not_needed() {
-    // What C says of itself to B is held up from when it was Inconsistent on, and is heard at once when B is Primary.
+    // C's reports to B are delayed from the time when C was Inconsistent. They all arrive once B is
+    // Primary.
     let mut vain = 0;
     for tenths in 0..10 {
         let mut c = past_the_journal(
@@ -684,7 +695,7 @@ fn nobody_waits_for_a_journal_that_is_full_while_the_stage_is_laid_over_the_stor
 #[test]
 fn one_that_begins_anew_in_place_empties_the_stage_once_nothing_names_it() {
     for (seed, blocks) in [(0, 40), (0, 100)] {
-        // What has come is noted every two leases.
+        // Progress is saved every two leases.
         let options = Options {
             without_room: WithoutRoom::InPlace,
             lease_ms: 100,
@@ -699,7 +710,7 @@ fn one_that_begins_anew_in_place_empties_the_stage_once_nothing_names_it() {
             let mark = superblock.and_then(|s| s.resync);
             mark.is_some_and(|m| m.in_place && m.staged != RecordId::NONE)
         };
-        // It is not whole at once, since clients go on.
+        // Continuous writes keep the resync from finishing.
         let until = |c: &mut Cluster, size: u64, is: &dyn Fn(&Cluster) -> bool| {
             for round in 0..5000 {
                 if is(c) {
@@ -711,7 +722,7 @@ fn one_that_begins_anew_in_place_empties_the_stage_once_nothing_names_it() {
             panic!("seed {seed}: {:?}", c.nodes[C].view);
         };
         until(&mut c, 100, &is_noted);
-        // The volumes change: it comes again, and the superblock takes its time.
+        // A volume change restarts the resync, while superblock writes are slow.
         c.nodes[C].slow[META] = 200;
         let deadline = c.deadline(A, 10 * SECOND);
         let (volume, bytes) = (name("more"), 64 * BLOCK_BYTES_U64);
@@ -724,7 +735,7 @@ fn one_that_begins_anew_in_place_empties_the_stage_once_nothing_names_it() {
             },
         );
         until(&mut c, blocks, &|c| c.nodes[C].in_place && !is_noted(c));
-        // Whatever is still done for what was is not about what comes now.
+        // Jobs left over from the first resync must not affect the second.
         for round in 0..4500 {
             c.write(A, 0, round % 3 * 100, blocks);
             c.run_for(2 * MS);
@@ -735,7 +746,8 @@ fn one_that_begins_anew_in_place_empties_the_stage_once_nothing_names_it() {
     }
 }
 
-/// Much was trimmed that was zero before: the stores have that as it is, which is known page by page, and few of those stay in memory.
+/// Many ranges that were already zero are trimmed, so the resync keeps C's blocks. That is recorded
+/// on many checksum pages, of which only two fit in memory.
 #[test]
 fn what_is_kept_on_many_pages_is_passed_once() {
     const PAGES: u64 = 24;

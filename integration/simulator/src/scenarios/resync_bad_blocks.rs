@@ -1,13 +1,14 @@
-//! A resync of which a block is bad where it comes from, while nobody who is there has a good copy: it is not held up for that,
-//! and the block is an error for whoever reads it, until somebody comes who has it.
+//! A resync whose source has a bad block, with no good copy in reach. The resync still completes.
+//! Reads of the block fail until a node with a good copy returns.
 
 use super::invalidate::{is_inconsistent, without_room};
 use super::*;
 
-/// A block that C lacks, and that has rotted on A's disk.
+/// A block that C lacks and that is corrupt on A.
 const ROTTEN: u64 = 30;
 
-/// C is in resync from A, in place or staged; B, which has all, is away; a block that C lacks has rotted on A's disk.
+/// Returns a cluster in which C resyncs from A, in place or through the stage. `ROTTEN` is corrupt
+/// on A, and B, which has the only good copy, is down.
 fn held_up(seed: u64, in_place: bool) -> Cluster {
     let mut c = without_room(seed);
     c.nodes[C].stage_full = in_place;
@@ -17,7 +18,7 @@ fn held_up(seed: u64, in_place: bool) -> Cluster {
     c
 }
 
-/// C has everything but that block.
+/// Waits until C has finished its resync and counts for commits.
 fn until_it_counts(c: &mut Cluster) {
     let waits = c.write(A, 0, 400, 1);
     assert_eq!(c.outcome(waits, 20 * SECOND), Some(Outcome::Done));
@@ -65,7 +66,7 @@ fn a_new_primary_without_the_block_answers_an_error_for_that_alone() {
     }
 }
 
-/// Of a disk that fails there are more bad blocks than are seen to at once.
+/// A failing disk has more bad blocks than a node repairs at once.
 #[test]
 fn many_blocks_that_nobody_has_do_not_slow_it_down() {
     for (seed, in_place) in [(6, true), (7, false)] {
@@ -74,7 +75,7 @@ fn many_blocks_that_nobody_has_do_not_slow_it_down() {
             c.nodes[A].disks.stores[0].rot(block, 77);
         }
         let waits = c.write(A, 0, 400, 1);
-        // The first dozen of them may be sought for 5 s with a node that has just lost its power.
+        // The search for the first 12 blocks may wait 5 s for B, which has just lost power.
         assert_eq!(c.outcome(waits, 8 * SECOND), Some(Outcome::Done));
         until_it_counts(&mut c);
         c.restart(B);

@@ -1,5 +1,6 @@
-//! One map of what changed last serves any number of nodes that are past the journal (protocol C2), whoever is their source: several at
-//! once, each from where it is, after a restart of all nodes, and after the source is lost.
+//! Resyncs from different sources (C2). One map of last changes serves several targets at once,
+//! each from its own position. It also works after a restart of all nodes, and after the loss of
+//! the source.
 
 use replicator::io::DiskError;
 use replicator::view::{Health, ReplicationState};
@@ -10,10 +11,10 @@ use super::*;
 use crate::disk::Fate;
 use crate::drive::STAGE;
 
-/// An error of the operating system that is no lack of room: EIO.
+/// The error number of an I/O error, as opposed to a full disk.
 const EIO: i32 = 5;
 
-/// Five nodes that all have the same.
+/// Returns five nodes with identical data.
 fn five(seed: u64) -> Cluster {
     let mut c = serving(seed, options(5, 0));
     c.must_write(A, 0, 0, 8);
@@ -27,7 +28,7 @@ fn two_at_once_get_each_what_changed_since_it_was_there() {
     for seed in 0..3 {
         let mut c = five(seed);
         c.crash(D, POWER);
-        // E has these, and D does not.
+        // E gets these writes, but D does not.
         c.must_write(A, 0, 400, 100);
         c.must_write(A, 0, 500, 100);
         c.run_for(SECOND);
@@ -55,7 +56,8 @@ fn two_at_once_get_each_what_changed_since_it_was_there() {
 
 #[test]
 fn what_became_the_same_again_has_changed_for_whoever_saw_it_between() {
-    // C was away while D got data in place of zeroes; D was away when they came back, and gets what it lacks from C.
+    // C is down while zeroes are overwritten with data, which D receives. D is down while the range
+    // is zeroed again. C's blocks never changed, but as D's source it must still send them.
     let mut c = five(1);
     c.crash(C, POWER);
     c.must_write(A, 0, 400, 16);
@@ -147,7 +149,7 @@ fn a_stage_that_fails_ends_the_resync_and_leaves_the_image() {
 fn what_was_staged_before_its_node_was_promoted_is_not_laid_over_what_it_wrote_then() {
     for seed in 0..3 {
         let mut c = five(seed);
-        // D's journal begins where its resync ended, which E has not come to.
+        // D's journal will begin at the end of its resync, which is past the end of E's log.
         c.crash(D, POWER);
         fill_the_journal(&mut c, A);
         c.crash(E, POWER);
@@ -163,7 +165,8 @@ fn what_was_staged_before_its_node_was_promoted_is_not_laid_over_what_it_wrote_t
             superblock.is_some_and(|s| s.resync.is_some())
         };
         assert!(c.run_until(20 * SECOND, staged));
-        // The others' journals reach E: it has what it lacks from there, and goes on by itself.
+        // E's promotion fetches the missing records from the journals of the other nodes, so its
+        // stage becomes obsolete.
         c.crash(D, POWER);
         c.must_promote(E);
         c.must_write(E, 0, 400, 1);
@@ -195,7 +198,7 @@ fn a_former_primary_that_says_last_that_it_is_past_the_journal_is_no_source() {
         let pulls = |c: &Cluster| c.peer_view(B, C).replication == ReplicationState::SyncSource;
         assert!(c.run_until(5 * SECOND, pulls));
         c.run_for(seed * 10 * MS);
-        // What A said as Primary arrives now.
+        // The `TooFarBehind` frame from A's term arrives now.
         c.heal();
         c.until_follows(B, C);
         c.crash(B, POWER);

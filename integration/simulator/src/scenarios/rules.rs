@@ -1,4 +1,4 @@
-//! The rules of the protocol, one short story each.
+//! One scenario for each protocol rule.
 
 use replicator::io::{AdminCommand, AdminError};
 use replicator::view::{DiskState, Suspended};
@@ -7,7 +7,7 @@ use replicator::{AckPolicy, OnNoQuorum};
 use super::shard::in_turn;
 use crate::harness::*;
 
-/// Three nodes, the first of them Primary.
+/// Returns a cluster in which node 0 has just been promoted. Its peers may still lag.
 pub(crate) fn serving(options: Options) -> Cluster {
     let mut c = Cluster::new(7, options);
     c.run_for(SECOND);
@@ -56,7 +56,7 @@ fn a_first_promotion_that_was_broken_off_is_completed_later() {
         c.admin(0, AdminCommand::Promote { deadline });
         c.run_for(tenths * MS / 10);
         c.crash(0, true);
-        // Sometimes another node goes on where the first one was stopped, before it is back.
+        // In half of the rounds, node 1 attempts a promotion while node 0 is down.
         if tenths % 2 == 0 {
             let _ = c.promote(1, SECOND);
         }
@@ -83,7 +83,7 @@ fn failover_after_a_crash_waits_for_the_lease_and_keeps_what_was_acknowledged() 
     assert!(matches!(early, Err(AdminError::NoQuorum(_))), "{early:?}");
     assert_eq!(c.promote(1, 5 * SECOND), Ok(()));
     let waited = c.now - crashed;
-    // The last heartbeat was at most a fifth of a lease before the crash.
+    // The last heartbeat was sent at most a fifth of a lease before the crash.
     assert!((800 * MS..2 * SECOND).contains(&waited), "{waited}");
     c.read_all(1);
     c.conclude();
@@ -202,7 +202,7 @@ fn a_wiped_node_counts_for_nothing() {
     c.restart(1);
     assert_eq!(c.outcome(write, 10 * SECOND), Some(Outcome::Done));
     c.crash(0, false);
-    // With the wiped one there is no majority; the vote of its former life is void.
+    // The wiped node is a new incarnation without a vote, so there is no majority.
     assert!(c.promote(1, 4 * SECOND).is_err());
     c.restart(0);
     assert_eq!(c.promote(1, 5 * SECOND), Ok(()));
@@ -217,13 +217,14 @@ fn a_primary_takes_a_higher_epoch_than_a_promotion_that_failed() {
         let mut c = serving(Options::default());
         c.isolate(0);
         c.run_for(1500 * MS);
-        // The promise that this node is asked for is lost, not late.
+        // Reset the connection, so that node 2's promise request to node 0 is lost instead of
+        // delayed.
         c.reset(0, 2);
         let write = c.write(0, 0, 9, 1);
         let epoch = c.nodes[0].view.epoch;
         let deadline = c.deadline(2, 5 * SECOND);
         c.admin(2, AdminCommand::Promote { deadline });
-        // Somewhere between the question and the epoch record.
+        // Crash node 2 somewhere between its first request and its epoch record.
         c.run_for(tenths * MS / 10);
         c.crash(2, true);
         c.heal();
@@ -282,7 +283,7 @@ fn a_slow_peer_costs_nothing_unless_all_must_acknowledge() {
         let quick = c.outcome(write, 30 * MS).is_some();
         assert_eq!(quick, !waits, "{ack:?}");
         assert_eq!(c.outcome(write, 10 * SECOND), Some(Outcome::Done));
-        // One that has died holds writes up until its connection times out.
+        // With `ack = "all"`, a dead peer delays writes until its connection times out.
         c.crash(2, true);
         let write = c.write(0, 0, 9, 1);
         let quick = c.outcome(write, 500 * MS).is_some();
@@ -301,7 +302,7 @@ fn rot_in_an_acknowledged_record_is_noticed_and_mended_by_catching_up() {
     }
     c.run_for(100 * MS);
     c.crash(2, false);
-    // Behind the label and the epoch record lies the first write's header.
+    // The header of the first write follows the label and the epoch record.
     c.rot_journal(2, 3 * 4096);
     c.nodes[2].slow[1] = 1;
     c.cut(0, 2);
@@ -342,7 +343,7 @@ fn a_cut_tail_is_not_taken_for_a_rollback() {
     let mut c = serving(Options::default());
     c.must_write(0, 0, 3, 2);
     c.run_for(SECOND);
-    // The old Primary's tail is known to a peer that did not take it for committed.
+    // Node 2 will see the old Primary's tail, but never as committed.
     c.isolate(0);
     let lost = c.write(0, 0, 3, 1);
     assert_eq!(c.outcome(lost, 1500 * MS), None);
@@ -370,7 +371,8 @@ fn a_read_waits_for_the_uncommitted_write_that_it_overlaps() {
     c.run_for(10 * MS);
     let over = c.read(0, 0, 0, 4);
     let beside = c.read(0, 0, 3, 1);
-    // The lease still runs: what no failover can take back is answered, the other is not.
+    // The lease is still valid. The read of committed data completes, and the overlapping read
+    // waits.
     assert_eq!(c.outcome(beside, 300 * MS), Some(Outcome::Done));
     assert_eq!(c.outcome(over, 300 * MS), None);
     assert_eq!(c.promote(1, 5 * SECOND), Ok(()));

@@ -1,9 +1,10 @@
-//! What takes too long for every run: a sixth of it each time, in turn. `SWEEP` says which one, 1 to 6, or "all".
+//! Splits slow sweeps into six shards, of which each test run executes one. `SWEEP` selects the
+//! shard: 1 to 6, or "all".
 
-/// In so many runs it is all done once. `integration/test.sh` counts them, too.
+/// The number of shards. `integration/test.sh` uses the same number.
 const RUNS: usize = 6;
 
-/// Those of many lives whose turn it is.
+/// Returns the cases that belong to the selected shard.
 pub(crate) fn in_turn<T>(lives: impl Iterator<Item = T>) -> impl Iterator<Item = T> {
     let chosen = std::env::var("SWEEP").unwrap_or_else(|_| "1".into());
     let (first, step) = match chosen.parse() {

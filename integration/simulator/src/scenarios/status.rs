@@ -1,4 +1,4 @@
-//! What nodes say of themselves and of each other.
+//! The status that nodes report for themselves and for their peers.
 
 use replicator::view::{DiskState, Health, Membership};
 
@@ -25,7 +25,7 @@ fn nobody_calls_a_healthy_disk_inconsistent_after_the_first_promotion() {
             };
             assert_eq!(c.peer_disk(node, peer), expected, "{node} of {peer}");
         }
-        // A node that was wiped is Inconsistent for the others, until it is whole again.
+        // The other nodes show a wiped node as Inconsistent until it has been replaced.
         if nodes == 3 {
             c.crash(C, POWER);
             c.wipe(C);
@@ -45,7 +45,7 @@ fn where_no_node_is_primary_all_say_so_and_are_well() {
     let mut c = serving(1, Options::default());
     assert!((0..3).all(|n| notice(&c, n).is_empty()));
     let nobody = |c: &Cluster, n: usize| notice(c, n).contains("replctl promote");
-    // Demoted, restarted, lost.
+    // Check after a demotion, after a restart of all nodes, and after the loss of the Primary.
     c.must_demote(A);
     assert!(c.run_until(5 * SECOND, |c| (0..3).all(|n| nobody(c, n))));
     assert!((0..3).all(|n| c.nodes[n].view.health == Health::Ok && reason(&c, n).is_empty()));
@@ -66,7 +66,7 @@ fn where_no_node_is_primary_all_say_so_and_are_well() {
 fn who_does_not_reach_the_primary_and_knows_others_who_do_does_not_say_that_there_is_none() {
     for seed in 0..8 {
         let mut c = serving(seed, Options::default());
-        // Also where it knew that there was none.
+        // With odd seeds, B last saw a cluster without a Primary.
         if seed % 2 == 1 {
             c.must_demote(A);
             c.run_for(SECOND);
@@ -112,7 +112,7 @@ fn a_wiped_node_says_that_it_waits_to_be_let_in() {
     assert!(!reason(&c, B).contains("first promotion"));
     let named = c.run_until(SECOND, |c| reason(c, A).contains("replctl replace bob"));
     assert!(named, "{}", reason(&c, A));
-    // The others know it too where nobody is Primary.
+    // The wiped node gives the advice even when there is no Primary.
     c.must_demote(A);
     assert!(c.run_until(5 * SECOND, |c| reason(c, B).contains("on the Primary")));
     c.must_promote(A);

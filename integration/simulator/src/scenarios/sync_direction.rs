@@ -1,10 +1,10 @@
-//! Whose data goes where when logs differ.
+//! The direction in which records flow when logs differ.
 
 use super::*;
 
 #[test]
 fn peer_acks() {
-    // While all is well the Secondaries have the same, and know it to be committed.
+    // In a healthy cluster, the Secondaries have the Primary's log and its committed floor.
     for seed in in_turn(0..20) {
         let mut c = serving(seed, Options::default());
         for block in 0..10 {
@@ -15,7 +15,7 @@ fn peer_acks() {
             end.0 == end.1 && c.log_of(B) == end && c.log_of(C) == end
         };
         assert!(c.run_until(100 * MS, settled));
-        // The Primary goes in the middle of a write: the next one sends what may differ, not what is known to be equal.
+        // The Primary dies during a write. Its successor sends only the records that may differ.
         c.write(A, 0, 3, 20);
         c.run_for(seed * 60 * US);
         c.crash(A, POWER);
@@ -28,7 +28,7 @@ fn peer_acks() {
 
 #[test]
 fn resync_reconciliation() {
-    // The Secondaries are at different places of the log when the Primary dies; either of them may be promoted next.
+    // The Secondaries' logs have different lengths when the Primary dies. Either can be promoted.
     for ahead in [B, C] {
         for next in [B, C] {
             for seed in 0..10 {
@@ -40,7 +40,7 @@ fn resync_reconciliation() {
                 for block in 0..5 {
                     c.must_write(A, 0, block, 2);
                 }
-                // And one that the other one has and A does not know of.
+                // One more write reaches `ahead`, but its acknowledgement never reaches A.
                 c.break_after(A, ahead, APPEND);
                 let doubt = c.write(A, 0, 3, 1);
                 c.until_snagged();
@@ -62,7 +62,8 @@ fn resync_reconciliation() {
 
 #[test]
 fn resync_based_on_disk_states() {
-    // All logs are equal. However nodes stop, and whoever is promoted, nothing is cut and nothing is sent again.
+    // All logs are equal. However the nodes stop and whichever is promoted, no record is cut and no
+    // data is sent again.
     for stop in 0..4 {
         for next in [A, B, C] {
             let mut c = serving(3, Options::default());
@@ -90,7 +91,8 @@ fn resync_based_on_disk_states() {
             c.until_fed(next);
             for node in [A, B, C] {
                 assert!(!said(&c, node, "discarding uncommitted records"));
-                // The record that both have in common is sent, to show that it is; and the epoch record.
+                // Only the last common record, which proves that the logs match, and the epoch
+                // record are sent.
                 assert!(c.sent(next, node) - before[node] < 10);
             }
             c.conclude();
@@ -98,8 +100,8 @@ fn resync_based_on_disk_states() {
     }
 }
 
-/// Three generations, and every node has something that no other has: A the oldest, B the middle, C the newest. Nobody
-/// sees anybody, and C is still Primary.
+/// Promotes A, B and C in turn, and gives each an uncommitted write while it is isolated. Returns
+/// the fully partitioned cluster, with C still Primary, and the ids of the three writes.
 fn generations(seed: u64) -> (Cluster, [u64; 3]) {
     let mut c = serving(seed, Options::default());
     c.must_write(A, 0, 0, 12);
@@ -117,7 +119,8 @@ fn generations(seed: u64) -> (Cluster, [u64; 3]) {
         c.must_promote(next);
         c.must_write(next, 0, 6, 2 + node as u64);
     }
-    // C was promoted with A's help: A's oldest generation is history, and it has C's but for the end.
+    // C was promoted with A's vote. A has therefore cut its own write, and has C's log except for
+    // the last write.
     for (a, b) in [(A, B), (A, C), (B, C)] {
         c.cut_both(a, b);
     }
@@ -127,7 +130,7 @@ fn generations(seed: u64) -> (Cluster, [u64; 3]) {
 
 #[test]
 fn resync_downstream_upstream() {
-    // The two older ones meet first; then the newest comes, whose last write nobody was told of.
+    // The two older nodes meet first. C then returns, and discards its unacknowledged last write.
     for seed in 0..5 {
         for next in [A, B] {
             let (mut c, tails) = generations(seed);
@@ -152,7 +155,8 @@ fn resync_downstream_upstream() {
 
 #[test]
 fn resync_upstream_downstream() {
-    // The newest meets the middle one: it goes on where it was, and its last write is answered. Then the oldest comes.
+    // C reaches B first, so it continues its term and its last write completes. A returns
+    // afterwards.
     for seed in 0..5 {
         let (mut c, tails) = generations(seed);
         c.heal_link(B, C);
@@ -168,8 +172,8 @@ fn resync_upstream_downstream() {
 
 #[test]
 fn resync_source_becomes_target() {
-    // A feeds B when it is interrupted: before B was told anything, in the middle, at the end. C, who knows of neither,
-    // meets B. Who was the source has to take what C has, or C what A has; they agree.
+    // A's promotion is interrupted while it feeds B: at the start, in the middle or at the end. B
+    // then meets C, which knows nothing of that term. C is promoted, and A must adopt C's log.
     for kind in [APPEND, HEARTBEAT, ACK] {
         for after in [false, true] {
             for seed in 0..4 {
@@ -202,8 +206,8 @@ fn resync_source_becomes_target() {
 
 #[test]
 fn resync_chain_close() {
-    // A and C see each other through B only. B passes nothing on: C has to wait until the chain is closed, and is sent
-    // what it lacks, once.
+    // A and C are connected only through B, which forwards nothing. C waits for the direct link,
+    // and then receives the missing records once.
     for seed in 0..5 {
         let mut c = serving(seed, Options::default());
         c.must_write(A, 0, 0, 200);

@@ -1,4 +1,5 @@
-//! Verifications: they find what is wrong, and nothing else; they mend it; and they survive whatever happens meanwhile.
+//! Verification (C5). It finds all bad blocks without false alarms, repairs them, and survives
+//! faults while it runs.
 
 use replicator::view::FindingKind;
 use replicator::wire::frame::Verified;
@@ -19,7 +20,7 @@ const SLOWLY: AdminCommand = AdminCommand::Verify {
     bytes_per_second: 2 << 20,
 };
 
-/// Everything was written, applied and flushed on all nodes.
+/// Returns a cluster in which all nodes have applied and flushed every write.
 fn at_rest(seed: u64, options: Options) -> Cluster {
     let mut c = serving(seed, options);
     c.must_write(A, 0, 0, 40);
@@ -31,7 +32,7 @@ fn at_rest(seed: u64, options: Options) -> Cluster {
     c
 }
 
-/// Waits for the end of the verification that a node runs.
+/// Waits until the verification on `node` ends, and returns its result.
 fn ended(c: &mut Cluster, node: usize) -> Verified {
     let over = |c: &Cluster| {
         let verify = &c.nodes[node].view.verify;
@@ -44,7 +45,7 @@ fn ended(c: &mut Cluster, node: usize) -> Verified {
     );
     let (by, verified) = c.nodes[node].view.verify.last.expect("it has ended");
     assert_eq!(by, node_id(node));
-    // The others hear of it.
+    // Let the result reach the peers.
     c.run_for(20 * MS);
     verified
 }
@@ -78,7 +79,7 @@ fn what_is_bad_is_named_and_then_mended_on_whatever_node_it_is() {
             let third = verified(&mut c, by, VERIFY);
             assert_eq!((third.bad, third.differing), (0, 0));
             assert!(third.is_clean());
-            // All peers know of it.
+            // The peers show the result too.
             c.run_for(SECOND);
             let told = c.nodes[C].view.verify.last;
             assert_eq!(told, Some((node_id(by), third)));
@@ -89,7 +90,7 @@ fn what_is_bad_is_named_and_then_mended_on_whatever_node_it_is() {
 
 #[test]
 fn it_reads_nothing_over_and_over_while_other_bad_blocks_are_seen_to() {
-    // Clients wait for as many bad blocks as are seen to at once, and no peer answers for a while.
+    // Client reads occupy all 12 repair slots, and no peer replies for a while.
     let mut c = at_rest(60, Options::default());
     c.nodes[A].disks.stores[0].rot(3, 20_000);
     let others: Vec<u64> = (0..12).map(|n| 300 + 2 * n).collect();
@@ -113,7 +114,8 @@ fn it_reads_nothing_over_and_over_while_other_bad_blocks_are_seen_to() {
 
 #[test]
 fn what_nobody_has_keeps_no_other_block_from_being_mended() {
-    // One lost block, or more of them than are seen to at once, before one of which there are good copies.
+    // Blocks with no good copy come before a repairable block. There is one of them, or more than a
+    // node repairs at once.
     for (seed, lost) in (50..).zip([1, 13, 30]) {
         let mut c = at_rest(seed, Options::default());
         for node in [A, B, C] {
@@ -131,7 +133,8 @@ fn what_nobody_has_keeps_no_other_block_from_being_mended() {
     }
 }
 
-/// A node's stores and their checksums are both put back to what they were before the last writes, so that they fit each other.
+/// Returns a cluster in which the stores and checksums of `node` were both restored to a state
+/// before the last writes. The old blocks therefore match their checksums.
 fn with_an_old_copy(seed: u64, node: usize, options: Options) -> Cluster {
     let mut c = at_rest(seed, options);
     let old = c.nodes[node].disks.copy();
@@ -167,7 +170,7 @@ fn copies_that_differ_are_told_apart_by_what_most_nodes_have() {
         assert_eq!((second.differing, second.left), (3, 0));
         assert!(second.is_clean());
         assert!(verified(&mut c, B, VERIFY).is_clean());
-        // What is mended is so after a power cut, too.
+        // The repair survives a power cut.
         c.run_for(2 * SECOND);
         c.crash(old, POWER);
         c.run_for(3 * SECOND);
@@ -183,7 +186,7 @@ fn copies_that_differ_are_told_apart_by_what_most_nodes_have() {
 
 #[test]
 fn of_two_copies_that_of_the_primary_is_right() {
-    // Whoever compares them, and whosever answer comes first.
+    // The result must not depend on which node verifies, or on which reply arrives first.
     for (seed, by, slow) in [(20, A, 1), (21, B, 1), (22, A, 100), (23, B, 100)] {
         let mut c = with_an_old_copy(seed, B, of_nodes(2));
         c.until_fed(A);
@@ -214,7 +217,8 @@ fn pages_of_checksums_that_are_lost_are_had_again() {
     c.run_for(SECOND);
     assert!(c.nodes[B].view.integrity.sums_pages_lost > 0);
     let first = verified(&mut c, A, VERIFY);
-    // Of the small volume's page there was one version: a table without it says that the volume was never written.
+    // The small volume's page was written only once. Without it, the table shows that volume as
+    // never written, so its five blocks count as bad.
     assert_eq!((first.bad, first.differing, first.left), (5, 600, 605));
     assert!(
         c.found(A)
@@ -245,7 +249,7 @@ fn whoever_reads_a_block_that_a_verification_mends_gets_no_error_while_its_neigh
         assert_eq!(c.command(B, REPAIR), Ok(()));
         let asks = |c: &Cluster| c.nodes[A].view.integrity.bad_blocks > before;
         assert!(c.run_until(10 * SECOND, asks), "seed {seed}");
-        // Nobody's answer fits any more, since a record nearby is newer than what was compared. A's own copies are right.
+        // A write to the same group makes all repair copies outdated. A's own blocks are correct.
         c.write(A, 0, 2, 1);
         let near = [0, 1].into_iter().chain(4..12);
         let reads: Vec<u64> = near.map(|block| c.read(A, 0, block, 1)).collect();
@@ -261,7 +265,7 @@ fn whoever_reads_a_block_that_a_verification_mends_gets_no_error_while_its_neigh
 
 #[test]
 fn sums_that_may_be_old_are_told_of_only_where_the_store_confirms_them() {
-    // One of the two slots of B's page rots: that of the version before, or the newest one.
+    // Corrupt one of the two slots of B's checksum page: the older or the newer one.
     for (slot, newest) in [(0, false), (64, true)] {
         let mut c = at_rest(35, Options::default());
         c.must_write(A, 0, 2, 1);
@@ -273,7 +277,8 @@ fn sums_that_may_be_old_are_told_of_only_where_the_store_confirms_them() {
         c.crash(B, POWER);
         c.restart(B);
         c.until_fed(A);
-        // With two copies, and without a Primary, nobody knows which is right but by that.
+        // With two copies and no Primary, only B's store can show whether B's checksums are
+        // current.
         c.crash(A, POWER);
         let first = verified(&mut c, C, VERIFY);
         let found = c.found(C);
@@ -284,7 +289,7 @@ fn sums_that_may_be_old_are_told_of_only_where_the_store_confirms_them() {
         } else {
             assert_eq!((first.bad, first.differing), (0, 0), "{found:?}");
         }
-        // Also as Primary B is not right where its store says otherwise.
+        // Even as Primary, B does not win with checksums that its own store contradicts.
         c.must_promote(B);
         let second = verified(&mut c, B, REPAIR);
         assert_eq!((second.left, second.missed), (0, 1 << A), "{second:?}");
@@ -308,7 +313,7 @@ fn under_load_it_finds_what_is_bad_and_nothing_else() {
         }
         c.nodes[B].disks.stores[0].misdirect(1, 590);
         let found = verified(&mut c, C, REPAIR);
-        // A client may just have written there.
+        // A client may have just overwritten the bad block.
         assert!(found.bad <= 1 && found.is_clean(), "seed {seed}: {found:?}");
         c.stop_clients();
         c.conclude();
@@ -355,7 +360,7 @@ fn a_peer_that_was_away_is_compared_when_it_is_back() {
     c.restart(C);
     let whole = ended(&mut c, A);
     assert_eq!((whole.bad, whole.left, whole.missed), (1, 0, 0));
-    // One that does not come back is named.
+    // A peer that does not return is reported as missed.
     c.crash(C, KILL);
     c.run_for(SECOND);
     let part = verified(&mut c, A, REPAIR);
@@ -375,7 +380,7 @@ fn it_goes_on_over_a_promotion_and_ends_with_its_node() {
     c.must_promote(C);
     c.restart(A);
     assert!(ended(&mut c, B).is_clean());
-    // With its node it is gone, and somebody else can begin anew.
+    // A verification does not survive a restart of its node, and another node can then start one.
     assert_eq!(c.command(B, SLOWLY), Ok(()));
     c.run_for(300 * MS);
     c.crash(B, KILL);
@@ -407,7 +412,8 @@ fn a_witness_and_a_node_that_holds_nothing_say_why_they_can_not() {
 
 #[test]
 fn a_peer_whose_store_hangs_is_named_as_missed_and_keeps_its_connection() {
-    // A gives up each question after a while, but C keeps them all queued, over several runs.
+    // A abandons each request after a time-out, but C keeps them all queued, over several
+    // verifications.
     let mut c = at_rest(31, Options::default());
     let until = c.now + 150 * SECOND;
     c.nodes[C].hung_until[STORE] = until;
@@ -435,7 +441,8 @@ fn a_peer_whose_store_hangs_is_named_as_missed_and_keeps_its_connection() {
 
 #[test]
 fn a_disk_that_keeps_nothing_is_found_while_its_block_is_written_over() {
-    // The record about it may be in B's log and not in its store yet: what that held before does not matter, what it holds then does.
+    // The write may be in B's log but not yet in its store. The block's old contents do not matter
+    // then, but the store must keep the new contents.
     for moment in in_turn(0..40) {
         for worn in [true, false] {
             let mut c = at_rest(90, Options::default());
@@ -465,7 +472,8 @@ fn a_disk_that_keeps_nothing_is_found_while_its_block_is_written_over() {
 
 #[test]
 fn a_store_with_what_was_applied_before_a_power_cut_is_no_image_of_less() {
-    // C has applied what B never got, and its superblock has not come to say so. B compares as of its own last record.
+    // C has applied records that B never received, but its superblock does not record that yet. B
+    // compares as of its own last record.
     let mut ahead = 0;
     for tenths in 0..20 {
         let mut c = at_rest(tenths, of_nodes(4));
@@ -474,7 +482,7 @@ fn a_store_with_what_was_applied_before_a_power_cut_is_no_image_of_less() {
         let common = c.nodes[B].view.durable;
         c.isolate(B);
         c.must_write(A, 0, 60, 40);
-        // The superblock of C comes to know what is committed.
+        // The membership change makes C write the committed floor to its superblock.
         let (deadline, peer) = (c.deadline(A, 5 * SECOND), node_id(D));
         let dropped = c.command(A, AdminCommand::Drop { peer, deadline });
         assert_eq!(dropped, Ok(()));
@@ -491,7 +499,7 @@ fn a_store_with_what_was_applied_before_a_power_cut_is_no_image_of_less() {
         assert!(c.run_until(8 * SECOND, alone));
         c.heal();
         c.restart(C);
-        // It is asked before it comes to apply anything again.
+        // B's request must arrive before C applies anything again.
         assert!(c.run_until(150 * MS, |c| c.connected(B, C)));
         ahead += usize::from(floor < common && c.nodes[C].view.applied == floor);
         let part = verified(&mut c, B, VERIFY);
@@ -504,7 +512,8 @@ fn a_store_with_what_was_applied_before_a_power_cut_is_no_image_of_less() {
     assert!(ahead > 0);
 }
 
-/// B is alone, and has a record about block 3 of which nobody knows whether it is committed.
+/// Returns a cluster in which only B is up. B's log ends with a write to block 3 that may or may
+/// not be committed.
 fn with_an_open_record(seed: u64) -> Cluster {
     let mut c = at_rest(seed, Options::default());
     c.crash(C, KILL);
@@ -519,7 +528,7 @@ fn with_an_open_record(seed: u64) -> Cluster {
     c
 }
 
-/// C is back, B becomes Primary, and A comes: then all can be compared.
+/// Promotes B and restarts A, then asserts that a verification is clean. C must be up.
 fn is_clean_with_the_others(mut c: Cluster) {
     c.must_promote(B);
     c.restart_and_feed(B, A);

@@ -1,5 +1,6 @@
-//! Places of the table of volumes that were one volume's, and are another one's then: no node's store is ever taken for that of
-//! another volume, and a node that was away keeps what it has of the former one for as long as that is its image.
+//! Slots of the volume table that are reused for another volume. A store is never mistaken for that
+//! of another volume. A node that was offline keeps the former volume for as long as its image
+//! includes it.
 
 use replicator::io::AdminCommand;
 use replicator::types::BLOCK_BYTES;
@@ -11,14 +12,14 @@ use crate::disk::LITTER;
 use crate::drive::{JOURNAL, META};
 
 impl Cluster {
-    /// A volume of 100 blocks with something in it.
+    /// Adds a volume of 100 blocks and writes to it.
     pub(super) fn has_a_third_volume(&mut self) {
         let id = self.add_volume(A, "v2", 100, 5 * SECOND);
         assert_eq!(self.answered(id), Ok(()));
         self.must_write(A, 2, 90, 10);
     }
 
-    /// Asks for a volume of another name, which gets the place of the third one.
+    /// Starts adding a volume with a new name, which takes the third slot.
     fn adds_another(&mut self) -> u64 {
         self.add_volume(A, "other", 200, 10 * SECOND)
     }
@@ -63,7 +64,7 @@ fn a_place_is_given_to_another_volume_once_what_was_there_is_put_aside() {
         let mut c = serving(seed, Options::default());
         c.start_clients(2, 3, MS);
         c.has_a_third_volume();
-        // One of them comes to it all later.
+        // C applies the changes later than the others.
         c.nodes[C].hung_until[META] = c.now + 400 * MS;
         let id = c.remove_volume(A, 2, 5 * SECOND);
         assert_eq!(c.answered(id), Ok(()));
@@ -78,7 +79,7 @@ fn whoever_has_not_heard_yet_that_a_volume_is_gone_gives_its_place_to_nobody() {
         let mut c = serving(seed, Options::default());
         c.has_a_third_volume();
         c.run_for(SECOND);
-        // C is behind by more than it is sent in advance, so the removal is not on its way there.
+        // C lags by more than the send window, so the removal has not been sent to it.
         c.nodes[C].hung_until[JOURNAL] = c.now + 1500 * MS;
         for _ in 0..6 {
             c.must_write(A, 0, 50, 250);
@@ -95,11 +96,12 @@ fn whoever_has_not_heard_yet_that_a_volume_is_gone_gives_its_place_to_nobody() {
     }
 }
 
-/// C is in its resync, and what it has is older than what A did meanwhile: two volumes have changed their places.
+/// Returns a cluster in which C has begun a resync. While C was down, the volumes in slots 1 and 2
+/// were replaced.
 fn in_resync_of_others(seed: u64) -> Cluster {
     let mut c = serving(seed, Options::default());
     c.has_a_third_volume();
-    // More than once each page of the table of checksums is written.
+    // Write each checksum page more than once.
     for _ in 0..3 {
         c.must_write(A, 1, 0, 5);
         c.must_write(A, 2, 90, 10);
@@ -112,7 +114,7 @@ fn in_resync_of_others(seed: u64) -> Cluster {
         let id = c.remove_volume(A, volume, 5 * SECOND);
         assert_eq!(c.answered(id), Ok(()));
     }
-    // One of them is back at the other one's place, and that one is another volume's.
+    // "v2" comes back in the slot of "v1". Its old slot goes to "v1" or to a new volume.
     for name in [
         "v2",
         if seed.is_multiple_of(2) {
@@ -145,7 +147,7 @@ fn a_resync_gives_the_places_of_its_image_away_when_it_is_whole() {
         let moved = |c: &Cluster| (A..=C).all(|n| [1, 2].map(|v| c.blocks_at(n, v)) == [200; 2]);
         assert!(c.run_until(20 * SECOND, moved));
         c.run_for(SECOND);
-        // What is known of the former volumes is not taken for what is known of these.
+        // After a restart, the checksums of the former volumes must not be used for the new ones.
         c.crash(C, POWER);
         c.restart(C);
         c.until_follows(A, C);
@@ -226,7 +228,7 @@ fn room_that_was_made_for_a_change_that_did_not_come_is_looked_at_anew() {
         let refused = c.answered(id);
         assert!(failed(&refused, "bob"), "{refused:?}");
         c.run_for(SECOND);
-        // Who was told that nothing is changed uses the devices for something else.
+        // The operator was told that nothing changed, and uses the devices for other data.
         for node in [A, C] {
             c.nodes[node].disks.stores[2].hold(5, vec![LITTER; BLOCK_BYTES]);
         }
@@ -238,7 +240,7 @@ fn room_that_was_made_for_a_change_that_did_not_come_is_looked_at_anew() {
                 c.must_promote(C);
             }
             _ => {
-                // It does not count while the change comes, and is not asked.
+                // C is not a member during the change, so it is not asked to make room.
                 c.isolate(C);
                 assert_eq!(c.drops(A, C), Ok(()));
                 c.heal();

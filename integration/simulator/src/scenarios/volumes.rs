@@ -1,5 +1,6 @@
-//! Volumes that grow, are made smaller, come and go while clients write: on all nodes or on none, at one place of the log. After
-//! each write of a superblock, and at each start, the harness compares its table of volumes with the log's at that place.
+//! Volumes that grow, shrink, are added and are removed while clients write (V1 to V6). A change
+//! happens on all nodes or on none, at one position in the log. After each superblock write and
+//! each start, the harness compares the node's volume table with that of the log.
 
 use replicator::io::DiskError;
 use replicator::memory::{Memory, Purpose};
@@ -12,7 +13,7 @@ use crate::disk::{Disk, LITTER};
 use crate::drive::{JOURNAL, META, STORE};
 use crate::oracle::UNITS_PER_BLOCK;
 
-/// Blocks that volume 0 has, and that it gets.
+/// The size of volume 0 in blocks, before and after it grows.
 const BEFORE: u64 = 600;
 const AFTER: u64 = 950;
 
@@ -37,7 +38,7 @@ impl Cluster {
         assert!(self.run_until(20 * SECOND, have));
     }
 
-    /// Nothing is left of what a device had.
+    /// Asserts that none of the device's previous contents are left in volume 0.
     fn nothing_foreign(&self, node: usize) {
         let store: &Disk = &self.nodes[node].disks.stores[0];
         let foreign = |b| {
@@ -48,12 +49,12 @@ impl Cluster {
         assert!(!(0..AFTER).any(foreign), "node {node}");
     }
 
-    /// A resync has come to its end.
+    /// Waits until the first resync has completed.
     pub(super) fn until_resynced(&mut self) {
         assert!(self.run_until(20 * SECOND, |c| c.resyncs == 1));
     }
 
-    /// What blocks of volume 0 hold at a node that serves is zeroes.
+    /// Asserts that blocks `from..to` of volume 0 are zeroes in the store of `node`.
     fn reads_as_zeroes(&self, node: usize, from: u64, to: u64) {
         let store: &Disk = &self.nodes[node].disks.stores[0];
         let zero = |b| {
@@ -75,7 +76,7 @@ fn a_volume_grows_under_load_and_what_is_new_reads_as_zeroes() {
         assert_eq!(c.blocks_at(A, 0), AFTER, "who asked can have it at once");
         c.must_write(A, 0, AFTER - 2, 2);
         c.all_have(AFTER);
-        // Where a device had something, nothing is left of it.
+        // The new range must not expose the previous contents of the device.
         for node in A..=C {
             c.nothing_foreign(node);
         }
@@ -91,14 +92,14 @@ fn a_volume_grows_under_load_and_what_is_new_reads_as_zeroes() {
 #[test]
 fn all_nodes_or_none() {
     let mut c = serving(1, Options::default());
-    // One is away: it is named.
+    // A node is down, and the error names it.
     c.crash(C, POWER);
     c.run_for(4 * SECOND);
     let refused = c.resizes(A, AFTER);
     assert!(failed(&refused, "cat cannot be reached"), "{refused:?}");
     c.restart(C);
     c.until_fed(A);
-    // One has no room.
+    // A node has no space.
     c.nodes[B].no_room = true;
     let refused = c.resizes(A, AFTER);
     assert!(
@@ -107,13 +108,13 @@ fn all_nodes_or_none() {
     );
     assert!((A..=C).all(|n| c.blocks_at(n, 0) == BEFORE));
     let tail = c.nodes[A].view.admitted;
-    // One does not answer.
+    // A node does not reply.
     c.freeze(C, 2 * SECOND);
     let id = c.resize(A, 0, AFTER, SECOND);
     let refused = c.answered(id);
     assert!(failed(&refused, "cat"), "{refused:?}");
     assert_eq!(c.nodes[A].view.admitted, tail, "nothing was recorded");
-    // All can.
+    // All nodes are ready.
     c.run_for(3 * SECOND);
     assert_eq!(c.resizes(A, AFTER), Ok(()));
     assert_eq!(c.resizes(A, AFTER), Ok(()), "it is so already");
@@ -150,7 +151,8 @@ fn whoever_dies_in_the_middle_all_have_the_old_size_or_all_the_new_one() {
 
 #[test]
 fn a_change_that_the_primary_recorded_last_is_cut_or_brought_with_the_rest_of_the_log() {
-    // Its record is in A's journal alone, or in C's too, which A does not hear of.
+    // The volumes record reaches only A's journal, or also C's without A getting the
+    // acknowledgement.
     for (seed, alone) in [(0, true), (1, false), (2, true), (3, false)] {
         let mut c = serving(seed, Options::default());
         c.hold(A, B, APPEND);
@@ -182,7 +184,7 @@ fn a_change_that_the_primary_recorded_last_is_cut_or_brought_with_the_rest_of_th
 #[test]
 fn a_new_primary_serves_no_smaller_volume_than_clients_have_seen() {
     let mut c = serving(3, Options::default());
-    // B and C have the record, and their stores do not come to it.
+    // B and C have the record, but are slow to apply it.
     for node in [B, C] {
         c.nodes[node].slow[META] = 300;
     }
@@ -205,7 +207,7 @@ fn what_was_taken_away_is_not_given_to_a_peer_that_has_zeroes_there_again() {
     c.must_write(A, 0, BEFORE - 10, 10);
     c.until_fed(A);
     c.run_for(SECOND);
-    // B was away: it has both records then, and its stores come to neither.
+    // B is down during both changes. It then receives both records, but applies neither.
     c.crash(B, POWER);
     assert_eq!(c.drops(A, B), Ok(()));
     assert_eq!(c.resizes(A, BEFORE - 10), Ok(()));
@@ -245,7 +247,7 @@ fn a_node_that_did_not_count_gets_it_with_the_log_and_waits_for_room() {
     let says =
         |(node, text): &(usize, String)| *node == C && text.contains("no space for volume v0");
     assert!(c.lines.iter().any(says));
-    // It tries again by itself.
+    // C retries without an operator.
     c.all_have(AFTER);
     c.conclude();
 }
@@ -255,7 +257,7 @@ fn who_has_no_room_yet_gives_what_its_log_has_of_it() {
     let mut c = serving(5, Options::default());
     let id = c.resize(A, 0, AFTER, 5 * SECOND);
     assert!(c.run_until(SECOND, |c| said(c, A, "changes the volumes")));
-    // Nothing is applied before the superblock knows that it is committed.
+    // A record is applied only after the superblock shows it as committed.
     (c.nodes[B].slow[META], c.nodes[C].slow[META]) = (3000, 3000);
     assert_eq!(c.answered(id), Ok(()));
     c.must_write(A, 0, AFTER - 1, 1);
@@ -285,7 +287,7 @@ fn who_has_no_room_for_what_clients_have_seen_is_not_promoted_and_says_why() {
     let degraded = |c: &Cluster| c.nodes[C].view.health == Health::Degraded;
     assert!(c.run_until(5 * SECOND, degraded));
     c.crash(A, POWER);
-    // Both who ask hear the same: whoever comes second is not told that it serves.
+    // Both promotions get the same error. The second must not report success.
     let asked = [3, 1].map(|seconds| {
         let deadline = c.deadline(C, seconds * SECOND);
         let id = c.admin(C, AdminCommand::Promote { deadline });
@@ -302,7 +304,7 @@ fn who_has_no_room_for_what_clients_have_seen_is_not_promoted_and_says_why() {
     c.conclude();
 }
 
-/// C was away while A's and B's journals went on.
+/// Returns a cluster in which C has some data, and is dropped and down.
 fn past_the_journal(seed: u64) -> Cluster {
     let mut c = serving(seed, Options::default());
     c.must_write(A, 0, 0, 8);
@@ -395,7 +397,7 @@ fn a_resync_in_whose_midst_the_volume_changes_comes_to_an_end() {
 
 #[test]
 fn what_is_cut_off_reads_as_zeroes_when_the_volume_grows_again() {
-    // C has it all the time, or is away and comes back by the journal, or past it.
+    // C stays connected, or returns and catches up from the journal, or returns by a resync.
     for away in 0..3 {
         let mut c = if away == 0 {
             serving(away, Options::default())
@@ -440,7 +442,7 @@ fn a_volume_that_grows_right_after_it_was_made_smaller_has_its_room() {
         c.start_clients(2, 3, MS);
         c.run_for(50 * MS);
         assert_eq!(c.resizes(A, 300), Ok(()));
-        // What is behind the end is not cut off yet.
+        // The stores have not been truncated yet.
         assert_eq!(c.resizes(A, 500), Ok(()));
         c.must_write(A, 0, 490, 10);
         c.all_have(500);
@@ -502,7 +504,7 @@ fn a_change_that_can_not_be_recorded_fails_in_time_and_costs_nothing_meanwhile()
     let mut c = serving(1, Options::default());
     c.run_for(SECOND);
     let id = c.resize(A, 0, AFTER, SECOND);
-    // All memory that a record could be made in is taken.
+    // Take all the memory in which the core could build the record.
     let replica = c.nodes[A].replica.as_ref().expect("it runs");
     let memory = replica.memory();
     let free = memory.free_blocks(Purpose::Core);
@@ -580,11 +582,12 @@ fn room_that_was_made_for_a_change_that_did_not_come_and_was_cut_off_is_made_aga
         c.nodes[B].no_room = true;
         let refused = c.resizes(A, AFTER);
         assert!(failed(&refused, "bob"), "{refused:?}");
-        // C has room all the same. It comes to other volumes by a resync, and keeps running.
+        // C has made room although the change failed. Without a restart, it then gets a different
+        // size through a resync.
         c.run_for(SECOND);
         c.isolate(C);
         assert_eq!(c.drops(A, C), Ok(()));
-        // Larger than it was, or smaller.
+        // The volume grows or shrinks while C is isolated.
         let (meanwhile, then) = if seed.is_multiple_of(2) {
             (AFTER - 200, AFTER)
         } else {
@@ -628,7 +631,7 @@ fn a_node_that_comes_to_count_meanwhile_has_the_same_volumes() {
             c.admin(A, AdminCommand::Return { peer, deadline })
         });
         assert_eq!(c.answered(returned), Ok(()), "turn {turn}");
-        // One of the two may be refused for the other one, and is then told again.
+        // The resize may be refused because of the return. Repeat it in that case.
         if c.answered(resized).is_ok() {
             both += 1;
         } else {
@@ -643,7 +646,7 @@ fn a_node_that_comes_to_count_meanwhile_has_the_same_volumes() {
 
 #[test]
 fn a_volume_that_grew_meanwhile_is_no_reason_to_give_up_an_image_for_want_of_room() {
-    // Whatever is brought is of other volumes, and has to be staged all the same.
+    // The resync is for a different volume table, so it must use the stage and cannot go in place.
     let mut c = serving(
         9,
         Options {
@@ -691,7 +694,7 @@ fn what_a_volume_may_lose_is_not_mended_with_what_comes_after_that() {
     c.run_for(SECOND);
     let before = c.nodes[B].view.admitted;
     c.nodes[B].disks.stores[0].rot(500, 20_000);
-    // They have the record, and are slow to say so: it is not committed.
+    // B and C have the record but are slow to acknowledge it, so it is not committed.
     for node in [B, C] {
         c.nodes[node].slow[JOURNAL] = 1000;
     }
@@ -701,7 +704,7 @@ fn what_a_volume_may_lose_is_not_mended_with_what_comes_after_that() {
         repair: true,
         bytes_per_second: 0,
     };
-    // The harness sees what is written to B's store meanwhile.
+    // The harness checks every write to B's store during the verification.
     c.admin(B, repair);
     c.run_for(50 * MS);
     assert_eq!(c.nodes[A].view.committed, before, "it is not committed yet");

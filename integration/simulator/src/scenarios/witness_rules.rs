@@ -1,4 +1,5 @@
-//! The rules of the protocol where witnesses take part, one short story each. Data nodes have the first numbers.
+//! One scenario for each protocol rule that involves witnesses. Data nodes are numbered before
+//! witnesses.
 
 use replicator::io::{AdminCommand, AdminError};
 use replicator::view::{ConnectionState, DiskState, ReplicationState, Role, Suspended};
@@ -24,7 +25,7 @@ fn restart_all(c: &mut Cluster, nodes: &[usize]) {
     nodes.iter().for_each(|&n| c.restart(n));
 }
 
-/// The epoch of the config that a witness holds.
+/// Returns the epoch of the config on the disk of `witness`.
 fn told(c: &Cluster, witness: usize) -> Option<u64> {
     c.witness_config(witness).map(|at| at.epoch.0)
 }
@@ -49,7 +50,7 @@ fn witnesses_are_told_the_first_config_and_every_later_one() {
     assert_eq!(view.primary.map(|n| n.0), Some(0));
     assert!(view.quorum);
     assert_eq!(view.health_reason, "");
-    // One that was away is told when it is back.
+    // A witness that was down receives the config when it returns.
     c.crash(4, true);
     assert_eq!(c.command(0, AdminCommand::Demote), Ok(()));
     assert_eq!(c.promote(1, SECOND), Ok(()));
@@ -96,7 +97,7 @@ fn the_first_promotion_needs_the_witnesses_too() {
 
 #[test]
 fn a_first_promotion_that_was_broken_off_is_completed_later() {
-    // With one data node the votes of the witnesses are needed, who may know nothing yet.
+    // A single data node needs the votes of the witnesses, which may still be blank.
     for tenths in in_turn(0..60) {
         let mut c = Cluster::new(
             tenths,
@@ -122,7 +123,7 @@ fn a_first_promotion_that_was_broken_off_is_completed_later() {
 #[test]
 fn the_grants_of_witnesses_do_not_stand_for_data() {
     let mut c = cluster(3, 2);
-    // What is acknowledged now is in the journals of two data nodes, and not in the third's.
+    // The next write reaches only two of the three data nodes.
     c.cut(0, 2);
     c.cut(2, 0);
     c.must_write(0, 0, 3, 2);
@@ -149,7 +150,7 @@ fn the_lease_is_kept_with_the_votes_of_witnesses() {
     assert_eq!(c.nodes[0].view.suspended, Suspended::No);
     let read = c.read(0, 0, 3, 2);
     assert_eq!(c.outcome(read, SECOND), Some(Outcome::Done));
-    // They hold no data: nothing is acknowledged.
+    // Witnesses store no data, so no write can commit.
     let write = c.write(0, 0, 9, 1);
     assert_eq!(c.outcome(write, 2 * SECOND), None);
     c.crash(3, true);
@@ -171,14 +172,14 @@ fn two_data_nodes_and_a_witness_stay_whole_or_wait() {
     let write = c.write(0, 0, 9, 1);
     assert_eq!(c.outcome(write, 3 * SECOND), None);
     assert_eq!(c.nodes[0].view.suspended, Suspended::No, "the lease runs");
-    // The witness's vote is the Primary's: nobody else gets it.
+    // The witness supports the Primary's lease, so it grants nothing to another node.
     c.isolate(0);
     c.restart(1);
     let early = c.promote(1, 300 * MS);
     assert!(matches!(early, Err(AdminError::NoQuorum(_))), "{early:?}");
     c.heal();
     assert_eq!(c.outcome(write, 5 * SECOND), Some(Outcome::Done));
-    // The other node alone finds the votes and no majority of the members for its epoch record.
+    // Node 1 gets enough votes, but no majority of the members for its epoch record.
     c.crash(0, true);
     let alone = c.promote(1, 4 * SECOND);
     assert!(matches!(alone, Err(AdminError::NoQuorum(_))), "{alone:?}");
@@ -226,7 +227,8 @@ fn a_promotion_that_only_a_witness_knows_of_is_not_lost_sight_of() {
     c.must_write(0, 0, 3, 2);
     c.run_for(SECOND);
     assert_eq!([told(&c, 1), told(&c, 2)], [Some(2); 2]);
-    // The only log that has the second promotion is lost, and the witnesses have forgotten how far it reached.
+    // The only log with the second term is lost. After their restart, the witnesses no longer know
+    // how long it was.
     crash_all(&mut c, &[0, 1, 2]);
     c.roll_back(0, snapshot);
     restart_all(&mut c, &[0, 1, 2]);
@@ -252,7 +254,7 @@ fn a_wiped_witness_counts_for_nothing() {
     assert_eq!(told(&c, 3), None);
     let view = &c.nodes[0].view.peers[2];
     assert_eq!(view.replication, ReplicationState::Off);
-    // Three of five are there, and one of them is nobody.
+    // Three of five nodes are up, but the wiped witness has no vote.
     crash_all(&mut c, &[1, 4]);
     c.run_for(2 * SECOND);
     let write = c.write(0, 0, 9, 1);
@@ -313,7 +315,8 @@ fn a_witness_that_was_rolled_back_to_its_beginning_counts_as_soon_as_it_was_told
     c.run_for(SECOND);
     c.crash(2, false);
     c.roll_back(2, snapshot);
-    // It is reminded of what it has acknowledged before that is durable again.
+    // The Primary reminds the witness of its old acknowledgement before the config is durable
+    // again.
     c.nodes[2].slow[META] = 50;
     c.restart(2);
     c.run_for(2 * SECOND);
