@@ -1,39 +1,14 @@
 //! Which volumes this node has, and where their stores are. What the node knows of them counts, and not the config file, which says
 //! where they are, and what they were when the node was created: it may be older, or newer.
 
-use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use nbd_server::config::{Config, Node, NodeRole, Volume, size};
 use nbd_server::reactor::backing_files::{BackingFiles, Finder, Store};
 use nbd_server::{startup, stores};
-use replicator::io::DiskError;
-use replicator::meta::config::Name;
 use replicator::meta::volumes::{VolumeRecord, Volumes};
-use replicator::recover::{BlockRead, read_superblock};
 
 use super::Failure;
-
-/// The metadata, read by the ordinary way.
-struct Meta(std::fs::File);
-
-impl BlockRead for Meta {
-    fn read(&mut self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
-        self.0
-            .read_exact_at(buffer, offset)
-            .map_err(|error| error.raw_os_error().map_or(DiskError::Short, DiskError::Os))
-    }
-}
-
-/// The volumes of the config file, as a node is created with them.
-fn of_file(config: &Config) -> Result<Volumes, Failure> {
-    let volume = |v: &Volume| {
-        let name = Name::from(&v.name).map_err(Failure::usage)?;
-        let bytes = v.size_bytes;
-        Ok(VolumeRecord { name, bytes })
-    };
-    config.volumes.iter().map(volume).collect()
-}
 
 /// Where everything of a node is.
 pub(crate) fn locate(config: &Config, node: &Node) -> Result<BackingFiles, Failure> {
@@ -55,13 +30,12 @@ pub(crate) fn locate(config: &Config, node: &Node) -> Result<BackingFiles, Failu
             finder,
         });
     }
-    let in_file = of_file(config)?;
+    let in_file = startup::configured_volumes(config);
     let meta = std::fs::File::open(node.meta_path()).map_err(Failure::failed)?;
-    // What can not be used is told with the rest of what the disks say.
-    let meta = Meta(meta);
-    // What a process wrote that was killed may be in memory only.
-    meta.0.sync_all().map_err(Failure::failed)?;
-    let found = read_superblock(&mut { meta }).ok().map(|c| c.superblock);
+    // Writes of a killed process may still be in the page cache only.
+    meta.sync_all().map_err(Failure::failed)?;
+    // Recovery reports an unusable superblock later, with the details.
+    let found = startup::superblock(node);
     let volumes = match &found {
         None => in_file,
         Some(superblock) => {
@@ -76,8 +50,7 @@ pub(crate) fn locate(config: &Config, node: &Node) -> Result<BackingFiles, Failu
         }
         let volume = Volume::named(&v.name, v.bytes);
         let path = node.store_path(&volume);
-        let listed = config.volumes.iter().any(|other| other.name == volume.name);
-        if !listed && !path.exists() {
+        if stores::is_store_unlocated(config, node, &volume.name) {
             return Err(Failure::usage(format!(
                 "volume `{}` is part of the resource but not in {}, and {} is missing: add the \
                  volume to the file again",

@@ -10,10 +10,9 @@ pub mod whole {
 /// The former name of [`crate::reactor::backing_files`].
 #[deprecated(note = "renamed to `backing_files`")]
 pub mod places {
+    pub use crate::inspect::device_is_blank;
     use crate::reactor::backing_files::BackingFiles;
-    pub use crate::reactor::backing_files::{
-        Finder, Moved, Movers, Opened, Store, Wanted, device_is_blank,
-    };
+    pub use crate::reactor::backing_files::{Finder, Moved, Movers, Opened, Store, Wanted};
 
     /// The former name of [`BackingFiles`].
     #[deprecated(note = "renamed to `backing_files::BackingFiles`")]

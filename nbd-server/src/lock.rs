@@ -10,7 +10,7 @@
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io;
-use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -18,6 +18,7 @@ use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
 use nix::sys::stat::{major, minor};
 
+use crate::file_id::device_number;
 use crate::lossy;
 use crate::stores::loops::{WritableLoop, writable_loop};
 
@@ -366,7 +367,7 @@ fn own_pid() -> i32 {
 }
 
 fn is_device(path: &Path) -> bool {
-    std::fs::metadata(path).is_ok_and(|m| m.file_type().is_block_device())
+    device_number(path).is_some()
 }
 
 /// Waits between attempts, and tells of it now and then.

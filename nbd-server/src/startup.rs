@@ -38,6 +38,17 @@ pub fn superblock(node: &Node) -> Option<Superblock> {
     Some(read_superblock(&mut meta).ok()?.superblock)
 }
 
+/// Returns the volumes that the config file lists, as a new node would record them.
+#[must_use]
+pub fn configured_volumes(config: &Config) -> Volumes {
+    let record = |v: &Volume| VolumeRecord {
+        // The config parser has already rejected names that are too long.
+        name: Name::from(&v.name).unwrap_or_default(),
+        bytes: v.size_bytes,
+    };
+    config.volumes.iter().map(record).collect()
+}
+
 /// Checks that the node was created with the role that the config gives it.
 ///
 /// # Errors
@@ -58,11 +69,7 @@ pub fn check_role(config: &Config, node: &Node) -> Result<(), String> {
 /// # Errors
 /// The mismatch, and what to do.
 pub fn check_unused_volumes(config: &Config, superblock: &Superblock) -> Result<(), String> {
-    let record = |v: &Volume| VolumeRecord {
-        name: Name::from(&v.name).unwrap_or_default(),
-        bytes: v.size_bytes,
-    };
-    let in_file: Volumes = config.volumes.iter().map(record).collect();
+    let in_file = configured_volumes(config);
     let is_unused =
         superblock.fresh() && superblock.uuid == ResourceUuid(0) && superblock.resync.is_none();
     if !is_unused || superblock.volumes.has_same_places(&in_file) {

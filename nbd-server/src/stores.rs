@@ -6,8 +6,6 @@ pub mod loops;
 pub mod space;
 
 use std::fmt::Write;
-use std::fs::File;
-use std::io::Read;
 use std::path::PathBuf;
 
 use replicator::meta::label;
@@ -18,6 +16,7 @@ use replicator::types::{BLOCK_BYTES, VolumeId};
 pub use devices::Devices;
 
 use crate::config::{Config, Node, Volume};
+use crate::inspect::inspect;
 
 /// Where a node has the store of a volume.
 #[derive(Clone, Debug)]
@@ -50,6 +49,14 @@ pub fn devices_of(recovered: &Recovered, node: &Node) -> Devices {
     )
 }
 
+/// Returns whether the store of `volume` cannot be located: the config file no longer lists the
+/// volume, and the store is not at the default path either.
+#[must_use]
+pub fn is_store_unlocated(config: &Config, node: &Node, volume: &str) -> bool {
+    let is_listed = config.volumes.iter().any(|v| v.name == volume);
+    !is_listed && !node.store_path(&Volume::named(volume, 0)).exists()
+}
+
 /// What to do where a journal on a device is not this node's, besides what the error says: a reboot may have given it another one's name, or
 /// that of a store. Empty, or with a colon at its end.
 pub fn about_journal(config: &Config, node: &Node) -> String {
@@ -57,11 +64,7 @@ pub fn about_journal(config: &Config, node: &Node) -> String {
     if journal.starts_with(&node.data_dir) {
         return String::new();
     }
-    let holds_journal = |path: &PathBuf| {
-        let mut block = [0; BLOCK_BYTES];
-        let read = File::open(path).and_then(|mut store| store.read_exact(&mut block));
-        read.is_ok() && label::is_label(&block)
-    };
+    let holds_journal = |path: &PathBuf| inspect(path).is_ok_and(|file| file.has_journal_label());
     let mut stores = config.volumes.iter().map(|v| node.store_path(v));
     match stores.find(holds_journal) {
         Some(store) => format!(

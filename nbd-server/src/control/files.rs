@@ -2,9 +2,9 @@
 //! start or at a later write: it works with open descriptors, which survive a deletion.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, Metadata};
+use std::fs;
 use std::io::ErrorKind;
-use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -15,6 +15,7 @@ use super::Shared;
 use super::findings::{Subject, probe};
 use crate::admin::{Finding, Severity};
 use crate::config::{Config, Volume, size};
+use crate::file_id::FileId;
 use crate::tls::identity::Identity;
 
 const DATA_PERIOD: Duration = Duration::from_secs(1);
@@ -33,31 +34,12 @@ pub(super) fn watch(shared: &Rc<Shared>) {
     probe(shared, "start-files", START_PERIOD, move |s| start.look(s));
 }
 
-/// Identifies a file or a block device.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum FileId {
-    File { device: u64, inode: u64 },
-    Device(u64),
-}
-
-impl FileId {
-    fn of(metadata: &Metadata) -> Self {
-        if metadata.file_type().is_block_device() {
-            return Self::Device(metadata.rdev());
-        }
-        let (device, inode) = (metadata.dev(), metadata.ino());
-        Self::File { device, inode }
-    }
-
-    /// Whether this process has the file open.
-    fn is_open(self) -> bool {
-        let descriptors = fs::read_dir("/proc/self/fd")
-            .into_iter()
-            .flatten()
-            .flatten();
-        let mut files = descriptors.filter_map(|entry| fs::metadata(entry.path()).ok());
-        files.any(|metadata| Self::of(&metadata) == self)
-    }
+/// Returns whether this process has the file open.
+fn is_open(id: FileId) -> bool {
+    let descriptors = fs::read_dir("/proc/self/fd").into_iter().flatten();
+    descriptors
+        .flatten()
+        .any(|entry| FileId::at(&entry.path()) == Some(id))
 }
 
 /// Compares the paths of the node's files with the files that `repld` has open.
@@ -127,7 +109,7 @@ impl OpenFiles {
         let what = match fs::metadata(path) {
             Ok(metadata) => {
                 let id = FileId::of(&metadata);
-                if known != Some(id) && !id.is_open() {
+                if known != Some(id) && !is_open(id) {
                     "was replaced by another file".to_owned()
                 } else {
                     // A file that was already too small at the start has its own message.

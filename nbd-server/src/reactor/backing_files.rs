@@ -4,7 +4,7 @@
 mod room;
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, Read, Seek, SeekFrom};
+use std::io::{self, Seek, SeekFrom};
 use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -14,7 +14,6 @@ use std::thread;
 use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::sys::eventfd::EventFd;
-use nix::unistd::{Whence, lseek};
 use replicator::io::{DiskError, VolumeTrouble};
 use replicator::meta::config::Name;
 use replicator::meta::volumes::{VolumeRecord, Volumes};
@@ -23,11 +22,9 @@ use replicator::types::{Ticket, VolumeId};
 
 use super::available_bytes;
 use super::file::{OpenError, OpenedFile};
+use crate::inspect::{Kind, inspect};
 use crate::lock::{self, ClaimError, User};
 use crate::mounts;
-
-/// How much of both ends of a device has to be zero for it to count as blank.
-const ENDS_BYTES: u64 = 1 << 20;
 
 /// Says where the store of a volume goes that was not there when the node started, and how large its volume is, by the config
 /// file as it is now; `None` if that knows no such volume.
@@ -353,7 +350,7 @@ impl BackingFiles {
             let store = self.place_for(volume)?;
             if may_have {
                 self.refuse_in_use(own, &store.path)?;
-                blank(&store.path)?;
+                require_blank(&store.path)?;
                 if !store.path.exists() && !created.contains(&store.path) {
                     created.push(store.path.clone());
                 }
@@ -361,7 +358,7 @@ impl BackingFiles {
                 self.stores[place] = Some(store);
             } else if !self.is_file_of(own, &store.path) {
                 // A file that a volume has until then will be put aside. A device cannot be put aside, so it must be blank.
-                blank(&store.path)?;
+                require_blank(&store.path)?;
                 if store.path.exists() && !is_file(&store.path) {
                     lengthen(&store.path, volume.bytes)?;
                 }
@@ -388,7 +385,7 @@ impl BackingFiles {
             tracing::error!("{} is the store of volume {}", path.display(), owner.name);
             return Err(VolumeTrouble::NotBlank.into());
         }
-        match lock::user(path) {
+        match inspect(path).ok().and_then(|found| found.user()) {
             Some(User::Process(pid, name)) if u32::try_from(pid) != Ok(std::process::id()) => {
                 tracing::error!("{} is in use by process {pid} ({name})", path.display());
                 Err(DiskError::Os(Errno::EBUSY as i32))
@@ -440,7 +437,7 @@ impl BackingFiles {
             }
             if self.stores[place].is_none() {
                 let store = self.place_for(volume)?;
-                blank(&store.path)?;
+                require_blank(&store.path)?;
                 lengthen(&store.path, store.bytes)?;
                 self.stores[place] = Some(store);
             }
@@ -450,7 +447,7 @@ impl BackingFiles {
 }
 
 fn is_file(path: &Path) -> bool {
-    std::fs::metadata(path).is_ok_and(|m| m.is_file())
+    inspect(path).is_ok_and(|found| found.kind() == Kind::File)
 }
 
 /// Makes a file as long as it has to be; one that is not there is made. A device has the size that it has.
@@ -517,45 +514,14 @@ fn sync_parent(path: &Path) -> Result<(), DiskError> {
     directory.sync_all().map_err(|error| os(&error))
 }
 
-/// Refuses what may be needed: a file with contents, or a device with something at one of its ends.
-fn blank(path: &Path) -> Result<(), DiskError> {
-    let mut file = match File::open(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        other => other.map_err(|error| os(&error))?,
-    };
-    let end = file.seek(SeekFrom::End(0)).map_err(|error| os(&error))?;
-    let is_device = file
-        .metadata()
-        .is_ok_and(|m| m.file_type().is_block_device());
-    if !is_device {
-        // A file that is one hole was made before, for a change that did not come.
-        return match lseek(&file, 0, Whence::SeekData) {
-            Err(Errno::ENXIO) => Ok(()),
-            _ if end == 0 => Ok(()),
-            _ => Err(VolumeTrouble::NotBlank.into()),
-        };
+/// Fails unless `path` is blank, so that a new store never overwrites data. A sparse file that was
+/// created for an abandoned change counts as blank.
+fn require_blank(path: &Path) -> Result<(), DiskError> {
+    match inspect(path).and_then(|found| found.is_blank()) {
+        Ok(true) => Ok(()),
+        Ok(false) => Err(VolumeTrouble::NotBlank.into()),
+        Err(error) => Err(os(&error)),
     }
-    if device_is_blank(&mut file, end).map_err(|error| os(&error))? {
-        Ok(())
-    } else {
-        Err(VolumeTrouble::NotBlank.into())
-    }
-}
-
-/// Whether both ends of a device of so many bytes are zero: where a file system, a partition table or a label would be.
-///
-/// # Errors
-/// If it can not be read.
-pub fn device_is_blank(device: &mut File, bytes: u64) -> io::Result<bool> {
-    for start in [0, bytes.saturating_sub(ENDS_BYTES)] {
-        device.seek(SeekFrom::Start(start))?;
-        let mut end = Vec::new();
-        device.take(ENDS_BYTES).read_to_end(&mut end)?;
-        if end.iter().any(|&byte| byte != 0) {
-            return Ok(false);
-        }
-    }
-    Ok(true)
 }
 
 /// Gives a store that nobody uses another name, under which its contents stay until somebody removes them.

@@ -19,6 +19,7 @@ use replicator::types::BLOCK_BYTES;
 
 use super::pool::{Pool, PoolBuffer};
 use super::ring::{Medium, Target};
+use crate::file_id::FileId;
 use crate::lock::{self, ClaimError};
 
 /// Blocks that are read at once.
@@ -102,7 +103,7 @@ pub(super) struct Traits {
 /// The same before the data thread has it: opening can take long, and may be done by another one.
 #[derive(Debug)]
 pub struct OpenedFile {
-    fd: OwnedFd,
+    file: File,
     bytes: u64,
     path: PathBuf,
     traits: Traits,
@@ -111,7 +112,7 @@ pub struct OpenedFile {
 impl From<OpenedFile> for DirectFile {
     fn from(file: OpenedFile) -> Self {
         Self {
-            fd: Rc::new(file.fd),
+            fd: Rc::new(file.file.into()),
             bytes: file.bytes,
             path: file.path.into(),
             traits: file.traits,
@@ -159,7 +160,7 @@ impl OpenedFile {
             medium,
         };
         Ok(Self {
-            fd: file.into(),
+            file,
             bytes,
             path: path.to_owned(),
             traits,
@@ -168,21 +169,13 @@ impl OpenedFile {
 
     /// Whether this is what a path leads to now.
     pub(super) fn is_at(&self, path: &Path) -> bool {
-        let there = std::fs::metadata(path);
-        let (Ok(there), Ok(here)) = (there, fstat(&self.fd)) else {
-            return false;
-        };
-        if there.file_type().is_block_device() {
-            return there.rdev() == here.st_rdev;
-        }
-        (there.dev(), there.ino()) == (here.st_dev, here.st_ino)
+        let open = self.file.metadata();
+        open.is_ok_and(|open| FileId::at(path) == Some(FileId::of(&open)))
     }
 
     /// The same, with the size that it has by now.
     pub(super) fn measured(mut self) -> io::Result<Self> {
-        let mut file = File::from(self.fd);
-        self.bytes = file.seek(SeekFrom::End(0))?;
-        self.fd = file.into();
+        self.bytes = self.file.seek(SeekFrom::End(0))?;
         Ok(self)
     }
 }
@@ -222,7 +215,7 @@ impl DirectFile {
     /// Another descriptor of the same opened file: opened anew it would be somebody else's, and kept out.
     pub(super) fn duplicate(&self) -> io::Result<OpenedFile> {
         Ok(OpenedFile {
-            fd: self.fd.as_fd().try_clone_to_owned()?,
+            file: self.fd.as_fd().try_clone_to_owned()?.into(),
             bytes: self.bytes,
             path: self.path.to_path_buf(),
             traits: self.traits,

@@ -2,7 +2,6 @@
 //!
 //! Only changed settings are tested. An unrelated fault must not block, say, a new certificate.
 
-use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::Path;
 
 use replicator::meta::volumes::Volumes;
@@ -10,10 +9,11 @@ use replicator::meta::volumes::Volumes;
 use super::{check_memory, check_unused_volumes, check_watchdog, memory_fits, superblock};
 use crate::config::{Config, Node, NodeRole, Volume, size};
 use crate::control::try_listeners;
+use crate::file_id::is_same_file;
 use crate::reactor::file::DirectFile;
 use crate::reactor::{available_bytes, data_path_bytes};
 use crate::sandbox::Sandbox;
-use crate::stores::store_taken_advice;
+use crate::stores::{is_store_unlocated, store_taken_advice};
 use crate::{lock, lossy, mounts};
 
 /// The running daemon that a changed config is compared with.
@@ -103,7 +103,7 @@ fn check_disks(daemon: &Daemon<'_>, file: &Config, new: &Node) -> Result<(), Str
         if before == now {
             continue;
         }
-        if file.volumes.iter().all(|v| v.name != volume.name) && !now.exists() {
+        if is_store_unlocated(file, new, &volume.name) {
             let has_store = |v: &&Volume| mounts::real(&new.store_path(v)) == mounts::real(&before);
             let mut added = file
                 .volumes
@@ -161,17 +161,4 @@ fn check_path(key: &str, old: &Path, new: &Path) -> Result<(), String> {
         "{key}: {fault}. Restore the setting. To move the data, stop repld first, then move the \
          data, change the setting, run replctl check and start repld"
     ))
-}
-
-fn is_same_file(a: &Path, b: &Path) -> bool {
-    let identity = |path: &Path| {
-        let file = std::fs::metadata(path).ok()?;
-        let is_device = file.file_type().is_block_device();
-        Some(if is_device {
-            (file.rdev(), None)
-        } else {
-            (file.dev(), Some(file.ino()))
-        })
-    };
-    identity(a).is_some_and(|a| Some(a) == identity(b))
 }

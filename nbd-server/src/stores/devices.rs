@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
-use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use nix::sys::stat::{major, minor};
@@ -12,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::atomic_file;
 use crate::config::Node;
+use crate::file_id::device_number;
 use crate::lossy;
 
 /// Where udev has the names that a disk keeps.
@@ -91,12 +91,12 @@ fn path(node: &Node) -> PathBuf {
 
 /// The names that a device keeps; none of a file.
 fn names_of(path: &Path) -> Vec<String> {
-    let Some(device) = device_of(path) else {
+    let Some(device) = device_number(path) else {
         return Vec::new();
     };
     let links = fs::read_dir(BY_ID).into_iter().flatten().flatten();
     let mut names: Vec<String> = links
-        .filter(|link| device_of(&link.path()) == Some(device))
+        .filter(|link| device_number(&link.path()) == Some(device))
         .filter_map(|link| link.file_name().into_string().ok())
         .collect();
     names.extend(shown_by_loop(&format!(
@@ -106,12 +106,6 @@ fn names_of(path: &Path) -> Vec<String> {
     )));
     names.sort();
     names
-}
-
-fn device_of(path: &Path) -> Option<u64> {
-    let metadata = fs::metadata(path).ok()?;
-    let is_device = metadata.file_type().is_block_device();
-    is_device.then(|| metadata.rdev())
 }
 
 fn shown_by_loop(device: &str) -> Option<String> {

@@ -4,10 +4,11 @@
 //! mode, so such a device cannot be prevented. It is found in `/sys` instead.
 
 use std::fmt;
-use std::fs::{self, Metadata};
-use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use crate::file_id::FileId;
 use crate::lossy;
 
 /// A loop device that can write to a file or device of this node.
@@ -69,15 +70,7 @@ fn is_same(backing: &Path, path: &Path) -> bool {
     // Unrelated backing files are not examined: they may be on a file system that hangs.
     let is_candidate =
         backing.file_name() == real.file_name() || own.nlink() > 1 || backing.starts_with("/dev");
-    is_candidate && fs::metadata(backing).is_ok_and(|other| identity(&other) == identity(&own))
-}
-
-fn identity(file: &Metadata) -> (u64, u64) {
-    if file.file_type().is_block_device() {
-        (0, file.rdev())
-    } else {
-        (file.dev(), file.ino())
-    }
+    is_candidate && FileId::at(backing) == Some(FileId::of(&own))
 }
 
 #[cfg(test)]

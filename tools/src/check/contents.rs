@@ -7,7 +7,7 @@ use nbd_server::config::{Config, Node, Volume};
 use nbd_server::stores;
 use replicator::recover::{RecoverError, recover};
 
-use super::{Finding, fine, places, wrong};
+use super::{Finding, fine, wrong};
 use crate::dump::Disk;
 use crate::explain::Code;
 
@@ -38,7 +38,7 @@ pub(super) fn look(config: &Config, node: &Node) -> Vec<Finding> {
     let is_hidden = |name: &str| {
         let opened = std::fs::File::open(node.store_path(&Volume::named(name, 0)));
         let is_denied = opened.is_err_and(|error| error.kind() == ErrorKind::PermissionDenied);
-        is_denied || places::lacks_path(config, node, name)
+        is_denied || stores::is_store_unlocated(config, node, name)
     };
     let volumes = &recovered.superblock.volumes;
     if volumes.iter().any(|(_, v)| is_hidden(&v.name)) {

@@ -1,18 +1,16 @@
 //! Directories, files and devices of this node.
 
-use std::fs::{File, Metadata};
+use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileTypeExt;
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 
 use nbd_server::config::{Config, Node, Volume, size};
-use nbd_server::lock::{self, User};
+use nbd_server::inspect::{Inspection, Kind, inspect};
+use nbd_server::lock::User;
 use nbd_server::mounts;
-use nbd_server::reactor::backing_files::device_is_blank;
 use nbd_server::reactor::file::{DirectFile, OpenError, syncs_writes};
-use nbd_server::stores::loops::writable_loop;
-use nbd_server::stores::{Devices, rename_hint, space};
+use nbd_server::stores::{Devices, is_store_unlocated, rename_hint, space};
 use nix::errno::Errno;
 use nix::sys::statvfs::statvfs;
 use replicator::meta::superblock::META_BYTES;
@@ -98,7 +96,7 @@ pub(super) fn look(config: &Config, node: &Node, running: bool) -> Vec<Finding> 
         };
         for volume in volumes {
             let store = node.store_path(&volume);
-            if lacks_path(config, node, &volume.name) {
+            if is_store_unlocated(config, node, &volume.name) {
                 let text = format!(
                     "volume {} is not in {}, so its store cannot be found: add the volume to the \
                      file again, with its store",
@@ -118,12 +116,6 @@ pub(super) fn look(config: &Config, node: &Node, running: bool) -> Vec<Finding> 
         findings.extend(beside_the_stores(config, node, created));
     }
     findings
-}
-
-/// Whether the config file no longer says where the store of a volume is.
-pub(super) fn lacks_path(config: &Config, node: &Node, volume: &str) -> bool {
-    let is_listed = config.volumes.iter().any(|v| v.name == volume);
-    !is_listed && !node.store_path(&Volume::named(volume, 0)).exists()
 }
 
 /// Warns of file systems that cannot hold their stores once these are full. Before the node is
@@ -414,60 +406,52 @@ fn place(
     remedy: &str,
     fits: impl Fn(u64) -> Result<(), String>,
 ) -> Option<Result<String, Trouble>> {
-    let found = std::fs::metadata(path);
-    let is_missing = matches!(&found, Err(error) if error.kind() == io::ErrorKind::NotFound);
-    let is_file = found.as_ref().is_ok_and(Metadata::is_file);
-    if (is_missing || is_file) && mounts::is_for_devices(path) {
-        let text = CreateError::NoDevice(mounts::real(path)).to_string();
-        return Some(Err((Code::BadFile, text)));
-    }
-    let metadata = match found {
-        Ok(metadata) => metadata,
-        Err(_) if is_missing && !created => return None,
-        Err(_) if is_missing => {
-            let text = format!(
-                "{} is missing, but this node was created with it; mount its disk, correct the \
-                 config, or restore it. {ANEW}",
-                path.display()
-            );
-            return Some(Err((Code::BadFile, text)));
-        }
+    let found = match inspect(path) {
+        Ok(found) => found,
         Err(error) if error.kind() == io::ErrorKind::NotADirectory => {
             return Some(Err((Code::BadFile, format!("{}: {error}", path.display()))));
         }
         Err(error) => return Some(Err(unreadable(path, &error))),
     };
-    let kind = metadata.file_type();
-    if !kind.is_block_device() && !kind.is_file() {
-        let text = format!(
-            "{} is neither a regular file nor a block device; name another path",
-            path.display()
-        );
-        return Some(Err((Code::BadFile, text)));
-    }
-    if kind.is_file() && !created {
-        let text = format!(
-            "{} already exists, but this node is not created; {remedy}",
-            path.display()
-        );
-        return Some(Err((Code::NotBlank, text)));
-    }
-    Some(open(path, kind.is_block_device(), created, remedy, fits))
+    let shown = path.display();
+    Some(match found.kind() {
+        _ if found.is_missing_device() => Err((
+            Code::BadFile,
+            CreateError::NoDevice(mounts::real(path)).to_string(),
+        )),
+        Kind::Missing if !created => return None,
+        Kind::Missing => {
+            let text = format!(
+                "{shown} is missing, but this node was created with it; mount its disk, correct the \
+                 config, or restore it. {ANEW}"
+            );
+            Err((Code::BadFile, text))
+        }
+        Kind::File if !created => {
+            let text = format!("{shown} already exists, but this node is not created; {remedy}");
+            Err((Code::NotBlank, text))
+        }
+        Kind::File | Kind::Device => open(path, &found, created, remedy, fits),
+        _ => Err((
+            Code::BadFile,
+            CreateError::WrongType(path.to_owned()).to_string(),
+        )),
+    })
 }
 
 fn open(
     path: &Path,
-    device: bool,
+    found: &Inspection,
     created: bool,
     remedy: &str,
     fits: impl Fn(u64) -> Result<(), String>,
 ) -> Result<String, Trouble> {
     let shown = path.display();
-    if let Some(found) = writable_loop(path) {
+    if let Some(found) = found.writable_loop() {
         let text = format!("{found}: run {}", found.remedy());
         return Err((Code::StoreMounted, text));
     }
-    if let Some(user) = lock::user(path) {
+    if let Some(user) = found.user() {
         return Err(match user {
             User::Ended(pid) => (
                 Code::LateWrites,
@@ -497,15 +481,16 @@ fn open(
             ),
         });
     }
-    if device && let Ok(mut file) = File::open(path) {
-        let end = io::Seek::seek(&mut file, io::SeekFrom::End(0)).unwrap_or(0);
-        if end == 0 {
+    if found.kind() == Kind::Device
+        && let Ok(size) = found.bytes()
+    {
+        if size == 0 {
             return Err((
                 Code::BadFile,
                 format!("{shown} has no medium; attach it, or name another device"),
             ));
         }
-        if !created && !device_is_blank(&mut file, end).map_err(|e| unreadable(path, &e))? {
+        if !created && !found.is_blank().map_err(|e| unreadable(path, &e))? {
             return Err((
                 Code::NotBlank,
                 format!(

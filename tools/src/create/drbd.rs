@@ -6,10 +6,11 @@
 use std::fs::File;
 use std::io::{self, Seek, SeekFrom};
 use std::ops::RangeInclusive;
-use std::os::unix::fs::{FileExt, FileTypeExt};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use nbd_server::config::{Config, Node};
+use nbd_server::inspect::{Kind, inspect};
 use replicator::types::{BLOCK_BYTES, BLOCK_BYTES_U64};
 
 use super::{CreateError, failed};
@@ -24,8 +25,7 @@ pub(crate) fn refuse_stale(config: &Config, node: &Node) -> Result<(), CreateErr
     for volume in &config.volumes {
         let path = node.store_path(volume);
         // `create` reports a store that cannot be opened, or is neither a file nor a device.
-        let kind = std::fs::metadata(&path).map(|m| m.file_type());
-        if !kind.is_ok_and(|kind| kind.is_file() || kind.is_block_device()) {
+        if !inspect(&path).is_ok_and(|found| matches!(found.kind(), Kind::File | Kind::Device)) {
             continue;
         }
         if let Ok(disk) = File::open(&path) {

@@ -2,12 +2,12 @@
 
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, Seek, SeekFrom, Write};
-use std::os::unix::fs::{DirBuilderExt, FileExt, FileTypeExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use nbd_server::inspect::{Kind, inspect};
 use nbd_server::lock::{self, ClaimError};
 use nbd_server::mounts;
-use nbd_server::reactor::backing_files::device_is_blank;
 use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::libc;
@@ -34,25 +34,21 @@ pub(super) enum Place {
 impl Place {
     /// Looks at a path; without `wipe` nothing may be there.
     pub(super) fn inspect(path: &Path, wipe: bool) -> Result<Self, CreateError> {
-        let kind = match std::fs::metadata(path) {
-            Ok(metadata) => metadata.file_type(),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Self::file(path),
-            Err(error) => return Err(failed("inspect", path)(error)),
-        };
-        if kind.is_file() {
-            return if wipe {
-                Self::file(path)
-            } else {
-                Err(CreateError::Exists(path.to_owned()))
-            };
-        }
-        if !kind.is_block_device() {
-            return Err(CreateError::WrongType(path.to_owned()));
+        let found = inspect(path).map_err(failed("inspect", path))?;
+        match found.kind() {
+            Kind::File if !wipe => return Err(CreateError::Exists(path.to_owned())),
+            _ if found.is_missing_device() => {
+                return Err(CreateError::NoDevice(mounts::real(path)));
+            }
+            // The file is created at the target of a link, and the link stays.
+            Kind::Missing | Kind::File => return Ok(Self::File(mounts::real(path))),
+            Kind::Device => {}
+            _ => return Err(CreateError::WrongType(path.to_owned())),
         }
         let mut options = OpenOptions::new();
         options.read(true).write(true);
         let claimed = lock::claim(path, &options, 0, &tell);
-        let mut file = claimed.map_err(|error| match error {
+        let file = claimed.map_err(|error| match error {
             ClaimError::Open { source, .. } => {
                 match Errno::from_raw(source.raw_os_error().unwrap_or(0)) {
                     Errno::ENXIO | Errno::ENODEV => CreateError::NoDevice(path.to_owned()),
@@ -61,10 +57,8 @@ impl Place {
             }
             other => other.into(),
         })?;
-        let bytes = file
-            .seek(SeekFrom::End(0))
-            .map_err(failed("read the size of", path))?;
-        if !wipe && !device_is_blank(&mut file, bytes).map_err(failed("read", path))? {
+        let bytes = found.bytes().map_err(failed("read the size of", path))?;
+        if !wipe && !found.is_blank().map_err(failed("read", path))? {
             return Err(CreateError::NotBlank(path.to_owned()));
         }
         Ok(Self::Device {
@@ -72,15 +66,6 @@ impl Place {
             file,
             bytes,
         })
-    }
-
-    /// A file where a path leads, whether anything is there or not: what a link puts on another disk is made there, and the link stays.
-    fn file(path: &Path) -> Result<Self, CreateError> {
-        let path = mounts::real(path);
-        if mounts::is_for_devices(&path) {
-            return Err(CreateError::NoDevice(path));
-        }
-        Ok(Self::File(path))
     }
 
     /// The same, of what can not be a device.
@@ -178,13 +163,10 @@ impl Place {
 
     /// Whether both are one file or device under two names.
     pub(super) fn is_same(&self, other: &Self) -> bool {
-        let identity = |place: &Self| match place {
-            Self::File(path) => std::fs::metadata(path).map(|m| (m.dev(), m.ino())).ok(),
-            Self::Device { file, .. } => file.metadata().map(|m| (0, m.rdev())).ok(),
-        };
-        let same_kind = self.device_bytes().is_some() == other.device_bytes().is_some();
-        self.path() == other.path()
-            || (same_kind && identity(self).is_some() && identity(self) == identity(other))
+        match (inspect(self.path()), inspect(other.path())) {
+            (Ok(this), Ok(other)) if this.is_same(&other) => true,
+            _ => self.path() == other.path(),
+        }
     }
 
     /// Makes a store that reads as zeroes: a sparse file of that size, or a device with as many zeroes at its start.

@@ -11,7 +11,7 @@ use replicator::meta::volumes::Volumes;
 use replicator::store::sums::{self, STRIPE_BYTES};
 use replicator::types::VolumeId;
 
-use super::{BackingFiles, blank, is_file, shorten};
+use super::{BackingFiles, is_file, require_blank, shorten};
 use crate::mounts;
 use crate::stores::space;
 
@@ -83,7 +83,7 @@ impl BackingFiles {
         }
         for path in created.drain(..) {
             if is_file(&path)
-                && blank(&path).is_ok()
+                && require_blank(&path).is_ok()
                 && let Err(error) = std::fs::remove_file(mounts::real(&path))
             {
                 warn(&path, &error);

@@ -1,0 +1,40 @@
+//! Identifies a file or block device independently of the path that leads to it.
+
+use std::fs::{self, Metadata};
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::Path;
+
+/// The identity of a file or block device. Links and duplicate device nodes compare equal.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum FileId {
+    File { device: u64, inode: u64 },
+    Device(u64),
+}
+
+impl FileId {
+    pub(crate) fn of(metadata: &Metadata) -> Self {
+        if metadata.file_type().is_block_device() {
+            return Self::Device(metadata.rdev());
+        }
+        let (device, inode) = (metadata.dev(), metadata.ino());
+        Self::File { device, inode }
+    }
+
+    /// Returns the identity of the file that `path` leads to, if it can be looked up.
+    pub(crate) fn at(path: &Path) -> Option<Self> {
+        fs::metadata(path).ok().as_ref().map(Self::of)
+    }
+}
+
+/// Returns the device number if `path` leads to a block device.
+pub(crate) fn device_number(path: &Path) -> Option<u64> {
+    match FileId::at(path)? {
+        FileId::Device(number) => Some(number),
+        FileId::File { .. } => None,
+    }
+}
+
+/// Returns whether both paths exist and lead to the same file or block device.
+pub(crate) fn is_same_file(a: &Path, b: &Path) -> bool {
+    FileId::at(a).is_some_and(|a| Some(a) == FileId::at(b))
+}
