@@ -1,17 +1,18 @@
-//! Files that are written as a whole or not at all.
+//! Replaces a file atomically: after a crash it has either the old or the new contents.
 
 use std::fs::{DirBuilder, File, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::Path;
 
-/// Writes a file, and its directory if there is none. Without `over` a file that is there is left as it is, which is an error
-/// ([`io::ErrorKind::AlreadyExists`]).
+/// Writes `text` to `file` atomically and durably, creating missing directories. An existing file
+/// is replaced only if `overwrite` is set.
 ///
 /// # Errors
-/// The system's. What was there is there still.
+/// Returns [`io::ErrorKind::AlreadyExists`] if the file exists and `overwrite` is not set, and any
+/// I/O error. The file is never left partly written.
 pub fn write(file: &Path, text: &str, mode: u32, over: bool) -> io::Result<()> {
-    // A link stays one.
+    // Write to the target of a symbolic link, so that the link is preserved.
     let target = file.canonicalize().unwrap_or_else(|_| file.to_owned());
     let dir = target.parent().unwrap_or(Path::new("/"));
     let dir = if dir.as_os_str().is_empty() {

@@ -1,5 +1,7 @@
-//! Which volumes this node has, and where their stores are. What the node knows of them counts, and not the config file, which says
-//! where they are, and what they were when the node was created: it may be older, or newer.
+//! Locates a node's backing files at startup.
+//!
+//! The superblock decides which volumes exist and how large they are, because the config file can
+//! be older or newer than the resource. The config file supplies the paths.
 
 use std::sync::Arc;
 
@@ -10,7 +12,8 @@ use replicator::meta::volumes::{VolumeRecord, Volumes};
 
 use super::Failure;
 
-/// Where everything of a node is.
+/// Returns the node's backing files, ready to be opened. Waits for the late writes of an earlier
+/// process, and cleans up after an interrupted resync or resize.
 pub(crate) fn locate(config: &Config, node: &Node) -> Result<BackingFiles, Failure> {
     let file = config.file.clone();
     let name = node.name.clone();
@@ -87,7 +90,7 @@ pub(crate) fn locate(config: &Config, node: &Node) -> Result<BackingFiles, Failu
     Ok(places)
 }
 
-/// Says what is to be changed in the config file.
+/// Logs a warning for each difference between the resource's volumes and those in the config file.
 fn compare(config: &Config, volumes: &Volumes, in_file: &Volumes) {
     let file = config.file.display();
     for (_, volume) in volumes.iter() {

@@ -1,4 +1,5 @@
-//! The parts of `repld`, and what its tools share with it.
+//! The library behind `repld`. `replctl` and the other tools use it too, for the config, the admin
+//! protocol and access to a node's files.
 
 pub mod admin;
 pub mod args;

@@ -1,12 +1,14 @@
-//! Who may touch a node's files.
+//! Gives one process exclusive access to a node's files.
 //!
-//! `DATA_DIR/lock` keeps a second process out of a data directory: `repld` holds it as long as it runs, and `replctl create` while it
-//! formats. The kernel lets go of it when the process ends, however it ends.
+//! `DATA_DIR/lock` keeps a second process out of a data directory. `repld` holds this lock while it
+//! runs, and `replctl create` while it formats. The kernel releases it when the process exits, for
+//! any reason.
 //!
-//! That a process has ended does not mean that its writes have: what a disk has not answered yet can reach it after the process was
-//! killed, and then covers what a successor has written. So the files and devices are claimed as well, by the very descriptors that
-//! they are written through ([`claim`]). An operation in flight keeps its descriptor open, and with it the claim: who gets it knows that
-//! all is over. A device is also kept from `mkfs`, `mount`, `pvcreate` and other nodes by it.
+//! The writes of a process can outlive it: a write that is still in flight at a kill can reach the
+//! disk later and overwrite the successor's data. Each file and device is therefore also claimed
+//! ([`claim`]) through the descriptor that writes to it. An operation in flight keeps that
+//! descriptor open, so a successful claim proves that all earlier writes have finished. The claim
+//! on a device also keeps out `mkfs`, `mount`, `pvcreate` and other nodes.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io;
@@ -22,16 +24,17 @@ use crate::file_id::device_number;
 use crate::lossy;
 use crate::stores::loops::{WritableLoop, writable_loop};
 
-/// Who is busy with a file for so long uses it. Programs that only look at one are done sooner.
+/// How long to wait for a busy file before it is reported as in use. Programs that only probe a
+/// file, such as udev, finish sooner.
 const PASSING: Duration = Duration::from_secs(5);
-/// After so long it is told why nothing goes on, and then again and again.
+/// The delay before a wait is first reported. The report is repeated every `REPORT_EVERY`.
 const TOLD_AFTER: Duration = Duration::from_secs(1);
 const TOLD_EVERY: Duration = Duration::from_secs(30);
-/// How long to wait before the next attempt: this at first, and then longer.
+/// The first pause between two attempts. It doubles up to `PAUSE_MAX`.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
-/// Takes a sentence about what is waited for: the daemon logs it, a command shows it.
+/// A callback for progress messages during a wait. The daemon logs them; a command prints them.
 pub type Tell<'a> = &'a dyn Fn(&str);
 
 /// The lock on a data directory, held until it is dropped.
@@ -40,20 +43,20 @@ pub struct DataDirLock {
     _file: File,
 }
 
-/// Why the lock was not taken.
+/// The reason why the lock on a data directory could not be taken.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LockError {
-    /// Another process has it.
+    /// Another process holds the lock.
     #[error(
         "{} is locked by another repld or replctl create; stop that process first",
         data_dir.display()
     )]
     Held {
-        /// The directory.
+        /// The data directory.
         data_dir: PathBuf,
     },
-    /// The lock file can not be opened or locked.
+    /// The lock file cannot be opened or locked.
     #[error(
         "cannot lock {}: {source}; data_dir must be a directory with free space that this user \
          can write to", path.display()
@@ -61,17 +64,17 @@ pub enum LockError {
     Io {
         /// The lock file.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         source: io::Error,
     },
 }
 
 impl DataDirLock {
-    /// Takes the lock, or says who keeps it from being taken. The directory must exist. A process that was killed and waits for a disk
-    /// before it is gone is waited for.
+    /// Takes the lock on `data_dir`, which must exist. If the holder was killed but is still
+    /// blocked on a disk, this waits until that process is gone.
     ///
     /// # Errors
-    /// [`LockError::Held`] if another process has it.
+    /// Returns [`LockError::Held`] if a running process holds the lock.
     pub fn take(data_dir: &Path, tell: Tell<'_>) -> Result<Self, LockError> {
         let path = data_dir.join("lock");
         let failed = |source| LockError::Io {
@@ -94,7 +97,8 @@ impl DataDirLock {
                 Err(TryLockError::Error(error)) => return Err(failed(error)),
                 Err(TryLockError::WouldBlock) => {}
             }
-            // Whoever only looks whether it is held shares it, for a moment. Who has it shares it with nobody.
+            // A real holder locks exclusively. If a shared lock succeeds, the other process is only
+            // probing the lock and will release it soon.
             if file.try_lock_shared().is_ok() {
                 file.unlock().map_err(failed)?;
                 waiting.pause("another process is checking the lock");
@@ -111,24 +115,25 @@ impl DataDirLock {
     }
 }
 
-/// Who has a file or device.
+/// The current user of a file or device.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum User {
-    /// A process that has ended: what it began to write has not.
+    /// A process, by pid, that has exited while its writes are still in flight.
     Ended(i32),
-    /// A process, and what it is called.
+    /// A running process, with its pid and name.
     Process(i32, String),
-    /// Somebody who can not be seen from here, in another container or on another host.
+    /// A process that is not visible from here, in another container or on another host.
     Unseen,
-    /// It is mounted, part of another device, or open in a program that wants it for itself.
+    /// The device is mounted, is part of another device, or was opened exclusively by another
+    /// program.
     Other,
 }
 
-/// Why a file or device can not be claimed.
+/// The reason why a file or device cannot be claimed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClaimError {
-    /// A process has it.
+    /// Another process uses the file or device.
     #[error(
         "{} is in use by process {pid} ({name}); stop it, or set another file or device in the \
          config", path.display()
@@ -136,40 +141,43 @@ pub enum ClaimError {
     InUse {
         /// The file or device.
         path: PathBuf,
-        /// The process.
+        /// The id of the process.
         pid: i32,
-        /// What it is called.
+        /// The name of the process.
         name: String,
     },
-    /// It is used for two things.
+    /// This process has already claimed the file or device for another purpose.
     #[error(
         "{} is in use by this node already; the journal and each volume need their own file or \
          device: correct the config", .0.display()
     )]
     Twice(PathBuf),
-    /// A device that is no longer for this.
+    /// The device is mounted, is part of another device, or is open exclusively elsewhere.
     #[error("{} is in use, mounted or part of another device; release it, or set another device \
          in the config", .0.display())]
     DeviceBusy(PathBuf),
-    /// A loop device can write to it.
+    /// A writable loop device is attached to the file or device.
     #[error("{0}: run {remedy}", remedy = .0.remedy())]
     Loop(WritableLoop),
-    /// It can not be opened.
+    /// The file or device cannot be opened.
     #[error("{}: {source}", path.display())]
     Open {
         /// The file or device.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
 }
 
-/// Opens a file or device, with `flags` besides, so that no other node, and no program that asks, has it as well until the last operation
-/// through this descriptor, or a duplicate of it, has ended. Waits for what a process that has ended began to write.
+/// Opens a file or device exclusively, adding `flags` to `options`. Waits for the late writes of an
+/// exited process.
+///
+/// The claim keeps out other nodes and all programs that respect locks. It lasts until the
+/// descriptor and its duplicates are closed and their last operation has completed.
 ///
 /// # Errors
-/// Who has it, or why it can not be opened.
+/// Fails if the path is in use or cannot be opened.
 pub fn claim(
     path: &Path,
     options: &OpenOptions,
@@ -194,7 +202,7 @@ pub fn claim(
             continue;
         }
         let error = match user(path) {
-            // It has just become free.
+            // The user has just released the file.
             None => {
                 waiting.pause("it is busy");
                 continue;
@@ -224,14 +232,14 @@ pub fn claim(
     }
 }
 
-/// Waits until nothing is in flight any more that a process which has ended wrote to a file or device: what is read there before may
-/// change. What can not be opened is left to whoever needs it.
+/// Waits until an exited process has no more writes in flight to `path`. Data read earlier than
+/// that can still change. A path that cannot be opened is ignored; its later user reports it.
 ///
 /// # Errors
-/// Who has it.
+/// Fails if the path is in use.
 pub fn await_quiet(path: &Path, tell: Tell<'_>) -> Result<(), ClaimError> {
     let mut options = OpenOptions::new();
-    // A device that was open for writing is looked at by udev when it is closed.
+    // Open a device read-only: closing a writable descriptor makes udev probe the device.
     options.read(true).write(!is_device(path));
     match claim(path, &options, 0, tell) {
         Err(ClaimError::Open { .. }) => Ok(()),
@@ -239,7 +247,8 @@ pub fn await_quiet(path: &Path, tell: Tell<'_>) -> Result<(), ClaimError> {
     }
 }
 
-/// Who has a file or device that a node writes to; `None` if nobody does, or it can not be told.
+/// Returns the current user of a backing file or device. Returns `None` if the path is unused or
+/// cannot be opened.
 #[must_use]
 pub fn user(path: &Path) -> Option<User> {
     let locked = |result| matches!(result, Err(TryLockError::WouldBlock));
@@ -250,7 +259,7 @@ pub fn user(path: &Path) -> Option<User> {
     }
     match options.open(path) {
         Ok(file) => locked(file.try_lock_shared()).then(|| locked_by(path)),
-        // Whoever has claimed it as this module does has a shared lock besides.
+        // `claim` takes a shared lock in addition to O_EXCL, and that lock reveals the process.
         Err(error) if error.raw_os_error() == Some(libc::EBUSY) => {
             let file = File::open(path).ok()?;
             Some(if locked(file.try_lock()) {
@@ -263,7 +272,7 @@ pub fn user(path: &Path) -> Option<User> {
     }
 }
 
-/// `None` if somebody else has it.
+/// Tries once to claim `path`. Returns `None` if it is in use.
 fn attempt(
     path: &Path,
     options: &OpenOptions,
@@ -271,13 +280,15 @@ fn attempt(
     tell: Tell<'_>,
 ) -> io::Result<Option<File>> {
     let device = is_device(path);
-    // With O_EXCL a device belongs to this descriptor, for everybody else who opens it so: mkfs, mount, LVM, md, other nodes.
+    // O_EXCL keeps out every other exclusive opener of a device: mkfs, mount, LVM, md and other
+    // nodes.
     let exclusive = if device { libc::O_EXCL } else { 0 };
     let file = match options.clone().custom_flags(flags | exclusive).open(path) {
         Err(error) if device && error.raw_os_error() == Some(libc::EBUSY) => return Ok(None),
         other => other?,
     };
-    // That of a device only tells who has it. udev looks at devices under a shared lock, and would wait for an exclusive one.
+    // The lock on a device only identifies the holder. It must be shared, because udev takes a
+    // shared lock to probe a device and would wait for an exclusive one.
     let locked = if device {
         file.try_lock_shared()
     } else {
@@ -312,11 +323,11 @@ fn keep_qemu_from_writing(file: &File) {
         l_len: 1,
         l_pid: 0,
     };
-    // A file system without such locks has no such protection, and works all the same.
+    // Best effort: a file system without these locks works, but lacks this protection.
     let _ = fcntl(file, FcntlArg::F_OFD_SETLK(&lock));
 }
 
-/// Who has locked a file or the node of a device.
+/// Returns the holder of the lock on a file or device node.
 fn locked_by(path: &Path) -> User {
     let locks = std::fs::read_to_string("/proc/locks").unwrap_or_default();
     let pid = std::fs::metadata(path)
@@ -330,7 +341,7 @@ fn locked_by(path: &Path) -> User {
     }
 }
 
-/// The process that has locked a file, as `/proc/locks` tells.
+/// Finds the pid that holds the `flock` on a file in `locks`, the text of `/proc/locks`.
 fn holder(locks: &str, (device, inode): (u64, u64)) -> Option<i32> {
     let (device, inode) = (
         format!("{:02x}:{:02x}:", major(device), minor(device)),
@@ -344,12 +355,13 @@ fn holder(locks: &str, (device, inode): (u64, u64)) -> Option<i32> {
         ours.then(|| Some((pid.parse::<i32>().ok()?, file.starts_with(&device))))?
     };
     let found = || locks.lines().filter_map(lock);
-    // btrfs and overlayfs tell programs another device than the kernel has for the file.
+    // On btrfs and overlayfs, `stat` and `/proc/locks` report different device numbers. Fall back
+    // to a match of the inode alone.
     let same = found().find(|(_, same_device)| *same_device);
     same.or_else(|| found().next()).map(|(pid, _)| pid)
 }
 
-/// What a process is called that has not ended.
+/// Returns the name of a process, or `None` if it has exited or is a zombie.
 fn running(pid: i32) -> Option<String> {
     let stat = lossy::read(format!("/proc/{pid}/stat")).ok()?;
     let (before, after) = stat.rsplit_once(") ")?;
@@ -370,7 +382,7 @@ fn is_device(path: &Path) -> bool {
     device_number(path).is_some()
 }
 
-/// Waits between attempts, and tells of it now and then.
+/// Sleeps between attempts with exponential backoff, and reports the wait periodically.
 struct Waiting<'a> {
     path: &'a Path,
     tell: Tell<'a>,

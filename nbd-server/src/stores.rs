@@ -1,5 +1,7 @@
-//! Whether the stores that a node finds are those that it wrote: by what they hold, and where that says nothing, by which device they
-//! are on. `repld` looks before it uses them, `replctl check` before `repld` does.
+//! Checks that the stores at the configured paths are the ones that this node wrote.
+//!
+//! The contents of a store decide. If they are inconclusive, the persistent name of the device
+//! decides. `repld` runs this check at startup, and `replctl check` runs it in advance.
 
 mod devices;
 pub mod loops;
@@ -18,18 +20,18 @@ pub use devices::Devices;
 use crate::config::{Config, Node, Volume};
 use crate::inspect::inspect;
 
-/// Where a node has the store of a volume.
+/// The location of a volume's store on this node.
 #[derive(Clone, Debug)]
 pub struct StoreAt {
-    /// Which volume.
+    /// The volume's id.
     pub volume: VolumeId,
-    /// Its name.
+    /// The volume's name.
     pub name: String,
-    /// The file or device.
+    /// The path of the file or device.
     pub path: PathBuf,
 }
 
-/// The stores of a node, by the volumes that it has.
+/// Returns the store location of each volume in the superblock.
 fn places(recovered: &Recovered, node: &Node) -> Vec<StoreAt> {
     let volumes = recovered.superblock.volumes.iter();
     let store = |(volume, v): (VolumeId, &replicator::meta::volumes::VolumeRecord)| StoreAt {
@@ -40,7 +42,7 @@ fn places(recovered: &Recovered, node: &Node) -> Vec<StoreAt> {
     volumes.map(store).collect()
 }
 
-/// The devices that the stores are on.
+/// Returns the persistent names of the devices that currently hold the stores.
 pub fn devices_of(recovered: &Recovered, node: &Node) -> Devices {
     Devices::of(
         places(recovered, node)
@@ -57,8 +59,10 @@ pub fn is_store_unlocated(config: &Config, node: &Node, volume: &str) -> bool {
     !is_listed && !node.store_path(&Volume::named(volume, 0)).exists()
 }
 
-/// What to do where a journal on a device is not this node's, besides what the error says: a reboot may have given it another one's name, or
-/// that of a store. Empty, or with a colon at its end.
+/// Returns advice for a journal device that does not hold this node's journal. Device names can
+/// change at a reboot, so the path may now lead to a store or an unrelated disk.
+///
+/// The text is a prefix for the error message: it is empty or ends with a colon and a space.
 pub fn about_journal(config: &Config, node: &Node) -> String {
     let (journal, file) = (node.journal_path(), config.file.display());
     if journal.starts_with(&node.data_dir) {
@@ -105,16 +109,17 @@ pub(crate) fn store_taken_advice(node: &str, store: &std::path::Path, owner: &st
     )
 }
 
-/// What was found.
+/// The result of [`look`].
 #[derive(Clone, Debug, Default)]
 pub struct Findings {
-    /// Which stores are not this node's.
+    /// The stores that are missing or foreign.
     pub strange: Strange,
-    /// What is there instead, and what to do about each; empty if all are.
+    /// A description and a remedy for each of those stores. Empty if all stores are this node's.
     pub advice: String,
 }
 
-/// Looks at the stores. `open` gives `None` for one that is not there, is somebody else's, or is too small for its volume.
+/// Compares each store with the contents that this node expects. `open` must return `None` for a
+/// store that is missing, in use by another program, or too small for its volume.
 pub fn look<R: BlockRead>(
     config: &Config,
     node: &Node,
@@ -134,7 +139,8 @@ pub fn look<R: BlockRead>(
         let is_other = match expected.compare(at.volume, &mut store) {
             Likeness::Same => false,
             Likeness::Other => true,
-            // A disk that is as blank as this node's would be: then only its name tells them apart.
+            // The contents are inconclusive, for example all zero. Only the device's persistent
+            // name can tell two such disks apart.
             Likeness::Unknown => known.is_another(&at.name, &at.path),
         };
         if is_other {

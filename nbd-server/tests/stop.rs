@@ -1,4 +1,5 @@
-//! SIGTERM stops the control thread cleanly. Alone in its process, since a signal reaches every daemon there.
+//! Tests that SIGTERM stops the control thread cleanly. This test has its own process, because the
+//! signal would also reach the daemons of other tests.
 
 use std::path::Path;
 use std::sync::mpsc::channel;

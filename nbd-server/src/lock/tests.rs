@@ -21,7 +21,7 @@ fn a_claim_ends_with_the_last_duplicate_of_its_descriptor() {
     let file = claimed(&path);
     let other = file.try_clone().unwrap();
     drop(file);
-    // As what is in flight holds it.
+    // The duplicate stands for an operation in flight, which also keeps the claim.
     assert!(user(&path).is_some());
     drop(other);
     assert_eq!(user(&path), None);
@@ -73,7 +73,7 @@ fn the_holder_of_a_lock_is_found_among_others() {
 fn whoever_only_looks_whether_a_directory_is_in_use_keeps_nobody_out_of_it() {
     let dir = TempDir::new().unwrap();
     drop(DataDirLock::take(dir.path(), &quiet).unwrap());
-    // As `replctl check` does, but until it is told that somebody waits.
+    // Probe the lock as `replctl check` does, but keep it until `take` reports that it waits.
     let looks = File::open(dir.path().join("lock")).unwrap();
     looks.try_lock_shared().unwrap();
     let looks = Mutex::new(Some(looks));
@@ -86,7 +86,7 @@ fn whoever_only_looks_whether_a_directory_is_in_use_keeps_nobody_out_of_it() {
 #[test]
 fn a_process_lives_whatever_it_is_called() {
     let dir = TempDir::new().unwrap();
-    // The kernel keeps 15 bytes of it, and cuts a letter in two.
+    // The kernel truncates the name to 15 bytes, in the middle of a UTF-8 character.
     let program = dir
         .path()
         .join("\u{43a}\u{43e}\u{43f}\u{438}\u{440}\u{43e}\u{432}\u{430}\u{43d}\u{438}\u{435}");

@@ -1,5 +1,7 @@
-//! How long peers take to acknowledge what a Primary admits: a mark at the end of each turn that admitted something, taken
-//! away when the peer has acknowledged so far. Nothing is allocated for it.
+//! Measures how long each peer takes to acknowledge the Primary's records.
+//!
+//! Each turn that admits records adds a sample with the last sequence number and the time. The
+//! sample is completed when the peer acknowledges that record. Nothing is allocated after startup.
 
 use std::collections::VecDeque;
 
@@ -8,10 +10,10 @@ use replicator::view::Acknowledged;
 
 use crate::meters::Meters;
 
-/// The most marks of a peer. While it has so many, what is admitted is not marked.
+/// The maximum number of pending samples for one peer. Further turns are not sampled.
 const MARKS_MAX: usize = 64;
 
-/// The marks of all peers, by node.
+/// The pending latency samples of all peers, indexed by node id.
 #[derive(Debug)]
 pub struct Acknowledgements {
     epoch: Epoch,
@@ -28,7 +30,7 @@ impl Default for Acknowledgements {
 }
 
 impl Acknowledgements {
-    /// A turn has ended, and the log has come this far; `None` if this node is not Primary.
+    /// Updates the samples at the end of a turn. `log` is `None` if this node is not Primary.
     pub fn turn_ended(&mut self, now: Time, log: Option<Acknowledged>, meters: &Meters) {
         let epoch = log.map_or(Epoch(0), |log| log.epoch);
         if epoch != self.epoch {
@@ -53,7 +55,8 @@ impl Acknowledgements {
         }
     }
 
-    /// Since when a peer has not acknowledged something; the beginning of time if it has acknowledged everything.
+    /// Returns, for each peer, the time of its oldest unacknowledged sample, or `Time(0)` if there
+    /// is none.
     pub fn waits_since(&self) -> [Time; NODES_MAX] {
         std::array::from_fn(|node| self.marks[node].front().map_or(Time(0), |(_, at)| *at))
     }
@@ -98,7 +101,7 @@ mod tests {
         }
         assert_eq!(acks.marks[2].len(), MARKS_MAX);
         assert_eq!(acks.waits_since()[2], Time(1));
-        // A peer that is gone, or another term, leaves nothing behind.
+        // The samples of a disconnected peer are discarded, not counted.
         acks.turn_ended(Time(1000), log(1000, None), &meters);
         assert_eq!(acks.waits_since()[2], Time(0));
         assert_eq!(meters.peer(2).acknowledgement.sum_nanos(), 0);

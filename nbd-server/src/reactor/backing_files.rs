@@ -1,5 +1,7 @@
-//! Stores, and the files beside them, that get longer or shorter while the data path runs. Lengths are changed and made durable by a
-//! thread of their own, for each time, which opens them anew then: a file system may take as long as it likes for that.
+//! Creates, grows, shrinks and retires backing files while the data path runs.
+//!
+//! File system calls can block for any length of time. Each change therefore runs on a new thread,
+//! which also makes it durable and opens any new files.
 
 mod room;
 
@@ -26,31 +28,31 @@ use crate::inspect::{Kind, inspect};
 use crate::lock::{self, ClaimError, User};
 use crate::mounts;
 
-/// Says where the store of a volume goes that was not there when the node started, and how large its volume is, by the config
-/// file as it is now; `None` if that knows no such volume.
+/// Looks up a volume by name in the current config file, for volumes added after startup. Returns
+/// the store's path and the volume's size in bytes, or `None` if the volume is not listed.
 pub type Finder = Arc<dyn Fn(&str) -> Option<(PathBuf, u64)> + Send + Sync>;
 
 /// The store of a volume.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Store {
-    /// What the volume is called.
+    /// The volume's name.
     pub name: Name,
-    /// How long the store has to be.
+    /// The required size of the store.
     pub bytes: u64,
-    /// Where it is.
+    /// The path of the file or device.
     pub path: PathBuf,
 }
 
-/// Where everything is.
+/// The paths of a node's stores, checksum file and stage.
 #[derive(Clone)]
 pub struct BackingFiles {
-    /// The stores, by the ids of the volumes.
+    /// The stores, indexed by volume id.
     pub stores: Vec<Option<Store>>,
-    /// The table of checksums; a witness has none.
+    /// The checksum file. A witness has none.
     pub sums: Option<PathBuf>,
-    /// What a resync has brought until it is whole.
+    /// The stage, which holds the data of a resync until it is complete. A witness has none.
     pub stage: Option<PathBuf>,
-    /// Where other stores are.
+    /// Locates the stores of new volumes.
     pub finder: Finder,
 }
 
@@ -62,47 +64,49 @@ impl std::fmt::Debug for BackingFiles {
     }
 }
 
-/// What is to be done.
+/// A requested change of the backing files.
 #[derive(Debug)]
 pub enum Wanted {
-    /// Nothing may be shorter than volumes need. The stores of those that the node has stay.
-    /// If `volumes` equals `own`, room that was made earlier is given back.
+    /// Grows the files so that they can hold `volumes`. The stores of the current volumes are kept.
+    /// If `volumes` equals `own`, the space reserved for an abandoned change is released instead.
     Room {
-        /// Those that the node has.
+        /// The node's current volumes.
         own: Box<Volumes>,
-        /// Those that are to come.
+        /// The volumes after the change.
         volumes: Box<Volumes>,
     },
-    /// Nothing need be longer, stores of volumes that are gone are put aside, and those that are missing are made.
+    /// Makes the stores match `volumes`: truncates those that are too long, renames those of
+    /// removed volumes, and creates missing ones.
     Fit {
-        /// Those that the node has.
+        /// The node's current volumes.
         volumes: Box<Volumes>,
     },
 }
 
-/// Everything, opened anew.
+/// The open backing files after a change, with their new sizes.
 #[derive(Debug)]
 pub struct Opened {
-    /// The stores, by the ids of the volumes.
+    /// The stores, indexed by volume id.
     pub stores: Vec<Option<OpenedFile>>,
-    /// The table of checksums.
+    /// The checksum file.
     pub sums: Option<OpenedFile>,
-    /// What a resync has brought until it is whole.
+    /// The stage of a resync.
     pub stage: Option<OpenedFile>,
 }
 
-/// How that ended, and where everything is now.
+/// The outcome of a change of the backing files.
 #[derive(Debug)]
 pub struct Moved {
-    /// Of which operation.
+    /// The ticket of the core's disk operation.
     pub ticket: Ticket,
-    /// Where everything is, also if it could not be done: a part of it may have been.
+    /// The paths after the change. They are valid after a failure too, which may have left the
+    /// change partly done.
     pub places: BackingFiles,
-    /// What the data path goes on with.
+    /// The files that the data path must use from now on.
     pub result: Result<Opened, DiskError>,
 }
 
-/// Starts such threads, and has what they did.
+/// Runs each change on its own thread and collects the outcomes.
 #[derive(Debug)]
 pub struct Movers {
     done: Receiver<Moved>,
@@ -113,7 +117,7 @@ pub struct Movers {
 }
 
 impl Movers {
-    /// None yet. They ring `bell`.
+    /// Creates an idle instance. `bell` is signalled whenever a change finishes.
     pub fn new(bell: Option<Arc<EventFd>>) -> Self {
         let (tell, done) = channel();
         Self {
@@ -124,7 +128,8 @@ impl Movers {
         }
     }
 
-    /// Begins. `open` is what is open until then.
+    /// Starts a change on a new thread. `open` holds duplicates of the descriptors that the data
+    /// path has open.
     pub fn begin(
         &self,
         ticket: Ticket,
@@ -150,14 +155,14 @@ impl Movers {
         }
     }
 
-    /// The next that has ended.
+    /// Returns the outcome of the next finished change, without blocking.
     pub fn ended(&self) -> Option<Moved> {
         self.done.try_recv().ok()
     }
 }
 
 fn tell_of(tell: &Sender<Moved>, bell: Option<&EventFd>, moved: Moved) {
-    // The data thread may have ended.
+    // The data thread may have exited.
     let _ = tell.send(moved);
     if let Some(bell) = bell {
         let _ = bell.write(1);
@@ -169,7 +174,7 @@ fn os(error: &io::Error) -> DiskError {
 }
 
 impl BackingFiles {
-    /// Stores that never change, one for each volume.
+    /// Returns backing files with one given store for each volume. No volume can be added later.
     pub fn fixed(
         volumes: &Volumes,
         stores: impl Iterator<Item = PathBuf>,
@@ -188,34 +193,36 @@ impl BackingFiles {
         }
     }
 
-    /// How long each store has to be, by the ids of the volumes; 0 where there is none.
+    /// Returns the required size of each store, in the order of volume ids. An empty slot has size
+    /// 0.
     pub fn sizes(&self) -> impl Iterator<Item = u64> + Clone {
         self.stores
             .iter()
             .map(|s| s.as_ref().map_or(0, |s| s.bytes))
     }
 
-    /// Where the stores are, by the ids of the volumes.
+    /// Returns the path of each store, indexed by volume id.
     pub fn paths(&self) -> Vec<Option<PathBuf>> {
         let path = |store: &Option<Store>| store.as_ref().map(|s| s.path.clone());
         self.stores.iter().map(path).collect()
     }
 
-    /// Waits until nothing is written any more that a process before this one began.
+    /// Waits until an earlier process has no more writes in flight to these files.
     ///
     /// # Errors
-    /// Somebody else has one of the files or devices.
+    /// Fails if another program uses one of the files or devices.
     pub fn await_quiet(&self) -> Result<(), ClaimError> {
         let stores = self.stores.iter().flatten().map(|store| &store.path);
         let mut files = stores.chain(&self.sums).chain(&self.stage);
         files.try_for_each(|path| lock::await_quiet(path, &|text| tracing::warn!("{text}")))
     }
 
-    /// Makes the stores of some places, by bits, as long as they have to be. What a resync has staged becomes the image before they
-    /// are, and the node may have stopped in between.
+    /// Creates or extends the stores whose slots are set in the bit mask `moved`. A resync switches
+    /// to its staged image before these stores are resized, and the node may have stopped in
+    /// between.
     ///
     /// # Errors
-    /// Which one can not be so long.
+    /// Returns the path of a store that cannot be extended, with the cause.
     pub fn complete(&self, moved: u16) -> Result<(), String> {
         let stores = self.stores.iter().enumerate();
         let mut stores = stores.filter(|(place, _)| moved >> place & 1 == 1);
@@ -226,10 +233,11 @@ impl BackingFiles {
         })
     }
 
-    /// Gives back what a resync had staged that is over, if the node ended before it did that itself.
+    /// Frees the space in the stage. This is needed if the node stopped after a resync had finished
+    /// but before it had released that space.
     ///
     /// # Errors
-    /// The operating system's. The next resync does it as well.
+    /// Returns any I/O error. That is not fatal, because the next resync also empties the stage.
     pub fn empty_stage(&self) -> io::Result<()> {
         let Some(path) = &self.stage else {
             return Ok(());
@@ -244,7 +252,7 @@ impl BackingFiles {
         Ok(())
     }
 
-    /// Does what is wanted, and opens everything that is not open: both may take long.
+    /// Performs the change and opens the files that are not in `open`. Both steps can block.
     fn changed(
         mut self,
         ticket: Ticket,
@@ -270,7 +278,7 @@ impl BackingFiles {
 
     fn open(&self, mut open: Vec<OpenedFile>) -> Result<Opened, DiskError> {
         let mut open = |path: &PathBuf| {
-            // Nobody else can claim what is open, and neither could this.
+            // Reuse the open descriptor: our own claim would make a second open fail.
             if let Some(index) = open.iter().position(|file| file.is_at(path)) {
                 let file = open.swap_remove(index);
                 return file.measured().map_err(|error| os(&error));
@@ -295,7 +303,7 @@ impl BackingFiles {
         })
     }
 
-    /// Where the store of a volume goes that has none.
+    /// Returns the configured location for the store of a new volume.
     fn place_for(&self, volume: &VolumeRecord) -> Result<Store, DiskError> {
         let found = (self.finder)(&volume.name);
         let (path, bytes) = found.ok_or(VolumeTrouble::NotInConfig)?;
@@ -327,7 +335,7 @@ impl BackingFiles {
         let more =
             sums::memory_bytes(volumes.sizes()).saturating_sub(sums::memory_bytes(own.sizes()));
         if available_bytes().is_some_and(|available| more > available) {
-            // Once the change is in the log there is no way back: every start would need it.
+            // Reject the change now. Once it is in the log, every later start needs this memory.
             return Err(DiskError::Os(Errno::ENOMEM as i32));
         }
         self.check_space(own, volumes)?;
@@ -337,11 +345,12 @@ impl BackingFiles {
                 self.stores.resize(place + 1, None);
             }
             let may_have = own.may_have(id, &volume.name);
-            // One that the node does not have was made for a change that did not come: it may be gone, or be another's by now.
+            // A store without a current volume is left over from an abandoned change. Its file may
+            // have been removed or reused since then, so treat it as new.
             let has = own.get(id).is_some_and(|v| v.name == volume.name);
             let here = self.stores[place].as_mut();
             if let Some(store) = here.filter(|s| has && s.name == volume.name) {
-                // One that is not there any more has its contents in an open file only, or is elsewhere.
+                // Do not recreate a store that was deleted or moved: its data is not at this path.
                 std::fs::metadata(&store.path).map_err(|error| os(&error))?;
                 lengthen(&store.path, volume.bytes)?;
                 store.bytes = store.bytes.max(volume.bytes);
@@ -357,7 +366,8 @@ impl BackingFiles {
                 lengthen(&store.path, volume.bytes)?;
                 self.stores[place] = Some(store);
             } else if !self.is_file_of(own, &store.path) {
-                // A file that a volume has until then will be put aside. A device cannot be put aside, so it must be blank.
+                // A file that a volume has until then will be put aside. A device cannot be put
+                // aside, so it must be blank.
                 require_blank(&store.path)?;
                 if store.path.exists() && !is_file(&store.path) {
                     lengthen(&store.path, volume.bytes)?;
@@ -375,8 +385,8 @@ impl BackingFiles {
         Ok(())
     }
 
-    /// Refuses a place for a new store that belongs to a volume of this node or to another
-    /// process, even if it is still blank.
+    /// Rejects a path for a new store that belongs to a volume of this node or to another process,
+    /// even if it is still blank.
     fn refuse_in_use(&self, own: &Volumes, path: &Path) -> Result<(), DiskError> {
         let mut stores = self.stores.iter().flatten();
         let real = mounts::real(path);
@@ -394,7 +404,7 @@ impl BackingFiles {
         }
     }
 
-    /// Whether this is the file of a volume that the node has.
+    /// Returns whether `path` is a regular file and the store of one of the `own` volumes.
     fn is_file_of(&self, own: &Volumes, path: &Path) -> bool {
         let stores = (0..).map(VolumeId).zip(&self.stores);
         let mut of_own = stores.filter_map(|(id, store)| {
@@ -450,9 +460,10 @@ fn is_file(path: &Path) -> bool {
     inspect(path).is_ok_and(|found| found.kind() == Kind::File)
 }
 
-/// Makes a file as long as it has to be; one that is not there is made. A device has the size that it has.
+/// Extends a file durably to at least `bytes`, creating it if necessary. For a device this only
+/// checks the size.
 fn lengthen(path: &Path, bytes: u64) -> Result<(), DiskError> {
-    // What a link puts on another disk is made there, and has to be durable there.
+    // Resolve links, so that the directory that is synced is the one that holds the file.
     let path = &mounts::real(path);
     let mut file = OpenOptions::new()
         .read(true)
@@ -489,7 +500,7 @@ fn shorten(path: &Path, bytes: u64) -> Result<(), DiskError> {
     Ok(())
 }
 
-/// Reserves room, so that no write there fails for want of it.
+/// Allocates `ranges` (offset and length), so that later writes to them cannot fail with ENOSPC.
 fn reserve(path: &Path, ranges: impl Iterator<Item = (u64, u64)>) -> Result<(), DiskError> {
     let file = OpenOptions::new().write(true).open(path);
     let file = file.map_err(|error| os(&error))?;
@@ -524,7 +535,7 @@ fn require_blank(path: &Path) -> Result<(), DiskError> {
     }
 }
 
-/// Gives a store that nobody uses another name, under which its contents stay until somebody removes them.
+/// Renames an unused store to `NAME.removed`. Its data stays there until an operator deletes it.
 fn put_aside(path: &Path) -> Result<(), DiskError> {
     let named = |n: u32| {
         let mut name = path.as_os_str().to_owned();

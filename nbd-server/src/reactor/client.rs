@@ -1,11 +1,14 @@
-//! An NBD connection in transmission: from requests to inputs of the core, and from its answers to replies.
+//! An NBD connection in the transmission phase. Turns requests into core inputs, and the core's
+//! answers into replies.
 //!
-//! One request at a time is taken in ([`Intake`]); up to [`JOBS_MAX`] are being worked on. A connection that can not go on
-//! stops reading and keeps where it was; the server calls [`Client::advance`] again when something has changed. Data
-//! of small writes is handed to the core from the receive buffer; larger payloads are received to where they stay.
+//! A connection receives one request at a time (`Intake`), and has up to [`JOBS_MAX`] in progress.
+//! When it is blocked, it stops reading and keeps its state; the server calls [`Client::advance`]
+//! again later. The core gets small writes straight from the receive buffer. Large payloads are
+//! received into their final buffer.
 //!
-//! A request beyond what the core takes at once is cut in pieces. What was taken in before a read in pieces goes on beside it, since a
-//! write may wait for long; without chunks it is answered before the first piece or behind the last one.
+//! A request that is too large for the core is split into pieces. A split read does not wait for
+//! earlier writes, because they can be held for a long time. Without structured replies, other
+//! replies are sent before the first piece of that read or after the last one.
 
 mod pieces;
 mod status;
@@ -30,39 +33,39 @@ use super::tag::Tag;
 use crate::nbd::protocol::UNFRAGMENTED_BYTES_MAX;
 use crate::nbd::{Echo, Extents, FatalReason, NbdError, Op, Request, Session, TransmissionEvent};
 
-/// The most requests of a connection that are being worked on.
+/// The maximum number of requests in progress on one connection.
 pub const JOBS_MAX: usize = 128;
 
-/// The largest write that is handed over from the receive buffer.
+/// The largest write that is passed to the core straight from the receive buffer.
 pub const SMALL_WRITE_BYTES_MAX: u32 = 16 << 10;
 
-/// How many pieces of a large read are asked for ahead of what is queued for sending.
+/// How many pieces of a split read may be requested but not yet queued for sending.
 pub(super) const READ_AHEAD: usize = 4;
 
-/// How many requests a connection hands in before the others get their turn.
+/// How many requests a connection may submit before it yields to the others.
 const REQUESTS_PER_TURN: u32 = 32;
 
-/// What a client that takes sentences is told of an error of the core.
+/// The error message for clients with structured replies when the core fails a request.
 const FAILED: &str = "the request failed on the server: see replctl status and the repld log there";
 
 const _: () = assert!(UNFRAGMENTED_BYTES_MAX <= READ_BYTES_MAX);
 
-/// Why a connection is closed.
+/// The reason why a client connection was closed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum CloseReason {
-    /// The client said goodbye.
+    /// The client sent NBD_CMD_DISC.
     #[error("the client has disconnected")]
     Disconnected,
-    /// The socket is gone.
+    /// The socket failed or was closed.
     #[error("{0}")]
     Link(#[from] LinkError),
-    /// The client sent what makes no sense.
+    /// The client violated the protocol.
     #[error("{0}")]
     Fatal(FatalReason),
-    /// A read failed after a part of its data was on the way.
+    /// A read failed after part of its simple reply was queued, so no error can be reported.
     #[error("a read failed after part of its reply was sent")]
     ReadBroke,
-    /// This node does not serve any more.
+    /// This node has stopped serving.
     #[error("this node has stopped serving")]
     Dropped,
 }
@@ -75,68 +78,76 @@ pub struct Client {
     session: Session,
     intake: Intake,
     jobs: Slab<Job>,
-    /// Those of which some zeroes are not handed in yet, the one whose turn it is first.
+    /// The trim and write-zeroes jobs with pieces left to submit, in round-robin order.
     zeroing: VecDeque<u32>,
-    /// How many pieces of zeroes the core works on.
+    /// The number of zeroing pieces in the core.
     zero_pieces: u32,
-    /// How many reads, or pieces of one, the core works on.
+    /// The number of reads and read pieces in the core.
     reading: u32,
     replies: Replies,
-    /// What it holds of the budget for reads.
+    /// The blocks of the [`ReadBudget`] that this connection holds.
     held: u32,
     over: Option<CloseReason>,
-    /// Whether the other side has closed the socket: nobody waits for answers any more.
+    /// Whether the client has closed its socket in both directions, so no reply can reach it.
     hung_up: bool,
-    /// Whether a map of holes is being made for it.
+    /// Whether the mapper is working on a BLOCK_STATUS request of this connection.
     mapping: bool,
-    /// Whether the server has it in one of its queues.
+    /// Whether the connection is in the server's runnable or parked queue.
     pub queued: bool,
-    /// Whether it has new replies to send.
+    /// Whether the connection has new replies to send.
     pub dirty: bool,
-    /// Whether the server counts it as attached.
+    /// Whether the server counts this client as attached.
     pub counted: bool,
 }
 
-/// What is being taken in.
+/// The request that the connection is currently receiving or submitting.
 #[derive(Debug)]
 enum Intake {
-    /// The next request.
+    /// Waiting for the next request.
     Requests,
-    /// A read in one piece.
-    Read { job: u32, length: u32 },
-    /// A write whose payload comes through the receive buffer.
-    SmallWrite { job: u32, offset: u64, length: u32 },
-    /// A write whose payload is received to where it stays.
+    /// A read that fits into one piece.
+    Read {
+        job: u32,
+        length: u32,
+    },
+    /// A write whose payload arrives in the receive buffer.
+    SmallWrite {
+        job: u32,
+        offset: u64,
+        length: u32,
+    },
+    /// A write whose payload is received into its final buffer.
     LargeWrite(LargeWrite),
-    /// A flush.
-    Flush { job: u32 },
-    /// A read in pieces.
+    Flush {
+        job: u32,
+    },
+    /// A read that is split into pieces.
     LargeRead(LargeRead),
-    /// A map of holes.
+    /// A BLOCK_STATUS request.
     Status(Status),
-    /// Nothing any more.
+    /// The connection accepts no more requests.
     Ended,
 }
 
-/// A request that is being worked on.
+/// A request in progress.
 #[derive(Debug)]
 struct Job {
     echo: Echo,
-    /// Whether a read is to be answered in one piece.
+    /// Whether the client forbids splitting the reply (NBD_CMD_FLAG_DF).
     whole: bool,
-    /// What is left of a trim or write-zeroes.
+    /// The remaining range of a trim or write-zeroes.
     zeroes: Option<Zeroes>,
-    /// What it is answered with, if it is a map of holes.
+    /// The result of a BLOCK_STATUS request.
     extents: Option<Box<Extents>>,
-    /// Pieces that the core works on.
+    /// The number of pieces in the core.
     waiting: u32,
-    /// Whether all pieces were handed in.
+    /// Whether all pieces have been submitted.
     complete: bool,
     failed: bool,
 }
 
 impl Client {
-    /// A connection whose negotiation is done.
+    /// Creates a connection that has finished negotiation.
     pub fn new(link: Link, volume: VolumeId, session: Session, replies: Replies) -> Self {
         Self {
             link,
@@ -158,27 +169,27 @@ impl Client {
         }
     }
 
-    /// Which volume it uses.
+    /// Returns the volume that the client is attached to.
     pub fn volume(&self) -> VolumeId {
         self.volume
     }
 
-    /// Its volume has another size.
+    /// Sets the volume size that new requests are checked against.
     pub fn resize(&mut self, bytes: u64) {
         self.session.resize(bytes);
     }
 
-    /// Whether it is closed, and why.
+    /// Returns the reason for closing, or `None` while the connection is open.
     pub fn over(&self) -> Option<&CloseReason> {
         self.over.as_ref()
     }
 
-    /// Whether the kernel still works on it, or a map of holes is being made for it.
+    /// Returns whether a ring operation or an allocation map is still pending for this connection.
     pub fn is_busy(&self) -> bool {
         self.link.is_busy() || self.mapping
     }
 
-    /// Closes the connection without answering what is pending.
+    /// Closes the connection. Pending requests get no reply.
     pub fn close(&mut self, reads: &mut ReadBudget, reason: CloseReason) {
         if self.over.is_some() {
             return;
@@ -198,12 +209,12 @@ impl Client {
         reads.give_back(blocks);
     }
 
-    /// Learns of it when the client hangs up, also while it can take nothing from it.
+    /// Starts polling for a hang-up, so that it is noticed even while no receive is in flight.
     pub fn watch<C: Core>(&mut self, engine: &mut Engine<C>, key: u32) {
         self.link.watch(&mut engine.ring, Tag::ClientEnd(key));
     }
 
-    /// The end of that.
+    /// Handles the completion of the poll that [`Client::watch`] started.
     pub fn watch_ended(&mut self, result: Result<u32, Errno>) {
         self.hung_up = self.link.watch_ended(result);
     }
@@ -216,7 +227,7 @@ impl Client {
         }
     }
 
-    /// The end of a receive.
+    /// Handles the completion of a receive.
     pub fn received(&mut self, reads: &mut ReadBudget, result: Result<u32, Errno>) {
         let taken = match &mut self.intake {
             Intake::LargeWrite(LargeWrite {
@@ -227,7 +238,7 @@ impl Client {
                     .received_direct(result)
                     .map(|bytes| piece.filled += bytes)
             }
-            // The buffer of an earlier receive went with the request, so there is nothing to open.
+            // The receive may have targeted the buffer of a discarded request. Do not decrypt it.
             Intake::Ended => self.link.received_direct(result).map(|_| ()),
             _ => self.link.received_bulk(result),
         };
@@ -236,10 +247,10 @@ impl Client {
         }
     }
 
-    /// The end of a send.
+    /// Handles the completion of a send.
     pub fn sent<C: Core>(&mut self, engine: &mut Engine<C>, key: u32, result: Result<u32, Errno>) {
         if self.over.is_some() {
-            // The rest of a short send is not for this client any more.
+            // The connection is closed, so a short send is not continued.
             self.link.abandon_send();
             return;
         }
@@ -256,7 +267,7 @@ impl Client {
         }
     }
 
-    /// Hands in what can be handed in.
+    /// Submits requests to the core until the connection is blocked or has used up its turn.
     pub fn advance<C: Core>(&mut self, engine: &mut Engine<C>, key: u32) -> Progress {
         let mut left = REQUESTS_PER_TURN;
         while self.over.is_none() {
@@ -289,8 +300,8 @@ impl Client {
             };
             if let Err(progress) = step {
                 self.flush(engine, key);
-                // What it sent before is taken as far as that is possible now. Later the client may have written to the same places on another
-                // connection.
+                // Discard the blocked requests of a client that has hung up. If they ran later,
+                // they could overwrite newer data that it wrote on a new connection.
                 if self.hung_up && !self.link.is_receiving() {
                     let reason = match self.intake {
                         Intake::Ended => CloseReason::Disconnected,
@@ -379,7 +390,7 @@ impl Client {
                 }
             }
             Op::Flush => Intake::Flush { job },
-            // They go on beside what comes next, however many they are.
+            // Zeroing can take many pieces, so it runs concurrently with later requests.
             Op::Trim { .. } | Op::WriteZeroes { .. } => {
                 self.zeroing.push_back(job);
                 Intake::Requests
@@ -394,7 +405,8 @@ impl Client {
         };
     }
 
-    /// Hands one piece to the core. `expected` are its number, and the blocks and bytes of its answer.
+    /// Submits one piece to the core. `expected` holds the index of the piece, and the blocks and
+    /// bytes of its answer.
     fn hand_in<C: Core>(
         &mut self,
         engine: &mut Engine<C>,
@@ -405,7 +417,7 @@ impl Client {
     ) -> Result<(), Progress> {
         let (piece, blocks, bytes) = expected;
         if !engine.has_room_to_read(self.held, blocks) {
-            // It goes on when replies have been sent, its own or others'.
+            // Sending replies, on any connection, frees read budget and unblocks this one.
             return Err(Progress::Starved);
         }
         let asked = Asked {
@@ -426,7 +438,7 @@ impl Client {
         Ok(())
     }
 
-    /// Notes that all pieces of a job are handed in, and goes on to the next request.
+    /// Marks a job as fully submitted, and moves on to the next request.
     fn complete(&mut self, job: u32) {
         self.intake = Intake::Requests;
         if let Some(job) = self.jobs.get_mut(job) {
@@ -435,7 +447,7 @@ impl Client {
         self.finish(job);
     }
 
-    /// Answers a job when it is done.
+    /// Queues the reply for a job if all of its pieces have completed.
     fn finish(&mut self, key: u32) {
         let Some(job) = self.jobs.get(key) else {
             return;
@@ -453,7 +465,8 @@ impl Client {
         }
     }
 
-    /// The core has answered. What the answer took of `reads` is given back when it has been sent.
+    /// Handles the core's answer to one piece. The blocks of a read return to `reads` after the
+    /// data has been sent.
     pub fn answered(
         &mut self,
         reads: &mut ReadBudget,

@@ -1,7 +1,8 @@
-//! Disk operations: from what the core wants to what the ring does, and back.
+//! Executes the core's disk operations on the ring and reports their results.
 //!
-//! Files are opened with O_DIRECT; see [`places`](super::places) for changes of their size. What moved fewer bytes than asked for is continued; more
-//! operations than [`OPERATIONS_MAX`] wait their turn in order. Durable writes do not wait for others.
+//! Files are opened with O_DIRECT; [`backing_files`](super::backing_files) changes their size. A
+//! short read or write is continued until it is complete. Operations beyond [`OPERATIONS_MAX`] wait
+//! in a FIFO queue, which durable writes bypass.
 
 mod active;
 
@@ -29,36 +30,36 @@ use super::trouble::Watch;
 use crate::handle::Usage;
 use crate::meters::{DiskFile, DiskKind, Meters};
 
-/// The most disk operations that the kernel is given at a time.
+/// The maximum number of disk operations in flight.
 pub const OPERATIONS_MAX: usize = 256;
 
-/// So many of them are kept for durable writes, of which the core has fewer in flight. Journal and promises can be on a device of their own, and
-/// must not wait for reads of a store that is slow or hangs.
+/// The slots reserved for durable writes; the core never has that many in flight. The journal and
+/// the metadata can be on their own device, and must not wait for a slow or hung store.
 const DURABLE_PLACES: usize = 8;
 
-/// How long to wait before what the kernel has no memory or no room in a queue for is begun anew, in nanoseconds.
+/// The delay before an operation is retried after the kernel ran out of memory or queue space.
 const PAUSE_NANOS: u64 = 10_000_000;
 
-/// Blocks of zeroes that are written where the filesystem can not make them itself.
+/// The size of the buffer of zeroes, for file systems that cannot zero a range themselves.
 const ZERO_BLOCKS: u32 = 256;
 
 const _: () = assert!(PARTS_MAX <= super::ring::SEGMENTS_MAX);
 
-/// How a disk operation ended.
+/// The ticket and the result of a finished disk operation.
 pub type DiskDone = (Ticket, Result<(), DiskError>);
 
-/// The files and devices of a node, opened.
+/// The open files and devices of a node.
 #[derive(Debug)]
 pub struct Files {
-    /// The metadata.
+    /// The metadata file.
     pub meta: DirectFile,
-    /// The journal. A witness has none, and none of the files that go with stores.
+    /// The journal. A witness has no journal, stores, checksum file or stage.
     pub journal: Option<DirectFile>,
-    /// The stores, by the ids of the volumes.
+    /// The stores, indexed by volume id.
     pub stores: Vec<Option<DirectFile>>,
-    /// The table of checksums.
+    /// The checksum file.
     pub sums: Option<DirectFile>,
-    /// What a resync has brought until it is whole.
+    /// The stage, which holds the data of a resync until it is complete.
     pub stage: Option<DirectFile>,
 }
 
@@ -70,7 +71,7 @@ impl Files {
         }
     }
 
-    /// Other descriptors of what can get longer or shorter.
+    /// Duplicates the descriptors of all files that can be resized.
     fn duplicates(&self) -> io::Result<Vec<OpenedFile>> {
         let stores = self.stores.iter().flatten();
         let files = stores.chain(&self.sums).chain(&self.stage);
@@ -78,29 +79,30 @@ impl Files {
     }
 }
 
-/// The files of a node, and what is going on with them.
+/// The files of a node, and the operations that are queued or in flight on them.
 #[derive(Debug)]
 pub struct Disks {
     files: Files,
     active: Slab<Active>,
     waiting: VecDeque<Active>,
-    /// What ended without the kernel.
+    /// The results of operations that finished without a ring completion.
     ended: VecDeque<DiskDone>,
     zeroes: PoolBuffer,
     recorder: Recorder,
     meters: Arc<Meters>,
     watch: Watch,
-    /// Errors that pass are those of an operation only once they have lasted for so long.
+    /// How long transient errors are retried before the operation fails.
     timeout_nanos: u64,
-    /// When the next of those operations is begun anew.
+    /// The time of the earliest pending retry.
     again_at: Option<Time>,
-    /// Where the files are, and who makes them longer or shorter.
+    /// The paths of the files, which a resize needs.
     places: Option<BackingFiles>,
     movers: Movers,
 }
 
 impl Disks {
-    /// Takes over opened files; an operation that takes `timeout_nanos` hangs. `None` if `pool` has no room for a piece of zeroes.
+    /// Takes ownership of the open files. An operation counts as hung after `timeout_nanos`.
+    /// Returns `None` if `pool` has no room for the buffer of zeroes.
     pub fn new(files: Files, pool: &Pool, timeout_nanos: u64) -> Option<Self> {
         let mut zeroes = pool.alloc_connection(ZERO_BLOCKS)?;
         zeroes.bytes_mut().fill(0);
@@ -120,7 +122,7 @@ impl Disks {
         })
     }
 
-    /// The same, with files that can get longer and shorter. Whoever does that rings `bell`.
+    /// Enables resizing of the files at `places`. `bell` is signalled when a resize finishes.
     #[must_use]
     pub fn at(mut self, places: BackingFiles, bell: Arc<EventFd>) -> Self {
         self.places = Some(places);
@@ -128,14 +130,14 @@ impl Disks {
         self
     }
 
-    /// The same, counted.
+    /// Sets the meters that count the disk operations.
     #[must_use]
     pub fn metered(mut self, meters: Arc<Meters>) -> Self {
         self.meters = meters;
         self
     }
 
-    /// How many operations the kernel has.
+    /// Returns the number of operations in flight, and the limit.
     pub fn usage(&self) -> Usage {
         Usage {
             used: u32::try_from(self.active.taken_places()).unwrap_or(u32::MAX),
@@ -143,12 +145,12 @@ impl Disks {
         }
     }
 
-    /// How many operations wait for others to end.
+    /// Returns the number of operations that wait for a free slot.
     pub fn waiting(&self) -> usize {
         self.waiting.len()
     }
 
-    /// The same, with notes taken of what happens to the files.
+    /// Records all later writes and flushes with `recorder`, starting with the list of files.
     #[must_use]
     pub fn recorded(mut self, recorder: Recorder) -> Self {
         let number = |file: &DirectFile| file.fd.as_raw_fd();
@@ -165,7 +167,7 @@ impl Disks {
         self
     }
 
-    /// Begins an operation, or queues it behind others.
+    /// Starts an operation, or queues it if no slot is free.
     pub fn start(
         &mut self,
         ring: &mut Ring<Tag>,
@@ -253,7 +255,8 @@ impl Disks {
             } => {
                 let work = match file {
                     SideFile::Stage => Work::Deallocate,
-                    // Its room was reserved when the node was created, and stays so.
+                    // Keep the space allocated: it was reserved so that checksum writes cannot
+                    // fail.
                     SideFile::Sums => Work::ZeroRange,
                 };
                 (files.side(file), offset, (length, work))
@@ -289,7 +292,7 @@ impl Disks {
         }
     }
 
-    /// Begins the first that waits, if there is a place for it.
+    /// Starts the oldest queued operation if an unreserved slot is free.
     fn begin_next(&mut self, ring: &mut Ring<Tag>) {
         if self.active.free_places() > DURABLE_PLACES
             && let Some(next) = self.waiting.pop_front()
@@ -339,7 +342,7 @@ impl Disks {
                 ring.read(tag, target, offset, into);
             }
             Work::Write { parts, durable } => {
-                // Otherwise the flush that follows makes it durable.
+                // Where RWF_DSYNC is unreliable, a separate flush follows the write instead.
                 let durable = *durable && active.file.syncs_writes();
                 write(durable, &segments_after(parts, active.done as usize));
             }
@@ -375,7 +378,8 @@ impl Disks {
         }
     }
 
-    /// Takes an operation's completion. `None` if it goes on.
+    /// Handles a ring completion. Returns the result if the operation has finished, and `None` if
+    /// it is continued or retried.
     pub fn completed(
         &mut self,
         ring: &mut Ring<Tag>,
@@ -415,7 +419,7 @@ impl Disks {
             Err(error) if active.is_known_to_wait(error) => {}
             Err(error) => self.watch.failed(now, &active.operation(), error),
         }
-        // With this the handles go, before the core hears of the end.
+        // Drop the buffer handles first: the core expects to be their only owner on completion.
         let Active {
             ticket,
             length,
@@ -433,12 +437,12 @@ impl Disks {
         Some((ticket, result))
     }
 
-    /// When [`Disks::begin_again`] has something to do.
+    /// Returns the time at which [`Disks::begin_again`] must be called next.
     pub fn again_at(&self) -> Option<Time> {
         self.again_at
     }
 
-    /// Begins operations anew that met an error which passes.
+    /// Resubmits the operations whose retry delay after a transient error has expired.
     pub fn begin_again(&mut self, ring: &mut Ring<Tag>, now: Time) {
         if self.again_at.is_none_or(|at| at > now) {
             return;
@@ -454,7 +458,7 @@ impl Disks {
         self.again_at = others.min();
     }
 
-    /// Looks after operations that are not answered, every now and then.
+    /// Checks for hung operations. Call this in every turn; it limits its own frequency.
     pub fn look(&mut self, now: Time) {
         if self.watch.is_due(now) {
             let oldest = self.active.iter().map(|(_, active)| active);
@@ -463,7 +467,7 @@ impl Disks {
         }
     }
 
-    /// Lengths of files are changed by a thread of their own.
+    /// Starts a change of the backing files on a helper thread.
     fn begin_move(&mut self, ticket: Ticket, wanted: Wanted) {
         let error = match (&self.places, self.files.duplicates()) {
             (Some(places), Ok(open)) => {
@@ -475,7 +479,10 @@ impl Disks {
         self.ended.push_back((ticket, Err(error)));
     }
 
-    /// Takes over files whose lengths have changed; tells where the stores are.
+    /// Switches to the files of a finished resize, and queues its result for [`Disks::pop_ended`].
+    ///
+    /// Returns `None` if no resize has finished, `Some(None)` if one has failed, and otherwise the
+    /// new store paths.
     pub fn moved(&mut self) -> Option<Option<Vec<Option<PathBuf>>>> {
         let Moved {
             ticket,
@@ -493,23 +500,24 @@ impl Disks {
         Some(stores)
     }
 
-    /// What is known to be wrong with the files.
+    /// Returns the tracker of failed and hung operations.
     pub fn watch(&self) -> &Watch {
         &self.watch
     }
 
-    /// An operation that takes `timeout_nanos` hangs, one in flight too.
+    /// Changes the time after which an operation counts as hung, including those in flight.
     pub fn set_timeout(&mut self, timeout_nanos: u64) {
         self.timeout_nanos = timeout_nanos;
         self.watch.set_timeout(timeout_nanos);
     }
 
-    /// What ended without the kernel, because it was impossible.
+    /// Returns the next result that did not come from the ring: a finished resize, or an operation
+    /// on a missing file or beyond the end of a file.
     pub fn pop_ended(&mut self) -> Option<DiskDone> {
         self.ended.pop_front()
     }
 
-    /// Whether [`Disks::pop_ended`] has something.
+    /// Returns whether [`Disks::pop_ended`] has a result.
     pub fn has_ended(&self) -> bool {
         !self.ended.is_empty()
     }

@@ -1,4 +1,4 @@
-//! What connections work with: the core, the ring, and the books about what was asked.
+//! The state that all connections share: the core, the ring, and the table of pending requests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,48 +22,49 @@ use super::tag::Tag;
 use crate::handle::Usage;
 use crate::meters::{Meters, RequestKind};
 
-/// The state machine that the reactor drives. A [`Replica`], or what stands in for it in a test.
+/// The state machine that the reactor drives: a [`Replica`], or a test double.
 pub trait Core {
-    /// Takes one input.
+    /// Processes one input.
     fn handle(&mut self, now: Time, input: Input<'_, PoolBuffer>);
-    /// All inputs of a turn are in.
+    /// Finishes a turn, after all of its inputs.
     fn end_turn(&mut self, now: Time);
-    /// The next thing to do.
+    /// Returns the next output to perform.
     fn poll(&mut self) -> Option<Output<PoolBuffer>>;
-    /// When it wants to be woken.
+    /// Returns the time at which the core needs a turn even without input.
     fn poll_timeout(&self) -> Option<Time>;
-    /// How much more it takes.
+    /// Returns how many more requests the core accepts.
     fn capacity(&self) -> Capacity;
-    /// The memory.
+    /// Returns the buffer pool.
     fn memory_mut(&mut self) -> &mut Pool;
-    /// A snapshot.
+    /// Returns a snapshot of the core's state.
     fn view(&self) -> View;
-    /// The facts about its health that the snapshot lacks.
+    /// Returns the health details that [`Core::view`] does not contain.
     fn diagnosis(&self) -> Diagnosis {
         Diagnosis::default()
     }
-    /// How far the log has come, where this node is Primary.
+    /// Returns the admitted and acknowledged log positions, or `None` if this node is not Primary.
     fn acknowledged(&self) -> Option<Acknowledged> {
         None
     }
-    /// The volumes, as the stores have them.
+    /// Returns the volumes as they are applied to the stores.
     fn volumes(&self) -> &Volumes;
-    /// What the next start needs not read, if this one stops in good order.
+    /// Returns the checksum summary to be saved at a clean stop.
     fn summary(&self) -> Option<Vec<u8>> {
         None
     }
-    /// The same for a start after a crash, once it is through with that; each call looks at so many pages.
+    /// Scans the next `_pages` checksum pages for a summary that is valid after a crash. Returns
+    /// the summary when the scan is complete.
     fn summarize(&mut self, _pages: usize) -> Option<Vec<u8>> {
         None
     }
-    /// Whether that is durable now.
+    /// Reports whether the last result of [`Core::summarize`] was saved durably.
     fn summary_kept(&mut self, _is_kept: bool) {}
-    /// A node's name, for the log.
+    /// Returns a node's name for log messages.
     fn name_of(&self, node: NodeId) -> String {
         format!("node {node}")
     }
-    /// For which parts of a range, of so many bytes from an offset on, a store does not have the last word: the first of them
-    /// in order, as many as fit.
+    /// Appends to `into` the parts of `range` (offset and length in bytes) that have newer data
+    /// than the store. The parts are in ascending order, and stop when `into` is full.
     fn unapplied(&self, volume: VolumeId, range: (u64, u64), into: &mut Cover);
 }
 
@@ -117,39 +118,39 @@ impl Core for Replica<Pool> {
     }
 }
 
-/// A request that the core works on.
+/// A request, or a piece of one, that is pending in the core.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Asked {
-    /// The connection's key.
+    /// The slab key of the connection.
     pub client: u32,
-    /// The key of what it is a piece of.
+    /// The slab key of the job that this piece belongs to.
     pub job: u32,
-    /// Which piece.
+    /// The index of the piece within the job.
     pub piece: u32,
-    /// Blocks of the answer, taken from the budget for reads.
+    /// The blocks that the answer takes from the [`ReadBudget`].
     pub blocks: u32,
-    /// Bytes of the answer.
+    /// The expected length of the answer's data.
     pub bytes: u32,
-    /// Since when.
+    /// The time of submission.
     pub since: Time,
 }
 
-/// The same, with what is counted of it.
+/// A pending request together with the data for its metrics.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct InWork {
-    /// What the connection knows of it.
+    /// The connection's description of the request.
     pub asked: Asked,
     kind: RequestKind,
     bytes: u64,
 }
 
-/// Blocks of answers that a connection may have whatever others hold: reads are cut to pieces of 64 KiB for that.
+/// The read budget that is guaranteed to each connection. It fits an unaligned piece of 64 KiB.
 pub const OWN_BLOCKS: u32 = 17;
 
-/// So many are kept for that, whoever holds them.
+/// The part of the read budget that is reserved for those guarantees.
 const KEPT_BLOCKS: u32 = CLIENTS_MAX as u32 * OWN_BLOCKS;
 
-/// Blocks that answers to reads may take until they have been sent.
+/// Limits the memory, in blocks, of read data that has not been sent to clients yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ReadBudget {
     free: u32,
@@ -157,10 +158,10 @@ pub struct ReadBudget {
 }
 
 impl ReadBudget {
-    /// A budget of so many blocks.
+    /// Creates a budget of `blocks` blocks.
     ///
     /// # Panics
-    /// If a connection that is alone could not have the largest piece of a read.
+    /// Panics if the budget is too small for a single connection to read the largest piece.
     pub fn new(blocks: u32) -> Self {
         assert!(
             blocks as usize
@@ -172,12 +173,12 @@ impl ReadBudget {
         }
     }
 
-    /// What is left of it.
+    /// Returns the number of free blocks.
     pub fn free(&self) -> u32 {
         self.free
     }
 
-    /// How much of it is taken.
+    /// Returns the used and the total number of blocks.
     pub fn usage(&self) -> Usage {
         Usage {
             used: self.total - self.free,
@@ -185,9 +186,12 @@ impl ReadBudget {
         }
     }
 
-    /// Whether a connection that holds `held` blocks may have more. [`OWN_BLOCKS`] are kept for each, whatever the others hold. Of the rest
-    /// it holds no more than a third of what is left then, so that those which never read their replies do not stop the others
-    /// (dynamic thresholds: Choudhury and Hahne, 1998); or half, if it holds nothing yet.
+    /// Returns whether a connection that holds `held` blocks may take `blocks` more.
+    ///
+    /// [`OWN_BLOCKS`] are always allowed. Beyond that, a connection may hold at most a third of the
+    /// unreserved blocks that would remain free. A connection that holds nothing may take as many
+    /// as would remain free. Clients that never read their replies therefore cannot starve the
+    /// others (dynamic thresholds: Choudhury and Hahne, 1998).
     pub fn allows(&self, held: u32, blocks: u32) -> bool {
         let holds = held.saturating_add(blocks);
         let left = self.free.saturating_sub(blocks).saturating_sub(KEPT_BLOCKS);
@@ -202,13 +206,13 @@ impl ReadBudget {
         enough
     }
 
-    /// Gives back what an answer took.
+    /// Returns the blocks of an answer to the budget.
     pub fn give_back(&mut self, blocks: u32) {
         self.free += blocks;
     }
 }
 
-/// What connections wait for when they are not waiting for their own socket.
+/// The free amounts of the shared resources that a starved connection can be waiting for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Supply {
     requests: u32,
@@ -218,7 +222,7 @@ pub struct Supply {
 }
 
 impl Supply {
-    /// Whether there is more of anything than there was.
+    /// Returns whether any resource has more free capacity than in `before`.
     pub fn has_grown_since(&self, before: &Self) -> bool {
         self.requests > before.requests
             || self.client_blocks > before.client_blocks
@@ -227,31 +231,32 @@ impl Supply {
     }
 }
 
-/// The core, the ring, and what was asked.
+/// The state that all connections share.
 #[derive(Debug)]
 pub struct Engine<C> {
-    /// The state machine.
+    /// The replication state machine.
     pub core: C,
-    /// The ring.
+    /// The io_uring of the data thread.
     pub ring: Ring<Tag>,
-    /// What the core works on.
+    /// The requests that are pending in the core. The key is the request id.
     pub asked: Slab<InWork>,
-    /// What answers to reads may take.
+    /// The memory budget for read data.
     pub reads: ReadBudget,
-    /// Who asks the stores for holes.
+    /// The handle to the threads that build allocation maps.
     pub mapper: Mapper,
-    /// When the core took the last request.
+    /// The time at which the core last admitted a request.
     pub admitted_at: Time,
-    /// The time of this turn.
+    /// The time of the current turn.
     pub now: Time,
-    /// What takes notes.
+    /// The recorder for the I/O trace.
     pub recorder: Recorder,
-    /// What counts.
+    /// The metrics counters.
     pub meters: Arc<Meters>,
 }
 
 impl<C: Core> Engine<C> {
-    /// Takes the next input to the core.
+    /// Passes an input to the core. A client request is first traced and classified for the
+    /// metrics.
     pub fn input(&mut self, input: Input<'_, PoolBuffer>) {
         if let Input::Client { req, op } = &input {
             self.recorder.note(|| Event::Asked {
@@ -273,7 +278,8 @@ impl<C: Core> Engine<C> {
         self.core.handle(self.now, input);
     }
 
-    /// Whether a connection that holds `held` blocks of answers may have `blocks` more, for which the core finds memory.
+    /// Returns whether a connection that holds `held` blocks of read data may read `blocks` more.
+    /// Both the budget and the pool must have room.
     pub fn has_room_to_read(&mut self, held: u32, blocks: u32) -> bool {
         let memory = self.core.memory_mut();
         self.reads.allows(held, blocks)
@@ -282,7 +288,7 @@ impl<C: Core> Engine<C> {
                     && memory.alloc(Purpose::Client, blocks).is_some())
     }
 
-    /// Notes what the core answers to a request.
+    /// Records the core's answer to a request in the I/O trace.
     pub fn note_answer(&self, req: ReqId, result: &Result<Answer<PoolBuffer>, ClientError>) {
         self.recorder.note(|| Event::Answered {
             req,
@@ -291,7 +297,8 @@ impl<C: Core> Engine<C> {
         });
     }
 
-    /// A name for a request, if the core takes one now. `blocks` are those of a read's answer.
+    /// Registers a request, takes its read budget, and returns its id. Returns `None` if the core
+    /// or the budget has no capacity.
     pub fn admit(&mut self, asked: Asked) -> Option<ReqId> {
         if self.core.capacity().requests == 0
             || self.asked.is_full()
@@ -308,12 +315,12 @@ impl<C: Core> Engine<C> {
         Some(ReqId(u64::from(key)))
     }
 
-    /// What a request was, now that it is answered.
+    /// Removes an answered request from the table and returns it.
     pub fn answered(&mut self, req: ReqId) -> Option<InWork> {
         self.asked.remove(u32::try_from(req.0).ok()?)
     }
 
-    /// Counts a request to `volume` that is answered.
+    /// Adds an answered request to the metrics of `volume`. `done` is false if it failed.
     pub fn count(&self, volume: VolumeId, work: &InWork, done: bool) {
         let counted = self.meters.requests(usize::from(volume.0), work.kind);
         counted.duration.observe(self.now.since(work.asked.since));
@@ -324,7 +331,7 @@ impl<C: Core> Engine<C> {
         }
     }
 
-    /// Forgets all requests: no answer comes any more.
+    /// Discards all pending requests, after the core has announced that it will not answer them.
     pub fn forget_all(&mut self) {
         while let Some(key) = self.asked.find(|_| true) {
             if let Some(work) = self.asked.remove(key) {
@@ -333,13 +340,13 @@ impl<C: Core> Engine<C> {
         }
     }
 
-    /// Whether the stores lack much of what the log has.
+    /// Returns whether more than an eighth of the allowed backlog of unapplied records is in use.
     pub fn lags(&self) -> bool {
         let view = self.core.view();
         view.admitted.0.saturating_sub(view.applied.0) > UNAPPLIED_MAX as u64 / 8
     }
 
-    /// What connections may be waiting for.
+    /// Returns the free amounts of the shared resources.
     pub fn supply(&mut self) -> Supply {
         let requests = self.core.capacity().requests;
         let memory = self.core.memory_mut();
@@ -352,20 +359,20 @@ impl<C: Core> Engine<C> {
     }
 }
 
-/// Whether a connection can go on.
+/// The reason why a connection stopped advancing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Progress {
-    /// It waits for its own socket or for answers.
+    /// The connection waits for its own socket or for answers from the core.
     Waits,
-    /// It waits for memory or for the core to take more.
+    /// The connection waits for memory or for request capacity in the core.
     Starved,
-    /// It has had its share of this turn.
+    /// The connection has more work, but yields to the others.
     More,
-    /// It is over, and its socket shut down.
+    /// The connection is closed and its socket is shut down.
     Over,
 }
 
-/// The time that the core lives by.
+/// Returns the current time on the core's clock. CLOCK_BOOTTIME also advances during a suspend.
 pub fn now() -> Time {
     let time = clock_gettime(ClockId::CLOCK_BOOTTIME)
         .map(Duration::from)

@@ -1,4 +1,4 @@
-//! Opening a node's files and devices, and reading them before the data path runs.
+//! Opens a node's files and devices with O_DIRECT, and reads them during startup.
 
 use std::fs::{File, Metadata, OpenOptions};
 use std::io::{self, Seek, SeekFrom};
@@ -22,52 +22,53 @@ use super::ring::{Medium, Target};
 use crate::file_id::FileId;
 use crate::lock::{self, ClaimError};
 
-/// Blocks that are read at once.
+/// The size of the bounce buffer, which is also the largest single read.
 const BOUNCE_BLOCKS: u32 = 256;
 
-/// How often a read that meets an error which passes is tried again before the data path runs, and after what pause.
+/// How often a read during startup is retried after a transient error.
 const PASSING_MAX: u32 = 200;
 const PASSING_PAUSE: Duration = Duration::from_millis(10);
 
-/// Why a file can not be used.
+/// The reason why a file or device cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The filesystem has no O_DIRECT.
+    /// The file system does not support O_DIRECT.
     #[error(
         "{path}: the filesystem does not support O_DIRECT (ramfs, tmpfs before Linux 6.6, some \
          network and FUSE filesystems): use ext4, XFS, btrfs or a block device"
     )]
     NoDirect {
-        /// Which file.
+        /// The path of the file.
         path: PathBuf,
     },
-    /// A device whose smallest write is larger than what is written.
+    /// The device's sectors are larger than a block, the smallest unit that the node writes.
     #[error(
         "{path}: has sectors of {bytes} bytes, but at most {BLOCK_BYTES} are supported; use \
          another device"
     )]
     Sectors {
-        /// Which device.
+        /// The path of the device.
         path: PathBuf,
-        /// Bytes of a logical sector.
+        /// The logical sector size.
         bytes: u64,
     },
-    /// Somebody else uses it.
+    /// The file or device is in use.
     #[error(transparent)]
     InUse(ClaimError),
-    /// It can not be opened or read.
+    /// The file or device cannot be opened or read.
     #[error("{path}: {error}")]
     Other {
-        /// Which file.
+        /// The path of the file or device.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         #[source]
         error: io::Error,
     },
 }
 
 impl OpenError {
-    /// Whether what should be there is not: nothing is, or a device that is mounted, or somebody else's otherwise.
+    /// Returns whether the expected file or device is absent. A device that is mounted or otherwise
+    /// taken also counts, because its name probably refers to a different disk now.
     pub fn is_absence(&self) -> bool {
         match self {
             Self::InUse(ClaimError::DeviceBusy(_)) => true,
@@ -89,18 +90,19 @@ pub struct DirectFile {
     pub(super) traits: Traits,
 }
 
-/// What a file or device does in its own way.
+/// The properties of a file or device that affect how I/O is issued.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Traits {
-    /// Whether it is a device.
+    /// Whether this is a block device.
     pub(super) device: bool,
-    /// Whether a range can be given back without writing zeroes there.
+    /// Whether a range can be deallocated without writing zeroes to it.
     pub(super) gives_back: bool,
-    /// What it is on.
+    /// The kind of storage behind the file.
     pub(super) medium: Medium,
 }
 
-/// The same before the data thread has it: opening can take long, and may be done by another one.
+/// A [`DirectFile`] that can be sent between threads. Opening can block, so a helper thread may do
+/// it for the data thread.
 #[derive(Debug)]
 pub struct OpenedFile {
     file: File,
@@ -121,10 +123,11 @@ impl From<OpenedFile> for DirectFile {
 }
 
 impl OpenedFile {
-    /// Opens an existing file or device for reading and writing, keeps others from it ([`lock::claim`]), and makes durable what is in it.
+    /// Opens an existing file or device for reading and writing, claims it ([`lock::claim`]), and
+    /// flushes it.
     ///
     /// # Errors
-    /// It can not be opened so, or somebody else has it.
+    /// Fails if the path cannot be opened with O_DIRECT, or is in use.
     pub fn open(path: &Path) -> Result<Self, OpenError> {
         let tell = |text: &str| tracing::warn!("{text}");
         let claimed = lock::claim(path, &read_write(), libc::O_DIRECT, &tell);
@@ -140,8 +143,8 @@ impl OpenedFile {
             path: path.to_owned(),
             error,
         };
-        // A process before this one may have been killed while what it wrote was in the device's cache only. What is read here is relied
-        // on as durable, and so it has to be.
+        // A killed process may have left writes in the device's volatile cache. Recovery treats
+        // everything that it reads as durable, so flush first.
         file.sync_all().map_err(other)?;
         let bytes = file.seek(SeekFrom::End(0)).map_err(other)?;
         if let Some(sector_bytes) = sector_bytes(&file)
@@ -167,13 +170,13 @@ impl OpenedFile {
         })
     }
 
-    /// Whether this is what a path leads to now.
+    /// Returns whether `path` currently leads to this open file.
     pub(super) fn is_at(&self, path: &Path) -> bool {
         let open = self.file.metadata();
         open.is_ok_and(|open| FileId::at(path) == Some(FileId::of(&open)))
     }
 
-    /// The same, with the size that it has by now.
+    /// Returns the file with its recorded size brought up to date.
     pub(super) fn measured(mut self) -> io::Result<Self> {
         self.bytes = self.file.seek(SeekFrom::End(0))?;
         Ok(self)
@@ -194,25 +197,26 @@ fn not_open(path: PathBuf, error: io::Error) -> OpenError {
 }
 
 impl DirectFile {
-    /// Opens an existing file or device, as [`OpenedFile::open`] does.
+    /// Opens and claims an existing file or device; see [`OpenedFile::open`].
     ///
     /// # Errors
-    /// It can not be opened so.
+    /// Fails if the path cannot be opened with O_DIRECT, or is in use.
     pub fn open(path: &Path) -> Result<Self, OpenError> {
         OpenedFile::open(path).map(Self::from)
     }
 
-    /// Opens it as [`DirectFile::open`] does, to look at it: whoever uses it goes on.
+    /// Opens a file or device like [`DirectFile::open`], but without claiming it. A running node
+    /// that uses it is not disturbed.
     ///
     /// # Errors
-    /// It can not be opened so.
+    /// Fails if the path cannot be opened with O_DIRECT.
     pub fn look_at(path: &Path) -> Result<Self, OpenError> {
         let file = read_write().custom_flags(libc::O_DIRECT).open(path);
         let file = file.map_err(|error| not_open(path.to_owned(), error))?;
         OpenedFile::new(file, path).map(Self::from)
     }
 
-    /// Another descriptor of the same opened file: opened anew it would be somebody else's, and kept out.
+    /// Duplicates the descriptor. Opening the path again would conflict with our own claim.
     pub(super) fn duplicate(&self) -> io::Result<OpenedFile> {
         Ok(OpenedFile {
             file: self.fd.as_fd().try_clone_to_owned()?.into(),
@@ -222,7 +226,7 @@ impl DirectFile {
         })
     }
 
-    /// Its size.
+    /// Returns the size that the file or device had when it was opened or last resized.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -238,7 +242,8 @@ impl DirectFile {
         self.traits.device
     }
 
-    /// Whether a write with RWF_DSYNC is durable when it has ended. Elsewhere a flush has to follow.
+    /// Returns whether a write with RWF_DSYNC is durable on completion. If not, a flush must
+    /// follow.
     pub(super) fn syncs_writes(&self) -> bool {
         self.traits.medium != Medium::Other
     }
@@ -254,13 +259,14 @@ impl DirectFile {
     }
 }
 
-/// Bytes of a logical sector of a block device, as the kernel shows it; `None` of a file.
+/// Returns the logical sector size of a block device, or `None` for a regular file.
 fn sector_bytes(file: &File) -> Option<u64> {
     queue_limit(&file.metadata().ok()?, "logical_block_size")
 }
 
-/// Whether a store makes a range zeroes without writing them. Of files that is taken for granted, and they are not looked at: what answers
-/// clients must not wait for a disk.
+/// Returns whether the store at `path` can zero a range without writing to it. Paths outside `/dev`
+/// are assumed to support that and are not accessed, because the thread that negotiates with
+/// clients must not block on a disk.
 pub fn gives_ranges_back(path: &Path) -> bool {
     let device = path.starts_with("/dev").then(|| std::fs::metadata(path));
     let Some(Ok(device)) = device else {
@@ -269,23 +275,24 @@ pub fn gives_ranges_back(path: &Path) -> bool {
     gives_back(&device)
 }
 
-/// A device that makes ranges zeroes by itself may write them, one that can discard may leave other things there: it takes both.
+/// Returns whether zeroing deallocates. A device needs both write-zeroes and discard for that:
+/// write-zeroes alone may write real zeroes, and discard alone may leave arbitrary data.
 fn gives_back(metadata: &Metadata) -> bool {
     let limit = |name| queue_limit(metadata, name);
     let discards = limit("discard_max_bytes") != Some(0);
-    // Newer kernels know it for certain of some.
+    // Newer kernels report explicitly that a device's write-zeroes deallocates.
     let unmaps = limit("write_zeroes_unmap_max_bytes").is_some_and(|bytes| bytes > 0);
     limit("write_zeroes_max_bytes") != Some(0) && (discards || unmaps)
 }
 
-/// What the kernel says of a block device; `None` of a file.
+/// Reads a queue attribute of a block device from sysfs. Returns `None` for a regular file.
 fn queue_limit(metadata: &Metadata, name: &str) -> Option<u64> {
     if !metadata.file_type().is_block_device() {
         return None;
     }
     let (major, minor) = (stat::major(metadata.rdev()), stat::minor(metadata.rdev()));
     let device = PathBuf::from(format!("/sys/dev/block/{major}:{minor}"));
-    // A partition has the queue of its disk.
+    // A partition uses the queue of its parent disk.
     let queues = ["queue", "../queue"].map(|queue| device.join(queue).join(name));
     let text = queues
         .iter()
@@ -293,15 +300,17 @@ fn queue_limit(metadata: &Metadata, name: &str) -> Option<u64> {
     text.trim().parse().ok()
 }
 
-/// Whether the file system of a path makes a write with RWF_DSYNC durable by itself. FUSE (virtiofs, GlusterFS) leaves that to a server,
-/// which may not; of others it is not known. `None` if it can not be told.
+/// Returns whether the file system of `path` is known to make a write with RWF_DSYNC durable. FUSE
+/// (virtiofs, GlusterFS) leaves that to its server, which may ignore it. Returns `None` if the path
+/// cannot be examined.
 pub fn syncs_writes(path: &Path) -> Option<bool> {
     let medium = medium_of(&File::open(path).ok()?).ok()?;
     Some(medium != Medium::Other)
 }
 
-/// Block devices and file systems of disks say in time if an operation would block, and the kernel goes on by itself; and they do what
-/// RWF_DSYNC asks for. FUSE (seen on Linux 6.18) and others just block the thread.
+/// Classifies the storage behind a file. Block devices and local disk file systems support
+/// asynchronous submission and honour RWF_DSYNC. FUSE (observed on Linux 6.18) and other file
+/// systems block the submitting thread.
 fn medium_of(file: &File) -> nix::Result<Medium> {
     use nix::sys::statfs::{
         BTRFS_SUPER_MAGIC, EXT4_SUPER_MAGIC, TMPFS_MAGIC, XFS_SUPER_MAGIC, fstatfs,
@@ -317,7 +326,7 @@ fn medium_of(file: &File) -> nix::Result<Medium> {
     })
 }
 
-/// Reads a file before the data path runs, by way of an aligned buffer.
+/// Reads a [`DirectFile`] synchronously during startup, through an aligned bounce buffer.
 #[derive(Debug)]
 pub struct BlockingReader<'a> {
     file: &'a DirectFile,
@@ -325,7 +334,7 @@ pub struct BlockingReader<'a> {
 }
 
 impl<'a> BlockingReader<'a> {
-    /// A reader with a buffer from `pool`; `None` if that is used up.
+    /// Creates a reader with a buffer from `pool`. Returns `None` if the pool is exhausted.
     pub fn new(file: &'a DirectFile, pool: &Pool) -> Option<Self> {
         let bounce = pool.alloc_connection(BOUNCE_BLOCKS)?;
         Some(Self { file, bounce })
@@ -345,7 +354,7 @@ impl BlockRead for BlockingReader<'_> {
                 Ok(0) => return Err(DiskError::Short),
                 Ok(moved) => moved.min(wanted),
                 Err(Errno::EINTR) => continue,
-                // The kernel is short of memory, or of room in a queue.
+                // Transient: the kernel is short of memory or of queue space.
                 Err(Errno::EAGAIN | Errno::EBUSY | Errno::ENOMEM) if passing < PASSING_MAX => {
                     passing += 1;
                     std::thread::sleep(PASSING_PAUSE);
@@ -368,7 +377,7 @@ impl BlockRead for BlockingReader<'_> {
         match lseek(&self.file.fd, from, Whence::SeekData) {
             Ok(at) => u64::try_from(at).ok(),
             Err(Errno::ENXIO) => None,
-            // A device, or a file system that does not tell.
+            // Devices and some file systems do not report holes.
             Err(_) => Some(offset),
         }
     }

@@ -1,4 +1,4 @@
-//! What the kernel should know about a process that serves disks.
+//! Marks the process as part of the block I/O path, to avoid deadlocks in memory reclaim.
 
 #![allow(unsafe_code)]
 
@@ -10,12 +10,12 @@ use nix::libc;
 /// `PR_SET_IO_FLUSHER` of `prctl(2)`, Linux 5.6.
 const PR_SET_IO_FLUSHER: libc::c_int = 57;
 
-/// Tells the kernel that memory must not be written back to disks, ours among them, in order to give this process more
-/// of it. Call it before any thread starts; they inherit it.
+/// Sets `PR_SET_IO_FLUSHER`, so that the allocations of this process never wait for write-back,
+/// which may depend on this process. Call it before starting threads; they inherit the flag.
 ///
 /// # Errors
-/// The process lacks CAP_SYS_RESOURCE. It works without, but a machine that is short of memory may hang when the
-/// export is mounted on itself.
+/// Fails without CAP_SYS_RESOURCE. The daemon still works, but a host that mounts its own export
+/// can hang when it is short of memory.
 pub fn become_io_flusher() -> io::Result<()> {
     let (on, unused): (libc::c_ulong, libc::c_ulong) = (1, 0);
     // SAFETY: this operation takes integers only.

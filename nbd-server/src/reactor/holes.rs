@@ -1,12 +1,14 @@
-//! Maps of holes: which parts of a volume are allocated, and which are known to read as zeroes.
+//! Builds allocation maps: which parts of a volume hold data, and which read as zeroes.
 //!
-//! Two are asked. First the core, on the data thread: which blocks hold what the store lacks. Then the store, for the blocks
-//! in between: `lseek(2)` with SEEK_DATA and SEEK_HOLE, which a filesystem may take its time for, so threads of their
-//! own do that, one for each volume: where one store hangs, the others answer. In this order a map shows only what was true at some time between question and answer (see
-//! [`Replica::unapplied`](replicator::Replica::unapplied)). A device, and a filesystem without holes, is all data.
+//! A map has two sources. First the data thread gets the blocks with unapplied changes from the
+//! core. Then `lseek(2)` with SEEK_DATA and SEEK_HOLE on the store fills the gaps. This order
+//! ensures that each extent was true at some time between request and reply (see
+//! [`Replica::unapplied`](replicator::Replica::unapplied)). Devices and file systems without holes
+//! are reported as all data.
 //!
-//! A connection has one question at most, so there is room for all of them from the start, and the data thread neither waits
-//! nor allocates for one.
+//! `lseek` can block, so each volume has its own mapper thread, and a hung store does not delay the
+//! others. A connection has at most one pending request. The queues are sized for that, so the data
+//! thread neither blocks nor allocates.
 
 use std::fs::File;
 use std::io;
@@ -26,54 +28,55 @@ use super::CLIENTS_MAX;
 use crate::nbd::protocol::{STATE_HOLE, STATE_ZERO};
 use crate::nbd::{Extent, Extents};
 
-/// The most parts of a range that the core is asked for. A map ends where they end.
+/// The maximum number of unapplied parts in one map. If there are more, the map ends early.
 pub const COVER_MAX: usize = 64;
 
-/// What the core says of a range, in order.
+/// The unapplied parts of a range, in ascending order.
 pub type Cover = ArrayVec<Unapplied, COVER_MAX>;
 
-/// What a client wants to know.
+/// A request for an allocation map.
 #[derive(Debug)]
 pub struct Question {
-    /// The key of its connection.
+    /// The slab key of the client's connection.
     pub client: u32,
-    /// Which volume.
+    /// The volume to map.
     pub volume: VolumeId,
-    /// The first byte.
+    /// The start of the range in bytes.
     pub offset: u64,
-    /// How many bytes; never 0.
+    /// The length of the range in bytes; never 0.
     pub len: u64,
-    /// Whether one extent is enough.
+    /// Whether the client requested only the first extent.
     pub one: bool,
-    /// What the core said.
+    /// The parts of the range that the core has not applied to the store yet.
     pub cover: Cover,
 }
 
-/// What it is told.
+/// The result of a [`Question`].
 #[derive(Debug)]
 pub struct Mapped {
-    /// The key of its connection.
+    /// The slab key of the client's connection.
     pub client: u32,
-    /// At least one extent.
+    /// The map, with at least one extent.
     pub extents: Box<Extents>,
 }
 
-/// What a thread that asks needs of its stack: the largest map and some calls.
+/// The stack size of a mapper thread: enough for the largest map and a few calls.
 const STACK_BYTES: usize = 256 << 10;
 
-/// The stores, opened anew for this: a position in a file belongs to whoever opened it.
+/// The stores, indexed by volume id. They are opened separately, because `lseek` moves the position
+/// of an open file.
 type Stores = Mutex<Vec<Option<Arc<File>>>>;
 
-/// The data thread's door to the threads that ask the stores.
+/// The data thread's handle to the mapper threads.
 #[derive(Debug)]
 pub struct Mapper {
-    /// By the ids of the volumes.
+    /// The request queues, indexed by volume id.
     questions: [SyncSender<Question>; VOLUMES_MAX],
     answers: Receiver<Mapped>,
     stores: Arc<Stores>,
 }
 
-/// What can not be opened is all data.
+/// Opens the stores. A store that cannot be opened is reported as all data.
 fn opened(stores: &[Option<PathBuf>]) -> Vec<Option<Arc<File>>> {
     let open = |path: &Option<PathBuf>| {
         let file = path.as_ref().and_then(|p| File::open(p).ok());
@@ -83,10 +86,11 @@ fn opened(stores: &[Option<PathBuf>]) -> Vec<Option<Arc<File>>> {
 }
 
 impl Mapper {
-    /// Starts the threads, which end with the mapper. They ring `bell` for each answer.
+    /// Starts the threads, which exit when the mapper is dropped. They signal `bell` for each
+    /// result.
     ///
     /// # Errors
-    /// There are no threads.
+    /// Fails if a thread cannot be started.
     pub fn start(stores: &[Option<PathBuf>], bell: &Arc<EventFd>) -> io::Result<Self> {
         let stores = Arc::new(Mutex::new(opened(stores)));
         let (told, answers) = sync_channel(CLIENTS_MAX);
@@ -107,31 +111,31 @@ impl Mapper {
         })
     }
 
-    /// The stores are others now.
+    /// Reopens the stores after the volumes have changed.
     pub fn stores_are(&self, paths: &[Option<PathBuf>]) {
         *self.stores.lock().unwrap_or_else(PoisonError::into_inner) = opened(paths);
     }
 
-    /// Asks. The connection has no other question.
+    /// Queues a request. Its connection must have no other request pending.
     ///
     /// # Panics
-    /// If there are more questions than connections, or there is no such volume.
+    /// Panics if there are more requests than connections, or if the volume id is out of range.
     pub fn ask(&self, question: Question) {
         let asked = self.questions[usize::from(question.volume.0)].try_send(question);
         asked
             .expect("the threads live as long as the mapper, and have room for a question of each");
     }
 
-    /// The next answer, if there is one.
+    /// Returns the next finished map, without blocking.
     pub fn answered(&self) -> Option<Mapped> {
         self.answers.try_recv().ok()
     }
 }
 
-/// Answers the questions about one volume until nobody asks any more.
+/// Serves the requests for one volume until the mapper is dropped.
 fn answer(asked: &Receiver<Question>, stores: &Stores, told: &SyncSender<Mapped>, bell: &EventFd) {
     for question in asked {
-        // Not under the lock: a disk that hangs must hold up nobody else.
+        // Release the lock before the I/O, so that a hung disk does not block other volumes.
         let store = {
             let stores = stores.lock().unwrap_or_else(PoisonError::into_inner);
             let volume = usize::from(question.volume.0);
@@ -145,11 +149,12 @@ fn answer(asked: &Receiver<Question>, stores: &Stores, told: &SyncSender<Mapped>
     }
 }
 
-/// What a store knows about its own holes.
+/// A file that can report its holes.
 trait Sparse {
-    /// The first byte from `from` on that is in no hole; `None` if there is none.
+    /// Returns the offset of the first data byte at or after `from`, if there is one.
     fn data_from(&self, from: u64) -> Result<Option<u64>, Errno>;
-    /// The first byte from `from` on that is in a hole or at the end.
+    /// Returns the offset of the first hole at or after `from`. The end of the file counts as a
+    /// hole.
     fn hole_from(&self, from: u64) -> Result<u64, Errno>;
 }
 
@@ -172,14 +177,14 @@ fn seek(file: &File, from: u64, whence: Whence) -> Result<u64, Errno> {
     u64::try_from(at).map_err(|_| Errno::EINVAL)
 }
 
-/// The answer to a question. Where nothing is known it says that there is data, which is never wrong.
+/// Builds the map for a request. Unknown ranges are reported as data, which is always safe.
 fn map(question: &Question, store: Option<&impl Sparse>) -> Extents {
     let mut extents = Extents::new();
     let mut end = question.offset + question.len;
     if question.cover.is_full()
         && let Some(last) = question.cover.last()
     {
-        // The core may have more to say of what follows.
+        // Later blocks may have unapplied changes that did not fit into the list.
         end = end.min((last.start + last.blocks) * BLOCK_BYTES_U64);
     }
     let mut at = question.offset;
@@ -215,7 +220,7 @@ fn map(question: &Question, store: Option<&impl Sparse>) -> Extents {
     extents
 }
 
-/// Where the store's first extent from `at` on ends, at `limit` at the latest, and its status.
+/// Returns the end (at most `limit`) and the status of the store's extent that starts at `at`.
 fn stored(store: Option<&impl Sparse>, at: u64, limit: u64) -> (u64, u32) {
     const HOLE: u32 = STATE_HOLE | STATE_ZERO;
     let Some(store) = store else {
@@ -226,7 +231,7 @@ fn stored(store: Option<&impl Sparse>, at: u64, limit: u64) -> (u64, u32) {
         Ok(Some(data)) if data > at => (data.min(limit), HOLE),
         Ok(Some(_)) => match store.hole_from(at) {
             Ok(hole) if hole > at => (hole.min(limit), 0),
-            // It was punched in between.
+            // A hole was punched between the two calls, or the second call failed.
             Ok(_) | Err(_) => (limit, 0),
         },
         Err(_) => (limit, 0),

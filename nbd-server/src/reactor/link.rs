@@ -1,4 +1,4 @@
-//! A connected socket: its receive buffer, and the one send that is in flight.
+//! A connected socket with its receive buffer and at most one send in flight.
 
 use std::io::{self, Write};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
@@ -21,45 +21,46 @@ use crate::tls::records::{ALERT, CLOSE_ALERT, HANDSHAKE, KEY_UPDATE};
 use crate::tls::{Encryption, RecordError};
 use crate::unix::is_hung_up;
 
-/// Blocks of the buffer that small requests and frames are received in.
+/// The size of the bulk receive buffer, which takes small requests and frames.
 pub const BULK_BLOCKS: u32 = 16;
 
 const BULK_BYTES: usize = BULK_BLOCKS as usize * BLOCK_BYTES;
 
-/// Below this much room at the buffer's end, what is left in it moves to the front.
+/// The buffer is compacted when less than this is free at its end.
 const ROOM_BYTES_MIN: usize = BULK_BYTES / 2;
 
-/// How much is received at a time when large payloads are expected, which go elsewhere.
+/// The size of a bulk receive while large payloads are expected. It is small so that little payload
+/// lands in the bulk buffer and has to be copied.
 const SHORT_RECEIVE_BYTES: usize = 1024;
 
-/// Why a connection ends.
+/// The reason why a connection ended.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum LinkError {
-    /// The other side closed it.
+    /// The other side closed the connection.
     #[error("closed by the other side")]
     Closed,
     /// The socket failed.
     #[error("{0}")]
     Socket(Errno),
-    /// Its encryption has ended.
+    /// The TLS session was closed or has failed.
     #[error("{0}")]
     Tls(#[from] RecordError),
 }
 
-/// A socket, and what is going on with it.
+/// A connected socket, its buffers, and the state of its operations in flight.
 #[derive(Debug)]
 pub struct Link {
     fd: Rc<OwnedFd>,
     stage: Stage,
     bulk: PoolBuffer,
-    /// The received bytes that nobody has taken yet.
+    /// `bulk[start..end]` is the received plaintext that has not been consumed.
     start: usize,
     end: usize,
-    /// Behind them are those of a record that is not all there, up to here.
+    /// `bulk[end..arrived]` is the ciphertext of an incomplete TLS record.
     arrived: usize,
     receiving: bool,
     sending: bool,
-    /// Whether the kernel is to tell when the other side closes the socket.
+    /// Whether a poll for a hang-up is in flight.
     watched: bool,
     /// Whether the other side has closed its sending direction.
     half_closed: bool,
@@ -70,27 +71,28 @@ pub struct Link {
     expect_large: bool,
 }
 
-/// What an ended send means.
+/// The state of a send after a completion.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Sent {
-    /// Everything is out.
+    /// All bytes have been sent.
     All,
-    /// The rest is on its way.
+    /// The send was short, and the rest has been submitted.
     Part,
 }
 
 impl Link {
-    /// Takes over a socket, its encryption, and the bytes of it that were read before.
+    /// Takes ownership of a socket and its encryption state. `leftover` is plaintext that was read
+    /// during the handshake but not consumed.
     ///
     /// # Errors
-    /// There is no memory for one more connection, or `leftover` is longer than the buffer.
+    /// Fails if the pool has no memory for another connection, or `leftover` exceeds the buffer.
     pub fn new(
         stream: Stream,
         tls: Option<Encryption>,
         leftover: &[u8],
         pool: &Pool,
     ) -> io::Result<Self> {
-        // A socket that does not block would make the ring report that nothing is there, instead of waiting.
+        // On a non-blocking socket the ring would return EAGAIN instead of waiting.
         let blocks = match &stream {
             Stream::Unix(socket) => socket.set_nonblocking(false),
             Stream::Tcp(socket) => socket
@@ -130,7 +132,7 @@ impl Link {
         }
         let end = leftover.len() + opened.len();
         if matches!(stage, Stage::Kernel(_)) {
-            // Where it is not known, it goes more slowly.
+            // Only an optimization: without it the kernel makes an extra copy.
             let _ = expect_no_padding(&fd);
         }
         Ok(Self {
@@ -150,23 +152,24 @@ impl Link {
         })
     }
 
-    /// Whether a receive is in flight. Then nothing can be looked at.
+    /// Returns whether a receive is in flight. The receive buffer must not be accessed until it
+    /// completes.
     pub fn is_receiving(&self) -> bool {
         self.receiving
     }
 
-    /// Whether a send is in flight.
+    /// Returns whether a send is in flight.
     pub fn is_sending(&self) -> bool {
         self.sending
     }
 
-    /// Whether the kernel still works on this socket.
+    /// Returns whether any ring operation on this socket is in flight.
     pub fn is_busy(&self) -> bool {
         self.receiving || self.sending || self.watched
     }
 
-    /// Asks to be told when the other side closes the socket, also while nothing is received. Over
-    /// TCP a close looks like a half-close until a reset arrives or the keepalive probes fail.
+    /// Polls for the other side closing the socket, independently of any receive. Over TCP a close
+    /// looks like a half-close until a reset arrives or the keepalive probes fail.
     pub fn watch(&mut self, ring: &mut Ring<Tag>, tag: Tag) {
         if !self.half_closed {
             self.watched = true;
@@ -185,7 +188,7 @@ impl Link {
         Ok(epoll.0)
     }
 
-    /// The end of a [`Link::watch`]: whether the other side has closed the socket.
+    /// Handles the completion of [`Link::watch`]. Returns whether the socket is fully closed.
     pub fn watch_ended(&mut self, result: Result<u32, Errno>) -> bool {
         self.watched = false;
         is_closed(result) || is_hung_up(self.fd.as_fd())
@@ -198,7 +201,7 @@ impl Link {
         }
     }
 
-    /// Bytes received and not taken yet.
+    /// Returns the received plaintext that has not been consumed.
     pub fn received(&self) -> &[u8] {
         if self.start == self.end {
             return &[];
@@ -206,7 +209,7 @@ impl Link {
         &self.bulk.bytes()[self.start..self.end]
     }
 
-    /// Takes the first `bytes` of what was received.
+    /// Consumes the first `bytes` of [`Link::received`].
     pub fn consume(&mut self, bytes: usize) {
         self.start = self.end.min(self.start + bytes);
         if self.start == self.arrived {
@@ -214,7 +217,7 @@ impl Link {
         }
     }
 
-    /// Moves received bytes to where they belong; how many there were.
+    /// Moves as many received bytes as fit to `into`, and returns their number.
     pub fn take_into(&mut self, into: &mut [u8]) -> usize {
         let received = self.received();
         let bytes = received.len().min(into.len());
@@ -223,12 +226,12 @@ impl Link {
         bytes
     }
 
-    /// Notes whether large payloads are to be expected; then little is received in bulk.
+    /// Sets whether large payloads are expected. If so, bulk receives are kept short.
     pub fn expect_large(&mut self, large: bool) {
         self.expect_large = large;
     }
 
-    /// Receives whatever comes next.
+    /// Submits a receive into the bulk buffer.
     pub fn receive(&mut self, ring: &mut Ring<Tag>, tag: Tag) {
         if BULK_BYTES - self.arrived < ROOM_BYTES_MIN && self.start > 0 {
             let bytes = self.start..self.arrived;
@@ -251,10 +254,10 @@ impl Link {
         ring.receive(tag, &self.fd, into, false);
     }
 
-    /// The end of a [`Link::receive`].
+    /// Handles the completion of [`Link::receive`], and decrypts the complete records.
     ///
     /// # Errors
-    /// The connection is over.
+    /// Any error means that the connection must be closed.
     pub fn received_bulk(&mut self, result: Result<u32, Errno>) -> Result<(), LinkError> {
         let bytes = self.received_direct(result)?;
         let new = self.end..self.arrived + bytes;
@@ -262,18 +265,19 @@ impl Link {
         self.end += arrived.plain;
         self.arrived = self.end + arrived.sealed;
         if arrived.ended {
-            // What came before is taken first; the next receive finds the end, also where the socket stays open.
+            // The caller first consumes the data before the close_notify. The shutdown makes the
+            // next receive return end-of-file, even if the other side keeps the socket open.
             let _ = shutdown(self.fd.as_raw_fd(), Shutdown::Read);
         }
         Ok(())
     }
 
-    /// Whether payloads can be received to where they stay.
+    /// Returns whether payloads can be received straight into their final buffer.
     pub fn can_receive_directly(&self) -> bool {
         self.stage.is_plain()
     }
 
-    /// Receives to `length` bytes from byte `start` of `buffer` on.
+    /// Submits a receive that fills `into`: a buffer, a start offset and a length.
     pub fn receive_directly(
         &mut self,
         ring: &mut Ring<Tag>,
@@ -284,10 +288,11 @@ impl Link {
         ring.receive(tag, &self.fd, into, true);
     }
 
-    /// The end of a [`Link::receive_directly`]: how many bytes came.
+    /// Handles the completion of [`Link::receive_directly`]. Returns the number of bytes received,
+    /// which is 0 after an interruption or a TLS key update.
     ///
     /// # Errors
-    /// The connection is over.
+    /// Any error means that the connection must be closed.
     pub fn received_direct(&mut self, result: Result<u32, Errno>) -> Result<usize, LinkError> {
         self.receiving = false;
         match result {
@@ -304,16 +309,16 @@ impl Link {
         }
     }
 
-    /// Where to put what is sent next. Only while nothing is being sent.
+    /// Returns the segment list for the next send. Must not be called while a send is in flight.
     pub fn outgoing(&mut self) -> &mut Segments {
         debug_assert!(!self.sending, "one send at a time");
         &mut self.out
     }
 
-    /// Sends what is in [`Link::outgoing`].
+    /// Submits a send of the segments in [`Link::outgoing`].
     ///
     /// # Errors
-    /// The connection is over.
+    /// Any error means that the connection must be closed.
     pub fn send(&mut self, ring: &mut Ring<Tag>, tag: Tag) -> Result<(), LinkError> {
         match &mut self.stage {
             Stage::Plain => ring.send(tag, &self.fd, &self.out, true),
@@ -332,10 +337,10 @@ impl Link {
         Ok(())
     }
 
-    /// The end of a send. Sends the rest if it was short.
+    /// Handles the completion of a send, and submits the rest if it was short.
     ///
     /// # Errors
-    /// The connection is over.
+    /// Any error means that the connection must be closed.
     pub fn sent(
         &mut self,
         ring: &mut Ring<Tag>,
@@ -380,7 +385,7 @@ impl Link {
         Ok(Sent::Part)
     }
 
-    /// The end of a send on a connection that is over.
+    /// Handles the completion of a send on a closed connection. Discards the unsent data.
     pub fn abandon_send(&mut self) {
         self.sending = false;
         self.out.clear();
@@ -395,7 +400,7 @@ impl Link {
         if std::mem::replace(&mut self.closed, true) {
             return;
         }
-        // An error means that the other side is gone or does not read.
+        // An error means that the other side is gone or is not reading.
         let _ = match &mut self.stage {
             Stage::Tls(tls) if !self.sending && tls.is_sent() => {
                 let flags = MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL;
@@ -407,14 +412,14 @@ impl Link {
         self.shut_down();
     }
 
-    /// Ends the connection in both directions. What is in flight ends soon after.
+    /// Shuts the socket down in both directions, which completes the operations in flight.
     pub fn shut_down(&self) {
-        // It may be gone already, which is as good.
+        // An error means that the socket is already disconnected.
         let _ = shutdown(self.fd.as_raw_fd(), Shutdown::Both);
     }
 }
 
-/// Covers connections that are turned away, and those that are open when the daemon stops.
+/// Closes rejected connections, and those that are still open when the daemon stops.
 impl Drop for Link {
     fn drop(&mut self) {
         self.close();

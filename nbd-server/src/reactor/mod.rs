@@ -1,24 +1,26 @@
-//! The data path: one thread, one ring, the core between them. The only place with unsafe code.
+//! The data path: one thread that drives the core with one io_uring. All unsafe code is here.
 //!
-//! | module | what it does |
+//! | module | purpose |
 //! |---|---|
-//! | [`server`] | the turn: completions in, outputs out |
-//! | [`client`], [`replies`] | an NBD connection, and what it is answered |
+//! | [`server`] | the event loop |
+//! | [`client`], [`replies`] | an NBD connection and its reply queue |
 //! | [`peer`] | a connection to a peer |
-//! | [`link`], [`stage`], [`sealed`] | a socket, and its encryption |
-//! | [`disk`] | journal, metadata, stores, and the files beside them |
-//! | [`backing_files`] | files that get longer or shorter |
-//! | [`summary`] | what spares the next start to read all checksums |
-//! | [`holes`] | which parts of the stores are holes |
-//! | [`engine`] | what all of them work with |
+//! | [`link`], [`stage`], [`sealed`] | a socket and its encryption |
+//! | [`disk`], [`mod@file`] | I/O on journal, metadata, stores, checksums and stage |
+//! | [`trouble`] | tracking of failed and hung disk operations |
+//! | [`backing_files`] | creating and resizing files |
+//! | [`summary`] | the checksum summary, which speeds up the next start |
+//! | [`holes`] | allocation maps for BLOCK_STATUS |
+//! | [`engine`] | the state that all connections share |
 //! | [`ring`], [`tag`], [`slab`] | operations in flight |
-//! | [`pool`], [`runs`] | memory |
-//! | [`publish`], [`admin`] | the door to the control thread |
-//! | [`acks`], [`queues`] | how long peers take, how full everything is |
-//! | [`flusher`] | what the kernel should know |
-//! | [`record`] | what tests want to know afterwards |
+//! | [`pool`], [`runs`] | buffer memory |
+//! | [`publish`], [`admin`] | snapshots for, and commands from, the control thread |
+//! | [`acks`], [`queues`] | peer latency and queue depths |
+//! | [`flusher`] | protection from memory reclaim deadlocks |
+//! | [`record`] | the I/O trace for power-cut tests |
 //!
-//! Everything that can fail happens in [`prepare`], on the thread that then runs what it returns; [`spawn`] does both.
+//! All setup that can fail happens in [`prepare`], on the thread that then runs the returned
+//! server. [`spawn`] does both on a new thread.
 
 pub mod acks;
 pub mod admin;
@@ -67,125 +69,129 @@ use self::server::{Parts, Server};
 pub use crate::compat::places;
 use crate::handle::ControlHandle;
 
-/// The most NBD connections in transmission.
+/// The maximum number of NBD connections in the transmission phase.
 pub const CLIENTS_MAX: usize = 64;
 
-/// The most connections to peers, those that are on their way out included.
+/// The maximum number of peer connections, including those that are being closed.
 pub const PEERS_MAX: usize = 16;
 
-/// The most operations in flight: the bell, the disks, a receive and a send of each connection, and the watch for the end of each client's.
+/// The maximum number of ring operations in flight: one poll of the wake-up eventfd, the disk
+/// operations, a receive and a send for each connection, and a hang-up poll for each client.
 pub const OPERATIONS_MAX: u32 = (1 + disk::OPERATIONS_MAX + 3 * CLIENTS_MAX + 2 * PEERS_MAX) as u32;
 
-/// The least memory that the data path works with.
+/// The minimum payload memory of the data path.
 pub const MEMORY_BYTES_MIN: u64 = 64 << 20;
 
-/// Client requests that the core works on at the same time, at most.
+/// The maximum number of client requests in the core at one time.
 pub const REQUESTS_MAX: u32 = 1024;
 
-/// Blocks of connections' own buffers, and of the disks' zeroes and the readers that are used at start.
+/// The size of the pool's connection share. It holds the buffers of all connections, the disks'
+/// buffer of zeroes, and the bounce buffers for startup reads.
 const CONNECTION_BLOCKS: u32 = CLIENTS_MAX as u32 * (link::BULK_BLOCKS + stage::SEALED_BLOCKS + 1)
     + PEERS_MAX as u32 * (link::BULK_BLOCKS + stage::SEALED_BLOCKS + peer::FRAME_BLOCKS)
     + 5 * 256;
 
-/// What the data path needs to know.
+/// The parameters of the data path.
 #[derive(Debug)]
 pub struct ReactorParams {
     /// The journal's file or device; a witness has none.
     pub journal: Option<PathBuf>,
     /// The metadata file.
     pub meta: PathBuf,
-    /// The stores, the files beside them, and the volumes that the node has.
+    /// The stores, the checksum file and the stage.
     pub places: BackingFiles,
-    /// Memory for payloads. What connections need comes on top.
+    /// The memory for payloads. Connection buffers are allocated in addition.
     pub memory_bytes: u64,
-    /// The bound of requests that the core works on.
+    /// The maximum number of client requests in the core at one time.
     pub requests_max: u32,
-    /// How long clients wait for this node's disks while another node could serve them, in milliseconds.
+    /// How long clients may wait for hung local disks before this node demotes itself, provided
+    /// that another node could serve them.
     pub disk_timeout_ms: u32,
-    /// The control thread.
+    /// The channels to the control thread.
     pub control: ControlHandle,
-    /// What takes notes.
+    /// The recorder for the I/O trace.
     pub recorder: Recorder,
 }
 
-/// What a core is made from.
+/// The resources that [`prepare`] provides for opening the core.
 #[derive(Debug)]
 pub struct Ground<'a> {
-    /// Reads the metadata.
+    /// A reader for the metadata file.
     pub meta: BlockingReader<'a>,
-    /// Reads the journal, if there is one.
+    /// A reader for the journal. A witness has none.
     pub journal: Option<BlockingReader<'a>>,
     /// The journal's size in bytes.
     pub journal_bytes: u64,
-    /// Reads the table of checksums, if there is one.
+    /// A reader for the checksum file. A witness has none.
     pub sums: Option<BlockingReader<'a>>,
-    /// The stores, by the ids of the volumes; those that are not there, or too small, are missing.
+    /// The stores, indexed by volume id. A store that is missing or too small is `None`.
     pub stores: &'a [Option<DirectFile>],
-    /// The memory to lend from.
+    /// The buffer pool.
     pub pool: Pool,
-    /// The present time.
+    /// The current time.
     pub now: Time,
 }
 
-/// Why the data path can not begin or go on.
+/// The reason why the data path cannot start or continue.
 #[derive(Debug, thiserror::Error)]
 pub enum ReactorError {
-    /// No ring.
+    /// io_uring is unavailable or has failed.
     #[error(transparent)]
     Ring(#[from] RingError),
-    /// No memory.
+    /// The buffer pool cannot be allocated.
     #[error(
         "cannot allocate {} MiB of memory for the data path: {error}; lower [policy] memory, or \
          raise the memory limit (ulimit -v, MemoryMax)",
         bytes >> 20
     )]
     Memory {
-        /// How many were asked for.
+        /// The requested size.
         bytes: u64,
-        /// Why not.
+        /// The underlying error.
         #[source]
         error: io::Error,
     },
-    /// A file can not be used.
+    /// A file or device cannot be used.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// A file beside the stores is not there.
+    /// The checksum file or the stage is missing.
     #[error(
         "{path} is missing: it was removed, or this node was created by a version without \
          checksums. If the other nodes have the data (replctl status --all), replctl create \
          --wipe --seed discards this node's journal and keeps its stores"
     )]
     NoSideFile {
-        /// Which.
+        /// The path of the file.
         path: PathBuf,
     },
-    /// A file beside the stores is too short.
+    /// The checksum file or the stage is too short.
     #[error(
         "{path} is truncated: it has {bytes} bytes, and the volumes need {needed}. If the other \
          nodes have the data (replctl status --all), replctl create --wipe --seed discards this \
          node's journal and keeps its stores"
     )]
     SideFileTooSmall {
-        /// Which.
+        /// The path of the file.
         path: PathBuf,
-        /// Its size.
+        /// The actual size.
         bytes: u64,
-        /// What it should be.
+        /// The required size in bytes.
         needed: u64,
     },
-    /// The core does not begin with what is on the disks.
+    /// The core cannot be opened from the data on the disks.
     #[error("{0}")]
     Core(String),
-    /// A system call that should not fail did.
+    /// A system call failed unexpectedly.
     #[error(transparent)]
     Other(#[from] io::Error),
 }
 
-/// Does everything that can fail. Call it on the thread that is to run what it returns. `make_core` reads the disks
-/// and opens the core.
+/// Opens the ring, the files and the pool, and calls `make_core` to recover the core from the
+/// disks. Call this on the thread that will run the returned server, because the ring belongs to
+/// the thread that creates it.
 ///
 /// # Errors
-/// What is missing or broken, in a sentence that says what to do.
+/// The error's message names the fault and a remedy.
 pub fn prepare<C: Core>(
     params: ReactorParams,
     make_core: impl FnOnce(Ground<'_>) -> Result<C, String>,
@@ -211,7 +217,7 @@ pub fn prepare<C: Core>(
             stores.push(None);
             continue;
         };
-        // The node runs without it, and says what it lacks.
+        // A missing store is not fatal: the node starts and reports it in its status.
         let store = match DirectFile::open(&place.path) {
             Err(error) if error.is_absence() => None,
             other => Some(other?),
@@ -275,7 +281,8 @@ pub fn prepare<C: Core>(
     })?)
 }
 
-/// Opens a file beside the stores. It is as long as when it was created, or what it has means something else.
+/// Opens the checksum file or the stage. A file shorter than `needed` is rejected, because its
+/// contents cannot be trusted.
 fn open_side(path: &Path, needed: u64) -> Result<DirectFile, ReactorError> {
     let file = match DirectFile::open(path) {
         Err(OpenError::Other { path, error }) if error.kind() == io::ErrorKind::NotFound => {
@@ -293,7 +300,7 @@ fn open_side(path: &Path, needed: u64) -> Result<DirectFile, ReactorError> {
     Ok(file)
 }
 
-/// Starts the data thread; returns when it is ready, or why it is not.
+/// Starts the data thread and waits until it is ready.
 ///
 /// # Errors
 /// See [`prepare`].
@@ -305,7 +312,7 @@ pub fn spawn<C: Core + 'static>(
     let thread = thread::Builder::new().name("data".to_owned());
     let handle = thread.spawn(move || match prepare(params, make_core) {
         Ok(server) => {
-            // The receiver waits for exactly this.
+            // The send cannot fail: the caller is blocked on the receiver.
             let _ = ready.send(Ok(()));
             server.run()
         }
@@ -323,7 +330,7 @@ pub fn spawn<C: Core + 'static>(
     }
 }
 
-/// All memory that the data path sets aside where `memory_bytes` are configured, in bytes.
+/// Returns the total size of the buffer pool for a configured `memory_bytes`.
 pub fn data_path_bytes(memory_bytes: u64) -> u64 {
     let sizes = sizes(memory_bytes.max(MEMORY_BYTES_MIN));
     let parts = [
@@ -337,7 +344,7 @@ pub fn data_path_bytes(memory_bytes: u64) -> u64 {
     parts.into_iter().map(u64::from).sum::<u64>() * BLOCK_BYTES_U64
 }
 
-/// How much memory this machine has for something new, in bytes, as far as the kernel says.
+/// Returns the kernel's estimate of the available memory (`MemAvailable`).
 pub fn available_bytes() -> Option<u64> {
     let text = std::fs::read_to_string("/proc/meminfo").ok()?;
     let line = text
@@ -347,8 +354,8 @@ pub fn available_bytes() -> Option<u64> {
     Some(kib << 10)
 }
 
-/// How the memory is shared out: of sixteen parts five are for clients, as many for batches of peers, four for the core and two
-/// for what is being applied.
+/// Divides `memory_bytes` into the pool's shares: 5/16 for clients, 5/16 for batches from peers,
+/// 4/16 for the core and 2/16 for applying records to the stores.
 pub fn sizes(memory_bytes: u64) -> PoolSizes {
     let blocks = memory_bytes / BLOCK_BYTES_U64;
     let part = |parts: u64| u32::try_from(blocks * parts / 16).unwrap_or(u32::MAX / 16);

@@ -1,8 +1,8 @@
-//! A connection to a peer: frames in, frames out.
+//! A connection to a peer, which sends and receives frames and their batches.
 //!
-//! Frames are received in bulk; the batch behind one goes straight to memory of the peers' share, and if that is used up
-//! the connection stops reading until some returns. Outgoing frames are encoded when they are sent, many at a time, with their
-//! batches between them.
+//! Frames are received into the bulk buffer. A batch is received straight into the pool's peer
+//! share; while that share is exhausted, the connection stops reading. Outgoing frames are encoded
+//! just before sending, so that one send carries many frames and their batches.
 
 use std::collections::VecDeque;
 
@@ -20,31 +20,33 @@ use super::pool::{Pool, PoolBuffer};
 use super::ring::{SEGMENTS_MAX, Segment};
 use super::tag::Tag;
 
-/// The most frames that wait to be sent. A peer that takes so little is as good as gone.
+/// The maximum number of frames in the send queue. A peer that falls further behind is
+/// disconnected.
 pub const QUEUE_MAX: usize = 4096;
 
-/// Blocks of the memory that frames are encoded to.
+/// The size of the buffer that outgoing frames are encoded into.
 pub const FRAME_BLOCKS: u32 = 16;
 
-/// A batch above this is expected to be followed by more such.
+/// After a batch larger than this, the link expects more large batches.
 const LARGE_BATCH_BLOCKS: u32 = 16;
 
-/// So much of a batch is received at a time. On a slow link one batch can take longer than a peer may be silent.
+/// The size of one receive within a batch. Each piece counts as a sign of life, because on a slow
+/// link a whole batch can take longer than the peer timeout.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// Why a connection to a peer ends.
+/// The reason why a peer connection was closed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum PeerError {
-    /// The socket is gone.
+    /// The socket failed or was closed.
     #[error("{0}")]
     Link(#[from] LinkError),
-    /// The peer sent what is no frame.
+    /// The peer sent an invalid frame.
     #[error("{0}")]
     Frame(#[from] FrameError),
-    /// The peer takes nothing.
+    /// The send queue overflowed.
     #[error("the peer receives too slowly, and the send queue is full")]
     Overflow,
-    /// The core wants it gone; the text says why.
+    /// The core requested the disconnect, for the given reason.
     #[error("{0}")]
     Dropped(replicator::io::DropReason),
 }
@@ -58,26 +60,26 @@ pub struct Peer {
     intake: Intake,
     queue: VecDeque<(Frame, Option<PoolBuffer>)>,
     frames: PoolBuffer,
-    /// Batches that are being sent.
+    /// The number of batches in the current send.
     batches: u32,
     over: Option<PeerError>,
-    /// Whether the server has it in one of its queues.
+    /// Whether the connection is in the server's runnable or parked queue.
     pub queued: bool,
-    /// Whether it has new frames to send.
+    /// Whether the connection has new frames to send.
     pub dirty: bool,
-    /// Whether the core knows that it is over.
+    /// Whether the close has been reported to the core.
     pub reported: bool,
 }
 
 #[derive(Debug)]
 enum Intake {
-    /// The next frame.
+    /// Waiting for the next frame.
     Frames,
-    /// The batch of this frame, for which there was no memory yet.
+    /// Waiting for memory for this frame's batch, which has the given number of blocks.
     Starved(Frame, u32),
-    /// The batch of this frame.
+    /// Receiving this frame's batch.
     Batch(Frame, Batch),
-    /// Nothing any more.
+    /// The connection is closed.
     Ended,
 }
 
@@ -85,12 +87,12 @@ enum Intake {
 struct Batch {
     buffer: PoolBuffer,
     filled: usize,
-    /// Whether a receive into it is in flight.
+    /// Whether a receive directly into the buffer is in flight.
     direct: bool,
 }
 
 impl Peer {
-    /// A connection whose hellos are done. `None` if `pool` has no memory for one more.
+    /// Creates a connection that has finished its handshake. Returns `None` if `pool` is exhausted.
     pub fn new(link: Link, conn: ConnId, node: NodeId, pool: &Pool) -> Option<Self> {
         Some(Self {
             link,
@@ -107,27 +109,27 @@ impl Peer {
         })
     }
 
-    /// Its name in the core.
+    /// Returns the id by which the core refers to this connection.
     pub fn conn(&self) -> ConnId {
         self.conn
     }
 
-    /// Who is at the other end.
+    /// Returns the id of the peer.
     pub fn node(&self) -> NodeId {
         self.node
     }
 
-    /// Whether it is closed, and why.
+    /// Returns the reason for closing, or `None` while the connection is open.
     pub fn over(&self) -> Option<&PeerError> {
         self.over.as_ref()
     }
 
-    /// How many frames wait to be sent.
+    /// Returns the number of frames in the send queue.
     pub fn frames_waiting(&self) -> usize {
         self.queue.len()
     }
 
-    /// Whether the kernel still works on it.
+    /// Returns whether a ring operation on this connection is in flight.
     pub fn is_busy(&self) -> bool {
         self.link.is_busy()
     }
@@ -143,7 +145,7 @@ impl Peer {
         self.link.close();
     }
 
-    /// The end of a receive.
+    /// Handles the completion of a receive.
     pub fn received(&mut self, result: Result<u32, Errno>) {
         let taken = match &mut self.intake {
             Intake::Batch(_, batch) if batch.direct => {
@@ -160,7 +162,7 @@ impl Peer {
         }
     }
 
-    /// Hands in what has arrived, and receives more.
+    /// Passes all complete frames to the core, and submits the next receive.
     pub fn advance<C: Core>(&mut self, engine: &mut Engine<C>, key: u32) -> Progress {
         while self.over.is_none() {
             let step = match &self.intake {
@@ -242,7 +244,7 @@ impl Peer {
                 self.link.receive(ring, tag);
             }
             if batch.filled >= PIECE_BYTES {
-                // The peer lives, as if it had said so between two frames.
+                // Report the progress as a ping, so that the core does not time the peer out.
                 engine.input(Input::Frame {
                     conn: self.conn,
                     frame: Frame::Ping,
@@ -261,7 +263,7 @@ impl Peer {
         Ok(())
     }
 
-    /// Queues a frame, and the batch behind it.
+    /// Queues a frame and its batch for sending. Closes the connection if the queue is full.
     pub fn push(&mut self, frame: Frame, batch: Option<PoolBuffer>) {
         if self.over.is_some() {
             return;
@@ -273,13 +275,13 @@ impl Peer {
         }
     }
 
-    /// Sends what is queued, if no send is in flight.
+    /// Sends queued frames, unless a send is already in flight.
     pub fn flush<C: Core>(&mut self, engine: &mut Engine<C>, key: u32) {
         self.dirty = false;
         if self.over.is_some() || self.link.is_sending() || self.queue.is_empty() {
             return;
         }
-        // Frames are encoded first, since memory that is shared with a segment can not be written to.
+        // Encode all frames first: the buffer becomes read-only once a segment shares it.
         let arena = self.frames.bytes_mut();
         let mut ends = arrayvec::ArrayVec::<usize, SEGMENTS_MAX>::new();
         let (mut used, mut pieces, mut open) = (0, 0, false);
@@ -327,7 +329,7 @@ impl Peer {
         }
     }
 
-    /// The end of a send.
+    /// Handles the completion of a send.
     pub fn sent<C: Core>(&mut self, engine: &mut Engine<C>, key: u32, result: Result<u32, Errno>) {
         if self.over.is_some() {
             self.link.abandon_send();
@@ -357,8 +359,8 @@ impl From<FrameError> for Stop {
     }
 }
 
-/// The frame at the start of `received`, how many blocks of batch follow, and how many bytes it took; `None` if it is
-/// not all there.
+/// Decodes the frame at the start of `received`. Returns the frame, the blocks of its batch, and
+/// its encoded length, or `None` if the frame is incomplete.
 fn decode(received: &[u8]) -> Result<Option<(Frame, u32, usize)>, FrameError> {
     let Some((header, rest)) = received.split_first_chunk::<FRAME_HEADER_BYTES>() else {
         return Ok(None);

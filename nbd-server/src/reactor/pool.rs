@@ -1,8 +1,12 @@
-//! The memory of the data path: one mapping, made, touched and (where the limit allows) locked at start, lent in
-//! counted handles of whole 4 KiB blocks. Lending allocates nothing.
+//! The buffer pool of the data path.
 //!
-//! Each share has a [`Runs`] of its own. The count of an allocation and what the kernel is writing to it are kept
-//! beside the memory, by block. A [`PoolBuffer`] is not `Send`: all of it happens on the data thread.
+//! The pool is one mapping that is created, faulted in and, if the limit allows, locked at startup.
+//! It hands out runs of 4 KiB blocks as reference-counted [`PoolBuffer`]s, without using the system
+//! allocator.
+//!
+//! The mapping is divided into shares, each with its own [`Runs`]. Reference counts and pending
+//! kernel writes are tracked in a separate table with one entry for each block. A [`PoolBuffer`] is
+//! not `Send`, so only the data thread uses the pool.
 
 #![allow(unsafe_code)]
 
@@ -23,30 +27,30 @@ use super::runs::{CHUNK_BLOCKS, Runs};
 use crate::handle::Usage;
 
 const SHARES: usize = 6;
-/// The driver's own share: receive buffers and frames of connections.
+/// The index of the reactor's own share, which holds the buffers of connections.
 const CONNECTIONS: usize = 5;
 
-/// What a byte of a freed block is in debug builds.
+/// Debug builds fill freed blocks with this byte.
 const POISON: u8 = 0xdb;
 
-/// How many blocks each share has. Rounded up to whole chunks of 2 MiB.
+/// The size of each share in blocks. [`Pool::new`] rounds each up to a multiple of 2 MiB.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PoolSizes {
-    /// [`Purpose::Client`].
+    /// The share for [`Purpose::Client`].
     pub client_blocks: u32,
-    /// [`Purpose::Edge`].
+    /// The share for [`Purpose::Edge`].
     pub edge_blocks: u32,
-    /// [`Purpose::Core`].
+    /// The share for [`Purpose::Core`].
     pub core_blocks: u32,
-    /// Of [`Purpose::Apply`].
+    /// The share for [`Purpose::Apply`].
     pub apply_blocks: u32,
-    /// [`Purpose::Peer`].
+    /// The share for [`Purpose::Peer`].
     pub peer_blocks: u32,
-    /// Buffers of connections.
+    /// The share for the buffers of connections.
     pub connection_blocks: u32,
 }
 
-/// The memory of the data path. Clones are handles to the same memory.
+/// The buffer pool of the data path. Clones are handles to the same pool.
 #[derive(Clone)]
 pub struct Pool {
     shared: Rc<Shared>,
@@ -57,34 +61,34 @@ struct Shared {
     map_bytes: NonZeroUsize,
     locked: bool,
     shares: [Share; SHARES],
-    /// Per block.
+    /// One entry for each block of the mapping.
     books: Box<[Book]>,
 }
 
 struct Share {
-    /// Its first block in the mapping.
+    /// The number of the share's first block in the mapping.
     first: u32,
     runs: RefCell<Runs>,
 }
 
-/// What is noted of a block.
+/// The bookkeeping for one block.
 #[derive(Default)]
 struct Book {
-    /// Handles to the allocation that begins here.
+    /// The reference count of the allocation that starts at this block.
     handles: Cell<u32>,
-    /// Blocks of the allocation that begins here.
+    /// The length of the allocation that starts at this block.
     blocks: Cell<u32>,
-    /// How many fills are going on anywhere in the allocation that begins here.
+    /// The number of pending kernel writes into the allocation that starts at this block.
     fills: Cell<u32>,
-    /// How many fills are going on in this block.
+    /// The number of pending kernel writes into this block.
     filling: Cell<u32>,
 }
 
 impl Pool {
-    /// Maps, touches and tries to lock the memory.
+    /// Maps the memory, faults it in, and tries to lock it.
     ///
     /// # Errors
-    /// The system has not that much memory.
+    /// Fails if the memory cannot be mapped.
     pub fn new(sizes: &PoolSizes) -> io::Result<Self> {
         let counts = [
             sizes.client_blocks,
@@ -107,21 +111,25 @@ impl Pool {
         let map_bytes = NonZeroUsize::new(total as usize * BLOCK_BYTES)
             .expect("every share has a chunk at least");
         let protection = ProtFlags::PROT_READ | ProtFlags::PROT_WRITE;
-        // SAFETY: a new anonymous mapping at an address of the kernel's choice touches no memory that exists.
+        // SAFETY: a new anonymous mapping at an address that the kernel chooses cannot overlap
+        // existing memory.
         let map = unsafe { mmap_anonymous(None, map_bytes, protection, MapFlags::MAP_PRIVATE) }?;
-        // Huge pages are a wish: with them the kernel finds the pages behind a disk operation faster.
-        // SAFETY: the range is the new mapping, and the advice changes nothing about its contents.
+        // Best effort: huge pages make it faster for the kernel to pin the pages of a disk
+        // operation.
+        //
+        // SAFETY: the range is the new mapping, and the advice does not change its contents.
         let _ = unsafe { madvise(map, map_bytes.get(), MmapAdvise::MADV_HUGEPAGE) };
-        // A program that this process starts has no use for it. Without this a fork would make every page a shared one, to be copied when
-        // it is written next, while a disk may be filling it.
-        // SAFETY: as before.
+        // Child processes do not need the pool. Without this advice a fork would make every page
+        // copy-on-write, and a page could be copied while a disk is reading into it.
+        //
+        // SAFETY: the range is the new mapping, and the advice does not change its contents.
         let _ = unsafe { madvise(map, map_bytes.get(), MmapAdvise::MADV_DONTFORK) };
         let base = map.cast::<u8>();
         for block in 0..total as usize {
             // SAFETY: the offset is within the mapping.
             let at = unsafe { base.add(block * BLOCK_BYTES) };
-            // SAFETY: the mapping is readable and writable, and nobody else knows it yet. Volatile, so that the page
-            // is touched although it has this value already.
+            // SAFETY: the mapping is readable and writable, and no other code has its address yet.
+            // The write is volatile so that the page is faulted in, although it is already zero.
             unsafe { at.write_volatile(0) };
         }
         // SAFETY: the range is the mapping.
@@ -138,23 +146,23 @@ impl Pool {
         })
     }
 
-    /// Whether the memory is locked.
+    /// Returns whether the memory is locked against swapping.
     pub fn locked(&self) -> bool {
         self.shared.locked
     }
 
-    /// All of it.
+    /// Returns the size of the pool.
     pub fn total_bytes(&self) -> u64 {
         self.shared.map_bytes.get() as u64
     }
 
-    /// What is lent at present.
+    /// Returns the amount of memory that is currently allocated.
     pub fn used_bytes(&self) -> u64 {
         let free: u64 = self.shared.shares.iter().map(Share::free_bytes).sum();
         self.total_bytes() - free
     }
 
-    /// How much of each share is lent, in blocks: of clients, edges, core, applies, peers and connections.
+    /// Returns the usage of each share in blocks, in the order of the fields of [`PoolSizes`].
     pub fn shares(&self) -> [Usage; SHARES] {
         std::array::from_fn(|share| {
             let runs = self.shared.shares[share].runs.borrow();
@@ -166,7 +174,7 @@ impl Pool {
         })
     }
 
-    /// Blocks for a connection's own buffers.
+    /// Allocates `blocks` blocks from the connection share. Returns `None` if they do not fit.
     pub fn alloc_connection(&self, blocks: u32) -> Option<PoolBuffer> {
         self.alloc_from(CONNECTIONS, blocks)
     }
@@ -235,7 +243,7 @@ impl Share {
 
 impl Shared {
     fn pointer(&self, block: u32) -> NonNull<u8> {
-        // SAFETY: block numbers come from the shares, which lend blocks of the mapping only.
+        // SAFETY: block numbers come from the shares, which allocate only blocks of the mapping.
         unsafe { self.base.add(block as usize * BLOCK_BYTES) }
     }
 
@@ -261,15 +269,16 @@ impl Shared {
 impl Drop for Shared {
     fn drop(&mut self) {
         let map = self.base.cast::<c_void>();
-        // SAFETY: the last handle is gone, and whatever the kernel still works on holds one: see `Ring`.
+        // SAFETY: the last handle is gone, and every operation in the kernel holds a handle; see
+        // `Ring`.
         if let Err(error) = unsafe { munmap(map, self.map_bytes.get()) } {
             tracing::error!(%error, "the memory of the data path could not be unmapped");
         }
     }
 }
 
-/// A counted handle to some blocks of a [`Pool`]. They return to it when the last handle to any block of the same
-/// allocation is dropped.
+/// A reference-counted handle to consecutive blocks of a [`Pool`]. An allocation is freed when the
+/// last handle to any part of it is dropped.
 pub struct PoolBuffer {
     shared: Rc<Shared>,
     /// The first block of the allocation.
@@ -297,19 +306,20 @@ impl PoolBuffer {
                 .any(|book| book.filling.get() > 0)
     }
 
-    /// Where the kernel may read `length` bytes from byte `start` on, as long as a handle is kept.
+    /// Returns a pointer from which the kernel may read `length` bytes at offset `start`. It is
+    /// valid as long as a handle to the buffer exists.
     ///
     /// # Panics
-    /// If the range is not within this buffer.
+    /// Panics if the range is not within this buffer.
     pub(super) fn read_pointer(&self, start: usize, length: usize) -> *const u8 {
         self.bytes()[start..start + length].as_ptr()
     }
 
-    /// Notes that the kernel is going to write to `length` bytes from byte `start` on. Until the [`Filling`] is
-    /// dropped nobody can look at those blocks.
+    /// Marks `length` bytes at offset `start` as the target of a kernel write. Any access to those
+    /// blocks panics until the [`Filling`] is dropped.
     ///
     /// # Panics
-    /// If the range is not within this buffer.
+    /// Panics if the range is not within this buffer.
     pub(super) fn fill(self, start: usize, length: usize) -> Filling {
         assert!(
             start <= self.length() && length <= self.length() - start,
@@ -335,8 +345,9 @@ impl Buffer for PoolBuffer {
             "a buffer is looked at only when its read has ended"
         );
         let at = self.shared.pointer(self.first);
-        // SAFETY: this handle keeps the blocks lent; they were zeroed by the kernel before they were ever lent;
-        // nobody writes to them: `bytes_mut` needs the only handle, and the kernel is not filling them.
+        // SAFETY: this handle keeps the blocks allocated. They are initialized, because the kernel
+        // zeroed the mapping. Nothing writes to them: `bytes_mut` requires the only handle, and the
+        // assertion above excludes a kernel write.
         unsafe { std::slice::from_raw_parts(at.as_ptr(), self.length()) }
     }
 
@@ -347,7 +358,8 @@ impl Buffer for PoolBuffer {
             "a shared buffer is not written to"
         );
         let at = self.shared.pointer(self.first);
-        // SAFETY: as in `bytes`; this is the only handle to the allocation, and it is borrowed mutably.
+        // SAFETY: as in `bytes`; this is the only handle to the allocation, and it is borrowed
+        // mutably.
         unsafe { std::slice::from_raw_parts_mut(at.as_ptr(), self.length()) }
     }
 
@@ -414,7 +426,7 @@ impl fmt::Debug for PoolBuffer {
     }
 }
 
-/// Blocks that the kernel is writing to.
+/// A guard for blocks that the kernel is writing to.
 #[derive(Debug)]
 pub(super) struct Filling {
     buffer: PoolBuffer,
@@ -424,7 +436,7 @@ pub(super) struct Filling {
 }
 
 impl Filling {
-    /// Where the kernel writes.
+    /// Returns the address that the kernel may write to.
     pub(super) fn pointer(&self) -> *mut u8 {
         let at = self.buffer.shared.pointer(self.buffer.first);
         // SAFETY: `fill` has checked that the range lies within the buffer.
@@ -450,7 +462,7 @@ impl Drop for Filling {
 
 #[cfg(test)]
 impl PoolSizes {
-    /// One block of each kind.
+    /// The smallest possible pool.
     pub(super) const ONES: Self = Self {
         client_blocks: 1,
         edge_blocks: 1,

@@ -1,4 +1,4 @@
-//! What the data thread publishes, and what it tells the control thread about.
+//! Publishes the data thread's snapshot, and notifies the control thread of significant changes.
 
 use std::sync::Arc;
 
@@ -9,17 +9,17 @@ use replicator::view::View;
 use super::pool::Pool;
 use crate::handle::{ControlHandle, Queues, Snapshot, ToControl, Trouble};
 
-/// A snapshot is not older than this while the data thread lives, in nanoseconds.
+/// The maximum age of the snapshot while the data thread is running.
 pub const HEARTBEAT_NANOS: u64 = 200_000_000;
 
-/// A snapshot of a busy node in which nothing but numbers changed is not older than this, in nanoseconds.
+/// The maximum age of the snapshot on a busy node when only counters have changed.
 const NUMBERS_NANOS: u64 = 20_000_000;
 
-/// No snapshot is made sooner after the last one than this, in nanoseconds, unless somebody waits for it: it would be a fifth of the
-/// work of most turns.
+/// The minimum interval between two views of the core, unless a command waits for its answer.
+/// Building a view in every turn would be a fifth of the work of most turns.
 const LOOK_NANOS: u64 = 1_000_000;
 
-/// How often the lock is tried when something important has changed.
+/// How often the snapshot's lock is tried after a significant change.
 const TRIES: u32 = 1000;
 
 /// Keeps the snapshot up to date.
@@ -29,12 +29,12 @@ pub struct Publisher {
     pool: Pool,
     published: bool,
     looked_at: Option<Time>,
-    /// Turns have ended since that were not looked at.
+    /// Whether turns have been skipped since the last view of the core.
     is_behind: bool,
 }
 
 impl Publisher {
-    /// Publishes about a node with this memory.
+    /// Creates a publisher that reports the memory usage of `pool`.
     pub fn new(pool: Pool) -> Self {
         let last = Snapshot {
             memory_locked: pool.locked(),
@@ -51,7 +51,7 @@ impl Publisher {
         }
     }
 
-    /// When the next snapshot is due even if nothing happens.
+    /// Returns the time at which the next snapshot is due, even if nothing happens.
     pub fn due(&self) -> Time {
         match self.looked_at {
             Some(at) if self.is_behind => at.after(LOOK_NANOS),
@@ -59,7 +59,9 @@ impl Publisher {
         }
     }
 
-    /// A turn has ended. Whether [`Publisher::publish`] is to see how things are by now.
+    /// Registers the end of a turn, and returns whether [`Publisher::publish`] should be called
+    /// now. Set `has_answers` if a command's answer is ready, so that its caller sees the new
+    /// state.
     pub fn turn_ended(&mut self, now: Time, somebody_waits: bool) -> bool {
         let is_soon = self.looked_at.is_some_and(|at| now < at.after(LOOK_NANOS));
         self.is_behind = is_soon && !somebody_waits;
@@ -69,7 +71,8 @@ impl Publisher {
         !self.is_behind
     }
 
-    /// Publishes if there is something to say. `about_to_wait` is whether nothing else is to be done at once.
+    /// Updates the snapshot if it has changed or is too old. `about_to_wait` is true if the data
+    /// thread has no more work; changed counters are then published at once.
     pub fn publish(
         &mut self,
         now: Time,
@@ -102,11 +105,11 @@ impl Publisher {
         if (0..tries).any(|_| self.try_once(control)) {
             self.published = true;
             if changed {
-                // The control thread may have ended; then nobody wants to know.
+                // The control thread may have exited.
                 let _ = control.sender.send(ToControl::Changed);
             }
         } else {
-            // The next turn sees the same change and tries again.
+            // Restore the old values, so that the next turn detects the change again and retries.
             self.last.view = before;
             self.last.nbd_clients = clients;
             self.last.volumes = before_volumes;
@@ -124,7 +127,7 @@ impl Publisher {
         true
     }
 
-    /// Whether something changed that a person would want to see as an event.
+    /// Returns whether the state changed in a way that operators should see as an event.
     fn has_changed(&self, view: &View, nbd_clients: &[u32; VOLUMES_MAX]) -> bool {
         let last = &self.last.view;
         last.role != view.role
@@ -166,7 +169,7 @@ mod tests {
         assert_eq!(publisher.due(), first.after(LOOK_NANOS));
         assert!(publisher.turn_ended(publisher.due(), false));
         assert_eq!(publisher.due(), Time(0).after(HEARTBEAT_NANOS));
-        // Who asked for something sees what came of it.
+        // A pending answer to a command bypasses the rate limit.
         assert!(publisher.turn_ended(first.after(LOOK_NANOS + 1), true));
     }
 }

@@ -1,4 +1,4 @@
-//! How full everything is that has a bound.
+//! Collects the fill levels of all bounded queues and memory shares, for the snapshot.
 
 use replicator::types::NODES_MAX;
 
@@ -12,7 +12,8 @@ use super::slab::Slab;
 use super::{CLIENTS_MAX, OPERATIONS_MAX, PEERS_MAX};
 use crate::handle::{Queues, Usage};
 
-/// Looks at all of it. The last of `connections` is how many of them wait for memory or for the core.
+/// Returns the current fill levels. `starved` is the number of connections that wait for memory or
+/// for capacity in the core.
 pub fn gather<C>(
     engine: &Engine<C>,
     disks: &Disks,

@@ -1,11 +1,13 @@
-//! A recording of what the data path did to its disks, and of what it told others meanwhile: for tests that cut the
-//! power afterwards, at any place of it.
+//! Records an I/O trace: the disk operations of the data path, and its replies and
+//! acknowledgements. Tests use the trace to simulate a power cut at any point.
 //!
-//! The reactor notes [`Event`]s in the order in which it sees them: an operation before the kernel gets it, its end
-//! before the core hears of it, a promise to a client or a peer before it is sent. Without the feature `record`, which
-//! is off in what is shipped, nothing is noted and nothing is compiled. With it, a [`Recorder`] that has a file writes
-//! one entry for each event, with one `write(2)`, so that also a process that is killed leaves everything that the
-//! kernel can have heard of. `io_trace` has the format.
+//! [`Event`]s are recorded in order: an operation before it is submitted, its completion before the
+//! core gets it, and a reply or acknowledgement before it is sent. Each event is one `write(2)`, so
+//! the trace of a killed process contains every operation that reached the kernel. The `io_trace`
+//! module defines the file format.
+//!
+//! Recording needs the `record` feature. Shipped builds do not have it, and contain no recording
+//! code.
 
 #[cfg(feature = "record")]
 pub mod io_trace;
@@ -24,88 +26,88 @@ use replicator::wire::frame::Frame;
 use super::pool::PoolBuffer;
 use super::ring::Segment;
 
-/// Names a directory; the daemon then records to a file of its own there, if it is built to.
+/// The environment variable that names a directory for trace files. It needs the `record` feature.
 pub const RECORD_DIR: &str = "REPLICATOR_RECORD_DIR";
 
-/// Something that is worth remembering. Operations are known by their key until they have ended.
+/// An event in the I/O trace. A disk operation is identified by its key until it completes.
 #[derive(Clone, Copy, Debug)]
 pub enum Event<'a> {
-    /// What the files are called in what follows. Comes first.
+    /// The descriptors by which later events refer to the files. This is always the first event.
     Files {
         /// The metadata file.
         meta: RawFd,
         /// The journal.
         journal: RawFd,
-        /// The table of checksums.
+        /// The checksum file.
         sums: RawFd,
-        /// What a resync has brought.
+        /// The stage of a resync.
         stage: RawFd,
         /// The stores, in the order of the volumes.
         stores: &'a [RawFd],
     },
     /// A write is submitted.
     Write {
-        /// Which operation.
+        /// The key of the operation.
         key: u32,
-        /// To which file.
+        /// The descriptor of the file.
         file: RawFd,
-        /// From which byte on.
+        /// The file offset in bytes.
         offset: u64,
-        /// Whether with RWF_DSYNC.
+        /// Whether the write uses RWF_DSYNC.
         durable: bool,
-        /// The bytes.
+        /// The data to write.
         segments: &'a [Segment],
     },
-    /// A range is to become zeroes, by `fallocate(2)`.
+    /// An `fallocate(2)` that zeroes a range is submitted.
     Zero {
-        /// Which operation.
+        /// The key of the operation.
         key: u32,
-        /// Of which file.
+        /// The descriptor of the file.
         file: RawFd,
-        /// The mode of the call.
+        /// The mode flags of the call.
         mode: i32,
-        /// From which byte on.
+        /// The file offset in bytes.
         offset: u64,
-        /// How many bytes.
+        /// The length of the range in bytes.
         length: u64,
     },
     /// `fdatasync(2)` is submitted.
     Flush {
-        /// Which operation.
+        /// The key of the operation.
         key: u32,
-        /// Of which file.
+        /// The descriptor of the file.
         file: RawFd,
     },
-    /// An operation ended.
+    /// A write, zeroing or flush has completed.
     Ended {
-        /// Which.
+        /// The key of the operation.
         key: u32,
-        /// What the kernel says: bytes moved, or why not.
+        /// The number of bytes transferred, or the error.
         result: Result<u32, Errno>,
     },
-    /// A client's request is handed to the core.
+    /// A client request is passed to the core.
     Asked {
-        /// The name of the request, until it is answered.
+        /// The request id. It can be reused after the answer.
         req: ReqId,
-        /// What it wants.
+        /// The requested operation.
         op: &'a ClientOp<'a, PoolBuffer>,
-        /// The newest record by then: the request's come later.
+        /// The newest record before the request. The request's own records come after it.
         admitted: Seq,
     },
-    /// A request is answered.
+    /// The core has answered a client request.
     Answered {
-        /// Which.
+        /// The request id.
         req: ReqId,
-        /// Whether it was done.
+        /// Whether the request succeeded.
         done: bool,
-        /// The newest record that is committed: the request's are among those.
+        /// The newest committed record. A successful request has no records after it.
         committed: Seq,
     },
-    /// A frame goes to a peer.
+    /// A frame is about to be sent to a peer.
     Said(&'a Frame),
 }
 
-/// Takes notes, or not.
+/// Writes events to the I/O trace. The default recorder discards them.
 #[derive(Clone, Debug, Default)]
 pub struct Recorder {
     #[cfg(feature = "record")]
@@ -114,10 +116,10 @@ pub struct Recorder {
 
 #[cfg(feature = "record")]
 impl Recorder {
-    /// Records to a new file.
+    /// Creates a recorder that writes to a new file at `path`.
     ///
     /// # Errors
-    /// It exists, or can not be made.
+    /// Fails if the file exists or cannot be created.
     pub fn create(path: &std::path::Path) -> std::io::Result<Self> {
         let trace = io_trace::TraceWriter::create(path)?;
         Ok(Self {
@@ -125,7 +127,8 @@ impl Recorder {
         })
     }
 
-    /// Records to `repld-PID.tape` in the directory that [`RECORD_DIR`] names, or not at all if it names none.
+    /// Records to `repld-PID.tape` in the directory that [`RECORD_DIR`] names, or not at all if it
+    /// names none.
     ///
     /// # Errors
     /// See [`Recorder::create`].
@@ -137,10 +140,10 @@ impl Recorder {
         Self::create(&std::path::Path::new(&dir).join(name))
     }
 
-    /// Notes an event, if anything is recorded.
+    /// Records an event. `event` is called only if recording is enabled.
     ///
     /// # Panics
-    /// If that can not be written: a recording with a gap would be a lie.
+    /// Panics if the write fails, because a trace with a gap would mislead the tests.
     pub fn note<'a>(&self, event: impl FnOnce() -> Event<'a>) {
         if let Some(trace) = &self.trace {
             let mut trace = trace.lock().expect("no panic while something is noted");
@@ -151,10 +154,10 @@ impl Recorder {
 
 #[cfg(not(feature = "record"))]
 impl Recorder {
-    /// Records nothing: this daemon is not built to.
+    /// Returns a recorder that discards all events, because this build lacks the `record` feature.
     ///
     /// # Errors
-    /// Never.
+    /// Never fails.
     pub fn from_environment() -> std::io::Result<Self> {
         if std::env::var_os(RECORD_DIR).is_some() {
             tracing::warn!("{RECORD_DIR} is set, but this daemon is built without `record`");
@@ -162,7 +165,7 @@ impl Recorder {
         Ok(Self::default())
     }
 
-    /// Notes nothing.
+    /// Does nothing, because this build lacks the `record` feature.
     #[inline(always)]
     pub fn note<'a>(&self, _event: impl FnOnce() -> Event<'a>) {}
 }

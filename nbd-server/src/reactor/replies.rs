@@ -1,4 +1,4 @@
-//! Replies to a client that wait to be sent, and the memory that their heads are written to.
+//! The queue of unsent replies to an NBD client, and the buffer for their headers.
 
 use std::collections::VecDeque;
 
@@ -10,41 +10,41 @@ use super::pool::{Pool, PoolBuffer};
 use super::ring::{SEGMENTS_MAX, Segment, Segments};
 use crate::nbd::{Echo, Extents, HEAD_BYTES_MAX, Head, Headers, NbdError};
 
-/// How many replies may wait before no more requests are taken in.
+/// A connection stops accepting requests while this many replies are queued.
 pub const REPLIES_MAX: usize = 128;
 
-/// In how many chunks the answer to one piece of a read is sent at most.
+/// The maximum number of reply chunks for one piece of a read.
 const CHUNKS_MAX: usize = 4;
 
 const _: () = assert!(HEAD_BYTES_MAX <= BLOCK_BYTES);
 
-/// What was read.
+/// The data of a read, or of one piece of a read.
 #[derive(Debug)]
 pub struct Data {
-    /// The memory.
+    /// The buffer that holds the data.
     pub buffer: PoolBuffer,
-    /// The first byte in it.
+    /// The offset of the data in the buffer.
     pub start: usize,
-    /// How many bytes.
+    /// The length of the data in bytes.
     pub length: usize,
-    /// What it takes of the budget for reads.
+    /// The blocks of read budget to release once the data has been sent.
     pub blocks: u32,
 }
 
-/// Which part of a read some data is.
+/// The position of a piece within its read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Place {
-    /// Where in the export the data begins.
+    /// The volume offset of the piece.
     pub offset: u64,
-    /// Whether it is the first part.
+    /// Whether this is the first piece.
     pub first: bool,
-    /// Whether it is the last part.
+    /// Whether this is the last piece.
     pub last: bool,
-    /// Whether the client wants it in one piece.
+    /// Whether the client requires the data in a single chunk (NBD_CMD_FLAG_DF).
     pub whole: bool,
 }
 
-/// Something to send: a head, data, or both.
+/// A queued item: a header, data, or both.
 #[derive(Debug)]
 struct Reply {
     echo: Echo,
@@ -52,24 +52,24 @@ struct Reply {
     data: Option<Data>,
 }
 
-/// Replies in the order of sending.
+/// The unsent replies of one connection, in sending order.
 #[derive(Debug)]
 pub struct Replies {
     headers: Headers,
     waiting: VecDeque<Reply>,
-    /// Whether the next part of a read has to follow the last one, since there are no chunks.
+    /// Whether a simple reply to a read is partly queued. No other reply may interrupt it.
     in_read: bool,
-    /// What was answered meanwhile. None of it has data.
+    /// The replies that are deferred until that read is complete. None of them has data.
     behind: VecDeque<Reply>,
     heads: PoolBuffer,
-    /// What the data that is being sent takes of the budget.
+    /// The read budget held by the data in the current send.
     sending_blocks: u32,
 }
 
 impl Replies {
-    /// No replies, with memory from `pool`; `None` if that is used up.
+    /// Creates an empty queue. Returns `None` if `pool` has no block for the header buffer.
     pub fn new(pool: &Pool, headers: Headers) -> Option<Self> {
-        // Those of requests that are being worked on come on top of the bound.
+        // Requests that are already in progress can add replies beyond `REPLIES_MAX`.
         let chunks = if headers.has_chunks() { CHUNKS_MAX } else { 1 };
         Some(Self {
             headers,
@@ -81,7 +81,8 @@ impl Replies {
         })
     }
 
-    /// Whether answers are made of chunks: then others, and an error, may come between the parts of a read.
+    /// Returns whether replies are structured. If so, other replies and errors may be sent between
+    /// the pieces of a read.
     pub fn has_chunks(&self) -> bool {
         self.headers.has_chunks()
     }
@@ -99,7 +100,7 @@ impl Replies {
         });
     }
 
-    /// Success without data.
+    /// Queues a success reply without data.
     pub fn done(&mut self, echo: Echo) {
         let head = if self.headers.has_chunks() {
             Head::Done
@@ -109,7 +110,7 @@ impl Replies {
         self.push(echo, head);
     }
 
-    /// Failure, with a sentence for those who can be told one.
+    /// Queues an error reply. Only structured replies carry `text`.
     pub fn error(&mut self, echo: Echo, error: NbdError, text: &'static str) {
         let head = if self.headers.has_chunks() {
             Head::Error { error, text }
@@ -119,13 +120,16 @@ impl Replies {
         self.push(echo, head);
     }
 
-    /// The answer to BLOCK_STATUS, which only those ask who get chunks.
+    /// Queues the reply to BLOCK_STATUS, which is only valid with structured replies.
     pub fn status(&mut self, echo: Echo, extents: Box<Extents>) {
         self.push(echo, Head::Status(extents));
     }
 
-    /// What was read, or a part of it. Parts come in order, and where there are no chunks those of no other read come between them. What
-    /// it takes of the budget for reads, if it need not be sent.
+    /// Queues a piece of a read. Pieces must be passed in order, and with simple replies the pieces
+    /// of different reads must not interleave.
+    ///
+    /// Returns the blocks of read budget that can be released at once, because the piece is sent as
+    /// holes only.
     pub fn read(&mut self, echo: Echo, place: Place, data: Data) -> u32 {
         if !self.headers.has_chunks() {
             assert_ne!(place.first, self.in_read, "one read after the other");
@@ -179,7 +183,7 @@ impl Replies {
             });
             has_data = true;
         }
-        // The memory is free when the last of the data has been sent.
+        // Attach the budget to the last data chunk: the buffer is in use until that is sent.
         let newest = self.waiting.iter_mut().rev();
         match newest.filter_map(|reply| reply.data.as_mut()).next() {
             Some(data) if has_data => {
@@ -190,21 +194,21 @@ impl Replies {
         }
     }
 
-    /// Whether none waits.
+    /// Returns whether no reply is ready to be sent.
     pub fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
 
-    /// Whether no more requests should be taken in.
+    /// Returns whether the connection should stop accepting requests.
     pub fn is_full(&self) -> bool {
         self.waiting.len() >= REPLIES_MAX
     }
 
-    /// Moves as many replies to `segments` as fit. Only while nothing is being sent.
+    /// Moves as many replies as fit to `segments`. Must not be called while a send is in flight.
     pub fn fill(&mut self, segments: &mut Segments) {
         let arena = self.heads.bytes_mut();
         let (mut count, mut used, mut pieces) = (0, 0, 0);
-        // Neighbouring heads are one piece.
+        // Adjacent headers share one segment.
         let mut open = false;
         for reply in &self.waiting {
             let head_bytes = reply
@@ -249,12 +253,12 @@ impl Replies {
         }
     }
 
-    /// Everything that was moved to segments has been sent; what it took of the budget for reads.
+    /// Completes the send that [`Replies::fill`] prepared. Returns the read budget to release.
     pub fn sent(&mut self) -> u32 {
         std::mem::take(&mut self.sending_blocks)
     }
 
-    /// Forgets everything; what it took of the budget for reads.
+    /// Discards all replies. Returns the read budget to release.
     pub fn clear(&mut self) -> u32 {
         self.in_read = false;
         self.behind.clear();
@@ -267,8 +271,8 @@ impl Replies {
     }
 }
 
-/// How many bytes from the front on are zeroes, or are not, and which of both. Looked at in whole blocks, as they lie in
-/// the export.
+/// Returns the length of the leading run of all-zero or non-zero blocks, and whether it is zero.
+/// `offset` is the volume offset of `bytes`, and determines the block boundaries.
 fn run(bytes: &[u8], offset: u64) -> (usize, bool) {
     let first = BLOCK_BYTES - (offset % BLOCK_BYTES as u64) as usize;
     let (first, rest) = bytes.split_at(first.min(bytes.len()));
@@ -279,7 +283,7 @@ fn run(bytes: &[u8], offset: u64) -> (usize, bool) {
 }
 
 fn is_zero(bytes: &[u8]) -> bool {
-    // Without a way out in the inner loop it is done many bytes at a time.
+    // The inner loop has no early exit, so that the compiler can vectorize it.
     let is_zero = |chunk: &[u8]| chunk.iter().fold(0, |all, byte| all | byte) == 0;
     bytes.chunks(256).all(is_zero)
 }

@@ -1,9 +1,9 @@
-//! A thin layer over io_uring: what is in flight, and the memory that the kernel works on.
+//! A thin, safe layer over io_uring that keeps memory alive while the kernel uses it.
 //!
-//! An operation in flight owns a slot: what the caller wants to know it by, the file it is for, handles to the memory
-//! it reads or fills, and the arrays that describe that memory. The slot is free again when the completion has been
-//! taken; until then nothing of it is freed or moved. There are at least as many entries in both queues as there are slots, so neither can
-//! overflow. Timers are no operations: [`Ring::enter`] takes how long to wait.
+//! Each operation in flight owns a slot with the caller's tag, the file descriptor, the buffer
+//! handles and the iovecs. Nothing in a slot is freed or moved until the completion is reaped. Both
+//! queues have at least as many entries as there are slots, so neither can overflow. Timers are not
+//! operations: [`Ring::enter`] takes a timeout.
 
 #![allow(unsafe_code)]
 
@@ -23,102 +23,105 @@ use nix::libc;
 
 use super::pool::{Filling, PoolBuffer};
 
-/// A socket mostly has room for so many bytes: the send has ended when it was submitted.
+/// A send up to this size usually fits into the socket buffer, and so completes during submission.
 const SENT_AT_ONCE_BYTES: usize = 64 << 10;
 
-/// If it has not, whatever else ends is looked at after this long.
+/// The longest wait while small sends are pending. It limits the delay of other completions if such
+/// a send blocks after all.
 const SENDS_PATIENCE: Duration = Duration::from_millis(1);
 
-/// Durable writes to memory, which somebody waits for, are done by this thread if they have so many bytes at most. Larger ones are worth
-/// another one.
+/// Durable writes to tmpfs up to this size run synchronously on the data thread, to save latency.
+/// Only larger ones justify waking a kernel worker.
 const WRITTEN_HERE_BYTES_MAX: usize = 64 << 10;
 
-/// The most pieces of memory in one operation.
+/// The maximum number of segments in one operation.
 pub const SEGMENTS_MAX: usize = 32;
 
-/// A part of a buffer that is sent or written.
+/// A byte range of a buffer, to be sent or written.
 #[derive(Clone, Debug)]
 pub struct Segment {
-    /// The memory.
+    /// The buffer.
     pub buffer: PoolBuffer,
-    /// The first byte.
+    /// The offset of the range in the buffer.
     pub start: usize,
-    /// How many bytes.
+    /// The length of the range in bytes.
     pub length: usize,
 }
 
-/// The parts of memory of one operation.
+/// The segments of one operation.
 pub type Segments = ArrayVec<Segment, SEGMENTS_MAX>;
 
-/// A file or device, and how to ask for something there.
+/// The file or device that a disk operation works on.
 #[derive(Clone, Copy, Debug)]
 pub struct Target<'a> {
-    /// The file.
+    /// The open descriptor.
     pub file: &'a Rc<OwnedFd>,
-    /// What it is on.
+    /// The kind of storage behind the descriptor.
     pub medium: Medium,
 }
 
-/// What a file is on, which says how the kernel does operations there.
+/// The kind of storage behind a file. It determines how operations are submitted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Medium {
-    /// A disk: the kernel goes on by itself, and a write with RWF_DSYNC is durable when it has ended.
+    /// A block device or a local disk file system. Submission does not block, and a write with
+    /// RWF_DSYNC is durable on completion.
     Disk,
-    /// Memory (tmpfs): a write takes no longer than to wake another thread for it, as the kernel would.
+    /// tmpfs. A small write is no slower than waking the kernel worker that would perform it.
     Memory,
-    /// FUSE and whatever else: an operation may block the thread that hands it in, so that has to be another one.
+    /// FUSE and all other file systems. Submission can block, so operations are forced onto a
+    /// kernel worker.
     Other,
 }
 
-/// Where in a file an operation works, and how.
+/// The position and the durability of a write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct WriteAt {
-    /// The first byte.
+    /// The file offset in bytes.
     pub offset: u64,
-    /// Whether the bytes are on stable media when the operation has ended.
+    /// Whether the data must be on stable storage when the write completes.
     pub durable: bool,
 }
 
-/// The end of an operation.
+/// The completion of an operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Completion<T> {
-    /// What the caller knows it by.
+    /// The tag that the operation was submitted with.
     pub tag: T,
     /// The system call's result.
     pub result: Result<u32, Errno>,
 }
 
-/// Why there is no ring.
+/// The reason why io_uring cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum RingError {
-    /// The kernel has none, or keeps it from us.
+    /// The kernel has no io_uring, or denies access to it.
     #[error(
         "io_uring is not available ({0}): repld needs Linux 6.1 or later, `sysctl \
          kernel.io_uring_disabled` set to 0, and a seccomp profile that allows io_uring_setup, \
          io_uring_enter and io_uring_register"
     )]
     Unavailable(#[source] io::Error),
-    /// A part of it that is needed is missing.
+    /// The kernel lacks the named feature of io_uring.
     #[error("io_uring of this kernel lacks {0}: Linux 6.1 or later is needed")]
     Lacks(&'static str),
-    /// It broke while it ran.
+    /// `io_uring_enter` failed on a running ring.
     #[error("io_uring failed: {0}")]
     Failed(#[source] io::Error),
 }
 
-/// Whether the result of a [`Ring::poll_end`] says that the socket is closed in both directions.
+/// Returns whether the result of [`Ring::poll_end`] shows a socket closed in both directions.
 pub fn is_closed(result: Result<u32, Errno>) -> bool {
     result.is_ok_and(|events| events & libc::POLLHUP as u32 != 0)
 }
 
-/// The ring, and its operations in flight.
+/// An io_uring and its operations in flight, each identified by a tag of type `T`.
 pub struct Ring<T> {
     uring: IoUring,
     slots: Box<[Slot<T>]>,
     free: Vec<u32>,
-    /// Sends that were asked for, and end when they are submitted.
+    /// The number of unsubmitted sends that are expected to complete during submission.
     sent_at_once: usize,
-    /// Writes that the next [`Ring::enter`] does itself, and what became of the last ones.
+    /// The writes that the next [`Ring::enter`] performs synchronously.
     to_write_here: Vec<(u32, WriteAt)>,
     written_here: Vec<(u32, Result<u32, Errno>)>,
     modern: bool,
@@ -152,7 +155,7 @@ impl<T> Slot<T> {
         }
     }
 
-    /// Lets go of everything. `None` if nothing was in flight.
+    /// Releases the slot's resources and returns its tag, or `None` if the slot was idle.
     fn end(&mut self) -> Option<T> {
         let tag = self.tag.take()?;
         self.generation = self.generation.wrapping_add(1);
@@ -188,10 +191,11 @@ impl Target<'_> {
 }
 
 impl<T: Copy> Ring<T> {
-    /// A ring for at most `operations` in flight. It belongs to the thread that makes it.
+    /// Creates a ring for at most `operations` operations in flight. Only the calling thread may
+    /// use it.
     ///
     /// # Errors
-    /// The kernel has no io_uring, not enough of it, or refuses it.
+    /// Fails if io_uring is missing, denied, or lacks a required feature.
     pub fn new(operations: u32) -> Result<Self, RingError> {
         let entries = operations.next_power_of_two();
         let modern = IoUring::builder()
@@ -232,8 +236,9 @@ impl<T: Copy> Ring<T> {
                 return Err(RingError::Lacks(name));
             }
         }
-        // The kernel's own threads, for what it can not do without waiting. By default there are few, and a disk that
-        // hangs would take those that another disk needs. Where it can not be told (before Linux 5.15), few have to do.
+        // Allow one kernel worker for each operation. With the small default limit, a hung disk
+        // could occupy all workers and block the other disks. Before Linux 5.15 this call fails,
+        // and the default stays.
         let _ = uring
             .submitter()
             .register_iowq_max_workers(&mut [operations, 0]);
@@ -248,22 +253,24 @@ impl<T: Copy> Ring<T> {
         })
     }
 
-    /// Whether the kernel defers its work to the time when this thread waits (Linux 6.1).
+    /// Returns whether the kernel defers completion work until this thread waits (DEFER_TASKRUN,
+    /// Linux 6.1).
     pub fn defers_work(&self) -> bool {
         self.modern
     }
 
-    /// Operations in flight.
+    /// Returns the number of operations in flight.
     pub fn in_flight(&self) -> usize {
         self.slots.len() - self.free.len()
     }
 
-    /// Waits until `file` can be read.
+    /// Queues a poll that completes when `file` is readable.
     pub fn poll_readable(&mut self, tag: T, file: &Rc<OwnedFd>) {
         self.poll(tag, file, libc::POLLIN);
     }
 
-    /// Waits until a socket is closed in one direction or both; the result says which, see [`is_closed`]. The kernel does not wait for both alone.
+    /// Queues a poll that completes when the socket is half-closed or closed; [`is_closed`] tells
+    /// which. The kernel cannot poll for a full close alone.
     pub fn poll_end(&mut self, tag: T, socket: &Rc<OwnedFd>) {
         self.poll(tag, socket, libc::POLLRDHUP | libc::POLLHUP);
     }
@@ -273,8 +280,9 @@ impl<T: Copy> Ring<T> {
         self.push(slot, opcode::PollAdd::new(fd, events as u32).build());
     }
 
-    /// Receives at most `length` bytes to byte `start` of `buffer`; all of them, as far as the kernel manages, if
-    /// `whole`. No other handle to those blocks may be looked at before the end.
+    /// Queues a receive into `into`: a buffer, a start offset and a length. With `wait_all` the
+    /// kernel tries to fill the whole range. Those blocks must not be accessed until the
+    /// completion.
     pub fn receive(
         &mut self,
         tag: T,
@@ -291,8 +299,9 @@ impl<T: Copy> Ring<T> {
         self.push(slot, entry.build());
     }
 
-    /// Sends `segments`, in order. At most one send may be in flight on a connection. With `whole` it ends when all is out; sockets whose
-    /// records the kernel seals do not know that.
+    /// Queues a send of `segments`, in order. A connection may have only one send in flight. With
+    /// `wait_all` the send completes only when all bytes are sent; kernel TLS does not support
+    /// that.
     pub fn send(&mut self, tag: T, file: &Rc<OwnedFd>, segments: &[Segment], whole: bool) {
         let (index, fd) = self.take(tag, file);
         let slot = &mut self.slots[index as usize];
@@ -306,8 +315,8 @@ impl<T: Copy> Ring<T> {
         self.sent_at_once += usize::from(bytes <= SENT_AT_ONCE_BYTES);
     }
 
-    /// Reads at most `length` bytes from byte `offset` of a file to byte `start` of `buffer`. No other handle to those
-    /// blocks may be looked at before the end.
+    /// Queues a read at file offset `offset` into `into`: a buffer, a start offset and a length.
+    /// Those blocks must not be accessed until the completion.
     pub fn read(
         &mut self,
         tag: T,
@@ -323,7 +332,7 @@ impl<T: Copy> Ring<T> {
         self.push(slot, target.flagged(entry.build()));
     }
 
-    /// Writes `segments` to a file, one after the other.
+    /// Queues a write of `segments` to consecutive bytes of a file.
     pub fn write(&mut self, tag: T, target: Target<'_>, at: WriteAt, segments: &[Segment]) {
         let (index, fd) = self.take(tag, target.file);
         let slot = &mut self.slots[index as usize];
@@ -340,7 +349,7 @@ impl<T: Copy> Ring<T> {
         self.push(index, target.flagged(entry.build()));
     }
 
-    /// `fallocate(2)`.
+    /// Queues an `fallocate(2)`.
     pub fn fallocate(
         &mut self,
         tag: T,
@@ -353,7 +362,7 @@ impl<T: Copy> Ring<T> {
         self.push(slot, target.flagged(entry.build()));
     }
 
-    /// `fdatasync(2)`.
+    /// Queues an `fdatasync(2)`.
     pub fn data_sync(&mut self, tag: T, target: Target<'_>) {
         let (slot, fd) = self.take(tag, target.file);
         let entry = opcode::Fsync::new(fd).flags(FsyncFlags::DATASYNC);
@@ -374,21 +383,22 @@ impl<T: Copy> Ring<T> {
     fn push(&mut self, index: u32, entry: squeue::Entry) {
         let generation = self.slots[index as usize].generation;
         let entry = entry.user_data(u64::from(generation) << 32 | u64::from(index));
-        // SAFETY: everything that the entry points to is in the slot or kept by handles in the slot, which stays as it
-        // is until the completion is taken; so does the file's descriptor.
+        // SAFETY: everything that the entry points to is in the slot or kept by handles in the
+        // slot, which stays as it is until the completion is taken; so does the file's descriptor.
         let pushed = unsafe { self.uring.submission().push(&entry) };
         pushed.expect("there are as many entries as slots");
     }
 
-    /// Submits what was asked for, and waits for a completion, at most `timeout` long (`None`: as long as it takes). That a small send has
-    /// ended is no reason to return: nobody waits for that.
+    /// Submits the queued operations and waits up to `timeout` for a completion; `None` waits
+    /// without limit. The completion of a small send alone does not end the wait early, because no
+    /// request depends on it.
     ///
     /// # Errors
-    /// The ring is broken. What was submitted is still in flight.
+    /// Fails if the ring is broken. Submitted operations are then still in flight.
     pub fn enter(&mut self, timeout: Option<Duration>) -> Result<(), RingError> {
         let sent = std::mem::take(&mut self.sent_at_once);
         if !self.to_write_here.is_empty() {
-            // What is sent has the longer way.
+            // Submit the sends first: a peer needs longer to make the data durable.
             let submitted = taken(self.uring.submit());
             self.write_here();
             return submitted;
@@ -424,7 +434,7 @@ impl<T: Copy> Ring<T> {
         }
     }
 
-    /// Takes what has ended since, and frees its slots.
+    /// Appends all available completions to `ended`, and frees their slots.
     pub fn reap(&mut self, ended: &mut Vec<Completion<T>>) {
         for (index, result) in self.written_here.drain(..) {
             let slot = &mut self.slots[index as usize];
@@ -452,7 +462,7 @@ impl<T: Copy> Ring<T> {
 impl<T> Drop for Ring<T> {
     fn drop(&mut self) {
         if self.free.len() < self.slots.len() {
-            // The kernel may still write to what the slots hold: it is never freed then.
+            // Leak the slots: the kernel may still write to their buffers.
             mem::forget(mem::take(&mut self.slots));
         }
     }
@@ -468,11 +478,11 @@ impl<T> fmt::Debug for Ring<T> {
     }
 }
 
-/// Whether the ring goes on.
+/// Maps the result of `io_uring_enter` to an error only if the ring is broken.
 fn taken(entered: io::Result<usize>) -> Result<(), RingError> {
     match entered.map_err(|error| (error.raw_os_error(), error)) {
         Ok(_) => Ok(()),
-        // The entries that were not taken are submitted by the next call.
+        // The next call submits the entries that the kernel did not accept.
         Err((Some(libc::ETIME | libc::EINTR | libc::EAGAIN | libc::EBUSY), _)) => Ok(()),
         Err((_, error)) => Err(RingError::Failed(error)),
     }

@@ -1,12 +1,13 @@
-//! Which blocks of a share are free: a bit for each, and a search for a long enough run. It knows no memory.
+//! The block allocator of one pool share: a bitmap with a first-fit search. It handles only block
+//! numbers, not memory.
 //!
-//! Small allocations come from the bottom and large ones from the top, so that the small ones, of which many stay for
-//! long, do not break up what the large ones need. A buddy allocator was measured to fail here: batches of 33 blocks found no
-//! aligned gap of 64 when a quarter of the share was free.
+//! Small allocations come from the bottom and large ones from the top, so that long-lived small
+//! ones do not fragment the space for large ones. A buddy allocator was measured and failed here:
+//! with a quarter of the share free, batches of 33 blocks found no aligned gap of 64.
 
 use replicator::memory::ALLOC_BLOCKS_MAX;
 
-/// A share is a multiple of this many blocks.
+/// The size of a share must be a multiple of this many blocks.
 pub const CHUNK_BLOCKS: u32 = ALLOC_BLOCKS_MAX;
 
 /// Allocations of at least this many blocks come from the top.
@@ -16,23 +17,23 @@ const WORD_BITS: u32 = u64::BITS;
 
 const _: () = assert!(CHUNK_BLOCKS.is_multiple_of(WORD_BITS));
 
-/// A share's free blocks.
+/// The allocator for the blocks of one share.
 #[derive(Debug)]
 pub struct Runs {
-    /// A bit per block, set while it is lent.
+    /// One bit for each block, set while the block is allocated.
     lent: Box<[u64]>,
     free_blocks: u32,
     /// No block below this one is free.
     lowest: u32,
-    /// No block from this one on is free.
+    /// No block at or above this one is free.
     highest: u32,
 }
 
 impl Runs {
-    /// `blocks` free blocks, numbered from 0.
+    /// Creates an allocator with `blocks` free blocks, numbered from 0.
     ///
     /// # Panics
-    /// If `blocks` is no multiple of [`CHUNK_BLOCKS`].
+    /// Panics if `blocks` is not a multiple of [`CHUNK_BLOCKS`].
     pub fn new(blocks: u32) -> Self {
         assert!(
             blocks.is_multiple_of(CHUNK_BLOCKS),
@@ -46,20 +47,21 @@ impl Runs {
         }
     }
 
-    /// All blocks, free or not.
+    /// Returns the size of the share.
     pub fn total_blocks(&self) -> u32 {
         u32::try_from(self.lent.len()).expect("a share has at most 2^32 blocks") * WORD_BITS
     }
 
-    /// Free blocks.
+    /// Returns the number of free blocks.
     pub fn free_blocks(&self) -> u32 {
         self.free_blocks
     }
 
-    /// Takes `blocks` neighbouring blocks; the first one's number, or `None` if there is no such gap.
+    /// Allocates `blocks` consecutive blocks and returns the number of the first. Returns `None` if
+    /// no gap is large enough.
     ///
     /// # Panics
-    /// If `blocks` is 0 or more than [`ALLOC_BLOCKS_MAX`].
+    /// Panics if `blocks` is 0 or more than [`ALLOC_BLOCKS_MAX`].
     pub fn alloc(&mut self, blocks: u32) -> Option<u32> {
         assert!(
             (1..=ALLOC_BLOCKS_MAX).contains(&blocks),
@@ -84,7 +86,7 @@ impl Runs {
         Some(first)
     }
 
-    /// Gives back `blocks` blocks from `first` on: all or a part of what was allocated.
+    /// Frees `blocks` blocks starting at `first`. They may be just a part of an allocation.
     pub fn free(&mut self, first: u32, blocks: u32) {
         self.mark(first, blocks, false);
         self.free_blocks += blocks;
@@ -118,7 +120,8 @@ impl Runs {
         None
     }
 
-    /// The first block from `from` on that is lent or not; the number of blocks if there is none.
+    /// Returns the first block at or after `from` whose bit equals `used`, or the size of the share
+    /// if there is none.
     fn next(&self, from: u32, lent: bool) -> u32 {
         let mut index = from / WORD_BITS;
         let mut mask = u64::MAX << (from % WORD_BITS);
@@ -133,7 +136,7 @@ impl Runs {
         self.total_blocks()
     }
 
-    /// The number after the last block below `end` that is lent or not; 0 if there is none.
+    /// Returns one past the last block below `end` whose bit equals `used`, or 0 if there is none.
     fn end_before(&self, end: u32, lent: bool) -> u32 {
         let mut index = end / WORD_BITS;
         let mut mask = (1_u64 << (end % WORD_BITS)) - 1;

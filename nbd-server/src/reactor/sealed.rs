@@ -1,4 +1,4 @@
-//! What sockets are asked whose records the kernel seals and opens, beside reads and writes.
+//! The socket calls for kernel TLS that need unsafe code.
 
 #![allow(unsafe_code)]
 
@@ -8,10 +8,11 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use nix::errno::Errno;
 use nix::libc;
 
-/// Lets the kernel open records where they are received to, since nobody pads them. One that is padded is opened once more.
+/// Sets TLS_RX_EXPECT_NO_PAD, so that the kernel decrypts straight into the receive buffer. Our
+/// peers do not pad records; a padded record still works, but is decrypted twice.
 ///
 /// # Errors
-/// The system's: then each is opened elsewhere, and copied.
+/// Returns the errno. The socket still works, with an extra copy of each record.
 pub fn expect_no_padding(socket: &OwnedFd) -> Result<(), Errno> {
     let (on, length): (libc::c_int, _) = (1, mem::size_of::<libc::c_int>() as libc::socklen_t);
     let (fd, option) = (socket.as_raw_fd(), libc::TLS_RX_EXPECT_NO_PAD);
@@ -21,12 +22,12 @@ pub fn expect_no_padding(socket: &OwnedFd) -> Result<(), Errno> {
     Errno::result(set).map(drop)
 }
 
-/// Sends a record of this kind on a socket whose records the kernel seals, at once or not at all.
+/// Sends one TLS record of type `kind` on a kernel TLS socket, without blocking.
 ///
 /// # Errors
-/// The system's. [`Errno::EAGAIN`] if there is no room for it.
+/// Returns the errno, which is [`Errno::EAGAIN`] if the socket buffer is full.
 pub fn send_record(socket: &OwnedFd, kind: u8, payload: &[u8]) -> Result<(), Errno> {
-    /// A control message with one byte, as `CMSG_SPACE(1)` has room for.
+    /// A control message with one data byte, laid out as `CMSG_SPACE(1)`.
     #[repr(C)]
     struct Kind {
         header: libc::cmsghdr,

@@ -1,7 +1,9 @@
-//! The turn of the data thread: what has ended becomes inputs of the core, what the core wants becomes operations.
+//! The event loop of the data thread: completions become core inputs, and core outputs become ring
+//! operations.
 //!
-//! A turn takes all completions first, then reads the time, hands everything in, closes the core's batch, and takes
-//! its outputs; what they start is submitted by the one system call that also waits for the next turn.
+//! A turn reaps all completions, reads the clock, passes the inputs to the core, ends the core's
+//! turn, and performs its outputs. One system call then submits the new operations and waits for
+//! the next turn.
 
 mod messages;
 mod yielding;
@@ -39,31 +41,33 @@ use super::{CLIENTS_MAX, PEERS_MAX};
 use crate::handle::{ControlHandle, DataCommand, ToControl, ToData};
 use crate::nbd::{ExportIndex, Limits, Session, Terms};
 
-/// How long a stop waits for the core to apply what is committed. The journal has it all in any case.
+/// How long a stop waits for the core to apply the committed records. Giving up loses nothing,
+/// because the records stay in the journal.
 const STOP_NANOS_MAX: u64 = 20_000_000_000;
 
-/// What a server begins with.
+/// The components from which a [`Server`] is built.
 #[derive(Debug)]
 pub struct Parts<C> {
-    /// The state machine.
+    /// The replication state machine.
     pub core: C,
-    /// The ring, unused.
+    /// A ring with no operations in flight.
     pub ring: Ring<Tag>,
-    /// The files.
+    /// The node's open files.
     pub disks: Disks,
-    /// The memory.
+    /// The buffer pool.
     pub pool: Pool,
-    /// Who asks the stores for holes, and rings the bell.
+    /// The handle to the threads that build allocation maps.
     pub mapper: Mapper,
-    /// The bound of requests that the core works on.
+    /// The maximum number of client requests in the core at one time.
     pub requests_max: u32,
-    /// How long clients wait for this node's disks while another node could serve them, in milliseconds.
+    /// How long clients may wait for hung local disks before this node demotes itself, provided
+    /// that another node could serve them.
     pub disk_timeout_ms: u32,
-    /// The file for what a stop leaves to the next start.
+    /// The path of the checksum summary.
     pub summary: PathBuf,
-    /// The control thread.
+    /// The channels to the control thread.
     pub control: ControlHandle,
-    /// What takes notes.
+    /// The recorder for the I/O trace.
     pub recorder: Recorder,
 }
 
@@ -73,35 +77,35 @@ pub struct Server<C> {
     engine: Engine<C>,
     disks: Disks,
     pool: Pool,
-    /// The volumes, as clients know them.
+    /// The volumes as last passed to the client connections.
     volumes: Arc<Volumes>,
     clients: Slab<Client>,
     nbd_clients: [u32; VOLUMES_MAX],
     peers: Slab<Peer>,
-    /// How many connections to each node there were.
+    /// The number of connections to each node that the control thread has handed over so far.
     peers_given: [u64; NODES_MAX],
     next_conn: u64,
-    /// Connections that may go on.
+    /// The connections that can make progress.
     runnable: VecDeque<Runner>,
-    /// Connections that wait for memory or for the core, the longest first.
+    /// The connections that wait for memory or for capacity in the core, oldest first.
     parked: VecDeque<Runner>,
     parked_with: engine::Supply,
     dirty_clients: Vec<u32>,
     dirty_peers: Vec<u32>,
-    /// What the disks are to do once this turn's sends are on their way.
+    /// The disk operations of this turn. They are started after the sends.
     disk_ops: Vec<(Ticket, DiskOp<PoolBuffer>)>,
     control: ControlHandle,
     bell: Rc<OwnedFd>,
     commands: Commands,
     publisher: Publisher,
     acks: Acknowledgements,
-    /// Since when there has been nothing to do.
+    /// The time at which the current wait for completions began.
     idle_since: Option<Time>,
     completions: Vec<Completion<Tag>>,
     stop: Option<Stop>,
     summary: SummaryFile,
     disk_timeout_nanos: u64,
-    /// They have not answered for that long.
+    /// Whether a disk operation has been pending for longer than `disk_timeout_nanos`.
     disks_hang: bool,
 }
 
@@ -119,10 +123,10 @@ struct Stop {
 }
 
 impl<C: Core> Server<C> {
-    /// A server that has not begun.
+    /// Creates a server; [`Server::run`] starts it.
     ///
     /// # Errors
-    /// The bell's descriptor can not be duplicated.
+    /// Fails if the descriptor of the wake-up eventfd cannot be duplicated.
     pub fn new(parts: Parts<C>) -> std::io::Result<Self> {
         use replicator::memory::{Memory, Purpose};
         let Parts {
@@ -181,10 +185,10 @@ impl<C: Core> Server<C> {
         })
     }
 
-    /// Works until it is told to stop.
+    /// Runs the event loop until a stop command has completed.
     ///
     /// # Errors
-    /// The ring broke.
+    /// Fails if the ring breaks.
     pub fn run(mut self) -> Result<(), RingError> {
         let result = self.work();
         let answer = match &result {
@@ -193,7 +197,7 @@ impl<C: Core> Server<C> {
         };
         self.commands.end(&answer);
         let failed = result.as_ref().err().map(ToString::to_string);
-        // The control thread may have ended before.
+        // The control thread may have exited already.
         let _ = self.control.sender.send(ToControl::Ended { failed });
         result
     }
@@ -221,7 +225,7 @@ impl<C: Core> Server<C> {
         }
     }
 
-    /// How long there is nothing to do.
+    /// Returns how long the ring may wait before the next turn is due.
     fn wait(&mut self) -> Duration {
         if self.has_work() {
             return Duration::ZERO;
@@ -291,7 +295,7 @@ impl<C: Core> Server<C> {
         let result = completion.result;
         match completion.tag {
             Tag::Bell => {
-                // Read first: a message that comes later rings again.
+                // Reset the eventfd first, so that a later message signals it again.
                 let _ = self.control.bell.read();
                 self.take_messages();
                 while let Some(stores) = self.disks.moved() {
@@ -370,7 +374,7 @@ impl<C: Core> Server<C> {
         }
     }
 
-    /// Lets connections hand in requests and frames, the ones that have waited longest first.
+    /// Lets the connections submit requests and frames. Parked connections go first, oldest first.
     fn run_connections(&mut self) {
         while let Some(runner) = self.parked.pop_back() {
             self.runnable.push_front(runner);
@@ -406,7 +410,8 @@ impl<C: Core> Server<C> {
         }
     }
 
-    /// Counts a client out when it is over, and forgets it when the kernel is done with it.
+    /// Cleans up after a closed client: removes it from the attached count at once, and frees it
+    /// when it has no more operations in flight.
     fn settle_client(&mut self, key: u32) {
         let Some(client) = self.clients.get_mut(key) else {
             return;
@@ -423,7 +428,7 @@ impl<C: Core> Server<C> {
         }
     }
 
-    /// Reports peers that are over, and forgets them when the kernel is done with them.
+    /// Reports closed peer connections to the core, and frees those with no operations in flight.
     fn sweep_peers(&mut self) {
         while let Some(key) = self.peers.find(is_unreported) {
             let Some(peer) = self.peers.get_mut(key) else {
@@ -452,7 +457,7 @@ impl<C: Core> Server<C> {
     }
 
     fn tell(&self, message: ToControl) {
-        // The control thread may have ended; the bell's messages say so, too.
+        // The control thread may have exited. `take_messages` detects that and stops the node.
         let _ = self.control.sender.send(message);
     }
 
@@ -557,8 +562,9 @@ impl<C: Core> Server<C> {
         }
     }
 
-    /// The kernel takes operations up in this order, and a peer has the longer way to a durable copy: so it is sent the batch before this
-    /// node's own journal write begins.
+    /// Starts the disk operations of this turn. Call it after `flush_connections`: the kernel
+    /// processes submissions in order, and a peer needs longer to make a batch durable than the
+    /// local journal.
     fn start_disks(&mut self) {
         let now = self.engine.now;
         for (ticket, op) in self.disk_ops.drain(..) {
@@ -598,7 +604,7 @@ impl<C: Core> Server<C> {
         );
     }
 
-    /// Volumes may have changed: who is attached can use what is new at once.
+    /// Passes changed volume sizes to the attached clients, so that they can use new space at once.
     fn follow_volumes(&mut self) {
         let volumes = self.engine.core.volumes();
         if *volumes == *self.volumes {
@@ -614,7 +620,7 @@ impl<C: Core> Server<C> {
     }
 }
 
-/// A volume's name, for the log.
+/// Returns a volume's name for log messages.
 fn name_of(volumes: &Volumes, volume: VolumeId) -> String {
     let known = volumes.get(volume);
     known.map_or_else(|| volume.to_string(), |v| v.name.to_string())

@@ -1,6 +1,6 @@
-//! A fixed number of places for things, named by a number that is not soon used again.
+//! A fixed-capacity slab whose keys include a generation, so that a stale key finds nothing.
 
-/// Places for at most as many things as it was made for.
+/// A table with a fixed number of slots, which allocates only when it is created.
 #[derive(Debug)]
 pub struct Slab<T> {
     places: Vec<Place<T>>,
@@ -15,7 +15,7 @@ struct Place<T> {
 }
 
 impl<T> Slab<T> {
-    /// Room for `places` things.
+    /// Creates an empty slab with `capacity` slots.
     pub fn new(places: usize) -> Self {
         let count = u32::try_from(places).expect("a slab has few places");
         Self {
@@ -30,27 +30,27 @@ impl<T> Slab<T> {
         }
     }
 
-    /// Whether no place is free.
+    /// Returns whether all slots are occupied.
     pub fn is_full(&self) -> bool {
         self.free.is_empty()
     }
 
-    /// How many places are free.
+    /// Returns the number of free slots.
     pub fn free_places(&self) -> usize {
         self.free.len()
     }
 
-    /// How many places are taken.
+    /// Returns the number of occupied slots.
     pub fn taken_places(&self) -> usize {
         self.places.len() - self.free.len()
     }
 
-    /// Whether all places are free.
+    /// Returns whether all slots are free.
     pub fn is_empty(&self) -> bool {
         self.free.len() == self.places.len()
     }
 
-    /// Puts a thing into a free place; its key, or `None` if there is none.
+    /// Inserts a value and returns its key. Returns `None` and drops the value if the slab is full.
     pub fn insert(&mut self, thing: T) -> Option<u32> {
         let index = self.free.pop()?;
         let place = &mut self.places[index as usize];
@@ -58,29 +58,29 @@ impl<T> Slab<T> {
         Some(place.generation << self.index_bits | index)
     }
 
-    /// Takes the thing of this key.
+    /// Removes and returns the value for `key`.
     pub fn remove(&mut self, key: u32) -> Option<T> {
         let index = self.index(key)?;
         let place = &mut self.places[index];
         let thing = place.thing.take()?;
-        // The shift drops the high bits of a key, so they are dropped here too.
+        // Wrap the generation at the number of bits that fit into a key.
         place.generation = (place.generation + 1) & (u32::MAX >> self.index_bits);
         self.free.push(index as u32);
         Some(thing)
     }
 
-    /// The thing of this key.
+    /// Returns the value for `key`, or `None` if the key is stale.
     pub fn get(&self, key: u32) -> Option<&T> {
         self.places[self.index(key)?].thing.as_ref()
     }
 
-    /// The thing of this key.
+    /// Returns the value for `key` mutably, or `None` if the key is stale.
     pub fn get_mut(&mut self, key: u32) -> Option<&mut T> {
         let index = self.index(key)?;
         self.places[index].thing.as_mut()
     }
 
-    /// All keys and things.
+    /// Iterates over all keys and values.
     pub fn iter(&self) -> impl Iterator<Item = (u32, &T)> {
         (0_u32..).zip(&self.places).filter_map(|(index, place)| {
             let thing = place.thing.as_ref()?;
@@ -88,7 +88,7 @@ impl<T> Slab<T> {
         })
     }
 
-    /// All keys and things.
+    /// Iterates over all keys and mutable values.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (u32, &mut T)> {
         let bits = self.index_bits;
         (0_u32..)
@@ -99,7 +99,7 @@ impl<T> Slab<T> {
             })
     }
 
-    /// The key of the first thing that fits.
+    /// Returns the key of the first value that satisfies `predicate`.
     pub fn find(&self, fits: impl Fn(&T) -> bool) -> Option<u32> {
         let mut found = self.iter().filter(|(_, thing)| fits(thing));
         found.next().map(|(key, _)| key)

@@ -1,7 +1,9 @@
-//! What lies between a socket and a session: nothing, or TLS, here or in the kernel.
+//! The encryption layer between a socket and its session: none, user-space TLS, or kernel TLS.
+//! (This is unrelated to the stage file of a resync.)
 //!
-//! Sessions see bytes received and bytes to send. Where the kernel does not do it, a stage opens what the socket delivers where it lies,
-//! and seals what is to be sent in memory of its own: a batch is being journaled at that time, and goes to several peers.
+//! Sessions see only plaintext. User-space TLS decrypts received data in place. It encrypts into a
+//! separate buffer, because the same batch is concurrently written to the journal and sent to other
+//! peers.
 
 use replicator::memory::Buffer;
 use replicator::types::BLOCK_BYTES;
@@ -12,7 +14,7 @@ use crate::tls::kernel::KernelRecords;
 use crate::tls::records::{HEADER_BYTES, OVERHEAD_BYTES, PAYLOAD_BYTES_MAX};
 use crate::tls::{RecordError, Records};
 
-/// Blocks of the memory in which records are sealed: four full ones.
+/// The size of the buffer for encrypted output. It holds four full records.
 pub const SEALED_BLOCKS: u32 = 17;
 
 const _: () = assert!(
@@ -20,40 +22,41 @@ const _: () = assert!(
     "four full records fit"
 );
 
-/// What is done to the bytes of a connection.
+/// The encryption mode of a connection.
 #[derive(Debug)]
 pub enum Stage {
-    /// Nothing.
+    /// The connection is not encrypted.
     Plain,
-    /// They are sealed.
+    /// This process encrypts and decrypts the TLS records.
     Tls(Box<Tls>),
-    /// The kernel seals them.
+    /// The kernel encrypts and decrypts the TLS records.
     Kernel(Box<KernelRecords>),
 }
 
-/// The records of a connection, and those that are on their way.
+/// The user-space TLS state of a connection, with its encrypted but unsent output.
 #[derive(Debug)]
 pub struct Tls {
     records: Records,
     sealed: PoolBuffer,
-    /// Which part of them has not been sent.
+    /// `sealed[start..end]` has not been sent yet.
     start: usize,
     end: usize,
 }
 
-/// What became of bytes that have arrived.
+/// The layout of a buffer after [`Stage::open`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Arrived {
-    /// How many plain ones are at the front now.
+    /// The number of plaintext bytes at the front.
     pub plain: usize,
-    /// How many sealed ones are behind those, for which something is still to come.
+    /// The number of ciphertext bytes after the plaintext. They are the start of an incomplete
+    /// record.
     pub sealed: usize,
-    /// Whether the other side has ended the connection behind the plain ones.
+    /// Whether a close_notify followed the plaintext.
     pub ended: bool,
 }
 
 impl Stage {
-    /// TLS, with memory from `pool`; `None` if that is used up.
+    /// Creates a user-space TLS layer. Returns `None` if `pool` has no room for its buffer.
     pub fn tls(records: Records, pool: &Pool) -> Option<Self> {
         Some(Self::Tls(Box::new(Tls {
             records,
@@ -63,10 +66,11 @@ impl Stage {
         })))
     }
 
-    /// Turns bytes that have arrived into plain ones, at the front of the same memory.
+    /// Decrypts the complete records in `bytes` in place, and moves the plaintext to the front.
     ///
     /// # Errors
-    /// The other side has ended the connection and said nothing before, or somebody changed them.
+    /// Fails on an invalid record or an alert. A close_notify is an error only if no plaintext
+    /// precedes it.
     pub fn open(&mut self, bytes: &mut [u8]) -> Result<Arrived, RecordError> {
         let Self::Tls(tls) = self else {
             return Ok(Arrived {
@@ -83,7 +87,7 @@ impl Stage {
                     from += record.record_bytes;
                 }
                 Ok(None) => break,
-                // Nothing counts that may follow.
+                // Data after a close_notify must be ignored.
                 Err(RecordError::Closed) if plain > 0 => (from, ended) = (bytes.len(), true),
                 Err(error) => return Err(error),
             }
@@ -97,17 +101,19 @@ impl Stage {
         })
     }
 
-    /// Whether the socket takes and gives plain bytes, so that a payload can be received to where it stays.
+    /// Returns whether the socket itself carries plaintext, so that a payload can be received
+    /// straight into its final buffer.
     pub fn is_plain(&self) -> bool {
         !matches!(self, Self::Tls(_))
     }
 }
 
 impl Tls {
-    /// What is to be sent next of `out`: records are sealed for as much of it as fits, once those before are out.
+    /// Returns the ciphertext to send next. Once the previous ciphertext has been sent, this
+    /// encrypts and removes as much of `out` as fits into the buffer.
     ///
     /// # Errors
-    /// No more may be sent on this connection.
+    /// Fails if a key update is due and no new key can be derived.
     pub fn next(&mut self, out: &mut Segments) -> Result<Segment, RecordError> {
         if self.is_sent() {
             self.seal(out)?;
@@ -153,17 +159,17 @@ impl Tls {
         self.records.close()
     }
 
-    /// So many bytes are out.
+    /// Marks `bytes` bytes of the ciphertext as sent.
     pub fn sent(&mut self, bytes: usize) {
         self.start = self.end.min(self.start + bytes);
     }
 
-    /// Whether all that was sealed is out.
+    /// Returns whether all ciphertext has been sent.
     pub fn is_sent(&self) -> bool {
         self.start == self.end
     }
 
-    /// The rest is not for anybody any more.
+    /// Discards the unsent ciphertext.
     pub fn forget(&mut self) {
         (self.start, self.end) = (0, 0);
     }
@@ -212,7 +218,7 @@ mod tests {
             let mut pieces = pieces.into_iter().cycle();
             while !out.is_empty() || !sends.is_sent() {
                 let segment = sends.next(&mut out).unwrap();
-                // The socket takes a part of it at a time.
+                // Simulate short sends.
                 let taken = segment.length.min(pieces.next().unwrap());
                 wire.extend_from_slice(&segment.buffer.bytes()[segment.start..][..taken]);
                 drop(segment);

@@ -1,5 +1,7 @@
-//! The summary of the checksums, which spares the next start to read them all: left at a stop, and renewed now and then for a start after a
-//! crash. A thread of its own writes it, since a file system may take as long as it likes.
+//! Saves the checksum summary, which lets the next start skip reading all checksums.
+//!
+//! The summary is written at a clean stop, and periodically for a start after a crash. The periodic
+//! write runs on its own thread, because a file system can block for any length of time.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -10,17 +12,19 @@ use replicator::types::Time;
 
 use super::engine::Core;
 
-/// The first one while the node runs: its start may have read all checksums.
+/// The delay before the first periodic summary. It is short, because this start may have had no
+/// valid summary.
 const FIRST_NANOS: u64 = 300_000_000_000;
 
-/// The others.
+/// The interval between later summaries.
 const RENEWED_NANOS: u64 = 3_600_000_000_000;
 
-/// Each is made bit by bit, since requests wait meanwhile: so many pages of checksums (112 GiB of a volume), and a pause.
+/// The checksum pages scanned in one step, which cover 112 GiB of a volume. Requests wait during a
+/// step, so steps are separated by `PAUSE_NANOS`.
 const PAGES_AT_ONCE: usize = 1 << 15;
 const PAUSE_NANOS: u64 = 1_000_000_000;
 
-/// The file of the summary.
+/// The summary file and the schedule for rewriting it.
 #[derive(Debug)]
 pub struct SummaryFile {
     path: PathBuf,
@@ -29,7 +33,7 @@ pub struct SummaryFile {
 }
 
 impl SummaryFile {
-    /// It is there, or not.
+    /// Schedules the first summary for `path`. The file need not exist.
     pub fn new(path: PathBuf, now: Time) -> Self {
         Self {
             path,
@@ -38,7 +42,7 @@ impl SummaryFile {
         }
     }
 
-    /// Does what is due.
+    /// Performs the next step of the periodic summary if one is due. Call this in every turn.
     pub fn renew(&mut self, now: Time, core: &mut impl Core) {
         if let Some(ended) = self.writing.take_if(|thread| thread.is_finished()) {
             core.summary_kept(self.ended(ended));
@@ -58,9 +62,9 @@ impl SummaryFile {
         }
     }
 
-    /// Leaves the last one.
+    /// Writes the final summary at a clean stop, and blocks until it is durable.
     pub fn leave(&mut self, core: &impl Core) {
-        // It would take the place of the last one.
+        // Wait for a periodic write first, or it could replace the final summary.
         if let Some(thread) = self.writing.take() {
             self.ended(thread);
         }
@@ -84,7 +88,8 @@ impl SummaryFile {
     }
 }
 
-/// All of it, or what was there before. What a crash leaves half done is written over the next time.
+/// Replaces the file atomically. The temporary file has a fixed name, so that the next write reuses
+/// one that a crash left behind.
 fn write(path: &Path, summary: &[u8]) -> io::Result<()> {
     let new = path.with_extension("new");
     let mut file = File::create(&new)?;

@@ -1,20 +1,20 @@
-//! What an operation in flight belongs to.
+//! The tags that route ring completions to their owners.
 
-/// The name of an operation on the ring. The numbers are keys of slabs.
+/// Identifies the owner of a ring operation. The number is the owner's slab key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Tag {
-    /// The control thread's bell.
+    /// The poll of the eventfd by which other threads wake the data thread.
     Bell,
     /// A disk operation.
     Disk(u32),
-    /// The receive of a client's connection.
+    /// A receive on a client connection.
     ClientReceive(u32),
-    /// The send of a client's connection.
+    /// A send on a client connection.
     ClientSend(u32),
-    /// The end of a client's connection.
+    /// The poll for a client's hang-up.
     ClientEnd(u32),
-    /// The receive of a peer's connection.
+    /// A receive on a peer connection.
     PeerReceive(u32),
-    /// The send of a peer's connection.
+    /// A send on a peer connection.
     PeerSend(u32),
 }

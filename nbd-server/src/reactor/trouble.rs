@@ -1,5 +1,5 @@
-//! What is wrong with the disks: which file or device failed at what, and which does not answer. For the log, for
-//! status, and for the decision to leave a service to a node whose disks work.
+//! Tracks failed and hung disk operations. The results go to the log and the status, and decide
+//! whether a Primary demotes itself in favour of a node with working disks.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,28 +10,29 @@ use replicator::types::Time;
 
 use crate::handle::Trouble;
 
-/// How often the disks are looked at, in nanoseconds; and when the oldest operation begins to be slow.
+/// The interval between checks for hung operations. An extra check runs when the oldest operation
+/// reaches the slow threshold.
 pub const WATCH_NANOS: u64 = 200_000_000;
 
-/// An operation that takes longer is worth a line in the log, in nanoseconds; a shorter time-out of the disks is.
+/// An operation is reported as slow after this time, or after the disk timeout if that is shorter.
 const SLOW_NANOS_MAX: u64 = 2_000_000_000;
 
-/// A thread that did not look for so long did not run, in nanoseconds.
+/// A longer gap between two checks means that the data thread itself was stalled.
 const STOOD_STILL_NANOS: u64 = 3 * WATCH_NANOS;
 
-/// The same failure is logged again after this long, in nanoseconds.
+/// The minimum interval between log messages about the same failure.
 const REPEAT_NANOS: u64 = 10_000_000_000;
 
-/// What an operation does, for a sentence.
+/// The kind of a disk operation, for messages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Doing {
-    /// Reads.
+    /// A read.
     Reading,
-    /// Writes.
+    /// A write.
     Writing,
-    /// Makes a range read as zeroes.
+    /// The zeroing or deallocation of a range.
     Zeroing,
-    /// Makes what was written durable.
+    /// A flush.
     Flushing,
 }
 
@@ -46,18 +47,18 @@ impl Doing {
     }
 }
 
-/// An operation, as a person wants to read of it.
+/// The description of a disk operation, for messages.
 #[derive(Clone, Copy, Debug)]
 pub struct Operation<'a> {
     /// The file or device.
     pub path: &'a Path,
-    /// What is done to it.
+    /// The kind of operation.
     pub doing: Doing,
-    /// From which byte on.
+    /// The file offset in bytes.
     pub offset: u64,
-    /// How many bytes.
+    /// The length in bytes.
     pub length: u64,
-    /// When it began.
+    /// The time at which the operation started or last made progress.
     pub began: Time,
 }
 
@@ -75,7 +76,7 @@ impl Operation<'_> {
     }
 }
 
-/// The most failures that are remembered. What fails alike is one.
+/// The maximum number of tracked failures. Failures with the same path, kind and error count once.
 const FAILURES_MAX: usize = 64;
 
 #[derive(Debug)]
@@ -83,41 +84,44 @@ struct Failure {
     path: Arc<Path>,
     doing: Doing,
     error: DiskError,
-    /// When it happened last.
+    /// The time of the latest occurrence.
     at: Time,
     logged_at: Time,
     text: Arc<str>,
 }
 
 impl Failure {
-    /// How bad it is: a node steps aside for a failed write, and reads a peer's copy where it can not read its own. What has no
-    /// room may get some.
+    /// Returns a sort key for how serious the failure is. A failed write stops the node from
+    /// serving, while a failed read is repaired from a peer. Lack of space ranks below other
+    /// errors, because it can clear.
     fn badness(&self) -> (bool, bool) {
         (self.doing != Doing::Reading, !is_no_room(self.error))
     }
 }
 
-/// Keeps the books about the disks' failures and silences.
+/// Tracks the failed and hung operations of a node's disks.
 #[derive(Debug)]
 pub struct Watch {
     trouble: Trouble,
-    /// An operation that takes longer is silent.
+    /// The age at which a pending operation is reported as slow.
     slow_nanos: u64,
-    /// In the order in which they first happened.
+    /// The failures, in the order of their first occurrence.
     failures: Vec<Failure>,
-    /// When it was last told of an error that passes.
+    /// The time at which a transient error was last logged.
     passing_told: Option<Time>,
-    /// Nothing before this counts: the thread itself did not run.
+    /// The end of the data thread's last stall. Earlier time does not count towards an operation's
+    /// age.
     counts_from: Time,
     looked_at: Time,
     /// When the oldest operation in flight becomes slow.
     slow_at: Option<Time>,
-    /// When the operation began whose silence was logged.
+    /// The start time of the operation that is currently reported as slow.
     silent_since: Option<Time>,
     silent_for_nanos: u64,
 }
 
-/// Whether somebody can do something about it while the node runs.
+/// Returns whether the error is a lack of space or quota, which an operator can fix while the node
+/// runs.
 pub fn is_no_room(error: DiskError) -> bool {
     [Errno::ENOSPC, Errno::EDQUOT]
         .map(|errno| DiskError::Os(errno as i32))
@@ -132,14 +136,14 @@ fn advice(error: DiskError) -> &'static str {
     }
 }
 
-/// Writes a failure to the log; the sentence without the advice.
+/// Logs a failure with advice, and returns its description without the advice.
 fn log(operation: &Operation<'_>, error: DiskError) -> String {
     let reason = match error {
         DiskError::Os(code) => std::io::Error::from_raw_os_error(code).to_string(),
         DiskError::Short | DiskError::Volume(_) => error.to_string(),
     };
     let text = format!("{} failed: {reason}", operation.sentence());
-    // A resync waits for room.
+    // Lack of space need not stop the node: a resync just pauses.
     let unless = if is_no_room(error) {
         " if the node has stopped serving or replicating"
     } else {
@@ -150,7 +154,8 @@ fn log(operation: &Operation<'_>, error: DiskError) -> String {
 }
 
 impl Watch {
-    /// Nothing is wrong yet. What takes `timeout_nanos` is told by then.
+    /// Creates a tracker with no failures. A hung operation is reported after `timeout_nanos` at
+    /// the latest.
     pub fn new(timeout_nanos: u64) -> Self {
         Self {
             trouble: Trouble::default(),
@@ -165,12 +170,13 @@ impl Watch {
         }
     }
 
-    /// What is wrong now.
+    /// Returns the worst current failure and the current hung operation.
     pub fn trouble(&self) -> &Trouble {
         &self.trouble
     }
 
-    /// An operation failed.
+    /// Records and logs a failed operation. Repeats of the same failure are rate-limited in the
+    /// log.
     pub fn failed(&mut self, now: Time, operation: &Operation<'_>, error: DiskError) {
         let known = self.failures.iter_mut().find(|known| {
             (known.doing, known.error) == (operation.doing, error) && *known.path == *operation.path
@@ -201,7 +207,7 @@ impl Watch {
         self.tell_the_worst();
     }
 
-    /// An operation met an error that passes, and is begun anew for a while.
+    /// Logs a transient error of an operation that will be retried. The messages are rate-limited.
     pub fn passing(&mut self, now: Time, operation: &Operation<'_>, errno: Errno) {
         let told = self.passing_told;
         if told.is_none_or(|at| now.since(at) >= REPEAT_NANOS) {
@@ -214,7 +220,8 @@ impl Watch {
         }
     }
 
-    /// An operation ended well. Where there was no room for another one there is some.
+    /// Records a successful operation. A write that started after an out-of-space failure on the
+    /// same file clears that failure.
     pub fn succeeded(&mut self, operation: &Operation<'_>) {
         if self.failures.is_empty() || !matches!(operation.doing, Doing::Writing | Doing::Zeroing) {
             return;
@@ -229,31 +236,34 @@ impl Watch {
         }
     }
 
-    /// Of failures that are as bad the first one is told: others may follow from it.
+    /// Publishes the most serious failure. Among equals the first wins, because it may have caused
+    /// the others.
     fn tell_the_worst(&mut self) {
         let worst = self.failures.iter().rev().max_by_key(|f| f.badness());
         self.trouble.failure = worst.map(|failure| Arc::clone(&failure.text));
         self.trouble.advice = worst.map_or("", |failure| advice(failure.error));
     }
 
-    /// From now on what takes `timeout_nanos` is told by then.
+    /// Changes the disk timeout; see [`Watch::new`].
     pub fn set_timeout(&mut self, timeout_nanos: u64) {
         self.slow_nanos = timeout_nanos.min(SLOW_NANOS_MAX);
     }
 
-    /// Whether it is time to look at the disks again.
+    /// Returns whether [`Watch::look`] should be called now.
     pub fn is_due(&self, now: Time) -> bool {
         now.since(self.looked_at) >= WATCH_NANOS || self.slow_at.is_some_and(|at| now >= at)
     }
 
-    /// When an operation becomes slow unless it ends; `None` if nothing is to be feared before the next look.
+    /// Returns the time at which the oldest pending operation becomes slow. Returns `None` if it is
+    /// slow already or there is none.
     pub fn slow_at(&self) -> Option<Time> {
         self.slow_at
     }
 
-    /// Looks at the oldest operation in flight.
+    /// Checks whether `oldest`, the oldest operation in flight, is slow, and updates the report.
     pub fn look(&mut self, now: Time, oldest: Option<Operation<'_>>) {
-        // A machine or process that stood still saw no answers, also if there were some.
+        // A stalled host or process could not reap completions, so do not blame the disk for that
+        // time.
         if now.since(self.looked_at) > STOOD_STILL_NANOS {
             self.counts_from = now;
         }
@@ -265,7 +275,7 @@ impl Watch {
         self.silent_for_nanos = slow.map_or(0, |operation| self.age(now, operation.began));
         match slow {
             Some(operation) if self.silent_since != Some(operation.began) => {
-                // Not how long: a status that changes all the time is an event all the time.
+                // Omit the duration: every change of the status text would raise an event.
                 let text = format!("{} is not answered", operation.sentence());
                 if self.silent_since.is_none() {
                     tracing::warn!(
@@ -286,12 +296,13 @@ impl Watch {
         }
     }
 
-    /// How long something has lasted, as far as this thread was there to see it.
+    /// Returns the nanoseconds since `began`, or since the data thread's last stall if that is
+    /// later.
     pub fn age(&self, now: Time, began: Time) -> u64 {
         now.since(began.max(self.counts_from))
     }
 
-    /// How long the oldest operation has not been answered; 0 while that is no worry.
+    /// Returns the age of the oldest pending operation if it is slow, and 0 otherwise.
     pub fn silent_for_nanos(&self) -> u64 {
         self.silent_for_nanos
     }

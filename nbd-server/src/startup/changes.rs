@@ -27,8 +27,9 @@ pub struct Daemon<'a> {
 }
 
 impl<'a> Daemon<'a> {
-    /// Process `pid` runs as `node` of `config`, and the resource has `volumes`. `strange_stores`
-    /// says that the process rejected one of its stores, so a corrected path is expected.
+    /// Describes process `pid`, which runs as `node` of `config` with `volumes`. Set
+    /// `foreign_stores` if the process has rejected one of its stores; a changed store path is then
+    /// accepted as a correction.
     #[must_use]
     pub fn new(
         pid: i32,
@@ -47,10 +48,10 @@ impl<'a> Daemon<'a> {
     }
 }
 
-/// Checks that the daemon would start with `file`, and with its own data. May block on a disk.
+/// Checks that the daemon would restart with `file` and find its own data. May block on a disk.
 ///
 /// # Errors
-/// The first setting with which it would not, and what to do.
+/// Returns the first setting that would prevent the start, and a remedy.
 pub fn check_changes(daemon: &Daemon<'_>, file: &Config) -> Result<(), String> {
     let (runs, old) = (daemon.config, daemon.node);
     let (me, _) = runs.node(&old.name).map_err(|error| error.to_string())?;
@@ -121,7 +122,7 @@ fn check_disks(daemon: &Daemon<'_>, file: &Config, new: &Node) -> Result<(), Str
                 file.file.display()
             ));
         }
-        // The daemon knows no path for a volume that `add-volume` added since its start.
+        // The running config has no path for a volume that `add-volume` added after the start.
         if !daemon.strange_stores && before.exists() {
             check_path(&key, &before, &now)?;
             continue;

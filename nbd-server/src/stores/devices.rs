@@ -1,5 +1,7 @@
-//! Which devices a node's stores are on: the names that a disk keeps when it gets another one in `/dev`. Kept in
-//! `DATA_DIR/devices.json`. A file that is lost costs a hint, and nothing else: what a store holds says more.
+//! Records which devices hold a node's stores, by names that survive a renumbering of `/dev`.
+//!
+//! The record is `DATA_DIR/devices.json`. Losing it only costs a hint, because the contents of a
+//! store are the stronger evidence.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,27 +16,27 @@ use crate::config::Node;
 use crate::file_id::device_number;
 use crate::lossy;
 
-/// Where udev has the names that a disk keeps.
+/// The directory with udev's persistent disk names.
 const BY_ID: &str = "/dev/disk/by-id";
 
-/// How a loop device is called here, with the file that it shows.
+/// The prefix of a loop device's persistent name. The path of its backing file follows.
 const LOOP: &str = "loop device of ";
 
-/// The devices, as they were last known to be a node's.
+/// The devices that were last known to hold a node's stores.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Devices {
-    /// By the names of the volumes. A store that is a file has none.
+    /// The persistent device names, by volume name. Stores in regular files have no entry.
     stores: BTreeMap<String, Vec<String>>,
 }
 
 impl Devices {
-    /// What a node keeps of them; nothing if it keeps nothing that can be read.
+    /// Loads the node's record. Returns an empty record if the file is missing or unreadable.
     pub fn load(node: &Node) -> Self {
         let text = fs::read(path(node)).unwrap_or_default();
         serde_json::from_slice(&text).unwrap_or_default()
     }
 
-    /// Those that the stores of these volumes are on now.
+    /// Looks up the current devices for pairs of volume name and store path.
     pub fn of(stores: impl Iterator<Item = (String, PathBuf)>) -> Self {
         let stores = stores.map(|(volume, path)| (volume, names_of(&path)));
         Self {
@@ -42,10 +44,10 @@ impl Devices {
         }
     }
 
-    /// Keeps them.
+    /// Writes the record, unless the saved one is identical.
     ///
     /// # Errors
-    /// They can not be written.
+    /// Fails if the file cannot be written.
     pub fn save(&self, node: &Node) -> io::Result<()> {
         if Self::load(node) == *self {
             return Ok(());
@@ -65,19 +67,19 @@ impl Devices {
         volumes.find(|v| self.is_at(v, path)).map(String::as_str)
     }
 
-    /// Whether what is at `path` is another device than the one that is known of a volume.
+    /// Returns whether `volume` has a recorded device and `path` does not lead to it.
     pub(super) fn is_another(&self, volume: &str, path: &Path) -> bool {
         self.stores.contains_key(volume) && !self.is_at(volume, path)
     }
 
-    /// Whether the device that is known of a volume is at `path`.
+    /// Returns whether `path` leads to the recorded device of `volume`.
     pub(super) fn is_at(&self, volume: &str, path: &Path) -> bool {
         let here = names_of(path);
         let known = self.stores.get(volume).into_iter().flatten();
         known.into_iter().any(|name| here.contains(name))
     }
 
-    /// The device that is known of a volume, and where it is now, if it is there.
+    /// Returns the name of the recorded device of `volume`, and its current path if it is attached.
     pub(super) fn whereabouts(&self, volume: &str) -> Option<(&str, Option<PathBuf>)> {
         let names = self.stores.get(volume)?;
         let now = names.iter().find_map(|name| find(name));
@@ -89,7 +91,7 @@ fn path(node: &Node) -> PathBuf {
     node.data_dir.join("devices.json")
 }
 
-/// The names that a device keeps; none of a file.
+/// Returns the persistent names of the device at `path`. A regular file has none.
 fn names_of(path: &Path) -> Vec<String> {
     let Some(device) = device_number(path) else {
         return Vec::new();
@@ -113,7 +115,7 @@ fn shown_by_loop(device: &str) -> Option<String> {
     Some(format!("{LOOP}{}", file.trim_end()))
 }
 
-/// Where a device is that keeps this name.
+/// Returns the current path of the device with this persistent name.
 fn find(name: &str) -> Option<PathBuf> {
     if !name.starts_with(LOOP) {
         return fs::canonicalize(Path::new(BY_ID).join(name)).ok();

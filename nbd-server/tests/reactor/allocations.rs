@@ -1,5 +1,6 @@
-//! Once it is warm, the data thread asks the system allocator for nothing, whatever its clients do: it may be serving
-//! the disk that the kernel is trying to write memory back to.
+//! Tests that the data thread never calls the system allocator after warm-up (P8). An allocation
+//! could deadlock, because the kernel may be writing memory back to the very disk that the thread
+//! serves.
 
 #![allow(unsafe_code)]
 
@@ -23,7 +24,7 @@ thread_local! {
 
 static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
 
-/// The counter is one for all tests of this program.
+/// Serializes the tests, because they share the allocation counter.
 static ONE: Mutex<()> = Mutex::new(());
 
 struct Counting;
@@ -57,8 +58,8 @@ unsafe impl GlobalAlloc for Counting {
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-/// The fewest allocations of a few rounds: a lease that runs out on a busy machine, or a disk that is slow, is worth a line in the log
-/// too, but not in each of them.
+/// Returns the lowest allocation count of up to three rounds. On a busy machine an expired lease or
+/// a slow disk causes a log message, which allocates, but not in every round.
 fn fewest(mut round: impl FnMut()) -> u64 {
     let mut least = u64::MAX;
     for _ in 0..3 {
@@ -85,7 +86,7 @@ fn requests_allocate_nothing() {
     node.stop();
 }
 
-/// The same for a client that has asked for structured replies, errors and maps of holes included.
+/// Like `work_without_allocating`, but with structured replies, errors and BLOCK_STATUS.
 fn work_in_chunks_without_allocating(node: &Node) {
     let terms = Terms {
         headers: Headers::Structured,
@@ -99,7 +100,7 @@ fn work_in_chunks_without_allocating(node: &Node) {
     let mut round = |count: u64| {
         for n in 0..count {
             let length = [512, 4096, 16_384, 50_000, 1 << 20, 3 << 20][n as usize % 6];
-            // WRITE, READ, FLUSH, TRIM, CACHE, WRITE_ZEROES, BLOCK_STATUS, and one that does not exist.
+            // WRITE, READ, FLUSH, TRIM, CACHE, WRITE_ZEROES, BLOCK_STATUS, and an unknown command.
             for command in [1, 0, 3, 4, 5, 6, 7, 9] {
                 let (flags, offset) = (CommandFlags::default(), n * 4096);
                 let header = request(command, flags, Cookie(n), offset, length as u32);
@@ -131,7 +132,7 @@ fn work_in_chunks_without_allocating(node: &Node) {
     assert_eq!(during, 0, "allocations of 960 requests");
 }
 
-/// The whole way: the Primary's core, journal and applies, and both Secondaries' too.
+/// Covers the real core, journal and stores on the Primary and on both Secondaries.
 #[test]
 fn replicated_requests_allocate_nothing() {
     let _one_at_a_time = ONE.lock().expect("no other test failed");
@@ -149,7 +150,7 @@ fn replicated_requests_allocate_nothing() {
     }
 }
 
-/// The same without one of the peers: status then has something to tell, in each turn.
+/// With a peer missing, the health status has a reason to report in every turn.
 #[test]
 fn requests_without_a_peer_allocate_nothing() {
     let _one_at_a_time = ONE.lock().expect("no other test failed");
@@ -165,7 +166,8 @@ fn requests_without_a_peer_allocate_nothing() {
     b.stop();
 }
 
-/// A peer that a busy machine leaves behind the journal is worth a line in the log, which allocates.
+/// Waits until the peers have caught up. On a busy machine a peer could otherwise fall out of the
+/// journal, and the log message about that would allocate.
 fn until_peers_have_all(node: &Node) {
     let has_all = |peer: &PeerView| {
         peer.behind_bytes == Some(0) || peer.connection != ConnectionState::Connected

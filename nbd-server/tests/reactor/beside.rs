@@ -1,4 +1,5 @@
-//! Reads beside other requests of their connection, for clients with simple and with structured replies.
+//! Tests reads that run concurrently with other requests on their connection, with simple and with
+//! structured replies.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -15,14 +16,14 @@ const WRITE: u16 = 1;
 const FLUSH: u16 = 3;
 const MIB: usize = 1 << 20;
 
-/// How replies are written.
+/// The reply formats under test.
 pub(crate) const KINDS: [Headers; 2] = [Headers::Simple, Headers::Structured];
 
-/// A client that asks without waiting, and puts together what it is answered.
+/// A client that pipelines requests and reassembles the replies.
 pub(crate) struct Asker {
     socket: UnixStream,
     headers: Headers,
-    /// Where the rest of each answer begins, how long it is, and what has come.
+    /// The pending requests by cookie: offset, expected data length, and the data received so far.
     asked: BTreeMap<u64, (u64, usize, Vec<u8>)>,
 }
 
@@ -64,7 +65,7 @@ impl Asker {
         number.iter().fold(0, |all, &b| all << 8 | u64::from(b))
     }
 
-    /// The next request that is answered to its end, and what was read.
+    /// Waits for the next complete reply, and returns its cookie and data.
     pub(crate) fn answer(&mut self) -> (u64, Vec<u8>) {
         loop {
             let (cookie, is_last) = if self.headers.has_chunks() {
@@ -142,7 +143,7 @@ fn what_is_answered_during_a_large_read_comes_in_an_order_that_its_client_unders
         };
         let node = Node::start(behaviour, || {});
         let mut client = Asker::new(&node, headers);
-        // Some of it is zeroes. What is written later lies behind it.
+        // The first half holds data with runs of zeroes. Later writes go to the second half.
         let half = VOLUME_BYTES as usize / 2;
         let model: Vec<u8> = (0..half)
             .map(|at| (at / 5000 % 3 * (at / 7 + 1)) as u8)

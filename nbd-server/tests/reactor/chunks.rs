@@ -1,4 +1,4 @@
-//! Structured replies and maps of holes by the reactor, with a core that answers at once.
+//! Tests structured replies and BLOCK_STATUS against a fake core.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
@@ -44,7 +44,7 @@ fn number(bytes: &[u8]) -> u64 {
         .fold(0, |all, &byte| all << 8 | u64::from(byte))
 }
 
-/// A chunk: its request, its type, its payload, whether it is the last of its reply.
+/// Receives one chunk, and returns its cookie, type, payload and done flag.
 fn chunk(socket: &mut UnixStream) -> (u64, u64, Vec<u8>, bool) {
     let mut head = [0; 20];
     socket.read_exact(&mut head).expect("a chunk");
@@ -67,7 +67,7 @@ fn write(socket: &mut UnixStream, offset: u64, data: &[u8]) {
     assert_eq!(chunk(socket), (9, 0, vec![], true));
 }
 
-/// What a read gives, put together.
+/// Reads a range, and returns the reassembled data or the NBD error code.
 fn read(socket: &mut UnixStream, offset: u64, len: u64) -> Result<Vec<u8>, u64> {
     socket.write_all(&header(READ, 8, offset, len)).unwrap();
     let mut data = Vec::new();
@@ -179,7 +179,7 @@ fn many_connections_ask_for_maps_at_once_and_some_do_not_wait() {
         }
         node.wait_for(|snapshot| snapshot.nbd_clients[0] == 1);
     }
-    // Nor does it matter that the data thread stops meanwhile.
+    // The data thread must also stop cleanly with a map pending.
     writer.write_all(&header(STATUS, 7, 0, MIB)).unwrap();
     node.command(DataCommand::Demote { force: true }).unwrap();
     node.stop();

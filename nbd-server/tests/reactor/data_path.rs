@@ -1,4 +1,4 @@
-//! The reactor with real sockets and files, and a core that answers at once.
+//! Tests the reactor with real sockets and files, and a fake core.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
@@ -132,13 +132,13 @@ fn many_requests_at_once_are_all_answered() {
         for client in clients {
             client.join().expect("no panic");
         }
-        // All memory came back but for what disks hold for themselves.
+        // All memory is free again, except for the disks' buffer of zeroes.
         node.wait_for(|s| s.nbd_clients[0] == 0 && s.memory_used_bytes <= 2 << 20);
         node.stop();
     }
 }
 
-/// Writes and reads of mixed sizes, sent by one thread without waiting; answers are checked by another.
+/// Pipelines writes and reads of mixed sizes from one thread, and checks the replies on another.
 fn pipelined(socket: UnixStream, number: u64) {
     const COUNT: u64 = 300;
     let base = number * (VOLUME_BYTES / 4);
@@ -190,7 +190,7 @@ fn zeroes_flushes_and_refusals_are_answered() {
         assert_eq!(reply(&mut socket), (2, 0));
     }
     assert_eq!(read(&mut socket, 3, 0, 300_000), vec![0; 300_000]);
-    // Past the end: the payload of the write is skipped.
+    // A write past the end is rejected, and its payload is skipped.
     socket
         .write_all(&header(WRITE, 4, VOLUME_BYTES, 5000))
         .unwrap();
@@ -201,7 +201,7 @@ fn zeroes_flushes_and_refusals_are_answered() {
     socket.write_all(&header(99, 6, 0, 1)).unwrap();
     assert_eq!(reply(&mut socket), (6, 22));
     assert_eq!(read(&mut socket, 7, 0, 10), vec![0; 10]);
-    // Rubbish ends the connection.
+    // An invalid request header closes the connection.
     socket.write_all(&[0x55; 28]).unwrap();
     assert_eq!(socket.read(&mut [0; 1]).unwrap(), 0);
     node.stop();
@@ -245,11 +245,11 @@ fn a_failed_read_is_an_error_or_the_end_of_the_connection() {
     let mut socket = node.client();
     socket.write_all(&header(READ, 1, MIB, 4096)).unwrap();
     assert_eq!(reply(&mut socket), (1, 5));
-    // The first piece fails: there is still time for an error.
+    // The first piece fails, so an error reply is still possible.
     socket.write_all(&header(READ, 2, MIB, 5 << 20)).unwrap();
     assert_eq!(reply(&mut socket), (2, 5));
     assert_eq!(read(&mut socket, 3, 0, 4096).len(), 4096);
-    // A later one fails: what was promised can not be delivered.
+    // A later piece fails after the success header was sent, so the connection must close.
     socket.write_all(&header(READ, 4, 0, 5 << 20)).unwrap();
     let mut rest = Vec::new();
     let _ = socket.read_to_end(&mut rest);
@@ -308,7 +308,8 @@ fn frames_and_batches_go_through_in_order() {
     assert!(echoed == expected);
     sending.join().unwrap();
     node.wait_for(|s| s.view.committed.0 == 142);
-    // Rubbish ends the connection, and both sides hear of it once.
+    // An invalid frame closes the connection. The core and the control thread are each notified
+    // once.
     socket.write_all(&[7; 64]).unwrap();
     assert_eq!(socket.read(&mut [0; 1]).unwrap(), 0);
     node.wait_for(|s| s.view.durable.0 == 1 && s.view.admitted.0 == 1);
@@ -361,7 +362,8 @@ fn a_client_that_does_not_read_holds_up_nobody_else() {
 #[test]
 fn a_client_that_hangs_up_while_its_writes_wait_is_not_attached_any_more() {
     let node = Node::holding();
-    // One that says goodbye, and one that sends more than is taken at a time.
+    // The first client sends DISC. The second sends more requests than a connection accepts at
+    // once.
     for (writes, last) in [(1, DISCONNECT), (JOBS_MAX as u64 + 1, READ)] {
         let mut client = node.client();
         for n in 0..writes {

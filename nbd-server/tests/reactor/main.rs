@@ -1,4 +1,5 @@
-//! The data thread with real sockets and files. One program, so that the reactor is compiled for it once.
+//! Tests the data thread with real sockets and files. The modules form one binary, so that the
+//! generic reactor is compiled only once.
 
 #![allow(clippy::unwrap_used)]
 

@@ -1,4 +1,4 @@
-//! The reactor with the real core, and as little memory as the config allows.
+//! Tests the reactor with the real core and the minimum amount of memory.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
@@ -15,9 +15,10 @@ use nbd_server::reactor::CLIENTS_MAX;
 const READ: u16 = 0;
 const WRITE: u16 = 1;
 const LENGTH: u32 = 1 << 20;
-/// Together they would take more than there is.
+/// The number of concurrent writers. Their payloads together exceed the client memory.
 const CLIENTS: u64 = 24;
-/// Those that never read a reply or send a payload: with the honest one as many as there may be. And what each asks for.
+/// The number of clients that never read a reply or send a payload. Together with one working
+/// client they reach the connection limit.
 const IDLE_CLIENTS: u64 = CLIENTS_MAX as u64 - 1;
 const READS: u64 = 64;
 
@@ -33,7 +34,7 @@ fn large_writes_that_begin_at_once_all_come_to_their_end() {
 fn what_is_read_and_not_taken_leaves_memory_for_writes_that_have_theirs() {
     let node = Node::real(1, 0, || {});
     let writes = begun_writes(&node);
-    // The answers to these go nowhere.
+    // This client never reads its replies.
     let mut idle = node.client();
     for n in 0..READS {
         let header = request(READ, CommandFlags::default(), Cookie(n), 0, LENGTH / 4);
@@ -45,7 +46,7 @@ fn what_is_read_and_not_taken_leaves_memory_for_writes_that_have_theirs() {
     node.stop();
 }
 
-/// Writes of which nothing has come yet, and which have taken their share of the memory for requests.
+/// Starts large writes without sending their payloads, and waits until each has allocated a buffer.
 fn begun_writes(node: &Node) -> Vec<UnixStream> {
     let promote = DataCommand::Promote { timeout_ms: 60_000 };
     node.command(promote).unwrap();
@@ -85,7 +86,7 @@ fn all_come_to_their_end(writes: Vec<UnixStream>) {
 
 #[test]
 fn clients_that_neither_read_replies_nor_send_payloads_keep_nobody_waiting() {
-    // Each of them takes what it can get in one go, or bit by bit.
+    // Vary the read size, so that the idle clients fill their budget in one step or in many.
     for read_bytes in [LENGTH, 32 << 10, 4096] {
         let node = Node::real(1, 0, || {});
         let promote = DataCommand::Promote { timeout_ms: 60_000 };
@@ -96,7 +97,7 @@ fn clients_that_neither_read_replies_nor_send_payloads_keep_nobody_waiting() {
         let within = Some(Duration::from_secs(20));
         client.set_read_timeout(within).unwrap();
         client.set_write_timeout(within).unwrap();
-        // Meanwhile the others get what they can get.
+        // The idle clients keep taking freed memory during these reads.
         for n in 0..500 {
             let length = [4096, 4096, 65_536, 100_000, LENGTH, 4 * LENGTH][n % 6];
             let header = request(READ, CommandFlags::default(), Cookie(0), 4095, length);
@@ -143,7 +144,7 @@ fn reads_beside_a_held_write_wait_neither_for_it_nor_for_each_other_where_memory
     node.stop();
 }
 
-/// As many as there may be beside one honest client, once they have all that they get.
+/// Connects the idle clients, and waits until their memory usage has stopped growing.
 fn idle_clients(node: &Node, read_bytes: u32) -> Vec<UnixStream> {
     let clients = (0..IDLE_CLIENTS).map(|number| {
         let is_writer = number % 2 == 0 && read_bytes == LENGTH;
@@ -162,7 +163,8 @@ fn idle_clients(node: &Node, read_bytes: u32) -> Vec<UnixStream> {
     clients
 }
 
-/// A client that has announced a payload which never comes, or asks for more and more and takes nothing.
+/// Connects a client that announces a write and sends no payload, or that sends many reads and
+/// receives no reply.
 fn idle_client(node: &Node, is_writer: bool, read_bytes: u32) -> UnixStream {
     let mut client = node.client();
     if is_writer {

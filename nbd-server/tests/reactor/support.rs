@@ -1,4 +1,4 @@
-//! A data thread with a core that answers at once, for tests of what lies around the core.
+//! Runs a data thread for tests, with the real core or with a fake one.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -38,24 +38,24 @@ use replicator::{AckPolicy, OnNoQuorum, Replica, ReplicaConfig};
 use tempfile::TempDir;
 use tokio::sync::{mpsc, oneshot};
 
-/// The size of the one volume.
+/// The size of the only volume.
 pub(crate) const VOLUME_BYTES: u64 = 64 << 20;
 /// The size of the journal.
 pub(crate) const JOURNAL_BYTES: u64 = 16 << 20;
 
-/// What the stand-in does on purpose.
+/// The configurable behaviour of the fake core.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Behaviour {
-    /// Reads that begin at this byte fail.
+    /// Reads that start at this offset fail.
     pub(crate) bad_read: Option<u64>,
-    /// How many requests it takes at a time.
+    /// The maximum number of pending requests.
     pub(crate) requests_max: u32,
-    /// Answers to requests come in the opposite order of a turn.
+    /// Whether the answers of each turn are returned in reverse order.
     pub(crate) reversed: bool,
 }
 
-/// Keeps the volume in memory; writes what it gets to the journal first, so that disks have their part in it. Sends
-/// every batch of a peer back.
+/// A fake core that keeps the volume in memory. It journals each write before answering, to
+/// exercise the disk path, and echoes every frame and batch back to its peer.
 pub(crate) struct StandIn {
     pool: Pool,
     volume: Vec<u8>,
@@ -71,7 +71,7 @@ pub(crate) struct StandIn {
 }
 
 impl StandIn {
-    /// With an empty volume.
+    /// Creates a core with an all-zero volume.
     pub(crate) fn new(pool: Pool, behaviour: Behaviour) -> Self {
         Self {
             pool,
@@ -175,7 +175,7 @@ impl StandIn {
     }
 }
 
-/// The one volume.
+/// Returns a table with the only volume.
 fn volumes() -> Volumes {
     std::iter::once(VolumeRecord {
         name: Name::from("volume").expect("a short name"),
@@ -201,7 +201,7 @@ impl Core for StandIn {
                 let answer = result.map(|()| Answer::Done).map_err(|_| ClientError::Io);
                 self.replies.push((req, answer));
             }
-            // Also heard while a large batch arrives in pieces.
+            // The reactor itself generates pings while a large batch arrives, so do not echo them.
             Input::Frame {
                 frame: Frame::Ping, ..
             } => {}
@@ -260,7 +260,7 @@ impl Core for StandIn {
     }
 
     fn unapplied(&self, _: VolumeId, (offset, len): (u64, u64), into: &mut Cover) {
-        // The store is empty: whatever was written is nowhere else.
+        // Nothing is ever applied to the store, so every non-zero block is unapplied.
         let end = (offset + len).div_ceil(BLOCK_BYTES_U64);
         for start in offset / BLOCK_BYTES_U64..end {
             let at = start as usize * BLOCK_BYTES;
@@ -293,7 +293,7 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Starts one with the stand-in. `begun` is called on the data thread.
+    /// Starts a node with the fake core. `on_start` runs on the data thread.
     pub(crate) fn start(behaviour: Behaviour, begun: impl FnOnce() + Send + 'static) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         write_file(&dir, "journal", JOURNAL_BYTES, &[0; BLOCK_BYTES]);
@@ -305,7 +305,7 @@ impl Node {
         })
     }
 
-    /// Starts one with the real core: node `me` of a resource of `nodes` nodes, freshly created.
+    /// Creates and starts node `me` of a resource with `nodes` nodes, using the real core.
     pub(crate) fn real(nodes: u8, me: u8, begun: impl FnOnce() + Send + 'static) -> Self {
         let name = |text: &str| Name::from(text).expect("a short name");
         let node_name = |n: u8| name(&format!("node-{n}"));
@@ -345,7 +345,7 @@ impl Node {
         })
     }
 
-    /// The same, alone and with all writes held.
+    /// Starts a single real node as Primary, with its writes held.
     pub(crate) fn holding() -> Self {
         let node = Self::real(1, 0, || {});
         let promote = DataCommand::Promote { timeout_ms: 60_000 };
@@ -354,7 +354,7 @@ impl Node {
         node
     }
 
-    /// Holds writes from now on.
+    /// Holds all later writes.
     pub(crate) fn hold(&self) {
         let hold = DataCommand::SuspendIo { timeout_ms: 60_000 };
         self.command(hold).expect("it serves");
@@ -425,17 +425,17 @@ impl Node {
         }
     }
 
-    /// A client in transmission.
+    /// Connects a client that is already in the transmission phase.
     pub(crate) fn client(&self) -> UnixStream {
         self.client_with(Vec::new())
     }
 
-    /// A client that has sent something already.
+    /// Connects a client whose first bytes, `leftover`, arrived during negotiation.
     pub(crate) fn client_with(&self, leftover: Vec<u8>) -> UnixStream {
         self.client_on(Terms::default(), leftover)
     }
 
-    /// A client that has agreed on more than the export, and has sent something already.
+    /// Connects a client with the negotiated `terms` and the early bytes `leftover`.
     pub(crate) fn client_on(&self, terms: Terms, leftover: Vec<u8>) -> UnixStream {
         let (ours, theirs) = UnixStream::pair().expect("a pair of sockets");
         ours.set_read_timeout(Some(Duration::from_secs(20)))
@@ -450,7 +450,7 @@ impl Node {
         ours
     }
 
-    /// A peer's connection.
+    /// Connects a peer, and returns the peer's end of the socket.
     pub(crate) fn peer(&self, peer: NodeId) -> UnixStream {
         let (ours, theirs) = UnixStream::pair().expect("a pair of sockets");
         ours.set_read_timeout(Some(Duration::from_secs(20)))
@@ -466,14 +466,14 @@ impl Node {
         ours
     }
 
-    /// Commands, and waits for the answer.
+    /// Sends a command and waits for its result.
     pub(crate) fn command(&self, command: DataCommand) -> Result<(), DataError> {
         let (answer, answered) = oneshot::channel();
         assert!(self.handle.send(ToData::Command { command, answer }));
         answered.blocking_recv().expect("every command is answered")
     }
 
-    /// Waits until the snapshot is as wanted.
+    /// Waits until the snapshot satisfies `wanted`, and returns it. Panics after about a minute.
     pub(crate) fn wait_for(&self, mut wanted: impl FnMut(&Snapshot) -> bool) -> Snapshot {
         for _ in 0..12_000 {
             let snapshot = self.handle.snapshot();
@@ -485,7 +485,7 @@ impl Node {
         panic!("never came true: {:?}", self.handle.snapshot());
     }
 
-    /// Stops it.
+    /// Stops the data thread and checks that it exits cleanly.
     pub(crate) fn stop(mut self) {
         self.command(DataCommand::Stop).expect("it stops");
         let thread = self.thread.take().expect("stopped once");

@@ -1,4 +1,4 @@
-//! Checks the free space before volumes grow, and gives room back when they did not grow.
+//! Checks the free space before volumes grow, and releases the space if the change is abandoned.
 
 use std::fs::OpenOptions;
 use std::io;

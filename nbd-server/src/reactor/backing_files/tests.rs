@@ -55,13 +55,13 @@ fn length(dir: &TempDir, name: &str) -> u64 {
     std::fs::metadata(dir.path().join(name)).unwrap().len()
 }
 
-/// The paths of stores, by the ids of the volumes.
+/// Returns the store path for each name. An empty name is an empty slot.
 fn paths(dir: &TempDir, names: &[&str]) -> Vec<Option<PathBuf>> {
     let path = |name: &&str| (!name.is_empty()).then(|| dir.path().join(format!("{name}.img")));
     names.iter().map(path).collect()
 }
 
-/// A table with these volumes, or holes.
+/// Returns a table of 1 MiB volumes. An empty name is an empty slot.
 fn table(names: &[&str]) -> Volumes {
     let record = |text: &&str| VolumeRecord {
         name: name(text),
@@ -109,7 +109,7 @@ fn a_new_volume_goes_where_the_config_file_says_if_nothing_is_there() {
     let mut made = places(&dir, &one());
     made.room(&one(), &two).unwrap();
     assert_eq!(made.paths(), paths(&dir, &["db", "mail"]));
-    // A file that is one hole was made for a change that did not come.
+    // The sparse file from the abandoned first attempt counts as blank.
     places(&dir, &one()).room(&one(), &two).unwrap();
     std::fs::write(dir.path().join("mail.img"), [1; 4096]).unwrap();
     let refused = |volumes: &Volumes| {
@@ -136,8 +136,8 @@ fn a_place_that_was_made_for_a_change_that_did_not_come_is_given_to_the_next_one
 #[test]
 fn what_a_node_has_stays_until_others_are_its_volumes() {
     let own = table(&["db", "mail", "", "voice"]);
-    // Removed while this node was away, and added again in another order; or one has the place of another, which nobody has any more; or
-    // one that is there has gone to a place that was free.
+    // While this node was away, volumes were removed and added again. In the three cases they swap
+    // slots, take the slot of a removed volume, or move to an empty slot.
     for (volumes, names) in [
         (
             table(&["mail", "db", "", "voice"]),
@@ -165,7 +165,7 @@ fn what_a_node_has_stays_until_others_are_its_volumes() {
         }
         let aside = ["db.img.removed", "mail.img.removed", "voice.img"];
         assert_eq!(aside.map(|file| has(&dir, file)), [1, 2, 3]);
-        // Once more, as after a crash: nothing is left to be done.
+        // A repeat, as after a crash, changes nothing.
         places.fit(&volumes).unwrap();
         assert_eq!(places.paths(), paths(&dir, &names));
     }
@@ -228,18 +228,18 @@ fn a_store_of_a_change_that_did_not_come_is_looked_at_like_any_other_place() {
     let store = dir.path().join("v2.img");
     places.room(&before, &after).unwrap();
     assert_eq!(length(&dir, "v2.img"), MIB);
-    // Nothing was written there: it is as good as a new one.
+    // The leftover store is still blank, so it is reused.
     places.room(&before, &after).unwrap();
-    // Whoever was told that nothing is changed has removed it.
+    // An operator deletes the leftover store after the change has failed.
     std::fs::remove_file(&store).unwrap();
     places.room(&before, &after).unwrap();
     assert_eq!(length(&dir, "v2.img"), MIB);
-    // Or has something else there by now.
+    // The path now holds unrelated data.
     std::fs::write(&store, [7; 4096]).unwrap();
     let refused = places.room(&before, &after);
     assert_eq!(refused, Err(VolumeTrouble::NotBlank.into()));
     assert_eq!(has(&dir, "v2.img"), 7);
-    // Once the node has the volume, it is its own.
+    // Once the volume exists, the data is the node's own.
     places.room(&after, &after).unwrap();
 }
 
@@ -248,7 +248,7 @@ fn a_volume_whose_blocks_nobody_could_remember_gets_no_room() {
     let dir = TempDir::new().unwrap();
     let before = table(&["db"]);
     let mut places = places(&dir, &before);
-    // Their pages alone take 10 GB each.
+    // The checksum pages of each of these volumes need 10 GB of memory.
     let names = (1..16).map(|n| name(&format!("v{n}")));
     let after = names.fold(before.resized("db", 1 << 50).unwrap(), |volumes, name| {
         volumes.with(name, 1 << 50).unwrap()

@@ -1,4 +1,4 @@
-//! Handing requests to the core: whole, or in pieces.
+//! Submits reads and writes to the core, split into pieces where necessary.
 
 use replicator::io::{ClientOp, HEADER_BLOCKS, Input, READ_BYTES_MAX, WRITE_BYTES_MAX, WriteData};
 use replicator::memory::{Buffer, Memory, Purpose};
@@ -12,13 +12,13 @@ use crate::reactor::pool::{Pool, PoolBuffer};
 use crate::reactor::replies::{Data, Place};
 use crate::reactor::tag::Tag;
 
-/// Reads and writes are not cut smaller than this for lack of memory: they rather wait.
+/// The smallest piece size under memory pressure. If even this does not fit, the request waits.
 const PIECE_BYTES_MIN: u64 = 64 << 10;
 
-/// For how many pieces like the next one there is to be memory.
+/// A write piece may take at most one part in this many of the free client memory.
 const PIECES_FREE: u32 = 32;
 
-/// A write whose payload is received to where it stays.
+/// A write whose payload is received into its final buffer.
 #[derive(Debug)]
 pub(super) struct LargeWrite {
     pub(super) job: u32,
@@ -27,25 +27,25 @@ pub(super) struct LargeWrite {
     pub(super) piece: Option<Piece>,
 }
 
-/// The piece of it that is being received.
+/// The piece of a large write that is being received.
 #[derive(Debug)]
 pub(super) struct Piece {
     pub(super) buffer: PoolBuffer,
-    /// Where the payload begins in the buffer.
+    /// The offset of the payload in the buffer.
     pub(super) start: usize,
     pub(super) length: usize,
     pub(super) filled: usize,
-    /// Whether a receive into it is in flight.
+    /// Whether a receive directly into the buffer is in flight.
     pub(super) direct: bool,
 }
 
-/// A read in pieces.
+/// A read that is split into pieces.
 #[derive(Debug)]
 pub(super) struct LargeRead {
     pub(super) job: u32,
     pub(super) offset: u64,
     pub(super) left: u32,
-    /// Where in the export the next piece that is queued for sending begins.
+    /// The volume offset of the next piece to be queued for sending.
     pub(super) sent_to: u64,
     pub(super) asked: u32,
     pub(super) queued: u32,
@@ -198,7 +198,8 @@ impl Client {
         let Intake::LargeRead(read) = &self.intake else {
             return Ok(());
         };
-        // Without chunks another read would be answered behind this one, and until then keep memory that this one may need.
+        // Simple replies cannot interleave. Let earlier reads finish first: they would otherwise
+        // queue behind this one and hold memory that this one needs.
         let others = read.asked == 0 && self.reading > 0 && !self.replies.has_chunks();
         let ahead = (read.asked - read.queued) as usize;
         if others || read.left == 0 || ahead == READ_AHEAD || self.replies.is_full() {
@@ -221,8 +222,11 @@ impl Client {
         Ok(())
     }
 
-    /// How many of `left` bytes are asked for at once: as many as the core takes, or fewer where others hold so much that there may never
-    /// be room for those. Whoever holds something itself waits until that has been sent.
+    /// Returns the length of the next read piece, at most `left`.
+    ///
+    /// Pieces are as large as the core allows. They shrink if other connections hold so much read
+    /// budget that a large piece might never fit. A connection that holds budget itself keeps the
+    /// large size and waits for its own replies to be sent.
     fn next_read<C: Core>(&self, engine: &mut Engine<C>, offset: u64, left: u32) -> u32 {
         let mut most = u64::from(READ_BYTES_MAX);
         loop {
@@ -280,10 +284,13 @@ impl Client {
 }
 
 impl Piece {
-    /// Memory for the next of `left` bytes from `offset` on: as large a piece as the core takes, or smaller ones while no
-    /// such gap is free. A client may never send what it has announced, so a piece takes no more than a small part of what is free: however
-    /// many such clients there are, most others still get theirs. What the core needs to take any request is left: pieces that nobody
-    /// may hand in would be held for ever.
+    /// Allocates the next piece of a write with `left` bytes remaining at `offset`. Halves the
+    /// piece size until it fits, and returns `None` if the smallest size does not.
+    ///
+    /// A client may announce a payload and never send it. A piece therefore takes only a small
+    /// fraction of the free memory, which leaves some for other clients. It also leaves the minimum
+    /// that the core needs to admit a request; otherwise the received pieces could never be
+    /// submitted and freed.
     fn alloc(memory: &mut Pool, offset: u64, left: u64) -> Option<Self> {
         let mut most = u64::from(WRITE_BYTES_MAX);
         loop {
@@ -311,7 +318,7 @@ impl Piece {
 }
 
 impl LargeRead {
-    /// Nothing of it is asked for yet.
+    /// Creates a split read with no pieces requested yet.
     pub(super) fn new(job: u32, offset: u64, length: u32) -> Self {
         Self {
             job,
@@ -325,23 +332,24 @@ impl LargeRead {
         }
     }
 
-    /// Forgets what has come; what it took of the budget for reads.
+    /// Drops the completed pieces that are not queued yet. Returns their blocks of read budget.
     pub(super) fn discard(&mut self) -> u32 {
         let ready = self.ready.iter_mut().filter_map(Option::take);
         ready.map(|data| data.blocks).sum()
     }
 }
 
-/// Whether the core would find memory for a write of borrowed bytes that can not go into the journal at once: there may be enough blocks and no
-/// gap of neighbours, and then it could only fail the write.
+/// Returns whether the core could allocate a copy of a small write that it cannot journal at once.
+/// The free block count is not enough: the memory may be too fragmented, and the core would then
+/// have to fail the write.
 fn can_be_kept(memory: &mut Pool, offset: u64, length: u32) -> bool {
     let blocks = HEADER_BLOCKS + blocks_touched(offset, u64::from(length));
     let mut found = |purpose| memory.alloc(purpose, blocks).is_some();
     found(Purpose::Client) || found(Purpose::Core)
 }
 
-/// How much of `left` bytes from `offset` on goes into the next piece: all if it fits, else up to the next multiple of
-/// `most`.
+/// Returns the length of the next piece: `left` if that is at most `most`, otherwise the distance
+/// from `offset` to the next multiple of `most`.
 pub(super) fn piece_bytes(offset: u64, left: u64, most: u64) -> u64 {
     if left <= most {
         left
@@ -376,7 +384,7 @@ mod tests {
         }) {}
         assert!(Piece::alloc(&mut pool, 0, 1 << 20).is_none());
         assert!(Piece::alloc(&mut pool, 0, 20_000).is_some());
-        // Else no piece could be handed in, and all would wait for ever.
+        // The core's minimum must stay free, or no piece could ever be submitted.
         while Piece::alloc(&mut pool, 0, 4096).is_some_and(|piece| {
             std::mem::forget(piece);
             true
@@ -392,7 +400,7 @@ mod tests {
             .into_iter()
             .flat_map(|purpose| std::iter::from_fn(|| pool.alloc(purpose, 1)).collect::<Vec<_>>())
             .collect();
-        // Every other block is free: more than enough, if they were neighbours.
+        // Free every other block: the total is sufficient, but no two free blocks are adjacent.
         let mut odd = false;
         lent.retain(|_| {
             odd = !odd;

@@ -1,4 +1,4 @@
-//! Maps of holes for a client. While one is being made the connection takes no other request.
+//! Serves BLOCK_STATUS. The connection accepts no other request while its map is being built.
 
 use replicator::io::ClientOp;
 
@@ -7,14 +7,14 @@ use crate::nbd::Extents;
 use crate::reactor::engine::{Core, Engine, Progress};
 use crate::reactor::holes::{Cover, Question};
 
-/// A BLOCK_STATUS, from the question to the store to the answer.
+/// A BLOCK_STATUS request in progress.
 #[derive(Debug)]
 pub(super) struct Status {
     pub(super) job: u32,
     pub(super) offset: u64,
     pub(super) len: u64,
     pub(super) one: bool,
-    /// What the store said, once it has.
+    /// The map, once the mapper has returned it.
     pub(super) extents: Option<Box<Extents>>,
 }
 
@@ -47,7 +47,8 @@ impl Client {
             self.mapping = true;
             return Err(Progress::Waits);
         }
-        // A map is a read of a kind: it is told while the lease runs, which the answer to a flush shows.
+        // A map reveals data like a read, so it needs a valid lease (P5). The core's answer to a
+        // flush proves that the lease is valid.
         self.hand_in(engine, key, job, (0, 0, 0), ClientOp::Flush)?;
         let extents = match &mut self.intake {
             Intake::Status(status) => status.extents.take(),
@@ -60,7 +61,7 @@ impl Client {
         Ok(())
     }
 
-    /// The store has been asked.
+    /// Delivers the mapper's result for the pending BLOCK_STATUS request.
     pub fn mapped(&mut self, extents: Box<Extents>) {
         self.mapping = false;
         if let Intake::Status(status) = &mut self.intake {

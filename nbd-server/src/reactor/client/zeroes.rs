@@ -1,4 +1,5 @@
-//! Trims and zeroes, which may be of any length: a few pieces at a time, while the connection goes on with other requests.
+//! Serves trim and write-zeroes requests of any length. They are submitted a few pieces at a time,
+//! while the connection continues with other requests.
 
 use replicator::io::{ClientOp, ZERO_BYTES_MAX};
 
@@ -7,10 +8,11 @@ use super::pieces::piece_bytes;
 use crate::nbd::Op;
 use crate::reactor::engine::{Core, Engine, Progress};
 
-/// How many pieces of a connection the core works on at most: a small part of all that it takes.
+/// The maximum number of zeroing pieces of one connection in the core. This is a small fraction of
+/// the core's request limit.
 const PIECES_MAX: u32 = 16;
 
-/// What is not handed in yet.
+/// The part of a trim or write-zeroes that has not been submitted yet.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Zeroes {
     offset: u64,
@@ -19,7 +21,7 @@ pub(super) struct Zeroes {
 }
 
 impl Zeroes {
-    /// All of a trim or write-zeroes.
+    /// Returns the full range of a trim or write-zeroes, and `None` for other operations.
     pub(super) fn of(op: Op) -> Option<Self> {
         let (offset, left, may_deallocate) = match op {
             Op::Trim { offset, len, .. } => (offset, len, true),
@@ -40,18 +42,21 @@ impl Zeroes {
 }
 
 impl Client {
-    /// Whether the next piece can be handed in, if the stores keep up.
+    /// Returns whether a zeroing piece is pending and the connection is below its limit of pieces.
     pub fn can_zero(&self) -> bool {
         !self.zeroing.is_empty() && self.zero_pieces < PIECES_MAX
     }
 
-    /// Whether it can be now. A zero costs the log next to nothing and the stores much: one client alone could fill all the room for
-    /// what they lack, and everybody's writes would wait for them. So where they lag there is one piece at a time.
+    /// Returns whether the next zeroing piece should be submitted now.
+    ///
+    /// Zeroing is cheap for the log but expensive for the stores. One client could fill the whole
+    /// backlog of unapplied records and block all writes. While the stores lag, each connection
+    /// therefore submits one piece at a time.
     pub(super) fn zeroes_now<C: Core>(&self, engine: &Engine<C>) -> bool {
         self.can_zero() && (self.zero_pieces == 0 || !engine.lags())
     }
 
-    /// Hands in the next piece of the job whose turn it is.
+    /// Submits the next piece of the first job in the round-robin queue.
     pub(super) fn hand_in_zeroes<C: Core>(
         &mut self,
         engine: &mut Engine<C>,
@@ -61,7 +66,7 @@ impl Client {
             return Ok(());
         };
         let zeroes = self.jobs.get_mut(job).and_then(|job| {
-            // Where one piece failed the others are not worth a try.
+            // After one piece has failed, skip the rest of the job.
             job.complete = job.failed;
             job.zeroes.filter(|_| !job.failed)
         });

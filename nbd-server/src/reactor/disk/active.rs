@@ -1,4 +1,4 @@
-//! One disk operation, until all of it is done: how far it is, what is tried next, and whether an error is its end.
+//! The state of one disk operation: its progress, its retries, and its fallbacks after errors.
 
 use nix::errno::Errno;
 use replicator::io::{DiskError, Parts, SideFile};
@@ -11,45 +11,45 @@ use crate::reactor::pool::PoolBuffer;
 use crate::reactor::ring::{Segment, Segments};
 use crate::reactor::trouble::{Doing, Operation, is_no_room};
 
-/// How often in a row an operation that the kernel interrupts is begun anew at once.
+/// The maximum number of consecutive immediate retries of an interrupted operation.
 const RETRIES_MAX: u32 = 100;
 
-/// A range is made zeroes in pieces of so many bytes where it is not simply given back: a device may have to write them, and is watched
-/// for silence.
+/// The piece size for zeroing a range without deallocating it. A device may have to write the
+/// zeroes, and one long operation would look like a hung disk.
 pub(super) const ZERO_PIECE_BYTES: u64 = 1 << 20;
 
-/// A hole in a device is punched in pieces that end at multiples of so many bytes: it may have to write zeroes for that as well, and what
-/// it gives back it gives back in units of its own, which are smaller.
+/// The piece size for punching a hole in a device, which may also have to write zeroes. Pieces end
+/// at multiples of this size, so that they do not split the device's smaller allocation units.
 pub(super) const HOLE_PIECE_BYTES: u64 = 8 << 20;
 
 #[derive(Debug)]
 pub(super) struct Active {
     pub(super) ticket: Ticket,
     pub(super) began: Time,
-    /// When it was last seen to go on.
+    /// The last time at which the operation made progress.
     pub(super) moved_at: Time,
     pub(super) file: DirectFile,
     pub(super) offset: u64,
     pub(super) length: u64,
-    /// How much of it has been moved.
+    /// The number of bytes transferred so far.
     pub(super) done: u64,
     pub(super) retries: u32,
-    /// Since when there were only errors that pass.
+    /// The start of the current series of transient errors.
     pub(super) failing_since: Option<Time>,
-    /// When it is begun anew, if the kernel does not have it.
+    /// The time of the next retry. `None` while the operation is in the kernel.
     pub(super) again_at: Option<Time>,
     pub(super) work: Work,
     pub(super) counted: Counted,
 }
 
-/// What an operation is counted as.
+/// The meter that an operation is counted in.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Counted {
     pub(super) file: DiskFile,
     pub(super) kind: DiskKind,
 }
 
-// A write's parts are in place, so that an operation costs no allocation.
+// The parts of a write are stored inline, so that an operation needs no allocation.
 #[allow(clippy::large_enum_variant)]
 #[derive(Debug)]
 pub(super) enum Work {
@@ -58,7 +58,8 @@ pub(super) enum Work {
         parts: Parts<PoolBuffer>,
         durable: bool,
     },
-    /// Ways to zero, the best first.
+    /// The preferred way to zero a range. `ZeroRange` and `WriteZeroes` are its fallbacks, in
+    /// order.
     Deallocate,
     ZeroRange,
     WriteZeroes,
@@ -70,13 +71,13 @@ impl Active {
         matches!(self.work, Work::Write { durable: true, .. })
     }
 
-    /// Errors that it met have passed.
+    /// Resets the retry state after a successful step.
     fn gets_on(&mut self) {
         self.retries = 0;
         self.failing_since = None;
     }
 
-    /// How much of a range is made zeroes at once.
+    /// Returns the length of the next `fallocate` call.
     pub(super) fn piece(&self) -> u64 {
         let (at, left) = (self.offset + self.done, self.length - self.done);
         match self.work {
@@ -99,7 +100,8 @@ impl Active {
         Next::Ended(Ok(()))
     }
 
-    /// Whether the core deals with it: where there is no room to stage, a resync waits for some, and says so.
+    /// Returns whether the core handles this error itself. If the stage runs out of space, the
+    /// resync pauses and reports that, so it is not a disk failure.
     pub(super) fn is_known_to_wait(&self, error: DiskError) -> bool {
         matches!(self.counted.file, DiskFile::Side(SideFile::Stage)) && is_no_room(error)
     }
@@ -120,25 +122,25 @@ impl Active {
     }
 }
 
-/// What becomes of an operation now.
+/// The next step of an operation after a completion.
 pub(super) enum Next {
     GoOn,
-    /// Not now.
+    /// Retry after a delay.
     Later(Errno),
     Ended(Result<(), DiskError>),
 }
 
-/// What follows from what the kernel answers.
+/// Applies the result of a completion to the operation, and returns the next step.
 pub(super) fn judge(active: &mut Active, result: Result<u32, Errno>) -> Next {
     match (result, &active.work) {
-        // ECANCELED: the kernel had no thread for it, and did not begin it.
+        // ECANCELED means that the kernel could not start a worker thread for the operation.
         (Err(Errno::EINTR | Errno::EAGAIN | Errno::ECANCELED), _)
             if active.retries < RETRIES_MAX =>
         {
             active.retries += 1;
             Next::GoOn
         }
-        // What the block layer says when it is short of memory, or of room in a queue.
+        // The block layer returns these errors when it is short of memory or of queue space.
         (
             Err(
                 errno @ (Errno::EINTR
@@ -173,7 +175,7 @@ pub(super) fn judge(active: &mut Active, result: Result<u32, Errno>) -> Next {
     }
 }
 
-/// What is left of `parts` when the first `done` bytes have been written.
+/// Returns the segments of `parts` that remain after the first `done` bytes.
 pub(super) fn segments_after(parts: &Parts<PoolBuffer>, done: usize) -> Segments {
     let (mut segments, mut skip) = (Segments::new(), done);
     for part in parts {

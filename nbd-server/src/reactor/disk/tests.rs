@@ -79,7 +79,7 @@ impl Bench {
             .start(&mut self.ring, Time(0), Ticket(ticket), op);
     }
 
-    /// Waits until `count` operations have ended.
+    /// Waits until `count` operations have finished.
     fn wait(&mut self, count: usize) {
         let mut completions = Vec::new();
         while self.ended.len() < count {
@@ -170,7 +170,7 @@ fn zeroes_are_made_in_every_way() {
             };
             assert_eq!(bench.do_one(zero), Ok(()));
         } else {
-            // What a filesystem without the others gets.
+            // The last fallback, for file systems without `fallocate`.
             let active = Active {
                 ticket: Ticket(1),
                 began: Time(0),
@@ -218,7 +218,7 @@ fn zeroes_that_a_device_has_to_write_are_no_silence() {
             let Tag::Disk(key) = completion.tag else {
                 panic!("only disk operations were begun");
             };
-            // Each piece takes a second, and an operation that takes five hangs.
+            // Each piece takes one second, and the disk timeout is five seconds.
             for _ in 0..5 {
                 now = now.after(200_000_000);
                 bench.disks.look(now);
@@ -399,7 +399,7 @@ fn an_error_that_passes_is_one_only_once_it_has_lasted() {
                 assert!(at > now, "not at once");
                 bench.disks.begin_again(&mut bench.ring, now);
                 assert_eq!(bench.ring.in_flight(), 0, "not yet");
-                // Most of the time passes at the first attempt.
+                // After 200 retries, jump past the disk timeout.
                 now = at.after(if refused < 200 { 0 } else { 5_000_000_000 });
                 bench.disks.begin_again(&mut bench.ring, now);
             }
@@ -445,7 +445,7 @@ fn where_a_durable_write_may_not_be_one_a_flush_follows() {
         assert_eq!(results, [Ok(8192), Ok(0)][..steps], "{file}");
         assert_eq!(bench.file(file)[..8192], [3; 8192]);
     }
-    // What the flush says counts.
+    // A failed flush fails the write.
     let (offset, parts) = (0, parts([bench.buffer(1, 4)]));
     bench.start(2, DiskOp::MetaWrite { offset, parts });
     let key = bench.disks.active.find(|_| true).unwrap();
@@ -532,7 +532,7 @@ fn more_operations_than_the_kernel_gets_wait_their_turn() {
 #[test]
 fn journal_and_metadata_do_not_wait_for_a_store_that_hangs() {
     let mut bench = Bench::new();
-    // Nobody takes the ends of these, as if there were none.
+    // These completions are not reaped yet, so the store appears to hang.
     for ticket in 0..2 * OPERATIONS_MAX as u64 {
         let (volume, offset, buffer) = (VOLUME, 0, bench.buffer(1, 0));
         let read = DiskOp::StoreRead {

@@ -6,7 +6,7 @@ use crate::nbd::EXTENTS_MAX;
 const BLOCK: u64 = BLOCK_BYTES_U64;
 const HOLE: u32 = STATE_HOLE | STATE_ZERO;
 
-/// A store of 512-byte pieces: those that are data.
+/// A fake store with one flag for each 512-byte sector: `true` for data, `false` for a hole.
 struct Pieces(Vec<bool>);
 
 impl Sparse for Pieces {
@@ -21,7 +21,7 @@ impl Sparse for Pieces {
     }
 }
 
-/// A store that can not say.
+/// A fake store that does not support SEEK_DATA and SEEK_HOLE.
 struct Dumb;
 
 impl Sparse for Dumb {
@@ -64,7 +64,7 @@ fn without_unapplied_data_the_store_has_the_word() {
     let store = Pieces([vec![false; 16], vec![true; 8], vec![false; 8]].concat());
     let all = question(0, 16384, &[]);
     assert_eq!(told(&all, &store), [(8192, HOLE), (4096, 0), (4096, HOLE)]);
-    // Odd ranges begin and end where they were asked for.
+    // The extents of an unaligned range start and end exactly at the requested bytes.
     let odd = question(8191, 3, &[]);
     assert_eq!(told(&odd, &store), [(1, HOLE), (2, 0)]);
     let tail = question(16383, 1, &[]);
@@ -99,7 +99,7 @@ fn what_the_store_lacks_covers_its_holes() {
         (block, HOLE),
     ];
     assert_eq!(told(&all, &store), expected);
-    // A part that begins before the range and one that ends after it.
+    // An unapplied part that extends beyond both ends of the range is clipped.
     let part = question(BLOCK + 100, 100, &cover[..1]);
     assert_eq!(told(&part, &store), [(100, 0)]);
     let one = Question { one: true, ..all };
@@ -163,7 +163,8 @@ fn the_thread_looks_at_real_files() {
         while let Some(Mapped { client, extents }) = mapper.answered() {
             let sum: u64 = extents.iter().map(|e| e.len).sum();
             assert_eq!(sum, 4 << 20);
-            // Whatever this filesystem knows of holes: where there is data it shows none.
+            // File systems differ in the holes that they report, but data must never appear as a
+            // hole.
             let mut at = 0;
             for extent in &*extents {
                 let to = at + extent.len;

@@ -10,7 +10,7 @@ use crate::tls::channel::tests::pair;
 use crate::tls::kernel::renews_keys;
 use crate::tls::records::PAYLOAD_BYTES_MAX;
 
-/// Says everything back that it hears, and asks for another key now and then.
+/// Echoes all received data, and requests a key update in every fifth round.
 fn echo(mut socket: TcpStream, mut channel: Channel) {
     let mut arrived = vec![0; 3 * PAYLOAD_BYTES_MAX];
     for round in 0.. {
@@ -47,7 +47,7 @@ fn connected() -> (TcpStream, TcpStream) {
     (near, listener.accept().unwrap().0)
 }
 
-/// Here, or in the kernel where that can renew keys.
+/// Uses kernel TLS if the kernel supports key updates, and user-space TLS otherwise.
 #[test]
 fn what_is_sent_encrypted_comes_back_while_keys_are_renewed() {
     let pool = pool();
@@ -76,7 +76,7 @@ fn what_is_sent_encrypted_comes_back_while_keys_are_renewed() {
             let heard = converse(&mut link, &mut ring, &pool, &said);
             assert!(heard.unwrap() == said.concat(), "{round}");
         }
-        // The last byte does not come back: the end does, with the others or after them.
+        // The echo omits the last byte and sends close_notify, in the same read or a later one.
         let closed = converse(&mut link, &mut ring, &pool, &[b"goodbye!".to_vec()]);
         let closed = closed.unwrap_err().to_string();
         assert_eq!(closed, RecordError::Closed.to_string());
@@ -108,7 +108,7 @@ fn what_arrives_with_the_end_of_the_encryption_is_taken_before_it() {
     assert_eq!(receive(&mut link), Err(LinkError::Closed));
 }
 
-/// Sends `said`, and receives as much.
+/// Sends `pieces`, and receives the same number of bytes.
 fn converse(
     link: &mut Link,
     ring: &mut Ring<Tag>,
@@ -147,7 +147,7 @@ fn converse(
     Ok(heard)
 }
 
-/// In user space, and in the kernel where that can renew keys.
+/// Covers user-space TLS, and kernel TLS if the kernel supports key updates.
 #[test]
 fn a_link_that_is_closed_or_dropped_sends_close_notify_once() {
     for (may_use_kernel, closes) in [(false, true), (false, false), (true, true)] {

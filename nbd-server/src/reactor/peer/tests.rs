@@ -18,7 +18,7 @@ use crate::reactor::record::Recorder;
 use crate::reactor::ring::Ring;
 use crate::reactor::slab::Slab;
 
-/// What a peer sent, in place of a core.
+/// A fake core that records the received frames.
 struct Heard {
     pool: Pool,
     volumes: Volumes,

@@ -1,16 +1,18 @@
-//! The file that a recording is in.
+//! The file format of the I/O trace.
 //!
-//! A sequence of entries, all integers little-endian:
+//! The file is a sequence of entries. All integers are little-endian.
 //!
 //! | bytes | field |
 //! |---|---|
 //! | 0..4 | length of the body |
 //! | 4..8 | CRC-32 of the body |
-//! | 8.. | the body: nanoseconds of CLOCK_MONOTONIC (8), the kind (1), then what the kind has |
+//! | 8..16 | body: CLOCK_MONOTONIC in nanoseconds |
+//! | 16 | body: kind of event |
+//! | 17.. | body: fields of that kind |
 //!
-//! The clock is common to all processes of a machine, so recordings of several nodes can be laid side by side. The last
-//! entry may be cut short, if the process was killed: what it was about had not begun. Anything else that does not
-//! verify is an error.
+//! All processes on a host share the clock, so the traces of several nodes can be merged. A kill
+//! can truncate the last entry. That entry is ignored, because its operation had not been
+//! submitted. Any other invalid entry is an error.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -39,29 +41,29 @@ const ASKED_OTHER: u8 = 0;
 const ASKED_WRITE: u8 = 1;
 const ASKED_ZERO: u8 = 2;
 
-/// A recording in the making.
+/// Appends events to a trace file.
 #[derive(Debug)]
 pub struct TraceWriter {
     file: File,
-    /// The entry in the making.
+    /// The reused buffer for encoding one entry.
     entry: Vec<u8>,
 }
 
 impl TraceWriter {
-    /// Begins one.
+    /// Creates a new trace file.
     ///
     /// # Errors
-    /// The file exists, or can not be made.
+    /// Fails if the file exists or cannot be created.
     pub fn create(path: &Path) -> io::Result<Self> {
         let file = File::options().write(true).create_new(true).open(path)?;
         let entry = Vec::new();
         Ok(Self { file, entry })
     }
 
-    /// Appends an entry.
+    /// Appends an entry for `event`. Frames other than acknowledgements and reports are skipped.
     ///
     /// # Errors
-    /// It can not be written.
+    /// Fails if the entry cannot be written.
     pub fn write(&mut self, event: &Event<'_>) -> io::Result<()> {
         let now = clock_gettime(ClockId::CLOCK_MONOTONIC).map(Duration::from)?;
         let nanos = u64::try_from(now.as_nanos()).map_err(io::Error::other)?;
@@ -79,7 +81,7 @@ impl TraceWriter {
     }
 }
 
-/// `false` if the event is not worth an entry.
+/// Appends the kind and fields of `event` to `out`. Returns `false` if the event is not traced.
 fn encode(out: &mut Vec<u8>, event: &Event<'_>) -> bool {
     match *event {
         Event::Files {
@@ -205,94 +207,94 @@ fn encode_op(out: &mut Vec<u8>, op: &ClientOp<'_, super::PoolBuffer>) {
     }
 }
 
-/// A file of a node.
+/// One of a node's files.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Part {
     /// The metadata file.
     Meta,
     /// The journal.
     Journal,
-    /// The table of checksums.
+    /// The checksum file.
     Sums,
-    /// What a resync has brought.
+    /// The stage of a resync.
     Stage,
     /// The store of a volume.
     Store(VolumeId),
 }
 
-/// What a client wanted changed.
+/// The new contents that a client requested for a range.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Change {
-    /// These bytes.
+    /// A write of this data.
     Bytes(Vec<u8>),
-    /// So many zeroes.
+    /// A trim or write-zeroes of this many bytes.
     Zeroes(u64),
 }
 
-/// An [`Event`] as it is read back.
+/// An [`Event`] decoded from a trace file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Noted {
     /// A write was submitted.
     Write {
-        /// Which operation.
+        /// The key of the operation.
         key: u32,
-        /// To which file.
+        /// The target file.
         part: Part,
-        /// From which byte on.
+        /// The file offset in bytes.
         offset: u64,
-        /// Whether with RWF_DSYNC.
+        /// Whether the write used RWF_DSYNC.
         durable: bool,
-        /// The bytes.
+        /// The written data.
         bytes: Vec<u8>,
     },
-    /// A range was to become zeroes.
+    /// An `fallocate(2)` that zeroes a range was submitted.
     Zero {
-        /// Which operation.
+        /// The key of the operation.
         key: u32,
-        /// Of which file.
+        /// The target file.
         part: Part,
         /// The mode of `fallocate(2)`.
         mode: i32,
-        /// From which byte on.
+        /// The file offset in bytes.
         offset: u64,
-        /// How many bytes.
+        /// The length of the range in bytes.
         length: u64,
     },
     /// `fdatasync(2)` was submitted.
     Flush {
-        /// Which operation.
+        /// The key of the operation.
         key: u32,
-        /// Of which file.
+        /// The flushed file.
         part: Part,
     },
-    /// An operation ended.
+    /// A write, zeroing or flush completed.
     Ended {
-        /// Which.
+        /// The key of the operation.
         key: u32,
-        /// Bytes moved, or the error's number.
+        /// The number of bytes transferred, or the errno.
         result: Result<u64, u64>,
     },
-    /// A request was handed to the core.
+    /// A client request was passed to the core.
     Asked {
-        /// Its name.
+        /// The request id.
         req: u64,
-        /// The newest record by then.
+        /// The newest record before the request.
         admitted: Seq,
-        /// What was to change: on which volume, from which byte on, and how. `None` for reads and flushes.
+        /// The volume, byte offset and new contents. `None` for reads and flushes.
         change: Option<(VolumeId, u64, Change)>,
     },
-    /// It was answered.
+    /// The core answered a client request.
     Answered {
-        /// Its name.
+        /// The request id.
         req: u64,
         /// The newest committed record.
         committed: Seq,
-        /// Whether it was done.
+        /// Whether the request succeeded.
         done: bool,
     },
-    /// A peer was told that this node has the log through here.
+    /// This node acknowledged the log up to this record to a peer.
     Acked(RecordId),
-    /// A peer was told what this node has promised, and the end of its log.
+    /// This node reported its promised epoch and its log tail to a peer.
     Reported {
         /// The highest epoch promised.
         promised: Epoch,
@@ -301,30 +303,30 @@ pub enum Noted {
     },
 }
 
-/// An entry as it is read back.
+/// A decoded entry of a trace file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Entry {
-    /// When it was noted.
+    /// The time of the event on CLOCK_MONOTONIC.
     pub nanos: u64,
-    /// What.
+    /// The event.
     pub noted: Noted,
 }
 
-/// Why a recording can not be read.
+/// The reason why a trace file cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum TraceError {
-    /// The file can not be read.
+    /// Reading the file failed.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// An entry is damaged, or of a kind that does not exist.
+    /// The entry at this byte offset is damaged or has an unknown kind.
     #[error("the recording is damaged at byte {0}")]
     Damaged(usize),
 }
 
-/// Reads a recording.
+/// Reads all entries of a trace file.
 ///
 /// # Errors
-/// It can not be read, or is none.
+/// Fails if the file cannot be read or has a damaged entry.
 pub fn read(path: &Path) -> Result<Vec<Entry>, TraceError> {
     let bytes = std::fs::read(path)?;
     let mut entries = Vec::new();
@@ -399,7 +401,8 @@ impl Fields<'_> {
     }
 }
 
-/// `Some(None)` for the names of the files.
+/// Decodes the body of an entry. Returns `None` if it is invalid, and `Some(None)` for the list of
+/// files, which is stored in `files` instead.
 fn decode(body: &[u8], files: &mut Vec<i32>) -> Option<Option<Entry>> {
     let mut from = Fields(body);
     let nanos = from.u64()?;

@@ -21,7 +21,7 @@ fn pool() -> Pool {
     .unwrap()
 }
 
-/// A buffer with `bytes` from its `start` on.
+/// Returns read data that holds `bytes` at offset `start` of its buffer.
 fn data(pool: &mut Pool, start: usize, bytes: &[u8]) -> Data {
     let blocks = (start + bytes.len()).div_ceil(BLOCK_BYTES) as u32;
     let mut buffer = pool.alloc(Purpose::Client, blocks).unwrap();
@@ -34,7 +34,7 @@ fn data(pool: &mut Pool, start: usize, bytes: &[u8]) -> Data {
     }
 }
 
-/// Everything that waits, as it is sent, and what it gives back.
+/// Drains the queue. Returns the byte stream and the released read budget.
 fn sent(replies: &mut Replies) -> (Vec<u8>, u32) {
     let (mut bytes, mut blocks) = (Vec::new(), 0);
     while !replies.is_empty() {
@@ -56,7 +56,7 @@ fn number(bytes: &[u8]) -> u64 {
         .fold(0, |all, &byte| all << 8 | u64::from(byte))
 }
 
-/// The chunks of the answer to a read: offset, length, the data or nothing for a hole, whether it is the last.
+/// Parses the chunks of a read reply into offset, length, data (`None` for a hole) and done flag.
 fn chunks(mut bytes: &[u8]) -> Vec<(u64, usize, Option<&[u8]>, bool)> {
     let mut chunks = Vec::new();
     while !bytes.is_empty() {
@@ -78,7 +78,7 @@ fn chunks(mut bytes: &[u8]) -> Vec<(u64, usize, Option<&[u8]>, bool)> {
 #[test]
 fn chunks_of_a_read_are_what_was_read() {
     let mut pool = pool();
-    // Which of the blocks hold something, and where the read begins and ends within them.
+    // `pattern` selects the non-zero blocks; `head` and `tail` make the read unaligned.
     for pattern in 0..64_u32 {
         for (head, tail) in [(0, 0), (1, 0), (4095, 4095), (100, 3000)] {
             for whole in [false, true] {

@@ -9,7 +9,7 @@ use crate::reactor::pool::{Pool, PoolSizes};
 const SEND: u8 = 1;
 const RECEIVE: u8 = 2;
 
-/// A ring with a socket, and the other end of that.
+/// A ring, a socket, and the other end of that socket.
 struct Bench {
     ring: Ring<u8>,
     pool: Pool,
@@ -45,7 +45,7 @@ impl Bench {
             .receive(RECEIVE, &self.socket, (buffer, 0, 1), false);
     }
 
-    /// What has ended when the ring returns once.
+    /// Enters the ring once, and returns the sorted tags of the completions.
     fn enter(&mut self) -> Vec<u8> {
         self.ring.enter(Some(Duration::from_secs(20))).unwrap();
         let mut ended = Vec::new();
@@ -63,7 +63,7 @@ fn the_end_of_a_small_send_is_told_with_what_comes_next() {
     bench.receive();
     bench.send();
     assert_eq!(bench.enter(), [SEND, RECEIVE]);
-    // Where nothing comes it is told by itself, soon.
+    // Without other completions, the send is reported after a short timeout.
     bench.send();
     assert_eq!(bench.enter(), [SEND]);
 }
@@ -111,7 +111,7 @@ fn a_durable_write_to_memory_is_done_when_what_was_sent_is_out() {
         bench.ring.write(WRITE, target, at, &segments);
         bench.send();
         let mut ended = bench.enter();
-        // The kernel's other thread does what nobody waits for, in its own time.
+        // A non-durable write runs on a kernel worker, and may complete later.
         while !durable && ended.len() < 2 {
             ended.extend(bench.enter());
         }
@@ -122,7 +122,7 @@ fn a_durable_write_to_memory_is_done_when_what_was_sent_is_out() {
         std::os::unix::fs::FileExt::read_exact_at(&kept, &mut written, offset).unwrap();
         assert_eq!(written, [7; 4196]);
     }
-    // What can not be written is told like any other error.
+    // The error of a synchronous write is reported as an ordinary completion.
     let (read_only, _end) = nix::unistd::pipe().unwrap();
     let read_only = Rc::new(read_only);
     let target = Target {

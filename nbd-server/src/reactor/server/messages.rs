@@ -1,4 +1,5 @@
-//! What the control thread sends: connections that are past their handshake, and commands.
+//! Handles messages from the control thread: connections that have finished their handshake, and
+//! commands.
 
 use super::*;
 use crate::early_start::{EarlyStart, may_serve};

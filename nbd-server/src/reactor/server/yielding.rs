@@ -1,4 +1,5 @@
-//! A Primary whose disks hang leaves the service to another node; any node tells the core that they do, and so its peers.
+//! Reacts to hung local disks. Every node reports them to the core, which informs the peers. A
+//! Primary also demotes itself, so that another node can serve.
 
 use replicator::io::{AdminCommand, Input};
 use replicator::view::{ConnectionState, DiskState, PeerView, Suspended};
@@ -7,8 +8,9 @@ use super::{Core, Runner, Server};
 use crate::reactor::engine::InWork;
 
 impl<C: Core> Server<C> {
-    /// Leaves the service to another node if clients have waited for this one's disks for too long. Nothing is lost by it:
-    /// the core demotes without the local disks, and takes up the log again when they answer.
+    /// Retries delayed disk operations, detects hung disks, and demotes this node if clients have
+    /// waited too long for them. No data is lost: the core can demote without its disks, and
+    /// catches up with the log when they respond again.
     pub(super) fn watch_disks(&mut self) {
         let now = self.engine.now;
         self.disks.begin_again(&mut self.engine.ring, now);
@@ -23,7 +25,8 @@ impl<C: Core> Server<C> {
             return;
         }
         let watch = self.disks.watch();
-        // Some wait for an answer, others to be heard: what the disk does not take fills the memory or the ring.
+        // A client can be stuck in two ways: its request is in the core without an answer, or it is
+        // not admitted because the unwritten data fills the memory or the journal.
         let is_late = |work: &InWork| watch.age(now, work.asked.since) >= limit;
         let unanswered = self.engine.asked.find(is_late).is_some();
         let unheard = watch.age(now, self.engine.admitted_at) >= limit

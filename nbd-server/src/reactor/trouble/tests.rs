@@ -12,7 +12,7 @@ fn write(began: u64) -> Operation<'static> {
     }
 }
 
-/// Looks on from one time to another, as often as the data thread does.
+/// Runs the periodic check from `from` to `to`, at the data thread's interval.
 fn look_on(watch: &mut Watch, (from, to): (u64, u64), oldest: Option<Operation<'_>>) {
     let mut now = from;
     while now <= to {
@@ -77,7 +77,7 @@ fn another_timeout_counts_for_what_is_in_flight() {
 fn a_thread_that_stood_still_blames_no_disk_for_it() {
     let mut watch = Watch::new(5 * SECOND);
     look_on(&mut watch, (SECOND, 2 * SECOND), Some(write(SECOND)));
-    // Frozen for a minute: the answer is on its way.
+    // The process was frozen for a minute, so the completion may just be unreaped.
     watch.look(Time(62 * SECOND), Some(write(SECOND)));
     assert_eq!(watch.trouble().silence, None);
     look_on(&mut watch, (62 * SECOND, 65 * SECOND), Some(write(SECOND)));
@@ -114,7 +114,7 @@ fn where_there_was_no_room_and_is_some_nothing_is_wrong() {
     let mut watch = Watch::new(5 * SECOND);
     watch.failed(Time(3 * SECOND), &write(SECOND), DiskError::Os(28));
     assert!(watch.trouble().failure.is_some());
-    // That was begun before, and may have gone into the last bit of it.
+    // This write started before the failure, and may have used the last free space.
     watch.succeeded(&write(2 * SECOND));
     assert!(watch.trouble().failure.is_some());
     watch.succeeded(&write(4 * SECOND));
@@ -146,7 +146,7 @@ fn a_failed_write_is_told_however_many_reads_fail_after_it() {
         watch.failed(Time(at), &read_of(path, 0), eio);
         assert!(told(&watch).contains("/dev/vg0/journal: writing"), "{at}");
     }
-    // The cause is what failed first.
+    // The first failed write stays reported, because it is the likely cause.
     let store = Operation {
         path: Path::new("/dev/vg0/db"),
         ..write(0)
@@ -165,7 +165,7 @@ fn a_bad_disk_is_told_again_once_another_one_has_room() {
     watch.failed(Time(1), &read_of("/dev/vg0/db", 0), eio);
     watch.failed(Time(2), &write(0), enospc);
     assert!(told(&watch).contains("/dev/vg0/journal"));
-    // Still none, although that is not logged again so soon.
+    // The repeat is not logged, but it still updates the time of the failure.
     watch.failed(Time(4), &write(0), enospc);
     watch.succeeded(&write(3));
     assert!(told(&watch).contains("/dev/vg0/journal"));

@@ -63,7 +63,7 @@ impl Bench {
         buffer
     }
 
-    /// Carries an operation out.
+    /// Runs a disk operation to completion.
     fn run(&mut self, op: DiskOp<PoolBuffer>) {
         self.disks.start(&mut self.ring, Time(0), Ticket(1), op);
         let mut completions = Vec::new();
