@@ -238,7 +238,7 @@ fn suffer(c: &mut Cluster, seed: u64, pace: u64, end: u64) {
 
 #[cfg(test)]
 mod tests {
-    use crate::scenarios::shard::in_turn;
+    use crate::scenarios::shard::in_shard;
 
     use super::*;
 
@@ -259,7 +259,7 @@ mod tests {
             }
         }
         assert_eq!(variations, VARIATIONS, "each has its line");
-        for (line, variations) in in_turn(seeds.into_iter()) {
+        for (line, variations) in in_shard(seeds.into_iter()) {
             let seed = line.split_whitespace().next();
             let seed = seed.and_then(|s| s.parse().ok());
             // What a test prints is shown if it fails: the last one is the seed.

@@ -10,7 +10,7 @@ use crate::drive::{JOURNAL, STORE, SUMS};
 
 /// Ways to corrupt block 3 of volume 0 in a cluster made by `at_rest`: a flipped bit, two
 /// misdirected writes, a lost write and a read error.
-const HARMS: &[fn(&mut Cluster, usize)] = &[
+const CORRUPTIONS: &[fn(&mut Cluster, usize)] = &[
     |c, n| c.nodes[n].disks.stores[0].rot(3, 20_000),
     |c, n| c.nodes[n].disks.stores[0].misdirect(30, 3),
     |c, n| c.nodes[n].disks.stores[0].misdirect(500, 3),
@@ -18,20 +18,7 @@ const HARMS: &[fn(&mut Cluster, usize)] = &[
     |c, n| c.nodes[n].disks.stores[0].spoil(3),
 ];
 
-/// Returns a cluster in which blocks 0 to 39 of volume 0 were written twice. All nodes have applied
-/// and flushed every write.
-fn at_rest(seed: u64, options: Options) -> Cluster {
-    let mut c = serving(seed, options);
-    c.must_write(A, 0, 0, 40);
-    c.run_for(SECOND);
-    c.must_write(A, 0, 0, 40);
-    c.must_write(A, 1, 0, 5);
-    c.until_fed(A);
-    c.run_for(SECOND);
-    c
-}
-
-fn reads(c: &mut Cluster, node: usize, block: u64, blocks: u64) -> Option<Outcome> {
+fn read_outcome(c: &mut Cluster, node: usize, block: u64, blocks: u64) -> Option<Outcome> {
     let id = c.read(node, 0, block, blocks);
     c.outcome(id, 20 * SECOND)
 }
@@ -41,15 +28,15 @@ fn is_bad(c: &Cluster, node: usize, block: u64) -> bool {
 }
 
 #[test]
-fn a_bad_block_of_the_primary_is_mended_when_it_is_read() {
-    for (seed, harm) in (0..).zip(HARMS) {
+fn a_read_repairs_a_bad_block_on_the_primary() {
+    for (seed, harm) in (0..).zip(CORRUPTIONS) {
         // Read the bad block alone, and as part of a larger request.
         for (block, blocks) in [(3, 1), (0, 40)] {
             let mut c = at_rest(seed, Options::default());
             harm(&mut c, A);
             assert!(is_bad(&c, A, 3));
-            assert_eq!(reads(&mut c, A, block, blocks), Some(Outcome::Done));
-            assert!(said(&c, A, "was repaired"), "harm {seed}");
+            assert_eq!(read_outcome(&mut c, A, block, blocks), Some(Outcome::Done));
+            assert!(has_logged(&c, A, "was repaired"), "harm {seed}");
             assert!(!is_bad(&c, A, 3), "harm {seed}");
             c.conclude();
         }
@@ -57,15 +44,15 @@ fn a_bad_block_of_the_primary_is_mended_when_it_is_read() {
 }
 
 #[test]
-fn a_block_that_is_bad_everywhere_is_not_asked_for_without_end() {
+fn a_block_that_is_bad_everywhere_causes_no_request_loop() {
     // A peer finds its own copy bad when it serves the request. If it then requested a repair
     // itself, the nodes would keep asking each other.
-    for (seed, harm) in (0..).zip(HARMS) {
+    for (seed, harm) in (0..).zip(CORRUPTIONS) {
         let mut c = at_rest(seed, Options::default());
         for node in [A, B, C] {
             harm(&mut c, node);
         }
-        assert_eq!(reads(&mut c, A, 3, 1), Some(Outcome::Error));
+        assert_eq!(read_outcome(&mut c, A, 3, 1), Some(Outcome::Error));
         c.run_for(5 * SECOND);
         for node in [A, B, C] {
             let lost = c.nodes[node].view.integrity.lost_blocks;
@@ -76,7 +63,7 @@ fn a_block_that_is_bad_everywhere_is_not_asked_for_without_end() {
 }
 
 #[test]
-fn a_node_without_standing_is_not_waited_for() {
+fn a_repair_does_not_wait_for_a_wiped_node() {
     let mut c = at_rest(1, of_nodes(4));
     c.crash(D, POWER);
     c.wipe(D);
@@ -86,13 +73,13 @@ fn a_node_without_standing_is_not_waited_for() {
         c.nodes[node].disks.stores[0].rot(3, 20_000);
     }
     let before = c.now;
-    assert_eq!(reads(&mut c, A, 3, 1), Some(Outcome::Error));
+    assert_eq!(read_outcome(&mut c, A, 3, 1), Some(Outcome::Error));
     assert!(c.now - before < SECOND, "D could not have a good copy");
     c.conclude();
 }
 
 #[test]
-fn a_peer_that_hangs_does_not_keep_a_bad_block_from_being_mended() {
+fn a_frozen_peer_does_not_delay_a_repair() {
     for hung in [B, C] {
         let mut c = at_rest(1, Options::default());
         // In one of the two rounds, the frozen peer gets the first request.
@@ -105,7 +92,7 @@ fn a_peer_that_hangs_does_not_keep_a_bad_block_from_being_mended() {
 }
 
 #[test]
-fn a_peer_that_does_not_answer_is_not_asked_for_more_and_more() {
+fn repair_requests_to_a_silent_peer_are_bounded() {
     for hung in [B, C] {
         let mut c = at_rest(1, Options::default());
         for block in 0..40 {
@@ -125,10 +112,10 @@ fn a_peer_that_does_not_answer_is_not_asked_for_more_and_more() {
 }
 
 #[test]
-fn a_bad_block_is_mended_while_its_neighbours_are_written_to() {
+fn a_bad_block_is_repaired_while_its_group_is_written() {
     // The bad block is found before any peer has acknowledged the newest write to its group. The
     // peers were also blank when they connected.
-    for tenths in in_turn(0..20) {
+    for tenths in in_shard(0..20) {
         let mut c = at_rest(tenths, Options::default());
         c.nodes[A].disks.stores[0].rot(3, 20_000);
         let read = c.read(A, 0, 3, 1);
@@ -143,7 +130,7 @@ fn a_bad_block_is_mended_while_its_neighbours_are_written_to() {
 }
 
 #[test]
-fn a_block_that_is_written_to_while_its_good_copy_waits_is_not_taken_back() {
+fn a_queued_repair_does_not_undo_a_newer_write() {
     for seed in 0..3 {
         let mut c = at_rest(seed, Options::default());
         for node in [B, C] {
@@ -155,8 +142,8 @@ fn a_block_that_is_written_to_while_its_good_copy_waits_is_not_taken_back() {
         });
         // Hang the store during the first repair write. An apply job queues behind that write, and
         // the second repair queues behind the apply job.
-        let mends = |c: &Cluster| c.nodes[A].flights.values().any(|f| f.writes_to(STORE));
-        assert!(c.run_until(SECOND, mends));
+        let is_repairing = |c: &Cluster| c.nodes[A].flights.values().any(|f| f.writes_to(STORE));
+        assert!(c.run_until(SECOND, is_repairing));
         c.nodes[A].hung_until[STORE] = c.now + 1500 * MS;
         for node in [B, C] {
             c.nodes[node].hung_until[STORE] = c.now + 400 * MS;
@@ -179,8 +166,8 @@ fn a_block_that_is_written_to_while_its_good_copy_waits_is_not_taken_back() {
 }
 
 #[test]
-fn a_write_of_a_part_of_a_bad_block_keeps_the_rest_of_it() {
-    for (seed, harm) in (0..).zip(HARMS) {
+fn a_partial_write_to_a_bad_block_keeps_the_rest_of_the_block() {
+    for (seed, harm) in (0..).zip(CORRUPTIONS) {
         let mut c = at_rest(seed, Options::default());
         harm(&mut c, A);
         let owned = false;
@@ -191,34 +178,34 @@ fn a_write_of_a_part_of_a_bad_block_keeps_the_rest_of_it() {
             3 * 4 + 1..3 * 4 + 2,
         );
         assert_eq!(c.outcome(id, 20 * SECOND), Some(Outcome::Done));
-        assert_eq!(reads(&mut c, A, 3, 1), Some(Outcome::Done));
+        assert_eq!(read_outcome(&mut c, A, 3, 1), Some(Outcome::Done));
         c.conclude();
     }
 }
 
 #[test]
-fn what_is_overwritten_whole_needs_no_peer() {
-    for (seed, harm) in (0..).zip(HARMS) {
+fn overwriting_a_whole_bad_block_needs_no_peer() {
+    for (seed, harm) in (0..).zip(CORRUPTIONS) {
         let mut c = at_rest(seed, of_nodes(1));
         harm(&mut c, A);
         c.must_write(A, 0, 3, 1);
         c.run_for(SECOND);
         assert!(!is_bad(&c, A, 3));
-        assert_eq!(reads(&mut c, A, 0, 40), Some(Outcome::Done));
+        assert_eq!(read_outcome(&mut c, A, 0, 40), Some(Outcome::Done));
         c.conclude();
     }
 }
 
 #[test]
-fn without_a_good_copy_that_block_gives_an_error_and_no_other_one() {
-    for (seed, harm) in (0..).zip(HARMS) {
+fn without_a_repair_copy_only_the_bad_block_fails() {
+    for (seed, harm) in (0..).zip(CORRUPTIONS) {
         let mut c = at_rest(seed, of_nodes(1));
         harm(&mut c, A);
         for _ in 0..2 {
-            assert_eq!(reads(&mut c, A, 3, 1), Some(Outcome::Error));
+            assert_eq!(read_outcome(&mut c, A, 3, 1), Some(Outcome::Error));
         }
-        assert_eq!(reads(&mut c, A, 0, 40), Some(Outcome::Error));
-        assert_eq!(reads(&mut c, A, 4, 30), Some(Outcome::Done));
+        assert_eq!(read_outcome(&mut c, A, 0, 40), Some(Outcome::Error));
+        assert_eq!(read_outcome(&mut c, A, 4, 30), Some(Outcome::Done));
         c.must_write(A, 0, 7, 1);
         assert_ne!(c.nodes[A].view.health, Health::Down);
         assert!(c.nodes[A].view.serving);
@@ -227,14 +214,14 @@ fn without_a_good_copy_that_block_gives_an_error_and_no_other_one() {
 }
 
 #[test]
-fn a_copy_that_is_bad_as_well_is_not_taken() {
+fn a_bad_copy_on_a_peer_is_not_used_for_a_repair() {
     // One peer's copy is bad too. Whichever peer is asked first, the good copy must be used.
-    for (seed, harm) in (0..).zip(HARMS) {
+    for (seed, harm) in (0..).zip(CORRUPTIONS) {
         for other in [B, C] {
             let mut c = at_rest(seed, Options::default());
             harm(&mut c, A);
             c.nodes[other].disks.stores[0].rot(3, 999);
-            assert_eq!(reads(&mut c, A, 0, 40), Some(Outcome::Done));
+            assert_eq!(read_outcome(&mut c, A, 0, 40), Some(Outcome::Done));
             assert!(!is_bad(&c, A, 3));
             c.conclude();
         }
@@ -247,16 +234,16 @@ fn three_bad_copies_are_an_error() {
     for node in [A, B, C] {
         c.nodes[node].disks.stores[0].rot(3, 20_000);
     }
-    assert_eq!(reads(&mut c, A, 3, 1), Some(Outcome::Error));
-    assert_eq!(reads(&mut c, A, 4, 30), Some(Outcome::Done));
-    assert!(said(&c, A, "no reachable peer has a good copy"));
+    assert_eq!(read_outcome(&mut c, A, 3, 1), Some(Outcome::Error));
+    assert_eq!(read_outcome(&mut c, A, 4, 30), Some(Outcome::Done));
+    assert!(has_logged(&c, A, "no reachable peer has a good copy"));
     // Overwriting the whole block makes it readable again.
     c.must_write(A, 0, 3, 1);
     c.conclude();
 }
 
 #[test]
-fn a_block_that_nobody_has_fails_who_waits_for_it_and_nobody_who_has_not_come_to_it() {
+fn a_lost_block_fails_only_requests_that_need_its_old_contents() {
     // During a hold, a partial write to the bad block is queued alone, or behind a full write. It
     // needs the old contents only when it is alone.
     let partial = crate::client::Kind::Write { owned: false };
@@ -267,7 +254,7 @@ fn a_block_that_nobody_has_fails_who_waits_for_it_and_nobody_who_has_not_come_to
         assert_eq!(c.command(A, AdminCommand::SuspendIo { deadline }), Ok(()));
         let whole = (!before).then(|| c.write(A, 0, 3, 1));
         let part = c.request(A, partial, 0, 3 * 4 + 1..3 * 4 + 2);
-        assert_eq!(reads(&mut c, A, 3, 1), Some(Outcome::Error));
+        assert_eq!(read_outcome(&mut c, A, 3, 1), Some(Outcome::Error));
         assert_eq!(c.outcome(part, SECOND), None, "it is held");
         assert_eq!(c.command(A, AdminCommand::ResumeIo), Ok(()));
         let expected = if before {
@@ -278,13 +265,13 @@ fn a_block_that_nobody_has_fails_who_waits_for_it_and_nobody_who_has_not_come_to
         assert_eq!(c.outcome(part, 20 * SECOND), Some(expected));
         assert!(whole.is_none_or(|id| c.outcome(id, SECOND) == Some(Outcome::Done)));
         c.must_write(A, 0, 3, 1);
-        assert_eq!(reads(&mut c, A, 0, 40), Some(Outcome::Done));
+        assert_eq!(read_outcome(&mut c, A, 0, 40), Some(Outcome::Done));
         c.conclude();
     }
 }
 
 #[test]
-fn the_peer_that_has_it_dies_while_it_is_asked() {
+fn a_repair_survives_the_loss_of_the_requested_peer() {
     for gone in [B, C] {
         let mut c = at_rest(2, Options::default());
         c.nodes[A].disks.stores[0].rot(3, 20_000);
@@ -303,8 +290,8 @@ fn the_peer_that_has_it_dies_while_it_is_asked() {
 }
 
 #[test]
-fn a_crash_while_a_block_is_put_in_place_leaves_a_bad_block_or_a_good_one() {
-    for tenths in in_turn(0..40) {
+fn a_crash_during_a_repair_never_exposes_wrong_data() {
+    for tenths in in_shard(0..40) {
         let mut c = at_rest(tenths, Options::default());
         c.nodes[A].disks.stores[0].rot(3, 20_000);
         let id = c.read(A, 0, 3, 1);
@@ -316,7 +303,7 @@ fn a_crash_while_a_block_is_put_in_place_leaves_a_bad_block_or_a_good_one() {
         ));
         c.restart(A);
         c.must_promote(A);
-        assert_eq!(reads(&mut c, A, 0, 40), Some(Outcome::Done));
+        assert_eq!(read_outcome(&mut c, A, 0, 40), Some(Outcome::Done));
         // `conclude` compares the read with the written data. `is_bad` cannot be used here: a torn
         // write may replace exactly the corrupt sectors, and the block is then good but still
         // flagged.
@@ -325,7 +312,7 @@ fn a_crash_while_a_block_is_put_in_place_leaves_a_bad_block_or_a_good_one() {
 }
 
 #[test]
-fn a_write_that_the_store_lost_or_put_elsewhere_is_noticed() {
+fn a_lost_or_misdirected_store_write_is_detected() {
     for fate in [Fate::Lost, Fate::Stray(1), Fate::Stray(9), Fate::Stray(200)] {
         let mut c = at_rest(3, Options::default());
         c.nodes[A].next_fate[STORE] = Some(fate);
@@ -339,28 +326,28 @@ fn a_write_that_the_store_lost_or_put_elsewhere_is_noticed() {
                 c.must_promote(A);
             }
             c.read_all(A);
-            assert!(!is_bad(&c, A, 3) && said(&c, A, "was repaired"));
+            assert!(!is_bad(&c, A, 3) && has_logged(&c, A, "was repaired"));
         }
         c.conclude();
     }
 }
 
 #[test]
-fn a_bad_block_of_a_secondary_is_mended_when_it_is_primary() {
-    for (seed, harm) in (0..).zip(HARMS) {
+fn a_bad_block_on_a_secondary_is_repaired_after_its_promotion() {
+    for (seed, harm) in (0..).zip(CORRUPTIONS) {
         let mut c = at_rest(seed, Options::default());
         harm(&mut c, B);
         c.crash(A, POWER);
         c.must_promote(B);
         c.read_all(B);
         assert!(!is_bad(&c, B, 3));
-        c.restart_and_feed(B, A);
+        c.restart_and_catch_up(B, A);
         c.conclude();
     }
 }
 
 #[test]
-fn checksums_that_rot_cost_nothing_while_there_are_peers() {
+fn corrupt_checksums_lose_no_data_while_peers_are_up() {
     for slot in 0..2 {
         let mut c = at_rest(4, Options::default());
         let pages: Vec<u64> = c.nodes[A].disks.sums.written().map(|(b, _)| b).collect();
@@ -380,20 +367,20 @@ fn checksums_that_rot_cost_nothing_while_there_are_peers() {
 }
 
 #[test]
-fn a_snapshot_of_a_store_with_a_bad_block_is_no_excuse_for_the_others() {
+fn a_repair_is_the_only_store_write_during_a_hold() {
     // A bad block is repaired during a hold. The repair is the only write that the store may get.
     let mut c = at_rest(5, Options::default());
     let deadline = c.deadline(A, 5 * SECOND);
     assert_eq!(c.command(A, AdminCommand::SuspendIo { deadline }), Ok(()));
     c.nodes[A].disks.stores[0].rot(3, 20_000);
-    assert_eq!(reads(&mut c, A, 0, 40), Some(Outcome::Done));
+    assert_eq!(read_outcome(&mut c, A, 0, 40), Some(Outcome::Done));
     assert!(!is_bad(&c, A, 3));
     assert_eq!(c.command(A, AdminCommand::ResumeIo), Ok(()));
     c.conclude();
 }
 
 #[test]
-fn what_a_damaged_node_had_only_recorded_comes_with_its_resync() {
+fn a_damaged_node_resyncs_blocks_of_which_only_the_checksums_were_durable() {
     let mut lost = 0;
     for seed in 0..8 {
         let mut c = at_rest(seed, Options::default());
@@ -414,11 +401,11 @@ fn what_a_damaged_node_had_only_recorded_comes_with_its_resync() {
         assert_eq!(applied(&c), before);
         c.crash(C, POWER);
         // Corrupt the second of those records in the journal, so that replay cannot restore it.
-        c.rot_journal(C, (1 + before + 2) * 4096);
+        c.corrupt_journal(C, (1 + before + 2) * 4096);
         super::resync::fill_the_journal(&mut c, A);
         c.restart(C);
         c.run_for(SECOND);
-        assert!(said(&c, C, "does not count"));
+        assert!(has_logged(&c, C, "does not count"));
         c.until_follows(A, C);
         c.run_for(2 * SECOND);
         for block in 0..8 {
@@ -432,7 +419,7 @@ fn what_a_damaged_node_had_only_recorded_comes_with_its_resync() {
 }
 
 #[test]
-fn checksums_that_a_disk_lost_are_in_doubt_also_after_the_next_start() {
+fn lost_checksums_stay_in_doubt_across_restarts() {
     for seed in 0..4 {
         let mut c = at_rest(seed, Options::default());
         c.nodes[A].next_fate[SUMS] = Some(Fate::Lost);
@@ -456,7 +443,7 @@ fn checksums_that_a_disk_lost_are_in_doubt_also_after_the_next_start() {
 
 /// Returns a cluster of A, B and a witness. B has just restarted after a power cut, and block 3 is
 /// bad on A. `meanwhile` runs while B is down, and `slow` is the kind of B's slow disk.
-fn b_comes_back(seed: u64, meanwhile: fn(&mut Cluster), slow: usize) -> Cluster {
+fn b_restarted(seed: u64, meanwhile: fn(&mut Cluster), slow: usize) -> Cluster {
     let options = Options {
         nodes: 2,
         witnesses: 1,
@@ -474,36 +461,40 @@ fn b_comes_back(seed: u64, meanwhile: fn(&mut Cluster), slow: usize) -> Cluster 
 }
 
 #[test]
-fn a_peer_whose_connection_has_just_ended_is_waited_for() {
+fn a_repair_waits_for_a_peer_that_is_reconnecting() {
     for turn in 0..20 {
         let writes = |c: &mut Cluster| c.must_write(A, 0, 4, 1);
-        let mut c = b_comes_back(turn, writes, JOURNAL);
+        let mut c = b_restarted(turn, writes, JOURNAL);
         // The stale connection from before the crash breaks on first use, and a new one is opened.
         c.run_for(turn * MS);
-        assert_eq!(reads(&mut c, A, 3, 1), Some(Outcome::Done), "turn {turn}");
+        assert_eq!(
+            read_outcome(&mut c, A, 3, 1),
+            Some(Outcome::Done),
+            "turn {turn}"
+        );
         c.conclude();
     }
 }
 
 #[test]
-fn a_peer_that_can_not_answer_yet_is_asked_again() {
+fn a_repair_retries_a_peer_that_is_in_resync() {
     // With `slow`, B's reply that it cannot serve the block yet arrives late.
     for (turn, slow) in (1..10).flat_map(|turn| [(turn, false), (turn, true)]) {
-        let mut c = b_comes_back(turn, |c| super::resync::fill_the_journal(c, A), STORE);
-        let comes = |c: &Cluster| c.peer_view(A, B).sync.is_some();
-        assert!(c.run_until(20 * SECOND, comes));
+        let mut c = b_restarted(turn, |c| super::resync::fill_the_journal(c, A), STORE);
+        let is_resyncing = |c: &Cluster| c.peer_view(A, B).sync.is_some();
+        assert!(c.run_until(20 * SECOND, is_resyncing));
         c.run_for(turn * 10 * MS);
         if slow {
             c.net.slow.insert((B, A), 1500);
         }
-        let read = reads(&mut c, A, 3, 1);
+        let read = read_outcome(&mut c, A, 3, 1);
         assert_eq!(read, Some(Outcome::Done), "turn {turn}, slow {slow}");
         c.conclude();
     }
 }
 
 #[test]
-fn a_peer_that_could_not_answer_yet_is_asked_again_while_a_slow_one_is_waited_for() {
+fn a_repair_retries_a_merging_peer_while_it_waits_for_a_slow_one() {
     let mut late = 0;
     for turn in 0..12 {
         let options = Options {
@@ -516,8 +507,9 @@ fn a_peer_that_could_not_answer_yet_is_asked_again_while_a_slow_one_is_waited_fo
         c.restart(B);
         // B cannot serve blocks until it has merged the resync into its stores.
         c.nodes[B].slow[STORE] = 1500;
-        let lays = |c: &Cluster| c.nodes[B].merges.is_some() && c.peer_view(A, B).sync.is_none();
-        assert!(c.run_until(60 * SECOND, lays));
+        let is_merging =
+            |c: &Cluster| c.nodes[B].merges.is_some() && c.peer_view(A, B).sync.is_none();
+        assert!(c.run_until(60 * SECOND, is_merging));
         let begun = c.now;
         for node in [A, C] {
             c.nodes[node].disks.stores[0].rot(3, 20_000);
@@ -539,30 +531,30 @@ fn a_peer_that_could_not_answer_yet_is_asked_again_while_a_slow_one_is_waited_fo
 }
 
 #[test]
-fn who_has_a_bad_block_as_well_is_asked_again_once_it_may_have_mended_it() {
+fn two_nodes_with_the_same_bad_block_both_repair_it() {
     for seed in 0..4 {
         let mut c = at_rest(seed, Options::default());
         // Reconnect C, so that B gets a report in which C has data.
         c.crash(C, POWER);
         c.restart(C);
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.run_for(SECOND);
         for node in [A, B] {
             c.nodes[node].disks.stores[0].rot(3, 20_000);
         }
         // A asks B. B finds its own copy bad and asks A, before A has received C's copy.
         c.net.slow.insert((A, C), 5);
-        assert_eq!(reads(&mut c, A, 3, 1), Some(Outcome::Done));
-        let mended = |c: &Cluster| !is_bad(c, A, 3) && !is_bad(c, B, 3);
-        assert!(c.run_until(5 * SECOND, mended), "seed {seed}");
+        assert_eq!(read_outcome(&mut c, A, 3, 1), Some(Outcome::Done));
+        let repaired = |c: &Cluster| !is_bad(c, A, 3) && !is_bad(c, B, 3);
+        assert!(c.run_until(5 * SECOND, repaired), "seed {seed}");
         c.conclude();
     }
 }
 
 #[test]
-fn a_bad_block_is_not_read_again_and_again_while_too_many_others_are_mended() {
+fn a_read_that_waits_for_a_repair_slot_does_not_spin() {
     let writes = |c: &mut Cluster| c.must_write(A, 0, 4, 1);
-    let mut c = b_comes_back(1, writes, JOURNAL);
+    let mut c = b_restarted(1, writes, JOURNAL);
     c.crash(B, POWER);
     for block in 0..40 {
         c.nodes[A].disks.stores[0].rot(block, 20_000);
@@ -579,7 +571,7 @@ fn a_bad_block_is_not_read_again_and_again_while_too_many_others_are_mended() {
 }
 
 #[test]
-fn a_copy_counts_also_if_its_neighbourhood_is_taken_to_have_changed_later() {
+fn a_repair_accepts_a_copy_that_a_resync_dated_too_late() {
     // A resync requests 256 blocks at once and dates them all to the newest change among them. A
     // checksum page covers 896 blocks, so one request can span two pages.
     for seed in 0..4 {
@@ -607,16 +599,20 @@ fn a_copy_counts_also_if_its_neighbourhood_is_taken_to_have_changed_later() {
         c.restart(A);
         c.must_promote(A);
         c.run_for(20 * MS);
-        assert_eq!(reads(&mut c, A, 900, 1), Some(Outcome::Done), "seed {seed}");
+        assert_eq!(
+            read_outcome(&mut c, A, 900, 1),
+            Some(Outcome::Done),
+            "seed {seed}"
+        );
         c.restart(B);
         c.conclude();
     }
 }
 
 #[test]
-fn a_resync_from_a_node_with_many_blocks_that_nobody_has_comes_to_its_end() {
+fn a_resync_completes_although_its_source_has_many_lost_blocks() {
     let fills = |c: &mut Cluster| super::resync::fill_the_journal(c, A);
-    let mut c = b_comes_back(1, fills, STORE);
+    let mut c = b_restarted(1, fills, STORE);
     for block in 130..170 {
         c.nodes[A].disks.stores[0].rot(block, 20_000);
     }
@@ -627,7 +623,7 @@ fn a_resync_from_a_node_with_many_blocks_that_nobody_has_comes_to_its_end() {
 }
 
 #[test]
-fn a_resync_from_a_node_that_does_not_know_what_belongs_in_its_bad_blocks_comes_to_its_end() {
+fn a_resync_completes_although_its_source_has_lost_checksums() {
     for seed in 0..4 {
         let options = Options {
             nodes: 2,
@@ -664,10 +660,10 @@ fn a_resync_from_a_node_that_does_not_know_what_belongs_in_its_bad_blocks_comes_
 }
 
 #[test]
-fn many_repairs_do_not_keep_what_is_written_from_the_stores() {
-    const LIVES: u64 = 10;
-    let mut mended = 0;
-    for seed in 0..LIVES {
+fn many_repairs_do_not_starve_the_apply_job() {
+    const RUNS: u64 = 10;
+    let mut repaired = 0;
+    for seed in 0..RUNS {
         let mut c = at_rest(seed, Options::default());
         for block in 0..40 {
             c.nodes[A].disks.stores[0].spoil(block);
@@ -677,7 +673,7 @@ fn many_repairs_do_not_keep_what_is_written_from_the_stores() {
         c.must_write(A, 0, 100, 4);
         let written = c.nodes[A].view.committed;
         assert!(c.run_until(20 * SECOND, |c| c.nodes[A].view.applied >= written));
-        mended += c.nodes[A].view.integrity.repaired_blocks;
+        repaired += c.nodes[A].view.integrity.repaired_blocks;
         for id in reads {
             assert_eq!(c.outcome(id, 20 * SECOND), Some(Outcome::Done));
         }
@@ -685,7 +681,7 @@ fn many_repairs_do_not_keep_what_is_written_from_the_stores() {
     }
     // The apply job waits for the repairs that have already started, but not for all 30.
     assert!(
-        mended < 25 * LIVES,
-        "it waited for {mended} repairs in {LIVES} lives"
+        repaired < 25 * RUNS,
+        "it waited for {repaired} repairs in {RUNS} runs"
     );
 }

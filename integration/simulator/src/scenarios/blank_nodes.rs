@@ -7,35 +7,35 @@ use super::*;
 
 /// Promotes A and writes more than its journal holds. C stays connected, but the records are
 /// delayed on their way to it.
-fn slow_in_the_first_term(c: &mut Cluster) {
+fn promote_and_outrun_c(c: &mut Cluster) {
     c.hold(A, C, APPEND);
     c.must_promote(A);
-    c.until_snagged();
-    goes_past_the_journal(c);
+    c.until_intercepted();
+    overrun_the_journal(c);
     assert!(c.run_until(SECOND, |c| c.is_too_far(A, C)));
 }
 
-fn goes_past_the_journal(c: &mut Cluster) {
+fn overrun_the_journal(c: &mut Cluster) {
     for round in 0..40 {
         c.must_write(A, 0, 20 + round % 5 * 50, 150);
     }
 }
 
 #[test]
-fn who_hears_it_with_the_first_records_gets_a_resync() {
+fn a_node_that_is_too_far_behind_with_its_first_records_resyncs() {
     for seed in 0..5 {
         let mut c = Cluster::new(seed, Options::default());
         c.run_for(SECOND);
-        slow_in_the_first_term(&mut c);
+        promote_and_outrun_c(&mut c);
         c.heal_link(A, C);
         c.until_follows(A, C);
         c.crash(A, POWER);
-        c.ends_on(C);
+        c.finish_on(C);
     }
 }
 
 #[test]
-fn who_has_an_identity_of_a_promotion_that_came_to_nothing_gets_that_of_the_resource_first() {
+fn a_node_with_the_uuid_of_a_failed_promotion_adopts_the_real_one_and_resyncs() {
     for seed in 0..5 {
         let mut c = Cluster::new(seed, Options::default());
         c.run_for(SECOND);
@@ -48,10 +48,10 @@ fn who_has_an_identity_of_a_promotion_that_came_to_nothing_gets_that_of_the_reso
         c.crash(C, POWER);
         c.restart(C);
         c.run_for(2 * SECOND);
-        slow_in_the_first_term(&mut c);
+        promote_and_outrun_c(&mut c);
         c.heal_link(A, C);
         c.until_follows(A, C);
         c.crash(A, POWER);
-        c.ends_on(C);
+        c.finish_on(C);
     }
 }

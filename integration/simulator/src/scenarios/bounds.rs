@@ -16,13 +16,13 @@ fn a_peer_whose_disk_hangs_is_not_sent_the_whole_journal() {
     for reconnects in [false, true] {
         let mut c = serving(1, Options::default());
         c.must_write(A, 0, 0, 8);
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.nodes[C].hung_until[JOURNAL] = c.now + 100 * SECOND;
         if reconnects {
             c.reset(A, C);
-            assert!(c.run_until(SECOND, |c| !c.connected(A, C)));
+            assert!(c.run_until(SECOND, |c| !c.is_connected(A, C)));
             c.must_write(A, 0, 0, 128);
-            assert!(c.run_until(5 * SECOND, |c| c.connected(A, C)));
+            assert!(c.run_until(5 * SECOND, |c| c.is_connected(A, C)));
         }
         let before = c.sent(A, C);
         let ring = c.nodes[A].view.journal_bytes / 4096;
@@ -35,7 +35,7 @@ fn a_peer_whose_disk_hangs_is_not_sent_the_whole_journal() {
 }
 
 #[test]
-fn writes_that_cover_blocks_in_part_go_on_when_writes_have_all_memory() {
+fn partial_writes_complete_when_writes_hold_all_memory() {
     // Each write must first read the blocks at its two ends. Together, the writes hold all the
     // memory that is reserved for requests.
     let shares = [700, 800, 1100, 400];
@@ -57,7 +57,7 @@ fn writes_that_cover_blocks_in_part_go_on_when_writes_have_all_memory() {
 }
 
 #[test]
-fn a_node_whose_log_was_cut_gives_back_the_memory_of_what_follows() {
+fn a_node_whose_log_was_cut_frees_the_memory_of_later_batches() {
     let shares = [1700, 800, 800, 400];
     let mut c = serving(
         1,
@@ -66,7 +66,7 @@ fn a_node_whose_log_was_cut_gives_back_the_memory_of_what_follows() {
             ..Options::default()
         },
     );
-    c.until_fed(A);
+    c.until_caught_up(A);
     assert_eq!(c.command(A, AdminCommand::Demote), Ok(()));
     assert_eq!(c.promote(C, 5 * SECOND), Ok(()));
     // C, now isolated, admits more writes than it can keep in memory.
@@ -89,7 +89,7 @@ fn a_node_whose_log_was_cut_gives_back_the_memory_of_what_follows() {
 }
 
 #[test]
-fn a_source_that_answers_more_than_it_was_asked_is_given_up() {
+fn a_source_that_sends_unrequested_replies_is_disconnected() {
     let mut c = super::resync::in_resync(1);
     let mut conns = c.net.conns.iter();
     let conn = conns
@@ -98,7 +98,7 @@ fn a_source_that_answers_more_than_it_was_asked_is_given_up() {
     // Tell the checks that the following frames from A are forged.
     c.net.conns[conn].spoilt = true;
     let (id, now) = (c.net.conns[conn].ids[1], c.local(C, c.now));
-    let mut replica = c.nodes[C].replica.take().expect("it runs");
+    let mut replica = c.nodes[C].replica.take().expect("the node is up");
     for token in 0..2 * INCOMING_MAX as u64 {
         let groups = [Seq(1)].into_iter().collect();
         let frame = Frame::Changed(Box::new(Changed { token, groups }));

@@ -11,14 +11,14 @@ fn resync() {
     // records that it lacks, and the other nodes receive nothing.
     let mut c = serving(1, of_nodes(5));
     c.must_write(A, 0, 0, 8);
-    c.until_fed(A);
+    c.until_caught_up(A);
     c.crash(E, KILL);
     c.must_write(A, 0, 3, 100);
     c.crash(D, KILL);
     c.must_write(A, 0, 50, 20);
     for (node, lacks) in [(E, 120), (D, 20)] {
         let before: Vec<u64> = (0..5).map(|n| c.sent(A, n)).collect();
-        c.restart_and_feed(A, node);
+        c.restart_and_catch_up(A, node);
         let got: Vec<u64> = (0..5).map(|n| c.sent(A, n) - before[n]).collect();
         // The upper bound allows for batch headers, and for resending the node's last batch.
         assert!((lacks + 1..lacks + 130).contains(&got[node]), "{got:?}");
@@ -37,14 +37,14 @@ fn uuid_detach_resync() {
     c.must_write(A, 0, 0, 1);
     let has_all = |c: &Cluster| c.nodes[C].view.durable == c.nodes[A].view.admitted;
     assert!(c.run_until(SECOND, has_all));
-    c.fails_next_journal_write(C);
+    c.fail_next_journal_write(C);
     c.must_write(A, 0, 3, 1);
     let failed = |c: &Cluster| c.nodes[C].view.failed;
     assert!(c.run_until(SECOND, failed));
     c.must_write(A, 0, 3, 30);
     c.crash(C, KILL);
     let before = c.sent(A, C);
-    c.restart_and_feed(A, C);
+    c.restart_and_catch_up(A, C);
     assert!((30..100).contains(&(c.sent(A, C) - before)));
     c.conclude();
 }
@@ -57,7 +57,7 @@ fn uuid_disconnect_resync() {
         let mut c = serving(3, Options::default());
         c.must_write(A, 0, 0, 200);
         c.must_write(A, 0, 3, 1);
-        c.until_fed(A);
+        c.until_caught_up(A);
         match how {
             0 => c.disconnect(A, C),
             1 => c.disconnect(C, A),
@@ -66,7 +66,7 @@ fn uuid_disconnect_resync() {
                 c.cut_both(A, C);
             }
         }
-        assert!(c.run_until(5 * SECOND, |c| !c.connected(A, C)));
+        assert!(c.run_until(5 * SECOND, |c| !c.is_connected(A, C)));
         let before = c.sent(A, C);
         c.must_write(A, 0, 3, 30);
         assert_eq!(c.sent(A, C), before);
@@ -84,7 +84,7 @@ fn uuid_disconnect_resync() {
 fn resync_after_primary_crash() {
     // The Primary crashes with writes in flight. Another node is promoted and gets no writes, and
     // then the old Primary returns.
-    for seed in in_turn(0..30) {
+    for seed in in_shard(0..30) {
         let mut c = serving(seed, Options::default());
         c.must_write(A, 0, 0, 8);
         for block in 0..20 {
@@ -94,8 +94,8 @@ fn resync_after_primary_crash() {
         c.crash(A, seed % 3 > 0);
         let next = if seed % 2 == 0 { B } else { C };
         c.must_promote(next);
-        c.restart_and_feed(next, A);
-        c.until_fed(next);
+        c.restart_and_catch_up(next, A);
+        c.until_caught_up(next);
         assert!((0..3).all(|n| c.nodes[n].view.disk_state == DiskState::UpToDate));
         c.conclude();
     }
@@ -108,19 +108,19 @@ fn resync_discard() {
     let mut c = serving(4, Options::default());
     c.must_write(A, 0, 0, 200);
     c.must_write(A, 0, 200, 200);
-    c.until_fed(A);
+    c.until_caught_up(A);
     c.crash(C, POWER);
     let zeroed = c.zero(A, 0, 10, 380);
     assert_eq!(c.outcome(zeroed, SECOND), Some(Outcome::Done));
     c.must_write(A, 0, 20, 1);
     let before = c.sent(A, C);
-    c.restart_and_feed(A, C);
+    c.restart_and_catch_up(A, C);
     assert!(
         c.sent(A, C) - before < 250,
         "one old batch and two small ones"
     );
     c.must_demote(A);
-    c.ends_on(C);
+    c.finish_on(C);
 }
 
 #[test]
@@ -158,7 +158,7 @@ fn resync_finish2() {
     c.run_until(SECOND, |c| c.nodes[E].view.primary == Some(node_id(A)));
     c.nodes[E].slow[0] = 300;
     c.until_follows(A, D);
-    assert!(c.connected(A, E) && c.peer_disk(A, E) == DiskState::Outdated);
+    assert!(c.is_connected(A, E) && c.peer_disk(A, E) == DiskState::Outdated);
     assert!(!c.is_too_far(A, E));
     assert_eq!(c.nodes[E].view.disk_state, DiskState::Outdated);
     assert_eq!(c.nodes[D].view.disk_state, DiskState::UpToDate);
@@ -189,14 +189,14 @@ fn busy_resync() {
 #[test]
 fn busy_resync_start() {
     // Writes are in flight at the moment when C reconnects.
-    for tenths in in_turn(0..40) {
+    for tenths in in_shard(0..40) {
         let mut c = serving(tenths, Options::default());
         c.reset(A, C);
         c.cut_both(A, C);
-        assert!(c.run_until(5 * SECOND, |c| !c.connected(A, C)));
+        assert!(c.run_until(5 * SECOND, |c| !c.is_connected(A, C)));
         c.must_write(A, 0, 0, 30);
         c.heal_link(A, C);
-        c.run_until(SECOND, |c| c.connected(C, A));
+        c.run_until(SECOND, |c| c.is_connected(C, A));
         c.run_for(tenths * 50 * US);
         let writes: Vec<u64> = (0..30).map(|i| c.write(A, 0, i, 2)).collect();
         c.until_follows(A, C);
@@ -204,7 +204,7 @@ fn busy_resync_start() {
             assert_eq!(c.outcome(id, SECOND), Some(Outcome::Done));
         }
         c.crash(A, POWER);
-        c.ends_on(C);
+        c.finish_on(C);
     }
 }
 
@@ -219,13 +219,13 @@ fn brief_resync_oos() {
         for offset in 0..10 {
             let mut c = serving(i as u64 * 10 + offset, Options::default());
             c.must_write(A, 0, 0, 8);
-            c.until_fed(A);
+            c.until_caught_up(A);
             c.write(A, 0, 3, 2);
             c.run_for(offset * 60 * US);
             c.reset(A, C);
             c.write(A, 0, 4, 2);
             c.hold(from, A + C - from, kind);
-            c.until_snagged();
+            c.until_intercepted();
             for block in 0..8 {
                 c.write(A, 0, block, 1);
                 c.run_for(offset * 20 * US);
@@ -235,7 +235,7 @@ fn brief_resync_oos() {
             c.until_follows(A, C);
             // Fail over to C, to check its copy.
             c.crash(A, POWER);
-            c.ends_on(C);
+            c.finish_on(C);
         }
     }
 }
@@ -247,7 +247,7 @@ fn write_during_resync() {
     for which in [0, 1] {
         let mut c = serving(9, Options::default());
         c.must_write(A, 0, 0, 8);
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.crash(C, POWER);
         for block in 0..30 {
             c.must_write(A, 0, block, 60);
@@ -275,15 +275,15 @@ fn resync_to_older() {
         c.crash(node, KILL);
         let write = c.write(A, 0, 3 + node as u64, 7);
         let done = c.outcome(write, SECOND) == Some(Outcome::Done);
-        assert_eq!(done, node == C, "alone it answers nothing");
+        assert_eq!(done, node == C, "A cannot commit alone");
     }
     c.run_for(SECOND);
     let waits = c.write(A, 0, 8, 1);
     assert_eq!(c.outcome(waits, SECOND), None);
-    c.restart_and_feed(A, C);
+    c.restart_and_catch_up(A, C);
     assert_eq!(c.outcome(waits, SECOND), Some(Outcome::Done));
-    c.restart_and_feed(A, B);
-    c.until_fed(A);
+    c.restart_and_catch_up(A, B);
+    c.until_caught_up(A);
     c.crash(A, POWER);
-    c.ends_on(B);
+    c.finish_on(B);
 }

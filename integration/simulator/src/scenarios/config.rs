@@ -5,7 +5,7 @@ use replicator::view::Suspended;
 use super::*;
 
 #[test]
-fn a_longer_lease_holds_only_once_the_others_were_told_of_it() {
+fn a_longer_lease_applies_only_after_the_peers_have_received_it() {
     let mut c = serving(
         1,
         Options {
@@ -23,7 +23,7 @@ fn a_longer_lease_holds_only_once_the_others_were_told_of_it() {
 }
 
 #[test]
-fn a_longer_lease_is_sought_at_once() {
+fn a_longer_lease_is_requested_at_once() {
     let mut c = serving(2, Options::default());
     c.nodes[A].config.lease_ms = 5000;
     c.post(A, Happening::Config);
@@ -36,7 +36,7 @@ fn a_longer_lease_is_sought_at_once() {
 }
 
 #[test]
-fn io_goes_on_while_only_some_nodes_have_a_lease_of_another_length() {
+fn io_continues_while_nodes_have_different_lease_lengths() {
     let cases: [(u64, u32, u32, &[usize]); 5] = [
         (1, 1000, 30_000, &[A]),
         (2, 20_000, 1000, &[B, C]),
@@ -63,7 +63,7 @@ fn io_goes_on_while_only_some_nodes_have_a_lease_of_another_length() {
 }
 
 #[test]
-fn io_goes_on_while_the_lease_gets_another_length() {
+fn io_continues_while_the_lease_length_changes() {
     for (seed, lease_ms) in [(3, 200), (4, 5000)] {
         let options = Options {
             lease_ms: 2000,

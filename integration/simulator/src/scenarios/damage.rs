@@ -10,7 +10,7 @@ use crate::disk::Fate;
 use crate::drive::{JOURNAL, STORE};
 
 #[test]
-fn a_copy_of_the_superblock_that_rots_is_mended_at_the_next_start() {
+fn a_corrupt_superblock_copy_is_repaired_at_the_next_start() {
     let mut c = serving(1, Options::default());
     c.must_write(A, 0, 3, 2);
     c.run_for(SECOND);
@@ -26,7 +26,7 @@ fn a_copy_of_the_superblock_that_rots_is_mended_at_the_next_start() {
 }
 
 #[test]
-fn old_records_that_can_not_be_read_cost_the_peer_that_needs_them_and_nobody_else() {
+fn unreadable_old_records_affect_only_the_peer_that_needs_them() {
     for rotten in [false, true] {
         let mut c = serving(1, Options::default());
         c.must_write(A, 0, 3, 2);
@@ -51,7 +51,7 @@ fn old_records_that_can_not_be_read_cost_the_peer_that_needs_them_and_nobody_els
         c.restart(C);
         assert!(c.run_until(10 * SECOND, |c| c.is_too_far(A, C)));
         c.must_write(A, 0, 9, 1);
-        assert!(said(&c, A, "a journal batch is unreadable"));
+        assert!(has_logged(&c, A, "a journal batch is unreadable"));
         // B's journal still has the records that C needs.
         assert!(c.promote(B, SECOND).is_err());
         assert_eq!(c.command(A, AdminCommand::Demote), Ok(()));
@@ -63,63 +63,64 @@ fn old_records_that_can_not_be_read_cost_the_peer_that_needs_them_and_nobody_els
 
 /// Waits until `node` has detected the loss of acknowledged records and has recovered. Returns
 /// false on time-out.
-fn found_out_and_mended(c: &mut Cluster, node: usize) -> bool {
+fn detects_loss_and_recovers(c: &mut Cluster, node: usize) -> bool {
     c.run_until(20 * SECOND, |c| {
         let found = ["does not count", "this node was rolled back"];
-        found.iter().any(|what| said(c, node, what)) && said(c, node, "is no longer damaged")
+        found.iter().any(|what| has_logged(c, node, what))
+            && has_logged(c, node, "is no longer damaged")
     })
 }
 
 #[test]
-fn a_journal_that_lies_about_what_is_durable_is_found_out() {
-    for seed in in_turn(0..20) {
+fn a_journal_that_loses_durable_writes_is_detected() {
+    for seed in in_shard(0..20) {
         let mut c = serving(seed, Options::default());
         c.nodes[C].hurt = true;
         c.nodes[C].disks.journal.lies = true;
         for block in 0..10 {
             c.must_write(A, 0, block, 1);
         }
-        c.until_fed(A);
+        c.until_caught_up(A);
         // Only C loses power. Its journal keeps at most some of the writes.
         c.crash(C, true);
         let kept = c.nodes[C].disks.journal.written().count();
         c.nodes[C].disks.journal.settle();
         c.restart(C);
-        let lost = !said(&c, C, "up to record 1.11");
+        let lost = !has_logged(&c, C, "up to record 1.11");
         assert!(
-            !lost || found_out_and_mended(&mut c, C),
+            !lost || detects_loss_and_recovers(&mut c, C),
             "seed {seed}: of {kept} blocks"
         );
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.conclude();
     }
 }
 
 #[test]
-fn a_write_that_the_journal_lost_or_put_elsewhere_is_found_out() {
+fn a_lost_or_misdirected_journal_write_is_detected() {
     for fate in [Fate::Lost, Fate::Stray(1), Fate::Stray(9), Fate::Stray(200)] {
         let mut c = serving(3, Options::default());
         c.nodes[C].slow[STORE] = 20_000;
         for block in 0..5 {
             c.must_write(A, 0, block, 1);
         }
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.nodes[C].next_fate[JOURNAL] = Some(fate);
         for block in 5..60 {
             c.must_write(A, 0, block, 1);
         }
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.nodes[C].slow[STORE] = 1;
         c.crash(C, false);
         c.restart(C);
-        assert!(found_out_and_mended(&mut c, C), "{fate:?}");
-        c.until_fed(A);
+        assert!(detects_loss_and_recovers(&mut c, C), "{fate:?}");
+        c.until_caught_up(A);
         c.conclude();
     }
 }
 
 #[test]
-fn an_old_copy_that_fits_an_old_checksum_is_no_good_copy() {
+fn a_stale_copy_that_matches_a_stale_checksum_is_rejected() {
     for seed in 0..4 {
         let mut c = serving(seed, Options::default());
         c.must_write(A, 0, 3, 2);
@@ -139,7 +140,7 @@ fn an_old_copy_that_fits_an_old_checksum_is_no_good_copy() {
         c.nodes[A].disks.sums = sums;
         (c.nodes[A].hurt, c.nodes[A].sums_rotted) = (true, true);
         c.restart(A);
-        let noticed = |c: &Cluster| said(c, A, "checksum file is older than the metadata");
+        let noticed = |c: &Cluster| has_logged(c, A, "checksum file is older than the metadata");
         assert!(c.run_until(5 * SECOND, noticed));
         c.crash(B, KILL);
         c.heal();
@@ -161,9 +162,9 @@ fn an_old_copy_that_fits_an_old_checksum_is_no_good_copy() {
 }
 
 #[test]
-fn a_resync_passes_by_records_that_its_source_can_not_read_again() {
+fn a_resync_skips_records_that_its_source_cannot_read() {
     for seed in 0..4 {
-        let mut c = super::resync::some_time_into_it(seed, 4 + seed * 4);
+        let mut c = super::resync::resync_after_tenths(seed, 4 + seed * 4);
         assert!(c.nodes[C].merges.is_none());
         c.isolate(C);
         for block in 0..10 {
@@ -180,7 +181,10 @@ fn a_resync_passes_by_records_that_its_source_can_not_read_again() {
         c.nodes[A].hurt = true;
         c.heal();
         c.until_follows(A, C);
-        assert!(said(&c, A, "a journal batch is unreadable"), "seed {seed}");
+        assert!(
+            has_logged(&c, A, "a journal batch is unreadable"),
+            "seed {seed}"
+        );
         c.conclude();
     }
 }

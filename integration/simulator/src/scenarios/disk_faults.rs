@@ -6,15 +6,15 @@ use replicator::view::Health;
 use super::*;
 use crate::drive::{JOURNAL, META, STORE};
 
-fn failed(c: &Cluster, node: usize) -> bool {
+fn has_failed(c: &Cluster, node: usize) -> bool {
     c.nodes[node].view.failed
 }
 
-fn fails_next_write(c: &mut Cluster, node: usize, journal: bool) {
+fn fail_next_write(c: &mut Cluster, node: usize, journal: bool) {
     if journal {
-        c.fails_next_journal_write(node);
+        c.fail_next_journal_write(node);
     } else {
-        c.fails_next_store_write(node);
+        c.fail_next_store_write(node);
     }
 }
 
@@ -27,13 +27,13 @@ fn io_errors() {
             let mut c = serving(seed, Options::default());
             c.must_write(A, 0, 0, 200);
             c.must_write(A, 0, 3, 1);
-            c.until_fed(A);
+            c.until_caught_up(A);
             c.run_for(SECOND);
-            fails_next_write(&mut c, C, journal);
+            fail_next_write(&mut c, C, journal);
             c.must_write(A, 0, 3, 2);
-            assert!(c.run_until(10 * SECOND, |c| failed(c, C)));
+            assert!(c.run_until(10 * SECOND, |c| has_failed(c, C)));
             assert_eq!(c.nodes[C].view.health, Health::Down);
-            assert!(c.run_until(SECOND, |c| !c.connected(A, C)));
+            assert!(c.run_until(SECOND, |c| !c.is_connected(A, C)));
             assert_eq!(c.nodes[A].view.health, Health::Degraded);
             let before = c.sent(A, C);
             c.must_write(A, 0, 4, 20);
@@ -41,8 +41,11 @@ fn io_errors() {
             let refused = c.promote(C, SECOND);
             assert!(matches!(refused, Err(AdminError::Failed(_))));
             c.crash(C, KILL);
-            c.restart_and_feed(A, C);
-            assert!(c.sent(A, C) - before < 100, "not all of it again");
+            c.restart_and_catch_up(A, C);
+            assert!(
+                c.sent(A, C) - before < 100,
+                "only the missed writes are sent"
+            );
             c.conclude();
         }
     }
@@ -53,26 +56,26 @@ fn io_errors() {
             c.must_write(A, 0, 0, 12);
             c.start_clients(2, 3, 2 * MS);
             c.run_for(100 * MS);
-            fails_next_write(&mut c, A, journal);
-            assert!(c.run_until(10 * SECOND, |c| failed(c, A)));
+            fail_next_write(&mut c, A, journal);
+            assert!(c.run_until(10 * SECOND, |c| has_failed(c, A)));
             c.stop_clients();
             let late = c.read(A, 0, 0, 1);
             assert_eq!(c.outcome(late, SECOND), Some(Outcome::Dropped));
             c.must_promote(B);
             c.read_all(B);
             c.crash(A, KILL);
-            c.restart_and_feed(B, A);
+            c.restart_and_catch_up(B, A);
             c.conclude();
         }
     }
 }
 
 #[test]
-fn a_disk_that_hangs_is_seen_at_the_node_and_at_the_primary() {
+fn a_hung_disk_is_reported_by_its_node_and_by_the_primary() {
     for which in [JOURNAL, STORE] {
         let mut c = serving(3, Options::default());
         c.must_write(A, 0, 0, 12);
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.nodes[C].hung_until[which] = c.now + 8 * SECOND;
         c.must_write(A, 0, 0, 12);
         let seen = |c: &Cluster| {
@@ -83,7 +86,7 @@ fn a_disk_that_hangs_is_seen_at_the_node_and_at_the_primary() {
         };
         assert!(c.run_until(6 * SECOND, seen), "{:?}", c.nodes[A].view);
         // A hung disk does not fail the node, and the node recovers when the disk responds again.
-        assert!(!failed(&c, C) && c.connected(A, C));
+        assert!(!has_failed(&c, C) && c.is_connected(A, C));
         c.must_write(A, 0, 4, 12);
         assert!(c.run_until(12 * SECOND, |c| c.peer_disk(A, C) == DiskState::UpToDate));
         assert!(!c.nodes[C].view.disks_hang);
@@ -94,7 +97,7 @@ fn a_disk_that_hangs_is_seen_at_the_node_and_at_the_primary() {
 /// C has applied no record yet, like a node whose stores a resync is filling. The Primary must
 /// still show its disk as failed.
 #[test]
-fn a_store_that_hangs_in_its_first_apply_has_failed() {
+fn a_store_that_hangs_in_its_first_apply_is_reported_as_failed() {
     let mut c = Cluster::new(3, Options::default());
     c.run_for(SECOND);
     assert_eq!(c.promote(A, 5 * SECOND), Ok(()));
@@ -114,24 +117,28 @@ fn a_store_that_hangs_in_its_first_apply_has_failed() {
 }
 
 #[test]
-fn with_ack_all_a_disk_that_hangs_stalls_writes_only_until_its_node_says_so() {
+fn with_ack_all_a_hung_disk_stalls_writes_only_until_it_is_reported() {
     let options = Options {
         ack: replicator::replica::AckPolicy::All,
         ..Options::default()
     };
     let mut c = serving(3, options);
     c.must_write(A, 0, 0, 12);
-    c.until_fed(A);
+    c.until_caught_up(A);
     c.nodes[C].hung_until[JOURNAL] = c.now + 20 * SECOND;
     let first = c.write(A, 0, 0, 12);
-    assert_eq!(c.outcome(first, SECOND), None, "all have to have it");
+    assert_eq!(
+        c.outcome(first, SECOND),
+        None,
+        "all members must have the write"
+    );
     assert_eq!(c.outcome(first, 4 * SECOND), Some(Outcome::Done));
     for block in 0..20 {
         let write = c.write(A, 0, block, 3);
         assert_eq!(c.outcome(write, 30 * MS), Some(Outcome::Done));
     }
     c.run_for(20 * SECOND);
-    c.until_fed(A);
+    c.until_caught_up(A);
     c.conclude();
 }
 
@@ -142,14 +149,14 @@ fn disk_timeout() {
     for (node, which) in [(C, JOURNAL), (C, STORE), (A, JOURNAL)] {
         let mut c = serving(4, Options::default());
         c.must_write(A, 0, 0, 12);
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.nodes[node].hung_until[which] = c.now + 5 * SECOND;
         for block in 0..30 {
             let write = c.write(A, 0, block, 3);
             assert_eq!(c.outcome(write, 30 * MS), Some(Outcome::Done));
         }
         c.run_for(6 * SECOND);
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.read_all(A);
         c.conclude();
     }
@@ -183,7 +190,7 @@ fn disk_timeout() {
 }
 
 #[test]
-fn a_write_that_waits_for_the_rest_of_its_block_is_overtaken_by_none_about_that_block() {
+fn no_overlapping_write_overtakes_a_waiting_partial_write() {
     // If a later write overtook the partial write, the partial write would undo it after it was
     // acknowledged. That could even happen after the first client has disconnected.
     let partial = crate::client::Kind::Write { owned: false };
@@ -211,7 +218,7 @@ fn a_write_that_waits_for_the_rest_of_its_block_is_overtaken_by_none_about_that_
 }
 
 #[test]
-fn a_read_of_many_batches_ends_while_memory_is_short_and_the_store_slow() {
+fn a_read_across_many_batches_completes_with_little_memory_and_a_slow_store() {
     let options = Options {
         shares: [700, 800, 1100, 400],
         ..Options::default()
@@ -239,7 +246,7 @@ fn a_read_of_many_batches_ends_while_memory_is_short_and_the_store_slow() {
 }
 
 #[test]
-fn a_write_of_a_part_keeps_its_place_also_while_there_is_no_room() {
+fn a_partial_write_keeps_its_order_while_memory_is_exhausted() {
     let mut c = serving(4, Options::default());
     c.must_write(A, 0, 0, 12);
     c.run_for(5 * SECOND); // Once applied, the blocks are read from the store.
@@ -262,12 +269,12 @@ fn a_write_of_a_part_keeps_its_place_also_while_there_is_no_room() {
     c.run_for(5 * SECOND);
     let block = c.nodes[A].disks.stores[0].block(3).expect("it was written");
     let stamps = crate::oracle::stamps_of_block(block, 3).expect("whole units");
-    assert_eq!(stamps, [stamps[0]; 4], "something older came over it");
+    assert_eq!(stamps, [stamps[0]; 4], "an older write overwrote the block");
     c.conclude();
 }
 
 #[test]
-fn a_write_of_a_part_is_taken_under_pressure() {
+fn a_partial_write_is_not_starved_under_load() {
     // A partial write must not read the rest of its block again after every apply job.
     let mut took = 0;
     for seed in 0..4 {

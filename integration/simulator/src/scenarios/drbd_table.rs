@@ -27,13 +27,13 @@ fn tests(dir: &Path, names: &mut BTreeSet<String>) {
 }
 
 #[test]
-fn the_page_about_drbds_tests_is_true() {
+fn the_drbd_table_matches_the_sources() {
     let page = fs::read_to_string(root().join("integration/drbd-tests.md")).expect("the page");
     let mut known = BTreeSet::new();
     for dir in ["integration", "nbd-server", "replicator"] {
         tests(&root().join(dir), &mut known);
     }
-    let mut sums = [[0; 4]; 3];
+    let mut totals = [[0; 4]; 3];
     let mut part = 0;
     let tables = page.find("\n## ").expect("sections");
     for line in page[tables..].lines() {
@@ -57,12 +57,12 @@ fn the_page_about_drbds_tests_is_true() {
             h if h.starts_with("not yet: ") => 3,
             _ => 1,
         };
-        sums[part][0] += 1;
-        sums[part][class] += 1;
+        totals[part][0] += 1;
+        totals[part][class] += 1;
         let own = test.replace('-', "_");
         assert!(
             !known.contains(&own) || here.contains(&format!("`{own}`")),
-            "{test} has a story of its name and does not name it"
+            "{test} has a scenario of its name and does not name it"
         );
         let mut named = 0;
         for name in here.split('`').skip(1).step_by(2) {
@@ -84,15 +84,15 @@ fn the_page_about_drbds_tests_is_true() {
         .into_iter()
         .enumerate()
     {
-        let [all, maps, not, later] = sums[part];
+        let [all, maps, not, later] = totals[part];
         let row = format!("| {what} | {all} | {maps} | {not} | {later} |");
         assert!(page.contains(&row), "the sums are {row}");
     }
 }
 
 #[test]
-fn the_source_files_that_pages_name_are_there() {
-    let places = [
+fn the_source_files_named_in_the_docs_exist() {
+    let roots = [
         "",
         "replicator/src",
         "nbd-server/src",
@@ -111,7 +111,7 @@ fn the_source_files_that_pages_name_are_there() {
         let text = fs::read_to_string(&page).expect("text");
         let names = text.split('`').skip(1).step_by(2);
         for name in names.filter(|n| n.ends_with(".rs") && !n.contains([' ', '*'])) {
-            if !places.iter().any(|p| root().join(p).join(name).exists()) && name != "state.rs" {
+            if !roots.iter().any(|p| root().join(p).join(name).exists()) && name != "state.rs" {
                 missing.push(format!("{}: {name}", page.display()));
             }
         }

@@ -25,12 +25,12 @@ impl Cluster {
 }
 
 #[test]
-fn what_clients_wrote_before_the_promotion_is_there_after_it() {
+fn early_writes_survive_the_promotion() {
     for seed in 0..10 {
         for power in [KILL, POWER] {
             let mut c = serving(seed, early());
             c.must_write(A, 0, 3, 5);
-            c.until_fed(A);
+            c.until_caught_up(A);
             c.crash(A, power);
             let lost = c.now;
             c.until_early(B);
@@ -68,11 +68,11 @@ fn what_clients_wrote_before_the_promotion_is_there_after_it() {
 }
 
 #[test]
-fn of_what_was_written_early_a_loss_in_the_midst_leaves_the_first_part() {
+fn a_crash_while_early_writes_commit_leaves_a_prefix_of_them() {
     for tenths in 0..40 {
         let mut c = serving(tenths, early());
         c.must_write(A, 0, 0, 60);
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.crash(A, KILL);
         c.until_early(B);
         for n in 0..80 {
@@ -96,11 +96,11 @@ fn of_what_was_written_early_a_loss_in_the_midst_leaves_the_first_part() {
 }
 
 #[test]
-fn nothing_is_left_of_it_when_the_primary_is_heard_again() {
+fn early_writes_are_discarded_when_the_primary_returns() {
     for seed in 0..10 {
         let mut c = serving(seed, early());
         c.must_write(A, 0, 3, 5);
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.isolate(A);
         c.until_early(B);
         c.must_write(B, 0, 3, 2);
@@ -111,7 +111,7 @@ fn nothing_is_left_of_it_when_the_primary_is_heard_again() {
         assert_eq!(c.outcome(late, SECOND), Some(Outcome::Dropped));
         // Once its early clients are dropped, B is an ordinary Secondary again.
         c.must_write(A, 0, 4, 1);
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.read_all(A);
         c.must_demote(A);
         c.must_promote(B);
@@ -122,11 +122,11 @@ fn nothing_is_left_of_it_when_the_primary_is_heard_again() {
 }
 
 #[test]
-fn who_has_to_fetch_something_for_its_promotion_takes_nothing_over() {
+fn early_writes_are_discarded_if_the_promotion_fetches_records() {
     for seed in 0..10 {
         let mut c = serving(seed, early());
         c.must_write(A, 0, 3, 5);
-        c.until_fed(A);
+        c.until_caught_up(A);
         // A and C commit the last write, but B never receives it.
         c.hold(A, B, APPEND);
         c.must_write(A, 0, 4, 2);
@@ -142,7 +142,7 @@ fn who_has_to_fetch_something_for_its_promotion_takes_nothing_over() {
 }
 
 #[test]
-fn nobody_is_served_early_for_long_or_where_it_is_not_wanted() {
+fn early_start_expires_and_is_off_for_fenced_nodes_and_by_default() {
     let mut c = serving(1, early());
     c.isolate(A);
     c.until_early(B);
@@ -151,7 +151,7 @@ fn nobody_is_served_early_for_long_or_where_it_is_not_wanted() {
     c.run_for(4 * LEASE);
     assert!(c.nodes[B].view.early.is_none());
     c.heal();
-    c.until_fed(A);
+    c.until_caught_up(A);
     // A former Primary may serve early, but a fenced node may not.
     c.must_demote(A);
     c.must_promote(B);

@@ -11,7 +11,7 @@ use crate::volumes::STORES;
 impl Cluster {
     /// Recreates `node` with its stores as the resource's initial image (D5). The image is all
     /// zeroes, but its checksums are unknown.
-    fn adopt(&mut self, node: usize) {
+    fn create_from_image(&mut self, node: usize) {
         assert!(!self.up(node));
         let config = self.nodes[node].config.clone();
         let incarnation = Incarnation(u128::from(self.rng.identity.next()) << 64 | 1);
@@ -40,29 +40,29 @@ impl Cluster {
 }
 
 #[test]
-fn a_resource_begins_with_an_image_and_the_others_get_it() {
+fn an_existing_image_is_replicated_to_the_other_nodes() {
     for seed in 0..6 {
         let mut c = Cluster::new(seed, Options::default());
         c.run_for(200 * MS);
         c.crash(A, KILL);
-        c.adopt(A);
+        c.create_from_image(A);
         c.restart(A);
         c.run_for(SECOND);
         // A is the only member, so it needs no vote from the blank nodes.
         c.must_promote(A);
         c.must_write(A, 0, 3, 2);
         for node in [B, C] {
-            assert_eq!(c.replaces(A, node), Ok(()));
+            assert_eq!(c.replace_node(A, node), Ok(()));
             c.must_write(A, 0, 20, 2);
         }
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.read_all(A);
         c.crash(A, POWER);
         c.must_promote(B);
         c.read_all(B);
         c.restart(A);
-        c.until_fed(B);
+        c.until_caught_up(B);
         c.crash(B, POWER);
-        c.ends_on(C);
+        c.finish_on(C);
     }
 }

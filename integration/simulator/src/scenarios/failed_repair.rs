@@ -6,11 +6,11 @@ use replicator::view::Health;
 use super::*;
 
 /// Returns an idle cluster in which `blocks` of A's store are permanently unreadable.
-fn worn(seed: u64, blocks: std::ops::Range<u64>) -> Cluster {
+fn with_unreadable_blocks(seed: u64, blocks: std::ops::Range<u64>) -> Cluster {
     let mut c = serving(seed, Options::default());
     c.must_write(A, 0, 0, 128);
     c.must_write(A, 0, 128, 128);
-    c.until_fed(A);
+    c.until_caught_up(A);
     c.run_for(SECOND);
     for block in blocks {
         c.nodes[A].disks.stores[0].wear_out(block);
@@ -18,27 +18,27 @@ fn worn(seed: u64, blocks: std::ops::Range<u64>) -> Cluster {
     c
 }
 
-fn reads(c: &mut Cluster, block: u64, blocks: u64) -> Option<Outcome> {
+fn read_outcome(c: &mut Cluster, block: u64, blocks: u64) -> Option<Outcome> {
     let id = c.read(A, 0, block, blocks);
     c.outcome(id, 20 * SECOND)
 }
 
 /// Lets A's disk remap the bad blocks, waits until the node trusts the disk again, and runs the
 /// final checks.
-fn end(mut c: Cluster) {
+fn finish(mut c: Cluster) {
     c.nodes[A].disks.stores[0].renew();
     c.run_for(61 * SECOND);
     c.conclude();
 }
 
 #[test]
-fn a_block_that_stays_unreadable_is_answered_from_a_peer_each_time() {
-    let mut c = worn(1, 3..4);
+fn a_block_that_stays_unreadable_is_always_read_from_a_peer() {
+    let mut c = with_unreadable_blocks(1, 3..4);
     for _ in 0..20 {
-        assert_eq!(reads(&mut c, 3, 1), Some(Outcome::Done));
-        assert_eq!(reads(&mut c, 0, 40), Some(Outcome::Done));
+        assert_eq!(read_outcome(&mut c, 3, 1), Some(Outcome::Done));
+        assert_eq!(read_outcome(&mut c, 0, 40), Some(Outcome::Done));
     }
-    assert!(said(&c, A, "is bad again after a repair"));
+    assert!(has_logged(&c, A, "is bad again after a repair"));
     let view = &c.nodes[A].view;
     assert_eq!(view.health, Health::Degraded);
     assert!(view.health_reason.contains("replace its disk"));
@@ -46,22 +46,22 @@ fn a_block_that_stays_unreadable_is_answered_from_a_peer_each_time() {
     assert!(view.serving);
     // The node stops rewriting the block after a few attempts.
     assert!(view.integrity.repaired_blocks <= 4, "{:?}", view.integrity);
-    end(c);
+    finish(c);
 }
 
 #[test]
-fn more_bad_blocks_than_are_seen_to_at_once_are_read_in_one_piece() {
-    let mut c = worn(2, 5..250);
+fn a_read_succeeds_with_more_bad_blocks_than_repair_slots() {
+    let mut c = with_unreadable_blocks(2, 5..250);
     for _ in 0..4 {
-        assert_eq!(reads(&mut c, 0, 256), Some(Outcome::Done));
+        assert_eq!(read_outcome(&mut c, 0, 256), Some(Outcome::Done));
     }
     assert_eq!(c.nodes[A].view.integrity.lost_blocks, 0);
-    end(c);
+    finish(c);
 }
 
 #[test]
-fn a_write_of_a_part_of_a_block_that_stays_unreadable_keeps_the_rest_of_it() {
-    let mut c = worn(3, 3..6);
+fn a_partial_write_to_an_unreadable_block_keeps_the_rest_of_the_block() {
+    let mut c = with_unreadable_blocks(3, 3..6);
     c.start_clients(2, 3, 2 * MS);
     for _ in 0..10 {
         // Both ends of the write lie in unreadable blocks.
@@ -72,40 +72,40 @@ fn a_write_of_a_part_of_a_block_that_stays_unreadable_keeps_the_rest_of_it() {
             3 * 4 + 1..5 * 4 + 3,
         );
         assert_eq!(c.outcome(write, 20 * SECOND), Some(Outcome::Done));
-        assert_eq!(reads(&mut c, 0, 40), Some(Outcome::Done));
+        assert_eq!(read_outcome(&mut c, 0, 40), Some(Outcome::Done));
         c.run_for(SECOND);
     }
     c.stop_clients();
-    end(c);
+    finish(c);
 }
 
 #[test]
-fn without_a_peer_it_is_an_error_and_with_one_again_it_is_not() {
-    let mut c = worn(4, 3..4);
+fn an_unreadable_block_fails_only_without_a_peer() {
+    let mut c = with_unreadable_blocks(4, 3..4);
     for _ in 0..5 {
-        assert_eq!(reads(&mut c, 3, 1), Some(Outcome::Done));
+        assert_eq!(read_outcome(&mut c, 3, 1), Some(Outcome::Done));
     }
     // With C down, B is the only source of a repair copy.
     c.crash(C, POWER);
     c.run_for(SECOND);
-    assert_eq!(reads(&mut c, 3, 1), Some(Outcome::Done), "B has it");
+    assert_eq!(read_outcome(&mut c, 3, 1), Some(Outcome::Done), "B has it");
     c.restart(C);
-    c.until_fed(A);
-    assert_eq!(reads(&mut c, 3, 1), Some(Outcome::Done));
+    c.until_caught_up(A);
+    assert_eq!(read_outcome(&mut c, 3, 1), Some(Outcome::Done));
     let mut alone = serving(5, of_nodes(1));
     alone.must_write(A, 0, 0, 8);
     alone.run_for(SECOND);
     alone.nodes[A].disks.stores[0].wear_out(3);
-    assert_eq!(reads(&mut alone, 3, 1), Some(Outcome::Error));
-    assert_eq!(reads(&mut alone, 4, 3), Some(Outcome::Done));
-    end(c);
+    assert_eq!(read_outcome(&mut alone, 3, 1), Some(Outcome::Error));
+    assert_eq!(read_outcome(&mut alone, 4, 3), Some(Outcome::Done));
+    finish(c);
 }
 
 #[test]
-fn a_copy_that_is_lent_is_not_mistaken_for_a_newer_one() {
+fn a_cached_repair_copy_does_not_hide_a_newer_write() {
     // Writes to the block and to its neighbours are applied while repair copies are in flight.
-    for seed in in_turn(0..20) {
-        let mut c = worn(seed, 2..5);
+    for seed in in_shard(0..20) {
+        let mut c = with_unreadable_blocks(seed, 2..5);
         for round in 0..8 {
             let read = c.read(A, 0, 0, 8);
             let part = c.request(
@@ -121,6 +121,6 @@ fn a_copy_that_is_lent_is_not_mistaken_for_a_newer_one() {
                 assert_eq!(c.outcome(id, 20 * SECOND), Some(Outcome::Done));
             }
         }
-        end(c);
+        finish(c);
     }
 }

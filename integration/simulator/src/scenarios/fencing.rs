@@ -5,27 +5,12 @@ use super::*;
 use crate::drive::{META, STORE};
 
 impl Cluster {
-    fn begin_fence(&mut self, node: usize, peer: usize, time: u64) -> u64 {
-        let (deadline, peer) = (self.deadline(node, time), node_id(peer));
-        self.admin(node, AdminCommand::Fence { peer, deadline })
-    }
-
-    fn fences(&mut self, node: usize, peer: usize, time: u64) -> AdminResult {
-        let (deadline, peer) = (self.deadline(node, time), node_id(peer));
-        self.command(node, AdminCommand::Fence { peer, deadline })
-    }
-
-    fn unfences(&mut self, node: usize, peer: usize) -> AdminResult {
-        let (deadline, peer) = (self.deadline(node, 5 * SECOND), node_id(peer));
-        self.command(node, AdminCommand::Unfence { peer, deadline })
-    }
-
-    fn fails_over(&mut self, node: usize) -> AdminResult {
+    fn fail_over(&mut self, node: usize) -> AdminResult {
         let deadline = self.deadline(node, 8 * SECOND);
         self.command(node, AdminCommand::Failover { deadline })
     }
 
-    fn knows_fenced(&self, node: usize, peer: usize) -> bool {
+    fn shows_fenced(&self, node: usize, peer: usize) -> bool {
         if node == peer {
             return self.nodes[node].view.fenced;
         }
@@ -47,24 +32,24 @@ fn is_fenced(result: &AdminResult) -> bool {
 }
 
 #[test]
-fn a_dead_primary_is_fenced_within_its_lease_and_stays_so_when_it_is_back() {
+fn a_dead_primary_is_fenced_within_its_lease_and_stays_fenced_after_a_restart() {
     for power in [POWER, KILL] {
         let mut c = serving(1, of_nodes(3));
         c.must_write(A, 0, 3, 2);
         c.crash(A, power);
         let begun = c.now;
-        assert_eq!(c.fences(B, A, 8 * SECOND), Ok(()));
+        assert_eq!(c.fence(B, A, 8 * SECOND), Ok(()));
         assert!(c.now - begun < LEASE + 500 * MS, "{}", c.now - begun);
         c.must_promote(B);
         c.must_write(B, 0, 9, 1);
         // A catches up completely, but cannot be promoted while it is fenced, even when B is lost.
-        c.restart_and_feed(B, A);
-        assert!(c.knows_fenced(A, A) && c.knows_fenced(C, A));
+        c.restart_and_catch_up(B, A);
+        assert!(c.shows_fenced(A, A) && c.shows_fenced(C, A));
         c.crash(B, power);
         let refused = c.promote(A, 4 * SECOND);
         assert!(is_fenced(&refused), "{refused:?}");
-        assert_eq!(c.unfences(C, A), Ok(()));
-        c.ends_on(A);
+        assert_eq!(c.unfence(C, A), Ok(()));
+        c.finish_on(A);
     }
 }
 
@@ -76,7 +61,7 @@ fn a_frozen_primary_is_fenced_and_answers_nothing_when_it_thaws() {
     let write = c.write(A, 0, 5, 1);
     c.freeze(A, 5 * SECOND);
     let begun = c.now;
-    assert_eq!(c.fences(C, A, 8 * SECOND), Ok(()));
+    assert_eq!(c.fence(C, A, 8 * SECOND), Ok(()));
     assert!(c.now - begun < LEASE + 500 * MS, "{}", c.now - begun);
     c.run_for(6 * SECOND);
     for id in [read, write] {
@@ -94,11 +79,11 @@ fn a_busy_primary_steps_down_at_once_when_it_is_fenced() {
         c.write(A, 0, unit, 1);
     }
     let begun = c.now;
-    assert_eq!(c.fences(B, A, 8 * SECOND), Ok(()));
+    assert_eq!(c.fence(B, A, 8 * SECOND), Ok(()));
     // A committed a demote record, so the voters did not have to wait for its lease.
     assert!(c.now - begun < LEASE / 2, "{}", c.now - begun);
     assert!(!c.nodes[A].view.serving);
-    c.ends_on(C);
+    c.finish_on(C);
 }
 
 #[test]
@@ -114,7 +99,7 @@ fn a_primary_that_only_one_node_still_reaches_is_fenced() {
 }
 
 #[test]
-fn a_fence_that_is_cut_off_between_two_promises_is_ended_by_another_node() {
+fn a_fence_interrupted_between_two_grants_is_completed_by_another_node() {
     // B receives one grant, and loses the connection that carries the next. B then loses power or
     // keeps running. Meanwhile A thaws.
     let mut cut_off = 0;
@@ -133,7 +118,7 @@ fn a_fence_that_is_cut_off_between_two_promises_is_ended_by_another_node() {
         if seed < 6 {
             c.crash(B, POWER);
         }
-        assert_eq!(c.fences(E, A, 8 * SECOND), Ok(()));
+        assert_eq!(c.fence(E, A, 8 * SECOND), Ok(()));
         c.run_for(SECOND);
         assert!(!c.nodes[A].view.serving);
         c.stop_clients();
@@ -143,34 +128,34 @@ fn a_fence_that_is_cut_off_between_two_promises_is_ended_by_another_node() {
 }
 
 #[test]
-fn what_is_not_sure_is_not_said() {
+fn a_fence_without_a_quorum_is_refused() {
     let mut c = serving(5, of_nodes(3));
     c.must_write(A, 0, 3, 2);
     // An isolated node cannot know whether the other two still commit.
     c.isolate(C);
-    let refused = c.fences(C, A, 4 * SECOND);
-    assert!(no_quorum(&refused), "{refused:?}");
+    let refused = c.fence(C, A, 4 * SECOND);
+    assert!(is_no_quorum(&refused), "{refused:?}");
     c.must_write(A, 0, 9, 2);
     c.heal();
     c.run_for(2 * SECOND);
-    assert!(c.nodes[A].view.serving, "nothing came of it");
-    let itself = c.fences(A, A, SECOND);
+    assert!(c.nodes[A].view.serving, "the refused fence had no effect");
+    let itself = c.fence(A, A, SECOND);
     assert!(matches!(itself, Err(AdminError::Failed(_))), "{itself:?}");
     c.conclude();
 }
 
 #[test]
-fn who_has_no_data_of_the_resource_fences_nobody() {
+fn a_blank_node_cannot_fence() {
     let mut c = Cluster::new(6, of_nodes(3));
     c.run_for(SECOND);
-    let refused = c.fences(B, A, 2 * SECOND);
+    let refused = c.fence(B, A, 2 * SECOND);
     assert!(matches!(refused, Err(AdminError::Failed(_))), "{refused:?}");
     c.must_promote(A);
     c.conclude();
 }
 
 #[test]
-fn to_fence_a_secondary_disturbs_no_primary() {
+fn fencing_a_secondary_does_not_disturb_the_primary() {
     let mut c = serving(7, of_nodes(3));
     let epoch = c.nodes[A].view.epoch;
     for node in [A, B] {
@@ -178,13 +163,13 @@ fn to_fence_a_secondary_disturbs_no_primary() {
         // round, the other Secondary in the second.
         let begun = c.now;
         c.crash(C, POWER);
-        assert_eq!(c.fences(node, C, 4 * SECOND), Ok(()));
+        assert_eq!(c.fence(node, C, 4 * SECOND), Ok(()));
         assert!(c.now - begun < LEASE / 2);
         c.must_write(A, 0, 3, 1);
-        c.restart_and_feed(A, C);
-        assert!(c.knows_fenced(C, C));
-        assert_eq!(c.fences(node, C, 4 * SECOND), Ok(()));
-        assert_eq!(c.unfences(node, C), Ok(()));
+        c.restart_and_catch_up(A, C);
+        assert!(c.shows_fenced(C, C));
+        assert_eq!(c.fence(node, C, 4 * SECOND), Ok(()));
+        assert_eq!(c.unfence(node, C), Ok(()));
         c.must_write(A, 0, 9, 1);
         assert_eq!(c.nodes[A].view.epoch, epoch);
     }
@@ -194,40 +179,40 @@ fn to_fence_a_secondary_disturbs_no_primary() {
 }
 
 #[test]
-fn two_nodes_alone_fence_by_a_confirmed_stop_only() {
+fn a_two_node_cluster_fences_only_after_a_confirmed_stop() {
     let mut c = serving(8, of_nodes(2));
     c.must_write(A, 0, 3, 2);
     c.run_for(SECOND);
     c.crash(A, POWER);
-    let refused = c.fences(B, A, 4 * SECOND);
-    assert!(no_quorum(&refused), "{refused:?}");
+    let refused = c.fence(B, A, 4 * SECOND);
+    assert!(is_no_quorum(&refused), "{refused:?}");
     let peer = node_id(A);
     let confirmed = c.command(B, AdminCommand::ConfirmStopped { peer });
     assert_eq!(confirmed, Ok(()));
-    assert_eq!(c.fences(B, A, 4 * SECOND), Ok(()));
+    assert_eq!(c.fence(B, A, 4 * SECOND), Ok(()));
     c.must_promote(B);
     c.must_write(B, 0, 9, 1);
-    c.restart_and_feed(B, A);
+    c.restart_and_catch_up(B, A);
     c.conclude();
 }
 
 #[test]
-fn a_witness_fences_and_says_who_takes_over() {
+fn a_witness_can_run_a_failover() {
     let mut c = serving(9, two_and_a_witness());
     c.must_write(A, 0, 3, 2);
     c.crash(A, POWER);
     let begun = c.now;
-    assert_eq!(c.fails_over(2), Ok(()));
+    assert_eq!(c.fail_over(2), Ok(()));
     assert!(c.now - begun < LEASE + SECOND, "{}", c.now - begun);
     assert!(c.nodes[B].view.serving);
-    assert!(c.knows_fenced(B, A));
+    assert!(c.shows_fenced(B, A));
     c.read_all(B);
-    c.restart_and_feed(B, A);
+    c.restart_and_catch_up(B, A);
     c.conclude();
 }
 
 #[test]
-fn a_failover_promotes_whoever_has_most() {
+fn a_failover_promotes_the_node_with_the_newest_log() {
     let mut c = serving(10, of_nodes(3));
     c.must_write(A, 0, 3, 2);
     // C misses the next write.
@@ -236,39 +221,39 @@ fn a_failover_promotes_whoever_has_most() {
     c.must_write(A, 0, 9, 2);
     c.crash(A, POWER);
     c.run_for(200 * MS);
-    assert_eq!(c.fails_over(C), Ok(()));
+    assert_eq!(c.fail_over(C), Ok(()));
     assert_eq!(c.primary(), Some(B));
     c.read_all(B);
     c.heal();
     // After a clean demotion, a failover promotes a node without fencing the old Primary.
-    c.restart_and_feed(B, A);
-    assert_eq!(c.unfences(B, A), Ok(()));
-    c.until_fed(B);
+    c.restart_and_catch_up(B, A);
+    assert_eq!(c.unfence(B, A), Ok(()));
+    c.until_caught_up(B);
     c.must_demote(B);
-    assert_eq!(c.fails_over(A), Ok(()));
-    assert!(!c.knows_fenced(A, B));
-    let refused = c.fails_over(c.primary().expect("there is one"));
+    assert_eq!(c.fail_over(A), Ok(()));
+    assert!(!c.shows_fenced(A, B));
+    let refused = c.fail_over(c.primary().expect("a Primary exists"));
     assert!(matches!(refused, Err(AdminError::Failed(_))), "{refused:?}");
     c.conclude();
 }
 
 #[test]
-fn a_failover_promotes_no_node_whose_stores_are_no_image() {
+fn a_failover_does_not_promote_an_inconsistent_node() {
     let mut c = super::invalidate::without_room(17);
     c.nodes[C].slow[STORE] = 1000;
     assert!(c.run_until(10 * SECOND, |c| c.nodes[C].in_place));
-    assert_eq!(c.fences(A, B, 4 * SECOND), Ok(()));
+    assert_eq!(c.fence(A, B, 4 * SECOND), Ok(()));
     c.must_demote(A);
     c.crash(A, POWER);
     // No candidate is left: A is down, B is fenced and C is inconsistent.
-    let refused = c.fails_over(B);
+    let refused = c.fail_over(B);
     assert!(matches!(refused, Err(AdminError::NoData(_))), "{refused:?}");
     assert_eq!(c.primary(), None);
-    assert_eq!(c.unfences(B, B), Ok(()));
-    assert_eq!(c.fails_over(C), Ok(()));
+    assert_eq!(c.unfence(B, B), Ok(()));
+    assert_eq!(c.fail_over(C), Ok(()));
     assert_eq!(c.primary(), Some(B));
     c.nodes[C].slow[STORE] = 1;
-    c.restart_and_feed(B, A);
+    c.restart_and_catch_up(B, A);
     c.until_follows(B, C);
     c.conclude();
 }
@@ -279,18 +264,18 @@ fn a_failover_takes_over_from_a_busy_primary() {
     for unit in 0..40 {
         c.write(A, 0, unit, 1);
     }
-    assert_eq!(c.fails_over(B), Ok(()));
-    let primary = c.primary().expect("there is one");
+    assert_eq!(c.fail_over(B), Ok(()));
+    let primary = c.primary().expect("a Primary exists");
     assert_ne!(primary, A);
     c.read_all(primary);
     c.conclude();
 }
 
 #[test]
-fn a_fence_outlives_the_power_of_all_nodes() {
+fn a_fence_survives_a_power_cut_of_all_nodes() {
     let mut c = serving(12, of_nodes(3));
     c.must_write(A, 0, 3, 2);
-    assert_eq!(c.fences(B, A, 4 * SECOND), Ok(()));
+    assert_eq!(c.fence(B, A, 4 * SECOND), Ok(()));
     for node in [A, B, C] {
         c.crash(node, POWER);
     }
@@ -305,45 +290,45 @@ fn a_fence_outlives_the_power_of_all_nodes() {
 }
 
 #[test]
-fn the_end_of_a_fence_reaches_who_was_away_and_a_late_word_ends_no_later_fence() {
+fn an_unfence_reaches_an_offline_node_and_a_failed_one_lifts_no_later_fence() {
     let mut c = serving(13, of_nodes(3));
     c.must_write(A, 0, 3, 2);
-    assert_eq!(c.fences(B, A, 4 * SECOND), Ok(()));
+    assert_eq!(c.fence(B, A, 4 * SECOND), Ok(()));
     c.must_promote(B);
-    c.until_fed(B);
+    c.until_caught_up(B);
     // C is down during the unfence, and learns of it when it reconnects.
     c.crash(C, KILL);
-    assert_eq!(c.unfences(B, A), Ok(()));
-    c.restart_and_feed(B, C);
-    assert!(!c.knows_fenced(C, A));
+    assert_eq!(c.unfence(B, A), Ok(()));
+    c.restart_and_catch_up(B, C);
+    assert!(!c.shows_fenced(C, A));
     // An unfence that failed on an isolated node must not lift the next fence.
-    assert_eq!(c.fences(B, A, 4 * SECOND), Ok(()));
+    assert_eq!(c.fence(B, A, 4 * SECOND), Ok(()));
     c.run_for(SECOND);
     c.isolate(C);
     c.run_for(SECOND);
     let deadline = c.deadline(C, 2 * SECOND);
     let peer = node_id(A);
     let refused = c.command(C, AdminCommand::Unfence { peer, deadline });
-    assert!(no_quorum(&refused), "{refused:?}");
-    assert_eq!(c.fences(B, A, 4 * SECOND), Ok(()));
+    assert!(is_no_quorum(&refused), "{refused:?}");
+    assert_eq!(c.fence(B, A, 4 * SECOND), Ok(()));
     c.heal();
     c.run_for(3 * SECOND);
-    assert!((0..3).all(|n| c.knows_fenced(n, A)));
+    assert!((0..3).all(|n| c.shows_fenced(n, A)));
     c.conclude();
 }
 
 #[test]
-fn whoever_is_let_go_late_is_not_let_go_of_a_later_fence() {
+fn a_delayed_unfence_does_not_lift_a_newer_fence() {
     let mut c = serving(15, of_nodes(3));
     c.must_write(A, 0, 3, 2);
-    assert_eq!(c.fences(B, A, 4 * SECOND), Ok(()));
+    assert_eq!(c.fence(B, A, 4 * SECOND), Ok(()));
     c.run_for(SECOND);
     // The unfence waits on the isolated C while B fences A a second time.
     c.isolate(C);
     let (deadline, peer) = (c.deadline(C, 20 * SECOND), node_id(A));
     let late = c.admin(C, AdminCommand::Unfence { peer, deadline });
     c.run_for(SECOND);
-    assert_eq!(c.fences(B, A, 4 * SECOND), Ok(()));
+    assert_eq!(c.fence(B, A, 4 * SECOND), Ok(()));
     c.heal();
     let answer = c.answer(late, 20 * SECOND);
     assert!(
@@ -351,49 +336,45 @@ fn whoever_is_let_go_late_is_not_let_go_of_a_later_fence() {
         "{answer:?}"
     );
     c.run_for(SECOND);
-    assert!((0..3).all(|n| c.knows_fenced(n, A)));
+    assert!((0..3).all(|n| c.shows_fenced(n, A)));
     c.conclude();
 }
 
 #[test]
-fn a_forced_node_is_fenced_no_more() {
+fn a_forced_promotion_clears_the_fence() {
     let mut c = serving(14, of_nodes(3));
     c.must_write(A, 0, 3, 2);
-    assert_eq!(c.fences(B, A, 4 * SECOND), Ok(()));
+    assert_eq!(c.fence(B, A, 4 * SECOND), Ok(()));
     c.crash(B, POWER);
     c.crash(C, POWER);
     c.run_for(2 * SECOND);
     let forced = c.force(A, 4 * SECOND);
     assert_eq!(c.answer(forced, 5 * SECOND), Some(Ok(())));
-    assert!(!c.knows_fenced(A, A));
-}
-
-fn says(result: &AdminResult, text: &str) -> bool {
-    matches!(result, Err(AdminError::Failed(why)) if why.contains(text))
+    assert!(!c.shows_fenced(A, A));
 }
 
 #[test]
-fn who_fences_keeps_its_data_and_who_gives_it_up_fences_nobody() {
+fn fencing_and_invalidating_exclude_each_other() {
     let mut c = serving(15, of_nodes(3));
     c.must_write(A, 0, 3, 2);
-    c.until_fed(A);
+    c.until_caught_up(A);
     c.must_demote(A);
     c.run_for(SECOND);
     c.isolate(C);
     let fence = c.begin_fence(C, A, 2 * SECOND);
     c.run_for(10 * MS);
     let (deadline, insists) = (c.deadline(C, 8 * SECOND), true);
-    let give_up = AdminCommand::Invalidate { deadline, insists };
-    let refused = c.command(C, give_up);
-    assert!(says(&refused, "wait until that ends"), "{refused:?}");
+    let invalidate = AdminCommand::Invalidate { deadline, insists };
+    let refused = c.command(C, invalidate);
+    assert!(is_failure(&refused, "wait until that ends"), "{refused:?}");
     let missed = c.answer(fence, 3 * SECOND).expect("an answer");
-    assert!(no_quorum(&missed), "{missed:?}");
+    assert!(is_no_quorum(&missed), "{missed:?}");
     // Delay the superblock write that replaces C's incarnation.
     c.nodes[C].hung_until[META] = c.now + 3 * SECOND;
-    let begun = c.admin(C, give_up);
+    let begun = c.admin(C, invalidate);
     c.run_for(10 * MS);
-    for refused in [c.fences(C, A, SECOND), c.fails_over(C)] {
-        assert!(says(&refused, "discarding its data"), "{refused:?}");
+    for refused in [c.fence(C, A, SECOND), c.fail_over(C)] {
+        assert!(is_failure(&refused, "discarding its data"), "{refused:?}");
     }
     assert_eq!(c.answer(begun, 8 * SECOND), Some(Ok(())));
     c.heal();
@@ -401,18 +382,18 @@ fn who_fences_keeps_its_data_and_who_gives_it_up_fences_nobody() {
 }
 
 #[test]
-fn who_is_about_to_go_on_alone_fences_nobody() {
+fn a_node_cannot_fence_during_its_forced_promotion() {
     let mut c = serving(16, of_nodes(3));
     c.must_write(A, 0, 3, 2);
-    c.until_fed(A);
+    c.until_caught_up(A);
     c.isolate(C);
     c.run_for(2 * SECOND);
     c.nodes[C].hung_until[META] = c.now + 3 * SECOND;
     let forced = c.force(C, 8 * SECOND);
     c.run_for(10 * MS);
-    for refused in [c.fences(C, A, SECOND), c.fails_over(C)] {
+    for refused in [c.fence(C, A, SECOND), c.fail_over(C)] {
         assert!(
-            says(&refused, "a forced promotion is in progress"),
+            is_failure(&refused, "a forced promotion is in progress"),
             "{refused:?}"
         );
     }

@@ -9,35 +9,35 @@ use super::*;
 use crate::drive::{STAGE, STORE};
 
 /// Forces the promotion of `node` and waits for the result.
-pub(super) fn forced(c: &mut Cluster, node: usize) -> AdminResult {
+pub(super) fn force_and_wait(c: &mut Cluster, node: usize) -> AdminResult {
     let id = c.force(node, 8 * SECOND);
     c.answer(id, 20 * SECOND).expect("an answer")
 }
 
 /// Returns a cluster in which A was promoted by force after B and C lost power.
-pub(super) fn alone(seed: u64) -> Cluster {
+pub(super) fn forced_alone(seed: u64) -> Cluster {
     let mut c = serving(seed, of_nodes(3));
     c.must_write(A, 0, 3, 2);
     c.crash(B, POWER);
     c.crash(C, POWER);
     c.run_for(4 * SECOND);
-    assert!(no_quorum(&c.promote(A, SECOND)));
-    assert_eq!(forced(&mut c, A), Ok(()));
+    assert!(is_no_quorum(&c.promote(A, SECOND)));
+    assert_eq!(force_and_wait(&mut c, A), Ok(()));
     c
 }
 
-pub(super) fn until_apart(c: &mut Cluster, node: usize, peer: usize) {
+pub(super) fn until_stand_alone(c: &mut Cluster, node: usize, peer: usize) {
     let apart = |c: &Cluster| c.peer_view(node, peer).connection == ConnectionState::StandAlone;
     assert!(c.run_until(5 * SECOND, apart), "{node} {peer}");
 }
 
 #[test]
-fn the_last_of_three_goes_on_alone_and_the_others_without_it() {
-    for seed in in_turn(0..60) {
-        let mut c = alone(seed);
-        assert!(said(&c, A, "continues alone"));
+fn a_forced_node_and_the_old_majority_serve_separately() {
+    for seed in in_shard(0..60) {
+        let mut c = forced_alone(seed);
+        assert!(has_logged(&c, A, "continues alone"));
         c.must_write(A, 0, 4, 2);
-        let alone = c.log_of(A);
+        let alone = c.log_ends(A);
         // B and C return. They are a majority of the old history, and receive nothing from the new
         // one.
         c.restart(B);
@@ -45,29 +45,29 @@ fn the_last_of_three_goes_on_alone_and_the_others_without_it() {
         c.must_promote(B);
         c.must_write(B, 0, 5, 2);
         for (node, peer) in [(A, B), (A, C), (B, A), (C, A)] {
-            until_apart(&mut c, node, peer);
+            until_stand_alone(&mut c, node, peer);
             c.run_for(300 * MS);
             let view = &c.nodes[node].view;
             assert_eq!(view.health, Health::Degraded, "{seed}");
             assert!(view.health_reason.contains("another history"), "{seed}");
         }
         c.must_write(A, 0, 6, 2);
-        assert!(c.log_of(A) > alone);
+        assert!(c.log_ends(A) > alone);
         // After `connect`, the nodes detect the fork again and stay apart.
         c.connect(A, B);
         c.run_for(3 * SECOND);
-        assert!(!c.connected(A, B) && !c.connected(B, A));
+        assert!(!c.is_connected(A, B) && !c.is_connected(B, A));
         c.conclude();
     }
 }
 
 #[test]
-fn who_was_left_behind_is_not_told_to_promote_another_primary() {
-    let mut c = alone(5);
+fn nodes_of_the_old_history_are_not_advised_to_promote() {
+    let mut c = forced_alone(5);
     c.restart(B);
     c.restart(C);
     for node in [B, C] {
-        until_apart(&mut c, node, A);
+        until_stand_alone(&mut c, node, A);
     }
     for _ in 0..40 {
         c.run_for(100 * MS);
@@ -77,11 +77,11 @@ fn who_was_left_behind_is_not_told_to_promote_another_primary() {
 }
 
 #[test]
-fn who_was_left_behind_is_admitted_only_once_it_has_given_its_data_up() {
-    let mut c = alone(3);
+fn a_node_of_the_old_history_can_join_only_after_invalidation() {
+    let mut c = forced_alone(3);
     c.restart(B);
     for (node, peer) in [(A, B), (B, A)] {
-        until_apart(&mut c, node, peer);
+        until_stand_alone(&mut c, node, peer);
     }
     let (deadline, peer) = (c.deadline(A, SECOND), node_id(B));
     let refused = c.command(A, AdminCommand::Replace { peer, deadline });
@@ -90,18 +90,18 @@ fn who_was_left_behind_is_admitted_only_once_it_has_given_its_data_up() {
         matches!(&refused, Err(AdminError::Failed(why)) if why.contains("another history")),
         "{refused:?}"
     );
-    assert!(!c.connected(A, B), "it has its data still");
+    assert!(!c.is_connected(A, B), "it has its data still");
     c.nodes[B].renews = true;
     let (deadline, insists) = (c.deadline(B, SECOND), true);
-    let given_up = c.command(B, AdminCommand::Invalidate { deadline, insists });
-    assert_eq!(given_up, Ok(()));
-    assert!(c.run_until(5 * SECOND, |c| c.connected(A, B)));
+    let invalidated = c.command(B, AdminCommand::Invalidate { deadline, insists });
+    assert_eq!(invalidated, Ok(()));
+    assert!(c.run_until(5 * SECOND, |c| c.is_connected(A, B)));
 }
 
 /// Returns five nodes with two histories. A was promoted by force while all others were down, and
 /// B, C and D then continued the old history with B as Primary. E is wiped and still down. `before`
 /// runs ahead of the fork.
-pub(super) fn two_worlds(seed: u64, before: impl FnOnce(&mut Cluster)) -> Cluster {
+pub(super) fn two_histories(seed: u64, before: impl FnOnce(&mut Cluster)) -> Cluster {
     let mut c = serving(seed, of_nodes(5));
     c.must_write(A, 0, 3, 2);
     before(&mut c);
@@ -109,7 +109,7 @@ pub(super) fn two_worlds(seed: u64, before: impl FnOnce(&mut Cluster)) -> Cluste
         c.crash(node, POWER);
     }
     c.run_for(4 * SECOND);
-    assert_eq!(forced(&mut c, A), Ok(()));
+    assert_eq!(force_and_wait(&mut c, A), Ok(()));
     for node in [B, C, D] {
         c.restart(node);
     }
@@ -118,44 +118,38 @@ pub(super) fn two_worlds(seed: u64, before: impl FnOnce(&mut Cluster)) -> Cluste
     c
 }
 
-fn fences(c: &mut Cluster, node: usize, peer: usize) {
-    let (deadline, peer) = (c.deadline(node, 5 * SECOND), node_id(peer));
-    let fence = AdminCommand::Fence { peer, deadline };
-    assert_eq!(c.command(node, fence), Ok(()));
-}
-
 /// Starts E so that it meets `first` before it meets `others`.
-fn hears_first(c: &mut Cluster, first: usize, others: &[usize]) {
+fn start_e_meeting_first(c: &mut Cluster, first: usize, others: &[usize]) {
     for &other in others {
         c.cut_both(other, E);
     }
     c.restart(E);
-    assert!(c.run_until(10 * SECOND, |c| c.connected(E, first)));
+    assert!(c.run_until(10 * SECOND, |c| c.is_connected(E, first)));
     c.run_for(SECOND);
     c.heal();
     for &other in others {
-        assert!(c.run_until(10 * SECOND, |c| c.connected(E, other)));
+        assert!(c.run_until(10 * SECOND, |c| c.is_connected(E, other)));
     }
     c.run_for(2 * SECOND);
 }
 
 #[test]
-fn who_is_alone_is_not_fenced_by_what_a_blank_node_heard_of_the_others() {
-    let mut c = two_worlds(4, |_| ());
+fn a_blank_node_does_not_carry_a_fence_into_the_forked_history() {
+    let mut c = two_histories(4, |_| ());
     // B can fence A in the old history, once `disconnect` has cleared B's record of A's fork.
     c.disconnect(B, A);
-    fences(&mut c, B, A);
-    hears_first(&mut c, B, &[A]);
+    assert_eq!(c.fence(B, A, 5 * SECOND), Ok(()));
+    start_e_meeting_first(&mut c, B, &[A]);
     c.must_write(A, 0, 6, 2);
     c.conclude();
 }
 
 #[test]
-fn a_fence_of_the_others_is_not_ended_by_what_a_blank_node_heard_of_who_is_alone() {
+fn a_blank_node_does_not_carry_an_unfence_out_of_the_forked_history() {
     // A's forced promotion clears D's fence mark in the new history only. B and C keep the mark,
     // even after E has met A and then joins them.
-    let mut c = two_worlds(5, |c| fences(c, A, D));
-    hears_first(&mut c, A, &[B, C, D]);
+    let mut c = two_histories(5, |c| assert_eq!(c.fence(A, D, 5 * SECOND), Ok(())));
+    start_e_meeting_first(&mut c, A, &[B, C, D]);
     let (deadline, peer) = (c.deadline(B, 5 * SECOND), node_id(E));
     let replace = AdminCommand::Replace { peer, deadline };
     assert_eq!(c.command(B, replace), Ok(()));
@@ -167,17 +161,17 @@ fn a_fence_of_the_others_is_not_ended_by_what_a_blank_node_heard_of_who_is_alone
 }
 
 /// Returns the cluster of `two_histories` with E in a slow resync from B. E has no log yet.
-fn joins_slowly(seed: u64) -> Cluster {
-    let mut c = two_worlds(seed, |_| ());
+fn e_joining_slowly(seed: u64) -> Cluster {
+    let mut c = two_histories(seed, |_| ());
     fill_the_journal(&mut c, B);
     c.cut_both(A, E);
     c.restart(E);
-    assert!(c.run_until(10 * SECOND, |c| c.connected(E, B)));
+    assert!(c.run_until(10 * SECOND, |c| c.is_connected(E, B)));
     c.run_for(SECOND);
     slow_down(&mut c, 300);
     let (deadline, peer) = (c.deadline(B, 30 * SECOND), node_id(E));
     c.admin(B, AdminCommand::Replace { peer, deadline });
-    assert!(c.run_until(10 * SECOND, |c| said(c, E, "needs a resync")));
+    assert!(c.run_until(10 * SECOND, |c| has_logged(c, E, "needs a resync")));
     c
 }
 
@@ -187,13 +181,13 @@ fn slow_down(c: &mut Cluster, times: u64) {
 }
 
 #[test]
-fn who_is_to_join_one_world_does_not_follow_the_other() {
+fn a_node_that_joins_one_history_does_not_follow_the_other() {
     for tenths in 0..10 {
-        let mut c = joins_slowly(tenths);
+        let mut c = e_joining_slowly(tenths);
         c.run_for(tenths * 20 * MS);
         c.heal();
         c.run_for(3 * SECOND);
-        assert!(!c.connected(A, E), "{tenths}");
+        assert!(!c.is_connected(A, E), "{tenths}");
         slow_down(&mut c, 1);
         c.until_follows(B, E);
         c.must_write(A, 0, 6, 2);
@@ -202,35 +196,35 @@ fn who_is_to_join_one_world_does_not_follow_the_other() {
 }
 
 #[test]
-fn who_was_to_join_a_world_that_is_lost_gives_that_up() {
-    let mut c = joins_slowly(7);
+fn a_node_that_was_joining_a_lost_history_can_be_invalidated() {
+    let mut c = e_joining_slowly(7);
     for node in [B, C, D] {
         c.crash(node, POWER);
     }
     slow_down(&mut c, 1);
     c.heal();
-    until_apart(&mut c, A, E);
+    until_stand_alone(&mut c, A, E);
     c.nodes[E].renews = true;
     let (deadline, insists) = (c.deadline(E, SECOND), true);
-    let given_up = c.command(E, AdminCommand::Invalidate { deadline, insists });
-    assert_eq!(given_up, Ok(()));
-    assert!(c.run_until(5 * SECOND, |c| c.connected(A, E)));
+    let invalidated = c.command(E, AdminCommand::Invalidate { deadline, insists });
+    assert_eq!(invalidated, Ok(()));
+    assert!(c.run_until(5 * SECOND, |c| c.is_connected(A, E)));
 }
 
 #[test]
-fn what_is_forced_stays_so_over_restarts() {
+fn a_forced_promotion_survives_restarts() {
     let mut c = serving(2, of_nodes(3));
     c.must_write(A, 0, 3, 2);
     c.isolate(B);
     c.run_for(4 * SECOND);
-    assert_eq!(forced(&mut c, B), Ok(()));
+    assert_eq!(force_and_wait(&mut c, B), Ok(()));
     c.must_write(B, 0, 4, 2);
     c.heal();
     for power in [POWER, KILL] {
         c.crash(B, power);
         c.restart(B);
         c.run_for(2 * SECOND);
-        assert!(!c.connected(A, B));
+        assert!(!c.is_connected(A, B));
         // B is the only voter of its history, so an ordinary promotion succeeds.
         c.must_promote(B);
         c.must_write(B, 0, 5, 2);
@@ -239,19 +233,19 @@ fn what_is_forced_stays_so_over_restarts() {
 }
 
 #[test]
-fn what_was_under_way_is_part_of_the_new_history_and_is_reported() {
+fn uncommitted_records_join_the_new_history_and_are_reported() {
     let mut c = serving(3, of_nodes(3));
     c.must_write(A, 0, 3, 2);
     c.isolate(A);
     let id = c.write(A, 0, 7, 2);
     c.run_for(4 * SECOND);
     assert_eq!(c.outcomes.get(&id), None);
-    let (durable, committed) = c.log_of(A);
+    let (durable, committed) = c.log_ends(A);
     assert!(durable > committed);
-    assert_eq!(forced(&mut c, A), Ok(()));
+    assert_eq!(force_and_wait(&mut c, A), Ok(()));
     assert_eq!(c.outcomes.get(&id), Some(&Outcome::Dropped));
-    assert!(said(&c, A, "may not have been committed"));
-    assert!(c.log_of(A).1 > durable);
+    assert!(has_logged(&c, A, "may not have been committed"));
+    assert!(c.log_ends(A).1 > durable);
     c.must_promote(B);
     c.must_write(B, 0, 8, 2);
     c.heal();
@@ -259,10 +253,10 @@ fn what_was_under_way_is_part_of_the_new_history_and_is_reported() {
 }
 
 #[test]
-fn a_crash_in_the_midst_leaves_one_history_or_the_other() {
-    let (mut alone, mut lives) = (0, 0);
-    for seed in in_turn(0..60) {
-        lives += 1;
+fn a_crash_during_a_forced_promotion_leaves_exactly_one_history() {
+    let (mut alone, mut runs) = (0, 0);
+    for seed in in_shard(0..60) {
+        runs += 1;
         let mut c = serving(seed, of_nodes(3));
         c.start_clients(1, 3, 2 * MS);
         c.run_for(100 * MS);
@@ -280,13 +274,13 @@ fn a_crash_in_the_midst_leaves_one_history_or_the_other() {
         c.conclude();
     }
     assert!(
-        (lives / 10..lives * 9 / 10).contains(&alone),
-        "{alone} of {lives}"
+        (runs / 10..runs * 9 / 10).contains(&alone),
+        "{alone} of {runs}"
     );
 }
 
 #[test]
-fn a_damaged_journal_is_no_obstacle() {
+fn a_node_with_a_damaged_journal_can_be_forced() {
     let mut c = serving(5, of_nodes(3));
     // Hang the store, so that the superblock lists acknowledged records that are not applied.
     c.nodes[A].hung_until[STORE] = c.now + 9 * SECOND;
@@ -296,32 +290,35 @@ fn a_damaged_journal_is_no_obstacle() {
     c.nodes[A].hung_until[STORE] = 0;
     c.crash(C, POWER);
     let newest = c.nodes[A].disks.journal.written().map(|(b, _)| b).max();
-    c.rot_journal(A, newest.expect("records") * BLOCK_BYTES_U64);
+    c.corrupt_journal(A, newest.expect("records") * BLOCK_BYTES_U64);
     c.restart(A);
     c.isolate(A);
     c.run_for(SECOND);
     let id = c.begin_promote(A, SECOND);
     assert!(c.answer(id, 5 * SECOND).expect("an answer").is_err());
-    assert!(said(&c, A, "damaged or missing"));
-    assert_eq!(forced(&mut c, A), Ok(()));
-    assert!(said(&c, A, "are lost"));
+    assert!(has_logged(&c, A, "damaged or missing"));
+    assert_eq!(force_and_wait(&mut c, A), Ok(()));
+    assert!(has_logged(&c, A, "are lost"));
     assert_eq!(c.nodes[A].view.health, Health::Degraded);
     c.must_write(A, 0, 4, 2);
 }
 
 #[test]
-fn it_is_refused_where_it_can_only_be_a_mistake() {
+fn force_is_refused_beside_a_primary_and_on_nodes_without_data() {
     // The node is connected to a Primary.
     let mut c = serving(6, of_nodes(3));
-    assert!(other_primary(&forced(&mut c, B)));
-    assert_eq!(forced(&mut c, A), Ok(()));
+    assert!(is_other_primary(&force_and_wait(&mut c, B)));
+    assert_eq!(force_and_wait(&mut c, A), Ok(()));
     assert!(!c.is_exile(A) && !c.is_exile(B));
     c.must_write(A, 0, 3, 2);
     c.conclude();
     // The node is blank.
     let mut c = Cluster::new(6, of_nodes(3));
     c.run_for(SECOND);
-    assert!(matches!(forced(&mut c, A), Err(AdminError::NoData(_))));
+    assert!(matches!(
+        force_and_wait(&mut c, A),
+        Err(AdminError::NoData(_))
+    ));
     // The node is a witness.
     let mut c = serving(
         6,
@@ -330,12 +327,15 @@ fn it_is_refused_where_it_can_only_be_a_mistake() {
             ..of_nodes(2)
         },
     );
-    assert!(matches!(forced(&mut c, C), Err(AdminError::Failed(_))));
+    assert!(matches!(
+        force_and_wait(&mut c, C),
+        Err(AdminError::Failed(_))
+    ));
     c.conclude();
 }
 
 #[test]
-fn one_that_is_alone_can_be_forced_again() {
+fn a_forced_node_can_be_forced_again() {
     let mut c = serving(7, of_nodes(3));
     c.must_write(A, 0, 3, 2);
     c.isolate(C);
@@ -343,7 +343,7 @@ fn one_that_is_alone_can_be_forced_again() {
     for block in 4..8 {
         c.crash(C, POWER);
         c.restart(C);
-        assert_eq!(forced(&mut c, C), Ok(()));
+        assert_eq!(force_and_wait(&mut c, C), Ok(()));
         c.must_write(C, 0, block, 2);
     }
     c.heal();
@@ -351,7 +351,7 @@ fn one_that_is_alone_can_be_forced_again() {
 }
 
 #[test]
-fn two_that_are_forced_do_not_meet() {
+fn two_forced_nodes_stay_apart() {
     let mut c = serving(8, of_nodes(3));
     c.must_write(A, 0, 3, 2);
     c.isolate(A);
@@ -365,18 +365,18 @@ fn two_that_are_forced_do_not_meet() {
     c.must_write(B, 0, 5, 2);
     c.heal();
     c.run_for(4 * SECOND);
-    assert!(!c.connected(A, B) && !c.connected(B, A) && !c.connected(C, A));
+    assert!(!c.is_connected(A, B) && !c.is_connected(B, A) && !c.is_connected(C, A));
     c.conclude();
 }
 
 #[test]
-fn who_was_left_behind_by_force_is_outdated_and_fences_nobody_who_went_on() {
-    let mut c = alone(5);
+fn nodes_of_the_old_history_are_outdated_and_cannot_fence_the_forced_node() {
+    let mut c = forced_alone(5);
     c.must_write(A, 0, 4, 2);
     c.restart(B);
     c.restart(C);
     for node in [B, C, B] {
-        until_apart(&mut c, node, A);
+        until_stand_alone(&mut c, node, A);
         c.run_for(300 * MS);
         // Outdated keeps a cluster manager from starting the service a second time.
         assert_eq!(c.nodes[node].view.disk_state, DiskState::Outdated);

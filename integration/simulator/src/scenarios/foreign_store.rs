@@ -2,16 +2,9 @@
 //! (C6). The node is Inconsistent, and writes nothing to that store until an operator invalidates
 //! it. Its log, its vote and its other stores are kept.
 
-use replicator::io::{AdminCommand, AdminError, AdminResult};
-
 use super::invalidate::is_inconsistent;
 use super::*;
 use crate::disk::Disk;
-
-fn invalidate(c: &mut Cluster, node: usize, insists: bool) -> AdminResult {
-    let deadline = c.deadline(node, 10 * SECOND);
-    c.command(node, AdminCommand::Invalidate { deadline, insists })
-}
 
 fn blank() -> Disk {
     Disk::with(false, &[])
@@ -34,21 +27,21 @@ fn is_untouched(c: &Cluster, node: usize, volume: usize) -> bool {
 }
 
 /// Returns a cluster in which C has data in both stores and is down.
-fn before(seed: u64) -> Cluster {
+fn c_down_with_data(seed: u64) -> Cluster {
     let mut c = serving(seed, Options::default());
     c.must_write(A, 0, 0, 200);
     c.must_write(A, 0, 230, 100);
     c.must_write(A, 1, 0, 60);
-    c.until_fed(A);
+    c.until_caught_up(A);
     c.run_for(SECOND);
     c.crash(C, POWER);
     c
 }
 
 #[test]
-fn nothing_is_written_to_it_until_an_operator_says_so() {
+fn a_foreign_store_is_not_written_before_invalidation() {
     for seed in 0..4 {
-        let mut c = before(seed);
+        let mut c = c_down_with_data(seed);
         replace_store(&mut c, C, 0, blank());
         c.restart(C);
         assert!(c.run_until(SECOND, |c| is_inconsistent(c, C)));
@@ -59,19 +52,19 @@ fn nothing_is_written_to_it_until_an_operator_says_so() {
         assert_eq!(c.peer_disk(A, C), DiskState::Inconsistent);
         let refused = c.promote(C, SECOND);
         assert!(matches!(refused, Err(AdminError::NoData(_))), "{refused:?}");
-        assert_eq!(invalidate(&mut c, C, false), Ok(()));
+        assert_eq!(c.invalidate(C, false), Ok(()));
         c.until_follows(A, C);
         c.must_write(A, 0, 5, 20);
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.crash(A, POWER);
-        c.ends_on(C);
+        c.finish_on(C);
     }
 }
 
 #[test]
-fn once_its_own_disk_is_back_it_goes_on_where_it_was() {
+fn a_node_catches_up_normally_once_its_own_store_is_back() {
     for volume in 0..2 {
-        let mut c = before(3);
+        let mut c = c_down_with_data(3);
         let own = replace_store(&mut c, C, volume, blank());
         c.restart(C);
         assert!(c.run_until(SECOND, |c| is_inconsistent(c, C)));
@@ -81,26 +74,26 @@ fn once_its_own_disk_is_back_it_goes_on_where_it_was() {
         replace_store(&mut c, C, volume, own);
         c.nodes[C].replaced = 0;
         let before = c.sent(A, C);
-        c.restart_and_feed(A, C);
+        c.restart_and_catch_up(A, C);
         let got = c.sent(A, C) - before;
-        assert!(got < 100, "{got} blocks come, and all but a few are there");
+        assert!(got < 100, "{got} blocks were sent, although few differ");
         c.crash(A, POWER);
-        c.ends_on(C);
+        c.finish_on(C);
     }
 }
 
 #[test]
-fn an_old_copy_and_the_store_of_another_volume_are_known_for_what_they_are() {
+fn an_old_copy_and_a_swapped_store_are_recognized_as_foreign() {
     let mut c = serving(8, Options::default());
     c.must_write(A, 0, 0, 200);
     c.must_write(A, 1, 0, 60);
-    c.until_fed(A);
+    c.until_caught_up(A);
     c.run_for(SECOND);
     c.crash(C, POWER);
     let old = c.nodes[C].disks.stores[0].copy();
-    c.restart_and_feed(A, C);
+    c.restart_and_catch_up(A, C);
     c.must_write(A, 0, 0, 100);
-    c.until_fed(A);
+    c.until_caught_up(A);
     c.run_for(SECOND);
     c.crash(C, POWER);
     let own = replace_store(&mut c, C, 0, old);
@@ -115,18 +108,18 @@ fn an_old_copy_and_the_store_of_another_volume_are_known_for_what_they_are() {
     c.restart(C);
     assert!(c.run_until(SECOND, |c| is_inconsistent(c, C)), "swapped");
     c.run_for(SECOND);
-    assert_eq!(invalidate(&mut c, C, false), Ok(()));
+    assert_eq!(c.invalidate(C, false), Ok(()));
     c.until_follows(A, C);
     c.crash(A, POWER);
-    c.ends_on(C);
+    c.finish_on(C);
 }
 
 #[test]
-fn with_two_replaced_the_third_fills_them_one_after_the_other() {
+fn one_node_refills_two_nodes_with_replaced_stores() {
     // B and C keep their journals and votes. Without them, A could commit nothing, not even a
     // record that removes one of them.
     for seed in 0..4 {
-        let mut c = before(seed);
+        let mut c = c_down_with_data(seed);
         c.crash(B, POWER);
         for node in [B, C] {
             replace_store(&mut c, node, 0, blank());
@@ -136,25 +129,25 @@ fn with_two_replaced_the_third_fills_them_one_after_the_other() {
         assert!(c.run_until(SECOND, |c| is_inconsistent(c, B) && is_inconsistent(c, C)));
         c.run_for(SECOND);
         for node in [B, C] {
-            assert_eq!(invalidate(&mut c, node, false), Ok(()));
+            assert_eq!(c.invalidate(node, false), Ok(()));
             c.until_follows(A, node);
         }
         c.must_write(A, 0, 5, 20);
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.crash(A, POWER);
-        c.ends_on(C);
+        c.finish_on(C);
     }
 }
 
 #[test]
-fn it_crashes_while_it_is_filled() {
-    for seed in in_turn(0..40) {
-        let mut c = before(seed);
+fn a_refill_survives_a_crash() {
+    for seed in in_shard(0..40) {
+        let mut c = c_down_with_data(seed);
         replace_store(&mut c, C, 0, blank());
         c.restart(C);
         assert!(c.run_until(SECOND, |c| is_inconsistent(c, C)));
         c.run_for(SECOND);
-        assert_eq!(invalidate(&mut c, C, false), Ok(()));
+        assert_eq!(c.invalidate(C, false), Ok(()));
         c.start_clients(1, 3, 10 * MS);
         c.run_for(seed * MS);
         c.crash(C, seed % 2 == 0);
@@ -162,26 +155,26 @@ fn it_crashes_while_it_is_filled() {
         c.run_for(SECOND);
         if c.nodes[C].view.strange_stores {
             // The crash came before the invalidation was durable.
-            assert_eq!(invalidate(&mut c, C, false), Ok(()));
+            assert_eq!(c.invalidate(C, false), Ok(()));
         }
         c.stop_clients();
         c.until_follows(A, C);
         c.crash(A, POWER);
-        c.ends_on(C);
+        c.finish_on(C);
     }
 }
 
 #[test]
-fn without_a_primary_an_operator_has_to_insist() {
-    let mut c = before(5);
+fn a_refill_without_a_primary_needs_force() {
+    let mut c = c_down_with_data(5);
     c.must_demote(A);
     replace_store(&mut c, C, 0, blank());
     c.restart(C);
     c.run_for(SECOND);
-    let refused = invalidate(&mut c, C, false);
+    let refused = c.invalidate(C, false);
     assert!(matches!(refused, Err(AdminError::NoData(_))), "{refused:?}");
     assert!(is_untouched(&c, C, 0));
-    assert_eq!(invalidate(&mut c, C, true), Ok(()));
+    assert_eq!(c.invalidate(C, true), Ok(()));
     c.must_promote(A);
     c.until_follows(A, C);
     c.conclude();

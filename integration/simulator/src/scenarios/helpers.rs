@@ -58,20 +58,77 @@ pub(super) fn serving(seed: u64, options: Options) -> Cluster {
     let mut c = Cluster::new(seed, options);
     c.run_for(SECOND);
     assert_eq!(c.promote(A, 5 * SECOND), Ok(()));
-    c.until_fed(A);
+    c.until_caught_up(A);
     c
 }
 
-pub(super) fn said(c: &Cluster, node: usize, what: &str) -> bool {
+pub(super) fn has_logged(c: &Cluster, node: usize, what: &str) -> bool {
     c.lines.iter().any(|(n, l)| *n == node && l.contains(what))
 }
 
-pub(super) fn no_quorum(result: &AdminResult) -> bool {
+pub(super) fn is_no_quorum(result: &AdminResult) -> bool {
     matches!(result, Err(AdminError::NoQuorum(_)))
 }
 
-pub(super) fn other_primary(result: &AdminResult) -> bool {
+pub(super) fn is_other_primary(result: &AdminResult) -> bool {
     matches!(result, Err(AdminError::OtherPrimary(_)))
+}
+
+/// Returns true if a command failed with a message that contains `text`.
+pub(super) fn is_failure(result: &AdminResult, text: &str) -> bool {
+    matches!(result, Err(AdminError::Failed(why)) if why.contains(text))
+}
+
+/// Returns a cluster in which blocks 0 to 39 of volume 0 were written twice, and blocks 0 to 4 of
+/// volume 1 once. All nodes have applied and flushed every write.
+pub(super) fn at_rest(seed: u64, options: Options) -> Cluster {
+    let mut c = serving(seed, options);
+    c.must_write(A, 0, 0, 40);
+    c.run_for(SECOND);
+    c.must_write(A, 0, 0, 40);
+    c.must_write(A, 1, 0, 5);
+    c.until_caught_up(A);
+    c.run_for(SECOND);
+    c
+}
+
+/// Operator commands. Each runs on `node`, and waits for the result unless its name has `begin`.
+impl Cluster {
+    pub(super) fn begin_fence(&mut self, node: usize, peer: usize, time: u64) -> u64 {
+        let (deadline, peer) = (self.deadline(node, time), node_id(peer));
+        self.admin(node, AdminCommand::Fence { peer, deadline })
+    }
+
+    pub(super) fn fence(&mut self, node: usize, peer: usize, time: u64) -> AdminResult {
+        let (deadline, peer) = (self.deadline(node, time), node_id(peer));
+        self.command(node, AdminCommand::Fence { peer, deadline })
+    }
+
+    pub(super) fn unfence(&mut self, node: usize, peer: usize) -> AdminResult {
+        let (deadline, peer) = (self.deadline(node, 5 * SECOND), node_id(peer));
+        self.command(node, AdminCommand::Unfence { peer, deadline })
+    }
+
+    pub(super) fn drop_node(&mut self, node: usize, peer: usize) -> AdminResult {
+        let (deadline, peer) = (self.deadline(node, 5 * SECOND), node_id(peer));
+        self.command(node, AdminCommand::Drop { peer, deadline })
+    }
+
+    pub(super) fn return_node(&mut self, node: usize, peer: usize) -> AdminResult {
+        let (deadline, peer) = (self.deadline(node, 5 * SECOND), node_id(peer));
+        self.command(node, AdminCommand::Return { peer, deadline })
+    }
+
+    pub(super) fn replace_node(&mut self, node: usize, peer: usize) -> AdminResult {
+        let (deadline, peer) = (self.deadline(node, 5 * SECOND), node_id(peer));
+        self.command(node, AdminCommand::Replace { peer, deadline })
+    }
+
+    /// `insists` is the command's `--force`.
+    pub(super) fn invalidate(&mut self, node: usize, insists: bool) -> AdminResult {
+        let deadline = self.deadline(node, 10 * SECOND);
+        self.command(node, AdminCommand::Invalidate { deadline, insists })
+    }
 }
 
 impl Cluster {
@@ -82,7 +139,7 @@ impl Cluster {
     }
 
     /// Ends a scenario: promotes `node`, reads all volumes through it and runs the final checks.
-    pub(super) fn ends_on(&mut self, node: usize) {
+    pub(super) fn finish_on(&mut self, node: usize) {
         self.must_promote(node);
         self.read_all(node);
         self.conclude();
@@ -136,9 +193,9 @@ impl Cluster {
     }
 
     /// Runs until every pending `break_before`, `break_after` and `hold` has triggered.
-    pub(super) fn until_snagged(&mut self) {
+    pub(super) fn until_intercepted(&mut self) {
         let snagged = self.run_until(20 * SECOND, |c| c.net.snags.is_empty());
-        assert!(snagged, "no such frame came");
+        assert!(snagged, "the expected frame was never sent");
     }
 
     /// Submits a request that zeroes whole blocks, and returns its id.
@@ -149,24 +206,24 @@ impl Cluster {
     }
 
     /// Makes the next write to the journal of `node` fail with EIO.
-    pub(super) fn fails_next_journal_write(&mut self, node: usize) {
+    pub(super) fn fail_next_journal_write(&mut self, node: usize) {
         self.nodes[node].next_fate[JOURNAL] = Some(Fate::Fails(DiskError::Os(EIO)));
     }
 
     /// Makes the next write to a store of `node` fail with EIO.
-    pub(super) fn fails_next_store_write(&mut self, node: usize) {
+    pub(super) fn fail_next_store_write(&mut self, node: usize) {
         self.nodes[node].next_fate[STORE] = Some(Fate::Fails(DiskError::Os(EIO)));
     }
 
     /// Flips a bit in the journal block at byte `offset` of a stopped node.
-    pub(super) fn rot_journal(&mut self, node: usize, offset: u64) {
+    pub(super) fn corrupt_journal(&mut self, node: usize, offset: u64) {
         assert!(!self.up(node));
         self.nodes[node].hurt = true;
         self.nodes[node].disks.journal.rot(block_at(offset), 617);
     }
 
     /// Waits until the peers of `primary` have its whole log.
-    pub(super) fn until_fed(&mut self, primary: usize) {
+    pub(super) fn until_caught_up(&mut self, primary: usize) {
         let has_all = |c: &Cluster| {
             let mut peers = c.nodes[primary].view.peers.iter();
             peers.all(|p| p.disk_state != DiskState::UpToDate || p.behind_bytes == Some(0))
@@ -190,7 +247,7 @@ impl Cluster {
         self.peer_view(node, peer).disk_state
     }
 
-    pub(super) fn connected(&self, node: usize, peer: usize) -> bool {
+    pub(super) fn is_connected(&self, node: usize, peer: usize) -> bool {
         self.peer_view(node, peer).connection == ConnectionState::Connected
     }
 
@@ -203,7 +260,7 @@ impl Cluster {
     }
 
     /// Restarts `node` and waits until it has caught up with `primary`.
-    pub(super) fn restart_and_feed(&mut self, primary: usize, node: usize) {
+    pub(super) fn restart_and_catch_up(&mut self, primary: usize, node: usize) {
         self.restart(node);
         self.until_follows(primary, node);
     }
@@ -226,7 +283,7 @@ impl Cluster {
     }
 
     /// Returns the last durable and the last committed sequence number of `node`.
-    pub(super) fn log_of(&self, node: usize) -> (u64, u64) {
+    pub(super) fn log_ends(&self, node: usize) -> (u64, u64) {
         let view = &self.nodes[node].view;
         (view.durable.0, view.committed.0)
     }

@@ -40,10 +40,6 @@ impl Cluster {
     }
 }
 
-fn failed(result: &AdminResult, why: &str) -> bool {
-    matches!(result, Err(AdminError::Failed(text)) if text.contains(why))
-}
-
 #[test]
 fn consistent_snapshots() {
     // Clients write requests of all sizes to both volumes. In each of several holds, all stores
@@ -119,7 +115,7 @@ fn resync_snapshot() {
     for seed in 0..5 {
         let mut c = serving(seed, Options::default());
         c.cut_both(A, C);
-        assert!(c.run_until(10 * SECOND, |c| !c.connected(A, C)));
+        assert!(c.run_until(10 * SECOND, |c| !c.is_connected(A, C)));
         for _ in 0..20 {
             c.must_write(A, 0, 5, 100);
         }
@@ -134,7 +130,7 @@ fn resync_snapshot() {
 }
 
 #[test]
-fn a_slow_store_ends_an_attempt_to_hold_writes_and_a_slow_peer_does_not() {
+fn a_slow_local_store_fails_a_hold_but_a_slow_peer_does_not() {
     for slow in [A, B] {
         let mut c = serving(7, Options::default());
         c.must_write(A, 0, 0, 60);
@@ -145,7 +141,7 @@ fn a_slow_store_ends_an_attempt_to_hold_writes_and_a_slow_peer_does_not() {
         assert_eq!(c.outcome(write, 500 * MS), None);
         let answer = c.answer(held, 600 * MS).expect("it has a deadline");
         if slow == A {
-            assert!(failed(&answer, "timed out"), "{answer:?}");
+            assert!(is_failure(&answer, "timed out"), "{answer:?}");
             assert_eq!(c.nodes[A].view.suspended, Suspended::No);
         } else {
             assert_eq!(answer, Ok(()));
@@ -158,13 +154,13 @@ fn a_slow_store_ends_an_attempt_to_hold_writes_and_a_slow_peer_does_not() {
 }
 
 #[test]
-fn a_bad_block_that_is_known_is_mended_and_flushed_before_stores_rest() {
+fn a_known_bad_block_is_repaired_and_flushed_before_a_hold_completes() {
     // A copy of the stores must include the repaired block, and a power cut must not undo the
     // repair.
-    for tenths in in_turn(0..30) {
+    for tenths in in_shard(0..30) {
         let mut c = serving(tenths, Options::default());
         c.must_write(A, 0, 0, 60);
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.run_for(SECOND);
         for block in [3, 9] {
             c.nodes[A].disks.stores[0].rot(block, 4711);
@@ -185,7 +181,7 @@ fn a_bad_block_that_is_known_is_mended_and_flushed_before_stores_rest() {
 }
 
 #[test]
-fn a_hold_ends_with_the_term_and_its_operator_is_told() {
+fn a_hold_ends_with_the_term_and_resume_reports_that() {
     // The term ends by a promotion elsewhere, a demotion or a crash. The next `resume-io` fails, so
     // the operator learns that the copy is unusable. The loss is reported only once.
     for how in 0..3 {
@@ -214,7 +210,7 @@ fn a_hold_ends_with_the_term_and_its_operator_is_told() {
             _ => {
                 c.crash(A, KILL);
                 c.must_promote(B);
-                c.restart_and_feed(B, A);
+                c.restart_and_catch_up(B, A);
                 c.must_write(B, 0, 3, 1);
             }
         }
@@ -222,8 +218,8 @@ fn a_hold_ends_with_the_term_and_its_operator_is_told() {
         assert_eq!(c.nodes[A].view.suspended, Suspended::No);
         let late = c.resume(A);
         match how {
-            0 | 1 => assert!(failed(&late, "discard"), "{late:?}"),
-            _ => assert!(other_primary(&late), "{late:?}"),
+            0 | 1 => assert!(is_failure(&late, "discard"), "{late:?}"),
+            _ => assert!(is_other_primary(&late), "{late:?}"),
         }
         let again = c.resume(A);
         assert_eq!(again.is_ok(), how == 1, "{again:?}");
@@ -234,19 +230,19 @@ fn a_hold_ends_with_the_term_and_its_operator_is_told() {
 #[test]
 fn only_a_primary_with_a_majority_holds_writes() {
     let mut c = serving(3, Options::default());
-    assert!(other_primary(&c.suspend(B, SECOND)));
-    assert!(other_primary(&c.resume(B)));
+    assert!(is_other_primary(&c.suspend(B, SECOND)));
+    assert!(is_other_primary(&c.resume(B)));
     // Without a majority, the admitted write cannot commit, so the command waits until its
     // deadline.
     c.isolate(A);
     let write = c.write(A, 0, 3, 1);
     c.run_for(2 * SECOND);
     let held = c.suspend(A, SECOND);
-    assert!(no_quorum(&held), "{held:?}");
+    assert!(is_no_quorum(&held), "{held:?}");
     assert_eq!(c.nodes[A].view.suspended, Suspended::Quorum);
     // The majority returns before the deadline.
     let begun = c.begin_suspend(A, 8 * SECOND);
-    assert!(failed(&c.suspend(A, SECOND), "in progress"));
+    assert!(is_failure(&c.suspend(A, SECOND), "in progress"));
     c.heal();
     assert_eq!(c.answer(begun, 6 * SECOND), Some(Ok(())));
     assert_eq!(c.outcome(write, 0), Some(Outcome::Done));
@@ -268,25 +264,25 @@ fn only_a_primary_with_a_majority_holds_writes() {
     let begun = c.begin_suspend(A, 8 * SECOND);
     c.run_for(50 * MS);
     assert_eq!(c.resume(A), Ok(()));
-    let ended = c.answer(begun, 0).expect("it is answered");
-    assert!(failed(&ended, "resume-io"), "{ended:?}");
+    let ended = c.answer(begun, 0).expect("the command has returned");
+    assert!(is_failure(&ended, "resume-io"), "{ended:?}");
     assert_eq!(c.outcome(write, SECOND), Some(Outcome::Done));
     assert_eq!(c.command(A, AdminCommand::Demote), Ok(()));
     let nobody = c.suspend(A, SECOND);
-    assert!(failed(&nobody, "not Primary"), "{nobody:?}");
+    assert!(is_failure(&nobody, "not Primary"), "{nobody:?}");
     c.conclude();
 }
 
 #[test]
-fn a_node_that_was_dropped_is_not_waited_for() {
+fn a_hold_does_not_wait_for_a_dropped_node() {
     let mut c = serving(13, Options::default());
     c.must_write(A, 0, 3, 2);
-    c.until_fed(A);
+    c.until_caught_up(A);
     let (deadline, peer) = (c.deadline(A, 5 * SECOND), node_id(C));
     assert_eq!(c.command(A, AdminCommand::Drop { peer, deadline }), Ok(()));
     // C stays connected, but receives no records.
     c.must_write(A, 0, 9, 2);
-    assert!(c.connected(A, C));
+    assert!(c.is_connected(A, C));
     let id = c.begin_suspend(A, 5 * SECOND);
     assert_eq!(c.answer(id, SECOND), Some(Ok(())));
     assert!([A, B].into_iter().all(|n| c.has_applied(A, n)));

@@ -9,7 +9,7 @@ use super::*;
 
 impl Cluster {
     fn unapplied(&self, node: usize, blocks: Range<u64>) -> Vec<Unapplied> {
-        let replica = self.nodes[node].replica.as_ref().expect("it runs");
+        let replica = self.nodes[node].replica.as_ref().expect("the node is up");
         replica.unapplied(VolumeId(0), blocks).collect()
     }
 }
@@ -27,7 +27,7 @@ const ZEROES: Holds = Holds::Zeroes {
 };
 
 #[test]
-fn a_map_of_holes_shows_zeroes_only_when_they_are_committed() {
+fn a_hole_map_shows_zeroes_only_when_they_are_committed() {
     let mut c = serving(1, Options::default());
     c.must_write(A, 0, 0, 12);
     let applied = |c: &Cluster| c.nodes[A].view.applied == c.nodes[A].view.admitted;
@@ -58,7 +58,7 @@ fn a_map_of_holes_shows_zeroes_only_when_they_are_committed() {
 }
 
 #[test]
-fn a_map_of_holes_shows_the_newest_of_what_the_store_lacks() {
+fn a_hole_map_shows_the_newest_unapplied_record() {
     let mut c = serving(2, Options::default());
     c.must_write(A, 0, 0, 12);
     let zero = c.zero(A, 0, 2, 8);

@@ -12,7 +12,7 @@ use crate::drive::{KINDS, STAGE};
 fn catching_up(seed: u64) -> Cluster {
     let mut c = serving(seed, Options::default());
     c.must_write(A, 0, 0, 12);
-    c.until_fed(A);
+    c.until_caught_up(A);
     c.crash(C, POWER);
     for block in 0..40 {
         c.must_write(A, 0, block, 20);
@@ -31,14 +31,14 @@ fn resync_finish() {
             let mut c = catching_up(seed);
             for _ in 0..lost {
                 c.break_before(C, A, ACK);
-                c.until_snagged();
+                c.until_intercepted();
             }
             c.until_follows(A, C);
             c.crash(C, POWER);
             c.must_write(A, 0, 3, 9);
-            c.restart_and_feed(A, C);
+            c.restart_and_catch_up(A, C);
             c.crash(A, POWER);
-            c.ends_on(C);
+            c.finish_on(C);
         }
     }
 }
@@ -51,11 +51,11 @@ fn resync_missed_end_no_bits() {
         let mut c = serving(seed, Options::default());
         c.must_write(A, 0, 0, 200);
         c.must_write(A, 0, 3, 1);
-        c.until_fed(A);
+        c.until_caught_up(A);
         let before = c.sent(A, C);
         c.reset(A, C);
         c.break_before(C, A, ACK);
-        c.until_snagged();
+        c.until_intercepted();
         c.until_follows(A, C);
         c.run_for(100 * MS);
         let sent = c.sent(A, C) - before;
@@ -101,7 +101,7 @@ fn resync_interrupt_variants() {
                     if busy {
                         c.start_clients(2, 3, 10 * MS);
                     }
-                    c.run_until(SECOND, |c| c.connected(A, C));
+                    c.run_until(SECOND, |c| c.is_connected(A, C));
                     c.run_for(offset * MS);
                     interrupt(&mut c, way, node);
                     if c.up(A) {
@@ -138,12 +138,12 @@ fn resync_interrupt_conflict() {
             for block in 0..12 {
                 c.write(A, 0, 40 - 3 * block, 3);
             }
-            c.until_snagged();
+            c.until_intercepted();
         }
         c.nodes[C].slow = [1; KINDS];
         c.until_follows(A, C);
         c.crash(A, POWER);
-        c.ends_on(C);
+        c.finish_on(C);
     }
 }
 
@@ -154,7 +154,7 @@ fn resync_multiple_interrupt() {
     for seed in 0..5 {
         let mut c = serving(seed, of_nodes(5));
         c.must_write(A, 0, 0, 12);
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.crash(D, POWER);
         c.crash(E, KILL);
         for block in 0..40 {
@@ -166,7 +166,7 @@ fn resync_multiple_interrupt() {
             c.break_after(A, D, APPEND);
             c.break_after(A, E, APPEND);
         }
-        c.until_snagged();
+        c.until_intercepted();
         for node in [D, E] {
             for other in [A, B, C] {
                 c.reset(node, other);
@@ -174,9 +174,9 @@ fn resync_multiple_interrupt() {
             }
         }
         c.run_for(4 * SECOND);
-        assert!(c.connected(D, E));
+        assert!(c.is_connected(D, E));
         let refused = c.promote(D, SECOND);
-        assert!(no_quorum(&refused), "{refused:?}");
+        assert!(is_no_quorum(&refused), "{refused:?}");
         c.must_write(A, 0, 5, 5);
         c.heal();
         c.until_follows(A, D);
@@ -189,18 +189,18 @@ fn resync_multiple_interrupt() {
 fn resync_target_promote() {
     // A lagging node cannot be promoted while the Primary is up. After the Primary dies, the
     // promotion succeeds at any point of the catch-up, and first fetches the missing records.
-    for offset in in_turn(0..30) {
+    for offset in in_shard(0..30) {
         let mut c = catching_up(offset);
         c.nodes[C].slow[0] = 20;
-        c.run_until(SECOND, |c| c.connected(C, A));
+        c.run_until(SECOND, |c| c.is_connected(C, A));
         c.run_for(offset * MS);
         let refused = c.promote(C, SECOND);
-        assert!(other_primary(&refused), "{refused:?}");
+        assert!(is_other_primary(&refused), "{refused:?}");
         c.crash(A, POWER);
         c.must_promote(C);
         c.read_all(C);
         c.until_follows(C, B);
-        c.restart_and_feed(C, A);
+        c.restart_and_catch_up(C, A);
         c.conclude();
     }
 }
@@ -218,14 +218,14 @@ fn resync_target_promote_interrupt() {
                 let promoted = c.begin_promote(C, 8 * SECOND);
                 for _ in 0..before {
                     c.break_after(B, C, FETCHED);
-                    c.until_snagged();
+                    c.until_intercepted();
                 }
                 if after {
                     c.break_after(from, B + C - from, kind);
                 } else {
                     c.break_before(from, B + C - from, kind);
                 }
-                c.until_snagged();
+                c.until_intercepted();
                 assert_eq!(c.answer(promoted, 8 * SECOND), Some(Ok(())));
                 c.read_all(C);
                 c.conclude();
@@ -238,7 +238,7 @@ fn resync_target_promote_interrupt() {
 fn resync_target_primary() {
     // A is catching up from B when B is isolated and A is promoted. B then reconnects to its former
     // target.
-    for offset in in_turn(0..20) {
+    for offset in in_shard(0..20) {
         let mut c = serving(offset, Options::default());
         c.must_write(A, 0, 0, 12);
         c.isolate(A);
@@ -255,7 +255,7 @@ fn resync_target_primary() {
         c.read_all(A);
         c.must_write(A, 0, 7, 2);
         c.heal();
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.conclude();
     }
 }
@@ -267,7 +267,7 @@ fn switch_sync_source() {
     for seed in 0..5 {
         let mut c = serving(seed, of_nodes(5));
         c.must_write(A, 0, 0, 12);
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.crash(D, POWER);
         c.crash(E, POWER);
         for block in 0..40 {
@@ -306,7 +306,7 @@ fn suspend_resume_io() {
                         },
                     );
                     c.must_write(A, 0, 0, 12);
-                    c.until_fed(A);
+                    c.until_caught_up(A);
                     c.cut_both(A, B);
                     if c_has_it {
                         c.break_before(C, A, ACK);
@@ -314,7 +314,7 @@ fn suspend_resume_io() {
                         c.break_before(A, C, APPEND);
                     }
                     let write = c.write(A, 0, 3, 2);
-                    c.until_snagged();
+                    c.until_intercepted();
                     c.cut_both(A, C);
                     assert_eq!(c.outcome(write, 2 * SECOND), None);
                     if let Some(power) = down {
@@ -346,7 +346,7 @@ fn mark_of(c: &Cluster) -> Option<Resync> {
 }
 
 #[test]
-fn what_a_resync_knew_before_it_lost_a_page_is_not_known_after_the_next_restart() {
+fn progress_lost_with_a_stage_table_page_stays_lost_after_a_second_restart() {
     for seed in 0..3 {
         let volumes = vec![12_000, 64];
         let mut c = serving(
@@ -356,7 +356,7 @@ fn what_a_resync_knew_before_it_lost_a_page_is_not_known_after_the_next_restart(
                 ..Options::default()
             },
         );
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.run_for(SECOND);
         c.crash(C, POWER);
         for round in 0..79 {
@@ -394,6 +394,6 @@ fn what_a_resync_knew_before_it_lost_a_page_is_not_known_after_the_next_restart(
         c.until_follows(A, C);
         c.run_for(SECOND);
         c.crash(A, POWER);
-        c.ends_on(C);
+        c.finish_on(C);
     }
 }

@@ -11,11 +11,6 @@ use crate::disk::{ENOSPC, Fate};
 use crate::drive::{META, STORE, SUMS};
 use crate::rng::Rng;
 
-fn invalidate(c: &mut Cluster, node: usize, insists: bool) -> AdminResult {
-    let deadline = c.deadline(node, 10 * SECOND);
-    c.command(node, AdminCommand::Invalidate { deadline, insists })
-}
-
 fn replace(c: &mut Cluster, node: usize, peer: usize) -> AdminResult {
     let (deadline, peer) = (c.deadline(node, 30 * SECOND), node_id(peer));
     c.command(node, AdminCommand::Replace { peer, deadline })
@@ -31,7 +26,7 @@ pub(super) fn without_room(seed: u64) -> Cluster {
     let mut c = serving(seed, options);
     c.must_write(A, 0, 0, 8);
     c.must_write(A, 0, 100, 40);
-    c.until_fed(A);
+    c.until_caught_up(A);
     c.run_for(SECOND);
     c.crash(C, POWER);
     for round in 0..40 {
@@ -48,7 +43,7 @@ pub(super) fn is_inconsistent(c: &Cluster, node: usize) -> bool {
 }
 
 #[test]
-pub(super) fn without_room_it_goes_in_place_and_is_inconsistent_until_it_is_whole() {
+pub(super) fn a_resync_in_place_is_inconsistent_until_it_completes() {
     for seed in 0..4 {
         let mut c = without_room(seed);
         c.nodes[C].slow[STORE] = 50;
@@ -69,12 +64,12 @@ pub(super) fn without_room_it_goes_in_place_and_is_inconsistent_until_it_is_whol
         c.until_follows(A, C);
         assert!(!c.nodes[C].in_place);
         c.crash(A, POWER);
-        c.ends_on(C);
+        c.finish_on(C);
     }
 }
 
 #[test]
-fn what_is_in_its_journal_stays_there_though_nothing_was_ever_applied() {
+fn a_resync_in_place_keeps_a_journal_that_was_never_applied() {
     // C crashes after acknowledging the first record, before it learns that the record is
     // committed.
     let options = Options {
@@ -100,8 +95,8 @@ fn what_is_in_its_journal_stays_there_though_nothing_was_ever_applied() {
 }
 
 #[test]
-fn in_place_it_crashes_at_any_time_and_goes_on() {
-    for tenths in in_turn(0..40) {
+fn a_resync_in_place_survives_a_crash_at_any_time() {
+    for tenths in in_shard(0..40) {
         let mut c = without_room(tenths);
         c.nodes[C].slow[STORE] = 3;
         assert!(c.run_until(10 * SECOND, |c| c.nodes[C].in_place));
@@ -115,14 +110,14 @@ fn in_place_it_crashes_at_any_time_and_goes_on() {
             A
         };
         c.must_write(source, 0, 30, 9);
-        c.restart_and_feed(source, C);
+        c.restart_and_catch_up(source, C);
         c.crash(source, POWER);
-        c.ends_on(C);
+        c.finish_on(C);
     }
 }
 
 #[test]
-fn what_was_to_come_in_place_and_did_not_keeps_its_checksums() {
+fn blocks_opened_for_a_lost_record_get_their_checksums_back() {
     for seed in 0..4 {
         let mut c = without_room(seed);
         assert!(c.run_until(10 * SECOND, |c| c.nodes[C].in_place));
@@ -130,12 +125,12 @@ fn what_was_to_come_in_place_and_did_not_keeps_its_checksums() {
         // other node gets that record.
         c.crash(B, POWER);
         c.hold(C, A, CHANGED_ASK);
-        c.until_snagged();
+        c.until_intercepted();
         c.write(A, 0, 2, 3);
         c.run_for(5 * MS);
         c.hold(A, C, COMPARED);
         c.heal();
-        c.until_snagged();
+        c.until_intercepted();
         c.run_for(50 * MS);
         // C has now discarded the group's checksums in order to overwrite it. The record is lost
         // with A.
@@ -146,15 +141,15 @@ fn what_was_to_come_in_place_and_did_not_keeps_its_checksums() {
         c.restart(C);
         c.must_promote(B);
         c.until_follows(B, C);
-        c.restart_and_feed(B, A);
+        c.restart_and_catch_up(B, A);
         c.verify_all(B);
         c.must_demote(B);
-        c.ends_on(C);
+        c.finish_on(C);
     }
 }
 
 #[test]
-fn what_came_in_the_stream_for_groups_that_were_known_already_is_no_bad_block_after_a_gap() {
+fn streamed_blocks_are_not_bad_after_a_gap_in_the_stream() {
     let mut halfway = 0;
     for seed in 0..16 {
         // The volume is too large for C to request all of it at once.
@@ -167,7 +162,7 @@ fn what_came_in_the_stream_for_groups_that_were_known_already_is_no_bad_block_af
             },
         );
         c.must_write(A, 0, 0, 8);
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.run_for(SECOND);
         c.crash(C, POWER);
         for round in 0..36 {
@@ -198,13 +193,13 @@ fn what_came_in_the_stream_for_groups_that_were_known_already_is_no_bad_block_af
         c.verify_all(A);
         assert_eq!(c.nodes[C].view.integrity.bad_blocks, 0, "{seed}");
         c.must_demote(A);
-        c.ends_on(C);
+        c.finish_on(C);
     }
-    assert!(halfway > 2, "it was over too soon");
+    assert!(halfway > 2, "the resync ended too soon");
 }
 
 #[test]
-fn what_its_new_log_took_before_it_was_heard_is_not_sent_again() {
+fn records_acknowledged_right_after_a_resync_are_not_sent_again() {
     for seed in 0..3 {
         let mut c = without_room(seed);
         c.start_clients(3, 6, MS);
@@ -215,7 +210,7 @@ fn what_its_new_log_took_before_it_was_heard_is_not_sent_again() {
         // memory.
         c.nodes[C].slow[META] = 20;
         c.hold(C, A, REPORT);
-        let whole = |c: &Cluster| said(c, C, "resync: the stores are up to date");
+        let whole = |c: &Cluster| has_logged(c, C, "resync: the stores are up to date");
         assert!(c.run_until(20 * SECOND, whole));
         c.run_for(20 * MS);
         c.stop_clients();
@@ -227,7 +222,7 @@ fn what_its_new_log_took_before_it_was_heard_is_not_sent_again() {
 }
 
 #[test]
-fn in_place_it_still_helps_others_to_be_promoted() {
+fn an_inconsistent_node_still_votes() {
     let mut c = without_room(3);
     c.nodes[C].slow[STORE] = 300;
     assert!(c.run_until(10 * SECOND, |c| c.nodes[C].in_place));
@@ -240,37 +235,37 @@ fn in_place_it_still_helps_others_to_be_promoted() {
 }
 
 #[test]
-fn invalidated_it_is_let_go_and_comes_back_by_itself_with_little_to_carry() {
+fn an_invalidated_node_rejoins_automatically_and_receives_only_differences() {
     for seed in 0..4 {
         let mut c = serving(seed, Options::default());
         c.must_write(A, 0, 0, 200);
         c.must_write(A, 1, 3, 20);
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.run_for(SECOND);
-        let life = c.checks.life_of(C);
+        let incarnation = c.checks.life_of(C);
         let before = c.sent(A, C);
-        assert_eq!(invalidate(&mut c, C, false), Ok(()));
-        assert_ne!(c.checks.life_of(C), life);
+        assert_eq!(c.invalidate(C, false), Ok(()));
+        assert_ne!(c.checks.life_of(C), incarnation);
         assert!(is_inconsistent(&c, C));
         c.until_follows(A, C);
         let got = c.sent(A, C) - before;
-        assert!(got < 20, "{got} blocks come, and all but a few are there");
-        assert!(invalidate(&mut c, A, false).is_err(), "it is Primary");
+        assert!(got < 20, "{got} blocks were sent, although few differ");
+        assert!(c.invalidate(A, false).is_err(), "it is Primary");
         c.run_for(SECOND);
         c.crash(A, POWER);
-        c.ends_on(C);
+        c.finish_on(C);
     }
 }
 
 #[test]
-fn its_copy_is_not_given_up_while_the_others_lack_it() {
+fn invalidate_is_refused_while_the_majority_needs_the_node() {
     // B lacks a write that only A and C have, so A must not release C.
     let mut c = serving(2, Options::default());
-    c.until_fed(A);
+    c.until_caught_up(A);
     c.isolate(B);
     c.run_for(5 * SECOND);
     c.must_write(A, 0, 0, 8);
-    let refused = invalidate(&mut c, C, false);
+    let refused = c.invalidate(C, false);
     assert!(
         matches!(refused, Err(AdminError::NoQuorum(_))),
         "{refused:?}"
@@ -280,16 +275,16 @@ fn its_copy_is_not_given_up_while_the_others_lack_it() {
 }
 
 #[test]
-fn where_no_primary_is_heard_an_operator_has_to_insist() {
+fn invalidate_without_a_primary_needs_force() {
     let mut c = serving(5, Options::default());
     c.must_write(A, 0, 0, 50);
-    c.until_fed(A);
+    c.until_caught_up(A);
     c.must_demote(A);
     c.run_for(SECOND);
-    let refused = invalidate(&mut c, C, false);
+    let refused = c.invalidate(C, false);
     assert!(matches!(refused, Err(AdminError::NoData(_))), "{refused:?}");
     c.nodes[C].renews = true;
-    assert_eq!(invalidate(&mut c, C, true), Ok(()));
+    assert_eq!(c.invalidate(C, true), Ok(()));
     c.must_promote(A);
     c.run_for(SECOND);
     assert_eq!(replace(&mut c, A, C), Ok(()));
@@ -298,11 +293,11 @@ fn where_no_primary_is_heard_an_operator_has_to_insist() {
 }
 
 #[test]
-fn it_crashes_while_it_gives_its_data_up() {
-    for tenths in in_turn(0..30) {
+fn an_invalidation_survives_a_crash_at_any_time() {
+    for tenths in in_shard(0..30) {
         let mut c = serving(tenths, Options::default());
         c.must_write(A, 0, 0, 100);
-        c.until_fed(A);
+        c.until_caught_up(A);
         let (deadline, insists) = (c.deadline(C, 10 * SECOND), false);
         c.nodes[C].slow[META] = 20;
         c.admin(C, AdminCommand::Invalidate { deadline, insists });
@@ -320,7 +315,7 @@ fn it_crashes_while_it_gives_its_data_up() {
 fn damaged(seed: u64) -> Cluster {
     let mut c = serving(seed, Options::default());
     c.must_write(A, 0, 0, 40);
-    c.until_fed(A);
+    c.until_caught_up(A);
     c.run_for(SECOND);
     c.nodes[C].hung_until[STORE] = c.now + 9 * SECOND;
     c.must_write(A, 0, 3, 2);
@@ -328,13 +323,13 @@ fn damaged(seed: u64) -> Cluster {
     c.crash(C, POWER);
     c.nodes[C].hung_until[STORE] = 0;
     let newest = c.nodes[C].disks.journal.written().map(|(b, _)| b).max();
-    c.rot_journal(C, newest.expect("records") * BLOCK_BYTES_U64);
+    c.corrupt_journal(C, newest.expect("records") * BLOCK_BYTES_U64);
     c.restart(C);
     c
 }
 
 #[test]
-fn a_damaged_node_gives_its_data_up_and_comes_back() {
+fn a_damaged_node_is_invalidated_and_rejoins() {
     for seed in 0..8 {
         // An isolated node cannot check that the others have its data, so the operator must insist.
         let alone = seed % 2 == 0;
@@ -342,40 +337,40 @@ fn a_damaged_node_gives_its_data_up_and_comes_back() {
         if alone {
             c.isolate(C);
             c.run_for(SECOND);
-            let refused = invalidate(&mut c, C, false);
+            let refused = c.invalidate(C, false);
             assert!(matches!(refused, Err(AdminError::NoData(_))), "{refused:?}");
         } else {
             c.run_for(seed * 3 * MS);
         }
-        let life = c.checks.life_of(C);
-        let given_up = invalidate(&mut c, C, alone);
+        let incarnation = c.checks.life_of(C);
+        let invalidated = c.invalidate(C, alone);
         if alone {
-            assert_eq!(given_up, Ok(()));
-            assert_ne!(c.checks.life_of(C), life);
+            assert_eq!(invalidated, Ok(()));
+            assert_ne!(c.checks.life_of(C), incarnation);
             c.must_write(A, 0, 9, 2);
             c.heal();
             c.run_for(SECOND);
             assert_eq!(replace(&mut c, A, C), Ok(()));
         }
         c.until_follows(A, C);
-        assert!(said(&c, C, "damaged or missing"), "seed {seed}");
+        assert!(has_logged(&c, C, "damaged or missing"), "seed {seed}");
         c.conclude();
     }
 }
 
 #[test]
-fn who_did_not_hear_that_it_was_let_go_counts_again() {
+fn a_node_that_missed_the_reply_to_invalidate_keeps_its_data_and_rejoins() {
     for patience in [100 * MS, 10 * SECOND] {
         let mut c = serving(6, Options::default());
         c.must_write(A, 0, 0, 100);
-        c.until_fed(A);
-        let life = c.checks.life_of(C);
+        c.until_caught_up(A);
+        let incarnation = c.checks.life_of(C);
         // The reply arrives after the deadline, or is lost with the connection.
         c.hold(A, C, RENEWED);
         let deadline = c.deadline(C, patience);
         let insists = false;
         let id = c.admin(C, AdminCommand::Invalidate { deadline, insists });
-        c.until_snagged();
+        c.until_intercepted();
         if patience < SECOND {
             c.run_for(200 * MS);
             c.heal();
@@ -389,37 +384,37 @@ fn who_did_not_hear_that_it_was_let_go_counts_again() {
         );
         c.heal();
         c.until_follows(A, C);
-        assert_eq!(c.checks.life_of(C), life);
+        assert_eq!(c.checks.life_of(C), incarnation);
         // The second attempt gets its reply.
-        assert_eq!(invalidate(&mut c, C, false), Ok(()));
+        assert_eq!(c.invalidate(C, false), Ok(()));
         c.until_follows(A, C);
-        assert_ne!(c.checks.life_of(C), life);
+        assert_ne!(c.checks.life_of(C), incarnation);
         c.conclude();
     }
 }
 
 #[test]
-fn who_asks_once_more_does_not_begin_anew() {
+fn a_repeated_invalidate_does_not_restart_the_resync() {
     let mut c = serving(8, Options::default());
     c.must_write(A, 0, 0, 250);
-    c.until_fed(A);
+    c.until_caught_up(A);
     c.nodes[C].slow[SUMS] = 300;
-    assert_eq!(invalidate(&mut c, C, false), Ok(()));
-    let life = c.checks.life_of(C);
+    assert_eq!(c.invalidate(C, false), Ok(()));
+    let incarnation = c.checks.life_of(C);
     let comes = |c: &Cluster| c.peer_view(C, A).sync.is_some_and(|s| s.total_bytes > 0);
     assert!(c.run_until(10 * SECOND, comes));
-    assert_eq!(invalidate(&mut c, C, false), Ok(()));
-    assert_eq!(c.checks.life_of(C), life);
+    assert_eq!(c.invalidate(C, false), Ok(()));
+    assert_eq!(c.checks.life_of(C), incarnation);
     c.until_follows(A, C);
     c.conclude();
 }
 
 #[test]
-fn who_comes_back_while_nothing_can_be_committed_is_admitted_later() {
+fn an_invalidated_node_is_admitted_once_the_quorum_returns() {
     let mut c = serving(7, Options::default());
     c.must_write(A, 0, 0, 100);
-    c.until_fed(A);
-    assert_eq!(invalidate(&mut c, C, false), Ok(()));
+    c.until_caught_up(A);
+    assert_eq!(c.invalidate(C, false), Ok(()));
     // Wait longer than the time-out of any membership change.
     c.isolate(B);
     c.run_for(60 * SECOND);
@@ -429,7 +424,7 @@ fn who_comes_back_while_nothing_can_be_committed_is_admitted_later() {
 }
 
 #[test]
-fn a_node_made_of_a_seed_is_given_what_differs() {
+fn a_seeded_node_receives_only_differences() {
     for seed in 0..4 {
         let mut c = serving(seed, Options::default());
         if seed % 2 == 1 {
@@ -437,14 +432,14 @@ fn a_node_made_of_a_seed_is_given_what_differs() {
             // table has a history.
             for blocks in [500, 600] {
                 let id = c.resize(A, 0, blocks, 5 * SECOND);
-                assert_eq!(c.answered(id), Ok(()));
+                assert_eq!(c.await_result(id), Ok(()));
             }
         }
         c.must_write(A, 0, 0, 250);
         c.must_write(A, 0, 100, 30);
         let zeroed = c.zero(A, 0, 40, 16);
         assert_eq!(c.outcome(zeroed, SECOND), Some(Outcome::Done));
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.run_for(SECOND);
         c.crash(C, POWER);
         c.wipe_for_a_seed(C, &mut Rng::stream(seed, "seed"));
@@ -458,13 +453,13 @@ fn a_node_made_of_a_seed_is_given_what_differs() {
         let got = c.sent(A, C) - before;
         assert!(got < 100, "{got} blocks come, of 250");
         c.crash(A, POWER);
-        c.ends_on(C);
+        c.finish_on(C);
     }
 }
 
 #[test]
-fn a_seed_that_lacks_nothing_is_followed_by_what_clients_wrote_while_its_stores_were_slow() {
-    for step in in_turn(0..30) {
+fn a_current_seed_with_slow_stores_catches_up_with_new_writes() {
+    for step in in_shard(0..30) {
         let options = Options {
             // The second volume needs several `ChangedAsk` requests.
             volumes: vec![2400, 30_000],
@@ -475,7 +470,7 @@ fn a_seed_that_lacks_nothing_is_followed_by_what_clients_wrote_while_its_stores_
         for question in 0..4 {
             c.must_write(A, 1, question * 7168, 20);
         }
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.run_for(SECOND);
         c.crash(C, POWER);
         c.wipe_for_a_seed(C, &mut Rng::stream(step, "seed"));
@@ -497,7 +492,7 @@ fn a_seed_that_lacks_nothing_is_followed_by_what_clients_wrote_while_its_stores_
 }
 
 #[test]
-fn a_node_that_was_rolled_back_to_its_seed_is_made_whole_again() {
+fn a_node_rolled_back_to_its_seed_resyncs_again() {
     // C is a member, but its restored disks belong to no resource. The first frames from the
     // Primary must give it the resource's identity.
     let mut c = serving(3, Options::default());
@@ -517,11 +512,11 @@ fn a_node_that_was_rolled_back_to_its_seed_is_made_whole_again() {
     c.until_follows(A, C);
     c.nodes[C].hurt = false;
     c.crash(A, POWER);
-    c.ends_on(C);
+    c.finish_on(C);
 }
 
 #[test]
-fn a_node_that_was_rolled_back_to_its_seed_counts_for_nothing_until_it_is_whole() {
+fn a_node_rolled_back_to_its_seed_does_not_count_until_it_has_resynced() {
     // B lacks a write that C had acknowledged. Either the Primary remembers the acknowledgement and
     // starts C's resync, or it has restarted and forgotten it.
     for remembered in [true, false] {
@@ -546,7 +541,7 @@ fn a_node_that_was_rolled_back_to_its_seed_counts_for_nothing_until_it_is_whole(
         }
         c.restart(C);
         let told = |c: &Cluster| c.peer_view(C, A).sync.is_some_and(|s| s.total_bytes > 0);
-        let noticed = |c: &Cluster| said(c, C, "this node was rolled back");
+        let noticed = |c: &Cluster| has_logged(c, C, "this node was rolled back");
         assert!(c.run_until(10 * SECOND, |c| noticed(c) && (told(c) || !remembered)));
         c.run_for(100 * MS);
         c.crash(C, KILL);
@@ -554,14 +549,14 @@ fn a_node_that_was_rolled_back_to_its_seed_counts_for_nothing_until_it_is_whole(
         c.restart(B);
         c.restart(C);
         let refused = c.promote(B, 10 * SECOND);
-        assert!(no_quorum(&refused), "{refused:?}");
+        assert!(is_no_quorum(&refused), "{refused:?}");
         c.restart(A);
-        c.ends_on(A);
+        c.finish_on(A);
     }
 }
 
 #[test]
-fn a_resource_does_not_begin_with_a_seed() {
+fn the_first_promotion_is_refused_with_a_seeded_node() {
     let mut c = Cluster::new(1, Options::default());
     c.crash(B, KILL);
     c.wipe_for_a_seed(B, &mut Rng::stream(1, "seed"));
@@ -574,11 +569,11 @@ fn a_resource_does_not_begin_with_a_seed() {
 }
 
 #[test]
-fn a_full_store_is_waited_for_in_place() {
+fn a_resync_in_place_waits_for_space_in_the_store() {
     let mut c = without_room(7);
     assert!(c.run_until(10 * SECOND, |c| c.nodes[C].in_place));
     c.nodes[C].next_fate[STORE] = Some(Fate::Fails(DiskError::Os(ENOSPC)));
-    assert!(c.run_until(10 * SECOND, |c| said(c, C, "a store has no space")));
+    assert!(c.run_until(10 * SECOND, |c| has_logged(c, C, "a store has no space")));
     c.until_follows(A, C);
     assert!(
         c.nodes[C]
@@ -591,10 +586,10 @@ fn a_full_store_is_waited_for_in_place() {
 }
 
 #[test]
-fn what_is_told_to_a_life_that_was_given_up_is_heard_by_nobody() {
+fn a_node_invalidated_during_its_return_can_be_replaced() {
     let mut c = serving(14, Options::default());
     c.must_write(A, 0, 3, 2);
-    c.until_fed(A);
+    c.until_caught_up(A);
     let (deadline, peer) = (c.deadline(A, 5 * SECOND), node_id(C));
     assert_eq!(c.command(A, AdminCommand::Drop { peer, deadline }), Ok(()));
     c.must_write(A, 0, 9, 2);
@@ -603,27 +598,30 @@ fn what_is_told_to_a_life_that_was_given_up_is_heard_by_nobody() {
     c.hold(C, A, ACK);
     let (deadline, peer) = (c.deadline(A, 5 * SECOND), node_id(C));
     let id = c.admin(A, AdminCommand::Return { peer, deadline });
-    c.until_snagged();
-    assert_eq!(invalidate(&mut c, C, true), Ok(()));
+    c.until_intercepted();
+    assert_eq!(c.invalidate(C, true), Ok(()));
     // A receives the acknowledgement before it notices that the connection has closed.
     c.run_for(10 * MS);
     c.heal();
     assert!(c.answer(id, 10 * SECOND).is_some());
-    assert!(said(&c, A, "now counts towards"), "the life that is over");
+    assert!(
+        has_logged(&c, A, "now counts towards"),
+        "the old incarnation was admitted"
+    );
     assert_eq!(replace(&mut c, A, C), Ok(()));
-    c.until_fed(A);
+    c.until_caught_up(A);
     c.conclude();
 }
 
 #[test]
-fn what_a_power_cut_took_from_a_store_is_not_taken_for_there_when_the_log_is_given_up() {
+fn invalidation_distrusts_checksums_of_writes_that_a_power_cut_may_have_lost() {
     // The checksum table has the last applied write, but the power cut removes it from the store.
     // Invalidation then discards the log that could have replayed it.
     let mut cut = 0;
     for tenths in 0..40 {
         let mut c = serving(tenths, Options::default());
         c.must_write(A, 0, 0, 60);
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.run_for(SECOND);
         c.must_write(A, 0, 10, 20);
         // Make the store's flush slower than that of the checksums.
@@ -636,7 +634,7 @@ fn what_a_power_cut_took_from_a_store_is_not_taken_for_there_when_the_log_is_giv
         (c.nodes[C].slow[STORE], c.nodes[C].slow[SUMS]) = (1, 1);
         c.restart(C);
         assert!(c.run_until(5 * SECOND, |c| c.nodes[C].view.primary.is_some()));
-        assert_eq!(invalidate(&mut c, C, false), Ok(()));
+        assert_eq!(c.invalidate(C, false), Ok(()));
         c.until_follows(A, C);
         assert!((0..60).all(|block| !c.is_bad(C, 0, block)), "{tenths}");
         c.conclude();
@@ -645,15 +643,15 @@ fn what_a_power_cut_took_from_a_store_is_not_taken_for_there_when_the_log_is_giv
 }
 
 #[test]
-fn a_large_volume_is_taken_over_turn_by_turn() {
+fn a_large_volume_is_resynced_over_several_turns() {
     let options = Options {
         volumes: vec![200_000, 64],
         ..Options::default()
     };
     let mut c = serving(1, options);
     c.must_write(A, 0, 199_000, 200);
-    c.until_fed(A);
-    assert_eq!(invalidate(&mut c, C, false), Ok(()));
+    c.until_caught_up(A);
+    assert_eq!(c.invalidate(C, false), Ok(()));
     c.until_follows(A, C);
     c.must_write(A, 0, 70_000, 9);
     c.conclude();

@@ -23,7 +23,7 @@ fn connect() {
         assert!((0..nodes).all(|n| c.nodes[n].view.disk_state == DiskState::Inconsistent));
         c.must_promote(nodes - 1);
         c.must_write(nodes - 1, 0, 3, 2);
-        c.until_fed(nodes - 1);
+        c.until_caught_up(nodes - 1);
         assert!((0..nodes).all(|n| c.nodes[n].view.disk_state == DiskState::UpToDate));
         assert!(all(&c));
         c.conclude();
@@ -40,7 +40,7 @@ fn connect_abort() {
             c.must_demote(A);
             c.reset(A, B);
             c.break_before(from, to, REPORT);
-            c.until_snagged();
+            c.until_intercepted();
             c.cut_both(A, B);
             c.must_promote(promoted);
             c.must_write(promoted, 0, 3, 2);
@@ -51,7 +51,7 @@ fn connect_abort() {
 
 #[test]
 fn concurrent_disconnect() {
-    for tenths in in_turn(0..30) {
+    for tenths in in_shard(0..30) {
         let mut c = serving(tenths, Options::default());
         c.must_demote(A);
         c.must_promote(C);
@@ -71,7 +71,7 @@ fn concurrent_disconnect() {
         assert_eq!(c.peer_disk(C, B), DiskState::UpToDate);
         c.connect(A, B);
         c.connect(A, C);
-        c.until_fed(C);
+        c.until_caught_up(C);
         c.conclude();
     }
 }
@@ -82,7 +82,7 @@ fn attach_concurrent() {
         // Two of five nodes return at the same time, with and without missed writes.
         let mut c = serving(5, of_nodes(5));
         c.must_write(A, 0, 0, 8);
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.crash(D, KILL);
         c.crash(E, POWER);
         if writes {
@@ -114,14 +114,14 @@ fn upgrade() {
         c.run_for(300 * MS);
         let errors = c.outcomes.values().filter(|o| **o != Outcome::Done);
         assert_eq!(errors.count(), 0, "clients noticed");
-        c.restart_and_feed(A, node);
+        c.restart_and_catch_up(A, node);
     }
     c.must_demote(A);
     c.must_promote(B);
     assert_eq!(c.command(A, AdminCommand::Drain), Ok(()));
     c.crash(A, KILL);
     c.run_for(300 * MS);
-    c.restart_and_feed(B, A);
+    c.restart_and_catch_up(B, A);
     c.conclude();
 }
 
@@ -134,26 +134,26 @@ fn uuid_send_receive_race() {
         c.must_write(A, 0, 3, 2);
         c.reset(A, C);
         c.hold(C, A, REPORT);
-        c.until_snagged();
+        c.until_intercepted();
         c.must_demote(A);
         c.must_promote(B);
         for block in 0..10 {
             c.must_write(B, 0, block, 20);
         }
-        c.until_fed(B);
+        c.until_caught_up(B);
         c.must_demote(B);
         c.must_promote(A);
         c.must_write(A, 0, 7, 1);
         c.heal();
-        let back = |c: &Cluster| c.connected(A, C) && c.peer_disk(A, C) == DiskState::UpToDate;
+        let back = |c: &Cluster| c.is_connected(A, C) && c.peer_disk(A, C) == DiskState::UpToDate;
         assert!(c.run_until(10 * SECOND, back));
-        assert!((0..3).all(|n| !said(&c, n, "rolled back")));
+        assert!((0..3).all(|n| !has_logged(&c, n, "rolled back")));
         c.conclude();
     }
 }
 
 #[test]
-fn a_voter_that_the_first_term_never_reached_hears_of_it_from_the_others() {
+fn a_voter_that_missed_the_first_term_gets_the_config_from_a_peer() {
     // B receives the first config while it is connected to C, and then the Primary dies for good. B
     // must pass the config to C on the existing connection, or no node can ever be promoted.
     let mut c = Cluster::new(3, of_nodes(3));

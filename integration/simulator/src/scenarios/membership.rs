@@ -16,43 +16,24 @@ pub(super) fn options(nodes: usize, witnesses: usize) -> Options {
     }
 }
 
-fn failed(result: &AdminResult, text: &str) -> bool {
-    matches!(result, Err(AdminError::Failed(why)) if why.contains(text))
-}
-
 impl Cluster {
-    pub(super) fn drops(&mut self, node: usize, peer: usize) -> AdminResult {
-        let (deadline, peer) = (self.deadline(node, 5 * SECOND), node_id(peer));
-        self.command(node, AdminCommand::Drop { peer, deadline })
-    }
-
-    fn returns(&mut self, node: usize, peer: usize) -> AdminResult {
-        let (deadline, peer) = (self.deadline(node, 5 * SECOND), node_id(peer));
-        self.command(node, AdminCommand::Return { peer, deadline })
-    }
-
-    pub(super) fn replaces(&mut self, node: usize, peer: usize) -> AdminResult {
-        let (deadline, peer) = (self.deadline(node, 5 * SECOND), node_id(peer));
-        self.command(node, AdminCommand::Replace { peer, deadline })
-    }
-
-    fn confirms(&mut self, node: usize, peer: usize) -> AdminResult {
+    fn confirm_stopped(&mut self, node: usize, peer: usize) -> AdminResult {
         let peer = node_id(peer);
         self.command(node, AdminCommand::ConfirmStopped { peer })
     }
 
-    pub(super) fn stands(&self, node: usize, peer: usize) -> Membership {
+    pub(super) fn membership(&self, node: usize, peer: usize) -> Membership {
         self.peer_view(node, peer).membership
     }
 
-    pub(super) fn until_stands(&mut self, node: usize, peer: usize, how: Membership) {
-        let stands = |c: &Cluster| c.stands(node, peer) == how && !c.nodes[node].view.changing;
+    pub(super) fn until_membership(&mut self, node: usize, peer: usize, how: Membership) {
+        let stands = |c: &Cluster| c.membership(node, peer) == how && !c.nodes[node].view.changing;
         let stood = self.run_until(20 * SECOND, stands);
         assert!(stood, "{:?}", self.nodes[node].view);
     }
 
     /// Cuts the power of `node`, and restarts it with blank disks.
-    fn loses_its_disks(&mut self, node: usize) {
+    fn restart_wiped(&mut self, node: usize) {
         self.crash(node, POWER);
         self.wipe(node);
         self.restart(node);
@@ -61,38 +42,38 @@ impl Cluster {
 }
 
 #[test]
-fn two_data_nodes_and_a_witness_go_on_after_the_primary_is_lost() {
+fn two_data_nodes_and_a_witness_survive_the_loss_of_the_primary() {
     for power in [POWER, KILL] {
         let mut c = serving(1, options(2, 1));
         c.must_write(A, 0, 3, 2);
         c.crash(A, power);
         c.must_promote(B);
-        assert_eq!(c.stands(B, A), Membership::Dropped);
+        assert_eq!(c.membership(B, A), Membership::Dropped);
         c.must_write(B, 0, 9, 2);
         c.read_all(B);
         // The old Primary becomes a member again without an operator.
-        c.restart_and_feed(B, A);
-        c.until_stands(B, A, Membership::Full);
+        c.restart_and_catch_up(B, A);
+        c.until_membership(B, A, Membership::Full);
         c.must_write(B, 0, 12, 2);
         // As a member, A can now take over from B.
         c.crash(B, power);
         c.must_promote(A);
         c.read_all(A);
         c.must_write(A, 0, 15, 1);
-        c.restart_and_feed(A, B);
+        c.restart_and_catch_up(A, B);
         c.conclude();
     }
 }
 
 #[test]
-fn two_data_nodes_and_a_witness_go_on_after_the_secondary_is_lost() {
+fn two_data_nodes_and_a_witness_survive_the_loss_of_the_secondary() {
     let mut c = serving(2, options(2, 1));
     c.must_write(A, 0, 3, 2);
     c.crash(B, POWER);
     let write = c.write(A, 0, 9, 1);
     assert_eq!(c.outcome(write, SECOND), None, "it is not dropped at once");
     assert_eq!(c.outcome(write, 3 * SECOND), Some(Outcome::Done));
-    assert_eq!(c.stands(A, B), Membership::Dropped);
+    assert_eq!(c.membership(A, B), Membership::Dropped);
     assert!(c.nodes[A].view.health_reason.contains("dropped"));
     // Only A has the last write, so B must not be promoted without A.
     c.crash(A, POWER);
@@ -101,18 +82,18 @@ fn two_data_nodes_and_a_witness_go_on_after_the_secondary_is_lost() {
     assert!(refused.is_err(), "{refused:?}");
     c.restart(A);
     c.must_promote(A);
-    c.until_stands(A, B, Membership::Full);
+    c.until_membership(A, B, Membership::Full);
     c.read_all(A);
     c.conclude();
 }
 
 #[test]
-fn two_data_nodes_and_a_witness_go_on_without_the_witness_while_both_are_there() {
+fn two_data_nodes_and_a_witness_survive_the_loss_of_the_witness() {
     let mut c = serving(3, options(2, 1));
     c.crash(2, POWER);
     c.run_for(5 * SECOND);
     c.must_write(A, 0, 3, 2);
-    assert_eq!(c.stands(A, B), Membership::Full);
+    assert_eq!(c.membership(A, B), Membership::Full);
     c.crash(B, POWER);
     let write = c.write(A, 0, 9, 1);
     assert_eq!(
@@ -123,7 +104,7 @@ fn two_data_nodes_and_a_witness_go_on_without_the_witness_while_both_are_there()
     assert_eq!(c.nodes[A].view.suspended, Suspended::Quorum);
     c.restart(2);
     assert_eq!(c.outcome(write, 5 * SECOND), Some(Outcome::Done));
-    c.restart_and_feed(A, B);
+    c.restart_and_catch_up(A, B);
     c.conclude();
 }
 
@@ -133,21 +114,25 @@ fn a_member_that_hangs_is_dropped_and_returns() {
     c.must_write(A, 0, 3, 2);
     c.nodes[B].hung_until[JOURNAL] = c.now + 6 * SECOND;
     c.must_write(A, 0, 9, 1);
-    assert_eq!(c.stands(A, B), Membership::Dropped);
-    assert!(c.connected(A, B));
-    c.until_stands(A, B, Membership::Full);
+    assert_eq!(c.membership(A, B), Membership::Dropped);
+    assert!(c.is_connected(A, B));
+    c.until_membership(A, B, Membership::Full);
     assert!(c.now > 6 * SECOND);
     c.conclude();
 }
 
 #[test]
-fn four_data_nodes_and_a_witness_go_on_with_two() {
+fn four_data_nodes_and_a_witness_survive_the_loss_of_two() {
     let mut c = serving(5, options(4, 1));
     c.must_write(A, 0, 3, 2);
     c.crash(C, POWER);
     c.must_write(A, 0, 5, 1);
     c.run_for(4 * SECOND);
-    assert_eq!(c.stands(A, C), Membership::Full, "three are enough without");
+    assert_eq!(
+        c.membership(A, C),
+        Membership::Full,
+        "three are enough without"
+    );
     c.crash(D, POWER);
     c.must_write(A, 0, 9, 1);
     c.crash(A, KILL);
@@ -162,7 +147,7 @@ fn four_data_nodes_and_a_witness_go_on_with_two() {
 }
 
 #[test]
-fn nobody_is_dropped_where_policy_says_no() {
+fn no_node_is_dropped_when_the_policy_is_off() {
     let mut c = serving(
         6,
         Options {
@@ -175,7 +160,7 @@ fn nobody_is_dropped_where_policy_says_no() {
     assert_eq!(c.outcome(write, 8 * SECOND), None);
     c.crash(A, POWER);
     c.restart(B);
-    assert!(no_quorum(&c.promote(B, 5 * SECOND)));
+    assert!(is_no_quorum(&c.promote(B, 5 * SECOND)));
     c.restart(A);
     c.must_promote(A);
     c.conclude();
@@ -185,44 +170,44 @@ fn nobody_is_dropped_where_policy_says_no() {
 fn an_operator_drops_a_node_and_returns_it() {
     let mut c = serving(7, options(3, 0));
     c.must_write(A, 0, 3, 2);
-    assert!(other_primary(&c.drops(B, C)));
-    assert!(failed(&c.drops(A, A), "is Primary"));
-    assert_eq!(c.drops(A, C), Ok(()));
-    assert_eq!(c.drops(A, C), Ok(()), "it is already");
-    assert_eq!(c.stands(A, C), Membership::Out);
+    assert!(is_other_primary(&c.drop_node(B, C)));
+    assert!(is_failure(&c.drop_node(A, A), "is Primary"));
+    assert_eq!(c.drop_node(A, C), Ok(()));
+    assert_eq!(c.drop_node(A, C), Ok(()), "a repeated drop succeeds");
+    assert_eq!(c.membership(A, C), Membership::Out);
     assert_eq!(c.peer_view(A, C).replication, ReplicationState::Off);
     c.must_write(A, 0, 9, 2);
     // C does not return automatically, not even under the next Primary, and cannot be promoted.
     c.run_for(5 * SECOND);
     c.must_demote(A);
     c.must_promote(B);
-    assert_eq!(c.stands(B, C), Membership::Out);
+    assert_eq!(c.membership(B, C), Membership::Out);
     assert!(c.promote(C, SECOND).is_err());
     // Nodes can be dropped until only the Primary is left.
-    assert_eq!(c.drops(B, A), Ok(()));
+    assert_eq!(c.drop_node(B, A), Ok(()));
     c.must_write(B, 0, 11, 1);
-    assert_eq!(c.returns(B, A), Ok(()));
-    assert_eq!(c.returns(B, C), Ok(()));
-    assert_eq!(c.stands(B, C), Membership::Full);
+    assert_eq!(c.return_node(B, A), Ok(()));
+    assert_eq!(c.return_node(B, C), Ok(()));
+    assert_eq!(c.membership(B, C), Membership::Full);
     c.crash(A, POWER);
     c.must_write(B, 0, 12, 2);
-    c.restart_and_feed(B, A);
+    c.restart_and_catch_up(B, A);
     c.conclude();
 }
 
 #[test]
-fn what_would_cost_the_quorum_is_refused() {
+fn a_drop_that_would_lose_the_quorum_is_refused() {
     let mut c = serving(8, options(3, 0));
     c.crash(C, POWER);
     c.run_for(4 * SECOND);
-    assert!(no_quorum(&c.drops(A, B)));
+    assert!(is_no_quorum(&c.drop_node(A, B)));
     // Dropping the node that is down keeps the quorum.
-    assert_eq!(c.drops(A, C), Ok(()));
+    assert_eq!(c.drop_node(A, C), Ok(()));
     c.restart(C);
     c.run_for(2 * SECOND);
-    assert_eq!(c.stands(A, C), Membership::Out);
-    assert!(failed(&c.replaces(A, C), "return"));
-    assert_eq!(c.returns(A, C), Ok(()));
+    assert_eq!(c.membership(A, C), Membership::Out);
+    assert!(is_failure(&c.replace_node(A, C), "return"));
+    assert_eq!(c.return_node(A, C), Ok(()));
     c.conclude();
 }
 
@@ -230,11 +215,11 @@ fn what_would_cost_the_quorum_is_refused() {
 fn a_wiped_node_is_replaced_and_counts() {
     let mut c = serving(9, options(3, 0));
     c.must_write(A, 0, 3, 200);
-    c.loses_its_disks(C);
-    assert_eq!(c.stands(A, C), Membership::Out);
-    assert!(failed(&c.returns(A, C), "replctl replace"));
-    assert_eq!(c.replaces(A, C), Ok(()));
-    assert_eq!(c.stands(A, C), Membership::Full);
+    c.restart_wiped(C);
+    assert_eq!(c.membership(A, C), Membership::Out);
+    assert!(is_failure(&c.return_node(A, C), "replctl replace"));
+    assert_eq!(c.replace_node(A, C), Ok(()));
+    assert_eq!(c.membership(A, C), Membership::Full);
     // With B down, every majority needs C's vote and journal.
     c.crash(B, POWER);
     c.must_write(A, 0, 9, 2);
@@ -242,12 +227,12 @@ fn a_wiped_node_is_replaced_and_counts() {
     c.restart(B);
     c.must_promote(C);
     c.read_all(C);
-    c.restart_and_feed(C, A);
+    c.restart_and_catch_up(C, A);
     c.conclude();
 }
 
 #[test]
-fn a_node_that_is_replaced_by_one_with_another_name_votes_no_more() {
+fn a_node_replaced_under_a_new_name_loses_its_vote() {
     for (nodes, witnesses) in [(3, 0), (2, 1)] {
         let last = nodes - 1;
         let mut c = serving(9, options(nodes, witnesses));
@@ -261,27 +246,27 @@ fn a_node_that_is_replaced_by_one_with_another_name_votes_no_more() {
         c.wipe(last);
         all.for_each(|node| c.restart(node));
         c.must_promote(A);
-        assert_eq!(c.replaces(A, last), Ok(()));
-        c.until_stands(A, last, Membership::Full);
+        assert_eq!(c.replace_node(A, last), Ok(()));
+        c.until_membership(A, last, Membership::Full);
         let text = "is no longer in the config file, and does not count";
-        assert!(said(&c, A, text));
+        assert!(has_logged(&c, A, text));
         // Lose another node. The remaining two must be a majority.
         c.crash(if nodes == 3 { B } else { 2 }, POWER);
         c.must_write(A, 0, 9, 2);
         c.crash(A, POWER);
         c.restart(if nodes == 3 { B } else { 2 });
         c.must_promote(last);
-        c.restart_and_feed(last, A);
+        c.restart_and_catch_up(last, A);
         c.conclude();
     }
 }
 
 #[test]
-fn a_node_is_replaced_whatever_breaks_off() {
-    for tenths in in_turn(0..40) {
+fn a_replacement_survives_a_crash_of_any_node() {
+    for tenths in in_shard(0..40) {
         let mut c = serving(tenths, options(3, 0));
         c.must_write(A, 0, 3, 50);
-        c.loses_its_disks(C);
+        c.restart_wiped(C);
         let (deadline, peer) = (c.deadline(A, 5 * SECOND), node_id(C));
         c.admin(A, AdminCommand::Replace { peer, deadline });
         c.run_for(tenths * MS / 4);
@@ -293,11 +278,11 @@ fn a_node_is_replaced_whatever_breaks_off() {
         if c.primary().is_none() {
             c.must_promote(if tenths % 2 == 0 { A } else { B });
         }
-        let primary = c.primary().expect("there is one");
+        let primary = c.primary().expect("a Primary exists");
         c.must_write(primary, 0, 9, 2);
         // Repeat the command, because the crash may have aborted the first one.
-        assert_eq!(c.replaces(primary, C), Ok(()), "after {tenths}");
-        assert_eq!(c.stands(primary, C), Membership::Full);
+        assert_eq!(c.replace_node(primary, C), Ok(()), "after {tenths}");
+        assert_eq!(c.membership(primary, C), Membership::Full);
         c.conclude();
     }
 }
@@ -306,23 +291,23 @@ fn a_node_is_replaced_whatever_breaks_off() {
 fn a_wiped_witness_is_replaced() {
     let mut c = serving(10, options(2, 1));
     c.must_write(A, 0, 3, 2);
-    c.loses_its_disks(2);
-    assert_eq!(c.stands(A, 2), Membership::Out);
-    assert_eq!(c.replaces(A, 2), Ok(()));
-    c.until_fed(A);
+    c.restart_wiped(2);
+    assert_eq!(c.membership(A, 2), Membership::Out);
+    assert_eq!(c.replace_node(A, 2), Ok(()));
+    c.until_caught_up(A);
     c.run_for(SECOND);
     c.crash(A, POWER);
     c.must_promote(B);
     c.read_all(B);
-    c.restart_and_feed(B, A);
+    c.restart_and_catch_up(B, A);
     c.conclude();
 }
 
 #[test]
-fn a_joining_node_counts_for_nothing() {
+fn a_joining_node_does_not_count() {
     let mut c = serving(11, options(3, 0));
     c.must_write(A, 0, 3, 2);
-    c.loses_its_disks(C);
+    c.restart_wiped(C);
     // C receives records, but its acknowledgements never reach A.
     c.cut(C, A);
     let (deadline, peer) = (c.deadline(A, 2 * SECOND), node_id(C));
@@ -331,15 +316,15 @@ fn a_joining_node_counts_for_nothing() {
     assert!(answer.is_err(), "{answer:?}");
     c.heal();
     c.run_for(5 * SECOND);
-    c.until_stands(A, C, Membership::Full);
+    c.until_membership(A, C, Membership::Full);
     c.conclude();
 }
 
 #[test]
-fn a_drop_that_another_loss_overtakes_is_taken_back() {
+fn a_drop_overtaken_by_another_loss_is_reverted() {
     // B dies before the drop of C is committed. The remaining nodes are not a majority of both
     // configs.
-    let mut taken_back = 0;
+    let mut reverted = 0;
     for delay in 0..12 {
         let mut c = serving(delay, options(3, 1));
         c.must_write(A, 0, 3, 2);
@@ -350,21 +335,21 @@ fn a_drop_that_another_loss_overtakes_is_taken_back() {
         c.crash(B, POWER);
         let write = c.write(A, 0, 9, 1);
         let done = c.outcome(write, 15 * SECOND) == Some(Outcome::Done);
-        let dropped = c.stands(A, C) == Membership::Out && !c.nodes[A].view.changing;
+        let dropped = c.membership(A, C) == Membership::Out && !c.nodes[A].view.changing;
         assert!(done || dropped, "delay {delay}: {:?}", c.nodes[A].view);
-        taken_back += usize::from(said(&c, A, "is reverted"));
+        reverted += usize::from(has_logged(&c, A, "is reverted"));
         c.restart(B);
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.conclude();
     }
-    assert!(taken_back > 0);
+    assert!(reverted > 0);
 }
 
 #[test]
-fn nothing_is_committed_past_a_change_that_is_taken_back() {
+fn nothing_commits_past_a_change_that_is_being_reverted() {
     // A is isolated while it drops C. After the partition, its lease resumes before any peer has
     // caught up.
-    let mut taken_back = 0;
+    let mut reverted = 0;
     for delay in 0..24 {
         let mut c = serving(delay, options(3, 2));
         c.must_write(A, 0, 3, 2);
@@ -382,18 +367,18 @@ fn nothing_is_committed_past_a_change_that_is_taken_back() {
             c.isolate(D);
         }
         c.run_for(6 * SECOND);
-        taken_back += usize::from(said(&c, A, "is reverted"));
+        reverted += usize::from(has_logged(&c, A, "is reverted"));
         c.heal();
         c.nodes[B].slow[JOURNAL] = 1;
         c.must_write(A, 0, 11, 1);
         c.conclude();
     }
-    assert!(taken_back > 0);
+    assert!(reverted > 0);
 }
 
 #[test]
 fn a_change_is_committed_by_the_next_primary() {
-    for tenths in in_turn(0..40) {
+    for tenths in in_shard(0..40) {
         let mut c = serving(tenths, options(3, 1));
         c.must_write(A, 0, 3, 2);
         let (deadline, peer) = (c.deadline(A, 5 * SECOND), node_id(C));
@@ -404,17 +389,17 @@ fn a_change_is_committed_by_the_next_primary() {
         c.read_all(B);
         c.must_write(B, 0, 9, 2);
         c.restart(A);
-        c.until_stands(B, A, Membership::Full);
-        if c.stands(B, C) == Membership::Out {
-            assert_eq!(c.returns(B, C), Ok(()));
+        c.until_membership(B, A, Membership::Full);
+        if c.membership(B, C) == Membership::Out {
+            assert_eq!(c.return_node(B, C), Ok(()));
         }
         c.conclude();
     }
 }
 
 #[test]
-fn a_promotion_that_leaves_one_out_may_break_off_anywhere() {
-    for tenths in in_turn(0..60) {
+fn a_promotion_that_drops_a_member_survives_a_crash_at_any_time() {
+    for tenths in in_shard(0..60) {
         let mut c = serving(tenths, options(2, 1));
         c.must_write(A, 0, 3, 2);
         c.crash(A, POWER);
@@ -429,22 +414,22 @@ fn a_promotion_that_leaves_one_out_may_break_off_anywhere() {
         } else {
             c.restart(B);
         }
-        let primary = c.primary().expect("there is one");
+        let primary = c.primary().expect("a Primary exists");
         c.read_all(primary);
-        c.until_stands(primary, 1 - primary, Membership::Full);
+        c.until_membership(primary, 1 - primary, Membership::Full);
         c.conclude();
     }
 }
 
 #[test]
-fn two_nodes_alone_stop_until_somebody_answers_for_it_that_the_other_is_off() {
+fn a_two_node_cluster_stalls_until_the_stop_of_the_peer_is_confirmed() {
     let mut c = serving(12, options(2, 0));
     c.must_write(A, 0, 3, 2);
-    assert!(failed(&c.confirms(A, B), "connected"));
+    assert!(is_failure(&c.confirm_stopped(A, B), "connected"));
     c.crash(B, POWER);
     let write = c.write(A, 0, 9, 1);
     assert_eq!(c.outcome(write, 8 * SECOND), None);
-    assert_eq!(c.confirms(A, B), Ok(()));
+    assert_eq!(c.confirm_stopped(A, B), Ok(()));
     assert_eq!(c.outcome(write, SECOND), Some(Outcome::Done));
     // The drop survives a restart, because it was durable before any write relied on it.
     c.crash(A, POWER);
@@ -454,28 +439,28 @@ fn two_nodes_alone_stop_until_somebody_answers_for_it_that_the_other_is_off() {
     // B has restarted, so it cannot rule out that A continued alone (F3).
     c.crash(A, POWER);
     c.restart(B);
-    assert!(no_quorum(&c.promote(B, 3 * SECOND)));
-    assert_eq!(c.confirms(B, A), Ok(()));
+    assert!(is_no_quorum(&c.promote(B, 3 * SECOND)));
+    assert_eq!(c.confirm_stopped(B, A), Ok(()));
     assert!(
-        no_quorum(&c.promote(B, 3 * SECOND)),
+        is_no_quorum(&c.promote(B, 3 * SECOND)),
         "A may have gone on alone"
     );
     c.restart(A);
     c.must_promote(A);
     // B becomes a member again without an operator.
-    c.until_stands(A, B, Membership::Full);
+    c.until_membership(A, B, Membership::Full);
     c.read_all(A);
     c.conclude();
 }
 
 #[test]
-fn of_two_nodes_alone_a_return_that_breaks_off_is_taken_back_by_somebodys_word() {
+fn in_a_two_node_cluster_a_confirmed_stop_reverts_an_interrupted_return() {
     let mut stuck = 0;
     for tenths in 0..60 {
         let mut c = serving(tenths, options(2, 0));
         c.crash(B, KILL);
         c.run_for(3 * SECOND);
-        assert_eq!(c.confirms(A, B), Ok(()));
+        assert_eq!(c.confirm_stopped(A, B), Ok(()));
         c.must_write(A, 0, 3, 2);
         c.restart(B);
         let changes = |c: &Cluster| c.nodes[A].view.changing;
@@ -485,18 +470,18 @@ fn of_two_nodes_alone_a_return_that_breaks_off_is_taken_back_by_somebodys_word()
         let write = c.write(A, 0, 9, 1);
         if c.outcome(write, 6 * SECOND).is_none() {
             stuck += 1;
-            assert_eq!(c.confirms(A, B), Ok(()));
+            assert_eq!(c.confirm_stopped(A, B), Ok(()));
             assert_eq!(c.outcome(write, 5 * SECOND), Some(Outcome::Done));
         }
         // B's log does not allow a promotion, because only A knows whether the return was reverted.
         c.crash(A, KILL);
         c.restart(B);
-        assert!(no_quorum(&c.promote(B, 2 * SECOND)));
-        assert_eq!(c.confirms(B, A), Ok(()));
-        assert!(no_quorum(&c.promote(B, 2 * SECOND)));
+        assert!(is_no_quorum(&c.promote(B, 2 * SECOND)));
+        assert_eq!(c.confirm_stopped(B, A), Ok(()));
+        assert!(is_no_quorum(&c.promote(B, 2 * SECOND)));
         c.restart(A);
         c.must_promote(A);
-        c.until_stands(A, B, Membership::Full);
+        c.until_membership(A, B, Membership::Full);
         c.read_all(A);
         c.conclude();
     }
@@ -504,38 +489,38 @@ fn of_two_nodes_alone_a_return_that_breaks_off_is_taken_back_by_somebodys_word()
 }
 
 #[test]
-fn of_two_nodes_the_other_is_promoted_once_the_primary_is_confirmed_to_be_off() {
+fn in_a_two_node_cluster_a_confirmed_stop_allows_the_promotion() {
     let mut c = serving(13, options(2, 0));
     c.must_write(A, 0, 3, 2);
     c.run_for(SECOND);
     c.crash(A, POWER);
-    assert!(no_quorum(&c.promote(B, 4 * SECOND)));
-    assert_eq!(c.confirms(B, A), Ok(()));
+    assert!(is_no_quorum(&c.promote(B, 4 * SECOND)));
+    assert_eq!(c.confirm_stopped(B, A), Ok(()));
     // After a confirmed stop, the promotion does not wait for the lease.
     assert_eq!(c.promote(B, 300 * MS), Ok(()));
     c.read_all(B);
     c.must_write(B, 0, 9, 2);
     c.restart(A);
-    c.until_stands(B, A, Membership::Full);
+    c.until_membership(B, A, Membership::Full);
     c.must_write(B, 0, 12, 2);
     c.conclude();
 }
 
 #[test]
-fn of_two_nodes_one_that_has_just_returned_can_take_over() {
+fn in_a_two_node_cluster_a_node_can_take_over_right_after_its_return() {
     for seed in 0..20 {
         let mut c = serving(seed, options(2, 0));
         c.crash(B, KILL);
         c.run_for(3 * SECOND);
-        assert_eq!(c.confirms(A, B), Ok(()));
+        assert_eq!(c.confirm_stopped(A, B), Ok(()));
         c.must_write(A, 0, 3, 2);
         c.restart(B);
-        c.until_stands(A, B, Membership::Full);
+        c.until_membership(A, B, Membership::Full);
         assert!(c.run_until(SECOND, |c| !c.nodes[A].view.changing));
         c.run_for(20 * MS);
         c.crash(A, KILL);
         c.run_for(SECOND);
-        assert_eq!(c.confirms(B, A), Ok(()));
+        assert_eq!(c.confirm_stopped(B, A), Ok(()));
         assert_eq!(c.promote(B, SECOND), Ok(()), "seed {seed}");
         c.read_all(B);
         c.conclude();
@@ -543,25 +528,25 @@ fn of_two_nodes_one_that_has_just_returned_can_take_over() {
 }
 
 #[test]
-fn a_word_that_a_node_is_off_is_void_once_it_is_heard_of() {
+fn a_confirmed_stop_is_cancelled_when_the_node_reconnects() {
     let mut c = serving(14, options(2, 0));
     c.must_write(A, 0, 3, 2);
     c.must_demote(A);
     c.crash(A, KILL);
     c.run_for(SECOND);
-    assert_eq!(c.confirms(B, A), Ok(()));
+    assert_eq!(c.confirm_stopped(B, A), Ok(()));
     c.restart(A);
     c.run_for(2 * SECOND);
-    assert!(said(&c, B, "is off is cancelled"));
+    assert!(has_logged(&c, B, "is off is cancelled"));
     c.crash(A, POWER);
-    assert!(no_quorum(&c.promote(B, 4 * SECOND)));
+    assert!(is_no_quorum(&c.promote(B, 4 * SECOND)));
     c.restart(A);
     c.must_promote(B);
     c.conclude();
 }
 
 #[test]
-fn of_two_nodes_nobody_goes_by_a_change_that_the_other_may_not_know_of() {
+fn in_a_two_node_cluster_no_promotion_relies_on_a_pending_drop() {
     // A drops B, and loses power before B receives the record. B is promoted after the operator
     // confirms that A is stopped.
     let mut refused = 0;
@@ -576,7 +561,7 @@ fn of_two_nodes_nobody_goes_by_a_change_that_the_other_may_not_know_of() {
         c.run_for(20 * MS);
         c.crash(A, POWER);
         c.run_for(3 * SECOND);
-        assert_eq!(c.confirms(B, A), Ok(()));
+        assert_eq!(c.confirm_stopped(B, A), Ok(()));
         let promoted = c.promote(B, 5 * SECOND) == Ok(());
         if promoted {
             c.must_write(B, 0, 9, 2);
@@ -585,8 +570,8 @@ fn of_two_nodes_nobody_goes_by_a_change_that_the_other_may_not_know_of() {
         c.heal();
         c.restart(A);
         let alone = c.promote(A, 2 * SECOND);
-        assert!(!promoted || no_quorum(&alone), "{tenths}: {alone:?}");
-        refused += usize::from(promoted && said(&c, A, "is dropped"));
+        assert!(!promoted || is_no_quorum(&alone), "{tenths}: {alone:?}");
+        refused += usize::from(promoted && has_logged(&c, A, "is dropped"));
         c.restart(B);
         c.conclude();
     }
@@ -594,24 +579,24 @@ fn of_two_nodes_nobody_goes_by_a_change_that_the_other_may_not_know_of() {
 }
 
 #[test]
-fn of_two_nodes_a_wiped_one_is_replaced_after_it_was_confirmed_to_be_off() {
+fn in_a_two_node_cluster_a_wiped_node_is_replaced_after_a_confirmed_stop() {
     let mut c = serving(15, options(2, 0));
     c.must_write(A, 0, 3, 20);
     c.crash(B, KILL);
     c.run_for(2 * SECOND);
-    assert_eq!(c.confirms(A, B), Ok(()));
+    assert_eq!(c.confirm_stopped(A, B), Ok(()));
     c.must_write(A, 0, 9, 2);
     c.wipe(B);
     c.restart(B);
     c.run_for(2 * SECOND);
-    assert_eq!(c.replaces(A, B), Ok(()));
+    assert_eq!(c.replace_node(A, B), Ok(()));
     c.must_write(A, 0, 12, 2);
     c.must_demote(A);
-    c.ends_on(B);
+    c.finish_on(B);
 }
 
 #[test]
-fn who_belongs_to_nothing_yet_and_is_past_the_journal_comes_when_it_hears_what_it_belongs_to() {
+fn a_blank_node_past_the_journal_resyncs_once_it_has_a_config() {
     let mut c = Cluster::new(7, options(3, 0));
     c.run_for(SECOND);
     // C grants the first epoch, and crashes before it receives the config.
@@ -630,18 +615,18 @@ fn who_belongs_to_nothing_yet_and_is_past_the_journal_comes_when_it_hears_what_i
     c.run_for(2 * SECOND);
     assert!(c.answer(drop, 0).is_some_and(|a| a.is_err()) && c.nodes[A].view.changing);
     c.restart(B);
-    c.until_fed(A);
-    assert!(said(&c, C, "joined the new resource"));
+    c.until_caught_up(A);
+    assert!(has_logged(&c, C, "joined the new resource"));
     c.must_write(A, 0, 3, 2);
     c.conclude();
 }
 
 #[test]
-fn a_node_that_returns_counts_only_once_it_has_what_was_written_meanwhile() {
+fn a_returning_node_counts_only_after_it_has_caught_up() {
     let mut c = serving(12, options(2, 0));
     c.must_write(A, 0, 3, 2);
-    c.until_fed(A);
-    assert_eq!(c.drops(A, B), Ok(()));
+    c.until_caught_up(A);
+    assert_eq!(c.drop_node(A, B), Ok(()));
     c.must_write(A, 0, 9, 40);
     let end = c.nodes[A].view.committed;
     // B has stayed connected, but its journal hangs for a while.
@@ -649,7 +634,7 @@ fn a_node_that_returns_counts_only_once_it_has_what_was_written_meanwhile() {
     let (deadline, peer) = (c.deadline(A, 5 * SECOND), node_id(B));
     let id = c.admin(A, AdminCommand::Return { peer, deadline });
     c.run_for(100 * MS);
-    assert_eq!(c.stands(A, B), Membership::Joining);
+    assert_eq!(c.membership(A, B), Membership::Joining);
     let write = c.write(A, 0, 50, 2);
     assert_eq!(c.outcome(write, SECOND), Some(Outcome::Done));
     assert_eq!(c.answer(id, 5 * SECOND), Some(Ok(())));
@@ -658,26 +643,26 @@ fn a_node_that_returns_counts_only_once_it_has_what_was_written_meanwhile() {
 }
 
 #[test]
-fn who_is_to_join_counts_without_the_record_by_which_another_one_came_to_count() {
+fn a_joining_node_need_not_have_the_record_that_admitted_another() {
     let mut c = serving(15, options(3, 0));
     c.must_write(A, 0, 3, 2);
-    c.until_fed(A);
-    assert_eq!(c.drops(A, C), Ok(()));
-    assert_eq!(c.drops(A, B), Ok(()));
+    c.until_caught_up(A);
+    assert_eq!(c.drop_node(A, C), Ok(()));
+    assert_eq!(c.drop_node(A, B), Ok(()));
     c.must_write(A, 0, 9, 2);
     // C has every record from before its return began, but its acknowledgement is delayed.
     c.hold(C, A, ACK);
     let (deadline, peer) = (c.deadline(A, 5 * SECOND), node_id(C));
     let id = c.admin(A, AdminCommand::Return { peer, deadline });
-    c.until_snagged();
+    c.until_intercepted();
     let before = c.nodes[A].view.committed;
     // Meanwhile C's journal hangs, and B becomes a member.
     c.nodes[C].hung_until[JOURNAL] = c.now + SECOND;
     c.must_write(A, 0, 12, 2);
-    assert_eq!(c.returns(A, B), Ok(()));
-    assert_eq!(c.stands(A, C), Membership::Joining);
+    assert_eq!(c.return_node(A, B), Ok(()));
+    assert_eq!(c.membership(A, C), Membership::Joining);
     c.heal();
-    c.until_stands(A, C, Membership::Full);
+    c.until_membership(A, C, Membership::Full);
     assert!(c.nodes[C].view.durable <= before, "it hangs still");
     assert_eq!(c.answer(id, SECOND), Some(Ok(())));
     c.must_write(A, 0, 15, 2);
@@ -685,8 +670,7 @@ fn who_is_to_join_counts_without_the_record_by_which_another_one_came_to_count()
 }
 
 #[test]
-fn of_two_alone_a_peer_whose_disk_hangs_and_that_is_lost_then_is_done_without_once_its_stop_is_confirmed()
- {
+fn in_a_two_node_cluster_a_confirmed_stop_drops_a_peer_whose_disk_hung() {
     let mut c = serving(
         23,
         Options {
@@ -696,7 +680,7 @@ fn of_two_alone_a_peer_whose_disk_hangs_and_that_is_lost_then_is_done_without_on
         },
     );
     c.must_write(A, 0, 3, 2);
-    c.until_fed(A);
+    c.until_caught_up(A);
     c.nodes[B].hung_until[JOURNAL] = c.now + 60 * SECOND;
     let write = c.write(A, 0, 3, 1);
     c.run_for(4 * SECOND);
@@ -706,37 +690,37 @@ fn of_two_alone_a_peer_whose_disk_hangs_and_that_is_lost_then_is_done_without_on
     assert_eq!(confirmed, Ok(()));
     assert_eq!(c.outcome(write, 5 * SECOND), Some(Outcome::Done));
     c.nodes[B].hung_until[JOURNAL] = 0;
-    c.restart_and_feed(A, B);
+    c.restart_and_catch_up(A, B);
     c.conclude();
 }
 
 #[test]
-fn a_node_is_dropped_though_somebody_once_waited_for_it_to_count() {
+fn a_drop_cancels_a_waiting_return() {
     let mut c = serving(24, options(3, 0));
     c.must_write(A, 0, 3, 2);
-    assert_eq!(c.drops(A, C), Ok(()));
+    assert_eq!(c.drop_node(A, C), Ok(()));
     c.crash(C, KILL);
     let (deadline, peer) = (c.deadline(A, 600 * SECOND), node_id(C));
     let waits = c.admin(A, AdminCommand::Return { peer, deadline });
     c.run_for(SECOND);
-    assert_eq!(c.drops(A, C), Ok(()));
+    assert_eq!(c.drop_node(A, C), Ok(()));
     let ended = c.answer(waits, SECOND).expect("an answer");
-    assert!(failed(&ended, "cancelled by replctl drop"), "{ended:?}");
+    assert!(is_failure(&ended, "cancelled by replctl drop"), "{ended:?}");
     c.restart(C);
     c.run_for(2 * SECOND);
-    assert_eq!(c.stands(A, C), Membership::Out);
-    assert_eq!(c.returns(A, C), Ok(()));
+    assert_eq!(c.membership(A, C), Membership::Out);
+    assert_eq!(c.return_node(A, C), Ok(()));
     c.conclude();
 }
 
 #[test]
-fn of_two_nodes_one_that_lays_a_resync_over_its_stores_is_not_needed_yet() {
+fn in_a_two_node_cluster_a_merging_node_is_not_yet_a_member() {
     for seed in 0..3 {
         let mut c = serving(seed, options(2, 0));
         super::resync::fill_the_journal(&mut c, A);
         c.crash(B, KILL);
         c.run_for(2 * SECOND);
-        assert_eq!(c.confirms(A, B), Ok(()));
+        assert_eq!(c.confirm_stopped(A, B), Ok(()));
         c.must_write(A, 0, 9, 2);
         c.wipe(B);
         c.nodes[B].slow[STORE] = 2000;
@@ -748,12 +732,12 @@ fn of_two_nodes_one_that_lays_a_resync_over_its_stores_is_not_needed_yet() {
         // Write more than B's journal holds while B merges.
         super::resync::fill_the_journal(&mut c, A);
         assert!(c.nodes[B].merges.is_some(), "the store is slow");
-        assert_ne!(c.stands(A, B), Membership::Full);
+        assert_ne!(c.membership(A, B), Membership::Full);
         c.nodes[B].slow[STORE] = 1;
         assert_eq!(c.answer(id, 60 * SECOND), Some(Ok(())));
-        c.until_stands(A, B, Membership::Full);
+        c.until_membership(A, B, Membership::Full);
         c.must_write(A, 0, 12, 2);
         c.must_demote(A);
-        c.ends_on(B);
+        c.finish_on(B);
     }
 }

@@ -17,7 +17,7 @@ use crate::drive::Flight;
 type DiskOfC = fn(&mut Cluster) -> &mut Disk;
 
 /// Runs recovery on the disks of a stopped node, without starting it.
-fn found(c: &Cluster, node: usize) -> Result<Recovered, RecoverError> {
+fn recover_node(c: &Cluster, node: usize) -> Result<Recovered, RecoverError> {
     let n = &c.nodes[node];
     let (mut meta, mut journal) = (Reading(&n.disks.meta), Reading(&n.disks.journal));
     recover(
@@ -28,7 +28,7 @@ fn found(c: &Cluster, node: usize) -> Result<Recovered, RecoverError> {
     )
 }
 
-fn says_what_to_do(error: &RecoverError) {
+fn assert_has_advice(error: &RecoverError) {
     let text = error.to_string().to_lowercase();
     let advice = ["wipe", "create", "run "];
     assert!(advice.iter().any(|a| text.contains(a)), "{text}");
@@ -41,14 +41,14 @@ fn bit(byte: usize) -> usize {
 
 /// For each of `bytes` in the current shard, flips one bit in all `blocks`, calls `look`, and
 /// restores the bit.
-fn with_each(
+fn for_each_flipped_byte(
     c: &mut Cluster,
     disk: impl Fn(&mut Cluster) -> &mut Disk,
     blocks: &[u64],
     bytes: impl Iterator<Item = usize>,
     mut look: impl FnMut(&Cluster, usize),
 ) {
-    for byte in in_turn(bytes) {
+    for byte in in_shard(bytes) {
         for turn in 0..2 {
             for &block in blocks {
                 disk(c).rot(block, bit(byte));
@@ -78,14 +78,14 @@ fn down(busy: bool) -> Cluster {
     let mut c = serving(1, Options::default());
     c.must_write(A, 0, 0, 40);
     c.must_write(A, 1, 0, 5);
-    c.until_fed(A);
+    c.until_caught_up(A);
     c.run_for(SECOND);
     if busy {
         c.nodes[C].slow[crate::drive::STORE] = 20_000;
         for block in 0..6 {
             c.must_write(A, 0, 3 * block, 2);
         }
-        c.until_fed(A);
+        c.until_caught_up(A);
     }
     // Wait until no superblock write is in flight.
     assert!(c.run_until(SECOND, is_settled));
@@ -95,27 +95,27 @@ fn down(busy: bool) -> Cluster {
 }
 
 /// Returns true if all copies of C's superblock are equal.
-fn is_whole(c: &Cluster) -> bool {
+fn are_copies_equal(c: &Cluster) -> bool {
     let read = read_superblock(&mut Reading(&c.nodes[C].disks.meta));
     read.is_ok_and(|chosen| chosen.whole)
 }
 
 /// Returns true if all copies of C's superblock are equal and none is being written.
 fn is_settled(c: &Cluster) -> bool {
-    !c.nodes[C].flights.values().any(Flight::is_of_meta) && is_whole(c)
+    !c.nodes[C].flights.values().any(Flight::is_of_meta) && are_copies_equal(c)
 }
 
 /// Returns a cluster in which C was killed during a resync, after saving some progress.
 fn down_in_resync() -> Cluster {
     // The merge begins shortly after the save, so only a few seeds and times hit the gap.
     for (seed, tenths) in (1..20).flat_map(|seed| (30..100).map(move |tenths| (seed, tenths))) {
-        let mut c = super::resync::some_time_into_it(seed, tenths);
+        let mut c = super::resync::resync_after_tenths(seed, tenths);
         c.crash(C, KILL);
         // Skip crashes that interrupted a superblock write.
-        if !is_whole(&c) {
+        if !are_copies_equal(&c) {
             continue;
         }
-        let staged = found(&c, C)
+        let staged = recover_node(&c, C)
             .is_ok_and(|r| r.superblock.resync.is_some_and(|m| !m.merging) && r.staged.is_some());
         if staged && c.nodes[C].disks.sums.written().count() > 4 {
             return c;
@@ -136,13 +136,13 @@ fn down_in_merge() -> Cluster {
     c
 }
 
-fn superblocks(mut c: Cluster) {
-    let sound = found(&c, C).expect("it can start").superblock;
+fn sweep_superblocks(mut c: Cluster) {
+    let sound = recover_node(&c, C).expect("recovery succeeds").superblock;
     let block = |copy: usize| copy_offset(copy) / BLOCK_BYTES_U64;
     for harmed in [&[0][..], &[3], &[0, 1], &[2, 3], &[0, 1, 2], &[0, 1, 2, 3]] {
         let blocks: Vec<u64> = harmed.iter().map(|&copy| block(copy)).collect();
         let left = COPIES - harmed.len();
-        with_each(&mut c, meta_of_c, &blocks, 0..BLOCK_BYTES, |c, byte| {
+        for_each_flipped_byte(&mut c, meta_of_c, &blocks, 0..BLOCK_BYTES, |c, byte| {
             let read = read_superblock(&mut Reading(&c.nodes[C].disks.meta));
             match read {
                 Ok(chosen) => {
@@ -151,7 +151,7 @@ fn superblocks(mut c: Cluster) {
                 }
                 Err(error) => {
                     assert!(left < 2, "byte {byte} of {harmed:?}: {error}");
-                    says_what_to_do(&error.into());
+                    assert_has_advice(&error.into());
                 }
             }
         });
@@ -160,29 +160,29 @@ fn superblocks(mut c: Cluster) {
 
 #[test]
 fn every_byte_of_the_superblocks() {
-    superblocks(down(true));
-    superblocks(down_in_resync());
-    superblocks(down_in_merge());
+    sweep_superblocks(down(true));
+    sweep_superblocks(down_in_resync());
+    sweep_superblocks(down_in_merge());
 }
 
 #[test]
 fn every_byte_of_the_journals_label() {
     let mut c = down(true);
     let tail = |r: &Recovered| r.scanned.parts.entries.last().map(|e| e.id());
-    let sound = tail(&found(&c, C).expect("it can start"));
-    with_each(
+    let sound = tail(&recover_node(&c, C).expect("recovery succeeds"));
+    for_each_flipped_byte(
         &mut c,
         journal_of_c,
         &[0],
         0..BLOCK_BYTES,
-        |c, byte| match found(c, C) {
+        |c, byte| match recover_node(c, C) {
             Ok(recovered) => {
                 assert!(byte >= 44, "byte {byte}");
                 assert_eq!(tail(&recovered), sound);
             }
             Err(error) => {
                 assert!(byte < 44, "byte {byte}: {error}");
-                says_what_to_do(&error);
+                assert_has_advice(&error);
             }
         },
     );
@@ -191,7 +191,7 @@ fn every_byte_of_the_journals_label() {
 #[test]
 fn every_byte_of_the_journals_batches() {
     let mut c = down(true);
-    let sound = found(&c, C).expect("it can start");
+    let sound = recover_node(&c, C).expect("recovery succeeds");
     let parts = &sound.scanned.parts;
     let named = |r: &Recovered, from: Seq| -> Vec<(RecordId, u32)> {
         let entries = r.scanned.parts.entries.iter();
@@ -204,27 +204,27 @@ fn every_byte_of_the_journals_batches() {
     let (all, unapplied) = (named(&sound, Seq(0)), named(&sound, applied));
     assert!(unapplied.len() > 2 && all.len() > unapplied.len());
     let ring = parts.ring_blocks;
-    let places: Vec<_> = parts
+    let targets: Vec<_> = parts
         .entries
         .iter()
         .map(|e| (e.position, e.blocks, e.last))
         .collect();
     let acked = sound.superblock.acked.seq;
-    for (position, blocks, last) in places {
+    for (position, blocks, last) in targets {
         for nth in 0..u64::from(blocks) {
             let block = 1 + (position + nth) % ring;
             // Try every byte of the headers around the applied floor, and a sample of all other
             // blocks.
             let header = nth == 0 && (last == applied || last > applied && last.0 <= applied.0 + 2);
             let step = if header { 1 } else { 61 };
-            with_each(
+            for_each_flipped_byte(
                 &mut c,
                 journal_of_c,
                 &[block],
                 (0..BLOCK_BYTES).step_by(step),
                 |c, byte| {
                     let what = format!("byte {byte} of block {nth} of the batch up to {last}");
-                    let now = found(c, C).unwrap_or_else(|e| panic!("{what}: {e}"));
+                    let now = recover_node(c, C).unwrap_or_else(|e| panic!("{what}: {e}"));
                     let damaged = now.scanned.damaged_until != RecordId::NONE;
                     let left = named(&now, applied);
                     if last <= applied {
@@ -239,7 +239,7 @@ fn every_byte_of_the_journals_batches() {
                     assert!(end < last, "{what} is not noticed");
                     assert!(
                         damaged || end >= acked,
-                        "{what}: an acknowledged record is missing, and it does not say so"
+                        "{what}: an acknowledged record is missing, and no damage is reported"
                     );
                 },
             );
@@ -249,7 +249,7 @@ fn every_byte_of_the_journals_batches() {
 
 /// Asserts that the damaged table `now` claims nothing false. Each group must equal that of
 /// `sound`, or count as changed at `applied` so that a resync requests it again.
-fn expect_no_more(sound: &SumTable, now: &SumTable, applied: Seq, what: &str) {
+fn assert_no_false_claims(sound: &SumTable, now: &SumTable, applied: Seq, what: &str) {
     for v in 0..sound.volumes() {
         let volume = VolumeId(v);
         for group in 0..sound.groups(volume) {
@@ -272,24 +272,24 @@ fn expect_no_more(sound: &SumTable, now: &SumTable, applied: Seq, what: &str) {
     }
 }
 
-fn checksums(mut c: Cluster) {
-    let sound = found(&c, C).expect("it can start");
+fn sweep_checksums(mut c: Cluster) {
+    let sound = recover_node(&c, C).expect("recovery succeeds");
     let applied = sound.superblock.applied.id.seq;
     let pages: Vec<u64> = c.nodes[C].disks.sums.written().map(|(b, _)| b).collect();
     assert!(pages.len() >= 2);
     let sizes = || c_sizes();
     for page in pages {
-        with_each(&mut c, sums_of_c, &[page], 0..BLOCK_BYTES, |c, byte| {
+        for_each_flipped_byte(&mut c, sums_of_c, &[page], 0..BLOCK_BYTES, |c, byte| {
             let what = format!("byte {byte} of page {page}");
             // Load only the table, because the journal scan does not depend on it.
             let disk = &mut Reading(&c.nodes[C].disks.sums);
-            if !is_of_staged(page) {
+            if !is_in_stage_table(page) {
                 let (now, _) = SumTable::load(Table::Stores, sizes(), disk, applied);
-                expect_no_more(&sound.sums, &now, applied, &what);
+                assert_no_false_claims(&sound.sums, &now, applied, &what);
             } else if let Some(staged) = &sound.staged {
                 // A block that was not staged must not appear as staged.
                 let (now, _) = SumTable::load(Table::Staged, sizes(), disk, Seq(0));
-                expect_no_more(staged, &now, Seq(0), &what);
+                assert_no_false_claims(staged, &now, Seq(0), &what);
             }
         });
     }
@@ -303,7 +303,7 @@ fn c_sizes() -> impl Iterator<Item = u64> {
 }
 
 /// Returns true if this block of the checksum file belongs to the stage table.
-fn is_of_staged(block: u64) -> bool {
+fn is_in_stage_table(block: u64) -> bool {
     let at = block * BLOCK_BYTES_U64;
     let mut areas = sums::areas(Table::Staged, c_sizes());
     areas.any(|(from, bytes)| (from..from + bytes).contains(&at))
@@ -311,9 +311,9 @@ fn is_of_staged(block: u64) -> bool {
 
 #[test]
 fn every_byte_of_the_checksums() {
-    checksums(down(false));
-    checksums(down(true));
-    checksums(down_in_resync());
+    sweep_checksums(down(false));
+    sweep_checksums(down(true));
+    sweep_checksums(down_in_resync());
 }
 
 /// Returns true if both tables have the same checksums and change records.
@@ -328,50 +328,54 @@ fn is_same(one: &SumTable, other: &SumTable) -> bool {
 }
 
 #[test]
-fn the_table_of_what_is_staged_once_it_is_the_image() {
+fn a_corrupt_stage_table_during_a_merge_is_harmless_or_refused() {
     let mut c = down_in_merge();
-    let sound = found(&c, C).expect("it can start");
+    let sound = recover_node(&c, C).expect("recovery succeeds");
     let sound = sound.staged.expect("it is staged");
     let pages = c.nodes[C].disks.sums.written().map(|(b, _)| b);
-    let pages: Vec<u64> = pages.filter(|&b| is_of_staged(b)).collect();
-    let (mut goes_on, mut refused) = (0, 0);
+    let pages: Vec<u64> = pages.filter(|&b| is_in_stage_table(b)).collect();
+    let (mut recovered, mut refused) = (0, 0);
     for (nth, page) in pages.into_iter().enumerate() {
         // Only the newest slot of a page is valid, and its contents exist nowhere else. Sample the
         // first page densely and the others sparsely.
         let step = if nth == 0 { 7 } else { 397 };
         let bytes = (0..BLOCK_BYTES).step_by(step);
-        with_each(&mut c, sums_of_c, &[page], bytes, |c, byte| {
-            match found(c, C) {
+        for_each_flipped_byte(
+            &mut c,
+            sums_of_c,
+            &[page],
+            bytes,
+            |c, byte| match recover_node(c, C) {
                 Ok(now) => {
                     let now = now.staged.expect("it is the image");
                     assert!(is_same(&now, &sound), "byte {byte} of page {page}");
-                    goes_on += 1;
+                    recovered += 1;
                 }
                 Err(error) => {
-                    says_what_to_do(&error);
+                    assert_has_advice(&error);
                     refused += 1;
                 }
-            }
-        });
+            },
+        );
     }
-    assert!(refused > 0, "{goes_on} {refused}");
+    assert!(refused > 0, "{recovered} {refused}");
 }
 
 /// Starts C. Asserts that it either refuses with advice, or catches up and serves the correct data.
-fn whole_life(mut c: Cluster, what: &str) {
+fn run_to_the_end(mut c: Cluster, what: &str) {
     c.nodes[C].hurt = true;
-    let starts = found(&c, C);
+    let starts = recover_node(&c, C);
     c.restart(C);
     match starts {
         Err(error) => {
-            says_what_to_do(&error);
+            assert_has_advice(&error);
             assert!(c.nodes[C].ruined, "{what}");
         }
         Ok(_) => {
             c.until_follows(A, C);
             // Promote C and read all its data.
             c.must_write(A, 0, 9, 2);
-            c.until_fed(A);
+            c.until_caught_up(A);
             c.must_demote(A);
             assert_eq!(c.promote(C, 8 * SECOND), Ok(()), "{what}");
             c.read_all(C);
@@ -382,35 +386,35 @@ fn whole_life(mut c: Cluster, what: &str) {
 
 /// For each kind of metadata block, flips one bit in a new cluster from `begin` and runs the node
 /// to the end.
-fn whatever_is_flipped(begin: fn() -> Cluster) {
+fn sweep_metadata_blocks(begin: fn() -> Cluster) {
     // The targets are a superblock copy, the label, the headers of the first and the last batch,
     // and every written slot of the checksum tables.
     let c = begin();
-    let sound = found(&c, C).expect("it can start");
+    let sound = recover_node(&c, C).expect("recovery succeeds");
     let (parts, ring) = (&sound.scanned.parts, sound.scanned.parts.ring_blocks);
-    let mut places: Vec<(DiskOfC, u64)> = vec![(meta_of_c, 0), (journal_of_c, 0)];
+    let mut targets: Vec<(DiskOfC, u64)> = vec![(meta_of_c, 0), (journal_of_c, 0)];
     let ends = [parts.entries.first(), parts.entries.last()];
-    places.extend(ends.into_iter().flatten().map(|e| {
+    targets.extend(ends.into_iter().flatten().map(|e| {
         let disk: DiskOfC = journal_of_c;
         (disk, 1 + e.position % ring)
     }));
-    let sums_from = places.len();
+    let sums_from = targets.len();
     let pages = c.nodes[C].disks.sums.written().map(|(b, _)| b);
-    places.extend(pages.map(|b| {
+    targets.extend(pages.map(|b| {
         let disk: DiskOfC = sums_of_c;
         (disk, b)
     }));
-    for (nth, (disk, block)) in places.into_iter().enumerate() {
+    for (nth, (disk, block)) in targets.into_iter().enumerate() {
         let byte = [0, 130, 20, 70, 700][nth % 5];
         let mut c = begin();
         disk(&mut c).rot(block, bit(byte));
         c.nodes[C].sums_rotted = nth >= sums_from;
-        let table = if is_of_staged(block) {
+        let table = if is_in_stage_table(block) {
             "staged"
         } else {
             "first"
         };
-        whole_life(
+        run_to_the_end(
             c,
             &format!("place {nth}, block {block} ({table}), byte {byte}"),
         );
@@ -418,11 +422,11 @@ fn whatever_is_flipped(begin: fn() -> Cluster) {
 }
 
 #[test]
-fn whatever_is_flipped_a_busy_node_ends_with_everything_or_does_not_start() {
-    whatever_is_flipped(|| down(true));
+fn a_busy_node_with_corrupt_metadata_recovers_or_refuses_to_start() {
+    sweep_metadata_blocks(|| down(true));
 }
 
 #[test]
-fn whatever_is_flipped_a_node_in_its_merge_ends_with_everything_or_does_not_start() {
-    whatever_is_flipped(down_in_merge);
+fn a_merging_node_with_corrupt_metadata_recovers_or_refuses_to_start() {
+    sweep_metadata_blocks(down_in_merge);
 }

@@ -49,7 +49,7 @@ use replicator::io::{AdminCommand, AdminError, AdminResult};
 use replicator::view::{ConnectionState, DiskState};
 
 use self::helpers::*;
-use self::shard::in_turn;
+use self::shard::in_shard;
 use crate::drive::JOURNAL;
 use crate::harness::*;
 

@@ -12,20 +12,20 @@ fn outdate_early() {
     for seed in 0..10 {
         let mut c = serving(seed, Options::default());
         c.must_write(A, 0, 3, 2);
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.cut(A, B);
         c.must_write(A, 0, 3, 40);
         c.must_write(A, 1, 3, 2);
-        assert!(c.connected(B, A), "it has not noticed");
+        assert!(c.is_connected(B, A), "it has not noticed");
         c.crash(A, POWER);
         c.cut_both(B, C);
         let refused = c.promote(B, 3 * SECOND);
-        assert!(no_quorum(&refused), "{refused:?}");
+        assert!(is_no_quorum(&refused), "{refused:?}");
         c.heal_link(B, C);
         c.must_promote(B);
         c.read_all(B);
         c.heal();
-        c.restart_and_feed(B, A);
+        c.restart_and_catch_up(B, A);
         c.conclude();
     }
 }
@@ -37,17 +37,17 @@ fn outdate_not_all() {
     for nodes_up in [[C, B], [B, C]] {
         let mut c = serving(21, Options::default());
         c.must_write(A, 0, 3, 2);
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.cut_both(A, C);
-        assert!(c.run_until(5 * SECOND, |c| !c.connected(A, C)));
+        assert!(c.run_until(5 * SECOND, |c| !c.is_connected(A, C)));
         assert_eq!(c.peer_disk(A, C), DiskState::DUnknown);
         assert_eq!(c.nodes[A].view.health, Health::Degraded);
         c.must_write(A, 0, 3, 9);
         c.crash(A, POWER);
         c.crash(B, POWER);
         let refused = c.promote(C, 3 * SECOND);
-        assert!(no_quorum(&refused), "{refused:?}");
-        assert!(c.run_until(5 * SECOND, |c| !c.connected(C, B)));
+        assert!(is_no_quorum(&refused), "{refused:?}");
+        assert!(c.run_until(5 * SECOND, |c| !c.is_connected(C, B)));
         assert_eq!(c.nodes[C].view.disk_state, DiskState::Consistent);
         c.crash(C, POWER);
         for node in nodes_up {
@@ -55,7 +55,7 @@ fn outdate_not_all() {
             c.run_for(SECOND);
         }
         assert_eq!(c.nodes[C].view.disk_state, DiskState::Outdated);
-        c.ends_on(C);
+        c.finish_on(C);
     }
 }
 
@@ -65,9 +65,9 @@ fn outdate() {
     // reports Outdated and bad health.
     let mut c = serving(22, Options::default());
     c.must_write(A, 0, 3, 2);
-    c.until_fed(A);
+    c.until_caught_up(A);
     c.cut_both(A, C);
-    assert!(c.run_until(5 * SECOND, |c| !c.connected(C, A)));
+    assert!(c.run_until(5 * SECOND, |c| !c.is_connected(C, A)));
     for round in 0..3 {
         c.must_write(A, 0, 3, 9);
         c.run_for(SECOND);
@@ -78,7 +78,7 @@ fn outdate() {
     assert!(c.promote(C, SECOND).is_err());
     // C fetches A's last records from B during its promotion.
     c.must_demote(A);
-    c.ends_on(C);
+    c.finish_on(C);
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn lost_primary_after_no_writes() {
             c.must_demote(A);
             c.must_promote(A);
             c.cut_both(A, C);
-            assert!(c.run_until(5 * SECOND, |c| !c.connected(C, A)));
+            assert!(c.run_until(5 * SECOND, |c| !c.is_connected(C, A)));
             if demotes {
                 c.must_demote(A);
             }
@@ -104,7 +104,7 @@ fn lost_primary_after_no_writes() {
             };
             assert!(c.run_until(SECOND, well));
             c.heal();
-            c.restart_and_feed(promoted, A);
+            c.restart_and_catch_up(promoted, A);
             c.conclude();
         }
     }
@@ -119,11 +119,11 @@ fn revert_older_data() {
         c.must_write(A, 0, 3, 2);
         c.must_demote(A);
         c.must_promote(B);
-        c.until_fed(B);
+        c.until_caught_up(B);
         c.run_for(SECOND);
         c.crash(A, KILL);
         let snapshot = c.snapshot(A);
-        c.restart_and_feed(B, A);
+        c.restart_and_catch_up(B, A);
         if written {
             c.must_write(B, 0, 3, 3);
             let end = Some(c.nodes[B].view.durable);
@@ -131,16 +131,16 @@ fn revert_older_data() {
         }
         c.crash(A, KILL);
         c.roll_back(A, snapshot);
-        c.restart_and_feed(B, A);
-        assert_eq!(said(&c, A, "this node was rolled back"), written);
-        assert_eq!(said(&c, A, "is no longer damaged"), written);
+        c.restart_and_catch_up(B, A);
+        assert_eq!(has_logged(&c, A, "this node was rolled back"), written);
+        assert_eq!(has_logged(&c, A, "is no longer damaged"), written);
         c.nodes[A].hurt = false;
         c.conclude();
     }
 }
 
 #[test]
-fn a_rollback_is_noticed_though_a_newer_primary_is_heard_before_the_reminder() {
+fn a_rollback_is_detected_even_after_the_node_promised_a_newer_epoch() {
     for restarted in [false, true] {
         rolled_back_under_a_newer_primary(restarted);
     }
@@ -148,19 +148,19 @@ fn a_rollback_is_noticed_though_a_newer_primary_is_heard_before_the_reminder() {
 
 /// Returns a cluster in which the Primary A and C have a write that B lacks, and a snapshot of C's
 /// disks from before that write.
-fn lacked_by_one(seed: u64) -> (Cluster, Disks) {
+fn with_write_missing_on_b(seed: u64) -> (Cluster, Disks) {
     let mut c = serving(seed, Options::default());
     c.run_for(SECOND);
     c.crash(C, KILL);
     let snapshot = c.snapshot(C);
-    c.restart_and_feed(A, C);
+    c.restart_and_catch_up(A, C);
     c.crash(B, POWER);
     c.must_write(A, 0, 3, 2);
     (c, snapshot)
 }
 
 fn rolled_back_under_a_newer_primary(restarted: bool) {
-    let (mut c, snapshot) = lacked_by_one(7);
+    let (mut c, snapshot) = with_write_missing_on_b(7);
     c.must_demote(A);
     c.crash(C, POWER);
     c.roll_back(C, snapshot);
@@ -168,7 +168,7 @@ fn rolled_back_under_a_newer_primary(restarted: bool) {
     c.hold(A, B, APPEND);
     c.restart(B);
     c.begin_promote(A, 20 * SECOND);
-    c.until_snagged();
+    c.until_intercepted();
     c.hold(C, A, REPORT);
     c.hold(A, C, APPEND);
     c.restart(C);
@@ -184,13 +184,17 @@ fn rolled_back_under_a_newer_primary(restarted: bool) {
         c.restart(C);
     }
     c.heal_link(C, A);
-    assert!(c.run_until(5 * SECOND, |c| said(c, C, "this node was rolled back")));
+    assert!(c.run_until(5 * SECOND, |c| has_logged(
+        c,
+        C,
+        "this node was rolled back"
+    )));
     c.crash(A, POWER);
     let refused = c.promote(B, 10 * SECOND);
-    assert!(no_quorum(&refused), "{refused:?}");
+    assert!(is_no_quorum(&refused), "{refused:?}");
     c.heal();
     c.restart(A);
-    c.ends_on(A);
+    c.finish_on(A);
 }
 
 #[test]
@@ -216,7 +220,7 @@ fn day0(nodes: usize) {
         c.wipe(new);
         c.restart(new);
         let met =
-            |c: &Cluster| c.connected(A, new) && c.peer_disk(A, new) == DiskState::Inconsistent;
+            |c: &Cluster| c.is_connected(A, new) && c.peer_disk(A, new) == DiskState::Inconsistent;
         assert!(c.run_until(5 * SECOND, met));
         c.run_for(2 * SECOND);
         assert_eq!(c.nodes[new].view.disk_state, DiskState::Inconsistent);
@@ -237,8 +241,8 @@ fn day0(nodes: usize) {
 }
 
 #[test]
-fn what_a_peer_knows_to_be_committed_is_missed_though_nobody_remembers_who_had_it() {
-    let (mut c, snapshot) = lacked_by_one(8);
+fn a_promotion_is_refused_if_a_reachable_peer_has_more_committed_records() {
+    let (mut c, snapshot) = with_write_missing_on_b(8);
     c.run_for(SECOND);
     // The restart makes A forget C's acknowledgement.
     c.crash(C, KILL);

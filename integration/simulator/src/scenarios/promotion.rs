@@ -37,7 +37,7 @@ fn switch_primaries() {
 
 #[test]
 fn concurrent_promote_demote() {
-    for tenths in in_turn(0..40) {
+    for tenths in in_shard(0..40) {
         let mut c = serving(tenths, Options::default());
         c.start_clients(1, 3, MS);
         c.run_for(20 * MS);
@@ -57,7 +57,7 @@ fn concurrent_promote_demote() {
         c.run_for(20 * MS);
         c.stop_clients();
         if promoted.is_err() {
-            assert!(other_primary(&promoted), "{promoted:?}");
+            assert!(is_other_primary(&promoted), "{promoted:?}");
             c.must_promote(B);
         }
         assert_eq!(c.primary(), Some(B));
@@ -73,7 +73,7 @@ fn double_promote_diskless() {
     for writes in [false, true] {
         let mut c = serving(2, Options::default());
         c.must_write(A, 0, 3, 2);
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.isolate(C);
         for _ in 0..2 {
             c.must_demote(A);
@@ -86,7 +86,7 @@ fn double_promote_diskless() {
         c.heal();
         c.must_promote(C);
         c.read_all(C);
-        c.until_fed(C);
+        c.until_caught_up(C);
         c.conclude();
     }
 }
@@ -123,7 +123,7 @@ fn may_promote() {
 
 #[test]
 fn promote_while_connecting() {
-    for tenths in in_turn(0..50) {
+    for tenths in in_shard(0..50) {
         let mut c = serving(tenths, Options::default());
         c.must_write(A, 0, 3, 2);
         c.must_demote(A);
@@ -146,7 +146,7 @@ fn two_primaries_reject() {
     for node in [B, C] {
         let before = c.now;
         let refused = c.promote(node, 5 * SECOND);
-        assert!(other_primary(&refused), "{refused:?}");
+        assert!(is_other_primary(&refused), "{refused:?}");
         assert!(c.now - before < SECOND / 2, "it is refused at once");
     }
     // A is isolated and B takes over. Whichever node A reaches first, A serves no client and does
@@ -165,8 +165,8 @@ fn two_primaries_reject() {
         assert!(c.promote(A, 2 * SECOND).is_err());
         c.must_write(B, 0, 4, 1);
         c.heal();
-        c.until_fed(B);
-        assert!(other_primary(&c.promote(A, 2 * SECOND)));
+        c.until_caught_up(B);
+        assert!(is_other_primary(&c.promote(A, 2 * SECOND)));
         assert_eq!(c.nodes[B].view.epoch, epoch);
         assert!(c.nodes[B].view.serving);
         c.conclude();
@@ -175,7 +175,7 @@ fn two_primaries_reject() {
 
 #[test]
 fn stress_connect_and_2pc() {
-    for seed in in_turn(0..20) {
+    for seed in in_shard(0..20) {
         let mut c = serving(seed, Options::default());
         c.must_demote(A);
         for _ in 0..10 {
@@ -194,7 +194,7 @@ fn stress_connect_and_2pc() {
                 .map(|&id| c.answer(id, 10 * SECOND).expect("an answer"))
                 .collect();
             assert!(
-                results.iter().any(Result::is_ok) || results.iter().any(other_primary),
+                results.iter().any(Result::is_ok) || results.iter().any(is_other_primary),
                 "nobody won: {results:?}"
             );
             let there = c.run_until(5 * SECOND, |c| c.primary().is_some());
@@ -235,7 +235,7 @@ fn twopc_abort_connect() {
                     c.break_before(from, to, kind);
                 }
                 let first = c.begin_promote(B, 3 * SECOND);
-                c.until_snagged();
+                c.until_intercepted();
                 if next == A {
                     c.must_demote(B);
                 }
@@ -265,7 +265,7 @@ fn twopc_conflict_one_initiator() {
         let (b, second) = (b.expect("an answer"), second.expect("an answer"));
         let (winner, loser) = if b.is_ok() { (B, &second) } else { (C, &b) };
         assert!(b.is_ok() != second.is_ok(), "{b:?} {second:?}");
-        assert!(other_primary(loser), "{loser:?}");
+        assert!(is_other_primary(loser), "{loser:?}");
         assert_eq!(c.primary(), Some(winner));
         won[winner - B] += 1;
         c.must_write(winner, 0, 3, 1);
@@ -285,9 +285,9 @@ fn twopc_timeout() {
         c.hold(C, B, GRANT);
         let before = c.now;
         let first = c.begin_promote(B, SECOND);
-        c.until_snagged();
+        c.until_intercepted();
         let refused = c.answer(first, 3 * SECOND).expect("an answer");
-        assert!(no_quorum(&refused), "{refused:?}");
+        assert!(is_no_quorum(&refused), "{refused:?}");
         assert!(c.now - before < 3 * SECOND / 2);
         let before = c.now;
         c.must_promote(C);
@@ -304,7 +304,7 @@ fn twopc_timeout() {
 }
 
 #[test]
-fn a_demote_record_says_nothing_of_a_later_term_also_after_a_restart() {
+fn an_old_demote_record_does_not_end_a_later_lease_after_a_restart() {
     for seed in 0..4 {
         // The lease must outlast a restart.
         let options = Options {
@@ -313,7 +313,7 @@ fn a_demote_record_says_nothing_of_a_later_term_also_after_a_restart() {
         };
         let mut c = serving(seed, options);
         c.must_write(A, 0, 3, 2);
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.must_demote(A);
         c.run_for(SECOND);
         // C answers B's heartbeats, but its journal never gets a record of B's term.
@@ -333,7 +333,7 @@ fn a_demote_record_says_nothing_of_a_later_term_also_after_a_restart() {
 }
 
 #[test]
-fn a_resource_begins_although_an_empty_journal_can_not_be_read_everywhere() {
+fn the_first_promotion_tolerates_a_bad_sector_in_an_empty_journal() {
     for primary in [A, B] {
         let mut c = Cluster::new(7, Options::default());
         c.crash(A, POWER);
@@ -350,11 +350,11 @@ fn a_resource_begins_although_an_empty_journal_can_not_be_read_everywhere() {
 }
 
 #[test]
-fn a_disk_that_takes_long_to_write_a_promise_is_waited_for() {
+fn a_promotion_waits_for_a_slow_promise_write() {
     for seed in 0..6 {
         let mut c = serving(seed, Options::default());
         c.must_write(A, 0, 3, 2);
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.crash(A, POWER);
         // Each superblock write takes a quarter of a second on average, and a promise needs
         // several.
@@ -378,13 +378,13 @@ fn a_primary_that_wins_a_peer_back_keeps_its_clients() {
         };
         let mut c = serving(seed, options);
         c.must_write(A, 0, 3, 2);
-        c.until_fed(A);
+        c.until_caught_up(A);
         // B promises itself an epoch while A is unreachable, and dies before any voter learns of
         // it.
         c.isolate(A);
         c.break_before(B, W, PROMISE);
         c.begin_promote(B, 10 * SECOND);
-        c.until_snagged();
+        c.until_intercepted();
         c.crash(B, POWER);
         c.heal();
         assert!(c.run_until(5 * SECOND, |c| c.nodes[A].view.quorum));
@@ -395,13 +395,13 @@ fn a_primary_that_wins_a_peer_back_keeps_its_clients() {
         assert!(c.run_until(30 * SECOND, |c| c.nodes[A].view.epoch > epoch));
         c.nodes[B].slow[META] = 1;
         c.must_write(A, 0, 5, 1);
-        assert!(!said(&c, A, "a majority accepted"), "seed {seed}");
+        assert!(!has_logged(&c, A, "a majority accepted"), "seed {seed}");
         c.conclude();
     }
 }
 
 /// Tells B and C that the process in which A was Primary of `epoch` has exited.
-fn tell_that_a_has_ended(c: &mut Cluster, epoch: Epoch) {
+fn report_exit_of_a(c: &mut Cluster, epoch: Epoch) {
     let peer = node_id(A);
     for node in [B, C] {
         let told = c.command(node, AdminCommand::TermEnded { peer, epoch });
@@ -410,23 +410,23 @@ fn tell_that_a_has_ended(c: &mut Cluster, epoch: Epoch) {
 }
 
 #[test]
-fn a_primary_whose_process_has_ended_is_not_waited_for() {
+fn the_lease_of_an_exited_process_is_not_waited_for() {
     for seed in 0..4 {
         let mut c = serving(seed, Options::default());
         c.must_write(A, 0, 3, 2);
-        c.until_fed(A);
+        c.until_caught_up(A);
         let epoch = c.nodes[A].view.epoch;
         c.crash(A, KILL);
-        tell_that_a_has_ended(&mut c, epoch);
+        report_exit_of_a(&mut c, epoch);
         assert_eq!(c.promote(B, LEASE / 2), Ok(()), "seed {seed}");
         c.must_write(B, 0, 4, 1);
-        c.restart_and_feed(B, A);
+        c.restart_and_catch_up(B, A);
         c.conclude();
     }
 }
 
 #[test]
-fn word_of_a_process_that_has_ended_says_nothing_of_the_next_one() {
+fn a_reported_exit_does_not_end_the_lease_of_the_next_process() {
     for seed in 0..4 {
         let mut c = serving(seed, Options::default());
         let epoch = c.nodes[A].view.epoch;
@@ -434,9 +434,9 @@ fn word_of_a_process_that_has_ended_says_nothing_of_the_next_one() {
         c.restart(A);
         c.must_promote(A);
         c.must_write(A, 0, 3, 2);
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.isolate(A);
-        tell_that_a_has_ended(&mut c, epoch);
+        report_exit_of_a(&mut c, epoch);
         assert!(c.promote(B, LEASE / 2).is_err(), "seed {seed}");
         c.must_promote(B);
         c.heal();
@@ -445,18 +445,18 @@ fn word_of_a_process_that_has_ended_says_nothing_of_the_next_one() {
 }
 
 #[test]
-fn those_who_are_left_know_each_others_logs_before_the_lease_is_over() {
+fn secondaries_exchange_their_tails_before_the_lease_expires() {
     let mut c = serving(3, Options::default());
     for block in 0..40 {
         c.must_write(A, 0, block, 1);
     }
-    c.until_fed(A);
+    c.until_caught_up(A);
     // The connections stay open, so B and C get no sign that A is gone.
     c.isolate(A);
     c.run_for(LEASE * 9 / 10);
     for (node, peer) in [(B, C), (C, B)] {
         let known = c.peer_view(node, peer).durable;
-        assert_eq!(known.map(|seq| seq.0), Some(c.log_of(peer).0));
+        assert_eq!(known.map(|seq| seq.0), Some(c.log_ends(peer).0));
     }
     c.must_promote(B);
     c.heal();

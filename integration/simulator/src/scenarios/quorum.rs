@@ -14,7 +14,7 @@ fn io_error(nodes: usize) -> Options {
 }
 
 #[test]
-fn who_stood_still_for_longer_than_its_lease_fails_nobody() {
+fn a_pause_longer_than_the_lease_fails_no_request() {
     for turn in 0..20 {
         let mut c = serving(turn, io_error(3));
         c.must_write(A, 0, 3, 1);
@@ -67,7 +67,7 @@ fn quorum() {
     }
     // Both peers are lost around the time of a write. If the write was acknowledged, it must
     // survive.
-    for offset in in_turn(0..40) {
+    for offset in in_shard(0..40) {
         let mut c = serving(offset, io_error(3));
         c.cut_both(A, B);
         let write = c.write(A, 0, 3, 1);
@@ -88,13 +88,13 @@ fn quorum_degraded_join() {
     for joins in [C, D] {
         let mut c = serving(5, io_error(4));
         c.must_write(A, 0, 3, 2);
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.crash(C, POWER);
         c.crash(D, KILL);
         c.run_for(2 * SECOND);
         let failed = c.write(A, 0, 3, 1);
         assert_eq!(c.outcome(failed, SECOND), Some(Outcome::Error));
-        c.restart_and_feed(A, joins);
+        c.restart_and_catch_up(A, joins);
         assert!(c.run_until(SECOND, |c| c.nodes[A].view.quorum));
         c.must_write(A, 0, 3, 1);
         // Losing B costs the quorum again, until the other missing node returns.
@@ -102,7 +102,7 @@ fn quorum_degraded_join() {
         c.run_for(2 * SECOND);
         let failed = c.write(A, 0, 3, 1);
         assert_eq!(c.outcome(failed, SECOND), Some(Outcome::Error));
-        c.restart_and_feed(A, C + D - joins);
+        c.restart_and_catch_up(A, C + D - joins);
         assert!(c.run_until(SECOND, |c| c.nodes[A].view.quorum));
         c.must_write(A, 0, 3, 1);
         c.conclude();
@@ -124,8 +124,8 @@ fn quorum_failover_reconnect() {
         c.run_for(3 * SECOND);
         c.must_write(B, 0, 5, 1);
         c.heal_link(A, B);
-        c.until_fed(B);
-        assert!(said(&c, A, "discarding uncommitted records"));
+        c.until_caught_up(B);
+        assert!(has_logged(&c, A, "discarding uncommitted records"));
         c.conclude();
     }
 }
@@ -138,7 +138,7 @@ fn quorum_isolate_primary() {
         let mut c = serving(seed, io_error(3));
         c.must_write(A, 0, 3, 2);
         c.cut_both(A, B);
-        assert!(c.run_until(5 * SECOND, |c| !c.connected(A, B)));
+        assert!(c.run_until(5 * SECOND, |c| !c.is_connected(A, B)));
         c.must_write(A, 0, 3, 1);
         c.cut_both(A, C);
         let lost = c.write(A, 0, 3, 1);
@@ -147,9 +147,9 @@ fn quorum_isolate_primary() {
         c.must_promote(B);
         c.must_write(B, 0, 4, 1);
         c.heal();
-        c.until_fed(B);
-        assert!(said(&c, A, "discarding uncommitted records"));
-        assert!((0..3).all(|n| !said(&c, n, "rolled back")));
+        c.until_caught_up(B);
+        assert!(has_logged(&c, A, "discarding uncommitted records"));
+        assert!((0..3).all(|n| !has_logged(&c, n, "rolled back")));
         c.conclude();
     }
     // Even the fastest possible promotion must wait until A's lease has expired.
@@ -176,14 +176,14 @@ fn quorum_lost_uuid() {
         for skipped in 0..4 {
             let mut c = serving(i as u64, Options::default());
             c.must_write(A, 0, 3, 2);
-            c.until_fed(A);
+            c.until_caught_up(A);
             c.must_demote(A);
             c.isolate(B);
             c.start_clients(1, 2, MS / 2);
             c.begin_promote(A, 3 * SECOND);
             c.run_for(skipped * 2 * MS);
             c.break_before(A, C, kind);
-            c.until_snagged();
+            c.until_intercepted();
             c.isolate(A);
             c.run_for(200 * MS);
             c.stop_clients();
@@ -193,7 +193,7 @@ fn quorum_lost_uuid() {
             c.must_write(B, 0, 4, 1);
             c.read_all(B);
             c.heal();
-            c.until_fed(B);
+            c.until_caught_up(B);
             c.conclude();
         }
     }
@@ -288,7 +288,7 @@ fn quorum_suspended_cancel() {
 }
 
 #[test]
-fn demotions_are_answered_when_they_are_over() {
+fn concurrent_demotions_return_only_when_the_node_is_secondary() {
     // The second demotion arrives while the first waits for a majority.
     let mut c = serving(9, Options::default());
     c.isolate(A);

@@ -8,7 +8,7 @@ use super::*;
 
 /// Returns a cluster in which A is still Primary after a partition. C rejects A's epoch, because it
 /// promised a higher one in its own failed promotion.
-pub(super) fn refused_by_one(seed: u64, options: Options) -> Cluster {
+pub(super) fn with_epoch_rejected_by_c(seed: u64, options: Options) -> Cluster {
     let mut c = serving(seed, options);
     c.isolate(A);
     c.run_for(1500 * MS);
@@ -16,10 +16,10 @@ pub(super) fn refused_by_one(seed: u64, options: Options) -> Cluster {
     c.reset(A, C);
     c.break_before(C, B, PROMISE);
     c.begin_promote(C, 5 * SECOND);
-    c.until_snagged();
+    c.until_intercepted();
     c.crash(C, KILL);
     c.heal();
-    assert!(c.run_until(5 * SECOND, |c| !c.connected(A, C)));
+    assert!(c.run_until(5 * SECOND, |c| !c.is_connected(A, C)));
     c.restart(C);
     let has_reported = |c: &Cluster| c.peer_view(A, C).durable.is_some();
     assert!(c.run_until(5 * SECOND, has_reported));
@@ -27,13 +27,13 @@ pub(super) fn refused_by_one(seed: u64, options: Options) -> Cluster {
 }
 
 #[test]
-fn who_loses_the_majority_again_while_it_takes_a_higher_epoch_keeps_its_clients() {
+fn a_primary_that_loses_quorum_while_raising_its_epoch_keeps_its_clients() {
     for (seed, on_no_quorum) in [(0, OnNoQuorum::SuspendIo), (1, OnNoQuorum::IoError)] {
         let options = Options {
             on_no_quorum,
             ..Options::default()
         };
-        let mut c = refused_by_one(seed, options);
+        let mut c = with_epoch_rejected_by_c(seed, options);
         let epoch = c.nodes[A].view.epoch;
         let takes_one = |c: &Cluster| {
             let view = &c.nodes[A].view;
@@ -98,7 +98,7 @@ fn quorum_suspend_failover_busy() {
 }
 
 #[test]
-fn what_a_large_journal_takes_fits_into_the_others() {
+fn uncommitted_writes_in_a_large_journal_fit_into_smaller_ones() {
     // The isolated Primary admits as many writes as it can. After its restart, the smaller journals
     // of its peers must hold all of them, because none commits before the new epoch record.
     for seed in 0..4 {
@@ -130,7 +130,7 @@ fn quorum_multi_volume() {
         c.must_write(A, 0, 3, 2);
         c.must_write(A, 1, 3, 2);
         c.run_for(SECOND);
-        c.fails_next_store_write(A);
+        c.fail_next_store_write(A);
         c.must_write(A, volume, 5, 1);
         let failed = |c: &Cluster| c.nodes[A].view.failed;
         assert!(c.run_until(10 * SECOND, failed), "it is applied in the end");
@@ -185,7 +185,7 @@ fn split_brain() {
         c.cut_both(A, B);
         let write = c.write(A, 0, 3, 1);
         let refused = c.promote(B, 4 * SECOND);
-        assert!(no_quorum(&refused), "{refused:?}");
+        assert!(is_no_quorum(&refused), "{refused:?}");
         assert_eq!(c.outcome(write, 0), None);
         c.heal();
         assert_eq!(c.outcome(write, 10 * SECOND), Some(Outcome::Done));
@@ -211,9 +211,9 @@ fn split_brain() {
             assert_eq!(c.outcome(id, SECOND), Some(Outcome::Error));
         }
         c.heal();
-        c.until_fed(B);
+        c.until_caught_up(B);
         // A reports that it discarded its writes, and all nodes show B as Primary.
-        assert!(said(&c, A, "discarding uncommitted records"));
+        assert!(has_logged(&c, A, "discarding uncommitted records"));
         let known = |c: &Cluster| {
             (0..3).all(|n| {
                 let view = &c.nodes[n].view;

@@ -3,20 +3,21 @@
 use std::panic::{AssertUnwindSafe, catch_unwind, set_hook, take_hook};
 use std::sync::Mutex;
 
-use super::shard::in_turn;
+use super::shard::in_shard;
 use crate::lives::{Tally, live};
 
 /// The seeds are fixed, so that a failure can be reproduced.
 const SEEDS: std::ops::RangeInclusive<u64> = 1..=1050;
 
 /// One run in this many is repeated, to check that it is deterministic.
-const TWICE: u64 = 16;
+const REPEAT_EVERY: u64 = 16;
 
 fn attempt(seed: u64, trace: bool) -> Result<Tally, String> {
     catch_unwind(AssertUnwindSafe(|| live(seed, trace))).map_err(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
-        text.unwrap_or("it panicked without a word").to_owned()
+        text.unwrap_or("the run panicked without a message")
+            .to_owned()
     })
 }
 
@@ -34,18 +35,18 @@ fn threads() -> usize {
 }
 
 #[test]
-fn random_lives() {
-    let seeds = Mutex::new(in_turn(SEEDS).enumerate());
+fn random_runs_pass() {
+    let seeds = Mutex::new(in_shard(SEEDS).enumerate());
     let next = || seeds.lock().expect("no panic while it is held").next();
     let failures = Mutex::new(Vec::new());
-    let live_on = || {
+    let run_seeds = || {
         while let Some((nth, seed)) = next() {
             let first = attempt(seed, false);
-            let again = (nth as u64).is_multiple_of(TWICE) && first.is_ok();
+            let again = (nth as u64).is_multiple_of(REPEAT_EVERY) && first.is_ok();
             let why = match first {
                 Err(why) => why,
                 Ok(first) if again && attempt(seed, false).as_ref() != Ok(&first) => {
-                    "it is another life when it is lived again".to_owned()
+                    "a second run with the same seed differs".to_owned()
                 }
                 Ok(_) => continue,
             };
@@ -59,7 +60,7 @@ fn random_lives() {
     quietly(|| {
         std::thread::scope(|scope| {
             for _ in 0..threads() {
-                scope.spawn(live_on);
+                scope.spawn(run_seeds);
             }
         });
     });
@@ -72,7 +73,7 @@ fn random_lives() {
 fn planted_bugs_are_found() {
     use crate::proof::{Which, in_sample, prove};
     let sample = replicator::Bug::ALL.iter().filter(|bug| in_sample(**bug));
-    let names: Vec<String> = in_turn(sample).map(|bug| bug.name().to_owned()).collect();
+    let names: Vec<String> = in_shard(sample).map(|bug| bug.name().to_owned()).collect();
     let proof = quietly(|| prove(Which::Named(&names), None, None, threads(), attempt));
     assert!(proof.failures.is_empty(), "{}", proof.failures.join("\n"));
 }

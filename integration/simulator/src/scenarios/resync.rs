@@ -21,7 +21,7 @@ pub(super) fn past_the_journal(seed: u64, options: Options) -> Cluster {
     c.must_write(A, 0, 0, 8);
     c.must_write(A, 0, 100, 40);
     c.must_write(A, 1, 0, 5);
-    c.until_fed(A);
+    c.until_caught_up(A);
     c.run_for(SECOND);
     c.crash(C, POWER);
     fill_the_journal(&mut c, A);
@@ -40,7 +40,7 @@ pub(super) fn fill_the_journal(c: &mut Cluster, primary: usize) {
     c.run_for(SECOND);
 }
 
-fn replicates(c: &Cluster, node: usize, peer: usize) -> ReplicationState {
+fn replication_state(c: &Cluster, node: usize, peer: usize) -> ReplicationState {
     c.peer_view(node, peer).replication
 }
 
@@ -48,23 +48,23 @@ fn replicates(c: &Cluster, node: usize, peer: usize) -> ReplicationState {
 pub(super) fn in_resync(seed: u64) -> Cluster {
     let mut c = past_the_journal(seed, Options::default());
     c.restart(C);
-    let pulls = |c: &Cluster| replicates(c, A, C) == ReplicationState::SyncSource;
+    let pulls = |c: &Cluster| replication_state(c, A, C) == ReplicationState::SyncSource;
     assert!(c.run_until(5 * SECOND, pulls));
     c
 }
 
 /// Returns true while C writes the superblock that makes the stage part of its image.
-fn switches_image(c: &Cluster) -> bool {
+fn is_switching_image(c: &Cluster) -> bool {
     let mut written = c.nodes[C].flights.values().filter_map(Flight::superblock);
     written.any(|s| s.resync.is_some_and(|resync| resync.merging))
 }
 
-fn merges(c: &Cluster) -> bool {
+fn is_merging(c: &Cluster) -> bool {
     c.nodes[C].merges.is_some()
 }
 
 /// Returns a cluster in which C's resync began `tenths` tenths of a millisecond ago.
-pub(super) fn some_time_into_it(seed: u64, tenths: u64) -> Cluster {
+pub(super) fn resync_after_tenths(seed: u64, tenths: u64) -> Cluster {
     let mut c = in_resync(seed);
     c.run_for(tenths * 100 * US);
     c
@@ -72,39 +72,39 @@ pub(super) fn some_time_into_it(seed: u64, tenths: u64) -> Cluster {
 
 /// Asserts that a resync sent roughly the blocks that `fill_the_journal` changed. Replaying the log
 /// would send over 5,000 blocks, and a full copy 664.
-pub(super) fn is_what_changed(blocks: u64) {
+pub(super) fn assert_only_changes_sent(blocks: u64) {
     assert!((270..345).contains(&blocks), "{blocks} blocks");
 }
 
 #[test]
-fn it_gets_what_changed_and_no_more() {
+fn a_resync_sends_only_changed_blocks() {
     for seed in 0..3 {
         let mut c = past_the_journal(seed, Options::default());
         let before = c.sent(A, C);
-        c.restart_and_feed(A, C);
+        c.restart_and_catch_up(A, C);
         assert_eq!(c.resyncs, 1);
-        is_what_changed(c.sent(A, C) - before);
+        assert_only_changes_sent(c.sent(A, C) - before);
         c.crash(A, POWER);
-        c.ends_on(C);
+        c.finish_on(C);
     }
 }
 
 #[test]
-fn while_it_lasts_both_say_so_and_the_target_stays_what_it_was() {
+fn both_sides_report_a_resync_and_the_target_keeps_its_image() {
     let mut c = past_the_journal(1, Options::default());
     c.nodes[C].slow[STAGE] = 1000;
     c.restart(C);
-    let pulls = |c: &Cluster| replicates(c, A, C) == ReplicationState::SyncSource;
+    let pulls = |c: &Cluster| replication_state(c, A, C) == ReplicationState::SyncSource;
     assert!(c.run_until(5 * SECOND, pulls));
     let told = |c: &Cluster| c.peer_view(A, C).sync.is_some_and(|s| s.total_bytes > 0);
     assert!(c.run_until(SECOND, told));
-    assert_eq!(replicates(&c, C, A), ReplicationState::SyncTarget);
+    assert_eq!(replication_state(&c, C, A), ReplicationState::SyncTarget);
     assert_eq!(c.nodes[C].view.disk_state, DiskState::Outdated);
     assert_eq!(c.peer_disk(A, C), DiskState::Outdated);
     let sync = c.peer_view(A, C).sync.expect("it is in resync");
     assert!(sync.left_bytes > 0 && sync.left_bytes <= sync.total_bytes);
     assert_eq!(c.nodes[A].view.health, Health::Degraded);
-    assert!(!merges(&c));
+    assert!(!is_merging(&c));
     c.image_is_prefix(C);
     // C does not count for commits, so no write completes without B.
     c.crash(B, POWER);
@@ -117,7 +117,7 @@ fn while_it_lasts_both_say_so_and_the_target_stays_what_it_was() {
 }
 
 #[test]
-fn clients_go_on_and_what_they_write_meanwhile_is_there() {
+fn writes_during_a_resync_reach_the_target() {
     for seed in 0..6 {
         let mut c = past_the_journal(seed, Options::default());
         c.big_percent = seed * 5;
@@ -130,12 +130,12 @@ fn clients_go_on_and_what_they_write_meanwhile_is_there() {
         c.stop_clients();
         c.run_for(SECOND);
         c.crash(A, POWER);
-        c.ends_on(C);
+        c.finish_on(C);
     }
 }
 
 #[test]
-fn it_arrives_also_where_the_stage_is_slow_and_clients_never_pause() {
+fn a_resync_completes_with_a_slow_stage_under_constant_load() {
     for seed in 0..2 {
         let mut c = past_the_journal(seed, Options::default());
         c.big_percent = 0;
@@ -151,7 +151,7 @@ fn it_arrives_also_where_the_stage_is_slow_and_clients_never_pause() {
 }
 
 #[test]
-fn it_goes_on_wherever_the_journal_begins_once_its_disk_answers_again() {
+fn a_resync_resumes_after_a_hung_stage_at_any_journal_position() {
     // Each record has 100 blocks. The send window holds 10 records and the journal 40.
     for records in 47..54 {
         let mut c = in_resync(records);
@@ -183,16 +183,16 @@ fn two_nodes_with_one_past_the_journal_are_a_majority() {
 }
 
 #[test]
-fn the_target_crashes_at_any_time() {
-    for tenths in in_turn(0..60) {
+fn a_resync_survives_a_crash_of_the_target_at_any_time() {
+    for tenths in in_shard(0..60) {
         for power in [POWER, KILL] {
-            let mut c = some_time_into_it(tenths, tenths * 8);
+            let mut c = resync_after_tenths(tenths, tenths * 8);
             if !c.up(C) {
                 continue;
             }
             c.crash(C, power);
             c.must_write(A, 0, 30, 9);
-            c.restart_and_feed(A, C);
+            c.restart_and_catch_up(A, C);
             c.crash(B, POWER);
             c.must_write(A, 0, 3, 1);
             c.conclude();
@@ -201,15 +201,15 @@ fn the_target_crashes_at_any_time() {
 }
 
 #[test]
-fn the_target_crashes_in_the_merge_and_needs_nobody_to_end_it() {
-    for tenths in in_turn(0..20) {
+fn a_merge_resumes_after_a_crash_without_any_peer() {
+    for tenths in in_shard(0..20) {
         let mut c = past_the_journal(tenths, Options::default());
         c.nodes[C].slow[STORE] = 10;
         c.restart(C);
-        assert!(c.run_until(10 * SECOND, merges));
+        assert!(c.run_until(10 * SECOND, is_merging));
         for round in 0..3 {
             c.run_for((tenths + round) * 400 * US);
-            if !merges(&c) {
+            if !is_merging(&c) {
                 break;
             }
             c.crash(C, POWER);
@@ -219,7 +219,10 @@ fn the_target_crashes_in_the_merge_and_needs_nobody_to_end_it() {
             // C must grant nothing until the merge ends. The harness checks each of its reports.
             c.begin_promote(B, 200 * MS);
         }
-        assert!(c.run_until(20 * SECOND, |c| !merges(c)), "alone it ends it");
+        assert!(
+            c.run_until(20 * SECOND, |c| !is_merging(c)),
+            "the merge needs no peer"
+        );
         c.heal();
         c.run_for(SECOND);
         c.conclude();
@@ -233,12 +236,12 @@ fn the_source_is_lost_while_the_target_switches_its_image() {
         c.nodes[C].slow[META] = 300;
         c.nodes[C].slow[STORE] = 1000;
         c.restart(C);
-        assert!(c.run_until(20 * SECOND, switches_image));
+        assert!(c.run_until(20 * SECOND, is_switching_image));
         c.run_for(seed * 2 * MS);
         c.crash(A, POWER);
         // The promotion waits until the merge has ended.
         assert_eq!(c.promote(C, 20 * SECOND), Ok(()));
-        assert!(!merges(&c));
+        assert!(!is_merging(&c));
         c.read_all(C);
         c.must_write(C, 0, 3, 2);
         c.conclude();
@@ -253,31 +256,31 @@ fn an_operator_promotes_the_target_while_it_switches_its_image() {
         c.nodes[C].slow[META] = 300;
         c.nodes[C].slow[STORE] = 1000;
         c.restart(C);
-        assert!(c.run_until(20 * SECOND, switches_image));
+        assert!(c.run_until(20 * SECOND, is_switching_image));
         c.must_demote(A);
         c.run_for(seed * 2 * MS);
         c.must_promote(C);
-        assert!(!merges(&c));
+        assert!(!is_merging(&c));
         c.read_all(C);
         c.conclude();
     }
 }
 
 #[test]
-fn the_source_crashes_and_another_one_goes_on() {
-    for tenths in in_turn(0..40) {
-        let mut c = some_time_into_it(tenths, tenths * 10);
+fn a_resync_continues_from_the_next_primary() {
+    for tenths in in_shard(0..40) {
+        let mut c = resync_after_tenths(tenths, tenths * 10);
         c.crash(A, POWER);
         c.must_promote(B);
         c.must_write(B, 0, 25, 3);
         c.until_follows(B, C);
         c.must_demote(B);
-        c.ends_on(C);
+        c.finish_on(C);
     }
 }
 
 #[test]
-fn what_it_has_saved_does_not_come_again() {
+fn saved_progress_is_not_sent_again() {
     // The stage is slow, so C saves some progress before its power fails. With `other`, the resync
     // continues from B.
     for other in [false, true] {
@@ -290,7 +293,7 @@ fn what_it_has_saved_does_not_come_again() {
             superblock.is_some_and(|s| s.resync.is_some())
         };
         assert!(c.run_until(20 * SECOND, saved));
-        assert!(!merges(&c));
+        assert!(!is_merging(&c));
         let source = if other { B } else { A };
         c.crash(C, POWER);
         if other {
@@ -299,7 +302,7 @@ fn what_it_has_saved_does_not_come_again() {
         }
         let before = c.sent(A, C) + c.sent(B, C);
         c.nodes[C].slow[STAGE] = 1;
-        c.restart_and_feed(source, C);
+        c.restart_and_catch_up(source, C);
         let got = c.sent(A, C) + c.sent(B, C) - before;
         assert!(got < 290, "{got} blocks come again");
         c.conclude();
@@ -329,7 +332,7 @@ fn the_connection_breaks_at_each_kind_of_frame() {
             c.nodes[C].slow[STAGE] = 20;
             c.start_clients(1, 2, 5 * MS);
             c.restart(C);
-            c.until_snagged();
+            c.until_intercepted();
             c.stop_clients();
             c.until_follows(A, C);
             c.conclude();
@@ -338,7 +341,7 @@ fn the_connection_breaks_at_each_kind_of_frame() {
 }
 
 #[test]
-fn a_source_that_answers_what_can_not_be_is_refused_and_the_next_answer_counts() {
+fn an_impossible_reply_is_rejected_and_the_resync_continues() {
     for forgery in [Forgery::Groups, Forgery::Others, Forgery::Unknown] {
         let mut c = past_the_journal(3, Options::default());
         c.net.forge.insert((A, C), forgery);
@@ -346,29 +349,29 @@ fn a_source_that_answers_what_can_not_be_is_refused_and_the_next_answer_counts()
         assert!(c.run_until(5 * SECOND, |c| c.net.forge.is_empty()));
         c.until_follows(A, C);
         c.crash(A, POWER);
-        c.ends_on(C);
+        c.finish_on(C);
     }
 }
 
 #[test]
-fn it_is_cut_off_for_long_and_past_the_journal_again() {
+fn a_target_that_falls_past_the_journal_again_completes_its_resync() {
     for tenths in [5, 20, 40, 80] {
-        let mut c = some_time_into_it(tenths, tenths);
+        let mut c = resync_after_tenths(tenths, tenths);
         c.isolate(C);
         fill_the_journal(&mut c, A);
         c.heal();
         c.until_follows(A, C);
         c.crash(A, POWER);
-        c.ends_on(C);
+        c.finish_on(C);
     }
 }
 
 #[test]
-fn forced_in_mid_resync_the_target_goes_on_from_its_old_point() {
-    for tenths in in_turn(0..30) {
-        let mut c = some_time_into_it(tenths, tenths * 15);
-        let before = c.log_of(C);
-        let was = merges(&c);
+fn a_target_forced_during_a_resync_serves_its_old_image() {
+    for tenths in in_shard(0..30) {
+        let mut c = resync_after_tenths(tenths, tenths * 15);
+        let before = c.log_ends(C);
+        let was = is_merging(&c);
         c.crash(A, POWER);
         c.crash(B, POWER);
         c.run_for(5 * SECOND);
@@ -376,7 +379,7 @@ fn forced_in_mid_resync_the_target_goes_on_from_its_old_point() {
         assert_eq!(c.answer(id, 40 * SECOND), Some(Ok(())), "after {tenths}");
         // C continues from its old image, or from the new one if the merge had begun. The checks of
         // its forked history compare the contents.
-        assert!(was || merges(&c) || c.log_of(C).0 >= before.0);
+        assert!(was || is_merging(&c) || c.log_ends(C).0 >= before.0);
         c.must_write(C, 0, 3, 2);
         // The data that was staged for the old history is discarded.
         let empty = |c: &Cluster| {
@@ -390,7 +393,7 @@ fn forced_in_mid_resync_the_target_goes_on_from_its_old_point() {
 }
 
 #[test]
-fn without_room_it_waits_and_says_so() {
+fn a_full_stage_is_reported_and_the_resync_waits() {
     let mut c = past_the_journal(4, Options::default());
     c.restart(C);
     // The first write to the stage is a discard. Let the next write fail.
@@ -401,7 +404,7 @@ fn without_room_it_waits_and_says_so() {
     let discarded = |c: &Cluster| !c.nodes[C].flights.values().any(|f| f.writes_to(STAGE));
     assert!(c.run_until(5 * SECOND, discarded));
     c.nodes[C].next_fate[STAGE] = Some(Fate::Fails(DiskError::Os(ENOSPC)));
-    let full = |c: &Cluster| said(c, C, "there is no space to stage");
+    let full = |c: &Cluster| has_logged(c, C, "there is no space to stage");
     assert!(c.run_until(5 * SECOND, full));
     assert_eq!(c.nodes[C].view.disk_state, DiskState::Outdated);
     assert_eq!(c.nodes[C].view.health, Health::Degraded);
@@ -413,14 +416,14 @@ fn without_room_it_waits_and_says_so() {
 }
 
 #[test]
-fn without_room_in_the_stores_it_waits_with_the_image_beside_them() {
+fn a_merge_waits_for_space_in_the_stores() {
     for restarted in [false, true] {
         let mut c = past_the_journal(5, Options::default());
         c.nodes[C].slow[STORE] = 10;
         c.restart(C);
-        assert!(c.run_until(10 * SECOND, merges));
+        assert!(c.run_until(10 * SECOND, is_merging));
         c.nodes[C].next_fate[STORE] = Some(Fate::Fails(DiskError::Os(ENOSPC)));
-        let full = |c: &Cluster| said(c, C, "a store has no space for the resync data (");
+        let full = |c: &Cluster| has_logged(c, C, "a store has no space for the resync data (");
         assert!(c.run_until(5 * SECOND, full));
         assert!(c.up(C));
         if restarted {
@@ -429,32 +432,32 @@ fn without_room_in_the_stores_it_waits_with_the_image_beside_them() {
         }
         c.until_follows(A, C);
         c.crash(A, POWER);
-        c.ends_on(C);
+        c.finish_on(C);
     }
 }
 
 #[test]
-fn what_a_flush_had_no_room_for_comes_again_or_is_laid_over_the_stores_again() {
+fn a_resync_completes_after_a_flush_without_space() {
     for seed in 0..6 {
         let mut c = past_the_journal(seed, Options::default());
         c.restart(C);
         let (kind, text) = if seed % 2 == 0 {
             (STAGE, "there is no space for the resync data")
         } else {
-            assert!(c.run_until(10 * SECOND, merges));
+            assert!(c.run_until(10 * SECOND, is_merging));
             (STORE, "a store has no space for the resync data (")
         };
         c.nodes[C].next_flush[kind] = Some(DiskError::Os(ENOSPC));
-        let full = |c: &Cluster| said(c, C, text);
+        let full = |c: &Cluster| has_logged(c, C, text);
         assert!(c.run_until(5 * SECOND, full), "seed {seed}");
         c.until_follows(A, C);
         c.crash(A, POWER);
-        c.ends_on(C);
+        c.finish_on(C);
     }
 }
 
 #[test]
-fn nobody_waits_for_a_node_without_room_in_its_stores() {
+fn writes_do_not_wait_for_a_merge_without_space() {
     let options = Options {
         ack: replicator::AckPolicy::All,
         ..Options::default()
@@ -462,13 +465,13 @@ fn nobody_waits_for_a_node_without_room_in_its_stores() {
     let mut c = past_the_journal(7, options);
     c.nodes[C].slow[STORE] = 10;
     c.restart(C);
-    assert!(c.run_until(10 * SECOND, merges));
+    assert!(c.run_until(10 * SECOND, is_merging));
     let begun = c.now;
     for round in 0..80 {
         c.nodes[C].next_fate[STORE] = Some(Fate::Fails(DiskError::Os(ENOSPC)));
         c.must_write(A, 0, 20 + round % 5 * 50, 150);
     }
-    assert!(merges(&c));
+    assert!(is_merging(&c));
     assert!(c.now - begun < 5 * SECOND, "{}", c.now - begun);
     c.nodes[C].next_fate[STORE] = None;
     c.until_follows(A, C);
@@ -476,18 +479,18 @@ fn nobody_waits_for_a_node_without_room_in_its_stores() {
 }
 
 #[test]
-fn without_room_to_empty_the_stage_it_waits() {
+fn a_resync_waits_for_space_to_clear_the_stage() {
     let mut c = past_the_journal(6, Options::default());
     c.restart(C);
     c.nodes[C].next_fate[STAGE] = Some(Fate::Fails(DiskError::Os(ENOSPC)));
-    let full = |c: &Cluster| said(c, C, "there is no space to clear the stage");
+    let full = |c: &Cluster| has_logged(c, C, "there is no space to clear the stage");
     assert!(c.run_until(5 * SECOND, full));
     c.until_follows(A, C);
     c.conclude();
 }
 
 #[test]
-fn a_bad_block_of_the_source_is_mended_first() {
+fn a_bad_block_on_the_source_is_repaired_before_it_is_sent() {
     for seed in 0..4 {
         let mut c = past_the_journal(seed, Options::default());
         match seed {
@@ -496,20 +499,20 @@ fn a_bad_block_of_the_source_is_mended_first() {
             2 => c.nodes[A].disks.stores[0].take_back(150),
             _ => c.nodes[A].disks.stores[0].misdirect(140, 150),
         }
-        c.restart_and_feed(A, C);
-        assert!(said(&c, A, "was repaired"));
+        c.restart_and_catch_up(A, C);
+        assert!(has_logged(&c, A, "was repaired"));
         c.conclude();
     }
 }
 
 #[test]
-fn what_rots_in_the_stage_comes_from_a_peer_when_it_is_read() {
+fn blocks_corrupted_in_the_stage_are_repaired_on_read() {
     for seed in 0..3 {
         let mut c = past_the_journal(seed, Options::default());
         c.nodes[C].slow[META] = 20;
         c.restart(C);
         // Wait until everything is staged and nothing is merged yet.
-        assert!(c.run_until(20 * SECOND, switches_image));
+        assert!(c.run_until(20 * SECOND, is_switching_image));
         for block in 0..600 {
             if c.nodes[C].disks.stage.block(block).is_some() && block % 7 == 0 {
                 match seed {
@@ -526,20 +529,20 @@ fn what_rots_in_the_stage_comes_from_a_peer_when_it_is_read() {
         c.calm = true;
         c.read_all(C);
         c.calm = false;
-        assert!(said(&c, C, "was repaired from a peer's copy"));
+        assert!(has_logged(&c, C, "was repaired from a peer's copy"));
         c.conclude();
     }
 }
 
 #[test]
-fn what_it_staged_that_the_next_primary_does_not_know_to_be_committed_comes_again() {
+fn staged_records_above_the_next_primarys_committed_floor_are_sent_again() {
     for (seed, in_place) in [(0, false), (1, true), (2, false), (3, true)] {
         let mut c = super::invalidate::without_room(seed);
         c.nodes[C].stage_full = in_place;
         // C requests the first blocks that it lacks. It has already found the blocks before them to
         // be current.
         c.hold(C, A, COMPARE);
-        c.until_snagged();
+        c.until_intercepted();
         c.must_write(A, 0, 3, 2);
         // The write is committed and C stages it. B has the record, but never learns that it is
         // committed.
@@ -551,17 +554,17 @@ fn what_it_staged_that_the_next_primary_does_not_know_to_be_committed_comes_agai
         c.must_promote(B);
         c.until_follows(B, C);
         c.must_demote(B);
-        c.ends_on(C);
+        c.finish_on(C);
     }
 }
 
 #[test]
-fn past_the_journal_again_while_it_lays_the_stage_over_its_stores() {
+fn falling_past_the_journal_during_a_merge_starts_a_second_resync() {
     for cut_off in [false, true] {
         let mut c = past_the_journal(5, Options::default());
         c.nodes[C].slow[STORE] = 10;
         c.restart(C);
-        assert!(c.run_until(20 * SECOND, merges));
+        assert!(c.run_until(20 * SECOND, is_merging));
         c.nodes[C].hung_until[STORE] = c.now + 12 * SECOND;
         // C's journal fills up, because the hung store lets it apply nothing.
         for _ in 0..3 {
@@ -569,7 +572,7 @@ fn past_the_journal_again_while_it_lays_the_stage_over_its_stores() {
         }
         assert!(c.is_too_far(A, C), "{:?}", c.peer_view(A, C));
         c.run_for(100 * MS);
-        assert!(merges(&c), "the store hangs");
+        assert!(is_merging(&c), "the store hangs");
         if cut_off {
             // A must send `TooFarBehind` again on the next connection.
             c.reset(A, C);
@@ -577,15 +580,15 @@ fn past_the_journal_again_while_it_lays_the_stage_over_its_stores() {
         c.until_follows(A, C);
         assert_eq!(c.resyncs, 2);
         c.crash(A, POWER);
-        c.ends_on(C);
+        c.finish_on(C);
     }
 }
 
 #[test]
-fn a_new_primary_with_less_known_committed_takes_over_the_stream() {
+fn a_new_primary_with_a_lower_committed_floor_takes_over_the_stream() {
     // A dies under continuous writes while C stages. C stages only committed records, so none of
     // them is undone.
-    for seed in in_turn(0..20) {
+    for seed in in_shard(0..20) {
         let mut c = past_the_journal(seed, Options::default());
         c.nodes[C].slow[STAGE] = 10;
         c.start_clients(3, 6, MS);
@@ -601,46 +604,46 @@ fn a_new_primary_with_less_known_committed_takes_over_the_stream() {
         c.until_follows(B, C);
         c.stop_clients();
         c.must_demote(B);
-        c.ends_on(C);
+        c.finish_on(C);
     }
 }
 
 #[test]
-fn a_stopped_target_is_drained_at_its_old_point() {
+fn a_target_that_is_stopped_drains_to_its_old_image() {
     let mut c = in_resync(6);
     assert_eq!(c.command(C, AdminCommand::Drain), Ok(()));
     assert_eq!(c.nodes[C].view.applied, c.nodes[C].view.committed);
     assert!(c.nodes[C].view.applied > Seq(0));
     c.crash(C, KILL);
-    c.restart_and_feed(A, C);
+    c.restart_and_catch_up(A, C);
     c.conclude();
 }
 
 #[test]
-fn stores_that_are_being_merged_are_no_image_for_an_operator() {
+fn a_merging_node_is_not_reported_as_applied_or_drained() {
     let mut c = past_the_journal(7, Options::default());
     c.nodes[C].slow[STORE] = 100;
     c.restart(C);
-    assert!(c.run_until(10 * SECOND, merges));
+    assert!(c.run_until(10 * SECOND, is_merging));
     // C has all the data, but part of it is still in the stage.
     let deadline = c.deadline(A, 5 * MS);
     let held = c.admin(A, AdminCommand::SuspendIo { deadline });
     let drain = c.admin(C, AdminCommand::Drain);
     assert_eq!(c.answer(held, SECOND), Some(Ok(())));
-    assert!(merges(&c), "the store is slow");
+    assert!(is_merging(&c), "the store is slow");
     assert!(c.peer_view(A, C).applied < Some(c.nodes[A].view.committed));
     assert_eq!(c.command(A, AdminCommand::ResumeIo), Ok(()));
-    let over = |c: &Cluster| !merges(c) || c.admin_results.contains_key(&drain);
+    let over = |c: &Cluster| !is_merging(c) || c.admin_results.contains_key(&drain);
     assert!(c.run_until(20 * SECOND, over));
-    assert!(!merges(&c), "it is drained when its stores are the image");
+    assert!(!is_merging(&c), "the drain waits for the merge");
     assert_eq!(c.answer(drain, SECOND), Some(Ok(())));
     c.crash(C, POWER);
-    c.restart_and_feed(A, C);
+    c.restart_and_catch_up(A, C);
     c.conclude();
 }
 
 #[test]
-fn a_late_report_makes_nobody_wait_for_a_resync_that_is_not_needed() {
+fn a_stale_report_does_not_leave_a_node_waiting_for_a_resync() {
     // C's reports to B are delayed from the time when C was Inconsistent. They all arrive once B is
     // Primary.
     let mut vain = 0;
@@ -666,7 +669,7 @@ fn a_late_report_makes_nobody_wait_for_a_resync_that_is_not_needed() {
         c.run_for(tenths * MS);
         c.heal();
         c.until_follows(B, C);
-        vain += usize::from(said(&c, B, "is Inconsistent"));
+        vain += usize::from(has_logged(&c, B, "is Inconsistent"));
         c.restart(A);
         c.conclude();
     }
@@ -674,7 +677,7 @@ fn a_late_report_makes_nobody_wait_for_a_resync_that_is_not_needed() {
 }
 
 #[test]
-fn nobody_waits_for_a_journal_that_is_full_while_the_stage_is_laid_over_the_stores() {
+fn writes_do_not_wait_for_a_merging_node_with_a_full_journal() {
     let options = Options {
         ack: replicator::AckPolicy::All,
         ..Options::default()
@@ -682,9 +685,9 @@ fn nobody_waits_for_a_journal_that_is_full_while_the_stage_is_laid_over_the_stor
     let mut c = past_the_journal(8, options);
     c.nodes[C].slow[STORE] = 2000;
     c.restart(C);
-    assert!(c.run_until(20 * SECOND, merges));
+    assert!(c.run_until(20 * SECOND, is_merging));
     fill_the_journal(&mut c, A);
-    assert!(merges(&c), "the store is slow, and does not hang");
+    assert!(is_merging(&c), "the store is slow, and does not hang");
     assert!(!c.nodes[C].view.disks_hang);
     assert_eq!(c.peer_disk(A, C), DiskState::Outdated);
     c.nodes[C].slow[STORE] = 1;
@@ -693,7 +696,7 @@ fn nobody_waits_for_a_journal_that_is_full_while_the_stage_is_laid_over_the_stor
 }
 
 #[test]
-fn one_that_begins_anew_in_place_empties_the_stage_once_nothing_names_it() {
+fn a_restarted_resync_in_place_clears_the_stage_after_the_superblock() {
     for (seed, blocks) in [(0, 40), (0, 100)] {
         // Progress is saved every two leases.
         let options = Options {
@@ -749,7 +752,7 @@ fn one_that_begins_anew_in_place_empties_the_stage_once_nothing_names_it() {
 /// Many ranges that were already zero are trimmed, so the resync keeps C's blocks. That is recorded
 /// on many checksum pages, of which only two fit in memory.
 #[test]
-fn what_is_kept_on_many_pages_is_passed_once() {
+fn a_merge_passes_once_over_kept_blocks_on_many_pages() {
     const PAGES: u64 = 24;
     let options = Options {
         volumes: vec![PAGES * PAGE_BLOCKS, 64],
@@ -765,8 +768,8 @@ fn what_is_kept_on_many_pages_is_passed_once() {
     }
     c.must_write(A, 0, PAGES * PAGE_BLOCKS - 5, 3);
     c.run_for(6 * SECOND);
-    c.restart_and_feed(A, C);
+    c.restart_and_catch_up(A, C);
     assert_eq!(c.resyncs, 1);
     c.crash(A, POWER);
-    c.ends_on(C);
+    c.finish_on(C);
 }

@@ -6,7 +6,7 @@ use replicator::io::DiskError;
 use replicator::view::{Health, ReplicationState};
 
 use super::membership::options;
-use super::resync::{fill_the_journal, is_what_changed, past_the_journal};
+use super::resync::{assert_only_changes_sent, fill_the_journal, past_the_journal};
 use super::*;
 use crate::disk::Fate;
 use crate::drive::STAGE;
@@ -15,18 +15,18 @@ use crate::drive::STAGE;
 const EIO: i32 = 5;
 
 /// Returns five nodes with identical data.
-fn five(seed: u64) -> Cluster {
+fn five_nodes(seed: u64) -> Cluster {
     let mut c = serving(seed, options(5, 0));
     c.must_write(A, 0, 0, 8);
-    c.until_fed(A);
+    c.until_caught_up(A);
     c.run_for(SECOND);
     c
 }
 
 #[test]
-fn two_at_once_get_each_what_changed_since_it_was_there() {
+fn two_targets_each_receive_only_the_changes_that_they_missed() {
     for seed in 0..3 {
-        let mut c = five(seed);
+        let mut c = five_nodes(seed);
         c.crash(D, POWER);
         // E gets these writes, but D does not.
         c.must_write(A, 0, 400, 100);
@@ -42,7 +42,7 @@ fn two_at_once_get_each_what_changed_since_it_was_there() {
         assert_eq!(c.resyncs, 2);
         let [to_d, to_e] = [D, E].map(|node| c.sent(A, node));
         let (to_d, to_e) = (to_d - before[0], to_e - before[1]);
-        is_what_changed(to_e);
+        assert_only_changes_sent(to_e);
         assert!((470..560).contains(&to_d), "{to_d} blocks");
         c.crash(A, POWER);
         c.crash(B, POWER);
@@ -50,15 +50,15 @@ fn two_at_once_get_each_what_changed_since_it_was_there() {
         c.must_write(D, 0, 3, 2);
         c.read_all(D);
         c.must_demote(D);
-        c.ends_on(E);
+        c.finish_on(E);
     }
 }
 
 #[test]
-fn what_became_the_same_again_has_changed_for_whoever_saw_it_between() {
+fn a_reverted_change_is_sent_to_a_node_that_has_the_intermediate_data() {
     // C is down while zeroes are overwritten with data, which D receives. D is down while the range
     // is zeroed again. C's blocks never changed, but as D's source it must still send them.
-    let mut c = five(1);
+    let mut c = five_nodes(1);
     c.crash(C, POWER);
     c.must_write(A, 0, 400, 16);
     c.run_for(SECOND);
@@ -66,17 +66,17 @@ fn what_became_the_same_again_has_changed_for_whoever_saw_it_between() {
     let trimmed = c.zero(A, 0, 400, 16);
     assert_eq!(c.outcome(trimmed, SECOND), Some(Outcome::Done));
     fill_the_journal(&mut c, A);
-    c.restart_and_feed(A, C);
+    c.restart_and_catch_up(A, C);
     c.crash(A, POWER);
     c.must_promote(C);
-    c.restart_and_feed(C, D);
+    c.restart_and_catch_up(C, D);
     assert_eq!(c.resyncs, 2);
     c.must_demote(C);
-    c.ends_on(D);
+    c.finish_on(D);
 }
 
 #[test]
-fn after_a_restart_of_all_nodes_it_is_what_changed_and_no_more() {
+fn after_a_restart_of_all_nodes_a_resync_sends_only_changed_blocks() {
     for power in [POWER, KILL] {
         for seed in 0..3 {
             let mut c = past_the_journal(seed, Options::default());
@@ -89,15 +89,15 @@ fn after_a_restart_of_all_nodes_it_is_what_changed_and_no_more() {
             c.must_promote(A);
             c.until_follows(A, C);
             assert_eq!(c.resyncs, 1);
-            is_what_changed(c.sent(A, C) - before);
+            assert_only_changes_sent(c.sent(A, C) - before);
             c.crash(A, POWER);
-            c.ends_on(C);
+            c.finish_on(C);
         }
     }
 }
 
 #[test]
-fn another_source_brings_what_the_lost_one_did_not() {
+fn a_second_source_sends_only_the_remaining_blocks() {
     let mut halfway = 0;
     for tenths in 0..50 {
         let mut c = past_the_journal(tenths, Options::default());
@@ -139,22 +139,22 @@ fn a_stage_that_fails_ends_the_resync_and_leaves_the_image() {
         c.must_write(A, 0, 3, 1);
         c.image_is_prefix(C);
         c.crash(C, KILL);
-        c.restart_and_feed(A, C);
+        c.restart_and_catch_up(A, C);
         c.crash(A, POWER);
-        c.ends_on(C);
+        c.finish_on(C);
     }
 }
 
 #[test]
-fn what_was_staged_before_its_node_was_promoted_is_not_laid_over_what_it_wrote_then() {
+fn data_staged_before_a_promotion_never_overwrites_later_writes() {
     for seed in 0..3 {
-        let mut c = five(seed);
+        let mut c = five_nodes(seed);
         // D's journal will begin at the end of its resync, which is past the end of E's log.
         c.crash(D, POWER);
         fill_the_journal(&mut c, A);
         c.crash(E, POWER);
         c.must_write(A, 0, 400, 1);
-        c.restart_and_feed(A, D);
+        c.restart_and_catch_up(A, D);
         c.run_for(SECOND);
         c.must_demote(A);
         c.must_promote(D);
@@ -175,23 +175,23 @@ fn what_was_staged_before_its_node_was_promoted_is_not_laid_over_what_it_wrote_t
         c.crash(E, POWER);
         c.must_promote(A);
         fill_the_journal(&mut c, A);
-        c.restart_and_feed(A, E);
+        c.restart_and_catch_up(A, E);
         c.run_for(SECOND);
         c.image_is_prefix(E);
         c.crash(A, POWER);
         c.crash(B, POWER);
         c.restart(D);
-        c.ends_on(E);
+        c.finish_on(E);
     }
 }
 
 #[test]
-fn a_former_primary_that_says_last_that_it_is_past_the_journal_is_no_source() {
+fn a_late_frame_from_a_former_primary_does_not_change_the_source() {
     for seed in 0..4 {
         let mut c = past_the_journal(seed, Options::default());
         c.hold(A, C, TOO_FAR);
         c.restart(C);
-        c.until_snagged();
+        c.until_intercepted();
         c.must_demote(A);
         c.must_promote(B);
         c.nodes[C].slow[STAGE] = 100;
@@ -202,6 +202,6 @@ fn a_former_primary_that_says_last_that_it_is_past_the_journal_is_no_source() {
         c.heal();
         c.until_follows(B, C);
         c.crash(B, POWER);
-        c.ends_on(C);
+        c.finish_on(C);
     }
 }

@@ -4,7 +4,8 @@ use replicator::io::{AdminCommand, AdminError};
 use replicator::view::{DiskState, Suspended};
 use replicator::{AckPolicy, OnNoQuorum};
 
-use super::shard::in_turn;
+use super::helpers::has_logged;
+use super::shard::in_shard;
 use crate::harness::*;
 
 /// Returns a cluster in which node 0 has just been promoted. Its peers may still lag.
@@ -13,10 +14,6 @@ pub(crate) fn serving(options: Options) -> Cluster {
     c.run_for(SECOND);
     assert_eq!(c.promote(0, 5 * SECOND), Ok(()));
     c
-}
-
-pub(crate) fn said(c: &Cluster, node: usize, what: &str) -> bool {
-    c.lines.iter().any(|(n, l)| *n == node && l.contains(what))
 }
 
 #[test]
@@ -35,7 +32,7 @@ fn the_first_promotion_needs_all_nodes() {
 }
 
 #[test]
-fn the_first_promotion_is_over_at_once_and_a_write_is_acknowledged() {
+fn the_first_promotion_is_immediate_and_writes_are_acknowledged() {
     let mut c = Cluster::new(1, Options::default());
     c.run_for(SECOND);
     let before = c.now;
@@ -48,8 +45,8 @@ fn the_first_promotion_is_over_at_once_and_a_write_is_acknowledged() {
 }
 
 #[test]
-fn a_first_promotion_that_was_broken_off_is_completed_later() {
-    for tenths in in_turn(0..60) {
+fn an_interrupted_first_promotion_is_completed_later() {
+    for tenths in in_shard(0..60) {
         let mut c = Cluster::new(tenths, Options::default());
         c.run_for(SECOND);
         let deadline = c.deadline(0, 5 * SECOND);
@@ -73,7 +70,7 @@ fn a_first_promotion_that_was_broken_off_is_completed_later() {
 }
 
 #[test]
-fn failover_after_a_crash_waits_for_the_lease_and_keeps_what_was_acknowledged() {
+fn failover_after_a_crash_waits_for_the_lease_and_keeps_acknowledged_writes() {
     let mut c = serving(Options::default());
     c.must_write(0, 0, 3, 2);
     c.run_for(SECOND);
@@ -90,7 +87,7 @@ fn failover_after_a_crash_waits_for_the_lease_and_keeps_what_was_acknowledged() 
 }
 
 #[test]
-fn after_a_clean_demotion_the_next_promotion_goes_at_once() {
+fn after_a_clean_demotion_the_next_promotion_is_immediate() {
     let mut c = serving(Options::default());
     c.must_write(0, 0, 3, 2);
     assert_eq!(c.command(0, AdminCommand::Demote), Ok(()));
@@ -112,13 +109,13 @@ fn an_old_primary_that_returns_cuts_its_uncommitted_tail() {
     c.must_write(1, 0, 4, 1);
     c.heal();
     assert!(c.run_until(20 * SECOND, |c| c.fed(1)));
-    assert!(said(&c, 0, "discarding uncommitted records"));
+    assert!(has_logged(&c, 0, "discarding uncommitted records"));
     assert_eq!(c.outcome(lost, 0), Some(Outcome::Dropped));
     c.conclude();
 }
 
 #[test]
-fn without_a_majority_io_waits_and_goes_on_in_the_same_epoch() {
+fn without_a_majority_io_waits_and_resumes_in_the_same_epoch() {
     let mut c = serving(Options::default());
     c.must_write(0, 0, 3, 2);
     let epoch = c.nodes[0].view.epoch;
@@ -137,7 +134,7 @@ fn without_a_majority_io_waits_and_goes_on_in_the_same_epoch() {
 }
 
 #[test]
-fn without_a_majority_io_fails_if_the_policy_says_so() {
+fn without_a_majority_io_fails_under_the_io_error_policy() {
     let mut c = serving(Options {
         on_no_quorum: OnNoQuorum::IoError,
         ..Options::default()
@@ -154,7 +151,7 @@ fn without_a_majority_io_fails_if_the_policy_says_so() {
 }
 
 #[test]
-fn a_node_that_was_away_catches_up_while_writes_go_on() {
+fn a_node_that_was_offline_catches_up_under_load() {
     let mut c = serving(Options::default());
     c.big_percent = 1;
     c.crash(2, true);
@@ -186,7 +183,7 @@ fn a_node_past_the_journal_is_outdated_and_is_refused() {
 }
 
 #[test]
-fn a_wiped_node_counts_for_nothing() {
+fn a_wiped_node_does_not_count() {
     let mut c = serving(Options::default());
     c.must_write(0, 0, 3, 2);
     c.crash(2, false);
@@ -294,7 +291,7 @@ fn a_slow_peer_costs_nothing_unless_all_must_acknowledge() {
 }
 
 #[test]
-fn rot_in_an_acknowledged_record_is_noticed_and_mended_by_catching_up() {
+fn a_corrupt_acknowledged_record_is_detected_and_fetched_again() {
     let mut c = serving(Options::default());
     c.nodes[2].slow[1] = 20_000;
     for block in 0..60 {
@@ -303,21 +300,21 @@ fn rot_in_an_acknowledged_record_is_noticed_and_mended_by_catching_up() {
     c.run_for(100 * MS);
     c.crash(2, false);
     // The header of the first write follows the label and the epoch record.
-    c.rot_journal(2, 3 * 4096);
+    c.corrupt_journal(2, 3 * 4096);
     c.nodes[2].slow[1] = 1;
     c.cut(0, 2);
     c.cut(2, 0);
     c.restart(2);
     c.run_for(100 * MS);
-    assert!(said(&c, 2, "does not count"));
+    assert!(has_logged(&c, 2, "does not count"));
     c.heal();
-    assert!(c.run_until(10 * SECOND, |c| said(c, 2, "is no longer damaged")));
+    assert!(c.run_until(10 * SECOND, |c| has_logged(c, 2, "is no longer damaged")));
     c.nodes[2].hurt = false;
     c.conclude();
 }
 
 #[test]
-fn a_node_that_was_rolled_back_counts_for_nothing_until_it_has_caught_up() {
+fn a_rolled_back_node_does_not_count_until_it_has_caught_up() {
     let mut c = serving(Options::default());
     c.must_write(0, 0, 3, 2);
     c.run_for(SECOND);
@@ -332,14 +329,14 @@ fn a_node_that_was_rolled_back_counts_for_nothing_until_it_has_caught_up() {
     c.crash(2, false);
     c.roll_back(2, snapshot);
     c.restart(2);
-    assert!(c.run_until(10 * SECOND, |c| said(c, 2, "is no longer damaged")));
-    assert!(said(&c, 2, "this node was rolled back"));
+    assert!(c.run_until(10 * SECOND, |c| has_logged(c, 2, "is no longer damaged")));
+    assert!(has_logged(&c, 2, "this node was rolled back"));
     c.nodes[2].hurt = false;
     c.conclude();
 }
 
 #[test]
-fn a_cut_tail_is_not_taken_for_a_rollback() {
+fn a_cut_tail_is_not_mistaken_for_a_rollback() {
     let mut c = serving(Options::default());
     c.must_write(0, 0, 3, 2);
     c.run_for(SECOND);
@@ -357,7 +354,7 @@ fn a_cut_tail_is_not_taken_for_a_rollback() {
     assert_eq!(c.promote(1, 8 * SECOND), Ok(()));
     c.heal();
     assert!(c.run_until(20 * SECOND, |c| c.fed(1)));
-    assert!((0..3).all(|n| !said(&c, n, "rolled back")));
+    assert!((0..3).all(|n| !has_logged(&c, n, "rolled back")));
     c.conclude();
 }
 
@@ -383,7 +380,7 @@ fn a_read_waits_for_the_uncommitted_write_that_it_overlaps() {
 }
 
 #[test]
-fn a_promotion_during_a_demotion_begins_when_that_is_over() {
+fn a_promotion_during_a_demotion_starts_after_the_demotion() {
     let mut c = serving(Options::default());
     c.start_clients(2, 4, MS);
     c.run_for(100 * MS);

@@ -13,7 +13,7 @@ fn notice(c: &Cluster, node: usize) -> &str {
 }
 
 #[test]
-fn nobody_calls_a_healthy_disk_inconsistent_after_the_first_promotion() {
+fn no_healthy_peer_is_shown_as_inconsistent_after_the_first_promotion() {
     for nodes in [2, 3, 5] {
         let mut c = serving(nodes as u64, of_nodes(nodes));
         c.run_for(2 * SECOND);
@@ -31,8 +31,8 @@ fn nobody_calls_a_healthy_disk_inconsistent_after_the_first_promotion() {
             c.wipe(C);
             c.restart(C);
             assert!(c.run_until(5 * SECOND, |c| c.peer_disk(B, C) == DiskState::Inconsistent));
-            c.until_stands(A, C, Membership::Out);
-            assert_eq!(c.replaces(A, C), Ok(()));
+            c.until_membership(A, C, Membership::Out);
+            assert_eq!(c.replace_node(A, C), Ok(()));
             let whole = |c: &Cluster| c.peer_disk(B, C) == DiskState::Consistent;
             assert!(c.run_until(5 * SECOND, whole), "{:?}", c.peer_view(B, C));
         }
@@ -41,7 +41,7 @@ fn nobody_calls_a_healthy_disk_inconsistent_after_the_first_promotion() {
 }
 
 #[test]
-fn where_no_node_is_primary_all_say_so_and_are_well() {
+fn without_a_primary_all_nodes_are_healthy_and_advise_a_promotion() {
     let mut c = serving(1, Options::default());
     assert!((0..3).all(|n| notice(&c, n).is_empty()));
     let nobody = |c: &Cluster, n: usize| notice(c, n).contains("replctl promote");
@@ -59,11 +59,11 @@ fn where_no_node_is_primary_all_say_so_and_are_well() {
     c.crash(B, POWER);
     assert!(c.run_until(5 * SECOND, |c| nobody(c, A) && nobody(c, C)));
     c.restart(B);
-    c.ends_on(A);
+    c.finish_on(A);
 }
 
 #[test]
-fn who_does_not_reach_the_primary_and_knows_others_who_do_does_not_say_that_there_is_none() {
+fn no_promotion_is_advised_while_a_peer_reaches_the_primary() {
     for seed in 0..8 {
         let mut c = serving(seed, Options::default());
         // With odd seeds, B last saw a cluster without a Primary.
@@ -72,7 +72,7 @@ fn who_does_not_reach_the_primary_and_knows_others_who_do_does_not_say_that_ther
             c.run_for(SECOND);
         }
         c.cut_both(A, B);
-        assert!(c.run_until(10 * SECOND, |c| !c.connected(B, A)));
+        assert!(c.run_until(10 * SECOND, |c| !c.is_connected(B, A)));
         if seed % 2 == 1 {
             c.must_promote(A);
             c.must_write(A, 0, 3, 2);
@@ -90,7 +90,7 @@ fn who_does_not_reach_the_primary_and_knows_others_who_do_does_not_say_that_ther
 }
 
 #[test]
-fn a_wiped_node_says_that_it_waits_to_be_let_in() {
+fn a_wiped_node_advises_replace() {
     let mut c = Cluster::new(3, Options::default());
     c.run_for(SECOND);
     assert!(
@@ -99,7 +99,7 @@ fn a_wiped_node_says_that_it_waits_to_be_let_in() {
         reason(&c, B)
     );
     c.must_promote(A);
-    c.until_fed(A);
+    c.until_caught_up(A);
     c.crash(B, POWER);
     c.wipe(B);
     c.restart(B);
@@ -116,22 +116,22 @@ fn a_wiped_node_says_that_it_waits_to_be_let_in() {
     c.must_demote(A);
     assert!(c.run_until(5 * SECOND, |c| reason(c, B).contains("on the Primary")));
     c.must_promote(A);
-    assert_eq!(c.replaces(A, B), Ok(()));
+    assert_eq!(c.replace_node(A, B), Ok(()));
     assert!(c.run_until(5 * SECOND, |c| reason(c, B).is_empty()
         && reason(c, A).is_empty()));
     c.conclude();
 }
 
 #[test]
-fn disks_of_before_a_node_was_replaced_are_told_from_new_ones() {
+fn disks_of_a_replaced_incarnation_lead_to_the_advice_to_invalidate() {
     let mut c = serving(5, Options::default());
-    c.until_fed(A);
+    c.until_caught_up(A);
     c.crash(C, POWER);
     let former = c.snapshot(C);
     c.wipe(C);
     c.restart(C);
-    c.until_stands(A, C, Membership::Out);
-    assert_eq!(c.replaces(A, C), Ok(()));
+    c.until_membership(A, C, Membership::Out);
+    assert_eq!(c.replace_node(A, C), Ok(()));
     c.crash(C, POWER);
     c.roll_back(C, former);
     c.restart(C);
@@ -140,7 +140,7 @@ fn disks_of_before_a_node_was_replaced_are_told_from_new_ones() {
 }
 
 #[test]
-fn what_is_missing_is_named() {
+fn the_health_reason_names_the_missing_nodes() {
     let mut c = serving(4, Options::default());
     c.crash(C, POWER);
     let told = "redundancy is lost: cat is not connected";
@@ -157,8 +157,8 @@ fn what_is_missing_is_named() {
     c.restart(B);
     c.restart(C);
     assert!(c.run_until(10 * SECOND, |c| c.nodes[A].view.health == Health::Ok));
-    assert_eq!(c.drops(A, C), Ok(()));
-    c.until_stands(A, C, Membership::Out);
+    assert_eq!(c.drop_node(A, C), Ok(()));
+    c.until_membership(A, C, Membership::Out);
     assert!(
         reason(&c, A).contains("replctl return cat"),
         "{}",

@@ -5,14 +5,14 @@ use super::*;
 #[test]
 fn peer_acks() {
     // In a healthy cluster, the Secondaries have the Primary's log and its committed floor.
-    for seed in in_turn(0..20) {
+    for seed in in_shard(0..20) {
         let mut c = serving(seed, Options::default());
         for block in 0..10 {
             c.must_write(A, 0, block, 3);
         }
         let settled = |c: &Cluster| {
-            let end = c.log_of(A);
-            end.0 == end.1 && c.log_of(B) == end && c.log_of(C) == end
+            let end = c.log_ends(A);
+            end.0 == end.1 && c.log_ends(B) == end && c.log_ends(C) == end
         };
         assert!(c.run_until(100 * MS, settled));
         // The Primary dies during a write. Its successor sends only the records that may differ.
@@ -35,7 +35,7 @@ fn resync_reconciliation() {
                 let behind = B + C - ahead;
                 let mut c = serving(seed, Options::default());
                 c.must_write(A, 0, 0, 8);
-                c.until_fed(A);
+                c.until_caught_up(A);
                 c.cut(A, behind);
                 for block in 0..5 {
                     c.must_write(A, 0, block, 2);
@@ -43,17 +43,17 @@ fn resync_reconciliation() {
                 // One more write reaches `ahead`, but its acknowledgement never reaches A.
                 c.break_after(A, ahead, APPEND);
                 let doubt = c.write(A, 0, 3, 1);
-                c.until_snagged();
+                c.until_intercepted();
                 c.crash(A, POWER);
                 c.run_for(seed * MS);
                 assert_eq!(c.outcome(doubt, 0), Some(Outcome::Dropped));
-                assert!(c.log_of(ahead).0 > c.log_of(behind).0 + 3);
+                assert!(c.log_ends(ahead).0 > c.log_ends(behind).0 + 3);
                 c.must_promote(next);
                 c.read_all(next);
                 c.until_follows(next, B + C - next);
                 c.read_all(next);
                 c.heal();
-                c.restart_and_feed(next, A);
+                c.restart_and_catch_up(next, A);
                 c.conclude();
             }
         }
@@ -68,7 +68,7 @@ fn resync_based_on_disk_states() {
         for next in [A, B, C] {
             let mut c = serving(3, Options::default());
             c.must_write(A, 0, 0, 200);
-            c.until_fed(A);
+            c.until_caught_up(A);
             c.must_demote(A);
             c.run_for(SECOND);
             for node in [A, B, C] {
@@ -88,9 +88,9 @@ fn resync_based_on_disk_states() {
             }
             let before: Vec<u64> = [A, B, C].iter().map(|&n| c.sent(next, n)).collect();
             c.must_promote(next);
-            c.until_fed(next);
+            c.until_caught_up(next);
             for node in [A, B, C] {
-                assert!(!said(&c, node, "discarding uncommitted records"));
+                assert!(!has_logged(&c, node, "discarding uncommitted records"));
                 // Only the last common record, which proves that the logs match, and the epoch
                 // record are sent.
                 assert!(c.sent(next, node) - before[node] < 10);
@@ -105,7 +105,7 @@ fn resync_based_on_disk_states() {
 fn generations(seed: u64) -> (Cluster, [u64; 3]) {
     let mut c = serving(seed, Options::default());
     c.must_write(A, 0, 0, 12);
-    c.until_fed(A);
+    c.until_caught_up(A);
     let mut tails = [0; 3];
     for (node, next) in [(A, B), (B, C), (C, A)] {
         c.isolate(node);
@@ -139,9 +139,12 @@ fn resync_downstream_upstream() {
             c.until_follows(next, A + B - next);
             c.must_write(next, 0, 4, 2);
             c.heal();
-            c.until_fed(next);
+            c.until_caught_up(next);
             for node in [A, B, C] {
-                assert!(said(&c, node, "discarding uncommitted records"), "{node}");
+                assert!(
+                    has_logged(&c, node, "discarding uncommitted records"),
+                    "{node}"
+                );
             }
             assert!(
                 tails
@@ -162,9 +165,9 @@ fn resync_upstream_downstream() {
         c.heal_link(B, C);
         assert_eq!(c.outcome(tails[C], 5 * SECOND), Some(Outcome::Done));
         c.until_follows(C, B);
-        assert!(said(&c, B, "discarding uncommitted records"));
+        assert!(has_logged(&c, B, "discarding uncommitted records"));
         c.heal();
-        c.until_fed(C);
+        c.until_caught_up(C);
         assert_eq!(c.outcome(tails[B], 0), Some(Outcome::Dropped));
         c.conclude();
     }
@@ -190,14 +193,14 @@ fn resync_source_becomes_target() {
                 } else {
                     c.break_before(way.0, way.1, kind);
                 }
-                c.until_snagged();
+                c.until_intercepted();
                 c.cut_both(A, B);
                 c.heal_link(B, C);
                 c.must_promote(C);
                 c.must_write(C, 0, 4, 2);
                 c.read_all(C);
                 c.heal();
-                c.until_fed(C);
+                c.until_caught_up(C);
                 c.conclude();
             }
         }
@@ -211,14 +214,14 @@ fn resync_chain_close() {
     for seed in 0..5 {
         let mut c = serving(seed, Options::default());
         c.must_write(A, 0, 0, 200);
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.reset(A, C);
         c.cut_both(A, C);
-        assert!(c.run_until(5 * SECOND, |c| !c.connected(A, C)));
+        assert!(c.run_until(5 * SECOND, |c| !c.is_connected(A, C)));
         let before = c.sent(A, C);
         c.must_write(A, 0, 3, 30);
         c.run_for(SECOND);
-        assert!(c.log_of(C).0 < c.log_of(A).0);
+        assert!(c.log_ends(C).0 < c.log_ends(A).0);
         assert_eq!(c.sent(B, C), 0);
         c.heal_link(A, C);
         c.until_follows(A, C);

@@ -20,20 +20,8 @@ const SLOWLY: AdminCommand = AdminCommand::Verify {
     bytes_per_second: 2 << 20,
 };
 
-/// Returns a cluster in which all nodes have applied and flushed every write.
-fn at_rest(seed: u64, options: Options) -> Cluster {
-    let mut c = serving(seed, options);
-    c.must_write(A, 0, 0, 40);
-    c.run_for(SECOND);
-    c.must_write(A, 0, 0, 40);
-    c.must_write(A, 1, 0, 5);
-    c.until_fed(A);
-    c.run_for(SECOND);
-    c
-}
-
 /// Waits until the verification on `node` ends, and returns its result.
-fn ended(c: &mut Cluster, node: usize) -> Verified {
+fn await_verification(c: &mut Cluster, node: usize) -> Verified {
     let over = |c: &Cluster| {
         let verify = &c.nodes[node].view.verify;
         verify.running.is_none() && verify.by.is_none()
@@ -50,33 +38,33 @@ fn ended(c: &mut Cluster, node: usize) -> Verified {
     verified
 }
 
-fn verified(c: &mut Cluster, node: usize, command: AdminCommand) -> Verified {
+fn run_verification(c: &mut Cluster, node: usize, command: AdminCommand) -> Verified {
     assert_eq!(c.command(node, command), Ok(()));
-    ended(c, node)
+    await_verification(c, node)
 }
 
 #[test]
-fn what_is_bad_is_named_and_then_mended_on_whatever_node_it_is() {
+fn bad_blocks_on_any_node_are_reported_and_repaired() {
     for (seed, bad) in (0..).zip([A, B, C]) {
         for by in [A, B] {
             let mut c = at_rest(seed, Options::default());
             c.nodes[bad].disks.stores[0].rot(3, 20_000);
             c.nodes[bad].disks.stores[0].spoil(17);
-            let first = verified(&mut c, by, VERIFY);
+            let first = run_verification(&mut c, by, VERIFY);
             assert_eq!((first.bad, first.left, first.missed), (2, 2, 0));
             assert!(first.finished && !first.is_clean());
             let found = [(bad, 3, FindingKind::Bad), (bad, 17, FindingKind::Bad)];
             assert_eq!(c.found(by), found);
             assert!(
                 c.nodes[bad].disks.stores[0].is_harmed(3),
-                "it was only to look"
+                "verify without repair changed the store"
             );
-            let second = verified(&mut c, by, REPAIR);
+            let second = run_verification(&mut c, by, REPAIR);
             assert_eq!((second.bad, second.left), (2, 0));
             assert!(second.is_clean());
             assert!(!c.nodes[bad].disks.stores[0].is_harmed(3));
             assert!(!c.nodes[bad].disks.stores[0].is_harmed(17));
-            let third = verified(&mut c, by, VERIFY);
+            let third = run_verification(&mut c, by, VERIFY);
             assert_eq!((third.bad, third.differing), (0, 0));
             assert!(third.is_clean());
             // The peers show the result too.
@@ -89,7 +77,7 @@ fn what_is_bad_is_named_and_then_mended_on_whatever_node_it_is() {
 }
 
 #[test]
-fn it_reads_nothing_over_and_over_while_other_bad_blocks_are_seen_to() {
+fn a_verification_does_not_spin_while_all_repair_slots_are_busy() {
     // Client reads occupy all 12 repair slots, and no peer replies for a while.
     let mut c = at_rest(60, Options::default());
     c.nodes[A].disks.stores[0].rot(3, 20_000);
@@ -108,12 +96,12 @@ fn it_reads_nothing_over_and_over_while_other_bad_blocks_are_seen_to() {
     c.run_for(100 * MS);
     let reads = |c: &Cluster| c.nodes[A].flights.values().any(|f| f.reads_from(STORE));
     assert!(!c.run_until(2 * SECOND, reads), "nothing has changed");
-    assert!(ended(&mut c, A).is_clean());
+    assert!(await_verification(&mut c, A).is_clean());
     c.conclude();
 }
 
 #[test]
-fn what_nobody_has_keeps_no_other_block_from_being_mended() {
+fn lost_blocks_do_not_prevent_other_repairs() {
     // Blocks with no good copy come before a repairable block. There is one of them, or more than a
     // node repairs at once.
     for (seed, lost) in (50..).zip([1, 13, 30]) {
@@ -125,7 +113,7 @@ fn what_nobody_has_keeps_no_other_block_from_being_mended() {
         }
         c.nodes[B].disks.stores[0].rot(lost, 20_000);
         c.nodes[B].disks.stores[0].spoil(lost + 2);
-        let repaired = verified(&mut c, A, REPAIR);
+        let repaired = run_verification(&mut c, A, REPAIR);
         assert!(repaired.finished && repaired.missed == 0);
         assert_eq!((repaired.bad, repaired.left), (3 * lost + 2, 3 * lost));
         assert!(!c.nodes[B].disks.stores[0].is_harmed(lost));
@@ -140,7 +128,7 @@ fn with_an_old_copy(seed: u64, node: usize, options: Options) -> Cluster {
     let old = c.nodes[node].disks.copy();
     c.must_write(A, 0, 2, 1);
     c.must_write(A, 0, 30, 2);
-    c.until_fed(A);
+    c.until_caught_up(A);
     c.run_for(SECOND);
     c.crash(node, KILL);
     c.nodes[node].disks.stores = old.stores;
@@ -155,21 +143,21 @@ fn with_an_old_copy(seed: u64, node: usize, options: Options) -> Cluster {
 }
 
 #[test]
-fn copies_that_differ_are_told_apart_by_what_most_nodes_have() {
+fn the_majority_decides_between_differing_copies() {
     for (seed, old) in (10..).zip([A, B, C]) {
         let mut c = with_an_old_copy(seed, old, Options::default());
         c.run_for(SECOND);
         c.must_promote(A);
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.run_for(SECOND);
-        let first = verified(&mut c, A, VERIFY);
+        let first = run_verification(&mut c, A, VERIFY);
         assert_eq!((first.bad, first.differing, first.left), (0, 3, 3));
         let differs = |block| (old, block, FindingKind::Differs);
         assert_eq!(c.found(A), [differs(2), differs(30), differs(31)]);
-        let second = verified(&mut c, A, REPAIR);
+        let second = run_verification(&mut c, A, REPAIR);
         assert_eq!((second.differing, second.left), (3, 0));
         assert!(second.is_clean());
-        assert!(verified(&mut c, B, VERIFY).is_clean());
+        assert!(run_verification(&mut c, B, VERIFY).is_clean());
         // The repair survives a power cut.
         c.run_for(2 * SECOND);
         c.crash(old, POWER);
@@ -177,34 +165,34 @@ fn copies_that_differ_are_told_apart_by_what_most_nodes_have() {
         c.restart(old);
         c.run_for(SECOND);
         c.must_promote(A);
-        c.until_fed(A);
-        let last = verified(&mut c, A, VERIFY);
+        c.until_caught_up(A);
+        let last = run_verification(&mut c, A, VERIFY);
         assert!(last.is_clean(), "{last:?} {:?}", c.found(A));
         c.read_all(A);
     }
 }
 
 #[test]
-fn of_two_copies_that_of_the_primary_is_right() {
+fn the_primary_decides_between_two_differing_copies() {
     // The result must not depend on which node verifies, or on which reply arrives first.
     for (seed, by, slow) in [(20, A, 1), (21, B, 1), (22, A, 100), (23, B, 100)] {
         let mut c = with_an_old_copy(seed, B, of_nodes(2));
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.run_for(SECOND);
         for link in [(A, B), (B, A)] {
             c.net.slow.insert(link, slow);
         }
-        let first = verified(&mut c, by, REPAIR);
+        let first = run_verification(&mut c, by, REPAIR);
         assert_eq!((first.differing, first.left), (3, 0));
         c.net.slow.clear();
         c.run_for(SECOND);
-        assert!(verified(&mut c, A, VERIFY).is_clean());
+        assert!(run_verification(&mut c, A, VERIFY).is_clean());
         c.read_all(A);
     }
 }
 
 #[test]
-fn pages_of_checksums_that_are_lost_are_had_again() {
+fn a_verification_restores_lost_checksum_pages() {
     let mut c = at_rest(30, Options::default());
     let pages: Vec<u64> = c.nodes[B].disks.sums.written().map(|(b, _)| b).collect();
     for page in pages {
@@ -213,10 +201,10 @@ fn pages_of_checksums_that_are_lost_are_had_again() {
     c.nodes[B].sums_rotted = true;
     c.crash(B, POWER);
     c.restart(B);
-    c.until_fed(A);
+    c.until_caught_up(A);
     c.run_for(SECOND);
     assert!(c.nodes[B].view.integrity.sums_pages_lost > 0);
-    let first = verified(&mut c, A, VERIFY);
+    let first = run_verification(&mut c, A, VERIFY);
     // The small volume's page was written only once. Without it, the table shows that volume as
     // never written, so its five blocks count as bad.
     assert_eq!((first.bad, first.differing, first.left), (5, 600, 605));
@@ -225,15 +213,14 @@ fn pages_of_checksums_that_are_lost_are_had_again() {
             .iter()
             .all(|&(n, _, kind)| (n, kind) == (B, FindingKind::Unknown))
     );
-    assert!(verified(&mut c, A, REPAIR).is_clean());
-    let third = verified(&mut c, A, VERIFY);
+    assert!(run_verification(&mut c, A, REPAIR).is_clean());
+    let third = run_verification(&mut c, A, VERIFY);
     assert_eq!((third.differing, third.is_clean()), (0, true));
     c.conclude();
 }
 
 #[test]
-fn whoever_reads_a_block_that_a_verification_mends_gets_no_error_while_its_neighbours_are_written()
-{
+fn reads_succeed_when_a_write_outdates_the_repairs_of_a_verification() {
     for seed in 320..330 {
         let mut c = at_rest(seed, Options::default());
         c.nodes[A].disks.sums.rot(0, 9999);
@@ -242,7 +229,7 @@ fn whoever_reads_a_block_that_a_verification_mends_gets_no_error_while_its_neigh
         c.crash(A, POWER);
         c.restart(A);
         c.must_promote(A);
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.run_for(SECOND);
         assert!(c.nodes[A].view.integrity.sums_pages_lost > 0);
         let before = c.nodes[A].view.integrity.bad_blocks;
@@ -257,30 +244,30 @@ fn whoever_reads_a_block_that_a_verification_mends_gets_no_error_while_its_neigh
             let outcome = c.outcome(id, 20 * SECOND);
             assert_eq!(outcome, Some(Outcome::Done), "seed {seed}");
         }
-        assert!(ended(&mut c, B).is_clean());
+        assert!(await_verification(&mut c, B).is_clean());
         assert_eq!(c.nodes[A].view.integrity.lost_blocks, 0);
         c.conclude();
     }
 }
 
 #[test]
-fn sums_that_may_be_old_are_told_of_only_where_the_store_confirms_them() {
+fn doubtful_checksums_count_only_where_the_store_confirms_them() {
     // Corrupt one of the two slots of B's checksum page: the older or the newer one.
     for (slot, newest) in [(0, false), (64, true)] {
         let mut c = at_rest(35, Options::default());
         c.must_write(A, 0, 2, 1);
         c.must_write(A, 0, 30, 2);
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.run_for(SECOND);
         c.nodes[B].disks.sums.rot(slot, 9999);
         c.nodes[B].sums_rotted = true;
         c.crash(B, POWER);
         c.restart(B);
-        c.until_fed(A);
+        c.until_caught_up(A);
         // With two copies and no Primary, only B's store can show whether B's checksums are
         // current.
         c.crash(A, POWER);
-        let first = verified(&mut c, C, VERIFY);
+        let first = run_verification(&mut c, C, VERIFY);
         let found = c.found(C);
         if newest {
             assert_eq!((first.bad, first.differing), (3, 0), "{found:?}");
@@ -291,28 +278,28 @@ fn sums_that_may_be_old_are_told_of_only_where_the_store_confirms_them() {
         }
         // Even as Primary, B does not win with checksums that its own store contradicts.
         c.must_promote(B);
-        let second = verified(&mut c, B, REPAIR);
+        let second = run_verification(&mut c, B, REPAIR);
         assert_eq!((second.left, second.missed), (0, 1 << A), "{second:?}");
         assert!(c.found(B).iter().all(|&(n, ..)| n == B));
-        c.restart_and_feed(B, A);
-        assert!(verified(&mut c, A, VERIFY).is_clean());
+        c.restart_and_catch_up(B, A);
+        assert!(run_verification(&mut c, A, VERIFY).is_clean());
         c.conclude();
     }
 }
 
 #[test]
-fn under_load_it_finds_what_is_bad_and_nothing_else() {
+fn a_verification_under_load_has_no_false_alarms() {
     for seed in 40..46 {
         let mut c = at_rest(seed, Options::default());
         c.start_clients(3, 6, 2 * MS);
         c.run_for(SECOND);
         for by in [A, B, C] {
-            let quiet = verified(&mut c, by, VERIFY);
+            let quiet = run_verification(&mut c, by, VERIFY);
             assert_eq!((quiet.bad, quiet.differing), (0, 0), "seed {seed}");
             assert!(quiet.is_clean(), "seed {seed}: {quiet:?}");
         }
         c.nodes[B].disks.stores[0].misdirect(1, 590);
-        let found = verified(&mut c, C, REPAIR);
+        let found = run_verification(&mut c, C, REPAIR);
         // A client may have just overwritten the bad block.
         assert!(found.bad <= 1 && found.is_clean(), "seed {seed}: {found:?}");
         c.stop_clients();
@@ -321,7 +308,7 @@ fn under_load_it_finds_what_is_bad_and_nothing_else() {
 }
 
 #[test]
-fn one_at_a_time_and_it_can_be_stopped() {
+fn only_one_verification_runs_at_a_time_and_it_can_be_stopped() {
     let mut c = at_rest(50, Options::default());
     assert_eq!(c.command(A, SLOWLY), Ok(()));
     c.run_for(50 * MS);
@@ -337,16 +324,16 @@ fn one_at_a_time_and_it_can_be_stopped() {
         Err(AdminError::Failed(_))
     ));
     assert_eq!(c.command(A, AdminCommand::StopVerify), Ok(()));
-    let stopped = ended(&mut c, A);
+    let stopped = await_verification(&mut c, A);
     assert!(!stopped.finished && !stopped.is_clean());
     assert_eq!(c.command(A, AdminCommand::StopVerify), Ok(()));
     c.run_for(SECOND);
-    assert!(verified(&mut c, B, VERIFY).is_clean());
+    assert!(run_verification(&mut c, B, VERIFY).is_clean());
     c.conclude();
 }
 
 #[test]
-fn a_peer_that_was_away_is_compared_when_it_is_back() {
+fn an_offline_peer_is_compared_when_it_returns() {
     let mut c = at_rest(60, Options::default());
     c.nodes[C].disks.stores[0].rot(5, 1);
     c.crash(C, KILL);
@@ -358,12 +345,12 @@ fn a_peer_that_was_away_is_compared_when_it_is_back() {
         "it waits a little"
     );
     c.restart(C);
-    let whole = ended(&mut c, A);
+    let whole = await_verification(&mut c, A);
     assert_eq!((whole.bad, whole.left, whole.missed), (1, 0, 0));
     // A peer that does not return is reported as missed.
     c.crash(C, KILL);
     c.run_for(SECOND);
-    let part = verified(&mut c, A, REPAIR);
+    let part = run_verification(&mut c, A, REPAIR);
     assert!(part.finished && !part.is_clean());
     assert_eq!(part.missed, 1 << C);
     c.restart(C);
@@ -371,7 +358,7 @@ fn a_peer_that_was_away_is_compared_when_it_is_back() {
 }
 
 #[test]
-fn it_goes_on_over_a_promotion_and_ends_with_its_node() {
+fn a_verification_survives_a_failover_but_not_a_restart_of_its_node() {
     let mut c = at_rest(70, Options::default());
     assert_eq!(c.command(B, SLOWLY), Ok(()));
     c.run_for(300 * MS);
@@ -379,21 +366,21 @@ fn it_goes_on_over_a_promotion_and_ends_with_its_node() {
     c.run_for(SECOND);
     c.must_promote(C);
     c.restart(A);
-    assert!(ended(&mut c, B).is_clean());
+    assert!(await_verification(&mut c, B).is_clean());
     // A verification does not survive a restart of its node, and another node can then start one.
     assert_eq!(c.command(B, SLOWLY), Ok(()));
     c.run_for(300 * MS);
     c.crash(B, KILL);
     c.restart(B);
-    c.until_fed(C);
+    c.until_caught_up(C);
     c.run_for(6 * SECOND);
     assert_eq!(c.nodes[B].view.verify.ended, 0);
-    assert!(verified(&mut c, C, VERIFY).is_clean());
+    assert!(run_verification(&mut c, C, VERIFY).is_clean());
     c.conclude();
 }
 
 #[test]
-fn a_witness_and_a_node_that_holds_nothing_say_why_they_can_not() {
+fn a_witness_and_a_blank_node_refuse_to_verify() {
     let options = Options {
         nodes: 2,
         witnesses: 1,
@@ -401,7 +388,7 @@ fn a_witness_and_a_node_that_holds_nothing_say_why_they_can_not() {
     };
     let mut c = serving(80, options);
     assert!(matches!(c.command(2, VERIFY), Err(AdminError::Failed(t)) if t.contains("witness")));
-    assert!(verified(&mut c, A, VERIFY).is_clean());
+    assert!(run_verification(&mut c, A, VERIFY).is_clean());
     let mut fresh = Cluster::new(81, Options::default());
     fresh.run_for(SECOND);
     assert!(matches!(
@@ -420,18 +407,18 @@ fn a_peer_whose_store_hangs_is_named_as_missed_and_keeps_its_connection() {
     assert_eq!(c.command(A, VERIFY), Ok(()));
     let mut runs_ended = 0;
     while c.now + 2 * SECOND < until {
-        assert!(c.connected(A, C), "at {}", c.now);
+        assert!(c.is_connected(A, C), "at {}", c.now);
         c.run_for(SECOND);
         if c.nodes[A].view.verify.running.is_none() {
-            assert_eq!(ended(&mut c, A).missed, 1 << C);
+            assert_eq!(await_verification(&mut c, A).missed, 1 << C);
             runs_ended += 1;
             assert_eq!(c.command(A, VERIFY), Ok(()));
         }
     }
     assert!(runs_ended > 0, "{:?}", c.nodes[A].view.verify);
     c.run_for(3 * SECOND);
-    ended(&mut c, A);
-    let verified = verified(&mut c, A, VERIFY);
+    await_verification(&mut c, A);
+    let verified = run_verification(&mut c, A, VERIFY);
     assert_eq!(
         (verified.bad, verified.missed, verified.finished),
         (0, 0, true)
@@ -440,10 +427,10 @@ fn a_peer_whose_store_hangs_is_named_as_missed_and_keeps_its_connection() {
 }
 
 #[test]
-fn a_disk_that_keeps_nothing_is_found_while_its_block_is_written_over() {
+fn a_permanently_bad_block_is_found_while_it_is_overwritten() {
     // The write may be in B's log but not yet in its store. The block's old contents do not matter
     // then, but the store must keep the new contents.
-    for moment in in_turn(0..40) {
+    for moment in in_shard(0..40) {
         for worn in [true, false] {
             let mut c = at_rest(90, Options::default());
             let store = &mut c.nodes[B].disks.stores[0];
@@ -454,7 +441,7 @@ fn a_disk_that_keeps_nothing_is_found_while_its_block_is_written_over() {
             }
             let write = c.write(A, 0, 3, 1);
             c.run_for(moment * 250 * US);
-            let first = verified(&mut c, A, VERIFY);
+            let first = run_verification(&mut c, A, VERIFY);
             assert_eq!(c.outcome(write, SECOND), Some(Outcome::Done));
             let found = c.found(A);
             if worn {
@@ -462,7 +449,7 @@ fn a_disk_that_keeps_nothing_is_found_while_its_block_is_written_over() {
             }
             let bad = [(B, 3, FindingKind::Bad)];
             assert!(found == bad || !worn && found.is_empty(), "{found:?}");
-            let second = verified(&mut c, A, REPAIR);
+            let second = run_verification(&mut c, A, REPAIR);
             assert_eq!(second.is_clean(), !worn, "{second:?}");
             c.nodes[B].disks.stores[0].renew();
             c.conclude();
@@ -471,14 +458,14 @@ fn a_disk_that_keeps_nothing_is_found_while_its_block_is_written_over() {
 }
 
 #[test]
-fn a_store_with_what_was_applied_before_a_power_cut_is_no_image_of_less() {
+fn a_store_ahead_of_its_applied_floor_is_not_compared_as_of_an_older_record() {
     // C has applied records that B never received, but its superblock does not record that yet. B
     // compares as of its own last record.
     let mut ahead = 0;
     for tenths in 0..20 {
         let mut c = at_rest(tenths, of_nodes(4));
         c.must_write(A, 0, 0, 40);
-        assert!(c.run_until(50 * MS, |c| c.log_of(B) == c.log_of(A)));
+        assert!(c.run_until(50 * MS, |c| c.log_ends(B) == c.log_ends(A)));
         let common = c.nodes[B].view.durable;
         c.isolate(B);
         c.must_write(A, 0, 60, 40);
@@ -495,14 +482,14 @@ fn a_store_with_what_was_applied_before_a_power_cut_is_no_image_of_less() {
             c.crash(node, POWER);
         }
         c.nodes[C].slow[META] = 1;
-        let alone = |c: &Cluster| [A, C, D].iter().all(|&n| !c.connected(B, n));
+        let alone = |c: &Cluster| [A, C, D].iter().all(|&n| !c.is_connected(B, n));
         assert!(c.run_until(8 * SECOND, alone));
         c.heal();
         c.restart(C);
         // B's request must arrive before C applies anything again.
-        assert!(c.run_until(150 * MS, |c| c.connected(B, C)));
+        assert!(c.run_until(150 * MS, |c| c.is_connected(B, C)));
         ahead += usize::from(floor < common && c.nodes[C].view.applied == floor);
-        let part = verified(&mut c, B, VERIFY);
+        let part = run_verification(&mut c, B, VERIFY);
         assert!(part.finished, "{part:?}");
         assert_eq!(part.differing, 0);
         c.restart(A);
@@ -514,7 +501,7 @@ fn a_store_with_what_was_applied_before_a_power_cut_is_no_image_of_less() {
 
 /// Returns a cluster in which only B is up. B's log ends with a write to block 3 that may or may
 /// not be committed.
-fn with_an_open_record(seed: u64) -> Cluster {
+fn with_uncommitted_record(seed: u64) -> Cluster {
     let mut c = at_rest(seed, Options::default());
     c.crash(C, KILL);
     c.run_for(SECOND);
@@ -529,36 +516,36 @@ fn with_an_open_record(seed: u64) -> Cluster {
 }
 
 /// Promotes B and restarts A, then asserts that a verification is clean. C must be up.
-fn is_clean_with_the_others(mut c: Cluster) {
+fn assert_clean_with_all_nodes(mut c: Cluster) {
     c.must_promote(B);
-    c.restart_and_feed(B, A);
-    c.until_fed(B);
-    assert!(verified(&mut c, B, VERIFY).is_clean());
+    c.restart_and_catch_up(B, A);
+    c.until_caught_up(B);
+    assert!(run_verification(&mut c, B, VERIFY).is_clean());
     c.conclude();
 }
 
 #[test]
-fn what_may_or_may_not_be_written_over_is_not_called_sound() {
-    let mut c = with_an_open_record(91);
+fn a_bad_block_under_an_uncommitted_write_is_not_reported_as_clean() {
+    let mut c = with_uncommitted_record(91);
     c.nodes[B].disks.stores[0].spoil(3);
-    let alone = verified(&mut c, B, VERIFY);
+    let alone = run_verification(&mut c, B, VERIFY);
     assert_eq!((alone.bad, alone.missed), (0, 1 << A | 1 << B | 1 << C));
     c.restart(C);
-    is_clean_with_the_others(c);
+    assert_clean_with_all_nodes(c);
 }
 
 #[test]
-fn a_record_that_may_never_be_committed_does_not_keep_it_from_its_end() {
+fn an_uncommitted_record_does_not_stall_a_verification() {
     for others in [false, true] {
-        let mut c = with_an_open_record(92);
+        let mut c = with_uncommitted_record(92);
         if others {
             c.restart(C);
         }
-        let part = verified(&mut c, B, VERIFY);
+        let part = run_verification(&mut c, B, VERIFY);
         assert!(part.finished && part.missed & 1 << B != 0, "{part:?}");
         if !others {
             c.restart(C);
         }
-        is_clean_with_the_others(c);
+        assert_clean_with_all_nodes(c);
     }
 }

@@ -6,26 +6,26 @@ use replicator::io::AdminCommand;
 use replicator::types::BLOCK_BYTES;
 use replicator::view::ReplicationState;
 
-use super::volumes::{failed, fill_the_journal};
+use super::volumes::fill_the_journal;
 use super::*;
 use crate::disk::LITTER;
 use crate::drive::{JOURNAL, META};
 
 impl Cluster {
     /// Adds a volume of 100 blocks and writes to it.
-    pub(super) fn has_a_third_volume(&mut self) {
+    pub(super) fn add_third_volume(&mut self) {
         let id = self.add_volume(A, "v2", 100, 5 * SECOND);
-        assert_eq!(self.answered(id), Ok(()));
+        assert_eq!(self.await_result(id), Ok(()));
         self.must_write(A, 2, 90, 10);
     }
 
     /// Starts adding a volume with a new name, which takes the third slot.
-    fn adds_another(&mut self) -> u64 {
+    fn begin_add_other(&mut self) -> u64 {
         self.add_volume(A, "other", 200, 10 * SECOND)
     }
 
-    fn all_have_the_other(mut self, id: u64) {
-        assert_eq!(self.answered(id), Ok(()));
+    fn finish_with_other(mut self, id: u64) {
+        assert_eq!(self.await_result(id), Ok(()));
         self.must_write(A, 2, 150, 10);
         self.run_for(2 * SECOND);
         assert!((A..=C).all(|n| self.blocks_at(n, 2) == 200));
@@ -34,23 +34,23 @@ impl Cluster {
 }
 
 #[test]
-fn a_volume_comes_and_goes_and_another_one_takes_its_place() {
+fn a_volume_is_added_and_removed_and_its_slot_is_reused() {
     for seed in 0..3 {
         let mut c = serving(seed, Options::default());
         c.start_clients(2, 3, MS);
-        c.has_a_third_volume();
+        c.add_third_volume();
         c.run_for(100 * MS);
         let id = c.remove_volume(A, 2, 5 * SECOND);
-        assert_eq!(c.answered(id), Ok(()));
+        assert_eq!(c.await_result(id), Ok(()));
         let gone = c.read(A, 2, 90, 1);
         assert_eq!(c.outcome(gone, SECOND), Some(Outcome::Dropped));
         c.crash(B, false);
         c.run_for(SECOND);
         c.restart(B);
         c.run_for(4 * SECOND);
-        c.until_fed(A);
+        c.until_caught_up(A);
         let id = c.add_volume(A, "v2", 200, 5 * SECOND);
-        assert_eq!(c.answered(id), Ok(()));
+        assert_eq!(c.await_result(id), Ok(()));
         let read = c.read(A, 2, 80, 30);
         assert_eq!(c.outcome(read, SECOND), Some(Outcome::Done), "zeroes");
         c.must_write(A, 2, 150, 10);
@@ -59,25 +59,25 @@ fn a_volume_comes_and_goes_and_another_one_takes_its_place() {
 }
 
 #[test]
-fn a_place_is_given_to_another_volume_once_what_was_there_is_put_aside() {
-    for seed in in_turn(0..20) {
+fn a_slot_is_reused_only_after_the_old_store_is_put_aside() {
+    for seed in in_shard(0..20) {
         let mut c = serving(seed, Options::default());
         c.start_clients(2, 3, MS);
-        c.has_a_third_volume();
+        c.add_third_volume();
         // C applies the changes later than the others.
         c.nodes[C].hung_until[META] = c.now + 400 * MS;
         let id = c.remove_volume(A, 2, 5 * SECOND);
-        assert_eq!(c.answered(id), Ok(()));
-        let id = c.adds_another();
-        c.all_have_the_other(id);
+        assert_eq!(c.await_result(id), Ok(()));
+        let id = c.begin_add_other();
+        c.finish_with_other(id);
     }
 }
 
 #[test]
-fn whoever_has_not_heard_yet_that_a_volume_is_gone_gives_its_place_to_nobody() {
+fn a_slot_is_not_reused_before_a_lagging_member_has_the_removal() {
     for seed in 0..10 {
         let mut c = serving(seed, Options::default());
-        c.has_a_third_volume();
+        c.add_third_volume();
         c.run_for(SECOND);
         // C lags by more than the send window, so the removal has not been sent to it.
         c.nodes[C].hung_until[JOURNAL] = c.now + 1500 * MS;
@@ -85,34 +85,34 @@ fn whoever_has_not_heard_yet_that_a_volume_is_gone_gives_its_place_to_nobody() {
             c.must_write(A, 0, 50, 250);
         }
         let id = c.remove_volume(A, 2, 5 * SECOND);
-        assert_eq!(c.answered(id), Ok(()));
-        let id = c.adds_another();
+        assert_eq!(c.await_result(id), Ok(()));
+        let id = c.begin_add_other();
         c.run_for(300 * MS);
         assert!(
             !c.admin_results.contains_key(&id),
-            "C has to have come to it"
+            "C must apply the removal first"
         );
-        c.all_have_the_other(id);
+        c.finish_with_other(id);
     }
 }
 
 /// Returns a cluster in which C has begun a resync. While C was down, the volumes in slots 1 and 2
 /// were replaced.
-fn in_resync_of_others(seed: u64) -> Cluster {
+fn in_resync_of_reused_slots(seed: u64) -> Cluster {
     let mut c = serving(seed, Options::default());
-    c.has_a_third_volume();
+    c.add_third_volume();
     // Write each checksum page more than once.
     for _ in 0..3 {
         c.must_write(A, 1, 0, 5);
         c.must_write(A, 2, 90, 10);
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.run_for(SECOND);
     }
-    assert_eq!(c.drops(A, C), Ok(()));
+    assert_eq!(c.drop_node(A, C), Ok(()));
     c.crash(C, POWER);
     for volume in [1, 2] {
         let id = c.remove_volume(A, volume, 5 * SECOND);
-        assert_eq!(c.answered(id), Ok(()));
+        assert_eq!(c.await_result(id), Ok(()));
     }
     // "v2" comes back in the slot of "v1". Its old slot goes to "v1" or to a new volume.
     for name in [
@@ -124,7 +124,7 @@ fn in_resync_of_others(seed: u64) -> Cluster {
         },
     ] {
         let id = c.add_volume(A, name, 200, 10 * SECOND);
-        assert_eq!(c.answered(id), Ok(()));
+        assert_eq!(c.await_result(id), Ok(()));
     }
     c.must_write(A, 1, 3, 5);
     c.must_write(A, 2, 150, 10);
@@ -139,9 +139,9 @@ fn in_resync_of_others(seed: u64) -> Cluster {
 }
 
 #[test]
-fn a_resync_gives_the_places_of_its_image_away_when_it_is_whole() {
+fn a_resync_reassigns_slots_only_when_it_is_complete() {
     for seed in 0..6 {
-        let mut c = in_resync_of_others(seed);
+        let mut c = in_resync_of_reused_slots(seed);
         assert_eq!(c.blocks_at(C, 2), 100);
         c.until_resynced();
         let moved = |c: &Cluster| (A..=C).all(|n| [1, 2].map(|v| c.blocks_at(n, v)) == [200; 2]);
@@ -154,16 +154,16 @@ fn a_resync_gives_the_places_of_its_image_away_when_it_is_whole() {
         c.crash(A, POWER);
         c.must_promote(C);
         c.read_all(C);
-        assert!(!said(&c, C, "is bad"), "nothing was harmed");
+        assert!(!has_logged(&c, C, "is bad"), "nothing was harmed");
         c.restart(A);
         c.conclude();
     }
 }
 
 #[test]
-fn whoever_crashes_in_such_a_resync_has_the_one_image_or_the_other() {
-    for tenths in in_turn(0..40) {
-        let mut c = in_resync_of_others(tenths);
+fn a_resync_that_reassigns_slots_survives_a_crash_at_any_time() {
+    for tenths in in_shard(0..40) {
+        let mut c = in_resync_of_reused_slots(tenths);
         c.run_for(tenths * 150 * US);
         c.crash(C, tenths % 3 == 0);
         c.restart(C);
@@ -179,10 +179,10 @@ fn whoever_crashes_in_such_a_resync_has_the_one_image_or_the_other() {
 }
 
 #[test]
-fn forced_in_the_midst_of_it_a_node_has_the_volumes_that_are_gone() {
+fn a_node_forced_during_the_resync_keeps_the_removed_volumes() {
     let mut olds = 0;
     for tenths in 0..30 {
-        let mut c = in_resync_of_others(tenths);
+        let mut c = in_resync_of_reused_slots(tenths);
         c.run_for(tenths * 200 * US);
         c.crash(A, POWER);
         c.crash(B, POWER);
@@ -203,9 +203,9 @@ fn forced_in_the_midst_of_it_a_node_has_the_volumes_that_are_gone() {
 }
 
 #[test]
-fn a_node_that_can_not_have_the_stores_of_others_stays_at_its_image_until_it_can() {
-    for tenths in in_turn(0..20) {
-        let mut c = in_resync_of_others(tenths);
+fn a_resync_waits_until_the_stores_of_new_volumes_can_be_created() {
+    for tenths in in_shard(0..20) {
+        let mut c = in_resync_of_reused_slots(tenths);
         c.nodes[C].no_room = tenths % 2 == 0;
         assert!(c.run_until(20 * SECOND, |c| c.nodes[C].merges.is_some()));
         c.nodes[C].no_room = tenths % 3 > 0;
@@ -220,13 +220,13 @@ fn a_node_that_can_not_have_the_stores_of_others_stays_at_its_image_until_it_can
 }
 
 #[test]
-fn room_that_was_made_for_a_change_that_did_not_come_is_looked_at_anew() {
+fn room_made_for_a_refused_change_is_zeroed_again() {
     for seed in 0..6 {
         let mut c = serving(seed, Options::default());
         c.nodes[B].no_room = true;
         let id = c.add_volume(A, "v2", 100, 5 * SECOND);
-        let refused = c.answered(id);
-        assert!(failed(&refused, "bob"), "{refused:?}");
+        let refused = c.await_result(id);
+        assert!(is_failure(&refused, "bob"), "{refused:?}");
         c.run_for(SECOND);
         // The operator was told that nothing changed, and uses the devices for other data.
         for node in [A, C] {
@@ -242,13 +242,13 @@ fn room_that_was_made_for_a_change_that_did_not_come_is_looked_at_anew() {
             _ => {
                 // C is not a member during the change, so it is not asked to make room.
                 c.isolate(C);
-                assert_eq!(c.drops(A, C), Ok(()));
+                assert_eq!(c.drop_node(A, C), Ok(()));
                 c.heal();
             }
         }
         let primary = if seed % 3 == 1 { C } else { A };
         let id = c.add_volume(primary, "v2", 100, 5 * SECOND);
-        assert_eq!(c.answered(id), Ok(()));
+        assert_eq!(c.await_result(id), Ok(()));
         if seed % 3 == 2 {
             let (deadline, peer) = (c.deadline(A, 30 * SECOND), node_id(C));
             let returned = c.command(A, AdminCommand::Return { peer, deadline });

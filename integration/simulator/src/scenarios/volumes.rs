@@ -6,7 +6,7 @@ use replicator::io::DiskError;
 use replicator::memory::{Memory, Purpose};
 use replicator::view::{Health, ReplicationState};
 
-use super::quorum_lost::refused_by_one;
+use super::quorum_lost::with_epoch_rejected_by_c;
 use super::*;
 use crate::client::Kind;
 use crate::disk::{Disk, LITTER};
@@ -17,29 +17,25 @@ use crate::oracle::UNITS_PER_BLOCK;
 const BEFORE: u64 = 600;
 const AFTER: u64 = 950;
 
-pub(super) fn failed(result: &AdminResult, why: &str) -> bool {
-    matches!(result, Err(AdminError::Failed(text)) if text.contains(why))
-}
-
 impl Cluster {
-    pub(super) fn answered(&mut self, id: u64) -> AdminResult {
+    pub(super) fn await_result(&mut self, id: u64) -> AdminResult {
         let answered = self.run_until(60 * SECOND, |c| c.admin_results.contains_key(&id));
-        assert!(answered, "it is answered");
+        assert!(answered, "the command has returned");
         self.admin_results[&id].clone()
     }
 
-    fn resizes(&mut self, node: usize, blocks: u64) -> AdminResult {
+    fn resize_and_wait(&mut self, node: usize, blocks: u64) -> AdminResult {
         let id = self.resize(node, 0, blocks, 5 * SECOND);
-        self.answered(id)
+        self.await_result(id)
     }
 
-    fn all_have(&mut self, blocks: u64) {
+    fn until_all_have(&mut self, blocks: u64) {
         let have = |c: &Cluster| (A..=C).all(|n| c.up(n) && c.blocks_at(n, 0) == blocks);
         assert!(self.run_until(20 * SECOND, have));
     }
 
     /// Asserts that none of the device's previous contents are left in volume 0.
-    fn nothing_foreign(&self, node: usize) {
+    fn assert_no_litter(&self, node: usize) {
         let store: &Disk = &self.nodes[node].disks.stores[0];
         let foreign = |b| {
             store
@@ -55,7 +51,7 @@ impl Cluster {
     }
 
     /// Asserts that blocks `from..to` of volume 0 are zeroes in the store of `node`.
-    fn reads_as_zeroes(&self, node: usize, from: u64, to: u64) {
+    fn assert_zeroes(&self, node: usize, from: u64, to: u64) {
         let store: &Disk = &self.nodes[node].disks.stores[0];
         let zero = |b| {
             store
@@ -67,18 +63,22 @@ impl Cluster {
 }
 
 #[test]
-fn a_volume_grows_under_load_and_what_is_new_reads_as_zeroes() {
+fn a_volume_grows_under_load_and_the_new_range_reads_as_zeroes() {
     for seed in 0..4 {
         let mut c = serving(seed, Options::default());
         c.start_clients(3, 4, MS);
         c.run_for(100 * MS);
-        assert_eq!(c.resizes(A, AFTER), Ok(()));
-        assert_eq!(c.blocks_at(A, 0), AFTER, "who asked can have it at once");
+        assert_eq!(c.resize_and_wait(A, AFTER), Ok(()));
+        assert_eq!(
+            c.blocks_at(A, 0),
+            AFTER,
+            "the Primary has the new size at once"
+        );
         c.must_write(A, 0, AFTER - 2, 2);
-        c.all_have(AFTER);
+        c.until_all_have(AFTER);
         // The new range must not expose the previous contents of the device.
         for node in A..=C {
-            c.nothing_foreign(node);
+            c.assert_no_litter(node);
         }
         c.run_for(100 * MS);
         c.crash(A, POWER);
@@ -90,20 +90,20 @@ fn a_volume_grows_under_load_and_what_is_new_reads_as_zeroes() {
 }
 
 #[test]
-fn all_nodes_or_none() {
+fn a_volume_grows_on_all_nodes_or_on_none() {
     let mut c = serving(1, Options::default());
     // A node is down, and the error names it.
     c.crash(C, POWER);
     c.run_for(4 * SECOND);
-    let refused = c.resizes(A, AFTER);
-    assert!(failed(&refused, "cat cannot be reached"), "{refused:?}");
+    let refused = c.resize_and_wait(A, AFTER);
+    assert!(is_failure(&refused, "cat cannot be reached"), "{refused:?}");
     c.restart(C);
-    c.until_fed(A);
+    c.until_caught_up(A);
     // A node has no space.
     c.nodes[B].no_room = true;
-    let refused = c.resizes(A, AFTER);
+    let refused = c.resize_and_wait(A, AFTER);
     assert!(
-        failed(&refused, "bob: operating system error 28"),
+        is_failure(&refused, "bob: operating system error 28"),
         "{refused:?}"
     );
     assert!((A..=C).all(|n| c.blocks_at(n, 0) == BEFORE));
@@ -111,21 +111,25 @@ fn all_nodes_or_none() {
     // A node does not reply.
     c.freeze(C, 2 * SECOND);
     let id = c.resize(A, 0, AFTER, SECOND);
-    let refused = c.answered(id);
-    assert!(failed(&refused, "cat"), "{refused:?}");
+    let refused = c.await_result(id);
+    assert!(is_failure(&refused, "cat"), "{refused:?}");
     assert_eq!(c.nodes[A].view.admitted, tail, "nothing was recorded");
     // All nodes are ready.
     c.run_for(3 * SECOND);
-    assert_eq!(c.resizes(A, AFTER), Ok(()));
-    assert_eq!(c.resizes(A, AFTER), Ok(()), "it is so already");
-    let elsewhere = c.resizes(B, AFTER + 1);
+    assert_eq!(c.resize_and_wait(A, AFTER), Ok(()));
+    assert_eq!(
+        c.resize_and_wait(A, AFTER),
+        Ok(()),
+        "a repeated resize succeeds"
+    );
+    let elsewhere = c.resize_and_wait(B, AFTER + 1);
     assert!(matches!(elsewhere, Err(AdminError::OtherPrimary(_))));
-    c.all_have(AFTER);
+    c.until_all_have(AFTER);
     c.conclude();
 }
 
 #[test]
-fn whoever_dies_in_the_middle_all_have_the_old_size_or_all_the_new_one() {
+fn after_a_crash_during_a_resize_all_nodes_have_the_same_size() {
     let mut outcomes = [0, 0];
     for tenths in 0..60 {
         let mut c = serving(tenths, Options::default());
@@ -142,7 +146,7 @@ fn whoever_dies_in_the_middle_all_have_the_old_size_or_all_the_new_one() {
         assert!(blocks == BEFORE || blocks == AFTER);
         outcomes[usize::from(blocks == AFTER)] += 1;
         c.restart(dies);
-        c.all_have(blocks);
+        c.until_all_have(blocks);
         c.must_write(primary, 0, blocks - 1, 1);
         c.conclude();
     }
@@ -150,7 +154,7 @@ fn whoever_dies_in_the_middle_all_have_the_old_size_or_all_the_new_one() {
 }
 
 #[test]
-fn a_change_that_the_primary_recorded_last_is_cut_or_brought_with_the_rest_of_the_log() {
+fn an_uncommitted_resize_is_cut_or_committed_with_the_log() {
     // The volumes record reaches only A's journal, or also C's without A getting the
     // acknowledgement.
     for (seed, alone) in [(0, true), (1, false), (2, true), (3, false)] {
@@ -161,7 +165,7 @@ fn a_change_that_the_primary_recorded_last_is_cut_or_brought_with_the_rest_of_th
         } else {
             c.hold(C, A, ACK);
         }
-        let late = c.resizes(A, AFTER);
+        let late = c.resize_and_wait(A, AFTER);
         assert!(
             matches!(&late, Err(AdminError::NoQuorum(text)) if text.contains("it may complete")),
             "{late:?}"
@@ -173,10 +177,10 @@ fn a_change_that_the_primary_recorded_last_is_cut_or_brought_with_the_rest_of_th
         let blocks = if alone { BEFORE } else { AFTER };
         assert_eq!(c.blocks_at(B, 0), blocks);
         c.must_write(B, 0, blocks - 5, 5);
-        c.restart_and_feed(B, A);
-        c.all_have(blocks);
-        assert_eq!(c.resizes(B, AFTER + 50), Ok(()));
-        c.all_have(AFTER + 50);
+        c.restart_and_catch_up(B, A);
+        c.until_all_have(blocks);
+        assert_eq!(c.resize_and_wait(B, AFTER + 50), Ok(()));
+        c.until_all_have(AFTER + 50);
         c.conclude();
     }
 }
@@ -188,13 +192,17 @@ fn a_new_primary_serves_no_smaller_volume_than_clients_have_seen() {
     for node in [B, C] {
         c.nodes[node].slow[META] = 300;
     }
-    assert_eq!(c.resizes(A, AFTER), Ok(()));
+    assert_eq!(c.resize_and_wait(A, AFTER), Ok(()));
     c.must_write(A, 0, AFTER - 1, 1);
     assert_eq!(c.blocks_at(B, 0), BEFORE);
     c.crash(A, POWER);
     let promoted = c.promote(B, 20 * SECOND);
     assert_eq!(promoted, Ok(()));
-    assert_eq!(c.blocks_at(B, 0), AFTER, "exports are open with it only");
+    assert_eq!(
+        c.blocks_at(B, 0),
+        AFTER,
+        "exports open only with the new size"
+    );
     let read = c.read(B, 0, AFTER - 1, 1);
     assert_eq!(c.outcome(read, 10 * SECOND), Some(Outcome::Done));
     c.restart(A);
@@ -202,16 +210,16 @@ fn a_new_primary_serves_no_smaller_volume_than_clients_have_seen() {
 }
 
 #[test]
-fn what_was_taken_away_is_not_given_to_a_peer_that_has_zeroes_there_again() {
+fn truncated_data_is_not_served_as_a_repair_copy_after_regrowth() {
     let mut c = serving(4, Options::default());
     c.must_write(A, 0, BEFORE - 10, 10);
-    c.until_fed(A);
+    c.until_caught_up(A);
     c.run_for(SECOND);
     // B is down during both changes. It then receives both records, but applies neither.
     c.crash(B, POWER);
-    assert_eq!(c.drops(A, B), Ok(()));
-    assert_eq!(c.resizes(A, BEFORE - 10), Ok(()));
-    assert_eq!(c.resizes(A, BEFORE), Ok(()));
+    assert_eq!(c.drop_node(A, B), Ok(()));
+    assert_eq!(c.resize_and_wait(A, BEFORE - 10), Ok(()));
+    assert_eq!(c.resize_and_wait(A, BEFORE), Ok(()));
     let end = c.nodes[A].view.committed;
     c.restart(B);
     c.run_for(SECOND);
@@ -229,11 +237,11 @@ fn what_was_taken_away_is_not_given_to_a_peer_that_has_zeroes_there_again() {
 }
 
 #[test]
-fn a_node_that_did_not_count_gets_it_with_the_log_and_waits_for_room() {
+fn a_dropped_node_gets_a_resize_from_the_log_and_waits_for_space() {
     let mut c = serving(5, Options::default());
-    assert_eq!(c.drops(A, C), Ok(()));
+    assert_eq!(c.drop_node(A, C), Ok(()));
     c.crash(C, POWER);
-    assert_eq!(c.resizes(A, AFTER), Ok(()));
+    assert_eq!(c.resize_and_wait(A, AFTER), Ok(()));
     c.must_write(A, 0, AFTER - 1, 1);
     c.restart(C);
     c.nodes[C].no_room = true;
@@ -248,18 +256,18 @@ fn a_node_that_did_not_count_gets_it_with_the_log_and_waits_for_room() {
         |(node, text): &(usize, String)| *node == C && text.contains("no space for volume v0");
     assert!(c.lines.iter().any(says));
     // C retries without an operator.
-    c.all_have(AFTER);
+    c.until_all_have(AFTER);
     c.conclude();
 }
 
 #[test]
-fn who_has_no_room_yet_gives_what_its_log_has_of_it() {
+fn a_peer_serves_a_repair_copy_from_its_log_before_it_applies_the_growth() {
     let mut c = serving(5, Options::default());
     let id = c.resize(A, 0, AFTER, 5 * SECOND);
-    assert!(c.run_until(SECOND, |c| said(c, A, "changes the volumes")));
+    assert!(c.run_until(SECOND, |c| has_logged(c, A, "changes the volumes")));
     // A record is applied only after the superblock shows it as committed.
     (c.nodes[B].slow[META], c.nodes[C].slow[META]) = (3000, 3000);
-    assert_eq!(c.answered(id), Ok(()));
+    assert_eq!(c.await_result(id), Ok(()));
     c.must_write(A, 0, AFTER - 1, 1);
     let there = c.nodes[A].view.admitted;
     assert!(c.run_until(5 * SECOND, |c| c.nodes[A].view.applied == there));
@@ -268,16 +276,16 @@ fn who_has_no_room_yet_gives_what_its_log_has_of_it() {
     assert_eq!(c.outcome(read, 5 * SECOND), Some(Outcome::Done));
     assert!([B, C].iter().all(|&n| c.blocks_at(n, 0) == BEFORE));
     (c.nodes[B].slow[META], c.nodes[C].slow[META]) = (1, 1);
-    c.all_have(AFTER);
+    c.until_all_have(AFTER);
     c.conclude();
 }
 
 #[test]
-fn who_has_no_room_for_what_clients_have_seen_is_not_promoted_and_says_why() {
+fn a_node_without_space_for_a_committed_resize_is_not_promoted() {
     let mut c = serving(6, Options::default());
-    assert_eq!(c.drops(A, C), Ok(()));
+    assert_eq!(c.drop_node(A, C), Ok(()));
     c.crash(C, POWER);
-    assert_eq!(c.resizes(A, AFTER), Ok(()));
+    assert_eq!(c.resize_and_wait(A, AFTER), Ok(()));
     c.restart(C);
     c.nodes[C].no_room = true;
     c.run_for(SECOND);
@@ -295,8 +303,8 @@ fn who_has_no_room_for_what_clients_have_seen_is_not_promoted_and_says_why() {
         id
     });
     for id in asked {
-        let refused = c.answered(id);
-        assert!(failed(&refused, "no space"), "{refused:?}");
+        let refused = c.await_result(id);
+        assert!(is_failure(&refused, "no space"), "{refused:?}");
     }
     assert_eq!(c.promote(C, 20 * SECOND), Ok(()), "there is room now");
     assert_eq!(c.blocks_at(C, 0), AFTER);
@@ -305,12 +313,12 @@ fn who_has_no_room_for_what_clients_have_seen_is_not_promoted_and_says_why() {
 }
 
 /// Returns a cluster in which C has some data, and is dropped and down.
-fn past_the_journal(seed: u64) -> Cluster {
+fn c_dropped_and_down(seed: u64) -> Cluster {
     let mut c = serving(seed, Options::default());
     c.must_write(A, 0, 0, 8);
-    c.until_fed(A);
+    c.until_caught_up(A);
     c.run_for(SECOND);
-    assert_eq!(c.drops(A, C), Ok(()));
+    assert_eq!(c.drop_node(A, C), Ok(()));
     c.crash(C, POWER);
     c
 }
@@ -322,7 +330,7 @@ pub(super) fn fill_the_journal(c: &mut Cluster) {
     c.run_for(SECOND);
 }
 
-fn returns(c: &mut Cluster) {
+fn restart_and_return_c(c: &mut Cluster) {
     c.restart(C);
     c.run_for(SECOND);
     let (deadline, peer) = (c.deadline(A, 30 * SECOND), node_id(C));
@@ -333,15 +341,15 @@ fn returns(c: &mut Cluster) {
 }
 
 #[test]
-fn a_node_past_the_journal_gets_it_with_the_resync() {
+fn a_node_past_the_journal_gets_a_resize_with_the_resync() {
     for seed in 0..3 {
-        let mut c = past_the_journal(seed);
-        assert_eq!(c.resizes(A, AFTER), Ok(()));
+        let mut c = c_dropped_and_down(seed);
+        assert_eq!(c.resize_and_wait(A, AFTER), Ok(()));
         c.must_write(A, 0, AFTER - 20, 16);
         fill_the_journal(&mut c);
-        returns(&mut c);
+        restart_and_return_c(&mut c);
         c.until_resynced();
-        c.all_have(AFTER);
+        c.until_all_have(AFTER);
         c.crash(A, POWER);
         c.must_promote(C);
         c.read_all(C);
@@ -351,9 +359,9 @@ fn a_node_past_the_journal_gets_it_with_the_resync() {
 }
 
 #[test]
-fn a_resync_without_room_for_volumes_that_have_grown_waits_whatever_the_connection_does() {
-    let mut c = past_the_journal(4);
-    assert_eq!(c.resizes(A, AFTER), Ok(()));
+fn a_resync_waits_for_space_for_grown_volumes_across_reconnects() {
+    let mut c = c_dropped_and_down(4);
+    assert_eq!(c.resize_and_wait(A, AFTER), Ok(()));
     fill_the_journal(&mut c);
     c.nodes[C].no_room = true;
     c.restart(C);
@@ -367,15 +375,15 @@ fn a_resync_without_room_for_volumes_that_have_grown_waits_whatever_the_connecti
         assert!(c.up(C));
     }
     c.nodes[C].no_room = false;
-    assert_eq!(c.answered(id), Ok(()));
-    c.all_have(AFTER);
+    assert_eq!(c.await_result(id), Ok(()));
+    c.until_all_have(AFTER);
     c.conclude();
 }
 
 #[test]
-fn a_resync_in_whose_midst_the_volume_changes_comes_to_an_end() {
+fn a_resync_completes_although_the_volume_is_resized_meanwhile() {
     for tenths in 0..12 {
-        let mut c = past_the_journal(tenths);
+        let mut c = c_dropped_and_down(tenths);
         fill_the_journal(&mut c);
         c.restart(C);
         let (deadline, peer) = (c.deadline(A, 30 * SECOND), node_id(C));
@@ -384,33 +392,33 @@ fn a_resync_in_whose_midst_the_volume_changes_comes_to_an_end() {
         assert!(c.run_until(5 * SECOND, pulls));
         c.run_for(tenths * 300 * US);
         let size = if tenths % 2 == 0 { AFTER } else { BEFORE - 300 };
-        assert_eq!(c.resizes(A, size), Ok(()));
+        assert_eq!(c.resize_and_wait(A, size), Ok(()));
         if tenths % 3 == 0 {
             c.crash(C, POWER);
             c.restart(C);
         }
-        assert_eq!(c.answered(id), Ok(()));
-        c.all_have(size);
+        assert_eq!(c.await_result(id), Ok(()));
+        c.until_all_have(size);
         c.conclude();
     }
 }
 
 #[test]
-fn what_is_cut_off_reads_as_zeroes_when_the_volume_grows_again() {
+fn a_truncated_range_reads_as_zeroes_when_the_volume_grows_again() {
     // C stays connected, or returns and catches up from the journal, or returns by a resync.
     for away in 0..3 {
         let mut c = if away == 0 {
             serving(away, Options::default())
         } else {
-            past_the_journal(away)
+            c_dropped_and_down(away)
         };
         c.must_write(A, 0, 390, 40);
         c.must_write(A, 0, BEFORE - 20, 20);
-        assert_eq!(c.resizes(A, 401), Ok(()));
+        assert_eq!(c.resize_and_wait(A, 401), Ok(()));
         assert_eq!(c.blocks_at(A, 0), 401);
         let beyond = c.write(A, 0, 401, 1);
         assert_eq!(c.outcome(beyond, SECOND), Some(Outcome::Dropped));
-        assert_eq!(c.resizes(A, AFTER), Ok(()));
+        assert_eq!(c.resize_and_wait(A, AFTER), Ok(()));
         let read = c.request(
             A,
             Kind::Read,
@@ -422,30 +430,30 @@ fn what_is_cut_off_reads_as_zeroes_when_the_volume_grows_again() {
             fill_the_journal(&mut c);
         }
         if away > 0 {
-            returns(&mut c);
+            restart_and_return_c(&mut c);
         }
         if away == 2 {
             c.until_resynced();
         }
-        c.all_have(AFTER);
+        c.until_all_have(AFTER);
         for node in A..=C {
-            c.reads_as_zeroes(node, 401, AFTER);
+            c.assert_zeroes(node, 401, AFTER);
         }
         c.conclude();
     }
 }
 
 #[test]
-fn a_volume_that_grows_right_after_it_was_made_smaller_has_its_room() {
-    for seed in in_turn(0..20) {
+fn a_volume_can_grow_right_after_it_was_shrunk() {
+    for seed in in_shard(0..20) {
         let mut c = serving(seed, Options::default());
         c.start_clients(2, 3, MS);
         c.run_for(50 * MS);
-        assert_eq!(c.resizes(A, 300), Ok(()));
+        assert_eq!(c.resize_and_wait(A, 300), Ok(()));
         // The stores have not been truncated yet.
-        assert_eq!(c.resizes(A, 500), Ok(()));
+        assert_eq!(c.resize_and_wait(A, 500), Ok(()));
         c.must_write(A, 0, 490, 10);
-        c.all_have(500);
+        c.until_all_have(500);
         c.run_for(SECOND);
         c.read_all(A);
         c.conclude();
@@ -453,59 +461,59 @@ fn a_volume_that_grows_right_after_it_was_made_smaller_has_its_room() {
 }
 
 #[test]
-fn who_has_not_come_to_the_change_before_is_named() {
+fn a_node_that_has_not_applied_the_previous_change_is_named() {
     let mut c = serving(1, Options::default());
     c.nodes[C].hung_until[META] = c.now + 4 * SECOND;
-    assert_eq!(c.resizes(A, 300), Ok(()));
+    assert_eq!(c.resize_and_wait(A, 300), Ok(()));
     let id = c.resize(A, 0, AFTER, SECOND);
-    let refused = c.answered(id);
+    let refused = c.await_result(id);
     assert!(
-        failed(
+        is_failure(
             &refused,
             "timed out waiting for cat to apply the previous volume change"
         ),
         "{refused:?}"
     );
     c.run_for(4 * SECOND);
-    assert_eq!(c.resizes(A, AFTER), Ok(()));
-    c.all_have(AFTER);
+    assert_eq!(c.resize_and_wait(A, AFTER), Ok(()));
+    c.until_all_have(AFTER);
     c.conclude();
 }
 
 #[test]
-fn stores_do_not_change_while_an_operator_copies_them() {
+fn a_resize_is_refused_during_a_hold() {
     let mut c = serving(1, Options::default());
     let deadline = c.deadline(A, 5 * SECOND);
     let held = c.command(A, AdminCommand::SuspendIo { deadline });
     assert_eq!(held, Ok(()));
-    let refused = c.resizes(A, AFTER);
-    assert!(failed(&refused, "resume-io first"), "{refused:?}");
+    let refused = c.resize_and_wait(A, AFTER);
+    assert!(is_failure(&refused, "resume-io first"), "{refused:?}");
     assert_eq!(c.command(A, AdminCommand::ResumeIo), Ok(()));
-    assert_eq!(c.resizes(A, AFTER), Ok(()));
+    assert_eq!(c.resize_and_wait(A, AFTER), Ok(()));
     c.conclude();
 }
 
 #[test]
-fn a_store_that_can_not_be_zeroed_refuses() {
+fn a_resize_is_refused_if_a_store_cannot_be_zeroed() {
     let mut c = serving(1, Options::default());
     c.nodes[C].next_fate[STORE] = Some(crate::disk::Fate::Fails(DiskError::Os(5)));
-    let refused = c.resizes(A, AFTER);
+    let refused = c.resize_and_wait(A, AFTER);
     assert!(
-        failed(&refused, "cat: operating system error 5"),
+        is_failure(&refused, "cat: operating system error 5"),
         "{refused:?}"
     );
-    assert_eq!(c.resizes(A, AFTER), Ok(()));
-    c.all_have(AFTER);
+    assert_eq!(c.resize_and_wait(A, AFTER), Ok(()));
+    c.until_all_have(AFTER);
     c.conclude();
 }
 
 #[test]
-fn a_change_that_can_not_be_recorded_fails_in_time_and_costs_nothing_meanwhile() {
+fn a_change_without_memory_for_its_record_times_out_without_spinning() {
     let mut c = serving(1, Options::default());
     c.run_for(SECOND);
     let id = c.resize(A, 0, AFTER, SECOND);
     // Take all the memory in which the core could build the record.
-    let replica = c.nodes[A].replica.as_ref().expect("it runs");
+    let replica = c.nodes[A].replica.as_ref().expect("the node is up");
     let memory = replica.memory();
     let free = memory.free_blocks(Purpose::Core);
     let take = |_| memory.alloc_written(Purpose::Core, 1, 0, |_| ());
@@ -515,15 +523,15 @@ fn a_change_that_can_not_be_recorded_fails_in_time_and_costs_nothing_meanwhile()
     c.run_for(SECOND);
     let turns = c.tally().turns - before;
     assert!(turns < 1000, "{turns}");
-    let refused = c.answered(id);
-    assert!(failed(&refused, "timed out"), "{refused:?}");
+    let refused = c.await_result(id);
+    assert!(is_failure(&refused, "timed out"), "{refused:?}");
     drop(taken);
-    assert_eq!(c.resizes(A, AFTER), Ok(()));
+    assert_eq!(c.resize_and_wait(A, AFTER), Ok(()));
     c.conclude();
 }
 
 #[test]
-fn fresh_nodes_with_other_volumes_are_no_resource() {
+fn the_first_promotion_is_refused_if_volumes_differ() {
     let mut c = Cluster::new(1, Options::default());
     c.crash(B, POWER);
     c.options.volumes[0] += 1;
@@ -543,7 +551,7 @@ fn fresh_nodes_with_other_volumes_are_no_resource() {
 fn a_node_that_was_created_with_the_new_size_or_an_old_one_joins() {
     for (seed, blocks) in [(1, BEFORE), (2, AFTER), (3, AFTER + 100)] {
         let mut c = serving(seed, Options::default());
-        assert_eq!(c.resizes(A, AFTER), Ok(()));
+        assert_eq!(c.resize_and_wait(A, AFTER), Ok(()));
         c.must_write(A, 0, AFTER - 3, 3);
         c.crash(C, POWER);
         c.options.volumes[0] = blocks;
@@ -554,46 +562,46 @@ fn a_node_that_was_created_with_the_new_size_or_an_old_one_joins() {
         let (deadline, peer) = (c.deadline(A, 30 * SECOND), node_id(C));
         let joined = c.command(A, AdminCommand::Replace { peer, deadline });
         assert_eq!(joined, Ok(()));
-        c.all_have(AFTER);
+        c.until_all_have(AFTER);
         c.conclude();
     }
 }
 
 #[test]
-fn one_change_of_the_volumes_at_a_time() {
+fn only_one_volume_change_runs_at_a_time() {
     let mut c = serving(1, Options::default());
     let first = c.resize(A, 0, AFTER, 5 * SECOND);
     let second = c.add_volume(A, "v2", 100, 5 * SECOND);
-    let refused = c.answered(second);
-    assert!(failed(&refused, "another volume change"), "{refused:?}");
-    assert_eq!(c.answered(first), Ok(()));
+    let refused = c.await_result(second);
+    assert!(is_failure(&refused, "another volume change"), "{refused:?}");
+    assert_eq!(c.await_result(first), Ok(()));
     let second = c.add_volume(A, "v2", 100, 5 * SECOND);
-    assert_eq!(c.answered(second), Ok(()));
-    c.all_have(AFTER);
+    assert_eq!(c.await_result(second), Ok(()));
+    c.until_all_have(AFTER);
     c.conclude();
 }
 
 #[test]
-fn room_that_was_made_for_a_change_that_did_not_come_and_was_cut_off_is_made_again() {
+fn room_made_for_a_refused_change_is_made_again_after_a_resync() {
     for seed in 0..4 {
         let mut c = serving(seed, Options::default());
         c.must_write(A, 0, 0, 8);
-        c.until_fed(A);
+        c.until_caught_up(A);
         c.nodes[B].no_room = true;
-        let refused = c.resizes(A, AFTER);
-        assert!(failed(&refused, "bob"), "{refused:?}");
+        let refused = c.resize_and_wait(A, AFTER);
+        assert!(is_failure(&refused, "bob"), "{refused:?}");
         // C has made room although the change failed. Without a restart, it then gets a different
         // size through a resync.
         c.run_for(SECOND);
         c.isolate(C);
-        assert_eq!(c.drops(A, C), Ok(()));
+        assert_eq!(c.drop_node(A, C), Ok(()));
         // The volume grows or shrinks while C is isolated.
         let (meanwhile, then) = if seed.is_multiple_of(2) {
             (AFTER - 200, AFTER)
         } else {
             (BEFORE - 200, BEFORE)
         };
-        assert_eq!(c.resizes(A, meanwhile), Ok(()));
+        assert_eq!(c.resize_and_wait(A, meanwhile), Ok(()));
         fill_the_journal(&mut c);
         c.heal();
         c.run_for(SECOND);
@@ -601,22 +609,22 @@ fn room_that_was_made_for_a_change_that_did_not_come_and_was_cut_off_is_made_aga
         let returned = c.command(A, AdminCommand::Return { peer, deadline });
         assert_eq!(returned, Ok(()));
         c.until_resynced();
-        c.all_have(meanwhile);
+        c.until_all_have(meanwhile);
         c.run_for(SECOND);
-        assert_eq!(c.resizes(A, then), Ok(()));
+        assert_eq!(c.resize_and_wait(A, then), Ok(()));
         c.must_write(A, 0, then - 5, 5);
-        c.all_have(then);
+        c.until_all_have(then);
         c.run_for(SECOND);
         c.conclude();
     }
 }
 
 #[test]
-fn a_node_that_comes_to_count_meanwhile_has_the_same_volumes() {
+fn a_node_that_returns_during_a_resize_gets_the_new_size() {
     let mut both = 0;
     for turn in 0..40 {
         let mut c = serving(turn, super::membership::options(3, 0));
-        assert_eq!(c.drops(A, C), Ok(()));
+        assert_eq!(c.drop_node(A, C), Ok(()));
         c.must_write(A, 0, 3, 2);
         let (deadline, peer) = (c.deadline(A, 10 * SECOND), node_id(C));
         let first_the_return = turn % 2 == 0;
@@ -630,14 +638,14 @@ fn a_node_that_comes_to_count_meanwhile_has_the_same_volumes() {
             c.run_for(turn * MS / 4);
             c.admin(A, AdminCommand::Return { peer, deadline })
         });
-        assert_eq!(c.answered(returned), Ok(()), "turn {turn}");
+        assert_eq!(c.await_result(returned), Ok(()), "turn {turn}");
         // The resize may be refused because of the return. Repeat it in that case.
-        if c.answered(resized).is_ok() {
+        if c.await_result(resized).is_ok() {
             both += 1;
         } else {
-            assert_eq!(c.resizes(A, AFTER), Ok(()), "turn {turn}");
+            assert_eq!(c.resize_and_wait(A, AFTER), Ok(()), "turn {turn}");
         }
-        c.all_have(AFTER);
+        c.until_all_have(AFTER);
         c.must_write(A, 0, AFTER - 2, 2);
         c.conclude();
     }
@@ -645,7 +653,7 @@ fn a_node_that_comes_to_count_meanwhile_has_the_same_volumes() {
 }
 
 #[test]
-fn a_volume_that_grew_meanwhile_is_no_reason_to_give_up_an_image_for_want_of_room() {
+fn a_resync_of_a_grown_volume_waits_for_the_stage_instead_of_going_in_place() {
     // The resync is for a different volume table, so it must use the stage and cannot go in place.
     let mut c = serving(
         9,
@@ -655,42 +663,42 @@ fn a_volume_that_grew_meanwhile_is_no_reason_to_give_up_an_image_for_want_of_roo
         },
     );
     c.must_write(A, 0, 0, 40);
-    c.until_fed(A);
+    c.until_caught_up(A);
     c.crash(C, POWER);
-    assert_eq!(c.drops(A, C), Ok(()));
-    assert_eq!(c.resizes(A, AFTER), Ok(()));
+    assert_eq!(c.drop_node(A, C), Ok(()));
+    assert_eq!(c.resize_and_wait(A, AFTER), Ok(()));
     super::resync::fill_the_journal(&mut c, A);
     c.nodes[C].stage_full = true;
     c.restart(C);
     let (deadline, peer) = (c.deadline(A, 60 * SECOND), node_id(C));
     let id = c.admin(A, AdminCommand::Return { peer, deadline });
-    let full = |c: &Cluster| said(c, C, "there is no space to stage the resync");
+    let full = |c: &Cluster| has_logged(c, C, "there is no space to stage the resync");
     assert!(c.run_until(10 * SECOND, full));
-    let given_up = |c: &Cluster| c.nodes[C].view.disk_state == DiskState::Inconsistent;
-    assert!(!c.run_until(4 * SECOND, given_up));
-    assert_eq!(c.answered(id), Ok(()));
-    c.all_have(AFTER);
+    let invalidated = |c: &Cluster| c.nodes[C].view.disk_state == DiskState::Inconsistent;
+    assert!(!c.run_until(4 * SECOND, invalidated));
+    assert_eq!(c.await_result(id), Ok(()));
+    c.until_all_have(AFTER);
     c.must_demote(A);
-    c.ends_on(C);
+    c.finish_on(C);
 }
 
 #[test]
-fn who_did_not_hear_that_it_is_asked_for_room_is_asked_again_in_the_next_epoch() {
+fn a_rejected_request_for_room_is_repeated_in_the_next_epoch() {
     for seed in 0..5 {
-        let mut c = refused_by_one(seed, Options::default());
+        let mut c = with_epoch_rejected_by_c(seed, Options::default());
         let epoch = c.nodes[A].view.epoch;
         let id = c.add_volume(A, "v2", 100, 5 * SECOND);
-        assert_eq!(c.answered(id), Ok(()));
+        assert_eq!(c.await_result(id), Ok(()));
         assert!(c.nodes[A].view.epoch > epoch, "C did not follow before");
         c.conclude();
     }
 }
 
 #[test]
-fn what_a_volume_may_lose_is_not_mended_with_what_comes_after_that() {
+fn a_block_behind_an_uncommitted_shrink_is_not_repaired_with_zeroes() {
     let mut c = serving(5, Options::default());
     c.must_write(A, 0, 480, 40);
-    c.until_fed(A);
+    c.until_caught_up(A);
     c.run_for(SECOND);
     let before = c.nodes[B].view.admitted;
     c.nodes[B].disks.stores[0].rot(500, 20_000);
@@ -711,6 +719,6 @@ fn what_a_volume_may_lose_is_not_mended_with_what_comes_after_that() {
     for node in [B, C] {
         c.nodes[node].slow[JOURNAL] = 1;
     }
-    c.all_have(400);
+    c.until_all_have(400);
     c.conclude();
 }

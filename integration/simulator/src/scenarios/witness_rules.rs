@@ -4,8 +4,9 @@
 use replicator::io::{AdminCommand, AdminError};
 use replicator::view::{ConnectionState, DiskState, ReplicationState, Role, Suspended};
 
-use super::rules::{said, serving};
-use super::shard::in_turn;
+use super::helpers::has_logged;
+use super::rules::serving;
+use super::shard::in_shard;
 use crate::drive::META;
 use crate::harness::*;
 
@@ -26,16 +27,16 @@ fn restart_all(c: &mut Cluster, nodes: &[usize]) {
 }
 
 /// Returns the epoch of the config on the disk of `witness`.
-fn told(c: &Cluster, witness: usize) -> Option<u64> {
+fn config_epoch(c: &Cluster, witness: usize) -> Option<u64> {
     c.witness_config(witness).map(|at| at.epoch.0)
 }
 
 #[test]
-fn witnesses_are_told_the_first_config_and_every_later_one() {
+fn witnesses_receive_the_first_config_and_every_later_one() {
     let mut c = cluster(3, 2);
     c.must_write(0, 0, 3, 2);
     assert!(c.run_until(SECOND, |c| c.fed(0)));
-    assert_eq!([told(&c, 3), told(&c, 4)], [Some(1); 2]);
+    assert_eq!([config_epoch(&c, 3), config_epoch(&c, 4)], [Some(1); 2]);
     let view = &c.nodes[0].view;
     assert_eq!(view.health_reason, "");
     for peer in &view.peers[2..] {
@@ -55,9 +56,12 @@ fn witnesses_are_told_the_first_config_and_every_later_one() {
     assert_eq!(c.command(0, AdminCommand::Demote), Ok(()));
     assert_eq!(c.promote(1, SECOND), Ok(()));
     c.run_for(SECOND);
-    assert_eq!([told(&c, 3), told(&c, 4)], [Some(2), Some(1)]);
+    assert_eq!(
+        [config_epoch(&c, 3), config_epoch(&c, 4)],
+        [Some(2), Some(1)]
+    );
     c.restart(4);
-    assert!(c.run_until(SECOND, |c| told(c, 4) == Some(2)));
+    assert!(c.run_until(SECOND, |c| config_epoch(c, 4) == Some(2)));
     c.conclude();
 }
 
@@ -96,9 +100,9 @@ fn the_first_promotion_needs_the_witnesses_too() {
 }
 
 #[test]
-fn a_first_promotion_that_was_broken_off_is_completed_later() {
+fn an_interrupted_first_promotion_is_completed_later() {
     // A single data node needs the votes of the witnesses, which may still be blank.
-    for tenths in in_turn(0..60) {
+    for tenths in in_shard(0..60) {
         let mut c = Cluster::new(
             tenths,
             Options {
@@ -163,7 +167,7 @@ fn the_lease_is_kept_with_the_votes_of_witnesses() {
 }
 
 #[test]
-fn two_data_nodes_and_a_witness_stay_whole_or_wait() {
+fn without_drops_two_data_nodes_and_a_witness_need_both_data_nodes() {
     let mut c = cluster(2, 1);
     c.must_write(0, 0, 3, 2);
     c.run_for(SECOND);
@@ -183,7 +187,11 @@ fn two_data_nodes_and_a_witness_stay_whole_or_wait() {
     c.crash(0, true);
     let alone = c.promote(1, 4 * SECOND);
     assert!(matches!(alone, Err(AdminError::NoQuorum(_))), "{alone:?}");
-    assert_eq!(told(&c, 2), Some(epoch.0), "and tells no witness of it");
+    assert_eq!(
+        config_epoch(&c, 2),
+        Some(epoch.0),
+        "and tells no witness of it"
+    );
     c.restart(0);
     assert_eq!(c.promote(1, 5 * SECOND), Ok(()));
     assert!(c.nodes[1].view.epoch > epoch);
@@ -192,7 +200,7 @@ fn two_data_nodes_and_a_witness_stay_whole_or_wait() {
 }
 
 #[test]
-fn one_data_node_and_two_witnesses_serve_while_one_of_these_is_there() {
+fn one_data_node_serves_while_one_of_two_witnesses_is_up() {
     let mut c = cluster(1, 2);
     c.must_write(0, 0, 3, 2);
     c.crash(1, true);
@@ -216,7 +224,7 @@ fn one_data_node_and_two_witnesses_serve_while_one_of_these_is_there() {
 }
 
 #[test]
-fn a_promotion_that_only_a_witness_knows_of_is_not_lost_sight_of() {
+fn a_term_recorded_only_on_witnesses_blocks_a_rolled_back_node() {
     let mut c = cluster(1, 2);
     c.must_write(0, 0, 3, 2);
     c.run_for(SECOND);
@@ -226,7 +234,7 @@ fn a_promotion_that_only_a_witness_knows_of_is_not_lost_sight_of() {
     assert_eq!(c.promote(0, 5 * SECOND), Ok(()));
     c.must_write(0, 0, 3, 2);
     c.run_for(SECOND);
-    assert_eq!([told(&c, 1), told(&c, 2)], [Some(2); 2]);
+    assert_eq!([config_epoch(&c, 1), config_epoch(&c, 2)], [Some(2); 2]);
     // The only log with the second term is lost. After their restart, the witnesses no longer know
     // how long it was.
     crash_all(&mut c, &[0, 1, 2]);
@@ -243,7 +251,7 @@ fn a_promotion_that_only_a_witness_knows_of_is_not_lost_sight_of() {
 }
 
 #[test]
-fn a_wiped_witness_counts_for_nothing() {
+fn a_wiped_witness_does_not_count() {
     let mut c = cluster(3, 2);
     c.must_write(0, 0, 3, 2);
     c.crash(3, false);
@@ -251,7 +259,7 @@ fn a_wiped_witness_counts_for_nothing() {
     c.restart(3);
     c.run_for(SECOND);
     c.must_write(0, 0, 3, 2);
-    assert_eq!(told(&c, 3), None);
+    assert_eq!(config_epoch(&c, 3), None);
     let view = &c.nodes[0].view.peers[2];
     assert_eq!(view.replication, ReplicationState::Off);
     // Three of five nodes are up, but the wiped witness has no vote.
@@ -274,7 +282,7 @@ fn a_wiped_witness_counts_for_nothing() {
 }
 
 #[test]
-fn a_witness_that_was_rolled_back_counts_for_nothing_until_it_was_told_again() {
+fn a_rolled_back_witness_does_not_count_until_it_has_the_config_again() {
     let mut c = cluster(3, 2);
     c.must_write(0, 0, 3, 2);
     c.run_for(SECOND);
@@ -283,20 +291,20 @@ fn a_witness_that_was_rolled_back_counts_for_nothing_until_it_was_told_again() {
     c.restart(3);
     assert_eq!(c.command(0, AdminCommand::Demote), Ok(()));
     assert_eq!(c.promote(1, SECOND), Ok(()));
-    assert!(c.run_until(SECOND, |c| told(c, 3) == Some(2)));
+    assert!(c.run_until(SECOND, |c| config_epoch(c, 3) == Some(2)));
     c.run_for(SECOND);
     c.crash(3, false);
     c.roll_back(3, snapshot);
     c.restart(3);
-    assert!(c.run_until(SECOND, |c| said(c, 3, "is no longer damaged")));
-    assert!(said(&c, 3, "this node was rolled back"));
-    assert_eq!(told(&c, 3), Some(2));
+    assert!(c.run_until(SECOND, |c| has_logged(c, 3, "is no longer damaged")));
+    assert!(has_logged(&c, 3, "this node was rolled back"));
+    assert_eq!(config_epoch(&c, 3), Some(2));
     c.nodes[3].hurt = false;
     c.conclude();
 }
 
 #[test]
-fn a_witness_that_was_rolled_back_to_its_beginning_counts_as_soon_as_it_was_told() {
+fn a_witness_rolled_back_to_blank_counts_once_it_has_the_config() {
     let mut c = Cluster::new(
         9,
         Options {
