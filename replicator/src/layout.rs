@@ -189,18 +189,18 @@ newtypes! {
 }
 
 /// No node is one of these numbers.
-const NOBODY: u8 = 0xff;
+const NO_NODE: u8 = 0xff;
 
 impl Field for Option<NodeId> {
     const BYTES: usize = 1;
 
     fn write(&self, out: &mut [u8]) {
-        out[0] = self.map_or(NOBODY, |node| node.0);
+        out[0] = self.map_or(NO_NODE, |node| node.0);
     }
 
     fn read(bytes: &[u8]) -> Option<Self> {
         match *bytes.first()? {
-            NOBODY => Some(None),
+            NO_NODE => Some(None),
             n => (usize::from(n) < NODES_MAX).then_some(Some(NodeId(n))),
         }
     }
@@ -238,11 +238,11 @@ impl<T: Field> Field for Box<T> {
 
 /// Makes a struct a [`Field`] of so many bytes: `layout!(Fence: 96 { token: 0, epoch: 8, incarnation: 16, marks: 32 })`. Of a body that
 /// ends with a list it names that too (`then groups`), and of a struct whose fields have to go together a method that says whether they
-/// do (`if is_possible`).
+/// do (`if is_valid`).
 macro_rules! layout {
     (
         $type:ident: $bytes:literal { $($field:ident: $place:expr),+ $(,)? }
-        $(then $tail:ident)? $(if $is_possible:ident)?
+        $(then $tail:ident)? $(if $is_valid:ident)?
     ) => {
         impl $crate::layout::Field for $type {
             const BYTES: usize = $bytes;
@@ -255,7 +255,7 @@ macro_rules! layout {
                 let value = Self {
                     $($field: $crate::layout::Place::get(&$place, bytes)?,)+
                 };
-                $(if !value.$is_possible() {
+                $(if !value.$is_valid() {
                     return None;
                 })?
                 Some(value)

@@ -154,7 +154,7 @@ pub fn identified(
 }
 
 /// Checks that this version knows what the resource uses.
-fn knows(config: Option<&ConfigAt>) -> Result<(), RecoverError> {
+fn check_level(config: Option<&ConfigAt>) -> Result<(), RecoverError> {
     let found = config.map_or(0, |c| c.config.level);
     if found > FEATURE_LEVEL {
         return Err(RecoverError::TooOld { found });
@@ -207,15 +207,15 @@ pub fn recover_with(
     journal.read(0, &mut block).map_err(RecoverError::Journal)?;
     label::check(&superblock, &block)?;
     let scanned = scan(&superblock, journal);
-    knows(scanned.parts.configs.last())?;
+    check_level(scanned.parts.configs.last())?;
     let volumes = || superblock.volumes.sizes();
-    let nothing = || {
-        let mut nothing = SumTable::new(Table::Staged, volumes());
-        nothing.keep_at_most(SUMS_PAGES_MAX);
-        nothing
+    let empty_table = || {
+        let mut empty_table = SumTable::new(Table::Staged, volumes());
+        empty_table.keep_at_most(SUMS_PAGES_MAX);
+        empty_table
     };
     let applied = superblock.applied.id.seq;
-    let summed = summary.and_then(|summary| {
+    let summarized = summary.and_then(|summary| {
         let of_stop = (summary.is_newest && is_of_stop(summary.bytes)).then_some(SummaryAt {
             superblock: superblock.version,
             written: Regions::NONE,
@@ -226,14 +226,14 @@ pub fn recover_with(
             let (mut table, found) =
                 SumTable::from_summary(bytes, &at, volumes(), sums, SUMS_PAGES_MAX, applied)?;
             // Else the disk lost some, or somebody wrote who knows of no summaries.
-            let is_all = table.count_written(applied) >= superblock.sums_written;
-            is_all.then_some((at, table, found))
+            let is_complete = table.count_written(applied) >= superblock.sums_written;
+            is_complete.then_some((at, table, found))
         })
     });
     // One that can not be had now may be there again at the next start.
     let has_summary = summary.is_some() || superblock.summary.is_some();
-    superblock.summary = summed.as_ref().map(|(at, ..)| *at);
-    let (mut table, sums_found, sums_forgotten) = match summed {
+    superblock.summary = summarized.as_ref().map(|(at, ..)| *at);
+    let (mut table, sums_found, sums_forgotten) = match summarized {
         Some((_, table, found)) => (table, found, false),
         None => {
             let (mut table, found) =
@@ -256,7 +256,7 @@ pub fn recover_with(
     let staged = match superblock.resync {
         None => None,
         // Nothing has come yet, whatever an earlier one left.
-        Some(resync) if resync.in_place && resync.staged == RecordId::NONE => Some(nothing()),
+        Some(resync) if resync.in_place && resync.staged == RecordId::NONE => Some(empty_table()),
         Some(resync) => {
             // What is lost of this one has to come again; once it is the image it can not.
             let sizes = || resync.sizes.into_iter();
@@ -271,7 +271,7 @@ pub fn recover_with(
             if !forgotten {
                 Some(staged)
             } else if resync.in_place {
-                Some(nothing())
+                Some(empty_table())
             } else {
                 None
             }
@@ -310,7 +310,7 @@ pub fn recover_witness(
         order,
         whole,
     } = identified(meta, config)?;
-    knows(superblock.config.as_ref())?;
+    check_level(superblock.config.as_ref())?;
     Ok(Recovered {
         scanned: Scanned::no_log(&superblock),
         sums: SumTable::new(Table::Stores, std::iter::empty()),

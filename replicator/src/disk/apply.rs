@@ -2,7 +2,7 @@
 //! covers, and what it writes.
 
 use super::jobs::Next;
-use super::lateness::{BLOCKS_MAX, Backlog, Lateness, RECORDS_MAX, REST_NS};
+use super::writeback::{BLOCKS_MAX, Backlog, PAUSE_NS, RECORDS_MAX, Writeback};
 use super::{Disk, LoadFor};
 use crate::env::{Env, For};
 use crate::io::{DiskOp, PARTS_MAX, Parts};
@@ -44,21 +44,21 @@ pub(super) struct Applier {
     written: usize,
     /// The volumes that it writes to, a bit for each.
     pub(super) touched: u32,
-    lateness: Lateness,
+    writeback: Writeback,
     /// It is due, and waits for an event.
-    waits: bool,
+    awaits_event: bool,
     /// Go no further than this record, and there at once: the table of sums is to be as of it for a moment.
     stop_at: Option<Seq>,
     /// Apply whatever is committed, at once.
     urgent: bool,
     /// Records through this one may have been applied before the last start. Until they are again, the stores and the table hold parts
     /// of them: they are as of no one record.
-    former_until: Seq,
+    maybe_applied_until: Seq,
 }
 
 impl Applier {
-    /// `former_until`: the last record that may have been applied before this start.
-    pub(super) fn new(former_until: Seq, lateness: Lateness) -> Self {
+    /// `maybe_applied_until`: the last record that may have been applied before this start.
+    pub(super) fn new(maybe_applied_until: Seq, writeback: Writeback) -> Self {
         Self {
             active: false,
             end: 0,
@@ -67,11 +67,11 @@ impl Applier {
             cursor: (VolumeId(0), 0),
             written: 0,
             touched: 0,
-            lateness,
-            waits: false,
+            writeback,
+            awaits_event: false,
             stop_at: None,
             urgent: false,
-            former_until,
+            maybe_applied_until,
         }
     }
 
@@ -82,13 +82,13 @@ impl Applier {
 
     /// When an apply is due although nothing happens.
     pub(super) fn due_at(&self) -> Option<Time> {
-        self.lateness.until().filter(|_| !self.waits)
+        self.writeback.deadline().filter(|_| !self.awaits_event)
     }
 
     /// Begins a window. It is `planned` if nothing of it writes to a store.
-    pub(super) fn opens(&mut self, end: u64, planned: bool) {
+    pub(super) fn open_window(&mut self, end: u64, planned: bool) {
         (self.active, self.end, self.planned) = (true, end, planned);
-        self.waits = false;
+        self.awaits_event = false;
         self.plan.clear();
         self.cursor = (VolumeId(0), 0);
         self.written = 0;
@@ -100,7 +100,7 @@ impl Applier {
         let trim = Source::Zero {
             may_deallocate: true,
         };
-        let extents = || extents_of(log, self.end);
+        let extents = || unapplied_extents(log, self.end);
         for extent in extents().filter(|e| e.source != trim || !planted!(TrimIsAHint)) {
             self.touched |= 1 << extent.volume.0;
             self.plan.insert(extent);
@@ -158,7 +158,7 @@ impl Applier {
 
 impl<M: Memory> Disk<M> {
     /// Applies whatever is committed, at once.
-    pub(crate) fn hurry(&mut self) {
+    pub(crate) fn apply_now(&mut self) {
         self.set_urgent(true);
     }
 
@@ -173,18 +173,18 @@ impl<M: Memory> Disk<M> {
     }
 
     /// The last record that may have been applied before the last start, and has not been since.
-    pub(crate) fn former_until(&self) -> Seq {
-        self.applier.former_until
+    pub(crate) fn maybe_applied_until(&self) -> Seq {
+        self.applier.maybe_applied_until
     }
 
     /// Sets that.
-    pub(crate) fn set_former_until(&mut self, seq: Seq) {
-        self.applier.former_until = seq;
+    pub(crate) fn set_maybe_applied_until(&mut self, seq: Seq) {
+        self.applier.maybe_applied_until = seq;
     }
 
     /// Since when the oldest committed record waits that is not applied; `None` if there is none.
     pub(crate) fn unapplied_since(&self) -> Option<Time> {
-        self.applier.lateness.since()
+        self.applier.writeback.waiting_since()
     }
 
     /// Whether the stores lack nothing that is known to be committed.
@@ -212,8 +212,10 @@ impl<M: Memory> Disk<M> {
         let now = env.now();
         let (from, to) = (self.log.applied_number(), self.appliable_end());
         let (log, applier) = (&self.log, &mut self.applier);
-        applier.waits = false;
-        applier.lateness.committed((from < to).then_some(to), now);
+        applier.awaits_event = false;
+        applier
+            .writeback
+            .note_committed((from < to).then_some(to), now);
         if from == to {
             return false;
         }
@@ -223,23 +225,23 @@ impl<M: Memory> Disk<M> {
         let is_due = applier.urgent
             || applier.stop_at.is_some()
             || is_awaited
-            || applier.lateness.is_over(backlog(log, from, to), now);
+            || applier.writeback.is_due(backlog(log, from, to), now);
         if !is_due {
             return false;
         }
         // What it waits for from here on is an event, and no time has to pass for that.
-        applier.waits = true;
+        applier.awaits_event = true;
         // A crash in the midst of it leaves stores with some of these records, so a restart has to know that they are
         // committed: it replays them then, also if nobody is there to tell it. Nothing else is applied, and little is not worth its flush.
-        let known = self.committed_number(self.known().committed);
+        let known = self.committed_number(self.durable_state().committed);
         let is_known = known > from && 2 * (known - from) >= to - from;
         if !is_known && !planted!(AppliedBeforeKnown) {
-            if self.superblock_rests() {
-                self.record_progress();
+            if self.is_superblock_idle() {
+                self.schedule_superblock_write();
             }
             return false;
         }
-        self.is_recorded(self.jobs_after)
+        self.is_version_durable(self.jobs_after)
     }
 
     /// Decides what is applied; returns what follows if that is nothing.
@@ -247,14 +249,14 @@ impl<M: Memory> Disk<M> {
         let log = &self.log;
         let (from, mut to) = (log.applied_number(), self.appliable_end());
         if !planted!(AppliedBeforeKnown) {
-            to = to.min(self.committed_number(self.known().committed));
+            to = to.min(self.committed_number(self.durable_state().committed));
         }
         if from >= to {
             if self.sums.is_clean() {
-                return Some(Next::Nothing);
+                return Some(Next::Skip);
             }
             // Checksums that are to be written anew go to the disk by themselves.
-            self.applier.opens(from, true);
+            self.applier.open_window(from, true);
             return None;
         }
         // A record that changes the volumes is by itself: what is before it is about those before, and the stores have to fit first.
@@ -282,21 +284,22 @@ impl<M: Memory> Disk<M> {
             }
             end += 1;
         }
-        self.applier.opens(end, false);
+        self.applier.open_window(end, false);
         None
     }
 
     /// The next record, which changes the volumes, is applied by itself: the stores fit them.
     pub(crate) fn apply_volumes(&mut self) {
-        self.applier.opens(self.log.applied_number() + 1, true);
+        self.applier
+            .open_window(self.log.applied_number() + 1, true);
         self.submit_next(super::Job::Apply);
     }
 
-    /// Starts writes, with `left` of them in flight; all that it can if somebody waits for the end. `true` once all were started.
+    /// Starts writes, with `in_flight` of them in flight; all that it can if somebody waits for the end. `true` once all were started.
     pub(super) fn write_window(
         &mut self,
         env: &mut Env<M>,
-        left: &mut u32,
+        in_flight: &mut u32,
         retry_at: &mut Option<Time>,
     ) -> bool {
         let now = env.now();
@@ -309,32 +312,34 @@ impl<M: Memory> Disk<M> {
         let behind = backlog(&self.log, end, to);
         let is_awaited = !self.queue.is_empty();
         let (log, applier) = (&self.log, &mut self.applier);
-        applier.lateness.committed((to > end).then_some(to), now);
+        applier
+            .writeback
+            .note_committed((to > end).then_some(to), now);
         if !applier.planned {
             applier.plan(log);
-            applier.lateness.begins(behind, now);
+            applier.writeback.begin_apply(behind, now);
         }
-        applier.lateness.goes_on(*left, now);
+        applier.writeback.note_in_flight(*in_flight, now);
         let is_awaited = is_awaited || applier.urgent || applier.stop_at.is_some();
         let extents = applier.plan.len();
         let allowed = applier
-            .lateness
-            .allows(behind, extents, *left, is_awaited, now);
+            .writeback
+            .budget(behind, extents, *in_flight, is_awaited, now);
         let Some((due, writes_max)) = allowed else {
-            if *left == 0 {
-                *retry_at = Some(now.after(REST_NS));
+            if *in_flight == 0 {
+                *retry_at = Some(now.after(PAUSE_NS));
             }
             return false;
         };
         while let Some(first) = applier.plan.next_from(applier.cursor.0, applier.cursor.1) {
             if applier.written >= due {
-                applier.lateness.rests(now);
-                if *left == 0 {
-                    *retry_at = Some(now.after(REST_NS));
+                applier.writeback.pause(now);
+                if *in_flight == 0 {
+                    *retry_at = Some(now.after(PAUSE_NS));
                 }
                 return false;
             }
-            if *left >= writes_max && !planted!(UnboundedApply) {
+            if *in_flight >= writes_max && !planted!(UnboundedApply) {
                 return false;
             }
             let op = match first.source {
@@ -351,8 +356,8 @@ impl<M: Memory> Disk<M> {
                 Source::Batch { .. } => applier.gather(log, first),
             };
             env.issue(For::Job, op);
-            applier.lateness.starts(now);
-            *left += 1;
+            applier.writeback.note_started(now);
+            *in_flight += 1;
         }
         true
     }
@@ -360,7 +365,7 @@ impl<M: Memory> Disk<M> {
     /// Brings the window into memory. `true` once it is there.
     fn load_window(&mut self, env: &mut Env<M>, retry_at: &mut Option<Time>) -> bool {
         let applied = self.log.applied_number();
-        let (mut number, mut is_there) = (applied, true);
+        let (mut number, mut is_loaded) = (applied, true);
         while number < self.applier.end {
             let entry = self.log.entry(number);
             let entry = entry.expect("what is not applied is in the log");
@@ -368,7 +373,7 @@ impl<M: Memory> Disk<M> {
                 number += 1;
                 continue;
             }
-            is_there = false;
+            is_loaded = false;
             let loads = self.loads.iter().flatten();
             if loads.filter(|load| load.why() == LoadFor::Apply).count() >= WINDOW_LOADS_MAX {
                 break;
@@ -385,13 +390,13 @@ impl<M: Memory> Disk<M> {
                 }
             }
         }
-        is_there
+        is_loaded
     }
 
     /// Records what the stores hold now. The checksums are those that the journal carries: computed once, by whoever
     /// admitted the write. Nobody compares a store with them before the window has ended, since until then the overlay, or
     /// the log, has the last word on all of its blocks.
-    pub(super) fn sum_window(&mut self) {
+    pub(super) fn record_window_sums(&mut self) {
         let sums = &mut self.sums;
         for extent in self.applier.extents() {
             let (volume, start, blocks, seq) =
@@ -420,7 +425,7 @@ impl<M: Memory> Disk<M> {
             }
         }
         self.applier.active = false;
-        self.applier.lateness.ends();
+        self.applier.writeback.end_apply();
         let volumes_at = self.log.applied_volumes_at();
         self.log.set_applied(end);
         if planted!(RecycledTooEarly) {
@@ -428,7 +433,7 @@ impl<M: Memory> Disk<M> {
             self.log.set_floor_position(floor);
         }
         let sums_written = self.sums.written_by(seq);
-        let version = self.record(|sb| sb.sums_written = sums_written);
+        let version = self.update_superblock(|sb| sb.sums_written = sums_written);
         if self.log.applied_volumes_at() != volumes_at {
             self.jobs_after = version;
         }
@@ -454,7 +459,7 @@ fn backlog<B: Clone>(log: &Log<B>, from: u64, to: u64) -> Backlog {
 }
 
 /// What the records do that the stores lack, before entry `end`, in order.
-pub(super) fn extents_of<B: Clone>(log: &Log<B>, end: u64) -> impl Iterator<Item = Extent> {
+pub(super) fn unapplied_extents<B: Clone>(log: &Log<B>, end: u64) -> impl Iterator<Item = Extent> {
     let records = log.unapplied_records(end);
     records.filter_map(|(number, seq, record)| extent_of(record, number, seq))
 }

@@ -15,7 +15,7 @@ pub(crate) type Area = (SideFile, u64, u64);
 
 /// A good copy, or zeroes, for the place of a bad block.
 #[derive(Debug)]
-pub(crate) struct Mend<B> {
+pub(crate) struct Repair<B> {
     pub(crate) volume: VolumeId,
     pub(crate) block: u64,
     pub(crate) copy: Option<B>,
@@ -42,7 +42,7 @@ pub(crate) enum Job<B> {
     /// Committed records go to the stores.
     Apply,
     /// Copies go to the places of bad blocks.
-    Mend(Vec<Mend<B>>),
+    Repair(Vec<Repair<B>>),
     /// Stores are made what their volumes need, and areas are emptied that belonged to others. If they are `needed`, again until that is
     /// done.
     Fit { areas: Vec<Area>, needed: bool },
@@ -59,7 +59,7 @@ pub(crate) enum Job<B> {
         mark: superblock::Resync,
     },
     /// Nothing is known of blocks that are about to be written to, durably.
-    Open { serial: u64 },
+    ForgetSums { serial: u64 },
     /// What was brought becomes the image, and the log begins anew after it.
     Switch {
         restart: Box<Restart>,

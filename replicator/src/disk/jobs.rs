@@ -4,8 +4,8 @@
 //! Each takes the same steps: its own operations, a flush of what they wrote, the pages of checksums, a flush of those, and in the end the
 //! superblock. So whatever a crash leaves was told in the right order.
 
-use super::apply::extents_of;
-use super::job::{Area, Ended, Job, Mend, Restart};
+use super::apply::unapplied_extents;
+use super::job::{Area, Ended, Job, Repair, Restart};
 use super::merge::Step as MergeStep;
 use super::metadata::Version;
 use super::{Disk, Failure, failure};
@@ -48,13 +48,13 @@ pub(super) struct Current<B> {
     job: Job<B>,
     step: Step,
     /// Operations in flight.
-    left: u32,
+    in_flight: u32,
     error: Option<DiskError>,
     /// What it has written may be lost: a flush has failed since, which was for something else.
     lost: Option<DiskError>,
     retry_at: Option<Time>,
     /// There is no room for it: that was said.
-    told: Option<DiskError>,
+    logged_error: Option<DiskError>,
 }
 
 impl<B> Current<B> {
@@ -73,14 +73,14 @@ pub(crate) type Staged<'a> = Option<(u64, &'a mut SumTable)>;
 /// What follows a step.
 pub(super) enum Next {
     /// The next one.
-    On,
+    Continue,
     /// Something has to happen first.
     Wait,
-    Over(Result<(), DiskError>),
+    Done(Result<(), DiskError>),
     /// The stores are at a record that changes the volumes.
     AtVolumes,
     /// There is nothing to do, or nobody wants it any more.
-    Nothing,
+    Skip,
 }
 
 impl<M: Memory> Disk<M> {
@@ -95,17 +95,17 @@ impl<M: Memory> Disk<M> {
     }
 
     /// Has a bad block mended: together with others that wait for that, since flushes take longer than writes.
-    pub(crate) fn mend(&mut self, mend: Mend<M::Buffer>) {
-        if let Some(Job::Mend(mends)) = self.queue.back_mut() {
-            mends.push(mend);
+    pub(crate) fn submit_repair(&mut self, repair: Repair<M::Buffer>) {
+        if let Some(Job::Repair(repairs)) = self.queue.back_mut() {
+            repairs.push(repair);
         } else {
-            self.submit(Job::Mend(vec![mend]));
+            self.submit(Job::Repair(vec![repair]));
         }
     }
 
     /// Copies that are to take the places of bad blocks are of no use any more.
-    pub(crate) fn forget_mends(&mut self) {
-        self.queue.retain(|job| !matches!(job, Job::Mend(_)));
+    pub(crate) fn cancel_repairs(&mut self) {
+        self.queue.retain(|job| !matches!(job, Job::Repair(_)));
     }
 
     /// Gives back what the stores have beyond their volumes, and makes those that are not there; with areas that belonged to others. If
@@ -122,60 +122,60 @@ impl<M: Memory> Disk<M> {
     /// Has applied what is committed and due.
     pub(crate) fn submit_apply(&mut self, env: &mut Env<M>, draining: bool) {
         self.draining = draining;
-        if self.is_to_apply() {
+        if self.has_apply_job() {
             return;
         }
         // Pages of checksums that were lost are written anew, also where there is nothing to apply.
         let is_due = self.is_apply_due(env);
-        let may_begin = self.is_recorded(self.jobs_after);
-        if is_due || self.jobs_rest() && !self.sums.is_clean() && may_begin {
+        let may_begin = self.is_version_durable(self.jobs_after);
+        if is_due || self.has_no_jobs() && !self.sums.is_clean() && may_begin {
             self.submit(Job::Apply);
         }
     }
 
     /// Whether such a job is under way, or waits.
-    fn has_job(&self, is_it: impl Fn(&Job<M::Buffer>) -> bool) -> bool {
+    fn has_job(&self, predicate: impl Fn(&Job<M::Buffer>) -> bool) -> bool {
         let current = self.current.iter().map(|current| &current.job);
-        current.chain(&self.queue).any(is_it)
+        current.chain(&self.queue).any(predicate)
     }
 
-    fn is_to_apply(&self) -> bool {
+    fn has_apply_job(&self) -> bool {
         self.has_job(|job| matches!(job, Job::Apply))
     }
 
     /// Whether stores are being made to fit, or wait for that.
-    pub(super) fn is_to_fit(&self) -> bool {
+    pub(super) fn has_fit_job(&self) -> bool {
         self.has_job(|job| matches!(job, Job::Fit { .. }))
     }
 
     /// Whether the areas of an ended resync are being cleared, or wait for that.
-    pub(super) fn is_to_clear(&self) -> bool {
+    pub(super) fn has_clear_job(&self) -> bool {
         self.has_job(|job| matches!(job, Job::Clear { .. }))
     }
 
     /// Whether the log is about to begin anew.
-    pub(crate) fn begins_anew(&self) -> bool {
+    pub(crate) fn has_switch_job(&self) -> bool {
         self.has_job(|job| matches!(job, Job::Switch { .. }))
     }
 
     /// Whether nothing is being done, or waits to be.
-    pub(super) fn jobs_rest(&self) -> bool {
+    pub(super) fn has_no_jobs(&self) -> bool {
         self.current.is_none() && self.queue.is_empty()
     }
 
-    fn applies(&self) -> Option<&Current<M::Buffer>> {
+    fn running_apply(&self) -> Option<&Current<M::Buffer>> {
         let current = self.current.as_ref();
         current.filter(|current| matches!(current.job, Job::Apply))
     }
 
     /// Whether no record is being applied.
-    pub(crate) fn applies_nothing(&self) -> bool {
-        self.applies().is_none()
+    pub(crate) fn is_apply_idle(&self) -> bool {
+        self.running_apply().is_none()
     }
 
     /// The record as of which the checksums are.
     pub(crate) fn sums_as_of(&self) -> Seq {
-        match self.applies() {
+        match self.running_apply() {
             Some(current) if current.step > Step::Work => {
                 self.log.tail_before(self.applier.end).id.seq
             }
@@ -187,13 +187,13 @@ impl<M: Memory> Disk<M> {
     pub(crate) fn merge_lacks_room(&self) -> bool {
         let is_merge = |job: &Job<_>| matches!(job, Job::Merge(_) | Job::Fit { needed: true, .. });
         let current = self.current.as_ref();
-        current.is_some_and(|current| current.told.is_some() && is_merge(&current.job))
+        current.is_some_and(|current| current.logged_error.is_some() && is_merge(&current.job))
     }
 
     /// Whether the stores rest, and a restart would know of the last apply and repeat nothing.
     pub(crate) fn is_settled(&self) -> bool {
-        self.jobs_rest()
-            && self.superblock_rests()
+        self.has_no_jobs()
+            && self.is_superblock_idle()
             && self.log.floor_position() == self.log.applied_floor().position
     }
 
@@ -201,16 +201,16 @@ impl<M: Memory> Disk<M> {
     pub(crate) fn timeout(&self, now: Time) -> Option<Time> {
         let retry = self.current.as_ref().and_then(|current| current.retry_at);
         // An apply that waits to begin waits for other things than time.
-        let apply = self.applier.due_at().filter(|_| !self.is_to_apply());
+        let apply = self.applier.due_at().filter(|_| !self.has_apply_job());
         let all = [retry, apply, self.room.timeout(now)];
         all.into_iter().flatten().min()
     }
 
     /// An operation of the present job has ended.
-    pub(crate) fn job_op_ended(&mut self, result: Result<(), DiskError>) -> Result<(), Failure> {
+    pub(crate) fn on_job_op_done(&mut self, result: Result<(), DiskError>) -> Result<(), Failure> {
         let current = self.current.as_mut().expect("its job is under way");
-        current.left -= 1;
-        if matches!(current.job, Job::Apply | Job::Mend(_)) {
+        current.in_flight -= 1;
+        if matches!(current.job, Job::Apply | Job::Repair(_)) {
             // The others may hang.
             return result.map_err(failure(STORE));
         }
@@ -226,39 +226,39 @@ impl<M: Memory> Disk<M> {
     ) -> Result<Option<Ended<M::Buffer>>, Failure> {
         while let Some(mut current) = self.current.take().or_else(|| self.next_job()) {
             match self.step(env, &mut staged, &mut current)? {
-                Next::On => self.current = Some(current),
+                Next::Continue => self.current = Some(current),
                 Next::Wait => {
                     self.current = Some(current);
                     break;
                 }
-                Next::Over(result) => return Ok(Some(Ended::Job(current.job, result))),
+                Next::Done(result) => return Ok(Some(Ended::Job(current.job, result))),
                 Next::AtVolumes => return Ok(Some(Ended::AtVolumes)),
-                Next::Nothing => {}
+                Next::Skip => {}
             }
         }
         Ok(None)
     }
 
     fn next_job(&mut self) -> Option<Current<M::Buffer>> {
-        if !self.is_recorded(self.jobs_after) {
+        if !self.is_version_durable(self.jobs_after) {
             return None;
         }
         let job = self.queue.pop_front()?;
         let step = match &job {
             Job::Clear { after, .. } => Step::Begin(*after),
             // A restart would still look for what goes.
-            Job::Fit { .. } => Step::Begin(self.record_progress()),
+            Job::Fit { .. } => Step::Begin(self.schedule_superblock_write()),
             Job::Switch { .. } => Step::Record,
             _ => Step::Work,
         };
         Some(Current {
             job,
             step,
-            left: 0,
+            in_flight: 0,
             error: None,
             lost: None,
             retry_at: None,
-            told: None,
+            logged_error: None,
         })
     }
 
@@ -268,28 +268,28 @@ impl<M: Memory> Disk<M> {
         staged: &mut Staged<'_>,
         current: &mut Current<M::Buffer>,
     ) -> Result<Next, Failure> {
-        if current.left == 0
+        if current.in_flight == 0
             && let Some(error) = current.error.take()
         {
-            return failed(env, current, error);
+            return handle_job_error(env, current, error);
         }
         // An apply has many writes in flight, and looks with each that ends whether there is more to do.
-        let applies = matches!(current.job, Job::Apply);
-        let rests = current.retry_at.is_some_and(|at| env.now() < at);
-        if (current.left > 0 || rests) && !(applies && current.step == Step::Work) {
+        let is_apply = matches!(current.job, Job::Apply);
+        let is_paused = current.retry_at.is_some_and(|at| env.now() < at);
+        if (current.in_flight > 0 || is_paused) && !(is_apply && current.step == Step::Work) {
             return Ok(Next::Wait);
         }
         current.retry_at = None;
         match current.step {
-            Step::Begin(version) | Step::End(version) if !self.is_recorded(version) => {
+            Step::Begin(version) | Step::End(version) if !self.is_version_durable(version) => {
                 return Ok(Next::Wait);
             }
             Step::Begin(_) => current.step = Step::Work,
             Step::Work => return Ok(self.work(env, staged, current)),
             Step::Flush => {
                 // What an apply wrote is replayed after a crash: stores and checksums are flushed together.
-                if !applies {
-                    current.left = self.flush(env, &current.job);
+                if !is_apply {
+                    current.in_flight = self.flush(env, &current.job);
                 }
                 current.step = Step::Pages;
             }
@@ -300,28 +300,28 @@ impl<M: Memory> Disk<M> {
                         self.pages.write(env, table)
                     }
                     // The resync is another one by now. Whoever writes pages next may write the same ones.
-                    (Job::Save { .. }, _) if self.pages.is_idle() => return Ok(Next::Nothing),
+                    (Job::Save { .. }, _) if self.pages.is_idle() => return Ok(Next::Skip),
                     (Job::Save { .. }, _) => false,
-                    (Job::Mend(mends), _) => {
-                        for mend in mends.iter().filter(|m| m.done) {
-                            self.sums.set(mend.volume, mend.block, mend.sum);
+                    (Job::Repair(repairs), _) => {
+                        for repair in repairs.iter().filter(|m| m.done) {
+                            self.sums.set(repair.volume, repair.block, repair.sum);
                         }
                         self.write_sums(env)
                     }
                     _ => self.write_sums(env),
                 };
                 // One that writes to no store is about the checksums alone: it would end, and be due again, without end.
-                let early = applies && self.applier.touched != 0 && planted!(SumsAfterFloor);
+                let early = is_apply && self.applier.touched != 0 && planted!(SumsAfterFloor);
                 if !all_written && !early {
                     return Ok(Next::Wait);
                 }
-                if applies {
-                    current.left = self.flush(env, &current.job);
+                if is_apply {
+                    current.in_flight = self.flush(env, &current.job);
                 }
-                if self.pages.took_any() && !early {
+                if self.pages.take_needs_flush() && !early {
                     let file = SideFile::Sums;
                     env.issue(For::Job, DiskOp::SideFlush { file });
-                    current.left += 1;
+                    current.in_flight += 1;
                 }
                 current.step = Step::Record;
             }
@@ -332,13 +332,13 @@ impl<M: Memory> Disk<M> {
                 }
                 if lost.is_some() {
                     current.error = lost;
-                    return Ok(Next::On);
+                    return Ok(Next::Continue);
                 }
                 current.step = Step::End(self.record_job(staged, &current.job));
             }
-            Step::End(_) => return Ok(Next::Over(Ok(()))),
+            Step::End(_) => return Ok(Next::Done(Ok(()))),
         }
-        Ok(Next::On)
+        Ok(Next::Continue)
     }
 
     /// The job's own operations: those that can be started now.
@@ -363,19 +363,20 @@ impl<M: Memory> Disk<M> {
                 {
                     return next;
                 }
-                let is_all = self.write_window(env, &mut current.left, &mut current.retry_at);
-                if !is_all || current.left > 0 {
+                let all_started =
+                    self.write_window(env, &mut current.in_flight, &mut current.retry_at);
+                if !all_started || current.in_flight > 0 {
                     return Next::Wait;
                 }
-                self.sum_window();
+                self.record_window_sums();
             }
-            Job::Mend(mends) => {
-                if !self.has_sums_of(env, mends) {
+            Job::Repair(repairs) => {
+                if !self.load_repair_sums(env, repairs) {
                     return Next::Wait;
                 }
-                current.left = self.put_copies(env, mends);
-                if current.left == 0 {
-                    return Next::Over(Ok(()));
+                current.in_flight = self.write_repairs(env, repairs);
+                if current.in_flight == 0 {
+                    return Next::Done(Ok(()));
                 }
             }
             Job::Fit { areas, .. } | Job::Clear { areas, .. } if !areas.is_empty() => {
@@ -387,18 +388,18 @@ impl<M: Memory> Disk<M> {
                         length,
                     };
                     env.issue(For::Job, op);
-                    current.left = 1;
+                    current.in_flight = 1;
                 }
-                return Next::On;
+                return Next::Continue;
             }
             Job::Fit { .. } => {
                 let volumes = Box::new(self.volumes().clone());
                 env.issue(For::Job, DiskOp::Fit { volumes });
-                current.left = 1;
+                current.in_flight = 1;
             }
             Job::Merge(merge) => {
                 let Some((_, staged)) = staged else {
-                    return Next::Nothing;
+                    return Next::Skip;
                 };
                 // Memory is short for those of a large volume. They may be ahead of the stores: until the merge is over nobody believes them.
                 if self.sums.dirty_pages() > MERGED_PAGES_MAX && !self.write_sums(env) {
@@ -406,12 +407,12 @@ impl<M: Memory> Disk<M> {
                 }
                 let step = merge.step(env, staged, &mut self.sums, &mut self.pages);
                 if merge.is_past_failure() {
-                    current.told = None;
+                    current.logged_error = None;
                 }
                 match step {
                     MergeStep::Started(started) => {
-                        current.left = started;
-                        return Next::On;
+                        current.in_flight = started;
+                        return Next::Continue;
                     }
                     MergeStep::Later(at) => {
                         current.retry_at = Some(at);
@@ -427,28 +428,28 @@ impl<M: Memory> Disk<M> {
                 }
                 self.doubt_unapplied();
             }
-            Job::Clear { .. } | Job::Save { .. } | Job::Open { .. } | Job::Switch { .. } => {}
+            Job::Clear { .. } | Job::Save { .. } | Job::ForgetSums { .. } | Job::Switch { .. } => {}
         }
         current.step = Step::Flush;
-        Next::On
+        Next::Continue
     }
 
     /// Whether it is in memory what is recorded of bad blocks.
-    fn has_sums_of(&mut self, env: &mut Env<M>, mends: &[Mend<M::Buffer>]) -> bool {
-        mends.iter().fold(true, |has_all, mend| {
-            self.load_sums(env, mend.volume, mend.block..mend.block + 1) & has_all
+    fn load_repair_sums(&mut self, env: &mut Env<M>, repairs: &[Repair<M::Buffer>]) -> bool {
+        repairs.iter().fold(true, |has_all, repair| {
+            self.load_sums(env, repair.volume, repair.block..repair.block + 1) & has_all
         })
     }
 
     /// Writes copies to the places of bad blocks, but for those that have changed since. Returns how many operations that takes.
-    fn put_copies(&self, env: &mut Env<M>, mends: &mut [Mend<M::Buffer>]) -> u32 {
+    fn write_repairs(&self, env: &mut Env<M>, repairs: &mut [Repair<M::Buffer>]) -> u32 {
         let mut started = 0;
-        for mend in mends {
-            let (volume, offset) = (mend.volume, mend.block * BLOCK_BYTES_U64);
-            if self.sums.changed(volume, mend.block / GROUP_BLOCKS) != mend.changed {
+        for repair in repairs {
+            let (volume, offset) = (repair.volume, repair.block * BLOCK_BYTES_U64);
+            if self.sums.changed(volume, repair.block / GROUP_BLOCKS) != repair.changed {
                 continue;
             }
-            let op = match &mend.copy {
+            let op = match &repair.copy {
                 Some(copy) => DiskOp::StoreWrite {
                     volume,
                     offset,
@@ -462,7 +463,7 @@ impl<M: Memory> Disk<M> {
                 },
             };
             env.issue(For::Job, op);
-            mend.done = true;
+            repair.done = true;
             started += 1;
         }
         started
@@ -470,7 +471,7 @@ impl<M: Memory> Disk<M> {
 
     /// A flush that is no job's own has failed. A disk says once that it has lost something, and the next flush succeeds: so this one counts for
     /// the present job, and for a resync that writes straight to the stores.
-    pub(super) fn flush_fails(&mut self, error: DiskError) {
+    pub(super) fn note_failed_flush(&mut self, error: DiskError) {
         if let Some(current) = &mut self.current
             && current.step <= Step::Record
             && !matches!(
@@ -491,8 +492,8 @@ impl<M: Memory> Disk<M> {
             Job::Apply if planted!(FloorBeforeFlush) => 0,
             Job::Apply if planted!(DrainWithoutFlush) && self.draining => 0,
             Job::Apply => self.applier.touched,
-            Job::Mend(mends) => {
-                let done = mends.iter().filter(|m| m.done);
+            Job::Repair(repairs) => {
+                let done = repairs.iter().filter(|m| m.done);
                 done.fold(0, |bits, m| bits | 1 << m.volume.0)
             }
             Job::Save { direct: true, .. } | Job::Merge(_) => {
@@ -515,7 +516,7 @@ impl<M: Memory> Disk<M> {
 
     /// What the job did is told to the superblock. Returns the version that has to be durable before the job is over.
     fn record_job(&mut self, staged: &Staged<'_>, job: &Job<M::Buffer>) -> Version {
-        if matches!(job, Job::Apply | Job::Mend(_) | Job::Merge(_)) {
+        if matches!(job, Job::Apply | Job::Repair(_) | Job::Merge(_)) {
             self.generation += 1;
         }
         match job {
@@ -526,13 +527,15 @@ impl<M: Memory> Disk<M> {
                 if mark.staged != RecordId::NONE {
                     mark.written = staged.as_ref().map_or(0, |(_, table)| table.written());
                 }
-                return self.record(|sb| sb.resync = Some(mark));
+                return self.update_superblock(|sb| sb.resync = Some(mark));
             }
-            Job::Switch { mark, .. } => return self.record(|sb| sb.resync = Some(*mark)),
+            Job::Switch { mark, .. } => {
+                return self.update_superblock(|sb| sb.resync = Some(*mark));
+            }
             Job::Merge(_) => {
                 let applied = self.log.applied_id().seq;
                 let sums_written = self.sums.count_written(applied);
-                return self.record(|sb| {
+                return self.update_superblock(|sb| {
                     sb.sums_written = sums_written;
                     sb.resync = None;
                     sb.replaced = 0;
@@ -550,7 +553,7 @@ impl<M: Memory> Disk<M> {
         if is_damaged {
             sums.doubt_after(log.applied_id().seq);
         }
-        for extent in extents_of(log, log.next_number()) {
+        for extent in unapplied_extents(log, log.next_number()) {
             let end = extent.end().min(sums.blocks(extent.volume));
             if extent.start < end {
                 sums.forget_sums(extent.volume, extent.start, end - extent.start);
@@ -562,7 +565,7 @@ impl<M: Memory> Disk<M> {
 const STORE: &str = "a store cannot be written";
 
 /// An operation of the job has failed.
-fn failed<M: Memory>(
+fn handle_job_error<M: Memory>(
     env: &mut Env<M>,
     current: &mut Current<M::Buffer>,
     error: DiskError,
@@ -571,15 +574,15 @@ fn failed<M: Memory>(
     const SUMS: &str = "the checksums cannot be written";
     let why = match &mut current.job {
         Job::Merge(merge) => {
-            if merge.failed() {
-                return Ok(Next::On);
+            if merge.handle_error() {
+                return Ok(Next::Continue);
             }
             if !is_no_room(error) {
                 return Err(failure(STORE)(error));
             }
             // What was staged is the image, and whatever is laid over the stores may be so again. What a flush had no room for is not known.
             if current.step > Step::Work {
-                merge.begin_again();
+                merge.start_over();
             }
             format!(
                 "a store has no space for the resync data ({error}): free some; retrying every \
@@ -590,17 +593,17 @@ fn failed<M: Memory>(
             "cannot create the stores for the volumes of a resync: {error}; the data stays \
              staged; retrying every few seconds"
         ),
-        Job::Fit { .. } => return Ok(Next::Over(Err(error))),
+        Job::Fit { .. } => return Ok(Next::Done(Err(error))),
         Job::Clear { .. } | Job::Save { .. } if is_no_room(error) => {
-            return Ok(Next::Over(Err(error)));
+            return Ok(Next::Done(Err(error)));
         }
         Job::Clear { .. } | Job::Save { .. } => return Err(failure(STAGE)(error)),
-        Job::Open { .. } | Job::Doubt => return Err(failure(SUMS)(error)),
+        Job::ForgetSums { .. } | Job::Doubt => return Err(failure(SUMS)(error)),
         _ => return Err(failure(STORE)(error)),
     };
     current.retry_at = Some(env.now().after(NO_ROOM_NS));
     current.step = Step::Work;
-    if current.told.replace(error) != Some(error) {
+    if current.logged_error.replace(error) != Some(error) {
         env.error(why);
     }
     Ok(Next::Wait)

@@ -20,10 +20,10 @@ use crate::store::sums::SumTable;
 use crate::types::*;
 
 /// Batches whose memory is given back in one turn, at most.
-const GIVEN_BACK_MAX: usize = 64;
+const EVICTED_MAX: usize = 64;
 
 /// Batches that are looked at for that. A long journal is on the disk but for its end.
-const LOOKED_AT_MAX: u64 = 8192;
+const SCANNED_MAX: u64 = 8192;
 
 impl<M: Memory> Disk<M> {
     pub(crate) fn log(&self) -> &Log<M::Buffer> {
@@ -44,7 +44,7 @@ impl<M: Memory> Disk<M> {
     }
 
     /// Whether no write to the journal is in flight.
-    pub(crate) fn journal_rests(&self) -> bool {
+    pub(crate) fn is_journal_idle(&self) -> bool {
         self.writer.is_idle()
     }
 
@@ -59,15 +59,15 @@ impl<M: Memory> Disk<M> {
         self.writer.cut(self.log.next_number());
         // What follows gets the numbers of what went, and has memory to give back as well.
         self.evict_from = self.evict_from.min(self.log.next_number());
-        self.set_former_until(self.former_until().min(seq));
+        self.set_maybe_applied_until(self.maybe_applied_until().min(seq));
         // Its acknowledgements are taken back in the superblock before the first byte of them is overwritten.
-        self.record(|sb| sb.uncut_since = sb.promised)
+        self.update_superblock(|sb| sb.uncut_since = sb.promised)
     }
 
     /// Forgets the log, and with it what was committed.
     pub(crate) fn forget_log(&mut self) {
         self.log.forget();
-        self.log_is_another();
+        self.reset_log_state();
         self.committed = Seq(0);
         self.metadata.forget_committed();
     }
@@ -76,14 +76,14 @@ impl<M: Memory> Disk<M> {
     pub(crate) fn restart_log(&mut self, start: Tail, restart: Restart) {
         let (epochs, config, volumes) = (restart.epochs, restart.config, restart.volumes);
         self.log.restart(start, epochs, config, volumes);
-        self.log_is_another();
+        self.reset_log_state();
         self.commit_to(start.id.seq);
     }
 
-    fn log_is_another(&mut self) {
+    fn reset_log_state(&mut self) {
         self.writer.cut(self.log.next_number());
         self.evict_from = self.log.next_number();
-        self.set_former_until(Seq(0));
+        self.set_maybe_applied_until(Seq(0));
     }
 
     /// The config that a forced promotion goes on with.
@@ -107,7 +107,7 @@ impl<M: Memory> Disk<M> {
     }
 
     /// Nothing more of this log goes to the stores.
-    pub(crate) fn commit_no_further(&mut self) {
+    pub(crate) fn reset_committed_to_applied(&mut self) {
         self.committed = self.log.applied_id().seq;
     }
 
@@ -132,7 +132,7 @@ impl<M: Memory> Disk<M> {
         self.writer.write(env, &self.log);
     }
 
-    pub(crate) fn journal_written(
+    pub(crate) fn on_journal_written(
         &mut self,
         group: u64,
         result: Result<(), DiskError>,
@@ -163,11 +163,11 @@ impl<M: Memory> Disk<M> {
         let kept = self.applier.window_end();
         let from = self.evict_from.max(self.log.applied_number()).max(kept);
         let mut given = 0;
-        for number in from..self.log.durable_number().min(from + LOOKED_AT_MAX) {
+        for number in from..self.log.durable_number().min(from + SCANNED_MAX) {
             self.evict_from = number + 1;
             let entry = self.log.entry_mut(number);
             given += usize::from(entry.is_some_and(|e| e.buffer.take().is_some()));
-            if given == GIVEN_BACK_MAX {
+            if given == EVICTED_MAX {
                 return;
             }
         }

@@ -14,7 +14,7 @@ const PIECE_BLOCKS_MAX: u64 = 256;
 const WRITES_MAX: u32 = 32;
 
 /// Blocks and groups of which something is noted in one turn: a TiB takes seconds, and others wait for this one.
-const NOTED_MAX: u64 = 1 << 16;
+const RECORDED_MAX: u64 = 1 << 16;
 
 /// So far ahead checksums are read back.
 const AHEAD_BLOCKS: u64 = 4 * PAGE_BLOCKS;
@@ -29,13 +29,13 @@ pub(crate) struct Merge<B> {
     direct: bool,
     cursor: (VolumeId, u64),
     /// From which group on it has to be noted still that the others of that volume are kept.
-    kept: u64,
+    next_group: u64,
     /// Where what is being laid over the stores begins.
-    laying: (VolumeId, u64),
+    writing_at: (VolumeId, u64),
     /// Where what could not be written last began.
     failed_at: (VolumeId, u64),
     /// The stage did not give all: before here it is read block by block.
-    singly_before: (VolumeId, u64),
+    single_reads_before: (VolumeId, u64),
     piece: Option<Piece<B>>,
 }
 
@@ -53,10 +53,10 @@ struct Piece<B> {
 
 /// What becomes of a block of a store.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Fate {
-    Kept,
-    Zeroed,
-    Written,
+enum Action {
+    Keep,
+    Zero,
+    Write,
 }
 
 /// What a step came to.
@@ -74,35 +74,35 @@ impl<B: Buffer> Merge<B> {
         Self {
             direct,
             cursor: (VolumeId(0), 0),
-            kept: 0,
-            laying: (VolumeId(0), 0),
+            next_group: 0,
+            writing_at: (VolumeId(0), 0),
             failed_at: (VolumeId(0), 0),
-            singly_before: (VolumeId(0), 0),
+            single_reads_before: (VolumeId(0), 0),
             piece: None,
         }
     }
 
     /// Lays everything over the stores once more.
-    pub(super) fn begin_again(&mut self) {
+    pub(super) fn start_over(&mut self) {
         *self = Self::new(self.direct);
     }
 
     /// An operation has failed. Whether that was a read of the stage: what can not be read stays out, like what rotted there.
-    pub(super) fn failed(&mut self) -> bool {
+    pub(super) fn handle_error(&mut self) -> bool {
         let Some(piece) = self.piece.take().filter(|p| p.next == p.first) else {
-            (self.cursor, self.failed_at) = (self.laying, self.laying);
+            (self.cursor, self.failed_at) = (self.writing_at, self.writing_at);
             return false;
         };
         if piece.end - piece.first > 1 {
-            self.cursor = self.laying;
-            self.singly_before = (piece.volume, piece.end);
+            self.cursor = self.writing_at;
+            self.single_reads_before = (piece.volume, piece.end);
         }
         true
     }
 
     /// Whether the stores have taken what could not be written before.
     pub(super) fn is_past_failure(&self) -> bool {
-        self.laying != self.failed_at
+        self.writing_at != self.failed_at
     }
 
     /// The next operations. None of those before is in flight.
@@ -113,14 +113,14 @@ impl<B: Buffer> Merge<B> {
         sums: &mut SumTable,
         pages: &mut Pages<B>,
     ) -> Step {
-        let mut noted = 0;
-        while noted < NOTED_MAX {
+        let mut recorded = 0;
+        while recorded < RECORDED_MAX {
             if let Some(piece) = self.piece.take() {
                 if !pages.load(env, staged, piece.volume, piece.next..piece.end) {
                     self.piece = Some(piece);
                     return Step::Wait;
                 }
-                match self.lay(env, staged, piece) {
+                match self.write_piece(env, staged, piece) {
                     0 => continue,
                     started => return Step::Started(started),
                 }
@@ -133,11 +133,11 @@ impl<B: Buffer> Merge<B> {
             let Some(first) = staged.first_known(volume, block..end) else {
                 self.cursor = (volume, end);
                 // What the stores had already did change since the record that they were at.
-                let Some(group) = staged.next_changed(volume, self.kept) else {
-                    (self.kept, self.cursor) = (0, (VolumeId(volume.0 + 1), 0));
+                let Some(group) = staged.next_changed(volume, self.next_group) else {
+                    (self.next_group, self.cursor) = (0, (VolumeId(volume.0 + 1), 0));
                     continue;
                 };
-                self.kept = group;
+                self.next_group = group;
                 let block = group * GROUP_BLOCKS;
                 if !pages.load(env, staged, volume, block..block + 1) {
                     return Step::Wait;
@@ -145,8 +145,8 @@ impl<B: Buffer> Merge<B> {
                 if staged.is_marked(volume, group) {
                     sums.raise_changed(volume, group, staged.changed(volume, group));
                 }
-                self.kept += 1;
-                noted += 1;
+                self.next_group += 1;
+                recorded += 1;
                 continue;
             };
             // What is before it was looked at, and may be on the disk only again.
@@ -166,12 +166,12 @@ impl<B: Buffer> Merge<B> {
                 // It may have been, as long as that was on the disk only.
                 continue;
             }
-            let most = if (volume, first) < self.singly_before {
+            let blocks_max = if (volume, first) < self.single_reads_before {
                 1
             } else {
                 PIECE_BLOCKS_MAX
             };
-            let last = (first..end.min(first + most)).rfind(is_staged);
+            let last = (first..end.min(first + blocks_max)).rfind(is_staged);
             let end = last.unwrap_or(first) + 1;
             let has_contents =
                 |b| ![BlockSum::UNKNOWN, BlockSum::ZERO].contains(&staged.sum(volume, b));
@@ -184,14 +184,14 @@ impl<B: Buffer> Merge<B> {
                 }
             }
             for block in (first..end).filter(is_staged) {
-                note(volume, block, staged, sums);
+                record_merged_block(volume, block, staged, sums);
             }
-            noted += end - first;
+            recorded += end - first;
             self.cursor = (volume, end);
             if self.direct {
                 continue;
             }
-            self.laying = (volume, first);
+            self.writing_at = (volume, first);
             self.piece = Some(Piece {
                 volume,
                 first,
@@ -214,7 +214,7 @@ impl<B: Buffer> Merge<B> {
     }
 
     /// Writes what it can of a piece, and keeps the rest for the next step.
-    fn lay<M: Memory<Buffer = B>>(
+    fn write_piece<M: Memory<Buffer = B>>(
         &mut self,
         env: &mut Env<M>,
         staged: &SumTable,
@@ -222,19 +222,19 @@ impl<B: Buffer> Merge<B> {
     ) -> u32 {
         let (volume, mut started) = (piece.volume, 0);
         while piece.next < piece.end && started < WRITES_MAX {
-            let (from, fate) = (piece.next, piece.fate(staged, piece.next));
-            let mut others = (from..piece.end).skip_while(|b| piece.fate(staged, *b) == fate);
+            let (from, action) = (piece.next, piece.action(staged, piece.next));
+            let mut others = (from..piece.end).skip_while(|b| piece.action(staged, *b) == action);
             let to = others.next().unwrap_or(piece.end);
             piece.next = to;
             let offset = from * BLOCK_BYTES_U64;
-            let op = match (fate, &piece.buffer) {
-                (Fate::Zeroed, _) => DiskOp::StoreZero {
+            let op = match (action, &piece.buffer) {
+                (Action::Zero, _) => DiskOp::StoreZero {
                     volume,
                     offset,
                     length: (to - from) * BLOCK_BYTES_U64,
                     may_deallocate: true,
                 },
-                (Fate::Written, Some(buffer)) => {
+                (Action::Write, Some(buffer)) => {
                     let part = buffer.slice((from - piece.first) as u32, (to - from) as u32);
                     DiskOp::StoreWrite {
                         volume,
@@ -256,23 +256,23 @@ impl<B: Buffer> Merge<B> {
 
 impl<B: Buffer> Piece<B> {
     /// What becomes of a block. One that rotted in the stage stays out; its sum says what belongs there, and a peer has it.
-    fn fate(&self, staged: &SumTable, block: u64) -> Fate {
+    fn action(&self, staged: &SumTable, block: u64) -> Action {
         let sum = staged.sum(self.volume, block);
         let is_sound = |buffer: &B| {
             let at = (block - self.first) as usize * BLOCK_BYTES;
             sum.admits(self.volume, block, &buffer.bytes()[at..at + BLOCK_BYTES])
         };
         match sum {
-            BlockSum::UNKNOWN => Fate::Kept,
-            BlockSum::ZERO => Fate::Zeroed,
-            _ if self.buffer.as_ref().is_some_and(is_sound) => Fate::Written,
-            _ => Fate::Kept,
+            BlockSum::UNKNOWN => Action::Keep,
+            BlockSum::ZERO => Action::Zero,
+            _ if self.buffer.as_ref().is_some_and(is_sound) => Action::Write,
+            _ => Action::Keep,
         }
     }
 }
 
 /// What the stores hold of a block after the merge.
-fn note(volume: VolumeId, block: u64, staged: &SumTable, sums: &mut SumTable) {
+fn record_merged_block(volume: VolumeId, block: u64, staged: &SumTable, sums: &mut SumTable) {
     let (sum, group) = (staged.sum(volume, block), block / GROUP_BLOCKS);
     let seq = staged.changed(volume, group);
     sums.write(volume, block, 1, seq, |_| sum);

@@ -22,7 +22,7 @@ pub(crate) struct Version(u64);
 
 /// What a restart would know.
 #[derive(Clone, Debug)]
-pub(crate) struct Known {
+pub(crate) struct DurableState {
     /// The highest epoch that is promised.
     pub(crate) promised: Epoch,
     /// A record that is committed.
@@ -36,9 +36,9 @@ pub(crate) struct Known {
 #[derive(Debug)]
 struct Writing {
     /// Copies that are not written yet.
-    left: usize,
+    pending: usize,
     /// What a restart knows afterwards.
-    known: Known,
+    durable_state: DurableState,
     /// Recovery begins there.
     floor_position: u64,
     /// What the history began with is committed by that.
@@ -50,8 +50,8 @@ struct Writing {
 pub(super) struct Metadata<B> {
     wanted: Superblock,
     fences: FenceMarks,
-    known: Known,
-    durable: Version,
+    durable_state: DurableState,
+    durable_version: Version,
     dirty: bool,
     writing: Option<Writing>,
     blocks: Vec<B>,
@@ -73,14 +73,14 @@ impl<B: Buffer> Metadata<B> {
         let blocks = (0..COPIES).map(|_| block()).collect();
         let fences = FenceMarks::from_store(&superblock.fences, &env.config().nodes);
         Self {
-            known: Known {
+            durable_state: DurableState {
                 promised: superblock.promised,
                 committed,
                 config: superblock.config.clone(),
                 fences,
             },
             fences,
-            durable: Version(superblock.version),
+            durable_version: Version(superblock.version),
             wanted: superblock,
             dirty: false,
             writing: None,
@@ -91,12 +91,12 @@ impl<B: Buffer> Metadata<B> {
 
     /// The log is forgotten: nothing is known to be committed.
     pub(super) fn forget_committed(&mut self) {
-        self.known.committed = Seq(0);
+        self.durable_state.committed = Seq(0);
     }
 
     /// The newest version that is durable.
     pub(super) fn durable_version(&self) -> u64 {
-        self.durable.0
+        self.durable_version.0
     }
 
     fn write_copies<M: Memory<Buffer = B>>(&self, env: &mut Env<M>, first: usize) {
@@ -115,31 +115,31 @@ impl<M: Memory> Disk<M> {
     }
 
     /// Changes fields; returns the version that will have them.
-    pub(crate) fn record(&mut self, change: impl FnOnce(&mut Superblock)) -> Version {
+    pub(crate) fn update_superblock(&mut self, change: impl FnOnce(&mut Superblock)) -> Version {
         change(&mut self.metadata.wanted);
-        self.record_progress()
+        self.schedule_superblock_write()
     }
 
     /// Has the superblock written once more, with what the log and the stores are at by then.
-    pub(crate) fn record_progress(&mut self) -> Version {
+    pub(crate) fn schedule_superblock_write(&mut self) -> Version {
         let metadata = &mut self.metadata;
         metadata.dirty = true;
         let writes = u64::from(metadata.writing.is_some());
-        Version(metadata.durable.0 + writes + 1)
+        Version(metadata.durable_version.0 + writes + 1)
     }
 
     /// What a restart would know.
-    pub(crate) fn known(&self) -> &Known {
-        &self.metadata.known
+    pub(crate) fn durable_state(&self) -> &DurableState {
+        &self.metadata.durable_state
     }
 
     /// Whether a version is durable.
-    pub(crate) fn is_recorded(&self, version: Version) -> bool {
-        self.metadata.durable >= version
+    pub(crate) fn is_version_durable(&self, version: Version) -> bool {
+        self.metadata.durable_version >= version
     }
 
     /// Whether nothing of the superblock is being written or waits to be.
-    pub(crate) fn superblock_rests(&self) -> bool {
+    pub(crate) fn is_superblock_idle(&self) -> bool {
         !self.metadata.dirty && self.metadata.writing.is_none()
     }
 
@@ -151,7 +151,7 @@ impl<M: Memory> Disk<M> {
     /// Takes a mark of a fence if it is newer.
     pub(crate) fn learn_fence(&mut self, node: NodeId, mark: FenceMark) -> Option<Version> {
         let is_newer = self.metadata.fences.learn(node, mark);
-        is_newer.then(|| self.record_progress())
+        is_newer.then(|| self.schedule_superblock_write())
     }
 
     /// Starts a write if one is wanted and none is under way.
@@ -163,7 +163,7 @@ impl<M: Memory> Disk<M> {
         let mut floor = log.applied_floor();
         let wanted = &mut metadata.wanted;
         wanted.fences = metadata.fences.to_store(&env.config().nodes);
-        wanted.version = metadata.durable.0 + 1;
+        wanted.version = metadata.durable_version.0 + 1;
         // No more than this node's own journal has: a Primary's copy may lag its peers', and recovery takes a record
         // that the superblock speaks of and the journal lacks for damage.
         wanted.acked = log.durable_id();
@@ -191,8 +191,8 @@ impl<M: Memory> Disk<M> {
             wanted.encode(copy, block.bytes_mut());
         }
         metadata.writing = Some(Writing {
-            left: COPIES,
-            known: Known {
+            pending: COPIES,
+            durable_state: DurableState {
                 promised: wanted.promised,
                 committed: wanted.committed,
                 config: wanted.config.clone(),
@@ -206,7 +206,7 @@ impl<M: Memory> Disk<M> {
     }
 
     /// A copy of the superblock is written.
-    pub(crate) fn superblock_written(
+    pub(crate) fn on_superblock_written(
         &mut self,
         env: &mut Env<M>,
         result: Result<(), DiskError>,
@@ -214,15 +214,18 @@ impl<M: Memory> Disk<M> {
         result.map_err(failure("the metadata file cannot be written"))?;
         let metadata = &mut self.metadata;
         let writing = metadata.writing.as_mut().expect("it was begun");
-        writing.left -= 1;
-        if writing.left == COPIES - COPIES_AT_ONCE {
+        writing.pending -= 1;
+        if writing.pending == COPIES - COPIES_AT_ONCE {
             metadata.write_copies(env, COPIES_AT_ONCE);
         }
-        if let Some(writing) = metadata.writing.take_if(|w| w.left == 0) {
-            metadata.durable.0 += 1;
-            metadata.known = Known {
-                committed: metadata.known.committed.max(writing.known.committed),
-                ..writing.known
+        if let Some(writing) = metadata.writing.take_if(|w| w.pending == 0) {
+            metadata.durable_version.0 += 1;
+            metadata.durable_state = DurableState {
+                committed: metadata
+                    .durable_state
+                    .committed
+                    .max(writing.durable_state.committed),
+                ..writing.durable_state
             };
             self.log.set_floor_position(writing.floor_position);
             self.commit_to(writing.forked_at);

@@ -9,7 +9,7 @@
 //! | `metadata` | the superblock: one writer, and versions that others wait for |
 //! | `jobs` | the queue of jobs, and the steps that each takes |
 //! | `apply`, `merge` | committed records, and what a resync has staged, on their way to the stores |
-//! | `lateness` | when committed records are applied, and how fast |
+//! | `writeback` | when committed records are applied, and how fast |
 //! | `pages`, `stage` | writes of checksums, and of what a resync brings |
 //! | `room` | room for volumes that are to come |
 
@@ -17,14 +17,14 @@ mod apply;
 mod job;
 mod jobs;
 mod journal;
-mod lateness;
 mod merge;
 mod metadata;
 mod pages;
 mod room;
 mod stage;
+mod writeback;
 
-pub(crate) use self::job::{Area, Ended, Job, Mend, Restart};
+pub(crate) use self::job::{Area, Ended, Job, Repair, Restart};
 pub(crate) use self::jobs::is_no_room;
 pub(crate) use self::journal::{Load, LoadFor};
 pub(crate) use self::merge::Merge;
@@ -34,14 +34,14 @@ pub(crate) use crate::store::extents::extent_of;
 
 use std::collections::VecDeque;
 
-use self::apply::{Applier, extents_of};
+use self::apply::{Applier, unapplied_extents};
 use self::jobs::Current;
 use self::journal::{LOADS_MAX, Writer};
-use self::lateness::Lateness;
 use self::metadata::Metadata;
 use self::pages::Pages;
 use self::room::Room;
 use self::stage::StageWrites;
+use self::writeback::Writeback;
 use crate::env::Env;
 use crate::io::DiskError;
 use crate::journal::log::Log;
@@ -104,13 +104,13 @@ pub(crate) struct Disk<M: Memory> {
     /// This node is stopping.
     draining: bool,
     /// Stores that are not those that this node wrote: nothing goes to them, or comes from them, before an operator says so.
-    strange: Strange,
+    foreign: Strange,
 }
 
 impl<M: Memory> Disk<M> {
     /// Takes up what was found at the start.
     pub(crate) fn open(env: &mut Env<M>, found: Recovered) -> Self {
-        let (scanned, strange) = (found.scanned, found.strange);
+        let (scanned, foreign) = (found.scanned, found.strange);
         let damaged_until = scanned.damaged_until;
         let mut superblock = found.superblock;
         let is_new = superblock.damaged_until != damaged_until;
@@ -120,16 +120,16 @@ impl<M: Memory> Disk<M> {
         let resync = superblock.resync;
         let merging = resync.is_some_and(|r| r.merging);
         let shrunk = superblock.volumes.shrunk;
-        env.leave_stores_alone(strange.any());
+        env.leave_stores_alone(foreign.any());
         // As much as waits comes while it is applied; and half of a Secondary's memory for batches is kept free.
         let memory_blocks = u64::from(env.memory().total_blocks(Purpose::Peer)) / 4;
         let journal_blocks = log.ring_bytes() / BLOCK_BYTES_U64 / 4;
-        let lateness = Lateness::new(memory_blocks, journal_blocks);
+        let writeback = Writeback::new(memory_blocks, journal_blocks);
         let mut disk = Self {
             metadata: Metadata::new(superblock, found.copies, scanned.committed, env),
             queue: VecDeque::new(),
             current: None,
-            applier: Applier::new(log.tail().id.seq.max(lost_until), lateness),
+            applier: Applier::new(log.tail().id.seq.max(lost_until), writeback),
             overlay: ExtentMap::with_capacity(2 * UNAPPLIED_MAX.max(log.unapplied().len()) + 4096),
             sums: found.sums,
             pages: Pages::new(env),
@@ -139,7 +139,7 @@ impl<M: Memory> Disk<M> {
             room: Room::default(),
             generation: 0,
             draining: false,
-            strange,
+            foreign,
             // Nothing more of this log goes to stores that are no image.
             committed: if resync.is_some_and(|r| r.in_place) {
                 log.applied_id().seq
@@ -153,14 +153,14 @@ impl<M: Memory> Disk<M> {
         };
         // A copy that rotted, or that a crash left behind, is mended before a second one can follow it.
         if is_new || !found.copies_whole {
-            disk.record_progress();
+            disk.schedule_superblock_write();
         }
         // A start would go by what is there of the checksums, or by their summary.
         if found.sums_forgotten || found.has_summary {
-            disk.jobs_after = disk.record_progress();
+            disk.jobs_after = disk.schedule_superblock_write();
         }
         // Stores that were to be made shorter may not have been.
-        if (merging || shrunk) && !strange.any() {
+        if (merging || shrunk) && !foreign.any() {
             disk.fit_stores(Vec::new(), merging);
         }
         disk
@@ -190,7 +190,7 @@ impl<M: Memory> Disk<M> {
     pub(crate) fn rebuild_overlay(&mut self) {
         let (log, overlay) = (&self.log, &mut self.overlay);
         overlay.clear();
-        for extent in extents_of(log, log.next_number()) {
+        for extent in unapplied_extents(log, log.next_number()) {
             let overlaps = overlay.first_overlap(extent.volume, extent.start, extent.end());
             if planted!(OverlayBackwards) && overlaps.is_some() {
                 continue;
@@ -200,14 +200,14 @@ impl<M: Memory> Disk<M> {
     }
 
     /// Stores that this node did not write.
-    pub(crate) fn strange(&self) -> Strange {
-        self.strange
+    pub(crate) fn foreign_stores(&self) -> Strange {
+        self.foreign
     }
 
     /// They are its stores from here on.
-    pub(crate) fn take_strange(&mut self, env: &mut Env<M>) -> Strange {
+    pub(crate) fn accept_foreign_stores(&mut self, env: &mut Env<M>) -> Strange {
         env.leave_stores_alone(false);
-        std::mem::take(&mut self.strange)
+        std::mem::take(&mut self.foreign)
     }
 }
 

@@ -17,29 +17,29 @@ const PAGES_MAX: usize = 16;
 /// The memory that pages are written from, and read into.
 #[derive(Debug)]
 pub(super) struct Pages<B> {
-    writes: Places<B>,
-    reads: Places<B>,
+    writes: PageBuffers<B>,
+    reads: PageBuffers<B>,
     /// Something was written since somebody asked.
-    wrote: bool,
+    needs_flush: bool,
 }
 
 /// Blocks of memory, and the pages that are in them.
 #[derive(Debug)]
-struct Places<B> {
+struct PageBuffers<B> {
     blocks: Vec<B>,
-    pages: [Place; PAGES_MAX],
+    pages: [BufferState; PAGES_MAX],
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-enum Place {
+enum BufferState {
     #[default]
     Free,
     Page(PageAt),
     /// What comes here is waste: the table is another one by now.
-    Waste,
+    Stale,
 }
 
-impl<B: Buffer> Places<B> {
+impl<B: Buffer> PageBuffers<B> {
     fn new<M: Memory<Buffer = B>>(env: &mut Env<M>) -> Self {
         let mut block = || {
             env.alloc(Purpose::Core, 1)
@@ -47,16 +47,18 @@ impl<B: Buffer> Places<B> {
         };
         Self {
             blocks: (0..PAGES_MAX).map(|_| block()).collect(),
-            pages: [Place::Free; PAGES_MAX],
+            pages: [BufferState::Free; PAGES_MAX],
         }
     }
 
     fn free(&self) -> Option<usize> {
-        self.pages.iter().position(|place| *place == Place::Free)
+        self.pages
+            .iter()
+            .position(|state| *state == BufferState::Free)
     }
 
     fn has(&self, page: PageAt) -> bool {
-        self.pages.contains(&Place::Page(page))
+        self.pages.contains(&BufferState::Page(page))
     }
 
     /// Has a page read, unless it is on its way. `false` if there is no place for another one.
@@ -67,7 +69,7 @@ impl<B: Buffer> Places<B> {
         let Some(index) = self.free() else {
             return false;
         };
-        self.pages[index] = Place::Page(page);
+        self.pages[index] = BufferState::Page(page);
         let block = &mut self.blocks[index];
         // It may have been read into before, and is nobody else's now.
         let _ = block.bytes_mut();
@@ -84,20 +86,20 @@ impl<B: Buffer> Places<B> {
 impl<B: Buffer> Pages<B> {
     pub(super) fn new<M: Memory<Buffer = B>>(env: &mut Env<M>) -> Self {
         Self {
-            writes: Places::new(env),
-            reads: Places::new(env),
-            wrote: false,
+            writes: PageBuffers::new(env),
+            reads: PageBuffers::new(env),
+            needs_flush: false,
         }
     }
 
     /// Whether any page was written since this was asked last: they have to be flushed.
-    pub(super) fn took_any(&mut self) -> bool {
-        std::mem::take(&mut self.wrote)
+    pub(super) fn take_needs_flush(&mut self) -> bool {
+        std::mem::take(&mut self.needs_flush)
     }
 
     /// Whether none is being written.
     pub(super) fn is_idle(&self) -> bool {
-        self.writes.pages == [Place::Free; PAGES_MAX]
+        self.writes.pages == [BufferState::Free; PAGES_MAX]
     }
 
     /// Writes what is dirty of a table, as far as there is room. `true` once all of it has been written.
@@ -112,8 +114,8 @@ impl<B: Buffer> Pages<B> {
             let Some(page) = table.take_dirty_or(block.bytes_mut(), fetch) else {
                 break;
             };
-            self.writes.pages[index] = Place::Page(page);
-            self.wrote = true;
+            self.writes.pages[index] = BufferState::Page(page);
+            self.needs_flush = true;
             let op = DiskOp::SideWrite {
                 file: SideFile::Sums,
                 offset: page.offset,
@@ -139,9 +141,9 @@ impl<B: Buffer> Pages<B> {
 
     /// A table is another one from here on: what is being read is not of its pages.
     pub(super) fn forget_reads(&mut self) {
-        for place in &mut self.reads.pages {
-            if *place != Place::Free {
-                *place = Place::Waste;
+        for state in &mut self.reads.pages {
+            if *state != BufferState::Free {
+                *state = BufferState::Stale;
             }
         }
     }
@@ -186,14 +188,14 @@ impl<M: Memory> Disk<M> {
     }
 
     /// A page of checksums was read back. Fails if it can not be: nothing is known any more of its blocks by that table.
-    pub(crate) fn page_read(
+    pub(crate) fn on_page_read(
         &mut self,
         staged: Option<&mut SumTable>,
         index: usize,
         result: Result<(), DiskError>,
     ) -> Result<(), Table> {
         let reads = &mut self.pages.reads;
-        let Place::Page(page) = std::mem::take(&mut reads.pages[index]) else {
+        let BufferState::Page(page) = std::mem::take(&mut reads.pages[index]) else {
             return Ok(());
         };
         let block = result.is_ok().then(|| reads.blocks[index].bytes());
@@ -202,17 +204,17 @@ impl<M: Memory> Disk<M> {
             Table::Staged | Table::Image => staged,
         };
         // What was staged may be waste by now.
-        let is_whole = table.is_none_or(|table| table.page_loaded(page, block));
-        is_whole.then_some(()).ok_or(page.table)
+        let is_intact = table.is_none_or(|table| table.page_loaded(page, block));
+        is_intact.then_some(()).ok_or(page.table)
     }
 
     /// A page of checksums is written.
-    pub(crate) fn page_written(
+    pub(crate) fn on_page_written(
         &mut self,
         index: usize,
         result: Result<(), DiskError>,
     ) -> Result<(), Failure> {
-        self.pages.writes.pages[index] = Place::Free;
+        self.pages.writes.pages[index] = BufferState::Free;
         result.map_err(failure("the checksums cannot be written"))
     }
 
@@ -222,25 +224,25 @@ impl<M: Memory> Disk<M> {
         if let Some(written) = self.sums.take_new_regions()
             && !planted!(SummaryOutdated)
         {
-            self.pages_after = self.record(|sb| {
+            self.pages_after = self.update_superblock(|sb| {
                 if let Some(summary) = &mut sb.summary {
                     summary.written = written;
                 }
             });
         }
-        self.is_recorded(self.pages_after) && self.pages.write(env, &mut self.sums)
+        self.is_version_durable(self.pages_after) && self.pages.write(env, &mut self.sums)
     }
 
     /// What the next start needs not read of the checksums, if nothing is under way here.
     pub(crate) fn sums_summary(&self) -> Option<Vec<u8>> {
-        let rests = self.jobs_rest() && self.superblock_rests();
+        let is_idle = self.has_no_jobs() && self.is_superblock_idle();
         let version = self.metadata.durable_version();
-        rests.then(|| self.sums.summary(version)).flatten()
+        is_idle.then(|| self.sums.summary(version)).flatten()
     }
 
     /// The same for a start after a crash, some pages at a time while this node goes on.
     pub(crate) fn summarize(&mut self, pages: usize) -> Option<Vec<u8>> {
-        if !self.sums.is_summarizing() && self.jobs_rest() && self.superblock_rests() {
+        if !self.sums.is_summarizing() && self.has_no_jobs() && self.is_superblock_idle() {
             self.sums.begin_summary(self.metadata.durable_version());
         }
         self.sums.summarize(pages)
@@ -249,7 +251,7 @@ impl<M: Memory> Disk<M> {
     /// That is durable, or can not be.
     pub(crate) fn summary_kept(&mut self, is_kept: bool) {
         if let Some(summary) = self.sums.summary_kept(is_kept) {
-            self.pages_after = self.record(|sb| sb.summary = Some(summary));
+            self.pages_after = self.update_superblock(|sb| sb.summary = Some(summary));
         }
     }
 }

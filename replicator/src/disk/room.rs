@@ -23,11 +23,11 @@ pub(crate) enum HasRoom {
 
 /// What is done for it, one after the other.
 #[derive(Clone, Copy, Debug)]
-enum Piece {
+enum Step {
     /// Stores and files get their length.
     Files,
     /// Stores and files give back the room of a change that did not happen.
-    GiveBack,
+    Release,
     /// A range of a store is to read as zeroes.
     Store(VolumeId, u64, u64),
     /// A range of the checksums is to be blank.
@@ -43,9 +43,9 @@ pub(super) struct Room {
     /// What it is being made for, or was last; nothing if that does not come.
     target: Volumes,
     /// What is left of that, the next one last; `None` if nothing is under way.
-    pieces: Option<Vec<Piece>>,
+    steps: Option<Vec<Step>>,
     /// What is in flight is a flush.
-    flushes: bool,
+    is_flushing: bool,
     /// Not to be tried again before, and why.
     failed: Option<(DiskError, Time)>,
     /// Room that was made, in full or in part, for volumes that the stores do not have yet.
@@ -70,8 +70,8 @@ impl Room {
     }
 
     /// What is to be done for the target where the stores have these volumes.
-    fn pieces(&self, own: &Volumes) -> Vec<Piece> {
-        let mut pieces = vec![Piece::Files];
+    fn steps(&self, own: &Volumes) -> Vec<Step> {
+        let mut steps = vec![Step::Files];
         let made = || {
             let made = self.target.iter();
             made.filter(|(id, v)| own.may_have(*id, &v.name))
@@ -81,16 +81,16 @@ impl Room {
             let mut from = kept;
             while from < volume.bytes && !planted!(RoomAsItIs) {
                 let bytes = PIECE_BYTES.min(volume.bytes - from);
-                pieces.push(Piece::Store(id, from, bytes));
+                steps.push(Step::Store(id, from, bytes));
                 from += bytes;
             }
             let pages = sums::new_areas(id, kept, volume.bytes);
-            pieces.extend(pages.map(|(offset, bytes)| Piece::Sums(offset, bytes)));
+            steps.extend(pages.map(|(offset, bytes)| Step::Sums(offset, bytes)));
         }
-        pieces.extend(made().map(|(id, _)| Piece::FlushStore(id)));
-        pieces.push(Piece::FlushSums);
-        pieces.reverse();
-        pieces
+        steps.extend(made().map(|(id, _)| Step::FlushStore(id)));
+        steps.push(Step::FlushSums);
+        steps.reverse();
+        steps
     }
 }
 
@@ -107,17 +107,17 @@ impl<M: Memory> Disk<M> {
         if own.covers(volumes) {
             return HasRoom::Yes;
         }
-        if self.strange.any() {
+        if self.foreign.any() {
             return HasRoom::No(VolumeTrouble::NotBlank.into());
         }
         // What a change before this one took away goes first: it would take the new room with it.
-        if self.is_to_fit() || self.begins_anew() {
+        if self.has_fit_job() || self.has_switch_job() {
             return HasRoom::NotYet;
         }
         if self.room.ready.covers(volumes) {
             return HasRoom::Yes;
         }
-        if !self.room_rests() {
+        if !self.is_room_idle() {
             return HasRoom::NotYet;
         }
         if let Some(error) = self.room_failure(env.now())
@@ -129,54 +129,54 @@ impl<M: Memory> Disk<M> {
         room.failed = None;
         room.target = volumes.clone();
         room.spare = Spare::Wanted;
-        room.pieces = Some(room.pieces(own));
-        self.room_ended(env, Ok(()));
+        room.steps = Some(room.steps(own));
+        self.on_room_op_done(env, Ok(()));
         HasRoom::NotYet
     }
 
     /// Something of it has ended: the next follows.
-    pub(crate) fn room_ended(&mut self, env: &mut Env<M>, result: Result<(), DiskError>) {
-        let flushed = std::mem::take(&mut self.room.flushes);
+    pub(crate) fn on_room_op_done(&mut self, env: &mut Env<M>, result: Result<(), DiskError>) {
+        let flushed = std::mem::take(&mut self.room.is_flushing);
         if flushed && let Err(error) = result {
-            self.flush_fails(error);
+            self.note_failed_flush(error);
         }
         let room = &mut self.room;
         if let Err(error) = result {
-            room.pieces = None;
+            room.steps = None;
             if room.target != Volumes::default() {
                 room.failed = Some((error, env.now().after(NO_ROOM_NS)));
             }
             return;
         }
-        let Some(piece) = room.pieces.as_mut().and_then(Vec::pop) else {
-            room.pieces = None;
+        let Some(step) = room.steps.as_mut().and_then(Vec::pop) else {
+            room.steps = None;
             room.ready = room.target.clone();
             return;
         };
-        room.flushes = matches!(piece, Piece::FlushStore(_) | Piece::FlushSums);
-        let op = match piece {
-            Piece::Files => DiskOp::MakeRoom {
+        room.is_flushing = matches!(step, Step::FlushStore(_) | Step::FlushSums);
+        let op = match step {
+            Step::Files => DiskOp::MakeRoom {
                 own: Box::new(self.log.applied_volumes().clone()),
                 volumes: Box::new(room.target.clone()),
             },
-            Piece::GiveBack => {
+            Step::Release => {
                 let own = Box::new(self.log.applied_volumes().clone());
                 let volumes = own.clone();
                 DiskOp::MakeRoom { own, volumes }
             }
-            Piece::Store(volume, offset, length) => DiskOp::StoreZero {
+            Step::Store(volume, offset, length) => DiskOp::StoreZero {
                 volume,
                 offset,
                 length,
                 may_deallocate: true,
             },
-            Piece::Sums(offset, length) => DiskOp::SideDiscard {
+            Step::Sums(offset, length) => DiskOp::SideDiscard {
                 file: SideFile::Sums,
                 offset,
                 length,
             },
-            Piece::FlushStore(volume) => DiskOp::StoreFlush { volume },
-            Piece::FlushSums => DiskOp::SideFlush {
+            Step::FlushStore(volume) => DiskOp::StoreFlush { volume },
+            Step::FlushSums => DiskOp::SideFlush {
                 file: SideFile::Sums,
             },
         };
@@ -184,8 +184,8 @@ impl<M: Memory> Disk<M> {
     }
 
     /// Whether none is being made.
-    pub(crate) fn room_rests(&self) -> bool {
-        self.room.pieces.is_none()
+    pub(crate) fn is_room_idle(&self) -> bool {
+        self.room.steps.is_none()
     }
 
     /// Why none could be made, not long ago.
@@ -205,12 +205,12 @@ impl<M: Memory> Disk<M> {
         if self.room.spare == Spare::Wanted && self.room.target != *wanted {
             self.room.spare = Spare::Unwanted;
         }
-        if self.log.unapplied_volumes().is_empty() && !self.is_to_fit() {
+        if self.log.unapplied_volumes().is_empty() && !self.has_fit_job() {
             self.room.ready = Volumes::default();
-            if !self.room_rests() && self.room.target != *wanted {
+            if !self.is_room_idle() && self.room.target != *wanted {
                 self.room.target = Volumes::default();
                 // Zeroing the rest could take long, and fill a file system that has no holes.
-                self.room.pieces = Some(Vec::new());
+                self.room.steps = Some(Vec::new());
             }
         }
     }
@@ -222,20 +222,20 @@ impl<M: Memory> Disk<M> {
 
     /// Gives back the room of a change that did not happen. Waits while a record or a resync may
     /// need more than the stores' volumes, or while other work changes the files' lengths.
-    pub(crate) fn give_room_back(&mut self, env: &mut Env<M>) {
+    pub(crate) fn release_spare_room(&mut self, env: &mut Env<M>) {
         let may_begin = self.room.spare == Spare::Unwanted
-            && self.room_rests()
+            && self.is_room_idle()
             && self.log.unapplied_volumes().is_empty()
             && self.superblock().resync.is_none()
-            && !self.is_to_fit()
-            && !self.is_to_clear()
-            && !self.begins_anew();
+            && !self.has_fit_job()
+            && !self.has_clear_job()
+            && !self.has_switch_job();
         if may_begin {
             self.room = Room {
-                pieces: Some(vec![Piece::GiveBack]),
+                steps: Some(vec![Step::Release]),
                 ..Room::default()
             };
-            self.room_ended(env, Ok(()));
+            self.on_room_op_done(env, Ok(()));
         }
     }
 
@@ -248,7 +248,7 @@ impl<M: Memory> Disk<M> {
         // Where there was something once, somebody may still have that.
         let since = if next.shrunk { at } else { Seq(0) };
         if self.superblock().summary.is_some() {
-            self.pages_after = self.record(|sb| sb.summary = None);
+            self.pages_after = self.update_superblock(|sb| sb.summary = None);
         }
         self.sums.resize(next.sizes(), &kept, since);
         // Pages have other places now.

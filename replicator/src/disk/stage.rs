@@ -16,7 +16,7 @@ const WRITES_MAX: u32 = 32;
 #[derive(Debug)]
 pub(super) struct StageWrites<B> {
     /// Those of earlier resyncs too.
-    flying: u32,
+    in_flight: u32,
     /// Each with the serial of its resync.
     waiting: VecDeque<(u64, DiskOp<B>)>,
     /// No further into the stage anything was written since it was emptied last.
@@ -30,7 +30,7 @@ pub(super) struct StageWrites<B> {
 impl<B> StageWrites<B> {
     pub(super) fn new(bytes: u64) -> Self {
         Self {
-            flying: 0,
+            in_flight: 0,
             waiting: VecDeque::new(),
             bytes,
             in_place: false,
@@ -40,14 +40,14 @@ impl<B> StageWrites<B> {
 
     /// Whether nothing is under way.
     pub(super) fn is_idle(&self) -> bool {
-        self.flying == 0 && self.waiting.is_empty()
+        self.in_flight == 0 && self.waiting.is_empty()
     }
 
     fn start<M: Memory<Buffer = B>>(&mut self, env: &mut Env<M>) {
-        while self.flying < WRITES_MAX
+        while self.in_flight < WRITES_MAX
             && let Some((serial, op)) = self.waiting.pop_front()
         {
-            self.flying += 1;
+            self.in_flight += 1;
             env.issue(For::Stage { serial }, op);
         }
     }
@@ -61,8 +61,8 @@ impl<M: Memory> Disk<M> {
         self.stage.start(env);
     }
 
-    pub(crate) fn staged_written(&mut self, env: &mut Env<M>) {
-        self.stage.flying -= 1;
+    pub(crate) fn on_stage_written(&mut self, env: &mut Env<M>) {
+        self.stage.in_flight -= 1;
         self.stage.start(env);
     }
 

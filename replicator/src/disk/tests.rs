@@ -39,7 +39,7 @@ fn a_power_cut_at_any_point_leaves_what_the_next_start_understands() {
                 0..4 => rig.append(&[(WRITE, block, count), (WRITE, rng.below(40), 1)]),
                 4 => rig.append(&[(ZERO, block, count)]),
                 5 => rig.commit(rig.durable()),
-                6 => rig.disk.hurry(),
+                6 => rig.disk.apply_now(),
                 _ => rig.run(1 + rng.below(12)),
             }
             if rng.below(15) == 0 {
@@ -64,11 +64,11 @@ fn a_copy_for_a_bad_block_never_covers_what_was_applied_since() {
         rig.append(&[(WRITE, 5, 1)]);
         rig.run(seed % 8);
         rig.commit(rig.durable());
-        rig.disk.hurry();
+        rig.disk.apply_now();
         if seed % 2 == 0 {
             rig.run(seed % 5);
         }
-        rig.mend(5, copy);
+        rig.repair(5, copy);
         rig.commit(rig.durable());
         rig.settle();
         rig.check();
@@ -83,12 +83,12 @@ fn the_copy_for_a_bad_block_gets_its_place_and_its_checksum() {
     rig.settle();
     let copy = rig.copy_of(5);
     rig.damage(5);
-    rig.mend(5, copy);
+    rig.repair(5, copy);
     rig.settle();
     rig.check();
-    let mends =
-        |e: &Ended<_>| matches!(e, Ended::Job(Job::Mend(m), _) if m[0].block == 5 && m[0].done);
-    assert!(rig.ended.iter().any(mends));
+    let repairs =
+        |e: &Ended<_>| matches!(e, Ended::Job(Job::Repair(m), _) if m[0].block == 5 && m[0].done);
+    assert!(rig.ended.iter().any(repairs));
 }
 
 #[test]
@@ -132,16 +132,16 @@ fn promises_and_the_journal_do_not_wait_for_a_job() {
     rig.append(&[(WRITE, 1, 1)]);
     rig.commit(Seq(1));
     rig.run(6);
-    rig.disk.hurry();
+    rig.disk.apply_now();
     // The store hangs from here on.
     rig.hangs = true;
     rig.run(20);
     rig.append(&[(WRITE, 2, 1)]);
-    let version = rig.disk.record(|sb| sb.promised = Epoch(9));
+    let version = rig.disk.update_superblock(|sb| sb.promised = Epoch(9));
     rig.run(40);
     assert_eq!(rig.durable(), Seq(2));
-    assert!(rig.disk.is_recorded(version));
-    assert_eq!(rig.disk.known().promised, Epoch(9));
+    assert!(rig.disk.is_version_durable(version));
+    assert_eq!(rig.disk.durable_state().promised, Epoch(9));
     assert_eq!(rig.disk.log().applied_id().seq, Seq(0));
     rig.hangs = false;
     rig.settle();
@@ -151,13 +151,13 @@ fn promises_and_the_journal_do_not_wait_for_a_job() {
 #[test]
 fn a_write_of_the_superblock_has_the_newest_fields_whoever_changed_them() {
     let mut rig = Rig::new(5);
-    let first = rig.disk.record(|sb| sb.promised = Epoch(5));
+    let first = rig.disk.update_superblock(|sb| sb.promised = Epoch(5));
     rig.run(1);
-    let second = rig.disk.record(|sb| sb.lease_ms = 7000);
+    let second = rig.disk.update_superblock(|sb| sb.lease_ms = 7000);
     rig.append(&[(WRITE, 1, 1)]);
     rig.commit(Seq(1));
     rig.settle();
-    assert!(first < second && rig.disk.is_recorded(second));
+    assert!(first < second && rig.disk.is_version_durable(second));
     rig.cut_power();
     assert_eq!(rig.disk.superblock().promised, Epoch(5));
     assert_eq!(rig.disk.superblock().lease_ms, 7000);
@@ -246,10 +246,10 @@ fn what_an_apply_wrote_may_be_lost_with_a_flush_that_was_not_its_own() {
     let mut rig = Rig::new(9);
     rig.append(&[(WRITE, 1, 1)]);
     rig.commit(Seq(1));
-    rig.disk.hurry();
+    rig.disk.apply_now();
     rig.hangs = true;
     rig.run(40);
-    rig.disk.flush_fails(DiskError::Os(5));
+    rig.disk.note_failed_flush(DiskError::Os(5));
     rig.hangs = false;
     rig.settle();
 }
@@ -259,7 +259,7 @@ fn so_may_be_what_a_resync_has_written_straight_to_a_store() {
     let mut rig = Rig::new(10);
     rig.write_in_place(7);
     rig.run(20);
-    rig.disk.flush_fails(DiskError::Os(28));
+    rig.disk.note_failed_flush(DiskError::Os(28));
     // Another job comes first, and has lost nothing.
     rig.append(&[(WRITE, 1, 1)]);
     rig.commit(Seq(1));

@@ -121,7 +121,7 @@ layout!(Header: 128 {
     checksum: 124,
 });
 
-layout!(Descriptor: 32 { kind: 0, volume: 2, blocks: 4, block: 8, payload: 16 } if is_possible);
+layout!(Descriptor: 32 { kind: 0, volume: 2, blocks: 4, block: 8, payload: 16 } if is_valid);
 
 /// The number of the kind, and flags.
 impl Field for Kind {
@@ -342,7 +342,7 @@ impl Draft {
 
 impl Descriptor {
     /// Whether its blocks can be counted.
-    fn is_possible(&self) -> bool {
+    fn is_valid(&self) -> bool {
         self.block.checked_add(u64::from(self.blocks)).is_some()
     }
 

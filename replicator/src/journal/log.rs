@@ -364,14 +364,14 @@ impl<B: Clone> Log<B> {
     #[must_use]
     pub fn has_room(&self, blocks: u32, records: usize, reserve: u64) -> bool {
         // Where entries are many and small, the oldest makes place for a new one, once recovery does not need it.
-        let place = self.entries.len() < self.entries_max
+        let has_slot = self.entries.len() < self.entries_max
             || self
                 .entries
                 .front()
                 .is_some_and(|oldest| oldest.end() <= self.floor_position);
         self.tail().position + u64::from(blocks) + reserve <= self.floor_position + self.ring_blocks
             && self.descriptors.len() + records <= self.descriptors_max
-            && place
+            && has_slot
     }
 
     /// Forgets the entries through `number`, as if the ring had gone past them: one of them can not be read. What recovery begins
@@ -482,7 +482,7 @@ impl<B: Clone> Log<B> {
         volumes: TableAt,
     ) {
         assert!(self.tail().id <= start.id);
-        self.begin_anew(start);
+        self.reset_to(start);
         self.epochs = epochs;
         self.configs = vec![config];
         self.tables = vec![volumes];
@@ -493,7 +493,7 @@ impl<B: Clone> Log<B> {
     /// # Panics
     /// If something is not durable yet.
     pub fn forget(&mut self) {
-        self.begin_anew(Tail {
+        self.reset_to(Tail {
             position: self.tail().position,
             ..Tail::default()
         });
@@ -504,7 +504,7 @@ impl<B: Clone> Log<B> {
         self.tables[0].at = Seq(0);
     }
 
-    fn begin_anew(&mut self, start: Tail) {
+    fn reset_to(&mut self, start: Tail) {
         assert!(self.durable == self.next_number());
         assert!(start.position >= self.tail().position);
         self.base = self.next_number();

@@ -222,12 +222,12 @@ impl<'a, R: BlockRead> Window<'a, R> {
     }
 }
 
-fn belongs(header: &Header, superblock: &Superblock) -> bool {
+fn belongs_to_log(header: &Header, superblock: &Superblock) -> bool {
     header.uuid == superblock.uuid && header.history == superblock.history_of(header.last())
 }
 
 /// What follows `tail`.
-fn look<R: BlockRead>(
+fn classify_next<R: BlockRead>(
     window: &mut Window<'_, R>,
     superblock: &Superblock,
     tail: &Tail,
@@ -248,7 +248,7 @@ fn look<R: BlockRead>(
     };
     // What recovery begins with is never overwritten, whatever the checksums say.
     let ring_end = superblock.applied.position + window.ring_blocks;
-    if !belongs(&header, superblock)
+    if !belongs_to_log(&header, superblock)
         || header.prev_id() != tail.id
         || header.prev_checksum != tail.checksum
         || tail.position + u64::from(header.blocks()) > ring_end
@@ -281,7 +281,7 @@ struct Survivors {
 const FAULTS_MAX: u32 = 64;
 
 /// Looks for survivors in the `reach` blocks past the end.
-fn survivors<R: BlockRead>(
+fn find_survivors<R: BlockRead>(
     window: &mut Window<'_, R>,
     superblock: &Superblock,
     tail: &Tail,
@@ -303,7 +303,7 @@ fn survivors<R: BlockRead>(
             continue;
         };
         if let Ok(header) = batch::read_header(block)
-            && belongs(&header, superblock)
+            && belongs_to_log(&header, superblock)
             && header.epoch >= tail.id.epoch
             && header.first > next
         {
@@ -327,32 +327,32 @@ fn survivors<R: BlockRead>(
 
 /// Reads the log of a node.
 pub fn scan<R: BlockRead>(superblock: &Superblock, journal: &mut R) -> Scanned {
-    scan_back(superblock, journal, OLDER_BLOCKS_MAX)
+    scan_with_limit(superblock, journal, APPLIED_BLOCKS_MAX)
 }
 
 /// The same, with no more than so many blocks of what the stores have.
-fn scan_back<R: BlockRead>(
+fn scan_with_limit<R: BlockRead>(
     superblock: &Superblock,
     journal: &mut R,
-    older_blocks_max: u64,
+    applied_blocks_max: u64,
 ) -> Scanned {
-    let nothing = Scanned::no_log(superblock);
+    let empty = Scanned::no_log(superblock);
     // What a node without a log has in its ring is of a life that it gave up. (One that became Inconsistent with a log knew its end then.)
     let in_place = superblock.resync.is_some_and(|r| r.in_place);
     let applied = superblock.applied.id;
     if in_place && applied == RecordId::NONE && superblock.acked == RecordId::NONE {
-        return nothing;
+        return empty;
     }
-    let mut parts = nothing.parts;
+    let mut parts = empty.parts;
     let mut window = Window::new(journal, parts.ring_blocks);
     let mut tail = parts.start;
     // As far as the log itself says.
     let mut committed = applied.seq;
     let (end, seen, proven) = loop {
-        let (seen, header) = look(&mut window, superblock, &tail);
+        let (seen, header) = classify_next(&mut window, superblock, &tail);
         let Some(header) = header else {
             let reach = INFLIGHT_BLOCKS_MAX + u64::from(BATCH_BLOCKS_MAX);
-            let survivors = survivors(&mut window, superblock, &tail, reach);
+            let survivors = find_survivors(&mut window, superblock, &tail, reach);
             let mut proven = superblock
                 .acked
                 .seq
@@ -402,7 +402,7 @@ fn scan_back<R: BlockRead>(
     let damaged_until = if end.decision == Decision::Damaged {
         // Everything that is left of the log behind the damage may have been acknowledged too.
         let reach = parts.applied.position + parts.ring_blocks - tail.position;
-        let lost = survivors(&mut window, superblock, &tail, reach).last;
+        let lost = find_survivors(&mut window, superblock, &tail, reach).last;
         let least = if superblock.acked > tail.id && proven <= tail.id.seq {
             superblock.acked
         } else {
@@ -426,12 +426,12 @@ fn scan_back<R: BlockRead>(
         Seq(0)
     };
     let committed = committed.max(known).min(tail.id.seq);
-    older(
+    scan_applied(
         &mut window,
         superblock,
         &mut parts,
         tail.position,
-        older_blocks_max,
+        applied_blocks_max,
     );
     let last = parts.entries.last();
     let last = last.and_then(|batch| window.get(batch.position, 1).ok());
@@ -455,13 +455,13 @@ fn is_demotion(block: &[u8]) -> bool {
 }
 
 /// Blocks of batches that the stores have and that are looked for at a start, at most (1 GiB).
-const OLDER_BLOCKS_MAX: u64 = 1 << 18;
+const APPLIED_BLOCKS_MAX: u64 = 1 << 18;
 
 /// Walks back from the applied floor along the chain, over batches that the stores have and the ring still holds: a
 /// peer that is behind catches up from them. Each is checked whole, since a write that was in flight past the end may
 /// have taken the payload of one whose header is still there. No more than `blocks_max` of them are read: the node waits for this,
 /// and a peer that needs still older ones can have a resync.
-fn older<R: BlockRead>(
+fn scan_applied<R: BlockRead>(
     window: &mut Window<'_, R>,
     superblock: &Superblock,
     parts: &mut LogParts,
@@ -491,7 +491,7 @@ fn older<R: BlockRead>(
         };
         if header.checksum != at.checksum
             || header.last_id() != at.id
-            || !belongs(&header, superblock)
+            || !belongs_to_log(&header, superblock)
         {
             break;
         }

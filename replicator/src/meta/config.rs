@@ -167,13 +167,13 @@ layout!(ClusterConfig: 720 {
     version: 0,
     level: 10,
     nodes: List { length_at: 8, items_at: 16 },
-} if is_possible);
+} if is_valid);
 
 layout!(ConfigAt: 736 { at: 0, config: 16 });
 
 impl ClusterConfig {
     /// Whether a record can carry it.
-    fn is_possible(&self) -> bool {
+    fn is_valid(&self) -> bool {
         let is_sound = |(index, node): (usize, &Standing)| {
             let listed = |n: &Standing| n.name == node.name || n.incarnation == node.incarnation;
             // What counts already neither joins nor is stopped, and no node is both.

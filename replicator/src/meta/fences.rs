@@ -85,8 +85,8 @@ impl FenceMarks {
     /// As they are kept on a disk, where nodes go by these names.
     pub(crate) fn to_store(self, nodes: &[Name]) -> StoredMarks {
         let mut stored = StoredMarks::default();
-        for (place, (name, (_, mark))) in stored.iter_mut().zip(nodes.iter().zip(self.iter())) {
-            *place = StoredMark::new(name, mark);
+        for (slot, (name, (_, mark))) in stored.iter_mut().zip(nodes.iter().zip(self.iter())) {
+            *slot = StoredMark::new(name, mark);
         }
         stored
     }

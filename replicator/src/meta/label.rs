@@ -124,7 +124,7 @@ pub fn format_node(params: &FormatParams) -> (Vec<u8>, Vec<u8>) {
     assert!(params.journal_bytes.is_multiple_of(BLOCK_BYTES_U64));
     let mut label = vec![0; BLOCK_BYTES];
     encode(params.incarnation, params.journal_bytes, &mut label);
-    (copies_of(&superblock_of(params)), label)
+    (encode_copies(&new_superblock(params)), label)
 }
 
 /// The record through which the stores have everything of a node that begins with an image: its log goes on after that, and nobody has it.
@@ -145,7 +145,7 @@ pub fn format_image(
     history: HistoryId,
 ) -> (Vec<u8>, Vec<u8>) {
     let (_, label) = format_node(params);
-    let fresh = superblock_of(params);
+    let fresh = new_superblock(params);
     let alone = fresh.alone_after(None);
     let superblock = Superblock {
         uuid,
@@ -167,13 +167,13 @@ pub fn format_image(
         epochs: [IMAGE].into_iter().collect(),
         ..fresh
     };
-    (copies_of(&superblock), label)
+    (encode_copies(&superblock), label)
 }
 
 /// The contents of a new witness's metadata file: all that it has.
 #[must_use]
 pub fn format_witness(resource: Name, node: Name, incarnation: Incarnation) -> Vec<u8> {
-    copies_of(&superblock_of(&FormatParams {
+    encode_copies(&new_superblock(&FormatParams {
         resource,
         node,
         incarnation,
@@ -183,7 +183,7 @@ pub fn format_witness(resource: Name, node: Name, incarnation: Incarnation) -> V
     }))
 }
 
-fn superblock_of(params: &FormatParams) -> Superblock {
+fn new_superblock(params: &FormatParams) -> Superblock {
     Superblock {
         version: 1,
         resource: params.resource,
@@ -197,7 +197,7 @@ fn superblock_of(params: &FormatParams) -> Superblock {
 }
 
 /// The metadata file with a superblock.
-fn copies_of(superblock: &Superblock) -> Vec<u8> {
+fn encode_copies(superblock: &Superblock) -> Vec<u8> {
     let mut meta = vec![0; usize::try_from(META_BYTES).expect("256 KiB")];
     for copy in 0..COPIES {
         let at = usize::try_from(copy_offset(copy)).expect("below 256 KiB");

@@ -237,7 +237,7 @@ layout!(Superblock: 4096 {
     summary: Unless(3394, |summary: &SummaryAt| summary.superblock == 0),
     fences: 3864,
     volumes_at: 3960,
-} if is_possible);
+} if is_valid);
 
 layout!(SummaryAt: 264 { superblock: 0, written: 8 });
 
@@ -363,7 +363,7 @@ impl Superblock {
     }
 
     /// Whether a node can have got so far: a start and the next write compute with these numbers.
-    fn is_possible(&self) -> bool {
+    fn is_valid(&self) -> bool {
         let resync = self.resync.unwrap_or(Resync::INCONSISTENT);
         let counts = [
             self.version,

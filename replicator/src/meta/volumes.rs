@@ -144,11 +144,11 @@ impl Volumes {
     }
 
     /// Whether a record can carry it.
-    fn is_possible(&self) -> bool {
-        self.list.iter().enumerate().all(|(place, volume)| {
+    fn is_valid(&self) -> bool {
+        self.list.iter().enumerate().all(|(slot, volume)| {
             let is_hole = *volume == VolumeRecord::default();
             let is_named =
-                !volume.name.is_empty() && self.list[..place].iter().all(|v| v.name != volume.name);
+                !volume.name.is_empty() && self.list[..slot].iter().all(|v| v.name != volume.name);
             is_hole || (is_named && is_size(volume.bytes))
         })
     }
@@ -228,7 +228,7 @@ impl Place<Volumes> for VolumesAt {
             shrunk: self.shrunk.get(bytes)?,
             list: self.list.get(bytes)?,
         };
-        volumes.is_possible().then_some(volumes)
+        volumes.is_valid().then_some(volumes)
     }
 }
 

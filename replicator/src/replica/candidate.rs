@@ -59,7 +59,7 @@ impl<M: Memory> Replica<M> {
 
     /// Why a node whose stores are no image is not promoted.
     pub(super) fn why_inconsistent(&self) -> AdminError {
-        let text = if self.disk.strange().any() {
+        let text = if self.disk.foreign_stores().any() {
             "this node is Inconsistent: a store is not the one that it wrote; run replctl status \
              for the next step"
         } else if self.fresh() {
@@ -208,8 +208,8 @@ impl<M: Memory> Replica<M> {
     fn draw_identity(&mut self, ballot: &mut Ballot) {
         let uuid = ResourceUuid(self.env.random_wide());
         let history = HistoryId(self.env.random_wide());
-        self.disk.set_former_until(Seq(0));
-        ballot.after = self.disk.record(|sb| {
+        self.disk.set_maybe_applied_until(Seq(0));
+        ballot.after = self.disk.update_superblock(|sb| {
             (sb.uuid, sb.history) = (uuid, history);
             // Nobody holds a record: an empty journal that could not be read has lost none.
             sb.damaged_until = RecordId::NONE;
@@ -264,7 +264,7 @@ impl<M: Memory> Replica<M> {
                 return Err(AdminError::Failed(text.into()));
             }
             // Judged again when the writes in flight have ended.
-            if !self.disk.journal_rests() || !self.cut(keep) {
+            if !self.disk.is_journal_idle() || !self.cut(keep) {
                 return Ok(Next::Wait);
             }
         }
@@ -304,7 +304,11 @@ impl<M: Memory> Replica<M> {
         } else if ballot.is_late(self.env.now()) {
             "timed out fetching from the node with the newest data"
         } else {
-            if ballot.token == 0 && self.disk.is_recorded(self.promises.until(Held::Appends)) {
+            if ballot.token == 0
+                && self
+                    .disk
+                    .is_version_durable(self.promises.until(Held::Appends))
+            {
                 (ballot.token, ballot.since) = (self.env.next_token(), self.env.now());
                 let (token, after) = (ballot.token, tail.seq);
                 self.send(from, Frame::Fetch { token, after });
@@ -345,7 +349,7 @@ impl<M: Memory> Replica<M> {
         };
         let log = self.disk.log();
         if !log.has_room(header.blocks(), usize::from(header.records), 0) {
-            self.disk.hurry();
+            self.disk.apply_now();
             let error = AdminError::Failed(
                 "the journal is full of records that are not applied \
                  yet"
@@ -405,7 +409,7 @@ impl<M: Memory> Replica<M> {
         }
         if self.exports_wait() {
             // Clients may know the volumes as they are with what is not applied yet.
-            self.disk.hurry();
+            self.disk.apply_now();
         }
         if !self.serving() || !self.lease_runs() || self.exports_wait() || self.admits_kept() {
             return Ok(Next::Wait);

@@ -16,14 +16,14 @@ impl<M: Memory> Replica<M> {
 
     /// Batches have been read back from the journal.
     pub(super) fn load_done(&mut self, slot: usize, result: Result<(), DiskError>) {
-        let Some(mut load) = self.disk.loaded(slot, result) else {
+        let Some(mut load) = self.disk.on_load_read(slot, result) else {
             return;
         };
         let why = load.why();
         let is_current = load.is_current(self.disk.log());
         loop {
             let next = if is_current {
-                self.disk.next_of(&mut load)
+                self.disk.next_loaded_batch(&mut load)
             } else {
                 Ok(None)
             };
@@ -91,11 +91,11 @@ impl<M: Memory> Replica<M> {
                     self.stores_moved();
                     self.disk.submit_apply(&mut self.env, draining);
                 }
-                Job::Mend(mends) => self.are_mended(&mends),
+                Job::Repair(mends) => self.are_mended(&mends),
                 Job::Fit { .. } => self.stores_fit(result),
                 Job::Clear { serial, .. } => self.stage_is_clear(serial, result),
                 Job::Save { serial, .. } => self.stage_is_saved(serial, result),
-                Job::Open { serial } => self.blocks_are_open(serial),
+                Job::ForgetSums { serial } => self.blocks_are_open(serial),
                 Job::Switch { restart, .. } => self.image_is_switched(*restart),
                 Job::Merge(_) => self.resync_is_merged(),
                 Job::Doubt => self.forget_everything(),

@@ -119,14 +119,14 @@ impl<M: Memory> Replica<M> {
 
     pub(super) fn disk_done(&mut self, ticket: Ticket, result: Result<(), DiskError>) {
         let result = match self.env.ended(ticket) {
-            For::Journal { group } => self.disk.journal_written(group, result),
-            For::Metadata => self.disk.superblock_written(&mut self.env, result),
-            For::Job => self.disk.job_op_ended(result),
-            For::Page { index } => self.disk.page_written(index, result),
-            For::PageRead { index } => return self.page_read(index, result),
+            For::Journal { group } => self.disk.on_journal_written(group, result),
+            For::Metadata => self.disk.on_superblock_written(&mut self.env, result),
+            For::Job => self.disk.on_job_op_done(result),
+            For::Page { index } => self.disk.on_page_written(index, result),
+            For::PageRead { index } => return self.on_page_read(index, result),
             For::Load { slot } => return self.load_done(slot, result),
-            For::Stage { serial } => return self.staged_written(serial, result),
-            For::Room => return self.disk.room_ended(&mut self.env, result),
+            For::Stage { serial } => return self.on_stage_written(serial, result),
+            For::Room => return self.disk.on_room_op_done(&mut self.env, result),
             For::Read { read, first, end } => {
                 return self.reads.ended(&mut self.env, read, first..end, result);
             }
@@ -135,9 +135,9 @@ impl<M: Memory> Replica<M> {
     }
 
     /// A page of a table of checksums was read back.
-    fn page_read(&mut self, index: usize, result: Result<(), DiskError>) {
+    fn on_page_read(&mut self, index: usize, result: Result<(), DiskError>) {
         let staged = self.resync.as_mut().map(|r| r.staged().1);
-        match self.disk.page_read(staged, index, result) {
+        match self.disk.on_page_read(staged, index, result) {
             Ok(()) => {}
             Err(Table::Stores) => {
                 self.life.loses_sums_page();

@@ -104,7 +104,7 @@ impl<M: Memory> Replica<M> {
             _ => {}
         }
         let early = planted!(ForkServesEarly) && ballot.after == self.promises.until(Held::Speech);
-        if !self.disk.is_recorded(ballot.after) && !early {
+        if !self.disk.is_version_durable(ballot.after) && !early {
             return Next::Wait;
         }
         if promised != ballot.epoch {

@@ -51,7 +51,7 @@ impl<M: Memory> Replica<M> {
         let node = peer.node();
         let promised = self.disk.superblock().promised;
         if epoch < promised && !planted!(StaleEpochHeard) {
-            let promised = self.disk.known().promised;
+            let promised = self.disk.durable_state().promised;
             if promised > epoch {
                 let promised_to = self.env.node_named(&self.disk.superblock().promised_to);
                 let frame = Frame::Refused {
@@ -103,8 +103,8 @@ impl<M: Memory> Replica<M> {
             follower.hear(committed, tail);
         }
         self.learn_lease(lease_ms);
-        let version = if self.disk.known().promised < epoch {
-            self.disk.record_progress()
+        let version = if self.disk.durable_state().promised < epoch {
+            self.disk.schedule_superblock_write()
         } else {
             self.promises.until(Held::Leases)
         };
@@ -195,13 +195,15 @@ impl<M: Memory> Replica<M> {
     }
 
     fn takes_incoming(&self) -> bool {
-        let known = self.disk.known().promised;
+        let known = self.disk.durable_state().promised;
         // While the log is about to begin anew, nothing is added to the old one.
         self.role.following().is_some_and(|f| known >= f.epoch)
             && self.life.drain().is_none()
             && self.life.failed().is_none()
-            && self.disk.is_recorded(self.promises.until(Held::Appends))
-            && !self.disk.begins_anew()
+            && self
+                .disk
+                .is_version_durable(self.promises.until(Held::Appends))
+            && !self.disk.has_switch_job()
     }
 
     /// The Primary's journal has what this node lacks, whatever it said before.
@@ -258,7 +260,7 @@ impl<M: Memory> Replica<M> {
                 self.fail(reason, None);
                 return true;
             }
-            self.disk.hurry();
+            self.disk.apply_now();
             return false;
         }
         self.is_fed_from_the_log();
@@ -305,7 +307,7 @@ impl<M: Memory> Replica<M> {
             self.fail("it asked to discard committed records", None);
             return false;
         }
-        if !self.disk.journal_rests() {
+        if !self.disk.is_journal_idle() {
             return true;
         }
         let before = self.disk.log().tail().id;
@@ -336,7 +338,7 @@ impl<M: Memory> Replica<M> {
         self.disk
             .commit_to(self.role.primary_committed().min(limit));
         let epoch = following.epoch;
-        let is_heard = self.disk.known().promised == epoch || planted!(StaleEpochHeard);
+        let is_heard = self.disk.durable_state().promised == epoch || planted!(StaleEpochHeard);
         if is_heard
             && let Some(follower) = self.role.follower_mut()
             && follower.acknowledges(durable)
@@ -352,9 +354,10 @@ impl<M: Memory> Replica<M> {
                 .info("this node's journal has caught up and is no longer damaged".into());
             // All that was ever committed is in the log again, and nothing else was applied.
             let tail = self.disk.log().tail().id.seq;
-            let former_until = self.disk.former_until().min(tail);
-            self.disk.set_former_until(former_until);
-            self.disk.record(|sb| sb.damaged_until = RecordId::NONE);
+            let maybe_applied_until = self.disk.maybe_applied_until().min(tail);
+            self.disk.set_maybe_applied_until(maybe_applied_until);
+            self.disk
+                .update_superblock(|sb| sb.damaged_until = RecordId::NONE);
         }
     }
 
@@ -402,7 +405,7 @@ impl<M: Memory> Replica<M> {
             follower.matches_until(committed);
         }
         // With a store that this node did not write it is kept in mind until an operator has said what to do.
-        if self.disk.strange().any() {
+        if self.disk.foreign_stores().any() {
             return;
         }
         if let Some(peer) = self.peer_of(conn) {
@@ -459,7 +462,7 @@ impl<M: Memory> Replica<M> {
         }
         let version = self
             .disk
-            .record(|sb| (sb.uuid, sb.history) = (uuid, history));
+            .update_superblock(|sb| (sb.uuid, sb.history) = (uuid, history));
         self.promises.hold(Held::Appends, version);
         self.leave_others_alone();
         true

@@ -13,7 +13,10 @@ impl<M: Memory> Replica<M> {
     /// Whether this node's history is about to fork: it says nothing until that is durable.
     pub(super) fn forking(&self) -> bool {
         let waits = self.ballots.to_lead().map(|b| b.phase) == Some(Phase::Forking);
-        waits || !self.disk.is_recorded(self.promises.until(Held::Speech))
+        waits
+            || !self
+                .disk
+                .is_version_durable(self.promises.until(Held::Speech))
     }
 
     /// An operator says that the others are stopped, and that this node is to go on alone.
@@ -80,7 +83,7 @@ impl<M: Memory> Replica<M> {
         let parent = match self.disk.superblock().fork {
             Some(earlier) if tail.seq <= earlier.at.seq => earlier.parent,
             Some(earlier) if self.disk.log().applied_id().seq < earlier.at.seq => {
-                self.disk.hurry();
+                self.disk.apply_now();
                 return Next::Wait;
             }
             _ => self.disk.superblock().history,
@@ -90,7 +93,7 @@ impl<M: Memory> Replica<M> {
         let history = HistoryId(self.env.random_wide());
         self.take_epoch(ballot);
         self.forget_fences();
-        let version = self.disk.record(|sb| {
+        let version = self.disk.update_superblock(|sb| {
             if !planted!(ForkKeepsHistory) {
                 sb.fork = Some(Fork { parent, at: tail });
                 sb.history = history;

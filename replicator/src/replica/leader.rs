@@ -82,7 +82,7 @@ impl<M: Memory> Replica<M> {
 
     pub(super) fn learn_lease(&mut self, lease_ms: u32) {
         if self.disk.superblock().lease_ms < lease_ms {
-            let version = self.disk.record(|sb| sb.lease_ms = lease_ms);
+            let version = self.disk.update_superblock(|sb| sb.lease_ms = lease_ms);
             self.promises.hold(Held::Leases, version);
         }
     }
@@ -159,7 +159,7 @@ impl<M: Memory> Replica<M> {
         let before = std::mem::replace(&mut self.role, term);
         if !self.append_control(Kind::Epoch, Payload::Config(Box::new(config))) {
             self.role = before;
-            self.disk.hurry();
+            self.disk.apply_now();
             return false;
         }
         if !was_serving {

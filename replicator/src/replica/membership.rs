@@ -66,7 +66,9 @@ impl<M: Memory> Replica<M> {
         if planted!(FloorNotKept) {
             return self.disk.committed();
         }
-        self.disk.committed().min(self.disk.known().committed)
+        self.disk
+            .committed()
+            .min(self.disk.durable_state().committed)
     }
 
     /// The newest config, if it is committed and a restart would know that: only then may it be changed (protocol M1).
@@ -155,7 +157,7 @@ impl<M: Memory> Replica<M> {
             }
         }
         if !self.append_control(Kind::Membership, Payload::Config(Box::new(config))) {
-            self.disk.hurry();
+            self.disk.apply_now();
             return;
         }
         let at = self.disk.log().tail().id;
@@ -263,10 +265,10 @@ impl<M: Memory> Replica<M> {
     /// What is known to be committed is made durable once it goes past a config (protocol M3).
     fn keep_floor(&mut self) {
         let committed = self.disk.committed().min(self.disk.log().durable_id().seq);
-        let passed = self.disk.known().committed.next()..=committed;
+        let passed = self.disk.durable_state().committed.next()..=committed;
         let mut configs = self.disk.log().configs().iter();
-        if configs.any(|c| passed.contains(&c.at.seq)) && self.disk.superblock_rests() {
-            self.disk.record_progress();
+        if configs.any(|c| passed.contains(&c.at.seq)) && self.disk.is_superblock_idle() {
+            self.disk.schedule_superblock_write();
         }
     }
 

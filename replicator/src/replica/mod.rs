@@ -155,7 +155,7 @@ impl<M: Memory> Replica<M> {
         let mut env = Env::new(config, memory, now, seed);
         let mut disk = Disk::open(&mut env, recovered);
         if planted!(ForgottenPromise) {
-            disk.record(|sb| sb.promised = primary_epoch);
+            disk.update_superblock(|sb| sb.promised = primary_epoch);
         }
         let (superblock, log) = (disk.superblock(), disk.log());
         let inconsistent = superblock.resync.is_some_and(|r| r.in_place);
@@ -320,7 +320,7 @@ impl<M: Memory> Replica<M> {
 
     fn pump_drain(&mut self) {
         let Some(id) = self.life.drain() else { return };
-        let strange = self.disk.strange().any();
+        let strange = self.disk.foreign_stores().any();
         let applied = self.disk.all_applied() || strange || planted!(DrainBeforeApplied);
         let rests = self.disk.is_settled() || self.disk.merge_lacks_room();
         let result = match self.life.failed() {

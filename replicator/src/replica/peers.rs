@@ -174,7 +174,7 @@ impl<M: Memory> Replica<M> {
     pub(super) fn report_to(&self, node: NodeId, token: u64, granted: Epoch) -> Report {
         let sb = self.disk.superblock();
         let tail = self.disk.log().durable_id();
-        let promised = self.disk.known().promised;
+        let promised = self.disk.durable_state().promised;
         let promised_to = self.env.node_named(&sb.promised_to);
         let promised_to = promised_to.filter(|_| promised == sb.promised);
         let wait_ns = self.lease_wait_ns(node);
@@ -200,7 +200,7 @@ impl<M: Memory> Replica<M> {
             demoted: self.seen.demoted(),
             config: self.durable_config(),
             epochs: self.disk.log().epochs_until(tail.seq),
-            fences: self.disk.known().fences,
+            fences: self.disk.durable_state().fences,
             volumes: self.volumes().digest(),
         }
     }
@@ -270,7 +270,7 @@ impl<M: Memory> Replica<M> {
         let forgotten = !self.is_witness() && self.damaged() && self.kept() == RecordId::NONE;
         if forgotten && tail > self.disk.superblock().damaged_until {
             // Nobody may be left who knows how much this node has acknowledged: it was no more than somebody has.
-            self.disk.record(|sb| sb.damaged_until = tail);
+            self.disk.update_superblock(|sb| sb.damaged_until = tail);
         }
         let Some(peer) = self.peer_of(conn) else {
             return;
@@ -309,9 +309,9 @@ impl<M: Memory> Replica<M> {
              it does not count until it has caught up to {acked}"
         ));
         // What was rolled back may have been applied before.
-        let former_until = self.disk.former_until().max(acked.seq);
-        self.disk.set_former_until(former_until);
-        self.disk.record(|sb| sb.damaged_until = acked);
+        let maybe_applied_until = self.disk.maybe_applied_until().max(acked.seq);
+        self.disk.set_maybe_applied_until(maybe_applied_until);
+        self.disk.update_superblock(|sb| sb.damaged_until = acked);
     }
 
     /// The operator has changed the config while the node runs.

@@ -35,7 +35,7 @@ const COSTS_THE_QUORUM: u32 = 10;
 impl<M: Memory> Replica<M> {
     /// An operator gives this node's data up.
     pub(super) fn invalidate(&mut self, id: AdminId, deadline: Time, insists: bool) {
-        if self.disk.strange().any() {
+        if self.disk.foreign_stores().any() {
             let result = self.can_refill(insists);
             if result.is_ok() {
                 self.refill();
@@ -77,7 +77,7 @@ impl<M: Memory> Replica<M> {
     fn can_refill(&self, insists: bool) -> AdminResult {
         let text = if self.life.drain().is_some() {
             "this node is stopping"
-        } else if self.disk.strange().missing != 0 {
+        } else if self.disk.foreign_stores().missing != 0 {
             "a store of this node is missing (replctl status names it): reconnect its disk or \
              provide an empty one, then restart repld"
         } else if self.holds_nothing() {
@@ -202,7 +202,7 @@ impl<M: Memory> Replica<M> {
                 failed("timed out waiting for the Primary: this node still has its data; try again")
             }
             Phase::Doubting if self.disk.merge_lacks_room() => Err(self.why_merge_waits()),
-            Phase::Writing(version) if self.disk.is_recorded(version) => {
+            Phase::Writing(version) if self.disk.is_version_durable(version) => {
                 let text = "this node has discarded its data and is a new incarnation; its \
                      stores are the seed for its resync";
                 self.env.warn(text.into());
@@ -228,7 +228,7 @@ impl<M: Memory> Replica<M> {
         self.disk.sums_mut().forget_changes();
         let mark = superblock::Resync::INCONSISTENT;
         self.resync = Some(self.new_resync(true));
-        let version = self.disk.record(|sb| {
+        let version = self.disk.update_superblock(|sb| {
             if sb.labelled == Incarnation(0) {
                 sb.labelled = sb.incarnation;
             }

@@ -231,7 +231,7 @@ impl<M: Memory> Replica<M> {
             let copy = data.filter(|_| sum != BlockSum::ZERO).cloned();
             if patch.copied(copy.clone()) {
                 let changed = self.disk.sums().changed(volume, block / GROUP_BLOCKS);
-                self.disk.mend(disk::Mend {
+                self.disk.submit_repair(disk::Repair {
                     volume,
                     block,
                     copy,
@@ -316,11 +316,11 @@ impl<M: Memory> Replica<M> {
     /// Bad blocks are of no concern any more: the stores become others.
     pub(super) fn forget_repairs(&mut self) {
         self.reads.patches.clear();
-        self.disk.forget_mends();
+        self.disk.cancel_repairs();
     }
 
     /// Good copies are in the places of bad blocks, but for those that have changed meanwhile.
-    pub(super) fn are_mended(&mut self, mends: &[disk::Mend<M::Buffer>]) {
+    pub(super) fn are_mended(&mut self, mends: &[disk::Repair<M::Buffer>]) {
         for mend in mends {
             let (volume, block, now) = (mend.volume, mend.block, self.env.now());
             let mended = self.reads.patches.placed(volume, block, mend.done, now);

@@ -72,7 +72,7 @@ impl<M: Memory> Replica<M> {
             for (size, bytes) in sizes.iter_mut().zip(self.volumes().sizes()) {
                 *size = bytes;
             }
-            let after = self.disk.record_progress();
+            let after = self.disk.schedule_superblock_write();
             self.disk.clear_stage(NOBODY, &sizes, after);
         }
     }
@@ -96,7 +96,7 @@ impl<M: Memory> Replica<M> {
         let resync = self
             .resync
             .as_ref()
-            .filter(|_| !self.disk.strange().any())?;
+            .filter(|_| !self.disk.foreign_stores().any())?;
         Some(SyncView {
             left_bytes: resync.left_bytes(),
             total_bytes: resync.total_bytes,
@@ -115,7 +115,7 @@ impl<M: Memory> Replica<M> {
         };
         // It may have been about volumes that nobody brings any more.
         self.volume_changes.forget_complaint();
-        let after = self.disk.record(|sb| sb.resync = None);
+        let after = self.disk.update_superblock(|sb| sb.resync = None);
         self.disk.clear_stage(NOBODY, &resync.sizes(), after);
     }
 
@@ -147,7 +147,10 @@ impl<M: Memory> Replica<M> {
     pub(super) fn resync_wanted(&mut self, conn: ConnId) {
         // Who belongs to no resource yet has nothing to fetch: it is invited first.
         let nobody = self.disk.superblock().uuid == ResourceUuid(0);
-        if self.is_witness() || nobody || self.life.failed().is_some() || self.disk.strange().any()
+        if self.is_witness()
+            || nobody
+            || self.life.failed().is_some()
+            || self.disk.foreign_stores().any()
         {
             return;
         }
@@ -255,7 +258,7 @@ impl<M: Memory> Replica<M> {
             return;
         }
         if !self.disk.all_applied() {
-            self.disk.hurry();
+            self.disk.apply_now();
             return;
         }
         let nothing = resync.at.id == RecordId::NONE;
@@ -293,7 +296,7 @@ impl<M: Memory> Replica<M> {
         };
         self.env.warn(text.into());
         // What the superblock says of one that began anew in place is over first: a restart would look for that.
-        let version = self.disk.record(|_| {});
+        let version = self.disk.update_superblock(|_| {});
         self.resync_clear(version);
     }
 
@@ -329,12 +332,13 @@ impl<M: Memory> Replica<M> {
     /// An operator says that the stores which this node did not write are to be its stores: all of their contents come from the
     /// Primary. Its log, and so its vote and what it has acknowledged, stay what they are.
     pub(super) fn refill(&mut self) {
-        let strange = self.disk.take_strange(&mut self.env);
+        let strange = self.disk.accept_foreign_stores(&mut self.env);
         self.disk.sums_mut().forget_volumes(strange.other);
         self.disk.doubt_unapplied();
         // Nothing more of this log goes to stores that are no image.
-        self.disk.commit_no_further();
-        self.disk.record(|sb| sb.replaced |= strange.other);
+        self.disk.reset_committed_to_applied();
+        self.disk
+            .update_superblock(|sb| sb.replaced |= strange.other);
         self.env.warn(
             "overwriting the replaced stores with a full resync: this node is Inconsistent until \
              it is complete"
@@ -348,7 +352,7 @@ impl<M: Memory> Replica<M> {
     fn resync_in_place(&mut self) {
         let version = self
             .disk
-            .record(|sb| sb.resync = Some(superblock::Resync::INCONSISTENT));
+            .update_superblock(|sb| sb.resync = Some(superblock::Resync::INCONSISTENT));
         self.resync = Some(Resync {
             source: self.resync.as_ref().and_then(|r| r.source),
             spoils: true,
@@ -367,7 +371,7 @@ impl<M: Memory> Replica<M> {
         if let Some(resync) = self.resync.as_mut().filter(|r| r.in_place) {
             resync.begin_anew(volumes, serial);
             let mark = superblock::Resync::INCONSISTENT;
-            self.disk.record(|sb| sb.resync = Some(mark));
+            self.disk.update_superblock(|sb| sb.resync = Some(mark));
         } else {
             self.resync_abandon();
         }
@@ -394,7 +398,7 @@ impl<M: Memory> Replica<M> {
         };
         let volumes = resync.volumes.volumes.clone();
         match self.disk.has_room_for(&mut self.env, &volumes) {
-            HasRoom::Yes => self.disk.room_rests(),
+            HasRoom::Yes => self.disk.is_room_idle(),
             HasRoom::NotYet => false,
             HasRoom::No(error) => {
                 self.complain_of_room(&volumes, error);

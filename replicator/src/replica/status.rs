@@ -63,7 +63,7 @@ impl<M: Memory> Replica<M> {
             disk_state,
             failed: self.life.failed().is_some(),
             disks_hang: self.life.disks_hang(),
-            strange_stores: self.disk.strange().any(),
+            strange_stores: self.disk.foreign_stores().any(),
             membership: self.own_membership(),
             fenced: self.is_fenced(self.env.me()),
             level: self.level(),

@@ -80,7 +80,7 @@ impl<M: Memory> Replica<M> {
     }
 
     /// Gives back the room of a change that was refused or abandoned.
-    fn give_room_back(&mut self) {
+    fn release_spare_room(&mut self) {
         // A former Primary may have asked this node for room, and failed before it said more.
         if self.disk.keeps_spare_room()
             && self.serving()
@@ -91,12 +91,12 @@ impl<M: Memory> Replica<M> {
             self.forget_room(&own);
         }
         if self.resync.is_none() {
-            self.disk.give_room_back(&mut self.env);
+            self.disk.release_spare_room(&mut self.env);
         }
     }
 
     pub(super) fn pump_volumes(&mut self) {
-        self.give_room_back();
+        self.release_spare_room();
         let asked = self.volume_changes.preparation.take();
         if let Some(asked) = asked.filter(|a| self.role.follows(a.conn)) {
             let result = match self.has_room_for_next(&asked.volumes) {
@@ -116,7 +116,7 @@ impl<M: Memory> Replica<M> {
             leader.open();
         }
         self.pump_change();
-        self.give_room_back();
+        self.release_spare_room();
     }
 
     /// The same for a table that is to come behind all that this node's log has: until the stores have come to those, a place that is
@@ -126,7 +126,7 @@ impl<M: Memory> Replica<M> {
             return self.disk.has_room_for(&mut self.env, volumes);
         }
         // With that it is tried again at once what may have failed before.
-        self.disk.hurry();
+        self.disk.apply_now();
         let failed = self.disk.room_failure(self.env.now());
         failed.map_or(HasRoom::NotYet, HasRoom::No)
     }
@@ -137,7 +137,7 @@ impl<M: Memory> Replica<M> {
             return;
         };
         match self.disk.has_room_for(&mut self.env, &next.volumes) {
-            HasRoom::Yes if self.disk.room_rests() => {
+            HasRoom::Yes if self.disk.is_room_idle() => {
                 if self.takes_away(&next.volumes) {
                     self.disk.fit_stores(Vec::new(), false);
                 }

@@ -23,7 +23,7 @@ impl<M: Memory> Replica<M> {
         self.seen.see_epoch(epoch);
         let name = self.env.name(to);
         self.disk
-            .record(|sb| (sb.promised, sb.promised_to) = (epoch, name))
+            .update_superblock(|sb| (sb.promised, sb.promised_to) = (epoch, name))
     }
 
     /// Sends what waited for the superblock.
@@ -33,8 +33,8 @@ impl<M: Memory> Replica<M> {
             self.leave_others_alone();
             self.hear_marks(None);
         }
-        while let Some(owed) = self.promises.next_due(|v| self.disk.is_recorded(v)) {
-            let promised = self.disk.known().promised;
+        while let Some(owed) = self.promises.next_due(|v| self.disk.is_version_durable(v)) {
+            let promised = self.disk.durable_state().promised;
             match owed {
                 Owed::HeartbeatAck(conn, epoch, number)
                     if promised == epoch || planted!(StaleEpochHeard) =>
@@ -210,7 +210,7 @@ impl<M: Memory> Replica<M> {
             token,
             epoch,
             incarnation: self.disk.superblock().incarnation,
-            marks: self.disk.known().fences,
+            marks: self.disk.durable_state().fences,
         }))
     }
 

@@ -61,7 +61,7 @@ impl<M: Memory> Replica<M> {
     /// The newest record that this node holds durably; of a witness the one that brought its config.
     pub(super) fn kept(&self) -> RecordId {
         if self.is_witness() {
-            let config = self.disk.known().config.as_ref();
+            let config = self.disk.durable_state().config.as_ref();
             return config.map_or(RecordId::NONE, |c| c.at);
         }
         self.disk.log().durable_id()
@@ -78,7 +78,7 @@ impl<M: Memory> Replica<M> {
     /// The latest config that this node holds durably.
     pub(super) fn durable_config(&self) -> Option<ConfigAt> {
         if self.is_witness() {
-            return self.disk.known().config.clone();
+            return self.disk.durable_state().config.clone();
         }
         self.disk
             .log()
@@ -131,11 +131,11 @@ impl<M: Memory> Replica<M> {
         if own.is_none_or(|own| own.at < at) {
             self.take_config(told.uuid, told.history, told.config);
         }
-        let durable = self.kept() >= at && self.disk.known().promised >= at.epoch;
+        let durable = self.kept() >= at && self.disk.durable_state().promised >= at.epoch;
         let version = if durable || planted!(ConfigAckOnReceipt) {
             Version::default()
         } else {
-            self.disk.record_progress()
+            self.disk.schedule_superblock_write()
         };
         let owed = Owed::Ack(conn, at.epoch, at.seq);
         self.promises.owe(version, owed);
@@ -151,7 +151,7 @@ impl<M: Memory> Replica<M> {
         let epoch = config.at.epoch;
         self.seen.see_epoch(epoch);
         self.disk.adopt_config(config);
-        self.disk.record(|sb| {
+        self.disk.update_superblock(|sb| {
             (sb.uuid, sb.history) = (uuid, history);
             sb.promised = sb.promised.max(epoch);
         })

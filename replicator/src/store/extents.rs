@@ -168,12 +168,12 @@ impl ExtentMap {
         self.carve(extent, |seq| seq <= extent.seq);
     }
 
-    fn carve(&mut self, hole: &Extent, goes: impl Fn(Seq) -> bool) {
+    fn carve(&mut self, hole: &Extent, should_remove: impl Fn(Seq) -> bool) {
         let (start, end) = (hole.start, hole.end());
         let mut from = start;
         while let Some(found) = self.first_overlap(hole.volume, from, end) {
             from = found.end();
-            if goes(found.seq) {
+            if should_remove(found.seq) {
                 self.delete(found.key());
                 if found.start < start {
                     self.add(found.within(found.start, start));

@@ -82,13 +82,13 @@ struct Count {
 impl Count {
     /// Whether that is another disk's: not a few bad blocks, but a good part of what was looked at, or something that somebody else wrote.
     /// With `all` only if nothing at all is as it should be.
-    fn is_of_another(self, all: bool) -> bool {
-        let much = if all {
+    fn is_foreign(self, all: bool) -> bool {
+        let is_widespread = if all {
             self.good == 0
         } else {
             self.bad * 4 >= self.bad + self.good || self.filled > BAD_GROUPS_MAX
         };
-        self.bad > BAD_GROUPS_MAX && much
+        self.bad > BAD_GROUPS_MAX && is_widespread
     }
 }
 
@@ -115,8 +115,8 @@ impl<'a> Expected<'a> {
     /// Looks at the store of a volume. What can not be read says nothing: a disk may be bad and this node's.
     pub fn compare(&self, volume: VolumeId, store: &mut impl BlockRead) -> Likeness {
         let resync = self.recovered.superblock.resync;
-        let is_to_be_made = resync.is_some_and(|r| r.moved >> volume.0 & 1 == 1);
-        if volume.0 >= self.recovered.sums.volumes() || is_to_be_made {
+        let is_to_be_created = resync.is_some_and(|r| r.moved >> volume.0 & 1 == 1);
+        if volume.0 >= self.recovered.sums.volumes() || is_to_be_created {
             return Likeness::Unknown;
         }
         let groups = self.recovered.sums.groups(volume);
@@ -135,7 +135,7 @@ impl<'a> Expected<'a> {
         let counts = selections.map(|groups| self.count(volume, &groups, store));
         let known = counts.iter().any(|c| c.good > 0);
         let filled = counts.iter().any(|c| c.filled_blocks > 1);
-        if counts.iter().any(|c| c.is_of_another(self.damaged)) || (filled && !known) {
+        if counts.iter().any(|c| c.is_foreign(self.damaged)) || (filled && !known) {
             Likeness::Other
         } else if known {
             Likeness::Same
@@ -155,15 +155,15 @@ impl<'a> Expected<'a> {
         let group = block / GROUP_BLOCKS;
         let later = sums.changed(volume, group) > superblock.applied.id.seq;
         // What a resync has brought is in the stores already, or on its way there.
-        let lays = superblock.resync.is_some_and(|r| r.merging || r.in_place);
-        let brought = staged.as_ref().filter(|_| lays).is_some_and(|s| {
+        let writes_stores = superblock.resync.is_some_and(|r| r.merging || r.in_place);
+        let is_resynced = staged.as_ref().filter(|_| writes_stores).is_some_and(|s| {
             volume.0 < s.volumes() && group < s.groups(volume) && s.changed(volume, group) > Seq(0)
         });
         let sum = sums.sum_for_sure(volume, block);
         // Where a record takes something away, the table may be that of after it already.
         let tables = &self.recovered.scanned.parts.tables;
         let stays = tables.iter().all(|t| block < t.volumes.blocks(volume));
-        let is_known = sum != BlockSum::UNKNOWN && !later && !brought && stays;
+        let is_known = sum != BlockSum::UNKNOWN && !later && !is_resynced && stays;
         (is_known && !self.unapplied.has(volume, block)).then_some(sum)
     }
 
@@ -208,13 +208,13 @@ impl<'a> Expected<'a> {
                 let Some(sum) = self.sum(volume, block) else {
                     continue;
                 };
-                let (blank, should_be) = (is_zero(bytes), sum == BlockSum::ZERO);
-                bad |= if should_be {
+                let (blank, expects_zero) = (is_zero(bytes), sum == BlockSum::ZERO);
+                bad |= if expects_zero {
                     !blank
                 } else {
                     !sum.admits(volume, block, bytes)
                 };
-                filled += usize::from(should_be && !blank);
+                filled += usize::from(expects_zero && !blank);
                 good |= !blank;
             }
             if bad {

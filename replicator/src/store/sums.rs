@@ -106,7 +106,7 @@ impl Table {
     }
 
     /// The sum of a block that was never recorded.
-    fn never(self) -> BlockSum {
+    fn unwritten(self) -> BlockSum {
         match self {
             Self::Stores => BlockSum::ZERO,
             Self::Staged | Self::Image => BlockSum::UNKNOWN,
@@ -161,9 +161,9 @@ pub struct SumTable {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum OnDisk {
     /// As it is in memory, or about to be.
-    Same,
+    Clean,
     /// With less than what is known by now. That may stay so.
-    Less,
+    Behind,
     /// Otherwise: it is to be written.
     Dirty,
 }
@@ -189,7 +189,7 @@ pub fn peak_memory_bytes(volumes: impl Iterator<Item = u64> + Clone) -> u64 {
         .clone()
         .map(|bytes| u64::from(pages_of(bytes)))
         .sum();
-    let cache = pages.min(SUMS_PAGES_MAX as u64) * size_of::<contents::Each>() as u64;
+    let cache = pages.min(SUMS_PAGES_MAX as u64) * size_of::<contents::PerBlock>() as u64;
     2 * (memory_bytes(volumes) + cache) + pages * summary::BYTES_PER_PAGE
 }
 
@@ -212,9 +212,9 @@ impl SumTable {
         Self {
             table,
             parts,
-            pages: vec![Contents::new(table.never(), Seq(0)); pages],
+            pages: vec![Contents::new(table.unwritten(), Seq(0)); pages],
             versions: vec![0; pages],
-            on_disk: vec![OnDisk::Same; pages],
+            on_disk: vec![OnDisk::Clean; pages],
             dirty_from: 0,
             residency: Residency::new(pages),
             lost: Vec::new(),
@@ -237,7 +237,7 @@ impl SumTable {
     /// never written; groups with new blocks count as changed by record `changed`. `kept` says how many bytes each
     /// volume keeps of what was there under its id.
     pub fn resize(&mut self, sizes: impl Iterator<Item = u64>, kept: &[u64], changed: Seq) {
-        let never = self.table.never();
+        let unwritten = self.table.unwritten();
         let mut next = Self::new(self.table, sizes);
         next.keep_at_most(self.keeps_at_most());
         for (at, part) in next.parts.clone().iter().enumerate() {
@@ -249,15 +249,15 @@ impl SumTable {
                 let to = first + page;
                 if let Some(old) = old.filter(|_| page < kept_pages) {
                     let from = old.first_page as usize + page;
-                    let nothing = Contents::new(never, Seq(0));
-                    next.pages[to] = std::mem::replace(&mut self.pages[from], nothing);
+                    let blank = Contents::new(unwritten, Seq(0));
+                    next.pages[to] = std::mem::replace(&mut self.pages[from], blank);
                     next.versions[to] = self.versions[from];
                     next.on_disk[to] = self.on_disk[from];
                     next.dirty_pages += usize::from(next.on_disk[to] == OnDisk::Dirty);
                 } else {
-                    next.pages[to] = Contents::new(never, changed);
+                    next.pages[to] = Contents::new(unwritten, changed);
                     if changed > Seq(0) {
-                        next.touch(to);
+                        next.mark_dirty(to);
                     }
                 }
             }
@@ -271,12 +271,12 @@ impl SumTable {
                 };
                 let end = Change::End {
                     blocks: end,
-                    never,
+                    unwritten,
                     seq,
                 };
                 let edge = first + kept_pages - 1;
                 next.pages[edge].apply(end);
-                next.touch(edge);
+                next.mark_dirty(edge);
             }
         }
         next.count_residents();
@@ -292,7 +292,7 @@ impl SumTable {
     }
 
     /// The page of a block, and its place there.
-    fn place(&self, volume: VolumeId, block: u64) -> (usize, usize) {
+    fn locate(&self, volume: VolumeId, block: u64) -> (usize, usize) {
         let part = &self.parts[usize::from(volume.0)];
         assert!(block < part.blocks, "a block of the volume");
         let page = part.first_page as usize + index(block / PAGE_BLOCKS);
@@ -300,8 +300,8 @@ impl SumTable {
     }
 
     /// The page of a group, and its place there.
-    fn group_place(&self, volume: VolumeId, group: u64) -> (usize, usize) {
-        let (page, block) = self.place(volume, group * GROUP_BLOCKS);
+    fn locate_group(&self, volume: VolumeId, group: u64) -> (usize, usize) {
+        let (page, block) = self.locate(volume, group * GROUP_BLOCKS);
         (page, block / index(GROUP_BLOCKS))
     }
 
@@ -333,7 +333,7 @@ impl SumTable {
     /// What is known of a block.
     #[must_use]
     pub fn sum(&self, volume: VolumeId, block: u64) -> BlockSum {
-        let (page, at) = self.place(volume, block);
+        let (page, at) = self.locate(volume, block);
         self.pages[page].sum(at)
     }
 
@@ -343,18 +343,18 @@ impl SumTable {
         &self,
         volume: VolumeId,
         range: Range<u64>,
-        is_it: impl Fn(Option<BlockSum>) -> bool,
+        predicate: impl Fn(Option<BlockSum>) -> bool,
     ) -> Option<u64> {
         let mut block = range.start;
         while block < range.end {
-            let (page, at) = self.place(volume, block);
+            let (page, at) = self.locate(volume, block);
             let next = (block - at as u64 + PAGE_BLOCKS).min(range.end);
             let found = match &self.pages[page] {
-                Contents::Evicted(_) => is_it(None).then_some(block),
-                Contents::Same { sum, .. } => is_it(Some(*sum)).then_some(block),
-                Contents::Each(each) => {
-                    let mut rest = each.sums[at..].iter().zip(block..next);
-                    rest.find(|(sum, _)| is_it(Some(**sum)))
+                Contents::Evicted(_) => predicate(None).then_some(block),
+                Contents::Uniform { sum, .. } => predicate(Some(*sum)).then_some(block),
+                Contents::PerBlock(per_block) => {
+                    let mut rest = per_block.sums[at..].iter().zip(block..next);
+                    rest.find(|(sum, _)| predicate(Some(**sum)))
                         .map(|(_, block)| block)
                 }
             };
@@ -385,7 +385,7 @@ impl SumTable {
     /// The last record that changed a group.
     #[must_use]
     pub fn changed(&self, volume: VolumeId, group: u64) -> Seq {
-        let (page, at) = self.group_place(volume, group);
+        let (page, at) = self.locate_group(volume, group);
         self.pages[page].group(at).seq()
     }
 
@@ -410,7 +410,7 @@ impl SumTable {
     pub fn next_changed(&self, volume: VolumeId, from: u64) -> Option<u64> {
         let (groups, mut group) = (self.groups(volume), from);
         while group < groups {
-            let (page, at) = self.group_place(volume, group);
+            let (page, at) = self.locate_group(volume, group);
             let first = group - at as u64;
             if let Some(found) = self.pages[page].next_changed(at) {
                 return Some(first + found as u64).filter(|found| *found < groups);
@@ -425,13 +425,13 @@ impl SumTable {
     /// the others hold, and the group did change.
     #[must_use]
     pub fn is_marked(&self, volume: VolumeId, group: u64) -> bool {
-        let (page, at) = self.group_place(volume, group);
+        let (page, at) = self.locate_group(volume, group);
         self.pages[page].group(at).is_marked()
     }
 
     /// Marks a group.
     pub fn mark(&mut self, volume: VolumeId, group: u64) {
-        let (page, group) = self.group_place(volume, group);
+        let (page, group) = self.locate_group(volume, group);
         self.change(page, Change::Mark { group });
     }
 
@@ -449,7 +449,7 @@ impl SumTable {
     fn change(&mut self, page: usize, change: Change) -> bool {
         let is_changed = self.edit(page, |contents| contents.apply(change));
         if is_changed {
-            self.touch(page);
+            self.mark_dirty(page);
         }
         is_changed
     }
@@ -460,7 +460,7 @@ impl SumTable {
     }
 
     /// A page has to be written.
-    fn touch(&mut self, page: usize) {
+    fn mark_dirty(&mut self, page: usize) {
         if self.on_disk[page] != OnDisk::Dirty {
             self.on_disk[page] = OnDisk::Dirty;
             self.dirty_pages += 1;
@@ -471,11 +471,11 @@ impl SumTable {
 
     /// Records the contents of one block.
     pub fn set(&mut self, volume: VolumeId, block: u64, sum: BlockSum) {
-        let (page, first) = self.place(volume, block);
+        let (page, first) = self.locate(volume, block);
         let write = Change::Write {
             first,
             sums: ArrayVec::from_iter([sum]),
-            is_whole: false,
+            covers_group: false,
             seq: Seq(0),
         };
         self.change(page, write);
@@ -483,17 +483,17 @@ impl SumTable {
 
     /// Records that a record changed a group.
     pub fn set_changed(&mut self, volume: VolumeId, group: u64, seq: Seq) {
-        let (page, group) = self.group_place(volume, group);
+        let (page, group) = self.locate_group(volume, group);
         self.change(page, Change::Changed { group, seq });
     }
 
     /// The same, unless a later one is known to have.
     pub fn raise_changed(&mut self, volume: VolumeId, group: u64, seq: Seq) {
-        let (page, first) = self.place(volume, group * GROUP_BLOCKS);
+        let (page, first) = self.locate(volume, group * GROUP_BLOCKS);
         let write = Change::Write {
             first,
             sums: ArrayVec::new(),
-            is_whole: false,
+            covers_group: false,
             seq,
         };
         self.change(page, write);
@@ -510,14 +510,14 @@ impl SumTable {
     ) {
         let (mut block, end) = (start, start + blocks);
         while block < end {
-            let (page, first) = self.place(volume, block);
+            let (page, first) = self.locate(volume, block);
             let group = block / GROUP_BLOCKS * GROUP_BLOCKS;
             let group_end = (group + GROUP_BLOCKS).min(self.blocks(volume));
             let next = end.min(group_end);
             let write = Change::Write {
                 first,
                 sums: (block..next).map(&sum).collect(),
-                is_whole: block == group && next == group_end,
+                covers_group: block == group && next == group_end,
                 seq,
             };
             self.change(page, write);
@@ -545,13 +545,13 @@ impl SumTable {
     fn fill(&mut self, volume: VolumeId, blocks: Range<u64>, seq: Seq, sum: BlockSum) {
         let mut block = blocks.start;
         while block < blocks.end {
-            let (page, at) = self.place(volume, block);
+            let (page, at) = self.locate(volume, block);
             let page_end = (block - at as u64 + PAGE_BLOCKS).min(self.blocks(volume));
             let next = page_end.min(blocks.end);
             if at == 0 && next == page_end {
                 let seq = self.newest_of(page).max(seq);
                 self.edit(page, |contents| *contents = Contents::new(sum, seq));
-                self.touch(page);
+                self.mark_dirty(page);
             } else {
                 self.write(volume, block, next - block, seq, |_| sum);
             }
@@ -609,16 +609,16 @@ impl SumTable {
         for v in (0..self.parts.len()).filter(|v| volumes >> v & 1 == 1) {
             let first = self.parts[v].first_page as usize;
             for page in first..first + self.parts[v].pages() {
-                let nothing = Contents::new(BlockSum::UNKNOWN, Seq(0));
-                self.edit(page, |contents| *contents = nothing);
-                self.touch(page);
+                let blank = Contents::new(BlockSum::UNKNOWN, Seq(0));
+                self.edit(page, |contents| *contents = blank);
+                self.mark_dirty(page);
             }
         }
     }
 
     /// Forgets a group: nothing is known of its blocks.
     pub fn forget(&mut self, volume: VolumeId, group: u64) {
-        let (page, group) = self.group_place(volume, group);
+        let (page, group) = self.locate_group(volume, group);
         self.change(page, Change::Forget { group });
     }
 }

@@ -114,16 +114,16 @@ layout!(Report: 944 {
     volumes: 872,
     fences: 880,
     epochs: List { length_at: 150, items_at: 944 },
-} then epochs if is_possible);
+} then epochs if is_valid);
 
 impl Report {
-    fn is_possible(&self) -> bool {
-        rises(&self.epochs)
+    fn is_valid(&self) -> bool {
+        is_ascending(&self.epochs)
     }
 }
 
 /// Whether a history of epochs is one: both numbers rise.
-fn rises(epochs: &EpochHistory) -> bool {
+fn is_ascending(epochs: &EpochHistory) -> bool {
     epochs.is_sorted_by(|a, b| a.epoch < b.epoch && a.seq < b.seq)
 }
 

@@ -54,14 +54,14 @@ pub(crate) struct Load<B> {
     /// Where the next one is in there.
     at: u32,
     /// Reads in flight.
-    left: u8,
+    pending: u8,
     error: Option<DiskError>,
-    why: LoadFor,
+    reason: LoadFor,
 }
 
 impl<B: Buffer> Load<B> {
     pub(crate) fn why(&self) -> LoadFor {
-        self.why
+        self.reason
     }
 
     pub(crate) fn error(&self) -> Option<DiskError> {
@@ -79,12 +79,12 @@ impl<M: Memory> Disk<M> {
     /// Whether an entry is on its way back into the log.
     fn is_loading(&self, number: u64) -> bool {
         let mut loads = self.loads.iter().flatten();
-        loads.any(|l| (l.next..l.end).contains(&number) && l.why.is_kept())
+        loads.any(|l| (l.next..l.end).contains(&number) && l.reason.is_kept())
     }
 
     /// Brings a batch back into memory. `false` if that must be tried again later.
-    pub(crate) fn load(&mut self, env: &mut Env<M>, number: u64, why: LoadFor) -> bool {
-        self.load_until(env, number, number + 1, why).is_some()
+    pub(crate) fn load(&mut self, env: &mut Env<M>, number: u64, reason: LoadFor) -> bool {
+        self.load_until(env, number, number + 1, reason).is_some()
     }
 
     /// The same, and in the same read those before `end` that follow it and are not in memory either. Returns the number of the first one
@@ -94,15 +94,15 @@ impl<M: Memory> Disk<M> {
         env: &mut Env<M>,
         number: u64,
         end: u64,
-        why: LoadFor,
+        reason: LoadFor,
     ) -> Option<u64> {
-        let is_coming = |number| why.is_kept() && self.is_loading(number);
-        if is_coming(number) {
+        let is_pending = |number| reason.is_kept() && self.is_loading(number);
+        if is_pending(number) {
             return Some(number + 1);
         }
         let first = self.log.entry(number)?;
         let (mut next, mut blocks, mut checksum) = (number + 1, first.blocks, first.checksum);
-        while next < end && !is_coming(next) {
+        while next < end && !is_pending(next) {
             let entry = self.log.entry(next)?;
             if entry.buffer.is_some() || blocks + entry.blocks > LOAD_BLOCKS_MAX {
                 break;
@@ -112,16 +112,16 @@ impl<M: Memory> Disk<M> {
             next += 1;
         }
         let slot = self.loads.iter().position(Option::is_none)?;
-        let purpose = match why {
+        let purpose = match reason {
             LoadFor::Apply => Purpose::Apply,
             LoadFor::Read | LoadFor::Feed(_) | LoadFor::Fetch(..) => Purpose::Core,
         };
         let buffer = env.alloc(purpose, blocks)?;
-        let mut left = 0;
+        let mut pending = 0;
         for (offset, first, count) in self.log.ring_parts(first.position, blocks) {
             let buffer = buffer.slice(first, count);
             env.issue(For::Load { slot }, DiskOp::JournalRead { offset, buffer });
-            left += 1;
+            pending += 1;
         }
         self.loads[slot] = Some(Load {
             next: number,
@@ -129,30 +129,30 @@ impl<M: Memory> Disk<M> {
             checksum,
             buffer,
             at: 0,
-            left,
+            pending,
             error: None,
-            why,
+            reason,
         });
         Some(next)
     }
 
     /// A read has ended: the load that it was for, if that is complete.
-    pub(crate) fn loaded(
+    pub(crate) fn on_load_read(
         &mut self,
         slot: usize,
         result: Result<(), DiskError>,
     ) -> Option<Load<M::Buffer>> {
         let load = self.loads[slot].as_mut()?;
-        load.left -= 1;
+        load.pending -= 1;
         load.error = load.error.or(result.err());
-        if load.left > 0 {
+        if load.pending > 0 {
             return None;
         }
         self.loads[slot].take()
     }
 
     /// The next batch of a load that is for a peer; those for applies and reads are put back into the log on the way.
-    pub(crate) fn next_of(
+    pub(crate) fn next_loaded_batch(
         &mut self,
         load: &mut Load<M::Buffer>,
     ) -> Result<Option<(u64, M::Buffer)>, Unreadable> {
@@ -172,7 +172,7 @@ impl<M: Memory> Disk<M> {
                 }
                 return Err(Unreadable { is_applied });
             }
-            if !load.why.is_kept() {
+            if !load.reason.is_kept() {
                 return Ok(Some((number, buffer)));
             }
             entry.buffer = (!is_applied).then_some(buffer);

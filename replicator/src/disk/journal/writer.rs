@@ -21,7 +21,7 @@ const _: () = assert!(GROUPS_MAX * PARTS_MAX <= INFLIGHT_BATCHES_MAX);
 struct Group {
     /// The number of the entry after its last: that is its name.
     end: u64,
-    left: u8,
+    pending: u8,
 }
 
 /// Journal writes in flight, oldest first.
@@ -87,15 +87,15 @@ impl Writer {
             }
         }
         let offset = offset.expect("there was an entry to write");
-        let (end, mut left) = (self.issued, 0);
+        let (end, mut pending) = (self.issued, 0);
         for op in wrapped
             .into_iter()
             .chain([DiskOp::JournalWrite { offset, parts }])
         {
             env.issue(For::Journal { group: end }, op);
-            left += 1;
+            pending += 1;
         }
-        self.groups.push(Group { end, left });
+        self.groups.push(Group { end, pending });
     }
 
     /// A write has ended. Everything before the entry with the returned number is durable then.
@@ -103,9 +103,9 @@ impl Writer {
         let groups = &mut self.groups;
         let group = groups.iter_mut().find(|g| g.end == group);
         let group = group.expect("a group has its writes");
-        group.left -= 1;
+        group.pending -= 1;
         let mut end = None;
-        while groups.first().is_some_and(|first| first.left == 0) {
+        while groups.first().is_some_and(|first| first.pending == 0) {
             end = Some(groups.remove(0).end);
         }
         end

@@ -204,7 +204,7 @@ pub(super) struct Rig {
     env: Env<Heap>,
     files: Files,
     /// With the number of the newest write when it was started.
-    flying: Vec<(u64, Ticket, DiskOp<Bytes>)>,
+    in_flight: Vec<(u64, Ticket, DiskOp<Bytes>)>,
     rng: Rng,
     /// What each record writes: a byte to a block.
     records: BTreeMap<Seq, Vec<(u64, u8)>>,
@@ -268,7 +268,7 @@ impl Rig {
             disk,
             env,
             files,
-            flying: Vec::new(),
+            in_flight: Vec::new(),
             rng: Rng::new(seed),
             records: BTreeMap::new(),
             hangs: false,
@@ -325,7 +325,7 @@ impl Rig {
         self.settle();
         let version = self.disk.cut_after(seq);
         self.records.retain(|s, _| *s <= seq);
-        while !self.disk.is_recorded(version) {
+        while !self.disk.is_version_durable(version) {
             self.run(1);
         }
     }
@@ -353,7 +353,7 @@ impl Rig {
         };
         assert!(matches!(self.env.ended(ticket), For::Room));
         let full = DiskError::Os(28);
-        self.disk.room_ended(&mut self.env, Err(full));
+        self.disk.on_room_op_done(&mut self.env, Err(full));
         let asked = self.disk.has_room_for(&mut self.env, &larger);
         assert_eq!(asked, HasRoom::No(full));
     }
@@ -365,11 +365,11 @@ impl Rig {
             self.env.time_is(now);
             for _ in 0..self.rng.below(4) {
                 let stuck = |op: &DiskOp<Bytes>| self.hangs && op.changes_stores();
-                let free = self.flying.iter().enumerate();
+                let free = self.in_flight.iter().enumerate();
                 let free: Vec<_> = free.filter(|(_, f)| !stuck(&f.2)).map(|f| f.0).collect();
                 if !free.is_empty() {
                     let at = free[self.rng.below(free.len() as u64) as usize];
-                    let (started, ticket, op) = self.flying.remove(at);
+                    let (started, ticket, op) = self.in_flight.remove(at);
                     let fails = self.is_full && matches!(op, DiskOp::StoreWrite { .. });
                     if fails {
                         self.tell(ticket, Err(DiskError::Os(28)));
@@ -396,7 +396,7 @@ impl Rig {
             while let Some(output) = self.env.take() {
                 match output {
                     Output::Disk { ticket, op } => {
-                        self.flying.push((self.files.writes, ticket, op));
+                        self.in_flight.push((self.files.writes, ticket, op));
                     }
                     Output::Log(line) => self.said.push(line.text),
                     _ => {}
@@ -412,16 +412,19 @@ impl Rig {
 
     fn tell(&mut self, ticket: Ticket, result: Result<(), DiskError>) {
         match self.env.ended(ticket) {
-            For::Journal { group } => self.disk.journal_written(group, Ok(())).unwrap(),
-            For::Metadata => self.disk.superblock_written(&mut self.env, Ok(())).unwrap(),
+            For::Journal { group } => self.disk.on_journal_written(group, Ok(())).unwrap(),
+            For::Metadata => self
+                .disk
+                .on_superblock_written(&mut self.env, Ok(()))
+                .unwrap(),
             For::Load { slot } => {
-                if let Some(mut load) = self.disk.loaded(slot, Ok(())) {
-                    while self.disk.next_of(&mut load).unwrap().is_some() {}
+                if let Some(mut load) = self.disk.on_load_read(slot, Ok(())) {
+                    while self.disk.next_loaded_batch(&mut load).unwrap().is_some() {}
                 }
             }
-            For::Page { index } => self.disk.page_written(index, Ok(())).unwrap(),
-            For::Job => self.disk.job_op_ended(result).unwrap(),
-            For::Stage { .. } => self.disk.staged_written(&mut self.env),
+            For::Page { index } => self.disk.on_page_written(index, Ok(())).unwrap(),
+            For::Job => self.disk.on_job_op_done(result).unwrap(),
+            For::Stage { .. } => self.disk.on_stage_written(&mut self.env),
             other => panic!("nobody asked for {other:?}"),
         }
     }
@@ -483,7 +486,7 @@ impl Rig {
     /// Of what is not durable any part may arrive, and the node starts again.
     pub(super) fn cut_power(&mut self) {
         let durable = self.durable();
-        for (started, _, op) in std::mem::take(&mut self.flying) {
+        for (started, _, op) in std::mem::take(&mut self.in_flight) {
             let reads = matches!(op, DiskOp::JournalRead { .. });
             let flushes = matches!(op, DiskOp::StoreFlush { .. } | DiskOp::SideFlush { .. });
             match &op {
@@ -514,7 +517,7 @@ impl Rig {
         for _ in 0..20_000 {
             self.run(1);
             let rests = self.disk.is_settled() && self.disk.all_applied();
-            if rests && self.flying.is_empty() && self.disk.journal_is_durable() {
+            if rests && self.in_flight.is_empty() && self.disk.journal_is_durable() {
                 return;
             }
         }
@@ -574,8 +577,8 @@ impl Rig {
         self.files.keep(|_| true);
     }
 
-    pub(super) fn mend(&mut self, block: u64, copy: Copy) {
-        self.disk.mend(Mend {
+    pub(super) fn repair(&mut self, block: u64, copy: Copy) {
+        self.disk.submit_repair(Repair {
             volume: VOLUME,
             block,
             copy: Some(Bytes::new(copy.bytes)),

@@ -592,7 +592,7 @@ fn a_start_does_not_wait_for_all_that_a_large_ring_holds() {
     let mut disk = Disk::with(&log);
     let floor = log.len() - 5;
     let superblock = node(&log, Some(floor), Some(floor));
-    let found = scan_back(&superblock, &mut disk, 500);
+    let found = scan_with_limit(&superblock, &mut disk, 500);
     assert_eq!(end_of(&found), chain.tail.id);
     let behind = superblock.applied.position - found.parts.start.position;
     assert!((400..=500).contains(&behind), "{behind}");

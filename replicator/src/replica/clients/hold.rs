@@ -59,7 +59,7 @@ impl<M: Memory> Replica<M> {
             deadline,
             ask_at: self.env.now(),
         });
-        self.disk.hurry();
+        self.disk.apply_now();
         None
     }
 
@@ -89,7 +89,7 @@ impl<M: Memory> Replica<M> {
         };
         let committed =
             self.serving() && self.lease_runs() && self.disk.committed() == self.admitted();
-        let rests = self.disk.is_settled() && self.disk.room_rests();
+        let rests = self.disk.is_settled() && self.disk.is_room_idle();
         let drained = committed && self.disk.all_applied() && rests;
         let late = self.env.now() >= waiting.deadline;
         // What is copied shall hold no block that is known to be bad.

@@ -222,7 +222,7 @@ impl<M: Memory> Replica<M> {
         self.serves.forget_resync(conn);
         // The peer begins anew with each change of the volumes that its stream holds, and the stream begins before that until then.
         if !self.disk.log().unapplied_volumes().is_empty() {
-            self.disk.hurry();
+            self.disk.apply_now();
         }
         let has = staged != RecordId::NONE && self.disk.log().contains(staged);
         let common = if has {

@@ -133,12 +133,12 @@ impl<M: Memory> Replica<M> {
     }
 
     /// Something that was brought is written. Without room for it the resync waits; everything else ends this node.
-    pub(in crate::replica) fn staged_written(
+    pub(in crate::replica) fn on_stage_written(
         &mut self,
         serial: u64,
         result: Result<(), DiskError>,
     ) {
-        self.disk.staged_written(&mut self.env);
+        self.disk.on_stage_written(&mut self.env);
         let Some(resync) = self.resync.as_mut().filter(|r| r.serial == serial) else {
             return;
         };

@@ -153,7 +153,7 @@ impl<M: Memory> Replica<M> {
         let resync = self.resync.as_mut().expect("it is staged");
         resync.phase = Phase::Job;
         let serial = resync.serial;
-        self.disk.submit(Job::Open { serial });
+        self.disk.submit(Job::ForgetSums { serial });
     }
 
     /// That is durable: blocks may be written in place.

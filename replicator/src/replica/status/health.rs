@@ -69,7 +69,7 @@ impl<M: Memory> Replica<M> {
         if let Some(reason) = self.life.failed() {
             return down(reason);
         }
-        if self.disk.strange().any() {
+        if self.disk.foreign_stores().any() {
             return down(
                 "Inconsistent: a store is not the one that this node wrote, and nothing is written to it",
             );

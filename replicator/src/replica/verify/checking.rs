@@ -115,7 +115,7 @@ impl<M: Memory> Replica<M> {
             return Step::Answer { is_known: true };
         }
         let (now, ask, as_of) = (self.env.now(), check.ask, self.disk.sums_as_of());
-        let wanted = ask.as_of.max(self.disk.former_until());
+        let wanted = ask.as_of.max(self.disk.maybe_applied_until());
         // What is asked of the sums alone is read at the record that they are to be as of, and only where they are in doubt.
         let doubts = !ask.read && matches!(check.state, State::Read | State::Reading(..));
         if doubts {
@@ -159,7 +159,7 @@ impl<M: Memory> Replica<M> {
     /// Begins to read the next blocks, if that can be.
     fn check_reads(&mut self, check: &mut Check, blocks: &Range<u64>, doubts: bool) -> Step {
         let (now, volume) = (self.env.now(), check.ask.volume);
-        let rests = self.disk.applies_nothing();
+        let rests = self.disk.is_apply_idle();
         if doubts {
             let next = self
                 .disk
@@ -292,7 +292,7 @@ impl<M: Memory> Replica<M> {
         let (sums, ask) = (self.disk.sums(), check.ask);
         // What was applied before the last start and is not again is in it as well: it is no image then.
         let as_of = self.disk.sums_as_of();
-        let is_whole = as_of >= self.disk.former_until();
+        let is_whole = as_of >= self.disk.maybe_applied_until();
         let mut checked = Checked {
             token: ask.token,
             as_of: if is_whole { as_of } else { Seq(0) },

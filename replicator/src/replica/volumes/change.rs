@@ -104,13 +104,13 @@ impl<M: Memory> Replica<M> {
     /// Whether a change is done.
     fn go_on_with_change(&mut self, change: &mut Change) -> Result<bool, AdminError> {
         if let Some(record) = change.record {
-            let known = self.disk.known().committed >= record;
+            let known = self.disk.durable_state().committed >= record;
             let done = known && self.disk.log().applied_id().seq >= record;
             if done {
                 self.env
                     .info(format!("{}: done with record {record}", change.text));
             } else {
-                self.disk.hurry();
+                self.disk.apply_now();
             }
             return Ok(done);
         }
@@ -200,7 +200,7 @@ impl<M: Memory> Replica<M> {
     /// If the log takes a record now.
     fn append_volumes(&mut self, change: &mut Change) {
         self.close_batch();
-        self.disk.hurry();
+        self.disk.apply_now();
         let volumes = Payload::Volumes(Box::new(change.target.clone()));
         if self.append_control(Kind::Volumes, volumes) {
             let record = self.disk.log().tail().id;

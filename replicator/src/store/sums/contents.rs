@@ -10,17 +10,17 @@ use crate::types::*;
 #[derive(Clone, Debug)]
 pub(super) enum Contents {
     /// Of all blocks and groups the same.
-    Same {
+    Uniform {
         changed: Changed,
         sum: BlockSum,
     },
-    Each(Box<Each>),
+    PerBlock(Box<PerBlock>),
     /// It is on the disk. Until it is read back nothing is known of its blocks.
     Evicted(Evicted),
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Each {
+pub(super) struct PerBlock {
     pub(super) changed: [Changed; PAGE_GROUPS],
     pub(super) sums: [BlockSum; PAGE_BLOCKS as usize],
 }
@@ -74,7 +74,7 @@ pub(super) enum Change {
     Write {
         first: usize,
         sums: ArrayVec<BlockSum, GROUP_SUMS>,
-        is_whole: bool,
+        covers_group: bool,
         seq: Seq,
     },
     /// This record was the last one to change a group.
@@ -100,7 +100,7 @@ pub(super) enum Change {
     /// The volume ended after so many blocks of the page, and there is something new behind that, which changed with a record.
     End {
         blocks: usize,
-        never: BlockSum,
+        unwritten: BlockSum,
         seq: Seq,
     },
 }
@@ -109,7 +109,7 @@ impl Contents {
     /// Nothing was ever recorded, but that all of it changed with a record.
     pub(super) fn new(sum: BlockSum, seq: Seq) -> Self {
         let changed = Changed::new(seq, false);
-        Self::Same { changed, sum }
+        Self::Uniform { changed, sum }
     }
 
     /// It is on the disk from here on, and no later record has changed any of it.
@@ -122,7 +122,7 @@ impl Contents {
     }
 
     pub(super) fn takes_memory(&self) -> bool {
-        matches!(self, Self::Each(_))
+        matches!(self, Self::PerBlock(_))
     }
 
     pub(super) fn is_evicted(&self) -> bool {
@@ -131,8 +131,8 @@ impl Contents {
 
     pub(super) fn sum(&self, block: usize) -> BlockSum {
         match self {
-            Self::Same { sum, .. } => *sum,
-            Self::Each(each) => each.sums[block],
+            Self::Uniform { sum, .. } => *sum,
+            Self::PerBlock(per_block) => per_block.sums[block],
             Self::Evicted(_) => BlockSum::UNKNOWN,
         }
     }
@@ -140,8 +140,8 @@ impl Contents {
     /// Its groups, or one that stands for all of them.
     fn groups(&self) -> &[Changed] {
         match self {
-            Self::Each(each) => &each.changed,
-            Self::Same { changed, .. } | Self::Evicted(Evicted { changed, .. }) => {
+            Self::PerBlock(per_block) => &per_block.changed,
+            Self::Uniform { changed, .. } | Self::Evicted(Evicted { changed, .. }) => {
                 std::slice::from_ref(changed)
             }
         }
@@ -149,8 +149,8 @@ impl Contents {
 
     fn groups_mut(&mut self) -> &mut [Changed] {
         match self {
-            Self::Each(each) => &mut each.changed,
-            Self::Same { changed, .. } | Self::Evicted(Evicted { changed, .. }) => {
+            Self::PerBlock(per_block) => &mut per_block.changed,
+            Self::Uniform { changed, .. } | Self::Evicted(Evicted { changed, .. }) => {
                 std::slice::from_mut(changed)
             }
         }
@@ -173,16 +173,16 @@ impl Contents {
     }
 
     /// To be changed block by block.
-    pub(super) fn each(&mut self) -> &mut Each {
-        if let Self::Same { changed, sum } = *self {
-            *self = Self::Each(Box::new(Each {
+    pub(super) fn per_block(&mut self) -> &mut PerBlock {
+        if let Self::Uniform { changed, sum } = *self {
+            *self = Self::PerBlock(Box::new(PerBlock {
                 changed: [changed; PAGE_GROUPS],
                 sums: [sum; PAGE_BLOCKS as usize],
             }));
         }
         match self {
-            Self::Each(each) => each,
-            Self::Same { .. } => unreachable!("it was just made"),
+            Self::PerBlock(per_block) => per_block,
+            Self::Uniform { .. } => unreachable!("it was just made"),
             Self::Evicted(_) => {
                 panic!("a page has to be read back before its blocks change one by one")
             }
@@ -191,45 +191,50 @@ impl Contents {
 
     /// Gives the memory back if the same is known of all by now. What is behind the volume's end counts as well, and is never known to be
     /// otherwise.
-    pub(super) fn settle(&mut self) {
-        let Self::Each(each) = self else { return };
-        let (changed, sum) = (each.changed[0], each.sums[0]);
-        if each.changed.iter().all(|c| *c == changed) && each.sums.iter().all(|s| *s == sum) {
-            *self = Self::Same { changed, sum };
+    pub(super) fn compact(&mut self) {
+        let Self::PerBlock(per_block) = self else {
+            return;
+        };
+        let (changed, sum) = (per_block.changed[0], per_block.sums[0]);
+        if per_block.changed.iter().all(|c| *c == changed)
+            && per_block.sums.iter().all(|s| *s == sum)
+        {
+            *self = Self::Uniform { changed, sum };
         }
     }
 
     /// Does something to it, or keeps that until it is read back. Whether there was anything to do.
     pub(super) fn apply(&mut self, change: Change) -> bool {
         if let Self::Evicted(page) = self {
-            return page.keep(change);
+            return page.defer(change);
         }
         match change {
             Change::Write {
                 first,
                 sums,
-                is_whole,
+                covers_group,
                 seq,
             } => {
                 let group = first / GROUP_SUMS;
                 let before = self.group(group);
-                let changed = Changed::new(before.seq().max(seq), before.is_marked() && !is_whole);
+                let changed =
+                    Changed::new(before.seq().max(seq), before.is_marked() && !covers_group);
                 let is_same = |(block, sum): (usize, &BlockSum)| self.sum(block) == *sum;
                 if changed == before && (first..).zip(&sums).all(is_same) {
                     return false;
                 }
-                let each = self.each();
-                each.changed[group] = changed;
-                each.sums[first..first + sums.len()].copy_from_slice(&sums);
+                let per_block = self.per_block();
+                per_block.changed[group] = changed;
+                per_block.sums[first..first + sums.len()].copy_from_slice(&sums);
             }
             Change::Changed { group, seq } => {
                 let before = self.group(group);
                 if before.seq() != seq {
-                    self.each().changed[group] = Changed::new(seq, before.is_marked());
+                    self.per_block().changed[group] = Changed::new(seq, before.is_marked());
                 }
                 // A resync says so of all groups, one after the other.
                 if group + 1 == PAGE_GROUPS {
-                    self.settle();
+                    self.compact();
                 }
             }
             Change::Mark { group } => {
@@ -237,9 +242,9 @@ impl Contents {
                 if before.is_marked() {
                     return false;
                 }
-                self.each().changed[group] = Changed::new(before.seq(), true);
+                self.per_block().changed[group] = Changed::new(before.seq(), true);
             }
-            Change::Forget { group } => self.each().forget(group),
+            Change::Forget { group } => self.per_block().forget(group),
             Change::Doubt(seq) => {
                 for group in self.groups_mut() {
                     *group = Changed::new(group.seq().max(seq), true);
@@ -257,13 +262,13 @@ impl Contents {
                 if self.newest(PAGE_GROUPS) <= known {
                     return false;
                 }
-                if let Self::Each(each) = self {
+                if let Self::PerBlock(per_block) = self {
                     for group in 0..PAGE_GROUPS {
-                        if each.changed[group].seq() > known {
-                            each.forget(group);
+                        if per_block.changed[group].seq() > known {
+                            per_block.forget(group);
                         }
                     }
-                    self.settle();
+                    self.compact();
                 } else {
                     *self = Self::new(BlockSum::UNKNOWN, Seq(0));
                 }
@@ -275,23 +280,27 @@ impl Contents {
                 }
                 return any;
             }
-            Change::End { blocks, never, seq } => {
+            Change::End {
+                blocks,
+                unwritten,
+                seq,
+            } => {
                 let first_new = blocks.div_ceil(GROUP_SUMS);
-                let each = self.each();
-                each.sums[blocks..].fill(never);
-                each.changed[first_new..].fill(Changed::new(seq, false));
+                let per_block = self.per_block();
+                per_block.sums[blocks..].fill(unwritten);
+                per_block.changed[first_new..].fill(Changed::new(seq, false));
                 if !blocks.is_multiple_of(GROUP_SUMS) {
-                    let edge = &mut each.changed[first_new - 1];
+                    let edge = &mut per_block.changed[first_new - 1];
                     *edge = Changed::new(edge.seq().max(seq), edge.is_marked());
                 }
-                self.settle();
+                self.compact();
             }
         }
         true
     }
 }
 
-impl Each {
+impl PerBlock {
     fn forget(&mut self, group: usize) {
         self.changed[group] = Changed::new(Seq(0), false);
         self.sums[group * GROUP_SUMS..][..GROUP_SUMS].fill(BlockSum::UNKNOWN);
@@ -304,7 +313,7 @@ impl Evicted {
         self.changed.seq()
     }
 
-    fn keep(&mut self, change: Change) -> bool {
+    fn defer(&mut self, change: Change) -> bool {
         let before = self.newest();
         let newest = match &change {
             Change::DoubtAfter(known) | Change::ForgetAfter(known) if before <= *known => {

@@ -193,10 +193,10 @@ impl SumTable {
         volumes: impl Iterator<Item = u64>,
         disk: &mut impl BlockRead,
         applied: Seq,
-        tell: impl FnMut(PageRead),
+        report: impl FnMut(PageRead),
     ) -> Self {
         let mut loaded = Self::new(table, volumes);
-        loaded.read(disk, applied, None, tell);
+        loaded.read(disk, applied, None, report);
         loaded
     }
 
@@ -206,7 +206,7 @@ impl SumTable {
         disk: &mut impl BlockRead,
         applied: Seq,
         regions: Option<&Regions>,
-        mut tell: impl FnMut(PageRead),
+        mut report: impl FnMut(PageRead),
     ) {
         let pages = self.versions.len();
         let mut slots = [vec![0; AREA_BYTES as usize], vec![0; AREA_BYTES as usize]];
@@ -223,7 +223,8 @@ impl SumTable {
                     continue;
                 }
                 // What the summary says of them is out of date.
-                self.pages[first..first + count].fill(Contents::new(self.table.never(), Seq(0)));
+                self.pages[first..first + count]
+                    .fill(Contents::new(self.table.unwritten(), Seq(0)));
                 self.versions[first..first + count].fill(0);
             }
             // Most of a large volume may never have been written. To ask for the next data can take as long as there are holes.
@@ -246,7 +247,7 @@ impl SumTable {
                     let two = [&slots[0][at.clone()], &slots[1][at]];
                     self.load_page(first + n, two, applied)
                 };
-                tell(PageRead {
+                report(PageRead {
                     volume: VolumeId(
                         u16::try_from(self.part_of(first + n)).expect("at most 16 volumes"),
                     ),
@@ -305,7 +306,7 @@ impl SumTable {
                 if damaged > 0 && is_of_stores {
                     // The one that is damaged may be the newer one: then any of its groups may have changed since.
                     self.pages[page].apply(Change::Doubt(applied));
-                    self.on_disk[page] = OnDisk::Less;
+                    self.on_disk[page] = OnDisk::Behind;
                 }
             }
             None if damaged == 0 => {}
@@ -345,8 +346,8 @@ impl SumTable {
 
     fn take_page(&mut self, page: usize, raw: &RawPage) {
         let (groups, blocks) = self.extent_of(page);
-        let mut contents = Contents::new(self.table.never(), Seq(0));
-        let each = contents.each();
+        let mut contents = Contents::new(self.table.unwritten(), Seq(0));
+        let each = contents.per_block();
         for (changed, raw) in each.changed[..groups].iter_mut().zip(&raw.groups) {
             *changed = raw.changed();
         }
@@ -354,7 +355,7 @@ impl SumTable {
         for (sum, raw) in each.sums[..blocks].iter_mut().zip(sums) {
             *sum = BlockSum(raw.get());
         }
-        contents.settle();
+        contents.compact();
         self.edit(page, |page| *page = contents);
         self.versions[page] = raw.version.get();
     }
@@ -403,7 +404,7 @@ impl SumTable {
                 break;
             }
             self.dirty_from = first_left.unwrap_or(from);
-            self.on_disk[page] = OnDisk::Same;
+            self.on_disk[page] = OnDisk::Clean;
             self.dirty_pages -= 1;
             self.versions[page] += 1;
             self.encode(page, self.versions[page], block);

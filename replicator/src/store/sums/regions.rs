@@ -68,7 +68,7 @@ impl SumTable {
     /// The regions of which a start has to see for itself what the disk has.
     pub(super) fn regions_to_write(&self) -> Regions {
         let mut regions = Regions::NONE;
-        for page in (0..self.pages.len()).filter(|&page| self.on_disk[page] != OnDisk::Same) {
+        for page in (0..self.pages.len()).filter(|&page| self.on_disk[page] != OnDisk::Clean) {
             regions.add(self.region_of(page));
         }
         regions

@@ -9,7 +9,7 @@ use super::{BlockSum, OnDisk, PAGE_BLOCKS, PAGE_GROUPS, SumTable, Table, index};
 use crate::types::*;
 
 /// Pages that are looked at in one go for some to give back, at most.
-const LOOKED_AT_MAX: usize = 4096;
+const SCANNED_MAX: usize = 4096;
 
 /// Groups at each end of a volume by which its store is recognised (1 MiB).
 const END_GROUPS: u64 = 16;
@@ -38,7 +38,7 @@ pub fn spread(groups: u64) -> impl Iterator<Item = Range<u64>> {
 pub(super) struct Residency {
     /// Pages that take memory, and how many may.
     count: usize,
-    most: usize,
+    limit: usize,
     /// Since somebody looked whether a page can go.
     used: Vec<bool>,
     /// Where that goes on.
@@ -49,7 +49,7 @@ impl Residency {
     pub(super) fn new(pages: usize) -> Self {
         Self {
             count: 0,
-            most: usize::MAX,
+            limit: usize::MAX,
             used: vec![false; pages],
             hand: 0,
         }
@@ -69,20 +69,20 @@ pub struct PageAt {
 impl SumTable {
     /// Keeps no more pages in memory than these, but for those that are not on the disk as they are.
     pub fn keep_at_most(&mut self, pages: usize) {
-        self.residency.most = pages;
+        self.residency.limit = pages;
     }
 
     /// How many that are.
     #[must_use]
     pub fn keeps_at_most(&self) -> usize {
-        self.residency.most
+        self.residency.limit
     }
 
     /// Does something to what is known of a page.
-    pub(super) fn edit<T>(&mut self, page: usize, how: impl FnOnce(&mut Contents) -> T) -> T {
+    pub(super) fn edit<T>(&mut self, page: usize, change: impl FnOnce(&mut Contents) -> T) -> T {
         let (contents, residency) = (&mut self.pages[page], &mut self.residency);
         let before = usize::from(contents.takes_memory());
-        let result = how(contents);
+        let result = change(contents);
         residency.count = residency.count + usize::from(contents.takes_memory()) - before;
         residency.used[page] = true;
         result
@@ -116,7 +116,7 @@ impl SumTable {
         if blocks.start >= end {
             return true;
         }
-        let (first, _) = self.place(volume, blocks.start);
+        let (first, _) = self.locate(volume, blocks.start);
         let count = index((end - 1) / PAGE_BLOCKS - blocks.start / PAGE_BLOCKS);
         let mut has_all = true;
         for page in first..=first + count {
@@ -142,22 +142,22 @@ impl SumTable {
         let mut evicted = evicted.clone();
         let newest = self.versions[page];
         let is_older = evicted.attempt == Attempt::Older;
-        let is_whole = block.is_some_and(|block| self.take_version(page, block, is_older));
+        let is_intact = block.is_some_and(|block| self.take_version(page, block, is_older));
         let next = match evicted.attempt {
             Attempt::First => Some(Attempt::Second),
             // What is staged is no use in an older version: blocks would be missed.
             Attempt::Second if self.table == Table::Stores => Some(Attempt::Older),
             Attempt::Second | Attempt::Older => None,
         };
-        if !is_whole && let Some(next) = next {
+        if !is_intact && let Some(next) = next {
             evicted.attempt = next;
             self.pages[page] = Contents::Evicted(evicted);
             return true;
         }
-        if !is_whole {
+        if !is_intact {
             self.pages[page] = Contents::new(BlockSum::UNKNOWN, evicted.newest());
         }
-        if is_older || !is_whole {
+        if is_older || !is_intact {
             // Any of its groups may have changed since, and what is written next takes the place of what can not be read.
             self.change(page, Change::Doubt(evicted.newest()));
             self.versions[page] = newest + 1;
@@ -165,27 +165,27 @@ impl SumTable {
         for change in evicted.into_changes() {
             self.change(page, change);
         }
-        is_whole
+        is_intact
     }
 
     /// Gives memory back. What is being written may not be read yet.
     pub fn evict_unused(&mut self, is_being_written: impl Fn(PageAt) -> bool) {
-        for _ in 0..LOOKED_AT_MAX.min(self.pages.len()) {
-            if self.residency.count <= self.residency.most {
+        for _ in 0..SCANNED_MAX.min(self.pages.len()) {
+            if self.residency.count <= self.residency.limit {
                 return;
             }
             let page = self.residency.hand % self.pages.len();
             self.residency.hand = page + 1;
             let used = std::mem::take(&mut self.residency.used[page]);
-            let may_go = !used && self.pages[page].takes_memory();
-            if may_go && !is_being_written(self.at(page)) {
+            let is_evictable = !used && self.pages[page].takes_memory();
+            if is_evictable && !is_being_written(self.at(page)) {
                 self.evict(page);
             }
         }
     }
 
     fn evict(&mut self, page: usize) {
-        if self.pages[page].takes_memory() && self.on_disk[page] == OnDisk::Same {
+        if self.pages[page].takes_memory() && self.on_disk[page] == OnDisk::Clean {
             assert!(self.versions[page] > 0, "it was written");
             self.pages[page] = Contents::evicted(self.newest_of(page));
             self.residency.count -= 1;
@@ -199,7 +199,7 @@ impl SumTable {
         for part in &self.parts {
             let first = part.first_page as usize;
             let page_of = |group: u64| first + index(group / PAGE_GROUPS as u64);
-            let has_data = |page: &usize| !matches!(self.pages[*page], Contents::Same { .. });
+            let has_data = |page: &usize| !matches!(self.pages[*page], Contents::Uniform { .. });
             pages.extend(ends(part.groups()).map(page_of));
             for groups in spread(part.groups()).filter(|groups| !groups.is_empty()) {
                 pages.extend((page_of(groups.start)..=page_of(groups.end - 1)).find(has_data));
@@ -217,8 +217,8 @@ impl SumTable {
 
     /// Gives back what is over while a table is read, and keeps the pages that changed last.
     pub(super) fn keep_newest(&mut self, read: usize) {
-        let most = self.residency.most;
-        if self.residency.count <= most.saturating_add(most / 4) {
+        let limit = self.residency.limit;
+        if self.residency.count <= limit.saturating_add(limit / 4) {
             return;
         }
         let recognition_pages = self.recognition_pages();
@@ -227,8 +227,8 @@ impl SumTable {
             .map(|p| (self.newest_of(p), p))
             .collect();
         pages.sort_unstable();
-        let over = self.residency.count - most;
-        for (_, page) in pages.into_iter().take(over) {
+        let excess = self.residency.count - limit;
+        for (_, page) in pages.into_iter().take(excess) {
             self.evict(page);
         }
     }

@@ -47,9 +47,9 @@ struct RawState {
 /// The size of a summary for each page of the table.
 pub(super) const BYTES_PER_PAGE: u64 = size_of::<RawState>() as u64;
 
-const EACH: u32 = 0;
-const SAME: u32 = 1;
-const SAME_MARKED: u32 = 2;
+const PER_BLOCK: u32 = 0;
+const UNIFORM: u32 = 1;
+const UNIFORM_MARKED: u32 = 2;
 
 /// One that is being made, or kept.
 #[derive(Clone, Debug)]
@@ -89,7 +89,7 @@ impl SumTable {
     }
 
     /// Adds some pages; returns the summary once it has all.
-    fn go_on_with(&self, draft: &mut Draft, pages: usize, magic: u64) -> Option<Vec<u8>> {
+    fn extend_draft(&self, draft: &mut Draft, pages: usize, magic: u64) -> Option<Vec<u8>> {
         let end = draft.next_page.saturating_add(pages).min(self.pages.len());
         let from = draft.bytes.len();
         for page in draft.next_page..end {
@@ -112,9 +112,9 @@ impl SumTable {
 
     fn state_of(&self, page: usize) -> RawState {
         let (sum, kind) = match &self.pages[page] {
-            Contents::Same { changed, sum } if changed.is_marked() => (*sum, SAME_MARKED),
-            Contents::Same { sum, .. } => (*sum, SAME),
-            Contents::Each(_) | Contents::Evicted(_) => (BlockSum::UNKNOWN, EACH),
+            Contents::Uniform { changed, sum } if changed.is_marked() => (*sum, UNIFORM_MARKED),
+            Contents::Uniform { sum, .. } => (*sum, UNIFORM),
+            Contents::PerBlock(_) | Contents::Evicted(_) => (BlockSum::UNKNOWN, PER_BLOCK),
         };
         RawState {
             version: U64::new(self.versions[page]),
@@ -133,10 +133,10 @@ impl SumTable {
     /// The summary that a stop leaves, if the disk has all pages as they are, and version `superblock` of the superblock.
     #[must_use]
     pub fn summary(&self, superblock: u64) -> Option<Vec<u8>> {
-        if self.on_disk.iter().any(|p| *p != OnDisk::Same) {
+        if self.on_disk.iter().any(|p| *p != OnDisk::Clean) {
             return None;
         }
-        self.go_on_with(&mut self.new_draft(superblock), usize::MAX, STOPPED)
+        self.extend_draft(&mut self.new_draft(superblock), usize::MAX, STOPPED)
     }
 
     /// Whether one is being made while the node goes on.
@@ -156,7 +156,7 @@ impl SumTable {
     pub fn summarize(&mut self, pages: usize) -> Option<Vec<u8>> {
         let mut draft = self.draft.take()?;
         let is_kept = draft.bytes.is_empty();
-        let summary = (!is_kept).then(|| self.go_on_with(&mut draft, pages, RUNNING));
+        let summary = (!is_kept).then(|| self.extend_draft(&mut draft, pages, RUNNING));
         self.draft = Some(draft);
         summary.flatten()
     }
@@ -184,21 +184,21 @@ impl SumTable {
         let states = <[RawState]>::ref_from_bytes(rest).ok()?;
         let mut table = Self::new(Table::Stores, volumes);
         table.keep_at_most(pages_max);
-        let is_whole = [STOPPED, RUNNING].contains(&header.magic.get())
+        let is_intact = [STOPPED, RUNNING].contains(&header.magic.get())
             && header.superblock.get() == at.superblock
             && header.checksum.get() == table.with_sizes(checksum_of(0, rest))
             && header.pages.get() == table.pages()
             && states.len() == table.pages.len();
-        if !is_whole {
+        if !is_intact {
             return None;
         }
         for (page, state) in states.iter().enumerate() {
             let (newest, sum) = (Seq(state.newest.get()), BlockSum(state.sum.get()));
             table.versions[page] = state.version.get();
             table.pages[page] = match state.kind.get() {
-                EACH => Contents::evicted(newest),
-                kind => Contents::Same {
-                    changed: Changed::new(newest, kind == SAME_MARKED),
+                PER_BLOCK => Contents::evicted(newest),
+                kind => Contents::Uniform {
+                    changed: Changed::new(newest, kind == UNIFORM_MARKED),
                     sum,
                 },
             };

@@ -451,7 +451,7 @@ fn what_is_the_image_already_needs_only_the_newest_slot_of_a_page() {
 
 /// What a table takes in memory for its pages.
 fn held(table: &SumTable) -> usize {
-    let each = |page: &&Contents| matches!(page, Contents::Each(_));
+    let each = |page: &&Contents| matches!(page, Contents::PerBlock(_));
     table.pages.iter().filter(each).count()
 }
 

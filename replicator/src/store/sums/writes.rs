@@ -51,7 +51,7 @@ impl SumTable {
     pub fn outnumber(&mut self, written: u64) {
         for page in std::mem::take(&mut self.lost) {
             self.versions[page] = (written + 6) & !1;
-            self.touch(page);
+            self.mark_dirty(page);
         }
     }
 }

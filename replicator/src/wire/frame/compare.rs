@@ -52,15 +52,15 @@ layout!(Compared: 96 {
     given: 32,
     lost: 64,
     sums: List { length_at: 24, items_at: 96 },
-} then sums if is_possible);
+} then sums if is_valid);
 
 impl Compared {
     /// Whether it speaks only of blocks that it names, and gives none that is lost.
-    fn is_possible(&self) -> bool {
+    fn is_valid(&self) -> bool {
         let sum = |n: u32| self.sums.get(n as usize);
-        let says = |sum: &BlockSum| ![BlockSum::UNKNOWN, BlockSum::ZERO].contains(sum);
+        let is_data = |sum: &BlockSum| ![BlockSum::UNKNOWN, BlockSum::ZERO].contains(sum);
         self.given.iter().all(|n| sum(n).is_some())
-            && (self.lost.iter()).all(|n| !self.given.has(n) && sum(n).is_some_and(says))
+            && (self.lost.iter()).all(|n| !self.given.has(n) && sum(n).is_some_and(is_data))
     }
 }
 

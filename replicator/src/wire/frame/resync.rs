@@ -2,7 +2,7 @@
 
 use arrayvec::ArrayVec;
 
-use super::{EpochHistory, rises};
+use super::{EpochHistory, is_ascending};
 use crate::journal::batch::BATCH_BLOCKS_MAX;
 use crate::journal::log::TableAt;
 use crate::layout::List;
@@ -78,17 +78,17 @@ layout!(ResyncFrom: 1952 {
     checksum: 52,
     volumes: 784,
     epochs: List { length_at: 56, items_at: 1952 },
-} then epochs if is_possible);
+} then epochs if is_valid);
 
 layout!(TableAt: 1168 { at: 0, volumes: 8 });
 
 impl ResyncFrom {
     /// Whether the config, the volumes and the history are those at the record.
-    fn is_possible(&self) -> bool {
+    fn is_valid(&self) -> bool {
         self.blocks <= BATCH_BLOCKS_MAX
             && self.config.at.seq <= self.at.seq
             && self.volumes.at <= self.at.seq
-            && rises(&self.epochs)
+            && is_ascending(&self.epochs)
             && (self.epochs.last())
                 .is_some_and(|e| e.epoch == self.at.epoch && e.seq <= self.at.seq)
     }

@@ -144,7 +144,7 @@ layout!(Checked: 56 {
     left: 30,
     named: NamedAt,
     sums: List { length_at: 32, items_at: 56 },
-} then sums if is_possible);
+} then sums if is_valid);
 
 layout!(Mend: 24 { block: 0, as_of: 8, sum: 16, volume: 20 });
 
@@ -160,7 +160,7 @@ layout!(Verified: 48 {
 });
 
 impl Checked {
-    fn is_possible(&self) -> bool {
+    fn is_valid(&self) -> bool {
         usize::from(self.blocks) <= CHECKED_BLOCKS_MAX
             && self.unknown <= self.blocks
             && self.bad <= self.blocks

@@ -20,16 +20,16 @@ const SPREAD_NS: u64 = 1_000_000_000;
 
 /// Beside a busy journal an apply starts what is due all at once, and then nothing for so long: each start costs system calls, and a wake-up when
 /// it ends.
-pub(super) const REST_NS: u64 = 5_000_000;
+pub(super) const PAUSE_NS: u64 = 5_000_000;
 
 /// Store operations that it has in flight at most.
 const WRITES_MAX: u32 = 32;
 
 /// Beside a busy journal only as many as the disk does in this time, since a journal write waits behind them.
-const BESIDE_JOURNAL_NS: u64 = 2_000_000;
+const JOURNAL_DELAY_NS_MAX: u64 = 2_000_000;
 
 /// How many times as long an operation takes beside a busy journal as alone, about.
-const SLOWER_BESIDE_JOURNAL: u64 = 3;
+const JOURNAL_SLOWDOWN: u64 = 3;
 
 /// Blocks of committed batches that make an apply begin, at most (128 MiB).
 pub(super) const BLOCKS_MAX: u64 = 32_768;
@@ -46,7 +46,7 @@ const RECORDS_MIN: u64 = 64;
 const SAMPLE_MIN: u64 = 64;
 
 /// All of a share.
-const WHOLE: u64 = 1 << 16;
+const FULL: u64 = 1 << 16;
 
 /// Committed records that no apply is about.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -57,7 +57,7 @@ pub(super) struct Backlog {
 }
 
 #[derive(Debug)]
-pub(super) struct Lateness {
+pub(super) struct Writeback {
     /// How much may wait in memory, and in the journal.
     memory_blocks: u64,
     journal_blocks: u64,
@@ -70,9 +70,9 @@ pub(super) struct Lateness {
     operation_ns: u64,
     /// When the present apply began to write, and how much waited behind it by then.
     began: Time,
-    fullness_then: u64,
+    initial_fullness: u64,
     /// It goes as fast as the disk.
-    hurries: bool,
+    is_full_speed: bool,
     /// Else it starts nothing before this.
     next_at: Time,
     /// What it has started, and for how long any of that would have been in flight if nobody else used the disk.
@@ -81,7 +81,7 @@ pub(super) struct Lateness {
     busy_since: Option<Time>,
 }
 
-impl Lateness {
+impl Writeback {
     /// At most `journal_blocks` blocks of batches wait, and of large records `memory_blocks`.
     pub(super) fn new(memory_blocks: u64, journal_blocks: u64) -> Self {
         Self {
@@ -92,8 +92,8 @@ impl Lateness {
             since: None,
             operation_ns: APPLY_NS_MAX / (RECORDS_MAX / 4),
             began: Time::default(),
-            fullness_then: 0,
-            hurries: false,
+            initial_fullness: 0,
+            is_full_speed: false,
             next_at: Time::default(),
             started: 0,
             busy_ns: 0,
@@ -102,7 +102,7 @@ impl Lateness {
     }
 
     /// Everything before entry `end` is committed; `None` if all of it is applied.
-    pub(super) fn committed(&mut self, end: Option<u64>, now: Time) {
+    pub(super) fn note_committed(&mut self, end: Option<u64>, now: Time) {
         let Some(end) = end else {
             self.since = None;
             return;
@@ -114,25 +114,25 @@ impl Lateness {
     }
 
     /// Whether what is committed has waited for long enough.
-    pub(super) fn is_over(&self, backlog: Backlog, now: Time) -> bool {
-        self.until().is_some_and(|until| until <= now) || self.fullness(backlog) >= WHOLE
+    pub(super) fn is_due(&self, backlog: Backlog, now: Time) -> bool {
+        self.deadline().is_some_and(|until| until <= now) || self.fullness(backlog) >= FULL
     }
 
     /// When the oldest committed record that is not applied was noticed.
-    pub(super) fn since(&self) -> Option<Time> {
+    pub(super) fn waiting_since(&self) -> Option<Time> {
         self.since
     }
 
     /// Until when it waits, if nothing happens.
-    pub(super) fn until(&self) -> Option<Time> {
+    pub(super) fn deadline(&self) -> Option<Time> {
         let since = self.since?;
         Some(since.after(AGE_NS_MAX).min(self.moved_at.after(IDLE_NS)))
     }
 
-    /// How much waits of what may, in parts of [`WHOLE`].
+    /// How much waits of what may, in parts of [`FULL`].
     fn fullness(&self, backlog: Backlog) -> u64 {
         let records_max = (APPLY_NS_MAX / self.operation_ns).clamp(RECORDS_MIN, RECORDS_MAX);
-        let part = |n: u64, of: u64| n * WHOLE / of;
+        let part = |n: u64, of: u64| n * FULL / of;
         let large = backlog
             .blocks
             .saturating_sub(SMALL_BLOCKS * backlog.records);
@@ -142,14 +142,14 @@ impl Lateness {
     }
 
     /// An apply begins to write.
-    pub(super) fn begins(&mut self, behind: Backlog, now: Time) {
-        (self.began, self.fullness_then) = (now, self.fullness(behind));
+    pub(super) fn begin_apply(&mut self, behind: Backlog, now: Time) {
+        (self.began, self.initial_fullness) = (now, self.fullness(behind));
         self.since = self.since.map(|_| now);
         (self.started, self.busy_ns, self.busy_since) = (0, 0, None);
     }
 
     /// It goes on, with so many operations in flight.
-    pub(super) fn goes_on(&mut self, in_flight: u32, now: Time) {
+    pub(super) fn note_in_flight(&mut self, in_flight: u32, now: Time) {
         if in_flight == 0 {
             self.count_busy(now);
             self.busy_since = None;
@@ -161,23 +161,23 @@ impl Lateness {
         let Some(since) = &mut self.busy_since else {
             return;
         };
-        let slower = if self.hurries {
+        let slowdown = if self.is_full_speed {
             1
         } else {
-            SLOWER_BESIDE_JOURNAL
+            JOURNAL_SLOWDOWN
         };
-        self.busy_ns += now.since(*since) / slower;
+        self.busy_ns += now.since(*since) / slowdown;
         *since = now;
     }
 
     /// It starts an operation.
-    pub(super) fn starts(&mut self, now: Time) {
+    pub(super) fn note_started(&mut self, now: Time) {
         self.started += 1;
         self.busy_since.get_or_insert(now);
     }
 
     /// What it wrote is durable.
-    pub(super) fn ends(&mut self) {
+    pub(super) fn end_apply(&mut self) {
         // One that writes to no store begins nothing, and would count the one before it again.
         let started = std::mem::take(&mut self.started);
         if started >= SAMPLE_MIN {
@@ -188,7 +188,7 @@ impl Lateness {
 
     /// How much may be written by now of `extents` extents, and with how many operations in flight, `in_flight` now: all that the disk takes
     /// if somebody waits for the end. `None` if nothing is to be started now.
-    pub(super) fn allows(
+    pub(super) fn budget(
         &mut self,
         behind: Backlog,
         extents: usize,
@@ -198,28 +198,28 @@ impl Lateness {
     ) -> Option<(usize, u32)> {
         let fullness = self.fullness(behind);
         self.count_busy(now);
-        self.hurries = is_awaited || now.since(self.moved_at) >= IDLE_NS || fullness >= WHOLE;
-        if self.hurries {
+        self.is_full_speed = is_awaited || now.since(self.moved_at) >= IDLE_NS || fullness >= FULL;
+        if self.is_full_speed {
             return Some((extents, WRITES_MAX));
         }
         if in_flight > 0 || now < self.next_at {
             return None;
         }
         // A little more than what has come, so that the next apply need not wait for this one.
-        let come = fullness.saturating_sub(self.fullness_then);
-        let come = come * WHOLE / WHOLE.saturating_sub(self.fullness_then).max(1);
-        let spread = now.since(self.began) * WHOLE / SPREAD_NS;
-        let due = (come + come / 4).max(spread).min(WHOLE);
-        let due = (extents as u64 * due).div_ceil(WHOLE);
+        let growth = fullness.saturating_sub(self.initial_fullness);
+        let growth = growth * FULL / FULL.saturating_sub(self.initial_fullness).max(1);
+        let spread = now.since(self.began) * FULL / SPREAD_NS;
+        let due = (growth + growth / 4).max(spread).min(FULL);
+        let due = (extents as u64 * due).div_ceil(FULL);
         let due = usize::try_from(due).expect("not more than there are");
-        let writes = BESIDE_JOURNAL_NS / self.operation_ns;
+        let writes = JOURNAL_DELAY_NS_MAX / self.operation_ns;
         let writes = writes.clamp(1, u64::from(WRITES_MAX));
         Some((due, u32::try_from(writes).expect("a few")))
     }
 
     /// All that was due has been started.
-    pub(super) fn rests(&mut self, now: Time) {
-        self.next_at = now.after(REST_NS);
+    pub(super) fn pause(&mut self, now: Time) {
+        self.next_at = now.after(PAUSE_NS);
     }
 }
 

@@ -1,0 +1,174 @@
+use super::*;
+
+const MS: u64 = 1_000_000;
+
+fn at(ms: u64) -> Time {
+    Time(ms * MS)
+}
+
+fn writes(count: u64) -> Backlog {
+    Backlog {
+        records: count,
+        blocks: 2 * count,
+    }
+}
+
+/// One whose disk takes `operation_ns` for a store operation, as a few applies have shown.
+fn on_disk(operation_ns: u64) -> Writeback {
+    let mut writeback = Writeback::new(BLOCKS_MAX, BLOCKS_MAX);
+    let mut now = at(1000);
+    for _ in 0..30 {
+        writeback.begin_apply(writes(0), now);
+        writeback.budget(writes(0), 1000, 0, true, now);
+        for _ in 0..SAMPLE_MIN {
+            writeback.note_started(now);
+            now = now.after(operation_ns);
+            writeback.note_in_flight(0, now);
+        }
+        writeback.end_apply();
+    }
+    writeback
+}
+
+#[test]
+fn what_is_committed_waits_while_more_comes_and_not_for_ever() {
+    let mut writeback = Writeback::new(BLOCKS_MAX, BLOCKS_MAX);
+    for ms in (0..5000).step_by(100) {
+        writeback.note_committed(Some(ms + 1), at(ms));
+        assert!(!writeback.is_due(writes(10), at(ms)), "{ms} ms");
+    }
+    assert!(writeback.is_due(writes(10), at(5000)));
+}
+
+#[test]
+fn it_does_not_wait_when_nothing_comes_any_more() {
+    let mut writeback = Writeback::new(BLOCKS_MAX, BLOCKS_MAX);
+    writeback.note_committed(Some(1), at(0));
+    writeback.note_committed(Some(1), at(199));
+    assert_eq!(writeback.deadline(), Some(at(200)));
+    assert!(!writeback.is_due(writes(1), at(199)));
+    assert!(writeback.is_due(writes(1), at(200)));
+}
+
+#[test]
+fn no_more_waits_than_the_disk_writes_in_a_second() {
+    // 100 operations a second, as a spinning disk has them, and 20,000.
+    for (operation_ns, most) in [(10 * MS, 100), (MS / 20, BLOCKS_MAX / 2)] {
+        let mut writeback = on_disk(operation_ns);
+        writeback.note_committed(Some(1), at(100_000));
+        assert!(!writeback.is_due(writes(most * 9 / 10), at(100_000)));
+        assert!(writeback.is_due(writes(most * 11 / 10), at(100_000)));
+    }
+}
+
+#[test]
+fn small_records_wait_outside_of_memory_as_well() {
+    let mut writeback = Writeback::new(1000, 20_000);
+    writeback.note_committed(Some(1), at(0));
+    let of = |records, blocks| Backlog { records, blocks };
+    assert!(!writeback.is_due(of(4000, 8000), at(0)));
+    // 32 blocks each, and their headers.
+    assert!(!writeback.is_due(of(30, 30 * 33), at(0)));
+    assert!(writeback.is_due(of(40, 40 * 33), at(0)));
+    // The journal is nearly full.
+    assert!(writeback.is_due(of(1, 20_000), at(0)));
+}
+
+#[test]
+fn as_much_is_written_as_has_come_of_the_next() {
+    let mut writeback = Writeback::new(BLOCKS_MAX, BLOCKS_MAX);
+    let most = RECORDS_MAX / 4;
+    writeback.note_committed(Some(1), at(0));
+    writeback.begin_apply(writes(0), at(0));
+    writeback.note_committed(Some(2), at(0));
+    let (due, _) = writeback.budget(writes(0), 1000, 0, false, at(0)).unwrap();
+    assert_eq!(due, 0);
+    let (due, in_flight) = writeback
+        .budget(writes(most * 4 / 10), 1000, 0, false, at(5))
+        .unwrap();
+    assert!((490..=510).contains(&due), "{due}");
+    assert!(in_flight < WRITES_MAX);
+    let awaited = writeback.budget(writes(0), 1000, 0, true, at(5)).unwrap();
+    assert_eq!(awaited, (1000, WRITES_MAX));
+    // It is over before the next is due, and hurries if it is not.
+    let (due, _) = writeback
+        .budget(writes(most * 9 / 10), 1000, 0, false, at(10))
+        .unwrap();
+    assert_eq!(due, 1000);
+    let all = writeback
+        .budget(writes(most), 1000, 0, false, at(10))
+        .unwrap();
+    assert_eq!(all, (1000, WRITES_MAX));
+}
+
+#[test]
+fn what_is_due_beside_a_busy_journal_is_started_at_once_and_then_nothing() {
+    let mut writeback = on_disk(MS / 5);
+    writeback.note_committed(Some(2), at(100_000));
+    writeback.begin_apply(writes(0), at(100_000));
+    let mut allows = |in_flight, ms: u64| {
+        let now = at(100_000 + ms);
+        let allowed = writeback.budget(writes(100), 1000, in_flight, false, now);
+        if allowed.is_some() {
+            writeback.pause(now);
+        }
+        allowed.map(|(_, most)| most)
+    };
+    // What the disk does in 2 ms.
+    let some = |most: Option<u32>| most.is_some_and(|most| (9..=11).contains(&most));
+    assert!(some(allows(0, 0)));
+    assert_eq!(allows(0, 4), None);
+    assert_eq!(allows(1, 6), None);
+    assert!(some(allows(0, 6)));
+}
+
+#[test]
+fn an_apply_ends_also_where_little_comes() {
+    let mut writeback = Writeback::new(BLOCKS_MAX, BLOCKS_MAX);
+    writeback.begin_apply(writes(0), at(0));
+    writeback.note_committed(Some(2), at(100));
+    let (due, _) = writeback
+        .budget(writes(1), 1000, 0, false, at(250))
+        .unwrap();
+    assert!((250..=260).contains(&due), "{due}");
+    // Nobody writes any more.
+    let all = writeback
+        .budget(writes(1), 1000, 0, false, at(300))
+        .unwrap();
+    assert_eq!(all, (1000, WRITES_MAX));
+}
+
+#[test]
+fn a_disk_that_never_has_a_rest_is_known_to_be_slow_all_the_same() {
+    let mut writeback = Writeback::new(BLOCKS_MAX, BLOCKS_MAX);
+    let mut now = at(1000);
+    for window in 0..30 {
+        writeback.note_committed(Some(2 * window + 1), now);
+        writeback.begin_apply(writes(0), now);
+        for n in 0..SAMPLE_MIN {
+            // Clients go on writing, and each operation takes three times what it would alone.
+            writeback.note_committed(Some(1000 * (window + 1) + n), now);
+            writeback.budget(writes(0), 1000, 0, false, now);
+            writeback.note_started(now);
+            now = now.after(30 * MS);
+            writeback.note_in_flight(0, now);
+        }
+        writeback.end_apply();
+    }
+    assert!(!writeback.is_due(writes(90), now));
+    assert!(writeback.is_due(writes(110), now));
+}
+
+#[test]
+fn an_apply_without_writes_says_nothing_of_the_disk() {
+    let mut writeback = on_disk(10 * MS);
+    writeback.begin_apply(writes(0), at(100_000));
+    for _ in 0..SAMPLE_MIN {
+        writeback.note_started(at(100_000));
+        writeback.note_in_flight(0, at(100_000));
+    }
+    writeback.end_apply();
+    let before = writeback.operation_ns;
+    writeback.end_apply();
+    assert_eq!(writeback.operation_ns, before);
+}
