@@ -1,20 +1,21 @@
-//! The checksum of a block that carries it itself.
+//! Checksums that are stored inside the block that they cover.
 
 use crate::layout::Place;
 
-/// How the files begin: with a magic number (8 bytes) and the version of the format (2 bytes). The checksum is at a place of its own.
+/// The framing that the on-disk structures share: a magic number (8 bytes), then a format version
+/// (2 bytes), and a checksum at `checksum_at`.
 pub(crate) struct Seal {
     pub(crate) magic: u64,
     pub(crate) version: u16,
     pub(crate) checksum_at: usize,
 }
 
-/// Why bytes are not what a seal is for.
+/// Why bytes fail [`Seal::check`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum SealError {
     Magic,
     Checksum,
-    /// All else is right.
+    /// The magic number and the checksum are valid, but the format version differs.
     Version(u16),
 }
 
@@ -22,7 +23,8 @@ impl Seal {
     const MAGIC_AT: usize = 0;
     const VERSION_AT: usize = 8;
 
-    /// Seals bytes in which all else is written. Returns their checksum.
+    /// Writes the magic number, the version and the checksum, and returns the checksum. All other
+    /// fields must already be written.
     pub(crate) fn write(&self, bytes: &mut [u8]) -> u32 {
         Self::MAGIC_AT.put(&self.magic, bytes);
         Self::VERSION_AT.put(&self.version, bytes);
@@ -31,7 +33,8 @@ impl Seal {
         checksum
     }
 
-    /// Checks bytes that were sealed as a whole.
+    /// Checks the magic number, the checksum and the version. `bytes` must be exactly the sealed
+    /// range.
     pub(crate) fn check(&self, bytes: &[u8]) -> Result<(), SealError> {
         if Self::MAGIC_AT.get(bytes) != Some(self.magic) {
             return Err(SealError::Magic);
@@ -47,7 +50,7 @@ impl Seal {
     }
 }
 
-/// The CRC of a block, taken with the four bytes from `at` on as zeroes: there it stands.
+/// Returns the CRC of a block, treating the checksum field (four bytes at offset `at`) as zeroes.
 #[must_use]
 pub(crate) fn with_field_at(block: &[u8], at: usize) -> u32 {
     let mut hasher = crc32fast::Hasher::new();

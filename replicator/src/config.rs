@@ -1,4 +1,4 @@
-//! What the operator decided, as far as the core needs to know.
+//! The part of the operator's configuration that the core needs.
 
 use crate::meta::config::Name;
 use crate::types::*;
@@ -12,48 +12,49 @@ pub enum OnNoQuorum {
     IoError,
 }
 
-/// Whom an acknowledgement waits for.
+/// The nodes that must have a write before it is acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AckPolicy {
     /// A majority of the members.
     Majority,
-    /// Every connected member besides.
+    /// A majority, and also every connected member.
     All,
 }
 
-/// What to do where there is no room to stage a resync.
+/// The policy for a resync that has no space to stage its data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum WithoutRoom {
-    /// Wait for room, at the older point.
+    /// Keep the older image, and wait for space.
     #[default]
     Wait,
-    /// Bring it straight to the stores, and be Inconsistent meanwhile.
+    /// Write directly to the stores. The node is Inconsistent until the resync ends.
     InPlace,
 }
 
-/// What the operator decided, the same on every node but for `me`.
+/// A replica's configuration. It is the same on every node, except for `me`.
 #[derive(Clone, Debug)]
 pub struct ReplicaConfig {
     /// The resource's name.
     pub resource: Name,
-    /// The names of the nodes, sorted: a [`NodeId`] is a position in here.
+    /// The sorted node names. A [`NodeId`] is an index into this list.
     pub nodes: Vec<Name>,
-    /// Which of them are witnesses: they vote and keep no data.
+    /// The nodes that are witnesses: they vote, and store no data.
     pub witnesses: Vec<NodeId>,
-    /// Which of them this is.
+    /// This node.
     pub me: NodeId,
     /// The length of the lease, in milliseconds.
     pub lease_ms: u32,
     /// What to do when the majority is lost.
     pub on_no_quorum: OnNoQuorum,
-    /// Whom an acknowledgement waits for.
+    /// The nodes that must have a write before it is acknowledged.
     pub ack: AckPolicy,
-    /// The bound of client requests being worked on.
+    /// The most client requests that may be in progress at once.
     pub requests_max: u32,
-    /// After how long without progress a member is dropped where the others can go on without it and not with it, in
-    /// milliseconds; 0 if never, also not in a promotion (protocol M6, P6).
+    /// How long a member may make no progress before it is dropped, in milliseconds. A member is
+    /// dropped only if the others can continue without it, but not with it. 0 disables dropping, in
+    /// promotions too (protocol M6, T6).
     pub drop_after_ms: u32,
-    /// What to do where there is no room to stage a resync.
+    /// The policy for a resync that has no space to stage its data.
     pub without_room: WithoutRoom,
 }
 
@@ -64,7 +65,8 @@ impl ReplicaConfig {
         self.witnesses.contains(&node)
     }
 
-    /// The time after which a member is dropped, in nanoseconds, if the policy allows that.
+    /// Returns the time after which a member is dropped, in nanoseconds, or `None` if dropping is
+    /// disabled.
     #[must_use]
     pub fn drop_after_ns(&self) -> Option<u64> {
         (self.drop_after_ms > 0).then(|| u64::from(self.drop_after_ms) * 1_000_000)
@@ -76,13 +78,13 @@ impl ReplicaConfig {
         u64::from(self.lease_ms) * 1_000_000
     }
 
-    /// How often a Primary says that it lives, in nanoseconds: five times in a lease.
+    /// Returns the interval between a Primary's heartbeats, in nanoseconds: a fifth of the lease.
     #[must_use]
     pub fn heartbeat_ns(&self) -> u64 {
         self.lease_ns() / 5
     }
 
-    /// After how long without a word a peer's connection is given up, in nanoseconds.
+    /// Returns how long a peer may send nothing before its connection is closed, in nanoseconds.
     #[must_use]
     pub fn silence_ns(&self) -> u64 {
         3 * self.lease_ns()

@@ -1,36 +1,41 @@
-//! How values lie in the bytes of files and frames. A [`layout!`] says at which byte each field of a struct begins, as the tables in
-//! `docs/internals/format.md` do: by that it is written, and by that it is read. All integers are little-endian. Bytes in which no field lies are
-//! zero, and not looked at.
+//! The byte layout of values in files and frames.
 //!
-//! Reading takes any bytes: of what no node can have written it says so, and never panics.
+//! A [`layout!`] gives the offset of each field of a struct, like the tables in
+//! `docs/internals/format.md`, and generates both the encoder and the decoder. All integers are
+//! little-endian. Bytes that belong to no field are written as zero, and ignored when read.
+//!
+//! Decoding accepts any input and never panics. It returns `None` for values that no node can have
+//! written.
 
 use arrayvec::ArrayVec;
 
 use crate::types::*;
 
-/// A value that can stand in files and frames.
+/// A value that can be encoded in files and frames.
 pub(crate) trait Field: Sized {
-    /// How many bytes it takes, but for a list that may follow it.
+    /// The encoded size in bytes, without any trailing list.
     const BYTES: usize;
 
-    /// Writes it to the front of `out`, which is zero there.
+    /// Encodes the value at the start of `out`, which must be zeroed there.
     fn write(&self, out: &mut [u8]);
 
-    /// Reads it from the front of `bytes`; `None` if no node can have written that.
+    /// Decodes a value from the start of `bytes`. Returns `None` if the encoding is invalid.
     fn read(bytes: &[u8]) -> Option<Self>;
 
-    /// How many bytes it takes in all.
+    /// Returns the encoded size in bytes, including any trailing list.
     fn bytes(&self) -> usize {
         Self::BYTES
     }
 }
 
-/// Where and how a value is within a struct. A [`Field`] as such is at an offset, which is enough to say.
+/// The location and encoding of a value within a struct. For a plain [`Field`], the place is just
+/// its offset, a `usize`.
 pub(crate) trait Place<T> {
-    /// Writes the value to its place in `out`, the bytes of the struct.
+    /// Encodes the value into `out`, which holds the entire struct.
     fn put(&self, value: &T, out: &mut [u8]);
 
-    /// Reads it from there.
+    /// Decodes the value from `bytes`, which hold the entire struct. Returns `None` if it is
+    /// invalid.
     fn get(&self, bytes: &[u8]) -> Option<T>;
 }
 
@@ -44,7 +49,7 @@ impl<T: Field> Place<T> for usize {
     }
 }
 
-/// A bit of a byte: which byte, and the bit's value.
+/// A one-bit flag: the offset of its byte, and its mask.
 #[derive(Clone, Copy)]
 pub(crate) struct Flag(pub(crate) usize, pub(crate) u8);
 
@@ -60,7 +65,7 @@ impl Place<bool> for Flag {
     }
 }
 
-/// A value that is there if a flag says so.
+/// An optional value that is present if a flag is set.
 pub(crate) struct Flagged<P>(pub(crate) Flag, pub(crate) P);
 
 impl<T, P: Place<T>> Place<Option<T>> for Flagged<P> {
@@ -79,7 +84,7 @@ impl<T, P: Place<T>> Place<Option<T>> for Flagged<P> {
     }
 }
 
-/// A list: its length is at one place, in two bytes, and its items follow each other from another one on.
+/// A list, with a two-byte length at `length_at` and consecutive items from `items_at`.
 pub(crate) struct List {
     pub(crate) length_at: usize,
     pub(crate) items_at: usize,
@@ -87,7 +92,7 @@ pub(crate) struct List {
 
 impl<T: Field, const MAX: usize> Place<ArrayVec<T, MAX>> for List {
     fn put(&self, list: &ArrayVec<T, MAX>, out: &mut [u8]) {
-        let length = u16::try_from(list.len()).expect("no list has so many");
+        let length = u16::try_from(list.len()).expect("a list has fewer than 2^16 items");
         self.length_at.put(&length, out);
         write_items(list, &mut out[self.items_at..]);
     }
@@ -100,7 +105,8 @@ impl<T: Field, const MAX: usize> Place<ArrayVec<T, MAX>> for List {
     }
 }
 
-/// A value in place of which there may be none: the test says so of what is read.
+/// An optional value at an offset. It decodes as `None` if the predicate holds for the stored
+/// value.
 pub(crate) struct Unless<T>(pub(crate) usize, pub(crate) fn(&T) -> bool);
 
 impl<T: Field> Place<Option<T>> for Unless<T> {
@@ -116,7 +122,8 @@ impl<T: Field> Place<Option<T>> for Unless<T> {
     }
 }
 
-/// A value that is written as another one: where, how that is made of it, and it of that.
+/// A value that is stored as another type: the offset, the conversion for encoding, and the
+/// conversion for decoding.
 pub(crate) struct As<T, F>(
     pub(crate) usize,
     pub(crate) fn(&T) -> F,
@@ -150,7 +157,7 @@ macro_rules! integers {
 }
 integers!(u8, u16, u32, u64, u128);
 
-/// 1 is true, and all else false.
+/// 1 decodes as `true`, and every other value as `false`.
 impl Field for bool {
     const BYTES: usize = 1;
 
@@ -163,7 +170,8 @@ impl Field for bool {
     }
 }
 
-/// Makes newtypes [`Field`]s, each with what makes one of the value inside, or says that no node can have written it.
+/// Implements [`Field`] for newtypes. Each entry has a function that validates and wraps the inner
+/// value.
 macro_rules! newtypes {
     ($($type:ident: $read:expr),+ $(,)?) => {$(
         impl $crate::layout::Field for $type {
@@ -188,7 +196,7 @@ newtypes! {
     HistoryId: |n| Some(Self(n)),
 }
 
-/// No node is one of these numbers.
+/// The encoding of `None` in place of a node number.
 const NO_NODE: u8 = 0xff;
 
 impl Field for Option<NodeId> {
@@ -236,9 +244,13 @@ impl<T: Field> Field for Box<T> {
     }
 }
 
-/// Makes a struct a [`Field`] of so many bytes: `layout!(Fence: 96 { token: 0, epoch: 8, incarnation: 16, marks: 32 })`. Of a body that
-/// ends with a list it names that too (`then groups`), and of a struct whose fields have to go together a method that says whether they
-/// do (`if is_valid`).
+/// Implements [`Field`] for a struct, given its size and the place of each field: `layout!(Fence:
+/// 96 { token: 0, epoch: 8, incarnation: 16, marks: 32 })`.
+///
+/// Two optional suffixes may follow:
+///
+/// - `then groups` names a trailing list, which adds to the size.
+/// - `if is_valid` names a method that validates the decoded struct.
 macro_rules! layout {
     (
         $type:ident: $bytes:literal { $($field:ident: $place:expr),+ $(,)? }
@@ -269,7 +281,7 @@ macro_rules! layout {
 }
 layout!(RecordId: 16 { epoch: 0, seq: 8 });
 
-/// Writes the items of a list one after the other.
+/// Encodes the items of a list consecutively.
 pub(crate) fn write_items<T: Field>(items: &[T], out: &mut [u8]) {
     let out = out[..items_bytes(items)].chunks_exact_mut(T::BYTES);
     for (item, out) in items.iter().zip(out) {
@@ -277,7 +289,7 @@ pub(crate) fn write_items<T: Field>(items: &[T], out: &mut [u8]) {
     }
 }
 
-/// Bytes that the items of a list take.
+/// Returns the encoded size of a list's items, in bytes.
 pub(crate) fn items_bytes<T: Field>(list: &[T]) -> usize {
     list.len() * T::BYTES
 }

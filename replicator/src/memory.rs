@@ -1,25 +1,28 @@
-//! Memory as the core sees it: counted handles to whole, aligned blocks that the driver lends.
+//! Payload memory: reference-counted handles to aligned blocks that the driver lends to the core.
 //!
-//! The core never allocates payload memory itself. It asks a [`Memory`] for blocks and passes handles to the
-//! driver inside disk operations, frames and replies; a block returns to the driver when the last handle is
-//! dropped. So one buffer can be received into, journaled, sent to two peers and applied without a copy, and
-//! nobody keeps books about who still needs it.
+//! The core never allocates payload memory itself. It takes blocks from a [`Memory`], and passes
+//! handles to the driver inside disk operations, frames and replies. A block returns to the driver
+//! when its last handle is dropped. One buffer can therefore be received into, journaled, sent to
+//! two peers and applied, without a copy and without manual tracking of its users.
 
 use crate::types::BLOCK_BYTES;
 
-/// What blocks are for. Each purpose has a share of its own, so that one can not starve another: requests
-/// waiting for a journal must not take the memory that the journal needs to go on.
+/// The use of an allocation. Each purpose has its own share of the memory, so that one cannot
+/// starve another. For example, requests that wait for the journal must not take the memory that
+/// the journal needs to make progress.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Purpose {
-    /// Payload of client requests and the answers to reads.
+    /// The payloads of client writes, and the results of client reads.
     Client,
-    /// What blocks hold that a request covers in part, a block each. Two for each request that the core takes are always enough; with
-    /// fewer, requests that have all other memory could wait for these for ever.
+    /// The old contents of blocks that a request covers only in part, one block per allocation. Two
+    /// blocks per admitted request are always enough. With fewer, requests that hold all other
+    /// memory could deadlock waiting for these.
     Edge,
     /// Batches of small writes, control records, journal reads for catch-up and for clients' reads.
     Core,
-    /// Journal reads of what is being applied, and nothing else: each window of an apply gives all of it back, so the next
-    /// finds it whole, and what waits for room in the journal never waits for memory.
+    /// Journal reads for an apply, and nothing else. Each apply window frees all of its blocks, so
+    /// the next window gets the full share. Requests that wait for journal space therefore never
+    /// wait for memory.
     Apply,
     /// Batches received from a peer.
     Peer,
@@ -30,46 +33,46 @@ pub trait Memory {
     /// The handle type.
     type Buffer: Buffer;
 
-    /// `blocks` contiguous blocks (1 to [`ALLOC_BLOCKS_MAX`]) with undefined contents, or `None` if the share of
-    /// `purpose` is used up for now.
+    /// Allocates `blocks` contiguous blocks (1 to [`ALLOC_BLOCKS_MAX`]) with undefined contents.
+    /// Returns `None` if the share of `purpose` is currently exhausted.
     fn alloc(&mut self, purpose: Purpose, blocks: u32) -> Option<Self::Buffer>;
 
-    /// Blocks that are free in the share of `purpose`.
+    /// Returns the number of free blocks in the share of `purpose`.
     fn free_blocks(&self, purpose: Purpose) -> u32;
 
-    /// All blocks of the share of `purpose`.
+    /// Returns the size of the share of `purpose`, in blocks.
     fn total_blocks(&self, purpose: Purpose) -> u32;
 }
 
 /// The largest allocation that a [`Memory`] must be able to serve, in blocks (2 MiB).
 pub const ALLOC_BLOCKS_MAX: u32 = 512;
 
-/// A counted handle to contiguous blocks. Cloning counts, it does not copy.
+/// A reference-counted handle to contiguous blocks. Cloning the handle does not copy the data.
 pub trait Buffer: Clone {
-    /// The bytes; a multiple of [`BLOCK_BYTES`] many.
+    /// Returns the bytes. Their length is a multiple of [`BLOCK_BYTES`].
     fn bytes(&self) -> &[u8];
 
-    /// The bytes for writing.
+    /// Returns the bytes for writing.
     ///
     /// # Panics
     /// If another handle to any of these blocks exists.
     fn bytes_mut(&mut self) -> &mut [u8];
 
-    /// A handle to `blocks` blocks from block `first` on of the same memory.
+    /// Returns a handle to `blocks` blocks of the same memory, starting at block `first`.
     ///
     /// # Panics
     /// If the range is not within this buffer.
     #[must_use]
     fn slice(&self, first: u32, blocks: u32) -> Self;
 
-    /// Gives back all but the first `blocks` blocks. Only the handle that `alloc` returned shrinks, before it is
-    /// cloned.
+    /// Frees all but the first `blocks` blocks. Only the handle that `alloc` returned can shrink,
+    /// and only before it is cloned.
     ///
     /// # Panics
-    /// If another handle exists, or if `blocks` is 0 or more than there are.
+    /// If another handle exists, or if `blocks` is 0 or exceeds the buffer's length.
     fn shrink(&mut self, blocks: u32);
 
-    /// How many blocks this handle covers.
+    /// Returns the number of blocks that this handle covers.
     fn blocks(&self) -> u32 {
         u32::try_from(self.bytes().len() / BLOCK_BYTES).expect("a buffer has at most 2^32 blocks")
     }

@@ -1,6 +1,8 @@
-//! Bugs that a test can switch on, one at a time, to prove that the simulator finds them. Each is an idea that somebody
-//! could have had, at the one place in the core where it would be had: `if planted!(AckOnReceipt) { .. }`. Without the
-//! feature `planted` there is no bug, no switch and no test of one: the macro is the constant `false`.
+//! Bugs that a test can switch on, one at a time, to prove that the simulator finds them.
+//!
+//! Each bug is a plausible mistake, planted where a programmer would make it:
+//! `if planted!(AckOnReceipt) { .. }`. Without the feature `planted`, the macro is the constant
+//! `false`, so the build contains no bug, no switch and no run-time check.
 
 /// Whether this bug is switched on.
 #[cfg(not(feature = "planted"))]
@@ -21,17 +23,18 @@ macro_rules! planted {
 #[cfg(feature = "planted")]
 macro_rules! bugs {
     ($($promise:literal { $($(#[$idea:meta])+ $bug:ident,)+ })+) => {
-        /// A bug: the wrong idea that it is.
+        /// A planted bug. Each variant describes the wrong behaviour, and names the protocol rule
+        /// that it violates.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
         pub enum Bug {
             $($($(#[$idea])+ $bug,)+)+
         }
 
         impl Bug {
-            /// All of them, by promise.
+            /// All bugs, ordered by the promise that they break.
             pub const ALL: &[Self] = &[$($(Self::$bug,)+)+];
 
-            /// Its name, as the command line has it.
+            /// Returns the bug's name, as used on the command line.
             #[must_use]
             pub fn name(self) -> &'static str {
                 match self {
@@ -39,7 +42,7 @@ macro_rules! bugs {
                 }
             }
 
-            /// The number of the promise that it breaks first.
+            /// Returns the number of the first promise that the bug breaks.
             #[must_use]
             pub fn promise(self) -> u8 {
                 match self {
@@ -53,171 +56,183 @@ macro_rules! bugs {
 #[cfg(feature = "planted")]
 bugs! {
     1 {
-        /// The Primary counts its own copy from the moment that it exists, not from when it is durable (N3).
+        /// The Primary counts its own copy of a record before that copy is durable (N3).
         CountOwnBeforeDurable,
-        /// A follower acknowledges what it received, not what its journal has (N3).
+        /// A follower acknowledges a batch on receipt, before it is durable (N3).
         AckOnReceipt,
-        /// Records of an earlier epoch are committed by counting copies, without this epoch's record (N4).
+        /// Records of an earlier epoch are committed by counting copies, without this epoch's
+        /// record (N4).
         CommitByCounting,
-        /// One copy fewer than a majority is enough.
+        /// A record commits with one copy fewer than a majority.
         CommitWithOneLess,
-        /// A log that ends before a record known to be acknowledged was torn, what else (S3).
+        /// Recovery treats a log that lacks an acknowledged record as torn instead of damaged (S3).
         CutAcknowledged,
     }
     2 {
-        /// A follower takes a record that it has a number for as the one that it has (N1, N2).
+        /// A follower treats a record as a duplicate because its sequence number matches (N1, N2).
         SameNumberSameRecord,
-        /// A large write is appended at once, while records that were admitted before it are still in the open batch.
+        /// A large write is appended at once, and overtakes earlier records in the open batch.
         LargeWriteOvertakes,
-        /// What clients wrote before the promotion is admitted as soon as that is possible, each write by itself (E3).
+        /// Early writes are admitted independently, each as soon as possible, and so out of order
+        /// (E3).
         EarlyWritesOvertake,
-        /// After a promotion the overlay is made from the log's end backwards, so that older data covers newer.
+        /// After a promotion, the overlay is rebuilt in the wrong order, so older data hides newer
+        /// data.
         OverlayBackwards,
     }
     3 {
-        /// What is durable is applied, whether it is committed or not (N5).
+        /// Durable records are applied even if they are not committed (N5).
         ApplyUncommitted,
-        /// What is committed is applied before a restart would know that it is.
+        /// Committed records are applied before the superblock records that they are committed.
         AppliedBeforeKnown,
-        /// The applied floor moves when the writes to the stores have ended, without a flush.
+        /// The applied floor advances when the store writes complete, without a flush.
         FloorBeforeFlush,
-        /// Ring space is free again as soon as its records are applied, before the superblock says so.
+        /// Ring space is reused as soon as its records are applied, before the superblock is
+        /// updated.
         RecycledTooEarly,
-        /// A follower believes the Primary's committed floor also of records that it has not compared (N6).
+        /// A follower extends the Primary's committed floor to records that it has not verified
+        /// (N6).
         UnverifiedFloor,
-        /// Within an apply zeroes come first, and then the writes.
+        /// An apply performs all zero records before the writes, regardless of their order.
         ZeroesFirst,
-        /// A resync brings the newest that there is, whether it is committed or not (C2).
+        /// A resync transfers the newest data even if it is not committed (C2).
         ResyncUncommitted,
-        /// A node whose stores are no image is fed from where its log ends (C3).
+        /// An Inconsistent node is fed from the end of its log instead of being resynced (C3).
         InconsistentFed,
-        /// Who gives his data up stays who he was (C4, S3).
+        /// An invalidated node keeps its incarnation (C4, S3).
         SameIncarnation,
-        /// A target in resync is not told of changes that the Primary's stores lack yet (C2).
+        /// A resync's target is not sent changes that the Primary has not applied yet (C2).
         GroupMissed,
         /// The superblock keeps the table of volumes that the node was created with.
         TableForgotten,
-        /// A store has room for a larger volume as soon as it is long enough, whatever is there, and what peers say of it.
+        /// A volume grows without zeroing the new space, and without every peer having room.
         RoomAsItIs,
     }
     4 {
-        /// A follower takes records and heartbeats of an epoch below the one that it promised (N2).
+        /// A follower accepts records and heartbeats from an epoch below its promise (N2).
         StaleEpochHeard,
         /// A voter promises without waiting for the old Primary's lease (L2).
         NoLeaseWait,
-        /// Word that a process has ended counts for whatever its node was Primary of since (L2).
+        /// A report that a Primary's process has exited also ends later terms of the same node
+        /// (L2).
         OldWordEndsTerm,
-        /// An epoch is promised again to whoever asks (P1).
+        /// A voter grants the same epoch to more than one candidate (T1).
         TwoGrants,
-        /// A promise is told before it is durable (S2).
+        /// A promise is sent before it is durable (S2).
         GrantBeforeDurable,
-        /// After a restart the promise is what the log shows, not what the superblock says (S1).
+        /// After a restart, the promise is derived from the log instead of the superblock (S1).
         ForgottenPromise,
-        /// The promise of a node with blank disks counts like that of the node whose place it took (P2, S3).
+        /// The promise of a node with blank disks counts as that of the node that it replaced (T2,
+        /// S3).
         BlankGrantCounts,
-        /// A candidate with enough promises leads with the log that it has (P3).
+        /// A candidate with enough promises starts its term without fetching missing records (T3).
         SkipFetch,
-        /// A forced promotion takes an epoch and goes on alone, in the history that the others are in (D2).
+        /// A forced promotion takes a new epoch, but keeps the history id of the other nodes (D2).
         ForkKeepsHistory,
-        /// A node that goes on alone serves before its superblock says so (D2).
+        /// A force-promoted node serves before the fork is durable in its superblock (D2).
         ForkServesEarly,
-        /// A witness confirms a config that it has received (N2).
+        /// A witness acknowledges a config on receipt, before it is durable (N2).
         ConfigAckOnReceipt,
-        /// A witness is told the config as soon as the Primary has the record (M4).
+        /// A config is sent to a witness as soon as the Primary has the record (M4).
         WitnessToldEarly,
-        /// A change of the membership is committed by the voters of the new config alone (M3).
+        /// A membership change is committed by the voters of the new config alone (M3).
         OldVotersForgotten,
-        /// While a change is pending its own rule is enough for what is written (M2).
+        /// While a membership change is pending, writes commit by the new config's rule alone (M2).
         NewRuleTooEarly,
-        /// What was dropped hears of it at once, before anybody else has it (M4).
+        /// A dropped node is sent the new config at once, before any other node has it (M4).
         DroppedToldEarly,
-        /// The lease is that of the newest config alone, while a change is pending (L1).
+        /// While a membership change is pending, the lease needs only the new config's voters (L1).
         LeaseOfNewAlone,
-        /// A fence lasts until the next promotion: whoever asks then is promised (F1).
+        /// Voters promise an epoch to a fenced node (F1).
         FencedIsPromised,
-        /// The rules of before fall away as soon as a change is committed, whether a restart would know that or not (M3).
+        /// The old config's rules end when a change is committed, before the committed floor is
+        /// durable (M3).
         FloorNotKept,
     }
     5 {
-        /// The lease is tested when a request comes, not when its answer is released (L1).
+        /// The lease is checked when a request arrives, not when its reply is released (L1).
         AnswerPastLease,
-        /// A read gets the newest data, whether it is committed or not (N5).
+        /// A read returns the newest data even if it is not committed (N5).
         UncommittedRead,
-        /// A map of holes asks the store alone.
+        /// The map of holes reflects only the store, and ignores unapplied records.
         MapForgetsUnapplied,
-        /// The lease is counted from when a heartbeat's answer came, not from when it was sent (L1).
+        /// The lease is counted from the arrival of a heartbeat's reply, not from its sending (L1).
         LeaseFromReceipt,
-        /// Clients that were served before the promotion stay, whatever log their node leads with (E3).
+        /// Early clients stay connected even if the promotion changed the log (E3).
         EarlyLogUnchecked,
-        /// Before the promotion reads show what the log and the stores have, and nothing that is kept (E2).
+        /// In an early phase, reads do not see the early writes that are kept in memory (E2).
         EarlyWritesHidden,
     }
     6 {
-        /// At start a batch is taken for whole if its header is.
+        /// Recovery accepts a batch with an intact header without verifying its payload.
         ScanTrustsPayload,
-        /// The newest copy of the superblock counts, alone and unchecked.
+        /// Recovery uses the newest copy of the superblock, without a checksum or a second copy.
         LoneSuperblock,
-        /// What comes from a peer was checked there.
+        /// Batches from a peer are not verified.
         PeerBatchTrusted,
-        /// What is read back from the journal was checked when it was written.
+        /// Batches that are read back from the journal are not verified.
         LoadTrusted,
-        /// What is read from a store was checked when it was written.
+        /// Blocks that are read from a store are not verified.
         SumsUnchecked,
-        /// What is read from a store is handed out whether or not its checksum has been read back.
+        /// A store read is returned without waiting for its evicted checksums to be loaded.
         SumsNotAwaited,
-        /// The floor moves before the checksums of what was applied are on the disk.
+        /// The applied floor advances before the checksums of the applied blocks are durable.
         SumsAfterFloor,
-        /// A start goes by the summary of the checksums, whatever was written to them since.
+        /// Recovery trusts the checksum summary even for pages that were written after it.
         SummaryOutdated,
-        /// A block from a peer is taken in place of a bad one whatever it holds.
+        /// A repair copy from a peer is used without being verified.
         RepairTrusted,
-        /// Copies are compared as they are, whether or not the nodes have applied the same records.
+        /// A verification compares copies even if the nodes have applied different records.
         VerifyUnaligned,
-        /// What a verification compares is what was recorded of the blocks; nobody reads them.
+        /// A verification compares only the recorded checksums, and reads no blocks.
         VerifyTrustsTable,
     }
     7 {
-        /// A record commits when every connected peer has it, also under `ack = "majority"`.
+        /// A record commits only when every connected peer has it, even under `ack = "majority"`.
         CommitWaitsForAll,
-        /// A read of what was just written waits until every connected peer has that.
+        /// A read of newly written data waits until every connected peer has that data.
         ReadsWaitForAll,
-        /// Peers are fed in step: none gets more than a window beyond what the slowest has acknowledged.
+        /// Peers are fed in lockstep: none gets more than a window beyond the slowest peer's
+        /// acknowledgement.
         FeedsInStep,
     }
     8 {
-        /// An apply gives all its writes to the disk at once.
+        /// An apply submits all its writes at once, without a limit.
         UnboundedApply,
-        /// Requests are taken also when there is no memory for them.
+        /// Requests are admitted even when there is no memory for them.
         CapacityForgetsMemory,
-        /// The memory of a read whose client is gone is never given back.
+        /// The memory of a read is never freed if its client has disconnected.
         LeakedRead,
-        /// A peer is sent whatever there is, however little it has acknowledged.
+        /// Batches are sent to a peer without regard to its send window.
         WindowIgnored,
-        /// What a peer has not acknowledged counts from the beginning of the journal, once that has gone past it.
+        /// Once the journal has overwritten a peer's last acknowledged record, the peer's send
+        /// window is measured from the journal's start.
         WindowFromJournal,
     }
     9 {
-        /// A frame's body is taken as it came.
+        /// The checksum of a frame's body is not verified.
         BodyUnchecked,
-        /// A peer's records are about blocks that exist.
+        /// A peer's records are not checked against the bounds of the volumes.
         RecordsUnchecked,
-        /// A peer sends no record of an epoch after the one that it speaks in.
+        /// A batch is accepted even if its epoch is later than that of the frame that carries it.
         LaterEpochTaken,
-        /// A peer acknowledges what it was sent.
+        /// A peer's acknowledgement is not checked against the records that it was sent.
         AckUnchecked,
-        /// A peer's epochs and records have numbers that one can count on from.
+        /// Epochs and sequence numbers from wire or disk are not range-checked, so they can
+        /// overflow.
         NumbersUnchecked,
     }
     10 {
-        /// A drain is answered when the term is over and no apply runs, whatever is still to be applied.
+        /// A drain completes when the term is over and no apply runs, even if records are
+        /// unapplied.
         DrainBeforeApplied,
-        /// What is written to the stores in a drain needs no flush: nothing comes after it.
+        /// The stores are not flushed during a drain.
         DrainWithoutFlush,
-        /// Writes are held for an operator: what was admitted before gets to the stores by itself.
+        /// A hold is reported as complete before the admitted writes are applied.
         HoldBeforeApplied,
-        /// What is written large or not in whole blocks is admitted in spite of a hold: only small writes are held.
+        /// A hold stops only small writes. Large and unaligned writes are still admitted.
         HoldForgetsParked,
-        /// A trim is a hint, so that no store needs to hear of it.
+        /// Trims are treated as hints, and are not applied to the stores.
         TrimIsAHint,
     }
 }
@@ -227,7 +242,7 @@ thread_local! {
     static PLANTED: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
 }
 
-/// Switches a bug on for all replicas of this thread, in place of the one before.
+/// Switches `bug` on for all replicas of this thread, replacing the previous bug.
 #[cfg(feature = "planted")]
 pub fn plant(bug: Option<Bug>) {
     PLANTED.set(bug);

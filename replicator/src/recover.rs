@@ -1,4 +1,5 @@
-//! What a node's disks say when it starts, put together: the superblock by quorum, the journal by its label and chain.
+//! Recovery: rebuilds a node's state from its disks at startup. The superblock is chosen by a
+//! quorum of its copies. The journal is validated by its label and its checksum chain.
 
 pub use crate::io::disk::BlockRead;
 
@@ -13,85 +14,89 @@ use crate::store::sums::{Found, Regions, SUMS_PAGES_MAX, SumTable, SummaryAt, Ta
 use crate::types::*;
 use crate::wire::hello::FEATURE_LEVEL;
 
-/// What was found on this node's disks.
+/// The state that was recovered from a node's disks.
 #[derive(Debug)]
 pub struct Recovered {
     /// The metadata.
     pub superblock: Superblock,
-    /// In which order its copies are to be written.
+    /// The order in which to write the superblock's copies.
     pub copies: [usize; COPIES],
-    /// Whether all copies of the superblock are there; if not, they are written anew at once.
+    /// Whether all copies of the superblock are intact and current. If not, they are rewritten at
+    /// once.
     pub copies_whole: bool,
     /// The log.
     pub scanned: Scanned,
-    /// What is known of the blocks of the stores.
+    /// The checksum table of the stores.
     pub sums: SumTable,
-    /// In what state that was found.
+    /// The numbers of intact, doubtful and lost pages in `sums`.
     pub sums_found: Found,
-    /// Pages of it are older than they should be: the disk lost writes, or something was put back.
+    /// Whether pages of `sums` are older than they should be, because the disk lost writes or an
+    /// old copy was restored.
     pub sums_forgotten: bool,
-    /// There is a summary of it, or may be one day, that a start would go by if the superblock stayed as it is.
+    /// Whether a checksum summary exists, or may reappear, that a later start would trust unless
+    /// the superblock is rewritten.
     pub has_summary: bool,
-    /// What a resync has staged, if one is under way.
+    /// The checksum table of the staged data, if a resync is in progress.
     pub staged: Option<SumTable>,
-    /// Some of what one had staged is not known any more: `superblock` speaks of none of that, and the disk still does.
+    /// Whether part of the staged checksum table was lost. If so, `superblock` no longer refers to
+    /// the staged data, but the superblock on disk still does.
     pub staged_forgotten: bool,
-    /// Stores that are not this node's, as the driver has found (see [`crate::store::recognition`]).
+    /// The foreign stores, as detected by the driver (see [`crate::store::recognition`]).
     pub strange: Strange,
 }
 
-/// Why a node can not start from its disks.
+/// Why a node cannot start from its disks.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RecoverError {
-    /// The metadata can not be used.
+    /// The metadata is unusable.
     #[error(transparent)]
     Meta(#[from] MetaError),
     /// The journal is not this node's.
     #[error(transparent)]
     Label(#[from] LabelError),
-    /// The journal's label can not be read.
+    /// The journal's label cannot be read.
     #[error("the journal cannot be read: {0}")]
     Journal(DiskError),
-    /// The metadata is another resource's.
+    /// The metadata belongs to another resource.
     #[error("the metadata belongs to resource `{found}`, but the config is for `{expected}`")]
     Resource {
-        /// In the metadata.
+        /// The resource named in the metadata.
         found: String,
-        /// In the config.
+        /// The resource named in the config.
         expected: String,
     },
-    /// The metadata is another node's.
+    /// The metadata belongs to another node.
     #[error(
         "the metadata belongs to node `{found}`, but this is `{expected}`: was the disk moved?"
     )]
     Node {
-        /// In the metadata.
+        /// The node named in the metadata.
         found: String,
-        /// In the config.
+        /// The node named in the config.
         expected: String,
     },
-    /// Data node or witness: the config says the other.
+    /// The metadata and the config disagree on whether this is a data node or a witness.
     #[error(
         "this node was created as a {found}, but the config makes it a {expected}: restore the \
          config. Changing the role with `replctl create --wipe` destroys this node's copy: first \
          make sure that the other nodes have the data"
     )]
     Kind {
-        /// As it was created.
+        /// The kind that the node was created as.
         found: &'static str,
-        /// In the config.
+        /// The kind that the config specifies.
         expected: &'static str,
     },
-    /// The resource uses what this version does not know.
+    /// The resource uses a feature level that this version does not support.
     #[error(
         "the resource has feature level {found}, but this version supports {FEATURE_LEVEL}: \
          install the version that the other nodes run"
     )]
     TooOld {
-        /// The resource's.
+        /// The resource's feature level.
         found: u16,
     },
-    /// What a resync brought is damaged, and it is the image already.
+    /// The staged data of a resync is damaged, and its merge into the stores has already begun.
     #[error(
         "the staged resync data is damaged, and was only partly applied to the stores. If the \
          other nodes have the data (replctl status --all), `replctl create --wipe --seed` \
@@ -100,10 +105,10 @@ pub enum RecoverError {
     Staged,
 }
 
-/// Reads the superblock alone.
+/// Reads only the superblock.
 ///
 /// # Errors
-/// If it can not be used.
+/// If the metadata is unusable.
 pub fn read_superblock(meta: &mut impl BlockRead) -> Result<Chosen, MetaError> {
     let mut copies = [[0; BLOCK_BYTES]; COPIES];
     let mut last = None;
@@ -153,7 +158,7 @@ pub fn identified(
     Ok(chosen)
 }
 
-/// Checks that this version knows what the resource uses.
+/// Checks that this version supports the resource's feature level.
 fn check_level(config: Option<&ConfigAt>) -> Result<(), RecoverError> {
     let found = config.map_or(0, |c| c.config.level);
     if found > FEATURE_LEVEL {
@@ -162,22 +167,24 @@ fn check_level(config: Option<&ConfigAt>) -> Result<(), RecoverError> {
     Ok(())
 }
 
-/// What this node has left of its checksums for the next start.
+/// A summary of the checksum table that this node saved for its next start.
 #[derive(Clone, Copy, Debug)]
 pub struct Summary<'a> {
-    /// As [`Replica::sums_summary`](crate::replica::Replica::sums_summary) or
-    /// [`Replica::summarize`](crate::replica::Replica::summarize) gave it.
+    /// The bytes that [`Replica::sums_summary`](crate::replica::Replica::sums_summary) or
+    /// [`Replica::summarize`](crate::replica::Replica::summarize) returned.
     pub bytes: &'a [u8],
-    /// Nothing was written to the checksums since, as far as the driver can see.
+    /// Whether the checksum file is unchanged since the summary, as far as the driver can detect.
     pub is_newest: bool,
 }
 
-/// Reads the disks of a data node. What is read is taken for durable, so the driver has to flush each file before: what a process
-/// wrote that was killed may be in a device's cache only.
+/// Recovers a data node from its disks.
+///
+/// Everything that is read is assumed to be durable, so the driver must flush each file first: the
+/// writes of a killed process may still be only in a device's cache.
 ///
 /// # Errors
-/// If they can not be this node's, or can not be read at all. Damage that a peer can mend is no error: the node starts,
-/// and does not count until it is mended.
+/// If the disks do not belong to this node, or cannot be read at all. Damage that a peer can repair
+/// is not an error: the node starts, and does not count until it is repaired.
 pub fn recover(
     meta: &mut impl BlockRead,
     journal: &mut impl BlockRead,
@@ -187,7 +194,7 @@ pub fn recover(
     recover_with(None, meta, journal, sums, config)
 }
 
-/// The same with what this node has left of its checksums: they are not all read then.
+/// Like [`recover`], but uses a checksum summary to avoid reading the entire checksum table.
 ///
 /// # Errors
 /// As [`recover`].
@@ -225,12 +232,13 @@ pub fn recover_with(
             let bytes = summary.bytes;
             let (mut table, found) =
                 SumTable::from_summary(bytes, &at, volumes(), sums, SUMS_PAGES_MAX, applied)?;
-            // Else the disk lost some, or somebody wrote who knows of no summaries.
+            // A lower count means that the disk lost writes, or that a version without summaries
+            // wrote the table.
             let is_complete = table.count_written(applied) >= superblock.sums_written;
             is_complete.then_some((at, table, found))
         })
     });
-    // One that can not be had now may be there again at the next start.
+    // A summary that is unavailable now may reappear at the next start.
     let has_summary = summary.is_some() || superblock.summary.is_some();
     superblock.summary = summarized.as_ref().map(|(at, ..)| *at);
     let (mut table, sums_found, sums_forgotten) = match summarized {
@@ -245,20 +253,22 @@ pub fn recover_with(
     if sums_forgotten {
         table.doubt(applied);
     }
-    // What is recorded of a store that was replaced is of the former one, until a resync has ended.
+    // Until its resync ends, a replaced store's checksums describe the former store.
     table.forget_volumes(superblock.replaced);
     table.outnumber(superblock.sums_written);
     if sums_forgotten {
-        // A start finds less than this until every page was written anew with its doubts, and the next apply says how much there is.
+        // Set a count that is out of reach until every page has been rewritten as in doubt, so that
+        // a restart detects the loss again. The next apply records the true count.
         superblock.sums_written = table.written() + u64::from(table.pages()) + 1;
     }
     let mut staged_forgotten = false;
     let staged = match superblock.resync {
         None => None,
-        // Nothing has come yet, whatever an earlier one left.
+        // This resync has received nothing yet. Any staged pages are left over from an earlier one.
         Some(resync) if resync.in_place && resync.staged == RecordId::NONE => Some(empty_table()),
         Some(resync) => {
-            // What is lost of this one has to come again; once it is the image it can not.
+            // Lost staged data must be transferred again, which is impossible once the merge has
+            // begun.
             let sizes = || resync.sizes.into_iter();
             let (mut staged, found) =
                 SumTable::load_at_most(SUMS_PAGES_MAX, resync.table(), sizes(), sums, Seq(0));
@@ -278,7 +288,7 @@ pub fn recover_with(
         }
     };
     if staged_forgotten {
-        // Pages that are older than what is missing would be believed at the next start.
+        // Otherwise the next start could trust pages that are older than the lost ones.
         let in_place = superblock.resync.is_some_and(|r| r.in_place);
         superblock.resync = in_place.then_some(Resync::INCONSISTENT);
     }
@@ -297,10 +307,10 @@ pub fn recover_with(
     })
 }
 
-/// Reads the disk of a witness: its metadata is all that it has.
+/// Recovers a witness, which has only a metadata file.
 ///
 /// # Errors
-/// If it can not be this node's, or can not be read.
+/// If the metadata does not belong to this node, or cannot be read.
 pub fn recover_witness(
     meta: &mut impl BlockRead,
     config: &ReplicaConfig,

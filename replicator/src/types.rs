@@ -1,15 +1,16 @@
-//! The nouns of the protocol as types, so that a sequence number can not be taken for a block number
-//! or a node for a connection. All are plain integers inside and compare as such.
+//! Newtypes for the numbers of the protocol, so that a sequence number cannot be mistaken for a
+//! block number, or a node for a connection. Each wraps a plain integer and compares like one.
 
 use std::fmt;
 
 /// The smallest journal, in bytes.
 pub const JOURNAL_BYTES_MIN: u64 = 16 << 20;
 
-/// Bytes in a block. Journal, wire, overlay, store and checksums know whole blocks only.
+/// The size of a block in bytes. The journal, wire, overlay, stores and checksums handle only
+/// complete blocks.
 pub const BLOCK_BYTES: usize = 4096;
 
-/// Bytes in a block, for 64-bit offsets.
+/// [`BLOCK_BYTES`] as a `u64`, for offsets.
 pub const BLOCK_BYTES_U64: u64 = 4096;
 
 /// The most data nodes plus witnesses that one resource can have.
@@ -43,7 +44,8 @@ newtype! {
     Time(u64)
 }
 newtype! {
-    /// The position of a record in the one order of writes. The first record of a resource is 1; 0 means "none".
+    /// A record's position in the single order of writes. The first record of a resource is 1, and
+    /// 0 means "none".
     Seq(u64)
 }
 newtype! {
@@ -55,11 +57,11 @@ newtype! {
     NodeId(u8)
 }
 newtype! {
-    /// A volume: its place in the table of volumes.
+    /// A volume, identified by its slot in the volume table.
     VolumeId(u16)
 }
 newtype! {
-    /// One life of a node's disks, drawn at random by `create`. A wiped node is another incarnation.
+    /// A random id that `create` gives to a node's disks. A wiped node is a new incarnation.
     Incarnation(u128)
 }
 newtype! {
@@ -67,28 +69,30 @@ newtype! {
     ResourceUuid(u128)
 }
 newtype! {
-    /// The line of history that a log belongs to. A forced promotion starts a new one. 0 means "none yet".
+    /// The line of history that a log belongs to. A forced promotion starts a new one. 0 means
+    /// "none yet".
     HistoryId(u128)
 }
 newtype! {
-    /// One connection to a peer. Never reused, so that a late frame of a dead connection is recognised.
+    /// A connection to a peer. Ids are never reused, so a late frame from a closed connection is
+    /// recognised.
     ConnId(u64)
 }
 newtype! {
-    /// A client's request, named by the driver. It may be reused once it was answered.
+    /// The id of a client request, chosen by the driver. It may be reused after the reply.
     ReqId(u64)
 }
 newtype! {
-    /// A disk operation, named by the core. Each gets exactly one completion.
+    /// The id of a disk operation, chosen by the core. Each ticket gets exactly one completion.
     Ticket(u64)
 }
 newtype! {
-    /// An operator's command, named by the driver.
+    /// The id of an operator's command, chosen by the driver.
     AdminId(u64)
 }
 
-/// No sequence number and no epoch ever gets as high as this: one from wire or disk that does is refused where it is decoded,
-/// so that nothing behind can overflow.
+/// The upper limit of sequence numbers and epochs, which no real resource reaches. Decoders reject
+/// larger values from wire or disk, so that later arithmetic cannot overflow.
 pub const NUMBER_MAX: u64 = 1 << 62;
 
 impl Seq {
@@ -98,7 +102,7 @@ impl Seq {
         Self(self.0 + 1)
     }
 
-    /// A sequence number from wire or disk; `None` if no node can have made it.
+    /// Validates a sequence number from wire or disk. Returns `None` if it exceeds [`NUMBER_MAX`].
     #[must_use]
     pub fn checked(n: u64) -> Option<Self> {
         (n <= NUMBER_MAX || planted!(NumbersUnchecked)).then_some(Self(n))
@@ -106,7 +110,7 @@ impl Seq {
 }
 
 impl Epoch {
-    /// An epoch from wire or disk; `None` if no node can have made it.
+    /// Validates an epoch from wire or disk. Returns `None` if it exceeds [`NUMBER_MAX`].
     #[must_use]
     pub fn checked(n: u64) -> Option<Self> {
         (n <= NUMBER_MAX || planted!(NumbersUnchecked)).then_some(Self(n))
@@ -114,37 +118,37 @@ impl Epoch {
 }
 
 impl Time {
-    /// This time and `nanos` more, saturating.
+    /// Returns this time plus `nanos`, saturating.
     #[must_use]
     pub fn after(self, nanos: u64) -> Self {
         Self(self.0.saturating_add(nanos))
     }
 
-    /// Nanoseconds since `earlier`, 0 if that lies in the future.
+    /// Returns the nanoseconds since `earlier`, or 0 if `earlier` is in the future.
     #[must_use]
     pub fn since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
 }
 
-/// The name of a record: the epoch it was made in, and its sequence number. Ordered epoch first, which is
-/// how the tails of two logs are compared.
+/// The unique id of a record: its epoch and its sequence number. Ids are ordered by epoch first,
+/// which is how the tails of two logs are compared.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct RecordId {
-    /// The epoch that the record was made in.
+    /// The epoch in which the record was created.
     pub epoch: Epoch,
-    /// Its place in the order.
+    /// The record's position in the log.
     pub seq: Seq,
 }
 
 impl RecordId {
-    /// The place before the first record.
+    /// The id that precedes the first record.
     pub const NONE: Self = Self {
         epoch: Epoch(0),
         seq: Seq(0),
     };
 
-    /// An id from wire or disk; `None` if no node can have made it.
+    /// Validates an id from wire or disk. Returns `None` if either number exceeds [`NUMBER_MAX`].
     #[must_use]
     pub fn checked(epoch: u64, seq: u64) -> Option<Self> {
         Some(Self {

@@ -1,5 +1,8 @@
-//! Applying: committed records go to the stores lazily, the newest version of each block only, in large writes. When one is due, what it
-//! covers, and what it writes.
+//! Applies committed records to the stores.
+//!
+//! An apply covers a *window* of consecutive log entries. It writes only the newest version of each
+//! block, and joins adjacent blocks into large writes. This file decides when an apply is due,
+//! chooses its window, and issues its writes.
 
 use super::jobs::Next;
 use super::writeback::{BLOCKS_MAX, Backlog, PAUSE_NS, RECORDS_MAX, Writeback};
@@ -13,51 +16,53 @@ use crate::store::extents::{Extent, ExtentMap, Source, extent_of};
 use crate::store::sums::BlockSum;
 use crate::types::*;
 
-/// Records applied in one go, at most.
+/// The most records in one window.
 const WINDOW_RECORDS_MAX: usize = RECORDS_MAX as usize;
 
-/// Blocks applied in one go, at most.
+/// The most blocks in one window.
 const WINDOW_BLOCKS_MAX: u64 = BLOCKS_MAX;
 
-/// Blocks of one store write, at most (2 MiB).
+/// The most blocks in one store write (2 MiB).
 const WRITE_BLOCKS_MAX: u64 = 512;
 
-/// Reads of batches for an apply at once. They are large, and a journal write waits behind them.
+/// The most concurrent journal reads for an apply. These reads are large, and delay journal writes.
 const WINDOW_LOADS_MAX: usize = 2;
 
-/// A batch that found no memory is tried again after this long.
+/// The delay before a load is retried after it found no memory.
 const RETRY_NS: u64 = 1_000_000;
 
-/// When committed records are due, and the window that is being applied.
+/// The state of applying: when the next apply is due, and the progress of the current window.
 #[derive(Debug)]
 pub(super) struct Applier {
-    /// Something is being applied.
+    /// Whether a window is open.
     pub(super) active: bool,
     /// The number of the entry after the window.
     pub(super) end: u64,
     plan: ExtentMap,
-    /// The window is in memory, and in the plan.
+    /// Whether the window's batches are loaded and `plan` is built.
     planned: bool,
-    /// Where the plan is to be continued.
+    /// The next volume and block of the plan to write.
     cursor: (VolumeId, u64),
-    /// How many extents of the plan were handed to the disk.
+    /// The number of the plan's extents that were submitted to the disk.
     written: usize,
-    /// The volumes that it writes to, a bit for each.
+    /// A bit for each volume that the window writes to.
     pub(super) touched: u32,
     writeback: Writeback,
-    /// It is due, and waits for an event.
+    /// Whether an apply is due but waits for an event, so that it needs no timer.
     awaits_event: bool,
-    /// Go no further than this record, and there at once: the table of sums is to be as of it for a moment.
+    /// A record to apply up to immediately, and not beyond, so that the checksum table reflects
+    /// exactly that record.
     stop_at: Option<Seq>,
-    /// Apply whatever is committed, at once.
+    /// Whether to apply all committed records without delay.
     urgent: bool,
-    /// Records through this one may have been applied before the last start. Until they are again, the stores and the table hold parts
-    /// of them: they are as of no one record.
+    /// The last record that may have been applied before the last restart. Until the records
+    /// through it are applied again, the stores and the checksum table may hold parts of them, and
+    /// match no single record.
     maybe_applied_until: Seq,
 }
 
 impl Applier {
-    /// `maybe_applied_until`: the last record that may have been applied before this start.
+    /// `maybe_applied_until` is the last record that may have been applied before this start.
     pub(super) fn new(maybe_applied_until: Seq, writeback: Writeback) -> Self {
         Self {
             active: false,
@@ -75,17 +80,18 @@ impl Applier {
         }
     }
 
-    /// The number of the entry after the window being applied; 0 if none is.
+    /// Returns the number of the entry after the current window, or 0 if no window is open.
     pub(super) fn window_end(&self) -> u64 {
         if self.active { self.end } else { 0 }
     }
 
-    /// When an apply is due although nothing happens.
+    /// Returns the time at which an apply becomes due without any further event.
     pub(super) fn due_at(&self) -> Option<Time> {
         self.writeback.deadline().filter(|_| !self.awaits_event)
     }
 
-    /// Begins a window. It is `planned` if nothing of it writes to a store.
+    /// Opens a window that ends before entry `end`. Pass `planned` if the window writes to no
+    /// store.
     pub(super) fn open_window(&mut self, end: u64, planned: bool) {
         (self.active, self.end, self.planned) = (true, end, planned);
         self.awaits_event = false;
@@ -95,7 +101,7 @@ impl Applier {
         self.touched = 0;
     }
 
-    /// The newest version of each block that the window is about.
+    /// Builds the plan: the newest version of each block in the window.
     fn plan<B: Clone>(&mut self, log: &Log<B>) {
         let trim = Source::Zero {
             may_deallocate: true,
@@ -113,7 +119,7 @@ impl Applier {
         }
         self.planned = true;
     }
-    /// One write for `first` and what follows it without a gap.
+    /// Builds one store write from `first` and the extents that directly follow it.
     fn gather<B: Buffer>(&mut self, log: &Log<B>, first: Extent) -> DiskOp<B> {
         let mut parts: Parts<B> = Parts::new();
         let mut next = first;
@@ -145,7 +151,7 @@ impl Applier {
         }
     }
 
-    /// What the window writes, in order.
+    /// Returns the extents of the plan, in order.
     fn extents(&self) -> impl Iterator<Item = Extent> {
         let mut from = (VolumeId(0), 0);
         std::iter::from_fn(move || {
@@ -157,42 +163,46 @@ impl Applier {
 }
 
 impl<M: Memory> Disk<M> {
-    /// Applies whatever is committed, at once.
+    /// Applies all committed records without the write-back delay.
     pub(crate) fn apply_now(&mut self) {
         self.set_urgent(true);
     }
 
-    /// Whether it still has to hurry.
+    /// Sets whether committed records are applied without the write-back delay.
     pub(crate) fn set_urgent(&mut self, urgent: bool) {
         self.applier.urgent = urgent;
     }
 
-    /// Applies stop at this record, so that the checksums are as of it.
+    /// Stops applying at record `stop`, so that the checksums reflect exactly that record. `None`
+    /// lifts the limit.
     pub(crate) fn stop_at(&mut self, stop: Option<Seq>) {
         self.applier.stop_at = stop;
     }
 
-    /// The last record that may have been applied before the last start, and has not been since.
+    /// Returns the last record that may have been applied, fully or in part, before the last
+    /// restart.
     pub(crate) fn maybe_applied_until(&self) -> Seq {
         self.applier.maybe_applied_until
     }
 
-    /// Sets that.
+    /// Sets the value of [`Self::maybe_applied_until`].
     pub(crate) fn set_maybe_applied_until(&mut self, seq: Seq) {
         self.applier.maybe_applied_until = seq;
     }
 
-    /// Since when the oldest committed record waits that is not applied; `None` if there is none.
+    /// Returns since when the oldest committed record has waited for an apply, or `None` if none is
+    /// waiting.
     pub(crate) fn unapplied_since(&self) -> Option<Time> {
         self.applier.writeback.waiting_since()
     }
 
-    /// Whether the stores lack nothing that is known to be committed.
+    /// Returns whether every record that is known to be committed has been applied.
     pub(crate) fn all_applied(&self) -> bool {
         self.log.applied_id().seq >= self.committed
     }
 
-    /// The number of the first entry that is not to be applied yet: applies stop where somebody wants the checksums as of a record.
+    /// Returns the number of the first entry that must not be applied yet, because it is
+    /// uncommitted or lies past `stop_at`.
     fn appliable_end(&self) -> u64 {
         let (log, committed) = (&self.log, self.committed_number(self.committed));
         match self.applier.stop_at {
@@ -207,7 +217,8 @@ impl<M: Memory> Disk<M> {
         }
     }
 
-    /// Whether committed records are to be applied now.
+    /// Returns whether an apply should start now. If the committed floor must become durable first,
+    /// schedules the superblock write.
     pub(super) fn is_apply_due(&mut self, env: &Env<M>) -> bool {
         let now = env.now();
         let (from, to) = (self.log.applied_number(), self.appliable_end());
@@ -219,7 +230,8 @@ impl<M: Memory> Disk<M> {
         if from == to {
             return false;
         }
-        // Others wait for volumes that change, and look whether the stores get on at all.
+        // Do not delay a volume change or the first apply: other nodes wait for the change, and
+        // watch whether the stores make any progress.
         let is_awaited = log.applied_id().seq == Seq(0)
             || log.next_volumes_number().is_some_and(|number| number < to);
         let is_due = applier.urgent
@@ -229,10 +241,12 @@ impl<M: Memory> Disk<M> {
         if !is_due {
             return false;
         }
-        // What it waits for from here on is an event, and no time has to pass for that.
+        // From here on the apply waits only for events, so it needs no timer.
         applier.awaits_event = true;
-        // A crash in the midst of it leaves stores with some of these records, so a restart has to know that they are
-        // committed: it replays them then, also if nobody is there to tell it. Nothing else is applied, and little is not worth its flush.
+        // A crash during the apply leaves some of these records in the stores. The superblock must
+        // therefore show them as committed, so that a restart replays them even without a peer.
+        // Only such records are applied. If they are less than half of the backlog, update the
+        // superblock first: a small apply is not worth its flush.
         let known = self.committed_number(self.durable_state().committed);
         let is_known = known > from && 2 * (known - from) >= to - from;
         if !is_known && !planted!(AppliedBeforeKnown) {
@@ -244,7 +258,8 @@ impl<M: Memory> Disk<M> {
         self.is_version_durable(self.jobs_after)
     }
 
-    /// Decides what is applied; returns what follows if that is nothing.
+    /// Chooses the next window and opens it. If there is no window to open, returns the job's
+    /// outcome instead.
     pub(super) fn begin_apply(&mut self, env: &Env<M>) -> Option<Next> {
         let log = &self.log;
         let (from, mut to) = (log.applied_number(), self.appliable_end());
@@ -255,22 +270,24 @@ impl<M: Memory> Disk<M> {
             if self.sums.is_clean() {
                 return Some(Next::Skip);
             }
-            // Checksums that are to be written anew go to the disk by themselves.
+            // No record is due, but checksum pages are dirty. An empty window writes them.
             self.applier.open_window(from, true);
             return None;
         }
-        // A record that changes the volumes is by itself: what is before it is about those before, and the stores have to fit first.
+        // A volumes record gets its own window: earlier records refer to the old volumes, and the
+        // stores must be resized before it is applied.
         if let Some(number) = log.next_volumes_number() {
             if number == from {
                 return Some(Next::AtVolumes);
             }
             to = to.min(number);
         }
-        // What has to be read back must fit into the memory for it: a window that does not would wait for ever.
+        // The batches to be read back must fit into their memory share, or the window would wait
+        // forever.
         let load_blocks_max = env.memory().total_blocks(Purpose::Apply);
         let (mut end, mut records, mut blocks, mut load_blocks) = (from, 0, 0, 0);
         while end < to {
-            let entry = log.entry(end).expect("what is not applied is in the log");
+            let entry = log.entry(end).expect("unapplied entries are in the log");
             records += usize::from(entry.records);
             blocks += u64::from(entry.blocks);
             if entry.buffer.is_none() {
@@ -288,14 +305,16 @@ impl<M: Memory> Disk<M> {
         None
     }
 
-    /// The next record, which changes the volumes, is applied by itself: the stores fit them.
+    /// Applies the next record, a volumes record, in its own window. The stores must already have
+    /// room for the new volumes.
     pub(crate) fn apply_volumes(&mut self) {
         self.applier
             .open_window(self.log.applied_number() + 1, true);
         self.submit_next(super::Job::Apply);
     }
 
-    /// Starts writes, with `in_flight` of them in flight; all that it can if somebody waits for the end. `true` once all were started.
+    /// Issues the window's store writes as far as the write-back budget allows, and counts them in
+    /// `in_flight`. Returns `true` once all writes have been issued.
     pub(super) fn write_window(
         &mut self,
         env: &mut Env<M>,
@@ -306,7 +325,7 @@ impl<M: Memory> Disk<M> {
         if !self.applier.planned && !self.load_window(env, retry_at) {
             return false;
         }
-        // What is committed and comes after the window.
+        // The backlog is the committed records after this window.
         let end = self.applier.end;
         let to = self.committed_number(self.committed).max(end);
         let behind = backlog(&self.log, end, to);
@@ -362,13 +381,13 @@ impl<M: Memory> Disk<M> {
         true
     }
 
-    /// Brings the window into memory. `true` once it is there.
+    /// Loads the window's batches into memory. Returns `true` once all are loaded.
     fn load_window(&mut self, env: &mut Env<M>, retry_at: &mut Option<Time>) -> bool {
         let applied = self.log.applied_number();
         let (mut number, mut is_loaded) = (applied, true);
         while number < self.applier.end {
             let entry = self.log.entry(number);
-            let entry = entry.expect("what is not applied is in the log");
+            let entry = entry.expect("unapplied entries are in the log");
             if entry.buffer.is_some() {
                 number += 1;
                 continue;
@@ -381,8 +400,8 @@ impl<M: Memory> Disk<M> {
             match self.load_until(env, number, self.applier.end, LoadFor::Apply) {
                 Some(next) => number = next,
                 None => {
-                    // There is no room for it: the window ends before it, or with it, so that what lies behind can be
-                    // evicted.
+                    // No memory or load slot is free. Shorten the window (to at least one entry),
+                    // so that the later batches can be evicted.
                     self.applier.end = number.max(applied + 1);
                     self.evict_from = self.evict_from.min(self.applier.end);
                     *retry_at = Some(env.now().after(RETRY_NS));
@@ -393,9 +412,11 @@ impl<M: Memory> Disk<M> {
         is_loaded
     }
 
-    /// Records what the stores hold now. The checksums are those that the journal carries: computed once, by whoever
-    /// admitted the write. Nobody compares a store with them before the window has ended, since until then the overlay, or
-    /// the log, has the last word on all of its blocks.
+    /// Records the checksums of the window's blocks.
+    ///
+    /// The checksums come from the batches, so they are computed only once, by the node that
+    /// admitted the write. No read compares the store with them before the window ends: until then,
+    /// the overlay or the log overrides the store for these blocks.
     pub(super) fn record_window_sums(&mut self) {
         let sums = &mut self.sums;
         for extent in self.applier.extents() {
@@ -415,7 +436,8 @@ impl<M: Memory> Disk<M> {
         }
     }
 
-    /// The stores have the window, durably, and so have the checksums, whose pages were written so often.
+    /// Completes the window, whose data and checksums are now durable. Advances the applied floor,
+    /// and records the number of checksum page writes in the superblock.
     pub(super) fn end_apply(&mut self) {
         let end = self.applier.end;
         let seq = self.log.tail_before(end).id.seq;
@@ -440,7 +462,7 @@ impl<M: Memory> Disk<M> {
     }
 }
 
-/// The batch of an entry of the window.
+/// Returns the batch of an entry in the window.
 fn loaded<B>(log: &Log<B>, entry: u64) -> &B
 where
     B: Buffer,
@@ -449,7 +471,7 @@ where
     buffer.expect("the window was loaded")
 }
 
-/// What is in the entries from one on and before another.
+/// Returns the size of the entries `from..to`.
 fn backlog<B: Clone>(log: &Log<B>, from: u64, to: u64) -> Backlog {
     let (from, to) = (log.tail_before(from), log.tail_before(to));
     Backlog {
@@ -458,7 +480,7 @@ fn backlog<B: Clone>(log: &Log<B>, from: u64, to: u64) -> Backlog {
     }
 }
 
-/// What the records do that the stores lack, before entry `end`, in order.
+/// Returns the extents of the unapplied records before entry `end`, in log order.
 pub(super) fn unapplied_extents<B: Clone>(log: &Log<B>, end: u64) -> impl Iterator<Item = Extent> {
     let records = log.unapplied_records(end);
     records.filter_map(|(number, seq, record)| extent_of(record, number, seq))

@@ -1,4 +1,4 @@
-//! Something to be done to the stores, to the stage or to checksums, and what has become of it.
+//! Jobs, which change the stores, the stage or the checksums, and their outcomes.
 
 use super::merge::Merge;
 use super::metadata::Version;
@@ -10,23 +10,24 @@ use crate::store::sums::BlockSum;
 use crate::types::*;
 use crate::wire::frame::EpochHistory;
 
-/// A range of a file beside the stores.
+/// A range of a side file: the file, the offset and the length.
 pub(crate) type Area = (SideFile, u64, u64);
 
-/// A good copy, or zeroes, for the place of a bad block.
+/// The replacement for a bad block: a repair copy, or zeroes if `copy` is `None`.
 #[derive(Debug)]
 pub(crate) struct Repair<B> {
     pub(crate) volume: VolumeId,
     pub(crate) block: u64,
     pub(crate) copy: Option<B>,
     pub(crate) sum: BlockSum,
-    /// When its neighbourhood changed last: if it has changed since, the copy is old.
+    /// The last record that had changed the block's group when the copy was obtained. If the group
+    /// has changed since, the copy is stale.
     pub(crate) changed: Seq,
-    /// Whether it is in its place.
+    /// Whether the copy was written to the store.
     pub(crate) done: bool,
 }
 
-/// How the log goes on when a resync is whole: it begins anew after what that has brought.
+/// The state from which the log restarts when a resync is complete.
 #[derive(Debug)]
 pub(crate) struct Restart {
     pub(crate) floor: Tail,
@@ -36,50 +37,55 @@ pub(crate) struct Restart {
     pub(crate) sums_written: u64,
 }
 
-/// Something to be done.
+/// A unit of work on the stores, the stage or the checksums.
 #[derive(Debug)]
 pub(crate) enum Job<B> {
-    /// Committed records go to the stores.
+    /// Writes committed records to the stores.
     Apply,
-    /// Copies go to the places of bad blocks.
+    /// Overwrites bad blocks with repair copies.
     Repair(Vec<Repair<B>>),
-    /// Stores are made what their volumes need, and areas are emptied that belonged to others. If they are `needed`, again until that is
-    /// done.
+    /// Makes the stores match their volumes, and discards `areas`, which belonged to former
+    /// volumes. If `needed` is set, the job is retried until it succeeds.
     Fit { areas: Vec<Area>, needed: bool },
-    /// The stage is emptied for a resync, once the superblock does not speak of what is in there.
+    /// Empties the stage for resync `serial`. Waits for superblock version `after`, which no longer
+    /// refers to the stage's contents.
     Clear {
         serial: u64,
         after: Version,
         areas: Vec<Area>,
     },
-    /// What this resync has brought so far is made durable, and the superblock says how far that is.
+    /// Makes the data that resync `serial` has received durable, then records `mark` in the
+    /// superblock. `direct` is set if the data went straight to the stores.
     Save {
         serial: u64,
         direct: bool,
         mark: superblock::Resync,
     },
-    /// Nothing is known of blocks that are about to be written to, durably.
+    /// Makes it durable that the checksums are unknown for the blocks that an in-place resync is
+    /// about to overwrite.
     ForgetSums { serial: u64 },
-    /// What was brought becomes the image, and the log begins anew after it.
+    /// Makes the resync's data the node's image, and restarts the log after it, in one superblock
+    /// write.
     Switch {
         restart: Box<Restart>,
         mark: superblock::Resync,
     },
-    /// It is laid over the stores.
+    /// Copies the staged data to the stores.
     Merge(Merge<B>),
-    /// Nothing is known of blocks that the stores may have or not, durably: the log that tells is given up.
+    /// Durably forgets the checksums of blocks that unapplied records may have changed. Needed
+    /// before the log, which identifies those blocks, is discarded.
     Doubt,
 }
 
-/// What has become of a job.
+/// The outcome of a job.
 #[derive(Debug)]
 #[expect(
     clippy::large_enum_variant,
     reason = "there is one at a time, and most are jobs"
 )]
 pub(crate) enum Ended<B> {
-    /// It is done, or there was no room for it.
+    /// The job succeeded, or failed without stopping the node, typically for lack of space.
     Job(Job<B>, Result<(), DiskError>),
-    /// An apply has come to a record that changes the volumes.
+    /// An apply has reached a record that changes the volumes.
     AtVolumes,
 }

@@ -1,8 +1,13 @@
-//! What is done to the stores, to the stage and to checksums: one job after the other, first come first served. Journal writes and
-//! promises never wait for one.
+//! Runs the jobs that change the stores, the stage and the checksums, one at a time and in queue
+//! order. Journal writes and promises never wait for a job.
 //!
-//! Each takes the same steps: its own operations, a flush of what they wrote, the pages of checksums, a flush of those, and in the end the
-//! superblock. So whatever a crash leaves was told in the right order.
+//! Every job takes the same steps, so that a crash always finds their effects in the same order:
+//!
+//! 1. Perform the job's own operations.
+//! 2. Flush the files that they wrote.
+//! 3. Write the dirty checksum pages.
+//! 4. Flush the checksum file.
+//! 5. Update the superblock.
 
 use super::apply::unapplied_extents;
 use super::job::{Area, Ended, Job, Repair, Restart};
@@ -15,50 +20,50 @@ use crate::memory::Memory;
 use crate::store::sums::{GROUP_BLOCKS, SumTable};
 use crate::types::*;
 
-/// What could not be done for want of room is tried again after this long.
+/// The delay before an operation that failed for lack of space is retried.
 pub(super) const NO_ROOM_NS: u64 = 5_000_000_000;
 
-/// Pages of checksums that a merge changes before they are written.
+/// The most dirty checksum pages that a merge accumulates before it writes them.
 const MERGED_PAGES_MAX: usize = 2048;
 
-/// Whether somebody can do something about it.
+/// Returns whether `error` means lack of space, which an operator can fix.
 pub(crate) fn is_no_room(error: DiskError) -> bool {
     const ENOSPC: i32 = 28;
     const EDQUOT: i32 = 122;
     matches!(error, DiskError::Os(ENOSPC | EDQUOT))
 }
 
-/// The next thing to do for a job, when nothing of it is in flight.
+/// A job's next step. It starts when none of the job's operations is in flight.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Step {
-    /// The superblock has to be durable first.
+    /// Wait until this superblock version is durable, then start.
     Begin(Version),
-    /// Its own operations.
+    /// Perform the job's own operations.
     Work,
     Flush,
     Pages,
     Record,
-    /// It is over once the superblock is durable.
+    /// Wait until this superblock version is durable, then finish.
     End(Version),
 }
 
-/// The job that is being done.
+/// The running job and its progress.
 #[derive(Debug)]
 pub(super) struct Current<B> {
     job: Job<B>,
     step: Step,
-    /// Operations in flight.
+    /// The number of the job's operations in flight.
     in_flight: u32,
     error: Option<DiskError>,
-    /// What it has written may be lost: a flush has failed since, which was for something else.
+    /// The error of another operation's flush, which may have lost this job's writes.
     lost: Option<DiskError>,
     retry_at: Option<Time>,
-    /// There is no room for it: that was said.
+    /// The error that last forced a retry. It has been logged, and is not logged again.
     logged_error: Option<DiskError>,
 }
 
 impl<B> Current<B> {
-    /// How the log goes on, if the superblock is to say that what a resync has brought is the image.
+    /// Returns the log's new start if this job is a [`Job::Switch`].
     pub(super) fn restart(&self) -> Option<&Restart> {
         match &self.job {
             Job::Switch { restart, .. } => Some(restart),
@@ -67,34 +72,35 @@ impl<B> Current<B> {
     }
 }
 
-/// The table of what a resync has staged, and which resync that is.
+/// The serial of the current resync, and the checksum table of its staged data.
 pub(crate) type Staged<'a> = Option<(u64, &'a mut SumTable)>;
 
-/// What follows a step.
+/// The outcome of a step.
 pub(super) enum Next {
-    /// The next one.
+    /// Proceed with the next step.
     Continue,
-    /// Something has to happen first.
+    /// Wait for a completion or a timer.
     Wait,
     Done(Result<(), DiskError>),
-    /// The stores are at a record that changes the volumes.
+    /// The apply has reached a record that changes the volumes.
     AtVolumes,
-    /// There is nothing to do, or nobody wants it any more.
+    /// Drop the job: it has no work, or is obsolete.
     Skip,
 }
 
 impl<M: Memory> Disk<M> {
-    /// Has something done when the jobs before it are.
+    /// Adds a job to the back of the queue.
     pub(crate) fn submit(&mut self, job: Job<M::Buffer>) {
         self.queue.push_back(job);
     }
 
-    /// Has something done before all jobs that wait.
+    /// Adds a job to the front of the queue.
     pub(crate) fn submit_next(&mut self, job: Job<M::Buffer>) {
         self.queue.push_front(job);
     }
 
-    /// Has a bad block mended: together with others that wait for that, since flushes take longer than writes.
+    /// Queues the repair of a bad block. Consecutive repairs share one job, because a flush costs
+    /// more than a write.
     pub(crate) fn submit_repair(&mut self, repair: Repair<M::Buffer>) {
         if let Some(Job::Repair(repairs)) = self.queue.back_mut() {
             repairs.push(repair);
@@ -103,13 +109,14 @@ impl<M: Memory> Disk<M> {
         }
     }
 
-    /// Copies that are to take the places of bad blocks are of no use any more.
+    /// Drops all repairs that have not started.
     pub(crate) fn cancel_repairs(&mut self) {
         self.queue.retain(|job| !matches!(job, Job::Repair(_)));
     }
 
-    /// Gives back what the stores have beyond their volumes, and makes those that are not there; with areas that belonged to others. If
-    /// they are `needed`, before all jobs that wait, and again until that is done.
+    /// Queues a [`Job::Fit`], which releases excess space, creates missing stores and discards
+    /// `areas`. If `needed` is set, the job goes to the front of the queue, and is retried until it
+    /// succeeds.
     pub(crate) fn fit_stores(&mut self, areas: Vec<Area>, needed: bool) {
         let job = Job::Fit { areas, needed };
         if needed {
@@ -119,13 +126,13 @@ impl<M: Memory> Disk<M> {
         }
     }
 
-    /// Has applied what is committed and due.
+    /// Queues an apply if one is due and none is pending.
     pub(crate) fn submit_apply(&mut self, env: &mut Env<M>, draining: bool) {
         self.draining = draining;
         if self.has_apply_job() {
             return;
         }
-        // Pages of checksums that were lost are written anew, also where there is nothing to apply.
+        // Lost checksum pages are rewritten even if there is no record to apply.
         let is_due = self.is_apply_due(env);
         let may_begin = self.is_version_durable(self.jobs_after);
         if is_due || self.has_no_jobs() && !self.sums.is_clean() && may_begin {
@@ -133,7 +140,7 @@ impl<M: Memory> Disk<M> {
         }
     }
 
-    /// Whether such a job is under way, or waits.
+    /// Returns whether a running or queued job matches `predicate`.
     fn has_job(&self, predicate: impl Fn(&Job<M::Buffer>) -> bool) -> bool {
         let current = self.current.iter().map(|current| &current.job);
         current.chain(&self.queue).any(predicate)
@@ -143,22 +150,22 @@ impl<M: Memory> Disk<M> {
         self.has_job(|job| matches!(job, Job::Apply))
     }
 
-    /// Whether stores are being made to fit, or wait for that.
+    /// Returns whether a [`Job::Fit`] is running or queued.
     pub(super) fn has_fit_job(&self) -> bool {
         self.has_job(|job| matches!(job, Job::Fit { .. }))
     }
 
-    /// Whether the areas of an ended resync are being cleared, or wait for that.
+    /// Returns whether a [`Job::Clear`] is running or queued.
     pub(super) fn has_clear_job(&self) -> bool {
         self.has_job(|job| matches!(job, Job::Clear { .. }))
     }
 
-    /// Whether the log is about to begin anew.
+    /// Returns whether a [`Job::Switch`] is running or queued, so that the log is about to restart.
     pub(crate) fn has_switch_job(&self) -> bool {
         self.has_job(|job| matches!(job, Job::Switch { .. }))
     }
 
-    /// Whether nothing is being done, or waits to be.
+    /// Returns whether no job is running or queued.
     pub(super) fn has_no_jobs(&self) -> bool {
         self.current.is_none() && self.queue.is_empty()
     }
@@ -168,12 +175,12 @@ impl<M: Memory> Disk<M> {
         current.filter(|current| matches!(current.job, Job::Apply))
     }
 
-    /// Whether no record is being applied.
+    /// Returns whether no apply is running.
     pub(crate) fn is_apply_idle(&self) -> bool {
         self.running_apply().is_none()
     }
 
-    /// The record as of which the checksums are.
+    /// Returns the last record that the checksum table reflects.
     pub(crate) fn sums_as_of(&self) -> Seq {
         match self.running_apply() {
             Some(current) if current.step > Step::Work => {
@@ -183,42 +190,47 @@ impl<M: Memory> Disk<M> {
         }
     }
 
-    /// Whether the jobs can not go on before somebody makes room for what a resync has brought, or stores for it.
+    /// Returns whether a resync's merge is blocked because the stores lack space or cannot be
+    /// created.
     pub(crate) fn merge_lacks_room(&self) -> bool {
         let is_merge = |job: &Job<_>| matches!(job, Job::Merge(_) | Job::Fit { needed: true, .. });
         let current = self.current.as_ref();
         current.is_some_and(|current| current.logged_error.is_some() && is_merge(&current.job))
     }
 
-    /// Whether the stores rest, and a restart would know of the last apply and repeat nothing.
+    /// Returns whether no job is pending and the applied floor is durable, so that a restart would
+    /// repeat no apply.
     pub(crate) fn is_settled(&self) -> bool {
         self.has_no_jobs()
             && self.is_superblock_idle()
             && self.log.floor_position() == self.log.applied_floor().position
     }
 
-    /// When to go on although nothing happens.
+    /// Returns the next time at which the disk has work to do without any further event.
     pub(crate) fn timeout(&self, now: Time) -> Option<Time> {
         let retry = self.current.as_ref().and_then(|current| current.retry_at);
-        // An apply that waits to begin waits for other things than time.
+        // A queued apply waits for other jobs, not for a timer.
         let apply = self.applier.due_at().filter(|_| !self.has_apply_job());
         let all = [retry, apply, self.room.timeout(now)];
         all.into_iter().flatten().min()
     }
 
-    /// An operation of the present job has ended.
+    /// Handles the completion of one of the running job's operations.
     pub(crate) fn on_job_op_done(&mut self, result: Result<(), DiskError>) -> Result<(), Failure> {
-        let current = self.current.as_mut().expect("its job is under way");
+        let current = self
+            .current
+            .as_mut()
+            .expect("the operation's job is running");
         current.in_flight -= 1;
         if matches!(current.job, Job::Apply | Job::Repair(_)) {
-            // The others may hang.
+            // Fail at once, because the job's other operations may never complete.
             return result.map_err(failure(STORE));
         }
         current.error = current.error.or(result.err());
         Ok(())
     }
 
-    /// Goes on with the jobs until one has ended, or has to wait.
+    /// Runs jobs until one ends or has to wait. Returns the outcome of the job that ended.
     pub(crate) fn run_jobs(
         &mut self,
         env: &mut Env<M>,
@@ -246,7 +258,8 @@ impl<M: Memory> Disk<M> {
         let job = self.queue.pop_front()?;
         let step = match &job {
             Job::Clear { after, .. } => Step::Begin(*after),
-            // A restart would still look for what goes.
+            // Write the superblock first, or a restart would look for the stores that this job
+            // removes.
             Job::Fit { .. } => Step::Begin(self.schedule_superblock_write()),
             Job::Switch { .. } => Step::Record,
             _ => Step::Work,
@@ -273,7 +286,7 @@ impl<M: Memory> Disk<M> {
         {
             return handle_job_error(env, current, error);
         }
-        // An apply has many writes in flight, and looks with each that ends whether there is more to do.
+        // An apply keeps many writes in flight, and may issue more after each completion.
         let is_apply = matches!(current.job, Job::Apply);
         let is_paused = current.retry_at.is_some_and(|at| env.now() < at);
         if (current.in_flight > 0 || is_paused) && !(is_apply && current.step == Step::Work) {
@@ -287,7 +300,8 @@ impl<M: Memory> Disk<M> {
             Step::Begin(_) => current.step = Step::Work,
             Step::Work => return Ok(self.work(env, staged, current)),
             Step::Flush => {
-                // What an apply wrote is replayed after a crash: stores and checksums are flushed together.
+                // An apply is replayed after a crash, so its stores can be flushed later, together
+                // with the checksums.
                 if !is_apply {
                     current.in_flight = self.flush(env, &current.job);
                 }
@@ -299,7 +313,8 @@ impl<M: Memory> Disk<M> {
                     (Job::Save { serial, .. }, Some((s, table))) if s == serial => {
                         self.pages.write(env, table)
                     }
-                    // The resync is another one by now. Whoever writes pages next may write the same ones.
+                    // The resync was replaced. Wait for its page writes before dropping the job,
+                    // because the next job may write the same pages.
                     (Job::Save { .. }, _) if self.pages.is_idle() => return Ok(Next::Skip),
                     (Job::Save { .. }, _) => false,
                     (Job::Repair(repairs), _) => {
@@ -310,7 +325,8 @@ impl<M: Memory> Disk<M> {
                     }
                     _ => self.write_sums(env),
                 };
-                // One that writes to no store is about the checksums alone: it would end, and be due again, without end.
+                // The planted bug spares an apply that writes only checksums, which would otherwise
+                // end and become due again forever.
                 let early = is_apply && self.applier.touched != 0 && planted!(SumsAfterFloor);
                 if !all_written && !early {
                     return Ok(Next::Wait);
@@ -341,14 +357,14 @@ impl<M: Memory> Disk<M> {
         Ok(Next::Continue)
     }
 
-    /// The job's own operations: those that can be started now.
+    /// Issues those of the job's own operations that can start now.
     fn work(
         &mut self,
         env: &mut Env<M>,
         staged: &mut Staged<'_>,
         current: &mut Current<M::Buffer>,
     ) -> Next {
-        // What is on its way to the stage must not land on what comes there next.
+        // Stage writes that are still in flight must not land on top of the stage's next contents.
         let waits_for_stage = matches!(
             current.job,
             Job::Clear { .. } | Job::Save { .. } | Job::Doubt
@@ -380,7 +396,7 @@ impl<M: Memory> Disk<M> {
                 }
             }
             Job::Fit { areas, .. } | Job::Clear { areas, .. } if !areas.is_empty() => {
-                // They come one after the other: a large table has many.
+                // Discard one area at a time, because a large table has many.
                 if let Some((file, offset, length)) = areas.pop() {
                     let op = DiskOp::SideDiscard {
                         file,
@@ -401,7 +417,9 @@ impl<M: Memory> Disk<M> {
                 let Some((_, staged)) = staged else {
                     return Next::Skip;
                 };
-                // Memory is short for those of a large volume. They may be ahead of the stores: until the merge is over nobody believes them.
+                // The dirty pages of a large volume would not fit in memory. The pages may be
+                // written ahead of the stores, because nothing relies on them until the merge is
+                // complete.
                 if self.sums.dirty_pages() > MERGED_PAGES_MAX && !self.write_sums(env) {
                     return Next::Wait;
                 }
@@ -434,14 +452,15 @@ impl<M: Memory> Disk<M> {
         Next::Continue
     }
 
-    /// Whether it is in memory what is recorded of bad blocks.
+    /// Starts loading the checksums of the blocks to repair. Returns whether all are in memory.
     fn load_repair_sums(&mut self, env: &mut Env<M>, repairs: &[Repair<M::Buffer>]) -> bool {
         repairs.iter().fold(true, |has_all, repair| {
             self.load_sums(env, repair.volume, repair.block..repair.block + 1) & has_all
         })
     }
 
-    /// Writes copies to the places of bad blocks, but for those that have changed since. Returns how many operations that takes.
+    /// Writes the repair copies to the stores, skipping blocks whose group has changed since.
+    /// Returns the number of operations issued.
     fn write_repairs(&self, env: &mut Env<M>, repairs: &mut [Repair<M::Buffer>]) -> u32 {
         let mut started = 0;
         for repair in repairs {
@@ -469,8 +488,10 @@ impl<M: Memory> Disk<M> {
         started
     }
 
-    /// A flush that is no job's own has failed. A disk says once that it has lost something, and the next flush succeeds: so this one counts for
-    /// the present job, and for a resync that writes straight to the stores.
+    /// Handles the failure of a flush that no job issued.
+    ///
+    /// A disk reports lost writes only once, and the next flush succeeds. The error must therefore
+    /// also count against the running job, and against a resync that writes directly to the stores.
     pub(super) fn note_failed_flush(&mut self, error: DiskError) {
         if let Some(current) = &mut self.current
             && current.step <= Step::Record
@@ -486,7 +507,7 @@ impl<M: Memory> Disk<M> {
         }
     }
 
-    /// Flushes what the job wrote; returns how many operations that takes.
+    /// Flushes the files that the job wrote. Returns the number of operations issued.
     fn flush(&self, env: &mut Env<M>, job: &Job<M::Buffer>) -> u32 {
         let touched = match job {
             Job::Apply if planted!(FloorBeforeFlush) => 0,
@@ -514,7 +535,8 @@ impl<M: Memory> Disk<M> {
         touched.count_ones()
     }
 
-    /// What the job did is told to the superblock. Returns the version that has to be durable before the job is over.
+    /// Records the job's result in the superblock. Returns the version that must be durable before
+    /// the job ends.
     fn record_job(&mut self, staged: &Staged<'_>, job: &Job<M::Buffer>) -> Version {
         if matches!(job, Job::Apply | Job::Repair(_) | Job::Merge(_)) {
             self.generation += 1;
@@ -546,7 +568,8 @@ impl<M: Memory> Disk<M> {
         Version::default()
     }
 
-    /// Nothing is known any more of blocks that the log has something newer of than the stores, or had before it was damaged.
+    /// Forgets the checksums of blocks that unapplied records change. If the log is damaged, also
+    /// marks every group that changed after the applied floor as in doubt.
     pub(crate) fn doubt_unapplied(&mut self) {
         let is_damaged = self.superblock().damaged_until != RecordId::NONE;
         let (log, sums) = (&self.log, &mut self.sums);
@@ -564,7 +587,8 @@ impl<M: Memory> Disk<M> {
 
 const STORE: &str = "a store cannot be written";
 
-/// An operation of the job has failed.
+/// Handles the failure of one of the job's operations: retries the job, ends it with the error, or
+/// fails the node.
 fn handle_job_error<M: Memory>(
     env: &mut Env<M>,
     current: &mut Current<M::Buffer>,
@@ -580,7 +604,8 @@ fn handle_job_error<M: Memory>(
             if !is_no_room(error) {
                 return Err(failure(STORE)(error));
             }
-            // What was staged is the image, and whatever is laid over the stores may be so again. What a flush had no room for is not known.
+            // Merging is idempotent, so it can start over. It has to, because a failed flush does
+            // not reveal which writes were lost.
             if current.step > Step::Work {
                 merge.start_over();
             }

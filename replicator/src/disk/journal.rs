@@ -1,4 +1,5 @@
-//! The journal: the writes of the log, the way back from the disk, and what of it stays in memory.
+//! The journal side of [`Disk`]: appending to the log, writing batches, reading them back, and
+//! evicting them from memory.
 
 mod loads;
 mod writer;
@@ -19,10 +20,11 @@ use crate::meta::config::{ClusterConfig, ConfigAt};
 use crate::store::sums::SumTable;
 use crate::types::*;
 
-/// Batches whose memory is given back in one turn, at most.
+/// The most batches that are evicted in one turn.
 const EVICTED_MAX: usize = 64;
 
-/// Batches that are looked at for that. A long journal is on the disk but for its end.
+/// The most entries that one turn examines for eviction. In a long log, only the newest batches are
+/// in memory.
 const SCANNED_MAX: u64 = 8192;
 
 impl<M: Memory> Disk<M> {
@@ -30,7 +32,7 @@ impl<M: Memory> Disk<M> {
         &self.log
     }
 
-    /// Adds a batch that is sound and follows the log.
+    /// Appends a batch. It must be verified, and must follow the log's tail.
     pub(crate) fn append(&mut self, header: &Header, buffer: M::Buffer) {
         let records: ArrayVec<_, DESCRIPTORS_MAX> = batch::descriptors(buffer.bytes(), header)
             .flatten()
@@ -43,28 +45,30 @@ impl<M: Memory> Disk<M> {
         }
     }
 
-    /// Whether no write to the journal is in flight.
+    /// Returns whether no journal write is in flight.
     pub(crate) fn is_journal_idle(&self) -> bool {
         self.writer.is_idle()
     }
 
-    /// Whether all of the log is durable, and nothing is in flight.
+    /// Returns whether the entire log is durable and no journal write is in flight.
     pub(crate) fn journal_is_durable(&self) -> bool {
         self.writer.is_idle() && self.log.durable_number() == self.log.next_number()
     }
 
-    /// Cuts the log after a record; returns the version of the superblock that knows of it. Nothing may be in flight.
+    /// Truncates the log after record `seq`. Returns the superblock version that records the cut.
+    /// No journal write may be in flight.
     pub(crate) fn cut_after(&mut self, seq: Seq) -> Version {
         self.log.cut_after(seq);
         self.writer.cut(self.log.next_number());
-        // What follows gets the numbers of what went, and has memory to give back as well.
+        // New entries reuse the numbers of the removed ones, and must be evictable too.
         self.evict_from = self.evict_from.min(self.log.next_number());
         self.set_maybe_applied_until(self.maybe_applied_until().min(seq));
-        // Its acknowledgements are taken back in the superblock before the first byte of them is overwritten.
+        // The superblock must withdraw the acknowledgements of the removed records before any of
+        // them is overwritten.
         self.update_superblock(|sb| sb.uncut_since = sb.promised)
     }
 
-    /// Forgets the log, and with it what was committed.
+    /// Discards the log, and resets the committed floor.
     pub(crate) fn forget_log(&mut self) {
         self.log.forget();
         self.reset_log_state();
@@ -72,7 +76,7 @@ impl<M: Memory> Disk<M> {
         self.metadata.forget_committed();
     }
 
-    /// The log begins anew after this record, which came by a resync.
+    /// Restarts the log after `start`, the last record that a resync covers.
     pub(crate) fn restart_log(&mut self, start: Tail, restart: Restart) {
         let (epochs, config, volumes) = (restart.epochs, restart.config, restart.volumes);
         self.log.restart(start, epochs, config, volumes);
@@ -86,32 +90,33 @@ impl<M: Memory> Disk<M> {
         self.set_maybe_applied_until(Seq(0));
     }
 
-    /// The config that a forced promotion goes on with.
+    /// Installs the config of a forced promotion.
     pub(crate) fn fork(&mut self, config: ClusterConfig) {
         self.log.fork(config);
     }
 
-    /// A config that came without its record.
+    /// Installs a config that arrived without its record.
     pub(crate) fn adopt_config(&mut self, config: ConfigAt) {
         self.log.adopt_config(config);
     }
 
-    /// What is known to be committed.
+    /// Returns the last record that is known to be committed.
     pub(crate) fn committed(&self) -> Seq {
         self.committed
     }
 
-    /// The log is committed through this record, at least.
+    /// Raises the committed floor to `seq`. Never lowers it.
     pub(crate) fn commit_to(&mut self, seq: Seq) {
         self.committed = self.committed.max(seq);
     }
 
-    /// Nothing more of this log goes to the stores.
+    /// Lowers the committed floor to the applied floor, so that no more of this log is applied.
     pub(crate) fn reset_committed_to_applied(&mut self) {
         self.committed = self.log.applied_id().seq;
     }
 
-    /// The number of the first entry that may not be applied yet if what is committed ends with this record.
+    /// Returns the number of the first entry that may not be applied if the committed floor is
+    /// `committed`. Entries that are not durable on this node may not be applied either.
     pub(crate) fn committed_number(&self, committed: Seq) -> u64 {
         let log = &self.log;
         if planted!(ApplyUncommitted) {
@@ -127,7 +132,7 @@ impl<M: Memory> Disk<M> {
             .max(log.applied_number())
     }
 
-    /// Starts journal writes while there are batches.
+    /// Starts journal writes for the batches that are waiting.
     pub(crate) fn write_journal(&mut self, env: &mut Env<M>) {
         self.writer.write(env, &self.log);
     }
@@ -144,22 +149,25 @@ impl<M: Memory> Disk<M> {
         Ok(())
     }
 
-    /// Gives memory back while it is short: of the checksums, and batches that are durable, since both can be read again.
+    /// Frees memory where it is scarce, by evicting checksum pages and durable batches. Both can be
+    /// read back.
     pub(crate) fn evict(&mut self, env: &Env<M>, staged: Option<&mut SumTable>) {
         for table in std::iter::once(&mut self.sums).chain(staged) {
             self.pages.evict(table);
         }
         let memory = env.memory();
         let scarce = |purpose, part: u32| {
-            // What is to be read back, or comes from a peer, may be one large batch.
+            // Keep room for one batch of the maximum size, whether it is read back or comes from a
+            // peer.
             memory.free_blocks(purpose)
                 < (memory.total_blocks(purpose) / part).max(batch::BATCH_BLOCKS_MAX)
         };
-        // Batches from a peer are large and need a gap that holds them whole, so half is kept for those.
+        // Batches from peers are large and need contiguous memory, so half of that share is kept
+        // free.
         if !scarce(Purpose::Client, 4) && !scarce(Purpose::Core, 4) && !scarce(Purpose::Peer, 2) {
             return;
         }
-        // What is being applied is needed.
+        // The batches of the open apply window must stay in memory.
         let kept = self.applier.window_end();
         let from = self.evict_from.max(self.log.applied_number()).max(kept);
         let mut given = 0;

@@ -1,4 +1,5 @@
-//! What a resync has staged is laid over the stores, piece by piece. That can be begun again any number of times, and needs nobody.
+//! The merge: copies a resync's staged data to the stores, piece by piece. It is idempotent, so it
+//! can restart at any time, and it needs no peer.
 
 use super::pages::Pages;
 use crate::env::{Env, For};
@@ -7,51 +8,53 @@ use crate::memory::{Buffer, Memory, Purpose};
 use crate::store::sums::{BlockSum, GROUP_BLOCKS, PAGE_BLOCKS, SumTable};
 use crate::types::*;
 
-/// Blocks of the stage that are read at once, at most (1 MiB).
+/// The most blocks in one read of the stage (1 MiB).
 const PIECE_BLOCKS_MAX: u64 = 256;
 
-/// Writes that are under way, at most.
+/// The most store writes in flight.
 const WRITES_MAX: u32 = 32;
 
-/// Blocks and groups of which something is noted in one turn: a TiB takes seconds, and others wait for this one.
+/// The most blocks and groups whose checksums are updated in one turn. A TiB takes seconds, which
+/// would stall all other work on the thread.
 const RECORDED_MAX: u64 = 1 << 16;
 
-/// So far ahead checksums are read back.
+/// How far ahead of the cursor checksums are prefetched.
 const AHEAD_BLOCKS: u64 = 4 * PAGE_BLOCKS;
 
-/// Without memory it goes on after this long.
+/// The delay before a retry when no memory is free.
 const RETRY_NS: u64 = 1_000_000;
 
-/// How far it is.
+/// The progress of a merge.
 #[derive(Debug)]
 pub(crate) struct Merge<B> {
-    /// What was brought is in the stores already: only their checksums do not know yet.
+    /// Whether the resync wrote directly to the stores, so that only their checksums need updating.
     direct: bool,
     cursor: (VolumeId, u64),
-    /// From which group on it has to be noted still that the others of that volume are kept.
+    /// The next group of this volume to examine for changes that needed no data transfer.
     next_group: u64,
-    /// Where what is being laid over the stores begins.
+    /// The start of the piece that is being written.
     writing_at: (VolumeId, u64),
-    /// Where what could not be written last began.
+    /// The start of the last piece whose write failed.
     failed_at: (VolumeId, u64),
-    /// The stage did not give all: before here it is read block by block.
+    /// Up to this position the stage is read block by block, because a larger read failed.
     single_reads_before: (VolumeId, u64),
     piece: Option<Piece<B>>,
 }
 
-/// Some blocks of the stage, from the first to the last of those that were brought.
+/// A range of the stage whose first and last blocks are staged.
 #[derive(Debug)]
 struct Piece<B> {
     volume: VolumeId,
     first: u64,
-    /// The first one that is not on its way to the store. As long as that is the first of all, the stage is being read.
+    /// The first block whose write has not been issued. While it equals `first`, the operation in
+    /// flight is the read of the stage.
     next: u64,
     end: u64,
-    /// Their contents; `None` where all that was brought are zeroes.
+    /// The blocks' contents, or `None` if all staged blocks in the range are zeroes.
     buffer: Option<B>,
 }
 
-/// What becomes of a block of a store.
+/// The effect of the merge on one block of a store.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Action {
     Keep,
@@ -59,12 +62,12 @@ enum Action {
     Write,
 }
 
-/// What a step came to.
+/// The outcome of [`Merge::step`].
 pub(super) enum Step {
-    /// So many operations were started.
+    /// This many operations were issued.
     Started(u32),
     Later(Time),
-    /// Checksums have to be read back first.
+    /// Checksum pages must be loaded first.
     Wait,
     Done,
 }
@@ -82,12 +85,13 @@ impl<B: Buffer> Merge<B> {
         }
     }
 
-    /// Lays everything over the stores once more.
+    /// Restarts the merge from the first block.
     pub(super) fn start_over(&mut self) {
         *self = Self::new(self.direct);
     }
 
-    /// An operation has failed. Whether that was a read of the stage: what can not be read stays out, like what rotted there.
+    /// Handles a failed operation. Returns `true` if it was a read of the stage. That is not fatal:
+    /// an unreadable block is skipped, like a corrupt one.
     pub(super) fn handle_error(&mut self) -> bool {
         let Some(piece) = self.piece.take().filter(|p| p.next == p.first) else {
             (self.cursor, self.failed_at) = (self.writing_at, self.writing_at);
@@ -100,12 +104,12 @@ impl<B: Buffer> Merge<B> {
         true
     }
 
-    /// Whether the stores have taken what could not be written before.
+    /// Returns whether the merge has advanced past the piece whose write last failed.
     pub(super) fn is_past_failure(&self) -> bool {
         self.writing_at != self.failed_at
     }
 
-    /// The next operations. None of those before is in flight.
+    /// Issues the next operations. All earlier operations must have completed.
     pub(super) fn step<M: Memory<Buffer = B>>(
         &mut self,
         env: &mut Env<M>,
@@ -132,7 +136,8 @@ impl<B: Buffer> Merge<B> {
             let end = staged.blocks(volume);
             let Some(first) = staged.first_known(volume, block..end) else {
                 self.cursor = (volume, end);
-                // What the stores had already did change since the record that they were at.
+                // No staged block is left in this volume. A marked group changed, but the store
+                // already held the right data, so only the group's last-changed record is updated.
                 let Some(group) = staged.next_changed(volume, self.next_group) else {
                     (self.next_group, self.cursor) = (0, (VolumeId(volume.0 + 1), 0));
                     continue;
@@ -149,7 +154,8 @@ impl<B: Buffer> Merge<B> {
                 recorded += 1;
                 continue;
             };
-            // What is before it was looked at, and may be on the disk only again.
+            // Advance now: the pages before `first` are done, and may be evicted again while this
+            // step waits.
             self.cursor = (volume, first);
             let mut load = |blocks: u64| {
                 let blocks = first..end.min(first + blocks);
@@ -157,13 +163,14 @@ impl<B: Buffer> Merge<B> {
                     & pages.load(env, sums, volume, blocks)
             };
             if !load(PIECE_BLOCKS_MAX) {
-                // What comes next is needed soon.
+                // Prefetch the pages that will be needed next.
                 load(AHEAD_BLOCKS);
                 return Step::Wait;
             }
             let is_staged = |b: &u64| staged.sum(volume, *b) != BlockSum::UNKNOWN;
             if !is_staged(&first) {
-                // It may have been, as long as that was on the disk only.
+                // `first_known` also reports blocks of evicted pages, which may turn out not to be
+                // staged.
                 continue;
             }
             let blocks_max = if (volume, first) < self.single_reads_before {
@@ -177,7 +184,7 @@ impl<B: Buffer> Merge<B> {
                 |b| ![BlockSum::UNKNOWN, BlockSum::ZERO].contains(&staged.sum(volume, b));
             let mut buffer = None;
             if !self.direct && (first..end).any(has_contents) {
-                let count = u32::try_from(end - first).expect("256 blocks");
+                let count = u32::try_from(end - first).expect("a piece has at most 256 blocks");
                 buffer = env.alloc(Purpose::Apply, count);
                 if buffer.is_none() {
                     return Step::Later(env.now().after(RETRY_NS));
@@ -213,7 +220,8 @@ impl<B: Buffer> Merge<B> {
         Step::Later(env.now())
     }
 
-    /// Writes what it can of a piece, and keeps the rest for the next step.
+    /// Issues up to [`WRITES_MAX`] writes for a piece, and keeps the remainder for the next step.
+    /// Returns the number issued.
     fn write_piece<M: Memory<Buffer = B>>(
         &mut self,
         env: &mut Env<M>,
@@ -255,7 +263,8 @@ impl<B: Buffer> Merge<B> {
 }
 
 impl<B: Buffer> Piece<B> {
-    /// What becomes of a block. One that rotted in the stage stays out; its sum says what belongs there, and a peer has it.
+    /// Returns the action for a block. A block that is corrupt in the stage is not written. Its
+    /// checksum is still recorded, so it will be detected as bad and repaired from a peer.
     fn action(&self, staged: &SumTable, block: u64) -> Action {
         let sum = staged.sum(self.volume, block);
         let is_sound = |buffer: &B| {
@@ -271,15 +280,17 @@ impl<B: Buffer> Piece<B> {
     }
 }
 
-/// What the stores hold of a block after the merge.
+/// Copies a staged block's checksum and last-changed record to the stores' table.
 fn record_merged_block(volume: VolumeId, block: u64, staged: &SumTable, sums: &mut SumTable) {
     let (sum, group) = (staged.sum(volume, block), block / GROUP_BLOCKS);
     let seq = staged.changed(volume, group);
     sums.write(volume, block, 1, seq, |_| sum);
-    // What is staged is as of no earlier record than any that changed it. A later one is of another history.
+    // The staged data is at least as new as every record that changed it. A later record in the
+    // stores' table belongs to another history, so the value may go down.
     sums.set_changed(volume, group, seq);
     if sum == BlockSum::LOST {
-        // Here as where it came from: nobody is told that this is what belongs there.
+        // Mark the group as in doubt, as on the source, so that this checksum is never reported as
+        // the right one.
         sums.mark(volume, group);
     }
 }

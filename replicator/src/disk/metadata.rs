@@ -1,7 +1,8 @@
-//! The superblock: its fields as they should be, one write at a time (two copies, then the other two), and what of them is durable.
+//! Writes the superblock, and tracks which version is durable.
 //!
-//! Whoever changes a field gets the version that will have it, and waits for that. A write is made of the newest fields at the moment
-//! when it begins, so none of them ever falls back.
+//! Only one write runs at a time: first two copies, then the other two. A caller that changes a
+//! field gets the version that will contain the change, and waits for that version. Each write
+//! takes the newest fields when it starts, so no field ever reverts to an older value.
 
 use super::jobs::Current;
 use super::{Disk, Failure, failure};
@@ -13,39 +14,39 @@ use crate::meta::fences::{FenceMark, FenceMarks};
 use crate::meta::superblock::{COPIES, Superblock, copy_offset};
 use crate::types::*;
 
-/// Copies that are written at once.
+/// The number of copies that are written concurrently.
 const COPIES_AT_ONCE: usize = COPIES / 2;
 
-/// A version of the superblock that something waits for.
+/// A superblock version that a caller can wait for.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(crate) struct Version(u64);
 
-/// What a restart would know.
+/// The superblock fields that are durable, and would survive a restart.
 #[derive(Clone, Debug)]
 pub(crate) struct DurableState {
-    /// The highest epoch that is promised.
+    /// The highest promised epoch.
     pub(crate) promised: Epoch,
-    /// A record that is committed.
+    /// The committed floor.
     pub(crate) committed: Seq,
     /// The config at the applied floor.
     pub(crate) config: Option<ConfigAt>,
-    /// Who is fenced.
+    /// The fence marks.
     pub(crate) fences: FenceMarks,
 }
 
 #[derive(Debug)]
 struct Writing {
-    /// Copies that are not written yet.
+    /// The number of copies that are not written yet.
     pending: usize,
-    /// What a restart knows afterwards.
+    /// The durable state once this write completes.
     durable_state: DurableState,
-    /// Recovery begins there.
+    /// The ring position at which recovery begins once this write completes.
     floor_position: u64,
-    /// What the history began with is committed by that.
+    /// The last record before a forced promotion's fork. This write commits it.
     forked_at: Seq,
 }
 
-/// The superblock as it should be, as it is, and the write between.
+/// The desired superblock, the durable state, and the write in progress.
 #[derive(Debug)]
 pub(super) struct Metadata<B> {
     wanted: Superblock,
@@ -68,7 +69,7 @@ impl<B: Buffer> Metadata<B> {
     ) -> Self {
         let mut block = || {
             env.alloc(Purpose::Core, 1)
-                .expect("the memory is still unused")
+                .expect("memory is free at startup")
         };
         let blocks = (0..COPIES).map(|_| block()).collect();
         let fences = FenceMarks::from_store(&superblock.fences, &env.config().nodes);
@@ -89,7 +90,7 @@ impl<B: Buffer> Metadata<B> {
         }
     }
 
-    /// The log is forgotten: nothing is known to be committed.
+    /// Resets the durable committed floor, because the log was discarded.
     pub(super) fn forget_committed(&mut self) {
         self.durable_state.committed = Seq(0);
     }
@@ -109,18 +110,20 @@ impl<B: Buffer> Metadata<B> {
 }
 
 impl<M: Memory> Disk<M> {
-    /// The fields of the superblock as they should be.
+    /// Returns the superblock with all pending changes, which may not be durable yet.
     pub(crate) fn superblock(&self) -> &Superblock {
         &self.metadata.wanted
     }
 
-    /// Changes fields; returns the version that will have them.
+    /// Changes fields of the superblock and schedules a write. Returns the version that will
+    /// contain the change.
     pub(crate) fn update_superblock(&mut self, change: impl FnOnce(&mut Superblock)) -> Version {
         change(&mut self.metadata.wanted);
         self.schedule_superblock_write()
     }
 
-    /// Has the superblock written once more, with what the log and the stores are at by then.
+    /// Schedules a superblock write, which records the progress of the log and the stores at the
+    /// time that it starts. Returns its version.
     pub(crate) fn schedule_superblock_write(&mut self) -> Version {
         let metadata = &mut self.metadata;
         metadata.dirty = true;
@@ -128,7 +131,7 @@ impl<M: Memory> Disk<M> {
         Version(metadata.durable_version.0 + writes + 1)
     }
 
-    /// What a restart would know.
+    /// Returns the state that would survive a restart.
     pub(crate) fn durable_state(&self) -> &DurableState {
         &self.metadata.durable_state
     }
@@ -138,23 +141,24 @@ impl<M: Memory> Disk<M> {
         self.metadata.durable_version >= version
     }
 
-    /// Whether nothing of the superblock is being written or waits to be.
+    /// Returns whether no superblock write is running or scheduled.
     pub(crate) fn is_superblock_idle(&self) -> bool {
         !self.metadata.dirty && self.metadata.writing.is_none()
     }
 
-    /// Who is fenced, as it should be.
+    /// Returns the newest fence marks, which may not be durable yet.
     pub(crate) fn fences(&self) -> &FenceMarks {
         &self.metadata.fences
     }
 
-    /// Takes a mark of a fence if it is newer.
+    /// Adopts `mark` for `node` if it is newer. If so, returns the superblock version that will
+    /// contain it.
     pub(crate) fn learn_fence(&mut self, node: NodeId, mark: FenceMark) -> Option<Version> {
         let is_newer = self.metadata.fences.learn(node, mark);
         is_newer.then(|| self.schedule_superblock_write())
     }
 
-    /// Starts a write if one is wanted and none is under way.
+    /// Starts a superblock write if one is scheduled and none is running.
     pub(crate) fn write_superblock(&mut self, env: &mut Env<M>) {
         if !self.metadata.dirty || self.metadata.writing.is_some() {
             return;
@@ -164,8 +168,8 @@ impl<M: Memory> Disk<M> {
         let wanted = &mut metadata.wanted;
         wanted.fences = metadata.fences.to_store(&env.config().nodes);
         wanted.version = metadata.durable_version.0 + 1;
-        // No more than this node's own journal has: a Primary's copy may lag its peers', and recovery takes a record
-        // that the superblock speaks of and the journal lacks for damage.
+        // Record no more than this node's journal holds. A Primary's journal may lag its peers',
+        // and recovery treats a record that is in the superblock but not in the journal as damage.
         wanted.acked = log.durable_id();
         let forked_at = wanted.fork.map_or(Seq(0), |f| f.at.seq);
         wanted.committed = self.committed.max(forked_at).min(wanted.acked.seq);
@@ -176,7 +180,8 @@ impl<M: Memory> Disk<M> {
             wanted.volumes_at = log.applied_volumes_at();
         }
         if let Some(restart) = self.current.as_ref().and_then(Current::restart) {
-            // A resync is whole: in this write the image, the beginning of the log and its end become what it brought.
+            // A resync is complete. This one write switches the image, the log's start and the
+            // log's tail.
             floor = restart.floor;
             wanted.acked = floor.id;
             wanted.committed = floor.id.seq;
@@ -205,7 +210,7 @@ impl<M: Memory> Disk<M> {
         metadata.write_copies(env, 0);
     }
 
-    /// A copy of the superblock is written.
+    /// Handles the completed write of one superblock copy.
     pub(crate) fn on_superblock_written(
         &mut self,
         env: &mut Env<M>,
@@ -213,7 +218,10 @@ impl<M: Memory> Disk<M> {
     ) -> Result<(), Failure> {
         result.map_err(failure("the metadata file cannot be written"))?;
         let metadata = &mut self.metadata;
-        let writing = metadata.writing.as_mut().expect("it was begun");
+        let writing = metadata
+            .writing
+            .as_mut()
+            .expect("a superblock write is in progress");
         writing.pending -= 1;
         if writing.pending == COPIES - COPIES_AT_ONCE {
             metadata.write_copies(env, COPIES_AT_ONCE);

@@ -1,17 +1,20 @@
-//! A node's own disks: the journal, the superblock, the stores and the checksums of their blocks.
+//! A node's own disks: the journal, the superblock, the stores and their block checksums.
 //!
-//! It knows no peers, epochs or leases. It is told how far the log is committed, and sees to it that the stores get that. Whatever changes
-//! the stores is a job, and one follows the other.
+//! This module has no notion of peers, elections or leases. Its caller sets the committed floor,
+//! and the module applies the committed records to the stores. Changes to the stores are jobs,
+//! which run one at a time.
 //!
-//! | file | what |
+//! | file | contents |
 //! |---|---|
-//! | `journal` | the log, its writes, and batches on their way back into memory |
-//! | `metadata` | the superblock: one writer, and versions that others wait for |
-//! | `jobs` | the queue of jobs, and the steps that each takes |
-//! | `apply`, `merge` | committed records, and what a resync has staged, on their way to the stores |
+//! | `journal` | the log, journal writes, and reading batches back |
+//! | `metadata` | superblock writes, and the versions that callers wait for |
+//! | `job`, `jobs` | the kinds of job, their queue, and their steps |
+//! | `apply` | writing committed records to the stores |
+//! | `merge` | writing a resync's staged data to the stores |
 //! | `writeback` | when committed records are applied, and how fast |
-//! | `pages`, `stage` | writes of checksums, and of what a resync brings |
-//! | `room` | room for volumes that are to come |
+//! | `pages` | reads and writes of checksum pages |
+//! | `stage` | writes of the data that a resync receives |
+//! | `room` | space for new and growing volumes |
 
 mod apply;
 mod job;
@@ -52,17 +55,17 @@ use crate::store::recognition::Strange;
 use crate::store::sums::SumTable;
 use crate::types::*;
 
-/// Records that the stores may lack, at most.
+/// The most unapplied records that the log may hold.
 pub const UNAPPLIED_MAX: usize = 1 << 16;
 
-/// Something durable can not be had from a disk: the node steps aside.
+/// A fatal disk failure: data cannot be made durable or read back. The node stops serving.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Failure {
     pub(crate) what: &'static str,
     pub(crate) error: Option<DiskError>,
 }
 
-/// Says what it is that could not be done.
+/// Returns a function that turns a disk error into a [`Failure`] with the description `what`.
 fn failure(what: &'static str) -> impl Fn(DiskError) -> Failure {
     move |error| Failure {
         what,
@@ -75,40 +78,45 @@ fn failure(what: &'static str) -> impl Fn(DiskError) -> Failure {
 pub(crate) struct Disk<M: Memory> {
     log: Log<M::Buffer>,
     writer: Writer,
-    /// Batches on their way back into memory.
+    /// The journal reads in progress, by slot.
     loads: Vec<Option<Load<M::Buffer>>>,
-    /// Before this entry, nothing of what the stores lack is in memory.
+    /// The entry at which eviction resumes. No unapplied batch before it is in memory.
     evict_from: u64,
-    /// What is known to be committed.
+    /// The last record that is known to be committed.
     committed: Seq,
     metadata: Metadata<M::Buffer>,
 
-    /// Jobs that wait.
+    /// The jobs that wait to run.
     queue: VecDeque<Job<M::Buffer>>,
     current: Option<Current<M::Buffer>>,
     applier: Applier,
-    /// Where the newest contents of blocks are that the stores lack.
+    /// The location of the newest data of blocks that have unapplied changes.
     overlay: ExtentMap,
     sums: SumTable,
     pages: Pages<M::Buffer>,
-    /// No job begins before this version of the superblock is durable. It tells of volumes that came: a restart would take what their stores
-    /// hold for somebody else's. Or of checksums that were lost: half of them written anew would pass for all. Or it makes the summary of the
-    /// checksums that the last stop left one of before.
+    /// No job starts before this superblock version is durable. The version records one of these
+    /// facts:
+    ///
+    /// - Volumes were added. Without it, a restart would treat their stores' contents as foreign.
+    /// - Checksum pages were lost. Without it, a half-rewritten table would pass as complete.
+    /// - The checksum summary from the last stop is out of date.
     jobs_after: Version,
-    /// No page of the stores' checksums is written before this one is: a start has to know that it must read that. Jobs go on meanwhile.
+    /// No page of the stores' checksums is written before this superblock version is durable,
+    /// because the version lists the regions that a restart must read. Jobs continue meanwhile.
     pages_after: Version,
     stage: StageWrites<M::Buffer>,
     room: Room,
-    /// Rises when what the stores hold is replaced: what was read from a store before may be old.
+    /// Counts the jobs that changed the stores. See [`Self::generation`].
     generation: u64,
-    /// This node is stopping.
+    /// Whether this node is stopping.
     draining: bool,
-    /// Stores that are not those that this node wrote: nothing goes to them, or comes from them, before an operator says so.
+    /// The stores that this node did not write. They are neither read nor written until an operator
+    /// accepts them.
     foreign: Strange,
 }
 
 impl<M: Memory> Disk<M> {
-    /// Takes up what was found at the start.
+    /// Builds the disk state from the result of recovery.
     pub(crate) fn open(env: &mut Env<M>, found: Recovered) -> Self {
         let (scanned, foreign) = (found.scanned, found.strange);
         let damaged_until = scanned.damaged_until;
@@ -121,7 +129,8 @@ impl<M: Memory> Disk<M> {
         let merging = resync.is_some_and(|r| r.merging);
         let shrunk = superblock.volumes.shrunk;
         env.leave_stores_alone(foreign.any());
-        // As much as waits comes while it is applied; and half of a Secondary's memory for batches is kept free.
+        // A quarter of the share each for the running apply and for the backlog that builds up
+        // behind it. The other half of a Secondary's batch memory is kept free.
         let memory_blocks = u64::from(env.memory().total_blocks(Purpose::Peer)) / 4;
         let journal_blocks = log.ring_bytes() / BLOCK_BYTES_U64 / 4;
         let writeback = Writeback::new(memory_blocks, journal_blocks);
@@ -140,7 +149,7 @@ impl<M: Memory> Disk<M> {
             generation: 0,
             draining: false,
             foreign,
-            // Nothing more of this log goes to stores that are no image.
+            // The log must not be applied to inconsistent stores.
             committed: if resync.is_some_and(|r| r.in_place) {
                 log.applied_id().seq
             } else {
@@ -151,42 +160,45 @@ impl<M: Memory> Disk<M> {
             evict_from: 0,
             log,
         };
-        // A copy that rotted, or that a crash left behind, is mended before a second one can follow it.
+        // Rewrite a corrupt or outdated superblock copy now, before a second copy can fail.
         if is_new || !found.copies_whole {
             disk.schedule_superblock_write();
         }
-        // A start would go by what is there of the checksums, or by their summary.
+        // Until the superblock is rewritten, a restart would trust the incomplete checksum table or
+        // the old summary.
         if found.sums_forgotten || found.has_summary {
             disk.jobs_after = disk.schedule_superblock_write();
         }
-        // Stores that were to be made shorter may not have been.
+        // A crash may have interrupted the resizing of the stores.
         if (merging || shrunk) && !foreign.any() {
             disk.fit_stores(Vec::new(), merging);
         }
         disk
     }
 
-    /// Rises when what the stores hold is replaced: what was read from a store before may be old.
+    /// Returns a counter that rises whenever a job has changed the stores. Data that was read in an
+    /// earlier generation may be stale.
     pub(crate) fn generation(&self) -> u64 {
         self.generation
     }
 
-    /// Where the newest contents of blocks are that the stores lack, while this node serves.
+    /// Returns the overlay, which locates the newest data of blocks that have unapplied changes. It
+    /// is maintained only while this node serves clients.
     pub(crate) fn overlay(&self) -> &ExtentMap {
         &self.overlay
     }
 
-    /// A record that is being made has the newest contents of some blocks.
+    /// Adds the extent of a newly admitted record to the overlay.
     pub(crate) fn overlay_insert(&mut self, extent: Extent) {
         self.overlay.insert(extent);
     }
 
-    /// This node does not serve any more.
+    /// Empties the overlay. Called when this node stops serving clients.
     pub(crate) fn clear_overlay(&mut self) {
         self.overlay.clear();
     }
 
-    /// Makes the overlay what the log says: everything that the stores lack.
+    /// Rebuilds the overlay from the log's unapplied records.
     pub(crate) fn rebuild_overlay(&mut self) {
         let (log, overlay) = (&self.log, &mut self.overlay);
         overlay.clear();
@@ -199,12 +211,12 @@ impl<M: Memory> Disk<M> {
         }
     }
 
-    /// Stores that this node did not write.
+    /// Returns the stores that this node did not write.
     pub(crate) fn foreign_stores(&self) -> Strange {
         self.foreign
     }
 
-    /// They are its stores from here on.
+    /// Accepts the foreign stores as this node's own, and returns which they were.
     pub(crate) fn accept_foreign_stores(&mut self, env: &mut Env<M>) -> Strange {
         env.leave_stores_alone(false);
         std::mem::take(&mut self.foreign)

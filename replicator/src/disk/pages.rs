@@ -1,6 +1,8 @@
-//! Pages of the tables of checksums on their way to the disk, and back. One round of writes at a time: every page that memory and disk do
-//! not agree about is written once, then the file is flushed by whoever asked for the round. So no page is ever on its way twice, and a
-//! crash tears one of its two slots at most.
+//! Writes and reads the pages of the checksum tables.
+//!
+//! Pages are written in rounds, one round at a time. A round writes every dirty page once, and the
+//! job that started it then flushes the file. So a page never has two writes in flight, and a crash
+//! tears at most one of its two slots.
 
 use std::ops::Range;
 
@@ -11,19 +13,19 @@ use crate::memory::{Buffer, Memory, Purpose};
 use crate::store::sums::{PageAt, SumTable, Table};
 use crate::types::*;
 
-/// Pages being written at once, and as many being read.
+/// The most page writes in flight, and the most page reads.
 const PAGES_MAX: usize = 16;
 
-/// The memory that pages are written from, and read into.
+/// The buffers for page writes and page reads.
 #[derive(Debug)]
 pub(super) struct Pages<B> {
     writes: PageBuffers<B>,
     reads: PageBuffers<B>,
-    /// Something was written since somebody asked.
+    /// Whether a page was written since the last [`Pages::take_needs_flush`].
     needs_flush: bool,
 }
 
-/// Blocks of memory, and the pages that are in them.
+/// A set of one-block buffers, and the page that each holds.
 #[derive(Debug)]
 struct PageBuffers<B> {
     blocks: Vec<B>,
@@ -35,7 +37,7 @@ enum BufferState {
     #[default]
     Free,
     Page(PageAt),
-    /// What comes here is waste: the table is another one by now.
+    /// The read in flight will be discarded, because its table was replaced.
     Stale,
 }
 
@@ -43,7 +45,7 @@ impl<B: Buffer> PageBuffers<B> {
     fn new<M: Memory<Buffer = B>>(env: &mut Env<M>) -> Self {
         let mut block = || {
             env.alloc(Purpose::Core, 1)
-                .expect("the memory is still unused")
+                .expect("memory is free at startup")
         };
         Self {
             blocks: (0..PAGES_MAX).map(|_| block()).collect(),
@@ -61,7 +63,8 @@ impl<B: Buffer> PageBuffers<B> {
         self.pages.contains(&BufferState::Page(page))
     }
 
-    /// Has a page read, unless it is on its way. `false` if there is no place for another one.
+    /// Starts reading `page`, unless its read is already in flight. Returns `false` if no buffer is
+    /// free.
     fn read<M: Memory<Buffer = B>>(&mut self, env: &mut Env<M>, page: PageAt) -> bool {
         if self.has(page) {
             return true;
@@ -71,7 +74,7 @@ impl<B: Buffer> PageBuffers<B> {
         };
         self.pages[index] = BufferState::Page(page);
         let block = &mut self.blocks[index];
-        // It may have been read into before, and is nobody else's now.
+        // The buffer is reused. `bytes_mut` checks that no other handle to it remains.
         let _ = block.bytes_mut();
         let op = DiskOp::SideRead {
             file: SideFile::Sums,
@@ -92,17 +95,18 @@ impl<B: Buffer> Pages<B> {
         }
     }
 
-    /// Whether any page was written since this was asked last: they have to be flushed.
+    /// Returns whether a page was written since the last call, so that the file needs a flush.
     pub(super) fn take_needs_flush(&mut self) -> bool {
         std::mem::take(&mut self.needs_flush)
     }
 
-    /// Whether none is being written.
+    /// Returns whether no page write is in flight.
     pub(super) fn is_idle(&self) -> bool {
         self.writes.pages == [BufferState::Free; PAGES_MAX]
     }
 
-    /// Writes what is dirty of a table, as far as there is room. `true` once all of it has been written.
+    /// Writes as many of the table's dirty pages as there are free buffers. Returns `true` once all
+    /// dirty pages are written.
     pub(super) fn write<M: Memory<Buffer = B>>(
         &mut self,
         env: &mut Env<M>,
@@ -126,7 +130,8 @@ impl<B: Buffer> Pages<B> {
         self.is_idle() && table.is_clean()
     }
 
-    /// Whether all that was recorded of some blocks is in memory; if not, it is on its way, or has to be asked for again.
+    /// Returns whether the checksums of `blocks` are in memory. If not, starts loading as many
+    /// pages as possible, and the caller must ask again.
     pub(super) fn load<M: Memory<Buffer = B>>(
         &mut self,
         env: &mut Env<M>,
@@ -139,7 +144,7 @@ impl<B: Buffer> Pages<B> {
         })
     }
 
-    /// A table is another one from here on: what is being read is not of its pages.
+    /// Discards the results of all reads in flight, because a table was replaced.
     pub(super) fn forget_reads(&mut self) {
         for state in &mut self.reads.pages {
             if *state != BufferState::Free {
@@ -148,25 +153,26 @@ impl<B: Buffer> Pages<B> {
         }
     }
 
-    /// Gives memory of a table back, where it has more than it may.
+    /// Evicts pages if the table exceeds its memory limit.
     pub(super) fn evict(&self, table: &mut SumTable) {
         table.evict_unused(|page| self.writes.has(page));
     }
 }
 
 impl<M: Memory> Disk<M> {
-    /// What is known of the blocks of the stores.
+    /// Returns the checksum table of the stores.
     pub(crate) fn sums(&self) -> &SumTable {
         &self.sums
     }
 
-    /// The same, to be changed.
+    /// Returns the checksum table of the stores, for modification.
     pub(crate) fn sums_mut(&mut self) -> &mut SumTable {
         &mut self.sums
     }
 
-    /// Whether all that was recorded of some blocks is in memory. If not, it is on its way there, and whoever needs it asks again. Nothing is
-    /// known of such blocks until then, and they count as in doubt.
+    /// Returns whether the checksums of `blocks` are in memory. If not, starts loading them, and
+    /// the caller must ask again. Until they are loaded, the checksums read as unknown and the
+    /// blocks count as in doubt.
     pub(crate) fn load_sums(
         &mut self,
         env: &mut Env<M>,
@@ -176,7 +182,7 @@ impl<M: Memory> Disk<M> {
         self.pages.load(env, &mut self.sums, volume, blocks)
     }
 
-    /// The same for what a resync has staged.
+    /// Like [`Self::load_sums`], for the table of staged data.
     pub(crate) fn load_staged(
         &mut self,
         env: &mut Env<M>,
@@ -187,7 +193,8 @@ impl<M: Memory> Disk<M> {
         self.pages.load(env, staged, volume, blocks)
     }
 
-    /// A page of checksums was read back. Fails if it can not be: nothing is known any more of its blocks by that table.
+    /// Handles a completed page read. If the page is permanently unreadable, returns its table as
+    /// the error: the page's checksums are then unknown.
     pub(crate) fn on_page_read(
         &mut self,
         staged: Option<&mut SumTable>,
@@ -203,12 +210,12 @@ impl<M: Memory> Disk<M> {
             Table::Stores => Some(&mut self.sums),
             Table::Staged | Table::Image => staged,
         };
-        // What was staged may be waste by now.
+        // The resync may have been abandoned meanwhile, and its table with it.
         let is_intact = table.is_none_or(|table| table.page_loaded(page, block));
         is_intact.then_some(()).ok_or(page.table)
     }
 
-    /// A page of checksums is written.
+    /// Handles a completed page write.
     pub(crate) fn on_page_written(
         &mut self,
         index: usize,
@@ -218,8 +225,9 @@ impl<M: Memory> Disk<M> {
         result.map_err(failure("the checksums cannot be written"))
     }
 
-    /// Writes what is dirty of the stores' checksums, as far as there is room, once the superblock says that a start has to read it. `true`
-    /// when all of it has been written.
+    /// Writes the dirty pages of the stores' table, as buffers allow. First waits until the
+    /// superblock lists their regions as changed since the summary. Returns `true` once all dirty
+    /// pages are written.
     pub(super) fn write_sums(&mut self, env: &mut Env<M>) -> bool {
         if let Some(written) = self.sums.take_new_regions()
             && !planted!(SummaryOutdated)
@@ -233,14 +241,16 @@ impl<M: Memory> Disk<M> {
         self.is_version_durable(self.pages_after) && self.pages.write(env, &mut self.sums)
     }
 
-    /// What the next start needs not read of the checksums, if nothing is under way here.
+    /// Returns a summary that saves the next start from reading the checksum table, or `None` if
+    /// the disk is not idle.
     pub(crate) fn sums_summary(&self) -> Option<Vec<u8>> {
         let is_idle = self.has_no_jobs() && self.is_superblock_idle();
         let version = self.metadata.durable_version();
         is_idle.then(|| self.sums.summary(version)).flatten()
     }
 
-    /// The same for a start after a crash, some pages at a time while this node goes on.
+    /// Adds up to `pages` pages to a summary that is built while the node runs, for a start after a
+    /// crash. Returns the summary once it is complete.
     pub(crate) fn summarize(&mut self, pages: usize) -> Option<Vec<u8>> {
         if !self.sums.is_summarizing() && self.has_no_jobs() && self.is_superblock_idle() {
             self.sums.begin_summary(self.metadata.durable_version());
@@ -248,7 +258,7 @@ impl<M: Memory> Disk<M> {
         self.sums.summarize(pages)
     }
 
-    /// That is durable, or can not be.
+    /// Handles the driver's report on whether it stored the summary durably.
     pub(crate) fn summary_kept(&mut self, is_kept: bool) {
         if let Some(summary) = self.sums.summary_kept(is_kept) {
             self.pages_after = self.update_superblock(|sb| sb.summary = Some(summary));

@@ -1,5 +1,8 @@
-//! Volumes that change, and room for those that are to come: stores and the files beside them get as long as they have to be, and read as
-//! zeroes where nothing was. Nothing is written there before the volumes have come, so it stays so, and the jobs need not wait for it.
+//! Makes room for new and growing volumes.
+//!
+//! The stores and side files are extended as needed, and the new ranges are zeroed. Nothing else
+//! writes to those ranges before the volume change is applied, so they stay zero, and jobs can run
+//! at the same time.
 
 use super::Disk;
 use super::jobs::NO_ROOM_NS;
@@ -10,10 +13,10 @@ use crate::meta::volumes::Volumes;
 use crate::store::sums;
 use crate::types::*;
 
-/// A store is made to read as zeroes in pieces of this size.
+/// The most bytes that one operation zeroes.
 const PIECE_BYTES: u64 = 64 << 20;
 
-/// Whether there is room.
+/// The result of [`Disk::has_room_for`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum HasRoom {
     Yes,
@@ -21,16 +24,16 @@ pub(crate) enum HasRoom {
     No(DiskError),
 }
 
-/// What is done for it, one after the other.
+/// One step of making or releasing room. Steps run one at a time.
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    /// Stores and files get their length.
+    /// Extend the stores and side files.
     Files,
-    /// Stores and files give back the room of a change that did not happen.
+    /// Release the room of a change that did not happen.
     Release,
-    /// A range of a store is to read as zeroes.
+    /// Zero a range of a store: the volume, the offset and the length.
     Store(VolumeId, u64, u64),
-    /// A range of the checksums is to be blank.
+    /// Discard a range of the checksum file: the offset and the length.
     Sums(u64, u64),
     FlushStore(VolumeId),
     FlushSums,
@@ -38,15 +41,16 @@ enum Step {
 
 #[derive(Debug, Default)]
 pub(super) struct Room {
-    /// What there is room for, besides what the stores have.
+    /// The volumes for which room is ready, in addition to the current ones.
     ready: Volumes,
-    /// What it is being made for, or was last; nothing if that does not come.
+    /// The volumes for which room is being made, or was last made. Empty if that change was
+    /// abandoned.
     target: Volumes,
-    /// What is left of that, the next one last; `None` if nothing is under way.
+    /// The remaining steps, in reverse order. `None` if no work is in progress.
     steps: Option<Vec<Step>>,
-    /// What is in flight is a flush.
+    /// Whether the operation in flight is a flush.
     is_flushing: bool,
-    /// Not to be tried again before, and why.
+    /// The last error, and the earliest time for a retry.
     failed: Option<(DiskError, Time)>,
     /// Room that was made, in full or in part, for volumes that the stores do not have yet.
     spare: Spare,
@@ -64,12 +68,14 @@ enum Spare {
 }
 
 impl Room {
-    /// When to try again. Once that is over whoever wants room has asked for it again, or nobody does.
+    /// Returns the time for a retry, if it is still in the future. A caller that still needs the
+    /// room asks again at that time, so no timer is needed afterwards.
     pub(super) fn timeout(&self, now: Time) -> Option<Time> {
         self.failed.map(|(_, at)| at).filter(|at| *at > now)
     }
 
-    /// What is to be done for the target where the stores have these volumes.
+    /// Returns the steps, in reverse order, that make room for the target if the stores hold the
+    /// volumes `own`.
     fn steps(&self, own: &Volumes) -> Vec<Step> {
         let mut steps = vec![Step::Files];
         let made = || {
@@ -95,22 +101,22 @@ impl Room {
 }
 
 impl<M: Memory> Disk<M> {
-    /// The volumes that the stores have.
+    /// Returns the volumes that the stores hold.
     pub(crate) fn volumes(&self) -> &Volumes {
         self.log.applied_volumes()
     }
 
-    /// Sees to it that there is room for a table, and says whether there is.
+    /// Returns whether there is room for `volumes`, and starts making room if necessary.
     pub(crate) fn has_room_for(&mut self, env: &mut Env<M>, volumes: &Volumes) -> HasRoom {
         let own = self.log.applied_volumes();
-        // What takes something away needs none.
+        // Shrinking or removing a volume needs no room.
         if own.covers(volumes) {
             return HasRoom::Yes;
         }
         if self.foreign.any() {
             return HasRoom::No(VolumeTrouble::NotBlank.into());
         }
-        // What a change before this one took away goes first: it would take the new room with it.
+        // Let an earlier change release its space first, or it would release the new room too.
         if self.has_fit_job() || self.has_switch_job() {
             return HasRoom::NotYet;
         }
@@ -134,7 +140,7 @@ impl<M: Memory> Disk<M> {
         HasRoom::NotYet
     }
 
-    /// Something of it has ended: the next follows.
+    /// Handles the completion of a step, and starts the next one.
     pub(crate) fn on_room_op_done(&mut self, env: &mut Env<M>, result: Result<(), DiskError>) {
         let flushed = std::mem::take(&mut self.room.is_flushing);
         if flushed && let Err(error) = result {
@@ -183,24 +189,26 @@ impl<M: Memory> Disk<M> {
         env.issue(For::Room, op);
     }
 
-    /// Whether none is being made.
+    /// Returns whether no room is being made or released.
     pub(crate) fn is_room_idle(&self) -> bool {
         self.room.steps.is_none()
     }
 
-    /// Why none could be made, not long ago.
+    /// Returns the error of the last attempt to make room, until a retry is due.
     pub(crate) fn room_failure(&self, now: Time) -> Option<DiskError> {
         let failed = self.room.failed.filter(|(_, at)| now < *at);
         failed.map(|(error, _)| error)
     }
 
-    /// Somebody may have done something about that.
+    /// Clears the last error so that the next request retries at once, because the operator may
+    /// have fixed the cause.
     pub(crate) fn retry_room(&mut self) {
         self.room.failed = None;
     }
 
-    /// Room that was made for a change that did not come is none: whoever was told that nothing is changed may have taken its files
-    /// away, or named others. It is made again for the next one, but what is being made for the `wanted` one goes on.
+    /// Stops relying on room that was made for a change that did not happen. After a refusal, the
+    /// operator may have removed or replaced the files, so the next change must make its room
+    /// again. Work in progress for the `wanted` volumes continues.
     pub(crate) fn forget_room(&mut self, wanted: &Volumes) {
         if self.room.spare == Spare::Wanted && self.room.target != *wanted {
             self.room.spare = Spare::Unwanted;
@@ -239,19 +247,21 @@ impl<M: Memory> Disk<M> {
         }
     }
 
-    /// The checksums are those of other volumes from here on; record `at` made it so.
+    /// Resizes the checksum table for the volumes `next`, which record `at` introduced.
     pub(crate) fn take_volumes(&mut self, next: &Volumes, at: Seq) {
         let own = self.log.applied_volumes();
         let kept: Vec<u64> = (0..next.places())
             .map(|id| own.common_bytes(next, VolumeId(id)))
             .collect();
-        // Where there was something once, somebody may still have that.
+        // If a volume was ever shrunk, a peer may still hold old data in the new range. Count the
+        // range as changed, so that a resync zeroes it.
         let since = if next.shrunk { at } else { Seq(0) };
         if self.superblock().summary.is_some() {
             self.pages_after = self.update_superblock(|sb| sb.summary = None);
         }
         self.sums.resize(next.sizes(), &kept, since);
-        // Pages have other places now.
+        // The pages were renumbered, which invalidates the list of pages that are ahead, and the
+        // reads in flight.
         self.sums.count_written(at);
         self.pages.forget_reads();
         self.room.ready = next.clone();

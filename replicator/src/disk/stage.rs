@@ -1,5 +1,6 @@
-//! The stage: what a resync brings until it is whole. Writes to it, or straight to the stores, are at once only so many: one answer can be
-//! many pieces.
+//! Writes the data that a resync receives, to the stage or directly to the stores. The stage holds
+//! the data until the resync is complete. Writes are queued and limited, because one reply from the
+//! source can produce many of them.
 
 use std::collections::VecDeque;
 
@@ -10,20 +11,20 @@ use crate::memory::Memory;
 use crate::store::sums::{self, Table};
 use crate::types::*;
 
-/// Writes that are under way, at most.
+/// The most writes in flight.
 const WRITES_MAX: u32 = 32;
 
 #[derive(Debug)]
 pub(super) struct StageWrites<B> {
-    /// Those of earlier resyncs too.
+    /// The number of writes in flight, including those of earlier resyncs.
     in_flight: u32,
-    /// Each with the serial of its resync.
+    /// The queued writes, each with the serial of its resync.
     waiting: VecDeque<(u64, DiskOp<B>)>,
-    /// No further into the stage anything was written since it was emptied last.
+    /// An upper bound on the length of the stage that was written since it was last emptied.
     bytes: u64,
-    /// Something was written straight to a store, and not saved yet.
+    /// Whether data was written directly to a store since the last [`Job::Save`].
     pub(super) in_place: bool,
-    /// It may be lost: a flush has failed since, which was for something else.
+    /// The error of another operation's flush, which may have lost that data.
     pub(super) lost: Option<DiskError>,
 }
 
@@ -38,7 +39,7 @@ impl<B> StageWrites<B> {
         }
     }
 
-    /// Whether nothing is under way.
+    /// Returns whether no write is queued or in flight.
     pub(super) fn is_idle(&self) -> bool {
         self.in_flight == 0 && self.waiting.is_empty()
     }
@@ -54,7 +55,7 @@ impl<B> StageWrites<B> {
 }
 
 impl<M: Memory> Disk<M> {
-    /// Writes something there, or straight to a store.
+    /// Queues a write of resync `serial`, to the stage or directly to a store.
     pub(crate) fn write_staged(&mut self, env: &mut Env<M>, serial: u64, op: DiskOp<M::Buffer>) {
         self.stage.in_place |= !matches!(op, DiskOp::SideWrite { .. });
         self.stage.waiting.push_back((serial, op));
@@ -66,9 +67,10 @@ impl<M: Memory> Disk<M> {
         self.stage.start(env);
     }
 
-    /// Empties it for a resync, and the checksums of volumes of these sizes, once `after` is durable.
+    /// Queues a job that empties the stage and its checksum table, for a resync of volumes with
+    /// these `sizes`. The job waits until `after` is durable.
     pub(crate) fn clear_stage(&mut self, serial: u64, sizes: &[u64; VOLUMES_MAX], after: Version) {
-        // What was given up is not written any more.
+        // Drop the queued writes of the abandoned resync.
         self.stage.waiting.clear();
         (self.stage.in_place, self.stage.lost) = (false, None);
         self.pages.forget_reads();
@@ -76,7 +78,7 @@ impl<M: Memory> Disk<M> {
         let mut areas: Vec<Area> = pages
             .map(|(at, bytes)| (SideFile::Sums, at, bytes))
             .collect();
-        // What was staged before may have been of larger volumes.
+        // The previous resync may have staged larger volumes.
         let bytes = sizes.iter().sum::<u64>().max(BLOCK_BYTES_U64);
         let before = std::mem::replace(&mut self.stage.bytes, bytes);
         areas.push((SideFile::Stage, 0, bytes.max(before)));

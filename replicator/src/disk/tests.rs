@@ -1,4 +1,4 @@
-//! A disk by itself: jobs, journal and superblock under power cuts at any point, without a cluster.
+//! Tests of [`Disk`] without a cluster: jobs, journal and superblock, with power cuts at any point.
 
 mod rig;
 
@@ -14,7 +14,7 @@ const ZERO: Kind = Kind::Zero {
 };
 
 #[test]
-fn what_is_committed_comes_to_the_stores_and_its_checksums_with_it() {
+fn committed_records_and_their_checksums_are_applied() {
     let mut rig = Rig::new(1);
     rig.append(&[(WRITE, 3, 2), (ZERO, 4, 1), (WRITE, 9, 1)]);
     rig.append(&[(WRITE, 9, 1)]);
@@ -29,7 +29,7 @@ fn what_is_committed_comes_to_the_stores_and_its_checksums_with_it() {
 }
 
 #[test]
-fn a_power_cut_at_any_point_leaves_what_the_next_start_understands() {
+fn a_node_recovers_from_a_power_cut_at_any_point() {
     for seed in 0..150 {
         let mut rig = Rig::new(seed);
         let mut rng = Rng::new(seed);
@@ -53,14 +53,15 @@ fn a_power_cut_at_any_point_leaves_what_the_next_start_understands() {
 }
 
 #[test]
-fn a_copy_for_a_bad_block_never_covers_what_was_applied_since() {
+fn a_repair_never_overwrites_newer_data() {
     for seed in 0..40 {
         let mut rig = Rig::new(seed);
         rig.append(&[(WRITE, 5, 1)]);
         rig.commit(Seq(1));
         rig.settle();
         let copy = rig.copy_of(5);
-        // Both are due at once, in either order, and a client has written the block anew.
+        // A client overwrites the block. The apply and the repair become due together, in either
+        // order.
         rig.append(&[(WRITE, 5, 1)]);
         rig.run(seed % 8);
         rig.commit(rig.durable());
@@ -76,7 +77,7 @@ fn a_copy_for_a_bad_block_never_covers_what_was_applied_since() {
 }
 
 #[test]
-fn the_copy_for_a_bad_block_gets_its_place_and_its_checksum() {
+fn a_repair_restores_the_block_and_its_checksum() {
     let mut rig = Rig::new(3);
     rig.append(&[(WRITE, 5, 1)]);
     rig.commit(Seq(1));
@@ -92,15 +93,15 @@ fn the_copy_for_a_bad_block_gets_its_place_and_its_checksum() {
 }
 
 #[test]
-fn a_want_of_room_that_nobody_has_any_more_makes_no_work() {
+fn an_abandoned_request_for_room_leaves_no_timer_due() {
     let mut rig = Rig::new(6);
-    rig.find_no_room();
-    // Each turn looks whether the next one is due at once.
+    rig.fail_room_request();
+    // Each turn asserts that no timer is already due.
     rig.run(1000);
 }
 
 #[test]
-fn what_is_overwritten_while_the_log_moves_goes_to_the_store_once() {
+fn repeated_overwrites_are_coalesced_into_few_applies() {
     let mut rig = Rig::new(7);
     rig.append(&[(WRITE, 1, 1)]);
     rig.commit(Seq(1));
@@ -112,7 +113,7 @@ fn what_is_overwritten_while_the_log_moves_goes_to_the_store_once() {
             .count()
     };
     let before = applies(&rig);
-    // Two seconds.
+    // Write for two seconds.
     for _ in 0..100 {
         rig.append(&[(WRITE, 1, 1)]);
         rig.run(1);
@@ -149,7 +150,7 @@ fn promises_and_the_journal_do_not_wait_for_a_job() {
 }
 
 #[test]
-fn a_write_of_the_superblock_has_the_newest_fields_whoever_changed_them() {
+fn a_superblock_write_includes_all_earlier_changes() {
     let mut rig = Rig::new(5);
     let first = rig.disk.update_superblock(|sb| sb.promised = Epoch(5));
     rig.run(1);
@@ -164,7 +165,7 @@ fn a_write_of_the_superblock_has_the_newest_fields_whoever_changed_them() {
 }
 
 #[test]
-fn a_cut_that_is_begun_holds_after_a_power_cut() {
+fn a_recorded_log_cut_survives_a_power_cut() {
     for seed in 0..20 {
         let mut rig = Rig::new(seed);
         rig.append(&[(WRITE, 1, 1)]);
@@ -182,7 +183,7 @@ fn a_cut_that_is_begun_holds_after_a_power_cut() {
 }
 
 #[test]
-fn what_a_resync_has_saved_is_there_after_a_power_cut() {
+fn saved_resync_progress_survives_a_power_cut() {
     let mut rig = Rig::new(6);
     rig.append(&[(WRITE, 1, 1)]);
     rig.commit(Seq(1));
@@ -213,36 +214,36 @@ fn what_a_resync_has_saved_is_there_after_a_power_cut() {
         rig.run(1);
     }
     rig.cut_power();
-    let (_, staged) = rig.staged.as_ref().expect("it is known");
+    let (_, staged) = rig.staged.as_ref().expect("the staged table is recovered");
     assert_eq!(staged.sum(VolumeId(0), 7), sum);
 }
 
-/// Others go by that: nobody waits for a node without room.
+/// Peers rely on this report: they do not wait for a node that has no room.
 #[test]
-fn a_merge_without_room_says_so_once_until_there_is_room() {
+fn a_merge_without_room_logs_once_and_retries() {
     let mut rig = Rig::new(8);
     rig.stage(7, &[3; BLOCK_BYTES]);
     rig.is_full = true;
     rig.disk.submit(Job::Merge(Merge::new(false)));
-    while rig.said.is_empty() {
+    while rig.logged.is_empty() {
         rig.run(1);
     }
-    // It tries again every five seconds.
+    // The merge is retried every five seconds.
     for _ in 0..1000 {
         rig.run(1);
         assert!(rig.disk.merge_lacks_room());
     }
-    assert_eq!(rig.said.len(), 1, "{:?}", rig.said);
+    assert_eq!(rig.logged.len(), 1, "{:?}", rig.logged);
     rig.is_full = false;
     rig.run(500);
     assert_eq!(rig.stored(7), 3);
     assert!(!rig.disk.merge_lacks_room());
 }
 
-/// A disk says once that a flush has lost something, to whoever asked for that one.
+/// A disk reports lost writes only once, to the flush that happens to come next.
 #[test]
 #[should_panic(expected = "a store cannot be written")]
-fn what_an_apply_wrote_may_be_lost_with_a_flush_that_was_not_its_own() {
+fn an_unrelated_failed_flush_fails_the_running_apply() {
     let mut rig = Rig::new(9);
     rig.append(&[(WRITE, 1, 1)]);
     rig.commit(Seq(1));
@@ -255,12 +256,12 @@ fn what_an_apply_wrote_may_be_lost_with_a_flush_that_was_not_its_own() {
 }
 
 #[test]
-fn so_may_be_what_a_resync_has_written_straight_to_a_store() {
+fn an_unrelated_failed_flush_fails_the_next_in_place_save() {
     let mut rig = Rig::new(10);
     rig.write_in_place(7);
     rig.run(20);
     rig.disk.note_failed_flush(DiskError::Os(28));
-    // Another job comes first, and has lost nothing.
+    // An apply runs before the save. It started after the failed flush, so it must succeed.
     rig.append(&[(WRITE, 1, 1)]);
     rig.commit(Seq(1));
     rig.settle();

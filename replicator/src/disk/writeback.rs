@@ -1,88 +1,98 @@
-//! How late committed records are applied, on purpose, and how fast.
+//! The write-back policy: how long committed records wait before they are applied, and how fast an
+//! apply writes.
 //!
-//! Nobody waits for the stores, and everybody for the journal. So an apply begins late: what is overwritten meanwhile is never written to a
-//! store, neighbours become one write, and one flush does for all. And it goes slowly, since a journal write waits behind each store
-//! write in the device: so much of it is done as has come behind it of the next one.
+//! Clients wait for the journal, but never for the stores. An apply therefore starts late: blocks
+//! that are overwritten meanwhile are written only once, adjacent blocks become one write, and one
+//! flush covers them all.
+//!
+//! An apply also runs slowly, because store writes delay journal writes on the same device. Its
+//! progress follows the growth of the backlog behind it, so that it ends shortly before the next
+//! apply is due.
 
 use crate::types::*;
 
-/// When the log has not moved for so long, nobody waits for the journal.
+/// The journal counts as idle when nothing has been committed for this long.
 const IDLE_NS: u64 = 200_000_000;
 
-/// No committed record waits for longer than this.
+/// The longest that a committed record waits for an apply.
 const AGE_NS_MAX: u64 = 5_000_000_000;
 
-/// What waits takes no longer than this to apply, as far as the last applies tell. So a start replays no more.
+/// The longest that the backlog may take to apply, at the measured disk speed. This also limits the
+/// replay after a restart.
 const APPLY_NS_MAX: u64 = 1_000_000_000;
 
-/// An apply takes so long at most where little comes behind it.
+/// The longest that an apply is stretched when the backlog behind it grows slowly.
 const SPREAD_NS: u64 = 1_000_000_000;
 
-/// Beside a busy journal an apply starts what is due all at once, and then nothing for so long: each start costs system calls, and a wake-up when
-/// it ends.
+/// The pause between an apply's bursts of writes while the journal is busy. Writes are issued in
+/// bursts because each submission costs system calls, and each completion a wake-up.
 pub(super) const PAUSE_NS: u64 = 5_000_000;
 
-/// Store operations that it has in flight at most.
+/// The most store operations that an apply has in flight.
 const WRITES_MAX: u32 = 32;
 
-/// Beside a busy journal only as many as the disk does in this time, since a journal write waits behind them.
+/// While the journal is busy, an apply has only as many operations in flight as the disk completes
+/// in this time, because journal writes queue behind them.
 const JOURNAL_DELAY_NS_MAX: u64 = 2_000_000;
 
-/// How many times as long an operation takes beside a busy journal as alone, about.
+/// The approximate factor by which a busy journal slows a store operation down.
 const JOURNAL_SLOWDOWN: u64 = 3;
 
-/// Blocks of committed batches that make an apply begin, at most (128 MiB).
+/// The largest backlog in blocks (128 MiB). An apply starts at this size at the latest.
 pub(super) const BLOCKS_MAX: u64 = 32_768;
 
-/// A record with so many blocks, its part of the batch's header included, may wait outside of memory: to read it back together with hundreds of
-/// others costs little beside writing it to its place.
+/// The blocks per record, including its share of the batch header, that do not count against the
+/// memory limit. Such small records may be evicted: reading hundreds back at once costs little
+/// compared with their scattered store writes.
 const SMALL_BLOCKS: u64 = 2;
 
-/// Records that do, if the disk is that fast.
+/// The largest backlog in records. It is reached only on a fast disk.
 pub(super) const RECORDS_MAX: u64 = 16384;
 const RECORDS_MIN: u64 = 64;
 
-/// Fewer operations say nothing of a disk.
+/// The fewest operations that an apply needs to yield a measurement of the disk's speed.
 const SAMPLE_MIN: u64 = 64;
 
-/// All of a share.
+/// The fixed-point value of 100 %.
 const FULL: u64 = 1 << 16;
 
-/// Committed records that no apply is about.
+/// The committed records that no apply covers yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Backlog {
     pub(super) records: u64,
-    /// Of their batches, in the journal.
+    /// The size of their batches in the journal.
     pub(super) blocks: u64,
 }
 
 #[derive(Debug)]
 pub(super) struct Writeback {
-    /// How much may wait in memory, and in the journal.
+    /// The limits of the backlog in memory and in the journal, in blocks.
     memory_blocks: u64,
     journal_blocks: u64,
-    /// The end of what is committed, by the number of its entry, and when that moved last.
+    /// The number of the first uncommitted entry, and the time of its last change.
     end: u64,
     moved_at: Time,
-    /// When the oldest committed record that is not applied was noticed.
+    /// When the oldest record of the backlog was first seen as committed.
     since: Option<Time>,
-    /// How long the disk takes for a store operation when it does nothing but that, as far as the last applies tell.
+    /// A moving average of the time per store operation on an otherwise idle disk.
     operation_ns: u64,
-    /// When the present apply began to write, and how much waited behind it by then.
+    /// When the current apply began to write, and how full the backlog behind it was then.
     began: Time,
     initial_fullness: u64,
-    /// It goes as fast as the disk.
+    /// Whether the current apply runs unthrottled.
     is_full_speed: bool,
-    /// Else it starts nothing before this.
+    /// The end of a throttled apply's current pause.
     next_at: Time,
-    /// What it has started, and for how long any of that would have been in flight if nobody else used the disk.
+    /// The number of operations that the current apply has started, and the estimated time for
+    /// which they would have kept an otherwise idle disk busy.
     started: u64,
     busy_ns: u64,
     busy_since: Option<Time>,
 }
 
 impl Writeback {
-    /// At most `journal_blocks` blocks of batches wait, and of large records `memory_blocks`.
+    /// Creates a policy that limits the backlog to `journal_blocks` blocks, of which at most
+    /// `memory_blocks` belong to large records.
     pub(super) fn new(memory_blocks: u64, journal_blocks: u64) -> Self {
         Self {
             memory_blocks: memory_blocks.clamp(1, BLOCKS_MAX),
@@ -101,7 +111,7 @@ impl Writeback {
         }
     }
 
-    /// Everything before entry `end` is committed; `None` if all of it is applied.
+    /// Records that all entries before `end` are committed. `None` means that the backlog is empty.
     pub(super) fn note_committed(&mut self, end: Option<u64>, now: Time) {
         let Some(end) = end else {
             self.since = None;
@@ -113,23 +123,24 @@ impl Writeback {
         }
     }
 
-    /// Whether what is committed has waited for long enough.
+    /// Returns whether the backlog is old enough or large enough to be applied.
     pub(super) fn is_due(&self, backlog: Backlog, now: Time) -> bool {
         self.deadline().is_some_and(|until| until <= now) || self.fullness(backlog) >= FULL
     }
 
-    /// When the oldest committed record that is not applied was noticed.
+    /// Returns when the oldest record of the backlog was first seen as committed.
     pub(super) fn waiting_since(&self) -> Option<Time> {
         self.since
     }
 
-    /// Until when it waits, if nothing happens.
+    /// Returns when the backlog becomes due if nothing more is committed.
     pub(super) fn deadline(&self) -> Option<Time> {
         let since = self.since?;
         Some(since.after(AGE_NS_MAX).min(self.moved_at.after(IDLE_NS)))
     }
 
-    /// How much waits of what may, in parts of [`FULL`].
+    /// Returns the backlog's size relative to the tightest limit. [`FULL`] means that the limit is
+    /// reached.
     fn fullness(&self, backlog: Backlog) -> u64 {
         let records_max = (APPLY_NS_MAX / self.operation_ns).clamp(RECORDS_MIN, RECORDS_MAX);
         let part = |n: u64, of: u64| n * FULL / of;
@@ -141,14 +152,14 @@ impl Writeback {
             .max(part(backlog.records, records_max))
     }
 
-    /// An apply begins to write.
+    /// Records that an apply begins to write, with the backlog `behind` after its window.
     pub(super) fn begin_apply(&mut self, behind: Backlog, now: Time) {
         (self.began, self.initial_fullness) = (now, self.fullness(behind));
         self.since = self.since.map(|_| now);
         (self.started, self.busy_ns, self.busy_since) = (0, 0, None);
     }
 
-    /// It goes on, with so many operations in flight.
+    /// Records how many of the apply's operations are still in flight.
     pub(super) fn note_in_flight(&mut self, in_flight: u32, now: Time) {
         if in_flight == 0 {
             self.count_busy(now);
@@ -156,7 +167,7 @@ impl Writeback {
         }
     }
 
-    /// Counts the time with operations in flight up to now.
+    /// Adds the time since the last call to `busy_ns`, if operations were in flight.
     fn count_busy(&mut self, now: Time) {
         let Some(since) = &mut self.busy_since else {
             return;
@@ -170,15 +181,16 @@ impl Writeback {
         *since = now;
     }
 
-    /// It starts an operation.
+    /// Records that the apply has started an operation.
     pub(super) fn note_started(&mut self, now: Time) {
         self.started += 1;
         self.busy_since.get_or_insert(now);
     }
 
-    /// What it wrote is durable.
+    /// Records that the apply is durable, and updates the estimate of the disk's speed.
     pub(super) fn end_apply(&mut self) {
-        // One that writes to no store begins nothing, and would count the one before it again.
+        // Reset the count. An apply without store writes skips `begin_apply`, and would otherwise
+        // reuse this sample.
         let started = std::mem::take(&mut self.started);
         if started >= SAMPLE_MIN {
             let sample = self.busy_ns / started;
@@ -186,8 +198,11 @@ impl Writeback {
         }
     }
 
-    /// How much may be written by now of `extents` extents, and with how many operations in flight, `in_flight` now: all that the disk takes
-    /// if somebody waits for the end. `None` if nothing is to be started now.
+    /// Returns how many of the apply's `extents` should have been issued by now, and how many
+    /// operations may be in flight. Returns `None` if nothing may start now.
+    ///
+    /// The apply is not throttled if `is_awaited` is set, the journal is idle, or the backlog
+    /// `behind` it is full.
     pub(super) fn budget(
         &mut self,
         behind: Backlog,
@@ -205,19 +220,20 @@ impl Writeback {
         if in_flight > 0 || now < self.next_at {
             return None;
         }
-        // A little more than what has come, so that the next apply need not wait for this one.
+        // Stay a quarter ahead of the backlog's growth, so that the next apply need not wait for
+        // this one.
         let growth = fullness.saturating_sub(self.initial_fullness);
         let growth = growth * FULL / FULL.saturating_sub(self.initial_fullness).max(1);
         let spread = now.since(self.began) * FULL / SPREAD_NS;
         let due = (growth + growth / 4).max(spread).min(FULL);
         let due = (extents as u64 * due).div_ceil(FULL);
-        let due = usize::try_from(due).expect("not more than there are");
+        let due = usize::try_from(due).expect("at most `extents`");
         let writes = JOURNAL_DELAY_NS_MAX / self.operation_ns;
         let writes = writes.clamp(1, u64::from(WRITES_MAX));
-        Some((due, u32::try_from(writes).expect("a few")))
+        Some((due, u32::try_from(writes).expect("at most WRITES_MAX")))
     }
 
-    /// All that was due has been started.
+    /// Starts a pause. Called when all writes that were due have been issued.
     pub(super) fn pause(&mut self, now: Time) {
         self.next_at = now.after(PAUSE_NS);
     }

@@ -1,14 +1,16 @@
-//! A batch: the unit that is journaled and sent, the same bytes on every node.
+//! The batch: the unit that is journaled and sent. It has the same bytes on every node.
 //!
 //! ```text
-//! block 0    header: 128 bytes | descriptors, 32 bytes each | one CRC per payload block, 4 bytes each | zeroes
+//! block 0    header: 128 bytes | descriptors: 32 bytes each | payload CRCs: 4 bytes each | zeroes
 //! block 1..  payload blocks, in the order of the descriptors
 //! ```
 //!
-//! A descriptor is a record. Record `i` of a batch has the sequence number `first_seq + i`. The header's checksum
-//! covers the whole header block, so with it the CRC of every payload block: one number (`checksum`) names the bytes
-//! of a batch, and the next header carries it (`prev_checksum`): a chain. A block's CRC is seeded with volume and
-//! block number, so a block that went astray does not verify in a foreign place.
+//! Each descriptor is one record, and record `i` has the sequence number `first + i`.
+//!
+//! The header's `checksum` covers the entire header block, including the CRC of every payload
+//! block, so it identifies the entire batch. The next header repeats it as `prev_checksum`, which
+//! chains the batches together. A payload CRC is seeded with the volume and block number, so a
+//! misdirected block fails verification.
 
 use arrayvec::ArrayVec;
 
@@ -38,21 +40,21 @@ const SEAL: Seal = Seal {
     version: JOURNAL_VERSION,
     checksum_at: 124,
 };
-/// Where a header says how many blocks it has: always one.
+/// The offset of the field that counts the header blocks. The count is always one.
 const HEADER_BLOCKS_AT: usize = 10;
 const HEADER_BLOCKS: u16 = 1;
 const _: () = assert!(
     Header::BYTES + DESCRIPTORS_MAX * Descriptor::BYTES + PAYLOAD_BLOCKS_MAX * 4 <= BLOCK_BYTES
 );
 
-/// What a record does.
+/// The kind of a record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
     /// Writes payload blocks.
     Write,
     /// Makes blocks read as zeroes, without payload.
     Zero {
-        /// Whether stores may deallocate them.
+        /// Whether the stores may deallocate the blocks.
         may_deallocate: bool,
     },
     /// Begins an epoch; its payload block holds a config.
@@ -61,49 +63,50 @@ pub enum Kind {
     Membership,
     /// Ends an epoch cleanly.
     Demote,
-    /// Changes the table of volumes; its payload block holds the new one.
+    /// Changes the volumes; its payload block holds the new volume table.
     Volumes,
 }
 
 /// One record of a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Descriptor {
-    /// What it does.
+    /// The kind of record.
     pub kind: Kind,
-    /// To which volume (0 for the records that are not about one).
+    /// The affected volume, or 0 for a control record.
     pub volume: VolumeId,
-    /// From which block on.
+    /// The first affected block.
     pub block: u64,
-    /// To how many blocks.
+    /// The number of affected blocks.
     pub blocks: u32,
-    /// Where its payload begins: a block index in the batch, header included; 0 if it has none.
+    /// The index of the record's first payload block in the batch, where the header is block 0. It
+    /// is 0 for a record without payload.
     pub payload: u32,
 }
 
-/// What the header says of the batch as a whole.
+/// The fixed fields of a batch's header block.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Header {
     /// The resource.
     pub uuid: ResourceUuid,
     /// The history.
     pub history: HistoryId,
-    /// The epoch that all its records were made in.
+    /// The epoch in which all of the batch's records were created.
     pub epoch: Epoch,
-    /// The epoch of the record before it.
+    /// The epoch of the preceding record.
     pub prev_epoch: Epoch,
-    /// Its first record.
+    /// The sequence number of the first record.
     pub first: Seq,
-    /// What its maker knew to be committed.
+    /// The Primary's committed floor when it created the batch.
     pub committed: Seq,
-    /// Blocks of the batch before it; 0 if there is none.
+    /// The size of the preceding batch in blocks, or 0 if there is none.
     pub prev_blocks: u32,
-    /// The checksum of the batch before it; 0 if there is none.
+    /// The checksum of the preceding batch, or 0 if there is none.
     pub prev_checksum: u32,
-    /// How many records.
+    /// The number of records.
     pub records: u16,
-    /// How many payload blocks.
+    /// The number of payload blocks.
     pub payload_blocks: u32,
-    /// The header's checksum, which names the whole batch.
+    /// The header's checksum, which identifies the entire batch.
     pub checksum: u32,
 }
 
@@ -123,7 +126,7 @@ layout!(Header: 128 {
 
 layout!(Descriptor: 32 { kind: 0, volume: 2, blocks: 4, block: 8, payload: 16 } if is_valid);
 
-/// The number of the kind, and flags.
+/// One byte for the kind, then one byte of flags.
 impl Field for Kind {
     const BYTES: usize = 2;
 
@@ -155,13 +158,13 @@ impl Field for Kind {
 }
 
 impl Header {
-    /// Its last record.
+    /// Returns the sequence number of the last record.
     #[must_use]
     pub fn last(&self) -> Seq {
         Seq(self.first.0 + u64::from(self.records) - 1)
     }
 
-    /// Its last record by full name.
+    /// Returns the id of the last record.
     #[must_use]
     pub fn last_id(&self) -> RecordId {
         RecordId {
@@ -170,7 +173,7 @@ impl Header {
         }
     }
 
-    /// The record before it.
+    /// Returns the id of the record that precedes the batch.
     #[must_use]
     pub fn prev_id(&self) -> RecordId {
         RecordId {
@@ -179,34 +182,34 @@ impl Header {
         }
     }
 
-    /// Blocks of the whole batch.
+    /// Returns the size of the batch in blocks, including the header.
     #[must_use]
     pub fn blocks(&self) -> u32 {
         1 + self.payload_blocks
     }
 
-    /// Where in the header block the CRCs of the payload begin.
+    /// Returns the offset of the payload CRCs in the header block.
     fn crcs_at(&self) -> usize {
         Header::BYTES + usize::from(self.records) * Descriptor::BYTES
     }
 }
 
-/// Why bytes are no batch.
+/// Why bytes are not a valid batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BatchFault {
-    /// The first bytes are not those of a header.
+    /// The magic number is wrong.
     #[error("no batch header")]
     Magic,
-    /// A header, damaged.
+    /// The header is damaged.
     #[error("the batch header's checksum is wrong")]
     HeaderChecksum,
-    /// A header of another version of the format.
+    /// The header has another format version.
     #[error("the batch has format version {0}, but this program supports {JOURNAL_VERSION}")]
     Version(u16),
-    /// A header with a good checksum and fields that no writer makes.
+    /// The header's checksum is valid, but its fields are not.
     #[error("the batch header is inconsistent")]
     Field,
-    /// Fewer bytes than the header says.
+    /// The length differs from the length that the header gives.
     #[error("the batch is truncated")]
     Short,
     /// A payload block is damaged.
@@ -214,7 +217,7 @@ pub enum BatchFault {
     Payload(u32),
 }
 
-/// The checksum of a payload block at its place.
+/// Returns the CRC of a payload block, seeded with its volume and block number.
 #[must_use]
 pub fn block_crc(volume: VolumeId, block: u64, bytes: &[u8]) -> u32 {
     assert_eq!(bytes.len(), BLOCK_BYTES);
@@ -225,46 +228,46 @@ pub fn block_crc(volume: VolumeId, block: u64, bytes: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// The records of a batch that is being made, and the checksums of its payload.
+/// A batch under construction: its records, and the CRCs of its payload.
 #[derive(Debug, Default, Clone)]
 pub struct Draft {
     records: ArrayVec<Descriptor, DESCRIPTORS_MAX>,
     crcs: ArrayVec<u32, PAYLOAD_BLOCKS_MAX>,
 }
 
-/// What a batch's header takes from its place in the log.
+/// The header fields that depend on the batch's position in the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Place {
     /// The resource.
     pub uuid: ResourceUuid,
     /// The history.
     pub history: HistoryId,
-    /// The epoch that makes it.
+    /// The current epoch.
     pub epoch: Epoch,
-    /// The record before it.
+    /// The preceding record.
     pub prev: RecordId,
-    /// Blocks of the batch before it.
+    /// The size of the preceding batch in blocks.
     pub prev_blocks: u32,
-    /// The checksum of the batch before it.
+    /// The checksum of the preceding batch.
     pub prev_checksum: u32,
-    /// What is committed.
+    /// The committed floor.
     pub committed: Seq,
 }
 
 impl Draft {
-    /// The records so far.
+    /// Returns the records added so far.
     #[must_use]
     pub fn records(&self) -> &[Descriptor] {
         &self.records
     }
 
-    /// Whether there are none.
+    /// Returns whether the draft has no records.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.records.is_empty()
     }
 
-    /// Payload blocks so far.
+    /// Returns the number of payload blocks added so far.
     #[must_use]
     pub fn payload_blocks(&self) -> u32 {
         u32::try_from(self.crcs.len()).expect("at most 384 blocks")
@@ -276,11 +279,10 @@ impl Draft {
         !self.records.is_full() && self.crcs.remaining_capacity() >= payload_blocks as usize
     }
 
-    /// Adds a record whose payload (possibly none) is `payload`; its place in the batch is given by what was added
-    /// before.
+    /// Adds a record. Its `payload`, which may be empty, follows that of the earlier records.
     ///
     /// # Panics
-    /// If it does not fit, or the payload's length is not what the record says.
+    /// If the record does not fit, or the payload's length does not match the record.
     pub fn push(&mut self, kind: Kind, volume: VolumeId, block: u64, blocks: u32, payload: &[u8]) {
         let at = 1 + self.payload_blocks();
         let payload_blocks = payload.len() / BLOCK_BYTES;
@@ -304,16 +306,16 @@ impl Draft {
         });
     }
 
-    /// Empties it.
+    /// Removes all records.
     pub fn clear(&mut self) {
         self.records.clear();
         self.crcs.clear();
     }
 
-    /// Writes the header block.
+    /// Writes the header block, and returns the header.
     ///
     /// # Panics
-    /// If there is no record, or `block` is no block.
+    /// If the draft is empty, or `block` is not exactly one block long.
     pub fn write_header(&self, place: &Place, block: &mut [u8]) -> Header {
         assert!(!self.records.is_empty());
         assert_eq!(block.len(), BLOCK_BYTES);
@@ -341,12 +343,12 @@ impl Draft {
 }
 
 impl Descriptor {
-    /// Whether its blocks can be counted.
+    /// Returns whether the record's block range does not overflow.
     fn is_valid(&self) -> bool {
         self.block.checked_add(u64::from(self.blocks)).is_some()
     }
 
-    /// How many payload blocks it has.
+    /// Returns the number of the record's payload blocks.
     #[must_use]
     pub fn payload_blocks(&self) -> u32 {
         match self.kind {
@@ -356,10 +358,10 @@ impl Descriptor {
     }
 }
 
-/// Reads a header block: its checksum is compared, and that its fields agree with each other.
+/// Decodes a header block, and checks its checksum and the consistency of its fields.
 ///
 /// # Errors
-/// Why it is none.
+/// If the block is not a valid header.
 pub fn read_header(block: &[u8]) -> Result<Header, BatchFault> {
     let block = block.get(..BLOCK_BYTES).ok_or(BatchFault::Short)?;
     SEAL.check(block).map_err(|error| match error {
@@ -402,7 +404,7 @@ pub fn read_header(block: &[u8]) -> Result<Header, BatchFault> {
     Ok(header)
 }
 
-/// The records of a header block; `None` for one that makes no sense.
+/// Returns the records of a header block. An invalid record yields `None`.
 pub fn descriptors<'a>(
     block: &'a [u8],
     header: &Header,
@@ -413,10 +415,10 @@ pub fn descriptors<'a>(
         .map(Descriptor::read)
 }
 
-/// Checks a whole batch, header and payload.
+/// Verifies a batch's header and payload.
 ///
 /// # Errors
-/// What is wrong with it.
+/// The first fault that is found.
 pub fn verify(bytes: &[u8]) -> Result<Header, BatchFault> {
     let header = read_header(bytes)?;
     if bytes.len() != header.blocks() as usize * BLOCK_BYTES {
@@ -439,7 +441,8 @@ pub fn verify(bytes: &[u8]) -> Result<Header, BatchFault> {
     Ok(header)
 }
 
-/// The CRC that a verified batch carries for its payload block `block`, counted with the header as in [`Descriptor::payload`].
+/// Returns the CRC that a verified batch stores for its payload block `block`. The header counts as
+/// block 0, as in [`Descriptor::payload`].
 ///
 /// # Panics
 /// If there is no such block.
@@ -448,10 +451,10 @@ pub fn crc_of(bytes: &[u8], block: u32) -> u32 {
     let header = Header::read(bytes).expect("a batch has a header");
     assert!(block > 0 && block <= header.payload_blocks);
     let crc = (header.crcs_at() + (block as usize - 1) * 4).get(bytes);
-    crc.expect("the header has one for each payload block")
+    crc.expect("the header has a CRC for each payload block")
 }
 
-/// The config in a verified batch that begins an epoch or changes the membership.
+/// Returns the config in a verified batch, if the batch holds an epoch or membership record.
 #[must_use]
 pub fn config_of(bytes: &[u8], header: &Header) -> Option<ClusterConfig> {
     let record = descriptors(bytes, header).next()??;
@@ -461,7 +464,7 @@ pub fn config_of(bytes: &[u8], header: &Header) -> Option<ClusterConfig> {
     BLOCK_BYTES.get(bytes)
 }
 
-/// The table in a verified batch that changes the volumes.
+/// Returns the volume table in a verified batch, if the batch holds a volumes record.
 #[must_use]
 pub fn volumes_of(bytes: &[u8], header: &Header) -> Option<Volumes> {
     let record = descriptors(bytes, header).next()??;

@@ -1,8 +1,9 @@
-//! The node's log as it is kept in memory: where each batch is in the ring, which records the stores still lack, which
-//! epochs and configs it holds. The bytes are in the ring, and for a while in the buffers that they came in.
+//! The in-memory index of a node's log: the position of each batch in the ring, the unapplied
+//! records, and the epochs and configs. The data itself is in the ring, and for a while also in the
+//! buffers that it arrived in.
 //!
-//! Places in the ring are counted on and on ([`Entry::position`]); modulo the ring's size they are disk places. A batch
-//! may lie across the ring's end.
+//! Ring positions ([`Entry::position`]) keep increasing across laps. A position modulo the ring's
+//! size gives the location on disk. A batch may wrap around the ring's end.
 
 mod contents;
 
@@ -16,43 +17,46 @@ use crate::meta::volumes::Volumes;
 use crate::types::*;
 use crate::wire::frame::EpochHistory;
 
-/// The in-flight bound of the journal writer, in blocks (8 MiB): recovery looks this far past a hole for survivors.
+/// The most blocks that the journal writer has in flight (8 MiB). Recovery searches this far past a
+/// hole for surviving batches.
 pub const INFLIGHT_BLOCKS_MAX: u64 = 2048;
 
-/// The same bound in batches.
+/// The most batches that the journal writer has in flight.
 pub const INFLIGHT_BATCHES_MAX: usize = 2 * PARTS_MAX;
 
-/// Blocks kept free for control records, so that a full journal can still change hands.
+/// The blocks that are kept free for control records, so that the Primary can change even when the
+/// journal is full.
 pub const CONTROL_RESERVE_BLOCKS: u64 = 64;
 
-/// Blocks that are not committed, at most, besides control records (almost 8 MiB). A peer has to hold them all before any of them can
-/// be committed, also if its journal is the smallest that there is and each of them is a batch.
+/// The most uncommitted blocks, not counting control records (almost 8 MiB). A peer may have to
+/// hold all of them before any can be committed. They must fit even if the peer has the smallest
+/// journal and each block is a separate batch.
 pub const UNCOMMITTED_BLOCKS_MAX: u64 =
     (JOURNAL_BYTES_MIN / BLOCK_BYTES_U64 - LABEL_BLOCKS) / 2 - CONTROL_RESERVE_BLOCKS;
 
 /// One batch of the log.
 #[derive(Debug, Clone)]
 pub struct Entry<B> {
-    /// Its first record.
+    /// The batch's first record.
     pub first: Seq,
-    /// Its last record.
+    /// The batch's last record.
     pub last: Seq,
-    /// Its epoch.
+    /// The epoch of the batch's records.
     pub epoch: Epoch,
-    /// Where it begins in the ring, in blocks, counted over the laps.
+    /// The batch's ring position in blocks, counted across laps.
     pub position: u64,
-    /// Its blocks.
+    /// The batch's size in blocks.
     pub blocks: u32,
-    /// Its checksum.
+    /// The batch's checksum.
     pub checksum: u32,
-    /// How many records.
+    /// The number of records.
     pub records: u16,
-    /// Its bytes, while they are in memory.
+    /// The batch's bytes, while they are in memory.
     pub buffer: Option<B>,
 }
 
 impl<B> Entry<B> {
-    /// A batch that begins at a place.
+    /// Creates the entry for a batch at `position`.
     pub(super) fn new(header: &Header, position: u64, buffer: Option<B>) -> Self {
         Self {
             first: header.first,
@@ -66,7 +70,7 @@ impl<B> Entry<B> {
         }
     }
 
-    /// Its last record by full name.
+    /// Returns the id of the batch's last record.
     #[must_use]
     pub fn id(&self) -> RecordId {
         RecordId {
@@ -75,13 +79,13 @@ impl<B> Entry<B> {
         }
     }
 
-    /// The place after it.
+    /// Returns the ring position after the batch.
     #[must_use]
     pub fn end(&self) -> u64 {
         self.position + u64::from(self.blocks)
     }
 
-    /// The end of a log whose last batch this is.
+    /// Returns the tail of a log that ends with this batch.
     #[must_use]
     pub fn tail(&self) -> Tail {
         Tail {
@@ -93,48 +97,48 @@ impl<B> Entry<B> {
     }
 }
 
-/// The end of a log, or a place in it where one could end: after a batch.
+/// A batch boundary: the end of a log, or a point at which the log once ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Tail {
     /// The last record.
     pub id: RecordId,
-    /// The place after its batch in the ring, in blocks, counted on and on over the laps.
+    /// The ring position after the last batch, in blocks, counted across laps.
     pub position: u64,
-    /// Blocks of its batch; 0 if there is none.
+    /// The size of the last batch in blocks, or 0 if there is none.
     pub blocks: u32,
-    /// The checksum of its batch.
+    /// The checksum of the last batch.
     pub checksum: u32,
 }
 
 layout!(Tail: 32 { id: 0, position: 16, blocks: 24, checksum: 28 });
 
-/// What the log needs to begin with; made by [`scan`](crate::journal::scan).
+/// The initial contents of a [`Log`], as produced by [`scan`](crate::journal::scan).
 #[derive(Debug)]
 pub struct LogParts {
-    /// Blocks of the ring.
+    /// The size of the ring in blocks.
     pub ring_blocks: u64,
-    /// The place before the first entry.
+    /// The boundary before the first entry.
     pub start: Tail,
     /// Batches, oldest first.
     pub entries: Vec<Entry<()>>,
-    /// How many of them the stores have.
+    /// The number of leading entries that are applied.
     pub applied_entries: usize,
     /// The durable applied floor.
     pub applied: Tail,
-    /// Records of those that the stores do not have.
+    /// The records of the unapplied entries.
     pub descriptors: Vec<Descriptor>,
-    /// The epochs.
+    /// The epoch history.
     pub epochs: EpochHistory,
-    /// The configs, the one at the applied floor first.
+    /// The configs, starting with the one at the applied floor.
     pub configs: Vec<ConfigAt>,
-    /// The tables of volumes, the one at the applied floor first.
+    /// The volume tables, starting with the one at the applied floor.
     pub tables: Vec<TableAt>,
 }
 
-/// A table of volumes, and the record that brought it.
+/// A volume table, and the record that introduced it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct TableAt {
-    /// The record; 0 if it is that of the superblock.
+    /// The record, or 0 if no record introduced the table.
     pub at: Seq,
     /// The table.
     pub volumes: Volumes,
@@ -146,27 +150,28 @@ pub struct Log<B> {
     ring_blocks: u64,
     entries: VecDeque<Entry<B>>,
     entries_max: usize,
-    /// The number of `entries[0]`; numbers are never reused for other bytes, except after a cut.
+    /// The number of `entries[0]`. Entry numbers are reused only after a cut.
     base: u64,
     start: Tail,
     descriptors: VecDeque<Descriptor>,
     descriptors_max: usize,
-    /// The number of the first entry that is not in the stores.
+    /// The number of the first unapplied entry.
     applied: u64,
     /// The number of the first entry that is not durable in the journal.
     durable: u64,
-    /// Ring places from here on are needed by recovery.
+    /// The ring position at which recovery begins. Nothing from here on may be overwritten.
     floor_position: u64,
     epochs: EpochHistory,
     configs: Vec<ConfigAt>,
-    /// The first is that of the applied floor.
+    /// The volume tables, starting with the one at the applied floor.
     tables: Vec<TableAt>,
-    /// The record of a config that came without it (protocol D3).
+    /// The record id of a config that arrived without its record (protocol D3).
     adopted: Option<RecordId>,
 }
 
 impl<B: Clone> Log<B> {
-    /// The log as it was found on disk. `descriptors_max` bounds the records that the stores lack.
+    /// Creates the log from the result of a scan. `descriptors_max` limits the number of unapplied
+    /// records.
     #[must_use]
     pub fn new(parts: LogParts, descriptors_max: usize) -> Self {
         let entries_max = usize::try_from(parts.ring_blocks / 2).unwrap_or(usize::MAX);
@@ -208,13 +213,13 @@ impl<B: Clone> Log<B> {
         }
     }
 
-    /// Bytes of the ring.
+    /// Returns the size of the ring in bytes.
     #[must_use]
     pub fn ring_bytes(&self) -> u64 {
         self.ring_blocks * BLOCK_BYTES_U64
     }
 
-    /// Bytes of the ring that recovery would read.
+    /// Returns the bytes of the ring that recovery would read.
     #[must_use]
     pub fn used_bytes(&self) -> u64 {
         (self.tail().position - self.floor_position) * BLOCK_BYTES_U64
@@ -238,29 +243,30 @@ impl<B: Clone> Log<B> {
         self.base
     }
 
-    /// The record before the oldest entry.
+    /// Returns the boundary before the oldest entry.
     #[must_use]
     pub fn start(&self) -> Tail {
         self.start
     }
 
-    /// An entry by its number.
+    /// Returns entry `number`, if the log holds it.
     #[must_use]
     pub fn entry(&self, number: u64) -> Option<&Entry<B>> {
         self.entries
             .get(usize::try_from(number.checked_sub(self.base)?).ok()?)
     }
 
-    /// An entry by its number, for its buffer.
+    /// Returns entry `number` mutably, so that its buffer can be set or dropped.
     pub fn entry_mut(&mut self, number: u64) -> Option<&mut Entry<B>> {
         self.entries
             .get_mut(usize::try_from(number.checked_sub(self.base)?).ok()?)
     }
 
-    /// The number of the entry that holds a record.
+    /// Returns the number of the entry that holds record `seq`.
     #[must_use]
     pub fn number_of(&self, seq: Seq) -> Option<u64> {
-        // It is mostly one of the last, and the log may be long.
+        // Most lookups are for recent records, so try the last few entries before searching a long
+        // log.
         let near = self.entries.len().saturating_sub(16);
         let is_near = near > 0 && self.entries[near - 1].last < seq;
         let index = if is_near {
@@ -273,20 +279,22 @@ impl<B: Clone> Log<B> {
         (entry.first <= seq).then_some(self.base + index as u64)
     }
 
-    /// The end of the log as it was after entry `number - 1`.
+    /// Returns the boundary before entry `number`.
     #[must_use]
     pub fn tail_before(&self, number: u64) -> Tail {
         let before = number.checked_sub(1).and_then(|n| self.entry(n));
         before.map_or(self.start, Entry::tail)
     }
 
-    /// The end of the log as it was after the batch that holds a record; the start if no batch does.
+    /// Returns the boundary after the batch that holds record `seq`, or the log's start if no batch
+    /// holds it.
     #[must_use]
     pub fn tail_with(&self, seq: Seq) -> Tail {
         self.end_of(seq).unwrap_or(self.start)
     }
 
-    /// Where the entry with this record ends, if it is in the log or the last one before it.
+    /// Returns the boundary after the batch that holds record `seq`. Returns `None` unless the
+    /// record is in the log or directly precedes it.
     pub fn end_of(&self, seq: Seq) -> Option<Tail> {
         match self.number_of(seq) {
             Some(number) => Some(self.tail_before(number + 1)),
@@ -294,7 +302,7 @@ impl<B: Clone> Log<B> {
         }
     }
 
-    /// The last durable record such that all before are durable.
+    /// Returns the last record of the log's durable prefix.
     #[must_use]
     pub fn durable_id(&self) -> RecordId {
         self.tail_before(self.durable).id
@@ -306,54 +314,57 @@ impl<B: Clone> Log<B> {
         self.durable
     }
 
-    /// Everything before entry `number` is durable now.
+    /// Marks all entries before `number` as durable.
     pub fn set_durable(&mut self, number: u64) {
         assert!(number >= self.durable && number <= self.next_number());
         self.durable = number;
     }
 
-    /// The number of the first entry that the stores lack.
+    /// Returns the number of the first unapplied entry.
     #[must_use]
     pub fn applied_number(&self) -> u64 {
         self.applied
     }
 
-    /// The last record in the stores.
+    /// Returns the last applied record.
     #[must_use]
     pub fn applied_id(&self) -> RecordId {
         self.applied_floor().id
     }
 
-    /// The floor to write to the superblock.
+    /// Returns the boundary after the last applied entry, which the superblock stores as the
+    /// applied floor.
     #[must_use]
     pub fn applied_floor(&self) -> Tail {
         self.tail_before(self.applied)
     }
 
-    /// The superblock durably says that recovery begins at `position`.
+    /// Frees the ring before `position`. Call this only when the durable superblock starts recovery
+    /// there.
     pub fn set_floor_position(&mut self, position: u64) {
         assert!(position >= self.floor_position || planted!(RecycledTooEarly));
         self.floor_position = self.floor_position.max(position);
     }
 
-    /// The ring place that recovery begins at.
+    /// Returns the ring position at which recovery begins.
     #[must_use]
     pub fn floor_position(&self) -> u64 {
         self.floor_position
     }
 
-    /// The records of the entries that the stores lack, in order; each entry has [`Entry::records`] of them.
+    /// Returns the unapplied records, in order. Each entry contributes [`Entry::records`] of them.
     #[must_use]
     pub fn unapplied(&self) -> &VecDeque<Descriptor> {
         &self.descriptors
     }
 
-    /// Each record that the stores lack, before entry `end`, in order: the number of its entry, its own, and what it does.
+    /// Returns the unapplied records before entry `end`, in order, as (entry number, sequence
+    /// number, descriptor).
     pub fn unapplied_records(&self, end: u64) -> impl Iterator<Item = (u64, Seq, &Descriptor)> {
         let seqs = (self.applied..end).flat_map(|number| {
             let entry = self
                 .entry(number)
-                .expect("what is not applied is in the log");
+                .expect("unapplied entries are in the log");
             (0..u64::from(entry.records)).map(move |n| (number, Seq(entry.first.0 + n)))
         });
         seqs.zip(&self.descriptors)
@@ -363,7 +374,8 @@ impl<B: Clone> Log<B> {
     /// Whether `blocks` blocks with `records` records fit, leaving `reserve` blocks free.
     #[must_use]
     pub fn has_room(&self, blocks: u32, records: usize, reserve: u64) -> bool {
-        // Where entries are many and small, the oldest makes place for a new one, once recovery does not need it.
+        // Many small batches can fill the entry list before the ring. The oldest entry is then
+        // dropped, once recovery no longer needs it.
         let has_slot = self.entries.len() < self.entries_max
             || self
                 .entries
@@ -374,8 +386,8 @@ impl<B: Clone> Log<B> {
             && has_slot
     }
 
-    /// Forgets the entries through `number`, as if the ring had gone past them: one of them can not be read. What recovery begins
-    /// with stays.
+    /// Drops the entries through `number`, as if the ring had overwritten them. Used when one of
+    /// them is unreadable. Entries that recovery needs are kept.
     pub fn forget_through(&mut self, number: u64) {
         let floor = self.floor_position;
         let recycled = |e: &Entry<B>| e.end() <= floor;
@@ -385,17 +397,17 @@ impl<B: Clone> Log<B> {
     }
 
     fn forget_oldest(&mut self) {
-        let oldest = self.entries.front().expect("there is one");
+        let oldest = self.entries.front().expect("the log is not empty");
         assert!(self.base < self.applied && oldest.end() <= self.floor_position);
         self.start = self.tail_before(self.base + 1);
         self.entries.pop_front();
         self.base += 1;
     }
 
-    /// Adds a batch. The caller has seen to it that it follows the tail, and that there is room.
+    /// Appends a batch, and returns its entry number.
     ///
     /// # Panics
-    /// If it does not follow, or there is no room.
+    /// If the batch does not follow the tail, or there is no room for it.
     pub fn append(
         &mut self,
         header: &Header,
@@ -437,10 +449,11 @@ impl<B: Clone> Log<B> {
         number
     }
 
-    /// Cuts everything after `seq`, which must be the last record of a batch, or the start.
+    /// Removes all records after `seq`, which must be the last record of a batch or the log's
+    /// start.
     ///
     /// # Panics
-    /// If it is not, or if the stores have something of what goes.
+    /// If `seq` is neither, or if a removed record is already applied.
     pub fn cut_after(&mut self, seq: Seq) {
         while let Some(last) = self.entries.back() {
             if last.last <= seq {
@@ -449,7 +462,7 @@ impl<B: Clone> Log<B> {
             assert!(last.first > seq, "a batch is cut as a whole");
             assert!(
                 self.next_number() > self.applied,
-                "what is applied is never cut"
+                "applied records are never cut"
             );
             let records = self.descriptors.len() - usize::from(last.records);
             self.descriptors.truncate(records);
@@ -463,17 +476,18 @@ impl<B: Clone> Log<B> {
         while self.tables.len() > 1 && self.tables.last().is_some_and(|t| t.at > seq) {
             self.tables.pop();
         }
-        // The first is the one at the applied floor, or came to a fresh node without its record: it stays.
+        // Keep the first config: it is the one at the applied floor, or a fresh node received it
+        // without its record.
         while self.configs.len() > 1 && self.configs.last().is_some_and(|c| c.at.seq > seq) {
             self.configs.pop();
         }
     }
 
-    /// Begins anew after a record that came by a resync, in place of all that is here (protocol C2). Its place in the ring is
-    /// the end of what was there.
+    /// Discards the log and restarts it after `start`, the last record that a resync covers
+    /// (protocol C2). The new log continues in the ring where the old one ended.
     ///
     /// # Panics
-    /// If that is not durable, or is newer than the record.
+    /// If the old log is not entirely durable, or its tail is newer than `start`.
     pub fn restart(
         &mut self,
         start: Tail,
@@ -488,10 +502,11 @@ impl<B: Clone> Log<B> {
         self.tables = vec![volumes];
     }
 
-    /// Forgets everything: a log that holds nothing begins at the end of what was there.
+    /// Discards all records, epochs and configs. The empty log continues in the ring where the old
+    /// one ended.
     ///
     /// # Panics
-    /// If something is not durable yet.
+    /// If the old log is not entirely durable.
     pub fn forget(&mut self) {
         self.reset_to(Tail {
             position: self.tail().position,
@@ -499,7 +514,7 @@ impl<B: Clone> Log<B> {
         });
         self.epochs.clear();
         self.configs.clear();
-        // The stores are what they are.
+        // The stores keep their current volumes.
         self.tables.truncate(1);
         self.tables[0].at = Seq(0);
     }
@@ -516,16 +531,14 @@ impl<B: Clone> Log<B> {
         self.adopted = None;
     }
 
-    /// The stores have everything before entry `number` now.
+    /// Marks all entries before `number` as applied, and drops their buffers.
     ///
     /// # Panics
-    /// If that is not durable in the journal.
+    /// If these entries are not durable in the journal.
     pub fn set_applied(&mut self, number: u64) {
         assert!(number >= self.applied && number <= self.durable);
         for n in self.applied..number {
-            let entry = self
-                .entry_mut(n)
-                .expect("what is not applied is in the log");
+            let entry = self.entry_mut(n).expect("unapplied entries are in the log");
             let records = usize::from(entry.records);
             entry.buffer = None;
             self.descriptors.drain(..records);
@@ -541,8 +554,8 @@ impl<B: Clone> Log<B> {
         }
     }
 
-    /// Cuts `position..position + blocks` into what lies before and after the ring's end; each part as byte offset on the disk, first
-    /// block of the range, and blocks.
+    /// Splits the ring range `position..position + blocks` at the ring's end. Yields one or two
+    /// parts, each as (byte offset on disk, first block within the range, number of blocks).
     pub fn ring_parts(
         &self,
         position: u64,
@@ -552,7 +565,7 @@ impl<B: Clone> Log<B> {
     }
 }
 
-/// [`Log::ring_parts`] of a ring of so many blocks.
+/// Like [`Log::ring_parts`], for a ring of `ring_blocks` blocks.
 pub(super) fn ring_parts(
     ring_blocks: u64,
     position: u64,
@@ -569,7 +582,8 @@ pub(super) fn ring_parts(
     parts.into_iter().filter(|&(_, _, blocks)| blocks > 0)
 }
 
-/// Adds a batch to the history of epochs: if it begins one, the oldest makes room where there is none.
+/// Adds the batch's epoch to the history, if the epoch is new. A full history drops its oldest
+/// entry.
 pub(crate) fn note_epoch(epochs: &mut EpochHistory, header: &Header) {
     if epochs.last().is_none_or(|last| last.epoch < header.epoch) {
         if epochs.is_full() {
@@ -582,8 +596,9 @@ pub(crate) fn note_epoch(epochs: &mut EpochHistory, header: &Header) {
     }
 }
 
-/// The last record that two logs have in common (protocol C1): it lies in the newest epoch that both histories hold, at
-/// the smaller of its two ends. `None` if they share no epoch.
+/// Returns the last record that two logs have in common (protocol C1), or `None` if they share no
+/// epoch. The record is in the newest epoch that both histories contain, at the earlier of that
+/// epoch's two ends.
 #[must_use]
 pub fn last_common(
     mine: &EpochHistory,

@@ -1,7 +1,7 @@
 //! The write-order journal: a ring of batches.
 //!
-//! [`batch`] is the format, [`log`] what the node keeps in memory of the ring, [`scan`] how the ring is read when the
-//! node starts.
+//! [`batch`] defines the format, [`log`] is the in-memory index of the ring, and [`scan`] reads the
+//! ring at startup.
 
 pub mod batch;
 pub mod log;

@@ -1,8 +1,9 @@
-//! Reading the ring when the node starts: which batches are there, where the log ends, and why.
+//! Scans the ring at startup, to find the batches, the end of the log, and the reason for that end.
 //!
-//! A place where the log does not go on can be the end of what was written, a write that the crash tore, or damage to
-//! something that was acknowledged. [`decide`] tells them apart. Only what can not have been acknowledged is cut; a
-//! damaged record that may have been makes the node not count until its log reaches that far again.
+//! A break in the chain of batches is either the true end, a write torn by a crash, or damage to an
+//! acknowledged record. [`decide`] distinguishes these cases. Records are cut only if they cannot
+//! have been acknowledged. If a damaged record may have been acknowledged, the node does not count
+//! until its log reaches that record again.
 
 use crate::io::disk::BlockRead;
 use crate::io::disk::DiskError;
@@ -16,66 +17,73 @@ use crate::meta::label::LABEL_BLOCKS;
 use crate::meta::superblock::Superblock;
 use crate::types::*;
 
-/// What is at the place where the next batch would begin.
+/// The contents of the position where the next batch would begin.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Seen {
-    /// The next batch, whole.
+    /// The next batch, intact.
     Next,
     /// The next batch's header, with a payload that does not verify.
     NextTorn,
     /// Zeroes: never written.
     Blank,
-    /// A sound header that does not follow: an earlier lap, a tail that was cut, a stray write.
+    /// A valid header that does not follow the tail: from an earlier lap, a cut tail or a
+    /// misdirected write.
     Stale,
-    /// Neither zeroes nor a sound header.
+    /// Neither zeroes nor a valid header.
     Garbage,
-    /// The disk does not give it.
+    /// The read failed.
     Unreadable,
 }
 
-/// What is to be done there.
+/// The scan's action at a position.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Decision {
-    /// Take the batch and go on.
+    /// Accept the batch and continue.
     Accept,
     /// The log ends here; nothing was lost.
     End,
-    /// The log ends here; a write that nobody was told about was torn.
+    /// The log ends here. An unacknowledged write was torn.
     Cut,
-    /// Something that may have been acknowledged is damaged: the log ends here, and the node does not count until it
-    /// has caught up.
+    /// The log ends here, and a record that may have been acknowledged is damaged. The node does
+    /// not count until it has caught up.
     Damaged,
 }
 
-/// One row of the table.
+/// One row of the decision table in [`decide`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Case {
     /// The row's name, for logs and tests.
     pub label: char,
-    /// What to do.
+    /// The action to take.
     pub decision: Decision,
 }
 
-/// The table: what is there, whether a record at or after this place is known to have been acknowledged or committed, and whether a later
-/// batch of this log was found within reach.
+/// The decision table of the scan. Its inputs are:
+///
+/// - `seen`: the contents of the position.
+/// - `acknowledged`: whether a record at or after the position is known to have been acknowledged
+///   or committed.
+/// - `survivors`: whether a later batch of this log was found nearby.
 #[must_use]
 pub fn decide(seen: Seen, acknowledged: bool, survivors: bool) -> Case {
     let (label, decision) = match (seen, acknowledged, survivors) {
         // The next batch verifies.
         (Seen::Next, _, _) => ('A', Decision::Accept),
-        // It does not, but something at or behind this place was acknowledged: rot, a lost or a stray write.
+        // The batch is missing, but it or a later one was acknowledged: corruption, or a lost or
+        // misdirected write.
         (_, true, _) => ('B', Decision::Damaged),
-        // The disk refuses: what is there can not be known.
+        // The read failed, so the contents are unknown.
         (Seen::Unreadable, false, _) => ('C', Decision::Damaged),
         // Never written, and nothing follows.
         (Seen::Blank, false, false) => ('D', Decision::End),
-        // What an earlier lap or a cut tail left, and nothing follows.
+        // A leftover from an earlier lap or a cut tail, and nothing follows.
         (Seen::Stale, false, false) => ('E', Decision::End),
         // The header is there and the payload is torn.
         (Seen::NextTorn, false, false) => ('F', Decision::Cut),
         // The header is torn.
         (Seen::Garbage, false, false) => ('G', Decision::Cut),
-        // Several writes were in flight, a later one made it: none of them was acknowledged.
+        // Several writes were in flight, and a later one reached the disk. None of them was
+        // acknowledged.
         (Seen::Blank, false, true) => ('H', Decision::Cut),
         (Seen::Stale, false, true) => ('I', Decision::Cut),
         (Seen::NextTorn | Seen::Garbage, false, true) => ('J', Decision::Cut),
@@ -83,25 +91,27 @@ pub fn decide(seen: Seen, acknowledged: bool, survivors: bool) -> Case {
     Case { label, decision }
 }
 
-/// What the scan found.
+/// The result of a scan.
 #[derive(Debug)]
 pub struct Scanned {
     /// The log.
     pub parts: LogParts,
-    /// What is committed, as far as the log and the superblock say.
+    /// The committed floor, according to the log and the superblock.
     pub committed: Seq,
-    /// If not none: the node is damaged until its log reaches this.
+    /// The node is damaged until its log reaches this record. [`RecordId::NONE`] if it is not
+    /// damaged.
     pub damaged_until: RecordId,
-    /// The row by which the scan ended.
+    /// The row of the decision table that ended the scan.
     pub end: Case,
-    /// What was at the end.
+    /// The contents of the position after the log's end.
     pub seen: Seen,
     /// Whether the newest epoch's Primary is known to have committed its demote record.
     pub demoted: bool,
 }
 
 impl Scanned {
-    /// What a node has that holds no log, or whose log was not read yet: what the superblock says.
+    /// Returns the state that the superblock alone gives, for a node that has no log or has not
+    /// read it yet.
     pub(crate) fn no_log(superblock: &Superblock) -> Self {
         Self {
             parts: LogParts {
@@ -127,24 +137,25 @@ impl Scanned {
     }
 }
 
-/// Blocks of the ring of a journal; 0 if there is none.
+/// Returns the size of a journal's ring in blocks, or 0 if there is no journal.
 #[must_use]
 pub fn ring_blocks(journal_bytes: u64) -> u64 {
     (journal_bytes / BLOCK_BYTES_U64).saturating_sub(LABEL_BLOCKS)
 }
 
-/// A window on the ring that is moved in large reads.
+/// A read-ahead buffer over the ring, filled by large reads.
 struct Window<'a, R> {
     disk: &'a mut R,
     ring_blocks: u64,
     from: u64,
-    /// How many blocks of `bytes` hold what was read.
+    /// The number of valid blocks in `bytes`.
     blocks: u32,
     bytes: Vec<u8>,
-    /// Blocks that one read takes: few at first, since the log may end soon, then more and more.
+    /// The size of the next read in blocks. It starts small, because the log may end soon, and then
+    /// doubles.
     ahead: u32,
-    /// The most that they become. A fault further on must not hide what is before it, so they become fewer where the
-    /// disk fails; and since a failing disk takes its time for each failure, they stay few.
+    /// The limit of `ahead`. A read error halves it, so that a fault further on does not hide the
+    /// blocks before it. It never grows again, because each failed read is slow.
     ahead_max: u32,
 }
 
@@ -169,8 +180,8 @@ impl<'a, R: BlockRead> Window<'a, R> {
         position >= self.from && position + u64::from(blocks) <= end
     }
 
-    /// The first place from `position` on and before `end` where something may have been written. Of a young ring most
-    /// is blank, and need not be read to know that.
+    /// Returns the first position in `position..end` that may hold data. A new ring is mostly
+    /// holes, which need not be read.
     fn next_data(&mut self, position: u64, end: u64) -> Option<u64> {
         if position < end && self.has(position, 1) {
             return Some(position);
@@ -209,7 +220,8 @@ impl<'a, R: BlockRead> Window<'a, R> {
         self.blocks = 0;
         let length = blocks as usize * BLOCK_BYTES;
         if self.bytes.len() < length {
-            // What it held is not needed any more: nothing is copied.
+            // The old contents are not needed, so allocate instead of resizing, which would copy
+            // them.
             self.bytes = vec![0; length];
         }
         for (offset, first, blocks) in ring_parts(self.ring_blocks, position, blocks) {
@@ -226,7 +238,8 @@ fn belongs_to_log(header: &Header, superblock: &Superblock) -> bool {
     header.uuid == superblock.uuid && header.history == superblock.history_of(header.last())
 }
 
-/// What follows `tail`.
+/// Classifies the position after `tail`. Also returns the header if the next batch is there and
+/// intact.
 fn classify_next<R: BlockRead>(
     window: &mut Window<'_, R>,
     superblock: &Superblock,
@@ -246,7 +259,8 @@ fn classify_next<R: BlockRead>(
         Err(BatchFault::Magic | BatchFault::HeaderChecksum) => return (Seen::Garbage, None),
         Err(_) => return (Seen::Stale, None),
     };
-    // What recovery begins with is never overwritten, whatever the checksums say.
+    // A real batch never overwrites the start of recovery. Reject one that would, even if its
+    // checksums are valid.
     let ring_end = superblock.applied.position + window.ring_blocks;
     if !belongs_to_log(&header, superblock)
         || header.prev_id() != tail.id
@@ -269,15 +283,15 @@ fn classify_next<R: BlockRead>(
 /// Batches that can only have been written after the end that was found.
 #[derive(Clone, Copy, Default)]
 struct Survivors {
-    /// Whether there are any.
+    /// Whether any such batch was found.
     found: bool,
-    /// A floor that proves what was committed, or durable here.
+    /// The last record that the survivors prove to have been committed, or durable on this node.
     proven: Seq,
-    /// The newest of their records.
+    /// The newest record among the survivors.
     last: RecordId,
 }
 
-/// How many blocks of the ring may be unreadable before the search for survivors is given up.
+/// The number of unreadable blocks after which the search for survivors stops.
 const FAULTS_MAX: u32 = 64;
 
 /// Looks for survivors in the `reach` blocks past the end.
@@ -309,15 +323,17 @@ fn find_survivors<R: BlockRead>(
         {
             survivors.found = true;
             survivors.last = survivors.last.max(header.last_id());
-            // One of an epoch before the promise can be of a tail that was cut, and says nothing of what came in its place.
+            // A batch from before the promised epoch may belong to a cut tail, and proves nothing
+            // about the batches that replaced it.
             if header.epoch < superblock.promised {
                 continue;
             }
             batches += 1;
             let too_far = position >= tail.position + INFLIGHT_BLOCKS_MAX;
             if too_far || batches >= INFLIGHT_BATCHES_MAX {
-                // The last of more than can have been in flight, in blocks or in batches, was only begun when what is
-                // missing was durable. A nearer one proves nothing, whatever floor it knew: that can be the peers' doing.
+                // This batch lies beyond the in-flight limit, in blocks or in batches, so its write
+                // began only after the missing batch was durable. A nearer batch proves nothing:
+                // the peers alone may have advanced its committed floor.
                 survivors.proven = survivors.proven.max(header.committed).max(next);
             }
         }
@@ -330,14 +346,15 @@ pub fn scan<R: BlockRead>(superblock: &Superblock, journal: &mut R) -> Scanned {
     scan_with_limit(superblock, journal, APPLIED_BLOCKS_MAX)
 }
 
-/// The same, with no more than so many blocks of what the stores have.
+/// Like [`scan`], but reads at most `applied_blocks_max` blocks of applied batches.
 fn scan_with_limit<R: BlockRead>(
     superblock: &Superblock,
     journal: &mut R,
     applied_blocks_max: u64,
 ) -> Scanned {
     let empty = Scanned::no_log(superblock);
-    // What a node without a log has in its ring is of a life that it gave up. (One that became Inconsistent with a log knew its end then.)
+    // The ring of an invalidated node holds batches of its former incarnation. (A node that became
+    // Inconsistent and kept its log has recorded its tail in `acked`.)
     let in_place = superblock.resync.is_some_and(|r| r.in_place);
     let applied = superblock.applied.id;
     if in_place && applied == RecordId::NONE && superblock.acked == RecordId::NONE {
@@ -346,7 +363,7 @@ fn scan_with_limit<R: BlockRead>(
     let mut parts = empty.parts;
     let mut window = Window::new(journal, parts.ring_blocks);
     let mut tail = parts.start;
-    // As far as the log itself says.
+    // The committed floor according to the log alone.
     let mut committed = applied.seq;
     let (end, seen, proven) = loop {
         let (seen, header) = classify_next(&mut window, superblock, &tail);
@@ -361,7 +378,8 @@ fn scan_with_limit<R: BlockRead>(
             if planted!(CutAcknowledged) {
                 proven = survivors.proven;
             }
-            // By its full name: the tail of an older epoch that was cut for this record may still be there, and as long.
+            // Compare the epoch too. An older epoch's tail that was cut for the acknowledged record
+            // may still be on disk, and may be equally long.
             let forgotten = superblock.acked > tail.id && !planted!(CutAcknowledged);
             let acknowledged = proven >= tail.id.seq.next() || forgotten;
             let case = decide(seen, acknowledged, survivors.found);
@@ -369,7 +387,7 @@ fn scan_with_limit<R: BlockRead>(
         };
         let bytes = window
             .get(tail.position, header.blocks())
-            .expect("it was just read");
+            .expect("the batch is still in the window");
         parts
             .descriptors
             .extend(batch::descriptors(bytes, &header).flatten());
@@ -385,7 +403,8 @@ fn scan_with_limit<R: BlockRead>(
                 volumes,
             });
         }
-        // What a forced promotion decided stands in the superblock and not in a record (protocol D2).
+        // The config of a forced promotion is stored in the superblock, not in a record (protocol
+        // D2).
         if superblock.fork.is_some_and(|f| f.at == header.last_id()) {
             parts.configs.push(ConfigAt {
                 at: header.last_id(),
@@ -400,7 +419,7 @@ fn scan_with_limit<R: BlockRead>(
         parts.entries.push(entry);
     };
     let damaged_until = if end.decision == Decision::Damaged {
-        // Everything that is left of the log behind the damage may have been acknowledged too.
+        // Any surviving batch after the damage may have been acknowledged too.
         let reach = parts.applied.position + parts.ring_blocks - tail.position;
         let lost = find_survivors(&mut window, superblock, &tail, reach).last;
         let least = if superblock.acked > tail.id && proven <= tail.id.seq {
@@ -417,8 +436,9 @@ fn scan_with_limit<R: BlockRead>(
     } else {
         superblock.damaged_until
     };
-    // The floor in the superblock is of the log that it speaks of. If that went on in a newer epoch, this one may end with the tail
-    // that was cut for it: those records were never committed, others with their numbers were.
+    // The superblock's committed floor applies only to the log that it was written for. If that log
+    // had reached a newer epoch, the scanned log may end with a tail that was cut. Those records
+    // were never committed: other records with the same numbers were.
     let same_log = superblock.acked.epoch <= tail.id.epoch;
     let known = if same_log {
         superblock.committed
@@ -454,13 +474,15 @@ fn is_demotion(block: &[u8]) -> bool {
     })
 }
 
-/// Blocks of batches that the stores have and that are looked for at a start, at most (1 GiB).
+/// The most blocks of applied batches that a scan reads (1 GiB).
 const APPLIED_BLOCKS_MAX: u64 = 1 << 18;
 
-/// Walks back from the applied floor along the chain, over batches that the stores have and the ring still holds: a
-/// peer that is behind catches up from them. Each is checked whole, since a write that was in flight past the end may
-/// have taken the payload of one whose header is still there. No more than `blocks_max` of them are read: the node waits for this,
-/// and a peer that needs still older ones can have a resync.
+/// Walks back along the chain from the applied floor, and adds the applied batches that the ring
+/// still holds. A lagging peer can catch up from them.
+///
+/// Each batch is verified in full, because an interrupted write past the log's end may have
+/// overwritten its payload but not its header. At most `blocks_max` blocks are read, because
+/// startup waits for the scan. A peer that needs older batches gets a resync.
 fn scan_applied<R: BlockRead>(
     window: &mut Window<'_, R>,
     superblock: &Superblock,
@@ -478,7 +500,8 @@ fn scan_applied<R: BlockRead>(
         if end - position > window.ring_blocks || floor - position > blocks_max {
             break;
         }
-        // The window is filled forwards; begin it so that it ends with this batch, and holds what comes next on the way back.
+        // The window fills forwards. Position it to end with this batch, so that it also holds the
+        // preceding batches.
         if position < window.from {
             let end = position + u64::from(at.blocks);
             let _ = window.get(end.saturating_sub(u64::from(window.ahead)), 1);

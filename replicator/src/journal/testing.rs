@@ -1,4 +1,4 @@
-//! Batches, rings and superblocks for tests, made with the real encoders.
+//! Test fixtures: batches, rings and superblocks, built with the real encoders.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::types::*;
 /// The smallest journal.
 pub(crate) const JOURNAL_BYTES: u64 = 16 << 20;
 
-/// Its ring.
+/// The size of the smallest journal's ring.
 pub(crate) const RING_BLOCKS: u64 = JOURNAL_BYTES / BLOCK_BYTES_U64 - LABEL_BLOCKS;
 
 pub(crate) const UUID: ResourceUuid = ResourceUuid(0x1111_2222);
@@ -60,15 +60,15 @@ pub(crate) fn superblock() -> Superblock {
     }
 }
 
-/// A batch and where it belongs.
+/// An encoded batch and its ring position.
 #[derive(Clone, Debug)]
-pub(crate) struct Made {
+pub(crate) struct TestBatch {
     pub(crate) header: Header,
     pub(crate) position: u64,
     pub(crate) bytes: Vec<u8>,
 }
 
-impl Made {
+impl TestBatch {
     pub(crate) fn blocks(&self) -> u64 {
         u64::from(self.header.blocks())
     }
@@ -88,7 +88,7 @@ impl Made {
     }
 }
 
-/// A maker of batches, each chained to the one before.
+/// Builds batches, each chained to the previous one.
 #[derive(Clone, Debug)]
 pub(crate) struct Chain {
     pub(crate) uuid: ResourceUuid,
@@ -116,8 +116,9 @@ impl Chain {
         chain
     }
 
-    /// One batch of these records: kind, volume, first block, blocks. Payload bytes are made up.
-    pub(crate) fn make(&mut self, records: &[(Kind, u16, u64, u32)]) -> Made {
+    /// Builds one batch of records, each given as (kind, volume, first block, number of blocks).
+    /// The payload is synthetic.
+    pub(crate) fn make(&mut self, records: &[(Kind, u16, u64, u32)]) -> TestBatch {
         let mut draft = Draft::default();
         let mut bytes = vec![0; BLOCK_BYTES];
         for &(kind, volume, block, blocks) in records {
@@ -151,7 +152,7 @@ impl Chain {
             committed: self.committed,
         };
         let header = draft.write_header(&place, &mut bytes[..BLOCK_BYTES]);
-        let made = Made {
+        let made = TestBatch {
             header,
             position: self.tail.position,
             bytes,
@@ -161,19 +162,19 @@ impl Chain {
     }
 
     /// One batch that writes `blocks` blocks.
-    pub(crate) fn write(&mut self, blocks: u32) -> Made {
+    pub(crate) fn write(&mut self, blocks: u32) -> TestBatch {
         let block = self.tail.id.seq.0 * 8;
         self.make(&[(Kind::Write, 0, block, blocks)])
     }
 
     /// The record that begins `epoch`.
-    pub(crate) fn epoch(&mut self, epoch: u64) -> Made {
+    pub(crate) fn epoch(&mut self, epoch: u64) -> TestBatch {
         self.epoch = Epoch(epoch);
         self.make(&[(Kind::Epoch, 0, 0, 1)])
     }
 
     /// The record that ends the epoch.
-    pub(crate) fn demote(&mut self) -> Made {
+    pub(crate) fn demote(&mut self) -> TestBatch {
         self.make(&[(Kind::Demote, 0, 0, 0)])
     }
 }
@@ -182,11 +183,11 @@ impl Chain {
 #[derive(Clone)]
 pub(crate) struct Disk {
     pub(crate) bytes: Vec<u8>,
-    /// Blocks that can not be read.
+    /// The blocks whose reads fail.
     pub(crate) unreadable: BTreeSet<u64>,
-    /// How many reads there were.
+    /// The number of reads so far.
     pub(crate) reads: usize,
-    /// It can tell where nothing was ever written.
+    /// Whether the disk reports its holes.
     pub(crate) sparse: bool,
 }
 
@@ -200,7 +201,7 @@ impl Disk {
         }
     }
 
-    pub(crate) fn with<'a>(batches: impl IntoIterator<Item = &'a Made>) -> Self {
+    pub(crate) fn with<'a>(batches: impl IntoIterator<Item = &'a TestBatch>) -> Self {
         let mut disk = Self::blank();
         for batch in batches {
             disk.put(batch);
@@ -214,12 +215,12 @@ impl Disk {
         &mut self.bytes[at..at + BLOCK_BYTES]
     }
 
-    /// Writes a batch to its place.
-    pub(crate) fn put(&mut self, batch: &Made) {
+    /// Writes a batch at its ring position.
+    pub(crate) fn put(&mut self, batch: &TestBatch) {
         self.put_at(batch.position, &batch.bytes);
     }
 
-    /// Writes bytes, also a part of a block, to a place.
+    /// Writes bytes at a ring position. They may end within a block.
     pub(crate) fn put_at(&mut self, position: u64, bytes: &[u8]) {
         for (index, bytes) in (0..).zip(bytes.chunks(BLOCK_BYTES)) {
             self.block(position + index)[..bytes.len()].copy_from_slice(bytes);

@@ -1,5 +1,7 @@
-//! The membership of a resource: who votes, and whose journals count. It is changed by committed records only
-//! (protocol M1 to M6), so it has a raw form that goes into records, reports and the superblock alike.
+//! The membership of a resource: which nodes vote, and whose journals count for commits.
+//!
+//! Only committed records change the membership (protocol M1 to M6). Records, reports and the
+//! superblock all use the same encoding.
 
 use arrayvec::ArrayVec;
 
@@ -12,25 +14,27 @@ pub const NAME_BYTES_MAX: usize = 63;
 /// The name of a node or of a volume: 1 to [`NAME_BYTES_MAX`] bytes.
 pub type Name = arrayvec::ArrayString<NAME_BYTES_MAX>;
 
-/// One node's standing. Two incarnations of a node are two nodes.
+/// One node's entry in the membership. Two incarnations of a node count as two nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Standing {
     /// The node's name.
     pub name: Name,
-    /// Which life of its disks.
+    /// The node's incarnation.
     pub incarnation: Incarnation,
-    /// Whether it votes.
+    /// Whether the node votes.
     pub voter: bool,
-    /// Whether its journal counts.
+    /// Whether the node's journal counts for commits.
     pub member: bool,
-    /// It does not count yet, and is admitted as soon as its log has reached the Primary's (protocol D4, M4).
+    /// Whether the node waits to be admitted, which happens once its log has caught up with the
+    /// Primary's (protocol D4, M4).
     pub joining: bool,
-    /// It does not count: a confirmed stop stood for its vote when it was dropped (protocol F0). It returns by itself.
+    /// Whether the node was dropped with a confirmed stop in place of its vote (protocol F0). Such
+    /// a node returns automatically.
     pub stopped: bool,
 }
 
 impl Standing {
-    /// A node that votes, and whose journal counts if it is to be a member.
+    /// Returns the standing of a voter, which is also a member if `member` is set.
     #[must_use]
     pub fn full(name: Name, incarnation: Incarnation, member: bool) -> Self {
         Self {
@@ -43,31 +47,33 @@ impl Standing {
         }
     }
 
-    /// Whether it counts for something.
+    /// Returns whether the node is a voter or a member.
     #[must_use]
     pub fn counts(&self) -> bool {
         self.voter || self.member
     }
 
-    /// Whether it is known by its present life, and not dropped by an operator for good: such a node is given the log.
+    /// Returns whether the Primary sends the log to this incarnation. It does unless an operator
+    /// has dropped the node.
     #[must_use]
     pub fn is_fed(&self) -> bool {
         self.counts() || self.joining || self.stopped
     }
 }
 
-/// Who votes and whose journals count.
+/// The membership: which nodes vote, and whose journals count for commits.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ClusterConfig {
     /// Rises by one with each change.
     pub version: u64,
-    /// The feature level that the resource has: every node that counts knows it, and an operator has said that no older one will come.
+    /// The resource's feature level. Every voter and member supports it, and an operator has
+    /// confirmed that no older version will join.
     pub level: u16,
     /// The nodes.
     pub nodes: ArrayVec<Standing, NODES_MAX>,
 }
 
-/// A config and the record that brought it.
+/// A config, and the record that introduced it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConfigAt {
     /// The epoch or membership record.
@@ -76,20 +82,20 @@ pub struct ConfigAt {
     pub config: ClusterConfig,
 }
 
-/// `floor(n/2) + 1`.
+/// Returns the size of a majority of `n` nodes: `floor(n/2) + 1`.
 #[must_use]
 pub fn majority(n: usize) -> usize {
     n / 2 + 1
 }
 
 impl ClusterConfig {
-    /// How many vote.
+    /// Returns the number of voters.
     #[must_use]
     pub fn voters(&self) -> usize {
         self.nodes.iter().filter(|n| n.voter).count()
     }
 
-    /// How many journals count.
+    /// Returns the number of members.
     #[must_use]
     pub fn members(&self) -> usize {
         self.nodes.iter().filter(|n| n.member).count()
@@ -101,14 +107,14 @@ impl ClusterConfig {
         self.nodes.iter().find(|n| n.incarnation == incarnation)
     }
 
-    /// The entry of a node, whichever life of it that is.
+    /// Returns the entry with this name, whatever its incarnation.
     #[must_use]
     pub fn entry(&self, name: &str) -> Option<&Standing> {
         self.nodes.iter().find(|n| n.name.as_str() == name)
     }
 
-    /// The next version of it, in which a node stands as this says, in place of whatever was there under its name. `None` if
-    /// there is no room for another node.
+    /// Returns the next version of the config, with `standing` replacing any entry of the same
+    /// name. Returns `None` if there is no room for another node.
     #[must_use]
     pub fn with(&self, standing: Standing) -> Option<Self> {
         let mut next = self.clone();
@@ -123,7 +129,7 @@ impl ClusterConfig {
         Some(next)
     }
 
-    /// It without a node, of which nothing is known any more then.
+    /// Returns a copy without any entry for `name`. The version is unchanged.
     #[must_use]
     pub fn without(&self, name: &str) -> Self {
         let mut next = self.clone();
@@ -131,7 +137,7 @@ impl ClusterConfig {
         next
     }
 
-    /// The next version of it, with another feature level.
+    /// Returns the next version of the config, with the feature level `level`.
     #[must_use]
     pub fn at_level(&self, level: u16) -> Self {
         Self {
@@ -172,11 +178,11 @@ layout!(ClusterConfig: 720 {
 layout!(ConfigAt: 736 { at: 0, config: 16 });
 
 impl ClusterConfig {
-    /// Whether a record can carry it.
+    /// Returns whether a decoded config is well-formed.
     fn is_valid(&self) -> bool {
         let is_sound = |(index, node): (usize, &Standing)| {
             let listed = |n: &Standing| n.name == node.name || n.incarnation == node.incarnation;
-            // What counts already neither joins nor is stopped, and no node is both.
+            // Counting, joining and stopped are mutually exclusive.
             let states = [node.counts(), node.joining, node.stopped];
             !node.name.is_empty()
                 && node.incarnation != Incarnation(0)
@@ -190,7 +196,7 @@ impl ClusterConfig {
     }
 }
 
-/// A name whose length and text are at these places.
+/// The place of a name: the offsets of its length byte and its text.
 pub(crate) struct NameAt {
     pub(crate) length: usize,
     pub(crate) text: usize,
@@ -202,7 +208,8 @@ impl Place<Name> for NameAt {
         out[self.text..][..name.len()].copy_from_slice(name.as_bytes());
     }
 
-    /// People read names, and files have them: one that no config can have is refused.
+    /// Rejects names that a config file cannot contain, because names are shown to users and used
+    /// in file names.
     fn get(&self, bytes: &[u8]) -> Option<Name> {
         let length = usize::from(*bytes.get(self.length)?);
         let text = std::str::from_utf8(bytes.get(self.text..)?.get(..length)?).ok()?;
@@ -223,7 +230,7 @@ impl Field for Name {
     }
 }
 
-/// A config apart from the name of its record.
+/// The place of a config whose record id is stored at a separate offset.
 pub(crate) struct ConfigParts {
     pub(crate) at: usize,
     pub(crate) config: usize,

@@ -1,16 +1,16 @@
-//! Who is fenced (protocol F1): a mark for each node of the resource. Marks only ever rise, so that whoever hears of two takes
-//! the higher one, in whatever order they come.
+//! Fence marks, which record for each node whether it is fenced (protocol F1). Marks only increase,
+//! so a node keeps the higher of two marks, in whatever order they arrive.
 
 use crate::meta::config::Name;
 use crate::types::*;
 use crate::wire::numbers::Numbers;
 
-/// Whether a node is fenced, as a number that rises by one with each fence and each end of one: odd is fenced.
+/// A counter that rises with each fence and each unfence of a node. An odd value means fenced.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct FenceMark(u64);
 
 impl FenceMark {
-    /// One from wire or disk; `None` if no node can have made it.
+    /// Validates a mark from wire or disk. Returns `None` if it exceeds [`NUMBER_MAX`].
     #[must_use]
     pub fn checked(n: u64) -> Option<Self> {
         (n <= NUMBER_MAX).then_some(Self(n))
@@ -22,13 +22,13 @@ impl FenceMark {
         self.0 % 2 == 1
     }
 
-    /// The next fence, above all that was heard of so far.
+    /// Returns the mark for a new fence: the next odd value above this one.
     #[must_use]
     pub fn fenced_anew(self) -> Self {
         Self((self.0 + 1) | 1)
     }
 
-    /// The end of this fence.
+    /// Returns the mark that lifts this fence. An unfenced mark is returned unchanged.
     #[must_use]
     pub fn unfenced(self) -> Self {
         Self(self.0 + self.0 % 2)
@@ -45,19 +45,19 @@ newtypes! {
 }
 
 impl FenceMarks {
-    /// A node's.
+    /// Returns the mark of `node`.
     ///
     /// # Panics
-    /// If no resource has so many nodes.
+    /// If the node number is [`NODES_MAX`] or higher.
     #[must_use]
     pub fn of(&self, node: NodeId) -> FenceMark {
         self.0[usize::from(node.0)]
     }
 
-    /// Takes a mark if it is newer; whether it was.
+    /// Adopts `mark` for `node` if it is newer, and returns whether it was.
     ///
     /// # Panics
-    /// If no resource has so many nodes.
+    /// If the node number is [`NODES_MAX`] or higher.
     pub fn learn(&mut self, node: NodeId, mark: FenceMark) -> bool {
         let known = &mut self.0[usize::from(node.0)];
         let newer = mark > *known;
@@ -65,12 +65,13 @@ impl FenceMarks {
         newer
     }
 
-    /// All of them, with their nodes.
+    /// Returns all marks with their node numbers.
     pub fn iter(&self) -> impl Iterator<Item = (NodeId, FenceMark)> {
         (0..).map(NodeId).zip(self.0)
     }
 
-    /// Those of a peer, by this node's numbers. Nodes that this one does not know have none.
+    /// Translates a peer's marks to this node's numbering. Marks of nodes that are not in this
+    /// node's config are dropped.
     #[must_use]
     pub fn renumbered(&self, numbers: &Numbers) -> Self {
         let mut marks = Self::default();
@@ -82,7 +83,7 @@ impl FenceMarks {
         marks
     }
 
-    /// As they are kept on a disk, where nodes go by these names.
+    /// Converts the marks to their on-disk form. `nodes` gives the name for each node number.
     pub(crate) fn to_store(self, nodes: &[Name]) -> StoredMarks {
         let mut stored = StoredMarks::default();
         for (slot, (name, (_, mark))) in stored.iter_mut().zip(nodes.iter().zip(self.iter())) {
@@ -91,7 +92,7 @@ impl FenceMarks {
         stored
     }
 
-    /// And back.
+    /// Converts marks from their on-disk form. `nodes` gives the name for each node number.
     pub(crate) fn from_store(stored: &StoredMarks, nodes: &[Name]) -> Self {
         let mut marks = Self::default();
         for (node, name) in (0..).map(NodeId).zip(nodes) {
@@ -103,22 +104,23 @@ impl FenceMarks {
     }
 }
 
-/// A mark on a disk, where a node goes by the checksum of its name: its number may change when nodes are added.
+/// The on-disk form of a mark. It identifies the node by the checksum of its name, because node
+/// numbers may change when nodes are added.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct StoredMark {
     /// The CRC32 of the node's name.
     pub name_crc: u32,
-    /// Its mark.
+    /// The node's mark.
     pub mark: FenceMark,
 }
 
-/// The marks of all nodes, as they are kept in the superblock; unused places have the lowest mark.
+/// The marks of all nodes, as stored in the superblock. Unused entries have the mark 0.
 pub type StoredMarks = [StoredMark; NODES_MAX];
 
 layout!(StoredMark: 12 { name_crc: 0, mark: 4 });
 
 impl StoredMark {
-    /// The mark of the node with this name.
+    /// Creates the stored mark for the node `name`.
     #[must_use]
     pub fn new(name: &str, mark: FenceMark) -> Self {
         Self {
@@ -127,7 +129,7 @@ impl StoredMark {
         }
     }
 
-    /// Whether it is that of the node with this name.
+    /// Returns whether the mark belongs to the node `name`.
     #[must_use]
     pub fn is_of(&self, name: &str) -> bool {
         self.name_crc == crc32fast::hash(name.as_bytes())

@@ -1,5 +1,7 @@
-//! The label: the first block of the journal, so that a journal of another node, or of another life of this one, is
-//! recognised before a byte of it is believed. And the contents of a node that was just created.
+//! The journal's label, and the initial disk contents of a new node.
+//!
+//! The label is the first block of the journal. It lets recovery reject the journal of another node
+//! or incarnation before any batch is read.
 
 pub use crate::types::JOURNAL_BYTES_MIN;
 
@@ -11,7 +13,7 @@ use crate::meta::config::{ConfigAt, Name};
 use crate::meta::superblock::{COPIES, META_BYTES, Resync, Superblock, VolumeRecord, copy_offset};
 use crate::types::*;
 
-/// Blocks in front of the ring.
+/// The number of blocks before the ring.
 pub const LABEL_BLOCKS: u64 = 1;
 
 const SEAL: Seal = Seal {
@@ -26,7 +28,7 @@ const JOURNAL_BYTES_AT: usize = 32;
 /// Why the journal is not this node's.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum LabelError {
-    /// The block is no label.
+    /// The block is not a label.
     #[error(
         "the journal has no valid label: it is damaged, or is not a journal. Restore this node's \
          journal device. If the journal is lost and the other nodes have the data (replctl status \
@@ -34,7 +36,7 @@ pub enum LabelError {
          stores"
     )]
     NoLabel,
-    /// Another node's, or an older life's.
+    /// The label belongs to another node, or to an earlier incarnation.
     #[error(
         "the journal belongs to another node, or to an earlier incarnation of this node. Restore \
          this node's journal device. If it is lost and the other nodes have the data (replctl \
@@ -42,13 +44,13 @@ pub enum LabelError {
          --seed`, which keeps the stores"
     )]
     Foreign,
-    /// Of another version.
+    /// The label has another format version.
     #[error(
         "the journal has format version {0}, but this program supports {JOURNAL_VERSION}: run \
          the version that created this node"
     )]
     Version(u16),
-    /// Of another size than the metadata says.
+    /// The label and the metadata give different journal sizes.
     #[error(
         "the journal's label and the metadata give different sizes. If the other nodes have the \
          data (replctl status --all), `replctl create --wipe --seed` discards this journal and \
@@ -65,7 +67,7 @@ pub fn encode(incarnation: Incarnation, journal_bytes: u64, block: &mut [u8]) {
     SEAL.write(&mut block[..LABEL_BYTES]);
 }
 
-/// Whether a block is the label of a journal, whosever it is.
+/// Returns whether a block is a journal label, of any node and any format version.
 #[must_use]
 pub fn is_label(block: &[u8]) -> bool {
     let sealed = block.get(..LABEL_BYTES).map(|label| SEAL.check(label));
@@ -75,7 +77,7 @@ pub fn is_label(block: &[u8]) -> bool {
 /// Checks that a block is the label of the journal that `superblock` belongs to.
 ///
 /// # Errors
-/// Why it is not.
+/// If the block is no valid label, or does not match the superblock.
 pub fn check(superblock: &Superblock, block: &[u8]) -> Result<(), LabelError> {
     let label = block.get(..LABEL_BYTES).ok_or(LabelError::NoLabel)?;
     SEAL.check(label).map_err(|error| match error {
@@ -95,26 +97,27 @@ pub fn check(superblock: &Superblock, block: &[u8]) -> Result<(), LabelError> {
     Ok(())
 }
 
-/// What a node is created with.
+/// The parameters for creating a node.
 #[derive(Clone, Debug)]
 pub struct FormatParams {
     /// The resource's name.
     pub resource: Name,
     /// The node's name.
     pub node: Name,
-    /// Random.
+    /// The node's incarnation, chosen at random.
     pub incarnation: Incarnation,
-    /// Bytes of the journal, label included; a multiple of 4 KiB, at least [`JOURNAL_BYTES_MIN`]. (A witness has none:
-    /// [`format_witness`].)
+    /// The journal's size in bytes, including the label. A multiple of 4 KiB, and at least
+    /// [`JOURNAL_BYTES_MIN`]. A witness has no journal: see [`format_witness`].
     pub journal_bytes: u64,
     /// The volumes, in the config's order, at most 16.
     pub volumes: Vec<VolumeRecord>,
-    /// The stores hold something already, which is no image of the resource: a seed for the first resync. The table of checksums
-    /// says what.
+    /// Whether the stores already hold data that seeds the first resync. The data is not an image
+    /// of the resource. The checksum table describes it.
     pub seed: bool,
 }
 
-/// The contents of a new node's metadata file, and of the first block of its journal (the rest of which is zeroes).
+/// Returns the contents of a new node's metadata file, and the first block of its journal. The rest
+/// of the journal must be zeroes.
 ///
 /// # Panics
 /// If there are more than 16 volumes, or the journal's size is not allowed.
@@ -127,14 +130,18 @@ pub fn format_node(params: &FormatParams) -> (Vec<u8>, Vec<u8>) {
     (encode_copies(&new_superblock(params)), label)
 }
 
-/// The record through which the stores have everything of a node that begins with an image: its log goes on after that, and nobody has it.
+/// The notional record that stands for an initial image. It counts as applied, and the log
+/// continues after it, but no journal holds it.
 pub const IMAGE: RecordId = RecordId {
     epoch: Epoch(1),
     seq: Seq(1),
 };
 
-/// The same for a node whose stores are the first image of a resource (protocol D5). It has the resource's identity already, which is random, and
-/// is its only member. The table of checksums says of all that the image holds that record [`IMAGE`] changed it.
+/// Like [`format_node`], for a node whose stores hold the initial image of a resource (protocol
+/// D5).
+///
+/// The node starts as the only member, with the random `uuid` and `history`. Its checksum table
+/// must list all of the image's data as changed by record [`IMAGE`].
 ///
 /// # Panics
 /// As [`format_node`].
@@ -170,7 +177,7 @@ pub fn format_image(
     (encode_copies(&superblock), label)
 }
 
-/// The contents of a new witness's metadata file: all that it has.
+/// Returns the contents of a new witness's metadata file, which is its only file.
 #[must_use]
 pub fn format_witness(resource: Name, node: Name, incarnation: Incarnation) -> Vec<u8> {
     encode_copies(&new_superblock(&FormatParams {
@@ -196,7 +203,7 @@ fn new_superblock(params: &FormatParams) -> Superblock {
     }
 }
 
-/// The metadata file with a superblock.
+/// Returns a metadata file that holds all copies of `superblock`.
 fn encode_copies(superblock: &Superblock) -> Vec<u8> {
     let mut meta = vec![0; usize::try_from(META_BYTES).expect("256 KiB")];
     for copy in 0..COPIES {

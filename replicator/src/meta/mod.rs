@@ -1,4 +1,4 @@
-//! What a node knows of itself besides its log: identity, promises, membership, floors.
+//! A node's durable state besides its log: identity, promises, membership and floors.
 
 pub mod config;
 pub mod fences;

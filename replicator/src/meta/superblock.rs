@@ -1,10 +1,15 @@
-//! The superblock: what must be known before the log is read, and what must never be forgotten.
+//! The superblock: the state that is needed before the log can be read, and the state that must
+//! never be lost.
 //!
-//! The metadata file holds [`COPIES`] copies of it, each one block, [`COPY_STRIDE_BYTES`] apart, so that no plausible
-//! single fault hits two. An update writes two copies durably, then the other two; so at every instant at least two
-//! copies of the newest complete version are intact. It begins with copies that do not hold the version before, if a
-//! crash or rot has left some. A reader takes the newest version of which it finds two: the
-//! newest single copy may be a version that was never relied on, or one that went astray.
+//! The metadata file holds [`COPIES`] copies of one block each. They are [`COPY_STRIDE_BYTES`]
+//! apart, so that no plausible single fault hits two.
+//!
+//! An update writes two copies durably, then the other two, so at least two copies of the newest
+//! complete version are always intact. If a crash or corruption has left some copies without the
+//! previous version, the update writes those first.
+//!
+//! A reader takes the newest version that has two intact copies. A version with only one copy may
+//! never have been relied on, or may be a misdirected write.
 
 use zerocopy::{FromBytes, IntoBytes};
 
@@ -22,16 +27,16 @@ use crate::wire::frame::EpochHistory;
 /// The version of the metadata format.
 pub const META_VERSION: u16 = 3;
 
-/// How many copies there are.
+/// The number of copies in the metadata file.
 pub const COPIES: usize = 4;
 
-/// How many equal copies make a superblock.
+/// The number of equal copies that a version needs to be valid.
 pub const COPIES_QUORUM: usize = 2;
 
-/// Bytes from one copy to the next.
+/// The distance between copies in bytes.
 pub const COPY_STRIDE_BYTES: u64 = 64 << 10;
 
-/// Bytes of the metadata file.
+/// The size of the metadata file in bytes.
 pub const META_BYTES: u64 = COPIES as u64 * COPY_STRIDE_BYTES;
 
 const SEAL: Seal = Seal {
@@ -39,49 +44,53 @@ const SEAL: Seal = Seal {
     version: META_VERSION,
     checksum_at: 12,
 };
-/// Where a copy says which it is, in one byte.
+/// The offset of the byte that holds the copy's index.
 const COPY_AT: usize = 10;
 
 pub use crate::meta::volumes::VolumeRecord;
 
-/// Where the present history left another one (protocol D2): a forced promotion took this node's log as it was, and went on
-/// with it alone.
+/// The point at which a forced promotion forked the current history from another one (protocol D2).
+/// The promotion kept this node's log as it was.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Fork {
-    /// The history before.
+    /// The previous history.
     pub parent: HistoryId,
-    /// The last record of it that this log holds. What follows is of the present history.
+    /// The last record of the previous history in this log. Later records belong to the current
+    /// history.
     pub at: RecordId,
 }
 
-/// How far a resync is (protocol C2).
+/// The resync mark: the durable progress of a resync (protocol C2).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Resync {
-    /// The last record of the Primary's log that is staged, with all that the table of what is staged says.
+    /// The last record of the Primary's log that is staged, together with all blocks that the
+    /// staged checksum table lists.
     pub staged: RecordId,
-    /// Blocks of its batch.
+    /// The size of that record's batch in blocks.
     pub blocks: u32,
-    /// The checksum of its batch.
+    /// The checksum of that record's batch.
     pub checksum: u32,
-    /// What of that is known to be committed.
+    /// The last staged record that is known to be committed.
     pub committed: Seq,
-    /// The record after which the stream of records began that reaches to there without a gap.
+    /// The record after which the gapless stream of records up to `staged` began.
     pub since: Seq,
-    /// How often pages of the table of what is staged were written, all together.
+    /// The total number of page writes to the staged checksum table.
     pub written: u64,
-    /// What is staged is the image now, and is being laid over the stores.
+    /// Whether the staged data has become the image, and is being merged into the stores.
     pub merging: bool,
-    /// It is brought straight to the stores: they are no image until it is whole, and this node is Inconsistent (protocol C3).
+    /// Whether the resync writes directly to the stores. If so, the node is Inconsistent until the
+    /// resync is complete (protocol C3).
     pub in_place: bool,
-    /// The sizes of the volumes that it is of, in bytes.
+    /// The sizes of the resync's volumes in bytes, by slot.
     pub sizes: [u64; VOLUMES_MAX],
-    /// A bit for each place whose store is to be made once this is the image, since the node had another volume there, or that volume
-    /// elsewhere: it may not be there yet, or may be a shorter one.
+    /// A bit for each slot whose store must be created when the resync becomes the image. The node
+    /// had another volume in that slot, or had that volume in another slot, so the store may be
+    /// missing or too short.
     pub moved: u16,
 }
 
 impl Resync {
-    /// That of a node whose stores are no image, and of which nothing has come yet.
+    /// The mark of an Inconsistent node whose resync has received nothing yet.
     pub const INCONSISTENT: Self = Self {
         staged: RecordId::NONE,
         blocks: 0,
@@ -95,7 +104,7 @@ impl Resync {
         moved: 0,
     };
 
-    /// How the table of what is staged is to be read.
+    /// Returns the kind of table as which the staged checksums must be loaded.
     #[must_use]
     pub fn table(&self) -> Table {
         if self.merging {
@@ -106,7 +115,7 @@ impl Resync {
     }
 }
 
-/// What a node durably knows of itself, besides its log (protocol S1). By default it knows nothing.
+/// A node's durable state besides its log (protocol S1). The default value is entirely blank.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Superblock {
     /// Rises by one with every write.
@@ -115,7 +124,7 @@ pub struct Superblock {
     pub resource: Name,
     /// This node's name.
     pub node: Name,
-    /// This life of its disks.
+    /// This node's incarnation.
     pub incarnation: Incarnation,
     /// The resource; 0 while fresh.
     pub uuid: ResourceUuid,
@@ -123,67 +132,71 @@ pub struct Superblock {
     pub history: HistoryId,
     /// The highest epoch promised.
     pub promised: Epoch,
-    /// To whom; empty if to nobody.
+    /// The node that the epoch was promised to, or empty if there is none.
     pub promised_to: Name,
-    /// The longest lease that a Primary ever told this node, in milliseconds.
+    /// The longest lease that a Primary ever announced to this node, in milliseconds.
     pub lease_ms: u32,
-    /// The place in the log up to which the stores hold everything, durably: recovery begins there.
+    /// The applied floor. All records up to here are durable in the stores, and recovery begins
+    /// here.
     pub applied: Tail,
-    /// A committed floor; the log may know a higher one.
+    /// A committed floor. The log may contain a higher one.
     pub committed: Seq,
-    /// A record that this node has acknowledged; a log that recovers to less is damaged (protocol S3).
+    /// A record that this node has acknowledged; a log that recovers to less is damaged (protocol
+    /// S3).
     pub acked: RecordId,
-    /// If not none: this node does not count until its log reaches this record.
+    /// This node does not count until its log reaches this record. [`RecordId::NONE`] if the node
+    /// is not damaged.
     pub damaged_until: RecordId,
-    /// What this node has acknowledged in this epoch or a later one is in its log, unless it was lost: of earlier ones a newer Primary
-    /// may have cut some.
+    /// Every record that this node acknowledged in this epoch or later must still be in its log,
+    /// unless data was lost. Records of earlier epochs may have been cut by a newer Primary.
     pub uncut_since: Epoch,
-    /// The config at the applied floor; of a witness the latest that it was told.
+    /// The config at the applied floor. On a witness, the latest config that it received.
     pub config: Option<ConfigAt>,
     /// The epoch history at the applied floor.
     pub epochs: EpochHistory,
-    /// Bytes of the journal file or device in use; 0 if this is a witness, which has none.
+    /// The bytes in use of the journal file or device. 0 on a witness, which has no journal.
     pub journal_bytes: u64,
     /// The volumes at the applied floor.
     pub volumes: Volumes,
-    /// The record that made them so; 0 if none did.
+    /// The record that introduced `volumes`, or 0 if no record did.
     pub volumes_at: Seq,
-    /// Where the history begins, if another one was before it.
+    /// The start of the current history, if it was forked from another one.
     pub fork: Option<Fork>,
-    /// A resync that has brought something.
+    /// The mark of an unfinished resync.
     pub resync: Option<Resync>,
-    /// The life of the disks that the journal's label names; 0 if it is the present one. They differ where a node gave its data up
-    /// (`invalidate`).
+    /// The incarnation in the journal's label, or 0 if that is the current incarnation. The two
+    /// differ after an `invalidate`.
     pub labelled: Incarnation,
-    /// How often pages of the stores' checksums were written until the applied floor, all together. If fewer are found, the
-    /// disk lost some.
+    /// The total number of page writes to the stores' checksum table, up to the applied floor. If
+    /// recovery counts fewer, the disk has lost writes.
     pub sums_written: u64,
-    /// A bit for each place whose store was replaced, and gets all of its contents from a resync: what is recorded of its blocks is of the
-    /// former one.
+    /// A bit for each slot whose store was replaced and gets all its contents from a resync. The
+    /// recorded checksums of such a slot describe the former store.
     pub replaced: u16,
-    /// What a start need not read of the stores' checksums, if the summary is there.
+    /// The checksum summary that a start may use, and the regions of the table that changed after
+    /// it.
     pub summary: Option<SummaryAt>,
-    /// Who is fenced (protocol F1).
+    /// The fence marks (protocol F1).
     pub fences: StoredMarks,
 }
 
-/// Why the metadata can not be used.
+/// Why the metadata is unusable.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum MetaError {
-    /// Nothing there looks like a superblock.
+    /// All copies are zeroes.
     #[error("this node is not created: run `replctl create`")]
     Blank,
-    /// Superblocks, but no two intact copies of one version.
+    /// No version has two intact copies.
     #[error(
         "the metadata is damaged: {intact} of {COPIES} copies are intact and no two agree. \
          If the other nodes have the data (replctl status --all), `replctl create --wipe --seed` discards \
          this node's journal and keeps its stores"
     )]
     Damaged {
-        /// How many copies verify.
+        /// The number of intact copies.
         intact: usize,
     },
-    /// Of another version of this program.
+    /// The metadata has another format version.
     #[error(
         "the metadata has format version {found}, but this program supports {META_VERSION}: \
          {advice}",
@@ -254,7 +267,7 @@ impl Field for Regions {
     }
 }
 
-// Its places are those in the superblock.
+// The offsets are relative to the start of the superblock.
 layout!(Resync: 4096 {
     staged: 3304,
     blocks: 3320,
@@ -268,7 +281,8 @@ layout!(Resync: 4096 {
     sizes: 3968,
 });
 
-/// In what state a resync is, in one byte: 0 if there is none, else the sum of what is so of these.
+/// The byte that encodes the state of a resync. It is 0 if there is no resync. Otherwise it is the
+/// sum of `BEGUN` and those of `MERGING` and `IN_PLACE` that apply.
 struct ResyncState(u8);
 
 impl ResyncState {
@@ -313,7 +327,7 @@ impl Superblock {
         self.config.is_none() && self.applied.id == RecordId::NONE
     }
 
-    /// The history that a batch with this last record is of, if it is in this node's log.
+    /// Returns the history of the batch in this node's log that ends with record `last`.
     #[must_use]
     pub fn history_of(&self, last: Seq) -> HistoryId {
         match self.fork {
@@ -322,7 +336,8 @@ impl Superblock {
         }
     }
 
-    /// The config that a forced promotion goes on with, after `before`: this node alone (protocol D2).
+    /// Returns the config that follows `before` in a forced promotion. It contains only this node
+    /// (protocol D2).
     #[must_use]
     pub fn alone_after(&self, before: Option<&ConfigAt>) -> ClusterConfig {
         let mut nodes = arrayvec::ArrayVec::new();
@@ -334,10 +349,10 @@ impl Superblock {
         }
     }
 
-    /// Writes copy `copy` of it to a block.
+    /// Encodes copy number `copy` into `block`.
     ///
     /// # Panics
-    /// If `block` is no block, or there is no such copy.
+    /// If `block` is not exactly one block long, or there is no such copy.
     pub fn encode(&self, copy: usize, block: &mut [u8]) {
         assert!(copy < COPIES && block.len() == BLOCK_BYTES);
         block.fill(0);
@@ -346,10 +361,11 @@ impl Superblock {
         SEAL.write(block);
     }
 
-    /// Reads copy `copy` from a block; `None` if it does not verify as just that copy.
+    /// Decodes copy number `copy` from `block`. Returns `None` if the block is damaged or holds
+    /// another copy.
     ///
     /// # Errors
-    /// [`MetaError::Version`] if it verifies and is of another version.
+    /// [`MetaError::Version`] if the block is intact but has another format version.
     pub fn decode(copy: usize, block: &[u8]) -> Result<Option<Self>, MetaError> {
         if block.get(COPY_AT).is_none_or(|at| usize::from(*at) != copy) {
             return Ok(None);
@@ -362,7 +378,7 @@ impl Superblock {
         }
     }
 
-    /// Whether a node can have got so far: a start and the next write compute with these numbers.
+    /// Returns whether all numbers are in range. Recovery and the next write compute with them.
     fn is_valid(&self) -> bool {
         let resync = self.resync.unwrap_or(Resync::INCONSISTENT);
         let counts = [
@@ -383,7 +399,7 @@ impl Superblock {
     }
 }
 
-/// Where copy `copy` is in the metadata file, in bytes.
+/// Returns the byte offset of copy number `copy` in the metadata file.
 #[must_use]
 pub fn copy_offset(copy: usize) -> u64 {
     copy as u64 * COPY_STRIDE_BYTES
@@ -392,19 +408,20 @@ pub fn copy_offset(copy: usize) -> u64 {
 /// The superblock that the copies agree on.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Chosen {
-    /// It.
+    /// The chosen superblock.
     pub superblock: Superblock,
-    /// In which order updates write the copies, two and then two: those that do not hold it first. A crash may have
-    /// left it in two copies only, and they must not be the two that the next update begins with.
+    /// The order in which updates write the copies, two at a time. Copies that do not hold the
+    /// chosen version come first: a crash may have left that version in only two copies, and the
+    /// next update must not overwrite those first.
     pub order: [usize; COPIES],
-    /// Whether all copies hold it.
+    /// Whether all copies hold the chosen version.
     pub whole: bool,
 }
 
-/// Chooses the superblock among the copies that were read: the newest version of which two are intact.
+/// Chooses the newest version that has two intact copies.
 ///
 /// # Errors
-/// If there is none.
+/// If there is no such version.
 pub fn choose(copies: &[[u8; BLOCK_BYTES]; COPIES]) -> Result<Chosen, MetaError> {
     let mut read = arrayvec::ArrayVec::<Option<Superblock>, COPIES>::new();
     for (index, block) in copies.iter().enumerate() {

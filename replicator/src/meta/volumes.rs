@@ -1,8 +1,10 @@
-//! The table of volumes: which there are, and how large they are. Like the membership it is changed by committed records only, at
-//! their place in the one order, so that it has a raw form for records, frames and the superblock.
+//! The volume table: the names and sizes of a resource's volumes.
 //!
-//! A volume keeps its place in the table, which is its [`VolumeId`], for life. One that was removed leaves a hole, which a later
-//! one may take.
+//! Like the membership, the table is changed only by committed records, at their position in the
+//! log. It has an encoding for records, frames and the superblock.
+//!
+//! A volume keeps its slot in the table, which is its [`VolumeId`], until it is removed. A removed
+//! volume leaves an empty slot, which a later volume may take.
 
 use arrayvec::ArrayVec;
 
@@ -13,24 +15,25 @@ use crate::types::*;
 /// The largest volume (1 PiB).
 pub const VOLUME_BYTES_MAX: u64 = 1 << 50;
 
-/// A volume.
+/// One slot of the volume table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct VolumeRecord {
-    /// Its name; empty if this is a hole.
+    /// The volume's name. Empty for an empty slot.
     pub name: Name,
-    /// Its size in bytes; 0 of a hole.
+    /// The volume's size in bytes. 0 for an empty slot.
     pub bytes: u64,
 }
 
 /// The volumes of a resource, by their ids.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Volumes {
-    /// One was made smaller or removed once: what is beyond a volume's end may have been something.
+    /// Whether any volume was ever shrunk or removed, so that old data may exist beyond a volume's
+    /// end.
     pub shrunk: bool,
     list: ArrayVec<VolumeRecord, VOLUMES_MAX>,
 }
 
-/// Why a table can not be changed so.
+/// Why a change of the volume table is rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum VolumesError {
     /// No such volume.
@@ -39,10 +42,10 @@ pub enum VolumesError {
     /// The name is taken.
     #[error("a volume of this name already exists")]
     Exists,
-    /// There are as many as there can be.
+    /// All slots are in use.
     #[error("the limit of {VOLUMES_MAX} volumes is reached")]
     Full,
-    /// No size for a volume.
+    /// The size is invalid.
     #[error("a volume's size must be a multiple of 4 KiB, from 4 KiB to 1 PiB")]
     Size,
 }
@@ -63,13 +66,13 @@ impl FromIterator<VolumeRecord> for Volumes {
 }
 
 impl Volumes {
-    /// The volumes that there are, with their ids.
+    /// Returns the volumes with their ids, skipping empty slots.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (VolumeId, &VolumeRecord)> {
         let ids = (0..self.places()).map(VolumeId);
         ids.zip(&self.list).filter(|(_, v)| v.bytes > 0)
     }
 
-    /// The volume of an id.
+    /// Returns the volume with this id.
     #[must_use]
     pub fn get(&self, id: VolumeId) -> Option<&VolumeRecord> {
         self.list
@@ -77,41 +80,41 @@ impl Volumes {
             .filter(|volume| volume.bytes > 0)
     }
 
-    /// The volume of a name.
+    /// Returns the volume with this name, and its id.
     #[must_use]
     pub fn find(&self, name: &str) -> Option<(VolumeId, &VolumeRecord)> {
         self.iter().find(|(_, v)| v.name.as_str() == name)
     }
 
-    /// Bytes of a volume; 0 if there is none.
+    /// Returns a volume's size in bytes, or 0 if there is no such volume.
     #[must_use]
     pub fn bytes(&self, id: VolumeId) -> u64 {
         self.get(id).map_or(0, |v| v.bytes)
     }
 
-    /// Blocks of a volume; 0 if there is none.
+    /// Returns a volume's size in blocks, or 0 if there is no such volume.
     #[must_use]
     pub fn blocks(&self, id: VolumeId) -> u64 {
         self.bytes(id) / BLOCK_BYTES_U64
     }
 
-    /// The sizes in bytes by id, of holes 0.
+    /// Returns the size of each slot in bytes. An empty slot yields 0.
     pub fn sizes(&self) -> impl Iterator<Item = u64> + Clone {
         self.list.iter().map(|v| v.bytes)
     }
 
-    /// All places in the table; a hole has no name and no bytes.
+    /// Returns all slots. An empty slot has an empty name and size 0.
     pub fn slots(&self) -> impl Iterator<Item = &VolumeRecord> {
         self.list.iter()
     }
 
-    /// Places in the table, holes included.
+    /// Returns the number of slots, including empty ones.
     #[must_use]
     pub fn places(&self) -> u16 {
         u16::try_from(self.list.len()).expect("at most 16 volumes")
     }
 
-    /// Whether nothing of the other table is missing here: every volume of it is here, and not smaller.
+    /// Returns whether every volume of `other` is in the same slot here, and is at least as large.
     #[must_use]
     pub fn covers(&self, other: &Self) -> bool {
         other.iter().all(|(id, v)| {
@@ -120,7 +123,8 @@ impl Volumes {
         })
     }
 
-    /// How many bytes of a volume of `next` are in this table already, as that volume.
+    /// Returns how many bytes of volume `id` are kept when this table changes to `next`. Returns 0
+    /// unless the slot holds the same volume in both.
     #[must_use]
     pub fn common_bytes(&self, next: &Self, id: VolumeId) -> u64 {
         match (self.get(id), next.get(id)) {
@@ -129,21 +133,22 @@ impl Volumes {
         }
     }
 
-    /// Whether a volume can have a store at a place while these are the node's: not if the place is another one's, or if a volume of
-    /// that name is at another place.
+    /// Returns whether a store for volume `name` can be created in slot `id` while this table is in
+    /// effect. It cannot if another volume occupies the slot, or if `name` is in another slot.
     #[must_use]
     pub fn may_have(&self, id: VolumeId, name: &str) -> bool {
         self.get(id).is_none_or(|v| v.name.as_str() == name)
             && self.find(name).is_none_or(|(at, _)| at == id)
     }
 
-    /// Whether the same volumes, of the same sizes, are at the same places: whatever there was before.
+    /// Returns whether both tables have the same volumes and sizes in the same slots. Ignores
+    /// `shrunk` and empty slots.
     #[must_use]
     pub fn has_same_places(&self, other: &Self) -> bool {
         self.iter().eq(other.iter())
     }
 
-    /// Whether a record can carry it.
+    /// Returns whether a decoded table is well-formed.
     fn is_valid(&self) -> bool {
         self.list.iter().enumerate().all(|(slot, volume)| {
             let is_hole = *volume == VolumeRecord::default();
@@ -153,7 +158,7 @@ impl Volumes {
         })
     }
 
-    /// A number that is the same for equal tables.
+    /// Returns a checksum of the table, for comparison with another node's.
     #[must_use]
     pub fn digest(&self) -> u32 {
         let mut bytes = [0; Self::BYTES];
@@ -161,10 +166,10 @@ impl Volumes {
         crc32fast::hash(&bytes)
     }
 
-    /// The same with a volume of another size.
+    /// Returns a copy in which volume `name` has the size `bytes`.
     ///
     /// # Errors
-    /// Why that can not be.
+    /// If the size is invalid, or there is no such volume.
     pub fn resized(&self, name: &str, bytes: u64) -> Result<Self, VolumesError> {
         if !is_size(bytes) {
             return Err(VolumesError::Size);
@@ -176,10 +181,10 @@ impl Volumes {
         Ok(next)
     }
 
-    /// The same with one more volume.
+    /// Returns a copy with a new volume in the first free slot.
     ///
     /// # Errors
-    /// Why that can not be.
+    /// If the size is invalid, the name is empty or taken, or the table is full.
     pub fn with(&self, name: Name, bytes: u64) -> Result<Self, VolumesError> {
         if !is_size(bytes) || name.is_empty() {
             return Err(VolumesError::Size);
@@ -196,10 +201,10 @@ impl Volumes {
         Ok(next)
     }
 
-    /// The same without a volume.
+    /// Returns a copy without volume `name`.
     ///
     /// # Errors
-    /// Why that can not be.
+    /// If there is no such volume.
     pub fn without(&self, name: &str) -> Result<Self, VolumesError> {
         let (id, _) = self.find(name).ok_or(VolumesError::Unknown)?;
         let mut next = self.clone();
@@ -211,7 +216,7 @@ impl Volumes {
 
 layout!(VolumeRecord: 72 { name: 0, bytes: 64 });
 
-/// Where the parts of a table are: in records and frames, or in the superblock.
+/// The place of a volume table. The superblock uses different offsets than records and frames.
 pub(super) struct VolumesAt {
     pub(super) shrunk: Flag,
     pub(super) list: List,

@@ -6,7 +6,7 @@ use crate::meta::config::{ConfigAt, Name};
 use crate::meta::volumes::Volumes;
 use crate::replica::{AckPolicy, OnNoQuorum};
 
-/// A metadata file of which some copies can not be read.
+/// A metadata file in which some copies are unreadable.
 struct Meta {
     copies: [[u8; BLOCK_BYTES]; COPIES],
     unreadable: Vec<usize>,
@@ -37,7 +37,7 @@ impl BlockRead for Meta {
     }
 }
 
-/// A file of checksums that was never written.
+/// A checksum file that was never written.
 struct Blank;
 
 impl BlockRead for Blank {
@@ -76,7 +76,7 @@ fn refusal(meta: &mut Meta, journal: &mut Disk, config: &ReplicaConfig) -> Recov
 }
 
 #[test]
-fn a_node_starts_with_what_its_disks_say() {
+fn recovery_returns_the_superblock_and_the_log() {
     let found = recover(
         &mut Meta::of(&superblock()),
         &mut journal(),
@@ -136,7 +136,7 @@ fn disks_that_are_not_this_nodes_are_refused() {
 }
 
 #[test]
-fn what_is_staged_is_forgotten_as_a_whole_if_some_of_it_is_not_known() {
+fn a_partly_lost_stage_is_discarded_entirely() {
     let staged = RecordId {
         epoch: Epoch(1),
         seq: Seq(1),
@@ -152,7 +152,7 @@ fn what_is_staged_is_forgotten_as_a_whole_if_some_of_it_is_not_known() {
         let meta = &mut Meta::of(&superblock);
         let found = recover(meta, &mut journal(), &mut Blank, &config()).unwrap();
         assert!(found.staged_forgotten);
-        // Whatever pages are left, nobody looks for them any more.
+        // The superblock no longer refers to any remaining staged pages.
         let left = in_place.then_some(Resync::INCONSISTENT);
         assert_eq!(found.superblock.resync, left);
         assert_eq!(found.staged.is_some(), in_place);
@@ -160,7 +160,7 @@ fn what_is_staged_is_forgotten_as_a_whole_if_some_of_it_is_not_known() {
 }
 
 #[test]
-fn an_image_beside_the_stores_is_refused_if_pages_of_its_table_are_older_than_they_should_be() {
+fn recovery_fails_if_a_merging_stage_has_lost_page_writes() {
     let mut superblock = superblock();
     superblock.resync = Some(Resync {
         staged: superblock.applied.id,
@@ -173,7 +173,7 @@ fn an_image_beside_the_stores_is_refused_if_pages_of_its_table_are_older_than_th
     assert_eq!(error, RecoverError::Staged);
 }
 
-/// The superblock of a witness that was told a config.
+/// Returns the superblock of a witness that has received a config.
 fn witness() -> (Superblock, ReplicaConfig) {
     let mut superblock = superblock();
     superblock.journal_bytes = 0;
@@ -191,7 +191,7 @@ fn witness() -> (Superblock, ReplicaConfig) {
 }
 
 #[test]
-fn a_witness_starts_with_the_config_that_it_was_told() {
+fn a_witness_recovers_its_last_config() {
     let (superblock, config) = witness();
     let found = recover_witness(&mut Meta::of(&superblock), &config).unwrap();
     assert_eq!(found.scanned.parts.configs, [superblock.config.unwrap()]);

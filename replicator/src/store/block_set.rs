@@ -1,11 +1,11 @@
-//! A small set of blocks: which of those that one request covers.
+//! A small bit set that selects blocks from the range of one request.
 
 use std::ops::Range;
 
-/// The most blocks that a set can tell apart.
+/// The capacity of a [`BlockSet`].
 pub const SET_BLOCKS_MAX: usize = 320;
 
-/// Which blocks of a range, counted from its first one.
+/// A set of blocks, numbered from the start of a range.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct BlockSet([u64; SET_BLOCKS_MAX / 64]);
 
@@ -17,24 +17,24 @@ impl BlockSet {
         }
     }
 
-    /// Whether one is in it.
+    /// Returns whether the set contains block `n`.
     #[must_use]
     pub fn has(&self, n: u32) -> bool {
         self.0[n as usize / 64] >> (n % 64) & 1 == 1
     }
 
-    /// Whether none is.
+    /// Returns whether the set is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Takes one out.
+    /// Removes block `n`.
     pub fn remove(&mut self, n: u32) {
         self.0[n as usize / 64] &= !(1 << (n % 64));
     }
 
-    /// Those that are not in another one.
+    /// Returns the blocks of this set that are not in `other`.
     #[must_use]
     pub fn without(self, other: Self) -> Self {
         let mut rest = self;
@@ -44,18 +44,18 @@ impl BlockSet {
         rest
     }
 
-    /// How many are in it.
+    /// Returns the number of blocks in the set.
     #[must_use]
     pub fn len(&self) -> u32 {
         self.0.iter().map(|word| word.count_ones()).sum()
     }
 
-    /// Those that are in it, in order.
+    /// Returns the blocks in ascending order.
     pub fn iter(self) -> impl Iterator<Item = u32> {
         self.runs().flatten()
     }
 
-    /// The same, as ranges without gaps.
+    /// Returns the ranges of consecutive blocks, in ascending order.
     pub fn runs(self) -> impl Iterator<Item = Range<u32>> {
         let mut at = 0;
         std::iter::from_fn(move || {
@@ -65,7 +65,7 @@ impl BlockSet {
         })
     }
 
-    /// The first block from `n` on that is in it, or that is not.
+    /// Returns the first block at or after `n` whose membership in the set equals `within`.
     fn next(&self, mut n: u32, within: bool) -> Option<u32> {
         while let Some(&word) = self.0.get(n as usize / 64) {
             let left = if within { word } else { !word } >> (n % 64);
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_holds_what_was_added() {
+    fn the_set_contains_exactly_the_added_blocks() {
         let mut set = BlockSet::default();
         set.add(3, 2);
         set.add(60, 10);

@@ -1,25 +1,27 @@
-//! A map from block ranges to where their newest data is: the overlay over the stores, and the plan of an apply.
+//! A map from block ranges to the location of their newest data. It serves as the overlay over the
+//! stores, and as the plan of an apply.
 //!
-//! It is a treap (Aragon and Seidel, 1989) in an arena that is allocated once: a node's priority is a hash of its
-//! index, so the same operations give the same tree on every run, and no operation calls the system allocator.
+//! The map is a treap (Aragon and Seidel, 1989) in an arena that is allocated once, so no operation
+//! calls the system allocator. A node's priority is a hash of its index, so the same operations
+//! give the same tree on every run.
 
 use crate::checksum::mix;
 use crate::journal::batch::{Descriptor, Kind};
 use crate::types::*;
 
-/// Where the data of an extent is.
+/// The location of an extent's data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Source {
     /// In a batch of the log.
     Batch {
         /// The number of the log's entry.
         entry: u64,
-        /// The block of the batch, header included, at which the extent begins.
+        /// The block of the batch at which the extent begins, where the header is block 0.
         block: u32,
     },
-    /// Nowhere: it reads as zeroes.
+    /// The extent has no data, and reads as zeroes.
     Zero {
-        /// Whether the store may deallocate it.
+        /// Whether the store may deallocate the extent.
         may_deallocate: bool,
     },
 }
@@ -31,11 +33,11 @@ pub struct Extent {
     pub volume: VolumeId,
     /// The first block.
     pub start: u64,
-    /// How many blocks; never 0.
+    /// The number of blocks. Never 0.
     pub blocks: u64,
-    /// The record that wrote it.
+    /// The record that wrote the extent.
     pub seq: Seq,
-    /// Where its data is.
+    /// The location of the data.
     pub source: Source,
 }
 
@@ -74,7 +76,8 @@ impl Extent {
     }
 }
 
-/// What a record of entry `number` does to the blocks of a volume.
+/// Returns the extent that record `seq` of log entry `number` changes, or `None` for a control
+/// record.
 pub(crate) fn extent_of(record: &Descriptor, number: u64, seq: Seq) -> Option<Extent> {
     let source = match record.kind {
         Kind::Write => Source::Batch {
@@ -115,7 +118,7 @@ pub struct ExtentMap {
 }
 
 impl ExtentMap {
-    /// An empty map that can hold `capacity` extents.
+    /// Creates an empty map that can hold `capacity` extents.
     #[must_use]
     pub fn with_capacity(capacity: usize) -> Self {
         assert!(capacity < NIL as usize, "fewer than 2^32 - 1 extents");
@@ -128,25 +131,25 @@ impl ExtentMap {
         }
     }
 
-    /// How many extents there are.
+    /// Returns the number of extents.
     #[must_use]
     pub fn len(&self) -> usize {
         self.used
     }
 
-    /// Whether there are none.
+    /// Returns whether the map is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.used == 0
     }
 
-    /// How many more extents fit. An insertion takes two at most.
+    /// Returns how many more extents fit. An insertion adds at most two.
     #[must_use]
     pub fn room(&self) -> usize {
         self.capacity - self.used
     }
 
-    /// Forgets everything.
+    /// Removes all extents.
     pub fn clear(&mut self) {
         self.nodes.clear();
         self.root = NIL;
@@ -154,16 +157,16 @@ impl ExtentMap {
         self.used = 0;
     }
 
-    /// Adds an extent in place of whatever was in its range.
+    /// Inserts an extent, replacing all data in its range.
     ///
     /// # Panics
-    /// If there is no room for two more.
+    /// If there is no room for two more extents.
     pub fn insert(&mut self, extent: Extent) {
         self.carve(&extent, |_| true);
         self.add(extent);
     }
 
-    /// Removes what lies in the range of `extent` and is not newer than it.
+    /// Removes the data in the range of `extent` that is not newer than `extent.seq`.
     pub fn remove_not_newer(&mut self, extent: &Extent) {
         self.carve(extent, |seq| seq <= extent.seq);
     }
@@ -188,10 +191,12 @@ impl ExtentMap {
         }
     }
 
-    /// The first extent that overlaps `start..end` of a volume, whole.
+    /// Returns the first extent that overlaps `start..end` of a volume. The extent is not clipped
+    /// to the range.
     #[must_use]
     pub fn first_overlap(&self, volume: VolumeId, start: u64, end: u64) -> Option<Extent> {
-        // The candidate is the last extent that begins at or before `start`, else the first one after it.
+        // The candidate is the last extent that begins at or before `start`, else the first one
+        // after it.
         let (mut at, mut before, mut after) = (self.root, NIL, NIL);
         while at != NIL {
             let node = &self.nodes[at as usize];
@@ -210,7 +215,7 @@ impl ExtentMap {
             .find(|extent| extent.volume == volume && extent.start < end && extent.end() > start)
     }
 
-    /// The first extent at or after a place, in the order of volume and block.
+    /// Returns the first extent that starts at or after (`volume`, `block`).
     #[must_use]
     pub fn next_from(&self, volume: VolumeId, block: u64) -> Option<Extent> {
         let (mut at, mut found) = (self.root, None);
@@ -265,7 +270,7 @@ impl ExtentMap {
         self.root = self.merge(low, high);
     }
 
-    /// Splits a tree into what is below `key` and the rest.
+    /// Splits a tree into the nodes below `key` and the rest.
     fn split(&mut self, at: u32, key: Key) -> (u32, u32) {
         if at == NIL {
             return (NIL, NIL);

@@ -1,4 +1,5 @@
-//! What is not in the stores yet, how it gets there, and what is known of the blocks that are.
+//! The state of the stores: which blocks have unapplied changes, the block checksums, and the
+//! detection of foreign stores.
 
 pub mod block_set;
 pub mod extents;

@@ -1,9 +1,15 @@
-//! Whether a store is the one that this node wrote. Devices get other names after a reboot, disks are replaced, and old copies are put
-//! back; a store is a raw image and carries no label. So what was recorded of some of its blocks is compared with what is there: of its
-//! two ends, where file systems and partition tables begin and end, of what changed last, which an old copy does not have, and of places
-//! all over it.
+//! Detects whether a store is the one that this node wrote.
 //!
-//! A few blocks that differ are bad blocks, and a peer's copy mends them. Where much of what was looked at differs it is another disk.
+//! Devices are renamed by reboots, disks are replaced, and old copies are restored. A store is a
+//! raw image and has no label, so samples of its blocks are compared with their recorded checksums.
+//! There are three samples:
+//!
+//! - Both ends of the store, where file systems and partition tables keep their headers.
+//! - The most recently changed groups, which an old copy lacks.
+//! - Groups spread evenly over the store.
+//!
+//! A few mismatches are bad blocks, which are repaired from a peer. If a large part of a sample
+//! differs, the store is foreign.
 
 use std::collections::BinaryHeap;
 use std::ops::Range;
@@ -15,44 +21,46 @@ use crate::store::extents::{ExtentMap, extent_of};
 use crate::store::sums::{BlockSum, GROUP_BLOCKS, LATEST_GROUPS, ends, is_zero, spread};
 use crate::types::*;
 
-/// So many groups that differ can still be bad blocks.
+/// The most mismatching groups in a sample that are still treated as bad blocks.
 const BAD_GROUPS_MAX: usize = 2;
 
-/// Which stores of a node are not those that it wrote: a bit for each place in the table of volumes. Nothing is read from them or written
-/// to them before an operator says so.
+/// A node's foreign stores, as bit masks over the slots of the volume table. These stores are
+/// neither read nor written until an operator accepts them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Strange {
-    /// Something else is there.
+    /// The stores that hold data that this node did not write.
     pub other: u16,
-    /// Nothing is there.
+    /// The stores that do not exist.
     pub missing: u16,
 }
 
 impl Strange {
-    /// Whether there are any.
+    /// Returns whether any store is foreign or missing.
     #[must_use]
     pub fn any(self) -> bool {
         self != Self::default()
     }
 }
 
-/// What a store is found to be.
+/// The verdict on a store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Likeness {
-    /// It holds what this node wrote.
+    /// The store holds the data that this node wrote.
     Same,
-    /// Nothing speaks against it, and nothing for it: where anything was looked at, there were zeroes, as there should be.
+    /// There is no evidence either way, for example because all sampled blocks are zeroes, as
+    /// expected.
     Unknown,
-    /// It holds something else.
+    /// The store holds other data.
     Other,
 }
 
-/// The blocks that records in the journal are about, which the stores may have or not.
+/// The blocks that unapplied records change. After a crash, the stores may or may not have these
+/// changes.
 #[derive(Debug)]
 pub struct Unapplied(ExtentMap);
 
 impl Unapplied {
-    /// Those of the log's records that begins at the applied floor.
+    /// Collects the blocks of `records`, the log's records after the applied floor.
     #[must_use]
     pub fn of(records: &[Descriptor]) -> Self {
         let mut blocks = ExtentMap::with_capacity(2 * records.len());
@@ -61,27 +69,30 @@ impl Unapplied {
         Self(blocks)
     }
 
-    /// Whether a block is among them.
+    /// Returns whether an unapplied record changes `block`.
     #[must_use]
     pub fn has(&self, volume: VolumeId, block: u64) -> bool {
         self.0.first_overlap(volume, block, block + 1).is_some()
     }
 }
 
-/// How many groups of a selection held what they should, and how many did not. Zeroes where there should be zeroes are neither.
+/// The numbers of matching and mismatching groups in a sample. A group that is all zeroes, as
+/// expected, counts as neither.
 #[derive(Clone, Copy, Default, Debug)]
 struct Count {
     good: usize,
     bad: usize,
-    /// Those of the bad ones that hold something where there should be zeroes. Rot seldom does that.
+    /// The mismatching groups that hold data where zeroes are expected. Corruption rarely causes
+    /// that.
     filled: usize,
-    /// How many blocks that are.
+    /// The number of blocks that hold data where zeroes are expected.
     filled_blocks: usize,
 }
 
 impl Count {
-    /// Whether that is another disk's: not a few bad blocks, but a good part of what was looked at, or something that somebody else wrote.
-    /// With `all` only if nothing at all is as it should be.
+    /// Returns whether the sample indicates a foreign store. That takes more than a few mismatches,
+    /// and either a quarter of the sample or data where zeroes are expected. If `all` is set, it
+    /// takes more than a few mismatches and no match at all.
     fn is_foreign(self, all: bool) -> bool {
         let is_widespread = if all {
             self.good == 0
@@ -92,17 +103,18 @@ impl Count {
     }
 }
 
-/// What the stores of a node should hold, by what was found on its other disks.
+/// The expected contents of a node's stores, according to its metadata, journal and checksums.
 #[derive(Debug)]
 pub struct Expected<'a> {
     recovered: &'a Recovered,
     unapplied: Unapplied,
-    /// The log is damaged: the stores may have parts of records that nobody here knows of.
+    /// Whether the log is damaged. If so, the stores may hold parts of records that the log has
+    /// lost.
     damaged: bool,
 }
 
 impl<'a> Expected<'a> {
-    /// From what was recovered.
+    /// Derives the expected contents from the result of recovery.
     #[must_use]
     pub fn new(recovered: &'a Recovered) -> Self {
         Self {
@@ -112,7 +124,8 @@ impl<'a> Expected<'a> {
         }
     }
 
-    /// Looks at the store of a volume. What can not be read says nothing: a disk may be bad and this node's.
+    /// Samples the store of `volume`. Unreadable groups are ignored, because this node's own disk
+    /// may be failing.
     pub fn compare(&self, volume: VolumeId, store: &mut impl BlockRead) -> Likeness {
         let resync = self.recovered.superblock.resync;
         let is_to_be_created = resync.is_some_and(|r| r.moved >> volume.0 & 1 == 1);
@@ -144,7 +157,8 @@ impl<'a> Expected<'a> {
         }
     }
 
-    /// What a block should hold, if the store has the last word on it and that is known.
+    /// Returns a block's expected checksum. Returns `None` if it is unknown, or if a pending change
+    /// makes the block's contents uncertain.
     fn sum(&self, volume: VolumeId, block: u64) -> Option<BlockSum> {
         let Recovered {
             sums,
@@ -154,13 +168,15 @@ impl<'a> Expected<'a> {
         } = self.recovered;
         let group = block / GROUP_BLOCKS;
         let later = sums.changed(volume, group) > superblock.applied.id.seq;
-        // What a resync has brought is in the stores already, or on its way there.
+        // During a merge or an in-place resync, the store may hold either the old or the resynced
+        // data.
         let writes_stores = superblock.resync.is_some_and(|r| r.merging || r.in_place);
         let is_resynced = staged.as_ref().filter(|_| writes_stores).is_some_and(|s| {
             volume.0 < s.volumes() && group < s.groups(volume) && s.changed(volume, group) > Seq(0)
         });
         let sum = sums.sum_for_sure(volume, block);
-        // Where a record takes something away, the table may be that of after it already.
+        // If an unapplied record shrinks or removes the volume, the checksum table may already
+        // reflect that.
         let tables = &self.recovered.scanned.parts.tables;
         let stays = tables.iter().all(|t| block < t.volumes.blocks(volume));
         let is_known = sum != BlockSum::UNKNOWN && !later && !is_resynced && stays;
@@ -177,7 +193,7 @@ impl<'a> Expected<'a> {
         sums.any(|sum| sum.is_some_and(|sum| sum != BlockSum::ZERO))
     }
 
-    /// The groups that changed last.
+    /// Returns the most recently changed groups, up to the applied floor.
     fn latest(&self, volume: VolumeId) -> Vec<u64> {
         let sums = &self.recovered.sums;
         let applied = self.recovered.superblock.applied.id.seq;
@@ -198,7 +214,8 @@ impl<'a> Expected<'a> {
         let mut bytes = [0; GROUP_BLOCKS as usize * BLOCK_BYTES];
         for &group in groups {
             let blocks = self.blocks(volume, group);
-            let length = usize::try_from(blocks.end - blocks.start).expect("16") * BLOCK_BYTES;
+            let length = usize::try_from(blocks.end - blocks.start).expect("a group has 16 blocks")
+                * BLOCK_BYTES;
             let bytes = &mut bytes[..length];
             if store.read(blocks.start * BLOCK_BYTES_U64, bytes).is_err() {
                 continue;

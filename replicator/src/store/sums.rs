@@ -1,12 +1,18 @@
-//! What is known of every block of the stores: its checksum, and since when its neighbourhood has not changed.
+//! The checksum table: a checksum for every block of the stores, and the last record that changed
+//! each group of blocks.
 //!
-//! A *group* is 16 blocks (64 KiB). For each group there is the last record that changed it, and for each of its blocks a
-//! [`BlockSum`]. 56 groups make a *page*, one block of the file of checksums; so this costs 0.12 % of the volumes, on disk
-//! twice (see `page.rs`), and in memory for the pages that are in use (see `residency.rs`).
+//! A *group* is 16 blocks (64 KiB). The table stores the last record that changed the group, and a
+//! [`BlockSum`] for each of its blocks. 56 groups make a *page*, which is one block of the checksum
+//! file. The table takes 0.12 % of the volumes' size. It is stored twice on disk (see `page.rs`),
+//! and the pages in use are cached in memory (see `residency.rs`).
 //!
-//! With the sums every read from a store is checked: bytes that rotted, that went astray, or that a disk said it had
-//! written and had not, differ from the sum that was recorded when the journal's record was applied. With the records, what a
-//! peer lacks is known without a bitmap per peer: whatever changed after the last record that it has.
+//! Every read from a store is verified against the checksum that was recorded when the block was
+//! applied. This detects corruption, misdirected writes and lost writes.
+//!
+//! The last-changed records replace a dirty bitmap per peer: a peer lacks the groups that changed
+//! after its last record.
+//!
+//! A group is *in doubt* if its checksums may be older than the store's contents.
 
 use std::ops::Range;
 
@@ -14,60 +20,61 @@ use arrayvec::ArrayVec;
 
 use crate::types::*;
 
-/// The version of the format of the file of checksums.
+/// The format version of the checksum file.
 pub const SUMS_VERSION: u16 = 2;
 
-/// Blocks of a group.
+/// The number of blocks in a group.
 pub const GROUP_BLOCKS: u64 = 16;
 
-/// Groups of a page.
+/// The number of groups in a page.
 pub const PAGE_GROUPS: usize = 56;
 
-/// Blocks that a page is about.
+/// The number of blocks that a page covers.
 pub const PAGE_BLOCKS: u64 = GROUP_BLOCKS * PAGE_GROUPS as u64;
 
 const GROUP_SUMS: usize = GROUP_BLOCKS as usize;
 
-/// What is known of a block's contents.
+/// A block's checksum, or one of three special values.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct BlockSum(u32);
 
 impl BlockSum {
-    /// It reads as zeroes.
+    /// The block reads as zeroes.
     pub const ZERO: Self = Self(0);
 
-    /// Nothing is known.
+    /// The block's contents are unknown.
     pub const UNKNOWN: Self = Self(1);
 
-    /// Nobody has the block any more, nor its checksum. Contents that fit this are as unlikely as any that fit by chance.
+    /// No node has the block or its checksum any more. Data matches this value only by chance, as
+    /// it would match any wrong checksum.
     pub const LOST: Self = Self(u32::MAX);
 
-    /// The block's CRC, as a batch carries it, is `crc`. (Two of the 2^32 values share theirs with another one: their own say
-    /// something else here.)
+    /// Converts a payload CRC from a batch. The CRCs 0 and 1 become 2 and 3, because 0 and 1 mean
+    /// [`Self::ZERO`] and [`Self::UNKNOWN`].
     #[must_use]
     pub fn of_crc(crc: u32) -> Self {
         Self(if crc < 2 { crc + 2 } else { crc })
     }
 
-    /// As it goes to the wire.
+    /// Returns the wire encoding.
     #[must_use]
     pub fn to_wire(self) -> u32 {
         self.0
     }
 
-    /// Reads what [`BlockSum::to_wire`] gave.
+    /// Decodes the result of [`BlockSum::to_wire`].
     #[must_use]
     pub fn from_wire(n: u32) -> Self {
         Self(n)
     }
 
-    /// The sum of these contents of a block.
+    /// Computes the checksum of a block that holds `bytes`.
     #[must_use]
     pub fn of(volume: VolumeId, block: u64, bytes: &[u8]) -> Self {
         Self::of_crc(crate::journal::batch::block_crc(volume, block, bytes))
     }
 
-    /// Whether these can be the contents; also if nothing is known.
+    /// Returns whether `bytes` match this checksum. [`Self::UNKNOWN`] matches any data.
     #[must_use]
     pub fn admits(self, volume: VolumeId, block: u64, bytes: &[u8]) -> bool {
         match self {
@@ -81,19 +88,20 @@ impl BlockSum {
 /// Whether a block is all zeroes.
 #[must_use]
 pub fn is_zero(bytes: &[u8]) -> bool {
-    // Words, not bytes: this is on the way of every read of a hole.
+    // Compare in chunks, not byte by byte, because this runs on every read of a hole.
     let (chunks, rest) = bytes.as_chunks::<32>();
     chunks.iter().all(|c| *c == [0; 32]) && rest.iter().all(|&b| b == 0)
 }
 
-/// Which table a page belongs to.
+/// The kind of a checksum table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Table {
-    /// That of the stores.
+    /// The table of the stores.
     Stores,
-    /// That of what a resync has brought so far, for blocks beside the stores.
+    /// The table of the data that a resync has staged so far.
     Staged,
-    /// The same, once that is the image: nothing is written to it any more, and nothing of it can be had again.
+    /// The staged table after its data has become the image. It is no longer written, and lost
+    /// pages cannot be fetched again.
     Image,
 }
 
@@ -105,7 +113,7 @@ impl Table {
         }
     }
 
-    /// The sum of a block that was never recorded.
+    /// Returns the checksum of a block that was never recorded.
     fn unwritten(self) -> BlockSum {
         match self {
             Self::Stores => BlockSum::ZERO,
@@ -131,48 +139,52 @@ impl Part {
     }
 }
 
-/// The table, as it is in memory.
+/// A checksum table in memory.
 #[derive(Clone, Debug)]
 pub struct SumTable {
     table: Table,
     parts: Vec<Part>,
     pages: Vec<Contents>,
-    /// The newest version of each page; its slot is the lowest bit. 0: never written.
+    /// The newest version of each page, or 0 if the page was never written. The lowest bit gives
+    /// the version's slot.
     versions: Vec<u64>,
-    /// How each is on the disk.
+    /// The on-disk state of each page.
     on_disk: Vec<OnDisk>,
-    /// None before this one is to be written.
+    /// No page before this index is dirty.
     dirty_from: usize,
     residency: Residency,
-    /// Pages of which neither slot was found whole.
+    /// The pages that were loaded without an intact slot.
     lost: Vec<usize>,
-    /// Pages that were ahead of the stores when they were counted last; see `writes.rs`.
+    /// The pages that were ahead of the stores at the last count. See `writes.rs`.
     ahead: Vec<usize>,
     dirty_pages: usize,
-    /// The regions written to, or about to be, since there is a summary to go by; `None` if there is none.
+    /// The regions that were written since the current summary, or are about to be. `None` if there
+    /// is no summary.
     written: Option<Regions>,
-    /// There are more than somebody has heard of.
+    /// Whether `written` has grown since the last [`SumTable::take_new_regions`].
     written_grew: bool,
-    /// The summary that is being made, or kept.
+    /// The summary that is being built, or that the driver is storing.
     draft: Option<Draft>,
 }
 
-/// How a page is on the disk.
+/// The state of a page on disk, relative to memory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum OnDisk {
-    /// As it is in memory, or about to be.
+    /// The disk matches memory, or the write is in flight.
     Clean,
-    /// With less than what is known by now. That may stay so.
+    /// Memory has doubt marks that the disk lacks. No write is needed, because the next load
+    /// derives them again.
     Behind,
-    /// Otherwise: it is to be written.
+    /// The page must be written.
     Dirty,
 }
 
 fn index(n: u64) -> usize {
-    usize::try_from(n).expect("tables of 64-bit machines")
+    usize::try_from(n).expect("usize has 64 bits")
 }
 
-/// What the table of volumes of these sizes takes in memory, in bytes, besides the pages that are in use.
+/// Returns the memory, in bytes, that the table for volumes of these sizes takes without its cached
+/// pages.
 pub fn memory_bytes(volumes: impl Iterator<Item = u64>) -> u64 {
     let page = size_of::<Contents>() + size_of::<u64>() + size_of::<OnDisk>() + size_of::<bool>();
     volumes.map(|bytes| u64::from(pages_of(bytes))).sum::<u64>() * page as u64
@@ -194,7 +206,7 @@ pub fn peak_memory_bytes(volumes: impl Iterator<Item = u64> + Clone) -> u64 {
 }
 
 impl SumTable {
-    /// A new node's table, for volumes of these sizes in bytes.
+    /// Creates a blank table for volumes of these sizes in bytes.
     #[must_use]
     pub fn new(table: Table, volumes: impl Iterator<Item = u64>) -> Self {
         let mut first_page = 0;
@@ -227,15 +239,17 @@ impl SumTable {
     }
 
     fn part_of(&self, page: usize) -> usize {
-        // Of those that begin with the page the last one has it: those before have none.
+        // Empty slots have no pages, and share `first_page` with the next part. The last such part
+        // owns the page.
         self.parts
             .partition_point(|p| p.first_page as usize <= page)
             - 1
     }
 
-    /// Makes it a table of volumes of other sizes. What a volume had goes where it ends earlier now, and what is new reads as
-    /// never written; groups with new blocks count as changed by record `changed`. `kept` says how many bytes each
-    /// volume keeps of what was there under its id.
+    /// Resizes the table for volumes of the given `sizes`.
+    ///
+    /// `kept` gives, for each slot, how many bytes of the old volume remain. All other blocks read
+    /// as never written. Groups that contain new blocks count as changed by record `changed`.
     pub fn resize(&mut self, sizes: impl Iterator<Item = u64>, kept: &[u64], changed: Seq) {
         let unwritten = self.table.unwritten();
         let mut next = Self::new(self.table, sizes);
@@ -261,7 +275,7 @@ impl SumTable {
                     }
                 }
             }
-            // What a page says of blocks behind the end is nothing.
+            // Reset the entries of the last kept page that lie beyond the kept blocks.
             let end = index(kept_blocks % PAGE_BLOCKS);
             if end > 0 && old.is_some_and(|old| old.blocks.max(part.blocks) > kept_blocks) {
                 let seq = if part.blocks > kept_blocks {
@@ -283,7 +297,7 @@ impl SumTable {
         *self = next;
     }
 
-    /// How many groups a page has before its volume ends, and how many blocks.
+    /// Returns the numbers of a page's groups and blocks that lie within its volume.
     fn extent_of(&self, page: usize) -> (usize, usize) {
         let part = &self.parts[self.part_of(page)];
         let first = (page - part.first_page as usize) as u64 * PAGE_BLOCKS;
@@ -291,7 +305,7 @@ impl SumTable {
         (index(blocks.div_ceil(GROUP_BLOCKS)), index(blocks))
     }
 
-    /// The page of a block, and its place there.
+    /// Returns a block's page, and its index within the page.
     fn locate(&self, volume: VolumeId, block: u64) -> (usize, usize) {
         let part = &self.parts[usize::from(volume.0)];
         assert!(block < part.blocks, "a block of the volume");
@@ -299,46 +313,46 @@ impl SumTable {
         (page, index(block % PAGE_BLOCKS))
     }
 
-    /// The page of a group, and its place there.
+    /// Returns a group's page, and its index within the page.
     fn locate_group(&self, volume: VolumeId, group: u64) -> (usize, usize) {
         let (page, block) = self.locate(volume, group * GROUP_BLOCKS);
         (page, block / index(GROUP_BLOCKS))
     }
 
-    /// How many pages there are.
+    /// Returns the number of pages.
     #[must_use]
     pub fn pages(&self) -> u32 {
         u32::try_from(self.versions.len()).expect("fewer than 2^32 pages")
     }
 
-    /// Blocks of a volume; 0 if there is none.
+    /// Returns a volume's size in blocks, or 0 if there is no such volume.
     #[must_use]
     pub fn blocks(&self, volume: VolumeId) -> u64 {
         let part = self.parts.get(usize::from(volume.0));
         part.map_or(0, |p| p.blocks)
     }
 
-    /// Groups of a volume.
+    /// Returns the number of groups in a volume.
     #[must_use]
     pub fn groups(&self, volume: VolumeId) -> u64 {
         self.parts[usize::from(volume.0)].groups()
     }
 
-    /// How many volumes.
+    /// Returns the number of volume slots.
     #[must_use]
     pub fn volumes(&self) -> u16 {
         u16::try_from(self.parts.len()).expect("at most 16 volumes")
     }
 
-    /// What is known of a block.
+    /// Returns a block's checksum. It is [`BlockSum::UNKNOWN`] while the page is evicted.
     #[must_use]
     pub fn sum(&self, volume: VolumeId, block: u64) -> BlockSum {
         let (page, at) = self.locate(volume, block);
         self.pages[page].sum(at)
     }
 
-    /// The first block in a range for which this holds. What is the same of all of a page is looked at once: its sum, or none if that is on
-    /// the disk only.
+    /// Returns the first block in `range` whose checksum satisfies `predicate`. A uniform page is
+    /// tested once with its checksum, and an evicted page once with `None`.
     fn first(
         &self,
         volume: VolumeId,
@@ -366,7 +380,8 @@ impl SumTable {
         None
     }
 
-    /// The first blocks in a range that are known to hold something else than zeroes, or may: where they begin, and how many.
+    /// Returns the first run of blocks in `range` that are recorded as non-zero, as (first block,
+    /// number of blocks). Blocks of evicted pages count as non-zero.
     #[must_use]
     pub fn first_data(&self, volume: VolumeId, range: Range<u64>) -> Option<(u64, u64)> {
         let is_data = |sum| !matches!(sum, Some(BlockSum::ZERO | BlockSum::UNKNOWN));
@@ -376,7 +391,7 @@ impl SumTable {
         Some((first, after.unwrap_or(end) - first))
     }
 
-    /// The first block in a range of which something is known.
+    /// Returns the first block in `range` whose checksum is known, or whose page is evicted.
     #[must_use]
     pub fn first_known(&self, volume: VolumeId, range: Range<u64>) -> Option<u64> {
         self.first(volume, range, |sum| sum != Some(BlockSum::UNKNOWN))
@@ -389,11 +404,12 @@ impl SumTable {
         self.pages[page].group(at).seq()
     }
 
-    /// The groups that a record may have changed, and which one.
+    /// Returns each group that a record may have changed, with the last such record.
     pub fn changed_groups(&self, volume: VolumeId) -> impl Iterator<Item = (u64, Seq)> {
         let part = &self.parts[usize::from(volume.0)];
         let first = part.first_page as usize;
-        // A start looks at all of them: page by page, and most of a large volume may never have been written.
+        // Startup iterates over all groups. Skip unchanged pages, because most of a large volume
+        // may never have been written.
         let pages = self.pages[first..first + part.pages()].iter();
         let changed = pages
             .zip((0..).step_by(PAGE_GROUPS))
@@ -405,7 +421,7 @@ impl SumTable {
         groups.filter(|(_, seq)| *seq > Seq(0))
     }
 
-    /// The first group from one on that a record may have changed.
+    /// Returns the first group at or after `from` that a record may have changed.
     #[must_use]
     pub fn next_changed(&self, volume: VolumeId, from: u64) -> Option<u64> {
         let (groups, mut group) = (self.groups(volume), from);
@@ -420,22 +436,26 @@ impl SumTable {
         None
     }
 
-    /// Whether a group is marked. In the table of the stores: its sums may be older than what the store holds, so nobody is told
-    /// of them before the block was read. In that of what is staged: of a block of which nothing is known the store holds what
-    /// the others hold, and the group did change.
+    /// Returns whether a group is marked. The meaning depends on the table:
+    ///
+    /// - In the stores' table, the group is in doubt. Its checksums may be older than the store's
+    ///   contents, so they are not reported until the blocks have been read.
+    /// - In the staged table, the group did change, but for each block with an unknown checksum the
+    ///   store already holds the right data.
     #[must_use]
     pub fn is_marked(&self, volume: VolumeId, group: u64) -> bool {
         let (page, at) = self.locate_group(volume, group);
         self.pages[page].group(at).is_marked()
     }
 
-    /// Marks a group.
+    /// Marks a group. See [`Self::is_marked`].
     pub fn mark(&mut self, volume: VolumeId, group: u64) {
         let (page, group) = self.locate_group(volume, group);
         self.change(page, Change::Mark { group });
     }
 
-    /// What is known of a block without a look at it, for a comparison with another node's.
+    /// Returns a block's checksum for comparison with another node's, without reading the block. It
+    /// is [`BlockSum::UNKNOWN`] if the group is in doubt.
     #[must_use]
     pub fn sum_for_sure(&self, volume: VolumeId, block: u64) -> BlockSum {
         if self.is_marked(volume, block / GROUP_BLOCKS) {
@@ -445,7 +465,8 @@ impl SumTable {
         }
     }
 
-    /// Changes what is known of a page, which has to be written then. Whether there was anything to change.
+    /// Applies `change` to a page. Returns whether it had any effect, and if so marks the page as
+    /// dirty.
     fn change(&mut self, page: usize, change: Change) -> bool {
         let is_changed = self.edit(page, |contents| contents.apply(change));
         if is_changed {
@@ -454,12 +475,12 @@ impl SumTable {
         is_changed
     }
 
-    /// The same for all pages.
+    /// Applies `change` to all pages. Returns whether it had any effect.
     fn change_all(&mut self, change: &Change) -> bool {
         (0..self.pages.len()).fold(false, |any, page| self.change(page, change.clone()) | any)
     }
 
-    /// A page has to be written.
+    /// Marks a page as dirty, and adds its region to those written since the summary.
     fn mark_dirty(&mut self, page: usize) {
         if self.on_disk[page] != OnDisk::Dirty {
             self.on_disk[page] = OnDisk::Dirty;
@@ -469,7 +490,7 @@ impl SumTable {
         self.note_page(page);
     }
 
-    /// Records the contents of one block.
+    /// Sets one block's checksum, without changing its group's last-changed record.
     pub fn set(&mut self, volume: VolumeId, block: u64, sum: BlockSum) {
         let (page, first) = self.locate(volume, block);
         let write = Change::Write {
@@ -481,13 +502,13 @@ impl SumTable {
         self.change(page, write);
     }
 
-    /// Records that a record changed a group.
+    /// Sets the group's last-changed record to `seq`, even if that lowers it.
     pub fn set_changed(&mut self, volume: VolumeId, group: u64, seq: Seq) {
         let (page, group) = self.locate_group(volume, group);
         self.change(page, Change::Changed { group, seq });
     }
 
-    /// The same, unless a later one is known to have.
+    /// Raises the group's last-changed record to `seq`. Never lowers it.
     pub fn raise_changed(&mut self, volume: VolumeId, group: u64, seq: Seq) {
         let (page, first) = self.locate(volume, group * GROUP_BLOCKS);
         let write = Change::Write {
@@ -499,7 +520,8 @@ impl SumTable {
         self.change(page, write);
     }
 
-    /// Records what record `seq` wrote to `blocks` blocks from `start` on.
+    /// Records that record `seq` wrote `blocks` blocks from `start`. `sum` gives each block's
+    /// checksum.
     pub fn write(
         &mut self,
         volume: VolumeId,
@@ -525,12 +547,14 @@ impl SumTable {
         }
     }
 
-    /// Records that record `seq` made zeroes of `blocks` blocks from `start` on: that may be all of a volume.
+    /// Records that record `seq` zeroed `blocks` blocks from `start`. This is efficient even for an
+    /// entire volume.
     pub fn zero(&mut self, volume: VolumeId, start: u64, blocks: u64, seq: Seq) {
         self.fill(volume, start..start + blocks, seq, BlockSum::ZERO);
     }
 
-    /// Forgets the sums of `blocks` blocks from `start` on: that may be all of a volume. Whether anything may have been known of them.
+    /// Forgets the checksums of `blocks` blocks from `start`. This is efficient even for an entire
+    /// volume. Returns whether any of them may have been known.
     pub fn forget_sums(&mut self, volume: VolumeId, start: u64, blocks: u64) -> bool {
         let (mut from, end) = (start, start + blocks);
         while let Some(known) = self.first_known(volume, from..end) {
@@ -541,7 +565,7 @@ impl SumTable {
         from > start
     }
 
-    /// A record has made blocks the same.
+    /// Sets all `blocks` to the same checksum, as written by record `seq`.
     fn fill(&mut self, volume: VolumeId, blocks: Range<u64>, seq: Seq, sum: BlockSum) {
         let mut block = blocks.start;
         while block < blocks.end {
@@ -559,39 +583,41 @@ impl SumTable {
         }
     }
 
-    /// Whether every page is on the disk as it is in memory, or on its way there.
+    /// Returns whether no page is dirty. Page writes may still be in flight.
     #[must_use]
     pub fn is_clean(&self) -> bool {
         self.dirty_pages == 0
     }
 
-    /// Any page may be older than it should be: every group that was ever written counts as changed by `applied`. All are written anew.
+    /// Marks every group as in doubt, and as changed by `applied` or later. Used when any page may
+    /// be outdated. All pages become dirty.
     pub fn doubt(&mut self, applied: Seq) {
         self.change_all(&Change::Doubt(applied));
     }
 
-    /// Marks the groups that a later record than this one changed; whether there are any.
+    /// Marks the groups that changed after record `known` as in doubt. Returns whether there are
+    /// any.
     pub fn doubt_after(&mut self, known: Seq) -> bool {
         self.change_all(&Change::DoubtAfter(known))
     }
 
-    /// Forgets the groups that a later record than this one changed.
+    /// Forgets the groups that changed after record `known`.
     pub fn forget_after(&mut self, known: Seq) {
         self.change_all(&Change::ForgetAfter(known));
     }
 
-    /// Forgets since when groups have not changed.
+    /// Resets the last-changed record of every group to 0.
     pub fn forget_changes(&mut self) {
         self.change_all(&Change::ForgetChanges);
     }
 
-    /// How many pages are to be written.
+    /// Returns the number of dirty pages.
     #[must_use]
     pub fn dirty_pages(&self) -> usize {
         self.dirty_pages
     }
 
-    /// The newest record that any group is known to have been changed by.
+    /// Returns the newest last-changed record of all groups.
     #[must_use]
     pub fn newest(&self) -> Seq {
         let all = (0..self.pages.len()).map(|page| self.newest_of(page));
@@ -600,11 +626,11 @@ impl SumTable {
 
     /// The newest record that changed any group of a page.
     fn newest_of(&self, page: usize) -> Seq {
-        // What it says of groups behind the volume's end is nothing.
+        // Ignore the groups beyond the volume's end.
         self.pages[page].newest(self.extent_of(page).0)
     }
 
-    /// Forgets all groups of some volumes, by a bit for each.
+    /// Forgets all groups of the volumes whose bits are set in `volumes`.
     pub fn forget_volumes(&mut self, volumes: u16) {
         for v in (0..self.parts.len()).filter(|v| volumes >> v & 1 == 1) {
             let first = self.parts[v].first_page as usize;
@@ -616,7 +642,7 @@ impl SumTable {
         }
     }
 
-    /// Forgets a group: nothing is known of its blocks.
+    /// Forgets a group's checksums and its last-changed record.
     pub fn forget(&mut self, volume: VolumeId, group: u64) {
         let (page, group) = self.locate_group(volume, group);
         self.change(page, Change::Forget { group });

@@ -1,9 +1,11 @@
-//! Frames between nodes.
+//! The frames that nodes exchange.
 //!
-//! A frame is a [`FrameHeader`] of 32 bytes, a body of at most [`BODY_BYTES_MAX`] bytes, and, after some kinds, a
-//! journal batch of `batch_blocks` blocks, byte for byte as it is in the journal. Header and body have a checksum
-//! each; the batch carries its own. All integers are little-endian. Nothing in a frame is trusted because of its
-//! checksum: the core checks what it says.
+//! A frame has a [`FrameHeader`] of 32 bytes and a body of at most [`BODY_BYTES_MAX`] bytes. Some
+//! kinds are followed by a journal batch of `batch_blocks` blocks, byte for byte as in the journal.
+//! The header and the body have a checksum each, and the batch carries its own. All integers are
+//! little-endian.
+//!
+//! A valid checksum does not make a frame trustworthy: the core also validates the contents.
 
 use arrayvec::ArrayVec;
 
@@ -23,7 +25,7 @@ pub use verify::{
     BAD_NAMED_MAX, CHECKED_BLOCKS_MAX, CheckAsk, Checked, Mend, Verified, VerifyFrame,
 };
 
-/// Bytes of a frame's header.
+/// The size of a frame's header in bytes.
 pub const FRAME_HEADER_BYTES: usize = 32;
 
 /// The most bytes of a body.
@@ -32,29 +34,29 @@ pub const BODY_BYTES_MAX: usize = 4096;
 /// The most bytes of a frame without its batch.
 pub const FRAME_BYTES_MAX: usize = FRAME_HEADER_BYTES + BODY_BYTES_MAX;
 
-/// The most entries of an epoch history in a report. Older epochs lie below the committed floor long since.
+/// The most entries in an epoch history. Older epochs are far below the committed floor.
 pub const EPOCH_HISTORY_MAX: usize = 64;
 
 /// The first record of each epoch in a log, oldest first.
 pub type EpochHistory = ArrayVec<RecordId, EPOCH_HISTORY_MAX>;
 
-/// What a node says of itself: its answer to [`Frame::Ask`] and [`Frame::Promise`], and the first frame on a connection. What it
-/// asserts is durable.
+/// A node's report of its own state. It is the first frame on a connection, and the reply to
+/// [`Frame::Ask`] and [`Frame::Promise`]. Everything that it asserts is durable.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Report {
-    /// The question that this answers; 0 if unasked.
+    /// The token of the request that this report answers, or 0 if it is unsolicited.
     pub token: u64,
-    /// The epoch that is granted to the asker by this report; `Epoch(0)` if none is.
+    /// The epoch that this report grants to the requester, or `Epoch(0)` if none.
     pub granted: Epoch,
     /// The resource, 0 while fresh.
     pub uuid: ResourceUuid,
     /// The history, 0 while fresh.
     pub history: HistoryId,
-    /// This life of the node's disks.
+    /// The sender's incarnation.
     pub incarnation: Incarnation,
-    /// The highest epoch promised, and to whom.
+    /// The highest promised epoch.
     pub promised: Epoch,
-    /// To whom; `None` if nobody ever.
+    /// The node that the epoch was promised to, or `None` if there is none.
     pub promised_to: Option<NodeId>,
     /// The last durable record.
     pub tail: RecordId,
@@ -62,31 +64,34 @@ pub struct Report {
     pub committed: Seq,
     /// The oldest record in the journal.
     pub journal_floor: Seq,
-    /// What this node knows that the receiver has acknowledged as durable.
+    /// The last record that the sender has seen the receiver acknowledge as durable.
     pub you_acked: RecordId,
-    /// How long, in milliseconds, until the lease rule lets this node promise a newer epoch; 0 if it may.
+    /// The milliseconds until the lease rule lets the sender promise a newer epoch. 0 if it may
+    /// promise now.
     pub lease_wait_ms: u32,
-    /// Holds no config and no record.
+    /// Whether the sender holds no config and no record.
     pub fresh: bool,
-    /// Is Primary and its lease runs.
+    /// Whether the sender is Primary with a valid lease.
     pub serving: bool,
-    /// Is Primary, whether or not its lease runs.
+    /// Whether the sender is Primary, with or without a valid lease.
     pub primary: bool,
-    /// Is trying to become Primary right now.
+    /// Whether the sender is trying to become Primary.
     pub candidate: bool,
-    /// Counts for nothing until it is repaired: its grants are void.
+    /// Whether the sender is damaged. If so, it does not count, and its grants are void, until it
+    /// is repaired.
     pub damaged: bool,
-    /// Its stores are no image: it can not be fed from its log on, nor be Primary, before a resync has ended (protocol C3).
+    /// Whether the sender's stores are inconsistent. If so, it cannot catch up from the log or
+    /// become Primary until a resync has ended (protocol C3).
     pub inconsistent: bool,
-    /// The newest Primary that it knows has committed a demote record.
+    /// The newest epoch whose Primary is known to have committed a demote record.
     pub demoted: Epoch,
-    /// The latest config and the record that brought it.
+    /// The latest config, and the record that introduced it.
     pub config: Option<ConfigAt>,
     /// The epoch history, back to the committed floor at least.
     pub epochs: EpochHistory,
-    /// Who is fenced.
+    /// The sender's fence marks.
     pub fences: FenceMarks,
-    /// A number that is the same for the same volumes: those of the stores.
+    /// The [`Volumes::digest`] of the volumes that the sender's stores hold.
     pub volumes: u32,
 }
 
@@ -122,12 +127,13 @@ impl Report {
     }
 }
 
-/// Whether a history of epochs is one: both numbers rise.
+/// Returns whether both the epochs and the sequence numbers of a history strictly increase.
 fn is_ascending(epochs: &EpochHistory) -> bool {
     epochs.is_sorted_by(|a, b| a.epoch < b.epoch && a.seq < b.seq)
 }
 
-/// A config for a witness, which has no log to find it in, from the Primary of the epoch of its record.
+/// A config that is sent outside the log, to a witness or a joining node. The sender is the Primary
+/// of the config record's epoch.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Told {
     /// The resource.
@@ -140,222 +146,236 @@ pub struct Told {
 
 layout!(Told: 768 { uuid: 0, history: 16, config: 32 });
 
-/// Marks for all nodes of who is fenced, and with them the request for an epoch that a fenced node does not own (protocol F1).
+/// The fence marks of all nodes, and optionally a request to promise an epoch that the fenced node
+/// does not own (protocol F1).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Fence {
-    /// Comes back in the report; 0 if none is wanted.
+    /// The token for the report, or 0 if no report is requested.
     pub token: u64,
-    /// The epoch to promise to the sender; 0 if none is.
+    /// The epoch to promise to the sender, or 0 if none is requested.
     pub epoch: Epoch,
     /// The sender's incarnation.
     pub incarnation: Incarnation,
-    /// What the sender knows.
+    /// The sender's fence marks.
     pub marks: FenceMarks,
 }
 
 layout!(Fence: 96 { token: 0, epoch: 8, incarnation: 16, marks: 32 });
 
-/// What a node says of its disks.
+/// The state of a node's disks, as reported to the Primary.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Disks {
-    /// They take what comes.
+    /// The disks accept writes.
     #[default]
     Well,
-    /// They do not answer.
+    /// A disk operation is overdue.
     Hang,
-    /// They answer, and the node takes nothing more before its stores are the image that a resync has brought, or have room for a volume
-    /// that grew. Nodes of the first release say [`Disks::Hang`] then.
+    /// The disks respond, but the node accepts no more records until it has merged a resync or made
+    /// room for a grown volume. Nodes of the first release report [`Disks::Hang`] instead.
     Full,
 }
 
-/// What nodes say to each other.
+/// A message between nodes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Frame {
-    /// Who I am and what I have.
+    /// Reports the sender's identity and state.
     Report(Box<Report>),
-    /// Send me a report with this token. Promises nothing.
+    /// Requests a [`Frame::Report`], without asking for a promise.
     Ask {
-        /// Comes back in the report.
+        /// The token that the report will repeat.
         token: u64,
     },
-    /// Promise me this epoch.
+    /// Asks the receiver to promise an epoch to the sender.
     Promise {
-        /// Comes back in the report.
+        /// The token that the report will repeat.
         token: u64,
         /// The epoch.
         epoch: Epoch,
         /// The candidate's incarnation.
         incarnation: Incarnation,
     },
-    /// Send me what follows this record in your log (one answer: [`Frame::Fetched`]).
+    /// Requests the batch after a record in the receiver's log. Answered by one [`Frame::Fetched`].
     Fetch {
-        /// Comes back in the answer.
+        /// The token that the reply will repeat.
         token: u64,
         /// The last record that both logs hold.
         after: Seq,
     },
-    /// A batch for a candidate that asked; a batch follows unless `batch_blocks` of the header is 0 (no more there).
+    /// Answers a candidate's [`Frame::Fetch`]. The batch follows, unless the log has no more: the
+    /// header's `batch_blocks` is then 0.
     Fetched {
-        /// From the question.
+        /// The request's token.
         token: u64,
     },
-    /// The next batch of the log, from a Primary (or the winner of a promotion) of this epoch; a batch follows.
+    /// Carries the next batch of the log, which follows the frame. The sender is the Primary of
+    /// `epoch`, or has won its promotion.
     Append {
         /// The sender's epoch.
         epoch: Epoch,
         /// The sender's committed floor.
         committed: Seq,
     },
-    /// My log equals yours through this record, durably. From a witness: the config that this record brought is durable.
+    /// Acknowledges that the sender's log durably equals the Primary's through `seq`. From a
+    /// witness, it acknowledges that the config of record `seq` is durable.
     Ack {
         /// The Primary's epoch.
         epoch: Epoch,
-        /// Through this record.
+        /// The last acknowledged record.
         seq: Seq,
     },
-    /// The Primary lives. Also carries the committed floor when no batch does.
+    /// Shows that the Primary is alive, and renews its lease. Also carries the committed floor when
+    /// no batch does.
     Heartbeat {
         /// The Primary's epoch.
         epoch: Epoch,
-        /// Comes back in the answer.
+        /// The number that the reply will repeat.
         number: u64,
         /// The sender's committed floor.
         committed: Seq,
-        /// The newest record of its log.
+        /// The newest record of the sender's log.
         tail: Seq,
         /// The length of the lease, in milliseconds.
         lease_ms: u32,
-        /// The record of its latest config, if that is committed and no change of it is pending; else none.
+        /// The record of the sender's latest config, if it is committed and no change is pending.
+        /// Otherwise [`RecordId::NONE`].
         settled: RecordId,
     },
-    /// I heard that heartbeat and support the lease.
+    /// Acknowledges a heartbeat, and supports the lease.
     HeartbeatAck {
         /// The Primary's epoch.
         epoch: Epoch,
-        /// From the heartbeat.
+        /// The heartbeat's number.
         number: u64,
-        /// The stores have all records through this one, flushed; 0 from a witness.
+        /// The last record that is durably applied to the sender's stores. 0 from a witness.
         applied: Seq,
-        /// How the sender's disks are.
+        /// The state of the sender's disks.
         disks: Disks,
     },
-    /// Your epoch is over for me: I promised a newer one.
+    /// Rejects the receiver's epoch, because the sender has promised a newer one.
     Refused {
         /// The epoch promised.
         promised: Epoch,
-        /// To whom.
+        /// The node that the epoch was promised to.
         promised_to: Option<NodeId>,
     },
-    /// My demote record of this epoch is committed; I answer nothing any more.
+    /// Announces that the sender has committed its demote record, and serves no more requests.
     Demoted {
         /// The epoch that ended.
         epoch: Epoch,
-        /// Its last record.
+        /// The epoch's last record.
         committed: Seq,
     },
-    /// What you lack is no longer in my journal.
+    /// Announces that the sender's journal no longer holds the records that the receiver lacks.
     TooFarBehind {
-        /// The oldest record that is.
+        /// The oldest record in the sender's journal.
         journal_floor: Seq,
     },
-    /// I live.
+    /// Keeps an idle connection alive.
     Ping,
-    /// Keep this config, witness; answered by [`Frame::Ack`].
+    /// Asks a witness to store a config. Answered by [`Frame::Ack`].
     Config(Box<Told>),
-    /// What do these blocks hold? Answered by [`Frame::Blocks`].
+    /// Requests the contents of a range of blocks. Answered by [`Frame::Blocks`].
     BlocksAsk {
-        /// Comes back in the answer.
+        /// The token that the reply will repeat.
         token: u64,
         /// The volume.
         volume: VolumeId,
         /// The first block.
         block: u64,
-        /// How many.
+        /// The number of blocks.
         blocks: u32,
     },
-    /// This; the blocks follow, unless all are zeroes.
+    /// Answers [`Frame::BlocksAsk`]. The blocks follow, unless all are zeroes.
     Blocks(Box<Blocks>),
-    /// Which record changed each group from this one on last? Answered by [`Frame::Changed`], in its place among the
-    /// appends: what was changed by records that were sent before is in it.
+    /// Requests the last-changed record of each group from `group` on. Answered by
+    /// [`Frame::Changed`], in order with the appends: the reply reflects all records that were sent
+    /// before it.
     ChangedAsk {
-        /// Comes back in the answer.
+        /// The token that the reply will repeat.
         token: u64,
         /// The volume.
         volume: VolumeId,
         /// The first group.
         group: u64,
     },
-    /// These.
+    /// Answers [`Frame::ChangedAsk`].
     Changed(Box<Changed>),
-    /// I am past your journal. I have staged what goes through this record; go on from there if you can.
+    /// Requests a resync, because the sender is too far behind for the receiver's journal. The
+    /// receiver resumes after `staged` if it can.
     ResyncAsk {
-        /// Comes back in the answer.
+        /// The token that the reply will repeat.
         token: u64,
         /// The last record staged.
         staged: RecordId,
-        /// What of it is known to be committed, or in the sender's stores.
+        /// The last record that is known to be committed, among those staged or in the sender's
+        /// stores.
         committed: Seq,
     },
-    /// I go on from here: appends follow.
+    /// Answers [`Frame::ResyncAsk`] with the start of the record stream. Appends follow.
     ResyncFrom(Box<ResyncFrom>),
-    /// I have staged your log through this record. It counts for no commit: it is only room for more.
+    /// Reports that the sender has staged the Primary's log through `seq`. This only opens the send
+    /// window, and does not count towards a commit.
     Staged {
         /// The Primary's epoch.
         epoch: Epoch,
-        /// Through this record.
+        /// The last staged record.
         seq: Seq,
-        /// Bytes of which it is not known whether they have to come, or known that they have to.
+        /// The bytes that still have to be compared or transferred.
         left_bytes: u64,
-        /// The same when the resync began.
+        /// The value of `left_bytes` when the resync began.
         total_bytes: u64,
     },
-    /// You are to join: this committed config lists you as joining. The log follows.
+    /// Invites the receiver to join, with a committed config that lists it as joining. The log
+    /// follows.
     Invite(Box<Told>),
-    /// What do these blocks hold, if not this? Answered by [`Frame::Compared`], in its place among the appends.
+    /// Requests the blocks that differ from the sender's checksums. Answered by
+    /// [`Frame::Compared`], in order with the appends.
     Compare(Box<Compare>),
-    /// This; those blocks follow that hold something else.
+    /// Answers [`Frame::Compare`]. The blocks that differ follow.
     Compared(Box<Compared>),
-    /// I want to give my data up and come back as this life: let the present one go. Answered by [`Frame::Renewed`].
+    /// Asks the Primary to remove the sender's current incarnation, so that the sender can
+    /// invalidate its data and rejoin. Answered by [`Frame::Renewed`].
     Renew {
-        /// Comes back in the answer.
+        /// The token that the reply will repeat.
         token: u64,
-        /// The next life.
+        /// The incarnation with which the sender will rejoin.
         incarnation: Incarnation,
     },
-    /// It is out of the membership, for good; or not.
+    /// Reports whether the incarnation was permanently removed from the membership.
     Renewed {
-        /// From the question.
+        /// The request's token.
         token: u64,
-        /// 0 if it is; else an exit code that says why not.
+        /// 0 if it was removed. Otherwise the exit code for the refusal.
         refused: u32,
     },
-    /// Keep these marks where yours are older, and promise me this epoch, if there is one; answered by [`Frame::Report`].
+    /// Asks the receiver to adopt any newer fence marks, and to promise the epoch if one is given.
+    /// Answered by [`Frame::Report`].
     Fence(Box<Fence>),
-    /// You have the best data: become Primary.
+    /// Asks the receiver, which has the best data, to become Primary.
     Lead {
         /// How long to try, in milliseconds.
         for_ms: u32,
     },
-    /// Something of a verification.
+    /// A frame of a verification.
     Verify(VerifyFrame),
-    /// Make room for these volumes. Answered by [`Frame::Prepared`].
+    /// Asks the receiver to make room for these volumes. Answered by [`Frame::Prepared`].
     Prepare {
-        /// Comes back in the answer.
+        /// The token that the reply will repeat.
         token: u64,
         /// The volumes.
         volumes: Box<Volumes>,
     },
-    /// There is room, or there is none.
+    /// Reports whether the room was made.
     Prepared {
-        /// From the question.
+        /// The request's token.
         token: u64,
-        /// Why there is none.
+        /// `Ok` if there is room, or the reason why there is none.
         result: Result<(), DiskError>,
     },
 }
 
 impl Frame {
-    /// Translates a peer's numbers of nodes into this node's.
+    /// Translates the node numbers in a peer's frame to this node's numbering.
     pub(crate) fn renumber(&mut self, numbers: &Numbers) {
         let own = |node: &mut Option<NodeId>| *node = node.and_then(|n| numbers.of(n));
         match self {
@@ -376,7 +396,7 @@ impl Frame {
 /// Why bytes are not a frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum FrameError {
-    /// The magic number is wrong: this is no peer, or the stream is out of step.
+    /// The magic number is wrong: the sender is not a peer, or the stream is out of sync.
     #[error("not a frame of this protocol")]
     Magic,
     /// The header's checksum is wrong.
@@ -385,13 +405,13 @@ pub enum FrameError {
     /// The body's checksum is wrong.
     #[error("the frame's body is damaged")]
     BodyChecksum,
-    /// No such kind.
+    /// The frame's kind is unknown.
     #[error("unknown frame type {0}")]
     Kind(u16),
-    /// A length beyond its bound, or one that does not fit the kind.
+    /// A length exceeds its limit, or does not match the frame's kind.
     #[error("the frame has an invalid length for its type")]
     Length,
-    /// A field has a value that it can not have.
+    /// A field has an invalid value.
     #[error("the frame has an invalid field")]
     Field,
 }

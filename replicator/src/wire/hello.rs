@@ -1,55 +1,59 @@
-//! The first thing on a connection between nodes: one frame of fixed size each way, before a byte of state changes.
+//! The handshake between nodes: one fixed-size hello in each direction, before any state changes.
 //!
-//! The node that dialled speaks first. The other one checks what it heard and answers with its own hello, or with a
-//! refusal that carries the reason; then both have checked the other, and frames follow.
-//! What each byte means is in `docs/internals/format.md`.
+//! The node that dialled sends first. The other node checks that hello, and replies with its own
+//! hello or with a refusal that gives the reason. Frames follow once each node has checked the
+//! other. `docs/internals/format.md` gives the byte layout.
 
 use crate::layout::{Field, Place};
 use crate::meta::config::Name;
 use crate::wire::numbers::NodeList;
 
-/// The version of everything that nodes say to each other.
+/// The version of the protocol between nodes.
 pub const WIRE_VERSION: u16 = 3;
 
-/// What this version knows beyond the first release: frames and kinds of records that came since. It is said in bytes that the first
-/// release ignores. A frame of a higher level goes only to nodes that know it; records of one are made once the resource has it
+/// The highest feature level that this version supports. A level stands for the frames and record
+/// kinds that were added after the first release.
+///
+/// The hello carries the level in bytes that the first release ignores. A newer frame is sent only
+/// to nodes that support its level. A newer record is created only once the resource has its level
 /// ([`ClusterConfig::level`](crate::meta::config::ClusterConfig)).
 pub const FEATURE_LEVEL: u16 = 1;
 
-/// Bytes of a hello.
+/// The size of a hello in bytes.
 pub const HELLO_BYTES: usize = 512;
 
 /// The most bytes of a refusal's reason.
 pub const REASON_BYTES_MAX: usize = 254;
 
-/// Why a connection was refused, cut to what fits.
+/// The reason for a refusal, truncated to fit.
 pub type Reason = arrayvec::ArrayString<REASON_BYTES_MAX>;
 
 const MAGIC: u64 = 0x4f4c_4c45_484c_5052; // "RPLHELLO"
 const VERSION_AT: usize = 8;
 const CHECKSUM_AT: usize = HELLO_BYTES - 4;
 
-/// What a node says first: what it is part of, who it is, and whom it means to talk to.
+/// A node's first message. It names the resource, the sender and the intended receiver.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Hello {
-    /// The version of what it speaks.
+    /// The sender's protocol version.
     pub version: u16,
-    /// Its feature level.
+    /// The sender's feature level.
     pub level: u16,
-    /// Whether it can encrypt the connection. If the other one can too, both say their hellos again behind the encryption, and only those
-    /// count.
+    /// Whether the sender can encrypt the connection. If both nodes can, they repeat their hellos
+    /// inside the encrypted connection, and only the repeated hellos count.
     pub encrypts: bool,
-    /// The digest of what its config must have in common with the other's.
+    /// A digest of the config settings that both nodes must share.
     pub digest: [u8; 16],
     /// The resource's name.
     pub resource: Name,
-    /// Who says it.
+    /// The sender's name.
     pub from: Name,
-    /// To whom.
+    /// The intended receiver's name.
     pub to: Name,
-    /// The nodes of its config. Where they are known those of the other may differ.
+    /// The nodes in the sender's config. If both hellos have this list, the two configs may list
+    /// different nodes.
     pub nodes: NodeList,
-    /// Why it refuses, if it does.
+    /// The reason, if this hello is a refusal.
     pub refusal: Option<Reason>,
 }
 
@@ -65,7 +69,7 @@ layout!(Hello: 512 {
     nodes: 480,
 });
 
-/// Where a hello says that it is a refusal, and why.
+/// The place of a hello's refusal flag and reason.
 struct RefusalAt;
 
 impl RefusalAt {
@@ -83,7 +87,7 @@ impl Place<Option<Reason>> for RefusalAt {
         out[Self::TEXT..][..reason.len()].copy_from_slice(reason.as_bytes());
     }
 
-    /// The reason is shown to people: nothing in it may be a control character.
+    /// Rejects a reason with control characters, because the reason is shown to users.
     fn get(&self, bytes: &[u8]) -> Option<Option<Reason>> {
         match bytes.get(Self::KIND)? {
             0 => return Some(None),
@@ -101,72 +105,73 @@ impl Place<Option<Reason>> for RefusalAt {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum HelloError {
-    /// Not one of ours.
+    /// The magic number is wrong.
     #[error("the other end is not a repld node; check the addresses in the config")]
     NotAHello,
-    /// Damaged on its way.
+    /// The hello was damaged in transit.
     #[error("the peer's hello was damaged in transit; check the network between the nodes")]
     Checksum,
-    /// A field that makes no sense.
+    /// The named field is invalid.
     #[error("the peer's hello has a bad {0}; run the same version on all nodes")]
     Field(&'static str),
-    /// Another version.
+    /// The peer uses another protocol version.
     #[error(
         "the peer speaks protocol version {0}, this node {WIRE_VERSION}; install compatible \
          versions on all nodes"
     )]
     Version(u16),
-    /// Its feature level is lower than what the resource has.
+    /// The peer's feature level is lower than the resource's.
     #[error(
         "node \"{0}\" runs an older version than this upgraded resource needs; install the \
          current version there"
     )]
     TooOld(String),
-    /// Another resource.
+    /// The peer belongs to another resource.
     #[error(
         "the peer is a node of resource \"{theirs}\", but this is \"{ours}\"; correct the \
          addresses in the config"
     )]
     Resource {
-        /// What it said.
+        /// The resource in the peer's hello.
         theirs: String,
-        /// What was expected.
+        /// This node's resource.
         ours: String,
     },
-    /// Another sender.
+    /// The hello comes from an unexpected node.
     #[error(
         "node \"{theirs}\" answered at the address of \"{ours}\"; correct the addresses in the config"
     )]
     From {
-        /// What it said.
+        /// The sender in the peer's hello.
         theirs: String,
-        /// What was expected.
+        /// The expected sender.
         ours: String,
     },
-    /// Meant for another node.
+    /// The hello is addressed to another node.
     #[error(
         "the peer tried to reach node \"{theirs}\", but this is \"{ours}\"; correct the \
          addresses in its config"
     )]
     To {
-        /// What it said.
+        /// The receiver in the peer's hello.
         theirs: String,
-        /// What was expected.
+        /// This node's name.
         ours: String,
     },
-    /// Another config.
+    /// The peer's config is incompatible.
     #[error(
         "the peer's config has different nodes, roles or addresses; use the same file on all \
          nodes, and run replctl adjust where it changed"
     )]
     Digest,
-    /// It refused.
+    /// The peer refused the connection.
     #[error("the peer refused: {0}")]
     Refused(String),
 }
 
 impl Hello {
-    /// A refusal with its reason, in answer to a hello or to something that was none.
+    /// Turns this hello into a refusal with the given reason. It is the reply to an unacceptable
+    /// hello, or to bytes that are no hello.
     #[must_use]
     pub fn refuse(self, reason: &str) -> Self {
         let mut fitting = Reason::new();
@@ -174,13 +179,14 @@ impl Hello {
         fitting.push_str(&reason[..end]);
         Self {
             refusal: Some(fitting),
-            // It is to say what differs.
+            // Without a node list, the peer compares the digests, and can report that the configs
+            // differ.
             nodes: NodeList::default(),
             ..self
         }
     }
 
-    /// The bytes of it.
+    /// Encodes the hello.
     #[must_use]
     pub fn encode(&self) -> [u8; HELLO_BYTES] {
         let mut bytes = [0; HELLO_BYTES];
@@ -191,10 +197,11 @@ impl Hello {
         bytes
     }
 
-    /// Reads a hello, whatever it says.
+    /// Decodes a hello, without checking whether it is acceptable.
     ///
     /// # Errors
-    /// If the bytes are none. A hello of another version is recognised as such, whatever else it holds.
+    /// If the bytes are not a valid hello. Another protocol version is reported as such, whatever
+    /// the other fields hold.
     pub fn decode(bytes: &[u8; HELLO_BYTES]) -> Result<Self, HelloError> {
         if 0usize.get(bytes) != Some(MAGIC) {
             return Err(HelloError::NotAHello);
@@ -209,11 +216,11 @@ impl Hello {
         Self::read(bytes).ok_or_else(|| HelloError::Field(bad_field(bytes)))
     }
 
-    /// Checks a hello against the one that fits: same version and resource, from and to whom they should be, a config that fits,
-    /// and a feature level that is not lower.
+    /// Checks this hello against the `expected` one. The version, resource, sender and receiver
+    /// must match, the configs must be compatible, and the feature level must not be lower.
     ///
     /// # Errors
-    /// What does not fit, and what to do; or the other's own refusal.
+    /// The first mismatch, with advice, or the peer's own refusal.
     pub fn check(&self, expected: &Self) -> Result<(), HelloError> {
         if let Some(reason) = self.refusal {
             return Err(HelloError::Refused(reason.to_string()));
@@ -243,7 +250,7 @@ impl Hello {
     }
 }
 
-/// Which field makes no sense.
+/// Returns the name of the invalid field in a hello that failed to decode.
 fn bad_field(bytes: &[u8]) -> &'static str {
     if RefusalAt.get(bytes).is_none() {
         return if bytes[RefusalAt::KIND] > 1 {

@@ -1,4 +1,4 @@
-//! What nodes say to each other: one fixed-size hello each way, then frames.
+//! The protocol between nodes: one fixed-size hello in each direction, then frames.
 
 pub mod frame;
 pub mod hello;

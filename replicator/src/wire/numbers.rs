@@ -1,11 +1,15 @@
-//! Nodes have numbers in frames: their places in the config, sorted by name. While a node is being added the configs of two hosts differ, and
-//! with them the numbers. So each says in its hello which names its numbers are, and translates what it hears.
+//! Translates node numbers between peers.
+//!
+//! Frames identify a node by its index in the config, sorted by name. While a node is being added,
+//! two hosts' configs differ, and so do their numbers. Each hello therefore lists the sender's
+//! nodes by number, and the receiver translates the numbers in that sender's frames.
 
 use crate::layout::Field;
 use crate::types::*;
 
-/// The nodes of a config, by number, as a hello has them: 24 bits of a checksum of each name, and who is a witness. All zero where a node
-/// says nothing of them; then its config has to be the same.
+/// The nodes of a config by number, as a hello encodes them: a 24-bit checksum of each name, and a
+/// bit for each witness. The list is all zeroes if the sender omits it. The two configs must then
+/// be equal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct NodeList {
     sums: [u32; NODES_MAX],
@@ -13,7 +17,8 @@ pub struct NodeList {
 }
 
 impl NodeList {
-    /// Of these nodes, each with whether it is a witness. One without a name has a number and is no node any more.
+    /// Builds the list from pairs of name and witness flag. An empty name stands for a removed node
+    /// that still occupies its number.
     #[must_use]
     pub fn new<'a>(nodes: impl IntoIterator<Item = (&'a str, bool)>) -> Self {
         let mut list = Self::default();
@@ -27,8 +32,9 @@ impl NodeList {
         list
     }
 
-    /// How the numbers of another list translate into those of this one. `None` if a node has another role there, or names can not be told
-    /// apart, or one of the lists says nothing.
+    /// Returns the translation from the numbers of `theirs` to those of this list. Returns `None`
+    /// if a node has different roles in the two lists, if two names have the same checksum, or if
+    /// either list is empty.
     #[must_use]
     pub fn translate(&self, theirs: &Self) -> Option<Numbers> {
         let known = |list: &Self| list.sums.iter().filter(|s| **s != 0).count();
@@ -47,7 +53,7 @@ impl NodeList {
     }
 }
 
-/// Three bytes for each sum, and then the witnesses.
+/// Three bytes for each name's checksum, then one byte of witness bits.
 impl Field for NodeList {
     const BYTES: usize = 3 * NODES_MAX + 1;
 
@@ -70,20 +76,21 @@ impl Field for NodeList {
     }
 }
 
-/// How a peer's numbers of nodes translate into this node's.
+/// The translation from a peer's node numbers to this node's.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Numbers([Option<NodeId>; NODES_MAX]);
 
 impl Default for Numbers {
-    /// Both have the same.
+    /// Returns the identity translation.
     fn default() -> Self {
         Self(std::array::from_fn(|n| Some(NodeId(n as u8))))
     }
 }
 
 impl Numbers {
-    /// What is known of a process's numbers after it has said them again, since its config changed. They do not move while it lives: if some
-    /// did, it is another process, and this is `None`.
+    /// Merges this translation with a `later` one, which the peer sent after its config changed. A
+    /// process never renumbers its nodes, so a conflict means that the peer has restarted, and
+    /// yields `None`.
     #[must_use]
     pub fn and_later(&self, later: &Self) -> Option<Self> {
         let mut all = *self;
@@ -97,13 +104,14 @@ impl Numbers {
         Some(all)
     }
 
-    /// The number here of one that the peer names so; `None` if this node does not know it.
+    /// Translates one of the peer's node numbers. Returns `None` if that node is not in this node's
+    /// config.
     #[must_use]
     pub fn of(&self, theirs: NodeId) -> Option<NodeId> {
         self.0.get(usize::from(theirs.0)).copied().flatten()
     }
 
-    /// The same of several, a bit each.
+    /// Translates a bit mask of the peer's node numbers.
     #[must_use]
     pub fn of_bits(&self, theirs: u8) -> u8 {
         let named = (0..NODES_MAX as u8).filter(|n| theirs >> n & 1 == 1);
@@ -125,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_between_the_others_moves_their_numbers() {
+    fn an_inserted_node_shifts_the_later_numbers() {
         let (old, new) = (list(&["a", "c", "w*"]), list(&["a", "b", "c", "w*"]));
         let numbers = old.translate(&new).unwrap();
         let all = [0, 1, 2, 3, 4].map(|n| numbers.of(NodeId(n)).map(|n| n.0));
@@ -145,13 +153,13 @@ mod tests {
     }
 
     #[test]
-    fn a_process_may_add_numbers_and_not_move_them() {
+    fn a_peer_may_add_numbers_but_not_change_them() {
         let own = list(&["a", "b", "c", "d"]);
         let at_first = own.translate(&list(&["a", "c"])).unwrap();
         let of = |n: Option<Numbers>, theirs| n.and_then(|n| n.of(NodeId(theirs))).map(|n| n.0);
         let added = at_first.and_later(&own.translate(&list(&["a", "c", "b"])).unwrap());
         assert_eq!((of(added, 1), of(added, 2)), (Some(2), Some(1)));
-        // One that it has no more keeps its number.
+        // A node that the peer has removed keeps its number.
         let gone = added
             .unwrap()
             .and_later(&own.translate(&list(&["a", "", "b"])).unwrap());
@@ -161,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_another_role_or_says_nothing_has_no_numbers() {
+    fn translation_fails_for_conflicting_or_empty_lists() {
         assert_eq!(list(&["a", "b"]).translate(&list(&["a", "b*"])), None);
         assert_eq!(list(&["a", "b"]).translate(&NodeList::default()), None);
         assert_eq!(NodeList::default().translate(&list(&["a"])), None);

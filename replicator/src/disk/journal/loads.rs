@@ -1,5 +1,5 @@
-//! Batches that are being brought back from the journal into memory: for a peer that is behind, for an apply, for a read. Whatever
-//! comes from the disk is verified against the log before anybody sees it.
+//! Loads batches from the journal back into memory: for a lagging peer, an apply or a client read.
+//! Every loaded batch is verified against its log entry before it is used.
 
 use crate::disk::Disk;
 use crate::env::{Env, For};
@@ -9,51 +9,53 @@ use crate::journal::log::Log;
 use crate::memory::{Buffer, Memory, Purpose};
 use crate::types::*;
 
-/// Reads of batches at once, over all reasons.
+/// The most concurrent loads, for all purposes together.
 pub(in crate::disk) const LOADS_MAX: usize = 32;
 
-/// Blocks of one read of several batches, at most, unless a single one is larger (1 MiB).
+/// The most blocks in one load (1 MiB), unless a single batch is larger.
 const LOAD_BLOCKS_MAX: u32 = 256;
 
-/// Why a batch is read.
+/// The purpose of a load.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum LoadFor {
-    /// To be applied: it is put back into the log's entry.
+    /// For an apply. The batch is put back into its log entry.
     Apply,
-    /// To be read by a client: the same.
+    /// For a client read. The batch is put back into its log entry.
     Read,
-    /// To be sent as an append.
+    /// For a follower, to be sent as an append.
     Feed(ConnId),
-    /// To be sent to a candidate that asked.
+    /// For a candidate's fetch request, which has this token.
     Fetch(ConnId, u64),
 }
 
 impl LoadFor {
-    /// Whether it is put back into the log's entry.
+    /// Returns whether the batch is put back into its log entry.
     fn is_kept(self) -> bool {
         matches!(self, Self::Apply | Self::Read)
     }
 }
 
-/// A batch is not on the disk as it was written.
+/// The error for a batch that cannot be read from the journal, or fails verification.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Unreadable {
-    /// The stores have it: only a peer that lacks it misses it.
+    /// Whether the batch was already applied. If so, the loss affects only a peer that still needs
+    /// it.
     pub(crate) is_applied: bool,
 }
 
-/// Consecutive batches being read at once.
+/// A read of consecutive batches.
 #[derive(Debug)]
 pub(crate) struct Load<B> {
-    /// The next one to be looked at, and the one after the last.
+    /// The entries `next..end` remain to be processed.
     next: u64,
     end: u64,
-    /// Of the last: the chain makes it the name of all of them.
+    /// The checksum of the last batch. Through the checksum chain, it identifies all batches of the
+    /// load.
     checksum: u32,
     buffer: B,
-    /// Where the next one is in there.
+    /// The block of `buffer` at which entry `next` starts.
     at: u32,
-    /// Reads in flight.
+    /// The number of disk reads in flight.
     pending: u8,
     error: Option<DiskError>,
     reason: LoadFor,
@@ -68,7 +70,8 @@ impl<B: Buffer> Load<B> {
         self.error
     }
 
-    /// Whether the log still has these batches: the ring may have gone on, or a cut may have come, meanwhile.
+    /// Returns whether the log still contains these batches. They may have been overwritten or cut
+    /// during the read.
     pub(crate) fn is_current(&self, log: &Log<B>) -> bool {
         let last = log.entry(self.end - 1);
         log.entry(self.next).is_some() && last.is_some_and(|e| e.checksum == self.checksum)
@@ -76,19 +79,20 @@ impl<B: Buffer> Load<B> {
 }
 
 impl<M: Memory> Disk<M> {
-    /// Whether an entry is on its way back into the log.
+    /// Returns whether an entry's batch is being loaded back into the log.
     fn is_loading(&self, number: u64) -> bool {
         let mut loads = self.loads.iter().flatten();
         loads.any(|l| (l.next..l.end).contains(&number) && l.reason.is_kept())
     }
 
-    /// Brings a batch back into memory. `false` if that must be tried again later.
+    /// Starts loading the batch of entry `number`. Returns `false` if the caller must retry later.
     pub(crate) fn load(&mut self, env: &mut Env<M>, number: u64, reason: LoadFor) -> bool {
         self.load_until(env, number, number + 1, reason).is_some()
     }
 
-    /// The same, and in the same read those before `end` that follow it and are not in memory either. Returns the number of the first one
-    /// after them.
+    /// Like [`Self::load`], but the same read also covers the following evicted entries before
+    /// `end`. Returns the number of the first entry that is not covered, or `None` if the caller
+    /// must retry later.
     pub(crate) fn load_until(
         &mut self,
         env: &mut Env<M>,
@@ -136,7 +140,7 @@ impl<M: Memory> Disk<M> {
         Some(next)
     }
 
-    /// A read has ended: the load that it was for, if that is complete.
+    /// Handles a completed journal read. Returns the load once all of its reads are complete.
     pub(crate) fn on_load_read(
         &mut self,
         slot: usize,
@@ -151,7 +155,8 @@ impl<M: Memory> Disk<M> {
         self.loads[slot].take()
     }
 
-    /// The next batch of a load that is for a peer; those for applies and reads are put back into the log on the way.
+    /// Verifies and returns the next batch of a load for a peer. A load for an apply or a client
+    /// read returns no batches: they are put back into the log.
     pub(crate) fn next_loaded_batch(
         &mut self,
         load: &mut Load<M::Buffer>,
@@ -167,7 +172,7 @@ impl<M: Memory> Disk<M> {
                 && batch::verify(buffer.bytes()).is_ok_and(|h| h.checksum == entry.checksum);
             if !is_sound && !planted!(LoadTrusted) {
                 if is_applied {
-                    // Else a resync would come back to it again and again.
+                    // Otherwise a resync would keep returning to the unreadable batch.
                     self.log.forget_through(number);
                 }
                 return Err(Unreadable { is_applied });

@@ -1,5 +1,6 @@
-//! The journal writer: takes the batches that wait, consecutive in the ring, as one durable write each time one of its
-//! few slots is free. No timer: a lone batch goes at once, a slow disk makes bigger groups.
+//! The journal writer. Whenever one of its few slots is free, it writes the waiting batches that
+//! are consecutive in the ring as one durable *group*. There is no timer: a single batch is written
+//! at once, and a slow disk leads to larger groups.
 
 use arrayvec::ArrayVec;
 
@@ -8,18 +9,18 @@ use crate::io::{DiskOp, PARTS_MAX, Parts};
 use crate::journal::log::{INFLIGHT_BATCHES_MAX, INFLIGHT_BLOCKS_MAX, Log};
 use crate::memory::{Buffer, Memory};
 
-/// Journal writes in flight at most.
+/// The most groups in flight.
 const GROUPS_MAX: usize = 2;
 
-/// Blocks of one journal write at most.
+/// The most blocks in one group.
 const GROUP_BLOCKS_MAX: u64 = INFLIGHT_BLOCKS_MAX / GROUPS_MAX as u64;
 
-/// A batch takes one part at least.
+/// Each batch takes at least one part, so the groups cannot exceed the in-flight limit of batches.
 const _: () = assert!(GROUPS_MAX * PARTS_MAX <= INFLIGHT_BATCHES_MAX);
 
 #[derive(Debug)]
 struct Group {
-    /// The number of the entry after its last: that is its name.
+    /// The number of the entry after the group's last. It also identifies the group.
     end: u64,
     pending: u8,
 }
@@ -28,12 +29,12 @@ struct Group {
 #[derive(Debug, Default)]
 pub(in crate::disk) struct Writer {
     groups: ArrayVec<Group, GROUPS_MAX>,
-    /// The number of the first entry that was not given to the disk.
+    /// The number of the first entry whose write has not been issued.
     issued: u64,
 }
 
 impl Writer {
-    /// A writer to which everything before entry `number` is written already.
+    /// Creates a writer for a log whose entries before `number` are already written.
     pub(in crate::disk) fn from_entry(number: u64) -> Self {
         Self {
             issued: number,
@@ -41,12 +42,12 @@ impl Writer {
         }
     }
 
-    /// Whether nothing is in flight.
+    /// Returns whether no write is in flight.
     pub(in crate::disk) fn is_idle(&self) -> bool {
         self.groups.is_empty()
     }
 
-    /// Entries from `number` on were cut; they are no longer to be written.
+    /// Rewinds the writer after the entries from `number` on were cut.
     pub(in crate::disk) fn cut(&mut self, number: u64) {
         assert!(self.is_idle(), "a cut waits for the writes in flight");
         self.issued = self.issued.min(number);
@@ -69,7 +70,7 @@ impl Writer {
                 break;
             }
             let buffer = entry.buffer.as_ref();
-            let buffer = buffer.expect("what is not durable is in memory");
+            let buffer = buffer.expect("entries that are not durable are in memory");
             let mut pieces = log.ring_parts(entry.position, entry.blocks);
             let (at, first, count) = pieces.next().expect("an entry has a block");
             if offset.is_some_and(|offset| at < offset) {
@@ -98,11 +99,12 @@ impl Writer {
         self.groups.push(Group { end, pending });
     }
 
-    /// A write has ended. Everything before the entry with the returned number is durable then.
+    /// Handles a completed write of `group`. If the durable prefix of the log grew, returns the
+    /// number of the first entry after it.
     pub(in crate::disk) fn written(&mut self, group: u64) -> Option<u64> {
         let groups = &mut self.groups;
         let group = groups.iter_mut().find(|g| g.end == group);
-        let group = group.expect("a group has its writes");
+        let group = group.expect("the group is in flight");
         group.pending -= 1;
         let mut end = None;
         while groups.first().is_some_and(|first| first.pending == 0) {

@@ -1,4 +1,4 @@
-//! A node's disks in memory, and a driver that can lose power.
+//! A test rig: in-memory disks, and a driver that can simulate a power cut.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
@@ -19,12 +19,12 @@ use crate::store::sums::{BlockSum, GROUP_BLOCKS, Table};
 
 const VOLUME: VolumeId = VolumeId(0);
 
-/// What a record writes to a block: the same byte all over it, and never a zero.
+/// Returns the non-zero byte with which record `seq` fills `block`.
 pub(super) fn fill(seq: u64, block: u64) -> u8 {
     u8::try_from((seq * 37 + block * 11) % 251 + 1).unwrap()
 }
 
-/// Small and the same everywhere (splitmix64).
+/// A small deterministic random number generator (SplitMix64).
 pub(super) struct Rng(u64);
 
 impl Rng {
@@ -38,13 +38,13 @@ impl Rng {
     }
 }
 
-/// Memory in which a disk read can still put something while there are several handles.
+/// A buffer that a simulated disk read can fill while other handles to it exist.
 #[derive(Debug)]
 pub(super) struct Bytes {
     arena: Rc<RefCell<Vec<u8>>>,
     first: usize,
     blocks: usize,
-    /// What this handle has looked at, or written.
+    /// This handle's private copy of the bytes, made on first access.
     seen: OnceCell<Vec<u8>>,
 }
 
@@ -134,7 +134,7 @@ fn side(file: SideFile) -> File {
     File::Side(file == SideFile::Stage)
 }
 
-/// Blocks of all files: what is durable, and writes that a power cut may lose, each with its number.
+/// The blocks of all files: the durable ones, and the numbered writes that a power cut may lose.
 #[derive(Default)]
 struct Files {
     durable: BTreeMap<(File, u64), Vec<u8>>,
@@ -161,7 +161,7 @@ impl Files {
         }
     }
 
-    /// Makes those writes to a file durable that had this number at most.
+    /// Makes the writes to `file` durable, up to write number `until`.
     fn flush(&mut self, file: File, until: u64) {
         self.keep(|w| w.1 == file && w.0 <= until);
     }
@@ -192,7 +192,7 @@ fn joined(parts: &Parts<Bytes>) -> Vec<u8> {
     parts.iter().flat_map(|p| p.bytes().to_vec()).collect()
 }
 
-/// A copy of a block, and what was known of it.
+/// A repair copy of a block, with its checksum and last-changed record.
 pub(super) struct Copy {
     bytes: Vec<u8>,
     sum: BlockSum,
@@ -203,18 +203,18 @@ pub(super) struct Rig {
     pub(super) disk: Disk<Heap>,
     env: Env<Heap>,
     files: Files,
-    /// With the number of the newest write when it was started.
+    /// The pending operations, each with the number of the newest write at its start.
     in_flight: Vec<(u64, Ticket, DiskOp<Bytes>)>,
     rng: Rng,
-    /// What each record writes: a byte to a block.
+    /// The blocks that each record writes, with their fill bytes.
     records: BTreeMap<Seq, Vec<(u64, u8)>>,
-    /// Operations on the store do not end.
+    /// Whether operations that change the store never complete.
     pub(super) hangs: bool,
-    /// There is no room in the store.
+    /// Whether store writes fail for lack of space.
     pub(super) is_full: bool,
-    pub(super) said: Vec<String>,
+    pub(super) logged: Vec<String>,
     pub(super) ended: Vec<Ended<Bytes>>,
-    /// What a resync has staged.
+    /// The serial and the checksum table of the current resync.
     pub(super) staged: Option<(u64, SumTable)>,
 }
 
@@ -241,7 +241,7 @@ fn open(files: &Files) -> (Disk<Heap>, Env<Heap>, Option<SumTable>) {
         &mut Reader(files, File::Side(false)),
         &config(),
     )
-    .expect("a start is possible");
+    .expect("recovery succeeds");
     assert_eq!(
         found.scanned.damaged_until,
         RecordId::NONE,
@@ -273,13 +273,13 @@ impl Rig {
             records: BTreeMap::new(),
             hangs: false,
             is_full: false,
-            said: Vec::new(),
+            logged: Vec::new(),
             ended: Vec::new(),
             staged: None,
         }
     }
 
-    /// Makes a batch of these records: kind, first block, blocks.
+    /// Appends one batch of records, each given as (kind, first block, number of blocks).
     pub(super) fn append(&mut self, records: &[(Kind, u64, u64)]) {
         let tail = self.disk.log().tail();
         let mut draft = Draft::default();
@@ -320,7 +320,7 @@ impl Rig {
         self.disk.commit_to(seq);
     }
 
-    /// Cuts the log after a record, and waits until that is known.
+    /// Cuts the log after record `seq`, and waits until the superblock records the cut.
     pub(super) fn cut(&mut self, seq: Seq) {
         self.settle();
         let version = self.disk.cut_after(seq);
@@ -330,7 +330,7 @@ impl Rig {
         }
     }
 
-    /// A resync writes a block straight to the store.
+    /// Writes a block directly to the store, as an in-place resync does.
     pub(super) fn write_in_place(&mut self, block: u64) {
         let op = DiskOp::StoreWrite {
             volume: VolumeId(0),
@@ -340,8 +340,8 @@ impl Rig {
         self.disk.write_staged(&mut self.env, 9, op);
     }
 
-    /// Somebody wants room for a larger volume, and there is none.
-    pub(super) fn find_no_room(&mut self) {
+    /// Requests room for a larger volume, and fails the request for lack of space.
+    pub(super) fn fail_room_request(&mut self) {
         let mut larger = self.disk.volumes().clone();
         let (id, volume) = larger.iter().next().map(|(id, v)| (id, *v)).unwrap();
         larger = larger.resized(&volume.name, volume.bytes * 2).unwrap();
@@ -349,7 +349,7 @@ impl Rig {
         let asked = self.disk.has_room_for(&mut self.env, &larger);
         assert_eq!(asked, HasRoom::NotYet);
         let Some(Output::Disk { ticket, .. }) = self.env.take() else {
-            panic!("the files are looked at");
+            panic!("no disk operation was issued");
         };
         assert!(matches!(self.env.ended(ticket), For::Room));
         let full = DiskError::Os(28);
@@ -358,7 +358,7 @@ impl Rig {
         assert_eq!(asked, HasRoom::No(full));
     }
 
-    /// So many turns, in each of which a few operations end.
+    /// Runs `turns` turns. Each completes a few random operations.
     pub(super) fn run(&mut self, turns: u64) {
         for _ in 0..turns {
             let now = self.env.now().after(20_000_000);
@@ -372,10 +372,10 @@ impl Rig {
                     let (started, ticket, op) = self.in_flight.remove(at);
                     let fails = self.is_full && matches!(op, DiskOp::StoreWrite { .. });
                     if fails {
-                        self.tell(ticket, Err(DiskError::Os(28)));
+                        self.complete(ticket, Err(DiskError::Os(28)));
                     } else {
-                        self.carry_out(started, &op);
-                        self.tell(ticket, Ok(()));
+                        self.execute(started, &op);
+                        self.complete(ticket, Ok(()));
                     }
                 }
             }
@@ -398,19 +398,19 @@ impl Rig {
                     Output::Disk { ticket, op } => {
                         self.in_flight.push((self.files.writes, ticket, op));
                     }
-                    Output::Log(line) => self.said.push(line.text),
+                    Output::Log(line) => self.logged.push(line.text),
                     _ => {}
                 }
             }
             let due = self.disk.timeout(now);
             assert!(
                 due.is_none_or(|at| at > now),
-                "{due:?} is over at {now:?}: a turn would follow the other without anything to do"
+                "the timer {due:?} is already due at {now:?}, so the driver would spin"
             );
         }
     }
 
-    fn tell(&mut self, ticket: Ticket, result: Result<(), DiskError>) {
+    fn complete(&mut self, ticket: Ticket, result: Result<(), DiskError>) {
         match self.env.ended(ticket) {
             For::Journal { group } => self.disk.on_journal_written(group, Ok(())).unwrap(),
             For::Metadata => self
@@ -425,11 +425,11 @@ impl Rig {
             For::Page { index } => self.disk.on_page_written(index, Ok(())).unwrap(),
             For::Job => self.disk.on_job_op_done(result).unwrap(),
             For::Stage { .. } => self.disk.on_stage_written(&mut self.env),
-            other => panic!("nobody asked for {other:?}"),
+            other => panic!("unexpected {other:?}"),
         }
     }
 
-    fn carry_out(&mut self, started: u64, op: &DiskOp<Bytes>) {
+    fn execute(&mut self, started: u64, op: &DiskOp<Bytes>) {
         let files = &mut self.files;
         match op {
             DiskOp::JournalWrite { offset, parts } => {
@@ -479,25 +479,25 @@ impl Rig {
                 files.durable.retain(|(f, b), _| !inside(*f, *b));
                 files.cached.retain(|w| !inside(w.1, w.2));
             }
-            other => panic!("nobody asked for {other:?}"),
+            other => panic!("unexpected {other:?}"),
         }
     }
 
-    /// Of what is not durable any part may arrive, and the node starts again.
+    /// Cuts the power and restarts the node. A random part of the non-durable writes survives.
     pub(super) fn cut_power(&mut self) {
         let durable = self.durable();
         for (started, _, op) in std::mem::take(&mut self.in_flight) {
             let reads = matches!(op, DiskOp::JournalRead { .. });
             let flushes = matches!(op, DiskOp::StoreFlush { .. } | DiskOp::SideFlush { .. });
             match &op {
-                // A part of it may arrive.
+                // Write without a flush, so that only some blocks survive.
                 DiskOp::JournalWrite { offset, parts } => {
                     self.files.write(File::Journal, *offset, &joined(parts));
                 }
                 DiskOp::MetaWrite { offset, parts } => {
                     self.files.write(File::Meta, *offset, &joined(parts));
                 }
-                _ if !reads && !flushes => self.carry_out(started, &op),
+                _ if !reads && !flushes => self.execute(started, &op),
                 _ => {}
             }
         }
@@ -508,26 +508,26 @@ impl Rig {
         (self.disk, self.env, staged) = open(&self.files);
         self.staged = staged.map(|table| (0, table));
         let tail = self.disk.log().tail().id.seq;
-        assert!(tail >= durable, "what was durable is there");
+        assert!(tail >= durable, "durable records survive");
         self.records.retain(|seq, _| *seq <= tail);
     }
 
-    /// Until everything that is committed is in the stores, and nothing is under way.
+    /// Runs until all committed records are applied and no operation is in flight.
     pub(super) fn settle(&mut self) {
         for _ in 0..20_000 {
             self.run(1);
-            let rests = self.disk.is_settled() && self.disk.all_applied();
-            if rests && self.in_flight.is_empty() && self.disk.journal_is_durable() {
+            let is_idle = self.disk.is_settled() && self.disk.all_applied();
+            if is_idle && self.in_flight.is_empty() && self.disk.journal_is_durable() {
                 return;
             }
         }
         panic!(
-            "it does not come to rest: {:?}",
+            "the disk does not settle: {:?}",
             self.disk.log().applied_id()
         );
     }
 
-    /// What the store has of a block.
+    /// Returns the fill byte of a block in the store.
     pub(super) fn stored(&self, block: u64) -> u8 {
         let bytes = self.files.read(File::Store, block);
         assert!(
@@ -537,7 +537,7 @@ impl Rig {
         bytes[0]
     }
 
-    /// The store is the replay of all records that are applied, and the checksums are those of its blocks.
+    /// Asserts that the store equals the replay of all applied records, and matches its checksums.
     pub(super) fn check(&self) {
         let applied = self.disk.log().applied_id().seq;
         let mut expected = BTreeMap::new();
@@ -553,7 +553,7 @@ impl Rig {
         }
     }
 
-    /// A resync has staged one block.
+    /// Stages one block, as a resync does.
     pub(super) fn stage(&mut self, block: u64, bytes: &[u8]) {
         let mut table = SumTable::new(Table::Staged, self.disk.volumes().sizes());
         let sum = BlockSum::of(VOLUME, block, bytes);

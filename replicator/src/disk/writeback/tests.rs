@@ -13,7 +13,7 @@ fn writes(count: u64) -> Backlog {
     }
 }
 
-/// One whose disk takes `operation_ns` for a store operation, as a few applies have shown.
+/// Returns a policy that has measured `operation_ns` per store operation over several applies.
 fn on_disk(operation_ns: u64) -> Writeback {
     let mut writeback = Writeback::new(BLOCKS_MAX, BLOCKS_MAX);
     let mut now = at(1000);
@@ -31,7 +31,7 @@ fn on_disk(operation_ns: u64) -> Writeback {
 }
 
 #[test]
-fn what_is_committed_waits_while_more_comes_and_not_for_ever() {
+fn a_busy_journal_delays_an_apply_up_to_the_age_limit() {
     let mut writeback = Writeback::new(BLOCKS_MAX, BLOCKS_MAX);
     for ms in (0..5000).step_by(100) {
         writeback.note_committed(Some(ms + 1), at(ms));
@@ -41,7 +41,7 @@ fn what_is_committed_waits_while_more_comes_and_not_for_ever() {
 }
 
 #[test]
-fn it_does_not_wait_when_nothing_comes_any_more() {
+fn an_apply_is_due_when_the_journal_goes_idle() {
     let mut writeback = Writeback::new(BLOCKS_MAX, BLOCKS_MAX);
     writeback.note_committed(Some(1), at(0));
     writeback.note_committed(Some(1), at(199));
@@ -51,8 +51,8 @@ fn it_does_not_wait_when_nothing_comes_any_more() {
 }
 
 #[test]
-fn no_more_waits_than_the_disk_writes_in_a_second() {
-    // 100 operations a second, as a spinning disk has them, and 20,000.
+fn the_backlog_is_limited_to_one_second_of_disk_time() {
+    // A spinning disk with 100 operations per second, and a fast disk with 20,000.
     for (operation_ns, most) in [(10 * MS, 100), (MS / 20, BLOCKS_MAX / 2)] {
         let mut writeback = on_disk(operation_ns);
         writeback.note_committed(Some(1), at(100_000));
@@ -62,20 +62,20 @@ fn no_more_waits_than_the_disk_writes_in_a_second() {
 }
 
 #[test]
-fn small_records_wait_outside_of_memory_as_well() {
+fn small_records_do_not_count_against_the_memory_limit() {
     let mut writeback = Writeback::new(1000, 20_000);
     writeback.note_committed(Some(1), at(0));
     let of = |records, blocks| Backlog { records, blocks };
     assert!(!writeback.is_due(of(4000, 8000), at(0)));
-    // 32 blocks each, and their headers.
+    // Each record has 32 blocks and a header.
     assert!(!writeback.is_due(of(30, 30 * 33), at(0)));
     assert!(writeback.is_due(of(40, 40 * 33), at(0)));
-    // The journal is nearly full.
+    // The backlog reaches the journal's limit.
     assert!(writeback.is_due(of(1, 20_000), at(0)));
 }
 
 #[test]
-fn as_much_is_written_as_has_come_of_the_next() {
+fn an_apply_keeps_pace_with_the_backlog_behind_it() {
     let mut writeback = Writeback::new(BLOCKS_MAX, BLOCKS_MAX);
     let most = RECORDS_MAX / 4;
     writeback.note_committed(Some(1), at(0));
@@ -90,7 +90,8 @@ fn as_much_is_written_as_has_come_of_the_next() {
     assert!(in_flight < WRITES_MAX);
     let awaited = writeback.budget(writes(0), 1000, 0, true, at(5)).unwrap();
     assert_eq!(awaited, (1000, WRITES_MAX));
-    // It is over before the next is due, and hurries if it is not.
+    // The apply ends before the next one is due. If the backlog fills up first, it runs
+    // unthrottled.
     let (due, _) = writeback
         .budget(writes(most * 9 / 10), 1000, 0, false, at(10))
         .unwrap();
@@ -102,7 +103,7 @@ fn as_much_is_written_as_has_come_of_the_next() {
 }
 
 #[test]
-fn what_is_due_beside_a_busy_journal_is_started_at_once_and_then_nothing() {
+fn a_throttled_apply_writes_in_bursts() {
     let mut writeback = on_disk(MS / 5);
     writeback.note_committed(Some(2), at(100_000));
     writeback.begin_apply(writes(0), at(100_000));
@@ -114,7 +115,7 @@ fn what_is_due_beside_a_busy_journal_is_started_at_once_and_then_nothing() {
         }
         allowed.map(|(_, most)| most)
     };
-    // What the disk does in 2 ms.
+    // The disk completes about 10 operations in 2 ms.
     let some = |most: Option<u32>| most.is_some_and(|most| (9..=11).contains(&most));
     assert!(some(allows(0, 0)));
     assert_eq!(allows(0, 4), None);
@@ -123,7 +124,7 @@ fn what_is_due_beside_a_busy_journal_is_started_at_once_and_then_nothing() {
 }
 
 #[test]
-fn an_apply_ends_also_where_little_comes() {
+fn an_apply_progresses_even_if_the_backlog_barely_grows() {
     let mut writeback = Writeback::new(BLOCKS_MAX, BLOCKS_MAX);
     writeback.begin_apply(writes(0), at(0));
     writeback.note_committed(Some(2), at(100));
@@ -131,7 +132,7 @@ fn an_apply_ends_also_where_little_comes() {
         .budget(writes(1), 1000, 0, false, at(250))
         .unwrap();
     assert!((250..=260).contains(&due), "{due}");
-    // Nobody writes any more.
+    // The journal is idle now.
     let all = writeback
         .budget(writes(1), 1000, 0, false, at(300))
         .unwrap();
@@ -139,14 +140,14 @@ fn an_apply_ends_also_where_little_comes() {
 }
 
 #[test]
-fn a_disk_that_never_has_a_rest_is_known_to_be_slow_all_the_same() {
+fn the_disk_speed_is_measured_even_while_the_journal_is_busy() {
     let mut writeback = Writeback::new(BLOCKS_MAX, BLOCKS_MAX);
     let mut now = at(1000);
     for window in 0..30 {
         writeback.note_committed(Some(2 * window + 1), now);
         writeback.begin_apply(writes(0), now);
         for n in 0..SAMPLE_MIN {
-            // Clients go on writing, and each operation takes three times what it would alone.
+            // Clients keep writing, so each operation takes three times as long as on an idle disk.
             writeback.note_committed(Some(1000 * (window + 1) + n), now);
             writeback.budget(writes(0), 1000, 0, false, now);
             writeback.note_started(now);
@@ -160,7 +161,7 @@ fn a_disk_that_never_has_a_rest_is_known_to_be_slow_all_the_same() {
 }
 
 #[test]
-fn an_apply_without_writes_says_nothing_of_the_disk() {
+fn an_apply_without_writes_leaves_the_speed_estimate_unchanged() {
     let mut writeback = on_disk(10 * MS);
     writeback.begin_apply(writes(0), at(100_000));
     for _ in 0..SAMPLE_MIN {

@@ -10,7 +10,7 @@ const TRIM: Kind = Kind::Zero {
     may_deallocate: true,
 };
 
-/// A record of each kind in the batches that may hold it.
+/// Returns the records of valid batches that together cover the record kinds.
 fn every_kind() -> Vec<Vec<(Kind, u16, u64, u32)>> {
     vec![
         vec![(Kind::Epoch, 0, 0, 1)],
@@ -26,7 +26,7 @@ fn every_kind() -> Vec<Vec<(Kind, u16, u64, u32)>> {
     ]
 }
 
-/// `bytes` with a header checksum that fits them.
+/// Recomputes the header checksum of `bytes`.
 fn sealed(mut bytes: Vec<u8>) -> Vec<u8> {
     let checksum = crate::checksum::with_field_at(&bytes[..BLOCK_BYTES], SEAL.checksum_at);
     SEAL.checksum_at.put(&checksum, &mut bytes);
@@ -34,7 +34,7 @@ fn sealed(mut bytes: Vec<u8>) -> Vec<u8> {
 }
 
 #[test]
-fn what_was_written_is_what_is_read() {
+fn encoding_round_trips() {
     let mut chain = Chain::new();
     chain.epoch = Epoch(5);
     for records in every_kind() {
@@ -48,11 +48,11 @@ fn what_was_written_is_what_is_read() {
         assert_eq!(header.last(), Seq(before.id.seq.0 + records.len() as u64));
         assert_eq!(header.blocks() as usize * BLOCK_BYTES, made.bytes.len());
         let found: Vec<_> = descriptors(&made.bytes, &header).flatten().collect();
-        let said: Vec<_> = found
+        let decoded: Vec<_> = found
             .iter()
             .map(|d| (d.kind, d.volume.0, d.block, d.blocks))
             .collect();
-        assert_eq!(said, records);
+        assert_eq!(decoded, records);
         let control = matches!(records[0].0, Kind::Epoch | Kind::Membership);
         let expected = control.then(|| config(5));
         assert_eq!(config_of(&made.bytes, &header), expected);
@@ -75,7 +75,7 @@ fn every_flipped_bit_of_a_header_is_noticed() {
 }
 
 #[test]
-fn a_block_that_went_astray_does_not_verify() {
+fn a_misdirected_block_fails_verification() {
     let good = Chain::new().write(1).bytes;
     for (what, at) in [
         ("the volume", Header::BYTES + 2),
@@ -94,7 +94,8 @@ fn a_block_that_went_astray_does_not_verify() {
     let here = block_crc(VolumeId(0), 7, &block);
     assert_ne!(here, block_crc(VolumeId(1), 7, &block));
     assert_ne!(here, block_crc(VolumeId(0), 8, &block));
-    // The seed is ten bytes in front, so that volume and block can not stand for each other.
+    // The volume and the block number are separate parts of the seed, so swapping them changes the
+    // CRC.
     assert_ne!(
         block_crc(VolumeId(1), 0, &block),
         block_crc(VolumeId(0), 1, &block)
@@ -102,7 +103,7 @@ fn a_block_that_went_astray_does_not_verify() {
 }
 
 #[test]
-fn a_batch_of_another_length_is_cut_short() {
+fn a_batch_of_the_wrong_length_is_rejected() {
     let bytes = Chain::new().write(2).bytes;
     for length in [
         0,
@@ -119,7 +120,7 @@ fn a_batch_of_another_length_is_cut_short() {
 }
 
 #[test]
-fn what_is_no_header_is_named() {
+fn an_invalid_header_reports_its_fault() {
     assert_eq!(read_header(&[0; BLOCK_BYTES]), Err(BatchFault::Magic));
     let good = Chain::new().write(1).bytes;
     let mut damaged = good.clone();
@@ -201,7 +202,7 @@ fn the_largest_batch_fits_its_header() {
     assert!(draft.fits(384));
     let payload = vec![0; 384 * BLOCK_BYTES];
     draft.push(Kind::Write, VolumeId(0), 0, 384, &payload);
-    assert!(!draft.fits(0), "64 records are all");
+    assert!(!draft.fits(0), "a batch has at most 64 records");
     assert_eq!(draft.payload_blocks(), 384);
     draft.clear();
     draft.push(Kind::Write, VolumeId(0), 0, 384, &payload);
@@ -209,9 +210,10 @@ fn the_largest_batch_fits_its_header() {
     assert_eq!(draft.records().len(), 1);
 }
 
-/// A change of these bytes is a change of the format: raise the version and tell it in `docs/internals/format.md`.
+/// The golden bytes. Changing them changes the format: raise its version, and update
+/// `docs/internals/format.md`.
 #[test]
-fn the_format_of_a_header_is_this() {
+fn a_header_matches_the_golden_bytes() {
     let mut chain = Chain::new();
     chain.epoch = Epoch(2);
     chain.committed = Seq(0x0102);
@@ -232,9 +234,9 @@ fn the_format_of_a_header_is_this() {
     assert!(rest.iter().all(|&b| b == 0));
 }
 
-/// The checksum of a header covers those of the payload, and so all bytes of a batch.
+/// A header's checksum covers the payload CRCs, so it pins every byte of the batch.
 #[test]
-fn every_control_record_has_these_bytes() {
+fn control_records_match_the_golden_checksums() {
     let checksums = [Kind::Epoch, Kind::Membership, Kind::Volumes, Kind::Demote].map(|kind| {
         let blocks = u32::from(kind != Kind::Demote);
         Chain::new().make(&[(kind, 0, 0, blocks)]).header.checksum
@@ -272,11 +274,11 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_it_panic(
+    fn decoding_never_panics(
         rest in proptest::collection::vec(any::<u8>(), 600),
         small in any::<bool>(),
     ) {
-        // Magic and version are right and the checksum fits, so that the fields are looked at.
+        // Keep the magic, version and checksum valid, so that the decoder reaches the fields.
         let mut bytes = Chain::new().write(1).bytes;
         for (at, byte) in (12..).zip(rest) {
             bytes[at] = if small { byte % 4 } else { byte };
@@ -292,7 +294,7 @@ proptest! {
     }
 
     #[test]
-    fn any_batch_comes_back(
+    fn any_batch_round_trips(
         records in proptest::collection::vec((0u8..3, 0u16..16, 0u64..1 << 50, 1u32..7), 1..DESCRIPTORS_MAX),
         committed in 0u64..1000,
         before in 0u64..1 << 40,
@@ -309,10 +311,10 @@ proptest! {
         let made = chain.make(&records);
         let header = verify(&made.bytes).unwrap();
         prop_assert_eq!(header, made.header);
-        let said: Vec<_> = descriptors(&made.bytes, &header)
+        let decoded: Vec<_> = descriptors(&made.bytes, &header)
             .flatten()
             .map(|d| (d.kind, d.volume.0, d.block, d.blocks))
             .collect();
-        prop_assert_eq!(said, records);
+        prop_assert_eq!(decoded, records);
     }
 }

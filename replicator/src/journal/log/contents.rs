@@ -1,4 +1,4 @@
-//! What the records of the log say of the resource: its volumes, its epochs, and who counts.
+//! The state of the resource that the log's records define: volumes, epochs and membership.
 
 use super::{Log, TableAt};
 use crate::meta::config::{ClusterConfig, ConfigAt};
@@ -7,19 +7,24 @@ use crate::types::*;
 use crate::wire::frame::EpochHistory;
 
 impl<B: Clone> Log<B> {
-    /// The record that was appended last brought this table of volumes.
+    /// Registers the volume table that the last appended record introduces.
     pub fn note_volumes(&mut self, volumes: Volumes) {
         let at = self.tail().id.seq;
         self.tables.push(TableAt { at, volumes });
     }
 
-    /// The volumes at the end of the log: what follows has to be about these.
+    /// Returns the volumes at the end of the log. New records must refer to these.
     #[must_use]
     pub fn volumes(&self) -> &Volumes {
-        &self.tables.last().expect("the first one stays").volumes
+        &self
+            .tables
+            .last()
+            .expect("the first table is never removed")
+            .volumes
     }
 
-    /// The volumes that the record after this one is about; `None` if that is too long ago to be known.
+    /// Returns the volumes that apply to the record after `seq`, or `None` if that table is no
+    /// longer kept.
     #[must_use]
     pub fn volumes_after(&self, seq: Seq) -> Option<&Volumes> {
         let table = self.tables.iter().rev().find(|t| t.at <= seq)?;
@@ -32,19 +37,19 @@ impl<B: Clone> Log<B> {
         &self.tables[0].volumes
     }
 
-    /// The record that made the volumes at the applied floor what they are; 0 if none did.
+    /// Returns the record that introduced the volumes at the applied floor, or 0 if no record did.
     #[must_use]
     pub fn applied_volumes_at(&self) -> Seq {
         self.tables[0].at
     }
 
-    /// The number of the first entry that the stores lack and that changes the volumes.
+    /// Returns the number of the first unapplied entry that changes the volumes.
     #[must_use]
     pub fn next_volumes_number(&self) -> Option<u64> {
         self.number_of(self.tables.get(1)?.at)
     }
 
-    /// The tables that the stores lack, in their order.
+    /// Returns the unapplied volume tables, in log order.
     #[must_use]
     pub fn unapplied_volumes(&self) -> &[TableAt] {
         &self.tables[1..]
@@ -66,7 +71,8 @@ impl<B: Clone> Log<B> {
             .collect()
     }
 
-    /// Whether the log holds this very record. What the history of epochs has forgotten its own batches know.
+    /// Returns whether the log contains the record with exactly this epoch and sequence number. The
+    /// entries are checked too, because the epoch history drops old epochs.
     #[must_use]
     pub fn contains(&self, id: RecordId) -> bool {
         let entry = self.number_of(id.seq).and_then(|n| self.entry(n));
@@ -82,7 +88,7 @@ impl<B: Clone> Log<B> {
                     .is_some_and(|e| e.epoch == id.epoch))
     }
 
-    /// The configs from the one at the applied floor on.
+    /// Returns the configs, starting with the one at the applied floor.
     #[must_use]
     pub fn configs(&self) -> &[ConfigAt] {
         &self.configs
@@ -94,15 +100,18 @@ impl<B: Clone> Log<B> {
         self.configs.last()
     }
 
-    /// The latest config that the log up to a record gives, or that came without its record. A config whose record is
-    /// not durable yet may be no config at all after a crash: nobody is told of it.
+    /// Returns the latest config at or before record `seq`, or a config that arrived without its
+    /// record.
+    ///
+    /// Callers use the limit to avoid reporting a config whose record is not durable yet, and could
+    /// vanish in a crash.
     #[must_use]
     pub fn config_at(&self, seq: Seq) -> Option<&ConfigAt> {
         let counts = |c: &&ConfigAt| c.at.seq <= seq || Some(c.at) == self.adopted;
         self.configs.iter().rev().find(counts)
     }
 
-    /// The config that a forced promotion goes on with, from the end of the log on (protocol D2).
+    /// Installs the config of a forced promotion, effective from the log's tail (protocol D2).
     pub fn fork(&mut self, config: ClusterConfig) {
         self.configs.push(ConfigAt {
             at: self.tail().id,
@@ -110,7 +119,8 @@ impl<B: Clone> Log<B> {
         });
     }
 
-    /// A config that came without its record: to a fresh node (protocol D3), or to a witness, in place of the one before.
+    /// Replaces all configs with one that arrived without its record. This happens on a fresh node
+    /// (protocol D3) and on a witness.
     pub fn adopt_config(&mut self, config: ConfigAt) {
         self.adopted = Some(config.at);
         self.configs.clear();

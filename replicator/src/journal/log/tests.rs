@@ -2,7 +2,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::journal::batch::{DESCRIPTORS_MAX, descriptors};
-use crate::journal::testing::{Chain, Made, RING_BLOCKS};
+use crate::journal::testing::{Chain, RING_BLOCKS, TestBatch};
 
 mod model;
 
@@ -21,7 +21,7 @@ fn empty(ring_blocks: u64, descriptors_max: usize) -> Log<u64> {
     Log::new(parts, descriptors_max)
 }
 
-fn add(log: &mut Log<u64>, made: &Made) -> u64 {
+fn add(log: &mut Log<u64>, made: &TestBatch) -> u64 {
     let records: Vec<_> = descriptors(&made.bytes, &made.header).flatten().collect();
     let config = crate::journal::batch::config_of(&made.bytes, &made.header);
     let buffer = made.header.first.0;
@@ -40,7 +40,7 @@ fn history(firsts: &[(u64, u64)]) -> EpochHistory {
 }
 
 #[test]
-fn places_follow_each_other() {
+fn batches_get_consecutive_positions() {
     let mut log = empty(RING_BLOCKS, 100);
     let mut chain = Chain::new();
     assert_eq!(log.tail(), Tail::default());
@@ -92,7 +92,7 @@ fn a_batch_across_the_end_of_the_ring_has_two_parts() {
 }
 
 #[test]
-fn there_is_room_for_what_recovery_does_not_need() {
+fn ring_space_is_reused_only_when_recovery_no_longer_needs_it() {
     let mut log = empty(100, 3);
     let mut chain = Chain::new();
     assert!(log.has_room(100, 1, 0) && !log.has_room(101, 1, 0));
@@ -104,7 +104,7 @@ fn there_is_room_for_what_recovery_does_not_need() {
     assert!(log.has_room(10, 1, 0) && !log.has_room(11, 1, 0));
     log.set_durable(2);
     log.set_applied(1);
-    // Applied, but a crash would still begin before it.
+    // The batch is applied, but recovery would still begin before it.
     assert!(!log.has_room(11, 1, 0));
     let floor = log.applied_floor();
     assert_eq!(floor.position, 45);
@@ -119,7 +119,7 @@ fn there_is_room_for_what_recovery_does_not_need() {
 
 /// Batches of one block fill the list of batches before they fill the ring.
 #[test]
-fn many_small_batches_wait_until_a_crash_needs_the_oldest_no_longer() {
+fn a_full_entry_list_has_room_once_the_floor_advances() {
     let mut log = empty(RING_BLOCKS, 1 << 20);
     let mut chain = Chain::new();
     let zero = crate::journal::batch::Kind::Zero {
@@ -133,7 +133,7 @@ fn many_small_batches_wait_until_a_crash_needs_the_oldest_no_longer() {
     assert_eq!(batches, RING_BLOCKS / 2);
     log.set_durable(batches);
     log.set_applied(batches);
-    assert!(!log.has_room(1, 1, 0), "the superblock does not say so yet");
+    assert!(!log.has_room(1, 1, 0), "the floor is not durable yet");
     log.set_floor_position(log.applied_floor().position);
     assert!(log.has_room(1, 1, 0));
     add(&mut log, &chain.make(&[(zero, 0, 0, 1)]));
@@ -141,7 +141,7 @@ fn many_small_batches_wait_until_a_crash_needs_the_oldest_no_longer() {
 }
 
 #[test]
-fn a_cut_takes_epochs_configs_and_records_with_it() {
+fn a_cut_removes_epochs_configs_and_records() {
     let mut log = empty(RING_BLOCKS, 100);
     let mut chain = Chain::new();
     for made in [
@@ -169,7 +169,7 @@ fn a_cut_takes_epochs_configs_and_records_with_it() {
     log.cut_after(Seq(1));
     assert_eq!(log.tail().id, id(1, 1));
     assert_eq!(log.config().map(|c| c.at), Some(id(1, 1)));
-    // What comes next takes the place and the number of what was cut.
+    // The next batch reuses the position and the entry number of the first cut batch.
     chain.tail = log.tail();
     assert_eq!(add(&mut log, &chain.epoch(5)), 1);
     assert_eq!(log.entry(1).map(|e| e.position), Some(2));
@@ -190,8 +190,8 @@ fn a_record_is_known_after_more_epochs_than_the_history_holds() {
 }
 
 #[test]
-#[should_panic(expected = "what is applied is never cut")]
-fn what_is_applied_is_never_cut() {
+#[should_panic(expected = "applied records are never cut")]
+fn applied_records_are_never_cut() {
     let mut log = empty(RING_BLOCKS, 100);
     let mut chain = Chain::new();
     add(&mut log, &chain.write(1));
@@ -211,7 +211,7 @@ fn a_batch_is_never_cut_in_two() {
 
 #[test]
 #[should_panic(expected = "a batch is chained to the one before it")]
-fn a_batch_with_the_name_of_the_next_and_another_past_is_not_taken() {
+fn appending_a_batch_with_a_broken_chain_panics() {
     let mut log = empty(RING_BLOCKS, 100);
     let mut chain = Chain::new();
     add(&mut log, &chain.write(1));
@@ -247,10 +247,10 @@ fn the_config_at_a_floor_is_the_last_one_below() {
     assert_eq!(at(&log, 3), Some(3));
 }
 
-/// Protocol C1, with the ends that its wording is about.
+/// Checks protocol C1 and its edge cases.
 #[test]
 fn the_last_common_record_is_in_the_newest_shared_epoch_at_its_nearer_end() {
-    /// The first records of its epochs, and its tail.
+    /// A log: the first record of each epoch, and the tail.
     type Side = (&'static [(u64, u64)], (u64, u64));
     type Row = (Side, Side, Option<(u64, u64)>);
     let table: [Row; 10] = [
@@ -258,19 +258,19 @@ fn the_last_common_record_is_in_the_newest_shared_epoch_at_its_nearer_end() {
         ((&[(1, 1)], (1, 9)), (&[(1, 1)], (1, 9)), Some((1, 9))),
         ((&[(1, 1)], (1, 9)), (&[(1, 1)], (1, 5)), Some((1, 5))),
         ((&[(1, 1)], (1, 5)), (&[(1, 1)], (1, 9)), Some((1, 5))),
-        // A tail that a newer epoch left out.
+        // One log has a tail that a newer epoch cut.
         (
             (&[(1, 1), (2, 6)], (2, 8)),
             (&[(1, 1)], (1, 9)),
             Some((1, 5)),
         ),
-        // Behind by an epoch.
+        // One log is behind by an epoch.
         (
             (&[(1, 1), (2, 6)], (2, 8)),
             (&[(1, 1)], (1, 3)),
             Some((1, 3)),
         ),
-        // Both went on from the same record in epochs of their own.
+        // The logs diverged, each in its own epoch.
         (
             (&[(1, 1), (3, 6)], (3, 8)),
             (&[(1, 1), (2, 4)], (2, 20)),
@@ -282,7 +282,7 @@ fn the_last_common_record_is_in_the_newest_shared_epoch_at_its_nearer_end() {
             (&[(1, 1), (2, 4), (3, 7)], (3, 8)),
             Some((2, 6)),
         ),
-        // An epoch of the same number that began elsewhere is not the same.
+        // Two epochs with the same number but different first records are not shared.
         (
             (&[(1, 1), (2, 4)], (2, 9)),
             (&[(1, 1), (2, 5)], (2, 9)),
@@ -301,7 +301,7 @@ fn the_last_common_record_is_in_the_newest_shared_epoch_at_its_nearer_end() {
     }
 }
 
-/// A log as a list of the epochs of its records.
+/// Returns the epoch history and tail of a log that is given as the epoch of each record.
 fn history_of(records: &[u64]) -> (EpochHistory, RecordId) {
     let mut history = EpochHistory::new();
     for (seq, &epoch) in (1..).zip(records) {
@@ -316,7 +316,8 @@ fn history_of(records: &[u64]) -> (EpochHistory, RecordId) {
 }
 
 proptest! {
-    /// Logs as the protocol makes them: each epoch's Primary goes on from some prefix of an earlier one's log.
+    /// Generates logs as the protocol does: each epoch's Primary continues a prefix of an earlier
+    /// log.
     #[test]
     fn two_logs_are_equal_up_to_the_last_common_record(
         terms in proptest::collection::vec((any::<prop::sample::Index>(), any::<prop::sample::Index>(), 1usize..5), 1..12),

@@ -2,23 +2,24 @@ use std::ops::Range;
 
 use super::*;
 use crate::journal::batch::{Draft, Kind, Place, descriptors};
-use crate::journal::testing::{Chain, Disk, Made, RING_BLOCKS, superblock};
+use crate::journal::testing::{Chain, Disk, RING_BLOCKS, TestBatch, superblock};
 
 mod crashes;
 
-/// The epoch's record and writes of 1 to 4 blocks, six batches in all.
-fn log_of(chain: &mut Chain) -> Vec<Made> {
+/// Returns six batches: an epoch record, and five writes of 1 to 4 blocks.
+fn log_of(chain: &mut Chain) -> Vec<TestBatch> {
     let mut made = vec![chain.epoch(1)];
     made.extend([1, 3, 2, 1, 4].map(|blocks| chain.write(blocks)));
     made
 }
 
-fn six() -> Vec<Made> {
+fn six() -> Vec<TestBatch> {
     log_of(&mut Chain::new())
 }
 
-/// A superblock that says: applied through batch `applied`, acknowledged through batch `acked`.
-fn node(log: &[Made], applied: Option<usize>, acked: Option<usize>) -> Superblock {
+/// Returns a superblock that has applied through batch `applied`, and acknowledged through batch
+/// `acked`.
+fn node(log: &[TestBatch], applied: Option<usize>, acked: Option<usize>) -> Superblock {
     let mut superblock = superblock();
     if let Some(applied) = applied {
         superblock.applied = log[applied].tail();
@@ -38,7 +39,7 @@ fn node(log: &[Made], applied: Option<usize>, acked: Option<usize>) -> Superbloc
     superblock
 }
 
-/// What every scan has to keep to, whatever it finds.
+/// Scans the disk, and asserts the invariants that hold for every scan.
 fn scanned(superblock: &Superblock, disk: &mut Disk) -> Scanned {
     let found = scan(superblock, disk);
     let parts = &found.parts;
@@ -65,15 +66,15 @@ fn end_of(found: &Scanned) -> RecordId {
     parts.entries.last().map_or(parts.start.id, Entry::id)
 }
 
-/// The row, the decision and how many batches of `log` the scan took.
-fn verdict(found: &Scanned, log: &[Made]) -> (char, Decision, usize) {
+/// Returns the table row, the decision, and the number of batches of `log` that the scan accepted.
+fn verdict(found: &Scanned, log: &[TestBatch]) -> (char, Decision, usize) {
     let end = end_of(found);
     let taken = log.iter().take_while(|m| m.header.last_id() <= end).count();
     (found.end.label, found.end.decision, taken)
 }
 
 #[test]
-fn the_table_says_something_about_every_combination() {
+fn the_decision_table_covers_every_combination() {
     let rows = [
         // seen, then (acknowledged, survivors): (no, no), (no, yes), (yes, no), (yes, yes)
         (Seen::Next, "AAAA"),
@@ -93,7 +94,7 @@ fn the_table_says_something_about_every_combination() {
             let lossless = case.decision != Decision::Damaged;
             assert!(
                 !(acknowledged && seen != Seen::Next && lossless),
-                "what was acknowledged is never cut"
+                "acknowledged records are never cut"
             );
         }
     }
@@ -134,7 +135,7 @@ fn a_clean_end_loses_nothing() {
 }
 
 #[test]
-fn the_committed_floor_is_the_greatest_that_anything_says() {
+fn the_committed_floor_is_the_highest_in_log_or_superblock() {
     let mut chain = Chain::new();
     let mut log = vec![chain.epoch(1), chain.write(1)];
     chain.committed = Seq(2);
@@ -152,7 +153,7 @@ fn the_committed_floor_is_the_greatest_that_anything_says() {
         scanned(&superblock, &mut Disk::with(&log)).committed,
         Seq(3)
     );
-    // A floor beyond the log that is left is of no use.
+    // The committed floor is capped at the end of the surviving log.
     let found = scanned(&superblock, &mut Disk::with(&log[..2]));
     assert_eq!(
         (found.committed, found.end.decision),
@@ -161,24 +162,24 @@ fn the_committed_floor_is_the_greatest_that_anything_says() {
 }
 
 #[test]
-fn a_demotion_is_known_when_it_is_the_end_and_committed() {
+fn a_demotion_is_detected_if_it_is_last_and_committed() {
     let mut chain = Chain::new();
     let mut log = vec![chain.epoch(1), chain.write(1), chain.demote()];
     let mut superblock = node(&log, Some(1), Some(2));
     assert!(!scanned(&superblock, &mut Disk::with(&log)).demoted);
     superblock.committed = Seq(3);
     assert!(scanned(&superblock, &mut Disk::with(&log)).demoted);
-    // Also when the stores have it already.
+    // The demotion is also found when its record is already applied.
     let drained = node(&log, Some(2), Some(2));
     assert!(scanned(&drained, &mut Disk::with(&log)).demoted);
-    // Not when somebody was promoted after it.
+    // A later promotion cancels it.
     log.push(chain.epoch(2));
     assert!(!scanned(&drained, &mut Disk::with(&log)).demoted);
     superblock.committed = Seq(4);
     assert!(!scanned(&superblock, &mut Disk::with(&log)).demoted);
 }
 
-/// What a crash leaves of the last batch if it got through this far, over zeroes and over old bytes.
+/// Tears the last batch after each sector, over zeroes and over old data.
 #[test]
 fn a_torn_tail_is_cut_wherever_it_is_torn() {
     let log = six();
@@ -200,7 +201,7 @@ fn a_torn_tail_is_cut_wherever_it_is_torn() {
             assert_eq!(verdict(&found, &log), expected, "{old} {sectors}");
             assert_eq!(found.damaged_until, RecordId::NONE);
         }
-        // The other way round: the end is there, the beginning is not.
+        // The reverse case: the batch's end reached the disk, but its beginning did not.
         for sectors in 1..last.bytes.len() / 512 {
             let mut disk = Disk::with(&log);
             disk.put_at(last.position, &vec![0x55; sectors * 512]);
@@ -220,9 +221,10 @@ fn a_torn_write_that_was_acknowledged_is_damage() {
 }
 
 #[test]
-fn an_acknowledged_record_is_missed_behind_the_uncut_tail_of_an_older_epoch() {
-    // Batches 4 and 5 of epoch 1 were cut for two of epoch 2, which were acknowledged and which the disk has lost: the older
-    // ones are still there, chained, and as long.
+fn an_old_tail_does_not_hide_the_loss_of_an_acknowledged_record() {
+    // Batches 4 and 5 of epoch 1 were cut, and replaced by two batches of epoch 2. The disk lost
+    // those two after they were acknowledged. The old batches are still there, correctly chained
+    // and with the same sequence numbers.
     let mut chain = Chain::new();
     let old = log_of(&mut chain);
     let mut lost = chain.clone();
@@ -236,13 +238,13 @@ fn an_acknowledged_record_is_missed_behind_the_uncut_tail_of_an_older_epoch() {
         let found = scanned(&superblock, &mut Disk::with(&old));
         assert_eq!(verdict(&found, &old), ('B', Decision::Damaged, 6));
         assert_eq!(found.damaged_until, acked.header.last_id());
-        // It is those that were committed, and not the ones with their numbers.
+        // The lost records were committed, not the old records with the same numbers.
         assert_eq!(found.committed, superblock.applied.id.seq);
     }
 }
 
 #[test]
-fn rot_below_what_was_acknowledged_is_damage() {
+fn corruption_in_acknowledged_records_is_damage() {
     let log = six();
     let acked = node(&log, Some(1), Some(4));
     for (batch, byte) in [
@@ -259,7 +261,7 @@ fn rot_below_what_was_acknowledged_is_damage() {
         disk.block(place)[byte % BLOCK_BYTES] ^= 0x10;
         let found = scanned(&acked, &mut disk);
         assert_eq!(verdict(&found, &log), ('B', Decision::Damaged, batch));
-        // What is still there behind the damage may have been acknowledged too.
+        // The batches that survive after the damage may have been acknowledged too.
         assert_eq!(found.damaged_until, log[5].header.last_id());
     }
 }
@@ -271,14 +273,14 @@ fn damage_lasts_until_the_log_reaches_beyond_it() {
     superblock.damaged_until = log[4].header.last_id();
     let found = scanned(&superblock, &mut Disk::with(&log[..4]));
     assert_eq!(found.damaged_until, log[4].header.last_id());
-    // Nothing at the end proves it, and still it is remembered.
+    // The log ends cleanly, but the recorded damage still applies.
     superblock.acked = log[2].header.last_id();
     let found = scanned(&superblock, &mut Disk::with(&log[..4]));
     assert_eq!(verdict(&found, &log), ('D', Decision::End, 4));
     assert_eq!(found.damaged_until, log[4].header.last_id());
     let found = scanned(&superblock, &mut Disk::with(&log[..5]));
     assert_eq!(found.damaged_until, RecordId::NONE);
-    // An earlier damage that reached further counts on.
+    // Earlier damage that reached further still applies.
     superblock.damaged_until.seq = Seq(50);
     let mut disk = Disk::with(&log);
     disk.block(log[2].position)[9] ^= 1;
@@ -307,7 +309,7 @@ fn a_hole_among_writes_in_flight_is_cut() {
 }
 
 #[test]
-fn a_floor_known_to_a_batch_in_flight_proves_nothing_of_this_disk() {
+fn a_survivors_committed_floor_does_not_prove_local_durability() {
     let mut chain = Chain::new();
     let mut log = vec![chain.epoch(1), chain.write(1), chain.write(1)];
     chain.committed = Seq(2);
@@ -315,7 +317,7 @@ fn a_floor_known_to_a_batch_in_flight_proves_nothing_of_this_disk() {
     let superblock = node(&log, Some(0), Some(0));
     let mut disk = Disk::with([&log[0], &log[2], &log[3]]);
     let found = scanned(&superblock, &mut disk);
-    // The peers committed record 2; this node may never have had it durable, nor said so.
+    // The peers committed record 2. This node may never have made it durable or acknowledged it.
     assert_eq!(verdict(&found, &log), ('H', Decision::Cut, 1));
     let mut disk = Disk::with([&log[0], &log[1], &log[3]]);
     let found = scanned(&superblock, &mut disk);
@@ -349,7 +351,7 @@ fn a_hole_that_was_durable_before_a_later_batch_began_is_damage() {
 }
 
 #[test]
-fn a_long_tail_that_was_cut_proves_nothing_of_what_is_written_over_it() {
+fn a_long_cut_tail_does_not_turn_a_torn_write_into_damage() {
     let mut chain = Chain::new();
     let mut log = vec![chain.epoch(1), chain.write(1)];
     let mut newer = chain.clone();
@@ -358,7 +360,7 @@ fn a_long_tail_that_was_cut_proves_nothing_of_what_is_written_over_it() {
     }
     let mut disk = Disk::with(&log);
     log.truncate(2);
-    // The first write after the cut is torn: its header is there, or not even that.
+    // The writes after the cut are torn: first within the header, then within the payload.
     let first = newer.epoch(2);
     let torn = newer.write(3);
     let mut superblock = node(&log, Some(0), Some(1));
@@ -373,8 +375,8 @@ fn a_long_tail_that_was_cut_proves_nothing_of_what_is_written_over_it() {
     assert_eq!(verdict(&found, &log), ('F', Decision::Cut, 3));
 }
 
-/// Batches until the ring was overwritten once and `blocks` more.
-fn more_than_a_lap(chain: &mut Chain, blocks: u64) -> Vec<Made> {
+/// Returns batches that fill one lap of the ring and `blocks` more blocks.
+fn more_than_a_lap(chain: &mut Chain, blocks: u64) -> Vec<TestBatch> {
     let mut log = vec![chain.epoch(1)];
     while chain.tail.position < RING_BLOCKS + blocks {
         log.push(chain.write(1 + (chain.tail.id.seq.0 % 23) as u32));
@@ -384,7 +386,7 @@ fn more_than_a_lap(chain: &mut Chain, blocks: u64) -> Vec<Made> {
 
 #[test]
 fn bytes_of_an_earlier_lap_end_the_log() {
-    // Behind the end there is a batch of the first lap, then the middle of one.
+    // The log's end is followed by a batch of the first lap, or by the middle of one.
     for (blocks, expected) in [(2, 'E'), (1, 'G')] {
         let mut chain = Chain::new();
         let mut log = vec![chain.epoch(1), chain.write(3)];
@@ -424,7 +426,8 @@ fn the_cut_tail_of_an_older_epoch_is_not_the_log() {
     let mut newer = chain.clone();
     newer.tail = log[3].tail();
     log.truncate(4);
-    // Behind the new end begins a batch of the cut tail, or the middle of one; others follow.
+    // The new end is followed by a batch of the cut tail, or by the middle of one, and then by more
+    // of them.
     log.push(newer.epoch(2));
     for (label, decision) in [('E', Decision::End), ('G', Decision::Cut)] {
         if label == 'G' {
@@ -441,7 +444,7 @@ fn the_cut_tail_of_an_older_epoch_is_not_the_log() {
 }
 
 #[test]
-fn a_batch_with_the_right_name_and_another_past_is_not_taken() {
+fn a_batch_with_the_right_id_and_a_broken_chain_is_rejected() {
     let log = six();
     let mut other = Chain::new();
     other.tail = log[3].tail();
@@ -453,9 +456,9 @@ fn a_batch_with_the_right_name_and_another_past_is_not_taken() {
 }
 
 #[test]
-fn a_batch_that_went_astray_is_not_taken() {
+fn a_misdirected_batch_is_rejected() {
     let log = six();
-    // Batch 3 was written where batch 4 belongs, and its own place kept what it had.
+    // Batch 3 was written to the position of batch 4, and its own position is unchanged.
     let mut disk = Disk::with(&log[..3]);
     disk.put_at(log[4].position, &log[3].bytes);
     let found = scanned(&node(&log, Some(1), Some(3)), &mut disk);
@@ -475,7 +478,8 @@ fn the_batches_of_another_resource_or_history_are_not_the_log() {
         let theirs = log_of(&mut foreign);
         let found = scanned(&superblock(), &mut Disk::with(&theirs));
         assert_eq!(verdict(&found, &log), ('E', Decision::End, 0));
-        // Chained to one of ours it is not ours either, nor does it prove that ours went on.
+        // A foreign batch that is chained to this log is neither accepted nor counted as a
+        // survivor.
         let mut disk = Disk::with(&log[..4]);
         foreign.tail = log[3].tail();
         disk.put(&foreign.write(1));
@@ -486,7 +490,7 @@ fn the_batches_of_another_resource_or_history_are_not_the_log() {
 }
 
 #[test]
-fn a_log_goes_on_across_the_end_of_the_ring() {
+fn a_log_wraps_around_the_end_of_the_ring() {
     for before in 1..12 {
         let mut chain = Chain::at(3 * RING_BLOCKS - before);
         let log = log_of(&mut chain);
@@ -504,7 +508,7 @@ fn a_log_goes_on_across_the_end_of_the_ring() {
 }
 
 #[test]
-fn what_can_not_be_read_is_damage() {
+fn an_unreadable_block_is_damage() {
     let log = six();
     let blocks: Range<u64> = log[2].position..log[3].end();
     for block in blocks {
@@ -531,7 +535,7 @@ fn a_fault_past_the_end_hides_nothing_and_costs_few_reads() {
         assert_eq!(verdict(&found, &log), ('D', Decision::End, 6));
         assert!(disk.reads < 6000, "{} reads", disk.reads);
     }
-    // A disk that gives nothing at all is not asked for every block of the ring.
+    // If every read fails, the scan gives up early.
     let mut disk = Disk::with(&log);
     disk.unreadable.extend(0..=RING_BLOCKS);
     let found = scanned(&node(&log, Some(1), Some(1)), &mut disk);
@@ -540,8 +544,9 @@ fn a_fault_past_the_end_hides_nothing_and_costs_few_reads() {
 }
 
 #[test]
-fn what_was_never_written_is_not_read() {
-    // A young ring, and one whose end is near the end of the device, so that what may follow is at its beginning.
+fn holes_are_not_read() {
+    // Test a new ring, and a log that ends near the end of the device, so that the search for
+    // survivors wraps around.
     let mut chain = Chain::new();
     let mut late = Chain::new();
     late.tail.position = RING_BLOCKS - 20;
@@ -549,7 +554,7 @@ fn what_was_never_written_is_not_read() {
         let from = log[0].position;
         let mut superblock = node(&log, None, Some(4));
         superblock.applied.position = from;
-        // One that was in flight past a hole, and one that can not be read there.
+        // Test an intact log, a survivor after a hole, and an unreadable block after the end.
         for (lost, unreadable) in [(None, None), (Some(4), None), (None, Some(1500))] {
             if let Some(lost) = lost {
                 log.remove(lost);
@@ -586,7 +591,7 @@ fn history_reaches_back_as_far_as_the_ring_holds_it() {
 }
 
 #[test]
-fn a_start_does_not_wait_for_all_that_a_large_ring_holds() {
+fn the_scan_of_applied_batches_is_limited() {
     let mut chain = Chain::new();
     let log = more_than_a_lap(&mut chain, 40);
     let mut disk = Disk::with(&log);
@@ -599,7 +604,7 @@ fn a_start_does_not_wait_for_all_that_a_large_ring_holds() {
 }
 
 #[test]
-fn history_ends_where_a_write_past_the_end_took_a_payload() {
+fn history_ends_at_an_overwritten_payload() {
     let mut chain = Chain::new();
     let log = more_than_a_lap(&mut chain, 100);
     let mut disk = Disk::with(&log);
@@ -633,9 +638,10 @@ fn a_chain_of_many_epochs_keeps_the_newest() {
     assert_eq!(found.parts.configs.len(), 70);
 }
 
-/// Nobody writes such a ring, since what a start needs is never overwritten. But all its checksums can be right.
+/// No node writes such a ring, because the start of recovery is never overwritten. All its
+/// checksums can still be valid.
 #[test]
-fn a_batch_that_reaches_over_the_beginning_of_the_log_is_not_taken() {
+fn a_batch_that_overlaps_the_start_of_the_log_is_rejected() {
     let mut chain = Chain::new();
     let zero = Kind::Zero {
         may_deallocate: true,
@@ -644,7 +650,7 @@ fn a_batch_that_reaches_over_the_beginning_of_the_log_is_not_taken() {
     log.extend([383; 10].map(|blocks| chain.write(blocks)));
     log.push(chain.write(252));
     assert_eq!(chain.tail.position, RING_BLOCKS - 1);
-    // Its payload is the first batch, which lies there.
+    // The last batch wraps around, so its payload block is the first batch.
     let mut draft = Draft::default();
     draft.push(Kind::Write, VolumeId(0), 0, 1, &log[0].bytes);
     let place = Place {

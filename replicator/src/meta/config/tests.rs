@@ -19,7 +19,7 @@ const JOINING: u8 = 4;
 const STOPPED: u8 = 8;
 
 #[test]
-fn what_was_written_is_what_is_read() {
+fn encoding_round_trips() {
     assert_eq!(read(&bytes(&config(3))), Some(config(3)));
     assert_eq!(read(&[0; ClusterConfig::BYTES]), None);
 }
@@ -35,7 +35,7 @@ fn standing_is_counted_by_incarnation() {
 }
 
 #[test]
-fn a_node_that_counts_for_nothing_may_join_or_be_stopped_and_not_both() {
+fn counting_joining_and_stopped_are_mutually_exclusive() {
     let flags = 16 + 2 * 88 + 1;
     for (bits, is_fed) in [(0, false), (JOINING, true), (STOPPED, true)] {
         let mut bytes = bytes(&config(1));
@@ -54,7 +54,7 @@ fn a_node_that_counts_for_nothing_may_join_or_be_stopped_and_not_both() {
 }
 
 #[test]
-fn a_changed_standing_takes_the_place_of_whatever_had_the_name() {
+fn a_new_standing_replaces_the_entry_with_the_same_name() {
     let config = config(4);
     let name = Name::from("b").unwrap();
     let changed = config
@@ -76,7 +76,7 @@ fn a_changed_standing_takes_the_place_of_whatever_had_the_name() {
 }
 
 #[test]
-fn a_config_that_no_record_can_carry_is_refused() {
+fn a_malformed_config_is_rejected() {
     let node = |index: usize| 16 + index * 88;
     for (what, at, new) in [
         ("no version", 0, &[0u8][..]),
@@ -106,7 +106,7 @@ fn a_config_that_no_record_can_carry_is_refused() {
 
 proptest! {
     #[test]
-    fn no_bytes_make_it_panic(
+    fn decoding_never_panics(
         scribbles in proptest::collection::vec((0..ClusterConfig::BYTES, any::<u8>()), 0..40),
     ) {
         let mut bytes = bytes(&config(1));

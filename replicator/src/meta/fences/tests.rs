@@ -2,7 +2,7 @@ use super::*;
 use crate::layout::Field;
 
 #[test]
-fn a_fence_is_above_whatever_ends_an_earlier_one() {
+fn a_new_fence_supersedes_the_unfence_of_an_earlier_one() {
     let never = FenceMark::default();
     let first = never.fenced_anew();
     let ended = first.unfenced();
@@ -15,7 +15,7 @@ fn a_fence_is_above_whatever_ends_an_earlier_one() {
 }
 
 #[test]
-fn the_order_in_which_marks_are_heard_of_does_not_matter() {
+fn the_order_in_which_marks_arrive_does_not_matter() {
     let mark = FenceMark::default().fenced_anew();
     let all = [mark, mark.unfenced(), mark.fenced_anew()];
     for order in [[0, 1, 2], [2, 1, 0], [1, 2, 0], [1, 0, 2]] {

@@ -8,7 +8,7 @@ fn label() -> Vec<u8> {
 }
 
 #[test]
-fn a_journal_is_known_by_its_label() {
+fn a_matching_label_is_accepted() {
     assert_eq!(check(&superblock(), &label()), Ok(()));
 }
 
@@ -20,14 +20,14 @@ fn another_nodes_journal_is_foreign() {
 }
 
 #[test]
-fn another_size_is_named() {
+fn a_size_mismatch_is_reported() {
     let mut other = superblock();
     other.journal_bytes += BLOCK_BYTES_U64;
     assert_eq!(check(&other, &label()), Err(LabelError::Size));
 }
 
 #[test]
-fn another_version_is_named() {
+fn a_version_mismatch_is_reported() {
     let mut block = label();
     block[8] = 2;
     block[40..44].fill(0);
@@ -49,7 +49,7 @@ fn every_flipped_bit_of_a_label_is_noticed() {
 }
 
 #[test]
-fn what_is_no_label_is_none() {
+fn arbitrary_blocks_are_not_labels() {
     for block in [
         vec![],
         vec![0; 10],
@@ -60,9 +60,10 @@ fn what_is_no_label_is_none() {
     }
 }
 
-/// A change of these bytes is a change of the format: raise the version and tell it in `docs/internals/format.md`.
+/// The golden bytes. Changing them changes the format: raise its version, and update
+/// `docs/internals/format.md`.
 #[test]
-fn the_format_is_this() {
+fn the_encoding_matches_the_golden_bytes() {
     let block = label();
     let hex: String = block[..44].iter().map(|b| format!("{b:02x}")).collect();
     let golden = "5250504a4f55524e01000000000000000100000000000000\
@@ -72,7 +73,7 @@ fn the_format_is_this() {
 }
 
 #[test]
-fn a_created_node_is_found_again() {
+fn a_new_node_reads_back_as_fresh() {
     let volumes = superblock().volumes;
     let params = FormatParams {
         resource: superblock().resource,
@@ -96,7 +97,7 @@ fn a_created_node_is_found_again() {
 }
 
 #[test]
-fn a_created_witness_is_its_metadata() {
+fn a_new_witness_has_metadata_and_no_journal() {
     let meta = format_witness(superblock().resource, superblock().node, Incarnation(77));
     assert_eq!(meta.len() as u64, META_BYTES);
     let copies = std::array::from_fn(|copy| {

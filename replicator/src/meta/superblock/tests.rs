@@ -29,7 +29,7 @@ fn version(version: u64) -> Superblock {
     }
 }
 
-/// That the first few nodes are fenced.
+/// Returns marks in which the first `fenced` nodes are fenced.
 fn marks(fenced: usize) -> StoredMarks {
     let mut marks = StoredMarks::default();
     let mut mark = FenceMark::default();
@@ -40,7 +40,7 @@ fn marks(fenced: usize) -> StoredMarks {
     marks
 }
 
-/// With every field in use.
+/// Returns a superblock in which nearly every field is set.
 fn full() -> Superblock {
     let id = |epoch, seq| RecordId {
         epoch: Epoch(epoch),
@@ -86,7 +86,7 @@ fn full() -> Superblock {
 }
 
 #[test]
-fn what_was_written_is_what_is_read() {
+fn encoding_round_trips() {
     for superblock in [superblock(), full()] {
         for (index, block) in copies_of(&superblock).iter().enumerate() {
             let read = Superblock::decode(index, block).unwrap();
@@ -113,7 +113,7 @@ fn every_flipped_bit_is_noticed() {
 }
 
 #[test]
-fn a_copy_counts_in_its_own_place_only() {
+fn a_copy_is_valid_only_at_its_own_offset() {
     let copies = copies_of(&full());
     for (at, block) in copies.iter().enumerate() {
         for place in 0..COPIES {
@@ -121,7 +121,8 @@ fn a_copy_counts_in_its_own_place_only() {
             assert_eq!(read.is_some(), place == at);
         }
     }
-    // Copy 1 went to the place of copy 2 and took it: one copy of the new version is left, which is not enough.
+    // Copy 1 was misdirected onto copy 2. It is the only copy of the new version, which is not
+    // enough.
     let (old, new) = (copies_of(&version(1)), copies_of(&version(2)));
     let strayed = [old[0], old[1], new[1], old[3]];
     assert_eq!(chosen(&strayed), Ok(version(1)));
@@ -131,8 +132,8 @@ fn a_copy_counts_in_its_own_place_only() {
     );
 }
 
-/// Every state in which a crash can leave an update: a copy has its old or its new contents, or is torn; the second
-/// pair is only touched once the first is whole.
+/// Checks every state in which a crash can leave an update. Each copy is old, new or torn, and the
+/// second pair is written only after the first pair is complete.
 #[test]
 fn a_crash_leaves_the_old_superblock_or_the_new_one() {
     let (old, new) = (version(7), version(8));
@@ -140,7 +141,8 @@ fn a_crash_leaves_the_old_superblock_or_the_new_one() {
     let mut torn = is;
     for (torn, was) in torn.iter_mut().zip(&was) {
         torn[512..].copy_from_slice(&was[512..]);
-        // Nothing of the two versions is in their last sectors: make it so.
+        // The two versions may differ only in the first sector, so corrupt that sector to make the
+        // copy torn.
         torn[100] ^= 0x80;
     }
     let contents = [&was, &torn, &is];
@@ -159,7 +161,7 @@ fn a_crash_leaves_the_old_superblock_or_the_new_one() {
     }
 }
 
-/// The states of a crash in an update that writes the copies in this order.
+/// Returns all states in which a crash can leave an update that writes the copies in `order`.
 fn crashes(was: &Copies, is: &Copies, order: [usize; COPIES]) -> Vec<Copies> {
     let mut states = Vec::new();
     for state in 0..18 {
@@ -184,7 +186,7 @@ fn crashes(was: &Copies, is: &Copies, order: [usize; COPIES]) -> Vec<Copies> {
 
 /// A crash may leave the new version in two copies only. The next update must not begin with those.
 #[test]
-fn a_second_crash_never_goes_behind_what_the_first_left() {
+fn a_second_crash_never_reverts_to_an_older_version() {
     let versions: Vec<_> = (7..10).map(version).collect();
     let copies: Vec<_> = versions.iter().map(copies_of).collect();
     let in_order = std::array::from_fn(|copy| copy);
@@ -205,7 +207,7 @@ fn a_second_crash_never_goes_behind_what_the_first_left() {
 }
 
 #[test]
-fn one_rotten_copy_does_no_harm() {
+fn one_corrupt_copy_is_harmless() {
     let good = copies_of(&full());
     for rotten in 0..COPIES {
         for contents in [[0; BLOCK_BYTES], [0xff; BLOCK_BYTES], [0x5a; BLOCK_BYTES]] {
@@ -213,7 +215,7 @@ fn one_rotten_copy_does_no_harm() {
             copies[rotten] = contents;
             assert_eq!(chosen(&copies), Ok(full()));
         }
-        // An older one that was not overwritten, by a lost write, does none either.
+        // An outdated copy, left by a lost write, is harmless too.
         let mut copies = good;
         copies[rotten] = copies_of(&version(1))[rotten];
         assert_eq!(chosen(&copies), Ok(full()));
@@ -221,7 +223,7 @@ fn one_rotten_copy_does_no_harm() {
 }
 
 #[test]
-fn what_can_not_be_used_is_named() {
+fn unusable_metadata_reports_the_reason() {
     let blank = [[0; BLOCK_BYTES]; COPIES];
     assert_eq!(chosen(&blank), Err(MetaError::Blank));
     let noise = [[1; BLOCK_BYTES]; COPIES];
@@ -238,7 +240,7 @@ fn what_can_not_be_used_is_named() {
     assert!(MetaError::Version(2).to_string().contains("create --wipe"));
 }
 
-/// Makes the checksum fit.
+/// Recomputes the checksum.
 fn seal(block: &mut [u8; BLOCK_BYTES]) {
     block[12..16].fill(0);
     let checksum = crc32fast::hash(block);
@@ -265,7 +267,8 @@ fn a_good_checksum_does_not_excuse_impossible_fields() {
     }
 }
 
-/// A start and the next write compute with them: nothing may overflow, and no journal be smaller than what is read of it.
+/// Recovery and the next write compute with these numbers. They must not overflow, and the journal
+/// must be large enough for the scan.
 #[test]
 fn a_good_checksum_does_not_excuse_impossible_numbers() {
     let good = copies_of(&full())[0];
@@ -300,9 +303,9 @@ fn regions(word: u64) -> Regions {
     Regions::read(&[word.to_le_bytes(); 32].concat()).unwrap()
 }
 
-/// What came after the first release of the format: older nodes have zeroes there.
+/// These fields were added after the format's first release. Older nodes have zeroes there.
 #[test]
-fn fields_that_came_later_are_here() {
+fn later_fields_have_their_documented_offsets() {
     let superblock = Superblock {
         replaced: 0x0708,
         summary: Some(SummaryAt {
@@ -320,9 +323,9 @@ fn fields_that_came_later_are_here() {
     assert!(block[3658..3864].iter().all(|&b| b == 0));
 }
 
-/// All bytes of superblocks that have everything, by their checksums.
+/// Pins every byte of fully populated superblocks through their checksums.
 #[test]
-fn a_superblock_has_these_bytes() {
+fn superblocks_match_the_golden_checksums() {
     let mut checksums = Vec::new();
     for (merging, in_place) in [(false, false), (true, false), (false, true), (true, true)] {
         let superblock = Superblock {
@@ -355,9 +358,10 @@ fn a_superblock_has_these_bytes() {
     );
 }
 
-/// A change of these bytes is a change of the format: raise the version and tell it in `docs/internals/format.md`.
+/// The golden bytes. Changing them changes the format: raise its version, and update
+/// `docs/internals/format.md`.
 #[test]
-fn the_format_is_this() {
+fn the_encoding_matches_the_golden_bytes() {
     let block = copies_of(&full())[2];
     let hex: Vec<String> = block[..448]
         .chunks(16)
@@ -503,13 +507,13 @@ prop_compose! {
 
 proptest! {
     #[test]
-    fn any_superblock_comes_back(superblock in any_superblock(), copy in 0..COPIES) {
+    fn any_superblock_round_trips(superblock in any_superblock(), copy in 0..COPIES) {
         let block = copies_of(&superblock)[copy];
         prop_assert_eq!(Superblock::decode(copy, &block), Ok(Some(superblock)));
     }
 
     #[test]
-    fn no_bytes_make_it_panic(
+    fn decoding_never_panics(
         scribbles in proptest::collection::vec((12..BLOCK_BYTES, any::<u8>()), 0..60),
     ) {
         let mut copies = copies_of(&full());

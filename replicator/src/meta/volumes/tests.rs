@@ -17,7 +17,7 @@ fn bytes(volumes: &Volumes) -> [u8; Volumes::BYTES] {
 }
 
 #[test]
-fn the_format_is_this() {
+fn the_encoding_matches_the_golden_bytes() {
     let bytes = bytes(&two().without("db").unwrap());
     assert_eq!(&bytes[..8], [2, 0, 1, 0, 0, 0, 0, 0]);
     assert!(bytes[8..80].iter().all(|&b| b == 0), "a hole");
@@ -29,7 +29,7 @@ fn the_format_is_this() {
 }
 
 #[test]
-fn a_volume_keeps_its_id_and_a_hole_is_taken_by_the_next() {
+fn a_volume_keeps_its_id_and_an_empty_slot_is_reused() {
     let holed = two().without("db").unwrap();
     assert_eq!(holed.find("recordings").unwrap().0, VolumeId(1));
     assert_eq!(holed.get(VolumeId(0)), None);
@@ -40,7 +40,7 @@ fn a_volume_keeps_its_id_and_a_hole_is_taken_by_the_next() {
 }
 
 #[test]
-fn what_was_made_smaller_is_remembered() {
+fn the_shrunk_flag_is_permanent() {
     let grown = two().resized("db", 9 << 20).unwrap();
     assert!(!grown.shrunk && grown.covers(&two()) && !two().covers(&grown));
     let shrunk = grown.resized("db", 8 << 20).unwrap();
@@ -48,7 +48,7 @@ fn what_was_made_smaller_is_remembered() {
 }
 
 #[test]
-fn tables_that_nobody_can_have_written_are_refused() {
+fn invalid_tables_and_changes_are_rejected() {
     assert_eq!(two().resized("db", 4095), Err(VolumesError::Size));
     assert_eq!(two().resized("nothing", 4096), Err(VolumesError::Unknown));
     assert_eq!(two().with(name("db"), 4096), Err(VolumesError::Exists));

@@ -8,7 +8,8 @@ const CAPACITY: usize = 200;
 const BLOCKS: u64 = 64;
 const VOLUMES: u16 = 3;
 
-/// What each block is covered by: the record and, if it has any, the place of its data.
+/// For each block: the record that wrote it, the location of its data, and `may_deallocate` for
+/// zeroes.
 type Model = BTreeMap<(u16, u64), (Seq, Option<(u64, u32)>, Option<bool>)>;
 
 fn cover(model: &mut Model, extent: &Extent, wins: impl Fn(Seq) -> bool, put: bool) {
@@ -33,7 +34,7 @@ fn at(extent: &Extent, block: u64) -> (Seq, Option<(u64, u32)>, Option<bool>) {
     }
 }
 
-/// All extents, by the walk that an apply makes.
+/// Returns all extents, iterating as an apply does.
 fn walk(map: &ExtentMap) -> Vec<Extent> {
     let mut found = Vec::new();
     let mut from = (VolumeId(0), 0);
@@ -91,7 +92,7 @@ fn extent() -> impl Strategy<Value = Extent> {
 
 proptest! {
     #[test]
-    fn the_map_says_what_a_list_of_blocks_says(
+    fn the_map_agrees_with_a_per_block_model(
         steps in proptest::collection::vec(
             prop_oneof![
                 12 => extent().prop_map(Step::Insert),
@@ -158,7 +159,7 @@ fn write(start: u64, blocks: u64, seq: u64) -> Extent {
 }
 
 #[test]
-fn a_write_in_the_middle_of_another_takes_two_places() {
+fn a_write_inside_an_extent_adds_two_extents() {
     let mut map = ExtentMap::with_capacity(3);
     map.insert(write(0, 10, 1));
     map.insert(write(4, 2, 2));
@@ -172,7 +173,7 @@ fn a_write_in_the_middle_of_another_takes_two_places() {
 }
 
 #[test]
-fn places_are_used_again() {
+fn freed_nodes_are_reused() {
     let mut map = ExtentMap::with_capacity(4);
     for round in 0..1000 {
         map.insert(write(round % 7, 2, round));
@@ -183,7 +184,7 @@ fn places_are_used_again() {
 }
 
 #[test]
-fn what_is_newer_stays() {
+fn removal_keeps_newer_extents() {
     let mut map = ExtentMap::with_capacity(10);
     map.insert(write(0, 10, 5));
     map.insert(write(2, 2, 9));

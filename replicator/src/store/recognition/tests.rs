@@ -36,7 +36,8 @@ impl Store {
     }
 }
 
-/// A node that wrote one block of every second group, the later ones last, and what its store holds.
+/// Returns a node and its store, after one block of every second group was written in ascending
+/// order.
 fn written() -> (Recovered, Store) {
     let bytes = GROUPS * GROUP_BLOCKS * BLOCK_BYTES_U64;
     let mut sums = SumTable::new(Table::Stores, std::iter::once(bytes));
@@ -73,7 +74,7 @@ fn likeness(recovered: &Recovered, mut store: Store) -> Likeness {
 }
 
 #[test]
-fn a_store_is_known_by_what_it_holds() {
+fn a_store_is_recognised_by_its_contents() {
     let (recovered, store) = written();
     assert_eq!(likeness(&recovered, store), Likeness::Same);
     assert_eq!(likeness(&recovered, Store::blank()), Likeness::Other);
@@ -90,7 +91,7 @@ fn a_store_is_known_by_what_it_holds() {
 }
 
 #[test]
-fn a_few_bad_blocks_make_no_other_disk() {
+fn a_few_bad_blocks_do_not_make_a_store_foreign() {
     let (recovered, mut store) = written();
     for group in [0, 60] {
         store.fill(group * GROUP_BLOCKS + 3, 1);
@@ -99,7 +100,7 @@ fn a_few_bad_blocks_make_no_other_disk() {
 }
 
 #[test]
-fn what_the_journal_or_a_resync_has_newer_says_nothing() {
+fn blocks_with_pending_changes_are_not_evidence() {
     let (mut recovered, _) = written();
     recovered.scanned.parts.descriptors = vec![Descriptor {
         kind: Kind::Write,
@@ -118,7 +119,7 @@ fn what_the_journal_or_a_resync_has_newer_says_nothing() {
 }
 
 #[test]
-fn a_volume_that_was_never_written_is_known_by_what_is_not_there() {
+fn data_in_a_never_written_volume_makes_the_store_foreign() {
     let (mut recovered, store) = written();
     let bytes = GROUPS * GROUP_BLOCKS * BLOCK_BYTES_U64;
     recovered.sums = SumTable::new(Table::Stores, std::iter::once(bytes));
@@ -137,7 +138,8 @@ fn a_volume_that_was_never_written_is_known_by_what_is_not_there() {
     );
 }
 
-/// A large volume, of which each group has one block that was written, and the later ones last. `latest` is what those hold.
+/// A large store in which one block of each group was written, in ascending order. `latest` is the
+/// fill byte of the last 200 groups.
 struct Large {
     latest: u8,
 }
@@ -169,7 +171,7 @@ impl BlockRead for Large {
     }
 }
 
-/// A file of checksums, by the places of its blocks.
+/// A sparse checksum file, keyed by block offset.
 #[derive(Default)]
 struct Sums(HashMap<u64, Vec<u8>>);
 
@@ -188,9 +190,9 @@ impl BlockRead for Sums {
     }
 }
 
-/// Hardly any checksum is in memory then, and those that are have to be the right ones.
+/// A start keeps very few pages in memory, and they must be those that recognition samples.
 #[test]
-fn a_store_is_known_by_the_checksums_that_a_start_reads() {
+fn a_start_loads_the_checksums_that_recognition_needs() {
     let sizes = || std::iter::once(LARGE_GROUPS * GROUP_BLOCKS * BLOCK_BYTES_U64);
     let (mut table, mut file) = (SumTable::new(Table::Stores, sizes()), Sums::default());
     let store = Large { latest: 8 };
@@ -205,7 +207,7 @@ fn a_store_is_known_by_the_checksums_that_a_start_reads() {
     }
     let (mut recovered, _) = written();
     recovered.superblock.applied.id.seq = Seq(LARGE_GROUPS);
-    // They are of the small volume.
+    // These tables describe the small volume of `written`.
     recovered.scanned.parts.tables.clear();
     let summary = table.summary(1).expect("all is written");
     let at = SummaryAt {
@@ -215,7 +217,7 @@ fn a_store_is_known_by_the_checksums_that_a_start_reads() {
     let newest = Seq(LARGE_GROUPS);
     let summed = SumTable::from_summary(&summary, &at, sizes(), &mut file, 0, newest);
     let (read, _) = SumTable::load_at_most(0, Table::Stores, sizes(), &mut file, Seq(LARGE_GROUPS));
-    for sums in [summed.expect("it is whole").0, read] {
+    for sums in [summed.expect("the summary is valid").0, read] {
         recovered.sums = sums;
         let likeness = |store: &mut Large| Expected::new(&recovered).compare(VOLUME, store);
         assert_eq!(likeness(&mut Large { latest: 8 }), Likeness::Same);

@@ -1,21 +1,24 @@
-//! What a table knows of the blocks of one page. Where that is the same of all of them, as in what was never written, it takes no memory.
-//! A page that was not used lately is on the disk only; what changes in it meanwhile is kept, and made good when it is read back.
+//! The in-memory contents of one page of a checksum table.
+//!
+//! A page whose entries are all equal, such as one that was never written, needs no heap memory. A
+//! page that has not been used recently is evicted. Changes to an evicted page are queued, and
+//! replayed when it is loaded.
 
 use arrayvec::ArrayVec;
 
 use super::{BlockSum, GROUP_SUMS, PAGE_BLOCKS, PAGE_GROUPS};
 use crate::types::*;
 
-/// What is known of a page.
+/// The contents of a page.
 #[derive(Clone, Debug)]
 pub(super) enum Contents {
-    /// Of all blocks and groups the same.
+    /// All blocks have the same checksum, and all groups the same last-changed record.
     Uniform {
         changed: Changed,
         sum: BlockSum,
     },
     PerBlock(Box<PerBlock>),
-    /// It is on the disk. Until it is read back nothing is known of its blocks.
+    /// The page is only on disk. Its checksums read as unknown until it is loaded.
     Evicted(Evicted),
 }
 
@@ -25,8 +28,8 @@ pub(super) struct PerBlock {
     pub(super) sums: [BlockSum; PAGE_BLOCKS as usize],
 }
 
-/// The last record that changed a group, and its mark, as they are on the disk. Marked, a group of the stores is in doubt, and of one that is
-/// staged a part is as it is in the store.
+/// A group's last-changed record and its mark, in their on-disk encoding.
+/// [`SumTable::is_marked`](super::SumTable::is_marked) explains the mark.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Changed(pub(super) u64);
 
@@ -46,38 +49,41 @@ impl Changed {
     }
 }
 
-/// A page that is on the disk only.
+/// A page that is only on disk.
 #[derive(Clone, Debug)]
 pub(super) struct Evicted {
-    /// No later record has changed any of its groups. All of them are marked, since they are in doubt.
+    /// An upper bound on the last-changed records of the page's groups. It is always marked,
+    /// because an evicted page is in doubt.
     changed: Changed,
     pub(super) attempt: Attempt,
-    /// What the disk does not know yet, in order. (In a box, since there are many pages and few changes.)
+    /// The changes to replay after loading, in order. Boxed, because few of the many evicted pages
+    /// have any.
     #[expect(clippy::box_collection)]
     changes: Option<Box<Vec<Change>>>,
 }
 
-/// How its next read is to go.
+/// The next attempt to read an evicted page.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Attempt {
     First,
-    /// It could not be had. That may pass.
+    /// The first read failed. The fault may be transient, so read the same slot again.
     Second,
-    /// Nor then: the slot with the version before is read.
+    /// The second read failed too. Read the other slot, which holds the previous version.
     Older,
 }
 
-/// Something that is done to a page.
+/// A change to a page.
 #[derive(Clone, Debug)]
 pub(super) enum Change {
-    /// A record has written blocks of a group, or all of it. Without a record that is just what they hold.
+    /// Sets checksums within one group, and raises the group's last-changed record to `seq`. A
+    /// write that covers the group also clears its mark.
     Write {
         first: usize,
         sums: ArrayVec<BlockSum, GROUP_SUMS>,
         covers_group: bool,
         seq: Seq,
     },
-    /// This record was the last one to change a group.
+    /// Sets a group's last-changed record.
     Changed {
         group: usize,
         seq: Seq,
@@ -85,19 +91,20 @@ pub(super) enum Change {
     Mark {
         group: usize,
     },
-    /// Nothing is known of a group.
+    /// Forgets a group's checksums and its last-changed record.
     Forget {
         group: usize,
     },
-    /// Each group may have changed with any record through this one, and its sums may be old.
+    /// Marks all groups as in doubt, and raises their last-changed records to this one.
     Doubt(Seq),
-    /// The groups that a later record than this one changed are in doubt.
+    /// Marks the groups that changed after this record as in doubt.
     DoubtAfter(Seq),
-    /// Nothing is known of them.
+    /// Forgets the groups that changed after this record.
     ForgetAfter(Seq),
-    /// It is not known since when groups have not changed.
+    /// Resets the last-changed record of every group to 0.
     ForgetChanges,
-    /// The volume ended after so many blocks of the page, and there is something new behind that, which changed with a record.
+    /// Keeps the first `blocks` blocks of the page, and resets the rest to `unwritten`, as changed
+    /// by record `seq`. Used when a volume is resized.
     End {
         blocks: usize,
         unwritten: BlockSum,
@@ -106,13 +113,14 @@ pub(super) enum Change {
 }
 
 impl Contents {
-    /// Nothing was ever recorded, but that all of it changed with a record.
+    /// Creates a uniform page in which every block has the checksum `sum`, and every group was last
+    /// changed by `seq`.
     pub(super) fn new(sum: BlockSum, seq: Seq) -> Self {
         let changed = Changed::new(seq, false);
         Self::Uniform { changed, sum }
     }
 
-    /// It is on the disk from here on, and no later record has changed any of it.
+    /// Creates an evicted page whose groups were last changed by `newest` or earlier.
     pub(super) fn evicted(newest: Seq) -> Self {
         Self::Evicted(Evicted {
             changed: Changed::new(newest, true),
@@ -137,7 +145,7 @@ impl Contents {
         }
     }
 
-    /// Its groups, or one that stands for all of them.
+    /// Returns the entries of all groups, or a single entry that stands for all of them.
     fn groups(&self) -> &[Changed] {
         match self {
             Self::PerBlock(per_block) => &per_block.changed,
@@ -161,18 +169,19 @@ impl Contents {
         groups.get(group).copied().unwrap_or(groups[0])
     }
 
-    /// The newest record that changed any of its first groups.
+    /// Returns the newest last-changed record among the first `groups` groups.
     pub(super) fn newest(&self, groups: usize) -> Seq {
         let first = self.groups().iter().take(groups);
         first.map(|changed| changed.seq()).max().unwrap_or_default()
     }
 
-    /// The first group from one on that a record may have changed.
+    /// Returns the first group at or after `from` that a record may have changed.
     pub(super) fn next_changed(&self, from: usize) -> Option<usize> {
         (from..PAGE_GROUPS).find(|group| self.group(*group).seq() > Seq(0))
     }
 
-    /// To be changed block by block.
+    /// Returns the per-block form of the page, expanding a uniform page first. Panics if the page
+    /// is evicted.
     pub(super) fn per_block(&mut self) -> &mut PerBlock {
         if let Self::Uniform { changed, sum } = *self {
             *self = Self::PerBlock(Box::new(PerBlock {
@@ -182,15 +191,15 @@ impl Contents {
         }
         match self {
             Self::PerBlock(per_block) => per_block,
-            Self::Uniform { .. } => unreachable!("it was just made"),
+            Self::Uniform { .. } => unreachable!("the page was just expanded"),
             Self::Evicted(_) => {
                 panic!("a page has to be read back before its blocks change one by one")
             }
         }
     }
 
-    /// Gives the memory back if the same is known of all by now. What is behind the volume's end counts as well, and is never known to be
-    /// otherwise.
+    /// Converts the page to the uniform form if all its entries are equal, which frees its memory.
+    /// Entries beyond the volume's end are compared too.
     pub(super) fn compact(&mut self) {
         let Self::PerBlock(per_block) = self else {
             return;
@@ -203,7 +212,8 @@ impl Contents {
         }
     }
 
-    /// Does something to it, or keeps that until it is read back. Whether there was anything to do.
+    /// Applies a change, or queues it if the page is evicted. Returns whether the page may have
+    /// changed.
     pub(super) fn apply(&mut self, change: Change) -> bool {
         if let Self::Evicted(page) = self {
             return page.defer(change);
@@ -232,7 +242,7 @@ impl Contents {
                 if before.seq() != seq {
                     self.per_block().changed[group] = Changed::new(seq, before.is_marked());
                 }
-                // A resync says so of all groups, one after the other.
+                // A resync sets all groups in order, so the page may be uniform after the last one.
                 if group + 1 == PAGE_GROUPS {
                     self.compact();
                 }
@@ -308,7 +318,7 @@ impl PerBlock {
 }
 
 impl Evicted {
-    /// No later record has changed any of it.
+    /// Returns an upper bound on the last-changed records of the page's groups.
     pub(super) fn newest(&self) -> Seq {
         self.changed.seq()
     }
@@ -329,7 +339,7 @@ impl Evicted {
             Change::Mark { .. } | Change::Forget { .. } | Change::DoubtAfter(_) => before,
         };
         self.changed = Changed::new(newest, true);
-        // Often it is the only one, of each of very many pages.
+        // Reserve room for only one change: often each of very many pages gets a single change.
         let changes = self
             .changes
             .get_or_insert_with(|| Box::new(Vec::with_capacity(1)));
@@ -337,7 +347,7 @@ impl Evicted {
         true
     }
 
-    /// What is to be done to the page once it is read back.
+    /// Returns the changes to replay after the page is loaded.
     pub(super) fn into_changes(self) -> impl Iterator<Item = Change> {
         self.changes.into_iter().flat_map(|changes| *changes)
     }
@@ -347,13 +357,13 @@ impl Evicted {
 mod tests {
     use super::*;
 
-    /// Some changes are about all pages, and nearly all of a large volume are on the disk only.
+    /// Some changes affect all pages, and nearly all pages of a large volume are evicted.
     #[test]
-    fn one_change_of_a_page_on_the_disk_takes_room_for_one() {
+    fn one_change_to_an_evicted_page_allocates_room_for_only_one() {
         let mut page = Contents::evicted(Seq(7));
         assert!(page.apply(Change::ForgetChanges));
         let Contents::Evicted(page) = page else {
-            panic!("it stays there");
+            panic!("the page stays evicted");
         };
         assert_eq!(page.changes.map(|changes| changes.capacity()), Some(1));
     }

@@ -1,25 +1,25 @@
-//! Pages as verifications compare them: which blocks one is about, and what its sums come to.
+//! Page digests, which a verification compares between nodes.
 
 use super::{BlockSum, GROUP_BLOCKS, PAGE_BLOCKS, SumTable};
 use crate::types::*;
 
-/// What the sums of a page come to.
+/// A digest of the checksums in one page.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PageDigest {
-    /// All sums, in 64 bits.
+    /// A 64-bit hash of all checksums.
     pub digest: u64,
-    /// Blocks of which nothing is known.
+    /// The number of blocks whose checksum is unknown.
     pub unknown: u16,
 }
 
 impl SumTable {
-    /// How many pages are about a volume; 0 if there is no such volume.
+    /// Returns the number of a volume's pages, or 0 if there is no such volume.
     #[must_use]
     pub fn pages_of_volume(&self, volume: VolumeId) -> u32 {
         super::pages_of(self.blocks(volume) * BLOCK_BYTES_U64)
     }
 
-    /// The blocks that a page of a volume is about; none if there is no such page.
+    /// Returns the blocks that a volume's page covers. The range is empty if there is no such page.
     #[must_use]
     pub fn blocks_of_page(&self, volume: VolumeId, page: u32) -> std::ops::Range<u64> {
         let blocks = self.blocks(volume);
@@ -27,7 +27,7 @@ impl SumTable {
         start..(start + PAGE_BLOCKS).min(blocks)
     }
 
-    /// The first block of a range whose sum may be older than what the store holds.
+    /// Returns the first of `blocks` whose checksum may be older than the store's contents.
     #[must_use]
     pub fn first_in_doubt(&self, volume: VolumeId, blocks: std::ops::Range<u64>) -> Option<u64> {
         let mut groups = blocks.start / GROUP_BLOCKS..blocks.end.div_ceil(GROUP_BLOCKS);
@@ -35,7 +35,7 @@ impl SumTable {
         Some((first * GROUP_BLOCKS).max(blocks.start))
     }
 
-    /// What the sums of a range of blocks come to.
+    /// Returns the digest of the checksums of `blocks`.
     #[must_use]
     pub fn digest(&self, volume: VolumeId, blocks: std::ops::Range<u64>) -> PageDigest {
         let mut found = PageDigest {

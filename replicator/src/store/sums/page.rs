@@ -1,12 +1,13 @@
-//! The table of checksums on disk: pages, where they are in the file, and what is made of one that is damaged.
+//! The checksum table on disk: the page format, the file layout, and the handling of damaged pages.
 //!
-//! Each page has two slots. A version is written to the slot that does not hold the one before it, so a torn write leaves
-//! the version before, and with that the replay from the applied floor makes the new one again. A page is written before the
-//! floor moves past the records that changed it. A page that was never written means what a new node's table means.
+//! Each page has two slots, and its versions alternate between them. A torn write therefore leaves
+//! the previous version intact, and the replay from the applied floor recreates the new one. For
+//! that to work, a page is written before the floor passes the records that changed it. A page that
+//! was never written has the contents of a blank table.
 //!
 //! ```text
-//! byte 0     magic, format, table, volume, page of the volume, version, checksum: 64 bytes
-//! byte 64    56 groups: the record (8 bytes), 16 sums (4 bytes each)
+//! byte 0     magic, format, table, checksum, version, volume, page of the volume: 64 bytes
+//! byte 64    56 groups: the last-changed record (8 bytes), 16 checksums (4 bytes each)
 //! ```
 
 use std::mem::offset_of;
@@ -21,17 +22,20 @@ use crate::io::disk::BlockRead;
 
 const MAGIC: u64 = 0x534d_5553_4c50_5052; // "RPPLSUMS"
 
-/// What was found when a table was read.
+/// The numbers of pages in each state, counted while a table is loaded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Found {
-    /// Pages that were written at least once and are whole.
+    /// The pages that have an intact version.
     pub whole: u32,
-    /// Pages of which one slot is damaged: a write that a crash tore, which the replay makes again, or rot. After rot the
-    /// sums may be older than the stores; whoever finds such a block asks a peer which of the two is right. So all of their
-    /// groups count as changed by the last record that the stores have: a peer's copy that has that is the newest, and a
-    /// peer that lacks it is given all of them.
+    /// The pages with one damaged slot. The cause is either a torn write, which the replay repeats,
+    /// or corruption.
+    ///
+    /// After corruption, the checksums may be older than the stores, so a node that finds a
+    /// mismatch asks a peer which side is right. All groups of such a page count as changed by the
+    /// last applied record. A peer that has this record then has the newest data, and a peer that
+    /// lacks it is sent all of these groups.
     pub doubtful: u32,
-    /// Pages that are lost: nothing is known of their blocks.
+    /// The pages without a usable version. Their checksums are unknown.
     pub lost: u32,
 }
 
@@ -43,14 +47,14 @@ impl AddAssign for Found {
     }
 }
 
-/// A page that was read.
+/// The result of loading one page.
 #[derive(Clone, Copy, Debug)]
 pub struct PageRead {
-    /// Whose page.
+    /// The page's volume.
     pub volume: VolumeId,
-    /// Where its slots are in the file, in bytes.
+    /// The byte offsets of the page's two slots in the file.
     pub slots: [u64; 2],
-    /// In what state it is: that of a table of this page alone.
+    /// The page's state, counted as for a table of only this page.
     pub found: Found,
 }
 
@@ -98,22 +102,22 @@ fn checksum(block: &[u8]) -> u32 {
     crate::checksum::with_field_at(block, CHECKSUM_AT)
 }
 
-/// Pages of a stripe: as many of one volume lie together in the file. Stripes of the volumes take turns, so that pages keep their
-/// places when a volume grows or another one comes.
+/// The number of pages in a stripe, a run of one volume's pages in the file. The volumes' stripes
+/// are interleaved, so pages keep their offsets when a volume grows or is added.
 pub const STRIPE_PAGES: u64 = 64;
 
-/// Bytes that one slot of a stripe's pages has.
+/// The size of an area, which holds one slot of each page in a stripe.
 pub(super) const AREA_BYTES: u64 = STRIPE_PAGES * BLOCK_BYTES_U64;
 
-/// Bytes of a stripe: two tables with two slots each.
+/// The size of a stripe in bytes: two tables with two slots each.
 pub const STRIPE_BYTES: u64 = 4 * AREA_BYTES;
 
-/// Where a stripe of a volume is in the file.
+/// Returns the file offset of a volume's stripe.
 fn stripe_offset(volume: u64, stripe: u64) -> u64 {
     (stripe * VOLUMES_MAX as u64 + volume) * STRIPE_BYTES
 }
 
-/// The stripes of volumes of these sizes in bytes: which volume's, and where in the file.
+/// Returns the stripes of volumes of these sizes in bytes, as (volume, file offset).
 fn stripes(volumes: impl Iterator<Item = u64>) -> impl Iterator<Item = (u64, u64)> {
     (0..).zip(volumes).flat_map(|(volume, bytes)| {
         let count = u64::from(pages_of(bytes)).div_ceil(STRIPE_PAGES);
@@ -121,25 +125,27 @@ fn stripes(volumes: impl Iterator<Item = u64>) -> impl Iterator<Item = (u64, u64
     })
 }
 
-/// Bytes of the file of checksums for volumes of these sizes in bytes, by their ids. Most of it are holes.
+/// Returns the length of the checksum file for volumes of these sizes in bytes, given by slot. The
+/// file is mostly holes.
 #[must_use]
 pub fn file_bytes(volumes: impl Iterator<Item = u64>) -> u64 {
     let ends = stripes(volumes).map(|(_, offset)| offset + STRIPE_BYTES);
     ends.max().unwrap_or(0)
 }
 
-/// The ranges of the file that are used for volumes of these sizes: from where, and how many bytes.
+/// Returns the file ranges that volumes of these sizes use, as (offset, length) in bytes.
 pub fn used(volumes: impl Iterator<Item = u64>) -> impl Iterator<Item = (u64, u64)> {
     stripes(volumes).map(|(_, offset)| (offset, STRIPE_BYTES))
 }
 
-/// Those of them that are one table's.
+/// Like [`used`], but returns only the ranges of one table.
 pub fn areas(table: Table, volumes: impl Iterator<Item = u64>) -> impl Iterator<Item = (u64, u64)> {
     let from = u64::from(table.number()) * 2 * AREA_BYTES;
     stripes(volumes).map(move |(_, offset)| (offset + from, 2 * AREA_BYTES))
 }
 
-/// Where the pages are of the table of the stores that a volume of `bytes` has, and with `before` bytes has not.
+/// Returns the file ranges of the pages that the stores' table gains when `volume` grows from
+/// `before` to `bytes` bytes.
 pub fn new_areas(volume: VolumeId, before: u64, bytes: u64) -> impl Iterator<Item = (u64, u64)> {
     let (mut from, end) = (u64::from(pages_of(before)), u64::from(pages_of(bytes)));
     std::iter::from_fn(move || {
@@ -161,8 +167,8 @@ pub(super) fn pages_of(bytes: u64) -> u32 {
 }
 
 impl SumTable {
-    /// Reads a table. What can not be read, or does not verify, is not known; it counts as changed by the last record that
-    /// the stores have, `applied`.
+    /// Loads a table. The checksums of an unreadable or corrupt page are unknown, and its groups
+    /// count as changed by `applied`, the last applied record.
     pub fn load(
         table: Table,
         volumes: impl Iterator<Item = u64>,
@@ -172,7 +178,7 @@ impl SumTable {
         Self::load_at_most(usize::MAX, table, volumes, disk, applied)
     }
 
-    /// The same, and keeps no more pages than these in memory.
+    /// Like [`Self::load`], but limits the cache to `pages` pages.
     pub fn load_at_most(
         pages: usize,
         table: Table,
@@ -187,7 +193,7 @@ impl SumTable {
         (loaded, found)
     }
 
-    /// The same, and tells of each page in what state it is.
+    /// Like [`Self::load`], but reports the state of each page to a callback.
     pub fn load_each(
         table: Table,
         volumes: impl Iterator<Item = u64>,
@@ -200,7 +206,7 @@ impl SumTable {
         loaded
     }
 
-    /// Reads all pages, or those alone that may be in some regions.
+    /// Reads all pages, or only the stripes that overlap `regions`.
     pub(super) fn read(
         &mut self,
         disk: &mut impl BlockRead,
@@ -212,7 +218,7 @@ impl SumTable {
         let mut slots = [vec![0; AREA_BYTES as usize], vec![0; AREA_BYTES as usize]];
         let (mut first, mut hole) = (0, 0..0);
         while first < pages {
-            // What lies together: a stripe of a volume.
+            // Read one stripe at a time, because its pages are contiguous.
             let part = &self.parts[self.part_of(first)];
             let (of_part, at) = (part.pages(), first - part.first_page as usize);
             let count = (STRIPE_PAGES as usize - at % STRIPE_PAGES as usize).min(of_part - at);
@@ -222,12 +228,13 @@ impl SumTable {
                     first += count;
                     continue;
                 }
-                // What the summary says of them is out of date.
+                // The summary is out of date for these pages.
                 self.pages[first..first + count]
                     .fill(Contents::new(self.table.unwritten(), Seq(0)));
                 self.versions[first..first + count].fill(0);
             }
-            // Most of a large volume may never have been written. To ask for the next data can take as long as there are holes.
+            // Skip holes, because most of a large volume may never have been written. Remember the
+            // last hole, because the time to find the next data grows with its length.
             let is_blank = [0, 1].iter().all(|&slot| {
                 let from = self.slot_offset(first, slot);
                 let end = from + length as u64;
@@ -260,8 +267,8 @@ impl SumTable {
         }
     }
 
-    /// Reads pages of one slot; what the disk does not give is read page by page, and is filled with ones if it is not
-    /// given so either.
+    /// Reads one slot of consecutive pages. If the read fails, retries page by page, and fills each
+    /// unreadable page with ones so that it counts as damaged.
     fn read_slots(&self, disk: &mut impl BlockRead, slot: usize, first: usize, into: &mut [u8]) {
         let offset = |page| self.slot_offset(page, slot);
         if disk.read(offset(first), into).is_ok() {
@@ -292,8 +299,9 @@ impl SumTable {
             .into_iter()
             .zip(0..)
             .filter_map(|(raw, slot)| raw.filter(|raw| raw.version.get() % 2 == slot));
-        // What is staged can be had again. An older version of that must not be taken for the newest: blocks would be missed. (Of the image
-        // it is known how many versions there have to be.)
+        // Never fall back to an older version of a staged page, because the resync would miss
+        // blocks. Staged data can be fetched again instead. (For `Table::Image`, the superblock's
+        // count of page writes reveals an older version.)
         let best = best
             .max_by_key(|raw| raw.version.get())
             .filter(|_| damaged == 0 || self.table != Table::Staged);
@@ -304,13 +312,15 @@ impl SumTable {
                 found.doubtful = u32::from(damaged > 0);
                 self.take_page(page, raw);
                 if damaged > 0 && is_of_stores {
-                    // The one that is damaged may be the newer one: then any of its groups may have changed since.
+                    // The damaged slot may have held the newer version, so any group may have
+                    // changed since.
                     self.pages[page].apply(Change::Doubt(applied));
                     self.on_disk[page] = OnDisk::Behind;
                 }
             }
             None if damaged == 0 => {}
-            // The first version that was ever written goes to slot 1: torn, it leaves a page that was never written.
+            // A page's first version goes to slot 1. If that write was torn, the page counts as
+            // never written.
             None if damaged == 1 && is_zero(slots[0]) && is_of_stores => {
                 found.doubtful = 1;
                 self.pages[page].apply(Change::Doubt(applied));
@@ -325,7 +335,7 @@ impl SumTable {
         found
     }
 
-    /// A slot of a page, if it is one.
+    /// Returns `bytes` as a raw page if they are an intact version of `page`.
     fn checked<'a>(&self, page: usize, bytes: &'a [u8]) -> Option<&'a RawPage> {
         let (raw, part) = (RawPage::ref_from_bytes(bytes).ok()?, self.part_of(page));
         let place = page - self.parts[part].first_page as usize;
@@ -360,28 +370,30 @@ impl SumTable {
         self.versions[page] = raw.version.get();
     }
 
-    /// Takes a page from its newest version, or from any older one. `false` if this is none.
+    /// Loads a page from `block`, which must hold the newest version, or any version if `older` is
+    /// set. Returns `false` if it does not.
     pub(super) fn take_version(&mut self, page: usize, block: &[u8], older: bool) -> bool {
         let raw = self.checked(page, block);
         let wanted = raw.filter(|raw| older || raw.version.get() == self.versions[page]);
         wanted.inspect(|raw| self.take_page(page, raw)).is_some()
     }
 
-    /// The next page to be written: it counts as written from now on. Encodes it into `block` and returns its place in the
-    /// file.
+    /// Encodes the next dirty page into `block`, and returns its file offset. The page counts as
+    /// written from now on.
     ///
     /// # Panics
-    /// If `block` is no block.
+    /// If `block` is not exactly one block long.
     pub fn take_dirty(&mut self, block: &mut [u8]) -> Option<u64> {
         let written = self.take_dirty_or(block, |_| false)?;
         Some(written.offset)
     }
 
-    /// The same for a table of which pages are on the disk only. Those have to be read back first: `fetch` is asked for them, and says whether
-    /// others can come as well.
+    /// Like [`Self::take_dirty`], for a table with evicted pages. An evicted dirty page must be
+    /// loaded before it can be written, so it is passed to `fetch`, which returns whether it can
+    /// accept more pages.
     ///
     /// # Panics
-    /// If `block` is no block.
+    /// If `block` is not exactly one block long.
     pub fn take_dirty_or(
         &mut self,
         block: &mut [u8],

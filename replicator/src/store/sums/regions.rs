@@ -1,24 +1,26 @@
-//! Which parts of the table of checksums were written to since a summary of it was left: a start after a crash reads those, and takes the rest
-//! from the summary. The superblock names a region before the first page of it is written.
+//! Tracks the regions of the checksum table that were written since its last summary.
+//!
+//! A start after a crash reads these regions, and takes the rest from the summary. The superblock
+//! lists a region before any of its pages is written.
 
 use zerocopy::little_endian::U64;
 
 use super::{OnDisk, SumTable};
 
-/// A table has so many regions, of as many pages each as it takes.
+/// The number of regions in a table. The number of pages per region depends on the table's size.
 const REGIONS: usize = 2048;
 
 const WORDS: usize = REGIONS / 64;
 
-/// Some regions of a table.
+/// A set of regions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Regions([u64; WORDS]);
 
 impl Regions {
-    /// None.
+    /// The empty set.
     pub const NONE: Self = Self([0; WORDS]);
 
-    /// Adds one. `true` if it was not in there.
+    /// Adds a region. Returns `true` if it was not in the set.
     fn add(&mut self, region: usize) -> bool {
         let (word, bit) = (&mut self.0[region / 64], 1 << (region % 64));
         let is_new = *word & bit == 0;
@@ -30,13 +32,13 @@ impl Regions {
         self.0[region / 64] >> (region % 64) & 1 == 1
     }
 
-    /// As the superblock has them.
+    /// Returns the encoding that the superblock stores.
     #[must_use]
     pub fn to_raw(&self) -> [U64; WORDS] {
         self.0.map(U64::new)
     }
 
-    /// Reads what [`Regions::to_raw`] gave.
+    /// Decodes the result of [`Regions::to_raw`].
     #[must_use]
     pub fn from_raw(raw: &[U64; WORDS]) -> Self {
         Self(raw.map(U64::get))
@@ -48,13 +50,13 @@ impl SumTable {
         page * REGIONS / self.pages.len()
     }
 
-    /// Whether any of some pages are in one of these regions.
+    /// Returns whether any of `pages` lies in `regions`.
     pub(super) fn any_within(&self, pages: std::ops::Range<usize>, regions: &Regions) -> bool {
         let (first, last) = (self.region_of(pages.start), self.region_of(pages.end - 1));
         (first..=last).any(|region| regions.has(region))
     }
 
-    /// A page is to be written.
+    /// Adds the region of a page that is about to be written.
     pub(super) fn note_page(&mut self, page: usize) {
         let region = self.region_of(page);
         if let Some(draft) = &mut self.draft {
@@ -65,7 +67,8 @@ impl SumTable {
         }
     }
 
-    /// The regions of which a start has to see for itself what the disk has.
+    /// Returns the regions that contain pages that differ from the disk. A start must read these
+    /// instead of trusting the summary.
     pub(super) fn regions_to_write(&self) -> Regions {
         let mut regions = Regions::NONE;
         for page in (0..self.pages.len()).filter(|&page| self.on_disk[page] != OnDisk::Clean) {
@@ -74,8 +77,8 @@ impl SumTable {
         regions
     }
 
-    /// The regions written to since the summary, if there are more than when this was asked last. No page of them may be written before the
-    /// superblock has them.
+    /// Returns the regions written since the summary, if the set has grown since the last call. No
+    /// page in them may be written before the superblock lists them.
     pub fn take_new_regions(&mut self) -> Option<Regions> {
         let grew = std::mem::take(&mut self.written_grew);
         self.written.filter(|_| grew)

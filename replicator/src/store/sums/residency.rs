@@ -1,5 +1,7 @@
-//! Which pages are in memory. All are that fit; then those that were not used lately are on the disk only, and are read back when somebody
-//! needs them. A page that the disk does not have as it is stays.
+//! The page cache of a checksum table.
+//!
+//! All pages stay in memory up to a limit. Beyond it, pages that were not used recently are
+//! evicted, and loaded again on demand. A page that differs from the disk is never evicted.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -8,26 +10,27 @@ use super::contents::{Attempt, Change, Contents};
 use super::{BlockSum, OnDisk, PAGE_BLOCKS, PAGE_GROUPS, SumTable, Table, index};
 use crate::types::*;
 
-/// Pages that are looked at in one go for some to give back, at most.
+/// The most pages that one eviction pass examines.
 const SCANNED_MAX: usize = 4096;
 
-/// Groups at each end of a volume by which its store is recognised (1 MiB).
+/// The number of groups that store recognition samples at each end of a volume (1 MiB).
 const END_GROUPS: u64 = 16;
 
-/// Groups that changed last, and places all over the volume.
+/// The number of most recently changed groups that store recognition samples.
 pub const LATEST_GROUPS: usize = 32;
 const SPREAD_GROUPS: u64 = 32;
 
-/// From one place on, so many groups are searched for one that holds something.
+/// The most groups that are searched for data from each evenly spread sample point.
 const SEARCHED_GROUPS: u64 = 1024;
 
-/// The groups at both ends of a volume of so many.
+/// Returns the groups at both ends of a volume that has `groups` groups.
 pub fn ends(groups: u64) -> impl Iterator<Item = u64> {
     let first = END_GROUPS.min(groups);
     (0..first).chain(first.max(groups.saturating_sub(END_GROUPS))..groups)
 }
 
-/// Places all over a volume of so many groups: where each begins, and how far it is searched.
+/// Returns evenly spread ranges of a volume that has `groups` groups. Store recognition samples one
+/// group from each range.
 pub fn spread(groups: u64) -> impl Iterator<Item = Range<u64>> {
     let step = (groups / SPREAD_GROUPS).max(1);
     let starts = (0..groups).step_by(index(step));
@@ -36,12 +39,12 @@ pub fn spread(groups: u64) -> impl Iterator<Item = Range<u64>> {
 
 #[derive(Clone, Debug)]
 pub(super) struct Residency {
-    /// Pages that take memory, and how many may.
+    /// The number of cached pages that take heap memory, and its limit.
     count: usize,
     limit: usize,
-    /// Since somebody looked whether a page can go.
+    /// For each page, whether it was used since the clock hand last passed it.
     used: Vec<bool>,
-    /// Where that goes on.
+    /// The clock hand: the next page to examine for eviction.
     hand: usize,
 }
 
@@ -56,29 +59,29 @@ impl Residency {
     }
 }
 
-/// A page that is to be read back.
+/// The location of a page to read or write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PageAt {
-    /// Whose.
+    /// The page's table.
     pub table: Table,
     page: usize,
-    /// Where it is in the file, in bytes.
+    /// The byte offset of the page's slot in the file.
     pub offset: u64,
 }
 
 impl SumTable {
-    /// Keeps no more pages in memory than these, but for those that are not on the disk as they are.
+    /// Limits the cache to `pages` pages. Pages that differ from the disk may exceed the limit.
     pub fn keep_at_most(&mut self, pages: usize) {
         self.residency.limit = pages;
     }
 
-    /// How many that are.
+    /// Returns the limit that [`Self::keep_at_most`] set.
     #[must_use]
     pub fn keeps_at_most(&self) -> usize {
         self.residency.limit
     }
 
-    /// Does something to what is known of a page.
+    /// Runs `change` on a page's contents, and updates the cache's accounting.
     pub(super) fn edit<T>(&mut self, page: usize, change: impl FnOnce(&mut Contents) -> T) -> T {
         let (contents, residency) = (&mut self.pages[page], &mut self.residency);
         let before = usize::from(contents.takes_memory());
@@ -105,7 +108,8 @@ impl SumTable {
         }
     }
 
-    /// Whether all that was recorded of some blocks is in memory; gives the pages to `missing` that are not.
+    /// Returns whether the checksums of `blocks` are in memory. Calls `missing` for each evicted
+    /// page.
     pub fn has(
         &mut self,
         volume: VolumeId,
@@ -129,10 +133,13 @@ impl SumTable {
         has_all
     }
 
-    /// A page was read back, or was not: then it has to be asked for again. `false` if nothing is known any more of its blocks.
+    /// Handles the result of reading a page. `block` is `None` if the read failed.
+    ///
+    /// After a failure, the page stays evicted and the caller must request it again. Returns
+    /// `false` once all attempts have failed: the page's checksums are then unknown.
     pub fn page_loaded(&mut self, at: PageAt, block: Option<&[u8]>) -> bool {
         let page = at.page;
-        // The table may be of other volumes by now.
+        // The table may have been resized during the read.
         if page >= self.pages.len() || self.at(page) != at {
             return true;
         }
@@ -145,7 +152,7 @@ impl SumTable {
         let is_intact = block.is_some_and(|block| self.take_version(page, block, is_older));
         let next = match evicted.attempt {
             Attempt::First => Some(Attempt::Second),
-            // What is staged is no use in an older version: blocks would be missed.
+            // An older version of a staged page is useless, because the resync would miss blocks.
             Attempt::Second if self.table == Table::Stores => Some(Attempt::Older),
             Attempt::Second | Attempt::Older => None,
         };
@@ -158,7 +165,8 @@ impl SumTable {
             self.pages[page] = Contents::new(BlockSum::UNKNOWN, evicted.newest());
         }
         if is_older || !is_intact {
-            // Any of its groups may have changed since, and what is written next takes the place of what can not be read.
+            // Any group may have changed since the older version. Skip a version number, so that
+            // the next write replaces the unreadable slot.
             self.change(page, Change::Doubt(evicted.newest()));
             self.versions[page] = newest + 1;
         }
@@ -168,7 +176,8 @@ impl SumTable {
         is_intact
     }
 
-    /// Gives memory back. What is being written may not be read yet.
+    /// Evicts pages that were not used recently, while the cache exceeds its limit. A page whose
+    /// write is in flight stays, because it cannot be read back yet.
     pub fn evict_unused(&mut self, is_being_written: impl Fn(PageAt) -> bool) {
         for _ in 0..SCANNED_MAX.min(self.pages.len()) {
             if self.residency.count <= self.residency.limit {
@@ -186,14 +195,18 @@ impl SumTable {
 
     fn evict(&mut self, page: usize) {
         if self.pages[page].takes_memory() && self.on_disk[page] == OnDisk::Clean {
-            assert!(self.versions[page] > 0, "it was written");
+            assert!(
+                self.versions[page] > 0,
+                "a page must be on disk before it is evicted"
+            );
             self.pages[page] = Contents::evicted(self.newest_of(page));
             self.residency.count -= 1;
         }
     }
 
-    /// The pages by which a start recognises the stores (`store/recognition.rs`): of each volume those of its ends, the first one with data
-    /// from some places on, and those that changed last.
+    /// Returns the pages that store recognition needs at startup (`store/recognition.rs`). For each
+    /// volume, these are the pages at both ends, the first page with data in each spread range, and
+    /// the most recently changed pages.
     pub(super) fn recognition_pages(&self) -> BTreeSet<usize> {
         let mut pages = BTreeSet::new();
         for part in &self.parts {
@@ -215,7 +228,8 @@ impl SumTable {
         pages
     }
 
-    /// Gives back what is over while a table is read, and keeps the pages that changed last.
+    /// Evicts excess pages while a table is loaded, keeping the most recently changed ones. `read`
+    /// is the number of pages loaded so far.
     pub(super) fn keep_newest(&mut self, read: usize) {
         let limit = self.residency.limit;
         if self.residency.count <= limit.saturating_add(limit / 4) {

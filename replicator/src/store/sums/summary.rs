@@ -1,14 +1,17 @@
-//! What a node leaves of its table of checksums for its next start: how each page is, without the checksums. With that a start does not
-//! read the table, which takes seconds for each TiB. It is of one version of the superblock. Later ones name it, and the regions that were
-//! written to since: after a crash those are read.
+//! The summary of a checksum table: the state of each page, without the per-block checksums.
 //!
-//! A node that stops makes one at once. One that goes on makes it bit by bit, while it works: a page that changes meanwhile is in a region
-//! that was written to since, and what the summary says of that does not count.
+//! A summary saves the next start from reading the table, which takes seconds per TiB. It is
+//! identified by a superblock version. Later superblocks refer to the summary, and list the regions
+//! written since. A start after a crash reads only those regions.
+//!
+//! A stopping node builds its summary in one step. A running node builds it incrementally. A page
+//! that changes meanwhile lies in a written region, so its entry in the summary is ignored.
 //!
 //! ```text
-//! byte 0     magic, version of the superblock, checksum of all that follows and of the volumes' sizes, pages: 24 bytes
-//! byte 24    of each page its version, the newest record that changed it, the sum of all of its blocks if that is the same, and what
-//!            it is: 24 bytes
+//! byte 0     header, 24 bytes: magic, superblock version, checksum of the entries and the
+//!            volume sizes, number of pages
+//! byte 24    24 bytes per page: version, newest last-changed record, the checksum of a
+//!            uniform page, kind
 //! ```
 
 use zerocopy::little_endian::{U32, U64};
@@ -19,10 +22,11 @@ use super::{BlockSum, Found, OnDisk, Regions, SumTable, Table};
 use crate::io::disk::BlockRead;
 use crate::types::*;
 
-/// Of a node that has stopped: it stands for the table as long as the superblock is that one.
+/// The magic of a summary from a stop. It is valid as long as the superblock's version is
+/// unchanged.
 const STOPPED: u64 = 0x4e49_5355_4c50_5052; // "RPPLUSIN"
 
-/// Of a node that went on: it stands for the table if the superblock names it.
+/// The magic of a summary from a running node. It is valid if the superblock refers to it.
 const RUNNING: u64 = 0x5552_5355_4c50_5052; // "RPPLUSRU"
 
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned, Clone, Copy)]
@@ -40,7 +44,7 @@ struct RawState {
     version: U64,
     newest: U64,
     sum: U32,
-    /// Whether its blocks have different sums, or all this one; then whether it is marked.
+    /// `PER_BLOCK`, `UNIFORM` or `UNIFORM_MARKED`. `sum` is meaningful only for a uniform page.
     kind: U32,
 }
 
@@ -51,28 +55,28 @@ const PER_BLOCK: u32 = 0;
 const UNIFORM: u32 = 1;
 const UNIFORM_MARKED: u32 = 2;
 
-/// One that is being made, or kept.
+/// A summary that is being built, or that the driver is storing.
 #[derive(Clone, Debug)]
 pub(super) struct Draft {
-    /// Its name, and the regions written to since it was begun.
+    /// The summary's superblock version, and the regions written since it was begun.
     pub(super) at: SummaryAt,
-    /// Room for the header, and the pages so far.
+    /// Space for the header, then the entries so far. Empty once the driver has the summary.
     bytes: Vec<u8>,
     next_page: usize,
     checksum: u32,
 }
 
-/// Which summary a start may go by.
+/// A reference to the summary that a start may use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SummaryAt {
-    /// The version of the superblock that it is of.
+    /// The superblock version that identifies the summary.
     pub superblock: u64,
-    /// What may have been written to since.
+    /// The regions that may have been written since the summary.
     pub written: Regions,
 }
 
 impl SumTable {
-    /// One that is named by a version of the superblock.
+    /// Starts a summary that is identified by the superblock version `superblock`.
     fn new_draft(&self, superblock: u64) -> Draft {
         let pages = self.pages.len() * size_of::<RawState>();
         let mut bytes = Vec::with_capacity(size_of::<RawHeader>() + pages);
@@ -88,7 +92,7 @@ impl SumTable {
         }
     }
 
-    /// Adds some pages; returns the summary once it has all.
+    /// Adds up to `pages` pages to the draft. Returns the summary once it is complete.
     fn extend_draft(&self, draft: &mut Draft, pages: usize, magic: u64) -> Option<Vec<u8>> {
         let end = draft.next_page.saturating_add(pages).min(self.pages.len());
         let from = draft.bytes.len();
@@ -124,13 +128,15 @@ impl SumTable {
         }
     }
 
-    /// The same pages mean something else for volumes of other sizes.
+    /// Extends `checksum` with the volume sizes, because the same pages mean something else for
+    /// other sizes.
     fn with_sizes(&self, checksum: u32) -> u32 {
         let sizes = self.parts.iter().map(|part| part.blocks.to_le_bytes());
         sizes.fold(checksum, |checksum, size| checksum_of(checksum, &size))
     }
 
-    /// The summary that a stop leaves, if the disk has all pages as they are, and version `superblock` of the superblock.
+    /// Returns the summary for a stop, identified by the superblock version `superblock`. Returns
+    /// `None` if any page differs from the disk.
     #[must_use]
     pub fn summary(&self, superblock: u64) -> Option<Vec<u8>> {
         if self.on_disk.iter().any(|p| *p != OnDisk::Clean) {
@@ -139,20 +145,22 @@ impl SumTable {
         self.extend_draft(&mut self.new_draft(superblock), usize::MAX, STOPPED)
     }
 
-    /// Whether one is being made while the node goes on.
+    /// Returns whether an incremental summary is in progress.
     #[must_use]
     pub fn is_summarizing(&self) -> bool {
         self.draft.is_some()
     }
 
-    /// Begins one, if it would tell more than the one that there is. No page may be on its way to the disk.
+    /// Starts an incremental summary, unless the current summary is still up to date. No page write
+    /// may be in flight.
     pub fn begin_summary(&mut self, superblock: u64) {
         if self.written != Some(Regions::NONE) {
             self.draft = Some(self.new_draft(superblock));
         }
     }
 
-    /// Adds some pages to it; returns it once it has all. [`SumTable::summary_kept`] follows.
+    /// Adds up to `pages` pages to the incremental summary. Returns the summary once it is
+    /// complete. The caller must then store it and call [`SumTable::summary_kept`].
     pub fn summarize(&mut self, pages: usize) -> Option<Vec<u8>> {
         let mut draft = self.draft.take()?;
         let is_kept = draft.bytes.is_empty();
@@ -161,17 +169,21 @@ impl SumTable {
         summary.flatten()
     }
 
-    /// It is there, or could not be kept. What the superblock is to say of it, unless the table is of other volumes by now.
+    /// Records whether the driver stored the summary. Returns the reference for the superblock, or
+    /// `None` if the summary was not stored or the table was resized meanwhile.
     pub fn summary_kept(&mut self, is_kept: bool) -> Option<SummaryAt> {
-        // One that has no bytes is the one that the driver has.
+        // Only a draft without bytes was handed to the driver. Any other draft is a newer one.
         let draft = self.draft.take_if(|draft| draft.bytes.is_empty());
         let draft = draft.filter(|_| is_kept)?;
         (self.written, self.written_grew) = (Some(draft.at.written), false);
         Some(draft.at)
     }
 
-    /// The table of the stores as a summary has it, and as the disk has what was written to since, with at most so many pages in memory.
-    /// `None` if that is another summary, or not whole: then the table has to be read.
+    /// Builds the stores' table from a summary, and reads the regions written since from `disk`.
+    /// The cache is limited to `pages_max` pages.
+    ///
+    /// Returns `None` if the summary is damaged, is not the one that `at` refers to, or disagrees
+    /// with the disk. The caller must then load the entire table.
     pub fn from_summary(
         summary: &[u8],
         at: &SummaryAt,
@@ -205,7 +217,7 @@ impl SumTable {
         }
         let (mut found, versions) = (Found::default(), table.versions.clone());
         table.read(disk, applied, Some(&at.written), |page| found += page.found);
-        // The disk lost what the summary knows of.
+        // A page that is older than its entry in the summary means that the disk lost a write.
         if std::iter::zip(&table.versions, &versions).any(|(now, then)| now < then) {
             return None;
         }
@@ -229,11 +241,11 @@ fn checksum_of(before: u32, bytes: &[u8]) -> u32 {
     checksum.finalize()
 }
 
-/// Whether a summary was left by a stop.
+/// Returns whether a summary was written by a stop.
 #[must_use]
 pub fn is_of_stop(summary: &[u8]) -> bool {
     summary.starts_with(&STOPPED.to_le_bytes())
 }
 
-/// The name of its file in the data directory.
+/// The name of the summary's file in the data directory.
 pub const SUMMARY_FILE: &str = "sums.summary";

@@ -1,4 +1,4 @@
-//! The table of checksums: it comes back from the disk as it was written, whatever a crash or rot does to one slot.
+//! Tests of the checksum table, including its recovery when a crash or corruption damages a slot.
 
 use proptest::prelude::*;
 
@@ -10,7 +10,7 @@ use crate::io::disk::DiskError;
 const V: VolumeId = VolumeId(1);
 
 fn sizes() -> impl Iterator<Item = u64> {
-    // Less than a group; one page and a bit; a whole number of pages.
+    // The volumes have less than a group, slightly more than a page, and exactly two pages.
     [3, PAGE_BLOCKS + 5, 2 * PAGE_BLOCKS]
         .into_iter()
         .map(|b| b * BLOCK_BYTES_U64)
@@ -24,14 +24,14 @@ impl File {
     }
 
     fn save(&mut self, table: &mut SumTable) -> Vec<u64> {
-        let mut places = Vec::new();
+        let mut offsets = Vec::new();
         let mut block = [0; BLOCK_BYTES];
         while let Some(offset) = table.take_dirty(&mut block) {
             self.0[index(offset)..index(offset) + BLOCK_BYTES].copy_from_slice(&block);
-            places.push(offset);
+            offsets.push(offset);
         }
         assert!(table.is_clean());
-        places
+        offsets
     }
 
     fn load(&mut self, table: Table) -> (SumTable, Found) {
@@ -56,7 +56,7 @@ fn sum(n: u64) -> BlockSum {
 }
 
 #[test]
-fn a_new_table_knows_that_all_is_zero_and_a_staged_one_knows_nothing() {
+fn a_blank_table_is_zero_for_stores_and_unknown_for_the_stage() {
     let mut file = File::new();
     let (stores, found) = file.load(Table::Stores);
     assert_eq!(found, Found::default());
@@ -67,7 +67,7 @@ fn a_new_table_knows_that_all_is_zero_and_a_staged_one_knows_nothing() {
 }
 
 #[test]
-fn what_was_written_comes_back_from_either_slot() {
+fn pages_round_trip_through_both_slots() {
     let mut file = File::new();
     let mut table = SumTable::new(Table::Stores, sizes());
     let last = table.blocks(V) - 1;
@@ -86,9 +86,9 @@ fn what_was_written_comes_back_from_either_slot() {
     }
 }
 
-/// Whoever starts counts how often they were written, and writes them again.
+/// Recovery sums the page versions, and increments them when it rewrites the pages.
 #[test]
-fn pages_that_say_that_they_were_written_too_often_overflow_nothing() {
+fn huge_page_versions_do_not_overflow() {
     let mut file = File::new();
     let mut table = SumTable::new(Table::Stores, sizes());
     table.versions.fill(NUMBER_MAX - 1);
@@ -103,7 +103,7 @@ fn pages_that_say_that_they_were_written_too_often_overflow_nothing() {
 }
 
 #[test]
-fn a_torn_write_leaves_the_version_before() {
+fn a_torn_write_leaves_the_previous_version() {
     let mut file = File::new();
     let mut table = SumTable::new(Table::Stores, sizes());
     for round in 1..6u64 {
@@ -120,7 +120,7 @@ fn a_torn_write_leaves_the_version_before() {
         } else {
             sum(round - 1)
         };
-        // The first sector may be all that changed: then it is the new version, whole.
+        // If only the first sector changed, the torn write still yields the intact new version.
         let got = back.sum(V, 0);
         assert!(
             got == expected || got == sum(round),
@@ -131,7 +131,7 @@ fn a_torn_write_leaves_the_version_before() {
 }
 
 #[test]
-fn a_flip_of_any_byte_costs_a_version_or_the_page_and_never_gives_another_sum() {
+fn a_corrupt_page_never_yields_a_wrong_checksum() {
     let mut file = File::new();
     let mut table = SumTable::new(Table::Stores, sizes());
     table.write(V, 0, PAGE_BLOCKS, Seq(1), sum);
@@ -155,7 +155,7 @@ fn a_flip_of_any_byte_costs_a_version_or_the_page_and_never_gives_another_sum() 
     assert_eq!(
         back.changed(V, 0),
         Seq(99),
-        "it counts as changed by whatever is in the stores"
+        "a lost page counts as changed at the applied floor"
     );
     back.write(V, 3, 1, Seq(100), sum);
     file.save(&mut back);
@@ -165,12 +165,12 @@ fn a_flip_of_any_byte_costs_a_version_or_the_page_and_never_gives_another_sum() 
 }
 
 #[test]
-fn a_page_in_a_foreign_place_is_no_page() {
+fn a_misdirected_page_is_rejected() {
     let mut file = File::new();
     let mut table = SumTable::new(Table::Stores, sizes());
     table.write(VolumeId(2), 0, 2 * PAGE_BLOCKS, Seq(1), sum);
-    let places = file.save(&mut table);
-    let (first, second) = (index(places[0]), index(places[1]));
+    let offsets = file.save(&mut table);
+    let (first, second) = (index(offsets[0]), index(offsets[1]));
     let page = file.0[first..first + BLOCK_BYTES].to_vec();
     file.0[second..second + BLOCK_BYTES].copy_from_slice(&page);
     let (back, found) = file.load(Table::Stores);
@@ -178,12 +178,12 @@ fn a_page_in_a_foreign_place_is_no_page() {
     assert_eq!(
         back.sum(VolumeId(2), PAGE_BLOCKS),
         BlockSum::ZERO,
-        "it was never written, as far as is known"
+        "the page counts as never written"
     );
 }
 
 #[test]
-fn a_sum_admits_what_it_was_taken_of_and_nothing_else() {
+fn a_checksum_matches_only_its_own_block() {
     let mut bytes = vec![0; BLOCK_BYTES];
     assert!(BlockSum::ZERO.admits(V, 5, &bytes));
     let zero = BlockSum::of(V, 5, &bytes);
@@ -201,16 +201,16 @@ fn a_sum_admits_what_it_was_taken_of_and_nothing_else() {
 }
 
 #[test]
-fn a_page_of_which_a_slot_rotted_may_have_changed_up_to_what_the_stores_have() {
+fn a_page_with_a_corrupt_slot_counts_as_changed_at_the_applied_floor() {
     for versions in 1..4u64 {
         let mut file = File::new();
         let mut table = SumTable::new(Table::Stores, sizes());
-        let mut places = Vec::new();
+        let mut offsets = Vec::new();
         for round in 1..=versions {
             table.write(V, 0, 4, Seq(round), |b| sum(b + round));
-            places = file.save(&mut table);
+            offsets = file.save(&mut table);
         }
-        file.0[index(places[0]) + 77] ^= 1;
+        file.0[index(offsets[0]) + 77] ^= 1;
         let (back, found) = file.load(Table::Stores);
         assert_eq!((found.doubtful, found.lost), (1, 0));
         for group in 0..PAGE_GROUPS as u64 {
@@ -221,20 +221,20 @@ fn a_page_of_which_a_slot_rotted_may_have_changed_up_to_what_the_stores_have() {
 }
 
 #[test]
-fn sums_that_may_be_old_are_told_to_nobody_until_the_group_is_written() {
+fn a_group_stays_in_doubt_until_it_is_fully_rewritten() {
     let mut file = File::new();
     let mut table = SumTable::new(Table::Stores, sizes());
-    let mut places = Vec::new();
+    let mut offsets = Vec::new();
     for round in 1..=2 {
         table.write(V, 0, 40, Seq(round), |b| sum(b + round));
-        places = file.save(&mut table);
+        offsets = file.save(&mut table);
     }
     assert_eq!(table.sum_for_sure(V, 3), sum(5));
-    file.0[index(places[0]) + 77] ^= 1;
+    file.0[index(offsets[0]) + 77] ^= 1;
     let (mut back, _) = file.load(Table::Stores);
     assert_eq!(back.sum(V, 3), sum(4));
     assert_eq!(back.sum_for_sure(V, 3), BlockSum::UNKNOWN);
-    // That outlives the slot that was damaged.
+    // The doubt persists after the damaged slot is rewritten.
     for round in 0..4 {
         back.write(V, 16 + round, 1, Seq(100 + round), sum);
         file.save(&mut back);
@@ -249,7 +249,7 @@ fn sums_that_may_be_old_are_told_to_nobody_until_the_group_is_written() {
 }
 
 #[test]
-fn where_data_begins() {
+fn first_data_finds_the_next_non_zero_run() {
     let mut table = SumTable::new(Table::Stores, sizes());
     table.write(V, 5, 3, Seq(1), sum);
     table.write(V, 6, 1, Seq(2), |_| BlockSum::ZERO);
@@ -259,20 +259,22 @@ fn where_data_begins() {
     assert_eq!(table.first_data(V, 8..8), None);
 }
 
-/// A change of these bytes is a change of the format: raise the version and tell it in `docs/internals/format.md`.
+/// The golden bytes. Changing them changes the format: raise its version, and update
+/// `docs/internals/format.md`.
 #[test]
-fn the_format_is_this() {
+fn the_encoding_matches_the_golden_bytes() {
     let mut file = File::new();
     let mut table = SumTable::new(Table::Staged, sizes());
-    // The last page of a volume, with less than a group.
+    // The volume's last page, which covers less than a group.
     table.write(V, PAGE_BLOCKS, 2, Seq(0x0102_0304_0506), |b| {
         BlockSum::of_crc(0xa0b0_c0d0 + u32::try_from(b - PAGE_BLOCKS).expect("small"))
     });
-    let places = file.save(&mut table);
-    // The stripe of the volume before it, both slots of the stores' pages, the first slot of this table's, and a page before it.
+    let offsets = file.save(&mut table);
+    // The page follows the previous volume's stripe, both slots of the stores' table, slot 0 of
+    // this table, and one page.
     let (stripe, slot) = (4 * 64 * BLOCK_BYTES_U64, 64 * BLOCK_BYTES_U64);
-    assert_eq!(places, [stripe + 3 * slot + BLOCK_BYTES_U64]);
-    let block = &file.0[index(places[0])..][..BLOCK_BYTES];
+    assert_eq!(offsets, [stripe + 3 * slot + BLOCK_BYTES_U64]);
+    let block = &file.0[index(offsets[0])..][..BLOCK_BYTES];
     let hex: Vec<String> = block[..144]
         .chunks(16)
         .map(|line| line.iter().map(|b| format!("{b:02x}")).collect())
@@ -293,11 +295,11 @@ const GOLDEN: [&str; 9] = [
     "00000000000000000000000000000000",
 ];
 
-/// A file that is as long as it is written.
+/// A sparse file that grows as it is written.
 #[derive(Default)]
-struct Any(std::collections::BTreeMap<u64, Vec<u8>>);
+struct SparseFile(std::collections::BTreeMap<u64, Vec<u8>>);
 
-impl Any {
+impl SparseFile {
     fn save(&mut self, table: &mut SumTable) {
         let mut block = [0; BLOCK_BYTES];
         while let Some(offset) = table.take_dirty(&mut block) {
@@ -306,7 +308,7 @@ impl Any {
     }
 }
 
-impl BlockRead for Any {
+impl BlockRead for SparseFile {
     fn read(&mut self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
         for (at, block) in (offset..)
             .step_by(BLOCK_BYTES)
@@ -322,20 +324,20 @@ impl BlockRead for Any {
 }
 
 #[test]
-fn pages_keep_their_places_when_volumes_grow_and_come() {
+fn pages_keep_their_offsets_when_volumes_grow_or_are_added() {
     let bytes = |blocks: &[u64]| {
         blocks
             .iter()
             .map(|b| b * BLOCK_BYTES_U64)
             .collect::<Vec<_>>()
     };
-    // Each volume's second stripe begins behind all first ones.
+    // Each volume's second stripe comes after the first stripes of all volumes.
     let stripe = STRIPE_PAGES * PAGE_BLOCKS;
     let (small, large) = (
         bytes(&[10, stripe - 3]),
         bytes(&[stripe + 1, 2 * stripe, 7]),
     );
-    let mut file = Any::default();
+    let mut file = SparseFile::default();
     let mut table = SumTable::new(Table::Stores, small.iter().copied());
     table.write(VolumeId(0), 9, 1, Seq(1), sum);
     table.write(V, stripe - 4, 1, Seq(2), sum);
@@ -372,13 +374,13 @@ fn pages_keep_their_places_when_volumes_grow_and_come() {
 }
 
 #[test]
-fn what_a_volume_loses_is_forgotten_and_what_it_gets_again_counts_as_changed() {
+fn blocks_regained_after_a_shrink_are_zero_and_count_as_changed() {
     let sizes = |blocks: u64| [blocks * BLOCK_BYTES_U64];
     let mut table = SumTable::new(Table::Stores, sizes(3 * PAGE_BLOCKS).into_iter());
     for page in 0..3 {
         table.write(VolumeId(0), page * PAGE_BLOCKS, PAGE_BLOCKS, Seq(1), sum);
     }
-    let mut file = Any::default();
+    let mut file = SparseFile::default();
     file.save(&mut table);
     let kept = PAGE_BLOCKS + 5;
     for group in [0, kept / GROUP_BLOCKS, kept / GROUP_BLOCKS + 1] {
@@ -389,7 +391,7 @@ fn what_a_volume_loses_is_forgotten_and_what_it_gets_again_counts_as_changed() {
     assert_eq!(table.written_within(&sizes(kept), Seq(9)), written - 1);
     table.resize(sizes(kept).into_iter(), &sizes(kept), Seq(7));
     assert_eq!(table.blocks(VolumeId(0)), kept);
-    // The old pages are not there any more when it grows again; see `new_areas`.
+    // The old pages are discarded before the volume grows again. See `new_areas`.
     let gone: Vec<_> = new_areas(
         VolumeId(0),
         kept * BLOCK_BYTES_U64,
@@ -420,13 +422,13 @@ fn what_a_volume_loses_is_forgotten_and_what_it_gets_again_counts_as_changed() {
         assert_eq!(
             marked,
             [true, false, true, false],
-            "what is in doubt stays so"
+            "doubt survives a resize"
         );
     }
 }
 
 #[test]
-fn what_is_the_image_already_needs_only_the_newest_slot_of_a_page() {
+fn a_merging_table_needs_only_the_newest_slot_of_a_page() {
     let mut file = File::new();
     let mut table = SumTable::new(Table::Staged, sizes());
     let mut save = |round: u64, file: &mut File| {
@@ -437,34 +439,37 @@ fn what_is_the_image_already_needs_only_the_newest_slot_of_a_page() {
     let (newest, written) = save(2, &mut file);
     file.0[spare + 100] ^= 1;
     let (_, found) = file.load(Table::Staged);
-    assert_eq!(found.lost, 1, "it could be the newest, and can come again");
+    assert_eq!(found.lost, 1, "the damaged slot may be the newest");
     let (image, found) = file.load(Table::Image);
     assert_eq!((found.doubtful, found.lost), (1, 0));
     assert_eq!((image.sum(V, 0), image.written()), (sum(2), written));
     assert_eq!(image.changed(V, 0), Seq(2));
-    // And where it is the newest that is damaged, the count tells.
+    // If the newest slot is the damaged one, the count of page writes reveals it.
     file.0[spare + 100] ^= 1;
     file.0[newest + 100] ^= 1;
     let (image, _) = file.load(Table::Image);
     assert!(image.written() < written);
 }
 
-/// What a table takes in memory for its pages.
-fn held(table: &SumTable) -> usize {
+/// Returns the number of pages that take heap memory.
+fn cached_pages(table: &SumTable) -> usize {
     let each = |page: &&Contents| matches!(page, Contents::PerBlock(_));
     table.pages.iter().filter(each).count()
 }
 
 #[test]
-fn what_was_never_written_or_is_all_zeroes_takes_no_memory() {
+fn uniform_pages_take_no_heap_memory() {
     const TIB: u64 = 1 << 40;
     let whole = TIB / BLOCK_BYTES_U64;
     let volume = VolumeId(0);
     let mut table = SumTable::new(Table::Stores, [TIB].into_iter());
     table.zero(volume, 0, whole, Seq(3));
-    assert_eq!((held(&table), table.changed(volume, 5)), (0, Seq(3)));
+    assert_eq!(
+        (cached_pages(&table), table.changed(volume, 5)),
+        (0, Seq(3))
+    );
     table.write(volume, PAGE_BLOCKS - 1, 2, Seq(4), sum);
-    assert_eq!(held(&table), 2);
+    assert_eq!(cached_pages(&table), 2);
     assert_eq!(
         table.first_data(volume, 0..whole),
         Some((PAGE_BLOCKS - 1, 2))
@@ -473,15 +478,15 @@ fn what_was_never_written_or_is_all_zeroes_takes_no_memory() {
     assert_eq!(table.changed(volume, PAGE_GROUPS as u64), Seq(5));
     assert_eq!(table.changed(volume, PAGE_GROUPS as u64 + 1), Seq(3));
     table.zero(volume, 0, whole, Seq(6));
-    assert_eq!((held(&table), table.newest()), (0, Seq(6)));
-    // Nor does what a resync says of all groups, or a volume that grows.
+    assert_eq!((cached_pages(&table), table.newest()), (0, Seq(6)));
+    // Nor does it take memory to set every group to the same record, or to grow a volume.
     let mut staged = SumTable::new(Table::Staged, [TIB].into_iter());
     for group in 0..3 * PAGE_GROUPS as u64 {
         staged.set_changed(volume, group, Seq(7));
     }
-    assert_eq!(held(&staged), 0);
+    assert_eq!(cached_pages(&staged), 0);
     table.resize([2 * TIB].into_iter(), &[TIB], Seq(0));
-    assert!(held(&table) <= 1);
+    assert!(cached_pages(&table) <= 1);
 }
 
 #[test]
@@ -508,7 +513,7 @@ fn holes_of_the_file_are_not_read() {
     assert!(sparse.3 <= 3, "asked once for each hole");
 }
 
-/// Reads a page back as a driver does.
+/// Loads the evicted pages of `blocks`, as a driver does.
 fn read_back(file: &File, table: &mut SumTable, volume: VolumeId, blocks: std::ops::Range<u64>) {
     let mut missing = Vec::new();
     while !table.has(volume, blocks.clone(), |page| missing.push(page)) {
@@ -519,7 +524,7 @@ fn read_back(file: &File, table: &mut SumTable, volume: VolumeId, blocks: std::o
     }
 }
 
-/// Does one thing to two tables, of which one has pages on the disk only.
+/// Applies the same change to two tables, one of which evicts its pages.
 fn change(tables: [&mut SumTable; 2], what: u64, n: u64) {
     let volume = VolumeId(u16::try_from(n % 3).expect("small"));
     let blocks = tables[0].blocks(volume);
@@ -554,9 +559,9 @@ fn change(tables: [&mut SumTable; 2], what: u64, n: u64) {
     }
 }
 
-/// What a page says of groups behind the volume's end is nothing.
+/// The groups beyond the volume's end must not affect the last-changed record.
 #[test]
-fn a_page_made_zeroes_changed_when_its_own_groups_did() {
+fn zeroing_a_page_ignores_groups_beyond_the_volume() {
     let volume = VolumeId(0);
     let mut table = SumTable::new(Table::Stores, sizes());
     table.doubt(Seq(45));
@@ -566,27 +571,30 @@ fn a_page_made_zeroes_changed_when_its_own_groups_did() {
 }
 
 proptest! {
-    /// Whatever becomes of a page while it is on the disk only, it is the same when it is back.
+    /// An evicted page that is loaded again equals a page that stayed in memory, whatever changed
+    /// meanwhile.
     #[test]
-    fn pages_that_come_back_are_what_they_would_be(
+    fn eviction_does_not_change_a_table(
         zeroes in any::<bool>(),
         steps in proptest::collection::vec((0..17u64, any::<u32>()), 1..60)
     ) {
-        let (mut file, mut stays) = (File::new(), SumTable::new(Table::Stores, sizes()));
-        let mut goes = stays.clone();
-        goes.keep_at_most(0);
-        // A page that becomes all zeroes is not read back, so more of it may be forgotten later than has to be: that is brought again.
+        let (mut file, mut resident) = (File::new(), SumTable::new(Table::Stores, sizes()));
+        let mut evicting = resident.clone();
+        evicting.keep_at_most(0);
+        // Zeroing an entire page does not load it, so a later forget may cover more groups than
+        // necessary. That only costs resync traffic, so zeroing and forgetting are tested
+        // separately.
         let is_done = |what: u64| if zeroes { ![9, 13].contains(&what) } else { what != 4 };
         for (what, n) in steps.into_iter().filter(|(what, _)| is_done(*what)) {
             if what < 15 {
-                change([&mut stays, &mut goes], what, u64::from(n));
+                change([&mut resident, &mut evicting], what, u64::from(n));
                 continue;
             }
-            // All is written, and so may go.
+            // Write all pages, so that they can be evicted.
             let mut block = [0; BLOCK_BYTES];
             let mut missing = Vec::new();
-            while !goes.is_clean() {
-                while let Some(page) = goes.take_dirty_or(&mut block, |page| {
+            while !evicting.is_clean() {
+                while let Some(page) = evicting.take_dirty_or(&mut block, |page| {
                     missing.push(page);
                     true
                 }) {
@@ -595,42 +603,44 @@ proptest! {
                 }
                 for page in missing.drain(..) {
                     let from = index(page.offset);
-                    prop_assert!(goes.page_loaded(page, Some(&file.0[from..from + BLOCK_BYTES])));
+                    prop_assert!(evicting.page_loaded(page, Some(&file.0[from..from + BLOCK_BYTES])));
                 }
             }
-            goes.evict_unused(|_| false);
-            goes.evict_unused(|_| false);
-            prop_assert_eq!(held(&goes), 0);
+            evicting.evict_unused(|_| false);
+            evicting.evict_unused(|_| false);
+            prop_assert_eq!(cached_pages(&evicting), 0);
         }
         for volume in (0..3).map(VolumeId) {
-            let blocks = 0..stays.blocks(volume);
+            let blocks = 0..resident.blocks(volume);
             for block in blocks.clone() {
-                // What is not known is in doubt.
-                let known = goes.sum_for_sure(volume, block);
-                prop_assert!(known == BlockSum::UNKNOWN || known == stays.sum_for_sure(volume, block));
+                // An evicted page reports no wrong checksum, and no last-changed record that is too
+                // low.
+                let known = evicting.sum_for_sure(volume, block);
+                prop_assert!(known == BlockSum::UNKNOWN || known == resident.sum_for_sure(volume, block));
                 let group = block / GROUP_BLOCKS;
-                prop_assert!(goes.changed(volume, group) >= stays.changed(volume, group));
+                prop_assert!(evicting.changed(volume, group) >= resident.changed(volume, group));
             }
-            read_back(&file, &mut goes, volume, blocks.clone());
+            read_back(&file, &mut evicting, volume, blocks.clone());
             for block in blocks {
                 let group = block / GROUP_BLOCKS;
-                prop_assert_eq!(goes.sum(volume, block), stays.sum(volume, block));
-                let (changed, exactly) = (goes.changed(volume, group), stays.changed(volume, group));
-                // A page that becomes all zeroes is not read back for what its groups had forgotten.
+                prop_assert_eq!(evicting.sum(volume, block), resident.sum(volume, block));
+                let (changed, exactly) = (evicting.changed(volume, group), resident.changed(volume, group));
+                // Zeroing an entire page does not load it, so it uses an upper bound of the
+                // last-changed records.
                 prop_assert!(changed == exactly || zeroes && changed > exactly);
-                prop_assert_eq!(goes.is_marked(volume, group), stays.is_marked(volume, group));
+                prop_assert_eq!(evicting.is_marked(volume, group), resident.is_marked(volume, group));
             }
         }
     }
 }
 
-/// A start reads those pages only by which it knows a store, and what was written to since the summary.
+/// A start reads only the pages for store recognition, and the regions written since the summary.
 #[test]
-fn a_summary_stands_for_the_table_but_for_what_was_written_since() {
+fn a_summary_and_the_written_regions_rebuild_the_table() {
     let mut file = File::new();
     let mut table = SumTable::new(Table::Stores, sizes());
     table.write(V, 7, 20, Seq(3), sum);
-    assert_eq!(table.summary(12), None, "there is something to write");
+    assert_eq!(table.summary(12), None, "the table has dirty pages");
     file.save(&mut table);
     table.write(V, 9, 1, Seq(4), |_| sum(1));
     table.zero(VolumeId(2), 0, 2 * PAGE_BLOCKS, Seq(5));
@@ -654,7 +664,8 @@ fn a_summary_stands_for_the_table_but_for_what_was_written_since() {
         }
     };
     let none = Regions::NONE;
-    let mut back = read(&mut file, &summary, 12, none).expect("it is of that superblock");
+    let mut back =
+        read(&mut file, &summary, 12, none).expect("the summary matches the superblock version");
     is_the_same(&back, &table);
     assert!(read(&mut file, &summary, 13, none).is_none());
     assert!(read(&mut file, &summary[..summary.len() - 1], 12, none).is_none());
@@ -667,15 +678,14 @@ fn a_summary_stands_for_the_table_but_for_what_was_written_since() {
         table.write(V, PAGE_BLOCKS - 1, 2, Seq(6), sum);
         table.zero(VolumeId(2), 0, 5, Seq(7));
     }
-    let written = back
-        .take_new_regions()
-        .expect("there is something to write");
+    let written = back.take_new_regions().expect("the table has dirty pages");
     assert_eq!(back.take_new_regions(), None);
     file.save(&mut table);
-    let back = read(&mut file, &summary, 12, written).expect("it is of that superblock");
+    let back =
+        read(&mut file, &summary, 12, written).expect("the summary matches the superblock version");
     is_the_same(&back, &table);
 
-    // Made page by page, while others change.
+    // Build a summary page by page, while pages keep changing.
     table.begin_summary(20);
     let mut round = 8;
     let summary = loop {
@@ -686,16 +696,20 @@ fn a_summary_stands_for_the_table_but_for_what_was_written_since() {
         file.save(&mut table);
         round += 1;
     };
-    let at = table.summary_kept(true).expect("it is of these volumes");
+    let at = table.summary_kept(true).expect("the volumes are unchanged");
     let back = read(&mut file, &summary, at.superblock, at.written);
-    is_the_same(&back.expect("it is of that superblock"), &table);
+    is_the_same(
+        &back.expect("the summary matches the superblock version"),
+        &table,
+    );
     table.begin_summary(21);
     assert!(table.is_summarizing(), "something was written since");
 }
 
-/// A disk that does not give a page may give it the next time. Else the version before is better than nothing, and in doubt.
+/// A failed page read is retried once. After that, the previous version is used and marked as in
+/// doubt.
 #[test]
-fn a_page_that_can_not_be_read_back_leaves_the_version_before() {
+fn an_unreadable_page_falls_back_to_the_previous_version() {
     let mut file = File::new();
     let mut table = SumTable::new(Table::Stores, sizes());
     for round in 1..3 {
@@ -703,28 +717,28 @@ fn a_page_that_can_not_be_read_back_leaves_the_version_before() {
         file.save(&mut table);
     }
     table.keep_at_most(0);
-    let go = |table: &mut SumTable| (0..2).for_each(|_| table.evict_unused(|_| false));
+    let evict_all = |table: &mut SumTable| (0..2).for_each(|_| table.evict_unused(|_| false));
     let missing = |table: &mut SumTable| {
         let mut missing = None;
         table.has(V, 0..1, |page| missing = Some(page));
-        missing.expect("it is on the disk only")
+        missing.expect("the page is evicted")
     };
-    go(&mut table);
+    evict_all(&mut table);
     let newest = missing(&mut table);
     assert!(table.page_loaded(newest, None));
-    assert_eq!(missing(&mut table), newest, "it is tried again");
+    assert_eq!(missing(&mut table), newest, "the read is retried");
     read_back(&file, &mut table, V, 0..1);
     assert_eq!(table.sum(V, 0), sum(2));
-    go(&mut table);
+    evict_all(&mut table);
     assert!(table.page_loaded(newest, None) && table.page_loaded(newest, None));
     let older = missing(&mut table);
     assert_ne!(older, newest);
     read_back(&file, &mut table, V, 0..1);
     assert_eq!((table.sum(V, 0), table.changed(V, 1)), (sum(1), Seq(2)));
     assert!(table.is_marked(V, 0));
-    // It takes the place of the one that can not be read.
+    // The next write replaces the unreadable slot.
     assert_eq!(file.save(&mut table), [newest.offset]);
-    go(&mut table);
+    evict_all(&mut table);
     for times in 1..4 {
         let page = missing(&mut table);
         assert_eq!(table.page_loaded(page, None), times < 3);
@@ -732,9 +746,10 @@ fn a_page_that_can_not_be_read_back_leaves_the_version_before() {
     assert_eq!(table.sum(V, 0), BlockSum::UNKNOWN);
 }
 
-/// A disk lost the newest version of a page. The next apply was under way, and has written another page once more.
+/// The disk lost the newest version of one page, and an interrupted apply wrote another page once
+/// more.
 #[test]
-fn a_page_that_is_missing_is_not_made_up_for_by_one_that_was_written_since() {
+fn a_page_that_is_ahead_does_not_hide_a_lost_write() {
     let mut file = File::new();
     let mut table = SumTable::new(Table::Stores, sizes());
     let mut write = |file: &mut File, seq, pages: &[u64]| {
@@ -745,11 +760,11 @@ fn a_page_that_is_missing_is_not_made_up_for_by_one_that_was_written_since() {
     };
     write(&mut file, 1, &[0, 1]);
     let before = file.0.clone();
-    let (first, told) = write(&mut file, 2, &[0, 1]);
+    let (first, recorded) = write(&mut file, 2, &[0, 1]);
     let lost = first..first + BLOCK_BYTES;
     file.0[lost.clone()].copy_from_slice(&before[lost]);
     write(&mut file, 3, &[1]);
     let (mut found, _) = file.load(Table::Stores);
-    assert_eq!(found.written(), told);
-    assert_eq!(found.count_written(Seq(2)), told - 1);
+    assert_eq!(found.written(), recorded);
+    assert_eq!(found.count_written(Seq(2)), recorded - 1);
 }

@@ -1,4 +1,4 @@
-//! Frames as bytes: the header, and the table of all kinds.
+//! The encoding of frames: the header, and the table of all frame kinds.
 
 use super::*;
 use crate::io::VolumeTrouble;
@@ -7,14 +7,14 @@ use crate::store::sums::BlockSum;
 
 pub(super) const MAGIC: u32 = 0x4d_46_50_52; // "RPFM"
 
-/// A frame's header, checked.
+/// A validated frame header.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FrameHeader {
     kind: u16,
     body_crc: u32,
-    /// Bytes of the body that follows.
+    /// The size of the body in bytes.
     pub body_bytes: usize,
-    /// Blocks of the batch that follows the body; 0 if none does.
+    /// The size of the batch after the body, in blocks. 0 if there is no batch.
     pub batch_blocks: u32,
 }
 
@@ -26,18 +26,18 @@ const BODY_BYTES_AT: As<usize, u16> = As(
     |bytes| Some(usize::from(bytes)),
 );
 
-/// Behind all that it is taken over.
+/// The header's checksum comes last, and covers all bytes before it.
 const HEADER_CRC_AT: usize = FRAME_HEADER_BYTES - 4;
 
-/// An append: a batch always follows.
+/// The kind of an append, which a batch always follows.
 const APPEND: u16 = 6;
-/// Answers that blocks may follow.
+/// The kinds of the replies that blocks may follow.
 const FETCHED: u16 = 5;
 const BLOCKS: u16 = 21;
 const COMPARED: u16 = 51;
 
-/// Says of each kind of frame its number, and where its fields are in a body of so many bytes. Bodies that are a struct have a
-/// [`layout!`] of their own.
+/// Generates the frame codec from a table. The table groups the frames by body size, and gives each
+/// frame's kind number and field offsets. A body that is a struct has its own [`layout!`].
 macro_rules! frames {
     (
         $($bytes:literal bytes { $($kind:tt $name:ident { $($field:ident: $place:expr),* }),+ $(,)? })+
@@ -49,7 +49,7 @@ macro_rules! frames {
             matches!(kind, $($($kind)|+)|+ | $($struct_kind)|+ | $($verify_kind)|+)
         }
 
-        /// Writes a frame's body; returns its kind, and how many bytes it took.
+        /// Encodes a frame's body. Returns the frame's kind, and the body's size in bytes.
         fn write_body(frame: &Frame, body: &mut [u8]) -> (u16, usize) {
             match frame {
                 $($(Frame::$name { $($field),* } => {
@@ -64,7 +64,7 @@ macro_rules! frames {
             }
         }
 
-        /// Reads the body of a frame, which is of a known kind.
+        /// Decodes the body of a frame. `kind` must be a known kind.
         fn read_body(kind: u16, body: &[u8]) -> Result<Frame, FrameError> {
             Ok(match kind {
                 $($($kind if body.len() == $bytes => Frame::$name {
@@ -78,14 +78,14 @@ macro_rules! frames {
     };
 }
 
-/// In eight bytes.
+/// A volume id, encoded in eight bytes.
 const VOLUME_AT: As<VolumeId, u64> = As(
     8,
     |volume| u64::from(volume.0),
     |id| u16::try_from(id).ok().map(VolumeId),
 );
 
-/// The sequence number comes first.
+/// A record id, encoded with the sequence number before the epoch.
 const SETTLED_AT: As<RecordId, [u64; 2]> = As(
     32,
     |id| [id.seq.0, id.epoch.0],
@@ -176,10 +176,10 @@ fn read_struct<T: Field>(body: &[u8]) -> Result<T, FrameError> {
 }
 
 impl FrameHeader {
-    /// Checks the first [`FRAME_HEADER_BYTES`] of a frame.
+    /// Decodes and validates the first [`FRAME_HEADER_BYTES`] of a frame.
     ///
     /// # Errors
-    /// What is wrong with them; the stream is lost then.
+    /// If the header is invalid. The stream is then unusable.
     pub fn decode(bytes: &[u8; FRAME_HEADER_BYTES]) -> Result<Self, FrameError> {
         if 0usize.get(bytes) != Some(MAGIC) {
             return Err(FrameError::Magic);
@@ -202,10 +202,10 @@ impl FrameHeader {
         Ok(header)
     }
 
-    /// Checks and reads the body.
+    /// Decodes and validates the body.
     ///
     /// # Errors
-    /// What is wrong with it; the stream is lost then.
+    /// If the body is invalid. The stream is then unusable.
     pub fn decode_body(&self, body: &[u8]) -> Result<Frame, FrameError> {
         if body.len() != self.body_bytes {
             return Err(FrameError::Length);
@@ -223,7 +223,8 @@ impl FrameHeader {
     }
 }
 
-/// Writes `frame`, without its batch of `batch_blocks` blocks, to the start of `out`; returns how many bytes it took.
+/// Encodes `frame` at the start of `out`, and returns the number of bytes written. The batch of
+/// `batch_blocks` blocks is announced in the header, but not written.
 ///
 /// # Panics
 /// If `out` is shorter than [`FRAME_BYTES_MAX`].
@@ -244,7 +245,7 @@ pub fn encode(frame: &Frame, batch_blocks: u32, out: &mut [u8]) -> usize {
     FRAME_HEADER_BYTES + body_bytes
 }
 
-/// How a node's disks are, in two numbers: the first release knows only one of them.
+/// The place of [`Disks`], which takes two fields. The first release reads only `IS_HUNG`.
 struct DisksAt;
 
 impl DisksAt {
@@ -269,7 +270,7 @@ impl Place<Disks> for DisksAt {
     }
 }
 
-/// How the making of room for volumes ended, in two numbers.
+/// The result of making room for volumes, encoded as an error code and its argument.
 impl Field for Result<(), DiskError> {
     const BYTES: usize = 16;
 

@@ -1,4 +1,5 @@
-//! The bodies of the frames with which a node in resync compares blocks: it says what it has, and is given what differs.
+//! The frame bodies with which a resync's target compares blocks: it sends its checksums, and
+//! receives the blocks that differ.
 
 use arrayvec::ArrayVec;
 
@@ -8,16 +9,17 @@ use crate::store::block_set::BlockSet;
 use crate::store::sums::BlockSum;
 use crate::types::*;
 
-/// A question for blocks of which the asker has something.
+/// A request for the blocks that differ from the requester's copies.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Compare {
-    /// Comes back in the answer.
+    /// The token that the reply will repeat.
     pub token: u64,
     /// The volume.
     pub volume: VolumeId,
     /// The first block.
     pub block: u64,
-    /// What the asker has of each block from that one on, for sure; [`BlockSum::UNKNOWN`] if it wants it anyway.
+    /// The requester's checksum of each block from `block` on. [`BlockSum::UNKNOWN`] requests a
+    /// block unconditionally.
     pub sums: ArrayVec<BlockSum, ASKED_BLOCKS_MAX>,
 }
 
@@ -28,20 +30,22 @@ layout!(Compare: 24 {
     sums: List { length_at: 18, items_at: 24 },
 } then sums);
 
-/// The newest contents of a range of blocks, compared with what the asker has. The blocks that are given follow, in their order.
+/// The reply to a [`Compare`], based on the newest contents of the range. The blocks in `given`
+/// follow the frame, in order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Compared {
-    /// From the question.
+    /// The request's token.
     pub token: u64,
-    /// The newest record that may have changed the groups in which the range lies.
+    /// The newest record that may have changed any group in the range.
     pub changed: Seq,
-    /// Everything through this record is in the contents, if it is about these blocks.
+    /// The contents reflect all records through this one.
     pub through: Seq,
-    /// The sums of the blocks, in order; empty if the node can not give them.
+    /// The checksums of the blocks, in order. Empty if the sender cannot serve the request.
     pub sums: ArrayVec<BlockSum, ASKED_BLOCKS_MAX>,
-    /// Which of them are given. Of the others the sum is what the asker said, or they are all zeroes, or they are lost.
+    /// The blocks that follow the frame. Each other block matches the requester's checksum, is all
+    /// zeroes, or is lost.
     pub given: BlockSet,
-    /// Of which of the others no good copy is within reach: only the sum is known.
+    /// The blocks of which no intact copy is reachable. Only their checksums are known.
     pub lost: BlockSet,
 }
 
@@ -55,7 +59,8 @@ layout!(Compared: 96 {
 } then sums if is_valid);
 
 impl Compared {
-    /// Whether it speaks only of blocks that it names, and gives none that is lost.
+    /// Returns whether `given` and `lost` are disjoint and lie within `sums`, and each lost block
+    /// has the checksum of real data.
     fn is_valid(&self) -> bool {
         let sum = |n: u32| self.sums.get(n as usize);
         let is_data = |sum: &BlockSum| ![BlockSum::UNKNOWN, BlockSum::ZERO].contains(sum);
@@ -64,7 +69,7 @@ impl Compared {
     }
 }
 
-/// A bit for each block, the lowest of a byte first.
+/// One bit per block, starting with the least significant bit of the first byte.
 impl Field for BlockSet {
     const BYTES: usize = ASKED_BLOCKS_MAX / 8;
 

@@ -1,4 +1,4 @@
-//! The bodies of the frames that give a peer blocks of the stores, and what changed in them since when.
+//! The frame bodies that carry store blocks, last-changed records and the start of a resync.
 
 use arrayvec::ArrayVec;
 
@@ -10,23 +10,24 @@ use crate::meta::config::{ConfigAt, ConfigParts};
 use crate::store::sums::BlockSum;
 use crate::types::*;
 
-/// The most blocks that are asked for at once (1 MiB).
+/// The most blocks in one request (1 MiB).
 pub const ASKED_BLOCKS_MAX: usize = 256;
 
-/// The most groups that are asked about at once: 28 MiB of a volume.
+/// The most groups in one request. They cover 28 MiB of a volume.
 pub const ASKED_GROUPS_MAX: usize = 448;
 
-/// The newest contents of a range of blocks; they follow, unless all of them are zeroes, or nothing was found.
+/// The reply to a request for the newest contents of a range. The blocks follow the frame, unless
+/// all are zeroes or the sender cannot serve them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Blocks {
-    /// From the question.
+    /// The request's token.
     pub token: u64,
-    /// The newest record that may have changed the groups in which the range lies.
+    /// The newest record that may have changed any group in the range.
     pub changed: Seq,
-    /// Everything through this record is in the contents, if it is about these blocks. Without contents: 0 if the node can not
-    /// answer yet, and else it has looked, and what it has is bad.
+    /// The contents reflect all records through this one. If `sums` is empty, 0 means that the
+    /// sender cannot answer yet, and any other value means that its copy is bad.
     pub through: Seq,
-    /// The sums of the blocks, in order; empty if the node can not give them.
+    /// The checksums of the blocks, in order. Empty if the sender cannot serve the request.
     pub sums: ArrayVec<BlockSum, ASKED_BLOCKS_MAX>,
 }
 
@@ -37,29 +38,30 @@ layout!(Blocks: 32 {
     sums: List { length_at: 24, items_at: 32 },
 } then sums);
 
-/// Which record changed each of some groups last.
+/// The last-changed records of a range of groups.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Changed {
-    /// From the question.
+    /// The request's token.
     pub token: u64,
-    /// By group, from the one that was asked about on. Shorter than asked for at the volume's end.
+    /// One record per group, starting with the requested group. The list is shorter at the volume's
+    /// end.
     pub groups: ArrayVec<Seq, ASKED_GROUPS_MAX>,
 }
 
 layout!(Changed: 16 { token: 0, groups: List { length_at: 8, items_at: 16 } } then groups);
 
-/// Where the stream of records for a resync begins: after this record. What comes after it is about this log.
+/// The start of a resync's record stream, and the state of the sender's log at that point.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ResyncFrom {
-    /// From the question.
+    /// The request's token.
     pub token: u64,
-    /// The record.
+    /// The record after which the stream begins.
     pub at: RecordId,
-    /// Blocks of its batch.
+    /// The size of that record's batch in blocks.
     pub blocks: u32,
-    /// The checksum of its batch.
+    /// The checksum of that record's batch.
     pub checksum: u32,
-    /// What was staged after this record is not in the sender's log.
+    /// Records that were staged after this one are not known to be in the sender's log.
     pub common: Seq,
     /// The config at that record.
     pub config: ConfigAt,
@@ -83,7 +85,8 @@ layout!(ResyncFrom: 1952 {
 layout!(TableAt: 1168 { at: 0, volumes: 8 });
 
 impl ResyncFrom {
-    /// Whether the config, the volumes and the history are those at the record.
+    /// Returns whether the config, the volumes and the epoch history are consistent with the record
+    /// `at`.
     fn is_valid(&self) -> bool {
         self.blocks <= BATCH_BLOCKS_MAX
             && self.config.at.seq <= self.at.seq

@@ -11,7 +11,7 @@ use crate::meta::fences::FenceMark;
 use crate::store::block_set::BlockSet;
 use crate::store::sums::BlockSum;
 
-/// Header, body and how many blocks of a batch follow.
+/// Returns the encoded header and body of a frame that announces `batch_blocks` blocks.
 fn encoded(frame: &Frame, batch_blocks: u32) -> Vec<u8> {
     let mut out = vec![0xee; FRAME_BYTES_MAX];
     let bytes = encode(frame, batch_blocks, &mut out);
@@ -28,7 +28,7 @@ fn decoded(bytes: &[u8]) -> Result<(Frame, u32), FrameError> {
     Ok((header.decode_body(body)?, header.batch_blocks))
 }
 
-/// `bytes` with checksums that fit them.
+/// Recomputes the checksums of `bytes`.
 fn sealed(mut bytes: Vec<u8>) -> Vec<u8> {
     let body = crc32fast::hash(&bytes[FRAME_HEADER_BYTES..]);
     bytes[12..16].copy_from_slice(&body.to_le_bytes());
@@ -75,7 +75,7 @@ fn report() -> Report {
     }
 }
 
-/// That each node whose bit is set is fenced.
+/// Returns marks in which each node whose bit is set is fenced.
 fn marks(fenced: u8) -> FenceMarks {
     let mut marks = FenceMarks::default();
     for node in (0..8).filter(|n| fenced >> n & 1 == 1) {
@@ -101,7 +101,7 @@ fn told() -> Told {
     }
 }
 
-/// One of each kind, with every field different.
+/// Returns a frame of each kind, with distinct field values, and its number of batch blocks.
 fn every_kind() -> Vec<(Frame, u32)> {
     let epoch = Epoch(0x0102);
     vec![
@@ -375,7 +375,7 @@ fn compared() -> Compared {
     }
 }
 
-/// One block is given, one is lost.
+/// Returns a reply in which one block is given and one is lost.
 fn compared_in_part() -> Compared {
     let mut compared = compared();
     compared.given = BlockSet::default();
@@ -411,7 +411,7 @@ fn checked() -> Checked {
 }
 
 #[test]
-fn as_many_blocks_follow_an_answer_as_it_gives_and_it_gives_none_that_it_does_not_name() {
+fn an_inconsistent_compared_frame_is_rejected() {
     for blocks in [0, 1, 3] {
         let bytes = encoded(&Frame::Compared(Box::new(compared())), blocks);
         assert_eq!(decoded(&bytes), Err(FrameError::Length));
@@ -427,7 +427,8 @@ fn as_many_blocks_follow_an_answer_as_it_gives_and_it_gives_none_that_it_does_no
         let bytes = encoded(&Frame::Compared(Box::new(wrong)), 1);
         assert_eq!(decoded(&bytes), Err(FrameError::Field), "{lost}");
     }
-    // What nobody has is told by its checksum: one that says nothing, or zeroes, which need not be had from anybody, is none.
+    // A lost block needs a real checksum. An unknown checksum identifies nothing, and a zero block
+    // cannot be lost.
     for sum in [BlockSum::UNKNOWN, BlockSum::ZERO] {
         let mut wrong = compared_in_part();
         wrong.sums[3] = sum;
@@ -437,7 +438,7 @@ fn as_many_blocks_follow_an_answer_as_it_gives_and_it_gives_none_that_it_does_no
 }
 
 #[test]
-fn what_no_node_can_know_of_a_page_is_refused() {
+fn an_inconsistent_checked_frame_is_rejected() {
     let wrong: [fn(&mut Checked); 6] = [
         |c| c.blocks = 9,
         |c| c.blocks = 897,
@@ -490,7 +491,7 @@ fn from() -> ResyncFrom {
 }
 
 #[test]
-fn a_resync_begins_at_a_record_that_its_history_and_config_reach() {
+fn an_inconsistent_resync_from_frame_is_rejected() {
     let wrong: [fn(&mut ResyncFrom); 6] = [
         |f| f.blocks = BATCH_BLOCKS_MAX + 1,
         |f| f.volumes.at = Seq(91),
@@ -508,7 +509,7 @@ fn a_resync_begins_at_a_record_that_its_history_and_config_reach() {
 }
 
 #[test]
-fn what_was_said_is_what_is_heard() {
+fn encoding_round_trips() {
     for (frame, batch_blocks) in every_kind() {
         let bytes = encoded(&frame, batch_blocks);
         assert_eq!(decoded(&bytes), Ok((frame, batch_blocks)));
@@ -558,7 +559,7 @@ fn the_longest_frame_fits_its_bound() {
 }
 
 #[test]
-fn what_is_no_frame_is_named() {
+fn an_invalid_frame_reports_its_fault() {
     let good = encoded(&Frame::Ask { token: 1 }, 0);
     let with = |at: usize, new: &[u8]| {
         let mut bytes = good.clone();
@@ -592,7 +593,7 @@ fn what_is_no_frame_is_named() {
 }
 
 #[test]
-fn fields_that_no_node_can_mean_are_refused() {
+fn invalid_fields_are_rejected() {
     let refused = |frame: &Frame, at: usize, new: &[u8]| {
         let mut bytes = encoded(frame, 0);
         let at = FRAME_HEADER_BYTES + at;
@@ -628,9 +629,10 @@ fn fields_that_no_node_can_mean_are_refused() {
     assert_eq!(refused(&told, 39, &[0x41]), Err(FrameError::Field));
 }
 
-/// A change of these bytes is a change of the format: raise the version and tell it in `docs/internals/format.md`.
+/// The golden bytes. Changing them changes the format: raise its version, and update
+/// `docs/internals/format.md`.
 #[test]
-fn the_format_is_this() {
+fn the_encoding_matches_the_golden_bytes() {
     let hex = |bytes: &[u8]| -> Vec<String> {
         bytes
             .chunks(16)
@@ -666,9 +668,10 @@ fn the_format_is_this() {
     assert_eq!(hex(&bytes[..96]), CONFIG);
 }
 
-/// The checksum of a header covers that of the body, and so all bytes of a frame. Those of [`every_kind`], in its order.
+/// A header's checksum covers the body's, so it pins every byte of the frame. The checksums are in
+/// the order of [`every_kind`].
 #[test]
-fn every_frame_has_these_bytes() {
+fn frames_match_the_golden_checksums() {
     let checksums: Vec<_> = every_kind()
         .iter()
         .map(|(frame, batch_blocks)| {
@@ -767,13 +770,13 @@ prop_compose! {
 
 proptest! {
     #[test]
-    fn any_report_comes_back(report in any_report()) {
+    fn any_report_round_trips(report in any_report()) {
         let frame = Frame::Report(Box::new(report));
         prop_assert_eq!(decoded(&encoded(&frame, 0)), Ok((frame, 0)));
     }
 
     #[test]
-    fn no_bytes_make_it_panic(
+    fn decoding_never_panics(
         kind in prop_oneof![0u8..16, 20u8..27, 40u8..48, 60u8..62, 70u8..72],
         batch_blocks in prop_oneof![Just(0u32), 1u32..600, any::<u32>()],
         body in prop_oneof![
@@ -800,13 +803,13 @@ proptest! {
         }
         if let Ok((frame, batch_blocks)) = decoded(&sealed(bytes)) {
             prop_assert!(batch_blocks <= ALLOC_BLOCKS_MAX);
-            // Whatever is understood can be said again.
+            // Every frame that decodes survives a round trip.
             prop_assert_eq!(decoded(&encoded(&frame, batch_blocks)), Ok((frame, batch_blocks)));
         }
     }
 
     #[test]
-    fn no_header_makes_it_panic(bytes in any::<[u8; FRAME_HEADER_BYTES]>(), magic in any::<bool>()) {
+    fn decoding_a_header_never_panics(bytes in any::<[u8; FRAME_HEADER_BYTES]>(), magic in any::<bool>()) {
         let mut bytes = bytes.to_vec();
         if magic {
             bytes[..4].copy_from_slice(&MAGIC.to_le_bytes());
@@ -820,7 +823,7 @@ proptest! {
 }
 
 #[test]
-fn a_number_that_no_node_can_have_made_is_refused() {
+fn a_number_above_the_limit_is_rejected() {
     for n in [NUMBER_MAX, NUMBER_MAX + 1, u64::MAX] {
         let frame = Frame::Ack {
             epoch: Epoch(3),

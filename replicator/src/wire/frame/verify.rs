@@ -1,4 +1,4 @@
-//! The frames in which nodes compare what is known of their blocks: checksums, never data.
+//! The frames of a verification. They carry only checksums, never data.
 
 use arrayvec::ArrayVec;
 
@@ -7,103 +7,104 @@ use crate::layout::{Field, Flag, List, Place};
 use crate::store::sums::{BlockSum, PAGE_BLOCKS};
 use crate::types::*;
 
-/// The most blocks that one answer is about: a page of the table of checksums.
+/// The most blocks that one reply covers: one page of the checksum table.
 pub const CHECKED_BLOCKS_MAX: usize = PAGE_BLOCKS as usize;
 
-/// So many bad blocks of a page are named one by one.
+/// The most bad blocks of a page that a reply lists individually.
 pub const BAD_NAMED_MAX: usize = 8;
 
-/// What nodes say to each other while they verify.
+/// A message of a verification.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum VerifyFrame {
-    /// Look at a page, and say what is known of it. Answered by [`VerifyFrame::Checked`].
+    /// Asks the receiver to check a page and report on it. Answered by [`VerifyFrame::Checked`].
     Ask(CheckAsk),
-    /// This is known.
+    /// Reports the result of checking a page.
     Checked(Box<Checked>),
-    /// Your copy of a block is not what it should be: have another one.
+    /// Asks the receiver to repair a block whose copy is wrong.
     Mend(Mend),
-    /// A verification that this node ran is over.
+    /// Reports the result of a verification that the sender ran.
     Verified(Verified),
 }
 
-/// A question about a page.
+/// A request to check one page of the checksum table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CheckAsk {
-    /// Comes back in the answer.
+    /// The token that the reply will repeat.
     pub token: u64,
     /// The volume.
     pub volume: VolumeId,
-    /// Which page of it.
+    /// The page's index within the volume.
     pub page: u32,
-    /// The answer is to be that of this record's image, if the table has not gone past it; of any if it is 0.
+    /// The record that the reply should reflect, unless the receiver has already applied later
+    /// ones. 0 accepts any record.
     pub as_of: Seq,
-    /// All its blocks are to be read, and compared with their sums.
+    /// Whether to read the page's blocks and compare them with their checksums.
     pub read: bool,
-    /// What is bad is to be mended before the answer.
+    /// Whether to repair bad blocks before replying.
     pub repair: bool,
-    /// Every sum is wanted, not only what they come to.
+    /// Whether to send every checksum in addition to the digest.
     pub sums: bool,
 }
 
-/// What a node knows of a page.
+/// A node's report on one page.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Checked {
-    /// From the question.
+    /// The request's token.
     pub token: u64,
-    /// The table of sums is as of this record.
+    /// The last record that the checksum table reflects.
     pub as_of: Seq,
-    /// What the page's sums come to.
+    /// The digest of the page's checksums.
     pub digest: u64,
-    /// How many blocks it has; 0 if the node can not tell anything of it now.
+    /// The number of blocks that the page covers, or 0 if the node cannot report on it now.
     pub blocks: u16,
-    /// Blocks of which nothing is known.
+    /// The number of blocks whose checksum is unknown.
     pub unknown: u16,
-    /// Blocks that the store gave back otherwise than they were written.
+    /// The number of blocks whose contents did not match their checksum.
     pub bad: u16,
-    /// Those of them that are bad still.
+    /// The number of bad blocks that were not repaired.
     pub left: u16,
-    /// The first of the bad ones, counted from the page's first block.
+    /// The first bad blocks, as indexes within the page.
     pub named: ArrayVec<u16, BAD_NAMED_MAX>,
-    /// The sums, if they were asked for and the table was as of the record that was named.
+    /// The checksums, if they were requested and the table reflected the requested record.
     pub sums: ArrayVec<BlockSum, CHECKED_BLOCKS_MAX>,
 }
 
-/// A block whose sum differs from that of the right copy.
+/// A request to repair a block whose checksum differs from that of the authoritative copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Mend {
     /// The volume.
     pub volume: VolumeId,
     /// The block.
     pub block: u64,
-    /// By the image of this record.
+    /// The record at which the copies were compared.
     pub as_of: Seq,
-    /// The sum of the right copy.
+    /// The checksum of the authoritative copy.
     pub sum: BlockSum,
 }
 
-/// What a verification came to.
+/// The result of a verification.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Verified {
-    /// Bytes of the volumes that were compared.
+    /// The bytes of the volumes that were compared.
     pub bytes: u64,
-    /// Bytes that went over the wire for it.
+    /// The bytes that the verification sent and received.
     pub wire_bytes: u64,
-    /// Blocks of stores that were not what was recorded of them.
+    /// The number of blocks whose contents did not match their checksum.
     pub bad: u64,
-    /// Blocks of which the nodes had recorded different things, or one of them nothing.
+    /// The number of blocks whose checksum differed between nodes, or was unknown on one node.
     pub differing: u64,
-    /// Blocks of either kind that are as before.
+    /// The number of bad or differing blocks that were not repaired.
     pub left: u64,
-    /// Nodes that were not compared in whole, by their number.
+    /// A bit for each node that was not compared in full, by node number.
     pub missed: u8,
-    /// What was found was to be mended.
+    /// Whether repairs were requested.
     pub repair: bool,
-    /// It came to its end.
+    /// Whether the verification ran to completion.
     pub finished: bool,
 }
 
 impl Verified {
-    /// Whether all copies are known to be equal and sound.
+    /// Returns whether all copies are known to be equal and intact.
     #[must_use]
     pub fn is_clean(&self) -> bool {
         self.finished && self.left == 0 && self.missed == 0
@@ -111,7 +112,7 @@ impl Verified {
 }
 
 impl VerifyFrame {
-    /// Bytes that it takes on the wire.
+    /// Returns the frame's size on the wire, in bytes.
     #[must_use]
     pub fn wire_bytes(&self) -> u64 {
         let body = match self {
@@ -170,7 +171,7 @@ impl Checked {
     }
 }
 
-/// A [`Flag`] that is the highest of its byte: one with others is refused.
+/// The highest defined [`Flag`] of a byte. Decoding fails if a higher bit is set.
 struct LastFlag(usize, u8);
 
 impl Place<bool> for LastFlag {
@@ -184,7 +185,7 @@ impl Place<bool> for LastFlag {
     }
 }
 
-/// Where an answer names bad blocks. How many there are is one byte.
+/// The place of [`Checked::named`]. The list's length takes one byte.
 struct NamedAt;
 
 impl NamedAt {

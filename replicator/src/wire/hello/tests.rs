@@ -21,10 +21,10 @@ fn hello() -> Hello {
 }
 
 #[test]
-fn what_was_said_is_what_is_heard() {
+fn encoding_round_trips() {
     let refusal = hello().refuse("the config differs");
-    for said in [hello(), refusal] {
-        assert_eq!(Hello::decode(&said.encode()), Ok(said));
+    for sent in [hello(), refusal] {
+        assert_eq!(Hello::decode(&sent.encode()), Ok(sent));
     }
     assert_eq!(hello().check(&hello()), Ok(()));
     let error = refusal.check(&hello()).unwrap_err();
@@ -32,14 +32,14 @@ fn what_was_said_is_what_is_heard() {
 }
 
 #[test]
-fn a_long_reason_is_cut_between_letters() {
+fn a_long_reason_is_truncated_at_a_character_boundary() {
     let refusal = hello().refuse(&"\u{e4}".repeat(300));
     assert_eq!(refusal.refusal.unwrap().len(), 254);
     assert_eq!(Hello::decode(&refusal.encode()), Ok(refusal));
 }
 
 #[test]
-fn what_does_not_fit_is_named() {
+fn each_mismatch_is_reported() {
     let fits = hello();
     for (other, fragment) in [
         (
@@ -90,9 +90,10 @@ fn another_version_is_recognised_whatever_it_holds() {
     assert_eq!(Hello::decode(&bytes), Err(HelloError::Version(1)));
 }
 
-/// A change of these bytes is a change of the format: raise the version and tell it in `docs/internals/format.md`.
+/// The golden bytes. Changing them changes the format: raise its version, and update
+/// `docs/internals/format.md`.
 #[test]
-fn the_format_is_this() {
+fn the_encoding_matches_the_golden_bytes() {
     let bytes = hello().refuse("no").encode();
     let hex = |bytes: &[u8]| -> String { bytes.iter().map(|b| format!("{b:02x}")).collect() };
     assert_eq!(
@@ -104,7 +105,7 @@ fn the_format_is_this() {
     assert_eq!(bytes[160..166], *b"\x05pbx-b");
     assert_eq!(bytes[224..228], *b"\x02\0no");
     assert_eq!(hex(&bytes[508..]), "47465a73");
-    // The first release ignores these two.
+    // The first release ignores the two bytes of the level.
     let newer = Hello {
         level: 0x0102,
         ..hello()
@@ -114,7 +115,7 @@ fn the_format_is_this() {
     assert!(hello().check(&newer).is_err() && newer.check(&hello()).is_ok());
 }
 
-/// Bytes with a checksum that fits them.
+/// Recomputes the checksum of `bytes`.
 fn sealed(mut bytes: [u8; HELLO_BYTES]) -> [u8; HELLO_BYTES] {
     let checksum = crc32fast::hash(&bytes[..CHECKSUM_AT]);
     bytes[CHECKSUM_AT..].copy_from_slice(&checksum.to_le_bytes());
@@ -122,7 +123,7 @@ fn sealed(mut bytes: [u8; HELLO_BYTES]) -> [u8; HELLO_BYTES] {
 }
 
 #[test]
-fn no_hello_is_believed_that_makes_no_sense() {
+fn a_malformed_hello_is_rejected() {
     let good = hello().refuse("no").encode();
     let with = |at: usize, byte: u8| {
         let mut bytes = good;
@@ -166,7 +167,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_it_panic(rest in proptest::collection::vec(any::<u8>(), HELLO_BYTES - 10)) {
+    fn decoding_never_panics(rest in proptest::collection::vec(any::<u8>(), HELLO_BYTES - 10)) {
         let mut bytes = hello().encode();
         bytes[10..].copy_from_slice(&rest);
         if let Ok(hello) = Hello::decode(&sealed(bytes)) {
@@ -190,6 +191,6 @@ fn while_a_node_is_added_configs_may_differ_but_not_in_roles() {
     let witness = of(2, &[("pbx-a", false), ("pbx-b", true)]);
     assert_eq!(witness.check(&ours), Err(HelloError::Digest));
     assert_eq!(of(2, &[]).check(&ours), Err(HelloError::Digest));
-    // What refuses is compared as a whole.
+    // A refusal has no node list, so its config must match the digest exactly.
     assert_eq!(more.refuse("a question").nodes, NodeList::default());
 }

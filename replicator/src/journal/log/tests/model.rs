@@ -1,16 +1,16 @@
-//! The log against a plain list of batches that forgets nothing.
+//! Compares the log with a model: a plain list that never drops a batch.
 
 use super::*;
 
 const RING: u64 = 300;
 
-/// What the log must know, kept the slow way.
+/// The expected state of the log.
 #[derive(Default)]
 struct Model {
-    batches: Vec<Made>,
+    batches: Vec<TestBatch>,
     durable: usize,
     applied: usize,
-    /// The applied floors that were reached; the superblock knows `floor` of them.
+    /// The number of applied batches that the superblock has recorded.
     floor: usize,
 }
 
@@ -33,7 +33,7 @@ impl Model {
         assert_eq!(log.durable_id(), self.tail_before(self.durable).id);
         assert_eq!(log.applied_id(), self.tail_before(self.applied).id);
         assert_eq!(log.floor_position(), self.floor_position());
-        // The log holds just those batches of which no block was overwritten.
+        // The log holds exactly the batches that have no overwritten block.
         for (number, made) in self.batches.iter().enumerate() {
             let entry = log.entry(number as u64);
             let whole = made.position + RING >= reached;
@@ -106,11 +106,11 @@ fn step() -> impl Strategy<Value = Step> {
 
 proptest! {
     #[test]
-    fn the_log_knows_what_a_plain_list_knows(steps in proptest::collection::vec(step(), 1..120)) {
+    fn the_log_agrees_with_the_model(steps in proptest::collection::vec(step(), 1..120)) {
         let mut log = empty(RING, 4 * DESCRIPTORS_MAX);
         let mut model = Model::default();
         let mut chain = Chain::new();
-        // The furthest that the log ever went: what it overwrote stays overwritten after a cut.
+        // The highest position ever written. Overwritten batches stay lost after a cut.
         let mut reached = 0;
         add_epoch(&mut log, &mut model, &mut chain, &mut reached);
         for step in steps {
@@ -162,7 +162,7 @@ proptest! {
                     model.durable = model.durable.min(keep);
                     chain.tail = log.tail();
                     prop_assert_eq!(chain.tail, model.tail_before(keep));
-                    // What comes next is another epoch's.
+                    // A new epoch follows a cut.
                     if log.has_room(2, 1, 0) && chain.epoch.0 < 60 {
                         add_epoch(&mut log, &mut model, &mut chain, &mut reached);
                     }

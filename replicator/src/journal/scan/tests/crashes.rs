@@ -1,4 +1,4 @@
-//! Random logs, random crashes: what was acknowledged is there again.
+//! Property tests with random logs and random crashes: acknowledged records always survive.
 
 use std::sync::OnceLock;
 
@@ -7,9 +7,9 @@ use proptest::prelude::*;
 use super::*;
 use crate::journal::testing::JOURNAL_BYTES;
 
-/// A ring with batches all over it, and the batch that ends it.
-fn old_ring() -> &'static (Disk, Chain, Made) {
-    static RING: OnceLock<(Disk, Chain, Made)> = OnceLock::new();
+/// Returns a ring that is full of old batches, with their chain and the last batch.
+fn old_ring() -> &'static (Disk, Chain, TestBatch) {
+    static RING: OnceLock<(Disk, Chain, TestBatch)> = OnceLock::new();
     RING.get_or_init(|| {
         let mut chain = Chain::new();
         let log = more_than_a_lap(&mut chain, 3500);
@@ -17,28 +17,28 @@ fn old_ring() -> &'static (Disk, Chain, Made) {
     })
 }
 
-/// What the crash left of a batch that was in flight.
+/// The outcome of a batch's write that was in flight during the crash.
 #[derive(Clone, Debug)]
-enum Fate {
-    Whole,
+enum Outcome {
+    Complete,
     Lost,
-    /// These sectors made it.
+    /// Only the selected sectors reached the disk.
     Torn(Vec<bool>),
 }
 
-fn fate() -> impl Strategy<Value = Fate> {
+fn outcome() -> impl Strategy<Value = Outcome> {
     prop_oneof![
-        Just(Fate::Whole),
-        Just(Fate::Lost),
-        proptest::collection::vec(any::<bool>(), 8..64).prop_map(Fate::Torn),
+        Just(Outcome::Complete),
+        Just(Outcome::Lost),
+        proptest::collection::vec(any::<bool>(), 8..64).prop_map(Outcome::Torn),
     ]
 }
 
-fn write(disk: &mut Disk, made: &Made, fate: &Fate) {
-    match fate {
-        Fate::Whole => disk.put(made),
-        Fate::Lost => {}
-        Fate::Torn(sectors) => {
+fn write(disk: &mut Disk, made: &TestBatch, outcome: &Outcome) {
+    match outcome {
+        Outcome::Complete => disk.put(made),
+        Outcome::Lost => {}
+        Outcome::Torn(sectors) => {
             for (index, sector) in made.bytes.chunks(512).enumerate() {
                 if sectors[index % sectors.len()] {
                     let block = disk.block(made.position + index as u64 / 8);
@@ -49,11 +49,14 @@ fn write(disk: &mut Disk, made: &Made, fate: &Fate) {
     }
 }
 
-/// Sizes of batches and what the crash leaves of each that was in flight; which are applied, known to the superblock as
-/// acknowledged, and acknowledged; whether the ring was in use before.
+/// A crash scenario.
+///
+/// `batches` gives each batch's size, and its outcome if it is in flight. `applied`, `known` and
+/// `acked` count the batches that are applied, recorded as acknowledged in the superblock, and
+/// acknowledged. `used` selects a ring that is full of old batches.
 #[derive(Clone, Debug)]
-struct Story {
-    batches: Vec<(u32, Fate)>,
+struct Scenario {
+    batches: Vec<(u32, Outcome)>,
     applied: usize,
     known: usize,
     acked: usize,
@@ -61,22 +64,22 @@ struct Story {
 }
 
 prop_compose! {
-    fn story()(
-        batches in proptest::collection::vec((1u32..40, fate()), 1..30),
+    fn scenario()(
+        batches in proptest::collection::vec((1u32..40, outcome()), 1..30),
         marks in any::<[prop::sample::Index; 3]>(),
         used in prop::bool::weighted(0.3),
-    ) -> Story {
+    ) -> Scenario {
         let mut marks = marks.map(|m| m.index(batches.len() + 1));
         marks.sort_unstable();
         let [applied, known, acked] = marks;
-        Story { batches, applied, known, acked, used }
+        Scenario { batches, applied, known, acked, used }
     }
 }
 
-/// The disk as the crash leaves it, the superblock, and the batches.
-fn play(story: &Story) -> (Disk, Superblock, Vec<Made>) {
+/// Returns the disk after the crash, the superblock, and the batches.
+fn play(scenario: &Scenario) -> (Disk, Superblock, Vec<TestBatch>) {
     let mut superblock = superblock();
-    let (mut disk, mut chain) = if story.used {
+    let (mut disk, mut chain) = if scenario.used {
         let (disk, chain, last) = old_ring();
         superblock.applied = last.tail();
         superblock.epochs.push(RecordId {
@@ -88,28 +91,28 @@ fn play(story: &Story) -> (Disk, Superblock, Vec<Made>) {
         (Disk::blank(), Chain::new())
     };
     let mut log = Vec::new();
-    for (index, (blocks, fate)) in story.batches.iter().enumerate() {
-        // Its maker knew of no more than this node has durable by then.
-        chain.committed = if index < story.acked {
+    for (index, (blocks, outcome)) in scenario.batches.iter().enumerate() {
+        // The batch's committed floor does not exceed this node's durable records.
+        chain.committed = if index < scenario.acked {
             chain.tail.id.seq
         } else {
-            log.get(story.acked.wrapping_sub(1))
-                .map_or(superblock.applied.id.seq, |m: &Made| m.header.last())
+            log.get(scenario.acked.wrapping_sub(1))
+                .map_or(superblock.applied.id.seq, |m: &TestBatch| m.header.last())
         };
-        let made = if index == 0 && !story.used {
+        let made = if index == 0 && !scenario.used {
             chain.epoch(1)
         } else {
             chain.write(*blocks)
         };
-        let fate = if index < story.acked {
-            &Fate::Whole
+        let outcome = if index < scenario.acked {
+            &Outcome::Complete
         } else {
-            fate
+            outcome
         };
-        write(&mut disk, &made, fate);
+        write(&mut disk, &made, outcome);
         log.push(made);
     }
-    if let Some(applied) = story.applied.checked_sub(1) {
+    if let Some(applied) = scenario.applied.checked_sub(1) {
         superblock.applied = log[applied].tail();
         superblock.epochs = std::iter::once(RecordId {
             epoch: Epoch(1),
@@ -117,7 +120,7 @@ fn play(story: &Story) -> (Disk, Superblock, Vec<Made>) {
         })
         .collect();
     }
-    superblock.acked = match story.known.checked_sub(1) {
+    superblock.acked = match scenario.known.checked_sub(1) {
         Some(known) => log[known].header.last_id(),
         None => superblock.applied.id,
     };
@@ -129,17 +132,17 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
-    fn what_was_acknowledged_survives_any_crash(story in story()) {
-        let (mut disk, superblock, log) = play(&story);
+    fn acknowledged_records_survive_any_crash(scenario in scenario()) {
+        let (mut disk, superblock, log) = play(&scenario);
         let found = scanned(&superblock, &mut disk);
         prop_assert_eq!(found.damaged_until, RecordId::NONE);
         let (_, decision, taken) = verdict(&found, &log);
         prop_assert!(decision != Decision::Damaged);
-        prop_assert!(taken >= story.acked);
-        // A batch is taken if it and all before it made it, and only then.
+        prop_assert!(taken >= scenario.acked);
+        // A batch is accepted if and only if it and all earlier batches reached the disk.
         let unapplied = &found.parts.entries[found.parts.applied_entries..];
-        prop_assert_eq!(unapplied.len(), taken - story.applied);
-        for (entry, made) in unapplied.iter().zip(&log[story.applied..]) {
+        prop_assert_eq!(unapplied.len(), taken - scenario.applied);
+        for (entry, made) in unapplied.iter().zip(&log[scenario.applied..]) {
             prop_assert_eq!(entry.id(), made.header.last_id());
             prop_assert_eq!(entry.checksum, made.header.checksum);
             prop_assert_eq!(entry.position, made.position);
@@ -153,13 +156,13 @@ proptest! {
     }
 
     #[test]
-    fn rot_in_what_the_superblock_knows_to_be_acknowledged_is_never_cut(
-        story in story(),
+    fn corrupt_records_that_the_superblock_acknowledges_are_never_cut(
+        scenario in scenario(),
         at in any::<prop::sample::Index>(),
         flip in 1u8..,
     ) {
-        let (mut disk, superblock, log) = play(&story);
-        let at_risk = &log[story.applied..story.known];
+        let (mut disk, superblock, log) = play(&scenario);
+        let at_risk = &log[scenario.applied..scenario.known];
         prop_assume!(!at_risk.is_empty());
         let bytes: usize = at_risk.iter().map(|m| m.bytes.len()).sum();
         let at = at.index(bytes);
@@ -172,12 +175,12 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_in_the_ring_make_it_panic(
-        story in story(),
+    fn scanning_a_corrupt_ring_never_panics(
+        scenario in scenario(),
         scribbles in proptest::collection::vec((any::<prop::sample::Index>(), any::<[u8; 8]>()), 1..40),
         floor in any::<bool>(),
     ) {
-        let (mut disk, mut superblock, log) = play(&story);
+        let (mut disk, mut superblock, log) = play(&scenario);
         let from = log[0].position;
         for (at, bytes) in scribbles {
             let at = at.index(100 * BLOCK_BYTES - 8);
