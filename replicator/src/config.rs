@@ -3,7 +3,7 @@
 use crate::meta::config::Name;
 use crate::types::*;
 
-/// What to do when the majority is lost.
+/// The policy for client I/O when the majority is lost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OnNoQuorum {
     /// Hold I/O until the majority is back.
@@ -44,7 +44,7 @@ pub struct ReplicaConfig {
     pub me: NodeId,
     /// The length of the lease, in milliseconds.
     pub lease_ms: u32,
-    /// What to do when the majority is lost.
+    /// The policy for client I/O when the majority is lost.
     pub on_no_quorum: OnNoQuorum,
     /// The nodes that must have a write before it is acknowledged.
     pub ack: AckPolicy,

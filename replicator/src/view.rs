@@ -229,7 +229,7 @@ pub struct Integrity {
     pub sums_pages_lost: u32,
 }
 
-/// What is wrong with a copy of a block.
+/// The kind of fault in a copy of a block.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FindingKind {
     /// The store does not return the data that was written.
