@@ -401,3 +401,109 @@ fn a_node_cannot_fence_during_its_forced_promotion() {
     c.heal();
     c.conclude();
 }
+
+/// Asserts that the fence of A is in force, or lifted, on all three nodes.
+fn assert_a_is_fenced(c: &mut Cluster, fenced: bool) {
+    c.run_for(3 * SECOND);
+    assert_eq!([A, B, C].map(|n| c.shows_fenced(n, A)), [fenced; 3]);
+    c.must_demote(B);
+    let promoted = c.promote(A, 3 * SECOND);
+    let expected = if fenced {
+        is_fenced(&promoted)
+    } else {
+        promoted.is_ok()
+    };
+    assert!(expected, "{promoted:?}");
+}
+
+/// Returns a cluster in which A is fenced and B is Primary.
+fn with_a_fenced(seed: u64) -> Cluster {
+    let mut c = serving(seed, of_nodes(3));
+    c.must_write(A, 0, 3, 2);
+    assert_eq!(c.fence(B, A, 4 * SECOND), Ok(()));
+    c.must_promote(B);
+    c.run_for(SECOND);
+    c
+}
+
+fn begin_unfence_of_a(c: &mut Cluster, node: usize) -> u64 {
+    let (deadline, peer) = (c.deadline(node, 20 * SECOND), node_id(A));
+    c.admin(node, AdminCommand::Unfence { peer, deadline })
+}
+
+#[test]
+fn an_unfence_that_has_raised_its_mark_loses_to_a_newer_fence() {
+    for seed in 0..4 {
+        let mut c = with_a_fenced(seed);
+        // C lifts the fence locally, and is isolated before any peer receives the new mark.
+        let unfence = begin_unfence_of_a(&mut c, C);
+        assert!(c.run_until(SECOND, |c| !c.shows_fenced(C, A)));
+        c.isolate(C);
+        assert_eq!(c.answer(unfence, 100 * MS), None, "no quorum has the mark");
+        assert!(c.shows_fenced(B, A));
+        assert_eq!(c.fence(B, A, 4 * SECOND), Ok(()));
+        c.heal();
+        let lost = c.await_result(unfence);
+        assert!(is_failure(&lost, "overrode this one"), "{lost:?}");
+        assert_a_is_fenced(&mut c, true);
+        // A new command lifts the newer fence.
+        assert_eq!(c.unfence(C, A), Ok(()));
+        c.finish_on(A);
+    }
+}
+
+#[test]
+fn a_delayed_unfence_loses_to_a_fence_that_follows_another_unfence() {
+    for seed in 0..4 {
+        let mut c = with_a_fenced(seed);
+        c.isolate(C);
+        let unfence = begin_unfence_of_a(&mut c, C);
+        assert_eq!(c.unfence(B, A), Ok(()));
+        assert_eq!(c.fence(B, A, 4 * SECOND), Ok(()));
+        // With odd seeds the newer fence is lifted too, so the delayed command has its result.
+        let is_lifted = seed % 2 == 1;
+        if is_lifted {
+            assert_eq!(c.unfence(B, A), Ok(()));
+        }
+        c.heal();
+        let result = c.await_result(unfence);
+        if is_lifted {
+            assert_eq!(result, Ok(()));
+        } else {
+            assert!(is_failure(&result, "overrode this one"), "{result:?}");
+        }
+        assert_a_is_fenced(&mut c, !is_lifted);
+        c.conclude();
+    }
+}
+
+#[test]
+fn a_node_that_missed_the_second_fence_does_not_spread_the_first_unfence() {
+    // The fenced node itself, or a bystander.
+    for (seed, offline) in (0..).zip([A, C]) {
+        let mut c = with_a_fenced(seed);
+        assert_eq!(c.unfence(B, A), Ok(()));
+        c.run_for(SECOND);
+        c.crash(offline, POWER);
+        assert_eq!(c.fence(B, A, 4 * SECOND), Ok(()));
+        c.restart(offline);
+        assert_a_is_fenced(&mut c, true);
+        c.conclude();
+    }
+}
+
+#[test]
+fn an_unfence_on_a_node_that_missed_the_fence_lifts_it() {
+    let mut c = with_a_fenced(0);
+    assert_eq!(c.unfence(B, A), Ok(()));
+    c.run_for(SECOND);
+    c.isolate(C);
+    assert_eq!(c.fence(B, A, 4 * SECOND), Ok(()));
+    // C must not report success from its own outdated mark.
+    let unfence = begin_unfence_of_a(&mut c, C);
+    assert_eq!(c.answer(unfence, SECOND), None);
+    c.heal();
+    assert_eq!(c.await_result(unfence), Ok(()));
+    assert_a_is_fenced(&mut c, false);
+    c.conclude();
+}

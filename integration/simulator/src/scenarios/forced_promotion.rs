@@ -411,3 +411,39 @@ fn nodes_of_the_old_history_are_outdated_and_cannot_fence_the_forced_node() {
     assert!(c.run_until(2 * SECOND, fit));
     c.conclude();
 }
+
+#[test]
+fn a_second_forced_promotion_first_applies_the_records_of_the_original_history() {
+    let superblock = |c: &Cluster| c.nodes[C].disks.meta.superblock().expect("it is intact");
+    for seed in 0..3 {
+        let mut c = at_rest(seed, Options::default());
+        let original = superblock(&c).history;
+        c.nodes[C].hung_until[STORE] = c.now + 1500 * MS;
+        c.must_write(A, 0, 50, 4);
+        c.until_caught_up(A);
+        c.crash(A, KILL);
+        c.crash(B, KILL);
+        c.run_for(10 * MS);
+        assert_eq!(force_and_wait(&mut c, C), Ok(()));
+        let first = superblock(&c).history;
+        c.must_write(C, 0, 52, 4);
+        c.must_demote(C);
+
+        // Recovery reads batches of two histories at most, and a third would follow now.
+        let second = c.force(C, 8 * SECOND);
+        assert_eq!(c.answer(second, 500 * MS), None);
+        assert_eq!(superblock(&c).history, first);
+        assert_eq!(c.answer(second, 5 * SECOND), Some(Ok(())));
+        let forked = superblock(&c);
+        assert!(![original, first].contains(&forked.history));
+        assert_eq!(forked.fork.map(|fork| fork.parent), Some(first));
+
+        c.must_write(C, 0, 54, 4);
+        c.crash(C, POWER);
+        c.restart(C);
+        c.must_promote(C);
+        assert!(!has_logged(&c, C, "damaged"));
+        c.read_all(C);
+        c.conclude();
+    }
+}

@@ -3,11 +3,12 @@
 use replicator::io::{AdminCommand, AdminError, AdminResult, DiskError};
 use replicator::types::Epoch;
 use replicator::view::{ConnectionState, DiskState, PeerView};
-use replicator::wire::frame::Frame;
+use replicator::wire::frame::{Frame, VerifyFrame};
 
+use super::verify::{VERIFY, run_verification};
 use crate::client::Kind;
-use crate::disk::{EIO, Fate, block_at};
-use crate::drive::{JOURNAL, STORE};
+use crate::disk::{Block, EIO, Fate, block_at};
+use crate::drive::{Flight, JOURNAL, STORE};
 use crate::harness::*;
 use crate::net::{FrameKind, Snag, Then};
 use crate::oracle::UNITS_PER_BLOCK;
@@ -35,6 +36,7 @@ pub(super) const FETCHED: FrameKind = |f| matches!(f, Frame::Fetched { .. });
 pub(super) const APPEND: FrameKind = |f| matches!(f, Frame::Append { .. });
 pub(super) const ACK: FrameKind = |f| matches!(f, Frame::Ack { .. });
 pub(super) const BLOCKS_ASK: FrameKind = |f| matches!(f, Frame::BlocksAsk { .. });
+pub(super) const CHECKED: FrameKind = |f| matches!(f, Frame::Verify(VerifyFrame::Checked(_)));
 pub(super) const COMPARE: FrameKind = |f| matches!(f, Frame::Compare(_));
 pub(super) const COMPARED: FrameKind = |f| matches!(f, Frame::Compared(_));
 pub(super) const CHANGED_ASK: FrameKind = |f| matches!(f, Frame::ChangedAsk { .. });
@@ -286,5 +288,77 @@ impl Cluster {
     pub(super) fn log_ends(&self, node: usize) -> (u64, u64) {
         let view = &self.nodes[node].view;
         (view.durable.0, view.committed.0)
+    }
+}
+
+/// Disk operations of a node that stay in flight until `resume_disk`.
+pub(super) struct Paused {
+    node: usize,
+    ids: Vec<u64>,
+}
+
+impl Cluster {
+    /// Waits until `node` has matching disk operations in flight, and keeps them from completing.
+    /// Unlike with a hung disk, all its other operations complete as usual.
+    pub(super) fn pause_disk(&mut self, node: usize, matches: impl Fn(&Flight) -> bool) -> Paused {
+        let is_in_flight = |c: &Cluster| c.nodes[node].flights.values().any(&matches);
+        let started = self.run_until(20 * SECOND, is_in_flight);
+        assert!(started, "the expected disk operation was never started");
+        // Under a new id, an operation misses the completion event that was scheduled for it.
+        let mut ids = Vec::new();
+        for (mut id, flight) in std::mem::take(&mut self.nodes[node].flights) {
+            if matches(&flight) {
+                id = self.next_id();
+                ids.push(id);
+            }
+            self.nodes[node].flights.insert(id, flight);
+        }
+        Paused { node, ids }
+    }
+
+    /// Completes paused operations. The node handles the results in its next turn.
+    pub(super) fn resume_disk(&mut self, paused: Paused) {
+        let (node, life) = (paused.node, self.nodes[paused.node].life);
+        for id in paused.ids {
+            self.flight_ends(node, life, id);
+        }
+    }
+
+    /// Waits until `node` has caught up with `primary`, and both have applied the whole log.
+    /// Asserts that their stores are equal and match their checksums.
+    ///
+    /// `conclude` repairs bad blocks before it compares, so it can miss a block that was lost.
+    pub(super) fn assert_same_data(&mut self, primary: usize, node: usize) {
+        self.until_follows(primary, node);
+        let is_applied = |c: &Cluster| {
+            [primary, node]
+                .map(|n| &c.nodes[n])
+                .iter()
+                .all(|n| n.merges.is_none() && n.view.applied == c.nodes[primary].view.admitted)
+        };
+        assert!(self.run_until(20 * SECOND, is_applied));
+        let zero = Block::zero();
+        for volume in 0..self.options.volumes.len() {
+            let blocks = self.blocks_at(primary, volume);
+            assert_eq!(self.blocks_at(node, volume), blocks);
+            let stores = [primary, node].map(|n| &self.nodes[n].disks.stores[volume]);
+            for block in 0..blocks {
+                let [expected, found] = stores.map(|store| store.block(block).unwrap_or(&zero));
+                assert!(**expected == **found, "block {block} of volume {volume}");
+            }
+        }
+        let verified = run_verification(self, primary, VERIFY);
+        assert_eq!((verified.bad, verified.differing), (0, 0), "{verified:?}");
+        assert_eq!(verified.missed & 1 << node, 0, "{verified:?}");
+        assert_eq!(self.nodes[node].view.integrity.bad_blocks, 0);
+    }
+
+    /// Ends a scenario: checks that the data of `node` survives a power cut, then fails over to it.
+    pub(super) fn finish_after_restart(&mut self, primary: usize, node: usize) {
+        self.crash(node, POWER);
+        self.restart(node);
+        self.assert_same_data(primary, node);
+        self.must_demote(primary);
+        self.finish_on(node);
     }
 }

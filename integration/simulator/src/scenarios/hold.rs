@@ -289,3 +289,49 @@ fn a_hold_does_not_wait_for_a_dropped_node() {
     assert_eq!(c.resume(A), Ok(()));
     c.conclude();
 }
+
+#[test]
+fn a_second_hold_starts_afresh_however_the_first_one_ended() {
+    #[derive(Clone, Copy, Debug)]
+    enum End {
+        Resumed,
+        TimedOut,
+        Demoted,
+    }
+    for end in [End::Resumed, End::TimedOut, End::Demoted] {
+        // The second hold must wait for the Primary's own store, and for that of a peer.
+        for slow in [A, B] {
+            let mut c = at_rest(1, Options::default());
+            if let End::TimedOut = end {
+                c.nodes[A].hung_until[STORE] = c.now + 500 * MS;
+                c.must_write(A, 0, 3, 2);
+                assert!(is_failure(&c.suspend(A, 100 * MS), "timed out"));
+                c.run_for(SECOND);
+            } else {
+                assert_eq!(c.suspend(A, SECOND), Ok(()));
+            }
+            match end {
+                End::Resumed => assert_eq!(c.resume(A), Ok(())),
+                End::TimedOut => {}
+                End::Demoted => {
+                    c.must_demote(A);
+                    c.must_promote(A);
+                    c.until_caught_up(A);
+                }
+            }
+            c.nodes[slow].hung_until[STORE] = c.now + SECOND;
+            c.must_write(A, 0, 50, 4);
+            let second = c.begin_suspend(A, 5 * SECOND);
+            let held = c.write(A, 0, 60, 1);
+            assert_eq!(c.answer(second, 900 * MS), None, "{end:?}, {slow}");
+            assert_eq!(c.answer(second, SECOND), Some(Ok(())), "{end:?}, {slow}");
+            assert!((A..=C).all(|n| c.has_applied(A, n) && c.is_flushed(n)));
+            // The hold outlasts the deadline of its command.
+            assert_eq!(c.outcome(held, 6 * SECOND), None);
+            assert_eq!(c.resume(A), Ok(()), "{end:?}");
+            assert_eq!(c.outcome(held, SECOND), Some(Outcome::Done));
+            assert_eq!(c.resume(A), Ok(()), "{end:?}");
+            c.conclude();
+        }
+    }
+}

@@ -4,7 +4,7 @@
 use replicator::WithoutRoom;
 use replicator::io::{AdminCommand, AdminError, AdminResult, DiskError};
 use replicator::types::{BLOCK_BYTES_U64, Seq};
-use replicator::view::ReplicationState;
+use replicator::view::{Membership, ReplicationState};
 
 use super::*;
 use crate::disk::{ENOSPC, Fate};
@@ -655,4 +655,30 @@ fn a_large_volume_is_resynced_over_several_turns() {
     c.until_follows(A, C);
     c.must_write(A, 0, 70_000, 9);
     c.conclude();
+}
+
+#[test]
+fn a_second_invalidation_makes_a_third_incarnation_that_survives_a_restart() {
+    for seed in 0..4 {
+        let mut c = at_rest(seed, Options::default());
+        let mut incarnations = vec![c.checks.life_of(C)];
+        for round in 1..=2 {
+            assert_eq!(c.invalidate(C, false), Ok(()));
+            let incarnation = c.checks.life_of(C);
+            assert!(!incarnations.contains(&incarnation), "round {round}");
+            incarnations.push(incarnation);
+            // The journal's label still names the first incarnation, and the ring holds batches
+            // of the earlier ones. Recovery must accept the label and ignore the batches.
+            if seed % 2 == 1 {
+                c.crash(C, POWER);
+                c.restart(C);
+            }
+            c.must_write(A, 0, 20 * round, 30);
+            c.assert_same_data(A, C);
+            c.until_membership(A, C, Membership::Full);
+            assert_eq!(c.resyncs, round);
+            c.must_write(A, 0, 100, 5);
+        }
+        c.finish_after_restart(A, C);
+    }
 }

@@ -5,6 +5,7 @@
 
 mod bit_rot;
 mod blank_nodes;
+mod block_server;
 mod bounds;
 mod catch_up;
 mod config;
@@ -15,6 +16,7 @@ mod early_start;
 mod existing_image;
 mod failed_repair;
 mod fencing;
+mod flushes;
 mod forced_promotion;
 mod foreign_store;
 mod forked_history;
@@ -32,6 +34,7 @@ mod protocol_levels;
 mod quorum;
 mod quorum_lost;
 mod random_runs;
+mod regrowth;
 mod rejoin;
 mod resync;
 mod resync_bad_blocks;

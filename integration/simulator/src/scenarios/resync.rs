@@ -773,3 +773,35 @@ fn a_merge_passes_once_over_kept_blocks_on_many_pages() {
     c.crash(A, POWER);
     c.finish_on(C);
 }
+
+#[test]
+fn a_second_resync_inherits_nothing_from_the_first() {
+    let modes = [[false, false], [false, true], [true, false], [true, true]];
+    for (seed, in_place) in (0..).zip(modes) {
+        let mut c = super::invalidate::without_room(seed);
+        c.nodes[C].stage_full = in_place[0];
+        c.assert_same_data(A, C);
+        // These blocks came with the first resync. Its leftovers must not overwrite them.
+        c.must_write(A, 0, 30, 100);
+        c.assert_same_data(A, C);
+        // C keeps running, so any state of the first resync is still in memory.
+        c.disconnect(A, C);
+        for _ in 0..40 {
+            c.must_write(A, 0, 400, 144);
+        }
+        // Keep the last batch small, because it may be sent again after the resync.
+        c.must_write(A, 0, 400, 1);
+        c.run_for(SECOND);
+        c.nodes[C].stage_full = in_place[1];
+        let before = c.sent(A, C);
+        c.connect(A, C);
+        c.assert_same_data(A, C);
+        // The first attempt of a resync in place goes to the stage, and is lost.
+        let attempts = 1 + u64::from(in_place[1]);
+        let (sent, changed) = (c.sent(A, C) - before, 144 * attempts);
+        assert!((changed..=changed + 2).contains(&sent), "{sent} blocks");
+        let expected = in_place.map(u64::from).iter().sum();
+        assert_eq!((c.resyncs, c.resyncs_in_place), (2, expected));
+        c.finish_after_restart(A, C);
+    }
+}

@@ -7,7 +7,7 @@ use replicator::wire::frame::Verified;
 use super::*;
 use crate::drive::{META, STORE};
 
-const VERIFY: AdminCommand = AdminCommand::Verify {
+pub(super) const VERIFY: AdminCommand = AdminCommand::Verify {
     repair: false,
     bytes_per_second: 0,
 };
@@ -38,7 +38,7 @@ fn await_verification(c: &mut Cluster, node: usize) -> Verified {
     verified
 }
 
-fn run_verification(c: &mut Cluster, node: usize, command: AdminCommand) -> Verified {
+pub(super) fn run_verification(c: &mut Cluster, node: usize, command: AdminCommand) -> Verified {
     assert_eq!(c.command(node, command), Ok(()));
     await_verification(c, node)
 }
@@ -547,5 +547,50 @@ fn an_uncommitted_record_does_not_stall_a_verification() {
             c.restart(C);
         }
         assert_clean_with_all_nodes(c);
+    }
+}
+
+#[test]
+fn a_verification_after_a_stopped_one_starts_afresh() {
+    for (seed, by) in (0..).zip([A, B]) {
+        let mut c = at_rest(seed, Options::default());
+        c.nodes[C].disks.stores[0].rot(3, 20_000);
+        // The first run repairs volume 0, and is stopped while its rate limit delays volume 1.
+        assert_eq!(c.command(A, SLOWLY), Ok(()));
+        c.run_for(500 * MS);
+        assert_eq!(c.command(A, AdminCommand::StopVerify), Ok(()));
+        let first = await_verification(&mut c, A);
+        assert_eq!((first.bad, first.left, first.finished), (1, 0, false));
+
+        // The second run reads volume 0 again, without the repair flag and the rate limit.
+        c.nodes[C].disks.stores[0].rot(17, 20_000);
+        let began = c.now;
+        let second = run_verification(&mut c, by, VERIFY);
+        assert!(c.now - began < 500 * MS);
+        assert_eq!((second.bad, second.left, second.missed), (1, 1, 0));
+        assert!(second.finished && !second.repair);
+        assert_eq!(c.found(by), [(C, 17, FindingKind::Bad)]);
+        assert!(c.nodes[C].disks.stores[0].is_harmed(17));
+        c.conclude();
+    }
+}
+
+#[test]
+fn a_late_reply_to_a_stopped_verification_does_not_count_for_the_next() {
+    for seed in 0..3 {
+        let mut c = at_rest(seed, Options::default());
+        // C's reply about volume 0 is clean, and is delayed.
+        c.hold(C, A, CHECKED);
+        assert_eq!(c.command(A, VERIFY), Ok(()));
+        c.until_intercepted();
+        assert_eq!(c.command(A, AdminCommand::StopVerify), Ok(()));
+        c.nodes[C].disks.stores[0].rot(3, 20_000);
+        assert_eq!(c.command(A, VERIFY), Ok(()));
+        c.run_for(50 * MS);
+        c.heal();
+        let second = await_verification(&mut c, A);
+        assert_eq!((second.bad, second.missed, second.finished), (1, 0, true));
+        assert_eq!(c.found(A), [(C, 3, FindingKind::Bad)]);
+        c.conclude();
     }
 }

@@ -24,7 +24,8 @@ impl Cluster {
         self.admin_results[&id].clone()
     }
 
-    fn resize_and_wait(&mut self, node: usize, blocks: u64) -> AdminResult {
+    /// Resizes volume 0 and waits for the result.
+    pub(super) fn resize_and_wait(&mut self, node: usize, blocks: u64) -> AdminResult {
         let id = self.resize(node, 0, blocks, 5 * SECOND);
         self.await_result(id)
     }
