@@ -15,6 +15,8 @@ use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+mod faults;
+
 const FILE_BYTES: u64 = 8 << 20;
 const VOLUME: VolumeId = VolumeId(0);
 

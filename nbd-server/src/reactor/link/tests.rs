@@ -1,14 +1,18 @@
 use std::io::Read;
 use std::net::{TcpListener, TcpStream};
-use std::time::Duration;
+use std::os::unix::net::UnixStream;
+use std::time::{Duration, Instant};
 
 use super::*;
 use crate::reactor::pool::PoolSizes;
 use crate::reactor::ring::Segment;
 use crate::tls::Channel;
+use crate::tls::channel::tests::key_updates::{RustlsPeer, count_records};
 use crate::tls::channel::tests::pair;
 use crate::tls::kernel::renews_keys;
 use crate::tls::records::PAYLOAD_BYTES_MAX;
+
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Echoes all received data, and requests a key update in every fifth round.
 fn echo(mut socket: TcpStream, mut channel: Channel) {
@@ -94,13 +98,8 @@ fn what_arrives_with_the_end_of_the_encryption_is_taken_before_it() {
     far.write_all(&said.concat()).unwrap();
     let mut ring = Ring::new(8).unwrap();
     let mut receive = |link: &mut Link| {
-        let mut ended = Vec::new();
         link.receive(&mut ring, Tag::PeerReceive(0));
-        while ended.is_empty() {
-            ring.enter(Some(Duration::from_secs(5))).unwrap();
-            ring.reap(&mut ended);
-        }
-        link.received_bulk(ended[0].result)
+        link.received_bulk(next_result(&mut ring))
     };
     receive(&mut link).unwrap();
     assert_eq!(link.received(), b"the last words");
@@ -117,13 +116,7 @@ fn converse(
 ) -> Result<Vec<u8>, LinkError> {
     let (sends, receives) = (Tag::PeerSend(0), Tag::PeerReceive(0));
     for piece in said {
-        let mut buffer = pool.alloc_connection(8).unwrap();
-        buffer.bytes_mut()[..piece.len()].copy_from_slice(piece);
-        link.outgoing().push(Segment {
-            buffer,
-            start: 0,
-            length: piece.len(),
-        });
+        queue(link, pool, piece);
     }
     link.send(ring, sends)?;
     let length = said.iter().map(Vec::len).sum();
@@ -167,5 +160,83 @@ fn a_link_that_is_closed_or_dropped_sends_close_notify_once() {
         far.read_to_end(&mut arrived).unwrap();
         assert_eq!(theirs.arrived(&arrived), Err(RecordError::Closed));
         assert_eq!(theirs.arrived(&[]), Err(RecordError::Closed));
+    }
+}
+
+/// Waits for the only operation in flight, and returns its result.
+fn next_result(ring: &mut Ring<Tag>) -> Result<u32, Errno> {
+    let (start, mut ended) = (Instant::now(), Vec::new());
+    while ended.is_empty() {
+        assert!(start.elapsed() < TIMEOUT, "the operation does not complete");
+        ring.enter(Some(TIMEOUT)).unwrap();
+        ring.reap(&mut ended);
+    }
+    ended[0].result
+}
+
+fn queue(link: &mut Link, pool: &Pool, bytes: &[u8]) {
+    let mut buffer = pool.alloc_connection(8).unwrap();
+    buffer.bytes_mut()[..bytes.len()].copy_from_slice(bytes);
+    let (start, length) = (0, bytes.len());
+    link.outgoing().push(Segment { buffer, start, length });
+}
+
+/// Uses kernel TLS if the kernel supports key updates, and user-space TLS otherwise.
+#[test]
+fn repeated_key_updates_work_in_both_directions_with_an_independent_peer() {
+    let (pool, mut ring) = (pool(), Ring::new(8).unwrap());
+    let (near, mut far) = connected();
+    far.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let (channel, mut peer) = RustlsPeer::connect();
+    let tls = Encryption::hand_over(channel, &near);
+    let mut link = Link::new(Stream::Tcp(near), Some(tls), &[], &pool).unwrap();
+    for round in 0..3 {
+        far.write_all(&peer.encrypt_with_new_key(&[round])).unwrap();
+        while link.received().is_empty() {
+            link.receive(&mut ring, Tag::PeerReceive(0));
+            link.received_bulk(next_result(&mut ring)).unwrap();
+        }
+        assert_eq!(link.received(), [round]);
+        link.consume(1);
+
+        // Only the first reply is preceded by a KeyUpdate.
+        for records in [2, 1] {
+            queue(&mut link, &pool, &[round]);
+            link.send(&mut ring, Tag::PeerSend(0)).unwrap();
+            let result = next_result(&mut ring);
+            assert_eq!(link.sent(&mut ring, Tag::PeerSend(0), result), Ok(Sent::All));
+            let (mut ciphertext, mut plaintext) = (Vec::new(), Vec::new());
+            while plaintext.is_empty() {
+                let mut byte = [0];
+                far.read_exact(&mut byte).unwrap();
+                ciphertext.extend(byte);
+                plaintext = peer.decrypt(&byte);
+            }
+            assert_eq!(plaintext, [round]);
+            assert_eq!(count_records(&ciphertext), records, "round {round}");
+        }
+    }
+}
+
+#[test]
+fn each_short_send_resumes_at_the_first_unsent_byte() {
+    let (pool, mut ring) = (pool(), Ring::new(8).unwrap());
+    let (near, mut far) = UnixStream::pair().unwrap();
+    far.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let mut link = Link::new(Stream::Unix(near), None, &[], &pool).unwrap();
+    let data: Vec<u8> = (0..20).collect();
+    for segment in data.chunks(10) {
+        queue(&mut link, &pool, segment);
+    }
+    link.send(&mut ring, Tag::PeerSend(0)).unwrap();
+    // The sends stop twice in the first segment, at its end, and in the second segment.
+    let mut sent = 0;
+    for accepted in [3, 4, 3, 6, 4] {
+        let mut submitted = vec![0; next_result(&mut ring).unwrap() as usize];
+        far.read_exact(&mut submitted).unwrap();
+        assert_eq!(submitted, data[sent..]);
+        sent += accepted as usize;
+        let expected = if sent < data.len() { Sent::Part } else { Sent::All };
+        assert_eq!(link.sent(&mut ring, Tag::PeerSend(0), Ok(accepted)), Ok(expected));
     }
 }

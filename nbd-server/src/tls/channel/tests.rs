@@ -8,6 +8,8 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig, SupportedProtocolVersion
 
 use super::*;
 
+pub(crate) mod key_updates;
+
 fn certificate(
     issuer: &Issuer<'_, KeyPair>,
 ) -> (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>) {
@@ -20,8 +22,8 @@ fn certificate(
     )
 }
 
-/// Two ends that trust each other.
-fn handshakes(version: &'static SupportedProtocolVersion) -> (Handshake, Handshake) {
+/// Returns the configs of a client and a server that trust each other.
+fn configs(version: &'static SupportedProtocolVersion) -> (Arc<ClientConfig>, Arc<ServerConfig>) {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let key = KeyPair::generate().unwrap();
@@ -50,11 +52,17 @@ fn handshakes(version: &'static SupportedProtocolVersion) -> (Handshake, Handsha
         .with_client_auth_cert(chain, key)
         .unwrap();
     client.enable_secret_extraction = true;
-    let name = ServerName::try_from("pbx-a").unwrap();
-    (
-        Handshake::client(Arc::new(client), name).unwrap(),
-        Handshake::server(Arc::new(server)).unwrap(),
-    )
+    (Arc::new(client), Arc::new(server))
+}
+
+fn server_name() -> ServerName<'static> {
+    ServerName::try_from("pbx-a").unwrap()
+}
+
+/// Returns the handshakes of a client and a server that trust each other.
+fn handshakes(version: &'static SupportedProtocolVersion) -> (Handshake, Handshake) {
+    let (client, server) = configs(version);
+    (Handshake::client(client, server_name()).unwrap(), Handshake::server(server).unwrap())
 }
 
 /// Two ends of an encrypted connection. What they say to each other meanwhile arrives in pieces of this size.

@@ -65,12 +65,18 @@ impl Bench {
 
     /// Runs a disk operation to completion.
     fn run(&mut self, op: DiskOp<PoolBuffer>) {
+        self.run_with(op, |bytes| bytes);
+    }
+
+    /// Like `run`, but passes the byte count of each completion through `shorten`.
+    fn run_with(&mut self, op: DiskOp<PoolBuffer>, shorten: impl Fn(u32) -> u32) {
         self.disks.start(&mut self.ring, Time(0), Ticket(1), op);
         let mut completions = Vec::new();
         loop {
             self.ring.enter(None).unwrap();
             self.ring.reap(&mut completions);
-            for completion in completions.drain(..) {
+            for mut completion in completions.drain(..) {
+completion.result = completion.result.map(&shorten);
                 let Tag::Disk(key) = completion.tag else {
                     panic!("only disk operations were begun");
                 };
@@ -259,4 +265,17 @@ fn a_recording_may_be_cut_short_and_not_be_damaged() {
     bytes[20] ^= 1;
     std::fs::write(&path, &bytes).unwrap();
     assert!(matches!(read(&path), Err(TraceError::Damaged(0))));
+}
+
+#[test]
+fn the_rest_of_a_short_durable_write_is_durable_too() {
+    let mut bench = Bench::new();
+    let parts = std::iter::once(bench.buffer(3, 1)).collect();
+    let write = DiskOp::JournalWrite { offset: 0, parts };
+    bench.run_with(write, |written| written.min(4096));
+    let writes = bench.entries().into_iter().filter_map(|noted| match noted {
+        Noted::Write { offset, durable, .. } => Some((offset, durable)),
+        _ => None,
+    });
+    assert_eq!(writes.collect::<Vec<_>>(), [(0, true), (4096, true), (8192, true)]);
 }
