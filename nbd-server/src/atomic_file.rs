@@ -11,7 +11,7 @@ use std::path::Path;
 /// # Errors
 /// Returns [`io::ErrorKind::AlreadyExists`] if the file exists and `overwrite` is not set, and any
 /// I/O error. The file is never left partly written.
-pub fn write(file: &Path, text: &str, mode: u32, over: bool) -> io::Result<()> {
+pub fn write(file: &Path, text: &str, mode: u32, overwrite: bool) -> io::Result<()> {
     // Write to the target of a symbolic link, so that the link is preserved.
     let target = file.canonicalize().unwrap_or_else(|_| file.to_owned());
     let dir = target.parent().unwrap_or(Path::new("/"));
@@ -26,11 +26,11 @@ pub fn write(file: &Path, text: &str, mode: u32, over: bool) -> io::Result<()> {
         .tempfile_in(dir)?;
     new.write_all(text.as_bytes())?;
     new.as_file().sync_all()?;
-    let made = if over {
+    let persisted = if overwrite {
         new.persist(&target)
     } else {
         new.persist_noclobber(&target)
     };
-    made.map_err(|error| error.error)?;
+    persisted.map_err(|error| error.error)?;
     File::open(dir)?.sync_all()
 }

@@ -43,7 +43,7 @@ pub(crate) fn locate(config: &Config, node: &Node) -> Result<BackingFiles, Failu
         None => in_file,
         Some(superblock) => {
             startup::check_unused_volumes(config, superblock).map_err(Failure::usage)?;
-            compare(config, &superblock.volumes, &in_file);
+            warn_of_differences(config, &superblock.volumes, &in_file);
             superblock.volumes.clone()
         }
     };
@@ -65,16 +65,16 @@ pub(crate) fn locate(config: &Config, node: &Node) -> Result<BackingFiles, Failu
         let (name, bytes) = (v.name, v.bytes);
         Ok(Some(Store { name, bytes, path }))
     };
-    let places = BackingFiles {
+    let files = BackingFiles {
         stores: volumes.slots().map(store).collect::<Result<_, _>>()?,
         sums: Some(node.sums_path()),
         stage: Some(node.stage_path()),
         finder,
     };
-    places.await_quiet().map_err(Failure::failed)?;
+    files.await_quiet().map_err(Failure::failed)?;
     let resync = found.map(|s| s.resync);
     if resync == Some(None)
-        && let Err(error) = places.empty_stage()
+        && let Err(error) = files.empty_stage()
     {
         tracing::warn!(
             "{}: cannot release unused space: {error}",
@@ -82,16 +82,16 @@ pub(crate) fn locate(config: &Config, node: &Node) -> Result<BackingFiles, Failu
         );
     }
     if resync == Some(None) {
-        places.free_unused_sums();
+        files.free_unused_sums();
     }
     if let Some(resync) = resync.flatten().filter(|r| r.merging) {
-        places.complete(resync.moved).map_err(Failure::failed)?;
+        files.complete(resync.moved).map_err(Failure::failed)?;
     }
-    Ok(places)
+    Ok(files)
 }
 
 /// Logs a warning for each difference between the resource's volumes and those in the config file.
-fn compare(config: &Config, volumes: &Volumes, in_file: &Volumes) {
+fn warn_of_differences(config: &Config, volumes: &Volumes, in_file: &Volumes) {
     let file = config.file.display();
     for (_, volume) in volumes.iter() {
         let (name, bytes) = (volume.name, volume.bytes);

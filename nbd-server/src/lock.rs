@@ -26,10 +26,10 @@ use crate::stores::loops::{WritableLoop, writable_loop};
 
 /// How long to wait for a busy file before it is reported as in use. Programs that only probe a
 /// file, such as udev, finish sooner.
-const PASSING: Duration = Duration::from_secs(5);
+const GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// The delay before a wait is first reported. The report is repeated every `REPORT_EVERY`.
-const TOLD_AFTER: Duration = Duration::from_secs(1);
-const TOLD_EVERY: Duration = Duration::from_secs(30);
+const REPORT_AFTER: Duration = Duration::from_secs(1);
+const REPORT_EVERY: Duration = Duration::from_secs(30);
 /// The first pause between two attempts. It doubles up to `PAUSE_MAX`.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(200);
@@ -75,7 +75,7 @@ impl DataDirLock {
     ///
     /// # Errors
     /// Returns [`LockError::Held`] if a running process holds the lock.
-    pub fn take(data_dir: &Path, tell: Tell<'_>) -> Result<Self, LockError> {
+    pub fn take(data_dir: &Path, report: Tell<'_>) -> Result<Self, LockError> {
         let path = data_dir.join("lock");
         let failed = |source| LockError::Io {
             path: path.clone(),
@@ -90,7 +90,7 @@ impl DataDirLock {
             .custom_flags(libc::O_CLOEXEC | libc::O_NOFOLLOW)
             .open(&path)
             .map_err(failed)?;
-        let mut waiting = Waiting::new(data_dir, tell);
+        let mut backoff = Backoff::new(data_dir, report);
         loop {
             match file.try_lock() {
                 Ok(()) => return Ok(Self { _file: file }),
@@ -101,11 +101,11 @@ impl DataDirLock {
             // probing the lock and will release it soon.
             if file.try_lock_shared().is_ok() {
                 file.unlock().map_err(failed)?;
-                waiting.pause("another process is checking the lock");
+                backoff.pause("another process is checking the lock");
                 continue;
             }
             match locked_by(&path) {
-                User::Ended(_) => waiting.pause("a killed process has not exited yet"),
+                User::Ended(_) => backoff.pause("a killed process has not exited yet"),
                 _ => {
                     let data_dir = data_dir.to_owned();
                     return Err(LockError::Held { data_dir });
@@ -182,40 +182,40 @@ pub fn claim(
     path: &Path,
     options: &OpenOptions,
     flags: i32,
-    tell: Tell<'_>,
+    report: Tell<'_>,
 ) -> Result<File, ClaimError> {
     let failed = |source| ClaimError::Open {
         path: path.to_owned(),
         source,
     };
-    let mut waiting = Waiting::new(path, tell);
+    let mut backoff = Backoff::new(path, report);
     loop {
-        if let Some(file) = attempt(path, options, flags, tell).map_err(failed)? {
+        if let Some(file) = try_claim(path, options, flags, report).map_err(failed)? {
             let Some(found) = writable_loop(path) else {
                 return Ok(file);
             };
             // The kernel detaches a loop device a moment after its file system is unmounted.
-            if waiting.since.elapsed() >= PASSING {
+            if backoff.since.elapsed() >= GRACE_PERIOD {
                 return Err(ClaimError::Loop(found));
             }
-            waiting.pause("a loop device is attached to it");
+            backoff.pause("a loop device is attached to it");
             continue;
         }
         let error = match user(path) {
             // The user has just released the file.
             None => {
-                waiting.pause("it is busy");
+                backoff.pause("it is busy");
                 continue;
             }
             Some(User::Ended(pid)) => {
-                waiting.pause(&format!(
+                backoff.pause(&format!(
                     "process {pid} has exited, but its writes are still in progress; check that \
                      device"
                 ));
                 continue;
             }
             Some(User::Unseen) => {
-                waiting.pause("it is locked from another container or host");
+                backoff.pause("it is locked from another container or host");
                 continue;
             }
             Some(User::Process(pid, _)) if pid == own_pid() => ClaimError::Twice(path.to_owned()),
@@ -225,10 +225,10 @@ pub fn claim(
             }
             Some(User::Other) => ClaimError::DeviceBusy(path.to_owned()),
         };
-        if waiting.since.elapsed() >= PASSING {
+        if backoff.since.elapsed() >= GRACE_PERIOD {
             return Err(error);
         }
-        waiting.pause("it is in use");
+        backoff.pause("it is in use");
     }
 }
 
@@ -237,11 +237,11 @@ pub fn claim(
 ///
 /// # Errors
 /// Fails if the path is in use.
-pub fn await_quiet(path: &Path, tell: Tell<'_>) -> Result<(), ClaimError> {
+pub fn await_quiet(path: &Path, report: Tell<'_>) -> Result<(), ClaimError> {
     let mut options = OpenOptions::new();
     // Open a device read-only: closing a writable descriptor makes udev probe the device.
     options.read(true).write(!is_device(path));
-    match claim(path, &options, 0, tell) {
+    match claim(path, &options, 0, report) {
         Err(ClaimError::Open { .. }) => Ok(()),
         other => other.map(drop),
     }
@@ -273,11 +273,11 @@ pub fn user(path: &Path) -> Option<User> {
 }
 
 /// Tries once to claim `path`. Returns `None` if it is in use.
-fn attempt(
+fn try_claim(
     path: &Path,
     options: &OpenOptions,
     flags: i32,
-    tell: Tell<'_>,
+    report: Tell<'_>,
 ) -> io::Result<Option<File>> {
     let device = is_device(path);
     // O_EXCL keeps out every other exclusive opener of a device: mkfs, mount, LVM, md and other
@@ -303,7 +303,7 @@ fn attempt(
         }
         Err(TryLockError::WouldBlock) => Ok(None),
         Err(TryLockError::Error(error)) => {
-            tell(&format!(
+            report(&format!(
                 "cannot lock {} ({error}): other programs can write to it",
                 path.display()
             ));
@@ -332,17 +332,17 @@ fn locked_by(path: &Path) -> User {
     let locks = std::fs::read_to_string("/proc/locks").unwrap_or_default();
     let pid = std::fs::metadata(path)
         .ok()
-        .and_then(|file| holder(&locks, (file.dev(), file.ino())));
+        .and_then(|file| lock_holder(&locks, (file.dev(), file.ino())));
     match pid {
         Some(pid) if pid > 0 => {
-            running(pid).map_or(User::Ended(pid), |name| User::Process(pid, name))
+            process_name(pid).map_or(User::Ended(pid), |name| User::Process(pid, name))
         }
         _ => User::Unseen,
     }
 }
 
 /// Finds the pid that holds the `flock` on a file in `locks`, the text of `/proc/locks`.
-fn holder(locks: &str, (device, inode): (u64, u64)) -> Option<i32> {
+fn lock_holder(locks: &str, (device, inode): (u64, u64)) -> Option<i32> {
     let (device, inode) = (
         format!("{:02x}:{:02x}:", major(device), minor(device)),
         format!(":{inode}"),
@@ -362,7 +362,7 @@ fn holder(locks: &str, (device, inode): (u64, u64)) -> Option<i32> {
 }
 
 /// Returns the name of a process, or `None` if it has exited or is a zombie.
-fn running(pid: i32) -> Option<String> {
+fn process_name(pid: i32) -> Option<String> {
     let stat = lossy::read(format!("/proc/{pid}/stat")).ok()?;
     let (before, after) = stat.rsplit_once(") ")?;
     let ended = after.starts_with(['Z', 'X']);
@@ -383,33 +383,33 @@ fn is_device(path: &Path) -> bool {
 }
 
 /// Sleeps between attempts with exponential backoff, and reports the wait periodically.
-struct Waiting<'a> {
+struct Backoff<'a> {
     path: &'a Path,
-    tell: Tell<'a>,
+    report: Tell<'a>,
     since: Instant,
-    told: Option<Instant>,
+    reported: Option<Instant>,
     pause: Duration,
 }
 
-impl<'a> Waiting<'a> {
-    fn new(path: &'a Path, tell: Tell<'a>) -> Self {
+impl<'a> Backoff<'a> {
+    fn new(path: &'a Path, report: Tell<'a>) -> Self {
         Self {
             path,
-            tell,
+            report,
             since: Instant::now(),
-            told: None,
+            reported: None,
             pause: PAUSE_MIN,
         }
     }
 
     fn pause(&mut self, why: &str) {
-        let due = match self.told {
-            None => self.since.elapsed() >= TOLD_AFTER,
-            Some(told) => told.elapsed() >= TOLD_EVERY,
+        let due = match self.reported {
+            None => self.since.elapsed() >= REPORT_AFTER,
+            Some(reported) => reported.elapsed() >= REPORT_EVERY,
         };
         if due {
-            (self.tell)(&format!("waiting for {}: {why}", self.path.display()));
-            self.told = Some(Instant::now());
+            (self.report)(&format!("waiting for {}: {why}", self.path.display()));
+            self.reported = Some(Instant::now());
         }
         std::thread::sleep(self.pause);
         self.pause = (self.pause * 2).min(PAUSE_MAX);

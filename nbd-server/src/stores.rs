@@ -32,7 +32,7 @@ pub struct StoreAt {
 }
 
 /// Returns the store location of each volume in the superblock.
-fn places(recovered: &Recovered, node: &Node) -> Vec<StoreAt> {
+fn store_locations(recovered: &Recovered, node: &Node) -> Vec<StoreAt> {
     let volumes = recovered.superblock.volumes.iter();
     let store = |(volume, v): (VolumeId, &replicator::meta::volumes::VolumeRecord)| StoreAt {
         volume,
@@ -45,7 +45,7 @@ fn places(recovered: &Recovered, node: &Node) -> Vec<StoreAt> {
 /// Returns the persistent names of the devices that currently hold the stores.
 pub fn devices_of(recovered: &Recovered, node: &Node) -> Devices {
     Devices::of(
-        places(recovered, node)
+        store_locations(recovered, node)
             .into_iter()
             .map(|at| (at.name, at.path)),
     )
@@ -129,25 +129,25 @@ pub fn look<R: BlockRead>(
     let known = Devices::load(node);
     let expected = Expected::new(recovered);
     let mut findings = Findings::default();
-    for at in places(recovered, node) {
+    for at in store_locations(recovered, node) {
         let bit = 1 << at.volume.0;
         let Some(mut store) = open(&at) else {
             findings.strange.missing |= bit;
-            findings.add(&missing(config, &known, &at));
+            findings.add(&missing_store_advice(config, &known, &at));
             continue;
         };
-        let is_other = match expected.compare(at.volume, &mut store) {
+        let is_foreign = match expected.compare(at.volume, &mut store) {
             Likeness::Same => false,
             Likeness::Other => true,
             // The contents are inconclusive, for example all zero. Only the device's persistent
             // name can tell two such disks apart.
-            Likeness::Unknown => known.is_another(&at.name, &at.path),
+            Likeness::Unknown => known.is_other_device(&at.name, &at.path),
         };
-        if is_other {
+        if is_foreign {
             findings.strange.other |= bit;
             let mut block = [0; BLOCK_BYTES];
             let journal = store.read(0, &mut block).is_ok() && label::is_label(&block);
-            findings.add(&other(config, &known, &at, journal));
+            findings.add(&foreign_store_advice(config, &known, &at, journal));
         }
     }
     findings
@@ -161,9 +161,9 @@ impl Findings {
     }
 }
 
-fn missing(config: &Config, known: &Devices, at: &StoreAt) -> String {
+fn missing_store_advice(config: &Config, known: &Devices, at: &StoreAt) -> String {
     let (path, name, file) = (at.path.display(), &at.name, config.file.display());
-    match known.whereabouts(&at.name) {
+    match known.locate(&at.name) {
         Some((_, Some(now))) => format!(
             "{path}, the store of volume {name}, is missing, too small or in use: its disk is {} now; set store to that path in {file} and restart repld",
             now.display()
@@ -177,7 +177,12 @@ fn missing(config: &Config, known: &Devices, at: &StoreAt) -> String {
     }
 }
 
-fn other(config: &Config, known: &Devices, at: &StoreAt, is_journal: bool) -> String {
+fn foreign_store_advice(
+    config: &Config,
+    known: &Devices,
+    at: &StoreAt,
+    is_journal: bool,
+) -> String {
     let (path, name, file) = (at.path.display(), &at.name, config.file.display());
     let resource = &config.resource;
     let refill = format!(
@@ -188,7 +193,7 @@ fn other(config: &Config, known: &Devices, at: &StoreAt, is_journal: bool) -> St
             "{path} is a journal, and not the store of volume {name}: correct store and [journal] device in {file}, and restart repld"
         );
     }
-    match known.whereabouts(&at.name) {
+    match known.locate(&at.name) {
         Some((_, Some(now))) if now != at.path && !known.is_at(&at.name, &at.path) => format!(
             "{path} is not this node's disk for volume {name}: that disk is {} now; set store to that path in {file} and restart repld; {refill}",
             now.display()

@@ -29,25 +29,25 @@ fn a_claim_ends_with_the_last_duplicate_of_its_descriptor() {
 }
 
 #[test]
-fn what_a_process_has_is_named_and_not_waited_for_for_ever() {
+fn waiting_for_a_claimed_file_is_reported_once_and_then_fails() {
     let dir = TempDir::new().unwrap();
     let path = dir.path().join("store");
     File::create(&path).unwrap();
     let _held = claimed(&path);
-    let told = Mutex::new(Vec::new());
-    let tell = |text: &str| told.lock().unwrap().push(text.to_owned());
-    let refused = await_quiet(&path, &tell).unwrap_err();
+    let reported = Mutex::new(Vec::new());
+    let report = |text: &str| reported.lock().unwrap().push(text.to_owned());
+    let refused = await_quiet(&path, &report).unwrap_err();
     assert!(
         refused.to_string().starts_with(&path.display().to_string()),
         "{refused}"
     );
-    let told = told.into_inner().unwrap();
-    assert_eq!(told.len(), 1, "once in a while: {told:?}");
-    assert!(told[0].contains("store"), "{told:?}");
+    let reported = reported.into_inner().unwrap();
+    assert_eq!(reported.len(), 1, "reports are rate-limited: {reported:?}");
+    assert!(reported[0].contains("store"), "{reported:?}");
 }
 
 #[test]
-fn what_is_not_there_is_nobodys() {
+fn a_missing_file_has_no_user() {
     let nowhere = Path::new("/nowhere/store");
     assert_eq!(user(nowhere), None);
     await_quiet(nowhere, &quiet).unwrap();
@@ -61,30 +61,34 @@ fn the_holder_of_a_lock_is_found_among_others() {
                  3: -> FLOCK  ADVISORY  WRITE 14 08:01:78 0 EOF\n\
                  4: FLOCK  ADVISORY  WRITE 0 00:05:9 0 EOF\n";
     let device = |major, minor| nix::sys::stat::makedev(major, minor);
-    assert_eq!(holder(locks, (device(8, 1), 77)), Some(13));
-    assert_eq!(holder(locks, (device(8, 2), 77)), Some(12));
-    assert_eq!(holder(locks, (device(0, 99), 77)), Some(12));
-    assert_eq!(holder(locks, (device(8, 1), 78)), None, "it waits as well");
-    assert_eq!(holder(locks, (device(0, 5), 9)), Some(0));
-    assert_eq!(holder(locks, (device(8, 1), 7)), None);
+    assert_eq!(lock_holder(locks, (device(8, 1), 77)), Some(13));
+    assert_eq!(lock_holder(locks, (device(8, 2), 77)), Some(12));
+    assert_eq!(lock_holder(locks, (device(0, 99), 77)), Some(12));
+    assert_eq!(
+        lock_holder(locks, (device(8, 1), 78)),
+        None,
+        "a waiter is not the holder"
+    );
+    assert_eq!(lock_holder(locks, (device(0, 5), 9)), Some(0));
+    assert_eq!(lock_holder(locks, (device(8, 1), 7)), None);
 }
 
 #[test]
-fn whoever_only_looks_whether_a_directory_is_in_use_keeps_nobody_out_of_it() {
+fn probing_the_directory_lock_does_not_make_taking_it_fail() {
     let dir = TempDir::new().unwrap();
     drop(DataDirLock::take(dir.path(), &quiet).unwrap());
     // Probe the lock as `replctl check` does, but keep it until `take` reports that it waits.
-    let looks = File::open(dir.path().join("lock")).unwrap();
-    looks.try_lock_shared().unwrap();
-    let looks = Mutex::new(Some(looks));
-    let tell = |_: &str| drop(looks.lock().unwrap().take());
-    let _held = DataDirLock::take(dir.path(), &tell).unwrap();
+    let probe = File::open(dir.path().join("lock")).unwrap();
+    probe.try_lock_shared().unwrap();
+    let probe = Mutex::new(Some(probe));
+    let report = |_: &str| drop(probe.lock().unwrap().take());
+    let _held = DataDirLock::take(dir.path(), &report).unwrap();
     let refused = DataDirLock::take(dir.path(), &quiet).unwrap_err();
     assert!(matches!(refused, LockError::Held { .. }), "{refused}");
 }
 
 #[test]
-fn a_process_lives_whatever_it_is_called() {
+fn a_process_with_an_invalid_utf8_name_counts_as_running() {
     let dir = TempDir::new().unwrap();
     // The kernel truncates the name to 15 bytes, in the middle of a UTF-8 character.
     let program = dir
@@ -94,7 +98,7 @@ fn a_process_lives_whatever_it_is_called() {
     std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).unwrap();
     let mut command = std::process::Command::new(&program);
     let mut child = command.stdin(std::process::Stdio::piped()).spawn().unwrap();
-    let name = running(i32::try_from(child.id()).unwrap());
+    let name = process_name(i32::try_from(child.id()).unwrap());
     drop(child.stdin.take());
     child.wait().unwrap();
     assert!(name.is_some());

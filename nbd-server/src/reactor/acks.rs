@@ -11,20 +11,20 @@ use replicator::view::Acknowledged;
 use crate::meters::Meters;
 
 /// The maximum number of pending samples for one peer. Further turns are not sampled.
-const MARKS_MAX: usize = 64;
+const SAMPLES_MAX: usize = 64;
 
 /// The pending latency samples of all peers, indexed by node id.
 #[derive(Debug)]
 pub struct Acknowledgements {
     epoch: Epoch,
-    marks: [VecDeque<(Seq, Time)>; NODES_MAX],
+    samples: [VecDeque<(Seq, Time)>; NODES_MAX],
 }
 
 impl Default for Acknowledgements {
     fn default() -> Self {
         Self {
             epoch: Epoch(0),
-            marks: std::array::from_fn(|_| VecDeque::with_capacity(MARKS_MAX)),
+            samples: std::array::from_fn(|_| VecDeque::with_capacity(SAMPLES_MAX)),
         }
     }
 }
@@ -35,22 +35,22 @@ impl Acknowledgements {
         let epoch = log.map_or(Epoch(0), |log| log.epoch);
         if epoch != self.epoch {
             self.epoch = epoch;
-            self.marks.iter_mut().for_each(VecDeque::clear);
+            self.samples.iter_mut().for_each(VecDeque::clear);
         }
         let Some(log) = log else { return };
-        for (node, (marks, durable)) in self.marks.iter_mut().zip(log.by).enumerate() {
+        for (node, (samples, durable)) in self.samples.iter_mut().zip(log.by).enumerate() {
             let Some(durable) = durable else {
-                marks.clear();
+                samples.clear();
                 continue;
             };
-            while let Some(&(seq, at)) = marks.front().filter(|(seq, _)| *seq <= durable) {
+            while let Some(&(seq, at)) = samples.front().filter(|(seq, _)| *seq <= durable) {
                 meters.peer(node).acknowledgement.observe(now.since(at));
-                marks.pop_front();
+                samples.pop_front();
                 debug_assert!(seq <= log.admitted);
             }
-            let marked = marks.back().map_or(durable, |(seq, _)| *seq);
-            if log.admitted > marked && marks.len() < MARKS_MAX {
-                marks.push_back((log.admitted, now));
+            let sampled = samples.back().map_or(durable, |(seq, _)| *seq);
+            if log.admitted > sampled && samples.len() < SAMPLES_MAX {
+                samples.push_back((log.admitted, now));
             }
         }
     }
@@ -58,7 +58,7 @@ impl Acknowledgements {
     /// Returns, for each peer, the time of its oldest unacknowledged sample, or `Time(0)` if there
     /// is none.
     pub fn waits_since(&self) -> [Time; NODES_MAX] {
-        std::array::from_fn(|node| self.marks[node].front().map_or(Time(0), |(_, at)| *at))
+        std::array::from_fn(|node| self.samples[node].front().map_or(Time(0), |(_, at)| *at))
     }
 }
 
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn each_turns_records_are_timed_until_the_peer_has_them() {
+    fn each_turn_is_timed_until_the_peer_acknowledges_it() {
         let (mut acks, meters) = (Acknowledgements::default(), Meters::default());
         let mut turn = |at, admitted, durable| {
             acks.turn_ended(Time(at), log(admitted, Some(durable)), &meters);
@@ -94,12 +94,12 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_acknowledges_nothing_takes_no_more_room_than_its_own() {
+    fn the_samples_of_a_silent_peer_are_bounded() {
         let (mut acks, meters) = (Acknowledgements::default(), Meters::default());
         for turn in 1..1000 {
             acks.turn_ended(Time(turn), log(turn, Some(0)), &meters);
         }
-        assert_eq!(acks.marks[2].len(), MARKS_MAX);
+        assert_eq!(acks.samples[2].len(), SAMPLES_MAX);
         assert_eq!(acks.waits_since()[2], Time(1));
         // The samples of a disconnected peer are discarded, not counted.
         acks.turn_ended(Time(1000), log(1000, None), &meters);

@@ -3,7 +3,7 @@
 //! File system calls can block for any length of time. Each change therefore runs on a new thread,
 //! which also makes it durable and opens any new files.
 
-mod room;
+mod capacity;
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Seek, SeekFrom};
@@ -110,7 +110,7 @@ pub struct Moved {
 #[derive(Debug)]
 pub struct Movers {
     done: Receiver<Moved>,
-    tell: Sender<Moved>,
+    sender: Sender<Moved>,
     bell: Option<Arc<EventFd>>,
     /// Store files that were created for a change, and are removed if it does not happen.
     created: Arc<Mutex<Vec<PathBuf>>>,
@@ -119,10 +119,10 @@ pub struct Movers {
 impl Movers {
     /// Creates an idle instance. `bell` is signalled whenever a change finishes.
     pub fn new(bell: Option<Arc<EventFd>>) -> Self {
-        let (tell, done) = channel();
+        let (sender, done) = channel();
         Self {
             done,
-            tell,
+            sender,
             bell,
             created: Arc::default(),
         }
@@ -138,20 +138,20 @@ impl Movers {
         open: Vec<OpenedFile>,
     ) {
         let before = places.clone();
-        let (tell, bell) = (self.tell.clone(), self.bell.clone());
+        let (sender, bell) = (self.sender.clone(), self.bell.clone());
         let created = Arc::clone(&self.created);
         let work = move || {
             let mut created = created.lock().unwrap_or_else(PoisonError::into_inner);
-            let moved = places.changed(ticket, &wanted, open, &mut created);
-            tell_of(&tell, bell.as_deref(), moved);
+            let moved = places.apply_change(ticket, &wanted, open, &mut created);
+            send_outcome(&sender, bell.as_deref(), moved);
         };
         if let Err(error) = thread::Builder::new().name("places".to_owned()).spawn(work) {
             let moved = Moved {
                 ticket,
                 places: before,
-                result: Err(os(&error)),
+                result: Err(disk_error(&error)),
             };
-            tell_of(&self.tell, self.bell.as_deref(), moved);
+            send_outcome(&self.sender, self.bell.as_deref(), moved);
         }
     }
 
@@ -161,15 +161,15 @@ impl Movers {
     }
 }
 
-fn tell_of(tell: &Sender<Moved>, bell: Option<&EventFd>, moved: Moved) {
+fn send_outcome(sender: &Sender<Moved>, bell: Option<&EventFd>, moved: Moved) {
     // The data thread may have exited.
-    let _ = tell.send(moved);
+    let _ = sender.send(moved);
     if let Some(bell) = bell {
         let _ = bell.write(1);
     }
 }
 
-fn os(error: &io::Error) -> DiskError {
+fn disk_error(error: &io::Error) -> DiskError {
     DiskError::Os(error.raw_os_error().unwrap_or(Errno::EIO as i32))
 }
 
@@ -225,10 +225,10 @@ impl BackingFiles {
     /// Returns the path of a store that cannot be extended, with the cause.
     pub fn complete(&self, moved: u16) -> Result<(), String> {
         let stores = self.stores.iter().enumerate();
-        let mut stores = stores.filter(|(place, _)| moved >> place & 1 == 1);
+        let mut stores = stores.filter(|(slot, _)| moved >> slot & 1 == 1);
         stores.try_for_each(|(_, store)| {
             let Some(store) = store else { return Ok(()) };
-            let result = lengthen(&store.path, store.bytes);
+            let result = extend(&store.path, store.bytes);
             result.map_err(|error| format!("{}: {error}", store.path.display()))
         })
     }
@@ -253,7 +253,7 @@ impl BackingFiles {
     }
 
     /// Performs the change and opens the files that are not in `open`. Both steps can block.
-    fn changed(
+    fn apply_change(
         mut self,
         ticket: Ticket,
         wanted: &Wanted,
@@ -262,7 +262,7 @@ impl BackingFiles {
     ) -> Moved {
         let done = match wanted {
             Wanted::Room { own, volumes } if own == volumes => {
-                self.give_back(own, created);
+                self.release_room(own, created);
                 Ok(())
             }
             Wanted::Room { own, volumes } => self.make_room(own, volumes, created),
@@ -281,7 +281,7 @@ impl BackingFiles {
             // Reuse the open descriptor: our own claim would make a second open fail.
             if let Some(index) = open.iter().position(|file| file.is_at(path)) {
                 let file = open.swap_remove(index);
-                return file.measured().map_err(|error| os(&error));
+                return file.with_current_size().map_err(|error| disk_error(&error));
             }
             OpenedFile::open(path).map_err(|error| {
                 tracing::error!("{error}");
@@ -304,7 +304,7 @@ impl BackingFiles {
     }
 
     /// Returns the configured location for the store of a new volume.
-    fn place_for(&self, volume: &VolumeRecord) -> Result<Store, DiskError> {
+    fn locate_new_store(&self, volume: &VolumeRecord) -> Result<Store, DiskError> {
         let found = (self.finder)(&volume.name);
         let (path, bytes) = found.ok_or(VolumeTrouble::NotInConfig)?;
         if bytes != volume.bytes {
@@ -340,46 +340,46 @@ impl BackingFiles {
         }
         self.check_space(own, volumes)?;
         for (id, volume) in volumes.iter() {
-            let place = usize::from(id.0);
-            if self.stores.len() <= place {
-                self.stores.resize(place + 1, None);
+            let slot = usize::from(id.0);
+            if self.stores.len() <= slot {
+                self.stores.resize(slot + 1, None);
             }
             let may_have = own.may_have(id, &volume.name);
             // A store without a current volume is left over from an abandoned change. Its file may
             // have been removed or reused since then, so treat it as new.
             let has = own.get(id).is_some_and(|v| v.name == volume.name);
-            let here = self.stores[place].as_mut();
+            let here = self.stores[slot].as_mut();
             if let Some(store) = here.filter(|s| has && s.name == volume.name) {
                 // Do not recreate a store that was deleted or moved: its data is not at this path.
-                std::fs::metadata(&store.path).map_err(|error| os(&error))?;
-                lengthen(&store.path, volume.bytes)?;
+                std::fs::metadata(&store.path).map_err(|error| disk_error(&error))?;
+                extend(&store.path, volume.bytes)?;
                 store.bytes = store.bytes.max(volume.bytes);
                 continue;
             }
-            let store = self.place_for(volume)?;
+            let store = self.locate_new_store(volume)?;
             if may_have {
-                self.refuse_in_use(own, &store.path)?;
+                self.reject_in_use(own, &store.path)?;
                 require_blank(&store.path)?;
                 if !store.path.exists() && !created.contains(&store.path) {
                     created.push(store.path.clone());
                 }
-                lengthen(&store.path, volume.bytes)?;
-                self.stores[place] = Some(store);
+                extend(&store.path, volume.bytes)?;
+                self.stores[slot] = Some(store);
             } else if !self.is_file_of(own, &store.path) {
                 // A file that a volume has until then will be put aside. A device cannot be put
                 // aside, so it must be blank.
                 require_blank(&store.path)?;
                 if store.path.exists() && !is_file(&store.path) {
-                    lengthen(&store.path, volume.bytes)?;
+                    extend(&store.path, volume.bytes)?;
                 }
             }
         }
         if let Some(sums) = &self.sums {
-            lengthen(sums, sums::file_bytes(volumes.sizes()))?;
+            extend(sums, sums::file_bytes(volumes.sizes()))?;
             reserve(sums, sums::used(volumes.sizes()))?;
         }
         if let Some(stage) = &self.stage {
-            lengthen(stage, volumes.sizes().sum())?;
+            extend(stage, volumes.sizes().sum())?;
         }
         self.warn_of_sparse_stores();
         Ok(())
@@ -387,7 +387,7 @@ impl BackingFiles {
 
     /// Rejects a path for a new store that belongs to a volume of this node or to another process,
     /// even if it is still blank.
-    fn refuse_in_use(&self, own: &Volumes, path: &Path) -> Result<(), DiskError> {
+    fn reject_in_use(&self, own: &Volumes, path: &Path) -> Result<(), DiskError> {
         let mut stores = self.stores.iter().flatten();
         let real = mounts::real(path);
         let owner = stores.find(|s| own.find(&s.name).is_some() && mounts::real(&s.path) == real);
@@ -423,33 +423,33 @@ impl BackingFiles {
         let stores =
             stores.filter_map(|(id, store)| store.as_ref().filter(|s| kept(id, s).is_some()));
         let used: Vec<PathBuf> = stores.map(|store| store.path.clone()).collect();
-        for (id, place) in (0..).map(VolumeId).zip(&mut self.stores) {
-            let Some(store) = place else { continue };
+        for (id, slot) in (0..).map(VolumeId).zip(&mut self.stores) {
+            let Some(store) = slot else { continue };
             match kept(id, store) {
                 Some(volume) => {
                     if is_file(&store.path) {
-                        shorten(&store.path, volume.bytes)?;
+                        truncate(&store.path, volume.bytes)?;
                     }
                     store.bytes = volume.bytes;
                 }
                 None => {
                     if is_file(&store.path) && !used.contains(&store.path) {
-                        put_aside(&store.path)?;
+                        retire_store(&store.path)?;
                     }
-                    *place = None;
+                    *slot = None;
                 }
             }
         }
         for (id, volume) in volumes.iter() {
-            let place = usize::from(id.0);
-            if self.stores.len() <= place {
-                self.stores.resize(place + 1, None);
+            let slot = usize::from(id.0);
+            if self.stores.len() <= slot {
+                self.stores.resize(slot + 1, None);
             }
-            if self.stores[place].is_none() {
-                let store = self.place_for(volume)?;
+            if self.stores[slot].is_none() {
+                let store = self.locate_new_store(volume)?;
                 require_blank(&store.path)?;
-                lengthen(&store.path, store.bytes)?;
-                self.stores[place] = Some(store);
+                extend(&store.path, store.bytes)?;
+                self.stores[slot] = Some(store);
             }
         }
         Ok(())
@@ -462,7 +462,7 @@ fn is_file(path: &Path) -> bool {
 
 /// Extends a file durably to at least `bytes`, creating it if necessary. For a device this only
 /// checks the size.
-fn lengthen(path: &Path, bytes: u64) -> Result<(), DiskError> {
+fn extend(path: &Path, bytes: u64) -> Result<(), DiskError> {
     // Resolve links, so that the directory that is synced is the one that holds the file.
     let path = &mounts::real(path);
     let mut file = OpenOptions::new()
@@ -472,30 +472,32 @@ fn lengthen(path: &Path, bytes: u64) -> Result<(), DiskError> {
         .truncate(false)
         .mode(0o600)
         .open(path)
-        .map_err(|error| os(&error))?;
-    let metadata = file.metadata().map_err(|error| os(&error))?;
+        .map_err(|error| disk_error(&error))?;
+    let metadata = file.metadata().map_err(|error| disk_error(&error))?;
     if metadata.file_type().is_block_device() {
-        let has = file.seek(SeekFrom::End(0)).map_err(|error| os(&error))?;
+        let has = file
+            .seek(SeekFrom::End(0))
+            .map_err(|error| disk_error(&error))?;
         return match has < bytes {
             true => Err(VolumeTrouble::Device { bytes: has }.into()),
             false => Ok(()),
         };
     }
     if metadata.len() < bytes {
-        file.set_len(bytes).map_err(|error| os(&error))?;
+        file.set_len(bytes).map_err(|error| disk_error(&error))?;
     }
-    file.sync_all().map_err(|error| os(&error))?;
+    file.sync_all().map_err(|error| disk_error(&error))?;
     sync_parent(path)
 }
 
-fn shorten(path: &Path, bytes: u64) -> Result<(), DiskError> {
+fn truncate(path: &Path, bytes: u64) -> Result<(), DiskError> {
     let file = OpenOptions::new().write(true).open(path);
-    let file = file.map_err(|error| os(&error))?;
+    let file = file.map_err(|error| disk_error(&error))?;
     let long = file.metadata().is_ok_and(|m| m.len() > bytes);
     if long {
         file.set_len(bytes)
             .and_then(|()| file.sync_all())
-            .map_err(|error| os(&error))?;
+            .map_err(|error| disk_error(&error))?;
     }
     Ok(())
 }
@@ -503,7 +505,7 @@ fn shorten(path: &Path, bytes: u64) -> Result<(), DiskError> {
 /// Allocates `ranges` (offset and length), so that later writes to them cannot fail with ENOSPC.
 fn reserve(path: &Path, ranges: impl Iterator<Item = (u64, u64)>) -> Result<(), DiskError> {
     let file = OpenOptions::new().write(true).open(path);
-    let file = file.map_err(|error| os(&error))?;
+    let file = file.map_err(|error| disk_error(&error))?;
     for (offset, bytes) in ranges {
         let (Ok(offset), Ok(bytes)) = (i64::try_from(offset), i64::try_from(bytes)) else {
             return Err(DiskError::Os(Errno::EFBIG as i32));
@@ -514,15 +516,15 @@ fn reserve(path: &Path, ranges: impl Iterator<Item = (u64, u64)>) -> Result<(), 
             Err(errno) => return Err(DiskError::Os(errno as i32)),
         }
     }
-    file.sync_all().map_err(|error| os(&error))
+    file.sync_all().map_err(|error| disk_error(&error))
 }
 
 fn sync_parent(path: &Path) -> Result<(), DiskError> {
     let Some(parent) = path.parent() else {
         return Ok(());
     };
-    let directory = File::open(parent).map_err(|error| os(&error))?;
-    directory.sync_all().map_err(|error| os(&error))
+    let directory = File::open(parent).map_err(|error| disk_error(&error))?;
+    directory.sync_all().map_err(|error| disk_error(&error))
 }
 
 /// Fails unless `path` is blank, so that a new store never overwrites data. A sparse file that was
@@ -531,12 +533,12 @@ fn require_blank(path: &Path) -> Result<(), DiskError> {
     match inspect(path).and_then(|found| found.is_blank()) {
         Ok(true) => Ok(()),
         Ok(false) => Err(VolumeTrouble::NotBlank.into()),
-        Err(error) => Err(os(&error)),
+        Err(error) => Err(disk_error(&error)),
     }
 }
 
 /// Renames an unused store to `NAME.removed`. Its data stays there until an operator deletes it.
-fn put_aside(path: &Path) -> Result<(), DiskError> {
+fn retire_store(path: &Path) -> Result<(), DiskError> {
     let named = |n: u32| {
         let mut name = path.as_os_str().to_owned();
         name.push(if n == 0 {
@@ -548,7 +550,7 @@ fn put_aside(path: &Path) -> Result<(), DiskError> {
     };
     let free = (0..10_000).map(named).find(|p| !p.exists());
     let to = free.ok_or(DiskError::Os(Errno::EEXIST as i32))?;
-    std::fs::rename(path, &to).map_err(|error| os(&error))?;
+    std::fs::rename(path, &to).map_err(|error| disk_error(&error))?;
     tracing::info!("{} was renamed to {}", path.display(), to.display());
     sync_parent(path)
 }

@@ -272,24 +272,24 @@ impl Client {
         let mut left = REQUESTS_PER_TURN;
         while self.over.is_none() {
             let step = match self.intake {
-                _ if self.zeroes_now(engine) => self.hand_in_zeroes(engine, key),
+                _ if self.should_zero_now(engine) => self.submit_zeroes(engine, key),
                 Intake::Requests if left == 0 => return Progress::More,
                 Intake::Requests => {
                     left -= 1;
                     self.next_request(engine, key)
                 }
-                Intake::Read { job, length } => self.hand_in_read(engine, key, job, length),
+                Intake::Read { job, length } => self.submit_read(engine, key, job, length),
                 Intake::SmallWrite {
                     job,
                     offset,
                     length,
-                } => self.hand_in_small_write(engine, key, job, (offset, length)),
-                Intake::LargeWrite(_) => self.hand_in_large_write(engine, key),
+                } => self.submit_small_write(engine, key, job, (offset, length)),
+                Intake::LargeWrite(_) => self.submit_large_write(engine, key),
                 Intake::Flush { job } => self
-                    .hand_in(engine, key, job, (0, 0, 0), ClientOp::Flush)
+                    .submit(engine, key, job, (0, 0, 0), ClientOp::Flush)
                     .map(|()| self.complete(job)),
-                Intake::LargeRead(_) => self.hand_in_large_read(engine, key),
-                Intake::Status(_) => self.hand_in_status(engine, key),
+                Intake::LargeRead(_) => self.submit_large_read(engine, key),
+                Intake::Status(_) => self.submit_status(engine, key),
                 Intake::Ended => {
                     let idle = self.jobs.is_empty() && self.replies.is_empty();
                     if idle && !self.link.is_sending() {
@@ -407,7 +407,7 @@ impl Client {
 
     /// Submits one piece to the core. `expected` holds the index of the piece, and the blocks and
     /// bytes of its answer.
-    fn hand_in<C: Core>(
+    fn submit<C: Core>(
         &mut self,
         engine: &mut Engine<C>,
         client: u32,
@@ -513,7 +513,7 @@ impl Client {
                     Some(ready) => read.ready[asked.piece as usize % READ_AHEAD] = Some(ready),
                     None => read.failed = true,
                 }
-                self.go_on_with_large_read(reads, echo, waiting);
+                self.continue_large_read(reads, echo, waiting);
             }
             _ => {
                 if let Some(data) = data {

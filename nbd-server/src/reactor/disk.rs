@@ -18,7 +18,7 @@ use replicator::io::{DiskError, DiskOp, PARTS_MAX, Parts, SideFile};
 use replicator::memory::Buffer;
 use replicator::types::{BLOCK_BYTES_U64, Ticket, Time, VolumeId};
 
-use self::active::{Active, Counted, Next, Work, judge, segments_after};
+use self::active::{Active, Counted, Next, Work, next_step, segments_after};
 use super::backing_files::{BackingFiles, Moved, Movers, Wanted};
 use super::file::{DirectFile, OpenedFile};
 use super::pool::{Pool, PoolBuffer};
@@ -35,7 +35,7 @@ pub const OPERATIONS_MAX: usize = 256;
 
 /// The slots reserved for durable writes; the core never has that many in flight. The journal and
 /// the metadata can be on their own device, and must not wait for a slow or hung store.
-const DURABLE_PLACES: usize = 8;
+const DURABLE_SLOTS: usize = 8;
 
 /// The delay before an operation is retried after the kernel ran out of memory or queue space.
 const PAUSE_NANOS: u64 = 10_000_000;
@@ -177,9 +177,9 @@ impl Disks {
     ) {
         let op = match op {
             DiskOp::MakeRoom { own, volumes } => {
-                return self.begin_move(ticket, Wanted::Room { own, volumes });
+                return self.start_resize(ticket, Wanted::Room { own, volumes });
             }
-            DiskOp::Fit { volumes } => return self.begin_move(ticket, Wanted::Fit { volumes }),
+            DiskOp::Fit { volumes } => return self.start_resize(ticket, Wanted::Fit { volumes }),
             other => other,
         };
         let counted = match &op {
@@ -194,7 +194,9 @@ impl Disks {
             DiskOp::SideWrite { file, .. } => (DiskFile::Side(*file), DiskKind::Write),
             DiskOp::SideFlush { file } => (DiskFile::Side(*file), DiskKind::Flush),
             DiskOp::SideDiscard { file, .. } => (DiskFile::Side(*file), DiskKind::Zero),
-            DiskOp::MakeRoom { .. } | DiskOp::Fit { .. } => unreachable!("they are elsewhere"),
+            DiskOp::MakeRoom { .. } | DiskOp::Fit { .. } => {
+                unreachable!("resizes were handled above")
+            }
         };
         let files = &self.files;
         let store = |volume: VolumeId| files.stores.get(usize::from(volume.0))?.as_ref();
@@ -228,8 +230,8 @@ impl Disks {
                 length,
                 may_deallocate,
             } => {
-                let gives_back = store(volume).is_some_and(DirectFile::gives_ranges_back);
-                let work = if may_deallocate && gives_back {
+                let can_deallocate = store(volume).is_some_and(DirectFile::can_deallocate);
+                let work = if may_deallocate && can_deallocate {
                     Work::Deallocate
                 } else {
                     Work::ZeroRange
@@ -261,16 +263,18 @@ impl Disks {
                 };
                 (files.side(file), offset, (length, work))
             }
-            DiskOp::MakeRoom { .. } | DiskOp::Fit { .. } => unreachable!("they are elsewhere"),
+            DiskOp::MakeRoom { .. } | DiskOp::Fit { .. } => {
+                unreachable!("resizes were handled above")
+            }
         };
-        let Some(file) = file.filter(|file| file.has(offset, length)) else {
+        let Some(file) = file.filter(|file| file.contains(offset, length)) else {
             self.ended.push_back((ticket, Err(DiskError::Short)));
             return;
         };
         let active = Active {
             ticket,
             began: now,
-            moved_at: now,
+            progressed_at: now,
             file: file.clone(),
             offset,
             length,
@@ -288,13 +292,13 @@ impl Disks {
             self.begin(ring, active);
         } else {
             self.waiting.push_back(active);
-            self.begin_next(ring);
+            self.start_next(ring);
         }
     }
 
     /// Starts the oldest queued operation if an unreserved slot is free.
-    fn begin_next(&mut self, ring: &mut Ring<Tag>) {
-        if self.active.free_places() > DURABLE_PLACES
+    fn start_next(&mut self, ring: &mut Ring<Tag>) {
+        if self.active.free_places() > DURABLE_SLOTS
             && let Some(next) = self.waiting.pop_front()
         {
             self.begin(ring, next);
@@ -305,7 +309,7 @@ impl Disks {
         let key = self
             .active
             .insert(active)
-            .expect("only begun when there is room");
+            .expect("the caller has checked for a free slot");
         self.submit(ring, key);
     }
 
@@ -393,15 +397,15 @@ impl Disks {
             self.recorder.note(|| Event::Ended { key, result });
         }
         let done = active.done;
-        let result = match judge(active, completion.result) {
-            Next::GoOn => {
+        let result = match next_step(active, completion.result) {
+            Next::Continue => {
                 if active.done > done {
-                    active.moved_at = now;
+                    active.progressed_at = now;
                 }
                 self.submit(ring, key);
                 return None;
             }
-            Next::Later(errno) => {
+            Next::RetryLater(errno) => {
                 let since = *active.failing_since.get_or_insert(now);
                 if now.since(since) < self.timeout_nanos {
                     let at = now.after(PAUSE_NANOS);
@@ -416,7 +420,7 @@ impl Disks {
         };
         match result {
             Ok(()) => self.watch.succeeded(&active.operation()),
-            Err(error) if active.is_known_to_wait(error) => {}
+            Err(error) if active.is_handled_by_core(error) => {}
             Err(error) => self.watch.failed(now, &active.operation(), error),
         }
         // Drop the buffer handles first: the core expects to be their only owner on completion.
@@ -433,7 +437,7 @@ impl Disks {
             Ok(()) => work.bytes.add(length),
             Err(_) => work.failed.add(1),
         }
-        self.begin_next(ring);
+        self.start_next(ring);
         Some((ticket, result))
     }
 
@@ -462,13 +466,13 @@ impl Disks {
     pub fn look(&mut self, now: Time) {
         if self.watch.is_due(now) {
             let oldest = self.active.iter().map(|(_, active)| active);
-            let oldest = oldest.min_by_key(|active| active.moved_at);
+            let oldest = oldest.min_by_key(|active| active.progressed_at);
             self.watch.look(now, oldest.map(Active::operation));
         }
     }
 
     /// Starts a change of the backing files on a helper thread.
-    fn begin_move(&mut self, ticket: Ticket, wanted: Wanted) {
+    fn start_resize(&mut self, ticket: Ticket, wanted: Wanted) {
         let error = match (&self.places, self.files.duplicates()) {
             (Some(places), Ok(open)) => {
                 return self.movers.begin(ticket, wanted, places.clone(), open);

@@ -148,7 +148,7 @@ pub struct InWork {
 pub const OWN_BLOCKS: u32 = 17;
 
 /// The part of the read budget that is reserved for those guarantees.
-const KEPT_BLOCKS: u32 = CLIENTS_MAX as u32 * OWN_BLOCKS;
+const RESERVED_BLOCKS: u32 = CLIENTS_MAX as u32 * OWN_BLOCKS;
 
 /// Limits the memory, in blocks, of read data that has not been sent to clients yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -165,7 +165,7 @@ impl ReadBudget {
     pub fn new(blocks: u32) -> Self {
         assert!(
             blocks as usize
-                >= KEPT_BLOCKS as usize + 2 * (READ_BYTES_MAX as usize / BLOCK_BYTES + 1)
+                >= RESERVED_BLOCKS as usize + 2 * (READ_BYTES_MAX as usize / BLOCK_BYTES + 1)
         );
         Self {
             free: blocks,
@@ -194,7 +194,10 @@ impl ReadBudget {
     /// others (dynamic thresholds: Choudhury and Hahne, 1998).
     pub fn allows(&self, held: u32, blocks: u32) -> bool {
         let holds = held.saturating_add(blocks);
-        let left = self.free.saturating_sub(blocks).saturating_sub(KEPT_BLOCKS);
+        let left = self
+            .free
+            .saturating_sub(blocks)
+            .saturating_sub(RESERVED_BLOCKS);
         holds <= OWN_BLOCKS || holds <= left / 3 || held == 0 && holds <= left
     }
 

@@ -26,8 +26,8 @@ use crate::lock::{self, ClaimError};
 const BOUNCE_BLOCKS: u32 = 256;
 
 /// How often a read during startup is retried after a transient error.
-const PASSING_MAX: u32 = 200;
-const PASSING_PAUSE: Duration = Duration::from_millis(10);
+const RETRIES_MAX: u32 = 200;
+const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 /// The reason why a file or device cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -87,16 +87,16 @@ pub struct DirectFile {
     pub(super) fd: Rc<OwnedFd>,
     bytes: u64,
     pub(super) path: Rc<Path>,
-    pub(super) traits: Traits,
+    pub(super) properties: Properties,
 }
 
 /// The properties of a file or device that affect how I/O is issued.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Traits {
+pub(super) struct Properties {
     /// Whether this is a block device.
     pub(super) device: bool,
     /// Whether a range can be deallocated without writing zeroes to it.
-    pub(super) gives_back: bool,
+    pub(super) can_deallocate: bool,
     /// The kind of storage behind the file.
     pub(super) medium: Medium,
 }
@@ -108,7 +108,7 @@ pub struct OpenedFile {
     file: File,
     bytes: u64,
     path: PathBuf,
-    traits: Traits,
+    properties: Properties,
 }
 
 impl From<OpenedFile> for DirectFile {
@@ -117,7 +117,7 @@ impl From<OpenedFile> for DirectFile {
             fd: Rc::new(file.file.into()),
             bytes: file.bytes,
             path: file.path.into(),
-            traits: file.traits,
+            properties: file.properties,
         }
     }
 }
@@ -132,7 +132,7 @@ impl OpenedFile {
         let tell = |text: &str| tracing::warn!("{text}");
         let claimed = lock::claim(path, &read_write(), libc::O_DIRECT, &tell);
         let file = claimed.map_err(|error| match error {
-            ClaimError::Open { path, source } => not_open(path, source),
+            ClaimError::Open { path, source } => open_error(path, source),
             other => OpenError::InUse(other),
         })?;
         Self::new(file, path)
@@ -157,16 +157,16 @@ impl OpenedFile {
         }
         let metadata = file.metadata().map_err(other)?;
         let medium = medium_of(&file).map_err(|errno| other(errno.into()))?;
-        let traits = Traits {
+        let properties = Properties {
             device: metadata.file_type().is_block_device(),
-            gives_back: gives_back(&metadata),
+            can_deallocate: can_deallocate(&metadata),
             medium,
         };
         Ok(Self {
             file,
             bytes,
             path: path.to_owned(),
-            traits,
+            properties,
         })
     }
 
@@ -177,7 +177,7 @@ impl OpenedFile {
     }
 
     /// Returns the file with its recorded size brought up to date.
-    pub(super) fn measured(mut self) -> io::Result<Self> {
+    pub(super) fn with_current_size(mut self) -> io::Result<Self> {
         self.bytes = self.file.seek(SeekFrom::End(0))?;
         Ok(self)
     }
@@ -189,7 +189,7 @@ fn read_write() -> OpenOptions {
     options
 }
 
-fn not_open(path: PathBuf, error: io::Error) -> OpenError {
+fn open_error(path: PathBuf, error: io::Error) -> OpenError {
     match error.raw_os_error() {
         Some(libc::EINVAL) => OpenError::NoDirect { path },
         _ => OpenError::Other { path, error },
@@ -212,7 +212,7 @@ impl DirectFile {
     /// Fails if the path cannot be opened with O_DIRECT.
     pub fn look_at(path: &Path) -> Result<Self, OpenError> {
         let file = read_write().custom_flags(libc::O_DIRECT).open(path);
-        let file = file.map_err(|error| not_open(path.to_owned(), error))?;
+        let file = file.map_err(|error| open_error(path.to_owned(), error))?;
         OpenedFile::new(file, path).map(Self::from)
     }
 
@@ -222,7 +222,7 @@ impl DirectFile {
             file: self.fd.as_fd().try_clone_to_owned()?.into(),
             bytes: self.bytes,
             path: self.path.to_path_buf(),
-            traits: self.traits,
+            properties: self.properties,
         })
     }
 
@@ -234,25 +234,25 @@ impl DirectFile {
     pub(super) fn target(&self) -> Target<'_> {
         Target {
             file: &self.fd,
-            medium: self.traits.medium,
+            medium: self.properties.medium,
         }
     }
 
     pub(super) fn is_device(&self) -> bool {
-        self.traits.device
+        self.properties.device
     }
 
     /// Returns whether a write with RWF_DSYNC is durable on completion. If not, a flush must
     /// follow.
     pub(super) fn syncs_writes(&self) -> bool {
-        self.traits.medium != Medium::Other
+        self.properties.medium != Medium::Other
     }
 
-    pub(super) fn gives_ranges_back(&self) -> bool {
-        self.traits.gives_back
+    pub(super) fn can_deallocate(&self) -> bool {
+        self.properties.can_deallocate
     }
 
-    pub(super) fn has(&self, offset: u64, length: u64) -> bool {
+    pub(super) fn contains(&self, offset: u64, length: u64) -> bool {
         offset
             .checked_add(length)
             .is_some_and(|end| end <= self.bytes)
@@ -272,12 +272,12 @@ pub fn gives_ranges_back(path: &Path) -> bool {
     let Some(Ok(device)) = device else {
         return true;
     };
-    gives_back(&device)
+    can_deallocate(&device)
 }
 
 /// Returns whether zeroing deallocates. A device needs both write-zeroes and discard for that:
 /// write-zeroes alone may write real zeroes, and discard alone may leave arbitrary data.
-fn gives_back(metadata: &Metadata) -> bool {
+fn can_deallocate(metadata: &Metadata) -> bool {
     let limit = |name| queue_limit(metadata, name);
     let discards = limit("discard_max_bytes") != Some(0);
     // Newer kernels report explicitly that a device's write-zeroes deallocates.
@@ -344,7 +344,7 @@ impl<'a> BlockingReader<'a> {
 impl BlockRead for BlockingReader<'_> {
     fn read(&mut self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
         let (mut offset, mut rest) = (offset, buffer);
-        let mut passing = 0;
+        let mut retries = 0;
         while !rest.is_empty() {
             let bounce = self.bounce.bytes_mut();
             let wanted = rest.len().min(bounce.len());
@@ -355,9 +355,9 @@ impl BlockRead for BlockingReader<'_> {
                 Ok(moved) => moved.min(wanted),
                 Err(Errno::EINTR) => continue,
                 // Transient: the kernel is short of memory or of queue space.
-                Err(Errno::EAGAIN | Errno::EBUSY | Errno::ENOMEM) if passing < PASSING_MAX => {
-                    passing += 1;
-                    std::thread::sleep(PASSING_PAUSE);
+                Err(Errno::EAGAIN | Errno::EBUSY | Errno::ENOMEM) if retries < RETRIES_MAX => {
+                    retries += 1;
+                    std::thread::sleep(RETRY_PAUSE);
                     continue;
                 }
                 Err(errno) => return Err(DiskError::Os(errno as i32)),

@@ -77,7 +77,7 @@ pub struct Mapper {
 }
 
 /// Opens the stores. A store that cannot be opened is reported as all data.
-fn opened(stores: &[Option<PathBuf>]) -> Vec<Option<Arc<File>>> {
+fn open_stores(stores: &[Option<PathBuf>]) -> Vec<Option<Arc<File>>> {
     let open = |path: &Option<PathBuf>| {
         let file = path.as_ref().and_then(|p| File::open(p).ok());
         file.map(Arc::new)
@@ -92,20 +92,22 @@ impl Mapper {
     /// # Errors
     /// Fails if a thread cannot be started.
     pub fn start(stores: &[Option<PathBuf>], bell: &Arc<EventFd>) -> io::Result<Self> {
-        let stores = Arc::new(Mutex::new(opened(stores)));
-        let (told, answers) = sync_channel(CLIENTS_MAX);
-        let mut askers = ArrayVec::new();
-        while !askers.is_full() {
-            let (questions, asked) = sync_channel(CLIENTS_MAX);
-            let (stores, told, bell) = (Arc::clone(&stores), told.clone(), Arc::clone(bell));
+        let stores = Arc::new(Mutex::new(open_stores(stores)));
+        let (results, answers) = sync_channel(CLIENTS_MAX);
+        let mut senders = ArrayVec::new();
+        while !senders.is_full() {
+            let (questions, requests) = sync_channel(CLIENTS_MAX);
+            let (stores, results, bell) = (Arc::clone(&stores), results.clone(), Arc::clone(bell));
             thread::Builder::new()
                 .name("holes".to_owned())
                 .stack_size(STACK_BYTES)
-                .spawn(move || answer(&asked, &stores, &told, &bell))?;
-            askers.push(questions);
+                .spawn(move || serve_requests(&requests, &stores, &results, &bell))?;
+            senders.push(questions);
         }
         Ok(Self {
-            questions: askers.into_inner().expect("it is full"),
+            questions: senders
+                .into_inner()
+                .expect("there is one sender for each volume"),
             answers,
             stores,
         })
@@ -113,7 +115,7 @@ impl Mapper {
 
     /// Reopens the stores after the volumes have changed.
     pub fn stores_are(&self, paths: &[Option<PathBuf>]) {
-        *self.stores.lock().unwrap_or_else(PoisonError::into_inner) = opened(paths);
+        *self.stores.lock().unwrap_or_else(PoisonError::into_inner) = open_stores(paths);
     }
 
     /// Queues a request. Its connection must have no other request pending.
@@ -121,9 +123,10 @@ impl Mapper {
     /// # Panics
     /// Panics if there are more requests than connections, or if the volume id is out of range.
     pub fn ask(&self, question: Question) {
-        let asked = self.questions[usize::from(question.volume.0)].try_send(question);
-        asked
-            .expect("the threads live as long as the mapper, and have room for a question of each");
+        let requests = self.questions[usize::from(question.volume.0)].try_send(question);
+        requests.expect(
+            "the mapper threads are running, and their queues have room for every connection",
+        );
     }
 
     /// Returns the next finished map, without blocking.
@@ -133,8 +136,13 @@ impl Mapper {
 }
 
 /// Serves the requests for one volume until the mapper is dropped.
-fn answer(asked: &Receiver<Question>, stores: &Stores, told: &SyncSender<Mapped>, bell: &EventFd) {
-    for question in asked {
+fn serve_requests(
+    requests: &Receiver<Question>,
+    stores: &Stores,
+    results: &SyncSender<Mapped>,
+    bell: &EventFd,
+) {
+    for question in requests {
         // Release the lock before the I/O, so that a hung disk does not block other volumes.
         let store = {
             let stores = stores.lock().unwrap_or_else(PoisonError::into_inner);
@@ -143,7 +151,7 @@ fn answer(asked: &Receiver<Question>, stores: &Stores, told: &SyncSender<Mapped>
         };
         let client = question.client;
         let extents = Box::new(map(&question, store.as_deref()));
-        if told.send(Mapped { client, extents }).is_err() || bell.write(1).is_err() {
+        if results.send(Mapped { client, extents }).is_err() || bell.write(1).is_err() {
             return;
         }
     }
@@ -204,7 +212,7 @@ fn map(question: &Question, store: Option<&impl Sparse>) -> Extents {
             }
             next => {
                 let limit = next.map_or(end, |part| part.start * BLOCK_BYTES_U64);
-                stored(store, at, limit.min(end))
+                store_extent(store, at, limit.min(end))
             }
         };
         let to = to.min(end);
@@ -221,7 +229,7 @@ fn map(question: &Question, store: Option<&impl Sparse>) -> Extents {
 }
 
 /// Returns the end (at most `limit`) and the status of the store's extent that starts at `at`.
-fn stored(store: Option<&impl Sparse>, at: u64, limit: u64) -> (u64, u32) {
+fn store_extent(store: Option<&impl Sparse>, at: u64, limit: u64) -> (u64, u32) {
     const HOLE: u32 = STATE_HOLE | STATE_ZERO;
     let Some(store) = store else {
         return (limit, 0);

@@ -247,7 +247,7 @@ impl Link {
         };
         debug_assert!(
             length > 0,
-            "what is received is taken before the buffer is full"
+            "received data is consumed before the buffer is full"
         );
         self.receiving = true;
         let into = (self.bulk.clone(), self.arrived, length);
@@ -364,7 +364,7 @@ impl Link {
             self.send(ring, tag)?;
             return Ok(Sent::Part);
         }
-        let whole = self
+        let fully_sent = self
             .out
             .iter()
             .take_while(|segment| {
@@ -375,7 +375,7 @@ impl Link {
                 is_out
             })
             .count();
-        self.out.drain(..whole);
+        self.out.drain(..fully_sent);
         let Some(first) = self.out.first_mut() else {
             return Ok(Sent::All);
         };

@@ -167,7 +167,7 @@ impl Peer {
         while self.over.is_none() {
             let step = match &self.intake {
                 Intake::Frames => self.next_frame(engine, key),
-                Intake::Starved(..) => self.find_memory(engine),
+                Intake::Starved(..) => self.allocate_batch(engine),
                 Intake::Batch(..) => self.next_batch(engine, key),
                 Intake::Ended => return Progress::Waits,
             };
@@ -203,7 +203,7 @@ impl Peer {
         Ok(())
     }
 
-    fn find_memory<C: Core>(&mut self, engine: &mut Engine<C>) -> Result<(), Stop> {
+    fn allocate_batch<C: Core>(&mut self, engine: &mut Engine<C>) -> Result<(), Stop> {
         let Intake::Starved(frame, blocks) = &self.intake else {
             return Ok(());
         };

@@ -62,7 +62,7 @@ struct Shared {
     locked: bool,
     shares: [Share; SHARES],
     /// One entry for each block of the mapping.
-    books: Box<[Book]>,
+    infos: Box<[BlockInfo]>,
 }
 
 struct Share {
@@ -73,7 +73,7 @@ struct Share {
 
 /// The bookkeeping for one block.
 #[derive(Default)]
-struct Book {
+struct BlockInfo {
     /// The reference count of the allocation that starts at this block.
     handles: Cell<u32>,
     /// The length of the allocation that starts at this block.
@@ -134,14 +134,14 @@ impl Pool {
         }
         // SAFETY: the range is the mapping.
         let locked = unsafe { mlock(map, map_bytes.get()) }.is_ok();
-        let books = (0..total).map(|_| Book::default()).collect();
+        let infos = (0..total).map(|_| BlockInfo::default()).collect();
         Ok(Self {
             shared: Rc::new(Shared {
                 base,
                 map_bytes,
                 locked,
                 shares,
-                books,
+                infos,
             }),
         })
     }
@@ -182,9 +182,9 @@ impl Pool {
     fn alloc_from(&self, share: usize, blocks: u32) -> Option<PoolBuffer> {
         let share = &self.shared.shares[share];
         let first = share.first + share.runs.borrow_mut().alloc(blocks)?;
-        let book = &self.shared.books[first as usize];
-        book.handles.set(1);
-        book.blocks.set(blocks);
+        let info = &self.shared.infos[first as usize];
+        info.handles.set(1);
+        info.blocks.set(blocks);
         Some(PoolBuffer {
             shared: Rc::clone(&self.shared),
             head: first,
@@ -255,7 +255,7 @@ impl Shared {
             .expect("the first share begins at block 0")
     }
 
-    fn give_back(&self, first: u32, blocks: u32) {
+    fn free(&self, first: u32, blocks: u32) {
         if cfg!(debug_assertions) {
             let at = self.pointer(first);
             // SAFETY: the blocks are in the mapping, and the last handle to them is being dropped.
@@ -290,8 +290,8 @@ pub struct PoolBuffer {
 }
 
 impl PoolBuffer {
-    fn book(&self) -> &Book {
-        &self.shared.books[self.head as usize]
+    fn info(&self) -> &BlockInfo {
+        &self.shared.infos[self.head as usize]
     }
 
     fn length(&self) -> usize {
@@ -300,10 +300,10 @@ impl PoolBuffer {
 
     fn is_being_filled(&self) -> bool {
         let blocks = self.first as usize..(self.first + self.blocks) as usize;
-        self.book().fills.get() > 0
-            && self.shared.books[blocks]
+        self.info().fills.get() > 0
+            && self.shared.infos[blocks]
                 .iter()
-                .any(|book| book.filling.get() > 0)
+                .any(|info| info.filling.get() > 0)
     }
 
     /// Returns a pointer from which the kernel may read `length` bytes at offset `start`. It is
@@ -325,8 +325,8 @@ impl PoolBuffer {
             start <= self.length() && length <= self.length() - start,
             "only the buffer's own bytes are filled"
         );
-        let book = self.book();
-        book.fills.set(book.fills.get() + 1);
+        let info = self.info();
+        info.fills.set(info.fills.get() + 1);
         let filling = Filling {
             first: self.first + (start / BLOCK_BYTES) as u32,
             end: self.first + (start + length).div_ceil(BLOCK_BYTES) as u32,
@@ -342,7 +342,7 @@ impl Buffer for PoolBuffer {
     fn bytes(&self) -> &[u8] {
         assert!(
             !self.is_being_filled(),
-            "a buffer is looked at only when its read has ended"
+            "a buffer must not be accessed while the kernel fills it"
         );
         let at = self.shared.pointer(self.first);
         // SAFETY: this handle keeps the blocks allocated. They are initialized, because the kernel
@@ -353,7 +353,7 @@ impl Buffer for PoolBuffer {
 
     fn bytes_mut(&mut self) -> &mut [u8] {
         assert_eq!(
-            self.book().handles.get(),
+            self.info().handles.get(),
             1,
             "a shared buffer is not written to"
         );
@@ -375,10 +375,10 @@ impl Buffer for PoolBuffer {
     }
 
     fn shrink(&mut self, blocks: u32) {
-        let book = self.book();
-        assert_eq!(book.handles.get(), 1, "a shared buffer does not shrink");
+        let info = self.info();
+        assert_eq!(info.handles.get(), 1, "a shared buffer does not shrink");
         assert!(
-            self.first == self.head && self.blocks == book.blocks.get(),
+            self.first == self.head && self.blocks == info.blocks.get(),
             "only the handle to a whole allocation shrinks"
         );
         assert!(
@@ -386,9 +386,8 @@ impl Buffer for PoolBuffer {
             "a buffer shrinks to a part of it"
         );
         if blocks < self.blocks {
-            book.blocks.set(blocks);
-            self.shared
-                .give_back(self.first + blocks, self.blocks - blocks);
+            info.blocks.set(blocks);
+            self.shared.free(self.first + blocks, self.blocks - blocks);
             self.blocks = blocks;
         }
     }
@@ -400,8 +399,13 @@ impl Buffer for PoolBuffer {
 
 impl Clone for PoolBuffer {
     fn clone(&self) -> Self {
-        let handles = &self.book().handles;
-        handles.set(handles.get().checked_add(1).expect("handles are few"));
+        let handles = &self.info().handles;
+        handles.set(
+            handles
+                .get()
+                .checked_add(1)
+                .expect("the reference count fits into a u32"),
+        );
         Self {
             shared: Rc::clone(&self.shared),
             ..*self
@@ -411,11 +415,11 @@ impl Clone for PoolBuffer {
 
 impl Drop for PoolBuffer {
     fn drop(&mut self) {
-        let book = self.book();
-        let left = book.handles.get() - 1;
-        book.handles.set(left);
+        let info = self.info();
+        let left = info.handles.get() - 1;
+        info.handles.set(left);
         if left == 0 {
-            self.shared.give_back(self.head, book.blocks.get());
+            self.shared.free(self.head, info.blocks.get());
         }
     }
 }
@@ -444,9 +448,9 @@ impl Filling {
     }
 
     fn count(&self, by: i32) {
-        for book in &self.buffer.shared.books[self.first as usize..self.end as usize] {
-            let now = book.filling.get().checked_add_signed(by);
-            book.filling
+        for info in &self.buffer.shared.infos[self.first as usize..self.end as usize] {
+            let now = info.filling.get().checked_add_signed(by);
+            info.filling
                 .set(now.expect("fills are begun and ended once"));
         }
     }
@@ -455,8 +459,8 @@ impl Filling {
 impl Drop for Filling {
     fn drop(&mut self) {
         self.count(-1);
-        let book = self.buffer.book();
-        book.fills.set(book.fills.get() - 1);
+        let info = self.buffer.info();
+        info.fills.set(info.fills.get() - 1);
     }
 }
 
@@ -490,7 +494,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_returns_with_its_last_handle() {
+    fn an_allocation_is_freed_with_its_last_handle() {
         let mut pool = small_pool();
         let buffer = pool.alloc(Purpose::Client, 4).unwrap();
         let part = buffer.slice(2, 1);
@@ -503,7 +507,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_is_forked_has_none_of_it() {
+    fn a_forked_process_does_not_inherit_the_pool() {
         let pool = small_pool();
         let start = format!("{:x}-", pool.shared.base.as_ptr() as usize);
         let maps = std::fs::read_to_string("/proc/self/smaps").unwrap();
@@ -530,7 +534,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_looks_at_blocks_that_the_kernel_fills() {
+    fn reading_blocks_that_the_kernel_is_filling_panics() {
         let mut pool = small_pool();
         let buffer = pool.alloc(Purpose::Core, 4).unwrap();
         let filling = buffer.slice(1, 2).fill(BLOCK_BYTES, BLOCK_BYTES);
@@ -556,7 +560,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
         #[test]
-        fn what_was_written_stays_until_the_handle_goes(
+        fn a_buffer_keeps_its_contents_until_it_is_dropped(
             steps in proptest::collection::vec((1..=40_u32, any::<usize>(), 0..4_u8), 1..200)
         ) {
             let mut pool = small_pool();

@@ -13,11 +13,11 @@ use crate::handle::{ControlHandle, Queues, Snapshot, ToControl, Trouble};
 pub const HEARTBEAT_NANOS: u64 = 200_000_000;
 
 /// The maximum age of the snapshot on a busy node when only counters have changed.
-const NUMBERS_NANOS: u64 = 20_000_000;
+const COUNTERS_NANOS: u64 = 20_000_000;
 
 /// The minimum interval between two views of the core, unless a command waits for its answer.
 /// Building a view in every turn would be a fifth of the work of most turns.
-const LOOK_NANOS: u64 = 1_000_000;
+const VIEW_NANOS: u64 = 1_000_000;
 
 /// How often the snapshot's lock is tried after a significant change.
 const TRIES: u32 = 1000;
@@ -28,7 +28,7 @@ pub struct Publisher {
     last: Snapshot,
     pool: Pool,
     published: bool,
-    looked_at: Option<Time>,
+    viewed_at: Option<Time>,
     /// Whether turns have been skipped since the last view of the core.
     is_behind: bool,
 }
@@ -46,15 +46,15 @@ impl Publisher {
             last,
             pool,
             published: false,
-            looked_at: None,
+            viewed_at: None,
             is_behind: false,
         }
     }
 
     /// Returns the time at which the next snapshot is due, even if nothing happens.
     pub fn due(&self) -> Time {
-        match self.looked_at {
-            Some(at) if self.is_behind => at.after(LOOK_NANOS),
+        match self.viewed_at {
+            Some(at) if self.is_behind => at.after(VIEW_NANOS),
             _ => self.last.at.after(HEARTBEAT_NANOS),
         }
     }
@@ -62,11 +62,11 @@ impl Publisher {
     /// Registers the end of a turn, and returns whether [`Publisher::publish`] should be called
     /// now. Set `has_answers` if a command's answer is ready, so that its caller sees the new
     /// state.
-    pub fn turn_ended(&mut self, now: Time, somebody_waits: bool) -> bool {
-        let is_soon = self.looked_at.is_some_and(|at| now < at.after(LOOK_NANOS));
-        self.is_behind = is_soon && !somebody_waits;
+    pub fn turn_ended(&mut self, now: Time, has_answers: bool) -> bool {
+        let is_soon = self.viewed_at.is_some_and(|at| now < at.after(VIEW_NANOS));
+        self.is_behind = is_soon && !has_answers;
         if !self.is_behind {
-            self.looked_at = Some(now);
+            self.viewed_at = Some(now);
         }
         !self.is_behind
     }
@@ -87,10 +87,10 @@ impl Publisher {
             || self.last.volumes != *volumes
             || self.last.trouble != *trouble;
         let age = now.since(self.last.at);
-        let numbers = view != self.last.view;
+        let counters_changed = view != self.last.view;
         let is_due = changed
             || age >= HEARTBEAT_NANOS
-            || (numbers && (about_to_wait || age >= NUMBERS_NANOS));
+            || (counters_changed && (about_to_wait || age >= COUNTERS_NANOS));
         if !is_due {
             return;
         }
@@ -100,7 +100,7 @@ impl Publisher {
         let before_volumes = std::mem::replace(&mut self.last.volumes, Arc::clone(volumes));
         self.last.memory_used_bytes = self.pool.used_bytes();
         self.last.queues = queues();
-        let troubled = std::mem::replace(&mut self.last.trouble, trouble.clone());
+        let before_trouble = std::mem::replace(&mut self.last.trouble, trouble.clone());
         let tries = if changed { TRIES } else { 1 };
         if (0..tries).any(|_| self.try_once(control)) {
             self.published = true;
@@ -114,7 +114,7 @@ impl Publisher {
             self.last.nbd_clients = clients;
             self.last.volumes = before_volumes;
             self.last.at = at;
-            self.last.trouble = troubled;
+            self.last.trouble = before_trouble;
         }
     }
 
@@ -160,16 +160,16 @@ mod tests {
     use crate::reactor::pool::PoolSizes;
 
     #[test]
-    fn a_busy_core_is_looked_at_now_and_then_and_once_more_when_it_rests() {
+    fn views_are_rate_limited_and_a_skipped_one_is_made_up_for() {
         let mut publisher = Publisher::new(Pool::new(&PoolSizes::ONES).unwrap());
         let first = Time(5);
         assert!(publisher.turn_ended(first, false));
-        let soon = first.after(LOOK_NANOS / 2);
+        let soon = first.after(VIEW_NANOS / 2);
         assert!(!publisher.turn_ended(soon, false));
-        assert_eq!(publisher.due(), first.after(LOOK_NANOS));
+        assert_eq!(publisher.due(), first.after(VIEW_NANOS));
         assert!(publisher.turn_ended(publisher.due(), false));
         assert_eq!(publisher.due(), Time(0).after(HEARTBEAT_NANOS));
         // A pending answer to a command bypasses the rate limit.
-        assert!(publisher.turn_ended(first.after(LOOK_NANOS + 1), true));
+        assert!(publisher.turn_ended(first.after(VIEW_NANOS + 1), true));
     }
 }

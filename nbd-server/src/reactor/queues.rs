@@ -31,8 +31,8 @@ pub fn gather<C>(
         disk_operations: disks.usage(),
         disk_waiting: count(disks.waiting()),
         disk_silent_nanos: disks.watch().silent_for_nanos(),
-        nbd_connections: places(clients, CLIENTS_MAX),
-        peer_connections: places(peers, PEERS_MAX),
+        nbd_connections: slab_usage(clients, CLIENTS_MAX),
+        peer_connections: slab_usage(peers, PEERS_MAX),
         starved: count(starved),
         peer_frames: frames_waiting(peers),
         peer_frames_max: count(QUEUE_MAX),
@@ -40,11 +40,11 @@ pub fn gather<C>(
     }
 }
 
-fn count(things: usize) -> u32 {
-    u32::try_from(things).unwrap_or(u32::MAX)
+fn count(items: usize) -> u32 {
+    u32::try_from(items).unwrap_or(u32::MAX)
 }
 
-fn places<T>(slab: &Slab<T>, limit: usize) -> Usage {
+fn slab_usage<T>(slab: &Slab<T>, limit: usize) -> Usage {
     Usage {
         used: count(slab.taken_places()),
         limit: count(limit),

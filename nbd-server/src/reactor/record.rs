@@ -146,7 +146,9 @@ impl Recorder {
     /// Panics if the write fails, because a trace with a gap would mislead the tests.
     pub fn note<'a>(&self, event: impl FnOnce() -> Event<'a>) {
         if let Some(trace) = &self.trace {
-            let mut trace = trace.lock().expect("no panic while something is noted");
+            let mut trace = trace
+                .lock()
+                .expect("no thread panics while it writes the trace");
             trace.write(&event()).expect("the recording can be written");
         }
     }

@@ -60,7 +60,7 @@ pub struct Replies {
     /// Whether a simple reply to a read is partly queued. No other reply may interrupt it.
     in_read: bool,
     /// The replies that are deferred until that read is complete. None of them has data.
-    behind: VecDeque<Reply>,
+    deferred: VecDeque<Reply>,
     heads: PoolBuffer,
     /// The read budget held by the data in the current send.
     sending_blocks: u32,
@@ -75,7 +75,7 @@ impl Replies {
             headers,
             waiting: VecDeque::with_capacity(REPLIES_MAX + (JOBS_MAX + READ_AHEAD) * chunks),
             in_read: false,
-            behind: VecDeque::with_capacity(JOBS_MAX),
+            deferred: VecDeque::with_capacity(JOBS_MAX),
             heads: pool.alloc_connection(1)?,
             sending_blocks: 0,
         })
@@ -89,7 +89,7 @@ impl Replies {
 
     fn push(&mut self, echo: Echo, head: Head) {
         let queue = if self.in_read {
-            &mut self.behind
+            &mut self.deferred
         } else {
             &mut self.waiting
         };
@@ -132,7 +132,10 @@ impl Replies {
     /// holes only.
     pub fn read(&mut self, echo: Echo, place: Place, data: Data) -> u32 {
         if !self.headers.has_chunks() {
-            assert_ne!(place.first, self.in_read, "one read after the other");
+            assert_ne!(
+                place.first, self.in_read,
+                "simple replies to reads must not interleave"
+            );
             self.waiting.push_back(Reply {
                 echo,
                 head: place.first.then_some(Head::Simple(Ok(()))),
@@ -140,7 +143,7 @@ impl Replies {
             });
             self.in_read = !place.last;
             if place.last {
-                self.waiting.append(&mut self.behind);
+                self.waiting.append(&mut self.deferred);
             }
             return 0;
         }
@@ -157,7 +160,7 @@ impl Replies {
             let (mut bytes, zero) = if place.whole {
                 (rest.len(), false)
             } else {
-                run(rest, offset)
+                leading_run(rest, offset)
             };
             chunks += 1;
             let split = chunks == CHUNKS_MAX && bytes < rest.len();
@@ -261,7 +264,7 @@ impl Replies {
     /// Discards all replies. Returns the read budget to release.
     pub fn clear(&mut self) -> u32 {
         self.in_read = false;
-        self.behind.clear();
+        self.deferred.clear();
         let waiting: u32 = self
             .waiting
             .drain(..)
@@ -273,7 +276,7 @@ impl Replies {
 
 /// Returns the length of the leading run of all-zero or non-zero blocks, and whether it is zero.
 /// `offset` is the volume offset of `bytes`, and determines the block boundaries.
-fn run(bytes: &[u8], offset: u64) -> (usize, bool) {
+fn leading_run(bytes: &[u8], offset: u64) -> (usize, bool) {
     let first = BLOCK_BYTES - (offset % BLOCK_BYTES as u64) as usize;
     let (first, rest) = bytes.split_at(first.min(bytes.len()));
     let zero = is_zero(first);

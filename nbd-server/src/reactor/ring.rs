@@ -28,11 +28,11 @@ const SENT_AT_ONCE_BYTES: usize = 64 << 10;
 
 /// The longest wait while small sends are pending. It limits the delay of other completions if such
 /// a send blocks after all.
-const SENDS_PATIENCE: Duration = Duration::from_millis(1);
+const SEND_WAIT_MAX: Duration = Duration::from_millis(1);
 
 /// Durable writes to tmpfs up to this size run synchronously on the data thread, to save latency.
 /// Only larger ones justify waking a kernel worker.
-const WRITTEN_HERE_BYTES_MAX: usize = 64 << 10;
+const SYNC_WRITE_BYTES_MAX: usize = 64 << 10;
 
 /// The maximum number of segments in one operation.
 pub const SEGMENTS_MAX: usize = 32;
@@ -122,9 +122,9 @@ pub struct Ring<T> {
     /// The number of unsubmitted sends that are expected to complete during submission.
     sent_at_once: usize,
     /// The writes that the next [`Ring::enter`] performs synchronously.
-    to_write_here: Vec<(u32, WriteAt)>,
-    written_here: Vec<(u32, Result<u32, Errno>)>,
-    modern: bool,
+    sync_writes: Vec<(u32, WriteAt)>,
+    sync_results: Vec<(u32, Result<u32, Errno>)>,
+    defers_work: bool,
 }
 
 struct Slot<T> {
@@ -198,13 +198,13 @@ impl<T: Copy> Ring<T> {
     /// Fails if io_uring is missing, denied, or lacks a required feature.
     pub fn new(operations: u32) -> Result<Self, RingError> {
         let entries = operations.next_power_of_two();
-        let modern = IoUring::builder()
+        let deferring = IoUring::builder()
             .setup_single_issuer()
             .setup_defer_taskrun()
             .setup_submit_all()
             .setup_cqsize(entries * 2)
             .build(entries);
-        let (uring, modern) = match modern {
+        let (uring, defers_work) = match deferring {
             Ok(uring) => (uring, true),
             Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {
                 let plain = IoUring::builder().setup_cqsize(entries * 2).build(entries);
@@ -247,16 +247,16 @@ impl<T: Copy> Ring<T> {
             slots: (0..operations).map(|_| Slot::new()).collect(),
             free: (0..operations).rev().collect(),
             sent_at_once: 0,
-            to_write_here: Vec::new(),
-            written_here: Vec::new(),
-            modern,
+            sync_writes: Vec::new(),
+            sync_results: Vec::new(),
+            defers_work,
         })
     }
 
     /// Returns whether the kernel defers completion work until this thread waits (DEFER_TASKRUN,
     /// Linux 6.1).
     pub fn defers_work(&self) -> bool {
-        self.modern
+        self.defers_work
     }
 
     /// Returns the number of operations in flight.
@@ -288,12 +288,12 @@ impl<T: Copy> Ring<T> {
         tag: T,
         file: &Rc<OwnedFd>,
         into: (PoolBuffer, usize, usize),
-        whole: bool,
+        wait_all: bool,
     ) {
         let (slot, fd) = self.take(tag, file);
         let (buffer, start, length) = into;
         let filling = buffer.fill(start, length);
-        let flags = if whole { libc::MSG_WAITALL } else { 0 };
+        let flags = if wait_all { libc::MSG_WAITALL } else { 0 };
         let entry = opcode::Recv::new(fd, filling.pointer(), bytes32(length)).flags(flags);
         self.slots[slot as usize].filled = Some(filling);
         self.push(slot, entry.build());
@@ -302,13 +302,13 @@ impl<T: Copy> Ring<T> {
     /// Queues a send of `segments`, in order. A connection may have only one send in flight. With
     /// `wait_all` the send completes only when all bytes are sent; kernel TLS does not support
     /// that.
-    pub fn send(&mut self, tag: T, file: &Rc<OwnedFd>, segments: &[Segment], whole: bool) {
+    pub fn send(&mut self, tag: T, file: &Rc<OwnedFd>, segments: &[Segment], wait_all: bool) {
         let (index, fd) = self.take(tag, file);
         let slot = &mut self.slots[index as usize];
         let count = slot.hold(segments);
         slot.message.msg_iov = slot.vectors.as_mut_ptr();
         slot.message.msg_iovlen = count as _;
-        let flags = libc::MSG_NOSIGNAL | if whole { libc::MSG_WAITALL } else { 0 };
+        let flags = libc::MSG_NOSIGNAL | if wait_all { libc::MSG_WAITALL } else { 0 };
         let entry = opcode::SendMsg::new(fd, &raw const slot.message).flags(flags as u32);
         self.push(index, entry.build());
         let bytes = bytes_of(segments);
@@ -338,8 +338,8 @@ impl<T: Copy> Ring<T> {
         let slot = &mut self.slots[index as usize];
         let count = slot.hold(segments);
         let bytes = bytes_of(segments);
-        if target.medium == Medium::Memory && at.durable && bytes <= WRITTEN_HERE_BYTES_MAX {
-            self.to_write_here.push((index, at));
+        if target.medium == Medium::Memory && at.durable && bytes <= SYNC_WRITE_BYTES_MAX {
+            self.sync_writes.push((index, at));
             return;
         }
         let flags = if at.durable { libc::RWF_DSYNC } else { 0 };
@@ -383,8 +383,9 @@ impl<T: Copy> Ring<T> {
     fn push(&mut self, index: u32, entry: squeue::Entry) {
         let generation = self.slots[index as usize].generation;
         let entry = entry.user_data(u64::from(generation) << 32 | u64::from(index));
-        // SAFETY: everything that the entry points to is in the slot or kept by handles in the
-        // slot, which stays as it is until the completion is taken; so does the file's descriptor.
+        // SAFETY: all memory that the entry points to is in the slot or is kept alive by handles in
+        // the slot, and so is the file descriptor. The slot does not change until the completion is
+        // reaped.
         let pushed = unsafe { self.uring.submission().push(&entry) };
         pushed.expect("there are as many entries as slots");
     }
@@ -397,16 +398,16 @@ impl<T: Copy> Ring<T> {
     /// Fails if the ring is broken. Submitted operations are then still in flight.
     pub fn enter(&mut self, timeout: Option<Duration>) -> Result<(), RingError> {
         let sent = std::mem::take(&mut self.sent_at_once);
-        if !self.to_write_here.is_empty() {
+        if !self.sync_writes.is_empty() {
             // Submit the sends first: a peer needs longer to make the data durable.
-            let submitted = taken(self.uring.submit());
-            self.write_here();
+            let submitted = check_entered(self.uring.submit());
+            self.run_sync_writes();
             return submitted;
         }
         let timeout = match timeout {
             _ if sent == 0 => timeout,
-            Some(timeout) => Some(timeout.min(SENDS_PATIENCE)),
-            None => Some(SENDS_PATIENCE),
+            Some(timeout) => Some(timeout.min(SEND_WAIT_MAX)),
+            None => Some(SEND_WAIT_MAX),
         };
         let spec = timeout.map(Timespec::from);
         let args = SubmitArgs::new();
@@ -417,26 +418,30 @@ impl<T: Copy> Ring<T> {
                 .submit_with_args(1 + sent, &args.timespec(spec)),
             None => self.uring.submitter().submit_with_args(1, &args),
         };
-        taken(entered)
+        check_entered(entered)
     }
 
-    fn write_here(&mut self) {
-        for (index, at) in self.to_write_here.drain(..) {
+    fn run_sync_writes(&mut self) {
+        for (index, at) in self.sync_writes.drain(..) {
             let slot = &self.slots[index as usize];
-            let file = slot.file.as_ref().expect("it is in flight").as_raw_fd();
+            let file = slot
+                .file
+                .as_ref()
+                .expect("a queued write has a file")
+                .as_raw_fd();
             let (vectors, count) = (slot.vectors.as_ptr(), slot.held.len());
             let count = i32::try_from(count).expect("an operation has few segments");
-            let offset = i64::try_from(at.offset).expect("files end before that");
+            let offset = i64::try_from(at.offset).expect("file offsets fit into an i64");
             // SAFETY: the slot has that many vectors, and handles to the memory that they describe.
             let written = unsafe { libc::pwritev(file, vectors, count, offset) };
             let result = u32::try_from(written).map_err(|_| Errno::last());
-            self.written_here.push((index, result));
+            self.sync_results.push((index, result));
         }
     }
 
     /// Appends all available completions to `ended`, and frees their slots.
     pub fn reap(&mut self, ended: &mut Vec<Completion<T>>) {
-        for (index, result) in self.written_here.drain(..) {
+        for (index, result) in self.sync_results.drain(..) {
             let slot = &mut self.slots[index as usize];
             ended.extend(slot.end().map(|tag| Completion { tag, result }));
             self.free.push(index);
@@ -473,13 +478,13 @@ impl<T> fmt::Debug for Ring<T> {
         f.debug_struct("Ring")
             .field("slots", &self.slots.len())
             .field("free", &self.free.len())
-            .field("defers_work", &self.modern)
+            .field("defers_work", &self.defers_work)
             .finish()
     }
 }
 
 /// Maps the result of `io_uring_enter` to an error only if the ring is broken.
-fn taken(entered: io::Result<usize>) -> Result<(), RingError> {
+fn check_entered(entered: io::Result<usize>) -> Result<(), RingError> {
     match entered.map_err(|error| (error.raw_os_error(), error)) {
         Ok(_) => Ok(()),
         // The next call submits the entries that the kernel did not accept.

@@ -21,7 +21,7 @@ const _: () = assert!(CHUNK_BLOCKS.is_multiple_of(WORD_BITS));
 #[derive(Debug)]
 pub struct Runs {
     /// One bit for each block, set while the block is allocated.
-    lent: Box<[u64]>,
+    used: Box<[u64]>,
     free_blocks: u32,
     /// No block below this one is free.
     lowest: u32,
@@ -40,7 +40,7 @@ impl Runs {
             "a share is a multiple of {CHUNK_BLOCKS} blocks"
         );
         Self {
-            lent: vec![0; (blocks / WORD_BITS) as usize].into_boxed_slice(),
+            used: vec![0; (blocks / WORD_BITS) as usize].into_boxed_slice(),
             free_blocks: blocks,
             lowest: 0,
             highest: blocks,
@@ -49,7 +49,7 @@ impl Runs {
 
     /// Returns the size of the share.
     pub fn total_blocks(&self) -> u32 {
-        u32::try_from(self.lent.len()).expect("a share has at most 2^32 blocks") * WORD_BITS
+        u32::try_from(self.used.len()).expect("a share has at most 2^32 blocks") * WORD_BITS
     }
 
     /// Returns the number of free blocks.
@@ -122,11 +122,11 @@ impl Runs {
 
     /// Returns the first block at or after `from` whose bit equals `used`, or the size of the share
     /// if there is none.
-    fn next(&self, from: u32, lent: bool) -> u32 {
+    fn next(&self, from: u32, used: bool) -> u32 {
         let mut index = from / WORD_BITS;
         let mut mask = u64::MAX << (from % WORD_BITS);
-        while let Some(&word) = self.lent.get(index as usize) {
-            let found = if lent { word } else { !word } & mask;
+        while let Some(&word) = self.used.get(index as usize) {
+            let found = if used { word } else { !word } & mask;
             if found != 0 {
                 return index * WORD_BITS + found.trailing_zeros();
             }
@@ -137,12 +137,12 @@ impl Runs {
     }
 
     /// Returns one past the last block below `end` whose bit equals `used`, or 0 if there is none.
-    fn end_before(&self, end: u32, lent: bool) -> u32 {
+    fn end_before(&self, end: u32, used: bool) -> u32 {
         let mut index = end / WORD_BITS;
         let mut mask = (1_u64 << (end % WORD_BITS)) - 1;
         loop {
-            let word = self.lent.get(index as usize).copied().unwrap_or(0);
-            let found = if lent { word } else { !word } & mask;
+            let word = self.used.get(index as usize).copied().unwrap_or(0);
+            let found = if used { word } else { !word } & mask;
             if found != 0 {
                 return (index + 1) * WORD_BITS - found.leading_zeros();
             }
@@ -154,19 +154,19 @@ impl Runs {
         }
     }
 
-    fn mark(&mut self, first: u32, blocks: u32, lent: bool) {
+    fn mark(&mut self, first: u32, blocks: u32, used: bool) {
         let (mut at, end) = (first, first + blocks);
         while at < end {
             let bit = at % WORD_BITS;
             let count = (WORD_BITS - bit).min(end - at);
             let mask = (u64::MAX >> (WORD_BITS - count)) << bit;
-            let word = &mut self.lent[(at / WORD_BITS) as usize];
+            let word = &mut self.used[(at / WORD_BITS) as usize];
             debug_assert_eq!(
                 *word & mask,
-                if lent { 0 } else { mask },
-                "lent or freed twice"
+                if used { 0 } else { mask },
+                "a block was allocated or freed twice"
             );
-            if lent {
+            if used {
                 *word |= mask;
             } else {
                 *word &= !mask;
@@ -201,16 +201,16 @@ mod tests {
 
     proptest! {
         #[test]
-        fn blocks_are_never_lent_twice_and_all_come_back(steps in steps()) {
+        fn blocks_are_never_allocated_twice_and_all_can_be_freed(steps in steps()) {
             const TOTAL: u32 = 3 * CHUNK_BLOCKS;
             let mut runs = Runs::new(TOTAL);
             let mut live: Vec<(u32, u32)> = Vec::new();
-            let mut lent = vec![false; TOTAL as usize];
+            let mut used = vec![false; TOTAL as usize];
             for step in steps {
                 match step {
                     Step::Alloc(blocks) => {
                         if let Some(first) = runs.alloc(blocks) {
-                            for block in &mut lent[first as usize..(first + blocks) as usize] {
+                            for block in &mut used[first as usize..(first + blocks) as usize] {
                                 prop_assert!(!*block, "block lent twice");
                                 *block = true;
                             }
@@ -221,7 +221,7 @@ mod tests {
                         if !live.is_empty() {
                             let (first, blocks) = live.swap_remove(which % live.len());
                             runs.free(first, blocks);
-                            lent[first as usize..(first + blocks) as usize].fill(false);
+                            used[first as usize..(first + blocks) as usize].fill(false);
                         }
                     }
                     Step::Shrink(which, to) => {
@@ -231,14 +231,14 @@ mod tests {
                             let kept = 1 + to % blocks;
                             if kept < blocks {
                                 runs.free(first + kept, blocks - kept);
-                                lent[(first + kept) as usize..(first + blocks) as usize].fill(false);
+                                used[(first + kept) as usize..(first + blocks) as usize].fill(false);
                                 live[index].1 = kept;
                             }
                         }
                     }
                 }
-                let used = u32::try_from(lent.iter().filter(|b| **b).count()).unwrap();
-                prop_assert_eq!(runs.free_blocks(), TOTAL - used);
+                let used_blocks = u32::try_from(used.iter().filter(|b| **b).count()).unwrap();
+                prop_assert_eq!(runs.free_blocks(), TOTAL - used_blocks);
             }
             for (first, blocks) in live {
                 runs.free(first, blocks);
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn any_gap_is_found_whatever_its_place() {
+    fn a_gap_is_found_at_any_position() {
         let mut runs = Runs::new(CHUNK_BLOCKS);
         assert_eq!(runs.alloc(CHUNK_BLOCKS), Some(0));
         for (first, blocks) in [(1, 33), (63, 2), (100, 129), (470, 42), (0, 16)] {

@@ -5,8 +5,8 @@
 //! turn, and performs its outputs. One system call then submits the new operations and waits for
 //! the next turn.
 
+mod hung_disks;
 mod messages;
-mod yielding;
 
 use std::collections::VecDeque;
 use std::os::fd::{AsFd, OwnedFd};
@@ -143,7 +143,7 @@ impl<C: Core> Server<C> {
         } = parts;
         let volumes = Arc::new(core.volumes().clone());
         let bell = Rc::new(control.bell.as_fd().try_clone_to_owned()?);
-        let places = CLIENTS_MAX + PEERS_MAX;
+        let connections = CLIENTS_MAX + PEERS_MAX;
         let engine = Engine {
             core,
             ring,
@@ -166,8 +166,8 @@ impl<C: Core> Server<C> {
             peers: Slab::new(PEERS_MAX),
             peers_given: [0; NODES_MAX],
             next_conn: 1,
-            runnable: VecDeque::with_capacity(places),
-            parked: VecDeque::with_capacity(places),
+            runnable: VecDeque::with_capacity(connections),
+            parked: VecDeque::with_capacity(connections),
             parked_with: engine::Supply::default(),
             dirty_clients: Vec::with_capacity(CLIENTS_MAX),
             dirty_peers: Vec::with_capacity(PEERS_MAX),
@@ -276,7 +276,7 @@ impl<C: Core> Server<C> {
         while let Some(output) = self.engine.core.poll() {
             self.perform(output);
         }
-        self.follow_volumes();
+        self.sync_volume_sizes();
         self.flush_connections();
         self.start_disks();
         self.publish();
@@ -356,7 +356,7 @@ impl<C: Core> Server<C> {
     }
 
     fn wake_client(&mut self, key: u32) {
-        self.settle_client(key);
+        self.reap_client(key);
         if let Some(client) = self.clients.get_mut(key)
             && client.over().is_none()
             && !std::mem::replace(&mut client.queued, true)
@@ -387,7 +387,7 @@ impl<C: Core> Server<C> {
                     };
                     let progress = client.advance(&mut self.engine, key);
                     client.queued = matches!(progress, Progress::Starved | Progress::More);
-                    self.settle_client(key);
+                    self.reap_client(key);
                     progress
                 }
                 Runner::Peer(key) => {
@@ -412,7 +412,7 @@ impl<C: Core> Server<C> {
 
     /// Cleans up after a closed client: removes it from the attached count at once, and frees it
     /// when it has no more operations in flight.
-    fn settle_client(&mut self, key: u32) {
+    fn reap_client(&mut self, key: u32) {
         let Some(client) = self.clients.get_mut(key) else {
             return;
         };
@@ -441,9 +441,9 @@ impl<C: Core> Server<C> {
                 tracing::info!("the connection to {name} ended: {reason}");
             }
             self.engine.input(Input::PeerDown { conn });
-            let lives_on = |peer: &Peer| peer.node() == node && peer.over().is_none();
-            if self.peers.find(lives_on).is_none() {
-                self.peer_is_down(node);
+            let is_replacement = |peer: &Peer| peer.node() == node && peer.over().is_none();
+            if self.peers.find(is_replacement).is_none() {
+                self.report_peer_down(node);
             }
         }
         while let Some(key) = self.peers.find(|peer| peer.reported && !peer.is_busy()) {
@@ -451,12 +451,12 @@ impl<C: Core> Server<C> {
         }
     }
 
-    fn peer_is_down(&self, peer: NodeId) {
+    fn report_peer_down(&self, peer: NodeId) {
         let given = self.peers_given[usize::from(peer.0)];
-        self.tell(ToControl::PeerDown { peer, given });
+        self.notify_control(ToControl::PeerDown { peer, given });
     }
 
-    fn tell(&self, message: ToControl) {
+    fn notify_control(&self, message: ToControl) {
         // The control thread may have exited. `take_messages` detects that and stops the node.
         let _ = self.control.sender.send(message);
     }
@@ -484,11 +484,13 @@ impl<C: Core> Server<C> {
                     peer.close(PeerError::Dropped(reason));
                     let peer = peer.node();
                     if stand_alone {
-                        self.tell(ToControl::StandAlone { peer, why: reason });
+                        self.notify_control(ToControl::StandAlone { peer, why: reason });
                     }
                 }
             }
-            Output::Reach { peer, wanted } => self.tell(ToControl::Reach { peer, wanted }),
+            Output::Reach { peer, wanted } => {
+                self.notify_control(ToControl::Reach { peer, wanted })
+            }
             Output::Reply { req, result } => {
                 self.engine.note_answer(req, &result);
                 if let Some(work) = self.engine.answered(req) {
@@ -527,11 +529,11 @@ impl<C: Core> Server<C> {
             return;
         };
         client.answered(reads, asked, result);
-        let goes_on = client.can_zero();
+        let can_zero = client.can_zero();
         if !std::mem::replace(&mut client.dirty, true) {
             self.dirty_clients.push(asked.client);
         }
-        if goes_on {
+        if can_zero {
             self.wake_client(asked.client);
         }
     }
@@ -544,7 +546,7 @@ impl<C: Core> Server<C> {
             .clients
             .find(|client| client.counted || !client.is_busy())
         {
-            self.settle_client(key);
+            self.reap_client(key);
         }
     }
 
@@ -552,7 +554,7 @@ impl<C: Core> Server<C> {
         while let Some(key) = self.dirty_clients.pop() {
             if let Some(client) = self.clients.get_mut(key) {
                 client.flush(&mut self.engine, key);
-                self.settle_client(key);
+                self.reap_client(key);
             }
         }
         while let Some(key) = self.dirty_peers.pop() {
@@ -605,7 +607,7 @@ impl<C: Core> Server<C> {
     }
 
     /// Passes changed volume sizes to the attached clients, so that they can use new space at once.
-    fn follow_volumes(&mut self) {
+    fn sync_volume_sizes(&mut self) {
         let volumes = self.engine.core.volumes();
         if *volumes == *self.volumes {
             return;

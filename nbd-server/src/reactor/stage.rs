@@ -129,7 +129,7 @@ impl Tls {
         let memory = self.sealed.bytes_mut();
         let mut end = self.records.renew(memory)?;
         let mut segments = out.iter_mut();
-        let (mut segment, mut whole) = (segments.next(), 0);
+        let (mut segment, mut consumed) = (segments.next(), 0);
         while segment.is_some() && memory.len() > end + OVERHEAD_BYTES {
             let record = &mut memory[end..];
             let room = PAYLOAD_BYTES_MAX.min(record.len() - OVERHEAD_BYTES);
@@ -143,13 +143,13 @@ impl Tls {
                 (part.start, part.length) = (part.start + bytes, part.length - bytes);
                 length += bytes;
                 if part.length == 0 {
-                    whole += 1;
+                    consumed += 1;
                     segment = segments.next();
                 }
             }
             end += self.records.seal(record, length);
         }
-        out.drain(..whole);
+        out.drain(..consumed);
         (self.start, self.end) = (0, end);
         Ok(())
     }
@@ -194,7 +194,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(24))]
         #[test]
-        fn what_is_sealed_of_segments_is_opened_whole_whatever_the_pieces(
+        fn encrypted_segments_survive_any_fragmentation(
             lengths in proptest::collection::vec(1..150_000_usize, 1..8),
             pieces in proptest::collection::vec(1..40_000_usize, 1..8),
         ) {
@@ -204,13 +204,13 @@ mod tests {
                 panic!("there is memory");
             };
             let mut receives = Stage::tls(receives.into_parts().0, &pool).unwrap();
-            let (mut out, mut said, mut heard) = (Segments::new(), Vec::new(), Vec::new());
+            let (mut out, mut sent, mut received) = (Segments::new(), Vec::new(), Vec::new());
             for (number, length) in lengths.into_iter().enumerate() {
                 let blocks = u32::try_from(length.div_ceil(BLOCK_BYTES)).unwrap();
                 let mut buffer = pool.alloc_connection(blocks).unwrap();
                 buffer.bytes_mut().fill(number as u8 + 1);
                 let start = length % 100;
-                said.extend_from_slice(&buffer.bytes()[start..length]);
+                sent.extend_from_slice(&buffer.bytes()[start..length]);
                 out.push(Segment { buffer, start, length: length - start });
             }
             out.retain(|segment| segment.length > 0);
@@ -228,12 +228,12 @@ mod tests {
                 plain += arrived.plain;
                 bytes.truncate(plain + arrived.sealed);
                 if plain > 20_000 {
-                    heard.extend(bytes.drain(..plain));
+                    received.extend(bytes.drain(..plain));
                     plain = 0;
                 }
             }
-            heard.extend_from_slice(&bytes[..plain]);
-            prop_assert!(heard == said, "{} bytes of {}", heard.len(), said.len());
+            received.extend_from_slice(&bytes[..plain]);
+            prop_assert!(received == sent, "{} bytes of {}", received.len(), sent.len());
             prop_assert_eq!(bytes.len(), plain);
         }
     }

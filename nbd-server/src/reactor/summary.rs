@@ -17,7 +17,7 @@ use super::engine::Core;
 const FIRST_NANOS: u64 = 300_000_000_000;
 
 /// The interval between later summaries.
-const RENEWED_NANOS: u64 = 3_600_000_000_000;
+const INTERVAL_NANOS: u64 = 3_600_000_000_000;
 
 /// The checksum pages scanned in one step, which cover 112 GiB of a volume. Requests wait during a
 /// step, so steps are separated by `PAUSE_NANOS`.
@@ -52,7 +52,7 @@ impl SummaryFile {
         }
         self.due = now.after(PAUSE_NANOS);
         if let Some(summary) = core.summarize(PAGES_AT_ONCE) {
-            self.due = now.after(RENEWED_NANOS);
+            self.due = now.after(INTERVAL_NANOS);
             let path = self.path.clone();
             let thread = thread::Builder::new().name("summary".to_owned());
             match thread.spawn(move || write(&path, &summary)) {
@@ -69,7 +69,7 @@ impl SummaryFile {
             self.ended(thread);
         }
         if let Some(Err(error)) = core.summary().map(|summary| write(&self.path, &summary)) {
-            self.tell(&error);
+            self.log_failure(&error);
         }
     }
 
@@ -77,10 +77,10 @@ impl SummaryFile {
         let written = thread
             .join()
             .unwrap_or_else(|_| Err(io::Error::other("a panic")));
-        written.inspect_err(|error| self.tell(error)).is_ok()
+        written.inspect_err(|error| self.log_failure(error)).is_ok()
     }
 
-    fn tell(&self, error: &io::Error) {
+    fn log_failure(&self, error: &io::Error) {
         tracing::info!(
             "{}: cannot write the checksum summary: {error}; the next start will be slower",
             self.path.display()

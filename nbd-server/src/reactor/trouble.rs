@@ -18,7 +18,7 @@ pub const WATCH_NANOS: u64 = 200_000_000;
 const SLOW_NANOS_MAX: u64 = 2_000_000_000;
 
 /// A longer gap between two checks means that the data thread itself was stalled.
-const STOOD_STILL_NANOS: u64 = 3 * WATCH_NANOS;
+const STALL_NANOS: u64 = 3 * WATCH_NANOS;
 
 /// The minimum interval between log messages about the same failure.
 const REPEAT_NANOS: u64 = 10_000_000_000;
@@ -63,7 +63,7 @@ pub struct Operation<'a> {
 }
 
 impl Operation<'_> {
-    fn sentence(&self) -> String {
+    fn describe(&self) -> String {
         let (path, doing) = (self.path.display(), self.doing.as_str());
         if self.doing == Doing::Flushing {
             format!("{path}: {doing} it")
@@ -94,7 +94,7 @@ impl Failure {
     /// Returns a sort key for how serious the failure is. A failed write stops the node from
     /// serving, while a failed read is repaired from a peer. Lack of space ranks below other
     /// errors, because it can clear.
-    fn badness(&self) -> (bool, bool) {
+    fn severity(&self) -> (bool, bool) {
         (self.doing != Doing::Reading, !is_no_room(self.error))
     }
 }
@@ -108,11 +108,11 @@ pub struct Watch {
     /// The failures, in the order of their first occurrence.
     failures: Vec<Failure>,
     /// The time at which a transient error was last logged.
-    passing_told: Option<Time>,
+    transient_logged_at: Option<Time>,
     /// The end of the data thread's last stall. Earlier time does not count towards an operation's
     /// age.
     counts_from: Time,
-    looked_at: Time,
+    checked_at: Time,
     /// When the oldest operation in flight becomes slow.
     slow_at: Option<Time>,
     /// The start time of the operation that is currently reported as slow.
@@ -142,7 +142,7 @@ fn log(operation: &Operation<'_>, error: DiskError) -> String {
         DiskError::Os(code) => std::io::Error::from_raw_os_error(code).to_string(),
         DiskError::Short | DiskError::Volume(_) => error.to_string(),
     };
-    let text = format!("{} failed: {reason}", operation.sentence());
+    let text = format!("{} failed: {reason}", operation.describe());
     // Lack of space need not stop the node: a resync just pauses.
     let unless = if is_no_room(error) {
         " if the node has stopped serving or replicating"
@@ -161,9 +161,9 @@ impl Watch {
             trouble: Trouble::default(),
             slow_nanos: timeout_nanos.min(SLOW_NANOS_MAX),
             failures: Vec::new(),
-            passing_told: None,
+            transient_logged_at: None,
             counts_from: Time::default(),
-            looked_at: Time::default(),
+            checked_at: Time::default(),
             slow_at: None,
             silent_since: None,
             silent_for_nanos: 0,
@@ -192,7 +192,7 @@ impl Watch {
         let text = log(operation, error);
         if self.failures.len() >= FAILURES_MAX {
             let least = self.failures.iter().enumerate();
-            let least = least.rev().min_by_key(|(_, known)| known.badness());
+            let least = least.rev().min_by_key(|(_, known)| known.severity());
             let least = least.map_or(0, |(index, _)| index);
             self.failures.remove(least);
         }
@@ -204,17 +204,17 @@ impl Watch {
             logged_at: now,
             text: text.into(),
         });
-        self.tell_the_worst();
+        self.publish_worst();
     }
 
     /// Logs a transient error of an operation that will be retried. The messages are rate-limited.
     pub fn passing(&mut self, now: Time, operation: &Operation<'_>, errno: Errno) {
-        let told = self.passing_told;
-        if told.is_none_or(|at| now.since(at) >= REPEAT_NANOS) {
-            self.passing_told = Some(now);
+        let reported = self.transient_logged_at;
+        if reported.is_none_or(|at| now.since(at) >= REPEAT_NANOS) {
+            self.transient_logged_at = Some(now);
             tracing::warn!(
                 "{}: {}; trying again",
-                operation.sentence(),
+                operation.describe(),
                 std::io::Error::from(errno)
             );
         }
@@ -232,14 +232,14 @@ impl Watch {
             !(later && is_no_room(failure.error) && *failure.path == *operation.path)
         });
         if self.failures.len() < before {
-            self.tell_the_worst();
+            self.publish_worst();
         }
     }
 
     /// Publishes the most serious failure. Among equals the first wins, because it may have caused
     /// the others.
-    fn tell_the_worst(&mut self) {
-        let worst = self.failures.iter().rev().max_by_key(|f| f.badness());
+    fn publish_worst(&mut self) {
+        let worst = self.failures.iter().rev().max_by_key(|f| f.severity());
         self.trouble.failure = worst.map(|failure| Arc::clone(&failure.text));
         self.trouble.advice = worst.map_or("", |failure| advice(failure.error));
     }
@@ -251,7 +251,7 @@ impl Watch {
 
     /// Returns whether [`Watch::look`] should be called now.
     pub fn is_due(&self, now: Time) -> bool {
-        now.since(self.looked_at) >= WATCH_NANOS || self.slow_at.is_some_and(|at| now >= at)
+        now.since(self.checked_at) >= WATCH_NANOS || self.slow_at.is_some_and(|at| now >= at)
     }
 
     /// Returns the time at which the oldest pending operation becomes slow. Returns `None` if it is
@@ -264,10 +264,10 @@ impl Watch {
     pub fn look(&mut self, now: Time, oldest: Option<Operation<'_>>) {
         // A stalled host or process could not reap completions, so do not blame the disk for that
         // time.
-        if now.since(self.looked_at) > STOOD_STILL_NANOS {
+        if now.since(self.checked_at) > STALL_NANOS {
             self.counts_from = now;
         }
-        self.looked_at = now;
+        self.checked_at = now;
         let slow_at = oldest.map(|operation| operation.began.max(self.counts_from));
         let slow_at = slow_at.map(|began| began.after(self.slow_nanos));
         self.slow_at = slow_at.filter(|at| *at > now);
@@ -276,7 +276,7 @@ impl Watch {
         match slow {
             Some(operation) if self.silent_since != Some(operation.began) => {
                 // Omit the duration: every change of the status text would raise an event.
-                let text = format!("{} is not answered", operation.sentence());
+                let text = format!("{} is not answered", operation.describe());
                 if self.silent_since.is_none() {
                     tracing::warn!(
                         "{text} after {} ms; check that device",

@@ -23,7 +23,7 @@ pub struct Daemon<'a> {
     config: &'a Config,
     node: &'a Node,
     volumes: &'a Volumes,
-    strange_stores: bool,
+    foreign_stores: bool,
 }
 
 impl<'a> Daemon<'a> {
@@ -36,14 +36,14 @@ impl<'a> Daemon<'a> {
         config: &'a Config,
         node: &'a Node,
         volumes: &'a Volumes,
-        strange_stores: bool,
+        foreign_stores: bool,
     ) -> Self {
         Self {
             pid,
             config,
             node,
             volumes,
-            strange_stores,
+            foreign_stores,
         }
     }
 }
@@ -53,21 +53,21 @@ impl<'a> Daemon<'a> {
 /// # Errors
 /// Returns the first setting that would prevent the start, and a remedy.
 pub fn check_changes(daemon: &Daemon<'_>, file: &Config) -> Result<(), String> {
-    let (runs, old) = (daemon.config, daemon.node);
-    let (me, _) = runs.node(&old.name).map_err(|error| error.to_string())?;
-    runs.adjusted(me, daemon.volumes, file.clone())?;
+    let (running, old) = (daemon.config, daemon.node);
+    let (me, _) = running.node(&old.name).map_err(|error| error.to_string())?;
+    running.adjusted(me, daemon.volumes, file.clone())?;
     let (_, new) = file.node(&old.name).map_err(|error| error.to_string())?;
     let checked = check_settings(daemon, file, new);
     checked.map_err(|fault| format!("the next start of repld would fail: {fault}"))
 }
 
 fn check_settings(daemon: &Daemon<'_>, file: &Config, new: &Node) -> Result<(), String> {
-    let (runs, old) = (daemon.config, daemon.node);
+    let (running, old) = (daemon.config, daemon.node);
     let cgroup = lossy::read(format!("/proc/{}/cgroup", daemon.pid)).unwrap_or_default();
     let sandbox = cgroup.contains("/repld@").then(|| Sandbox::of(file));
     let sandbox = sandbox.flatten();
     if let Some(sandbox) = &sandbox {
-        let known = sandbox.conflicts(runs, old);
+        let known = sandbox.conflicts(running, old);
         let mut conflicts = sandbox.conflicts(file, new).into_iter();
         if let Some(conflict) = conflicts.find(|conflict| !known.contains(conflict)) {
             return Err(conflict);
@@ -75,14 +75,14 @@ fn check_settings(daemon: &Daemon<'_>, file: &Config, new: &Node) -> Result<(), 
     }
     check_disks(daemon, file, new)?;
     try_listeners(old, new, sandbox.is_some()).map_err(|(key, error)| format!("{key}: {error}"))?;
-    if file.policy.memory_bytes > runs.policy.memory_bytes {
+    if file.policy.memory_bytes > running.policy.memory_bytes {
         check_memory(file, daemon.pid)?;
-        let held = data_path_bytes(runs.policy.memory_bytes);
+        let held = data_path_bytes(running.policy.memory_bytes);
         let free = available_bytes().map(|bytes| bytes + held);
         memory_fits(file, free, "other programs leave only")?;
     }
     let device = |config: &Config| config.watchdog.as_ref().map(|w| w.device.clone());
-    match (device(runs), device(file)) {
+    match (device(running), device(file)) {
         (before, Some(now)) if before.as_ref() != Some(&now) => {
             check_watchdog(&now, before.is_none())
         }
@@ -123,7 +123,7 @@ fn check_disks(daemon: &Daemon<'_>, file: &Config, new: &Node) -> Result<(), Str
             ));
         }
         // The running config has no path for a volume that `add-volume` added after the start.
-        if !daemon.strange_stores && before.exists() {
+        if !daemon.foreign_stores && before.exists() {
             check_path(&key, &before, &now)?;
             continue;
         }

@@ -38,7 +38,7 @@ impl Devices {
 
     /// Looks up the current devices for pairs of volume name and store path.
     pub fn of(stores: impl Iterator<Item = (String, PathBuf)>) -> Self {
-        let stores = stores.map(|(volume, path)| (volume, names_of(&path)));
+        let stores = stores.map(|(volume, path)| (volume, persistent_names(&path)));
         Self {
             stores: stores.filter(|(_, names)| !names.is_empty()).collect(),
         }
@@ -68,19 +68,19 @@ impl Devices {
     }
 
     /// Returns whether `volume` has a recorded device and `path` does not lead to it.
-    pub(super) fn is_another(&self, volume: &str, path: &Path) -> bool {
+    pub(super) fn is_other_device(&self, volume: &str, path: &Path) -> bool {
         self.stores.contains_key(volume) && !self.is_at(volume, path)
     }
 
     /// Returns whether `path` leads to the recorded device of `volume`.
     pub(super) fn is_at(&self, volume: &str, path: &Path) -> bool {
-        let here = names_of(path);
+        let here = persistent_names(path);
         let known = self.stores.get(volume).into_iter().flatten();
         known.into_iter().any(|name| here.contains(name))
     }
 
     /// Returns the name of the recorded device of `volume`, and its current path if it is attached.
-    pub(super) fn whereabouts(&self, volume: &str) -> Option<(&str, Option<PathBuf>)> {
+    pub(super) fn locate(&self, volume: &str) -> Option<(&str, Option<PathBuf>)> {
         let names = self.stores.get(volume)?;
         let now = names.iter().find_map(|name| find(name));
         Some((names.first()?, now))
@@ -92,7 +92,7 @@ fn path(node: &Node) -> PathBuf {
 }
 
 /// Returns the persistent names of the device at `path`. A regular file has none.
-fn names_of(path: &Path) -> Vec<String> {
+fn persistent_names(path: &Path) -> Vec<String> {
     let Some(device) = device_number(path) else {
         return Vec::new();
     };
@@ -101,7 +101,7 @@ fn names_of(path: &Path) -> Vec<String> {
         .filter(|link| device_number(&link.path()) == Some(device))
         .filter_map(|link| link.file_name().into_string().ok())
         .collect();
-    names.extend(shown_by_loop(&format!(
+    names.extend(loop_name(&format!(
         "/sys/dev/block/{}:{}",
         major(device),
         minor(device)
@@ -110,7 +110,7 @@ fn names_of(path: &Path) -> Vec<String> {
     names
 }
 
-fn shown_by_loop(device: &str) -> Option<String> {
+fn loop_name(device: &str) -> Option<String> {
     let file = lossy::read(format!("{device}/loop/backing_file")).ok()?;
     Some(format!("{LOOP}{}", file.trim_end()))
 }
@@ -123,6 +123,6 @@ fn find(name: &str) -> Option<PathBuf> {
     let devices = fs::read_dir("/sys/block").ok()?.flatten();
     let mut devices = devices.filter_map(|d| d.file_name().into_string().ok());
     let device =
-        devices.find(|d| shown_by_loop(&format!("/sys/block/{d}")).as_deref() == Some(name))?;
+        devices.find(|d| loop_name(&format!("/sys/block/{d}")).as_deref() == Some(name))?;
     Some(Path::new("/dev").join(device))
 }

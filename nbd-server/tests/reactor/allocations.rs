@@ -25,7 +25,7 @@ thread_local! {
 static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
 
 /// Serializes the tests, because they share the allocation counter.
-static ONE: Mutex<()> = Mutex::new(());
+static SERIAL: Mutex<()> = Mutex::new(());
 
 struct Counting;
 
@@ -60,7 +60,7 @@ static ALLOCATOR: Counting = Counting;
 
 /// Returns the lowest allocation count of up to three rounds. On a busy machine an expired lease or
 /// a slow disk causes a log message, which allocates, but not in every round.
-fn fewest(mut round: impl FnMut()) -> u64 {
+fn fewest_allocations(mut round: impl FnMut()) -> u64 {
     let mut least = u64::MAX;
     for _ in 0..3 {
         let before = ALLOCATIONS.load(Ordering::Relaxed);
@@ -75,7 +75,7 @@ fn fewest(mut round: impl FnMut()) -> u64 {
 
 #[test]
 fn requests_allocate_nothing() {
-    let _one_at_a_time = ONE.lock().expect("no other test failed");
+    let _one_at_a_time = SERIAL.lock().expect("no other test failed");
     let behaviour = Behaviour {
         requests_max: 256,
         ..Behaviour::default()
@@ -123,19 +123,19 @@ fn work_in_chunks_without_allocating(node: &Node) {
                 }
             }
             if n % 6 == 5 {
-                until_peers_have_all(node);
+                wait_for_peers(node);
             }
         }
     };
     round(60);
-    let during = fewest(|| round(120));
+    let during = fewest_allocations(|| round(120));
     assert_eq!(during, 0, "allocations of 960 requests");
 }
 
 /// Covers the real core, journal and stores on the Primary and on both Secondaries.
 #[test]
 fn replicated_requests_allocate_nothing() {
-    let _one_at_a_time = ONE.lock().expect("no other test failed");
+    let _one_at_a_time = SERIAL.lock().expect("no other test failed");
     let nodes = [0, 1, 2].map(|me| Node::real(3, me, || COUNTED.set(true)));
     for (a, b) in [(0, 1), (0, 2), (1, 2)] {
         let id = |n: usize| NodeId(n as u8);
@@ -153,7 +153,7 @@ fn replicated_requests_allocate_nothing() {
 /// With a peer missing, the health status has a reason to report in every turn.
 #[test]
 fn requests_without_a_peer_allocate_nothing() {
-    let _one_at_a_time = ONE.lock().expect("no other test failed");
+    let _one_at_a_time = SERIAL.lock().expect("no other test failed");
     let [a, b, c] = [0, 1, 2].map(|me| Node::real(3, me, || COUNTED.set(true)));
     a.join(NodeId(0), &b, NodeId(1));
     a.join(NodeId(0), &c, NodeId(2));
@@ -168,7 +168,7 @@ fn requests_without_a_peer_allocate_nothing() {
 
 /// Waits until the peers have caught up. On a busy machine a peer could otherwise fall out of the
 /// journal, and the log message about that would allocate.
-fn until_peers_have_all(node: &Node) {
+fn wait_for_peers(node: &Node) {
     let has_all = |peer: &PeerView| {
         peer.behind_bytes == Some(0) || peer.connection != ConnectionState::Connected
     };
@@ -202,7 +202,7 @@ fn work_without_allocating(node: &Node) {
                     .expect("its reply");
             }
             if n % 6 == 5 {
-                until_peers_have_all(node);
+                wait_for_peers(node);
             }
         }
     };
@@ -211,6 +211,6 @@ fn work_without_allocating(node: &Node) {
         ALLOCATIONS.load(Ordering::Relaxed) > 0,
         "the counter counts"
     );
-    let during = fewest(|| round(300));
+    let during = fewest_allocations(|| round(300));
     assert_eq!(during, 0, "allocations of 1500 requests");
 }

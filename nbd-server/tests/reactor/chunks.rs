@@ -14,7 +14,7 @@ const WRITE: u16 = 1;
 const STATUS: u16 = 7;
 const MIB: u64 = 1 << 20;
 
-const RICH: Terms = Terms {
+const STRUCTURED: Terms = Terms {
     headers: Headers::Structured,
     allocation: true,
     read_only: false,
@@ -109,7 +109,7 @@ fn status(socket: &mut UnixStream, offset: u64, len: u64) -> Vec<(u64, u64)> {
 #[test]
 fn reads_of_any_size_come_in_chunks() {
     let node = Node::start(normal(), || {});
-    let mut socket = node.client_on(RICH, Vec::new());
+    let mut socket = node.client_on(STRUCTURED, Vec::new());
     let mut model = vec![0; VOLUME_BYTES as usize];
     for (at, len) in [
         (1, 1),
@@ -141,14 +141,14 @@ fn reads_of_any_size_come_in_chunks() {
 }
 
 #[test]
-fn a_read_that_fails_at_any_piece_is_an_error_and_the_connection_goes_on() {
+fn a_read_that_fails_in_any_piece_leaves_the_connection_usable() {
     for bad in [0, MIB, 4 * MIB] {
         let behaviour = Behaviour {
             bad_read: Some(bad),
             ..normal()
         };
         let node = Node::start(behaviour, || {});
-        let mut socket = node.client_on(RICH, Vec::new());
+        let mut socket = node.client_on(STRUCTURED, Vec::new());
         write(&mut socket, 0, &vec![3; 5 * MIB as usize]);
         for _ in 0..20 {
             assert_eq!(read(&mut socket, 0, 5 * MIB), Err(5));
@@ -159,12 +159,14 @@ fn a_read_that_fails_at_any_piece_is_an_error_and_the_connection_goes_on() {
 }
 
 #[test]
-fn many_connections_ask_for_maps_at_once_and_some_do_not_wait() {
+fn concurrent_block_status_requests_survive_disconnects() {
     let node = Node::start(normal(), || {});
-    let mut writer = node.client_on(RICH, Vec::new());
+    let mut writer = node.client_on(STRUCTURED, Vec::new());
     write(&mut writer, 4096, &[1; 100]);
     for _ in 0..20 {
-        let mut sockets: Vec<_> = (0..40).map(|_| node.client_on(RICH, Vec::new())).collect();
+        let mut sockets: Vec<_> = (0..40)
+            .map(|_| node.client_on(STRUCTURED, Vec::new()))
+            .collect();
         for socket in &mut sockets {
             socket.write_all(&header(STATUS, 7, 0, MIB)).unwrap();
         }

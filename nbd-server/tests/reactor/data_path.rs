@@ -81,7 +81,7 @@ fn read(socket: &mut UnixStream, cookie: u64, offset: u64, length: usize) -> Vec
 }
 
 #[test]
-fn what_is_written_is_read_at_any_size_and_alignment() {
+fn written_data_is_read_back_at_any_size_and_alignment() {
     let node = Node::start(normal(), || {});
     let mut socket = node.client();
     const MIB: usize = 1 << 20;
@@ -258,7 +258,7 @@ fn a_failed_read_is_an_error_or_the_end_of_the_connection() {
 }
 
 #[test]
-fn a_demotion_drops_clients_and_turns_new_ones_away() {
+fn a_demotion_drops_clients_and_rejects_new_ones() {
     let node = Node::start(normal(), || {});
     let mut socket = node.client();
     write(&mut socket, 1, 0, &pattern(1, 100));
@@ -323,19 +323,19 @@ fn frames_and_batches_go_through_in_order() {
 }
 
 #[test]
-fn an_idle_node_says_that_it_lives() {
+fn an_idle_node_keeps_publishing_snapshots() {
     let node = Node::start(normal(), || {});
     let first = node.handle.snapshot().at;
-    let begun = Instant::now();
+    let started = Instant::now();
     node.wait_for(|s| s.at.since(first) > 500_000_000);
-    assert!(begun.elapsed() < Duration::from_secs(20));
+    assert!(started.elapsed() < Duration::from_secs(20));
     let a = node.handle.snapshot().at;
     node.wait_for(|s| s.at > a);
     node.stop();
 }
 
 #[test]
-fn a_client_that_does_not_read_holds_up_nobody_else() {
+fn a_client_that_does_not_read_does_not_block_others() {
     let node = Node::start(normal(), || {});
     let stuck = node.client();
     let mut sender = stuck.try_clone().unwrap();

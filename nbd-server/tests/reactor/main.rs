@@ -4,8 +4,8 @@
 #![allow(clippy::unwrap_used)]
 
 mod allocations;
-mod beside;
 mod chunks;
+mod concurrent_reads;
 mod data_path;
 mod memory;
 mod support;

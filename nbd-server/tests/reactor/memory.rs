@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
-use crate::beside::{Asker, KINDS};
+use crate::concurrent_reads::{KINDS, PipelinedClient};
 use crate::support::Node;
 use nbd_server::handle::{DataCommand, Snapshot};
 use nbd_server::nbd::protocol::CommandFlags;
@@ -23,17 +23,17 @@ const IDLE_CLIENTS: u64 = CLIENTS_MAX as u64 - 1;
 const READS: u64 = 64;
 
 #[test]
-fn large_writes_that_begin_at_once_all_come_to_their_end() {
+fn concurrent_large_writes_all_complete() {
     let node = Node::real(1, 0, || {});
-    let writes = begun_writes(&node);
-    all_come_to_their_end(writes);
+    let writes = start_stalled_writes(&node);
+    finish_writes(writes);
     node.stop();
 }
 
 #[test]
-fn what_is_read_and_not_taken_leaves_memory_for_writes_that_have_theirs() {
+fn unread_replies_do_not_block_writes_that_have_started() {
     let node = Node::real(1, 0, || {});
-    let writes = begun_writes(&node);
+    let writes = start_stalled_writes(&node);
     // This client never reads its replies.
     let mut idle = node.client();
     for n in 0..READS {
@@ -41,13 +41,13 @@ fn what_is_read_and_not_taken_leaves_memory_for_writes_that_have_theirs() {
         idle.write_all(&header).unwrap();
     }
     node.wait_for(|s| s.queues.read_answers.used > 0);
-    all_come_to_their_end(writes);
+    finish_writes(writes);
     drop(idle);
     node.stop();
 }
 
 /// Starts large writes without sending their payloads, and waits until each has allocated a buffer.
-fn begun_writes(node: &Node) -> Vec<UnixStream> {
+fn start_stalled_writes(node: &Node) -> Vec<UnixStream> {
     let promote = DataCommand::Promote { timeout_ms: 60_000 };
     node.command(promote).unwrap();
     node.wait_for(|s| s.view.serving);
@@ -64,7 +64,7 @@ fn begun_writes(node: &Node) -> Vec<UnixStream> {
     clients
 }
 
-fn all_come_to_their_end(writes: Vec<UnixStream>) {
+fn finish_writes(writes: Vec<UnixStream>) {
     let writes = writes.into_iter().map(|mut client| {
         std::thread::spawn(move || {
             let within = Some(Duration::from_secs(60));
@@ -72,10 +72,10 @@ fn all_come_to_their_end(writes: Vec<UnixStream>) {
             client.set_read_timeout(within).unwrap();
             client
                 .write_all(&vec![7; LENGTH as usize])
-                .expect("it is taken");
+                .expect("the server accepts the data");
             let mut reply = [0; SIMPLE_REPLY_BYTES];
-            client.read_exact(&mut reply).expect("it is answered");
-            assert_eq!(reply[4..8], [0; 4], "and is done");
+            client.read_exact(&mut reply).expect("a reply arrives");
+            assert_eq!(reply[4..8], [0; 4], "the request succeeds");
         })
     });
     let writes: Vec<_> = writes.collect();
@@ -85,7 +85,7 @@ fn all_come_to_their_end(writes: Vec<UnixStream>) {
 }
 
 #[test]
-fn clients_that_neither_read_replies_nor_send_payloads_keep_nobody_waiting() {
+fn idle_clients_cannot_starve_a_working_client() {
     // Vary the read size, so that the idle clients fill their budget in one step or in many.
     for read_bytes in [LENGTH, 32 << 10, 4096] {
         let node = Node::real(1, 0, || {});
@@ -105,17 +105,19 @@ fn clients_that_neither_read_replies_nor_send_payloads_keep_nobody_waiting() {
             let mut reply = vec![0; SIMPLE_REPLY_BYTES + length as usize];
             let answered = client.read_exact(&mut reply);
             answered.unwrap_or_else(|e| panic!("{length} bytes beside {read_bytes}: {e}"));
-            assert_eq!(reply[4..8], [0; 4], "and is done");
+            assert_eq!(reply[4..8], [0; 4], "the request succeeds");
         }
         let payload = vec![5; 8 * LENGTH as usize];
         for n in 0..20 {
             let length = payload.len() as u32;
             let header = request(WRITE, CommandFlags::default(), Cookie(n), 0, length);
             client.write_all(&header).unwrap();
-            client.write_all(&payload).expect("it is taken");
+            client
+                .write_all(&payload)
+                .expect("the server accepts the data");
             let mut reply = [0; SIMPLE_REPLY_BYTES];
-            client.read_exact(&mut reply).expect("it is answered");
-            assert_eq!(reply[4..8], [0; 4], "and is done");
+            client.read_exact(&mut reply).expect("a reply arrives");
+            assert_eq!(reply[4..8], [0; 4], "the request succeeds");
         }
         drop(idle);
         node.stop();
@@ -123,12 +125,12 @@ fn clients_that_neither_read_replies_nor_send_payloads_keep_nobody_waiting() {
 }
 
 #[test]
-fn reads_beside_a_held_write_wait_neither_for_it_nor_for_each_other_where_memory_is_short() {
+fn reads_complete_during_a_held_write_when_memory_is_short() {
     let node = Node::holding();
     let idle = idle_clients(&node, LENGTH);
     for headers in KINDS {
         node.wait_for(|s| u64::from(s.queues.nbd_connections.used) == IDLE_CLIENTS);
-        let mut client = Asker::new(&node, headers);
+        let mut client = PipelinedClient::new(&node, headers);
         client.write(0, 0, &[1; 4096]);
         for _ in 0..50 {
             let lengths = [4096, 65_536, 4096, 100_000, 4096, 4 << 20, 65_536, 1 << 20];

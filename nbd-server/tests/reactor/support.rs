@@ -56,7 +56,7 @@ pub(crate) struct Behaviour {
 
 /// A fake core that keeps the volume in memory. It journals each write before answering, to
 /// exercise the disk path, and echoes every frame and batch back to its peer.
-pub(crate) struct StandIn {
+pub(crate) struct FakeCore {
     pool: Pool,
     volume: Vec<u8>,
     outputs: VecDeque<Output<PoolBuffer>>,
@@ -70,7 +70,7 @@ pub(crate) struct StandIn {
     volumes: Volumes,
 }
 
-impl StandIn {
+impl FakeCore {
     /// Creates a core with an all-zero volume.
     pub(crate) fn new(pool: Pool, behaviour: Behaviour) -> Self {
         Self {
@@ -115,7 +115,7 @@ impl StandIn {
         self.working += 1;
         assert!(
             self.working <= self.behaviour.requests_max,
-            "more than was asked for"
+            "the reactor exceeded the core's request limit"
         );
         match op {
             ClientOp::Read { offset, length, .. } => {
@@ -184,7 +184,7 @@ fn volumes() -> Volumes {
     .collect()
 }
 
-impl Core for StandIn {
+impl Core for FakeCore {
     fn volumes(&self) -> &Volumes {
         &self.volumes
     }
@@ -196,7 +196,7 @@ impl Core for StandIn {
                 let at = self.journaling.iter().position(|(t, _)| *t == ticket);
                 let (_, req) = self
                     .journaling
-                    .remove(at.expect("one end each"))
+                    .remove(at.expect("each ticket completes once"))
                     .expect("found");
                 let answer = result.map(|()| Answer::Done).map_err(|_| ClientError::Io);
                 self.replies.push((req, answer));
@@ -294,19 +294,19 @@ pub(crate) struct Node {
 
 impl Node {
     /// Starts a node with the fake core. `on_start` runs on the data thread.
-    pub(crate) fn start(behaviour: Behaviour, begun: impl FnOnce() + Send + 'static) -> Self {
+    pub(crate) fn start(behaviour: Behaviour, on_start: impl FnOnce() + Send + 'static) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         write_file(&dir, "journal", JOURNAL_BYTES, &[0; BLOCK_BYTES]);
         write_file(&dir, "meta", 1 << 20, &[0; BLOCK_BYTES]);
         Self::spawn(dir, behaviour.requests_max, move |ground| {
-            let core = StandIn::new(ground.pool, behaviour);
-            begun();
+            let core = FakeCore::new(ground.pool, behaviour);
+            on_start();
             Ok(core)
         })
     }
 
     /// Creates and starts node `me` of a resource with `nodes` nodes, using the real core.
-    pub(crate) fn real(nodes: u8, me: u8, begun: impl FnOnce() + Send + 'static) -> Self {
+    pub(crate) fn real(nodes: u8, me: u8, on_start: impl FnOnce() + Send + 'static) -> Self {
         let name = |text: &str| Name::from(text).expect("a short name");
         let node_name = |n: u8| name(&format!("node-{n}"));
         let volumes = volumes().iter().map(|(_, v)| *v).collect();
@@ -340,7 +340,7 @@ impl Node {
             let recovered = recover(&mut ground.meta, journal, sums, &config)
                 .map_err(|error| error.to_string())?;
             let core = Replica::open(config, recovered, ground.pool, ground.now, [me; 32]);
-            begun();
+            on_start();
             Ok(core)
         })
     }
@@ -349,7 +349,8 @@ impl Node {
     pub(crate) fn holding() -> Self {
         let node = Self::real(1, 0, || {});
         let promote = DataCommand::Promote { timeout_ms: 60_000 };
-        node.command(promote).expect("it needs nobody else");
+        node.command(promote)
+            .expect("a single node can be promoted");
         node.hold();
         node
     }
@@ -357,7 +358,7 @@ impl Node {
     /// Holds all later writes.
     pub(crate) fn hold(&self) {
         let hold = DataCommand::SuspendIo { timeout_ms: 60_000 };
-        self.command(hold).expect("it serves");
+        self.command(hold).expect("the node is Primary");
     }
 
     fn spawn<C: Core + 'static>(
@@ -487,7 +488,7 @@ impl Node {
 
     /// Stops the data thread and checks that it exits cleanly.
     pub(crate) fn stop(mut self) {
-        self.command(DataCommand::Stop).expect("it stops");
+        self.command(DataCommand::Stop).expect("the stop succeeds");
         let thread = self.thread.take().expect("stopped once");
         thread.join().expect("no panic").expect("no error");
     }

@@ -54,7 +54,7 @@ pub(super) struct LargeRead {
 }
 
 impl Client {
-    pub(super) fn hand_in_read<C: Core>(
+    pub(super) fn submit_read<C: Core>(
         &mut self,
         engine: &mut Engine<C>,
         key: u32,
@@ -65,7 +65,7 @@ impl Client {
             return Ok(());
         };
         let offset = echo.offset;
-        if !whole && self.next_read(engine, offset, length) < length {
+        if !whole && self.next_read_bytes(engine, offset, length) < length {
             self.intake = Intake::LargeRead(LargeRead::new(job, offset, length));
             return Ok(());
         }
@@ -75,12 +75,12 @@ impl Client {
             length,
         };
         let blocks = blocks_touched(offset, u64::from(length));
-        self.hand_in(engine, key, job, (0, blocks, length), op)?;
+        self.submit(engine, key, job, (0, blocks, length), op)?;
         self.complete(job);
         Ok(())
     }
 
-    pub(super) fn hand_in_small_write<C: Core>(
+    pub(super) fn submit_small_write<C: Core>(
         &mut self,
         engine: &mut Engine<C>,
         client: u32,
@@ -95,7 +95,7 @@ impl Client {
                 .receive(&mut engine.ring, Tag::ClientReceive(client));
             return Err(Progress::Waits);
         };
-        if !can_be_kept(engine.core.memory_mut(), offset, length) {
+        if !can_copy_write(engine.core.memory_mut(), offset, length) {
             return Err(Progress::Starved);
         }
         let asked = Asked {
@@ -122,7 +122,7 @@ impl Client {
         Ok(())
     }
 
-    pub(super) fn hand_in_large_write<C: Core>(
+    pub(super) fn submit_large_write<C: Core>(
         &mut self,
         engine: &mut Engine<C>,
         key: u32,
@@ -190,7 +190,7 @@ impl Client {
         Ok(())
     }
 
-    pub(super) fn hand_in_large_read<C: Core>(
+    pub(super) fn submit_large_read<C: Core>(
         &mut self,
         engine: &mut Engine<C>,
         key: u32,
@@ -206,14 +206,14 @@ impl Client {
             return Err(Progress::Waits);
         }
         let (job, offset, piece) = (read.job, read.offset, read.asked);
-        let length = self.next_read(engine, offset, read.left);
+        let length = self.next_read_bytes(engine, offset, read.left);
         let op = ClientOp::Read {
             volume: self.volume,
             offset,
             length,
         };
         let expected = (piece, blocks_touched(offset, length.into()), length);
-        self.hand_in(engine, key, job, expected, op)?;
+        self.submit(engine, key, job, expected, op)?;
         if let Intake::LargeRead(read) = &mut self.intake {
             read.asked += 1;
             read.offset += u64::from(length);
@@ -227,7 +227,7 @@ impl Client {
     /// Pieces are as large as the core allows. They shrink if other connections hold so much read
     /// budget that a large piece might never fit. A connection that holds budget itself keeps the
     /// large size and waits for its own replies to be sent.
-    fn next_read<C: Core>(&self, engine: &mut Engine<C>, offset: u64, left: u32) -> u32 {
+    fn next_read_bytes<C: Core>(&self, engine: &mut Engine<C>, offset: u64, left: u32) -> u32 {
         let mut most = u64::from(READ_BYTES_MAX);
         loop {
             let length = piece_bytes(offset, left.into(), most);
@@ -239,12 +239,7 @@ impl Client {
         }
     }
 
-    pub(super) fn go_on_with_large_read(
-        &mut self,
-        reads: &mut ReadBudget,
-        echo: Echo,
-        waiting: u32,
-    ) {
+    pub(super) fn continue_large_read(&mut self, reads: &mut ReadBudget, echo: Echo, waiting: u32) {
         let Intake::LargeRead(read) = &mut self.intake else {
             return;
         };
@@ -342,7 +337,7 @@ impl LargeRead {
 /// Returns whether the core could allocate a copy of a small write that it cannot journal at once.
 /// The free block count is not enough: the memory may be too fragmented, and the core would then
 /// have to fail the write.
-fn can_be_kept(memory: &mut Pool, offset: u64, length: u32) -> bool {
+fn can_copy_write(memory: &mut Pool, offset: u64, length: u32) -> bool {
     let blocks = HEADER_BLOCKS + blocks_touched(offset, u64::from(length));
     let mut found = |purpose| memory.alloc(purpose, blocks).is_some();
     found(Purpose::Client) || found(Purpose::Core)
@@ -393,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_write_waits_where_it_would_find_no_gap() {
+    fn a_small_write_waits_while_memory_is_too_fragmented() {
         let mut pool = pool();
         let purposes = [Purpose::Client, Purpose::Core];
         let mut lent: Vec<_> = purposes
@@ -407,16 +402,16 @@ mod tests {
             odd
         });
         assert!(pool.free_blocks(Purpose::Client) >= CLIENT_BLOCKS_MIN);
-        assert!(!can_be_kept(&mut pool, 0, 4096));
+        assert!(!can_copy_write(&mut pool, 0, 4096));
         drop(lent.pop());
-        assert!(can_be_kept(&mut pool, 0, 4096), "in the core's share");
-        assert!(!can_be_kept(&mut pool, 1, 16384));
+        assert!(can_copy_write(&mut pool, 0, 4096), "in the core's share");
+        assert!(!can_copy_write(&mut pool, 1, 16384));
         drop(lent);
-        assert!(can_be_kept(&mut pool, 1, 16384));
+        assert!(can_copy_write(&mut pool, 1, 16384));
     }
 
     #[test]
-    fn pieces_end_at_multiples_of_the_most() {
+    fn pieces_end_at_multiples_of_the_maximum_size() {
         const MIB: u64 = 1 << 20;
         assert_eq!(piece_bytes(5, MIB, MIB), MIB);
         assert_eq!(piece_bytes(5, MIB + 1, MIB), MIB - 5);

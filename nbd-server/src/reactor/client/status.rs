@@ -19,7 +19,7 @@ pub(super) struct Status {
 }
 
 impl Client {
-    pub(super) fn hand_in_status<C: Core>(
+    pub(super) fn submit_status<C: Core>(
         &mut self,
         engine: &mut Engine<C>,
         key: u32,
@@ -49,7 +49,7 @@ impl Client {
         }
         // A map reveals data like a read, so it needs a valid lease (P5). The core's answer to a
         // flush proves that the lease is valid.
-        self.hand_in(engine, key, job, (0, 0, 0), ClientOp::Flush)?;
+        self.submit(engine, key, job, (0, 0, 0), ClientOp::Flush)?;
         let extents = match &mut self.intake {
             Intake::Status(status) => status.extents.take(),
             _ => None,

@@ -52,12 +52,12 @@ impl Client {
     /// Zeroing is cheap for the log but expensive for the stores. One client could fill the whole
     /// backlog of unapplied records and block all writes. While the stores lag, each connection
     /// therefore submits one piece at a time.
-    pub(super) fn zeroes_now<C: Core>(&self, engine: &Engine<C>) -> bool {
+    pub(super) fn should_zero_now<C: Core>(&self, engine: &Engine<C>) -> bool {
         self.can_zero() && (self.zero_pieces == 0 || !engine.lags())
     }
 
     /// Submits the next piece of the first job in the round-robin queue.
-    pub(super) fn hand_in_zeroes<C: Core>(
+    pub(super) fn submit_zeroes<C: Core>(
         &mut self,
         engine: &mut Engine<C>,
         key: u32,
@@ -87,7 +87,7 @@ impl Client {
             length,
             may_deallocate,
         };
-        self.hand_in(engine, key, job, (0, 0, 0), op)?;
+        self.submit(engine, key, job, (0, 0, 0), op)?;
         self.zero_pieces += 1;
         self.zeroing.pop_front();
         if let Some(job) = self.jobs.get_mut(job) {

@@ -27,7 +27,7 @@ pub(super) struct Active {
     pub(super) ticket: Ticket,
     pub(super) began: Time,
     /// The last time at which the operation made progress.
-    pub(super) moved_at: Time,
+    pub(super) progressed_at: Time,
     pub(super) file: DirectFile,
     pub(super) offset: u64,
     pub(super) length: u64,
@@ -72,7 +72,7 @@ impl Active {
     }
 
     /// Resets the retry state after a successful step.
-    fn gets_on(&mut self) {
+    fn reset_retries(&mut self) {
         self.retries = 0;
         self.failing_since = None;
     }
@@ -91,18 +91,18 @@ impl Active {
 
     fn next(&mut self) -> Next {
         if self.done < self.length {
-            return Next::GoOn;
+            return Next::Continue;
         }
         if self.is_durable() && !self.file.syncs_writes() {
             self.work = Work::Flush;
-            return Next::GoOn;
+            return Next::Continue;
         }
         Next::Ended(Ok(()))
     }
 
     /// Returns whether the core handles this error itself. If the stage runs out of space, the
     /// resync pauses and reports that, so it is not a disk failure.
-    pub(super) fn is_known_to_wait(&self, error: DiskError) -> bool {
+    pub(super) fn is_handled_by_core(&self, error: DiskError) -> bool {
         matches!(self.counted.file, DiskFile::Side(SideFile::Stage)) && is_no_room(error)
     }
 
@@ -117,28 +117,28 @@ impl Active {
             },
             offset: self.offset,
             length: self.length,
-            began: self.moved_at,
+            began: self.progressed_at,
         }
     }
 }
 
 /// The next step of an operation after a completion.
 pub(super) enum Next {
-    GoOn,
+    Continue,
     /// Retry after a delay.
-    Later(Errno),
+    RetryLater(Errno),
     Ended(Result<(), DiskError>),
 }
 
 /// Applies the result of a completion to the operation, and returns the next step.
-pub(super) fn judge(active: &mut Active, result: Result<u32, Errno>) -> Next {
+pub(super) fn next_step(active: &mut Active, result: Result<u32, Errno>) -> Next {
     match (result, &active.work) {
         // ECANCELED means that the kernel could not start a worker thread for the operation.
         (Err(Errno::EINTR | Errno::EAGAIN | Errno::ECANCELED), _)
             if active.retries < RETRIES_MAX =>
         {
             active.retries += 1;
-            Next::GoOn
+            Next::Continue
         }
         // The block layer returns these errors when it is short of memory or of queue space.
         (
@@ -150,25 +150,25 @@ pub(super) fn judge(active: &mut Active, result: Result<u32, Errno>) -> Next {
                 | Errno::ENOMEM),
             ),
             _,
-        ) => Next::Later(errno),
+        ) => Next::RetryLater(errno),
         (Err(Errno::EOPNOTSUPP | Errno::ENOSYS | Errno::EINVAL), Work::Deallocate) => {
             active.work = Work::ZeroRange;
-            Next::GoOn
+            Next::Continue
         }
         (Err(Errno::EOPNOTSUPP | Errno::ENOSYS | Errno::EINVAL), Work::ZeroRange) => {
             active.work = Work::WriteZeroes;
-            Next::GoOn
+            Next::Continue
         }
         (Err(errno), _) => Next::Ended(Err(DiskError::Os(errno as i32))),
         (Ok(_), Work::Flush) => Next::Ended(Ok(())),
         (Ok(_), Work::Deallocate | Work::ZeroRange) => {
-            active.gets_on();
+            active.reset_retries();
             active.done += active.piece();
             active.next()
         }
         (Ok(0), _) => Next::Ended(Err(DiskError::Short)),
         (Ok(moved), _) => {
-            active.gets_on();
+            active.reset_retries();
             active.done += u64::from(moved);
             active.next()
         }

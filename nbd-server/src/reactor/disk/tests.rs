@@ -121,7 +121,7 @@ fn parts<const N: usize>(buffers: [PoolBuffer; N]) -> Parts<PoolBuffer> {
 }
 
 #[test]
-fn parts_are_written_one_after_the_other_and_read_back() {
+fn parts_are_written_consecutively_and_read_back() {
     let mut bench = Bench::new();
     let parts = parts([
         bench.buffer(1, 1),
@@ -143,16 +143,16 @@ fn parts_are_written_one_after_the_other_and_read_back() {
     assert_eq!(
         buffer.bytes(),
         &journal[8192..8192 + 5 * BLOCK_BYTES],
-        "nobody else has a handle now"
+        "the read returns the written data"
     );
     let mut buffer = buffer;
     buffer.bytes_mut().fill(0);
 }
 
 #[test]
-fn zeroes_are_made_in_every_way() {
+fn every_zeroing_method_clears_exactly_its_range() {
     let mut bench = Bench::new();
-    for ways in 0..3 {
+    for method in 0..3 {
         let parts = parts([bench.buffer(512, 7), bench.buffer(512, 7)]);
         let volume = VOLUME;
         let offset = 0;
@@ -163,12 +163,12 @@ fn zeroes_are_made_in_every_way() {
         };
         assert_eq!(bench.do_one(write), Ok(()));
         let (offset, length) = (4096, (4 << 20) - 8192);
-        if ways < 2 {
+        if method < 2 {
             let zero = DiskOp::StoreZero {
                 volume,
                 offset,
                 length,
-                may_deallocate: ways == 0,
+                may_deallocate: method == 0,
             };
             assert_eq!(bench.do_one(zero), Ok(()));
         } else {
@@ -176,8 +176,10 @@ fn zeroes_are_made_in_every_way() {
             let active = Active {
                 ticket: Ticket(1),
                 began: Time(0),
-                moved_at: Time(0),
-                file: bench.disks.files.stores[0].clone().expect("it is there"),
+                progressed_at: Time(0),
+                file: bench.disks.files.stores[0]
+                    .clone()
+                    .expect("the store is open"),
                 offset,
                 length,
                 done: 0,
@@ -202,7 +204,7 @@ fn zeroes_are_made_in_every_way() {
 }
 
 #[test]
-fn zeroes_that_a_device_has_to_write_are_no_silence() {
+fn slow_zeroing_is_not_reported_as_a_hung_disk() {
     let mut bench = Bench::new();
     let zero = DiskOp::StoreZero {
         volume: VOLUME,
@@ -235,13 +237,15 @@ fn zeroes_that_a_device_has_to_write_are_no_silence() {
 }
 
 #[test]
-fn a_hole_in_a_device_is_punched_in_pieces_that_keep_to_its_own() {
+fn a_hole_in_a_device_is_punched_in_aligned_pieces() {
     let bench = Bench::new();
-    let mut file = bench.disks.files.stores[0].clone().expect("it is there");
+    let mut file = bench.disks.files.stores[0]
+        .clone()
+        .expect("the store is open");
     let mut active = Active {
         ticket: Ticket(1),
         began: Time(0),
-        moved_at: Time(0),
+        progressed_at: Time(0),
         file: file.clone(),
         offset: 4096,
         length: 64 << 20,
@@ -252,11 +256,11 @@ fn a_hole_in_a_device_is_punched_in_pieces_that_keep_to_its_own() {
         work: Work::Deallocate,
         counted: counted(),
     };
-    assert_eq!(active.piece(), active.length, "a file just gives it back");
-    file.traits.device = true;
+    assert_eq!(active.piece(), active.length, "a file needs only one call");
+    file.properties.device = true;
     active.file = file;
     let mut ends = Vec::new();
-    while matches!(judge(&mut active, Ok(0)), Next::GoOn) {
+    while matches!(next_step(&mut active, Ok(0)), Next::Continue) {
         ends.push(active.offset + active.done);
     }
     assert_eq!(active.done, active.length);
@@ -264,7 +268,7 @@ fn a_hole_in_a_device_is_punched_in_pieces_that_keep_to_its_own() {
 }
 
 #[test]
-fn a_device_that_can_not_give_ranges_back_gets_zeroes() {
+fn a_device_that_cannot_deallocate_is_zeroed_instead() {
     let mut bench = Bench::new();
     let write = DiskOp::StoreWrite {
         volume: VOLUME,
@@ -275,7 +279,7 @@ fn a_device_that_can_not_give_ranges_back_gets_zeroes() {
     let allocated = |bench: &Bench| bench.dir.path().join("store").metadata().unwrap().blocks();
     let before = allocated(&bench);
     if let Some(store) = &mut bench.disks.files.stores[0] {
-        store.traits.gives_back = false;
+        store.properties.can_deallocate = false;
     }
     let zero = DiskOp::StoreZero {
         volume: VOLUME,
@@ -289,7 +293,7 @@ fn a_device_that_can_not_give_ranges_back_gets_zeroes() {
 }
 
 #[test]
-fn files_beside_the_stores_are_written_flushed_read_and_given_back() {
+fn checksums_and_stage_support_write_flush_read_and_discard() {
     let mut bench = Bench::new();
     for (file, name, byte) in [(SideFile::Sums, "sums", 5), (SideFile::Stage, "stage", 6)] {
         let parts = parts([bench.buffer(2, byte), bench.buffer(2, byte)]);
@@ -319,8 +323,8 @@ fn files_beside_the_stores_are_written_flushed_read_and_given_back() {
         assert_eq!(bytes.len() as u64, FILE_BYTES);
         let allocated = bench.dir.path().join(name).metadata().unwrap().blocks() * 512;
         match file {
-            SideFile::Sums => assert!(allocated >= 4 * 4096, "it keeps its room"),
-            SideFile::Stage => assert!(allocated < 4 * 4096, "it gives it back"),
+            SideFile::Sums => assert!(allocated >= 4 * 4096, "the checksum file keeps its space"),
+            SideFile::Stage => assert!(allocated < 4 * 4096, "the stage frees its space"),
         }
         let blocks: Vec<u8> = (1..7).map(|block| bytes[block * BLOCK_BYTES]).collect();
         assert_eq!(blocks, [0, byte, 0, 0, byte, 0]);
@@ -338,13 +342,15 @@ fn files_beside_the_stores_are_written_flushed_read_and_given_back() {
 }
 
 #[test]
-fn a_way_that_the_filesystem_lacks_is_followed_by_the_next() {
+fn an_unsupported_zeroing_method_falls_back_to_the_next() {
     let bench = Bench::new();
     let mut active = Active {
         ticket: Ticket(1),
         began: Time(0),
-        moved_at: Time(0),
-        file: bench.disks.files.stores[0].clone().expect("it is there"),
+        progressed_at: Time(0),
+        file: bench.disks.files.stores[0]
+            .clone()
+            .expect("the store is open"),
         offset: 0,
         length: 4096,
         done: 0,
@@ -355,23 +361,23 @@ fn a_way_that_the_filesystem_lacks_is_followed_by_the_next() {
         counted: counted(),
     };
     assert!(matches!(
-        judge(&mut active, Err(Errno::EOPNOTSUPP)),
-        Next::GoOn
+        next_step(&mut active, Err(Errno::EOPNOTSUPP)),
+        Next::Continue
     ));
     assert!(matches!(active.work, Work::ZeroRange));
     assert!(matches!(
-        judge(&mut active, Err(Errno::EOPNOTSUPP)),
-        Next::GoOn
+        next_step(&mut active, Err(Errno::EOPNOTSUPP)),
+        Next::Continue
     ));
     assert!(matches!(active.work, Work::WriteZeroes));
     assert!(matches!(
-        judge(&mut active, Err(Errno::EIO)),
+        next_step(&mut active, Err(Errno::EIO)),
         Next::Ended(Err(DiskError::Os(5)))
     ));
 }
 
 #[test]
-fn an_error_that_passes_is_one_only_once_it_has_lasted() {
+fn a_transient_error_is_retried_until_the_disk_timeout() {
     let mut bench = Bench::new();
     for errno in [Errno::ENOMEM, Errno::EBUSY, Errno::EAGAIN] {
         let write = DiskOp::StoreWrite {
@@ -411,13 +417,13 @@ fn an_error_that_passes_is_one_only_once_it_has_lasted() {
         assert_eq!(bench.disks.again_at(), None);
     }
     let flush = DiskOp::StoreFlush { volume: VOLUME };
-    assert_eq!(bench.do_one(flush), Ok(()), "nothing is left of it");
+    assert_eq!(bench.do_one(flush), Ok(()), "later operations succeed");
 }
 
 #[test]
-fn where_a_durable_write_may_not_be_one_a_flush_follows() {
+fn a_flush_follows_a_durable_write_if_dsync_is_unreliable() {
     let mut bench = Bench::new();
-    bench.disks.files.meta.traits.medium = Medium::Other;
+    bench.disks.files.meta.properties.medium = Medium::Other;
     for (file, steps) in [("journal", 1), ("meta", 2)] {
         let (offset, parts) = (0, parts([bench.buffer(2, 3)]));
         let write = match file {
@@ -452,19 +458,21 @@ fn where_a_durable_write_may_not_be_one_a_flush_follows() {
     bench.start(2, DiskOp::MetaWrite { offset, parts });
     let key = bench.disks.active.find(|_| true).unwrap();
     let active = bench.disks.active.get_mut(key).unwrap();
-    assert!(matches!(judge(active, Ok(4096)), Next::GoOn));
-    let failed = judge(active, Err(Errno::EIO));
+    assert!(matches!(next_step(active, Ok(4096)), Next::Continue));
+    let failed = next_step(active, Err(Errno::EIO));
     assert!(matches!(failed, Next::Ended(Err(DiskError::Os(5)))));
 }
 
 #[test]
-fn short_results_are_continued_and_nothing_is_an_error() {
+fn a_short_write_is_continued_and_a_write_of_zero_bytes_fails() {
     let mut bench = Bench::new();
     let mut active = Active {
         ticket: Ticket(1),
         began: Time(0),
-        moved_at: Time(0),
-        file: bench.disks.files.stores[0].clone().expect("it is there"),
+        progressed_at: Time(0),
+        file: bench.disks.files.stores[0]
+            .clone()
+            .expect("the store is open"),
         offset: 0,
         length: 12288,
         done: 0,
@@ -477,18 +485,24 @@ fn short_results_are_continued_and_nothing_is_an_error() {
         },
         counted: counted(),
     };
-    assert!(matches!(judge(&mut active, Ok(4608)), Next::GoOn));
+    assert!(matches!(next_step(&mut active, Ok(4608)), Next::Continue));
     if let Work::Write { parts, .. } = &active.work {
         let left = segments_after(parts, active.done as usize);
         assert_eq!(left.len(), 1);
         assert_eq!((left[0].start, left[0].length), (512, 7680));
     }
-    assert!(matches!(judge(&mut active, Err(Errno::EINTR)), Next::GoOn));
     assert!(matches!(
-        judge(&mut active, Ok(0)),
+        next_step(&mut active, Err(Errno::EINTR)),
+        Next::Continue
+    ));
+    assert!(matches!(
+        next_step(&mut active, Ok(0)),
         Next::Ended(Err(DiskError::Short))
     ));
-    assert!(matches!(judge(&mut active, Ok(7680)), Next::Ended(Ok(()))));
+    assert!(matches!(
+        next_step(&mut active, Ok(7680)),
+        Next::Ended(Ok(()))
+    ));
 }
 
 #[test]
@@ -508,7 +522,7 @@ fn nothing_is_read_or_written_past_the_end() {
 }
 
 #[test]
-fn more_operations_than_the_kernel_gets_wait_their_turn() {
+fn operations_beyond_the_limit_are_queued_and_all_complete() {
     let mut bench = Bench::new();
     let count = 3 * OPERATIONS_MAX;
     for n in 0..count {
@@ -556,7 +570,7 @@ fn journal_and_metadata_do_not_wait_for_a_store_that_hangs() {
     };
     bench.start(1000, journal);
     bench.start(1001, meta);
-    assert_eq!(bench.disks.waiting(), waiting, "the kernel has both");
+    assert_eq!(bench.disks.waiting(), waiting, "neither write was queued");
     bench.wait(2 * OPERATIONS_MAX + 2);
     assert!(bench.ended.iter().all(|(_, result)| result.is_ok()));
     assert_eq!(bench.file("journal")[0], 1);
@@ -564,7 +578,7 @@ fn journal_and_metadata_do_not_wait_for_a_store_that_hangs() {
 }
 
 #[test]
-fn a_reader_fills_any_buffer_and_knows_the_end() {
+fn the_blocking_reader_fills_large_buffers_and_fails_past_the_end() {
     let mut bench = Bench::new();
     let parts = parts([bench.buffer(512, 5), bench.buffer(512, 6)]);
     let offset = 0;
@@ -584,12 +598,12 @@ fn a_reader_fills_any_buffer_and_knows_the_end() {
 }
 
 #[test]
-fn want_of_room_to_stage_is_left_to_the_core_and_anything_else_is_told() {
+fn only_a_full_stage_is_left_to_the_core_to_report() {
     let bench = Bench::new();
     let active = |file| Active {
         ticket: Ticket(1),
         began: Time(0),
-        moved_at: Time(0),
+        progressed_at: Time(0),
         file: bench.disks.files.stage.clone().unwrap(),
         offset: 0,
         length: 4096,
@@ -605,15 +619,15 @@ fn want_of_room_to_stage_is_left_to_the_core_and_anything_else_is_told() {
     };
     let no_room = DiskError::Os(Errno::ENOSPC as i32);
     let stage = active(DiskFile::Side(SideFile::Stage));
-    assert!(stage.is_known_to_wait(no_room));
-    assert!(!stage.is_known_to_wait(DiskError::Os(Errno::EIO as i32)));
+    assert!(stage.is_handled_by_core(no_room));
+    assert!(!stage.is_handled_by_core(DiskError::Os(Errno::EIO as i32)));
     for file in [DiskFile::Side(SideFile::Sums), DiskFile::Store(0)] {
-        assert!(!active(file).is_known_to_wait(no_room));
+        assert!(!active(file).is_handled_by_core(no_room));
     }
 }
 
 #[test]
-fn a_file_that_is_not_there_is_named() {
+fn the_error_for_a_missing_file_names_its_path() {
     let error = DirectFile::open(Path::new("/nowhere/journal")).unwrap_err();
     assert!(error.to_string().starts_with("/nowhere/journal: "));
 }

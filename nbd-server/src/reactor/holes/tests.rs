@@ -7,9 +7,9 @@ const BLOCK: u64 = BLOCK_BYTES_U64;
 const HOLE: u32 = STATE_HOLE | STATE_ZERO;
 
 /// A fake store with one flag for each 512-byte sector: `true` for data, `false` for a hole.
-struct Pieces(Vec<bool>);
+struct Sectors(Vec<bool>);
 
-impl Sparse for Pieces {
+impl Sparse for Sectors {
     fn data_from(&self, from: u64) -> Result<Option<u64>, Errno> {
         let found = (from / 512..self.0.len() as u64).find(|&at| self.0[at as usize]);
         Ok(found.map(|at| (at * 512).max(from)))
@@ -22,9 +22,9 @@ impl Sparse for Pieces {
 }
 
 /// A fake store that does not support SEEK_DATA and SEEK_HOLE.
-struct Dumb;
+struct Unsupported;
 
-impl Sparse for Dumb {
+impl Sparse for Unsupported {
     fn data_from(&self, _: u64) -> Result<Option<u64>, Errno> {
         Err(Errno::EINVAL)
     }
@@ -50,7 +50,7 @@ fn question(offset: u64, len: u64, cover: &[(u64, u64, Holds)]) -> Question {
     }
 }
 
-fn told(question: &Question, store: &impl Sparse) -> Vec<(u64, u32)> {
+fn extents_of(question: &Question, store: &impl Sparse) -> Vec<(u64, u32)> {
     let extents = map(question, Some(store));
     extents.iter().map(|e| (e.len, e.status)).collect()
 }
@@ -60,28 +60,34 @@ fn zeroes(may_deallocate: bool) -> Holds {
 }
 
 #[test]
-fn without_unapplied_data_the_store_has_the_word() {
-    let store = Pieces([vec![false; 16], vec![true; 8], vec![false; 8]].concat());
+fn without_unapplied_data_the_map_follows_the_store() {
+    let store = Sectors([vec![false; 16], vec![true; 8], vec![false; 8]].concat());
     let all = question(0, 16384, &[]);
-    assert_eq!(told(&all, &store), [(8192, HOLE), (4096, 0), (4096, HOLE)]);
+    assert_eq!(
+        extents_of(&all, &store),
+        [(8192, HOLE), (4096, 0), (4096, HOLE)]
+    );
     // The extents of an unaligned range start and end exactly at the requested bytes.
     let odd = question(8191, 3, &[]);
-    assert_eq!(told(&odd, &store), [(1, HOLE), (2, 0)]);
+    assert_eq!(extents_of(&odd, &store), [(1, HOLE), (2, 0)]);
     let tail = question(16383, 1, &[]);
-    assert_eq!(told(&tail, &store), [(1, HOLE)]);
+    assert_eq!(extents_of(&tail, &store), [(1, HOLE)]);
 }
 
 #[test]
-fn a_store_that_can_not_say_is_all_data() {
-    assert_eq!(told(&question(7, 100_000, &[]), &Dumb), [(100_000, 0)]);
-    let nothing: Option<&Dumb> = None;
+fn a_store_without_hole_support_is_all_data() {
+    assert_eq!(
+        extents_of(&question(7, 100_000, &[]), &Unsupported),
+        [(100_000, 0)]
+    );
+    let nothing: Option<&Unsupported> = None;
     let extents = map(&question(0, 512, &[]), nothing);
     assert_eq!((extents[0].len, extents[0].status), (512, 0));
 }
 
 #[test]
-fn what_the_store_lacks_covers_its_holes() {
-    let store = Pieces(vec![false; 8 * 64]);
+fn unapplied_changes_override_the_holes_of_the_store() {
+    let store = Sectors(vec![false; 8 * 64]);
     let cover = [
         (1, 1, Holds::Anything),
         (2, 2, zeroes(true)),
@@ -98,21 +104,21 @@ fn what_the_store_lacks_covers_its_holes() {
         (block, 0),
         (block, HOLE),
     ];
-    assert_eq!(told(&all, &store), expected);
+    assert_eq!(extents_of(&all, &store), expected);
     // An unapplied part that extends beyond both ends of the range is clipped.
     let part = question(BLOCK + 100, 100, &cover[..1]);
-    assert_eq!(told(&part, &store), [(100, 0)]);
+    assert_eq!(extents_of(&part, &store), [(100, 0)]);
     let one = Question { one: true, ..all };
-    assert_eq!(told(&one, &store), [(block, HOLE)]);
+    assert_eq!(extents_of(&one, &store), [(block, HOLE)]);
 }
 
 #[test]
-fn a_map_ends_where_the_core_was_not_asked_any_more() {
-    let store = Pieces(vec![false; 8 * 1000]);
+fn a_map_ends_with_a_full_list_of_unapplied_parts() {
+    let store = Sectors(vec![false; 8 * 1000]);
     let cover: Vec<_> = (0..COVER_MAX as u64)
         .map(|at| (2 * at, 1, Holds::Anything))
         .collect();
-    let extents = told(&question(0, 1000 * BLOCK, &cover), &store);
+    let extents = extents_of(&question(0, 1000 * BLOCK, &cover), &store);
     let bytes: u64 = extents.iter().map(|&(len, _)| len).sum();
     assert_eq!(bytes, (2 * COVER_MAX as u64 - 1) * BLOCK);
     assert_eq!(extents.len(), 2 * COVER_MAX - 1);
@@ -120,10 +126,10 @@ fn a_map_ends_where_the_core_was_not_asked_any_more() {
 
 #[test]
 fn a_map_has_a_bound_and_can_be_continued() {
-    let store = Pieces((0..4096).map(|at| at % 2 == 0).collect());
+    let store = Sectors((0..4096).map(|at| at % 2 == 0).collect());
     let (mut at, mut seen) = (0, 0);
     while at < 4096 * 512 {
-        let extents = told(&question(at, 4096 * 512 - at, &[]), &store);
+        let extents = extents_of(&question(at, 4096 * 512 - at, &[]), &store);
         assert!((1..=EXTENTS_MAX).contains(&extents.len()));
         for (len, status) in extents {
             assert_eq!((len, status), (512, if seen % 2 == 0 { 0 } else { HOLE }));
@@ -135,17 +141,17 @@ fn a_map_has_a_bound_and_can_be_continued() {
 }
 
 #[test]
-fn the_longest_question_has_an_answer() {
-    let store = Pieces(vec![]);
+fn the_largest_range_does_not_overflow() {
+    let store = Sectors(vec![]);
     let most = u64::MAX >> 1;
     let all = question(0, most, &[]);
-    assert_eq!(told(&all, &store), [(most, HOLE)]);
+    assert_eq!(extents_of(&all, &store), [(most, HOLE)]);
     let far = question(most, most, &[]);
-    assert_eq!(told(&far, &Dumb), [(most, 0)]);
+    assert_eq!(extents_of(&far, &Unsupported), [(most, 0)]);
 }
 
 #[test]
-fn the_thread_looks_at_real_files() {
+fn the_mapper_serves_all_connections_from_a_real_file() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("store");
     let file = File::create(&path).unwrap();

@@ -23,12 +23,12 @@ fn echo(mut socket: TcpStream, mut channel: Channel) {
             return;
         }
         channel.arrived(&arrived[..length]).unwrap();
-        let heard = channel.take(usize::MAX);
+        let received = channel.take(usize::MAX);
         if round % 5 == 0 {
             socket.write_all(&channel.ask_for_key()).unwrap();
         }
-        let is_over = heard.ends_with(b"goodbye!");
-        let answer = &heard[..heard.len() - usize::from(is_over)];
+        let is_over = received.ends_with(b"goodbye!");
+        let answer = &received[..received.len() - usize::from(is_over)];
         socket.write_all(&channel.seal(answer).unwrap()).unwrap();
         if is_over {
             socket.write_all(&channel.close()).unwrap();
@@ -53,7 +53,7 @@ fn connected() -> (TcpStream, TcpStream) {
 
 /// Uses kernel TLS if the kernel supports key updates, and user-space TLS otherwise.
 #[test]
-fn what_is_sent_encrypted_comes_back_while_keys_are_renewed() {
+fn encrypted_data_is_echoed_intact_across_key_updates() {
     let pool = pool();
     let (near, far) = connected();
     far.set_nodelay(true).unwrap();
@@ -71,17 +71,17 @@ fn what_is_sent_encrypted_comes_back_while_keys_are_renewed() {
         scope.spawn(move || echo(far, theirs));
         let mut ring = Ring::new(8).unwrap();
         for round in 0..60_usize {
-            let said: Vec<_> = (0..=round % 4)
+            let pieces: Vec<_> = (0..=round % 4)
                 .map(|piece| {
                     let length = (round * 977 + piece * 4111) % 30_000 + 1;
                     vec![(round * 4 + piece) as u8; length]
                 })
                 .collect();
-            let heard = converse(&mut link, &mut ring, &pool, &said);
-            assert!(heard.unwrap() == said.concat(), "{round}");
+            let received = round_trip(&mut link, &mut ring, &pool, &pieces);
+            assert!(received.unwrap() == pieces.concat(), "{round}");
         }
         // The echo omits the last byte and sends close_notify, in the same read or a later one.
-        let closed = converse(&mut link, &mut ring, &pool, &[b"goodbye!".to_vec()]);
+        let closed = round_trip(&mut link, &mut ring, &pool, &[b"goodbye!".to_vec()]);
         let closed = closed.unwrap_err().to_string();
         assert_eq!(closed, RecordError::Closed.to_string());
         link.shut_down();
@@ -89,13 +89,13 @@ fn what_is_sent_encrypted_comes_back_while_keys_are_renewed() {
 }
 
 #[test]
-fn what_arrives_with_the_end_of_the_encryption_is_taken_before_it() {
+fn data_that_arrives_with_close_notify_is_delivered_first() {
     let (near, mut far) = connected();
     let (ours, mut theirs) = pair(5000);
     let tls = Encryption::Records(Box::new(ours));
     let mut link = Link::new(Stream::Tcp(near), Some(tls), &[], &pool()).unwrap();
-    let said = [theirs.seal(b"the last words").unwrap(), theirs.close()];
-    far.write_all(&said.concat()).unwrap();
+    let pieces = [theirs.seal(b"the last words").unwrap(), theirs.close()];
+    far.write_all(&pieces.concat()).unwrap();
     let mut ring = Ring::new(8).unwrap();
     let mut receive = |link: &mut Link| {
         link.receive(&mut ring, Tag::PeerReceive(0));
@@ -108,20 +108,20 @@ fn what_arrives_with_the_end_of_the_encryption_is_taken_before_it() {
 }
 
 /// Sends `pieces`, and receives the same number of bytes.
-fn converse(
+fn round_trip(
     link: &mut Link,
     ring: &mut Ring<Tag>,
     pool: &Pool,
-    said: &[Vec<u8>],
+    pieces: &[Vec<u8>],
 ) -> Result<Vec<u8>, LinkError> {
     let (sends, receives) = (Tag::PeerSend(0), Tag::PeerReceive(0));
-    for piece in said {
+    for piece in pieces {
         queue(link, pool, piece);
     }
     link.send(ring, sends)?;
-    let length = said.iter().map(Vec::len).sum();
-    let (mut heard, mut ended) = (Vec::new(), Vec::new());
-    while heard.len() < length || link.is_sending() {
+    let length = pieces.iter().map(Vec::len).sum();
+    let (mut received, mut ended) = (Vec::new(), Vec::new());
+    while received.len() < length || link.is_sending() {
         if !link.is_receiving() {
             link.receive(ring, receives);
         }
@@ -132,12 +132,12 @@ fn converse(
                 link.sent(ring, sends, completion.result)?;
             } else {
                 link.received_bulk(completion.result)?;
-                heard.extend_from_slice(link.received());
+                received.extend_from_slice(link.received());
                 link.consume(link.received().len());
             }
         }
     }
-    Ok(heard)
+    Ok(received)
 }
 
 /// Covers user-space TLS, and kernel TLS if the kernel supports key updates.
@@ -178,7 +178,11 @@ fn queue(link: &mut Link, pool: &Pool, bytes: &[u8]) {
     let mut buffer = pool.alloc_connection(8).unwrap();
     buffer.bytes_mut()[..bytes.len()].copy_from_slice(bytes);
     let (start, length) = (0, bytes.len());
-    link.outgoing().push(Segment { buffer, start, length });
+    link.outgoing().push(Segment {
+        buffer,
+        start,
+        length,
+    });
 }
 
 /// Uses kernel TLS if the kernel supports key updates, and user-space TLS otherwise.
@@ -204,7 +208,10 @@ fn repeated_key_updates_work_in_both_directions_with_an_independent_peer() {
             queue(&mut link, &pool, &[round]);
             link.send(&mut ring, Tag::PeerSend(0)).unwrap();
             let result = next_result(&mut ring);
-            assert_eq!(link.sent(&mut ring, Tag::PeerSend(0), result), Ok(Sent::All));
+            assert_eq!(
+                link.sent(&mut ring, Tag::PeerSend(0), result),
+                Ok(Sent::All)
+            );
             let (mut ciphertext, mut plaintext) = (Vec::new(), Vec::new());
             while plaintext.is_empty() {
                 let mut byte = [0];
@@ -236,7 +243,14 @@ fn each_short_send_resumes_at_the_first_unsent_byte() {
         far.read_exact(&mut submitted).unwrap();
         assert_eq!(submitted, data[sent..]);
         sent += accepted as usize;
-        let expected = if sent < data.len() { Sent::Part } else { Sent::All };
-        assert_eq!(link.sent(&mut ring, Tag::PeerSend(0), Ok(accepted)), Ok(expected));
+        let expected = if sent < data.len() {
+            Sent::Part
+        } else {
+            Sent::All
+        };
+        assert_eq!(
+            link.sent(&mut ring, Tag::PeerSend(0), Ok(accepted)),
+            Ok(expected)
+        );
     }
 }

@@ -19,13 +19,13 @@ use crate::reactor::ring::Ring;
 use crate::reactor::slab::Slab;
 
 /// A fake core that records the received frames.
-struct Heard {
+struct RecordingCore {
     pool: Pool,
     volumes: Volumes,
     frames: Vec<(Frame, Option<PoolBuffer>)>,
 }
 
-impl Core for Heard {
+impl Core for RecordingCore {
     fn handle(&mut self, _: Time, input: Input<'_, PoolBuffer>) {
         if let Input::Frame { frame, batch, .. } = input {
             self.frames.push((frame, batch));
@@ -53,8 +53,8 @@ impl Core for Heard {
     fn unapplied(&self, _: VolumeId, _: (u64, u64), _: &mut Cover) {}
 }
 
-fn engine(pool: &Pool) -> Engine<Heard> {
-    let core = Heard {
+fn engine(pool: &Pool) -> Engine<RecordingCore> {
+    let core = RecordingCore {
         pool: pool.clone(),
         volumes: Volumes::default(),
         frames: Vec::new(),
@@ -74,7 +74,7 @@ fn engine(pool: &Pool) -> Engine<Heard> {
 }
 
 #[test]
-fn a_peer_is_heard_while_a_large_batch_arrives_slowly() {
+fn a_large_batch_in_transit_is_reported_as_pings() {
     const BLOCKS: u32 = 256;
     let sizes = PoolSizes {
         client_blocks: 2048,

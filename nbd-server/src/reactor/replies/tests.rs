@@ -76,7 +76,7 @@ fn chunks(mut bytes: &[u8]) -> Vec<(u64, usize, Option<&[u8]>, bool)> {
 }
 
 #[test]
-fn chunks_of_a_read_are_what_was_read() {
+fn the_chunks_of_a_read_reassemble_to_its_data() {
     let mut pool = pool();
     // `pattern` selects the non-zero blocks; `head` and `tail` make the read unaligned.
     for pattern in 0..64_u32 {
@@ -125,7 +125,7 @@ fn chunks_of_a_read_are_what_was_read() {
 }
 
 #[test]
-fn without_chunks_a_read_is_one_header_and_its_data_and_the_others_come_behind() {
+fn a_simple_read_reply_is_not_interrupted_by_other_replies() {
     let mut pool = pool();
     let mut replies = Replies::new(&pool, Headers::Simple).unwrap();
     for (first, bytes) in [(true, [0; 9]), (false, [3; 9])] {

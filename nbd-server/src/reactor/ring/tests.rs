@@ -57,7 +57,7 @@ impl Bench {
 }
 
 #[test]
-fn the_end_of_a_small_send_is_told_with_what_comes_next() {
+fn a_small_send_is_reaped_together_with_the_next_completion() {
     let mut bench = Bench::new();
     bench.peer.write_all(b"x").unwrap();
     bench.receive();
@@ -69,7 +69,7 @@ fn the_end_of_a_small_send_is_told_with_what_comes_next() {
 }
 
 #[test]
-fn a_send_that_its_socket_has_no_room_for_holds_nothing_up() {
+fn a_blocked_send_does_not_delay_other_completions() {
     let mut bench = Bench::new();
     let mut sent = 0;
     loop {
@@ -88,7 +88,7 @@ fn a_send_that_its_socket_has_no_room_for_holds_nothing_up() {
 }
 
 #[test]
-fn a_durable_write_to_memory_is_done_when_what_was_sent_is_out() {
+fn a_durable_write_to_tmpfs_completes_in_the_same_call_as_a_send() {
     const WRITE: u8 = 3;
     let mut bench = Bench::new();
     let file = tempfile::tempfile().unwrap();

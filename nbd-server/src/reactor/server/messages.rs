@@ -129,7 +129,7 @@ impl<C: Core> Server<C> {
         let Some(key) = peer.and_then(|peer| self.peers.insert(peer)) else {
             let name = self.engine.core.name_of(node);
             tracing::warn!("refused a connection to {name}: too many connections");
-            self.peer_is_down(node);
+            self.report_peer_down(node);
             return;
         };
         self.next_conn += 1;

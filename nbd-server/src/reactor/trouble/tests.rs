@@ -13,7 +13,7 @@ fn write(began: u64) -> Operation<'static> {
 }
 
 /// Runs the periodic check from `from` to `to`, at the data thread's interval.
-fn look_on(watch: &mut Watch, (from, to): (u64, u64), oldest: Option<Operation<'_>>) {
+fn run_checks(watch: &mut Watch, (from, to): (u64, u64), oldest: Option<Operation<'_>>) {
     let mut now = from;
     while now <= to {
         watch.look(Time(now), oldest);
@@ -22,21 +22,25 @@ fn look_on(watch: &mut Watch, (from, to): (u64, u64), oldest: Option<Operation<'
 }
 
 #[test]
-fn an_operation_that_is_not_answered_is_named_until_it_is() {
+fn a_hung_operation_is_reported_until_it_completes() {
     let mut watch = Watch::new(5 * SECOND);
-    look_on(&mut watch, (SECOND, 2 * SECOND), None);
-    look_on(
+    run_checks(&mut watch, (SECOND, 2 * SECOND), None);
+    run_checks(
         &mut watch,
         (2 * SECOND, 3 * SECOND),
         Some(write(2 * SECOND)),
     );
-    assert_eq!(watch.trouble().silence, None, "one second is nothing yet");
-    look_on(
+    assert_eq!(watch.trouble().silence, None, "one second is not slow");
+    run_checks(
         &mut watch,
         (3 * SECOND, 7 * SECOND),
         Some(write(2 * SECOND)),
     );
-    let silence = watch.trouble().silence.clone().expect("five seconds are");
+    let silence = watch
+        .trouble()
+        .silence
+        .clone()
+        .expect("five seconds count as hung");
     assert_eq!(
         &*silence,
         "/dev/vg0/journal: writing 4096 bytes at byte 8192 is not answered"
@@ -48,11 +52,11 @@ fn an_operation_that_is_not_answered_is_named_until_it_is() {
 }
 
 #[test]
-fn a_timeout_of_the_disks_is_told_when_it_is_over_and_not_at_the_next_look() {
+fn a_disk_timeout_is_reported_on_time_between_periodic_checks() {
     let mut watch = Watch::new(SECOND);
-    look_on(&mut watch, (SECOND, 2 * SECOND), None);
+    run_checks(&mut watch, (SECOND, 2 * SECOND), None);
     let began = 2 * SECOND + WATCH_NANOS / 2;
-    look_on(&mut watch, (2 * SECOND, 3 * SECOND), Some(write(began)));
+    run_checks(&mut watch, (2 * SECOND, 3 * SECOND), Some(write(began)));
     assert_eq!(watch.silent_for_nanos(), 0);
     let over = Time(began + SECOND);
     assert_eq!(watch.slow_at(), Some(over));
@@ -60,13 +64,13 @@ fn a_timeout_of_the_disks_is_told_when_it_is_over_and_not_at_the_next_look() {
     watch.look(over, Some(write(began)));
     assert_eq!(watch.silent_for_nanos(), SECOND);
     assert!(watch.trouble().silence.is_some());
-    assert_eq!(watch.slow_at(), None, "it is");
+    assert_eq!(watch.slow_at(), None, "the operation is slow already");
 }
 
 #[test]
-fn another_timeout_counts_for_what_is_in_flight() {
+fn a_new_timeout_applies_to_operations_in_flight() {
     let mut watch = Watch::new(5 * SECOND);
-    look_on(&mut watch, (SECOND, 3 * SECOND), Some(write(2 * SECOND)));
+    run_checks(&mut watch, (SECOND, 3 * SECOND), Some(write(2 * SECOND)));
     assert_eq!(watch.trouble().silence, None);
     watch.set_timeout(SECOND);
     watch.look(Time(3 * SECOND), Some(write(2 * SECOND)));
@@ -74,18 +78,21 @@ fn another_timeout_counts_for_what_is_in_flight() {
 }
 
 #[test]
-fn a_thread_that_stood_still_blames_no_disk_for_it() {
+fn a_stall_of_the_data_thread_is_not_blamed_on_the_disk() {
     let mut watch = Watch::new(5 * SECOND);
-    look_on(&mut watch, (SECOND, 2 * SECOND), Some(write(SECOND)));
+    run_checks(&mut watch, (SECOND, 2 * SECOND), Some(write(SECOND)));
     // The process was frozen for a minute, so the completion may just be unreaped.
     watch.look(Time(62 * SECOND), Some(write(SECOND)));
     assert_eq!(watch.trouble().silence, None);
-    look_on(&mut watch, (62 * SECOND, 65 * SECOND), Some(write(SECOND)));
-    assert!(watch.trouble().silence.is_some(), "or so it seemed");
+    run_checks(&mut watch, (62 * SECOND, 65 * SECOND), Some(write(SECOND)));
+    assert!(
+        watch.trouble().silence.is_some(),
+        "the operation still hangs after the stall"
+    );
 }
 
 #[test]
-fn a_failed_write_is_told_rather_than_a_failed_read() {
+fn a_failed_write_outranks_a_failed_read() {
     let mut watch = Watch::new(5 * SECOND);
     let read = Operation {
         doing: Doing::Reading,
@@ -96,21 +103,21 @@ fn a_failed_write_is_told_rather_than_a_failed_read() {
         DiskError::Os(Errno::ENOSPC as i32),
     );
     watch.failed(Time(1), &read, eio);
-    let told = watch.trouble().failure.clone().expect("a failure");
-    assert!(told.contains("reading 4096 bytes at byte 8192 failed: Input/output error"));
+    let reported = watch.trouble().failure.clone().expect("a failure");
+    assert!(reported.contains("reading 4096 bytes at byte 8192 failed: Input/output error"));
     watch.failed(Time(2), &write(0), enospc);
     watch.failed(Time(3), &read, eio);
-    let told = watch.trouble().failure.clone().expect("a failure");
+    let reported = watch.trouble().failure.clone().expect("a failure");
     assert!(
-        told.contains("/dev/vg0/journal: writing 4096 bytes"),
-        "{told}"
+        reported.contains("/dev/vg0/journal: writing 4096 bytes"),
+        "{reported}"
     );
-    assert!(told.contains("No space left"), "{told}");
+    assert!(reported.contains("No space left"), "{reported}");
     assert_eq!(watch.trouble().advice, "free space there");
 }
 
 #[test]
-fn where_there_was_no_room_and_is_some_nothing_is_wrong() {
+fn a_later_successful_write_clears_only_a_lack_of_space() {
     let mut watch = Watch::new(5 * SECOND);
     watch.failed(Time(3 * SECOND), &write(SECOND), DiskError::Os(28));
     assert!(watch.trouble().failure.is_some());
@@ -121,10 +128,13 @@ fn where_there_was_no_room_and_is_some_nothing_is_wrong() {
     assert_eq!(watch.trouble().failure, None);
     watch.failed(Time(5 * SECOND), &write(4 * SECOND), DiskError::Os(5));
     watch.succeeded(&write(6 * SECOND));
-    assert!(watch.trouble().failure.is_some(), "a bad disk stays one");
+    assert!(
+        watch.trouble().failure.is_some(),
+        "an I/O error is not cleared"
+    );
 }
 
-fn told(watch: &Watch) -> String {
+fn reported(watch: &Watch) -> String {
     let failure = watch.trouble().failure.clone();
     failure.map_or_else(String::new, |text| text.to_string())
 }
@@ -138,13 +148,16 @@ fn read_of(path: &'static str, began: u64) -> Operation<'static> {
 }
 
 #[test]
-fn a_failed_write_is_told_however_many_reads_fail_after_it() {
+fn the_first_failed_write_stays_reported_after_other_failures() {
     let eio = DiskError::Os(Errno::EIO as i32);
     let mut watch = Watch::new(5 * SECOND);
     watch.failed(Time(1), &write(0), eio);
     for (at, path) in [(2, "/dev/vg0/db"), (3, "/dev/vg0/mail"), (4, "/dev/vg0/db")] {
         watch.failed(Time(at), &read_of(path, 0), eio);
-        assert!(told(&watch).contains("/dev/vg0/journal: writing"), "{at}");
+        assert!(
+            reported(&watch).contains("/dev/vg0/journal: writing"),
+            "{at}"
+        );
     }
     // The first failed write stays reported, because it is the likely cause.
     let store = Operation {
@@ -152,11 +165,11 @@ fn a_failed_write_is_told_however_many_reads_fail_after_it() {
         ..write(0)
     };
     watch.failed(Time(5), &store, eio);
-    assert!(told(&watch).contains("/dev/vg0/journal: writing"));
+    assert!(reported(&watch).contains("/dev/vg0/journal: writing"));
 }
 
 #[test]
-fn a_bad_disk_is_told_again_once_another_one_has_room() {
+fn a_read_error_is_reported_again_when_a_full_disk_recovers() {
     let (eio, enospc) = (
         DiskError::Os(Errno::EIO as i32),
         DiskError::Os(Errno::ENOSPC as i32),
@@ -164,13 +177,13 @@ fn a_bad_disk_is_told_again_once_another_one_has_room() {
     let mut watch = Watch::new(5 * SECOND);
     watch.failed(Time(1), &read_of("/dev/vg0/db", 0), eio);
     watch.failed(Time(2), &write(0), enospc);
-    assert!(told(&watch).contains("/dev/vg0/journal"));
+    assert!(reported(&watch).contains("/dev/vg0/journal"));
     // The repeat is not logged, but it still updates the time of the failure.
     watch.failed(Time(4), &write(0), enospc);
     watch.succeeded(&write(3));
-    assert!(told(&watch).contains("/dev/vg0/journal"));
+    assert!(reported(&watch).contains("/dev/vg0/journal"));
     watch.succeeded(&write(5));
-    assert!(told(&watch).contains("/dev/vg0/db: reading"));
+    assert!(reported(&watch).contains("/dev/vg0/db: reading"));
     assert_eq!(watch.trouble().advice, "repair or replace that device");
 }
 
@@ -181,5 +194,5 @@ fn the_number_of_failures_that_are_remembered_is_bounded() {
         watch.failed(Time(1), &write(0), DiskError::Os(code));
     }
     assert_eq!(watch.failures.len(), FAILURES_MAX);
-    assert!(told(&watch).contains("/dev/vg0/journal"));
+    assert!(reported(&watch).contains("/dev/vg0/journal"));
 }

@@ -62,7 +62,10 @@ fn server_name() -> ServerName<'static> {
 /// Returns the handshakes of a client and a server that trust each other.
 fn handshakes(version: &'static SupportedProtocolVersion) -> (Handshake, Handshake) {
     let (client, server) = configs(version);
-    (Handshake::client(client, server_name()).unwrap(), Handshake::server(server).unwrap())
+    (
+        Handshake::client(client, server_name()).unwrap(),
+        Handshake::server(server).unwrap(),
+    )
 }
 
 /// Two ends of an encrypted connection. What they say to each other meanwhile arrives in pieces of this size.

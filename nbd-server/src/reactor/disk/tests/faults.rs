@@ -26,7 +26,11 @@ impl Bench {
 
     /// Returns the first byte of each of the first eight blocks of a file.
     fn first_blocks(&self, name: &str) -> Vec<u8> {
-        self.file(name).into_iter().step_by(BLOCK_BYTES).take(8).collect()
+        self.file(name)
+            .into_iter()
+            .step_by(BLOCK_BYTES)
+            .take(8)
+            .collect()
     }
 
     /// Waits for the only operation in flight, and checks that its real result is `real`.
@@ -47,7 +51,9 @@ impl Bench {
             panic!("only disk operations were started");
         };
         let completion = Completion { tag, result };
-        let done = self.disks.completed(&mut self.ring, Time(0), key, completion);
+        let done = self
+            .disks
+            .completed(&mut self.ring, Time(0), key, completion);
         done.map(|(_, result)| result)
     }
 
@@ -63,12 +69,21 @@ impl Bench {
 
     /// Expects a write of `blocks` blocks that ends before block 7, and cuts it short after
     /// `written` blocks. The other blocks are overwritten, so only a continued write restores them.
-    fn cut_short(&mut self, name: &str, blocks: u32, written: u32) -> Option<Result<(), DiskError>> {
+    fn cut_short(
+        &mut self,
+        name: &str,
+        blocks: u32,
+        written: u32,
+    ) -> Option<Result<(), DiskError>> {
         let tag = self.reap_one(Ok(blocks * BLOCK));
         let lost = blocks - written;
-        let file = File::options().write(true).open(self.dir.path().join(name)).unwrap();
+        let file = File::options()
+            .write(true)
+            .open(self.dir.path().join(name))
+            .unwrap();
         let stale = vec![STALE; (lost * BLOCK) as usize];
-        file.write_all_at(&stale, u64::from((7 - lost) * BLOCK)).unwrap();
+        file.write_all_at(&stale, u64::from((7 - lost) * BLOCK))
+            .unwrap();
         file.sync_all().unwrap();
         self.report(tag, Ok(written * BLOCK))
     }
@@ -77,7 +92,7 @@ impl Bench {
 #[test]
 fn the_flush_of_a_durable_write_waits_for_the_rest_of_a_short_write() {
     let mut bench = Bench::new();
-    bench.disks.files.meta.traits.medium = Medium::Other;
+    bench.disks.files.meta.properties.medium = Medium::Other;
     let (offset, parts) = (BLOCK_BYTES_U64, bench.numbered_blocks());
     bench.start(1, DiskOp::MetaWrite { offset, parts });
     assert_eq!(bench.cut_short("meta", 6, 1), None);
@@ -89,12 +104,27 @@ fn the_flush_of_a_durable_write_waits_for_the_rest_of_a_short_write() {
 
 #[test]
 fn each_short_write_resumes_at_the_first_unwritten_block() {
-    for (name, medium) in [("store", Medium::Disk), ("journal", Medium::Disk), ("journal", Medium::Memory)] {
+    for (name, medium) in [
+        ("store", Medium::Disk),
+        ("journal", Medium::Disk),
+        ("journal", Medium::Memory),
+    ] {
         let mut bench = Bench::new();
-        bench.disks.files.journal.as_mut().unwrap().traits.medium = medium;
+        bench
+            .disks
+            .files
+            .journal
+            .as_mut()
+            .unwrap()
+            .properties
+            .medium = medium;
         let (volume, offset, parts) = (VOLUME, BLOCK_BYTES_U64, bench.numbered_blocks());
         let write = match name {
-            "store" => DiskOp::StoreWrite { volume, offset, parts },
+            "store" => DiskOp::StoreWrite {
+                volume,
+                offset,
+                parts,
+            },
             _ => DiskOp::JournalWrite { offset, parts },
         };
         bench.start(1, write);
@@ -110,11 +140,14 @@ fn each_short_write_resumes_at_the_first_unwritten_block() {
 #[test]
 fn a_short_write_that_then_runs_out_of_space_fails_without_a_flush() {
     let mut bench = Bench::new();
-    bench.disks.files.meta.traits.medium = Medium::Other;
+    bench.disks.files.meta.properties.medium = Medium::Other;
     let (offset, parts) = (BLOCK_BYTES_U64, bench.numbered_blocks());
     bench.start(1, DiskOp::MetaWrite { offset, parts });
     assert_eq!(bench.cut_short("meta", 6, 2), None);
-    assert_eq!(bench.step(Ok(4 * BLOCK), Err(Errno::ENOSPC)), Some(Err(NO_SPACE)));
+    assert_eq!(
+        bench.step(Ok(4 * BLOCK), Err(Errno::ENOSPC)),
+        Some(Err(NO_SPACE))
+    );
     assert_eq!(bench.ring.in_flight(), 0);
 }
 
@@ -131,7 +164,7 @@ fn a_flush_that_runs_out_of_space_fails_and_is_not_retried() {
                 "sums" => bench.start(1, flush(SideFile::Sums)),
                 "stage" => bench.start(1, flush(SideFile::Stage)),
                 _ => {
-                    bench.disks.files.meta.traits.medium = Medium::Other;
+                    bench.disks.files.meta.properties.medium = Medium::Other;
                     let (offset, parts) = (0, parts([bench.buffer(1, 1)]));
                     bench.start(1, DiskOp::MetaWrite { offset, parts });
                     assert_eq!(bench.step(Ok(BLOCK), Ok(BLOCK)), None);
@@ -146,7 +179,10 @@ fn a_flush_that_runs_out_of_space_fails_and_is_not_retried() {
                 assert_eq!(trouble.failure, None, "the resync reports this itself");
             } else {
                 let failure = trouble.failure.as_deref().unwrap();
-                assert!(failure.contains(&format!("{name}: flushing it failed")), "{failure}");
+                assert!(
+                    failure.contains(&format!("{name}: flushing it failed")),
+                    "{failure}"
+                );
                 assert_eq!(trouble.advice, "free space there");
             }
         }

@@ -36,7 +36,7 @@ impl Bench {
             File::create(&path).unwrap().set_len(1 << 20).unwrap();
             DirectFile::open(&path).unwrap()
         };
-        let recorder = Recorder::create(&dir.path().join("tape")).unwrap();
+        let recorder = Recorder::create(&dir.path().join("trace")).unwrap();
         let files = Files {
             meta: open("meta"),
             journal: Some(open("journal")),
@@ -76,7 +76,7 @@ impl Bench {
             self.ring.enter(None).unwrap();
             self.ring.reap(&mut completions);
             for mut completion in completions.drain(..) {
-completion.result = completion.result.map(&shorten);
+                completion.result = completion.result.map(&shorten);
                 let Tag::Disk(key) = completion.tag else {
                     panic!("only disk operations were begun");
                 };
@@ -91,14 +91,14 @@ completion.result = completion.result.map(&shorten);
     }
 
     fn entries(&self) -> Vec<Noted> {
-        let entries = read(&self.dir.path().join("tape")).unwrap();
+        let entries = read(&self.dir.path().join("trace")).unwrap();
         assert!(entries.is_sorted_by_key(|entry| entry.nanos));
         entries.into_iter().map(|entry| entry.noted).collect()
     }
 }
 
 #[test]
-fn disk_operations_are_noted_with_their_bytes_and_ends() {
+fn disk_operations_are_traced_with_their_data_and_results() {
     let mut bench = Bench::new();
     let mut parts = Parts::new();
     parts.push(bench.buffer(1, 1));
@@ -185,7 +185,7 @@ fn disk_operations_are_noted_with_their_bytes_and_ends() {
 }
 
 #[test]
-fn requests_and_promises_are_noted() {
+fn requests_and_acknowledgements_are_traced() {
     let mut bench = Bench::new();
     let mut buffer = bench.pool.alloc(Purpose::Client, 2).unwrap();
     let bytes = [1, 2, 3];
@@ -251,13 +251,13 @@ fn requests_and_promises_are_noted() {
 }
 
 #[test]
-fn a_recording_may_be_cut_short_and_not_be_damaged() {
+fn a_truncated_trace_is_readable_and_a_corrupt_one_is_not() {
     let mut bench = Bench::new();
     for _ in 0..2 {
         let volume = VolumeId(0);
         bench.run(DiskOp::StoreFlush { volume });
     }
-    let path = bench.dir.path().join("tape");
+    let path = bench.dir.path().join("trace");
     let mut bytes = std::fs::read(&path).unwrap();
     bytes.pop();
     std::fs::write(&path, &bytes).unwrap();
@@ -274,8 +274,13 @@ fn the_rest_of_a_short_durable_write_is_durable_too() {
     let write = DiskOp::JournalWrite { offset: 0, parts };
     bench.run_with(write, |written| written.min(4096));
     let writes = bench.entries().into_iter().filter_map(|noted| match noted {
-        Noted::Write { offset, durable, .. } => Some((offset, durable)),
+        Noted::Write {
+            offset, durable, ..
+        } => Some((offset, durable)),
         _ => None,
     });
-    assert_eq!(writes.collect::<Vec<_>>(), [(0, true), (4096, true), (8192, true)]);
+    assert_eq!(
+        writes.collect::<Vec<_>>(),
+        [(0, true), (4096, true), (8192, true)]
+    );
 }

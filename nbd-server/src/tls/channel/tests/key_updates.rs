@@ -75,7 +75,9 @@ pub(crate) fn count_records(mut ciphertext: &[u8]) -> usize {
 fn every_requested_key_update_is_answered_exactly_once() {
     let (mut channel, mut peer) = RustlsPeer::connect();
     for round in 0..3 {
-        channel.arrived(&peer.encrypt_with_new_key(&[round])).unwrap();
+        channel
+            .arrived(&peer.encrypt_with_new_key(&[round]))
+            .unwrap();
         assert_eq!(channel.take(usize::MAX), [round]);
         // Only the first reply is preceded by a KeyUpdate.
         for records in [2, 1] {

@@ -20,14 +20,14 @@ const MIB: usize = 1 << 20;
 pub(crate) const KINDS: [Headers; 2] = [Headers::Simple, Headers::Structured];
 
 /// A client that pipelines requests and reassembles the replies.
-pub(crate) struct Asker {
+pub(crate) struct PipelinedClient {
     socket: UnixStream,
     headers: Headers,
     /// The pending requests by cookie: offset, expected data length, and the data received so far.
     asked: BTreeMap<u64, (u64, usize, Vec<u8>)>,
 }
 
-impl Asker {
+impl PipelinedClient {
     pub(crate) fn new(node: &Node, headers: Headers) -> Self {
         let terms = Terms {
             headers,
@@ -43,7 +43,9 @@ impl Asker {
     fn ask(&mut self, command: u16, cookie: u64, offset: u64, length: usize) {
         let (flags, bytes) = (CommandFlags::default(), u32::try_from(length).unwrap());
         let header = request(command, flags, Cookie(cookie), offset, bytes);
-        self.socket.write_all(&header).expect("it is taken");
+        self.socket
+            .write_all(&header)
+            .expect("the server accepts the data");
         let length = if command == READ { length } else { 0 };
         let earlier = self.asked.insert(cookie, (offset, length, Vec::new()));
         assert!(earlier.is_none());
@@ -55,7 +57,9 @@ impl Asker {
 
     pub(crate) fn write(&mut self, cookie: u64, offset: u64, data: &[u8]) {
         self.ask(WRITE, cookie, offset, data.len());
-        self.socket.write_all(data).expect("it is taken");
+        self.socket
+            .write_all(data)
+            .expect("the server accepts the data");
     }
 
     fn number(&mut self, bytes: usize) -> u64 {
@@ -74,9 +78,9 @@ impl Asker {
                 assert_eq!(self.number(4), 0x6744_6698, "the head of a reply");
                 assert_eq!(self.number(4), 0, "no error");
                 let cookie = self.number(8);
-                let (_, length, data) = self.asked.get_mut(&cookie).expect("it was asked");
+                let (_, length, data) = self.asked.get_mut(&cookie).expect("the cookie is pending");
                 data.resize(*length, 0);
-                self.socket.read_exact(data).expect("what was read");
+                self.socket.read_exact(data).expect("the data of the read");
                 (cookie, true)
             };
             if is_last {
@@ -100,13 +104,13 @@ impl Asker {
             2 => (self.number(4) as usize, true),
             other => panic!("a chunk of type {other:#x}"),
         };
-        let (offset, _, data) = self.asked.get_mut(&cookie).expect("it was asked");
+        let (offset, _, data) = self.asked.get_mut(&cookie).expect("the cookie is pending");
         let before = data.len();
         assert_eq!(at, *offset + before as u64);
         data.resize(before + bytes, 0);
         if !is_hole {
             let into = &mut data[before..];
-            self.socket.read_exact(into).expect("what was read");
+            self.socket.read_exact(into).expect("the data of the read");
         }
         (cookie, is_last)
     }
@@ -116,7 +120,7 @@ impl Asker {
 fn reads_of_any_size_are_answered_while_a_write_is_held() {
     let node = Node::holding();
     for headers in KINDS {
-        let mut client = Asker::new(&node, headers);
+        let mut client = PipelinedClient::new(&node, headers);
         client.write(0, 0, &[1; 4096]);
         for (cookie, length) in (1..).zip([4096, MIB, MIB + 4096, 32 * MIB, 4096]) {
             client.read(cookie, 0, length);
@@ -134,7 +138,7 @@ fn reads_of_any_size_are_answered_while_a_write_is_held() {
 }
 
 #[test]
-fn what_is_answered_during_a_large_read_comes_in_an_order_that_its_client_understands() {
+fn replies_during_a_large_read_keep_the_stream_valid() {
     for (headers, reversed) in KINDS.into_iter().flat_map(|h| [(h, false), (h, true)]) {
         let behaviour = Behaviour {
             requests_max: 256,
@@ -142,7 +146,7 @@ fn what_is_answered_during_a_large_read_comes_in_an_order_that_its_client_unders
             ..Behaviour::default()
         };
         let node = Node::start(behaviour, || {});
-        let mut client = Asker::new(&node, headers);
+        let mut client = PipelinedClient::new(&node, headers);
         // The first half holds data with runs of zeroes. Later writes go to the second half.
         let half = VOLUME_BYTES as usize / 2;
         let model: Vec<u8> = (0..half)
@@ -178,14 +182,14 @@ fn what_is_answered_during_a_large_read_comes_in_an_order_that_its_client_unders
 }
 
 #[test]
-fn a_client_that_goes_in_the_midst_of_a_large_read_leaves_nothing_behind() {
+fn a_disconnect_during_a_large_read_frees_all_its_memory() {
     let behaviour = Behaviour {
         requests_max: 256,
         ..Behaviour::default()
     };
     let node = Node::start(behaviour, || {});
     for headers in KINDS.repeat(10) {
-        let mut client = Asker::new(&node, headers);
+        let mut client = PipelinedClient::new(&node, headers);
         client.write(0, 0, &vec![1; 32 * MIB]);
         client.answer();
         for n in 0..20 {

@@ -11,7 +11,7 @@ use replicator::meta::volumes::Volumes;
 use replicator::store::sums::{self, STRIPE_BYTES};
 use replicator::types::VolumeId;
 
-use super::{BackingFiles, is_file, require_blank, shorten};
+use super::{BackingFiles, is_file, require_blank, truncate};
 use crate::mounts;
 use crate::stores::space;
 
@@ -57,28 +57,28 @@ impl BackingFiles {
 
     /// Undoes `make_room` for a change that did not happen. `created` lists the files that
     /// `make_room` created; no other file is removed. A failure costs only space, and is logged.
-    pub(super) fn give_back(&mut self, own: &Volumes, created: &mut Vec<PathBuf>) {
+    pub(super) fn release_room(&mut self, own: &Volumes, created: &mut Vec<PathBuf>) {
         let warn = |path: &Path, error: &dyn std::fmt::Display| {
             tracing::warn!("{}: cannot release unused space: {error}", path.display());
         };
-        let cut = |path: &Path, bytes| {
+        let truncate_file = |path: &Path, bytes| {
             if is_file(path)
-                && let Err(error) = shorten(path, bytes)
+                && let Err(error) = truncate(path, bytes)
             {
                 warn(path, &error);
             }
         };
-        for (id, place) in (0..).map(VolumeId).zip(&mut self.stores) {
-            let Some(store) = place else { continue };
+        for (id, slot) in (0..).map(VolumeId).zip(&mut self.stores) {
+            let Some(store) = slot else { continue };
             if let Some(volume) = own.get(id).filter(|v| v.name == store.name) {
                 if store.bytes > volume.bytes {
-                    cut(&store.path, volume.bytes);
+                    truncate_file(&store.path, volume.bytes);
                     store.bytes = volume.bytes;
                 }
                 // The file was created for a change that did happen.
                 created.retain(|path| *path != store.path);
             } else {
-                *place = None;
+                *slot = None;
             }
         }
         for path in created.drain(..) {
@@ -90,10 +90,10 @@ impl BackingFiles {
             }
         }
         if let Some(stage) = &self.stage {
-            cut(stage, own.sizes().sum());
+            truncate_file(stage, own.sizes().sum());
         }
         if let Some(path) = &self.sums {
-            cut(path, sums::file_bytes(own.sizes()));
+            truncate_file(path, sums::file_bytes(own.sizes()));
             if let Err(error) = punch_unused(path, own.sizes()) {
                 warn(path, &error);
             }

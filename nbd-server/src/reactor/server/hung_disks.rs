@@ -29,9 +29,9 @@ impl<C: Core> Server<C> {
         // not admitted because the unwritten data fills the memory or the journal.
         let is_late = |work: &InWork| watch.age(now, work.asked.since) >= limit;
         let unanswered = self.engine.asked.find(is_late).is_some();
-        let unheard = watch.age(now, self.engine.admitted_at) >= limit
+        let unadmitted = watch.age(now, self.engine.admitted_at) >= limit
             && self.parked.iter().any(|r| matches!(r, Runner::Client(_)));
-        if !unanswered && !unheard {
+        if !unanswered && !unadmitted {
             return;
         }
         let view = self.engine.core.view();
@@ -47,7 +47,7 @@ impl<C: Core> Server<C> {
              can serve; without automatic failover, run replctl promote there",
             self.disk_timeout_nanos / 1_000_000
         );
-        let (answer, _nobody) = tokio::sync::oneshot::channel();
+        let (answer, _receiver) = tokio::sync::oneshot::channel();
         let id = self.commands.open(answer);
         let command = AdminCommand::Demote;
         self.engine.input(Input::Admin { id, command });
