@@ -52,7 +52,7 @@ pub fn configured_volumes(config: &Config) -> Volumes {
 /// Checks that the node was created with the role that the config gives it.
 ///
 /// # Errors
-/// The mismatch, and what to do.
+/// Returns a description of the mismatch and a remedy.
 pub fn check_role(config: &Config, node: &Node) -> Result<(), String> {
     let (me, _) = config.node(&node.name).map_err(|error| error.to_string())?;
     let replica = config.replica(me)?;
@@ -67,7 +67,7 @@ pub fn check_role(config: &Config, node: &Node) -> Result<(), String> {
 /// with.
 ///
 /// # Errors
-/// The mismatch, and what to do.
+/// Returns a description of the mismatch and a remedy.
 pub fn check_unused_volumes(config: &Config, superblock: &Superblock) -> Result<(), String> {
     let in_file = configured_volumes(config);
     let is_unused =
@@ -90,7 +90,7 @@ pub fn check_unused_volumes(config: &Config, superblock: &Superblock) -> Result<
 /// `repld` touches all of that memory at its start, so too much would invoke the OOM killer.
 ///
 /// # Errors
-/// The amounts, and what to do.
+/// Returns the required and the available amount, and a remedy.
 pub fn check_memory(config: &Config, pid: i32) -> Result<(), String> {
     let meminfo = lossy::read("/proc/meminfo").unwrap_or_default();
     let total = |key| Some(number_after(&meminfo, key)? << 10);
@@ -142,7 +142,7 @@ fn cgroup_limit_bytes(pid: i32) -> Option<u64> {
 /// inspects the device. `must_be_free` is false if the running `repld` already holds a watchdog.
 ///
 /// # Errors
-/// The cause, and what to do.
+/// Returns the cause and a remedy.
 pub fn check_watchdog(device: &Path, must_be_free: bool) -> Result<(), String> {
     let no_driver = "load its driver, for example softdog, or remove [watchdog]";
     let fault = match std::fs::metadata(device) {
