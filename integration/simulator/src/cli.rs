@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 
-use crate::attack::ATTACKS;
-use crate::lives::{Tally, live};
+use crate::faults::FAULTS;
+use crate::runs::run;
+use crate::world::Tally;
 
 /// Every so many seeds one is run twice, and what it did is compared.
 const TWICE: u64 = 16;
@@ -90,7 +91,7 @@ pub fn main() -> ExitCode {
     let summary = Summary {
         seeds: totals.seeds,
         operations: sum.operations,
-        faults: sum.faults.iter().sum(),
+        faults: sum.faults.values().sum(),
         failures: totals.failures.len() as u64,
         promotions: sum.promotions,
         writes_acknowledged: sum.writes,
@@ -102,12 +103,12 @@ pub fn main() -> ExitCode {
     for failure in &totals.failures {
         println!("{failure}");
     }
-    let kinds = ATTACKS.iter().zip(sum.faults).filter(|(_, n)| *n > 0);
-    let kinds: Vec<_> = kinds.map(|(a, n)| format!("{} {n}", a.name)).collect();
+    let count = |name| Some(format!("{name} {}", sum.faults.get(name)?));
+    let kinds: Vec<_> = FAULTS.iter().filter_map(|f| count(f.name)).collect();
     println!("faults: {}", kinds.join(", "));
     println!(
         "{} resyncs in {} lives, {} of them in place; lives that ended early: {} since more was lost than anything can keep, {} since a majority went on alone or was wiped",
-        sum.resyncs, sum.resync_lives, sum.in_place, sum.beyond, sum.stuck
+        sum.resyncs, sum.resync_runs, sum.in_place, sum.unrecoverable, sum.stuck
     );
     println!(
         "{} verifications came to their end, {} found everything in order",
@@ -151,7 +152,7 @@ fn failure(seed: u64, why: &str) -> String {
 
 /// Runs a life; what it came to, or what went wrong.
 fn attempt(seed: u64, trace: bool) -> Result<Tally, String> {
-    catch_unwind(AssertUnwindSafe(|| live(seed, trace))).map_err(|panic| {
+    catch_unwind(AssertUnwindSafe(|| run(seed, trace))).map_err(|panic| {
         panic
             .downcast_ref::<String>()
             .cloned()
@@ -168,7 +169,7 @@ fn proof(_: &Args) -> Option<Totals> {
 /// The proof that planted bugs are found, if that is wanted.
 #[cfg(feature = "planted")]
 fn proof(args: &Args) -> Option<Totals> {
-    use crate::proof::{Which, prove};
+    use crate::planted::{Which, prove};
     let which = match &args.planted {
         Some(names) if names.is_empty() => Which::All,
         Some(names) => Which::Named(names),

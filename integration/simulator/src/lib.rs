@@ -1,43 +1,27 @@
-//! Clusters of the production core in virtual time: disks that lose and tear, connections that stall and break, nodes that
-//! crash and freeze, operators that err, clients that remember. One seed decides everything.
+//! A deterministic simulator that runs clusters of the production core in virtual time.
+//!
+//! Disks lose and tear writes, connections stall and break, nodes crash and freeze, and operators
+//! make mistakes. One seed determines a whole run.
+//!
+//! The modules form layers, and each one uses only those listed before it:
+//!
+//! - `model`: disks, network, memory, clocks, clients and nodes.
+//! - `checks`: the checkers. They read the model and never change it.
+//! - `world`: the `Cluster`, which drives the model and reports each event to the checkers.
+//! - `faults` and `scenarios`: scripts that act on a `Cluster`.
+//! - `runs`, `planted` and `cli`: random runs and the command that starts them.
 
-mod attack;
-mod bounds;
 mod checks;
 mod cli;
-mod client;
-mod control;
-mod disk;
-mod disks;
-mod drive;
-mod early;
-mod exile;
-mod fences;
-mod forge;
-mod garbage;
-mod harness;
+mod faults;
 mod hash;
-mod intake;
-mod judgement;
-mod links;
-mod lives;
-mod memory;
-mod net;
-mod oracle;
+mod model;
 #[cfg(feature = "planted")]
-mod proof;
-mod renewal;
-mod requests;
-mod resync;
+mod planted;
 mod rng;
-mod rot;
+mod runs;
 #[cfg(test)]
 mod scenarios;
-mod start;
-mod summary;
-mod verifying;
-mod volumes;
-mod watch;
-mod withheld;
+mod world;
 
 pub use cli::main;

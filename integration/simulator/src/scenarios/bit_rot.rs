@@ -5,17 +5,17 @@ use replicator::io::AdminCommand;
 use replicator::view::Health;
 
 use super::*;
-use crate::disk::Fate;
-use crate::drive::{JOURNAL, STORE, SUMS};
+use crate::model::disk::Fate;
+use crate::model::disk_queue::{JOURNAL, STORE, SUMS};
 
 /// Ways to corrupt block 3 of volume 0 in a cluster made by `at_rest`: a flipped bit, two
 /// misdirected writes, a lost write and a read error.
 const CORRUPTIONS: &[fn(&mut Cluster, usize)] = &[
-    |c, n| c.nodes[n].disks.stores[0].rot(3, 20_000),
+    |c, n| c.nodes[n].disks.stores[0].flip_bit(3, 20_000),
     |c, n| c.nodes[n].disks.stores[0].misdirect(30, 3),
     |c, n| c.nodes[n].disks.stores[0].misdirect(500, 3),
-    |c, n| c.nodes[n].disks.stores[0].take_back(3),
-    |c, n| c.nodes[n].disks.stores[0].spoil(3),
+    |c, n| c.nodes[n].disks.stores[0].revert(3),
+    |c, n| c.nodes[n].disks.stores[0].make_unreadable(3),
 ];
 
 fn read_outcome(c: &mut Cluster, node: usize, block: u64, blocks: u64) -> Option<Outcome> {
@@ -24,7 +24,7 @@ fn read_outcome(c: &mut Cluster, node: usize, block: u64, blocks: u64) -> Option
 }
 
 fn is_bad(c: &Cluster, node: usize, block: u64) -> bool {
-    c.nodes[node].disks.stores[0].is_harmed(block)
+    c.nodes[node].disks.stores[0].is_corrupt(block)
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn a_repair_does_not_wait_for_a_wiped_node() {
     c.restart(D);
     c.run_for(SECOND);
     for node in [A, B, C] {
-        c.nodes[node].disks.stores[0].rot(3, 20_000);
+        c.nodes[node].disks.stores[0].flip_bit(3, 20_000);
     }
     let before = c.now;
     assert_eq!(read_outcome(&mut c, A, 3, 1), Some(Outcome::Error));
@@ -84,7 +84,7 @@ fn a_frozen_peer_does_not_delay_a_repair() {
         let mut c = at_rest(1, Options::default());
         // In one of the two rounds, the frozen peer gets the first request.
         c.freeze(hung, 600 * MS);
-        c.nodes[A].disks.stores[0].rot(3, 20_000);
+        c.nodes[A].disks.stores[0].flip_bit(3, 20_000);
         let id = c.read(A, 0, 3, 1);
         assert_eq!(c.outcome(id, 400 * MS), Some(Outcome::Done), "{hung} hangs");
         c.conclude();
@@ -96,7 +96,7 @@ fn repair_requests_to_a_silent_peer_are_bounded() {
     for hung in [B, C] {
         let mut c = at_rest(1, Options::default());
         for block in 0..40 {
-            c.nodes[A].disks.stores[0].rot(block, 20_000);
+            c.nodes[A].disks.stores[0].flip_bit(block, 20_000);
         }
         // When the peer thaws, it receives all unanswered requests at once. They must stay within
         // the limit that it enforces for a correct peer.
@@ -117,7 +117,7 @@ fn a_bad_block_is_repaired_while_its_group_is_written() {
     // peers were also blank when they connected.
     for tenths in in_shard(0..20) {
         let mut c = at_rest(tenths, Options::default());
-        c.nodes[A].disks.stores[0].rot(3, 20_000);
+        c.nodes[A].disks.stores[0].flip_bit(3, 20_000);
         let read = c.read(A, 0, 3, 1);
         let part = c.write(A, 0, 7, 1);
         c.run_for(tenths * 20 * US);
@@ -134,19 +134,19 @@ fn a_queued_repair_does_not_undo_a_newer_write() {
     for seed in 0..3 {
         let mut c = at_rest(seed, Options::default());
         for node in [B, C] {
-            c.nodes[node].slow[STORE] = 100;
+            c.nodes[node].io.slow[STORE] = 100;
         }
         let reads = [3, 30].map(|block| {
-            c.nodes[A].disks.stores[0].rot(block, 20_000);
+            c.nodes[A].disks.stores[0].flip_bit(block, 20_000);
             c.read(A, 0, block, 1)
         });
         // Hang the store during the first repair write. An apply job queues behind that write, and
         // the second repair queues behind the apply job.
-        let is_repairing = |c: &Cluster| c.nodes[A].flights.values().any(|f| f.writes_to(STORE));
+        let is_repairing = |c: &Cluster| c.nodes[A].io.flights.values().any(|f| f.writes_to(STORE));
         assert!(c.run_until(SECOND, is_repairing));
-        c.nodes[A].hung_until[STORE] = c.now + 1500 * MS;
+        c.nodes[A].io.hung_until[STORE] = c.now + 1500 * MS;
         for node in [B, C] {
-            c.nodes[node].hung_until[STORE] = c.now + 400 * MS;
+            c.nodes[node].io.hung_until[STORE] = c.now + 400 * MS;
         }
         c.must_write(A, 0, 100, 1);
         c.run_for(500 * MS);
@@ -173,7 +173,7 @@ fn a_partial_write_to_a_bad_block_keeps_the_rest_of_the_block() {
         let owned = false;
         let id = c.request(
             A,
-            crate::client::Kind::Write { owned },
+            crate::model::client::Kind::Write { owned },
             0,
             3 * 4 + 1..3 * 4 + 2,
         );
@@ -220,7 +220,7 @@ fn a_bad_copy_on_a_peer_is_not_used_for_a_repair() {
         for other in [B, C] {
             let mut c = at_rest(seed, Options::default());
             harm(&mut c, A);
-            c.nodes[other].disks.stores[0].rot(3, 999);
+            c.nodes[other].disks.stores[0].flip_bit(3, 999);
             assert_eq!(read_outcome(&mut c, A, 0, 40), Some(Outcome::Done));
             assert!(!is_bad(&c, A, 3));
             c.conclude();
@@ -232,7 +232,7 @@ fn a_bad_copy_on_a_peer_is_not_used_for_a_repair() {
 fn three_bad_copies_are_an_error() {
     let mut c = at_rest(1, Options::default());
     for node in [A, B, C] {
-        c.nodes[node].disks.stores[0].rot(3, 20_000);
+        c.nodes[node].disks.stores[0].flip_bit(3, 20_000);
     }
     assert_eq!(read_outcome(&mut c, A, 3, 1), Some(Outcome::Error));
     assert_eq!(read_outcome(&mut c, A, 4, 30), Some(Outcome::Done));
@@ -246,10 +246,10 @@ fn three_bad_copies_are_an_error() {
 fn a_lost_block_fails_only_requests_that_need_its_old_contents() {
     // During a hold, a partial write to the bad block is queued alone, or behind a full write. It
     // needs the old contents only when it is alone.
-    let partial = crate::client::Kind::Write { owned: false };
+    let partial = crate::model::client::Kind::Write { owned: false };
     for (seed, before) in [(0, true), (1, false)] {
         let mut c = at_rest(seed, of_nodes(1));
-        c.nodes[A].disks.stores[0].rot(3, 20_000);
+        c.nodes[A].disks.stores[0].flip_bit(3, 20_000);
         let deadline = c.deadline(A, 5 * SECOND);
         assert_eq!(c.command(A, AdminCommand::SuspendIo { deadline }), Ok(()));
         let whole = (!before).then(|| c.write(A, 0, 3, 1));
@@ -274,7 +274,7 @@ fn a_lost_block_fails_only_requests_that_need_its_old_contents() {
 fn a_repair_survives_the_loss_of_the_requested_peer() {
     for gone in [B, C] {
         let mut c = at_rest(2, Options::default());
-        c.nodes[A].disks.stores[0].rot(3, 20_000);
+        c.nodes[A].disks.stores[0].flip_bit(3, 20_000);
         for peer in [B, C] {
             c.hold(A, peer, BLOCKS_ASK);
         }
@@ -293,12 +293,12 @@ fn a_repair_survives_the_loss_of_the_requested_peer() {
 fn a_crash_during_a_repair_never_exposes_wrong_data() {
     for tenths in in_shard(0..40) {
         let mut c = at_rest(tenths, Options::default());
-        c.nodes[A].disks.stores[0].rot(3, 20_000);
+        c.nodes[A].disks.stores[0].flip_bit(3, 20_000);
         let id = c.read(A, 0, 3, 1);
         c.run_for(tenths * 100 * US);
         c.crash(A, POWER);
         assert!(matches!(
-            c.outcomes.get(&id),
+            c.clients.outcomes.get(&id),
             Some(Outcome::Dropped | Outcome::Done)
         ));
         c.restart(A);
@@ -315,10 +315,10 @@ fn a_crash_during_a_repair_never_exposes_wrong_data() {
 fn a_lost_or_misdirected_store_write_is_detected() {
     for fate in [Fate::Lost, Fate::Stray(1), Fate::Stray(9), Fate::Stray(200)] {
         let mut c = at_rest(3, Options::default());
-        c.nodes[A].next_fate[STORE] = Some(fate);
+        c.nodes[A].io.next_fate[STORE] = Some(fate);
         c.must_write(A, 0, 3, 4);
         c.run_for(SECOND);
-        assert!(c.nodes[A].next_fate[STORE].is_none() && is_bad(&c, A, 3));
+        assert!(c.nodes[A].io.next_fate[STORE].is_none() && is_bad(&c, A, 3));
         for restarts in [false, true] {
             if restarts {
                 c.crash(A, POWER);
@@ -353,9 +353,9 @@ fn corrupt_checksums_lose_no_data_while_peers_are_up() {
         let pages: Vec<u64> = c.nodes[A].disks.sums.written().map(|(b, _)| b).collect();
         // Corrupt one of the two slots of each checksum page, then restart the node.
         for page in pages.into_iter().filter(|p| p / 2 % 2 == slot) {
-            c.nodes[A].disks.sums.rot(page, 9999);
+            c.nodes[A].disks.sums.flip_bit(page, 9999);
         }
-        c.nodes[A].sums_rotted = true;
+        c.nodes[A].damage.sums = true;
         c.crash(A, POWER);
         c.restart(A);
         c.must_promote(A);
@@ -372,7 +372,7 @@ fn a_repair_is_the_only_store_write_during_a_hold() {
     let mut c = at_rest(5, Options::default());
     let deadline = c.deadline(A, 5 * SECOND);
     assert_eq!(c.command(A, AdminCommand::SuspendIo { deadline }), Ok(()));
-    c.nodes[A].disks.stores[0].rot(3, 20_000);
+    c.nodes[A].disks.stores[0].flip_bit(3, 20_000);
     assert_eq!(read_outcome(&mut c, A, 0, 40), Some(Outcome::Done));
     assert!(!is_bad(&c, A, 3));
     assert_eq!(c.command(A, AdminCommand::ResumeIo), Ok(()));
@@ -386,7 +386,7 @@ fn a_damaged_node_resyncs_blocks_of_which_only_the_checksums_were_durable() {
         let mut c = at_rest(seed, Options::default());
         // The power fails after the checksums of the applied records are durable, but before their
         // blocks are.
-        c.nodes[C].slow[STORE] = 300;
+        c.nodes[C].io.slow[STORE] = 300;
         let applied = |c: &Cluster| {
             let superblock = c.nodes[C].disks.meta.superblock();
             superblock.expect("it is there").applied.position
@@ -395,7 +395,7 @@ fn a_damaged_node_resyncs_blocks_of_which_only_the_checksums_were_durable() {
         for block in 0..8 {
             c.must_write(A, 0, block, 1);
         }
-        let flushes = |c: &Cluster| c.nodes[C].flights.values().any(|f| f.flushes(STORE));
+        let flushes = |c: &Cluster| c.nodes[C].io.flights.values().any(|f| f.flushes(STORE));
         assert!(c.run_until(5 * SECOND, flushes));
         c.run_for(5 * MS);
         assert_eq!(applied(&c), before);
@@ -422,11 +422,11 @@ fn a_damaged_node_resyncs_blocks_of_which_only_the_checksums_were_durable() {
 fn lost_checksums_stay_in_doubt_across_restarts() {
     for seed in 0..4 {
         let mut c = at_rest(seed, Options::default());
-        c.nodes[A].next_fate[SUMS] = Some(Fate::Lost);
-        c.nodes[A].sums_rotted = true;
+        c.nodes[A].io.next_fate[SUMS] = Some(Fate::Lost);
+        c.nodes[A].damage.sums = true;
         c.must_write(A, 1, 0, 5);
         c.run_for(SECOND);
-        assert!(c.nodes[A].next_fate[SUMS].is_none());
+        assert!(c.nodes[A].io.next_fate[SUMS].is_none());
         for _ in 0..2 {
             c.crash(A, POWER);
             c.restart(A);
@@ -454,8 +454,8 @@ fn b_restarted(seed: u64, meanwhile: fn(&mut Cluster), slow: usize) -> Cluster {
     c.crash(B, POWER);
     meanwhile(&mut c);
     c.run_for(SECOND);
-    c.nodes[A].disks.stores[0].rot(3, 20_000);
-    c.nodes[B].slow[slow] = 20;
+    c.nodes[A].disks.stores[0].flip_bit(3, 20_000);
+    c.nodes[B].io.slow[slow] = 20;
     c.restart(B);
     c
 }
@@ -506,18 +506,18 @@ fn a_repair_retries_a_merging_peer_while_it_waits_for_a_slow_one() {
         super::resync::fill_the_journal(&mut c, A);
         c.restart(B);
         // B cannot serve blocks until it has merged the resync into its stores.
-        c.nodes[B].slow[STORE] = 1500;
+        c.nodes[B].io.slow[STORE] = 1500;
         let is_merging =
-            |c: &Cluster| c.nodes[B].merges.is_some() && c.peer_view(A, B).sync.is_none();
+            |c: &Cluster| c.nodes[B].resync.merging.is_some() && c.peer_view(A, B).sync.is_none();
         assert!(c.run_until(60 * SECOND, is_merging));
         let begun = c.now;
         for node in [A, C] {
-            c.nodes[node].disks.stores[0].rot(3, 20_000);
+            c.nodes[node].disks.stores[0].flip_bit(3, 20_000);
         }
         c.freeze(C, 5 * SECOND);
         let read = c.read(A, 0, 3, 1);
-        assert!(c.run_until(60 * SECOND, |c| c.nodes[B].merges.is_none()));
-        c.nodes[B].slow[STORE] = 1;
+        assert!(c.run_until(60 * SECOND, |c| c.nodes[B].resync.merging.is_none()));
+        c.nodes[B].io.slow[STORE] = 1;
         // B became ready after the time-out for a silent peer, but before the frozen C replied that
         // it has no good copy.
         if (2200 * MS..4500 * MS).contains(&(c.now - begun)) {
@@ -540,7 +540,7 @@ fn two_nodes_with_the_same_bad_block_both_repair_it() {
         c.until_caught_up(A);
         c.run_for(SECOND);
         for node in [A, B] {
-            c.nodes[node].disks.stores[0].rot(3, 20_000);
+            c.nodes[node].disks.stores[0].flip_bit(3, 20_000);
         }
         // A asks B. B finds its own copy bad and asks A, before A has received C's copy.
         c.net.slow.insert((A, C), 5);
@@ -557,7 +557,7 @@ fn a_read_that_waits_for_a_repair_slot_does_not_spin() {
     let mut c = b_restarted(1, writes, JOURNAL);
     c.crash(B, POWER);
     for block in 0..40 {
-        c.nodes[A].disks.stores[0].rot(block, 20_000);
+        c.nodes[A].disks.stores[0].flip_bit(block, 20_000);
     }
     let before = c.tally().turns;
     let reads: Vec<_> = (0..40).map(|block| c.read(A, 0, block, 1)).collect();
@@ -583,8 +583,8 @@ fn a_repair_accepts_a_copy_that_a_resync_dated_too_late() {
         c.crash(C, POWER);
         c.must_write(A, 0, 900, 1);
         c.run_for(SECOND);
-        c.nodes[A].next_fate[SUMS] = Some(Fate::Lost);
-        c.nodes[A].sums_rotted = true;
+        c.nodes[A].io.next_fate[SUMS] = Some(Fate::Lost);
+        c.nodes[A].damage.sums = true;
         c.must_write(A, 0, 900, 1);
         c.run_for(SECOND);
         super::resync::fill_the_journal(&mut c, A);
@@ -614,7 +614,7 @@ fn a_resync_completes_although_its_source_has_many_lost_blocks() {
     let fills = |c: &mut Cluster| super::resync::fill_the_journal(c, A);
     let mut c = b_restarted(1, fills, STORE);
     for block in 130..170 {
-        c.nodes[A].disks.stores[0].rot(block, 20_000);
+        c.nodes[A].disks.stores[0].flip_bit(block, 20_000);
     }
     let whole = |c: &Cluster| c.peer_disk(A, B) == DiskState::UpToDate;
     // The search for a repair copy takes two seconds for every 12 blocks.
@@ -634,11 +634,11 @@ fn a_resync_completes_although_its_source_has_lost_checksums() {
         let mut c = at_rest(seed, options);
         c.crash(B, POWER);
         // The store gets the new blocks, but the write of their checksums is lost.
-        c.nodes[A].next_fate[SUMS] = Some(Fate::Lost);
-        c.nodes[A].sums_rotted = true;
+        c.nodes[A].io.next_fate[SUMS] = Some(Fate::Lost);
+        c.nodes[A].damage.sums = true;
         c.must_write(A, 1, 0, 5);
         c.run_for(SECOND);
-        assert!(c.nodes[A].next_fate[SUMS].is_none());
+        assert!(c.nodes[A].io.next_fate[SUMS].is_none());
         c.crash(A, POWER);
         c.restart(A);
         c.must_promote(A);
@@ -666,9 +666,9 @@ fn many_repairs_do_not_starve_the_apply_job() {
     for seed in 0..RUNS {
         let mut c = at_rest(seed, Options::default());
         for block in 0..40 {
-            c.nodes[A].disks.stores[0].spoil(block);
+            c.nodes[A].disks.stores[0].make_unreadable(block);
         }
-        c.nodes[A].slow[STORE] = 50;
+        c.nodes[A].io.slow[STORE] = 50;
         let reads: Vec<u64> = (0..30).map(|block| c.read(A, 0, block, 1)).collect();
         c.must_write(A, 0, 100, 4);
         let written = c.nodes[A].view.committed;

@@ -3,7 +3,7 @@
 
 use super::resync::past_the_journal;
 use super::*;
-use crate::drive::{Flight, STORE};
+use crate::model::disk_queue::{Flight, STORE};
 
 fn reads_the_store(flight: &Flight) -> bool {
     flight.reads_from(STORE)
@@ -70,7 +70,7 @@ fn a_repair_reply_is_rebuilt_each_time_its_group_changes() {
         let mut c = at_rest(seed, Options::default());
         // Only B has a good copy.
         for node in [A, C] {
-            c.nodes[node].disks.stores[0].rot(3, 20_000);
+            c.nodes[node].disks.stores[0].flip_bit(3, 20_000);
         }
         let request = c.read(A, 0, 3, 1);
         let mut read = c.pause_disk(B, reads_the_store);

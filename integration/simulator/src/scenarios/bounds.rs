@@ -6,8 +6,8 @@ use replicator::types::Seq;
 use replicator::wire::frame::{Changed, Frame};
 
 use super::*;
-use crate::client::Kind;
-use crate::drive::JOURNAL;
+use crate::model::client::Kind;
+use crate::model::disk_queue::JOURNAL;
 
 #[test]
 fn a_peer_whose_disk_hangs_is_not_sent_the_whole_journal() {
@@ -17,7 +17,7 @@ fn a_peer_whose_disk_hangs_is_not_sent_the_whole_journal() {
         let mut c = serving(1, Options::default());
         c.must_write(A, 0, 0, 8);
         c.until_caught_up(A);
-        c.nodes[C].hung_until[JOURNAL] = c.now + 100 * SECOND;
+        c.nodes[C].io.hung_until[JOURNAL] = c.now + 100 * SECOND;
         if reconnects {
             c.reset(A, C);
             assert!(c.run_until(SECOND, |c| !c.is_connected(A, C)));
@@ -96,7 +96,7 @@ fn a_source_that_sends_unrequested_replies_is_disconnected() {
         .rposition(|conn| conn.nodes == [A, C] && conn.up[1])
         .expect("they are connected");
     // Tell the checks that the following frames from A are forged.
-    c.net.conns[conn].spoilt = true;
+    c.net.conns[conn].tampered = true;
     let (id, now) = (c.net.conns[conn].ids[1], c.local(C, c.now));
     let mut replica = c.nodes[C].replica.take().expect("the node is up");
     for token in 0..2 * INCOMING_MAX as u64 {

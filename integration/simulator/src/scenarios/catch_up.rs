@@ -3,7 +3,7 @@
 use replicator::io::AdminCommand;
 
 use super::*;
-use crate::drive::KINDS;
+use crate::model::disk_queue::KINDS;
 
 #[test]
 fn resync() {
@@ -128,13 +128,13 @@ fn resync_double_target() {
     // Two nodes catch up at different speeds while clients write.
     for seed in 0..5 {
         let mut c = serving(seed, of_nodes(5));
-        c.big_percent = 2;
+        c.clients.big_percent = 2;
         c.crash(D, POWER);
         c.start_clients(2, 3, 5 * MS);
         c.run_for(300 * MS);
         c.crash(E, KILL);
         c.run_for(300 * MS);
-        c.nodes[E].slow = [30; KINDS];
+        c.nodes[E].io.slow = [30; KINDS];
         c.restart(D);
         c.restart(E);
         c.until_follows(A, D);
@@ -156,13 +156,13 @@ fn resync_finish2() {
     c.restart(D);
     c.restart(E);
     c.run_until(SECOND, |c| c.nodes[E].view.primary == Some(node_id(A)));
-    c.nodes[E].slow[0] = 300;
+    c.nodes[E].io.slow[0] = 300;
     c.until_follows(A, D);
     assert!(c.is_connected(A, E) && c.peer_disk(A, E) == DiskState::Outdated);
     assert!(!c.is_too_far(A, E));
     assert_eq!(c.nodes[E].view.disk_state, DiskState::Outdated);
     assert_eq!(c.nodes[D].view.disk_state, DiskState::UpToDate);
-    c.nodes[E].slow[0] = 1;
+    c.nodes[E].io.slow[0] = 1;
     c.until_follows(A, E);
     assert_eq!(c.nodes[D].view.disk_state, DiskState::UpToDate);
     c.conclude();
@@ -173,14 +173,14 @@ fn busy_resync() {
     // The returning node catches up although clients write continuously.
     for seed in 0..5 {
         let mut c = serving(seed, Options::default());
-        c.big_percent = 0;
+        c.clients.big_percent = 0;
         c.crash(C, POWER);
         c.start_clients(2, 8, MS);
         c.run_for(500 * MS);
         c.restart(C);
-        let before = c.oracle.acknowledged;
+        let before = c.oracle().acknowledged;
         c.until_follows(A, C);
-        assert!(c.oracle.acknowledged > before, "clients were not held up");
+        assert!(c.oracle().acknowledged > before, "clients were not held up");
         c.stop_clients();
         c.conclude();
     }
@@ -252,13 +252,13 @@ fn write_during_resync() {
         for block in 0..30 {
             c.must_write(A, 0, block, 60);
         }
-        c.nodes[C].slow[which] = 300;
+        c.nodes[C].io.slow[which] = 300;
         c.restart(C);
         for block in 0..40 {
             let write = c.write(A, 0, block, 2);
             assert_eq!(c.outcome(write, 30 * MS), Some(Outcome::Done));
         }
-        c.nodes[C].slow[which] = 1;
+        c.nodes[C].io.slow[which] = 1;
         c.until_follows(A, C);
         c.conclude();
     }

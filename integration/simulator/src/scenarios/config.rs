@@ -15,7 +15,7 @@ fn a_longer_lease_applies_only_after_the_peers_have_received_it() {
     );
     c.nodes[A].config.lease_ms = 5000;
     c.isolate(A);
-    c.post(A, Happening::Config);
+    c.post(A, NodeEvent::Config);
     c.must_promote(B);
     assert!(!c.nodes[A].view.quorum, "{:?}", c.nodes[A].view);
     c.heal();
@@ -26,7 +26,7 @@ fn a_longer_lease_applies_only_after_the_peers_have_received_it() {
 fn a_longer_lease_is_requested_at_once() {
     let mut c = serving(2, Options::default());
     c.nodes[A].config.lease_ms = 5000;
-    c.post(A, Happening::Config);
+    c.post(A, NodeEvent::Config);
     assert!(c.run_until(20 * MS, |c| {
         let lease = c.nodes[A].view.lease_until.since(c.local(A, c.now));
         lease > 4 * SECOND
@@ -52,7 +52,7 @@ fn io_continues_while_nodes_have_different_lease_lengths() {
         let mut c = serving(seed, options);
         for &node in first {
             c.nodes[node].config.lease_ms = to_ms;
-            c.post(node, Happening::Config);
+            c.post(node, NodeEvent::Config);
         }
         let stops = |c: &Cluster| c.nodes[A].view.suspended != Suspended::No;
         let has_stopped = c.run_until(30 * SECOND, stops);
@@ -75,7 +75,7 @@ fn io_continues_while_the_lease_length_changes() {
         assert!(c.run_until(SECOND, |c| c.nodes[A].view.lease_until > beats));
         c.run_for(390 * MS);
         c.nodes[A].config.lease_ms = lease_ms;
-        c.post(A, Happening::Config);
+        c.post(A, NodeEvent::Config);
         let stops = |c: &Cluster| c.nodes[A].view.suspended != Suspended::No;
         assert!(!c.run_until(3 * SECOND, stops), "{lease_ms} ms");
         c.must_write(A, 0, 3, 2);

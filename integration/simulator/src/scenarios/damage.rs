@@ -6,8 +6,8 @@ use replicator::meta::superblock::copy_offset;
 use replicator::types::BLOCK_BYTES_U64;
 
 use super::*;
-use crate::disk::Fate;
-use crate::drive::{JOURNAL, STORE};
+use crate::model::disk::Fate;
+use crate::model::disk_queue::{JOURNAL, STORE};
 
 #[test]
 fn a_corrupt_superblock_copy_is_repaired_at_the_next_start() {
@@ -17,7 +17,7 @@ fn a_corrupt_superblock_copy_is_repaired_at_the_next_start() {
     for copy in [0, 3, 1, 2] {
         c.crash(B, true);
         let block = copy_offset(copy) / BLOCK_BYTES_U64;
-        c.nodes[B].disks.meta.rot(block, 4711);
+        c.nodes[B].disks.meta.flip_bit(block, 4711);
         c.restart(B);
         c.run_for(SECOND);
         assert!(c.superblock_is_settled(B), "copy {copy} is still damaged");
@@ -42,12 +42,12 @@ fn unreadable_old_records_affect_only_the_peer_that_needs_them() {
         // promotion.
         for block in 20..24 {
             if rotten {
-                c.nodes[A].disks.journal.rot(block, 4711);
+                c.nodes[A].disks.journal.flip_bit(block, 4711);
             } else {
-                c.nodes[A].disks.journal.spoil(block);
+                c.nodes[A].disks.journal.make_unreadable(block);
             }
         }
-        c.nodes[A].hurt = true;
+        c.nodes[A].damage.severe = true;
         c.restart(C);
         assert!(c.run_until(10 * SECOND, |c| c.is_too_far(A, C)));
         c.must_write(A, 0, 9, 1);
@@ -75,7 +75,7 @@ fn detects_loss_and_recovers(c: &mut Cluster, node: usize) -> bool {
 fn a_journal_that_loses_durable_writes_is_detected() {
     for seed in in_shard(0..20) {
         let mut c = serving(seed, Options::default());
-        c.nodes[C].hurt = true;
+        c.nodes[C].damage.severe = true;
         c.nodes[C].disks.journal.lies = true;
         for block in 0..10 {
             c.must_write(A, 0, block, 1);
@@ -84,7 +84,7 @@ fn a_journal_that_loses_durable_writes_is_detected() {
         // Only C loses power. Its journal keeps at most some of the writes.
         c.crash(C, true);
         let kept = c.nodes[C].disks.journal.written().count();
-        c.nodes[C].disks.journal.settle();
+        c.nodes[C].disks.journal.stop_lying();
         c.restart(C);
         let lost = !has_logged(&c, C, "up to record 1.11");
         assert!(
@@ -100,17 +100,17 @@ fn a_journal_that_loses_durable_writes_is_detected() {
 fn a_lost_or_misdirected_journal_write_is_detected() {
     for fate in [Fate::Lost, Fate::Stray(1), Fate::Stray(9), Fate::Stray(200)] {
         let mut c = serving(3, Options::default());
-        c.nodes[C].slow[STORE] = 20_000;
+        c.nodes[C].io.slow[STORE] = 20_000;
         for block in 0..5 {
             c.must_write(A, 0, block, 1);
         }
         c.until_caught_up(A);
-        c.nodes[C].next_fate[JOURNAL] = Some(fate);
+        c.nodes[C].io.next_fate[JOURNAL] = Some(fate);
         for block in 5..60 {
             c.must_write(A, 0, block, 1);
         }
         c.until_caught_up(A);
-        c.nodes[C].slow[STORE] = 1;
+        c.nodes[C].io.slow[STORE] = 1;
         c.crash(C, false);
         c.restart(C);
         assert!(detects_loss_and_recovers(&mut c, C), "{fate:?}");
@@ -138,7 +138,7 @@ fn a_stale_copy_that_matches_a_stale_checksum_is_rejected() {
         c.run_for(SECOND);
         c.crash(A, KILL);
         c.nodes[A].disks.sums = sums;
-        (c.nodes[A].hurt, c.nodes[A].sums_rotted) = (true, true);
+        (c.nodes[A].damage.severe, c.nodes[A].damage.sums) = (true, true);
         c.restart(A);
         let noticed = |c: &Cluster| has_logged(c, A, "checksum file is older than the metadata");
         assert!(c.run_until(5 * SECOND, noticed));
@@ -150,12 +150,12 @@ fn a_stale_copy_that_matches_a_stale_checksum_is_rejected() {
             repair: true,
             bytes_per_second: 0,
         };
-        c.nodes[C].slow[JOURNAL] = 60;
+        c.nodes[C].io.slow[JOURNAL] = 60;
         c.run_for(SECOND);
         assert_eq!(c.command(C, verify), Ok(()));
         c.must_promote(A);
         c.read_all(A);
-        c.nodes[C].slow[JOURNAL] = 1;
+        c.nodes[C].io.slow[JOURNAL] = 1;
         c.restart(B);
         c.conclude();
     }
@@ -165,7 +165,7 @@ fn a_stale_copy_that_matches_a_stale_checksum_is_rejected() {
 fn a_resync_skips_records_that_its_source_cannot_read() {
     for seed in 0..4 {
         let mut c = super::resync::resync_after_tenths(seed, 4 + seed * 4);
-        assert!(c.nodes[C].merges.is_none());
+        assert!(c.nodes[C].resync.merging.is_none());
         c.isolate(C);
         for block in 0..10 {
             c.must_write(A, 0, block, 1);
@@ -176,9 +176,9 @@ fn a_resync_skips_records_that_its_source_cannot_read() {
         let written = c.nodes[A].disks.journal.written();
         let written: Vec<u64> = written.map(|(b, _)| b).filter(|&b| b >= label).collect();
         for block in written {
-            c.nodes[A].disks.journal.spoil(block);
+            c.nodes[A].disks.journal.make_unreadable(block);
         }
-        c.nodes[A].hurt = true;
+        c.nodes[A].damage.severe = true;
         c.heal();
         c.until_follows(A, C);
         assert!(

@@ -4,7 +4,7 @@ use replicator::types::Seq;
 use replicator::view::Health;
 
 use super::*;
-use crate::drive::{JOURNAL, META, STORE};
+use crate::model::disk_queue::{JOURNAL, META, STORE};
 
 fn has_failed(c: &Cluster, node: usize) -> bool {
     c.nodes[node].view.failed
@@ -76,7 +76,7 @@ fn a_hung_disk_is_reported_by_its_node_and_by_the_primary() {
         let mut c = serving(3, Options::default());
         c.must_write(A, 0, 0, 12);
         c.until_caught_up(A);
-        c.nodes[C].hung_until[which] = c.now + 8 * SECOND;
+        c.nodes[C].io.hung_until[which] = c.now + 8 * SECOND;
         c.must_write(A, 0, 0, 12);
         let seen = |c: &Cluster| {
             c.nodes[C].view.disk_state == DiskState::Failed
@@ -103,8 +103,8 @@ fn a_store_that_hangs_in_its_first_apply_is_reported_as_failed() {
     assert_eq!(c.promote(A, 5 * SECOND), Ok(()));
     // Delay the superblock that records the committed floor, so that the first apply job includes
     // writes and not only the config.
-    c.nodes[C].hung_until[META] = c.now + SECOND;
-    c.nodes[C].hung_until[STORE] = c.now + 30 * SECOND;
+    c.nodes[C].io.hung_until[META] = c.now + SECOND;
+    c.nodes[C].io.hung_until[STORE] = c.now + 30 * SECOND;
     for _ in 0..100 {
         c.must_write(A, 0, 0, 12);
         c.run_for(20 * MS);
@@ -125,7 +125,7 @@ fn with_ack_all_a_hung_disk_stalls_writes_only_until_it_is_reported() {
     let mut c = serving(3, options);
     c.must_write(A, 0, 0, 12);
     c.until_caught_up(A);
-    c.nodes[C].hung_until[JOURNAL] = c.now + 20 * SECOND;
+    c.nodes[C].io.hung_until[JOURNAL] = c.now + 20 * SECOND;
     let first = c.write(A, 0, 0, 12);
     assert_eq!(
         c.outcome(first, SECOND),
@@ -150,7 +150,7 @@ fn disk_timeout() {
         let mut c = serving(4, Options::default());
         c.must_write(A, 0, 0, 12);
         c.until_caught_up(A);
-        c.nodes[node].hung_until[which] = c.now + 5 * SECOND;
+        c.nodes[node].io.hung_until[which] = c.now + 5 * SECOND;
         for block in 0..30 {
             let write = c.write(A, 0, block, 3);
             assert_eq!(c.outcome(write, 30 * MS), Some(Outcome::Done));
@@ -164,7 +164,7 @@ fn disk_timeout() {
     let mut c = serving(4, Options::default());
     c.must_write(A, 0, 0, 12);
     c.run_for(5 * SECOND); // Once applied, the blocks are read from the store.
-    c.nodes[A].hung_until[STORE] = c.now + 5 * SECOND;
+    c.nodes[A].io.hung_until[STORE] = c.now + 5 * SECOND;
     let read = c.read(A, 0, 3, 2);
     for block in 20..40 {
         let write = c.write(A, 0, block, 3);
@@ -177,7 +177,7 @@ fn disk_timeout() {
     let mut c = serving(5, Options::default());
     c.crash(C, POWER);
     c.must_write(A, 0, 0, 100);
-    c.nodes[C].hung_until[JOURNAL] = c.now + 5 * SECOND;
+    c.nodes[C].io.hung_until[JOURNAL] = c.now + 5 * SECOND;
     c.restart(C);
     c.run_for(SECOND);
     for block in 0..30 {
@@ -193,12 +193,12 @@ fn disk_timeout() {
 fn no_overlapping_write_overtakes_a_waiting_partial_write() {
     // If a later write overtook the partial write, the partial write would undo it after it was
     // acknowledged. That could even happen after the first client has disconnected.
-    let partial = crate::client::Kind::Write { owned: false };
+    let partial = crate::model::client::Kind::Write { owned: false };
     for first in [12..14, 10..14, 14..23] {
         let mut c = serving(4, Options::default());
         c.must_write(A, 0, 0, 12);
         c.run_for(5 * SECOND); // Once applied, the blocks are read from the store.
-        c.nodes[A].hung_until[STORE] = c.now + SECOND;
+        c.nodes[A].io.hung_until[STORE] = c.now + SECOND;
         let first = c.request(A, partial, 0, first);
         c.run_for(5 * MS);
         let later = c.write(A, 0, 3, 1);
@@ -228,9 +228,9 @@ fn a_read_across_many_batches_completes_with_little_memory_and_a_slow_store() {
         c.must_write(A, 0, 100 + round * 150, 150);
     }
     c.run_for(SECOND);
-    c.nodes[A].slow[STORE] = 3000;
+    c.nodes[A].io.slow[STORE] = 3000;
     c.must_write(A, 0, 50, 1);
-    let applies = |c: &Cluster| c.nodes[A].flights.values().any(|f| f.writes_to(STORE));
+    let applies = |c: &Cluster| c.nodes[A].io.flights.values().any(|f| f.writes_to(STORE));
     assert!(c.run_until(5 * SECOND, applies));
     for block in 0..20 {
         c.must_write(A, 0, block, 1);
@@ -253,8 +253,8 @@ fn a_partial_write_keeps_its_order_while_memory_is_exhausted() {
     // Block all commits, so that the Primary runs out of memory for new writes.
     c.cut(B, A);
     c.cut(C, A);
-    c.nodes[A].hung_until[STORE] = c.now + 100 * MS;
-    let partial = crate::client::Kind::Write { owned: false };
+    c.nodes[A].io.hung_until[STORE] = c.now + 100 * MS;
+    let partial = crate::model::client::Kind::Write { owned: false };
     let first = c.request(A, partial, 0, 13..14);
     c.run_for(MS);
     let mut ids = vec![first];
@@ -268,7 +268,7 @@ fn a_partial_write_keeps_its_order_while_memory_is_exhausted() {
     }
     c.run_for(5 * SECOND);
     let block = c.nodes[A].disks.stores[0].block(3).expect("it was written");
-    let stamps = crate::oracle::stamps_of_block(block, 3).expect("whole units");
+    let stamps = crate::model::content::stamps_of_block(block, 3).expect("whole units");
     assert_eq!(stamps, [stamps[0]; 4], "an older write overwrote the block");
     c.conclude();
 }
@@ -281,11 +281,11 @@ fn a_partial_write_is_not_starved_under_load() {
         let mut c = serving(seed, Options::default());
         (0..4).for_each(|n| c.must_write(A, 0, 150 * n, 150));
         c.run_for(5 * SECOND);
-        c.nodes[A].slow[STORE] = 30;
-        c.big_percent = 60;
+        c.nodes[A].io.slow[STORE] = 30;
+        c.clients.big_percent = 60;
         c.start_clients(3, 8, MS);
         c.run_for(2 * SECOND);
-        let (partial, began) = (crate::client::Kind::Write { owned: false }, c.now);
+        let (partial, began) = (crate::model::client::Kind::Write { owned: false }, c.now);
         let at = |n: u64| 60 * n + 13..60 * n + 14;
         let ids: Vec<_> = (0..8).map(|n| c.request(A, partial, 0, at(n))).collect();
         for id in ids {

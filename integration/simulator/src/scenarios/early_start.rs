@@ -3,7 +3,7 @@
 use replicator::io::AdminCommand;
 
 use super::*;
-use crate::client::Kind;
+use crate::model::client::Kind;
 
 fn early() -> Options {
     Options {

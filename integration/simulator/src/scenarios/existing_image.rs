@@ -5,8 +5,8 @@ use replicator::store::sums::{SumTable, Table};
 use replicator::types::*;
 
 use super::*;
-use crate::disks::Disks;
-use crate::volumes::STORES;
+use crate::model::disks::Disks;
+use crate::model::disks::STORES;
 
 impl Cluster {
     /// Recreates `node` with its stores as the resource's initial image (D5). The image is all
@@ -15,8 +15,7 @@ impl Cluster {
         assert!(!self.up(node));
         let config = self.nodes[node].config.clone();
         let incarnation = Incarnation(u128::from(self.rng.identity.next()) << 64 | 1);
-        self.checks.born(node, incarnation);
-        self.checks.begin_after(IMAGE.seq.0);
+        self.begin_with_image(node, incarnation, IMAGE.seq);
         let params = self.format_params(&config, incarnation, false);
         let (uuid, history) = (self.rng.identity.next(), self.rng.identity.next());
         let (uuid, history) = (ResourceUuid(uuid.into()), HistoryId(history.into()));
@@ -31,11 +30,11 @@ impl Cluster {
         }
         let mut page = vec![0; BLOCK_BYTES];
         while let Some(offset) = table.take_dirty(&mut page) {
-            disks.sums.hold(offset / BLOCK_BYTES_U64, page.clone());
+            disks.sums.preload(offset / BLOCK_BYTES_U64, page.clone());
         }
         self.nodes[node].disks = disks;
         // Most checksums stay unknown until their blocks are read.
-        self.nodes[node].sums_rotted = true;
+        self.nodes[node].damage.sums = true;
     }
 }
 

@@ -26,7 +26,7 @@ fn read_outcome(c: &mut Cluster, block: u64, blocks: u64) -> Option<Outcome> {
 /// Lets A's disk remap the bad blocks, waits until the node trusts the disk again, and runs the
 /// final checks.
 fn finish(mut c: Cluster) {
-    c.nodes[A].disks.stores[0].renew();
+    c.nodes[A].disks.stores[0].replace_worn();
     c.run_for(61 * SECOND);
     c.conclude();
 }
@@ -67,7 +67,7 @@ fn a_partial_write_to_an_unreadable_block_keeps_the_rest_of_the_block() {
         // Both ends of the write lie in unreadable blocks.
         let write = c.request(
             A,
-            crate::client::Kind::Write { owned: false },
+            crate::model::client::Kind::Write { owned: false },
             0,
             3 * 4 + 1..5 * 4 + 3,
         );
@@ -110,7 +110,7 @@ fn a_cached_repair_copy_does_not_hide_a_newer_write() {
             let read = c.read(A, 0, 0, 8);
             let part = c.request(
                 A,
-                crate::client::Kind::Write { owned: true },
+                crate::model::client::Kind::Write { owned: true },
                 0,
                 3 * 4 + 1..3 * 4 + 2,
             );

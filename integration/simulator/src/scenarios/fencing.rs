@@ -2,7 +2,7 @@
 //! refused. Data nodes are numbered before witnesses.
 
 use super::*;
-use crate::drive::{META, STORE};
+use crate::model::disk_queue::{META, STORE};
 
 impl Cluster {
     fn fail_over(&mut self, node: usize) -> AdminResult {
@@ -240,8 +240,8 @@ fn a_failover_promotes_the_node_with_the_newest_log() {
 #[test]
 fn a_failover_does_not_promote_an_inconsistent_node() {
     let mut c = super::invalidate::without_room(17);
-    c.nodes[C].slow[STORE] = 1000;
-    assert!(c.run_until(10 * SECOND, |c| c.nodes[C].in_place));
+    c.nodes[C].io.slow[STORE] = 1000;
+    assert!(c.run_until(10 * SECOND, |c| c.nodes[C].resync.in_place));
     assert_eq!(c.fence(A, B, 4 * SECOND), Ok(()));
     c.must_demote(A);
     c.crash(A, POWER);
@@ -252,7 +252,7 @@ fn a_failover_does_not_promote_an_inconsistent_node() {
     assert_eq!(c.unfence(B, B), Ok(()));
     assert_eq!(c.fail_over(C), Ok(()));
     assert_eq!(c.primary(), Some(B));
-    c.nodes[C].slow[STORE] = 1;
+    c.nodes[C].io.slow[STORE] = 1;
     c.restart_and_catch_up(B, A);
     c.until_follows(B, C);
     c.conclude();
@@ -370,7 +370,7 @@ fn fencing_and_invalidating_exclude_each_other() {
     let missed = c.answer(fence, 3 * SECOND).expect("an answer");
     assert!(is_no_quorum(&missed), "{missed:?}");
     // Delay the superblock write that replaces C's incarnation.
-    c.nodes[C].hung_until[META] = c.now + 3 * SECOND;
+    c.nodes[C].io.hung_until[META] = c.now + 3 * SECOND;
     let begun = c.admin(C, invalidate);
     c.run_for(10 * MS);
     for refused in [c.fence(C, A, SECOND), c.fail_over(C)] {
@@ -388,7 +388,7 @@ fn a_node_cannot_fence_during_its_forced_promotion() {
     c.until_caught_up(A);
     c.isolate(C);
     c.run_for(2 * SECOND);
-    c.nodes[C].hung_until[META] = c.now + 3 * SECOND;
+    c.nodes[C].io.hung_until[META] = c.now + 3 * SECOND;
     let forced = c.force(C, 8 * SECOND);
     c.run_for(10 * MS);
     for refused in [c.fence(C, A, SECOND), c.fail_over(C)] {

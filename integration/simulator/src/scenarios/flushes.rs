@@ -10,17 +10,17 @@ use replicator::meta::superblock::Resync;
 use super::invalidate::without_room;
 use super::resync::past_the_journal;
 use super::*;
-use crate::disk::ENOSPC;
-use crate::drive::{STAGE, STORE, SUMS};
+use crate::model::disk::ENOSPC;
+use crate::model::disk_queue::{STAGE, STORE, SUMS};
 
 /// Makes the next flush of this kind of disk fail with ENOSPC, and waits until it has failed.
 fn fail_next_flush(c: &mut Cluster, node: usize, kind: usize) {
-    c.nodes[node].next_flush[kind] = Some(DiskError::Os(ENOSPC));
-    assert!(c.run_until(20 * SECOND, |c| c.nodes[node].next_flush[kind].is_none()));
+    c.nodes[node].io.next_flush[kind] = Some(DiskError::Os(ENOSPC));
+    assert!(c.run_until(20 * SECOND, |c| c.nodes[node].io.next_flush[kind].is_none()));
 }
 
 fn until_flushing(c: &mut Cluster, kind: usize) {
-    let flushes = |c: &Cluster| c.nodes[C].flights.values().any(|f| f.flushes(kind));
+    let flushes = |c: &Cluster| c.nodes[C].io.flights.values().any(|f| f.flushes(kind));
     assert!(c.run_until(20 * SECOND, flushes));
 }
 
@@ -32,9 +32,9 @@ fn resync_mark(c: &Cluster) -> Option<Resync> {
 /// its resync writes.
 fn resyncing(seed: u64, in_place: bool) -> (Cluster, usize) {
     let mut c = without_room(seed);
-    c.nodes[C].stage_full = in_place;
+    c.nodes[C].io.stage_full = in_place;
     if in_place {
-        assert!(c.run_until(10 * SECOND, |c| c.nodes[C].in_place));
+        assert!(c.run_until(10 * SECOND, |c| c.nodes[C].resync.in_place));
     }
     (c, if in_place { STORE } else { STAGE })
 }
@@ -45,7 +45,7 @@ fn a_merge_starts_over_after_each_failed_flush() {
     for (seed, kinds) in (0..16).zip(failures.into_iter().cycle()) {
         let mut c = past_the_journal(seed, Options::default());
         c.restart(C);
-        assert!(c.run_until(10 * SECOND, |c| c.nodes[C].merges.is_some()));
+        assert!(c.run_until(10 * SECOND, |c| c.nodes[C].resync.merging.is_some()));
         let sent = c.sent(A, C);
         for &kind in kinds {
             fail_next_flush(&mut c, C, kind);
@@ -69,7 +69,7 @@ fn a_merge_starts_over_after_a_failed_flush_and_a_crash() {
     for seed in 0..6 {
         let mut c = past_the_journal(seed, Options::default());
         c.restart(C);
-        assert!(c.run_until(10 * SECOND, |c| c.nodes[C].merges.is_some()));
+        assert!(c.run_until(10 * SECOND, |c| c.nodes[C].resync.merging.is_some()));
         fail_next_flush(&mut c, C, if seed < 4 { STORE } else { SUMS });
         c.run_for(SECOND);
         c.crash(C, if seed % 2 == 0 { POWER } else { KILL });
@@ -123,7 +123,7 @@ fn a_failed_flush_of_new_room_refuses_the_resize() {
     for (seed, kind) in (0..).zip([STORE, SUMS, STORE, SUMS]) {
         let mut c = at_rest(seed, Options::default());
         let admitted = c.nodes[A].view.admitted;
-        c.nodes[C].next_flush[kind] = Some(DiskError::Os(ENOSPC));
+        c.nodes[C].io.next_flush[kind] = Some(DiskError::Os(ENOSPC));
         let refused = c.resize_and_wait(A, 2000);
         let reason = "cat: operating system error 28";
         assert!(is_failure(&refused, reason), "{refused:?}");
@@ -152,11 +152,11 @@ fn in_long_resync(seed: u64, in_place: bool) -> (Cluster, usize) {
     }
     c.run_for(SECOND);
     let data = if in_place { STORE } else { STAGE };
-    c.nodes[C].stage_full = in_place;
+    c.nodes[C].io.stage_full = in_place;
     // The source reads one request at a time, so its slow store paces the resync.
-    c.nodes[A].slow[STORE] = 150;
+    c.nodes[A].io.slow[STORE] = 150;
     c.restart(C);
-    assert!(c.run_until(10 * SECOND, |c| c.nodes[C].in_place == in_place));
+    assert!(c.run_until(10 * SECOND, |c| c.nodes[C].resync.in_place == in_place));
     (c, data)
 }
 
@@ -174,7 +174,7 @@ fn cut_power_during_save(c: &mut Cluster, data: usize, cut: CutAt) {
     let data_flush = c.pause_disk(C, |f| f.flushes(data));
     let mark = resync_mark(c);
     let touches_table = |c: &Cluster| {
-        let mut flights = c.nodes[C].flights.values();
+        let mut flights = c.nodes[C].io.flights.values();
         flights.any(|f| f.writes_to(SUMS) || f.flushes(SUMS))
     };
     let is_early = c.run_until(20 * MS, touches_table);
@@ -212,7 +212,7 @@ fn a_save_flushes_the_data_then_the_table_and_survives_a_power_cut_in_between() 
         }
         cut_power_during_save(&mut c, data, cut);
         assert!(resync_mark(&c).is_none_or(|mark| !mark.merging), "{seed}");
-        c.nodes[A].slow[STORE] = 1;
+        c.nodes[A].io.slow[STORE] = 1;
         c.restart(C);
         c.assert_same_data(A, C);
     }

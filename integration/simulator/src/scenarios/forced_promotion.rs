@@ -6,7 +6,7 @@ use replicator::view::{ConnectionState, Health};
 
 use super::resync::fill_the_journal;
 use super::*;
-use crate::drive::{STAGE, STORE};
+use crate::model::disk_queue::{STAGE, STORE};
 
 /// Forces the promotion of `node` and waits for the result.
 pub(super) fn force_and_wait(c: &mut Cluster, node: usize) -> AdminResult {
@@ -91,7 +91,7 @@ fn a_node_of_the_old_history_can_join_only_after_invalidation() {
         "{refused:?}"
     );
     assert!(!c.is_connected(A, B), "it has its data still");
-    c.nodes[B].renews = true;
+    c.nodes[B].resync.invalidating = true;
     let (deadline, insists) = (c.deadline(B, SECOND), true);
     let invalidated = c.command(B, AdminCommand::Invalidate { deadline, insists });
     assert_eq!(invalidated, Ok(()));
@@ -176,8 +176,8 @@ fn e_joining_slowly(seed: u64) -> Cluster {
 }
 
 fn slow_down(c: &mut Cluster, times: u64) {
-    c.nodes[E].slow[STORE] = times;
-    c.nodes[E].slow[STAGE] = times;
+    c.nodes[E].io.slow[STORE] = times;
+    c.nodes[E].io.slow[STAGE] = times;
 }
 
 #[test]
@@ -204,7 +204,7 @@ fn a_node_that_was_joining_a_lost_history_can_be_invalidated() {
     slow_down(&mut c, 1);
     c.heal();
     until_stand_alone(&mut c, A, E);
-    c.nodes[E].renews = true;
+    c.nodes[E].resync.invalidating = true;
     let (deadline, insists) = (c.deadline(E, SECOND), true);
     let invalidated = c.command(E, AdminCommand::Invalidate { deadline, insists });
     assert_eq!(invalidated, Ok(()));
@@ -239,11 +239,11 @@ fn uncommitted_records_join_the_new_history_and_are_reported() {
     c.isolate(A);
     let id = c.write(A, 0, 7, 2);
     c.run_for(4 * SECOND);
-    assert_eq!(c.outcomes.get(&id), None);
+    assert_eq!(c.clients.outcomes.get(&id), None);
     let (durable, committed) = c.log_ends(A);
     assert!(durable > committed);
     assert_eq!(force_and_wait(&mut c, A), Ok(()));
-    assert_eq!(c.outcomes.get(&id), Some(&Outcome::Dropped));
+    assert_eq!(c.clients.outcomes.get(&id), Some(&Outcome::Dropped));
     assert!(has_logged(&c, A, "may not have been committed"));
     assert!(c.log_ends(A).1 > durable);
     c.must_promote(B);
@@ -268,7 +268,7 @@ fn a_crash_during_a_forced_promotion_leaves_exactly_one_history() {
         c.run_for(seed * 40 * US);
         c.crash(node, POWER);
         c.restart(node);
-        alone += u64::from(c.is_exile(node));
+        alone += u64::from(c.is_forked(node));
         c.heal();
         c.run_for(SECOND);
         c.conclude();
@@ -283,11 +283,11 @@ fn a_crash_during_a_forced_promotion_leaves_exactly_one_history() {
 fn a_node_with_a_damaged_journal_can_be_forced() {
     let mut c = serving(5, of_nodes(3));
     // Hang the store, so that the superblock lists acknowledged records that are not applied.
-    c.nodes[A].hung_until[STORE] = c.now + 9 * SECOND;
+    c.nodes[A].io.hung_until[STORE] = c.now + 9 * SECOND;
     c.must_write(A, 0, 3, 2);
     c.run_for(SECOND);
     c.crash(A, POWER);
-    c.nodes[A].hung_until[STORE] = 0;
+    c.nodes[A].io.hung_until[STORE] = 0;
     c.crash(C, POWER);
     let newest = c.nodes[A].disks.journal.written().map(|(b, _)| b).max();
     c.corrupt_journal(A, newest.expect("records") * BLOCK_BYTES_U64);
@@ -309,7 +309,7 @@ fn force_is_refused_beside_a_primary_and_on_nodes_without_data() {
     let mut c = serving(6, of_nodes(3));
     assert!(is_other_primary(&force_and_wait(&mut c, B)));
     assert_eq!(force_and_wait(&mut c, A), Ok(()));
-    assert!(!c.is_exile(A) && !c.is_exile(B));
+    assert!(!c.is_forked(A) && !c.is_forked(B));
     c.must_write(A, 0, 3, 2);
     c.conclude();
     // The node is blank.
@@ -418,7 +418,7 @@ fn a_second_forced_promotion_first_applies_the_records_of_the_original_history()
     for seed in 0..3 {
         let mut c = at_rest(seed, Options::default());
         let original = superblock(&c).history;
-        c.nodes[C].hung_until[STORE] = c.now + 1500 * MS;
+        c.nodes[C].io.hung_until[STORE] = c.now + 1500 * MS;
         c.must_write(A, 0, 50, 4);
         c.until_caught_up(A);
         c.crash(A, KILL);

@@ -4,7 +4,7 @@
 
 use super::invalidate::is_inconsistent;
 use super::*;
-use crate::disk::Disk;
+use crate::model::disk::Disk;
 
 fn blank() -> Disk {
     Disk::with(false, &[])
@@ -14,7 +14,7 @@ fn blank() -> Disk {
 fn replace_store(c: &mut Cluster, node: usize, volume: usize, by: Disk) -> Disk {
     assert!(!c.up(node));
     let n = &mut c.nodes[node];
-    n.replaced |= 1 << volume;
+    n.damage.replaced_stores |= 1 << volume;
     std::mem::replace(&mut n.disks.stores[volume], by)
 }
 
@@ -72,7 +72,7 @@ fn a_node_catches_up_normally_once_its_own_store_is_back() {
         c.run_for(SECOND);
         c.crash(C, KILL);
         replace_store(&mut c, C, volume, own);
-        c.nodes[C].replaced = 0;
+        c.nodes[C].damage.replaced_stores = 0;
         let before = c.sent(A, C);
         c.restart_and_catch_up(A, C);
         let got = c.sent(A, C) - before;

@@ -6,12 +6,13 @@ use replicator::view::{ConnectionState, DiskState, PeerView};
 use replicator::wire::frame::{Frame, VerifyFrame};
 
 use super::verify::{VERIFY, run_verification};
-use crate::client::Kind;
-use crate::disk::{Block, EIO, Fate, block_at};
-use crate::drive::{Flight, JOURNAL, STORE};
-use crate::harness::*;
-use crate::net::{FrameKind, Snag, Then};
-use crate::oracle::UNITS_PER_BLOCK;
+use crate::model::block::Block;
+use crate::model::client::Kind;
+use crate::model::content::UNITS_PER_BLOCK;
+use crate::model::disk::{EIO, Fate, block_at};
+use crate::model::disk_queue::{Flight, JOURNAL, STORE};
+use crate::model::net::{FrameKind, Snag, Then};
+use crate::world::*;
 
 pub(super) const A: usize = 0;
 pub(super) const B: usize = 1;
@@ -209,19 +210,22 @@ impl Cluster {
 
     /// Makes the next write to the journal of `node` fail with EIO.
     pub(super) fn fail_next_journal_write(&mut self, node: usize) {
-        self.nodes[node].next_fate[JOURNAL] = Some(Fate::Fails(DiskError::Os(EIO)));
+        self.nodes[node].io.next_fate[JOURNAL] = Some(Fate::Fails(DiskError::Os(EIO)));
     }
 
     /// Makes the next write to a store of `node` fail with EIO.
     pub(super) fn fail_next_store_write(&mut self, node: usize) {
-        self.nodes[node].next_fate[STORE] = Some(Fate::Fails(DiskError::Os(EIO)));
+        self.nodes[node].io.next_fate[STORE] = Some(Fate::Fails(DiskError::Os(EIO)));
     }
 
     /// Flips a bit in the journal block at byte `offset` of a stopped node.
     pub(super) fn corrupt_journal(&mut self, node: usize, offset: u64) {
         assert!(!self.up(node));
-        self.nodes[node].hurt = true;
-        self.nodes[node].disks.journal.rot(block_at(offset), 617);
+        self.nodes[node].damage.severe = true;
+        self.nodes[node]
+            .disks
+            .journal
+            .flip_bit(block_at(offset), 617);
     }
 
     /// Waits until the peers of `primary` have its whole log.
@@ -301,26 +305,26 @@ impl Cluster {
     /// Waits until `node` has matching disk operations in flight, and keeps them from completing.
     /// Unlike with a hung disk, all its other operations complete as usual.
     pub(super) fn pause_disk(&mut self, node: usize, matches: impl Fn(&Flight) -> bool) -> Paused {
-        let is_in_flight = |c: &Cluster| c.nodes[node].flights.values().any(&matches);
+        let is_in_flight = |c: &Cluster| c.nodes[node].io.flights.values().any(&matches);
         let started = self.run_until(20 * SECOND, is_in_flight);
         assert!(started, "the expected disk operation was never started");
         // Under a new id, an operation misses the completion event that was scheduled for it.
         let mut ids = Vec::new();
-        for (mut id, flight) in std::mem::take(&mut self.nodes[node].flights) {
+        for (mut id, flight) in std::mem::take(&mut self.nodes[node].io.flights) {
             if matches(&flight) {
                 id = self.next_id();
                 ids.push(id);
             }
-            self.nodes[node].flights.insert(id, flight);
+            self.nodes[node].io.flights.insert(id, flight);
         }
         Paused { node, ids }
     }
 
     /// Completes paused operations. The node handles the results in its next turn.
     pub(super) fn resume_disk(&mut self, paused: Paused) {
-        let (node, life) = (paused.node, self.nodes[paused.node].life);
+        let (node, boot) = (paused.node, self.nodes[paused.node].boot);
         for id in paused.ids {
-            self.flight_ends(node, life, id);
+            self.complete_disk_op(node, boot, id);
         }
     }
 
@@ -331,10 +335,9 @@ impl Cluster {
     pub(super) fn assert_same_data(&mut self, primary: usize, node: usize) {
         self.until_follows(primary, node);
         let is_applied = |c: &Cluster| {
-            [primary, node]
-                .map(|n| &c.nodes[n])
-                .iter()
-                .all(|n| n.merges.is_none() && n.view.applied == c.nodes[primary].view.admitted)
+            [primary, node].map(|n| &c.nodes[n]).iter().all(|n| {
+                n.resync.merging.is_none() && n.view.applied == c.nodes[primary].view.admitted
+            })
         };
         assert!(self.run_until(20 * SECOND, is_applied));
         let zero = Block::zero();

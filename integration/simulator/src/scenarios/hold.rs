@@ -7,9 +7,9 @@ use replicator::io::AdminCommand;
 use replicator::view::{Health, Suspended};
 
 use super::*;
-use crate::client::Kind;
-use crate::drive::STORE;
-use crate::oracle::UNITS_PER_BLOCK;
+use crate::model::client::Kind;
+use crate::model::content::UNITS_PER_BLOCK;
+use crate::model::disk_queue::STORE;
 
 impl Cluster {
     fn begin_suspend(&mut self, node: usize, time: u64) -> u64 {
@@ -98,7 +98,7 @@ fn suspend_io_bdev_freeze() {
         assert_eq!(c.outcome(flush, SECOND), Some(Outcome::Done));
         // A repeated `suspend-io` succeeds and changes nothing.
         assert_eq!(c.suspend(A, SECOND), Ok(()));
-        assert!(held.iter().all(|id| !c.outcomes.contains_key(id)));
+        assert!(held.iter().all(|id| !c.clients.outcomes.contains_key(id)));
         assert_eq!(c.resume(A), Ok(()));
         for id in held {
             assert_eq!(c.outcome(id, SECOND), Some(Outcome::Done));
@@ -134,7 +134,7 @@ fn a_slow_local_store_fails_a_hold_but_a_slow_peer_does_not() {
     for slow in [A, B] {
         let mut c = serving(7, Options::default());
         c.must_write(A, 0, 0, 60);
-        c.nodes[slow].hung_until[STORE] = c.now + 4 * SECOND;
+        c.nodes[slow].io.hung_until[STORE] = c.now + 4 * SECOND;
         let held = c.begin_suspend(A, SECOND);
         c.run_for(100 * MS);
         let write = c.write(A, 0, 3, 1);
@@ -163,7 +163,7 @@ fn a_known_bad_block_is_repaired_and_flushed_before_a_hold_completes() {
         c.until_caught_up(A);
         c.run_for(SECOND);
         for block in [3, 9] {
-            c.nodes[A].disks.stores[0].rot(block, 4711);
+            c.nodes[A].disks.stores[0].flip_bit(block, 4711);
         }
         let read = c.read(A, 0, 0, 12);
         // Give the read time to find the bad blocks before the hold begins.
@@ -259,7 +259,7 @@ fn only_a_primary_with_a_majority_holds_writes() {
     assert_eq!(c.outcome(write, SECOND), None);
     // `resume-io` cancels a hold that is not complete yet.
     assert_eq!(c.resume(A), Ok(()));
-    c.nodes[A].hung_until[STORE] = c.now + SECOND;
+    c.nodes[A].io.hung_until[STORE] = c.now + SECOND;
     c.must_write(A, 0, 3, 1);
     let begun = c.begin_suspend(A, 8 * SECOND);
     c.run_for(50 * MS);
@@ -303,7 +303,7 @@ fn a_second_hold_starts_afresh_however_the_first_one_ended() {
         for slow in [A, B] {
             let mut c = at_rest(1, Options::default());
             if let End::TimedOut = end {
-                c.nodes[A].hung_until[STORE] = c.now + 500 * MS;
+                c.nodes[A].io.hung_until[STORE] = c.now + 500 * MS;
                 c.must_write(A, 0, 3, 2);
                 assert!(is_failure(&c.suspend(A, 100 * MS), "timed out"));
                 c.run_for(SECOND);
@@ -319,7 +319,7 @@ fn a_second_hold_starts_afresh_however_the_first_one_ended() {
                     c.until_caught_up(A);
                 }
             }
-            c.nodes[slow].hung_until[STORE] = c.now + SECOND;
+            c.nodes[slow].io.hung_until[STORE] = c.now + SECOND;
             c.must_write(A, 0, 50, 4);
             let second = c.begin_suspend(A, 5 * SECOND);
             let held = c.write(A, 0, 60, 1);

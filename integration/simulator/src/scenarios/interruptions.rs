@@ -6,7 +6,7 @@ use replicator::store::sums::{self, Table};
 use replicator::types::{BLOCK_BYTES_U64, Seq};
 
 use super::*;
-use crate::drive::{KINDS, STAGE};
+use crate::model::disk_queue::{KINDS, STAGE};
 
 /// Returns a cluster in which C missed some writes and has just restarted.
 fn catching_up(seed: u64) -> Cluster {
@@ -96,8 +96,8 @@ fn resync_interrupt_variants() {
             for busy in [false, true] {
                 for offset in [0, 4, 15] {
                     let mut c = catching_up(way * 10 + offset);
-                    c.big_percent = 0;
-                    c.nodes[C].slow[0] = 10;
+                    c.clients.big_percent = 0;
+                    c.nodes[C].io.slow[0] = 10;
                     if busy {
                         c.start_clients(2, 3, 10 * MS);
                     }
@@ -128,7 +128,7 @@ fn resync_interrupt_conflict() {
     // breaks at batches and at acknowledgements.
     for seed in 0..10 {
         let mut c = catching_up(seed);
-        c.nodes[C].slow = [5, 100, 5, 5, 5];
+        c.nodes[C].io.slow = [5, 100, 5, 5, 5];
         for round in 0..5 {
             if round % 2 == 0 {
                 c.break_before(A, C, APPEND);
@@ -140,7 +140,7 @@ fn resync_interrupt_conflict() {
             }
             c.until_intercepted();
         }
-        c.nodes[C].slow = [1; KINDS];
+        c.nodes[C].io.slow = [1; KINDS];
         c.until_follows(A, C);
         c.crash(A, POWER);
         c.finish_on(C);
@@ -191,7 +191,7 @@ fn resync_target_promote() {
     // promotion succeeds at any point of the catch-up, and first fetches the missing records.
     for offset in in_shard(0..30) {
         let mut c = catching_up(offset);
-        c.nodes[C].slow[0] = 20;
+        c.nodes[C].io.slow[0] = 20;
         c.run_until(SECOND, |c| c.is_connected(C, A));
         c.run_for(offset * MS);
         let refused = c.promote(C, SECOND);
@@ -276,12 +276,12 @@ fn switch_sync_source() {
         c.restart(D);
         c.restart(E);
         c.run_until(SECOND, |c| c.nodes[E].view.primary == Some(node_id(A)));
-        c.nodes[E].slow[0] = 300;
+        c.nodes[E].io.slow[0] = 300;
         c.until_follows(A, D);
         assert_eq!(c.nodes[E].view.disk_state, DiskState::Outdated);
         c.crash(A, POWER);
         c.must_promote(D);
-        c.nodes[E].slow[0] = 1;
+        c.nodes[E].io.slow[0] = 1;
         c.until_follows(D, E);
         assert!(c.sent(D, E) > 0);
         c.read_all(D);
@@ -363,7 +363,7 @@ fn progress_lost_with_a_stage_table_page_stays_lost_after_a_second_restart() {
             c.must_write(A, 0, 20 + round * 150, 150);
         }
         c.run_for(SECOND);
-        c.nodes[C].slow[STAGE] = 5000;
+        c.nodes[C].io.slow[STAGE] = 5000;
         c.restart(C);
         // Each save writes the first page of the stage table, and the later pages that the resync
         // has reached.
@@ -380,7 +380,7 @@ fn progress_lost_with_a_stage_table_page_stays_lost_after_a_second_restart() {
         let sizes = [12_000 * BLOCK_BYTES_U64];
         let mut areas = sums::areas(Table::Staged, sizes.into_iter());
         let (first, _) = areas.next().expect("one volume");
-        c.nodes[C].disks.sums.rot(first / BLOCK_BYTES_U64, 700);
+        c.nodes[C].disks.sums.flip_bit(first / BLOCK_BYTES_U64, 700);
         c.restart(C);
         // C has lost its progress for these blocks, so it does not stage these writes.
         for round in 5..20 {
@@ -389,7 +389,7 @@ fn progress_lost_with_a_stage_table_page_stays_lost_after_a_second_restart() {
         let saved = |c: &Cluster| mark_of(c).is_some_and(|m| m.staged.seq > before);
         assert!(c.run_until(60 * SECOND, saved), "{seed}");
         c.crash(C, KILL);
-        c.nodes[C].slow[STAGE] = 1;
+        c.nodes[C].io.slow[STAGE] = 1;
         c.restart(C);
         c.until_follows(A, C);
         c.run_for(SECOND);

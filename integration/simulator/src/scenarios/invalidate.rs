@@ -7,8 +7,8 @@ use replicator::types::{BLOCK_BYTES_U64, Seq};
 use replicator::view::{Membership, ReplicationState};
 
 use super::*;
-use crate::disk::{ENOSPC, Fate};
-use crate::drive::{META, STORE, SUMS};
+use crate::model::disk::{ENOSPC, Fate};
+use crate::model::disk_queue::{META, STORE, SUMS};
 use crate::rng::Rng;
 
 fn replace(c: &mut Cluster, node: usize, peer: usize) -> AdminResult {
@@ -33,7 +33,7 @@ pub(super) fn without_room(seed: u64) -> Cluster {
         c.must_write(A, 0, 20 + round % 5 * 50, 150);
     }
     c.run_for(SECOND);
-    c.nodes[C].stage_full = true;
+    c.nodes[C].io.stage_full = true;
     c.restart(C);
     c
 }
@@ -46,8 +46,8 @@ pub(super) fn is_inconsistent(c: &Cluster, node: usize) -> bool {
 pub(super) fn a_resync_in_place_is_inconsistent_until_it_completes() {
     for seed in 0..4 {
         let mut c = without_room(seed);
-        c.nodes[C].slow[STORE] = 50;
-        assert!(c.run_until(10 * SECOND, |c| c.nodes[C].in_place
+        c.nodes[C].io.slow[STORE] = 50;
+        assert!(c.run_until(10 * SECOND, |c| c.nodes[C].resync.in_place
             && is_inconsistent(c, C)));
         assert!(c.run_until(SECOND, |c| c.peer_disk(A, C) == DiskState::Inconsistent));
         assert!(c.nodes[C].view.health_reason.contains("Inconsistent"));
@@ -60,9 +60,9 @@ pub(super) fn a_resync_in_place_is_inconsistent_until_it_completes() {
             Some(Err(AdminError::NoData(_)))
         ));
         c.nodes[C].forced = false;
-        c.nodes[C].slow[STORE] = 1;
+        c.nodes[C].io.slow[STORE] = 1;
         c.until_follows(A, C);
-        assert!(!c.nodes[C].in_place);
+        assert!(!c.nodes[C].resync.in_place);
         c.crash(A, POWER);
         c.finish_on(C);
     }
@@ -85,9 +85,9 @@ fn a_resync_in_place_keeps_a_journal_that_was_never_applied() {
     for round in 0..40 {
         c.must_write(A, 0, 20 + round % 5 * 50, 150);
     }
-    c.nodes[C].stage_full = true;
+    c.nodes[C].io.stage_full = true;
     c.restart(C);
-    assert!(c.run_until(10 * SECOND, |c| c.nodes[C].in_place));
+    assert!(c.run_until(10 * SECOND, |c| c.nodes[C].resync.in_place));
     c.crash(C, POWER);
     c.restart(C);
     c.until_follows(A, C);
@@ -98,8 +98,8 @@ fn a_resync_in_place_keeps_a_journal_that_was_never_applied() {
 fn a_resync_in_place_survives_a_crash_at_any_time() {
     for tenths in in_shard(0..40) {
         let mut c = without_room(tenths);
-        c.nodes[C].slow[STORE] = 3;
-        assert!(c.run_until(10 * SECOND, |c| c.nodes[C].in_place));
+        c.nodes[C].io.slow[STORE] = 3;
+        assert!(c.run_until(10 * SECOND, |c| c.nodes[C].resync.in_place));
         c.run_for(tenths * 500 * US);
         c.crash(C, tenths % 2 == 0);
         let source = if tenths % 3 == 0 {
@@ -120,7 +120,7 @@ fn a_resync_in_place_survives_a_crash_at_any_time() {
 fn blocks_opened_for_a_lost_record_get_their_checksums_back() {
     for seed in 0..4 {
         let mut c = without_room(seed);
-        assert!(c.run_until(10 * SECOND, |c| c.nodes[C].in_place));
+        assert!(c.run_until(10 * SECOND, |c| c.nodes[C].resync.in_place));
         // Before C asks which groups changed, A admits a write to a group that is current on C. No
         // other node gets that record.
         c.crash(B, POWER);
@@ -169,16 +169,16 @@ fn streamed_blocks_are_not_bad_after_a_gap_in_the_stream() {
             c.must_write(A, 0, 20 + round * 150, 150);
         }
         c.run_for(SECOND);
-        c.nodes[C].stage_full = true;
-        c.nodes[C].slow[STORE] = 10;
+        c.nodes[C].io.stage_full = true;
+        c.nodes[C].io.slow[STORE] = 10;
         c.restart(C);
-        assert!(c.run_until(10 * SECOND, |c| c.nodes[C].in_place));
+        assert!(c.run_until(10 * SECOND, |c| c.nodes[C].resync.in_place));
         c.run_for(seed * 5 * MS);
         // C's copy of this group is current, so the write reaches C through the record stream.
         c.must_write(A, 0, 5800, 2);
         let written = |c: &Cluster| c.nodes[C].disks.stores[0].block(5800).is_some();
         assert!(c.run_until(5 * SECOND, written));
-        if !c.nodes[C].in_place {
+        if !c.nodes[C].resync.in_place {
             continue;
         }
         halfway += 1;
@@ -208,7 +208,7 @@ fn records_acknowledged_right_after_a_resync_are_not_sent_again() {
         // C reports its new log, and immediately acknowledges the records that were in flight. A
         // receives both frames together, when those records are in its journal but no longer in
         // memory.
-        c.nodes[C].slow[META] = 20;
+        c.nodes[C].io.slow[META] = 20;
         c.hold(C, A, REPORT);
         let whole = |c: &Cluster| has_logged(c, C, "resync: the stores are up to date");
         assert!(c.run_until(20 * SECOND, whole));
@@ -224,11 +224,11 @@ fn records_acknowledged_right_after_a_resync_are_not_sent_again() {
 #[test]
 fn an_inconsistent_node_still_votes() {
     let mut c = without_room(3);
-    c.nodes[C].slow[STORE] = 300;
-    assert!(c.run_until(10 * SECOND, |c| c.nodes[C].in_place));
+    c.nodes[C].io.slow[STORE] = 300;
+    assert!(c.run_until(10 * SECOND, |c| c.nodes[C].resync.in_place));
     c.crash(A, POWER);
     c.must_promote(B);
-    c.nodes[C].slow[STORE] = 1;
+    c.nodes[C].io.slow[STORE] = 1;
     c.must_write(B, 0, 3, 2);
     c.until_follows(B, C);
     c.conclude();
@@ -242,10 +242,10 @@ fn an_invalidated_node_rejoins_automatically_and_receives_only_differences() {
         c.must_write(A, 1, 3, 20);
         c.until_caught_up(A);
         c.run_for(SECOND);
-        let incarnation = c.checks.life_of(C);
+        let incarnation = c.incarnation(C);
         let before = c.sent(A, C);
         assert_eq!(c.invalidate(C, false), Ok(()));
-        assert_ne!(c.checks.life_of(C), incarnation);
+        assert_ne!(c.incarnation(C), incarnation);
         assert!(is_inconsistent(&c, C));
         c.until_follows(A, C);
         let got = c.sent(A, C) - before;
@@ -283,7 +283,7 @@ fn invalidate_without_a_primary_needs_force() {
     c.run_for(SECOND);
     let refused = c.invalidate(C, false);
     assert!(matches!(refused, Err(AdminError::NoData(_))), "{refused:?}");
-    c.nodes[C].renews = true;
+    c.nodes[C].resync.invalidating = true;
     assert_eq!(c.invalidate(C, true), Ok(()));
     c.must_promote(A);
     c.run_for(SECOND);
@@ -299,7 +299,7 @@ fn an_invalidation_survives_a_crash_at_any_time() {
         c.must_write(A, 0, 0, 100);
         c.until_caught_up(A);
         let (deadline, insists) = (c.deadline(C, 10 * SECOND), false);
-        c.nodes[C].slow[META] = 20;
+        c.nodes[C].io.slow[META] = 20;
         c.admin(C, AdminCommand::Invalidate { deadline, insists });
         c.run_for(tenths * 4 * MS);
         c.crash(C, POWER);
@@ -317,11 +317,11 @@ fn damaged(seed: u64) -> Cluster {
     c.must_write(A, 0, 0, 40);
     c.until_caught_up(A);
     c.run_for(SECOND);
-    c.nodes[C].hung_until[STORE] = c.now + 9 * SECOND;
+    c.nodes[C].io.hung_until[STORE] = c.now + 9 * SECOND;
     c.must_write(A, 0, 3, 2);
     c.run_for(SECOND);
     c.crash(C, POWER);
-    c.nodes[C].hung_until[STORE] = 0;
+    c.nodes[C].io.hung_until[STORE] = 0;
     let newest = c.nodes[C].disks.journal.written().map(|(b, _)| b).max();
     c.corrupt_journal(C, newest.expect("records") * BLOCK_BYTES_U64);
     c.restart(C);
@@ -342,11 +342,11 @@ fn a_damaged_node_is_invalidated_and_rejoins() {
         } else {
             c.run_for(seed * 3 * MS);
         }
-        let incarnation = c.checks.life_of(C);
+        let incarnation = c.incarnation(C);
         let invalidated = c.invalidate(C, alone);
         if alone {
             assert_eq!(invalidated, Ok(()));
-            assert_ne!(c.checks.life_of(C), incarnation);
+            assert_ne!(c.incarnation(C), incarnation);
             c.must_write(A, 0, 9, 2);
             c.heal();
             c.run_for(SECOND);
@@ -364,7 +364,7 @@ fn a_node_that_missed_the_reply_to_invalidate_keeps_its_data_and_rejoins() {
         let mut c = serving(6, Options::default());
         c.must_write(A, 0, 0, 100);
         c.until_caught_up(A);
-        let incarnation = c.checks.life_of(C);
+        let incarnation = c.incarnation(C);
         // The reply arrives after the deadline, or is lost with the connection.
         c.hold(A, C, RENEWED);
         let deadline = c.deadline(C, patience);
@@ -384,11 +384,11 @@ fn a_node_that_missed_the_reply_to_invalidate_keeps_its_data_and_rejoins() {
         );
         c.heal();
         c.until_follows(A, C);
-        assert_eq!(c.checks.life_of(C), incarnation);
+        assert_eq!(c.incarnation(C), incarnation);
         // The second attempt gets its reply.
         assert_eq!(c.invalidate(C, false), Ok(()));
         c.until_follows(A, C);
-        assert_ne!(c.checks.life_of(C), incarnation);
+        assert_ne!(c.incarnation(C), incarnation);
         c.conclude();
     }
 }
@@ -398,13 +398,13 @@ fn a_repeated_invalidate_does_not_restart_the_resync() {
     let mut c = serving(8, Options::default());
     c.must_write(A, 0, 0, 250);
     c.until_caught_up(A);
-    c.nodes[C].slow[SUMS] = 300;
+    c.nodes[C].io.slow[SUMS] = 300;
     assert_eq!(c.invalidate(C, false), Ok(()));
-    let incarnation = c.checks.life_of(C);
+    let incarnation = c.incarnation(C);
     let comes = |c: &Cluster| c.peer_view(C, A).sync.is_some_and(|s| s.total_bytes > 0);
     assert!(c.run_until(10 * SECOND, comes));
     assert_eq!(c.invalidate(C, false), Ok(()));
-    assert_eq!(c.checks.life_of(C), incarnation);
+    assert_eq!(c.incarnation(C), incarnation);
     c.until_follows(A, C);
     c.conclude();
 }
@@ -442,7 +442,7 @@ fn a_seeded_node_receives_only_differences() {
         c.until_caught_up(A);
         c.run_for(SECOND);
         c.crash(C, POWER);
-        c.wipe_for_a_seed(C, &mut Rng::stream(seed, "seed"));
+        c.wipe_and_seed(C, &mut Rng::stream(seed, "seed"));
         c.must_write(A, 0, 10, 20);
         let before = c.sent(A, C);
         c.restart(C);
@@ -473,7 +473,7 @@ fn a_current_seed_with_slow_stores_catches_up_with_new_writes() {
         c.until_caught_up(A);
         c.run_for(SECOND);
         c.crash(C, POWER);
-        c.wipe_for_a_seed(C, &mut Rng::stream(step, "seed"));
+        c.wipe_and_seed(C, &mut Rng::stream(step, "seed"));
         c.restart(C);
         c.run_for(SECOND);
         let deadline = c.deadline(A, 30 * SECOND);
@@ -483,7 +483,7 @@ fn a_current_seed_with_slow_stores_catches_up_with_new_writes() {
             == ReplicationState::SyncSource));
         c.run_for(step * MS);
         // Write more than the send window holds.
-        c.nodes[C].slow[STORE] = 20;
+        c.nodes[C].io.slow[STORE] = 20;
         for at in 0..20 {
             c.must_write(A, 0, at * 100, 100);
         }
@@ -498,7 +498,7 @@ fn a_node_rolled_back_to_its_seed_resyncs_again() {
     let mut c = serving(3, Options::default());
     c.must_write(A, 0, 0, 250);
     c.crash(C, POWER);
-    c.wipe_for_a_seed(C, &mut Rng::stream(3, "seed"));
+    c.wipe_and_seed(C, &mut Rng::stream(3, "seed"));
     let snapshot = c.snapshot(C);
     c.restart(C);
     c.run_for(SECOND);
@@ -507,10 +507,10 @@ fn a_node_rolled_back_to_its_seed_resyncs_again() {
     c.must_write(A, 0, 10, 20);
     c.crash(C, POWER);
     c.roll_back(C, snapshot);
-    c.nodes[C].in_place = true;
+    c.nodes[C].resync.in_place = true;
     c.restart(C);
     c.until_follows(A, C);
-    c.nodes[C].hurt = false;
+    c.nodes[C].damage.severe = false;
     c.crash(A, POWER);
     c.finish_on(C);
 }
@@ -523,7 +523,7 @@ fn a_node_rolled_back_to_its_seed_does_not_count_until_it_has_resynced() {
         let mut c = serving(5, Options::default());
         c.must_write(A, 0, 0, 250);
         c.crash(C, POWER);
-        c.wipe_for_a_seed(C, &mut Rng::stream(5, "seed"));
+        c.wipe_and_seed(C, &mut Rng::stream(5, "seed"));
         let snapshot = c.snapshot(C);
         c.restart(C);
         c.run_for(SECOND);
@@ -533,8 +533,8 @@ fn a_node_rolled_back_to_its_seed_does_not_count_until_it_has_resynced() {
         c.must_write(A, 0, 10, 20);
         c.crash(C, POWER);
         c.roll_back(C, snapshot);
-        c.nodes[C].in_place = true;
-        c.nodes[C].slow[STORE] = 1000;
+        c.nodes[C].resync.in_place = true;
+        c.nodes[C].io.slow[STORE] = 1000;
         if !remembered {
             c.crash(A, KILL);
             c.restart(A);
@@ -559,7 +559,7 @@ fn a_node_rolled_back_to_its_seed_does_not_count_until_it_has_resynced() {
 fn the_first_promotion_is_refused_with_a_seeded_node() {
     let mut c = Cluster::new(1, Options::default());
     c.crash(B, KILL);
-    c.wipe_for_a_seed(B, &mut Rng::stream(1, "seed"));
+    c.wipe_and_seed(B, &mut Rng::stream(1, "seed"));
     c.restart(B);
     c.run_for(SECOND);
     for node in [A, B] {
@@ -571,8 +571,8 @@ fn the_first_promotion_is_refused_with_a_seeded_node() {
 #[test]
 fn a_resync_in_place_waits_for_space_in_the_store() {
     let mut c = without_room(7);
-    assert!(c.run_until(10 * SECOND, |c| c.nodes[C].in_place));
-    c.nodes[C].next_fate[STORE] = Some(Fate::Fails(DiskError::Os(ENOSPC)));
+    assert!(c.run_until(10 * SECOND, |c| c.nodes[C].resync.in_place));
+    c.nodes[C].io.next_fate[STORE] = Some(Fate::Fails(DiskError::Os(ENOSPC)));
     assert!(c.run_until(10 * SECOND, |c| has_logged(c, C, "a store has no space")));
     c.until_follows(A, C);
     assert!(
@@ -625,13 +625,13 @@ fn invalidation_distrusts_checksums_of_writes_that_a_power_cut_may_have_lost() {
         c.run_for(SECOND);
         c.must_write(A, 0, 10, 20);
         // Make the store's flush slower than that of the checksums.
-        (c.nodes[C].slow[STORE], c.nodes[C].slow[SUMS]) = (20, 1);
+        (c.nodes[C].io.slow[STORE], c.nodes[C].io.slow[SUMS]) = (20, 1);
         let before = c.nodes[C].view.applied;
         assert!(c.run_until(5 * SECOND, |c| !c.is_flushed(C)));
         c.run_for(tenths * MS);
         cut += usize::from(c.nodes[C].view.applied == before);
         c.crash(C, POWER);
-        (c.nodes[C].slow[STORE], c.nodes[C].slow[SUMS]) = (1, 1);
+        (c.nodes[C].io.slow[STORE], c.nodes[C].io.slow[SUMS]) = (1, 1);
         c.restart(C);
         assert!(c.run_until(5 * SECOND, |c| c.nodes[C].view.primary.is_some()));
         assert_eq!(c.invalidate(C, false), Ok(()));
@@ -661,10 +661,10 @@ fn a_large_volume_is_resynced_over_several_turns() {
 fn a_second_invalidation_makes_a_third_incarnation_that_survives_a_restart() {
     for seed in 0..4 {
         let mut c = at_rest(seed, Options::default());
-        let mut incarnations = vec![c.checks.life_of(C)];
+        let mut incarnations = vec![c.incarnation(C)];
         for round in 1..=2 {
             assert_eq!(c.invalidate(C, false), Ok(()));
-            let incarnation = c.checks.life_of(C);
+            let incarnation = c.incarnation(C);
             assert!(!incarnations.contains(&incarnation), "round {round}");
             incarnations.push(incarnation);
             // The journal's label still names the first incarnation, and the ring holds batches

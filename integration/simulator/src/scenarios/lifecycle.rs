@@ -112,7 +112,7 @@ fn upgrade() {
         assert_eq!(c.command(node, AdminCommand::Drain), Ok(()));
         c.crash(node, KILL);
         c.run_for(300 * MS);
-        let errors = c.outcomes.values().filter(|o| **o != Outcome::Done);
+        let errors = c.clients.outcomes.values().filter(|o| **o != Outcome::Done);
         assert_eq!(errors.count(), 0, "clients noticed");
         c.restart_and_catch_up(A, node);
     }

@@ -3,7 +3,7 @@
 use replicator::view::{Membership, ReplicationState, Suspended};
 
 use super::*;
-use crate::drive::STORE;
+use crate::model::disk_queue::STORE;
 
 pub(super) const DROP_AFTER_MS: u32 = 1500;
 
@@ -112,7 +112,7 @@ fn two_data_nodes_and_a_witness_survive_the_loss_of_the_witness() {
 fn a_member_that_hangs_is_dropped_and_returns() {
     let mut c = serving(4, options(2, 1));
     c.must_write(A, 0, 3, 2);
-    c.nodes[B].hung_until[JOURNAL] = c.now + 6 * SECOND;
+    c.nodes[B].io.hung_until[JOURNAL] = c.now + 6 * SECOND;
     c.must_write(A, 0, 9, 1);
     assert_eq!(c.membership(A, B), Membership::Dropped);
     assert!(c.is_connected(A, B));
@@ -361,7 +361,7 @@ fn nothing_commits_past_a_change_that_is_being_reverted() {
         c.write(A, 0, 9, 40);
         c.write(A, 0, 70, 80);
         c.run_for(6 * SECOND);
-        c.nodes[B].slow[JOURNAL] = 10;
+        c.nodes[B].io.slow[JOURNAL] = 10;
         c.heal();
         if delay % 2 == 0 {
             c.isolate(D);
@@ -369,7 +369,7 @@ fn nothing_commits_past_a_change_that_is_being_reverted() {
         c.run_for(6 * SECOND);
         reverted += usize::from(has_logged(&c, A, "is reverted"));
         c.heal();
-        c.nodes[B].slow[JOURNAL] = 1;
+        c.nodes[B].io.slow[JOURNAL] = 1;
         c.must_write(A, 0, 11, 1);
         c.conclude();
     }
@@ -630,7 +630,7 @@ fn a_returning_node_counts_only_after_it_has_caught_up() {
     c.must_write(A, 0, 9, 40);
     let end = c.nodes[A].view.committed;
     // B has stayed connected, but its journal hangs for a while.
-    c.nodes[B].hung_until[JOURNAL] = c.now + 2 * SECOND;
+    c.nodes[B].io.hung_until[JOURNAL] = c.now + 2 * SECOND;
     let (deadline, peer) = (c.deadline(A, 5 * SECOND), node_id(B));
     let id = c.admin(A, AdminCommand::Return { peer, deadline });
     c.run_for(100 * MS);
@@ -657,7 +657,7 @@ fn a_joining_node_need_not_have_the_record_that_admitted_another() {
     c.until_intercepted();
     let before = c.nodes[A].view.committed;
     // Meanwhile C's journal hangs, and B becomes a member.
-    c.nodes[C].hung_until[JOURNAL] = c.now + SECOND;
+    c.nodes[C].io.hung_until[JOURNAL] = c.now + SECOND;
     c.must_write(A, 0, 12, 2);
     assert_eq!(c.return_node(A, B), Ok(()));
     assert_eq!(c.membership(A, C), Membership::Joining);
@@ -681,7 +681,7 @@ fn in_a_two_node_cluster_a_confirmed_stop_drops_a_peer_whose_disk_hung() {
     );
     c.must_write(A, 0, 3, 2);
     c.until_caught_up(A);
-    c.nodes[B].hung_until[JOURNAL] = c.now + 60 * SECOND;
+    c.nodes[B].io.hung_until[JOURNAL] = c.now + 60 * SECOND;
     let write = c.write(A, 0, 3, 1);
     c.run_for(4 * SECOND);
     c.crash(B, KILL);
@@ -689,7 +689,7 @@ fn in_a_two_node_cluster_a_confirmed_stop_drops_a_peer_whose_disk_hung() {
     let confirmed = c.command(A, AdminCommand::ConfirmStopped { peer: node_id(B) });
     assert_eq!(confirmed, Ok(()));
     assert_eq!(c.outcome(write, 5 * SECOND), Some(Outcome::Done));
-    c.nodes[B].hung_until[JOURNAL] = 0;
+    c.nodes[B].io.hung_until[JOURNAL] = 0;
     c.restart_and_catch_up(A, B);
     c.conclude();
 }
@@ -723,17 +723,17 @@ fn in_a_two_node_cluster_a_merging_node_is_not_yet_a_member() {
         assert_eq!(c.confirm_stopped(A, B), Ok(()));
         c.must_write(A, 0, 9, 2);
         c.wipe(B);
-        c.nodes[B].slow[STORE] = 2000;
+        c.nodes[B].io.slow[STORE] = 2000;
         c.restart(B);
         c.run_for(2 * SECOND);
         let (deadline, peer) = (c.deadline(A, 60 * SECOND), node_id(B));
         let id = c.admin(A, AdminCommand::Replace { peer, deadline });
-        assert!(c.run_until(20 * SECOND, |c| c.nodes[B].merges.is_some()));
+        assert!(c.run_until(20 * SECOND, |c| c.nodes[B].resync.merging.is_some()));
         // Write more than B's journal holds while B merges.
         super::resync::fill_the_journal(&mut c, A);
-        assert!(c.nodes[B].merges.is_some(), "the store is slow");
+        assert!(c.nodes[B].resync.merging.is_some(), "the store is slow");
         assert_ne!(c.membership(A, B), Membership::Full);
-        c.nodes[B].slow[STORE] = 1;
+        c.nodes[B].io.slow[STORE] = 1;
         assert_eq!(c.answer(id, 60 * SECOND), Some(Ok(())));
         c.until_membership(A, B, Membership::Full);
         c.must_write(A, 0, 12, 2);

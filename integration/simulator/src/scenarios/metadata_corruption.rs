@@ -10,8 +10,8 @@ use replicator::store::sums::{self, BlockSum, GROUP_BLOCKS, SumTable, Table};
 use replicator::types::*;
 
 use super::*;
-use crate::disk::{Disk, Reading};
-use crate::drive::Flight;
+use crate::model::disk::{Disk, Reading};
+use crate::model::disk_queue::Flight;
 
 /// Selects one of C's disks.
 type DiskOfC = fn(&mut Cluster) -> &mut Disk;
@@ -51,7 +51,7 @@ fn for_each_flipped_byte(
     for byte in in_shard(bytes) {
         for turn in 0..2 {
             for &block in blocks {
-                disk(c).rot(block, bit(byte));
+                disk(c).flip_bit(block, bit(byte));
             }
             if turn == 0 {
                 look(c, byte);
@@ -81,7 +81,7 @@ fn down(busy: bool) -> Cluster {
     c.until_caught_up(A);
     c.run_for(SECOND);
     if busy {
-        c.nodes[C].slow[crate::drive::STORE] = 20_000;
+        c.nodes[C].io.slow[crate::model::disk_queue::STORE] = 20_000;
         for block in 0..6 {
             c.must_write(A, 0, 3 * block, 2);
         }
@@ -90,7 +90,7 @@ fn down(busy: bool) -> Cluster {
     // Wait until no superblock write is in flight.
     assert!(c.run_until(SECOND, is_settled));
     c.crash(C, KILL);
-    c.nodes[C].slow[crate::drive::STORE] = 1;
+    c.nodes[C].io.slow[crate::model::disk_queue::STORE] = 1;
     c
 }
 
@@ -102,7 +102,7 @@ fn are_copies_equal(c: &Cluster) -> bool {
 
 /// Returns true if all copies of C's superblock are equal and none is being written.
 fn is_settled(c: &Cluster) -> bool {
-    !c.nodes[C].flights.values().any(Flight::is_of_meta) && are_copies_equal(c)
+    !c.nodes[C].io.flights.values().any(Flight::is_on_meta) && are_copies_equal(c)
 }
 
 /// Returns a cluster in which C was killed during a resync, after saving some progress.
@@ -128,11 +128,11 @@ fn down_in_resync() -> Cluster {
 fn down_in_merge() -> Cluster {
     let mut c = super::resync::in_resync(1);
     // Slow stores keep the merge running.
-    c.nodes[C].slow[crate::drive::STORE] = 300;
-    let merges = |c: &Cluster| c.nodes[C].merges.is_some() && is_settled(c);
+    c.nodes[C].io.slow[crate::model::disk_queue::STORE] = 300;
+    let merges = |c: &Cluster| c.nodes[C].resync.merging.is_some() && is_settled(c);
     assert!(c.run_until(20 * SECOND, merges));
     c.crash(C, KILL);
-    c.nodes[C].slow[crate::drive::STORE] = 1;
+    c.nodes[C].io.slow[crate::model::disk_queue::STORE] = 1;
     c
 }
 
@@ -363,13 +363,13 @@ fn a_corrupt_stage_table_during_a_merge_is_harmless_or_refused() {
 
 /// Starts C. Asserts that it either refuses with advice, or catches up and serves the correct data.
 fn run_to_the_end(mut c: Cluster, what: &str) {
-    c.nodes[C].hurt = true;
+    c.nodes[C].damage.severe = true;
     let starts = recover_node(&c, C);
     c.restart(C);
     match starts {
         Err(error) => {
             assert_has_advice(&error);
-            assert!(c.nodes[C].ruined, "{what}");
+            assert!(c.nodes[C].damage.fatal, "{what}");
         }
         Ok(_) => {
             c.until_follows(A, C);
@@ -407,8 +407,8 @@ fn sweep_metadata_blocks(begin: fn() -> Cluster) {
     for (nth, (disk, block)) in targets.into_iter().enumerate() {
         let byte = [0, 130, 20, 70, 700][nth % 5];
         let mut c = begin();
-        disk(&mut c).rot(block, bit(byte));
-        c.nodes[C].sums_rotted = nth >= sums_from;
+        disk(&mut c).flip_bit(block, bit(byte));
+        c.nodes[C].damage.sums = nth >= sums_from;
         let table = if is_in_stage_table(block) {
             "staged"
         } else {

@@ -53,8 +53,8 @@ use replicator::view::{ConnectionState, DiskState};
 
 use self::helpers::*;
 use self::shard::in_shard;
-use crate::drive::JOURNAL;
-use crate::harness::*;
+use crate::model::disk_queue::JOURNAL;
+use crate::world::*;
 
 /// The lease length of the default options.
 const LEASE: u64 = 1000 * MS;

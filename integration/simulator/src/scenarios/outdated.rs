@@ -3,7 +3,7 @@
 use replicator::view::Health;
 
 use super::*;
-use crate::disks::Disks;
+use crate::model::disks::Disks;
 
 #[test]
 fn outdate_early() {
@@ -134,7 +134,7 @@ fn revert_older_data() {
         c.restart_and_catch_up(B, A);
         assert_eq!(has_logged(&c, A, "this node was rolled back"), written);
         assert_eq!(has_logged(&c, A, "is no longer damaged"), written);
-        c.nodes[A].hurt = false;
+        c.nodes[A].damage.severe = false;
         c.conclude();
     }
 }
@@ -236,7 +236,7 @@ fn day0(nodes: usize) {
             c.must_promote(B);
             c.read_all(B);
         }
-        assert_eq!(c.oracle.judge(), Ok(()));
+        assert_eq!(c.oracle().check(), Ok(()));
     }
 }
 
@@ -261,6 +261,6 @@ fn a_promotion_is_refused_if_a_reachable_peer_has_more_committed_records() {
     c.heal();
     c.must_promote(A);
     c.until_follows(A, C);
-    c.nodes[C].hurt = false;
+    c.nodes[C].damage.severe = false;
     c.conclude();
 }

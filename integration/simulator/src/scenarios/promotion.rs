@@ -5,7 +5,7 @@ use replicator::types::Epoch;
 use replicator::view::{DiskState, Health, Role, Suspended};
 
 use super::*;
-use crate::drive::META;
+use crate::model::disk_queue::META;
 
 #[test]
 fn switch_primaries() {
@@ -317,12 +317,12 @@ fn an_old_demote_record_does_not_end_a_later_lease_after_a_restart() {
         c.must_demote(A);
         c.run_for(SECOND);
         // C answers B's heartbeats, but its journal never gets a record of B's term.
-        c.nodes[C].hung_until[JOURNAL] = c.now + 60 * SECOND;
+        c.nodes[C].io.hung_until[JOURNAL] = c.now + 60 * SECOND;
         c.must_promote(B);
         c.cut_both(A, B);
         c.run_for(12 * SECOND);
         c.crash(C, KILL);
-        c.nodes[C].hung_until[JOURNAL] = c.now;
+        c.nodes[C].io.hung_until[JOURNAL] = c.now;
         c.restart(C);
         // C must wait for B's lease to expire, despite the old demote record in its log.
         let id = c.begin_promote(A, 8 * SECOND);
@@ -337,8 +337,8 @@ fn the_first_promotion_tolerates_a_bad_sector_in_an_empty_journal() {
     for primary in [A, B] {
         let mut c = Cluster::new(7, Options::default());
         c.crash(A, POWER);
-        c.nodes[A].hurt = true;
-        c.nodes[A].disks.journal.spoil(1);
+        c.nodes[A].damage.severe = true;
+        c.nodes[A].disks.journal.make_unreadable(1);
         c.restart(A);
         c.must_promote(primary);
         c.must_write(primary, 0, 3, 2);
@@ -358,9 +358,9 @@ fn a_promotion_waits_for_a_slow_promise_write() {
         c.crash(A, POWER);
         // Each superblock write takes a quarter of a second on average, and a promise needs
         // several.
-        c.nodes[C].slow[META] = 800;
+        c.nodes[C].io.slow[META] = 800;
         assert_eq!(c.promote(B, 30 * SECOND), Ok(()), "seed {seed}");
-        c.nodes[C].slow[META] = 1;
+        c.nodes[C].io.slow[META] = 1;
         c.must_write(B, 0, 4, 1);
         c.restart(A);
         c.conclude();
@@ -389,11 +389,11 @@ fn a_primary_that_wins_a_peer_back_keeps_its_clients() {
         c.heal();
         assert!(c.run_until(5 * SECOND, |c| c.nodes[A].view.quorum));
         // B rejects A's older epoch, and is slow to promise a higher one.
-        c.nodes[B].slow[META] = 400 + seed * 200;
+        c.nodes[B].io.slow[META] = 400 + seed * 200;
         let epoch = c.nodes[A].view.epoch;
         c.restart(B);
         assert!(c.run_until(30 * SECOND, |c| c.nodes[A].view.epoch > epoch));
-        c.nodes[B].slow[META] = 1;
+        c.nodes[B].io.slow[META] = 1;
         c.must_write(A, 0, 5, 1);
         assert!(!has_logged(&c, A, "a majority accepted"), "seed {seed}");
         c.conclude();

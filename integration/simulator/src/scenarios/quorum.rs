@@ -204,7 +204,7 @@ fn quorum_tiebreaker() {
     // The link between A and B is cut, and C reaches both. A keeps serving, and B never gets C's
     // vote.
     let mut c = serving(6, Options::default());
-    c.big_percent = 0;
+    c.clients.big_percent = 0;
     c.start_clients(1, 2, 50 * MS);
     c.cut_both(A, B);
     for _ in 0..3 {
@@ -241,10 +241,10 @@ fn quorum_suspend_timeout() {
         let mut c = serving(8, of_nodes(4));
         c.crash(D, POWER);
         c.run_for(100 * MS);
-        c.nodes[C].slow[0] = 5_000;
+        c.nodes[C].io.slow[0] = 5_000;
         let write = c.write(A, 0, 3, 2);
         c.run_for(MS);
-        c.nodes[C].slow[0] = if thaws { 1 } else { 1_000_000 };
+        c.nodes[C].io.slow[0] = if thaws { 1 } else { 1_000_000 };
         assert_eq!(c.outcome(write, 300 * MS), None);
         if !thaws {
             c.restart(D);
@@ -255,7 +255,7 @@ fn quorum_suspend_timeout() {
         if !thaws {
             // Kill C to abandon its hung write.
             c.crash(C, KILL);
-            c.nodes[C].slow[0] = 1;
+            c.nodes[C].io.slow[0] = 1;
         }
         c.conclude();
     }

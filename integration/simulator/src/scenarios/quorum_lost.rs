@@ -76,19 +76,19 @@ fn quorum_suspend_failover_busy() {
             let under_way: Vec<u64> = [writes, reads].concat();
             let open: Vec<u64> = under_way
                 .into_iter()
-                .filter(|id| !c.outcomes.contains_key(id))
+                .filter(|id| !c.clients.outcomes.contains_key(id))
                 .collect();
             assert!(!open.is_empty());
             c.must_promote(B);
             c.must_write(B, 0, 3, 2);
             c.run_for(100 * MS);
-            assert!(open.iter().all(|id| !c.outcomes.contains_key(id)));
+            assert!(open.iter().all(|id| !c.clients.outcomes.contains_key(id)));
             c.heal_link(A, reaches);
             c.run_for(4 * SECOND);
             c.heal();
             let dropped = |c: &Cluster| {
                 open.iter()
-                    .all(|id| c.outcomes.get(id) == Some(&Outcome::Dropped))
+                    .all(|id| c.clients.outcomes.get(id) == Some(&Outcome::Dropped))
             };
             assert!(c.run_until(10 * SECOND, dropped));
             assert!(!c.nodes[A].view.serving);

@@ -4,7 +4,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind, set_hook, take_hook};
 use std::sync::Mutex;
 
 use super::shard::in_shard;
-use crate::lives::{Tally, live};
+use crate::runs::run;
+use crate::world::Tally;
 
 /// The seeds are fixed, so that a failure can be reproduced.
 const SEEDS: std::ops::RangeInclusive<u64> = 1..=1050;
@@ -13,7 +14,7 @@ const SEEDS: std::ops::RangeInclusive<u64> = 1..=1050;
 const REPEAT_EVERY: u64 = 16;
 
 fn attempt(seed: u64, trace: bool) -> Result<Tally, String> {
-    catch_unwind(AssertUnwindSafe(|| live(seed, trace))).map_err(|panic| {
+    catch_unwind(AssertUnwindSafe(|| run(seed, trace))).map_err(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
         text.unwrap_or("the run panicked without a message")
@@ -71,7 +72,7 @@ fn random_runs_pass() {
 #[cfg(feature = "planted")]
 #[test]
 fn planted_bugs_are_found() {
-    use crate::proof::{Which, in_sample, prove};
+    use crate::planted::{Which, in_sample, prove};
     let sample = replicator::Bug::ALL.iter().filter(|bug| in_sample(**bug));
     let names: Vec<String> = in_shard(sample).map(|bug| bug.name().to_owned()).collect();
     let proof = quietly(|| prove(Which::Named(&names), None, None, threads(), attempt));

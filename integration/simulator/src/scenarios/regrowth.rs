@@ -108,7 +108,7 @@ fn a_resync_in_place_zeroes_the_regrown_range() {
     for (seed, growth) in (0..).zip([GROWTHS[0], GROWTHS[3]]) {
         let mut c = regrown_without_c(seed, growth);
         fill_the_journal(&mut c, A);
-        c.nodes[C].stage_full = true;
+        c.nodes[C].io.stage_full = true;
         return_and_check(&mut c, A, C);
         assert_eq!((c.resyncs, c.resyncs_in_place), (1, 1));
         c.finish_after_restart(A, C);

@@ -4,7 +4,7 @@ use replicator::view::Membership;
 
 use super::membership::{DROP_AFTER_MS, options};
 use super::*;
-use crate::drive::META;
+use crate::model::disk_queue::META;
 
 /// Returns a cluster whose last record makes the dropped node `back` a member again. That record
 /// may be uncommitted.
@@ -111,7 +111,7 @@ fn an_invalidated_node_rejoins_despite_a_return_of_its_old_incarnation() {
     c.must_write(A, 0, 3, 2);
     // C disconnects during the slow superblock write. To the Primary it looks like a dropped node
     // that is offline.
-    c.nodes[C].slow[META] = 200;
+    c.nodes[C].io.slow[META] = 200;
     let (deadline, insists) = (c.deadline(C, 10 * SECOND), false);
     let invalidated = c.admin(C, AdminCommand::Invalidate { deadline, insists });
     let is_away = |c: &Cluster| c.peer_view(A, C).connection != ConnectionState::Connected;
@@ -120,7 +120,7 @@ fn an_invalidated_node_rejoins_despite_a_return_of_its_old_incarnation() {
     let (deadline, peer) = (c.deadline(A, 2 * SECOND), node_id(C));
     let returned = c.admin(A, AdminCommand::Return { peer, deadline });
     assert_eq!(c.answer(invalidated, 2 * SECOND), Some(Ok(())));
-    c.nodes[C].slow[META] = 1;
+    c.nodes[C].io.slow[META] = 1;
     let refused = c.answer(returned, 5 * SECOND);
     assert!(matches!(refused, Some(Err(_))), "{refused:?}");
     c.until_membership(A, C, Membership::Full);
@@ -182,10 +182,10 @@ fn a_promotion_waits_for_a_connected_node_whose_return_is_pending() {
         c.restart(A);
         c.run_for(SECOND);
         pending += usize::from(c.nodes[B].view.durable > c.nodes[B].view.committed);
-        c.nodes[C].slow[META] = 30;
+        c.nodes[C].io.slow[META] = 30;
         c.must_promote(B);
         assert_ne!(c.membership(B, C), Membership::Dropped, "{tenths}");
-        c.nodes[C].slow[META] = 1;
+        c.nodes[C].io.slow[META] = 1;
         c.until_membership(B, C, Membership::Full);
         c.restart(4);
         c.until_caught_up(B);

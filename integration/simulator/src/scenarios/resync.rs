@@ -9,10 +9,10 @@ use replicator::types::{BLOCK_BYTES_U64, RecordId, Seq};
 use replicator::view::{Health, ReplicationState};
 
 use super::*;
-use crate::disk::{ENOSPC, Fate};
-use crate::drive::{Flight, KINDS, META, STAGE, STORE, SUMS};
-use crate::forge::Forgery;
-use crate::net::FrameKind;
+use crate::model::disk::{ENOSPC, Fate};
+use crate::model::disk_queue::{Flight, KINDS, META, STAGE, STORE, SUMS};
+use crate::model::forgery::Forgery;
+use crate::model::net::FrameKind;
 
 /// Returns a cluster in which C is down and has missed more than the journals of A and B hold.
 /// Blocks 0 to 7 of volume 0 are still current on C.
@@ -55,12 +55,16 @@ pub(super) fn in_resync(seed: u64) -> Cluster {
 
 /// Returns true while C writes the superblock that makes the stage part of its image.
 fn is_switching_image(c: &Cluster) -> bool {
-    let mut written = c.nodes[C].flights.values().filter_map(Flight::superblock);
+    let mut written = c.nodes[C]
+        .io
+        .flights
+        .values()
+        .filter_map(Flight::superblock);
     written.any(|s| s.resync.is_some_and(|resync| resync.merging))
 }
 
 fn is_merging(c: &Cluster) -> bool {
-    c.nodes[C].merges.is_some()
+    c.nodes[C].resync.merging.is_some()
 }
 
 /// Returns a cluster in which C's resync began `tenths` tenths of a millisecond ago.
@@ -92,7 +96,7 @@ fn a_resync_sends_only_changed_blocks() {
 #[test]
 fn both_sides_report_a_resync_and_the_target_keeps_its_image() {
     let mut c = past_the_journal(1, Options::default());
-    c.nodes[C].slow[STAGE] = 1000;
+    c.nodes[C].io.slow[STAGE] = 1000;
     c.restart(C);
     let pulls = |c: &Cluster| replication_state(c, A, C) == ReplicationState::SyncSource;
     assert!(c.run_until(5 * SECOND, pulls));
@@ -105,13 +109,13 @@ fn both_sides_report_a_resync_and_the_target_keeps_its_image() {
     assert!(sync.left_bytes > 0 && sync.left_bytes <= sync.total_bytes);
     assert_eq!(c.nodes[A].view.health, Health::Degraded);
     assert!(!is_merging(&c));
-    c.image_is_prefix(C);
+    c.check_image(C);
     // C does not count for commits, so no write completes without B.
     c.crash(B, POWER);
     let waits = c.write(A, 0, 3, 1);
     assert_eq!(c.outcome(waits, 300 * MS), None);
     // C counts again once its resync is complete.
-    c.nodes[C].slow[STAGE] = 1;
+    c.nodes[C].io.slow[STAGE] = 1;
     assert_eq!(c.outcome(waits, 10 * SECOND), Some(Outcome::Done));
     c.conclude();
 }
@@ -120,13 +124,13 @@ fn both_sides_report_a_resync_and_the_target_keeps_its_image() {
 fn writes_during_a_resync_reach_the_target() {
     for seed in 0..6 {
         let mut c = past_the_journal(seed, Options::default());
-        c.big_percent = seed * 5;
-        c.nodes[C].slow[STAGE] = 1 + seed * 5;
+        c.clients.big_percent = seed * 5;
+        c.nodes[C].io.slow[STAGE] = 1 + seed * 5;
         c.start_clients(3, 4, 2 * MS);
         c.restart(C);
-        let before = c.oracle.acknowledged;
+        let before = c.oracle().acknowledged;
         c.until_follows(A, C);
-        assert!(c.resyncs >= 1 && c.oracle.acknowledged > before + 20);
+        assert!(c.resyncs >= 1 && c.oracle().acknowledged > before + 20);
         c.stop_clients();
         c.run_for(SECOND);
         c.crash(A, POWER);
@@ -138,8 +142,8 @@ fn writes_during_a_resync_reach_the_target() {
 fn a_resync_completes_with_a_slow_stage_under_constant_load() {
     for seed in 0..2 {
         let mut c = past_the_journal(seed, Options::default());
-        c.big_percent = 0;
-        c.nodes[C].slow[STAGE] = 20;
+        c.clients.big_percent = 0;
+        c.nodes[C].io.slow[STAGE] = 20;
         c.start_clients(3, 6, MS);
         c.restart(C);
         let done = |c: &Cluster| c.resyncs > 0;
@@ -155,7 +159,7 @@ fn a_resync_resumes_after_a_hung_stage_at_any_journal_position() {
     // Each record has 100 blocks. The send window holds 10 records and the journal 40.
     for records in 47..54 {
         let mut c = in_resync(records);
-        c.nodes[C].hung_until[STAGE] = c.now + 3 * SECOND;
+        c.nodes[C].io.hung_until[STAGE] = c.now + 3 * SECOND;
         for _ in 0..records {
             c.must_write(A, 0, 20, 100);
         }
@@ -204,7 +208,7 @@ fn a_resync_survives_a_crash_of_the_target_at_any_time() {
 fn a_merge_resumes_after_a_crash_without_any_peer() {
     for tenths in in_shard(0..20) {
         let mut c = past_the_journal(tenths, Options::default());
-        c.nodes[C].slow[STORE] = 10;
+        c.nodes[C].io.slow[STORE] = 10;
         c.restart(C);
         assert!(c.run_until(10 * SECOND, is_merging));
         for round in 0..3 {
@@ -215,7 +219,7 @@ fn a_merge_resumes_after_a_crash_without_any_peer() {
             c.crash(C, POWER);
             c.isolate(C);
             c.restart(C);
-            c.nodes[C].slow[STORE] = 10;
+            c.nodes[C].io.slow[STORE] = 10;
             // C must grant nothing until the merge ends. The harness checks each of its reports.
             c.begin_promote(B, 200 * MS);
         }
@@ -233,8 +237,8 @@ fn a_merge_resumes_after_a_crash_without_any_peer() {
 fn the_source_is_lost_while_the_target_switches_its_image() {
     for seed in 0..12 {
         let mut c = past_the_journal(seed, Options::default());
-        c.nodes[C].slow[META] = 300;
-        c.nodes[C].slow[STORE] = 1000;
+        c.nodes[C].io.slow[META] = 300;
+        c.nodes[C].io.slow[STORE] = 1000;
         c.restart(C);
         assert!(c.run_until(20 * SECOND, is_switching_image));
         c.run_for(seed * 2 * MS);
@@ -253,8 +257,8 @@ fn an_operator_promotes_the_target_while_it_switches_its_image() {
     // The source stays up, but is demoted.
     for seed in 0..12 {
         let mut c = past_the_journal(seed, Options::default());
-        c.nodes[C].slow[META] = 300;
-        c.nodes[C].slow[STORE] = 1000;
+        c.nodes[C].io.slow[META] = 300;
+        c.nodes[C].io.slow[STORE] = 1000;
         c.restart(C);
         assert!(c.run_until(20 * SECOND, is_switching_image));
         c.must_demote(A);
@@ -285,8 +289,8 @@ fn saved_progress_is_not_sent_again() {
     // continues from B.
     for other in [false, true] {
         let mut c = past_the_journal(3, Options::default());
-        c.nodes[C].slow[STAGE] = 2000;
-        c.nodes[C].slow[SUMS] = 1;
+        c.nodes[C].io.slow[STAGE] = 2000;
+        c.nodes[C].io.slow[SUMS] = 1;
         c.restart(C);
         let saved = |c: &Cluster| {
             let superblock = c.nodes[C].disks.meta.superblock();
@@ -301,7 +305,7 @@ fn saved_progress_is_not_sent_again() {
             c.must_promote(B);
         }
         let before = c.sent(A, C) + c.sent(B, C);
-        c.nodes[C].slow[STAGE] = 1;
+        c.nodes[C].io.slow[STAGE] = 1;
         c.restart_and_catch_up(source, C);
         let got = c.sent(A, C) + c.sent(B, C) - before;
         assert!(got < 290, "{got} blocks come again");
@@ -329,7 +333,7 @@ fn the_connection_breaks_at_each_kind_of_frame() {
             } else {
                 c.break_before(from, to, kind);
             }
-            c.nodes[C].slow[STAGE] = 20;
+            c.nodes[C].io.slow[STAGE] = 20;
             c.start_clients(1, 2, 5 * MS);
             c.restart(C);
             c.until_intercepted();
@@ -398,18 +402,18 @@ fn a_full_stage_is_reported_and_the_resync_waits() {
     c.restart(C);
     // The first write to the stage is a discard. Let the next write fail.
     let begun = c.run_until(5 * SECOND, |c| {
-        c.nodes[C].flights.values().any(|f| f.writes_to(STAGE))
+        c.nodes[C].io.flights.values().any(|f| f.writes_to(STAGE))
     });
     assert!(begun);
-    let discarded = |c: &Cluster| !c.nodes[C].flights.values().any(|f| f.writes_to(STAGE));
+    let discarded = |c: &Cluster| !c.nodes[C].io.flights.values().any(|f| f.writes_to(STAGE));
     assert!(c.run_until(5 * SECOND, discarded));
-    c.nodes[C].next_fate[STAGE] = Some(Fate::Fails(DiskError::Os(ENOSPC)));
+    c.nodes[C].io.next_fate[STAGE] = Some(Fate::Fails(DiskError::Os(ENOSPC)));
     let full = |c: &Cluster| has_logged(c, C, "there is no space to stage");
     assert!(c.run_until(5 * SECOND, full));
     assert_eq!(c.nodes[C].view.disk_state, DiskState::Outdated);
     assert_eq!(c.nodes[C].view.health, Health::Degraded);
     c.must_write(A, 0, 3, 1);
-    c.image_is_prefix(C);
+    c.check_image(C);
     // Only one write failed, so the retry finds space.
     c.until_follows(A, C);
     c.conclude();
@@ -419,10 +423,10 @@ fn a_full_stage_is_reported_and_the_resync_waits() {
 fn a_merge_waits_for_space_in_the_stores() {
     for restarted in [false, true] {
         let mut c = past_the_journal(5, Options::default());
-        c.nodes[C].slow[STORE] = 10;
+        c.nodes[C].io.slow[STORE] = 10;
         c.restart(C);
         assert!(c.run_until(10 * SECOND, is_merging));
-        c.nodes[C].next_fate[STORE] = Some(Fate::Fails(DiskError::Os(ENOSPC)));
+        c.nodes[C].io.next_fate[STORE] = Some(Fate::Fails(DiskError::Os(ENOSPC)));
         let full = |c: &Cluster| has_logged(c, C, "a store has no space for the resync data (");
         assert!(c.run_until(5 * SECOND, full));
         assert!(c.up(C));
@@ -447,7 +451,7 @@ fn a_resync_completes_after_a_flush_without_space() {
             assert!(c.run_until(10 * SECOND, is_merging));
             (STORE, "a store has no space for the resync data (")
         };
-        c.nodes[C].next_flush[kind] = Some(DiskError::Os(ENOSPC));
+        c.nodes[C].io.next_flush[kind] = Some(DiskError::Os(ENOSPC));
         let full = |c: &Cluster| has_logged(c, C, text);
         assert!(c.run_until(5 * SECOND, full), "seed {seed}");
         c.until_follows(A, C);
@@ -463,17 +467,17 @@ fn writes_do_not_wait_for_a_merge_without_space() {
         ..Options::default()
     };
     let mut c = past_the_journal(7, options);
-    c.nodes[C].slow[STORE] = 10;
+    c.nodes[C].io.slow[STORE] = 10;
     c.restart(C);
     assert!(c.run_until(10 * SECOND, is_merging));
     let begun = c.now;
     for round in 0..80 {
-        c.nodes[C].next_fate[STORE] = Some(Fate::Fails(DiskError::Os(ENOSPC)));
+        c.nodes[C].io.next_fate[STORE] = Some(Fate::Fails(DiskError::Os(ENOSPC)));
         c.must_write(A, 0, 20 + round % 5 * 50, 150);
     }
     assert!(is_merging(&c));
     assert!(c.now - begun < 5 * SECOND, "{}", c.now - begun);
-    c.nodes[C].next_fate[STORE] = None;
+    c.nodes[C].io.next_fate[STORE] = None;
     c.until_follows(A, C);
     c.conclude();
 }
@@ -482,7 +486,7 @@ fn writes_do_not_wait_for_a_merge_without_space() {
 fn a_resync_waits_for_space_to_clear_the_stage() {
     let mut c = past_the_journal(6, Options::default());
     c.restart(C);
-    c.nodes[C].next_fate[STAGE] = Some(Fate::Fails(DiskError::Os(ENOSPC)));
+    c.nodes[C].io.next_fate[STAGE] = Some(Fate::Fails(DiskError::Os(ENOSPC)));
     let full = |c: &Cluster| has_logged(c, C, "there is no space to clear the stage");
     assert!(c.run_until(5 * SECOND, full));
     c.until_follows(A, C);
@@ -494,9 +498,9 @@ fn a_bad_block_on_the_source_is_repaired_before_it_is_sent() {
     for seed in 0..4 {
         let mut c = past_the_journal(seed, Options::default());
         match seed {
-            0 => c.nodes[A].disks.stores[0].rot(150, 333),
-            1 => c.nodes[A].disks.stores[0].spoil(150),
-            2 => c.nodes[A].disks.stores[0].take_back(150),
+            0 => c.nodes[A].disks.stores[0].flip_bit(150, 333),
+            1 => c.nodes[A].disks.stores[0].make_unreadable(150),
+            2 => c.nodes[A].disks.stores[0].revert(150),
             _ => c.nodes[A].disks.stores[0].misdirect(140, 150),
         }
         c.restart_and_catch_up(A, C);
@@ -509,20 +513,20 @@ fn a_bad_block_on_the_source_is_repaired_before_it_is_sent() {
 fn blocks_corrupted_in_the_stage_are_repaired_on_read() {
     for seed in 0..3 {
         let mut c = past_the_journal(seed, Options::default());
-        c.nodes[C].slow[META] = 20;
+        c.nodes[C].io.slow[META] = 20;
         c.restart(C);
         // Wait until everything is staged and nothing is merged yet.
         assert!(c.run_until(20 * SECOND, is_switching_image));
         for block in 0..600 {
             if c.nodes[C].disks.stage.block(block).is_some() && block % 7 == 0 {
                 match seed {
-                    0 => c.nodes[C].disks.stage.rot(block, 5),
-                    1 => c.nodes[C].disks.stage.spoil(block),
-                    _ => c.nodes[C].disks.stage.take_back(block),
+                    0 => c.nodes[C].disks.stage.flip_bit(block, 5),
+                    1 => c.nodes[C].disks.stage.make_unreadable(block),
+                    _ => c.nodes[C].disks.stage.revert(block),
                 }
             }
         }
-        c.nodes[C].slow[META] = 1;
+        c.nodes[C].io.slow[META] = 1;
         c.until_follows(A, C);
         c.must_demote(A);
         c.must_promote(C);
@@ -538,7 +542,7 @@ fn blocks_corrupted_in_the_stage_are_repaired_on_read() {
 fn staged_records_above_the_next_primarys_committed_floor_are_sent_again() {
     for (seed, in_place) in [(0, false), (1, true), (2, false), (3, true)] {
         let mut c = super::invalidate::without_room(seed);
-        c.nodes[C].stage_full = in_place;
+        c.nodes[C].io.stage_full = in_place;
         // C requests the first blocks that it lacks. It has already found the blocks before them to
         // be current.
         c.hold(C, A, COMPARE);
@@ -562,10 +566,10 @@ fn staged_records_above_the_next_primarys_committed_floor_are_sent_again() {
 fn falling_past_the_journal_during_a_merge_starts_a_second_resync() {
     for cut_off in [false, true] {
         let mut c = past_the_journal(5, Options::default());
-        c.nodes[C].slow[STORE] = 10;
+        c.nodes[C].io.slow[STORE] = 10;
         c.restart(C);
         assert!(c.run_until(20 * SECOND, is_merging));
-        c.nodes[C].hung_until[STORE] = c.now + 12 * SECOND;
+        c.nodes[C].io.hung_until[STORE] = c.now + 12 * SECOND;
         // C's journal fills up, because the hung store lets it apply nothing.
         for _ in 0..3 {
             fill_the_journal(&mut c, A);
@@ -590,7 +594,7 @@ fn a_new_primary_with_a_lower_committed_floor_takes_over_the_stream() {
     // them is undone.
     for seed in in_shard(0..20) {
         let mut c = past_the_journal(seed, Options::default());
-        c.nodes[C].slow[STAGE] = 10;
+        c.nodes[C].io.slow[STAGE] = 10;
         c.start_clients(3, 6, MS);
         c.restart(C);
         c.run_for(SECOND / 2 + seed * 20 * MS);
@@ -622,7 +626,7 @@ fn a_target_that_is_stopped_drains_to_its_old_image() {
 #[test]
 fn a_merging_node_is_not_reported_as_applied_or_drained() {
     let mut c = past_the_journal(7, Options::default());
-    c.nodes[C].slow[STORE] = 100;
+    c.nodes[C].io.slow[STORE] = 100;
     c.restart(C);
     assert!(c.run_until(10 * SECOND, is_merging));
     // C has all the data, but part of it is still in the stage.
@@ -655,13 +659,13 @@ fn a_stale_report_does_not_leave_a_node_waiting_for_a_resync() {
                 ..of_nodes(5)
             },
         );
-        c.nodes[C].stage_full = true;
-        c.nodes[C].slow[STORE] = 20;
+        c.nodes[C].io.stage_full = true;
+        c.nodes[C].io.slow[STORE] = 20;
         c.restart(C);
-        assert!(c.run_until(10 * SECOND, |c| c.nodes[C].in_place));
+        assert!(c.run_until(10 * SECOND, |c| c.nodes[C].resync.in_place));
         c.hold(C, B, REPORT);
         assert!(c.promote(B, 300 * MS).is_err(), "A serves");
-        c.nodes[C].slow[STORE] = 1;
+        c.nodes[C].io.slow[STORE] = 1;
         c.until_follows(A, C);
         assert!(c.promote(B, 300 * MS).is_err(), "A serves");
         c.crash(A, POWER);
@@ -683,14 +687,14 @@ fn writes_do_not_wait_for_a_merging_node_with_a_full_journal() {
         ..Options::default()
     };
     let mut c = past_the_journal(8, options);
-    c.nodes[C].slow[STORE] = 2000;
+    c.nodes[C].io.slow[STORE] = 2000;
     c.restart(C);
     assert!(c.run_until(20 * SECOND, is_merging));
     fill_the_journal(&mut c, A);
     assert!(is_merging(&c), "the store is slow, and does not hang");
     assert!(!c.nodes[C].view.disks_hang);
     assert_eq!(c.peer_disk(A, C), DiskState::Outdated);
-    c.nodes[C].slow[STORE] = 1;
+    c.nodes[C].io.slow[STORE] = 1;
     c.until_follows(A, C);
     c.conclude();
 }
@@ -705,8 +709,8 @@ fn a_restarted_resync_in_place_clears_the_stage_after_the_superblock() {
             ..Options::default()
         };
         let mut c = past_the_journal(seed, options);
-        c.nodes[C].stage_full = true;
-        c.nodes[C].slow[STORE] = 300;
+        c.nodes[C].io.stage_full = true;
+        c.nodes[C].io.slow[STORE] = 300;
         c.restart(C);
         let is_noted = |c: &Cluster| {
             let superblock = c.nodes[C].disks.meta.superblock();
@@ -726,7 +730,7 @@ fn a_restarted_resync_in_place_clears_the_stage_after_the_superblock() {
         };
         until(&mut c, 100, &is_noted);
         // A volume change restarts the resync, while superblock writes are slow.
-        c.nodes[C].slow[META] = 200;
+        c.nodes[C].io.slow[META] = 200;
         let deadline = c.deadline(A, 10 * SECOND);
         let (volume, bytes) = (name("more"), 64 * BLOCK_BYTES_U64);
         c.admin(
@@ -737,13 +741,15 @@ fn a_restarted_resync_in_place_clears_the_stage_after_the_superblock() {
                 deadline,
             },
         );
-        until(&mut c, blocks, &|c| c.nodes[C].in_place && !is_noted(c));
+        until(&mut c, blocks, &|c| {
+            c.nodes[C].resync.in_place && !is_noted(c)
+        });
         // Jobs left over from the first resync must not affect the second.
         for round in 0..4500 {
             c.write(A, 0, round % 3 * 100, blocks);
             c.run_for(2 * MS);
         }
-        c.nodes[C].slow = [1; KINDS];
+        c.nodes[C].io.slow = [1; KINDS];
         c.until_follows(A, C);
         c.conclude();
     }
@@ -779,7 +785,7 @@ fn a_second_resync_inherits_nothing_from_the_first() {
     let modes = [[false, false], [false, true], [true, false], [true, true]];
     for (seed, in_place) in (0..).zip(modes) {
         let mut c = super::invalidate::without_room(seed);
-        c.nodes[C].stage_full = in_place[0];
+        c.nodes[C].io.stage_full = in_place[0];
         c.assert_same_data(A, C);
         // These blocks came with the first resync. Its leftovers must not overwrite them.
         c.must_write(A, 0, 30, 100);
@@ -792,7 +798,7 @@ fn a_second_resync_inherits_nothing_from_the_first() {
         // Keep the last batch small, because it may be sent again after the resync.
         c.must_write(A, 0, 400, 1);
         c.run_for(SECOND);
-        c.nodes[C].stage_full = in_place[1];
+        c.nodes[C].io.stage_full = in_place[1];
         let before = c.sent(A, C);
         c.connect(A, C);
         c.assert_same_data(A, C);

@@ -11,10 +11,10 @@ const CORRUPT: u64 = 30;
 /// on A, and B, which has the only good copy, is down.
 fn resync_with_lost_block(seed: u64, in_place: bool) -> Cluster {
     let mut c = without_room(seed);
-    c.nodes[C].stage_full = in_place;
+    c.nodes[C].io.stage_full = in_place;
     c.crash(B, POWER);
-    c.nodes[A].disks.stores[0].rot(CORRUPT, 77);
-    assert!(c.run_until(10 * SECOND, |c| c.nodes[C].resyncs));
+    c.nodes[A].disks.stores[0].flip_bit(CORRUPT, 77);
+    assert!(c.run_until(10 * SECOND, |c| c.nodes[C].resync.active));
     c
 }
 
@@ -72,7 +72,7 @@ fn many_lost_blocks_do_not_slow_a_resync_down() {
     for (seed, in_place) in [(6, true), (7, false)] {
         let mut c = resync_with_lost_block(seed, in_place);
         for block in 0..200 {
-            c.nodes[A].disks.stores[0].rot(block, 77);
+            c.nodes[A].disks.stores[0].flip_bit(block, 77);
         }
         let waits = c.write(A, 0, 400, 1);
         // The search for the first 12 blocks may wait 5 s for B, which has just lost power.

@@ -8,8 +8,8 @@ use replicator::view::{Health, ReplicationState};
 use super::membership::options;
 use super::resync::{assert_only_changes_sent, fill_the_journal, past_the_journal};
 use super::*;
-use crate::disk::Fate;
-use crate::drive::STAGE;
+use crate::model::disk::Fate;
+use crate::model::disk_queue::STAGE;
 
 /// The error number of an I/O error, as opposed to a full disk.
 const EIO: i32 = 5;
@@ -122,14 +122,14 @@ fn a_second_source_sends_only_the_remaining_blocks() {
 fn a_stage_that_fails_ends_the_resync_and_leaves_the_image() {
     for seed in 0..4 {
         let mut c = past_the_journal(seed, Options::default());
-        c.nodes[C].slow[STAGE] = 300;
+        c.nodes[C].io.slow[STAGE] = 300;
         c.restart(C);
-        let stages = |c: &Cluster| c.nodes[C].flights.values().any(|f| f.writes_to(STAGE));
+        let stages = |c: &Cluster| c.nodes[C].io.flights.values().any(|f| f.writes_to(STAGE));
         assert!(c.run_until(5 * SECOND, stages));
         // The first write to the stage is a discard.
         assert!(c.run_until(5 * SECOND, |c| !stages(c)));
         c.run_for(seed * 20 * MS);
-        c.nodes[C].next_fate[STAGE] = Some(Fate::Fails(DiskError::Os(EIO)));
+        c.nodes[C].io.next_fate[STAGE] = Some(Fate::Fails(DiskError::Os(EIO)));
         assert!(
             c.run_until(5 * SECOND, |c| c.nodes[C].view.failed),
             "{seed} {:?}",
@@ -137,7 +137,7 @@ fn a_stage_that_fails_ends_the_resync_and_leaves_the_image() {
         );
         assert_eq!(c.nodes[C].view.health, Health::Down);
         c.must_write(A, 0, 3, 1);
-        c.image_is_prefix(C);
+        c.check_image(C);
         c.crash(C, KILL);
         c.restart_and_catch_up(A, C);
         c.crash(A, POWER);
@@ -158,7 +158,7 @@ fn data_staged_before_a_promotion_never_overwrites_later_writes() {
         c.run_for(SECOND);
         c.must_demote(A);
         c.must_promote(D);
-        c.nodes[E].slow[STAGE] = 2000;
+        c.nodes[E].io.slow[STAGE] = 2000;
         c.restart(E);
         let staged = |c: &Cluster| {
             let superblock = c.nodes[E].disks.meta.superblock();
@@ -177,7 +177,7 @@ fn data_staged_before_a_promotion_never_overwrites_later_writes() {
         fill_the_journal(&mut c, A);
         c.restart_and_catch_up(A, E);
         c.run_for(SECOND);
-        c.image_is_prefix(E);
+        c.check_image(E);
         c.crash(A, POWER);
         c.crash(B, POWER);
         c.restart(D);
@@ -194,7 +194,7 @@ fn a_late_frame_from_a_former_primary_does_not_change_the_source() {
         c.until_intercepted();
         c.must_demote(A);
         c.must_promote(B);
-        c.nodes[C].slow[STAGE] = 100;
+        c.nodes[C].io.slow[STAGE] = 100;
         let pulls = |c: &Cluster| c.peer_view(B, C).replication == ReplicationState::SyncSource;
         assert!(c.run_until(5 * SECOND, pulls));
         c.run_for(seed * 10 * MS);

@@ -6,7 +6,7 @@ use replicator::{AckPolicy, OnNoQuorum};
 
 use super::helpers::has_logged;
 use super::shard::in_shard;
-use crate::harness::*;
+use crate::world::*;
 
 /// Returns a cluster in which node 0 has just been promoted. Its peers may still lag.
 pub(crate) fn serving(options: Options) -> Cluster {
@@ -153,7 +153,7 @@ fn without_a_majority_io_fails_under_the_io_error_policy() {
 #[test]
 fn a_node_that_was_offline_catches_up_under_load() {
     let mut c = serving(Options::default());
-    c.big_percent = 1;
+    c.clients.big_percent = 1;
     c.crash(2, true);
     c.start_clients(2, 3, 5 * MS);
     c.run_for(2 * SECOND);
@@ -171,7 +171,7 @@ fn a_node_past_the_journal_is_outdated_and_is_refused() {
     for i in 0..40 {
         c.must_write(0, 0, i * 5, 255);
     }
-    c.nodes[2].hung_until[crate::drive::STAGE] = c.now + 100 * SECOND;
+    c.nodes[2].io.hung_until[crate::model::disk_queue::STAGE] = c.now + 100 * SECOND;
     c.restart(2);
     c.run_for(2 * SECOND);
     assert_eq!(c.nodes[2].view.disk_state, DiskState::Outdated);
@@ -204,7 +204,7 @@ fn a_wiped_node_does_not_count() {
     c.restart(0);
     assert_eq!(c.promote(1, 5 * SECOND), Ok(()));
     c.read_all(1);
-    assert_eq!(c.oracle.judge(), Ok(()));
+    assert_eq!(c.oracle().check(), Ok(()));
 }
 
 #[test]
@@ -252,18 +252,18 @@ fn a_frozen_primary_answers_nothing_after_its_lease() {
 #[test]
 fn a_full_journal_holds_writers_back_and_recovers() {
     let mut c = serving(Options::default());
-    c.nodes.iter_mut().for_each(|n| n.slow[1] = 5000);
+    c.nodes.iter_mut().for_each(|n| n.io.slow[1] = 5000);
     let writes: Vec<u64> = (0..40).map(|i| c.write(0, 0, i, 255)).collect();
     c.run_for(SECOND);
     let waiting = |c: &Cluster| {
-        let open = |id: &&u64| !c.outcomes.contains_key(id);
+        let open = |id: &&u64| !c.clients.outcomes.contains_key(id);
         writes.iter().filter(open).count()
     };
     assert!(waiting(&c) > 20, "only {} wait", waiting(&c));
-    c.nodes.iter_mut().for_each(|n| n.slow[1] = 1);
+    c.nodes.iter_mut().for_each(|n| n.io.slow[1] = 1);
     let all = c.run_until(60 * SECOND, |c| waiting(c) == 0);
     assert!(all, "{} writes still wait", waiting(&c));
-    assert!(c.outcomes.values().all(|o| *o == Outcome::Done));
+    assert!(c.clients.outcomes.values().all(|o| *o == Outcome::Done));
     c.conclude();
 }
 
@@ -275,7 +275,7 @@ fn a_slow_peer_costs_nothing_unless_all_must_acknowledge() {
             ..Options::default()
         });
         assert!(c.run_until(SECOND, |c| c.fed(0)));
-        c.nodes[2].slow[0] = 1000;
+        c.nodes[2].io.slow[0] = 1000;
         let write = c.write(0, 0, 9, 1);
         let quick = c.outcome(write, 30 * MS).is_some();
         assert_eq!(quick, !waits, "{ack:?}");
@@ -293,7 +293,7 @@ fn a_slow_peer_costs_nothing_unless_all_must_acknowledge() {
 #[test]
 fn a_corrupt_acknowledged_record_is_detected_and_fetched_again() {
     let mut c = serving(Options::default());
-    c.nodes[2].slow[1] = 20_000;
+    c.nodes[2].io.slow[1] = 20_000;
     for block in 0..60 {
         c.must_write(0, 0, block, 1);
     }
@@ -301,7 +301,7 @@ fn a_corrupt_acknowledged_record_is_detected_and_fetched_again() {
     c.crash(2, false);
     // The header of the first write follows the label and the epoch record.
     c.corrupt_journal(2, 3 * 4096);
-    c.nodes[2].slow[1] = 1;
+    c.nodes[2].io.slow[1] = 1;
     c.cut(0, 2);
     c.cut(2, 0);
     c.restart(2);
@@ -309,7 +309,7 @@ fn a_corrupt_acknowledged_record_is_detected_and_fetched_again() {
     assert!(has_logged(&c, 2, "does not count"));
     c.heal();
     assert!(c.run_until(10 * SECOND, |c| has_logged(c, 2, "is no longer damaged")));
-    c.nodes[2].hurt = false;
+    c.nodes[2].damage.severe = false;
     c.conclude();
 }
 
@@ -331,7 +331,7 @@ fn a_rolled_back_node_does_not_count_until_it_has_caught_up() {
     c.restart(2);
     assert!(c.run_until(10 * SECOND, |c| has_logged(c, 2, "is no longer damaged")));
     assert!(has_logged(&c, 2, "this node was rolled back"));
-    c.nodes[2].hurt = false;
+    c.nodes[2].damage.severe = false;
     c.conclude();
 }
 

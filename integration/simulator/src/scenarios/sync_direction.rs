@@ -149,7 +149,7 @@ fn resync_downstream_upstream() {
             assert!(
                 tails
                     .iter()
-                    .all(|id| c.outcomes.get(id) != Some(&Outcome::Done))
+                    .all(|id| c.clients.outcomes.get(id) != Some(&Outcome::Done))
             );
             c.conclude();
         }

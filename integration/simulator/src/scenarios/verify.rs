@@ -5,7 +5,7 @@ use replicator::view::FindingKind;
 use replicator::wire::frame::Verified;
 
 use super::*;
-use crate::drive::{META, STORE};
+use crate::model::disk_queue::{META, STORE};
 
 pub(super) const VERIFY: AdminCommand = AdminCommand::Verify {
     repair: false,
@@ -48,22 +48,22 @@ fn bad_blocks_on_any_node_are_reported_and_repaired() {
     for (seed, bad) in (0..).zip([A, B, C]) {
         for by in [A, B] {
             let mut c = at_rest(seed, Options::default());
-            c.nodes[bad].disks.stores[0].rot(3, 20_000);
-            c.nodes[bad].disks.stores[0].spoil(17);
+            c.nodes[bad].disks.stores[0].flip_bit(3, 20_000);
+            c.nodes[bad].disks.stores[0].make_unreadable(17);
             let first = run_verification(&mut c, by, VERIFY);
             assert_eq!((first.bad, first.left, first.missed), (2, 2, 0));
             assert!(first.finished && !first.is_clean());
             let found = [(bad, 3, FindingKind::Bad), (bad, 17, FindingKind::Bad)];
             assert_eq!(c.found(by), found);
             assert!(
-                c.nodes[bad].disks.stores[0].is_harmed(3),
+                c.nodes[bad].disks.stores[0].is_corrupt(3),
                 "verify without repair changed the store"
             );
             let second = run_verification(&mut c, by, REPAIR);
             assert_eq!((second.bad, second.left), (2, 0));
             assert!(second.is_clean());
-            assert!(!c.nodes[bad].disks.stores[0].is_harmed(3));
-            assert!(!c.nodes[bad].disks.stores[0].is_harmed(17));
+            assert!(!c.nodes[bad].disks.stores[0].is_corrupt(3));
+            assert!(!c.nodes[bad].disks.stores[0].is_corrupt(17));
             let third = run_verification(&mut c, by, VERIFY);
             assert_eq!((third.bad, third.differing), (0, 0));
             assert!(third.is_clean());
@@ -80,21 +80,21 @@ fn bad_blocks_on_any_node_are_reported_and_repaired() {
 fn a_verification_does_not_spin_while_all_repair_slots_are_busy() {
     // Client reads occupy all 12 repair slots, and no peer replies for a while.
     let mut c = at_rest(60, Options::default());
-    c.nodes[A].disks.stores[0].rot(3, 20_000);
+    c.nodes[A].disks.stores[0].flip_bit(3, 20_000);
     let others: Vec<u64> = (0..12).map(|n| 300 + 2 * n).collect();
     c.must_write(A, 0, 300, 24);
     c.run_for(SECOND);
     for peer in [B, C] {
-        c.nodes[peer].hung_until[STORE] = c.now + 4 * SECOND;
+        c.nodes[peer].io.hung_until[STORE] = c.now + 4 * SECOND;
     }
     for &block in &others {
-        c.nodes[A].disks.stores[0].rot(block, 20_000);
+        c.nodes[A].disks.stores[0].flip_bit(block, 20_000);
         c.read(A, 0, block, 1);
     }
     c.run_for(10 * MS);
     assert_eq!(c.command(A, REPAIR), Ok(()));
     c.run_for(100 * MS);
-    let reads = |c: &Cluster| c.nodes[A].flights.values().any(|f| f.reads_from(STORE));
+    let reads = |c: &Cluster| c.nodes[A].io.flights.values().any(|f| f.reads_from(STORE));
     assert!(!c.run_until(2 * SECOND, reads), "nothing has changed");
     assert!(await_verification(&mut c, A).is_clean());
     c.conclude();
@@ -108,16 +108,16 @@ fn lost_blocks_do_not_prevent_other_repairs() {
         let mut c = at_rest(seed, Options::default());
         for node in [A, B, C] {
             for block in 0..lost {
-                c.nodes[node].disks.stores[0].rot(block, 20_000);
+                c.nodes[node].disks.stores[0].flip_bit(block, 20_000);
             }
         }
-        c.nodes[B].disks.stores[0].rot(lost, 20_000);
-        c.nodes[B].disks.stores[0].spoil(lost + 2);
+        c.nodes[B].disks.stores[0].flip_bit(lost, 20_000);
+        c.nodes[B].disks.stores[0].make_unreadable(lost + 2);
         let repaired = run_verification(&mut c, A, REPAIR);
         assert!(repaired.finished && repaired.missed == 0);
         assert_eq!((repaired.bad, repaired.left), (3 * lost + 2, 3 * lost));
-        assert!(!c.nodes[B].disks.stores[0].is_harmed(lost));
-        assert!(!c.nodes[B].disks.stores[0].is_harmed(lost + 2));
+        assert!(!c.nodes[B].disks.stores[0].is_corrupt(lost));
+        assert!(!c.nodes[B].disks.stores[0].is_corrupt(lost + 2));
     }
 }
 
@@ -134,9 +134,9 @@ fn with_an_old_copy(seed: u64, node: usize, options: Options) -> Cluster {
     c.nodes[node].disks.stores = old.stores;
     c.nodes[node].disks.sums = old.sums;
     for block in [2, 30, 31] {
-        c.nodes[node].disks.stores[0].taint(block);
+        c.nodes[node].disks.stores[0].mark_corrupt(block);
     }
-    (c.nodes[node].hurt, c.nodes[node].sums_rotted) = (true, true);
+    (c.nodes[node].damage.severe, c.nodes[node].damage.sums) = (true, true);
     c.run_for(3 * SECOND);
     c.restart(node);
     c
@@ -196,9 +196,9 @@ fn a_verification_restores_lost_checksum_pages() {
     let mut c = at_rest(30, Options::default());
     let pages: Vec<u64> = c.nodes[B].disks.sums.written().map(|(b, _)| b).collect();
     for page in pages {
-        c.nodes[B].disks.sums.rot(page, 9999);
+        c.nodes[B].disks.sums.flip_bit(page, 9999);
     }
-    c.nodes[B].sums_rotted = true;
+    c.nodes[B].damage.sums = true;
     c.crash(B, POWER);
     c.restart(B);
     c.until_caught_up(A);
@@ -223,9 +223,9 @@ fn a_verification_restores_lost_checksum_pages() {
 fn reads_succeed_when_a_write_outdates_the_repairs_of_a_verification() {
     for seed in 320..330 {
         let mut c = at_rest(seed, Options::default());
-        c.nodes[A].disks.sums.rot(0, 9999);
-        c.nodes[A].disks.sums.rot(64, 9999);
-        c.nodes[A].sums_rotted = true;
+        c.nodes[A].disks.sums.flip_bit(0, 9999);
+        c.nodes[A].disks.sums.flip_bit(64, 9999);
+        c.nodes[A].damage.sums = true;
         c.crash(A, POWER);
         c.restart(A);
         c.must_promote(A);
@@ -259,8 +259,8 @@ fn doubtful_checksums_count_only_where_the_store_confirms_them() {
         c.must_write(A, 0, 30, 2);
         c.until_caught_up(A);
         c.run_for(SECOND);
-        c.nodes[B].disks.sums.rot(slot, 9999);
-        c.nodes[B].sums_rotted = true;
+        c.nodes[B].disks.sums.flip_bit(slot, 9999);
+        c.nodes[B].damage.sums = true;
         c.crash(B, POWER);
         c.restart(B);
         c.until_caught_up(A);
@@ -335,7 +335,7 @@ fn only_one_verification_runs_at_a_time_and_it_can_be_stopped() {
 #[test]
 fn an_offline_peer_is_compared_when_it_returns() {
     let mut c = at_rest(60, Options::default());
-    c.nodes[C].disks.stores[0].rot(5, 1);
+    c.nodes[C].disks.stores[0].flip_bit(5, 1);
     c.crash(C, KILL);
     c.run_for(SECOND);
     assert_eq!(c.command(A, REPAIR), Ok(()));
@@ -403,7 +403,7 @@ fn a_peer_whose_store_hangs_is_named_as_missed_and_keeps_its_connection() {
     // verifications.
     let mut c = at_rest(31, Options::default());
     let until = c.now + 150 * SECOND;
-    c.nodes[C].hung_until[STORE] = until;
+    c.nodes[C].io.hung_until[STORE] = until;
     assert_eq!(c.command(A, VERIFY), Ok(()));
     let mut runs_ended = 0;
     while c.now + 2 * SECOND < until {
@@ -437,7 +437,7 @@ fn a_permanently_bad_block_is_found_while_it_is_overwritten() {
             if worn {
                 store.wear_out(3);
             } else {
-                store.spoil(3);
+                store.make_unreadable(3);
             }
             let write = c.write(A, 0, 3, 1);
             c.run_for(moment * 250 * US);
@@ -451,7 +451,7 @@ fn a_permanently_bad_block_is_found_while_it_is_overwritten() {
             assert!(found == bad || !worn && found.is_empty(), "{found:?}");
             let second = run_verification(&mut c, A, REPAIR);
             assert_eq!(second.is_clean(), !worn, "{second:?}");
-            c.nodes[B].disks.stores[0].renew();
+            c.nodes[B].disks.stores[0].replace_worn();
             c.conclude();
         }
     }
@@ -475,13 +475,13 @@ fn a_store_ahead_of_its_applied_floor_is_not_compared_as_of_an_older_record() {
         assert_eq!(dropped, Ok(()));
         c.run_for(10 * MS + tenths * MS);
         let floor = c.nodes[C].view.applied;
-        c.nodes[C].slow[META] = 3000;
+        c.nodes[C].io.slow[META] = 3000;
         let applies = |c: &Cluster| c.nodes[C].view.applied > floor;
         assert!(c.run_until(2 * SECOND, applies));
         for node in [A, C, D] {
             c.crash(node, POWER);
         }
-        c.nodes[C].slow[META] = 1;
+        c.nodes[C].io.slow[META] = 1;
         let alone = |c: &Cluster| [A, C, D].iter().all(|&n| !c.is_connected(B, n));
         assert!(c.run_until(8 * SECOND, alone));
         c.heal();
@@ -527,7 +527,7 @@ fn assert_clean_with_all_nodes(mut c: Cluster) {
 #[test]
 fn a_bad_block_under_an_uncommitted_write_is_not_reported_as_clean() {
     let mut c = with_uncommitted_record(91);
-    c.nodes[B].disks.stores[0].spoil(3);
+    c.nodes[B].disks.stores[0].make_unreadable(3);
     let alone = run_verification(&mut c, B, VERIFY);
     assert_eq!((alone.bad, alone.missed), (0, 1 << A | 1 << B | 1 << C));
     c.restart(C);
@@ -554,7 +554,7 @@ fn an_uncommitted_record_does_not_stall_a_verification() {
 fn a_verification_after_a_stopped_one_starts_afresh() {
     for (seed, by) in (0..).zip([A, B]) {
         let mut c = at_rest(seed, Options::default());
-        c.nodes[C].disks.stores[0].rot(3, 20_000);
+        c.nodes[C].disks.stores[0].flip_bit(3, 20_000);
         // The first run repairs volume 0, and is stopped while its rate limit delays volume 1.
         assert_eq!(c.command(A, SLOWLY), Ok(()));
         c.run_for(500 * MS);
@@ -563,14 +563,14 @@ fn a_verification_after_a_stopped_one_starts_afresh() {
         assert_eq!((first.bad, first.left, first.finished), (1, 0, false));
 
         // The second run reads volume 0 again, without the repair flag and the rate limit.
-        c.nodes[C].disks.stores[0].rot(17, 20_000);
+        c.nodes[C].disks.stores[0].flip_bit(17, 20_000);
         let began = c.now;
         let second = run_verification(&mut c, by, VERIFY);
         assert!(c.now - began < 500 * MS);
         assert_eq!((second.bad, second.left, second.missed), (1, 1, 0));
         assert!(second.finished && !second.repair);
         assert_eq!(c.found(by), [(C, 17, FindingKind::Bad)]);
-        assert!(c.nodes[C].disks.stores[0].is_harmed(17));
+        assert!(c.nodes[C].disks.stores[0].is_corrupt(17));
         c.conclude();
     }
 }
@@ -584,7 +584,7 @@ fn a_late_reply_to_a_stopped_verification_does_not_count_for_the_next() {
         assert_eq!(c.command(A, VERIFY), Ok(()));
         c.until_intercepted();
         assert_eq!(c.command(A, AdminCommand::StopVerify), Ok(()));
-        c.nodes[C].disks.stores[0].rot(3, 20_000);
+        c.nodes[C].disks.stores[0].flip_bit(3, 20_000);
         assert_eq!(c.command(A, VERIFY), Ok(()));
         c.run_for(50 * MS);
         c.heal();

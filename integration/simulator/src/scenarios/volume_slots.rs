@@ -8,8 +8,8 @@ use replicator::view::ReplicationState;
 
 use super::volumes::fill_the_journal;
 use super::*;
-use crate::disk::LITTER;
-use crate::drive::{JOURNAL, META};
+use crate::model::disk::LITTER;
+use crate::model::disk_queue::{JOURNAL, META};
 
 impl Cluster {
     /// Adds a volume of 100 blocks and writes to it.
@@ -65,7 +65,7 @@ fn a_slot_is_reused_only_after_the_old_store_is_put_aside() {
         c.start_clients(2, 3, MS);
         c.add_third_volume();
         // C applies the changes later than the others.
-        c.nodes[C].hung_until[META] = c.now + 400 * MS;
+        c.nodes[C].io.hung_until[META] = c.now + 400 * MS;
         let id = c.remove_volume(A, 2, 5 * SECOND);
         assert_eq!(c.await_result(id), Ok(()));
         let id = c.begin_add_other();
@@ -80,7 +80,7 @@ fn a_slot_is_not_reused_before_a_lagging_member_has_the_removal() {
         c.add_third_volume();
         c.run_for(SECOND);
         // C lags by more than the send window, so the removal has not been sent to it.
-        c.nodes[C].hung_until[JOURNAL] = c.now + 1500 * MS;
+        c.nodes[C].io.hung_until[JOURNAL] = c.now + 1500 * MS;
         for _ in 0..6 {
             c.must_write(A, 0, 50, 250);
         }
@@ -206,9 +206,9 @@ fn a_node_forced_during_the_resync_keeps_the_removed_volumes() {
 fn a_resync_waits_until_the_stores_of_new_volumes_can_be_created() {
     for tenths in in_shard(0..20) {
         let mut c = in_resync_of_reused_slots(tenths);
-        c.nodes[C].no_room = tenths % 2 == 0;
-        assert!(c.run_until(20 * SECOND, |c| c.nodes[C].merges.is_some()));
-        c.nodes[C].no_room = tenths % 3 > 0;
+        c.nodes[C].io.no_room = tenths % 2 == 0;
+        assert!(c.run_until(20 * SECOND, |c| c.nodes[C].resync.merging.is_some()));
+        c.nodes[C].io.no_room = tenths % 3 > 0;
         c.until_resynced();
         c.run_for(SECOND);
         c.crash(A, POWER);
@@ -223,16 +223,16 @@ fn a_resync_waits_until_the_stores_of_new_volumes_can_be_created() {
 fn room_made_for_a_refused_change_is_zeroed_again() {
     for seed in 0..6 {
         let mut c = serving(seed, Options::default());
-        c.nodes[B].no_room = true;
+        c.nodes[B].io.no_room = true;
         let id = c.add_volume(A, "v2", 100, 5 * SECOND);
         let refused = c.await_result(id);
         assert!(is_failure(&refused, "bob"), "{refused:?}");
         c.run_for(SECOND);
         // The operator was told that nothing changed, and uses the devices for other data.
         for node in [A, C] {
-            c.nodes[node].disks.stores[2].hold(5, vec![LITTER; BLOCK_BYTES]);
+            c.nodes[node].disks.stores[2].preload(5, vec![LITTER; BLOCK_BYTES]);
         }
-        c.nodes[B].no_room = false;
+        c.nodes[B].io.no_room = false;
         match seed % 3 {
             0 => {}
             1 => {

@@ -8,10 +8,10 @@ use replicator::view::{Health, ReplicationState};
 
 use super::quorum_lost::with_epoch_rejected_by_c;
 use super::*;
-use crate::client::Kind;
-use crate::disk::{Disk, LITTER};
-use crate::drive::{JOURNAL, META, STORE};
-use crate::oracle::UNITS_PER_BLOCK;
+use crate::model::client::Kind;
+use crate::model::content::UNITS_PER_BLOCK;
+use crate::model::disk::{Disk, LITTER};
+use crate::model::disk_queue::{JOURNAL, META, STORE};
 
 /// The size of volume 0 in blocks, before and after it grows.
 const BEFORE: u64 = 600;
@@ -101,7 +101,7 @@ fn a_volume_grows_on_all_nodes_or_on_none() {
     c.restart(C);
     c.until_caught_up(A);
     // A node has no space.
-    c.nodes[B].no_room = true;
+    c.nodes[B].io.no_room = true;
     let refused = c.resize_and_wait(A, AFTER);
     assert!(
         is_failure(&refused, "bob: operating system error 28"),
@@ -191,7 +191,7 @@ fn a_new_primary_serves_no_smaller_volume_than_clients_have_seen() {
     let mut c = serving(3, Options::default());
     // B and C have the record, but are slow to apply it.
     for node in [B, C] {
-        c.nodes[node].slow[META] = 300;
+        c.nodes[node].io.slow[META] = 300;
     }
     assert_eq!(c.resize_and_wait(A, AFTER), Ok(()));
     c.must_write(A, 0, AFTER - 1, 1);
@@ -224,15 +224,15 @@ fn truncated_data_is_not_served_as_a_repair_copy_after_regrowth() {
     let end = c.nodes[A].view.committed;
     c.restart(B);
     c.run_for(SECOND);
-    c.nodes[B].slow[META] = 1000;
+    c.nodes[B].io.slow[META] = 1000;
     let (deadline, peer) = (c.deadline(A, 5 * SECOND), node_id(B));
     c.admin(A, AdminCommand::Return { peer, deadline });
     assert!(c.run_until(10 * SECOND, |c| c.nodes[B].view.durable >= end));
-    c.nodes[A].disks.stores[0].spoil(BEFORE - 3);
+    c.nodes[A].disks.stores[0].make_unreadable(BEFORE - 3);
     let read = c.read(A, 0, BEFORE - 10, 10);
     assert_eq!(c.outcome(read, SECOND), Some(Outcome::Done));
     assert!(c.nodes[B].view.applied.0 + 1 < end.0, "B was asked before");
-    c.nodes[B].slow[META] = 1;
+    c.nodes[B].io.slow[META] = 1;
     c.read_all(A);
     c.conclude();
 }
@@ -245,7 +245,7 @@ fn a_dropped_node_gets_a_resize_from_the_log_and_waits_for_space() {
     assert_eq!(c.resize_and_wait(A, AFTER), Ok(()));
     c.must_write(A, 0, AFTER - 1, 1);
     c.restart(C);
-    c.nodes[C].no_room = true;
+    c.nodes[C].io.no_room = true;
     c.run_for(SECOND);
     let (deadline, peer) = (c.deadline(A, 5 * SECOND), node_id(C));
     c.admin(A, AdminCommand::Return { peer, deadline });
@@ -267,16 +267,16 @@ fn a_peer_serves_a_repair_copy_from_its_log_before_it_applies_the_growth() {
     let id = c.resize(A, 0, AFTER, 5 * SECOND);
     assert!(c.run_until(SECOND, |c| has_logged(c, A, "changes the volumes")));
     // A record is applied only after the superblock shows it as committed.
-    (c.nodes[B].slow[META], c.nodes[C].slow[META]) = (3000, 3000);
+    (c.nodes[B].io.slow[META], c.nodes[C].io.slow[META]) = (3000, 3000);
     assert_eq!(c.await_result(id), Ok(()));
     c.must_write(A, 0, AFTER - 1, 1);
     let there = c.nodes[A].view.admitted;
     assert!(c.run_until(5 * SECOND, |c| c.nodes[A].view.applied == there));
-    c.nodes[A].disks.stores[0].rot(AFTER - 1, 5);
+    c.nodes[A].disks.stores[0].flip_bit(AFTER - 1, 5);
     let read = c.read(A, 0, AFTER - 30, 30);
     assert_eq!(c.outcome(read, 5 * SECOND), Some(Outcome::Done));
     assert!([B, C].iter().all(|&n| c.blocks_at(n, 0) == BEFORE));
-    (c.nodes[B].slow[META], c.nodes[C].slow[META]) = (1, 1);
+    (c.nodes[B].io.slow[META], c.nodes[C].io.slow[META]) = (1, 1);
     c.until_all_have(AFTER);
     c.conclude();
 }
@@ -288,7 +288,7 @@ fn a_node_without_space_for_a_committed_resize_is_not_promoted() {
     c.crash(C, POWER);
     assert_eq!(c.resize_and_wait(A, AFTER), Ok(()));
     c.restart(C);
-    c.nodes[C].no_room = true;
+    c.nodes[C].io.no_room = true;
     c.run_for(SECOND);
     let (deadline, peer) = (c.deadline(A, 5 * SECOND), node_id(C));
     let returned = c.command(A, AdminCommand::Return { peer, deadline });
@@ -364,18 +364,18 @@ fn a_resync_waits_for_space_for_grown_volumes_across_reconnects() {
     let mut c = c_dropped_and_down(4);
     assert_eq!(c.resize_and_wait(A, AFTER), Ok(()));
     fill_the_journal(&mut c);
-    c.nodes[C].no_room = true;
+    c.nodes[C].io.no_room = true;
     c.restart(C);
     let (deadline, peer) = (c.deadline(A, 60 * SECOND), node_id(C));
     let id = c.admin(A, AdminCommand::Return { peer, deadline });
-    assert!(c.run_until(10 * SECOND, |c| !c.nodes[C].no_room));
+    assert!(c.run_until(10 * SECOND, |c| !c.nodes[C].io.no_room));
     for _ in 0..3 {
-        c.nodes[C].no_room = true;
+        c.nodes[C].io.no_room = true;
         c.reset(A, C);
         c.run_for(SECOND);
         assert!(c.up(C));
     }
-    c.nodes[C].no_room = false;
+    c.nodes[C].io.no_room = false;
     assert_eq!(c.await_result(id), Ok(()));
     c.until_all_have(AFTER);
     c.conclude();
@@ -464,7 +464,7 @@ fn a_volume_can_grow_right_after_it_was_shrunk() {
 #[test]
 fn a_node_that_has_not_applied_the_previous_change_is_named() {
     let mut c = serving(1, Options::default());
-    c.nodes[C].hung_until[META] = c.now + 4 * SECOND;
+    c.nodes[C].io.hung_until[META] = c.now + 4 * SECOND;
     assert_eq!(c.resize_and_wait(A, 300), Ok(()));
     let id = c.resize(A, 0, AFTER, SECOND);
     let refused = c.await_result(id);
@@ -497,7 +497,7 @@ fn a_resize_is_refused_during_a_hold() {
 #[test]
 fn a_resize_is_refused_if_a_store_cannot_be_zeroed() {
     let mut c = serving(1, Options::default());
-    c.nodes[C].next_fate[STORE] = Some(crate::disk::Fate::Fails(DiskError::Os(5)));
+    c.nodes[C].io.next_fate[STORE] = Some(crate::model::disk::Fate::Fails(DiskError::Os(5)));
     let refused = c.resize_and_wait(A, AFTER);
     assert!(
         is_failure(&refused, "cat: operating system error 5"),
@@ -588,7 +588,7 @@ fn room_made_for_a_refused_change_is_made_again_after_a_resync() {
         let mut c = serving(seed, Options::default());
         c.must_write(A, 0, 0, 8);
         c.until_caught_up(A);
-        c.nodes[B].no_room = true;
+        c.nodes[B].io.no_room = true;
         let refused = c.resize_and_wait(A, AFTER);
         assert!(is_failure(&refused, "bob"), "{refused:?}");
         // C has made room although the change failed. Without a restart, it then gets a different
@@ -669,7 +669,7 @@ fn a_resync_of_a_grown_volume_waits_for_the_stage_instead_of_going_in_place() {
     assert_eq!(c.drop_node(A, C), Ok(()));
     assert_eq!(c.resize_and_wait(A, AFTER), Ok(()));
     super::resync::fill_the_journal(&mut c, A);
-    c.nodes[C].stage_full = true;
+    c.nodes[C].io.stage_full = true;
     c.restart(C);
     let (deadline, peer) = (c.deadline(A, 60 * SECOND), node_id(C));
     let id = c.admin(A, AdminCommand::Return { peer, deadline });
@@ -702,10 +702,10 @@ fn a_block_behind_an_uncommitted_shrink_is_not_repaired_with_zeroes() {
     c.until_caught_up(A);
     c.run_for(SECOND);
     let before = c.nodes[B].view.admitted;
-    c.nodes[B].disks.stores[0].rot(500, 20_000);
+    c.nodes[B].disks.stores[0].flip_bit(500, 20_000);
     // B and C have the record but are slow to acknowledge it, so it is not committed.
     for node in [B, C] {
-        c.nodes[node].slow[JOURNAL] = 1000;
+        c.nodes[node].io.slow[JOURNAL] = 1000;
     }
     c.resize(A, 0, 400, 5 * SECOND);
     assert!(c.run_until(SECOND, |c| c.nodes[B].view.admitted > before));
@@ -718,7 +718,7 @@ fn a_block_behind_an_uncommitted_shrink_is_not_repaired_with_zeroes() {
     c.run_for(50 * MS);
     assert_eq!(c.nodes[A].view.committed, before, "it is not committed yet");
     for node in [B, C] {
-        c.nodes[node].slow[JOURNAL] = 1;
+        c.nodes[node].io.slow[JOURNAL] = 1;
     }
     c.until_all_have(400);
     c.conclude();

@@ -7,8 +7,8 @@ use replicator::view::{ConnectionState, DiskState, ReplicationState, Role, Suspe
 use super::helpers::has_logged;
 use super::rules::serving;
 use super::shard::in_shard;
-use crate::drive::META;
-use crate::harness::*;
+use crate::model::disk_queue::META;
+use crate::world::*;
 
 fn cluster(nodes: usize, witnesses: usize) -> Cluster {
     serving(Options {
@@ -278,7 +278,7 @@ fn a_wiped_witness_does_not_count() {
     c.restart(4);
     assert_eq!(c.promote(2, 5 * SECOND), Ok(()));
     c.read_all(2);
-    assert_eq!(c.oracle.judge(), Ok(()));
+    assert_eq!(c.oracle().check(), Ok(()));
 }
 
 #[test]
@@ -299,7 +299,7 @@ fn a_rolled_back_witness_does_not_count_until_it_has_the_config_again() {
     assert!(c.run_until(SECOND, |c| has_logged(c, 3, "is no longer damaged")));
     assert!(has_logged(&c, 3, "this node was rolled back"));
     assert_eq!(config_epoch(&c, 3), Some(2));
-    c.nodes[3].hurt = false;
+    c.nodes[3].damage.severe = false;
     c.conclude();
 }
 
@@ -325,7 +325,7 @@ fn a_witness_rolled_back_to_blank_counts_once_it_has_the_config() {
     c.roll_back(2, snapshot);
     // The Primary reminds the witness of its old acknowledgement before the config is durable
     // again.
-    c.nodes[2].slow[META] = 50;
+    c.nodes[2].io.slow[META] = 50;
     c.restart(2);
     c.run_for(2 * SECOND);
     assert!(c.fed(0));

@@ -1,0 +1,73 @@
+//! Checks fencing (F1). Once a fence is reported to an operator, the fenced node replies to no
+//! client and serves no new epoch, until an operator unfences it.
+
+use std::collections::BTreeMap;
+
+use replicator::io::AdminCommand;
+
+use crate::model::node::Node;
+
+/// The fences that operators have requested, and those reported as complete.
+#[derive(Default)]
+pub(crate) struct Fences {
+    /// The open fence commands, by id: the target, and its count of unfences at the time.
+    fencing: BTreeMap<u64, (usize, u64)>,
+    /// The open unfence commands, by id: the commanded node and the target. Such a command may take
+    /// effect after a fence that was requested later.
+    unfencing: BTreeMap<u64, (usize, usize)>,
+    /// The time at which each node was reported as fenced.
+    fenced: BTreeMap<usize, u64>,
+    /// The number of unfence commands for each node.
+    unfences: BTreeMap<usize, u64>,
+}
+
+impl Fences {
+    fn unfences_of(&self, node: usize) -> u64 {
+        self.unfences.get(&node).copied().unwrap_or(0)
+    }
+
+    pub(crate) fn on_command(&mut self, node: usize, id: u64, command: AdminCommand) {
+        match command {
+            AdminCommand::Fence { peer, .. } => {
+                let peer = usize::from(peer.0);
+                self.fencing.insert(id, (peer, self.unfences_of(peer)));
+            }
+            AdminCommand::Unfence { peer, .. } => {
+                let peer = usize::from(peer.0);
+                *self.unfences.entry(peer).or_default() += 1;
+                self.unfencing.insert(id, (node, peer));
+                self.fenced.remove(&peer);
+            }
+            _ => {}
+        }
+    }
+
+    /// Records the reply to a command. A fence by a forced node applies to its own history only.
+    pub(crate) fn on_reply(&mut self, node: &Node, id: u64, succeeded: bool, now: u64) {
+        self.unfencing.remove(&id);
+        let Some((peer, unfences)) = self.fencing.remove(&id) else {
+            return;
+        };
+        let contested =
+            unfences != self.unfences_of(peer) || self.unfencing.values().any(|&(_, p)| p == peer);
+        if succeeded && !contested && !node.forced {
+            self.fenced.entry(peer).or_insert(now);
+        }
+    }
+
+    /// Drops the unfence commands of a crashed node, which never replies to them.
+    pub(crate) fn on_crash(&mut self, node: usize) {
+        self.unfencing.retain(|_, &mut (at, _)| at != node);
+    }
+
+    /// Checks that a node is not fenced when it does `action`. A fence does not bind a forced node.
+    pub(crate) fn check_unfenced(&self, node: &Node, action: &str, now: u64) {
+        if let Some(since) = self.fenced.get(&node.index).filter(|_| !node.forced) {
+            panic!(
+                "F1: node {} {action}, {} ns after it was reported as fenced",
+                node.index,
+                now - since
+            );
+        }
+    }
+}

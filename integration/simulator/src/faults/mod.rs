@@ -1,0 +1,20 @@
+//! The faults that random runs inject. Each fault is a short script that acts on a `Cluster`.
+//!
+//! Faults that damage durable data silently (a corrupt journal, lost or stray writes, wipes and
+//! rollbacks) hit only a minority of the members, chosen per run. No algorithm can keep data that a
+//! majority has lost. `LogChecker` has the exact rule.
+
+mod corruption;
+mod disks;
+mod network;
+mod operators;
+mod processes;
+mod schedule;
+mod table;
+mod targets;
+mod volumes;
+
+pub(crate) use network::garble_frames;
+pub(crate) use schedule::inject;
+pub(crate) use table::FAULTS;
+pub(crate) use targets::choose_victims;

@@ -1,0 +1,132 @@
+//! The table of faults.
+//!
+//! Each run has only some kinds of faults, so that they do not mask each other (Groce et al., "Swarm
+//! testing", 2012). Each kind has its own random stream, so adding one does not shift the others.
+
+use replicator::io::AdminCommand;
+
+use super::corruption::*;
+use super::disks::*;
+use super::network::*;
+use super::operators::*;
+use super::processes::*;
+use super::targets::node;
+use super::volumes::*;
+use crate::rng::Rng;
+use crate::world::Cluster;
+
+/// One kind of fault.
+pub(crate) struct Fault {
+    /// The name also selects the fault's random stream, so changing it changes every run.
+    pub(crate) name: &'static str,
+    /// The percentage of runs that have this kind of fault.
+    pub(super) percent: u64,
+    /// The mean time between two injections, as a multiple of the run's interval.
+    pub(super) mean: u64,
+    /// Injects the fault. Returns whether that counts as a fault, which it does not if there was no
+    /// target or if the action is a recovery.
+    pub(super) act: fn(&mut Cluster, &mut Rng) -> bool,
+}
+
+const fn fault(
+    name: &'static str,
+    percent: u64,
+    mean: u64,
+    act: fn(&mut Cluster, &mut Rng) -> bool,
+) -> Fault {
+    Fault {
+        name,
+        percent,
+        mean,
+        act,
+    }
+}
+
+/// All kinds of faults.
+pub(crate) const FAULTS: &[Fault] = &[
+    // Processes and machines.
+    fault("kill", 60, 12, |c, rng| crash(c, rng, false)),
+    fault("power cut", 60, 12, |c, rng| crash(c, rng, true)),
+    fault("long absence", 35, 18, stay_away),
+    fault(
+        "absence while a backup is restored",
+        70,
+        10,
+        away_for_a_backup,
+    ),
+    fault("absence while much is written", 100, 10, |c, rng| {
+        c.clients.big_percent >= 30 && stay_away(c, rng)
+    }),
+    fault("blackout", 30, 40, blackout),
+    fault("freeze", 50, 10, freeze),
+    fault("restart with another config", 25, 25, reconfigure),
+    fault("another config", 30, 12, adjust),
+    fault("revive", 100, 6, revive),
+    // Networks.
+    fault("isolate", 50, 12, isolate),
+    fault("cut one way", 50, 14, cut),
+    fault("split", 30, 20, split),
+    fault("heal", 100, 7, heal),
+    fault("reset", 50, 9, reset),
+    fault("slow link", 40, 15, slow_link),
+    fault("damaged frame", 30, 15, damage_frame),
+    fault("forged frame", 30, 12, forge_frame),
+    // Disk faults that are reported.
+    fault("slow disk", 50, 14, slow_disk),
+    fault("hanging disk", 30, 20, hang_disk),
+    fault("disks recover", 100, 16, disks_recover),
+    fault("failing write", 30, 25, failing_write),
+    fault("no room to stage", 60, 6, no_room),
+    fault("no room when it is flushed", 40, 8, flush_without_room),
+    fault("one copy of the superblock rots", 30, 12, rot_superblock),
+    // Silent disk faults.
+    fault("rot in the journal", 14, 20, rot_journal),
+    fault("unreadable sectors in the journal", 10, 20, spoil_journal),
+    fault("rot in a store", 40, 5, rot_store),
+    fault(
+        "writes to blocks that are mended",
+        30,
+        12,
+        write_to_what_is_mended,
+    ),
+    fault("rot in the checksums", 15, 12, rot_sums),
+    fault("lost write", 10, 25, lost_write),
+    fault("stray write", 10, 25, stray_write),
+    fault("lying journal", 8, 30, lie),
+    fault("wiped disks", 8, 40, wipe),
+    fault("rolled back disks", 6, 40, roll_back),
+    fault("rotten superblock", 4, 60, rot_all_superblocks),
+    // Clients.
+    fault("a volume is read as a whole", 50, 10, read_all),
+    // Operators.
+    fault("promote", 100, 6, promote),
+    fault("demote", 50, 18, |c, rng| {
+        command(c, rng, AdminCommand::Demote)
+    }),
+    fault("promote everywhere", 25, 30, promote_everywhere),
+    fault("loss while others are ready", 100, 10, lose_primary),
+    fault("force", 16, 15, force),
+    fault("disconnect", 30, 25, disconnect),
+    fault("drop", 25, 25, drop_node),
+    fault("return", 40, 15, return_node),
+    fault("replace", 40, 12, replace_node),
+    fault("invalidate", 35, 12, invalidate),
+    fault("confirm a stop", 20, 15, confirm_stopped),
+    fault("word that a term has ended", 40, 3, tell_of_ended_term),
+    fault("fence", 40, 8, fence),
+    fault("unfence", 100, 12, unfence),
+    fault("failover", 20, 18, failover),
+    fault("connect", 100, 14, connect),
+    fault("change of volumes", 30, 8, change_volumes),
+    fault("no room for larger volumes", 15, 12, |c, rng| {
+        let node = node(c, rng);
+        c.nodes[node].io.no_room = true;
+        true
+    }),
+    fault("suspend-io", 30, 20, suspend),
+    fault("resume-io", 100, 8, resume),
+    fault("verify", 55, 8, verify),
+    fault("drain", 20, 50, |c, rng| {
+        command(c, rng, AdminCommand::Drain)
+    }),
+];

@@ -1,0 +1,506 @@
+//! The disk operations that one node has in flight, and the faults that are planned for them.
+
+use std::collections::BTreeMap;
+
+use replicator::io::*;
+use replicator::memory::Buffer;
+use replicator::meta::volumes::Volumes;
+use replicator::types::*;
+
+use super::block::{Block, Shared};
+use super::clock::SECOND;
+use super::disk::{Disk, ENOSPC, Fate, block_at};
+use super::disks::Disks;
+use super::memory::SimBuffer;
+use crate::rng::Rng;
+
+/// The driver reports its disks as hanging once an operation has taken this long.
+const HANG_NS: u64 = 2 * SECOND;
+
+// The kinds of disks. They index the fault tables of a `DiskQueue`.
+pub(crate) const JOURNAL: usize = 0;
+pub(crate) const STORE: usize = 1;
+pub(crate) const META: usize = 2;
+pub(crate) const SUMS: usize = 3;
+pub(crate) const STAGE: usize = 4;
+pub(crate) const KINDS: usize = 5;
+
+/// The disk that an operation goes to.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Target {
+    Meta,
+    Journal,
+    Store(usize),
+    Sums,
+    Stage,
+}
+
+impl Target {
+    fn kind(self) -> usize {
+        match self {
+            Self::Journal => JOURNAL,
+            Self::Store(_) => STORE,
+            Self::Meta => META,
+            Self::Sums => SUMS,
+            Self::Stage => STAGE,
+        }
+    }
+
+    fn store(volume: VolumeId) -> Self {
+        Self::Store(usize::from(volume.0))
+    }
+
+    fn disk(self, disks: &mut Disks) -> &mut Disk {
+        match self {
+            Self::Meta => &mut disks.meta,
+            Self::Journal => &mut disks.journal,
+            Self::Store(volume) => &mut disks.stores[volume],
+            Self::Sums => &mut disks.sums,
+            Self::Stage => &mut disks.stage,
+        }
+    }
+}
+
+impl From<SideFile> for Target {
+    fn from(file: SideFile) -> Self {
+        match file {
+            SideFile::Sums => Self::Sums,
+            SideFile::Stage => Self::Stage,
+        }
+    }
+}
+
+enum Operation {
+    Write {
+        block: u64,
+        data: Vec<Block>,
+        /// The core's buffers, which stay allocated until the write completes.
+        _buffers: Vec<SimBuffer>,
+        fate: Fate,
+    },
+    Read {
+        block: u64,
+        buffer: SimBuffer,
+        /// The result, if the disk was read when the operation started.
+        early: Option<Result<Vec<Shared>, DiskError>>,
+    },
+    Flush {
+        /// The flush covers the writes that had completed at this value of the disk's clock.
+        mark: u64,
+    },
+    /// Extends the files from the node's `own` volumes to `volumes`.
+    MakeRoom {
+        own: Box<Volumes>,
+        volumes: Box<Volumes>,
+    },
+    /// Truncates the files to these volumes.
+    Fit(Box<Volumes>),
+}
+
+impl Operation {
+    fn write(offset: u64, parts: Parts<SimBuffer>) -> Self {
+        let mut data = Vec::new();
+        for part in &parts {
+            data.extend(part.share().blocks());
+        }
+        Self::Write {
+            block: block_at(offset),
+            data,
+            _buffers: parts.into_iter().collect(),
+            fate: Fate::Done,
+        }
+    }
+
+    fn zero(offset: u64, length: u64) -> Self {
+        let count = usize::try_from(block_at(length)).expect("at most 64 MiB");
+        Self::Write {
+            block: block_at(offset),
+            data: vec![Block::zero(); count],
+            _buffers: Vec::new(),
+            fate: Fate::Done,
+        }
+    }
+}
+
+/// Reads blocks. The core looks at each batch of a journal separately, and a batch is contiguous
+/// already, so only reads from other disks are joined into one piece.
+fn read(
+    disks: &mut Disks,
+    target: Target,
+    block: u64,
+    buffer: &SimBuffer,
+) -> Result<Vec<Shared>, DiskError> {
+    let pieces = target
+        .disk(disks)
+        .read_shared(block, u64::from(buffer.blocks()))?;
+    Ok(match target {
+        Target::Journal => pieces,
+        _ => vec![Shared::joined(&pieces)],
+    })
+}
+
+/// A disk operation in flight.
+pub(crate) struct Flight {
+    ticket: Ticket,
+    target: Target,
+    operation: Operation,
+    began: u64,
+    /// The batches that this write makes durable, by their first records.
+    pub(crate) batches: Vec<u64>,
+}
+
+impl Flight {
+    /// Prepares an operation that the core has requested at time `now`.
+    pub(crate) fn new(
+        ticket: Ticket,
+        op: DiskOp<SimBuffer>,
+        disks: &mut Disks,
+        now: u64,
+        rng: &mut Rng,
+    ) -> Self {
+        let mut start_read = |disks: &mut Disks, target, offset, buffer| {
+            let block = block_at(offset);
+            let early = rng.chance(50).then(|| read(disks, target, block, &buffer));
+            (
+                target,
+                Operation::Read {
+                    block,
+                    buffer,
+                    early,
+                },
+            )
+        };
+        let start_flush = |disks: &mut Disks, target: Target| {
+            let mark = target.disk(disks).flush_mark();
+            (target, Operation::Flush { mark })
+        };
+        let (target, operation) = match op {
+            DiskOp::JournalWrite { offset, parts } => {
+                (Target::Journal, Operation::write(offset, parts))
+            }
+            DiskOp::JournalRead { offset, buffer } => {
+                start_read(disks, Target::Journal, offset, buffer)
+            }
+            DiskOp::MetaWrite { offset, parts } => (Target::Meta, Operation::write(offset, parts)),
+            DiskOp::StoreWrite {
+                volume,
+                offset,
+                parts,
+            } => (Target::store(volume), Operation::write(offset, parts)),
+            DiskOp::StoreZero {
+                volume,
+                offset,
+                length,
+                ..
+            } => (Target::store(volume), Operation::zero(offset, length)),
+            DiskOp::StoreRead {
+                volume,
+                offset,
+                buffer,
+            } => start_read(disks, Target::store(volume), offset, buffer),
+            DiskOp::StoreFlush { volume } => start_flush(disks, Target::store(volume)),
+            DiskOp::MakeRoom { own, volumes } => {
+                (Target::Store(0), Operation::MakeRoom { own, volumes })
+            }
+            DiskOp::Fit { volumes } => (Target::Store(0), Operation::Fit(volumes)),
+            DiskOp::SideRead {
+                file,
+                offset,
+                buffer,
+            } => start_read(disks, file.into(), offset, buffer),
+            DiskOp::SideWrite {
+                file,
+                offset,
+                parts,
+            } => (file.into(), Operation::write(offset, parts)),
+            DiskOp::SideFlush { file } => start_flush(disks, file.into()),
+            DiskOp::SideDiscard {
+                file,
+                offset,
+                length,
+            } => (file.into(), Operation::zero(offset, length)),
+        };
+        Self {
+            ticket,
+            target,
+            operation,
+            began: now,
+            batches: Vec::new(),
+        }
+    }
+
+    /// Returns the kind of disk that the operation goes to.
+    pub(crate) fn kind(&self) -> usize {
+        self.target.kind()
+    }
+
+    pub(crate) fn writes_to(&self, kind: usize) -> bool {
+        self.kind() == kind && matches!(self.operation, Operation::Write { .. })
+    }
+
+    pub(crate) fn flushes(&self, kind: usize) -> bool {
+        self.kind() == kind && matches!(self.operation, Operation::Flush { .. })
+    }
+
+    pub(crate) fn reads_from(&self, kind: usize) -> bool {
+        self.kind() == kind && matches!(self.operation, Operation::Read { .. })
+    }
+
+    pub(crate) fn is_on_meta(&self) -> bool {
+        self.target == Target::Meta
+    }
+
+    /// Returns the volume, the first block and the data, if this is a write to a store.
+    pub(crate) fn store_write(&self) -> Option<(usize, u64, &[Block])> {
+        match (self.target, &self.operation) {
+            (Target::Store(volume), Operation::Write { block, data, .. }) => {
+                Some((volume, *block, data))
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns the superblock that this operation writes, if any.
+    #[cfg(test)]
+    pub(crate) fn superblock(&self) -> Option<replicator::meta::superblock::Superblock> {
+        use replicator::meta::superblock::{COPIES, Superblock, copy_offset};
+        let Operation::Write { block, data, .. } = &self.operation else {
+            return None;
+        };
+        let copy = (0..COPIES).find(|&c| copy_offset(c) == block * BLOCK_BYTES_U64);
+        let copy = copy.filter(|_| self.is_on_meta())?;
+        Superblock::decode(copy, data.first()?).ok().flatten()
+    }
+
+    /// Returns a number that identifies the operation in the hash of a run.
+    pub(crate) fn fingerprint(&self) -> u64 {
+        match &self.operation {
+            Operation::Write { block, data, .. } => block << 20 | (data.len() as u64) << 2,
+            Operation::Read { block, .. } => block << 20 | 1,
+            Operation::Flush { mark } => mark << 20 | 2,
+            Operation::MakeRoom { volumes, .. } | Operation::Fit(volumes) => {
+                u64::from(volumes.digest()) << 20 | 3
+            }
+        }
+    }
+}
+
+/// A disk operation that has ended.
+pub(crate) struct Completion {
+    pub(crate) ticket: Ticket,
+    /// The kind of disk.
+    pub(crate) kind: usize,
+    pub(crate) result: Result<(), DiskError>,
+    pub(crate) is_read: bool,
+    pub(crate) is_flush: bool,
+    /// The batches that are now completely durable, by their first records.
+    pub(crate) durable: Vec<u64>,
+}
+
+/// The operations in flight on one node's disks. The arrays are indexed by the kind of disk.
+pub(crate) struct DiskQueue {
+    pub(crate) flights: BTreeMap<u64, Flight>,
+    /// The factor by which each kind of disk is slower than normal.
+    pub(crate) slow: [u64; KINDS],
+    /// The fault that the next write suffers.
+    pub(crate) next_fate: [Option<Fate>; KINDS],
+    /// The error with which the next flush fails.
+    pub(crate) next_flush: [Option<DiskError>; KINDS],
+    /// The time before which no operation completes.
+    pub(crate) hung_until: [u64; KINDS],
+    /// Whether the next write of data to the stage fails for lack of space.
+    pub(crate) stage_full: bool,
+    /// Whether the next attempt to extend or create a store fails for lack of space.
+    pub(crate) no_room: bool,
+}
+
+impl DiskQueue {
+    pub(crate) fn new() -> Self {
+        Self {
+            flights: BTreeMap::new(),
+            slow: [1; KINDS],
+            next_fate: [None; KINDS],
+            next_flush: [None; KINDS],
+            hung_until: [0; KINDS],
+            stage_full: false,
+            no_room: false,
+        }
+    }
+
+    /// Cancels the faults that are planned for the next writes and flushes.
+    pub(crate) fn cancel_planned_faults(&mut self) {
+        self.next_fate = [None; KINDS];
+        self.next_flush = [None; KINDS];
+    }
+
+    /// Makes all disks fast and reliable again.
+    pub(crate) fn recover(&mut self) {
+        self.cancel_planned_faults();
+        self.slow = [1; KINDS];
+        self.hung_until = [0; KINDS];
+    }
+
+    /// Returns whether an operation is so late that the driver reports hanging disks.
+    pub(crate) fn is_hanging(&self, now: u64) -> bool {
+        let mut flights = self.flights.values();
+        flights.any(|f| now.saturating_sub(f.began) >= HANG_NS)
+    }
+
+    /// Starts an operation. Returns its duration, and the fault from `next_fate` that it suffers.
+    pub(crate) fn start(
+        &mut self,
+        id: u64,
+        mut flight: Flight,
+        disks: &mut Disks,
+        mean_ns: u64,
+        rng: &mut Rng,
+    ) -> (u64, Option<Fate>) {
+        let visible_early = rng.chance(50);
+        let kind = flight.kind();
+        let mut planned = None;
+        if let Operation::Write {
+            block, data, fate, ..
+        } = &mut flight.operation
+        {
+            flight.target.disk(disks).begin(*block, data, visible_early);
+            // A discard needs no space.
+            if kind == STAGE && self.stage_full && !data.iter().all(Block::is_zero) {
+                self.stage_full = false;
+                *fate = Fate::Fails(DiskError::Os(ENOSPC));
+            }
+            planned = self.next_fate[kind].take();
+            *fate = planned.unwrap_or(*fate);
+        }
+        self.flights.insert(id, flight);
+        let mean = mean_ns * self.slow[kind];
+        let duration = if rng.chance(2) {
+            mean * 10
+        } else {
+            rng.between(mean / 4, mean * 2)
+        };
+        (duration, planned)
+    }
+
+    /// Returns the time at which an operation can complete, if its disk hangs at `now`.
+    pub(crate) fn hangs_until(&self, id: u64, now: u64) -> Option<u64> {
+        let until = self.hung_until[self.flights.get(&id)?.kind()];
+        (until > now).then_some(until)
+    }
+
+    /// Completes an operation, if it is still in flight.
+    pub(crate) fn complete(
+        &mut self,
+        id: u64,
+        disks: &mut Disks,
+        rng: &mut Rng,
+    ) -> Option<Completion> {
+        let flight = self.flights.remove(&id)?;
+        let (target, kind) = (flight.target, flight.kind());
+        let (is_read, is_flush) = (flight.reads_from(kind), flight.flushes(kind));
+        let result = match flight.operation {
+            Operation::Write {
+                block, data, fate, ..
+            } => target.disk(disks).end(block, &data, fate, rng),
+            Operation::Read {
+                block,
+                buffer,
+                early,
+            } => early
+                .unwrap_or_else(|| read(disks, target, block, &buffer))
+                .map(|pieces| buffer.fill(pieces)),
+            Operation::Flush { mark } => self.flush(target, mark, disks, rng),
+            // Equal tables give back the space of a change that did not happen.
+            Operation::MakeRoom { own, volumes } if own == volumes => self.fit(&own, disks, rng),
+            Operation::MakeRoom { own, volumes } => self.make_room(&own, &volumes, disks, rng),
+            Operation::Fit(volumes) => self.fit(&volumes, disks, rng),
+        };
+        // A batch that wraps around the end of the ring is durable only if both writes succeed.
+        let mut durable = flight.batches;
+        if result.is_ok() {
+            durable.retain(|first| !self.flights.values().any(|f| f.batches.contains(first)));
+        } else {
+            for other in self.flights.values_mut() {
+                other.batches.retain(|first| !durable.contains(first));
+            }
+            durable.clear();
+        }
+        Some(Completion {
+            ticket: flight.ticket,
+            kind,
+            result,
+            is_read,
+            is_flush,
+            durable,
+        })
+    }
+
+    fn flush(
+        &mut self,
+        target: Target,
+        mark: u64,
+        disks: &mut Disks,
+        rng: &mut Rng,
+    ) -> Result<(), DiskError> {
+        let disk = target.disk(disks);
+        if let Some(error) = self.next_flush[target.kind()].take() {
+            disk.flush_fails(rng);
+            return Err(error);
+        }
+        disk.flushed(mark);
+        Ok(())
+    }
+
+    /// Extends the stores. The new space holds junk, as it may on a real device.
+    fn make_room(
+        &mut self,
+        own: &Volumes,
+        volumes: &Volumes,
+        disks: &mut Disks,
+        rng: &mut Rng,
+    ) -> Result<(), DiskError> {
+        if std::mem::take(&mut self.no_room) {
+            return Err(DiskError::Os(ENOSPC));
+        }
+        disks.made_room(own, volumes);
+        for (id, _) in volumes.iter().filter(|(id, v)| own.may_have(*id, &v.name)) {
+            let from = own.common_bytes(volumes, id) / BLOCK_BYTES_U64;
+            scatter_junk(Target::store(id).disk(disks), from, volumes.blocks(id), rng);
+        }
+        Ok(())
+    }
+
+    /// Truncates the stores to these volumes, and creates the stores that are missing.
+    fn fit(
+        &mut self,
+        volumes: &Volumes,
+        disks: &mut Disks,
+        rng: &mut Rng,
+    ) -> Result<(), DiskError> {
+        for id in disks.fitted(volumes) {
+            if std::mem::take(&mut self.no_room) {
+                disks.lose(id);
+                return Err(DiskError::Os(ENOSPC));
+            }
+            scatter_junk(Target::store(id).disk(disks), 0, volumes.blocks(id), rng);
+        }
+        Ok(())
+    }
+
+    /// Aborts all operations, as a crash does. Each write may be torn.
+    pub(crate) fn abort_all(&mut self, disks: &mut Disks, rng: &mut Rng) {
+        for flight in std::mem::take(&mut self.flights).into_values() {
+            if let Operation::Write { block, data, .. } = flight.operation {
+                flight.target.disk(disks).tear(block, &data, rng);
+            }
+        }
+    }
+}
+
+/// Puts junk into a few unwritten blocks in `from..to`.
+fn scatter_junk(store: &mut Disk, from: u64, to: u64, rng: &mut Rng) {
+    for _ in 0..4 {
+        if from < to {
+            store.litter(rng.between(from, to - 1));
+        }
+    }
+}

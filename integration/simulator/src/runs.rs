@@ -1,0 +1,170 @@
+//! Random runs. A seed determines the cluster, its workload and its faults.
+
+use replicator::io::AdminCommand;
+use replicator::{AckPolicy, OnNoQuorum, WithoutRoom};
+
+use crate::faults::{choose_victims, garble_frames, inject};
+use crate::rng::Rng;
+use crate::world::{Cluster, MS, Options, SECOND, Tally, US};
+
+fn options(rng: &mut Rng) -> Options {
+    let tight = rng.chance(30);
+    Options {
+        nodes: match rng.below(100) {
+            0..=69 => 3,
+            70..=79 => 5,
+            80..=87 => 4,
+            88..=95 => 2,
+            _ => 1,
+        },
+        witnesses: if rng.chance(25) { 1 + rng.index(3) } else { 0 },
+        lease_ms: u32::try_from(rng.between(200, 1000)).expect("small"),
+        ack: if rng.chance(20) {
+            AckPolicy::All
+        } else {
+            AckPolicy::Majority
+        },
+        on_no_quorum: if rng.chance(25) {
+            OnNoQuorum::IoError
+        } else {
+            OnNoQuorum::SuspendIo
+        },
+        requests_max: u32::try_from(rng.between(4, 48)).expect("small"),
+        drop_after_ms: if rng.chance(80) {
+            u32::try_from(rng.between(300, 3000)).expect("small")
+        } else {
+            0
+        },
+        shares: if tight {
+            [700, 800, 1100, 400]
+        } else {
+            [2048, 2048, 2048, 1024]
+        },
+        // A page of checksums is about 896 blocks.
+        volumes: vec![if rng.chance(15) { 2000 } else { 600 }, 64],
+        disk_ns: rng.between(50, 2000) * US,
+        net_ns: rng.between(20, 3000) * US,
+        without_room: WithoutRoom::Wait,
+        early: false,
+        drift_ppm: 4000,
+        loose_clocks: rng.chance(6),
+        larger_journals: 0,
+        sums_pages: usize::MAX,
+    }
+}
+
+/// A life of a cluster, from one seed.
+///
+/// # Panics
+/// When a promise is broken: that is what it is for.
+pub(crate) fn run(seed: u64, trace: bool) -> Tally {
+    run_with(seed, trace, VARIATIONS)
+}
+
+/// What may differ between lives, besides what did from the first: journals of different sizes, clients that are served early, checksums
+/// that are on the disk only.
+const VARIATIONS: usize = 3;
+
+/// The same with the first so many of these: a seed that once failed has to do the same again.
+fn run_with(seed: u64, trace: bool, variations: usize) -> Tally {
+    let mut rng = Rng::stream(seed, "life");
+    let mut options = options(&mut rng);
+    if Rng::stream(seed, "without room").chance(60) {
+        options.without_room = WithoutRoom::InPlace;
+    }
+    // One that is past a journal is not past all of them then.
+    let mut journals = Rng::stream(seed, "journals");
+    if variations >= 1 && journals.chance(40) {
+        options.larger_journals = journals.next();
+    }
+    options.early = variations >= 2 && Rng::stream(seed, "early").chance(20);
+    let mut sums = Rng::stream(seed, "sums");
+    if variations >= 3 && sums.chance(40) {
+        options.sums_pages = sums.index(3);
+    }
+    let mut c = Cluster::new(seed, options);
+    c.tracing = trace;
+    c.trace(|| format!("{:?}", c.options));
+    c.clients.big_percent = match rng.below(100) {
+        // Somebody restores a backup, and the journal fills up: who was away is past it. One such life costs as much as ten others.
+        0..=3 => rng.between(30, 70),
+        4..=22 => rng.below(16),
+        _ => rng.below(2),
+    };
+    let mut clients = 1 + rng.index(3);
+    let mut depth = 1 + rng.index(6);
+    let mut pause = rng.between(2, 12) * MS;
+    if c.clients.big_percent >= 30 {
+        (clients, depth, pause) = (3, depth + 2, rng.between(2, 8) * MS);
+    }
+    choose_victims(&mut c, &mut rng);
+    c.start_clients(clients, depth, pause);
+    c.run_for(200 * MS);
+    let first = rng.index(c.nodes.len());
+    let deadline = c.deadline(first, 5 * SECOND);
+    c.admin(first, AdminCommand::Promote { deadline });
+    if rng.chance(80) {
+        c.run_for(SECOND);
+    }
+    // Many short lives see more than few long ones, but for what takes its time.
+    let long = rng.chance(30);
+    let length = if long {
+        rng.between(3000, 8000)
+    } else {
+        rng.between(500, 3000)
+    };
+    let end = c.now + length * MS;
+    let faults = inject(&mut c, seed, rng.between(10, 250) * MS, end);
+    c.conclude();
+    let unrecoverable = u64::from(c.is_unrecoverable());
+    let mut rng = Rng::stream(seed, "after life");
+    if rng.chance(8) {
+        garble_frames(&mut c, &mut rng);
+    }
+    Tally {
+        faults,
+        unrecoverable,
+        ..c.tally()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::scenarios::shard::in_shard;
+
+    use super::*;
+
+    /// A line each: a seed, the commit on which it failed, what it found. Lines that say so begin another variation.
+    const REGRESSIONS: &str = include_str!("../regressions.txt");
+
+    const BEGINS: &str = "# From here on ";
+
+    #[test]
+    fn seeds_that_once_failed_pass() {
+        let mut variations = 0;
+        let mut seeds = Vec::new();
+        for line in REGRESSIONS.lines() {
+            if line.starts_with(BEGINS) {
+                variations += 1;
+            } else if !line.is_empty() && !line.starts_with('#') {
+                seeds.push((line, variations));
+            }
+        }
+        assert_eq!(variations, VARIATIONS, "each has its line");
+        for (line, variations) in in_shard(seeds.into_iter()) {
+            let seed = line.split_whitespace().next();
+            let seed = seed.and_then(|s| s.parse().ok());
+            // What a test prints is shown if it fails: the last one is the seed.
+            println!("{line}");
+            let seed = seed.expect("a line begins with a seed");
+            run_with(seed, false, variations);
+        }
+    }
+
+    #[test]
+    fn a_seed_always_gives_the_same_run() {
+        for seed in 1000..1010 {
+            assert_eq!(run(seed, false), run(seed, false));
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Forked histories (D2).
+//!
+//! Once its superblock records a forced promotion, a node is checked against a history of its own,
+//! which begins with its log. The main history counts the node as wiped.
+
+use super::cluster::{Cluster, Fork};
+
+impl Cluster {
+    /// Runs `act` with the history of `node` in force.
+    pub(super) fn within<T>(&mut self, node: usize, act: impl FnOnce(&mut Self) -> T) -> T {
+        if self.inside == Some(node) || !self.is_forked(node) {
+            assert!(
+                self.inside.is_none_or(|n| n == node),
+                "one history at a time"
+            );
+            return act(self);
+        }
+        self.swap_history(node);
+        self.inside = Some(node);
+        let result = act(self);
+        self.inside = None;
+        self.swap_history(node);
+        result
+    }
+
+    fn swap_history(&mut self, node: usize) {
+        let fork = self.forks.get_mut(&node).expect("the node has forked");
+        std::mem::swap(&mut self.history, &mut fork.history);
+    }
+
+    /// Begins a new history if the superblock shows a new fork. The node's previous history must be
+    /// in force.
+    pub(super) fn observe_fork(&mut self, node: usize) {
+        if !self.nodes[node].forced || self.is_unrecoverable() {
+            return;
+        }
+        let Some(superblock) = self.nodes[node].superblock() else {
+            return;
+        };
+        let id = superblock.history;
+        let is_known = self.forks.get(&node).is_some_and(|fork| fork.id == id);
+        let Some(at) = superblock.fork.filter(|_| !is_known).map(|fork| fork.at) else {
+            return;
+        };
+        self.trace(|| format!("-- {node} forks its history at {at}"));
+        let history = self.history.fork(node, at, self.now);
+        if let Some(fork) = self.forks.get_mut(&node) {
+            // The node forks a second time, so its first forked history ends here.
+            assert_eq!(self.inside, Some(node));
+            if let Err(error) = self.history.oracle.check() {
+                panic!("{error}");
+            }
+            (fork.id, self.history) = (id, history);
+        } else {
+            self.history.log.on_wipe(node);
+            self.history.on_disks_replaced(node);
+            self.forks.insert(node, Fork { id, history });
+            self.nodes[node].forked = true;
+        }
+    }
+
+    /// Stops checking the promises of replication, in all histories.
+    pub(crate) fn stop_checking(&mut self) {
+        self.history.log.set_unrecoverable();
+        for fork in self.forks.values_mut() {
+            fork.history.log.set_unrecoverable();
+        }
+    }
+}

@@ -1,0 +1,243 @@
+//! One turn of a node, as the driver's contract prescribes: all events, `end_turn`, all outputs.
+
+use replicator::io::*;
+use replicator::types::Time;
+use replicator::view::{Role, Suspended, View};
+use replicator::wire::numbers::Numbers;
+use replicator::{AckPolicy, Replica};
+
+use super::cluster::Cluster;
+use crate::checks::{limits, progress, votes};
+use crate::model::ids::node_id;
+use crate::model::memory::{SimBuffer, SimMemory};
+use crate::model::node::NodeEvent;
+
+/// More turns than any run needs.
+const TURNS_MAX: u64 = 2_000_000;
+
+/// More consecutive turns than a node needs for the work that is due at one time.
+const SPINS_MAX: u32 = 64;
+
+impl Cluster {
+    /// Handles a wake-up that was scheduled for time `at`, unless an earlier one has replaced it.
+    pub(super) fn wake(&mut self, node: usize, at: u64) {
+        let n = &mut self.nodes[node];
+        if n.wake_at != at || n.replica.is_none() {
+            return;
+        }
+        n.wake_at = u64::MAX;
+        if at < n.frozen_until {
+            let until = n.frozen_until;
+            self.wake_by(node, until);
+            return;
+        }
+        self.turn(node);
+    }
+
+    fn turn(&mut self, node: usize) {
+        self.turns += 1;
+        assert!(self.turns < TURNS_MAX, "the nodes never become idle");
+        let mut replica = self.nodes[node]
+            .replica
+            .take()
+            .expect("the node is running");
+        let now = self.local(node, self.now);
+        let had_events = !self.nodes[node].inbox.is_empty();
+        for id in std::mem::take(&mut self.nodes[node].deferred) {
+            self.submit_request(node, &mut replica, now, id);
+        }
+        while let Some(event) = self.nodes[node].inbox.pop_front() {
+            self.deliver(node, &mut replica, now, event);
+        }
+        let n = &mut self.nodes[node];
+        let hang = n.io.is_hanging(self.now);
+        if hang != n.view.disks_hang {
+            replica.handle(now, Input::DisksHang(hang));
+        }
+        if self.options.has_summaries() {
+            n.summaries.advance(&mut replica, self.now);
+        }
+        replica.end_turn(now);
+        let mut outputs = std::mem::take(&mut self.outputs);
+        while let Some(output) = replica.poll() {
+            outputs.push(output);
+        }
+        let (view, timeout) = (replica.view(), replica.poll_timeout());
+        // A late step of a turn may make work due for an earlier step, so a few spins are normal.
+        let spins = timeout.is_some_and(|at| at <= now) && !had_events;
+        n.spins = if spins { n.spins + 1 } else { 0 };
+        assert!(
+            n.spins < SPINS_MAX,
+            "node {node} has nothing to do at {now}, but its timeout {timeout:?} is already over"
+        );
+        n.replica = Some(replica);
+
+        self.before_outputs(node, &view);
+        for output in outputs.drain(..) {
+            self.carry_out(node, output);
+        }
+        self.outputs = outputs;
+        self.after_outputs(node, view);
+        if let Some(timeout) = timeout {
+            let at = self.nodes[node].clock.global(timeout).max(self.now + 1);
+            self.wake_by(node, at);
+        }
+    }
+
+    /// Passes one event to a node's core.
+    fn deliver(
+        &mut self,
+        node: usize,
+        replica: &mut Replica<SimMemory>,
+        now: Time,
+        event: NodeEvent,
+    ) {
+        match event {
+            NodeEvent::Disk(ticket, result) => {
+                replica.handle(now, Input::DiskDone { ticket, result });
+            }
+            NodeEvent::PeerUp(conn, side) => {
+                let c = &self.net.conns[conn];
+                let other = c.nodes[1 - side];
+                let (conn, peer) = (c.ids[side], node_id(other));
+                let level = self.nodes[other].level;
+                let numbers = Numbers::default();
+                replica.handle(
+                    now,
+                    Input::PeerKnows {
+                        peer,
+                        level,
+                        numbers,
+                    },
+                );
+                replica.handle(now, Input::PeerUp { conn, peer });
+            }
+            NodeEvent::PeerDown(conn, side) => {
+                self.net.conns[conn].up[side] = false;
+                let conn = self.net.conns[conn].ids[side];
+                replica.handle(now, Input::PeerDown { conn });
+            }
+            NodeEvent::Readable(conn, side) => self.receive(replica, now, (conn, side)),
+            NodeEvent::Sent(conn, side) => {
+                self.checks.windows.on_batch_left((conn, side));
+                let conn = self.net.conns[conn].ids[side];
+                replica.handle(now, Input::BatchSent { conn });
+            }
+            NodeEvent::Client(id) => self.submit_request(node, replica, now, id),
+            NodeEvent::Admin(id, command) => {
+                self.trace(|| format!("{node} receives {command:?}"));
+                replica.handle(now, Input::Admin { id, command });
+            }
+            NodeEvent::Config => {
+                let config = Box::new(self.nodes[node].config.clone());
+                let gone = Vec::new();
+                replica.handle(now, Input::Config { config, gone });
+            }
+        }
+    }
+
+    /// Checks the view at the end of a turn, and records the parts that the checks of outputs need.
+    fn before_outputs(&mut self, node: usize, view: &View) {
+        let epoch = view.epoch.0;
+        let n = &mut self.nodes[node];
+        n.committed = view.committed.0;
+        n.lacks_quorum = view.suspended != Suspended::No && !view.quorum;
+        // A peer that becomes a member by a record of this turn is sent that record in this turn.
+        n.view.peers.clone_from(&view.peers);
+        self.checks.early[node].on_turn(&n.view, view);
+        if view.suspended != Suspended::User {
+            self.checks.drains.on_release(node);
+        }
+        let early = view.early.filter(|_| view.role == Role::Primary);
+        // Early writes are committed before the node serves, and the config may change meanwhile.
+        if view.serving || early.is_some_and(|e| !e.committed) {
+            let history = &mut self.history;
+            history
+                .votes
+                .on_lead(&self.nodes[node], epoch, &self.nodes, &history.log);
+        }
+        // Early clients continue even while exports wait for a change of the volumes.
+        if view.serving || early.is_some_and(|e| e.committed) {
+            self.nodes[node].term = epoch;
+            let is_new = epoch > self.history.log.newest_epoch();
+            self.history.log.on_serve(node, epoch);
+            if is_new {
+                self.check_unfenced(node, "serves a new epoch");
+                self.trace(|| format!("{node} serves epoch {epoch}"));
+                self.history.oracle.on_new_epoch(epoch, self.now);
+            }
+        }
+        let n = &self.nodes[node];
+        assert!(
+            !view.failed || n.damage.may_fail || self.history.log.excuses(n),
+            "node {node} failed without a fault: {}",
+            view.health_reason
+        );
+    }
+
+    pub(super) fn check_unfenced(&self, node: usize, action: &str) {
+        if !self.is_unrecoverable() {
+            self.checks
+                .fences
+                .check_unfenced(&self.nodes[node], action, self.now);
+        }
+    }
+
+    fn carry_out(&mut self, node: usize, output: Output<SimBuffer>) {
+        match output {
+            Output::Disk { ticket, op } => self.start_disk_op(node, ticket, op),
+            Output::Send { conn, frame, batch } => self.send(node, conn, &frame, batch),
+            Output::Drop {
+                conn,
+                reason,
+                stand_alone,
+            } => self.drop_connection(node, conn, &reason, stand_alone),
+            Output::Reach { peer, wanted } => {
+                self.nodes[node].wanted[usize::from(peer.0)] = wanted;
+            }
+            Output::Reply { req, result } => self.reply(node, req.0, result),
+            Output::DropClients => {
+                self.trace(|| format!("{node} drops its clients"));
+                self.drop_clients(node);
+            }
+            Output::AdminReply { id, result } => self.admin_reply(node, id.0, result),
+            Output::Log(line) => {
+                self.trace(|| format!("{node} {:?}: {}", line.level, line.text));
+                self.lines.push((node, line.text));
+            }
+        }
+    }
+
+    /// Stores the view of a turn whose outputs are carried out, and runs the end-of-turn checks.
+    fn after_outputs(&mut self, node: usize, view: View) {
+        let (checks, history) = (&mut self.checks, &mut self.history);
+        history.log.on_commit(node, view.committed.0);
+        self.nodes[node].accepting |= view.serving || view.serves_early();
+        self.nodes[node].view = view;
+        let (nodes, n, log) = (&self.nodes, &self.nodes[node], &history.log);
+        for stamp in checks.early[node].take_committed(node, &n.view, &history.batches, log) {
+            history.oracle.acknowledge(stamp, self.now);
+        }
+        checks.verifications.on_turn_end(n, nodes, log);
+        checks
+            .drains
+            .on_turn_end(nodes, !self.options.loose_clocks, log);
+        if log.is_unrecoverable() {
+            return;
+        }
+        limits::check_queues(n);
+        votes::check_config_commit_is_durable(n, log);
+        let has_lease = history.leases.check_view(n, self.now, log);
+        let has_memory = checks.progress.on_turn_end(n);
+        if has_lease && n.view.quorum && n.config.ack == AckPolicy::Majority {
+            let requests = &self.clients.requests;
+            progress::check_commit_is_prompt(n, requests, &history.batches, log);
+            checks.progress.check_idle(n, requests, &self.net);
+            if has_memory {
+                checks
+                    .windows
+                    .check_open_windows_are_used(n, &self.net, self.options.nodes);
+            }
+        }
+    }
+}
