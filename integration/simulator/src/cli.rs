@@ -1,4 +1,4 @@
-//! The command: seeds in parallel for a time or a count, or one seed with its story.
+//! The `cargo sim` command: runs many seeds in parallel, or one seed with a trace.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::{Command, ExitCode};
@@ -12,36 +12,37 @@ use crate::faults::FAULTS;
 use crate::runs::run;
 use crate::world::Tally;
 
-/// Every so many seeds one is run twice, and what it did is compared.
+/// One seed in this many is run twice, to check that runs are deterministic.
 const TWICE: u64 = 16;
 
-/// Runs whole clusters of the replication core in virtual time and attacks every promise. The last line is JSON.
+/// Runs clusters of the replication core in virtual time, injects faults and checks every promise.
+/// The last line of output is JSON.
 #[derive(Parser, Debug)]
 #[command(name = "cargo sim --", version)]
 struct Args {
-    /// Run seeds for so many seconds
+    /// Run seeds for S seconds
     #[arg(long, value_name = "S", conflicts_with_all = ["seeds", "seed"])]
     seconds: Option<u64>,
-    /// Run so many seeds
+    /// Run N seeds
     #[arg(long, value_name = "N", conflicts_with = "seed")]
     seeds: Option<u64>,
-    /// The first seed (else one that nobody has chosen)
+    /// The first seed [default: derived from the current time]
     #[arg(long, value_name = "X")]
     from: Option<u64>,
-    /// Run this seed, twice, and compare
+    /// Run this seed twice, and compare the two runs
     #[arg(long, value_name = "X")]
     seed: Option<u64>,
-    /// Tell what happens in it
+    /// Print every event of the run
     #[arg(long, requires = "seed")]
     trace: bool,
-    /// How many at the same time (else one per core)
+    /// The number of runs in parallel [default: one per core]
     #[arg(long, value_name = "N")]
     threads: Option<usize>,
-    /// Plant each bug of the table in the core, or only these, and see that it is found
+    /// Plant all bugs in the core, or only these, and check that each one is found
     #[cfg(feature = "planted")]
     #[arg(long, value_name = "BUG", num_args = 0.., conflicts_with_all = ["seconds", "seed"])]
     planted: Option<Vec<String>>,
-    /// Plant those bugs that are found fast
+    /// Plant only the bugs that are found quickly
     #[cfg(feature = "planted")]
     #[arg(long, conflicts_with_all = ["seconds", "seed", "planted"])]
     planted_sample: bool,
@@ -54,7 +55,7 @@ impl Args {
     }
 }
 
-/// What all lives came to, and those that failed.
+/// The statistics and the failures of all runs.
 #[derive(Default)]
 struct Totals {
     seeds: u64,
@@ -73,11 +74,12 @@ struct Summary {
     reads_checked: u64,
     seeds_per_second: f64,
     virtual_seconds: u64,
-    /// Of everything that the nodes put out: a change that leaves the core's behaviour alone leaves this alone.
+    /// A hash of all outputs of the nodes. A change that keeps the core's behaviour keeps this
+    /// hash.
     hash: String,
 }
 
-/// The whole program.
+/// Runs the command and returns its exit code.
 #[must_use]
 pub fn main() -> ExitCode {
     let args = Args::parse();
@@ -107,11 +109,11 @@ pub fn main() -> ExitCode {
     let kinds: Vec<_> = FAULTS.iter().filter_map(|f| count(f.name)).collect();
     println!("faults: {}", kinds.join(", "));
     println!(
-        "{} resyncs in {} lives, {} of them in place; lives that ended early: {} since more was lost than anything can keep, {} since a majority went on alone or was wiped",
+        "{} resyncs in {} runs, {} of them in place; runs that ended early: {} after an unrecoverable loss, {} after a majority forked or was wiped",
         sum.resyncs, sum.resync_runs, sum.in_place, sum.unrecoverable, sum.stuck
     );
     println!(
-        "{} verifications came to their end, {} found everything in order",
+        "{} verifications finished, {} found nothing wrong",
         sum.verified, sum.clean
     );
     println!(
@@ -146,18 +148,18 @@ fn commit() -> String {
 fn failure(seed: u64, why: &str) -> String {
     let commit = commit();
     format!(
-        "seed {seed} failed: {why}\n  on commit {commit}; again, with its story: cargo sim -- --seed {seed} --trace"
+        "seed {seed} failed: {why}\n  on commit {commit}; to replay it with a trace: cargo sim -- --seed {seed} --trace"
     )
 }
 
-/// Runs a life; what it came to, or what went wrong.
+/// Runs one seed. Returns its statistics, or the message of its panic.
 fn attempt(seed: u64, trace: bool) -> Result<Tally, String> {
     catch_unwind(AssertUnwindSafe(|| run(seed, trace))).map_err(|panic| {
         panic
             .downcast_ref::<String>()
             .cloned()
             .or_else(|| panic.downcast_ref::<&str>().map(|s| (*s).to_owned()))
-            .unwrap_or_else(|| "it panicked without a word".into())
+            .unwrap_or_else(|| "a panic without a message".into())
     })
 }
 
@@ -166,7 +168,7 @@ fn proof(_: &Args) -> Option<Totals> {
     None
 }
 
-/// The proof that planted bugs are found, if that is wanted.
+/// Searches for planted bugs, if the arguments request that.
 #[cfg(feature = "planted")]
 fn proof(args: &Args) -> Option<Totals> {
     use crate::planted::{Which, prove};
@@ -212,7 +214,7 @@ fn one(seed: u64, trace: bool) -> Totals {
 }
 
 fn many(args: &Args, started: Instant) -> Totals {
-    // What fails is told once, with its seed; it need not be told by every thread.
+    // Each failure is reported with its seed, so the panic messages are not needed.
     std::panic::set_hook(Box::new(|_| {}));
     let from = args.from.unwrap_or_else(|| {
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);

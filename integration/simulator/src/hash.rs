@@ -1,9 +1,6 @@
-//! A running hash of what a simulation does, so that two runs of a seed can be compared.
+//! A running hash of a run's outputs, so that two runs of a seed can be compared.
 
-use std::fmt::{self, Write};
-
-/// FNV-1a over 64 bits (Fowler, Noll, Vo), a word at a time. It is `fmt::Write`, so that anything that prints can be hashed
-/// without a string.
+/// A 64-bit FNV-1a hash (Fowler, Noll, Vo) that consumes eight bytes at a time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Hash(u64);
 
@@ -31,12 +28,5 @@ impl Hash {
 
     pub(crate) fn value(self) -> u64 {
         self.0
-    }
-}
-
-impl Write for Hash {
-    fn write_str(&mut self, text: &str) -> fmt::Result {
-        self.bytes(text.as_bytes());
-        Ok(())
     }
 }

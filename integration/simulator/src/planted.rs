@@ -1,5 +1,5 @@
-//! The proof that the checkers can see: bugs are planted in the core one at a time, and random lives must find each of
-//! them within its number of seeds. The same seeds are clean without the bug.
+//! Tests the checkers by planting bugs in the core, one at a time. Random runs must find each bug
+//! within a stated number of seeds, and the failing seed must pass without the bug.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,11 +10,11 @@ use replicator::{Bug, plant};
 
 use crate::world::Tally;
 
-/// Where the seeds begin.
+/// The default first seed.
 const FROM: u64 = 1;
 
-/// Within how many seeds a bug is found: about five times what it took on average when this was measured, over several
-/// places to begin.
+/// Returns the number of seeds within which a bug must be found. It is about five times the
+/// measured average over several first seeds.
 fn seeds(bug: Bug) -> u64 {
     match bug {
         Bug::CountOwnBeforeDurable
@@ -64,9 +64,9 @@ fn seeds(bug: Bug) -> u64 {
         | Bug::RoomAsItIs
         | Bug::InconsistentFed
         | Bug::SameIncarnation => 200,
-        // Clients are served early in a fifth of all lives.
+        // Only a fifth of all runs have early clients.
         Bug::EarlyWritesHidden | Bug::EarlyWritesOvertake => 200,
-        // These need a rare fault, or two at a time.
+        // These bugs need a rare fault, or two faults at once.
         Bug::ForkKeepsHistory
         | Bug::CutAcknowledged
         | Bug::AppliedBeforeKnown
@@ -95,15 +95,16 @@ fn seeds(bug: Bug) -> u64 {
     }
 }
 
-/// A bug that needs more is in no sample.
+/// The largest number of seeds that a bug in the sample may need.
 const SAMPLE_SEEDS_MAX: u64 = 60;
 
-/// Whether a bug is in the sample: those that are found fast, of every promise.
+/// Returns whether a bug is found quickly enough to be in the sample. The sample covers every
+/// promise.
 pub(crate) fn in_sample(bug: Bug) -> bool {
     seeds(bug) <= SAMPLE_SEEDS_MAX
 }
 
-/// Which bugs.
+/// A selection of bugs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Which<'a> {
     All,
@@ -111,23 +112,23 @@ pub(crate) enum Which<'a> {
     Named(&'a [String]),
 }
 
-/// How the search for a bug ended.
+/// The result of the search for one bug.
 struct Found {
     bug: Bug,
-    /// The seed, and what the checker said.
+    /// The seed that found the bug, and the checker's message.
     by: Option<(u64, String)>,
     took: Duration,
 }
 
-/// What a proof came to.
+/// The result of the search for all selected bugs.
 pub(crate) struct Proof {
     pub(crate) seeds: u64,
     pub(crate) sum: Tally,
-    /// Seeds that fail without a bug, and bugs that were not found.
+    /// Messages about seeds that fail without a bug, and about bugs that were not found.
     pub(crate) failures: Vec<String>,
 }
 
-/// Plants bugs and looks for them with `attempt`, which runs the life of a seed.
+/// Plants each selected bug and searches for it. `attempt` runs one seed.
 pub(crate) fn prove(
     which: Which<'_>,
     from: Option<u64>,
@@ -160,7 +161,7 @@ pub(crate) fn prove(
         return proof;
     }
     println!(
-        "{:<24} {:>7} {:>6} {:>6} {:>6}  what the checker said",
+        "{:<24} {:>7} {:>6} {:>6} {:>6}  message of the checker",
         "bug", "promise", "seeds", "bound", "s"
     );
     let clean = Mutex::new(BTreeMap::new());
@@ -180,7 +181,7 @@ pub(crate) fn prove(
             plant(Some(bug));
             let result = attempt(seed, false);
             plant(None);
-            // It is the bug that was found if the seed is clean without it.
+            // A failure counts only if the seed passes without the bug.
             Some((seed, result.err().filter(|_| is_clean(seed))?))
         });
         let found = Found {
@@ -188,7 +189,7 @@ pub(crate) fn prove(
             by,
             took: begun.elapsed(),
         };
-        tell(&found, from, bound);
+        print_result(&found, from, bound);
         found
     });
     for found in &found {
@@ -204,7 +205,7 @@ pub(crate) fn prove(
         }
     }
     let clean = clean.into_inner().unwrap_or_else(PoisonError::into_inner);
-    let lives = clean.len();
+    let runs = clean.len();
     for (seed, result) in clean {
         proof.seeds += 1;
         match result {
@@ -216,7 +217,7 @@ pub(crate) fn prove(
         }
     }
     println!(
-        "{} of {} bugs found; the {lives} seeds that fail with one were run without it too",
+        "{} of {} bugs found; the {runs} seeds that fail with one were run without it too",
         found.iter().filter(|f| f.by.is_some()).count(),
         found.len(),
     );
@@ -227,12 +228,12 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn tell(found: &Found, from: u64, bound: u64) {
-    let (after, said) = match &found.by {
+fn print_result(found: &Found, from: u64, bound: u64) {
+    let (after, message) = match &found.by {
         Some((seed, why)) => ((seed - from + 1).to_string(), why.as_str()),
         None => ("-".into(), "NOT FOUND"),
     };
-    let said: String = said
+    let message: String = message
         .lines()
         .next()
         .unwrap_or("")
@@ -240,17 +241,17 @@ fn tell(found: &Found, from: u64, bound: u64) {
         .take(110)
         .collect();
     println!(
-        "{:<24} {:>7} {after:>6} {bound:>6} {:>6.1}  {said}",
+        "{:<24} {:>7} {after:>6} {bound:>6} {:>6.1}  {message}",
         found.bug.name(),
         format!("P{}", found.bug.promise()),
         found.took.as_secs_f64(),
     );
 }
 
-/// Does something with each of several things, on some threads.
+/// Applies `work` to each item on `threads` threads. The results are in no particular order.
 fn in_parallel<T: Sync, R: Send>(
     threads: usize,
-    things: &[T],
+    items: &[T],
     work: impl Fn(&T) -> R + Sync,
 ) -> Vec<R> {
     let next = AtomicUsize::new(0);
@@ -258,8 +259,8 @@ fn in_parallel<T: Sync, R: Send>(
     std::thread::scope(|scope| {
         for _ in 0..threads {
             scope.spawn(|| {
-                while let Some(thing) = things.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let result = work(thing);
+                while let Some(item) = items.get(next.fetch_add(1, Ordering::Relaxed)) {
+                    let result = work(item);
                     lock(&results).push(result);
                 }
             });

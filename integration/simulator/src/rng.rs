@@ -1,9 +1,10 @@
-//! Randomness of the simulation's own: SplitMix64 (Steele, Lea and Flood, 2014), so that a seed means the same everywhere.
+//! The simulator's own random numbers, so that a seed gives the same run everywhere. The generator
+//! is SplitMix64 (Steele, Lea and Flood, 2014).
 
 pub(crate) struct Rng(u64);
 
 impl Rng {
-    /// The stream of a seed that has this name. Streams are independent: what one concern draws shifts no other.
+    /// Returns the named stream of a seed. Drawing from one stream does not shift any other.
     pub(crate) fn stream(seed: u64, name: &str) -> Self {
         let mut rng = Self(seed);
         for byte in name.bytes() {
@@ -20,47 +21,47 @@ impl Rng {
         z ^ (z >> 31)
     }
 
-    /// A number below `n`.
+    /// Returns a number below `n`.
     pub(crate) fn below(&mut self, n: u64) -> u64 {
         self.next() % n
     }
 
-    /// A number from `low` to `high`, both included.
+    /// Returns a number in `low..=high`.
     pub(crate) fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high - low + 1)
     }
 
-    /// True in `percent` of all cases.
+    /// Returns true with a probability of `percent` percent.
     pub(crate) fn chance(&mut self, percent: u64) -> bool {
         self.below(100) < percent
     }
 
-    /// An index below `n`.
+    /// Returns an index below `n`.
     pub(crate) fn index(&mut self, n: usize) -> usize {
         usize::try_from(self.below(n as u64)).expect("below a usize")
     }
 
-    /// One of some things.
+    /// Returns a random element.
     pub(crate) fn pick<T: Copy>(&mut self, things: &[T]) -> T {
         things[self.index(things.len())]
     }
 }
 
-/// One stream for each concern of the machinery. (Each kind of attack has one of its own besides.)
+/// One stream for each part of the model. Each kind of fault has a further stream of its own.
 pub(crate) struct Streams {
-    /// When a node's turn comes.
+    /// The delays before turns.
     pub(crate) turns: Rng,
-    /// How long disks take, and what is left of a write.
+    /// The durations of disk operations, and the results of torn writes.
     pub(crate) disks: Rng,
-    /// How long frames take, and when connections come and go.
+    /// The delays of frames and of connection events.
     pub(crate) net: Rng,
-    /// How clocks go.
+    /// The offsets and drifts of clocks.
     pub(crate) clocks: Rng,
-    /// What nodes are given as randomness.
+    /// The incarnations and the random seeds that nodes receive.
     pub(crate) identity: Rng,
-    /// What peers say that should not.
+    /// The contents of garbled frames.
     pub(crate) garbage: Rng,
-    /// What clients do.
+    /// The requests of clients.
     pub(crate) clients: Rng,
 }
 

@@ -40,7 +40,7 @@ fn options(rng: &mut Rng) -> Options {
         } else {
             [2048, 2048, 2048, 1024]
         },
-        // A page of checksums is about 896 blocks.
+        // A checksum page covers 896 blocks, so the larger volume needs several.
         volumes: vec![if rng.chance(15) { 2000 } else { 600 }, 64],
         disk_ns: rng.between(50, 2000) * US,
         net_ns: rng.between(20, 3000) * US,
@@ -53,26 +53,26 @@ fn options(rng: &mut Rng) -> Options {
     }
 }
 
-/// A life of a cluster, from one seed.
+/// Runs one seed and returns its statistics.
 ///
 /// # Panics
-/// When a promise is broken: that is what it is for.
+/// If the core breaks a promise.
 pub(crate) fn run(seed: u64, trace: bool) -> Tally {
     run_with(seed, trace, VARIATIONS)
 }
 
-/// What may differ between lives, besides what did from the first: journals of different sizes, clients that are served early, checksums
-/// that are on the disk only.
+/// The number of variations that were added to the runs over time. `run_with` has them in order.
 const VARIATIONS: usize = 3;
 
-/// The same with the first so many of these: a seed that once failed has to do the same again.
+/// Runs a seed with only the first `variations` variations, so that a seed from `regressions.txt`
+/// repeats the run that failed.
 fn run_with(seed: u64, trace: bool, variations: usize) -> Tally {
     let mut rng = Rng::stream(seed, "life");
     let mut options = options(&mut rng);
     if Rng::stream(seed, "without room").chance(60) {
         options.without_room = WithoutRoom::InPlace;
     }
-    // One that is past a journal is not past all of them then.
+    // With different sizes, a node may be past one peer's journal and still within another's.
     let mut journals = Rng::stream(seed, "journals");
     if variations >= 1 && journals.chance(40) {
         options.larger_journals = journals.next();
@@ -86,7 +86,8 @@ fn run_with(seed: u64, trace: bool, variations: usize) -> Tally {
     c.tracing = trace;
     c.trace(|| format!("{:?}", c.options));
     c.clients.big_percent = match rng.below(100) {
-        // Somebody restores a backup, and the journal fills up: who was away is past it. One such life costs as much as ten others.
+        // A restore of a backup fills the journal, so absent nodes need a resync. Such a run costs
+        // as much as ten others.
         0..=3 => rng.between(30, 70),
         4..=22 => rng.below(16),
         _ => rng.below(2),
@@ -106,7 +107,7 @@ fn run_with(seed: u64, trace: bool, variations: usize) -> Tally {
     if rng.chance(80) {
         c.run_for(SECOND);
     }
-    // Many short lives see more than few long ones, but for what takes its time.
+    // Many short runs find more than a few long ones, but some bugs need time.
     let long = rng.chance(30);
     let length = if long {
         rng.between(3000, 8000)
@@ -134,7 +135,8 @@ mod tests {
 
     use super::*;
 
-    /// A line each: a seed, the commit on which it failed, what it found. Lines that say so begin another variation.
+    /// One line per seed: the seed, the commit on which it failed, and the fault. A line that
+    /// starts with `BEGINS` enables the next variation for the seeds after it.
     const REGRESSIONS: &str = include_str!("../regressions.txt");
 
     const BEGINS: &str = "# From here on ";
@@ -154,7 +156,7 @@ mod tests {
         for (line, variations) in in_shard(seeds.into_iter()) {
             let seed = line.split_whitespace().next();
             let seed = seed.and_then(|s| s.parse().ok());
-            // What a test prints is shown if it fails: the last one is the seed.
+            // If the test fails, the last line of its output names the seed.
             println!("{line}");
             let seed = seed.expect("a line begins with a seed");
             run_with(seed, false, variations);

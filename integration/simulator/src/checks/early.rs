@@ -1,8 +1,8 @@
 //! Checks clients that are served before their node is Primary (E1 to E4).
 //!
-//! Such clients read the node's log with their own writes laid over it. Their writes count only once
-//! the promotion adopts them, and must then follow that log in their original order. If the clients
-//! are dropped before the node leads, none of the writes may appear anywhere.
+//! Such clients read the node's log with their own writes laid over it. Their writes count only
+//! once the promotion adopts them, and must then follow that log in their original order. If the
+//! clients are dropped before the node leads, none of the writes may appear anywhere.
 
 use replicator::io::Answer;
 use replicator::journal::batch::block_crc;
@@ -31,7 +31,8 @@ pub(crate) struct EarlyClients {
 }
 
 impl EarlyClients {
-    /// Prepares for the outputs of a turn that has changed the node's view from `before` to `after`.
+    /// Prepares for the outputs of a turn that has changed the node's view from `before` to
+    /// `after`.
     pub(crate) fn on_turn(&mut self, before: &View, after: &View) {
         self.is_early = before.serves_early() && before.role != Role::Primary;
         let view = if after.role == Role::Primary {

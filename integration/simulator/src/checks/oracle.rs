@@ -1,9 +1,10 @@
-//! What clients may see. Every unit of a volume is a register, and every history of it must be linearizable: a write
-//! that was answered is never lost, a value once read is never taken back, nothing appears out of nowhere.
+//! Checks that the history of every unit of every volume is linearizable (P1, P5). An acknowledged
+//! write is never lost, a value that was read is never taken back, and every value comes from a
+//! write.
 //!
-//! The judgement is Gibbons and Korach's (1997) for registers with unique values: all operations of one value span a
-//! zone; two forward zones may not overlap, and no backward zone may lie within a forward one. Zeroes are not unique, so
-//! a read of zeroes is only compared with what must lie between it and each write of zeroes.
+//! The test is that of Gibbons and Korach (1997) for registers with unique values. All operations
+//! on one value span a zone. Two forward zones must not overlap, and no backward zone may lie
+//! within a forward one. Zeroes are not unique, so reads of zeroes get a weaker test of their own.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -12,53 +13,54 @@ use crate::model::content::{stamp_of, unit_offset};
 
 const NEVER: u64 = u64::MAX;
 
-/// A write, or a zeroing.
+/// A write of data or of zeroes.
 #[derive(Debug)]
 struct Write {
     volume: usize,
     units: Range<u64>,
     zero: bool,
     asked: u64,
-    /// Answered, or decided by a later epoch.
+    /// The time at which the write was acknowledged, or at which a later epoch decided it.
     ended: u64,
     acknowledged: bool,
-    /// The epoch in which its outcome became unknown.
+    /// The epoch in which the write's outcome became unknown.
     doubt: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Zone {
-    /// The earliest end of an operation of this value.
+    /// The earliest end of an operation on this value.
     first_end: u64,
-    /// The latest begin of one.
+    /// The latest start of an operation on this value.
     last_begin: u64,
     asked: u64,
-    /// Shown when it is out of place.
+    /// The stamp of the value, for failure messages.
     _stamp: u64,
 }
 
-/// All that clients did.
+/// The reads and writes of all clients.
 #[derive(Default)]
 pub(crate) struct Oracle {
     writes: BTreeMap<u64, Write>,
-    /// Values read, by volume and unit: stamp, first end and last begin of the reads.
+    /// The values read, by volume, unit and stamp: the earliest end and the latest start of their
+    /// reads.
     reads: BTreeMap<(usize, u64), BTreeMap<u64, (u64, u64)>>,
     zero_reads: BTreeMap<(usize, u64), Vec<(u64, u64)>>,
     next: u64,
-    /// When a node went on alone with what it had, and the newest write that may be in that.
+    /// For a forked history, the time of the fork and the newest stamp from before it.
     forked: Option<(u64, u64)>,
-    /// What units are found to have had then.
+    /// The stamp that each unit had at the fork, as reads have revealed it.
     bases: BTreeMap<(usize, u64), u64>,
     pub(crate) acknowledged: u64,
     pub(crate) read: u64,
 }
 
-/// Writes of a world that has forked are numbered from so much further on.
+/// The gap that separates the stamps of a forked history from those of its parent.
 const FORK_STAMPS: u64 = 1 << 40;
 
 impl Oracle {
-    /// The history that begins when a node goes on alone. Which of the writes before are in it is not known here, but that each unit
-    /// has one value to begin with.
+    /// Returns the oracle of a history that forks at time `now`. Any earlier write may be part of
+    /// that history, but each unit must have a single initial value.
     pub(crate) fn fork(&self, now: u64) -> Self {
         Self {
             next: self.next + FORK_STAMPS,
@@ -67,12 +69,13 @@ impl Oracle {
         }
     }
 
-    /// A write from before the fork was read; whether that can be.
+    /// Checks a read of a stamp that this history did not write. The stamp must predate the fork,
+    /// and must be the unit's only initial value.
     fn check_base(&mut self, key: (usize, u64), stamp: u64) -> Result<(), String> {
         let (volume, unit) = key;
         let Some((_, newest)) = self.forked.filter(|(_, newest)| stamp <= *newest) else {
             return Err(format!(
-                "unit {unit} of volume {volume} reads as write {stamp}, which never was"
+                "unit {unit} of volume {volume} reads as write {stamp}, which does not exist"
             ));
         };
         let base = *self.bases.entry(key).or_insert(stamp);
@@ -84,7 +87,7 @@ impl Oracle {
         Ok(())
     }
 
-    /// A write is asked for; its stamp.
+    /// Records the start of a write and returns its stamp.
     pub(crate) fn begin_write(
         &mut self,
         volume: usize,
@@ -107,23 +110,27 @@ impl Oracle {
     }
 
     pub(crate) fn acknowledge(&mut self, stamp: u64, now: u64) {
-        let write = self.writes.get_mut(&stamp).expect("it was asked for");
+        let write = self.writes.get_mut(&stamp).expect("the write has begun");
         write.ended = now;
         write.acknowledged = true;
         self.acknowledged += 1;
     }
 
-    /// The core never saw it.
+    /// Removes a write that cannot have taken effect.
     pub(crate) fn discard(&mut self, stamp: u64) {
         self.writes.remove(&stamp);
     }
 
-    /// It may have happened, or happen until an epoch above `epoch` begins.
+    /// Marks the outcome of a write as unknown. The write may take effect until an epoch above
+    /// `epoch` is served.
     pub(crate) fn mark_in_doubt(&mut self, stamp: u64, epoch: u64) {
-        self.writes.get_mut(&stamp).expect("it was asked for").doubt = Some(epoch);
+        self.writes
+            .get_mut(&stamp)
+            .expect("the write has begun")
+            .doubt = Some(epoch);
     }
 
-    /// An epoch serves: whatever older ones left open is decided.
+    /// Ends the writes that older epochs left in doubt, because `epoch` is now served.
     pub(crate) fn on_new_epoch(&mut self, epoch: u64, now: u64) {
         for write in self.writes.values_mut() {
             if write.doubt.is_some_and(|d| d < epoch) && write.ended == NEVER {
@@ -132,7 +139,7 @@ impl Oracle {
         }
     }
 
-    /// A read was answered with `bytes`.
+    /// Records a read that returned `bytes`. Fails if no write can have produced them.
     pub(crate) fn record_read(
         &mut self,
         volume: usize,
@@ -166,9 +173,10 @@ impl Oracle {
         Ok(())
     }
 
-    /// Judges all histories.
+    /// Checks the histories of all units.
     pub(crate) fn check(&self) -> Result<(), String> {
-        // All that each unit was written, by its stamps. Sorted, since a map of all units takes several times as long.
+        // The writes are grouped by unit through sorting, because a map of all units is several
+        // times slower.
         let mut all: Vec<(usize, u64, u64, Option<&Write>)> = Vec::new();
         for (&stamp, write) in &self.writes {
             let units = write.units.clone();
@@ -187,10 +195,10 @@ impl Oracle {
                 let read = reads.and_then(|r| r.get(&stamp)).copied();
                 zeroes.extend(write.filter(|w| w.zero));
                 if read.is_none() && write.is_some_and(|w| !w.acknowledged) {
-                    continue; // It need never have happened.
+                    continue; // The write need not have taken effect.
                 }
-                // What a world began with was there when it did.
-                let began = || self.forked.expect("only then there are any").0;
+                // The initial value of a forked history counts as written before the fork.
+                let began = || self.forked.expect("only a fork has initial values").0;
                 let (asked, ended) = write.map_or_else(|| (1, began()), |w| (w.asked, w.ended));
                 let (end, begin) = read.unwrap_or((NEVER, 0));
                 zones.push(Zone {
@@ -210,7 +218,7 @@ impl Oracle {
     }
 }
 
-/// The largest second number of all pairs whose first is below (or at) some bound, by bound: sorted pairs of bound and maximum.
+/// Sorts pairs, and replaces each second number with the largest one up to that pair.
 fn running_maximum(mut pairs: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
     pairs.sort_unstable();
     let mut most = 0;
@@ -221,8 +229,10 @@ fn running_maximum(mut pairs: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
     pairs
 }
 
-/// Every read of zeroes needs a write of zeroes, or the beginning, that was asked for before the read was answered and after which no
-/// other value must have come: none that was written later and was there before the read was asked for.
+/// Checks the reads of zeroes.
+///
+/// Each read needs a source: the initial state, or a write of zeroes that began before the read
+/// ended. No other value may have been written after that source ended and before the read began.
 fn check_zeroes(zones: &[Zone], zeroes: &[&Write], reads: &[(u64, u64)]) -> Result<(), String> {
     let newest_by_end = running_maximum(zones.iter().map(|z| (z.first_end, z.asked)).collect());
     let end_by_asked = running_maximum(zeroes.iter().map(|w| (w.asked, w.ended)).collect());
@@ -232,9 +242,7 @@ fn check_zeroes(zones: &[Zone], zeroes: &[&Write], reads: &[(u64, u64)]) -> Resu
         let begun = end_by_asked.partition_point(|&(at, _)| at <= answered);
         let zeroed = begun.checked_sub(1).map_or(0, |i| end_by_asked[i].1);
         if newest > zeroed {
-            return Err(format!(
-                "zeroes read at {asked}..{answered} are older than what was there"
-            ));
+            return Err(format!("zeroes read at {asked}..{answered} are stale"));
         }
     }
     Ok(())
@@ -259,7 +267,8 @@ fn check_zones(zones: &[Zone]) -> Result<(), String> {
         if zone.first_end < zone.last_begin {
             continue;
         }
-        // Forward zones do not overlap, so the last that begins before this one also ends last of those.
+        // Forward zones do not overlap, so only the last one that starts before this zone can
+        // contain it.
         let before = forward.partition_point(|f| f.first_end < zone.last_begin);
         if let Some(around) = before.checked_sub(1).map(|i| forward[i])
             && zone.first_end < around.last_begin

@@ -47,8 +47,8 @@ impl Progress {
 
     /// Checks that an idle Primary keeps no request waiting (P7) and frees its memory (P8).
     ///
-    /// A Primary is idle if all records are committed and no disk is busy. Writes may still wait for
-    /// an operator's hold, and any request may wait for a read repair.
+    /// A Primary is idle if all records are committed and no disk is busy. Writes may still wait
+    /// for an operator's hold, and any request may wait for a read repair.
     pub(crate) fn check_idle(
         &mut self,
         primary: &Node,

@@ -1,9 +1,9 @@
 //! Recognizes a resync that is stalled by a bad block on its source.
 //!
 //! If no working node has a good copy, the resync cannot end. Its target then does not count, and a
-//! majority that needs the target can neither promote nor commit. That excuses the cluster, but only
-//! with evidence: the last reply to the request was empty, one of the blocks is bad, and no other
-//! connected node can supply it.
+//! majority that needs the target can neither promote nor commit. That excuses the cluster, but
+//! only with evidence: the last reply to the request was empty, one of the blocks is bad, and no
+//! other connected node can supply it.
 
 use replicator::view::ReplicationState;
 

@@ -130,7 +130,7 @@ pub(crate) fn check_disk_op(n: &Node, op: &DiskOp<SimBuffer>) {
     let own = n.volumes();
     if let Some(own) = own.get(volume) {
         assert!(
-            disks.is_of(volume, &own.name),
+            disks.belongs_to(volume, &own.name),
             "node {node}: store {volume} is not that of {}",
             own.name
         );

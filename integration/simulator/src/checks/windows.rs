@@ -131,8 +131,8 @@ impl Windows {
         window.blocks = window.blocks.split_off(&(seq + 1));
     }
 
-    /// Checks that a Primary with enough memory has sent all its records to each member whose window
-    /// is open. Nodes from index `data_nodes` on are witnesses.
+    /// Checks that a Primary with enough memory has sent all its records to each member whose
+    /// window is open. Nodes from index `data_nodes` on are witnesses.
     pub(crate) fn check_open_windows_are_used(&self, primary: &Node, net: &Net, data_nodes: usize) {
         let view = &primary.view;
         let is_reading = primary.io.flights.values().any(|f| f.reads_from(JOURNAL));

@@ -12,11 +12,13 @@ use crate::model::ids::volume_id;
 use crate::rng::Rng;
 use crate::world::{Cluster, MS, SECOND};
 
-/// Most harm is done where most requests are.
+/// Most corruption hits this many blocks at the start of a volume, because most requests go there.
 const NEAR_BLOCKS: u64 = 12;
 
-/// A data node at which blocks may rot: the one at which some have, if there is one; else more often than their share the
-/// Primary, and one that is away: what is bad there may be found while its peers have newer contents.
+/// Chooses the data node to corrupt.
+///
+/// A node that already has corruption is chosen again. Otherwise the Primary and absent nodes are
+/// preferred. An absent node may find a bad block when its peers have only newer contents.
 fn target(c: &Cluster, rng: &mut Rng) -> Option<usize> {
     let primary = c.primary().filter(|_| rng.chance(40));
     let away = (0..c.options.nodes).find(|&n| !c.up(n) && rng.chance(70));
@@ -27,12 +29,12 @@ fn target(c: &Cluster, rng: &mut Rng) -> Option<usize> {
         .find(|&n| c.nodes[n].has_corruption())
         .unwrap_or(node);
     let n = &c.nodes[node];
-    // A node that lost more than single blocks is another story.
+    // Other faults cover nodes that have lost more than single blocks.
     (!n.damage.severe && !n.damage.fatal).then_some(node)
 }
 
-/// Blocks of a store rot, or the next write to a store goes astray.
-pub(super) fn rot_store(c: &mut Cluster, rng: &mut Rng) -> bool {
+/// Corrupts some blocks of a store, or loses or misdirects the next write to a store.
+pub(super) fn corrupt_store(c: &mut Cluster, rng: &mut Rng) -> bool {
     let Some(node) = target(c, rng).filter(|&n| !c.nodes[n].damage.sums) else {
         return false;
     };
@@ -41,15 +43,15 @@ pub(super) fn rot_store(c: &mut Cluster, rng: &mut Rng) -> bool {
         1 => c.nodes[node].io.next_fate[STORE] = Some(Fate::Stray(rng.between(1, 40))),
         _ => {
             for _ in 0..rng.between(1, 6) {
-                rot_block(c, rng, node);
+                corrupt_block(c, rng, node);
             }
         }
     }
     true
 }
 
-/// Clients write to bad blocks of the Primary while those are mended, which takes long since a disk hangs.
-pub(super) fn write_to_what_is_mended(c: &mut Cluster, rng: &mut Rng) -> bool {
+/// Writes to bad blocks of the Primary during their read repair, which a hanging disk prolongs.
+pub(super) fn write_during_repair(c: &mut Cluster, rng: &mut Rng) -> bool {
     let node = target(c, rng).filter(|&n| !c.nodes[n].damage.sums && c.primary() == Some(n));
     let Some(node) = node else {
         return false;
@@ -61,7 +63,7 @@ pub(super) fn write_to_what_is_mended(c: &mut Cluster, rng: &mut Rng) -> bool {
         let bit = rng.index(BLOCK_BYTES * 8);
         c.nodes[node].disks.stores[0].flip_bit(block, bit);
         c.read(node, 0, block, 1);
-        // Something else is to be applied meanwhile.
+        // This write gives the node another record to apply in the meantime.
         c.write(node, 0, 20 + block, 1);
         c.run_for(rng.below(400 * MS));
         if c.primary() != Some(node) {
@@ -74,7 +76,7 @@ pub(super) fn write_to_what_is_mended(c: &mut Cluster, rng: &mut Rng) -> bool {
     true
 }
 
-fn rot_block(c: &mut Cluster, rng: &mut Rng, node: usize) {
+fn corrupt_block(c: &mut Cluster, rng: &mut Rng, node: usize) {
     let volume = rng.index(c.options.volumes.len());
     let blocks = c.blocks_at(node, volume);
     let block = if rng.chance(60) {
@@ -84,7 +86,7 @@ fn rot_block(c: &mut Cluster, rng: &mut Rng, node: usize) {
     };
     let volumes = c.volumes_at(node);
     let n = &mut c.nodes[node];
-    // What is staged rots as well.
+    // The stage is corrupted too.
     if n.resync.active && rng.chance(60) {
         let base: u64 = (0..volume).map(|v| volumes.blocks(volume_id(v))).sum();
         let (block, stage) = (base + block, &mut n.disks.stage);
@@ -105,15 +107,15 @@ fn rot_block(c: &mut Cluster, rng: &mut Rng, node: usize) {
     }
 }
 
-/// A page of checksums rots.
-pub(super) fn rot_sums(c: &mut Cluster, rng: &mut Rng) -> bool {
+/// Corrupts a checksum page, or loses the next write of one.
+pub(super) fn corrupt_sums(c: &mut Cluster, rng: &mut Rng) -> bool {
     let Some(node) = target(c, rng) else {
         return false;
     };
     if c.nodes[node].has_corrupt_stores() {
         return false;
     }
-    // Of a resync that is the image already nothing is told twice.
+    // No write is lost during a resync, because the table of a merge has no second copy.
     let n = &mut c.nodes[node];
     if rng.chance(20) && !n.resync.active {
         n.io.next_fate[SUMS] = Some(Fate::Lost);

@@ -35,7 +35,7 @@ pub(super) fn hang_disk(c: &mut Cluster, rng: &mut Rng) -> bool {
     true
 }
 
-pub(super) fn disks_recover(c: &mut Cluster, _rng: &mut Rng) -> bool {
+pub(super) fn restore_speeds(c: &mut Cluster, _rng: &mut Rng) -> bool {
     for node in &mut c.nodes {
         node.io.slow = [1; KINDS];
     }
@@ -53,8 +53,8 @@ pub(super) fn failing_write(c: &mut Cluster, rng: &mut Rng) -> bool {
     true
 }
 
-/// The next write to the stage finds no room, if something is being staged.
-pub(super) fn no_room(c: &mut Cluster, rng: &mut Rng) -> bool {
+/// Fails the next write to the stage of a resync target for lack of space.
+pub(super) fn fill_stage(c: &mut Cluster, rng: &mut Rng) -> bool {
     let node = rng.index(c.options.nodes);
     if !c.up(node) || !c.nodes[node].resync.active {
         return false;
@@ -63,8 +63,8 @@ pub(super) fn no_room(c: &mut Cluster, rng: &mut Rng) -> bool {
     true
 }
 
-/// What a resync has brought has no room when it is flushed: in the stage, or once it is laid over the stores.
-pub(super) fn flush_without_room(c: &mut Cluster, rng: &mut Rng) -> bool {
+/// Fails the next flush of a resync target's stage or stores for lack of space.
+pub(super) fn fail_resync_flush(c: &mut Cluster, rng: &mut Rng) -> bool {
     let node = rng.index(c.options.nodes);
     let kind = rng.pick(&[STAGE, STORE]);
     if !c.up(node) || !c.nodes[node].resync.active {
@@ -74,12 +74,12 @@ pub(super) fn flush_without_room(c: &mut Cluster, rng: &mut Rng) -> bool {
     true
 }
 
-/// One copy of four, while the node is down: that must not be noticed at all.
-pub(super) fn rot_superblock(c: &mut Cluster, rng: &mut Rng) -> bool {
+/// Corrupts one of the four superblock copies while the node is down. This must have no effect.
+pub(super) fn corrupt_superblock_copy(c: &mut Cluster, rng: &mut Rng) -> bool {
     let Some(node) = running(c, rng) else {
         return false;
     };
-    // A copy that an interrupted update left behind is a fault too, and two are too many.
+    // A copy left behind by an interrupted update is a fault too, and only one fault is tolerated.
     if !c.superblock_is_settled(node) || c.nodes[node].damage.severe {
         return false;
     }
@@ -92,7 +92,7 @@ pub(super) fn rot_superblock(c: &mut Cluster, rng: &mut Rng) -> bool {
     true
 }
 
-pub(super) fn rot_journal(c: &mut Cluster, rng: &mut Rng) -> bool {
+pub(super) fn corrupt_journal(c: &mut Cluster, rng: &mut Rng) -> bool {
     let Some(node) = victim(c, rng) else {
         return false;
     };
@@ -113,7 +113,7 @@ pub(super) fn rot_journal(c: &mut Cluster, rng: &mut Rng) -> bool {
     true
 }
 
-pub(super) fn spoil_journal(c: &mut Cluster, rng: &mut Rng) -> bool {
+pub(super) fn make_journal_unreadable(c: &mut Cluster, rng: &mut Rng) -> bool {
     let Some(node) = victim(c, rng) else {
         return false;
     };
@@ -144,7 +144,7 @@ pub(super) fn stray_write(c: &mut Cluster, rng: &mut Rng) -> bool {
     true
 }
 
-pub(super) fn lie(c: &mut Cluster, rng: &mut Rng) -> bool {
+pub(super) fn lie_about_durability(c: &mut Cluster, rng: &mut Rng) -> bool {
     let Some(node) = victim(c, rng) else {
         return false;
     };
@@ -174,7 +174,7 @@ pub(super) fn roll_back(c: &mut Cluster, rng: &mut Rng) -> bool {
     };
     c.crash(node, false);
     match c.nodes[node].snapshot.take() {
-        // First a snapshot, and the next time it is put back.
+        // The first injection takes a snapshot, and the next one restores it.
         None => c.nodes[node].snapshot = Some(c.snapshot(node)),
         Some(snapshot) => c.roll_back(node, snapshot),
     }
@@ -183,7 +183,7 @@ pub(super) fn roll_back(c: &mut Cluster, rng: &mut Rng) -> bool {
     true
 }
 
-pub(super) fn rot_all_superblocks(c: &mut Cluster, rng: &mut Rng) -> bool {
+pub(super) fn corrupt_superblock(c: &mut Cluster, rng: &mut Rng) -> bool {
     let Some(node) = victim(c, rng) else {
         return false;
     };

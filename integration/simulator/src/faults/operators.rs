@@ -18,8 +18,8 @@ pub(super) fn command(c: &mut Cluster, rng: &mut Rng, command: AdminCommand) -> 
 
 pub(super) fn suspend(c: &mut Cluster, rng: &mut Rng) -> bool {
     let time = rng.between(1, 20) * lease(c) / 10;
-    let somebody = running(c, rng);
-    let Some(node) = c.primary().filter(|_| rng.chance(90)).or(somebody) else {
+    let any_node = running(c, rng);
+    let Some(node) = c.primary().filter(|_| rng.chance(90)).or(any_node) else {
         return false;
     };
     let deadline = c.deadline(node, time);
@@ -35,7 +35,7 @@ pub(super) fn resume(c: &mut Cluster, _rng: &mut Rng) -> bool {
 }
 
 pub(super) fn promote(c: &mut Cluster, rng: &mut Rng) -> bool {
-    // Most operators promote when nobody is Primary.
+    // Most operators promote only when there is no Primary.
     if c.primary().is_some() && rng.chance(75) {
         return false;
     }
@@ -59,8 +59,8 @@ pub(super) fn promote_everywhere(c: &mut Cluster, rng: &mut Rng) -> bool {
     true
 }
 
-/// The Primary is lost, or silent for a moment, and clients are served early on another node that may lack its last records; then somebody is
-/// promoted. Where nobody is served early there is nothing to it.
+/// Crashes or isolates the Primary, lets another node serve early clients, and usually promotes
+/// that node. It may lack the Primary's last records. Does nothing in runs without early clients.
 pub(super) fn lose_primary(c: &mut Cluster, rng: &mut Rng) -> bool {
     let Some(primary) = c.primary().filter(|_| c.options.early) else {
         return false;
@@ -92,12 +92,12 @@ pub(super) fn lose_primary(c: &mut Cluster, rng: &mut Rng) -> bool {
     true
 }
 
-/// An operator believes that the others are gone, and mostly is wrong.
+/// Forces a promotion, usually although the other nodes are still running.
 pub(super) fn force(c: &mut Cluster, rng: &mut Rng) -> bool {
     let members = c.options.nodes;
     let node = rng.index(members);
-    // A write that is about to get lost is harm to come.
-    let doomed = |n: usize| {
+    // A planned loss of a write counts as damage.
+    let will_lose_write = |n: usize| {
         c.nodes[n]
             .io
             .next_fate
@@ -105,12 +105,13 @@ pub(super) fn force(c: &mut Cluster, rng: &mut Rng) -> bool {
             .flatten()
             .any(Fate::is_silent_loss)
     };
-    let lost =
-        |n: &usize| *n == node || c.nodes[*n].damage.severe || c.nodes[*n].forced || doomed(*n);
-    let bearable = (members - 1) / 2;
-    // In small clusters nobody is left then, and that is a life too.
-    let too_many = (0..members).filter(lost).count() > bearable.max(1);
-    if !c.up(node) || c.nodes[node].damage.severe || doomed(node) || too_many {
+    let lost = |n: &usize| {
+        *n == node || c.nodes[*n].damage.severe || c.nodes[*n].forced || will_lose_write(*n)
+    };
+    let tolerable = (members - 1) / 2;
+    // One lost node is always allowed, even if that leaves a small cluster without a majority.
+    let too_many = (0..members).filter(lost).count() > tolerable.max(1);
+    if !c.up(node) || c.nodes[node].damage.severe || will_lose_write(node) || too_many {
         return false;
     }
     let time = rng.between(1, 6) * lease(c);
@@ -136,8 +137,8 @@ pub(super) fn connect(c: &mut Cluster, rng: &mut Rng) -> bool {
     false
 }
 
-/// The Primary, mostly, or else somebody, and a peer of it.
-fn changing(c: &Cluster, rng: &mut Rng) -> Option<(usize, usize)> {
+/// Chooses a node for a membership command, usually the Primary, and one of its peers.
+fn membership_pair(c: &Cluster, rng: &mut Rng) -> Option<(usize, usize)> {
     let primary = c.primary().filter(|_| rng.chance(90));
     let node = primary.or_else(|| running(c, rng))?;
     let count = c.nodes.len();
@@ -146,7 +147,7 @@ fn changing(c: &Cluster, rng: &mut Rng) -> Option<(usize, usize)> {
 
 pub(super) fn drop_node(c: &mut Cluster, rng: &mut Rng) -> bool {
     let time = rng.between(1, 6) * lease(c);
-    let Some((node, peer)) = changing(c, rng) else {
+    let Some((node, peer)) = membership_pair(c, rng) else {
         return false;
     };
     let (deadline, peer) = (c.deadline(node, time), node_id(peer));
@@ -156,7 +157,7 @@ pub(super) fn drop_node(c: &mut Cluster, rng: &mut Rng) -> bool {
 
 pub(super) fn return_node(c: &mut Cluster, rng: &mut Rng) -> bool {
     let time = rng.between(1, 6) * lease(c);
-    let Some((node, peer)) = changing(c, rng) else {
+    let Some((node, peer)) = membership_pair(c, rng) else {
         return false;
     };
     let (deadline, peer) = (c.deadline(node, time), node_id(peer));
@@ -164,15 +165,15 @@ pub(super) fn return_node(c: &mut Cluster, rng: &mut Rng) -> bool {
     false
 }
 
-/// Nodes with new disks are admitted, and some that do not need it.
+/// Admits a wiped node, or sometimes a node that does not need it.
 pub(super) fn replace_node(c: &mut Cluster, rng: &mut Rng) -> bool {
     let time = rng.between(1, 6) * lease(c);
-    let Some((node, peer)) = changing(c, rng) else {
+    let Some((node, peer)) = membership_pair(c, rng) else {
         return false;
     };
     let wiped = (0..c.nodes.len()).find(|&n| c.nodes[n].damage.wiped && n != node);
     let peer = node_id(wiped.filter(|_| rng.chance(80)).unwrap_or(peer));
-    // The world of a node that went on alone has no place for a second one.
+    // The checkers of a forked history support only one node.
     if c.is_forked(node) {
         return false;
     }
@@ -181,7 +182,7 @@ pub(super) fn replace_node(c: &mut Cluster, rng: &mut Rng) -> bool {
     true
 }
 
-/// An operator gives a node's data up.
+/// Invalidates a node's data.
 pub(super) fn invalidate(c: &mut Cluster, rng: &mut Rng) -> bool {
     let node = rng.index(c.options.nodes);
     let n = &c.nodes[node];
@@ -194,7 +195,7 @@ pub(super) fn invalidate(c: &mut Cluster, rng: &mut Rng) -> bool {
     true
 }
 
-/// An operator makes sure that a node is off, and tells another one; which may be to take over.
+/// Stops a node and confirms that to another node, which may then be promoted.
 pub(super) fn confirm_stopped(c: &mut Cluster, rng: &mut Rng) -> bool {
     let Some((node, peer)) = pair(c, rng).filter(|(n, _)| c.up(*n)) else {
         return false;
@@ -217,9 +218,11 @@ pub(super) fn confirm_stopped(c: &mut Cluster, rng: &mut Rng) -> bool {
     true
 }
 
-/// A host says that the process has ended in which its node was Primary: mostly soon, or when others or itself were Primary since. Who
-/// hears it late, of a node that is Primary again and cut off, must not take that one's place before its lease is over.
-pub(super) fn tell_of_ended_term(c: &mut Cluster, rng: &mut Rng) -> bool {
+/// Reports to the other nodes that the process of a former Primary has ended.
+///
+/// The report may be stale. If the former Primary leads again and is isolated, a node that receives
+/// the old report must still wait for the new lease.
+pub(super) fn report_ended_term(c: &mut Cluster, rng: &mut Rng) -> bool {
     let Some(last) = c.ended_terms.len().checked_sub(1) else {
         return false;
     };
@@ -247,7 +250,7 @@ pub(super) fn tell_of_ended_term(c: &mut Cluster, rng: &mut Rng) -> bool {
     true
 }
 
-/// The Primary is fenced, mostly, or else somebody, by somebody else; often since something happened to it.
+/// Fences a node, usually the Primary, and often disturbs that node first.
 pub(super) fn fence(c: &mut Cluster, rng: &mut Rng) -> bool {
     let time = rng.between(1, 6) * lease(c);
     let Some((node, peer)) = pair(c, rng).filter(|(n, _)| c.up(*n)) else {
@@ -270,7 +273,7 @@ pub(super) fn fence(c: &mut Cluster, rng: &mut Rng) -> bool {
     true
 }
 
-/// Somebody who is fenced is let go, or whoever.
+/// Unfences a fenced node, or sometimes a random one.
 pub(super) fn unfence(c: &mut Cluster, rng: &mut Rng) -> bool {
     let time = rng.between(1, 6) * lease(c);
     let Some(node) = running(c, rng) else {
@@ -279,8 +282,8 @@ pub(super) fn unfence(c: &mut Cluster, rng: &mut Rng) -> bool {
     let view = &c.nodes[node].view;
     let known = view.peers.iter().find(|p| p.fenced).map(|p| p.node);
     let known = known.or_else(|| view.fenced.then(|| node_id(node)));
-    let nobody = rng.chance(10).then(|| node_id(rng.index(c.nodes.len())));
-    let Some(peer) = known.or(nobody) else {
+    let random = rng.chance(10).then(|| node_id(rng.index(c.nodes.len())));
+    let Some(peer) = known.or(random) else {
         return false;
     };
     let deadline = c.deadline(node, time);

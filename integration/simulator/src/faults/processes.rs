@@ -7,7 +7,7 @@ use crate::rng::Rng;
 use crate::world::{Cluster, Event, MS, NodeEvent};
 
 pub(super) fn crash(c: &mut Cluster, rng: &mut Rng, power: bool) -> bool {
-    // The Primary more often than its share.
+    // The Primary is preferred.
     let primary = c.primary().filter(|_| rng.chance(30));
     let Some(node) = primary.or_else(|| running(c, rng)) else {
         return false;
@@ -18,7 +18,7 @@ pub(super) fn crash(c: &mut Cluster, rng: &mut Rng, power: bool) -> bool {
     true
 }
 
-/// A node is away for long, so that the others' journals go on without it.
+/// Keeps a node down long enough for the other journals to advance without it.
 pub(super) fn stay_away(c: &mut Cluster, rng: &mut Rng) -> bool {
     let Some(node) = running(c, rng) else {
         return false;
@@ -32,8 +32,8 @@ pub(super) fn stay_away(c: &mut Cluster, rng: &mut Rng) -> bool {
     true
 }
 
-/// A node is away while somebody writes more than a journal holds, at once.
-pub(super) fn away_for_a_backup(c: &mut Cluster, rng: &mut Rng) -> bool {
+/// Keeps a node down during a burst of writes that is larger than a journal.
+pub(super) fn stay_away_during_restore(c: &mut Cluster, rng: &mut Rng) -> bool {
     let Some(primary) = c.primary() else {
         return false;
     };
@@ -49,7 +49,7 @@ pub(super) fn away_for_a_backup(c: &mut Cluster, rng: &mut Rng) -> bool {
     c.nodes[node].io.stage_full = rng.chance(40);
     let boot = c.nodes[node].boot;
     c.after(time, Event::Restart { node, boot });
-    // More than the ring, in pieces that one batch holds; mostly over and over the same.
+    // Each write fits into one batch. In half of the cases all writes go to the same blocks.
     let near = rng.chance(50);
     for _ in 0..rng.between(19, 24) {
         let blocks = rng.between(200, 256);
@@ -59,8 +59,10 @@ pub(super) fn away_for_a_backup(c: &mut Cluster, rng: &mut Rng) -> bool {
     true
 }
 
-/// For a while clients only read, from end to end, as for a backup. What was written comes to the stores meanwhile, which is late while
-/// more is written; so what is bad there is read, and not covered by the log.
+/// Makes clients only scan their volumes for a while, as a backup does.
+///
+/// Write-back catches up in that time, so reads reach the stores and their bad blocks instead of
+/// being served from the log.
 pub(super) fn read_all(c: &mut Cluster, rng: &mut Rng) -> bool {
     c.clients.reads_until = c.now + rng.between(300, 800) * MS;
     false
@@ -112,7 +114,7 @@ fn change_policy(config: &mut ReplicaConfig, rng: &mut Rng, which: u64) {
     }
 }
 
-/// An operator changes the config of a node that runs, most often the Primary's lease.
+/// Changes a policy of a running node, usually of the Primary.
 pub(super) fn adjust(c: &mut Cluster, rng: &mut Rng) -> bool {
     let primary = c.primary().filter(|_| rng.chance(60));
     let Some(node) = primary.or_else(|| running(c, rng)) else {
@@ -124,8 +126,8 @@ pub(super) fn adjust(c: &mut Cluster, rng: &mut Rng) -> bool {
     true
 }
 
-/// Somebody looks after the nodes: what has failed or was stopped is started again.
-pub(super) fn revive(c: &mut Cluster, rng: &mut Rng) -> bool {
+/// Restarts a node that has failed, drained or crashed, as a supervisor would.
+pub(super) fn restart_stopped(c: &mut Cluster, rng: &mut Rng) -> bool {
     let node = node(c, rng);
     if c.up(node) {
         let failed = c.nodes[node].view.failed;

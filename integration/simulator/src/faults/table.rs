@@ -1,7 +1,8 @@
 //! The table of faults.
 //!
-//! Each run has only some kinds of faults, so that they do not mask each other (Groce et al., "Swarm
-//! testing", 2012). Each kind has its own random stream, so adding one does not shift the others.
+//! Each run has only some kinds of faults, so that they do not mask each other (Groce et al.,
+//! "Swarm testing", 2012). Each kind has its own random stream, so adding one does not shift the
+//! others.
 
 use replicator::io::AdminCommand;
 
@@ -52,7 +53,7 @@ pub(crate) const FAULTS: &[Fault] = &[
         "absence while a backup is restored",
         70,
         10,
-        away_for_a_backup,
+        stay_away_during_restore,
     ),
     fault("absence while much is written", 100, 10, |c, rng| {
         c.clients.big_percent >= 30 && stay_away(c, rng)
@@ -61,7 +62,7 @@ pub(crate) const FAULTS: &[Fault] = &[
     fault("freeze", 50, 10, freeze),
     fault("restart with another config", 25, 25, reconfigure),
     fault("another config", 30, 12, adjust),
-    fault("revive", 100, 6, revive),
+    fault("revive", 100, 6, restart_stopped),
     // Networks.
     fault("isolate", 50, 12, isolate),
     fault("cut one way", 50, 14, cut),
@@ -74,28 +75,38 @@ pub(crate) const FAULTS: &[Fault] = &[
     // Disk faults that are reported.
     fault("slow disk", 50, 14, slow_disk),
     fault("hanging disk", 30, 20, hang_disk),
-    fault("disks recover", 100, 16, disks_recover),
+    fault("disks recover", 100, 16, restore_speeds),
     fault("failing write", 30, 25, failing_write),
-    fault("no room to stage", 60, 6, no_room),
-    fault("no room when it is flushed", 40, 8, flush_without_room),
-    fault("one copy of the superblock rots", 30, 12, rot_superblock),
+    fault("no room to stage", 60, 6, fill_stage),
+    fault("no room when it is flushed", 40, 8, fail_resync_flush),
+    fault(
+        "one copy of the superblock rots",
+        30,
+        12,
+        corrupt_superblock_copy,
+    ),
     // Silent disk faults.
-    fault("rot in the journal", 14, 20, rot_journal),
-    fault("unreadable sectors in the journal", 10, 20, spoil_journal),
-    fault("rot in a store", 40, 5, rot_store),
+    fault("rot in the journal", 14, 20, corrupt_journal),
+    fault(
+        "unreadable sectors in the journal",
+        10,
+        20,
+        make_journal_unreadable,
+    ),
+    fault("rot in a store", 40, 5, corrupt_store),
     fault(
         "writes to blocks that are mended",
         30,
         12,
-        write_to_what_is_mended,
+        write_during_repair,
     ),
-    fault("rot in the checksums", 15, 12, rot_sums),
+    fault("rot in the checksums", 15, 12, corrupt_sums),
     fault("lost write", 10, 25, lost_write),
     fault("stray write", 10, 25, stray_write),
-    fault("lying journal", 8, 30, lie),
+    fault("lying journal", 8, 30, lie_about_durability),
     fault("wiped disks", 8, 40, wipe),
     fault("rolled back disks", 6, 40, roll_back),
-    fault("rotten superblock", 4, 60, rot_all_superblocks),
+    fault("rotten superblock", 4, 60, corrupt_superblock),
     // Clients.
     fault("a volume is read as a whole", 50, 10, read_all),
     // Operators.
@@ -112,7 +123,7 @@ pub(crate) const FAULTS: &[Fault] = &[
     fault("replace", 40, 12, replace_node),
     fault("invalidate", 35, 12, invalidate),
     fault("confirm a stop", 20, 15, confirm_stopped),
-    fault("word that a term has ended", 40, 3, tell_of_ended_term),
+    fault("word that a term has ended", 40, 3, report_ended_term),
     fault("fence", 40, 8, fence),
     fault("unfence", 100, 12, unfence),
     fault("failover", 20, 18, failover),

@@ -20,13 +20,13 @@ pub(super) fn node(c: &Cluster, rng: &mut Rng) -> usize {
     rng.index(c.nodes.len())
 }
 
-/// A node that runs.
+/// Chooses a node, and returns it if it is running.
 pub(super) fn running(c: &Cluster, rng: &mut Rng) -> Option<usize> {
     let node = node(c, rng);
     c.up(node).then_some(node)
 }
 
-/// Two nodes.
+/// Chooses two different nodes.
 pub(super) fn pair(c: &Cluster, rng: &mut Rng) -> Option<(usize, usize)> {
     let count = c.nodes.len();
     if count < 2 {
@@ -36,9 +36,9 @@ pub(super) fn pair(c: &Cluster, rng: &mut Rng) -> Option<(usize, usize)> {
     Some((a, (a + 1 + rng.index(count - 1)) % count))
 }
 
-/// A node whose durable data may be harmed, and that runs.
+/// Chooses a node whose durable data may be damaged, and returns it if it is running.
 pub(super) fn victim(c: &Cluster, rng: &mut Rng) -> Option<usize> {
-    // A node that went on alone is one that the others have lost: that is as much as they can bear.
+    // The cluster has already lost a forced node, and cannot tolerate a further loss.
     if c.victims.is_empty() || c.nodes.iter().any(|n| n.forced) {
         return None;
     }

@@ -8,11 +8,11 @@ use crate::world::{Cluster, US};
 /// The largest size that a volume grows to, in blocks.
 const BLOCKS_MAX: u64 = 2600;
 
-/// An operator changes the volumes, on the Primary mostly.
+/// Sends a random change of the volumes, usually to the Primary.
 pub(super) fn change_volumes(c: &mut Cluster, rng: &mut Rng) -> bool {
-    let somebody = rng.index(c.nodes.len());
+    let any_node = rng.index(c.nodes.len());
     let primary = c.primary().filter(|_| rng.chance(95));
-    let Some(node) = primary.or(Some(somebody)).filter(|n| c.up(*n)) else {
+    let Some(node) = primary.or(Some(any_node)).filter(|n| c.up(*n)) else {
         return false;
     };
     let time = rng.between(1, 8) * lease(c);
@@ -20,7 +20,7 @@ pub(super) fn change_volumes(c: &mut Cluster, rng: &mut Rng) -> bool {
     let now = c.blocks_at(node, volume);
     match (now, rng.below(100)) {
         (0, _) => {
-            // Now and then it is another volume that gets the place.
+            // Sometimes a different volume takes the free slot.
             let name = if (c.now / US).is_multiple_of(2) {
                 "v2"
             } else {
@@ -28,7 +28,7 @@ pub(super) fn change_volumes(c: &mut Cluster, rng: &mut Rng) -> bool {
             };
             c.add_volume(node, name, rng.between(20, 200), time);
         }
-        // Clients of these two are always there.
+        // The first two volumes always have clients, so they are never removed.
         (_, 0..=39) if volume >= 2 => {
             c.remove_volume(node, volume, time);
         }

@@ -12,19 +12,20 @@ use crate::rng::Rng;
 
 const SECTOR: usize = 512;
 
-/// The contents of one block, within memory that others share.
+/// The contents of one block, within shared memory.
 #[derive(Clone, Debug)]
 pub(crate) struct Block {
     bytes: Rc<Vec<u8>>,
     at: usize,
-    /// The disk harmed it: these are not the bytes that were written here.
-    rotten: bool,
-    /// Its checksum, and as which block of which volume. Nobody changes these bytes while this handle exists.
+    /// Whether the disk has corrupted the block, so that it differs from the bytes written there.
+    corrupt: bool,
+    /// The cached CRC, with the volume and block that it was computed for. The bytes are immutable
+    /// while this handle exists.
     crc: std::cell::Cell<Option<(VolumeId, u64, u32)>>,
 }
 
 impl Block {
-    /// The checksum of a block with these contents at a place.
+    /// Returns the CRC that these contents have at this position.
     pub(crate) fn crc(&self, volume: VolumeId, block: u64) -> u32 {
         if let Some((v, b, crc)) = self.crc.get()
             && (v, b) == (volume, block)
@@ -44,7 +45,7 @@ impl Block {
         Self {
             bytes,
             at: 0,
-            rotten: false,
+            corrupt: false,
             crc: std::cell::Cell::default(),
         }
     }
@@ -54,24 +55,25 @@ impl Block {
         Self {
             bytes: Rc::new(bytes),
             at: 0,
-            rotten: false,
+            corrupt: false,
             crc: std::cell::Cell::default(),
         }
     }
 
-    /// Whether it is the same memory. Nobody changes it while there are two handles.
+    /// Returns whether both handles point to the same memory, and so have equal contents.
     pub(super) fn is(&self, other: &Self) -> bool {
         Rc::ptr_eq(&self.bytes, &other.bytes) && self.at == other.at
     }
 
-    /// Whether another one follows in the same memory. Zeroes follow zeroes: behind the first are as many as anybody reads.
+    /// Returns whether `next` follows this block in the same memory. The zero block precedes
+    /// itself, because its memory is as large as any read.
     pub(super) fn precedes(&self, next: &Self) -> bool {
         let follows = next.at == self.at + BLOCK_BYTES;
         Rc::ptr_eq(&self.bytes, &next.bytes)
             && (follows || next.at == self.at && self.is(&Self::zero()))
     }
 
-    /// So many blocks of its memory, of which it is the first.
+    /// Returns `blocks` blocks of the underlying memory, starting with this one.
     pub(super) fn share(&self, blocks: usize) -> Shared {
         Shared {
             bytes: Rc::clone(&self.bytes),
@@ -80,23 +82,23 @@ impl Block {
         }
     }
 
-    /// The same bytes where they should not be.
-    pub(super) fn rotten(self) -> Self {
+    /// Returns the same bytes, marked as corrupt.
+    pub(super) fn corrupt(self) -> Self {
         Self {
-            rotten: true,
+            corrupt: true,
             ..self
         }
     }
     /// Returns whether the disk has corrupted these bytes.
     pub(super) fn is_corrupt(&self) -> bool {
-        self.rotten
+        self.corrupt
     }
 
     pub(crate) fn is_zero(&self) -> bool {
         self.iter().all(|&byte| byte == 0)
     }
 
-    /// The blocks of a piece of memory.
+    /// Returns handles to `blocks` consecutive blocks of `bytes`, starting at block `first`.
     pub(crate) fn all_of(
         bytes: &Rc<Vec<u8>>,
         first: usize,
@@ -105,7 +107,7 @@ impl Block {
         (first..first + blocks).map(|block| Self {
             bytes: Rc::clone(bytes),
             at: block * BLOCK_BYTES,
-            rotten: false,
+            corrupt: false,
             crc: std::cell::Cell::default(),
         })
     }
@@ -129,18 +131,18 @@ pub(super) fn mix(old: &Block, new: &Block, rng: &mut Rng) -> Block {
         }
     }
     let mixed = Block::owned(bytes);
-    if old.rotten || new.rotten {
-        mixed.rotten()
+    if old.corrupt || new.corrupt {
+        mixed.corrupt()
     } else {
         mixed
     }
 }
 
-/// Bytes of a buffer as they are now, for disks and streams; they do not count for the share.
+/// A snapshot of a buffer's bytes, for disks and connections. It counts against no memory share.
 #[derive(Clone, Debug)]
 pub(crate) struct Shared {
     pub(crate) bytes: Rc<Vec<u8>>,
-    /// In blocks.
+    /// The offset into `bytes`, in blocks.
     pub(crate) first: usize,
     pub(crate) blocks: usize,
 }
@@ -154,7 +156,7 @@ impl Shared {
         }
     }
 
-    /// Pieces that follow each other as one.
+    /// Concatenates pieces. A single piece is not copied.
     pub(crate) fn joined(pieces: &[Self]) -> Self {
         if let [piece] = pieces {
             return piece.clone();
@@ -168,7 +170,6 @@ impl Shared {
         &self.bytes[from..from + self.blocks * BLOCK_BYTES]
     }
 
-    /// A part of it.
     pub(super) fn slice(&self, first: usize, blocks: usize) -> Self {
         assert!(first + blocks <= self.blocks, "the part is within");
         Self {
@@ -182,7 +183,7 @@ impl Shared {
         Block::all_of(&self.bytes, self.first, self.blocks)
     }
 
-    /// Damages these bytes, and nobody else's.
+    /// Flips a bit in a private copy, so that other handles are not affected.
     pub(crate) fn flip(&mut self, bit: u64) {
         let mut bytes = self.as_slice().to_vec();
         flip(&mut bytes, bit);
@@ -190,7 +191,7 @@ impl Shared {
     }
 }
 
-/// Flips a bit, counted modulo how many there are.
+/// Flips a bit. The index is taken modulo the number of bits.
 pub(crate) fn flip(bytes: &mut [u8], bit: u64) {
     let bit = usize::try_from(bit % (bytes.len() as u64 * 8)).expect("a few MiB");
     bytes[bit / 8] ^= 1 << (bit % 8);

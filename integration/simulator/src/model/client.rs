@@ -71,7 +71,7 @@ pub(crate) enum Mapped {
     AsStored,
 }
 
-/// How a scripted request ended.
+/// The way in which a request ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Outcome {
     Done,
@@ -207,7 +207,7 @@ impl Clients {
     }
 }
 
-/// A request at random on a volume of so many blocks.
+/// Draws a random request for a volume of `blocks` blocks.
 fn draw(rng: &mut Rng, blocks: u64, big_percent: u64) -> (Kind, Range<u64>) {
     let dice = rng.below(100);
     let big = rng.chance(big_percent);
@@ -217,7 +217,7 @@ fn draw(rng: &mut Rng, blocks: u64, big_percent: u64) -> (Kind, Range<u64>) {
         rng.between(1, 5)
     }
     .min(blocks - 1);
-    // Most of it happens in the first blocks, so that requests meet each other.
+    // Most requests go to the first blocks, so that they overlap each other.
     let reach = if rng.chance(70) && !big { 12 } else { blocks };
     let start = rng
         .below((reach - span.min(reach - 1)).max(1))

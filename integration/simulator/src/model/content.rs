@@ -7,11 +7,11 @@ use std::ops::Range;
 
 use replicator::types::{BLOCK_BYTES, BLOCK_BYTES_U64};
 
-/// Where the units of a block begin. Odd on purpose.
+/// The offsets of the units within a block. They are unaligned on purpose.
 const CUTS: [u64; 4] = [0, 1000, 1009, 3333];
 pub(crate) const UNITS_PER_BLOCK: u64 = CUTS.len() as u64;
 
-/// The byte at which a unit begins.
+/// Returns the byte offset of a unit in its volume.
 pub(crate) fn unit_offset(unit: u64) -> u64 {
     let cut = usize::try_from(unit % UNITS_PER_BLOCK).expect("below 4");
     unit / UNITS_PER_BLOCK * BLOCK_BYTES_U64 + CUTS[cut]
@@ -22,7 +22,7 @@ fn filler(stamp: u64, unit: u64) -> u8 {
     (mixed >> 56) as u8 | 1
 }
 
-/// Appends the bytes that write `stamp` puts into units.
+/// Appends the bytes that write `stamp` puts into these units.
 pub(crate) fn content(stamp: u64, units: Range<u64>, out: &mut Vec<u8>) {
     let (begin, before) = (unit_offset(units.start), out.len());
     let at = |unit| before + usize::try_from(unit_offset(unit) - begin).expect("1 MiB");
@@ -33,12 +33,12 @@ pub(crate) fn content(stamp: u64, units: Range<u64>, out: &mut Vec<u8>) {
     }
 }
 
-/// The stamp in a unit's bytes; 0 for zeroes.
+/// Returns the stamp in a unit's bytes, or 0 for zeroes. Fails if no write produces these bytes.
 pub(crate) fn stamp_of(bytes: &[u8], unit: u64) -> Result<u64, String> {
     let (head, rest) = bytes.split_at(8);
     let stamp = u64::from_le_bytes(head.try_into().expect("8 bytes"));
     let fill = if stamp == 0 { 0 } else { filler(stamp, unit) };
-    // Each byte is the one before it: two slices are compared many bytes at a time.
+    // Comparing the bytes with themselves, shifted by one, is faster than a loop.
     let filled = |(first, others): (&u8, &[u8])| *first == fill && *others == rest[..others.len()];
     if rest.split_first().is_none_or(filled) {
         Ok(stamp)
@@ -49,7 +49,7 @@ pub(crate) fn stamp_of(bytes: &[u8], unit: u64) -> Result<u64, String> {
     }
 }
 
-/// The stamps in a whole block.
+/// Returns the stamps of all units of a block.
 pub(crate) fn stamps_of_block(bytes: &[u8], block: u64) -> Result<[u64; CUTS.len()], String> {
     let mut stamps = [0; CUTS.len()];
     for (stamp, unit) in stamps.iter_mut().zip(block * UNITS_PER_BLOCK..) {

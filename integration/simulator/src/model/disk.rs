@@ -1,6 +1,5 @@
-//! Disks in memory, at the grain of sectors: they lose, keep and tear what was not durable when the power fails, and do
-//! everything else that disks do to people. Contents are shared, not copied: a block of a batch is the same memory in
-//! every journal, stream and store.
+//! An in-memory disk. A power cut keeps, drops or tears unflushed writes sector by sector. The disk
+//! can also fail, lose and misdirect writes, and corrupt blocks at rest.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -14,7 +13,7 @@ use replicator::types::{BLOCK_BYTES, BLOCK_BYTES_U64};
 use super::block::{Block, Shared, mix};
 use crate::rng::Rng;
 
-/// What a device has where nobody has written.
+/// The junk byte that a device holds in space that was never written.
 pub(crate) const LITTER: u8 = 0xd1;
 
 /// The error number of a device that failed.
@@ -23,38 +22,38 @@ pub(crate) const EIO: i32 = 5;
 /// The error number of a device that is full.
 pub(crate) const ENOSPC: i32 = 28;
 
-/// What becomes of a write.
+/// The outcome of a write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Fate {
-    /// It is done.
+    /// The write succeeds.
     Done,
-    /// It fails, and says so; some of it may be there.
+    /// The write fails with this error, and may be torn.
     Fails(DiskError),
-    /// The disk says that it is done, and nothing is.
+    /// The disk reports success, but writes nothing.
     Lost,
-    /// The disk says that it is done, and did it so many blocks further on.
+    /// The disk reports success, but writes this many blocks further on.
     Stray(u64),
 }
 
 impl Fate {
-    /// Whether something is lost by it of which nobody is told.
+    /// Returns whether the write is lost although the disk reports success.
     pub(crate) fn is_silent_loss(&self) -> bool {
         matches!(self, Self::Lost | Self::Stray(_))
     }
 }
 
-/// A completed write that no flush has covered, or one that is only begun.
+/// A write that is in flight, or that has completed but is not flushed.
 struct Newer {
-    /// When it was completed; `u64::MAX` while it is not.
+    /// The disk's clock when the write completed, or `u64::MAX` while it is in flight.
     completed: u64,
     bytes: Block,
 }
 
-/// A block's durable contents, and what came after, in order.
+/// The durable contents of a block, and the later writes in their order.
 struct Cell {
     durable: Block,
     newer: Vec<Newer>,
-    /// What it held before the last write that was completed.
+    /// The contents before the last completed write.
     before: Block,
 }
 
@@ -63,7 +62,7 @@ impl Cell {
         self.newer.last().map_or(&self.durable, |n| &n.bytes)
     }
 
-    /// Replaces what it holds, without a write.
+    /// Replaces the newest contents without a write.
     fn replace(&mut self, bytes: Block) {
         match self.newer.last_mut() {
             Some(newer) => newer.bytes = bytes,
@@ -75,37 +74,37 @@ impl Cell {
 /// A file or device. Blocks that were never written are zeroes.
 #[derive(Default)]
 pub(crate) struct Disk {
-    /// By the number of the block; `None` if nobody has written there.
+    /// The cells by block number. `None` marks a block that was never written.
     cells: Vec<Option<Cell>>,
-    /// Blocks that have something newer than what is durable, in any order; some are named twice.
+    /// The blocks with unflushed writes, unordered and possibly with duplicates.
     volatile: Vec<u64>,
     clock: u64,
-    /// Block ranges that are being written: two writes in flight never overlap.
+    /// The block ranges of the writes in flight. They must never overlap.
     writing: Vec<(u64, u64)>,
-    /// Every completed write is durable.
+    /// Whether each write is durable as soon as it completes.
     write_through: bool,
-    /// Nothing is durable before the disk tells the truth again, whatever it says.
+    /// Whether the disk lies about durability. No write becomes durable while this is set.
     pub(crate) lies: bool,
-    /// Blocks that can not be read until they are written.
+    /// The blocks that are unreadable until they are written again.
     bad: BTreeSet<u64>,
-    /// Blocks that it ever harmed, and how often it did harm.
+    /// The blocks that the disk has ever corrupted.
     ever_corrupted: BTreeSet<u64>,
     corruptions: u64,
-    /// Blocks that can not be read, whatever is written to them.
+    /// The blocks that stay unreadable even after a write.
     worn: BTreeSet<u64>,
-    /// What was read from it as a superblock last, and from which blocks.
+    /// A cache of the last decoded superblock.
     superblock: RefCell<Option<SuperblockRead>>,
 }
 
-/// A superblock, or none, and the blocks that it was made of.
+/// The blocks of the superblock copies, and the superblock that they decode to, if any.
 type SuperblockRead = ([Option<Block>; COPIES], Option<Rc<Superblock>>);
 
-/// Where the cell of a block is.
+/// Returns the index of a block's cell.
 fn index(block: u64) -> usize {
     usize::try_from(block).expect("disks are small")
 }
 
-/// The whole block number of a byte offset.
+/// Returns the block number of a byte offset, which must be aligned.
 pub(crate) fn block_at(offset: u64) -> u64 {
     assert!(
         offset.is_multiple_of(BLOCK_BYTES_U64),
@@ -128,7 +127,7 @@ impl Disk {
         disk
     }
 
-    /// These bytes were put there before anybody looked.
+    /// Sets a block's durable contents directly, without a write.
     pub(crate) fn preload(&mut self, block: u64, bytes: Vec<u8>) {
         self.set(block, Block::owned(bytes));
     }
@@ -152,7 +151,7 @@ impl Disk {
         })
     }
 
-    /// A disk with the same contents, all of it durable.
+    /// Returns a disk with the same contents, all of them durable.
     pub(crate) fn copy(&self) -> Self {
         let mut copy = Self {
             write_through: self.write_through,
@@ -164,12 +163,12 @@ impl Disk {
         copy
     }
 
-    /// What a block holds now; `None` for zeroes.
+    /// Returns the current contents of a block, or `None` if it was never written.
     pub(crate) fn block(&self, block: u64) -> Option<&Block> {
         Some(self.cells.get(index(block))?.as_ref()?.newest())
     }
 
-    /// Reads blocks as a computer does.
+    /// Copies blocks into `out`. Fails if one of them is unreadable.
     pub(crate) fn read(&self, block: u64, out: &mut [u8]) -> Result<(), DiskError> {
         let blocks = (out.len() / BLOCK_BYTES) as u64;
         self.readable(block, blocks)?;
@@ -182,7 +181,7 @@ impl Disk {
         Ok(())
     }
 
-    /// The same without a copy: the pieces of memory that they are in.
+    /// Reads blocks without copying them, as a list of contiguous pieces.
     pub(crate) fn read_shared(&self, block: u64, blocks: u64) -> Result<Vec<Shared>, DiskError> {
         self.readable(block, blocks)?;
         let zeroes = Block::zero();
@@ -200,7 +199,8 @@ impl Disk {
         Ok(())
     }
 
-    /// The superblock that a restart would find here. It is asked for with nearly every frame and seldom changes.
+    /// Returns the superblock that a restart would find. The result is cached, because the checkers
+    /// need it for nearly every frame.
     pub(crate) fn superblock(&self) -> Option<Rc<Superblock>> {
         let places: [u64; COPIES] = std::array::from_fn(|copy| block_at(copy_offset(copy)));
         if places.iter().any(|&place| self.readable(place, 1).is_err()) {
@@ -229,13 +229,13 @@ impl Disk {
         superblock
     }
 
-    /// The blocks that were ever written.
+    /// Returns the blocks that were ever written, in order.
     pub(crate) fn written(&self) -> impl Iterator<Item = (u64, &Block)> {
         let cells = (0..).zip(&self.cells);
         cells.filter_map(|(b, cell)| Some((b, cell.as_ref()?.newest())))
     }
 
-    /// The first block from one on that was ever written, or can not be read.
+    /// Returns the first block from `block` on that was ever written or is unreadable.
     fn next_written(&self, block: u64) -> Option<u64> {
         let cells = self.cells.get(index(block)..).unwrap_or_default();
         let cell = cells.iter().position(Option::is_some);
@@ -244,7 +244,7 @@ impl Disk {
         bad.chain(cell.map(|at| block + at as u64)).min()
     }
 
-    /// A write begins; if `early`, reads see it before it is completed.
+    /// Starts a write. If `early` is set, reads see the data before the write completes.
     pub(crate) fn begin(&mut self, block: u64, data: &[Block], early: bool) {
         let end = block + data.len() as u64;
         assert!(
@@ -278,7 +278,7 @@ impl Disk {
         }
     }
 
-    /// A write ended; what the disk says of it.
+    /// Completes a write with the given fate, and returns the result that the disk reports.
     pub(crate) fn end(
         &mut self,
         block: u64,
@@ -308,26 +308,26 @@ impl Disk {
                 self.clock += 1;
                 for (b, bytes) in (block + by..).zip(data) {
                     self.record_corruption(b);
-                    self.push(b, self.clock, &bytes.clone().rotten());
+                    self.push(b, self.clock, &bytes.clone().corrupt());
                 }
                 Ok(())
             }
         }
     }
 
-    /// A write that was begun leaves nothing: what was there before is old now.
+    /// Drops a write in flight. The blocks keep their stale contents and count as corrupt.
     fn forget(&mut self, block: u64, blocks: usize) {
         self.writing.retain(|&(b, _)| b != block);
         for b in block..block + blocks as u64 {
             self.record_corruption(b);
             let cell = self.cell(b);
             cell.newer.retain(|n| n.completed != u64::MAX);
-            let old = cell.newest().clone().rotten();
+            let old = cell.newest().clone().corrupt();
             cell.replace(old);
         }
     }
 
-    /// A write failed or was cut off: some of it is there.
+    /// Ends a failed or interrupted write, and keeps a random part of it.
     pub(crate) fn tear(&mut self, block: u64, data: &[Block], rng: &mut Rng) {
         self.writing.retain(|&(b, _)| b != block);
         self.clock += 1;
@@ -350,27 +350,28 @@ impl Disk {
         }
     }
 
-    /// The blocks before a place of which a power cut now could lose what they hold.
+    /// Returns the blocks before `end` whose contents a power cut could lose.
     pub(crate) fn unflushed_before(&self, end: u64) -> impl Iterator<Item = u64> {
         let writing = self.writing.iter().map(|&(b, _)| b);
         let volatile = self.volatile.iter().copied();
         volatile.chain(writing).filter(move |&b| b < end)
     }
 
-    /// What a flush that begins now will make durable.
+    /// Returns the mark for a flush that starts now. The flush covers only the writes that have
+    /// completed.
     pub(crate) fn flush_mark(&self) -> u64 {
         self.clock
     }
 
-    /// A flush ended.
-    pub(crate) fn flushed(&mut self, mark: u64) {
+    /// Completes a flush: makes the writes that had completed at `mark` durable.
+    pub(crate) fn complete_flush(&mut self, mark: u64) {
         if self.lies {
             return;
         }
         let cells = &mut self.cells;
         self.volatile.retain(|&block| {
             let cell = cells[index(block)].as_mut();
-            let cell = cell.expect("what is newer is in a cell");
+            let cell = cell.expect("a volatile block has a cell");
             if let Some(last) = cell.newer.iter().rposition(|n| n.completed <= mark) {
                 cell.durable = cell
                     .newer
@@ -383,12 +384,13 @@ impl Disk {
         });
     }
 
-    /// A flush failed, and is not made up for by the next one: some of what was written is given up, and what was durable is there again.
-    pub(crate) fn flush_fails(&mut self, rng: &mut Rng) {
+    /// Fails a flush. Some unflushed blocks revert to their durable contents, and a later flush
+    /// does not bring them back.
+    pub(crate) fn fail_flush(&mut self, rng: &mut Rng) {
         let cells = &mut self.cells;
         self.volatile.retain(|&block| {
             let cell = cells[index(block)].as_mut();
-            let cell = cell.expect("what is newer is in a cell");
+            let cell = cell.expect("a volatile block has a cell");
             if rng.chance(50) {
                 cell.newer.retain(|n| n.completed == u64::MAX);
             }
@@ -396,13 +398,13 @@ impl Disk {
         });
     }
 
-    /// The power fails: of what is not durable, anything may be lost, sector by sector.
+    /// Cuts the power. Each unflushed block is kept, dropped or torn by sector.
     pub(crate) fn power_cut(&mut self, rng: &mut Rng) {
         let mut volatile = std::mem::take(&mut self.volatile);
         volatile.sort_unstable();
         for block in volatile {
             let cell = self.cells[index(block)].as_mut();
-            let cell = cell.expect("what is newer is in a cell");
+            let cell = cell.expect("a volatile block has a cell");
             let newer = std::mem::take(&mut cell.newer);
             if newer.is_empty() {
                 continue;
@@ -417,44 +419,44 @@ impl Disk {
         self.writing.clear();
     }
 
-    /// The disk tells the truth from now on, and about the past.
+    /// Ends the lie about durability, and makes the writes that were reported as durable so.
     pub(crate) fn stop_lying(&mut self) {
         self.lies = false;
         if self.write_through {
-            self.flushed(u64::MAX - 1);
+            self.complete_flush(u64::MAX - 1);
         }
     }
 
-    /// Rot: flips a bit of a block, if it was ever written.
+    /// Flips a bit of a block, if the block was ever written.
     pub(crate) fn flip_bit(&mut self, block: u64, bit: usize) {
         self.record_corruption(block);
         if let Some(Some(cell)) = self.cells.get_mut(index(block)) {
             let mut bytes = cell.newest().to_vec();
             bytes[bit / 8 % BLOCK_BYTES] ^= 1 << (bit % 8);
-            cell.replace(Block::owned(bytes).rotten());
+            cell.replace(Block::owned(bytes).corrupt());
         }
     }
 
-    /// A block holds what was written to another one.
+    /// Overwrites block `to` with the contents of block `from`.
     pub(crate) fn misdirect(&mut self, from: u64, to: u64) {
         self.record_corruption(to);
         let other = self.block(from).cloned().unwrap_or_else(Block::zero);
-        self.cell(to).replace(other.rotten());
+        self.cell(to).replace(other.corrupt());
     }
 
-    /// A block holds what it held before the last write to it, of which the disk said that it is done.
+    /// Reverts a block to its contents before the last write, as if that write had been lost.
     pub(crate) fn revert(&mut self, block: u64) {
         self.record_corruption(block);
         let cell = self.cell(block);
-        let before = cell.before.clone().rotten();
+        let before = cell.before.clone().corrupt();
         cell.replace(before);
     }
 
-    /// A block is not what it should be.
+    /// Marks a block as corrupt without changing its bytes.
     pub(crate) fn mark_corrupt(&mut self, block: u64) {
         self.record_corruption(block);
         let cell = self.cell(block);
-        let old = cell.newest().clone().rotten();
+        let old = cell.newest().clone().corrupt();
         cell.replace(old);
     }
 
@@ -463,51 +465,51 @@ impl Disk {
         self.corruptions += 1;
     }
 
-    /// Whether the disk ever harmed a block.
+    /// Returns whether the disk has ever corrupted a block.
     pub(crate) fn was_corrupted(&self, block: u64) -> bool {
         self.ever_corrupted.contains(&block)
     }
 
-    /// How often it did harm.
+    /// Returns the number of corruptions so far.
     pub(crate) fn corruptions(&self) -> u64 {
         self.corruptions
     }
 
-    /// Whether the disk harmed a block: it holds what was not written there, or can not be read.
+    /// Returns whether a block is unreadable, or differs from the bytes written to it.
     pub(crate) fn is_corrupt(&self, block: u64) -> bool {
         self.bad.contains(&block)
             || self.worn.contains(&block)
             || self.block(block).is_some_and(|b| b.is_corrupt())
     }
 
-    /// The blocks that the disk harmed.
+    /// Returns the blocks that are unreadable, or whose newest or durable contents are corrupt.
     pub(crate) fn corrupt_blocks(&self) -> impl Iterator<Item = u64> {
-        let rotten = |c: &Cell| c.newest().is_corrupt() || c.durable.is_corrupt();
+        let corrupt = |c: &Cell| c.newest().is_corrupt() || c.durable.is_corrupt();
         let cells = (0..).zip(&self.cells);
-        let cells = cells.filter(move |&(_, c)| c.as_ref().is_some_and(rotten));
+        let cells = cells.filter(move |&(_, c)| c.as_ref().is_some_and(corrupt));
         let cells = cells.map(|(b, _)| b);
         cells.chain(self.bad.iter().chain(&self.worn).copied())
     }
 
-    /// Whether a block can not be read, whatever is written to it.
+    /// Returns whether a block stays unreadable even after a write.
     pub(crate) fn is_worn(&self, block: u64) -> bool {
         self.worn.contains(&block)
     }
 
-    /// A block can not be read any more, whatever is written to it.
+    /// Makes a block unreadable, even after a write.
     pub(crate) fn wear_out(&mut self, block: u64) {
         self.record_corruption(block);
         self.worn.insert(block);
     }
 
-    /// All blocks can be read again once they are written; what some held is lost.
+    /// Makes all worn blocks writable again, as a replaced disk does. Their contents stay lost.
     pub(crate) fn replace_worn(&mut self) {
         let worn = std::mem::take(&mut self.worn);
         self.bad.extend(worn);
     }
 
-    /// Something is there that nobody has written, unless somebody has.
-    pub(crate) fn litter(&mut self, block: u64) {
+    /// Fills a block with junk, unless it was written or is being written.
+    pub(crate) fn fill_with_junk(&mut self, block: u64) {
         if self.block(block).is_none()
             && !self.writing.iter().any(|&(b, e)| (b..e).contains(&block))
         {
@@ -515,21 +517,21 @@ impl Disk {
         }
     }
 
-    /// What is behind a place is gone.
+    /// Discards all blocks from `blocks` on.
     pub(crate) fn truncate(&mut self, blocks: u64) {
         self.cells.truncate(index(blocks));
         self.volatile.retain(|&b| b < blocks);
         self.bad.retain(|&b| b < blocks);
     }
 
-    /// A block can not be read from now on.
+    /// Makes a block unreadable until it is written again.
     pub(crate) fn make_unreadable(&mut self, block: u64) {
         self.record_corruption(block);
         self.bad.insert(block);
     }
 }
 
-/// A disk as recovery reads it.
+/// An adapter through which recovery reads a disk.
 pub(crate) struct Reading<'a>(pub(crate) &'a Disk);
 
 impl BlockRead for Reading<'_> {

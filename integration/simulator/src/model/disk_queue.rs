@@ -443,10 +443,10 @@ impl DiskQueue {
     ) -> Result<(), DiskError> {
         let disk = target.disk(disks);
         if let Some(error) = self.next_flush[target.kind()].take() {
-            disk.flush_fails(rng);
+            disk.fail_flush(rng);
             return Err(error);
         }
-        disk.flushed(mark);
+        disk.complete_flush(mark);
         Ok(())
     }
 
@@ -461,7 +461,7 @@ impl DiskQueue {
         if std::mem::take(&mut self.no_room) {
             return Err(DiskError::Os(ENOSPC));
         }
-        disks.made_room(own, volumes);
+        disks.extend_files(own, volumes);
         for (id, _) in volumes.iter().filter(|(id, v)| own.may_have(*id, &v.name)) {
             let from = own.common_bytes(volumes, id) / BLOCK_BYTES_U64;
             scatter_junk(Target::store(id).disk(disks), from, volumes.blocks(id), rng);
@@ -476,9 +476,9 @@ impl DiskQueue {
         disks: &mut Disks,
         rng: &mut Rng,
     ) -> Result<(), DiskError> {
-        for id in disks.fitted(volumes) {
+        for id in disks.fit_files(volumes) {
             if std::mem::take(&mut self.no_room) {
-                disks.lose(id);
+                disks.discard_file(id);
                 return Err(DiskError::Os(ENOSPC));
             }
             scatter_junk(Target::store(id).disk(disks), 0, volumes.blocks(id), rng);
@@ -500,7 +500,7 @@ impl DiskQueue {
 fn scatter_junk(store: &mut Disk, from: u64, to: u64, rng: &mut Rng) {
     for _ in 0..4 {
         if from < to {
-            store.litter(rng.between(from, to - 1));
+            store.fill_with_junk(rng.between(from, to - 1));
         }
     }
 }

@@ -1,5 +1,5 @@
-//! The disks of one node, and what is known of the files that its stores are: a file that was made shorter, or put aside, has to be made
-//! longer again before something is asked of it there.
+//! The disks of one node, and the lengths and owners of its store files. The core must extend or
+//! create a file before it accesses blocks there.
 
 use replicator::meta::config::Name;
 use replicator::meta::volumes::Volumes;
@@ -17,25 +17,25 @@ pub(crate) struct Disks {
     pub(crate) stores: Vec<Disk>,
     /// The checksums of the stores' blocks.
     pub(crate) sums: Disk,
-    /// What a resync has brought so far.
+    /// The data that a resync has received so far.
     pub(crate) stage: Disk,
-    /// What the files of the stores are known to be.
+    /// The owner and the length of each store's file.
     files: Vec<StoreFile>,
-    /// Blocks that there was ever room to stage.
+    /// The largest size that the stage has ever had, in blocks.
     stage_blocks: u64,
 }
 
-/// The file of a store, as far as the core had it changed in this life of the disks.
+/// The file of a store. A field is `None` until the core first changes the file.
 #[derive(Clone, Debug, Default)]
 struct StoreFile {
-    /// The volume that it was made for.
+    /// The volume that the file was created for.
     of: Option<Name>,
-    /// It ends there, in blocks.
+    /// The length of the file, in blocks.
     end: Option<u64>,
 }
 
 impl Disks {
-    /// All that they say they have is durable.
+    /// Makes all completed writes durable.
     pub(crate) fn flush_all(&mut self) {
         let files = [
             &mut self.meta,
@@ -44,11 +44,11 @@ impl Disks {
             &mut self.stage,
         ];
         for disk in files.into_iter().chain(&mut self.stores) {
-            disk.flushed(u64::MAX);
+            disk.complete_flush(u64::MAX);
         }
     }
 
-    /// Those of a node whose stores are empty.
+    /// Returns disks with this metadata, this journal label and `volumes` empty stores.
     pub(crate) fn new(meta: &[u8], journal: &[u8], volumes: usize) -> Self {
         let empty = || Disk::with(false, &[]);
         Self {
@@ -62,7 +62,7 @@ impl Disks {
         }
     }
 
-    /// The same contents, all of it durable.
+    /// Returns disks with the same contents, all of them durable.
     pub(crate) fn copy(&self) -> Self {
         Self {
             meta: self.meta.copy(),
@@ -75,40 +75,41 @@ impl Disks {
         }
     }
 
-    /// The stage is as long as these volumes need, or longer.
-    pub(crate) fn can_stage(&mut self, volumes: &Volumes) {
+    /// Extends the stage to the total size of these volumes, if it is shorter.
+    pub(crate) fn extend_stage(&mut self, volumes: &Volumes) {
         let blocks = volumes.iter().map(|(id, _)| volumes.blocks(id)).sum();
         self.stage_blocks = self.stage_blocks.max(blocks);
     }
 
-    /// Whether it has blocks up to `end`.
+    /// Returns whether the stage has all blocks before `end`.
     pub(crate) fn stage_reaches(&self, end: u64) -> bool {
         end <= self.stage_blocks
     }
 
-    /// Files are as long as these volumes need, or longer.
-    /// The files of volumes that the node has stay where they are.
-    pub(crate) fn made_room(&mut self, own: &Volumes, volumes: &Volumes) {
+    /// Extends the files for a change from `own` to `volumes`. A slot that `own` uses for another
+    /// volume is left alone.
+    pub(crate) fn extend_files(&mut self, own: &Volumes, volumes: &Volumes) {
         for (id, volume) in volumes.iter().filter(|(id, v)| own.may_have(*id, &v.name)) {
-            if !self.is_of(id, &volume.name) {
-                // It was made for a volume that did not come.
-                self.lose(id);
+            if !self.belongs_to(id, &volume.name) {
+                // The file was created for a volume that was never added.
+                self.discard_file(id);
             }
             let file = &mut self.files[usize::from(id.0)];
             file.of = Some(volume.name);
             file.end = file.end.map(|end| end.max(volumes.blocks(id)));
         }
-        self.can_stage(volumes);
+        self.extend_stage(volumes);
     }
 
-    /// Files are no longer than these volumes need, and those of others are put aside. Returns whose files are new.
-    pub(crate) fn fitted(&mut self, volumes: &Volumes) -> Vec<VolumeId> {
+    /// Truncates the files to these volumes, and replaces the files of other volumes. Returns the
+    /// volumes whose files are new.
+    pub(crate) fn fit_files(&mut self, volumes: &Volumes) -> Vec<VolumeId> {
         let mut made = Vec::new();
         for place in 0..self.stores.len() {
             let id = VolumeId(u16::try_from(place).expect("few"));
             let volume = volumes.get(id);
-            if let Some(volume) = volume.filter(|v| !self.is_of(id, &v.name)) {
-                self.lose(id);
+            if let Some(volume) = volume.filter(|v| !self.belongs_to(id, &v.name)) {
+                self.discard_file(id);
                 self.files[place].of = Some(volume.name);
                 made.push(id);
             }
@@ -119,8 +120,8 @@ impl Disks {
         made
     }
 
-    /// The file of a store is put aside.
-    pub(crate) fn lose(&mut self, id: VolumeId) {
+    /// Discards the file of a store.
+    pub(crate) fn discard_file(&mut self, id: VolumeId) {
         let place = usize::from(id.0);
         self.stores[place].truncate(0);
         self.files[place] = StoreFile {
@@ -129,14 +130,15 @@ impl Disks {
         };
     }
 
-    /// Whether the file of a store was made for a volume of this name, as far as it is known.
-    pub(crate) fn is_of(&self, id: VolumeId, name: &Name) -> bool {
+    /// Returns whether a store's file belongs to the named volume. A file with an unknown owner
+    /// does.
+    pub(crate) fn belongs_to(&self, id: VolumeId, name: &Name) -> bool {
         self.files[usize::from(id.0)]
             .of
             .is_none_or(|of| of == *name)
     }
 
-    /// Whether a store's file has blocks up to `end`.
+    /// Returns whether a store's file has all blocks before `end`.
     pub(crate) fn reaches(&self, volume: VolumeId, end: u64) -> bool {
         let file = self.files.get(usize::from(volume.0));
         file.and_then(|f| f.end).is_none_or(|blocks| end <= blocks)

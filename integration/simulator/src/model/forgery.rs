@@ -1,5 +1,7 @@
-//! Frames that no sound peer sends, with checksums that are right: a peer with a fault of its own. They must be refused
-//! (P9). What would merely be a lie is not tried: whoever holds a peer's key can tell lies that nobody can see through.
+//! Invalid frames with valid checksums, as a buggy peer might send them. The core must reject them
+//! (P9).
+//!
+//! Plausible lies are not tried, because no node can detect those from a peer that has a valid key.
 
 use std::rc::Rc;
 
@@ -10,26 +12,26 @@ use replicator::wire::frame::{CheckAsk, Frame, VerifyFrame};
 
 use super::block::Shared;
 
-/// What is wrong with a frame.
+/// A way to make a frame invalid.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Forgery {
-    /// Its batch writes to blocks that no volume has.
+    /// The batch writes to blocks that no volume has.
     Blocks,
-    /// It acknowledges records that were never sent.
+    /// The frame acknowledges records that were never sent.
     Unsent,
-    /// Its batch is of an epoch after the one that the sender speaks in.
+    /// The batch has a later epoch than its frame.
     Later,
-    /// It tells of groups that the volume does not have.
+    /// The frame lists groups that the volume does not have.
     Groups,
-    /// It asks about a page that no volume has.
+    /// The frame requests a page that no volume has.
     Page,
-    /// Its batch brings a table of volumes that there can not be.
+    /// The batch carries an impossible volume table.
     Table,
-    /// It answers a question for data with data of other blocks, under their own sums.
+    /// A resync reply pairs each block with the checksum of another block.
     Others,
-    /// It says that what the asker has of a block is right, and does not say what that is.
+    /// A resync reply has an unknown checksum for a block.
     Unknown,
-    /// It asks for an epoch in the name of another life of the sender's disks.
+    /// A fence requests an epoch for an incarnation that is not the sender's.
     Stranger,
 }
 
@@ -46,7 +48,7 @@ pub(crate) const FORGERIES: &[Forgery] = &[
     Forgery::Stranger,
 ];
 
-/// In place of a batch one that changes the volumes, to a table with more places than there are.
+/// Returns a replacement for a batch, with a volume table that has too many slots.
 fn invalid_volume_table(batch: &Shared) -> Option<Shared> {
     let from = batch.first * BLOCK_BYTES;
     let header = batch::read_header(&batch.bytes[from..]).ok()?;
@@ -54,7 +56,7 @@ fn invalid_volume_table(batch: &Shared) -> Option<Shared> {
     bytes[BLOCK_BYTES] = 17;
     let mut draft = Draft::default();
     draft.push(Kind::Volumes, VolumeId(0), 0, 1, &bytes[BLOCK_BYTES..]);
-    draft.write_header(&place_of(&header), &mut bytes[..BLOCK_BYTES]);
+    draft.write_header(&position_of(&header), &mut bytes[..BLOCK_BYTES]);
     Some(Shared {
         bytes: Rc::new(bytes),
         first: 0,
@@ -62,8 +64,8 @@ fn invalid_volume_table(batch: &Shared) -> Option<Shared> {
     })
 }
 
-/// Where a batch is in the log.
-fn place_of(header: &batch::Header) -> Place {
+/// Returns the position of a batch in the log.
+fn position_of(header: &batch::Header) -> Place {
     Place {
         uuid: header.uuid,
         history: header.history,
@@ -76,7 +78,7 @@ fn place_of(header: &batch::Header) -> Place {
 }
 
 impl Forgery {
-    /// What goes out in place of a frame and its batch; `None` if this forgery is not for such a frame.
+    /// Returns the forged frame and batch, or `None` if this forgery does not apply to the frame.
     pub(crate) fn apply(
         self,
         frame: &Frame,
@@ -116,7 +118,7 @@ impl Forgery {
                 }
                 blocks.sums[given[0]] = last;
                 if given.iter().all(|&n| blocks.sums[n] == last) {
-                    return None; // It would be the same.
+                    return None; // The frame would be unchanged.
                 }
                 return Some((Frame::Compared(blocks), batch.cloned()));
             }
@@ -130,7 +132,7 @@ impl Forgery {
         Some((forged, None))
     }
 
-    /// The same batch with other contents, and all checksums right.
+    /// Rebuilds a batch with this forgery applied, and with valid checksums.
     fn rebuild(self, batch: &Shared) -> Option<Shared> {
         let from = batch.first * BLOCK_BYTES;
         let mut bytes = batch.bytes[from..from + batch.blocks * BLOCK_BYTES].to_vec();
@@ -147,7 +149,7 @@ impl Forgery {
             draft.push(record.kind, record.volume, block, record.blocks, payload);
         }
         if moves {
-            return None; // It writes nothing.
+            return None; // The batch has no write to move.
         }
         let later = u64::from(matches!(self, Self::Later)) << 40;
         let place = Place {

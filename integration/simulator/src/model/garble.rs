@@ -10,7 +10,7 @@ use replicator::wire::frame::{
 
 use crate::rng::Rng;
 
-/// A number near the true one, or far off.
+/// Returns a number that is near `n` or extreme.
 fn skew(n: u64, rng: &mut Rng) -> u64 {
     match rng.below(8) {
         0 => 0,
@@ -43,7 +43,7 @@ fn marks(marks: &mut FenceMarks, rng: &mut Rng) {
     marks.learn(node, mark.unwrap_or_default());
 }
 
-/// Changes what a frame says.
+/// Changes some fields of a frame at random.
 fn garble(frame: &mut Frame, rng: &mut Rng) {
     match frame {
         Frame::Report(report) => {
@@ -186,7 +186,7 @@ fn garble(frame: &mut Frame, rng: &mut Rng) {
                 .add(u32::try_from(rng.below(256)).unwrap_or(0), 1),
             _ => blocks.sums.truncate(rng.index(3)),
         },
-        // Volumes that nobody asked for: there is room for them, or there is not.
+        // The receiver prepares space for volumes that no operator requested, or fails to.
         Frame::Prepare { token, volumes } => {
             *token = skew(*token, rng);
             if rng.chance(50)
@@ -304,7 +304,7 @@ fn garble(frame: &mut Frame, rng: &mut Rng) {
     }
 }
 
-/// What arrives of a frame with other contents: what the codec lets pass.
+/// Garbles a frame and passes it through the codec. Returns `None` if the codec rejects it.
 pub(crate) fn garbled(mut frame: Frame, blocks: u32, rng: &mut Rng) -> Option<Frame> {
     garble(&mut frame, rng);
     let mut bytes = vec![0; FRAME_BYTES_MAX];

@@ -12,7 +12,7 @@ use super::disk::Disk;
 use super::disks::Disks;
 use super::ids::volume_id;
 
-/// What is staged of a volume.
+/// The staged blocks of one volume.
 struct Staged<'a> {
     table: &'a SumTable,
     stage: &'a Disk,
@@ -21,15 +21,15 @@ struct Staged<'a> {
     base: u64,
 }
 
-/// What a volume of a node holds.
+/// The contents of one volume on one node.
 pub(crate) struct Image<'a> {
     store: &'a Disk,
-    /// Blocks of it.
+    /// The size of the volume, in blocks.
     blocks: u64,
     staged: Option<Staged<'a>>,
 }
 
-/// Blocks of a volume of a table, if it has it.
+/// Returns the size of a volume in a table, in blocks, or 0 if the table lacks the volume.
 pub(super) fn blocks_in(table: &SumTable, volume: VolumeId) -> u64 {
     if volume.0 < table.volumes() {
         table.blocks(volume)
@@ -39,7 +39,8 @@ pub(super) fn blocks_in(table: &SumTable, volume: VolumeId) -> u64 {
 }
 
 impl<'a> Image<'a> {
-    /// With what is staged laid over it, if that is the image.
+    /// Returns the image of a volume. The blocks of `staged` are part of it only during a merge
+    /// from the stage.
     pub(crate) fn of(
         disks: &'a Disks,
         volume: usize,
@@ -60,7 +61,8 @@ impl<'a> Image<'a> {
         }
     }
 
-    /// Whether a block is behind the end: what is there is nothing.
+    /// Returns whether a block is past the end of the volume, where the store's contents do not
+    /// matter.
     pub(crate) fn is_past_end(&self, block: u64) -> bool {
         block >= self.blocks
     }
@@ -75,7 +77,7 @@ impl<'a> Image<'a> {
         })
     }
 
-    /// What a block holds; `None` for zeroes.
+    /// Returns the contents of a block, or `None` for zeroes.
     pub(crate) fn block(&self, block: u64) -> Option<&'a Block> {
         match (&self.staged, self.sum(block)) {
             (None, _) | (_, BlockSum::UNKNOWN) => self.store.block(block),
@@ -84,7 +86,7 @@ impl<'a> Image<'a> {
         }
     }
 
-    /// Whether the disk harmed what it holds.
+    /// Returns whether the disk has corrupted a block of the image.
     pub(crate) fn is_corrupt(&self, block: u64) -> bool {
         match (&self.staged, self.sum(block)) {
             (None, _) | (_, BlockSum::UNKNOWN) => self.store.is_corrupt(block),
@@ -93,7 +95,7 @@ impl<'a> Image<'a> {
         }
     }
 
-    /// The blocks that may hold something else than zeroes, in order.
+    /// Returns the blocks that may be nonzero, in order.
     pub(crate) fn written(&self) -> impl Iterator<Item = (u64, &'a Block)> {
         let mut blocks: Vec<u64> = self.store.written().map(|(b, _)| b).collect();
         if let Some(s) = &self.staged {

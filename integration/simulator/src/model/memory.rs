@@ -1,4 +1,5 @@
-//! Memory that keeps the trait's rules to the letter, and says so loudly when the core does not.
+//! An implementation of the core's `Memory` trait that panics when the core breaks one of the
+//! trait's rules.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
@@ -8,15 +9,15 @@ use replicator::types::BLOCK_BYTES;
 
 use super::block::Shared;
 
-/// What new blocks are filled with: nobody may rely on it.
+/// The byte that new buffers are filled with, to expose code that relies on zeroes.
 const POISON: u8 = 0xc5;
 
 thread_local! {
-    /// New blocks, until somebody writes to them.
+    /// The shared contents of all new buffers until their first write.
     static POISONED: Rc<Vec<u8>> = Rc::new(vec![POISON; ALLOC_BLOCKS_MAX as usize * BLOCK_BYTES]);
 }
 
-/// How much of each share is in use.
+/// The size and the usage of each share, in blocks.
 #[derive(Debug)]
 struct Pool {
     total: [u32; 5],
@@ -27,12 +28,13 @@ struct Pool {
 struct Arena {
     pool: Rc<Pool>,
     share: usize,
-    /// Blocks of the share that it takes.
+    /// The number of blocks charged to the share.
     blocks: u32,
-    /// Others may look at these bytes for longer than the arena lives: disks and streams.
+    /// The contents. Disks and connections may keep them alive after the arena is dropped.
     bytes: Rc<Vec<u8>>,
-    /// What disk reads brought while there were several handles, by the block where it begins.
-    late: RefCell<Vec<(usize, Shared)>>,
+    /// The results of disk reads into this arena, each with its first block. They are kept apart
+    /// because several handles may exist.
+    reads: RefCell<Vec<(usize, Shared)>>,
 }
 
 impl Drop for Arena {
@@ -42,7 +44,8 @@ impl Drop for Arena {
     }
 }
 
-/// A handle. What disk reads brought is merged when somebody looks; it may not change after that.
+/// A handle to a buffer. The results of disk reads are merged into it on first access, and no read
+/// may complete after that.
 #[derive(Debug)]
 pub(crate) struct SimBuffer {
     arena: Rc<Arena>,
@@ -58,27 +61,27 @@ impl Clone for SimBuffer {
 }
 
 impl SimBuffer {
-    /// A disk read ended: fills this handle's blocks, piece after piece.
+    /// Fills the buffer with the consecutive pieces that a disk read returned.
     pub(crate) fn fill(&self, read: Vec<Shared>) {
-        let mut late = self.arena.late.borrow_mut();
+        let mut reads = self.arena.reads.borrow_mut();
         let mut at = self.first;
         for piece in read {
             let blocks = piece.blocks;
-            late.push((at, piece));
+            reads.push((at, piece));
             at += blocks;
         }
         assert_eq!(at, self.first + self.blocks);
     }
 
-    /// The bytes as they are now. Writing to the buffer later does not change them.
+    /// Returns a snapshot of the bytes. Later writes to the buffer do not change it.
     pub(crate) fn share(&self) -> Shared {
-        if self.arena.late.borrow().is_empty() {
+        if self.arena.reads.borrow().is_empty() {
             return self.plain();
         }
         self.merge().clone()
     }
 
-    /// What it holds without what disk reads brought.
+    /// Returns the contents without the results of disk reads.
     fn plain(&self) -> Shared {
         Shared {
             bytes: Rc::clone(&self.arena.bytes),
@@ -88,32 +91,37 @@ impl SimBuffer {
     }
 
     fn merge(&self) -> &Shared {
-        let late = self.arena.late.borrow();
+        let reads = self.arena.reads.borrow();
         let merged = self.merged.get_or_init(|| {
-            if let Some(read) = in_one_piece(&late, self.first, self.blocks) {
-                return (late.len(), read);
+            if let Some(read) = in_one_piece(&reads, self.first, self.blocks) {
+                return (reads.len(), read);
             }
             let mut bytes = self.plain().as_slice().to_vec();
-            merge(&late, self.first, &mut bytes);
-            (late.len(), Shared::new(bytes))
+            merge(&reads, self.first, &mut bytes);
+            (reads.len(), Shared::new(bytes))
         });
-        assert_eq!(merged.0, late.len(), "looked at before its read had ended");
+        assert_eq!(
+            merged.0,
+            reads.len(),
+            "a buffer is accessed before its read has completed"
+        );
         &merged.1
     }
 }
 
-/// Blocks that begin at `first`, if the newest piece that has any of them has all.
-fn in_one_piece(late: &[(usize, Shared)], first: usize, blocks: usize) -> Option<Shared> {
+/// Returns the blocks from `first` on without a copy, if the newest piece that overlaps them
+/// contains them all.
+fn in_one_piece(reads: &[(usize, Shared)], first: usize, blocks: usize) -> Option<Shared> {
     let end = first + blocks;
     let touches = |(at, read): &&(usize, Shared)| *at < end && first < at + read.blocks;
-    let (at, read) = late.iter().rev().find(touches)?;
+    let (at, read) = reads.iter().rev().find(touches)?;
     (*at <= first && end <= at + read.blocks).then(|| read.slice(first - at, blocks))
 }
 
-/// Lays what disk reads brought over blocks that begin at `first`.
-fn merge(late: &[(usize, Shared)], first: usize, out: &mut [u8]) {
+/// Copies the results of disk reads into `out`, which begins at block `first`.
+fn merge(reads: &[(usize, Shared)], first: usize, out: &mut [u8]) {
     let blocks = out.len() / BLOCK_BYTES;
-    for (at, read) in late {
+    for (at, read) in reads {
         let begin = (*at).max(first);
         let end = (at + read.blocks).min(first + blocks);
         if begin < end {
@@ -126,7 +134,7 @@ fn merge(late: &[(usize, Shared)], first: usize, out: &mut [u8]) {
 
 impl Buffer for SimBuffer {
     fn bytes(&self) -> &[u8] {
-        if self.arena.late.borrow().is_empty() {
+        if self.arena.reads.borrow().is_empty() {
             let from = self.first * BLOCK_BYTES;
             return &self.arena.bytes[from..from + self.blocks * BLOCK_BYTES];
         }
@@ -135,21 +143,21 @@ impl Buffer for SimBuffer {
 
     fn bytes_mut(&mut self) -> &mut [u8] {
         let arena = Rc::get_mut(&mut self.arena).expect("written to while another handle exists");
-        let late = arena.late.get_mut();
-        if Rc::get_mut(&mut arena.bytes).is_none() || !late.is_empty() {
-            // Others look at these bytes, or they are not in one place.
+        let reads = arena.reads.get_mut();
+        if Rc::get_mut(&mut arena.bytes).is_none() || !reads.is_empty() {
+            // The bytes are shared or scattered, so this handle needs a private copy.
             let (from, length) = (self.first * BLOCK_BYTES, self.blocks * BLOCK_BYTES);
             let mut own = if POISONED.with(|p| Rc::ptr_eq(p, &arena.bytes)) {
                 vec![POISON; length]
             } else {
                 arena.bytes[from..from + length].to_vec()
             };
-            merge(late, self.first, &mut own);
+            merge(reads, self.first, &mut own);
             arena.bytes = Rc::new(own);
             (self.first, self.merged) = (0, OnceCell::new());
-            late.clear();
+            reads.clear();
         }
-        let bytes = Rc::get_mut(&mut arena.bytes).expect("nobody else has it");
+        let bytes = Rc::get_mut(&mut arena.bytes).expect("the bytes are not shared");
         let from = self.first * BLOCK_BYTES;
         &mut bytes[from..from + self.blocks * BLOCK_BYTES]
     }
@@ -179,7 +187,7 @@ impl Buffer for SimBuffer {
     }
 }
 
-/// Shares of bounded size.
+/// The memory of one node, divided into bounded shares.
 #[derive(Debug)]
 pub(crate) struct SimMemory(Rc<Pool>);
 
@@ -194,7 +202,8 @@ fn share(purpose: Purpose) -> usize {
 }
 
 impl SimMemory {
-    /// Shares for clients, core, peers and applies, in blocks, and what so many requests cover in part.
+    /// Creates the shares, sized in blocks. The edge share has two blocks per request, for its
+    /// partial first and last blocks.
     pub(crate) fn new([clients, core, peers, applies]: [u32; 4], requests_max: u32) -> Self {
         Self(Rc::new(Pool {
             total: [clients, core, peers, applies, 2 * requests_max],
@@ -202,7 +211,7 @@ impl SimMemory {
         }))
     }
 
-    /// New blocks to which somebody writes at once, from byte `at` on.
+    /// Allocates a buffer and lets `write` append its contents from byte `at` on.
     pub(crate) fn alloc_written(
         &self,
         purpose: Purpose,
@@ -222,7 +231,7 @@ impl SimMemory {
         self.adopt(purpose, Shared::new(bytes))
     }
 
-    /// Memory for bytes that are there already.
+    /// Charges existing bytes to a share and returns them as a buffer, if the share has space.
     pub(crate) fn adopt(&self, purpose: Purpose, shared: Shared) -> Option<SimBuffer> {
         let blocks = u32::try_from(shared.blocks).expect("at most 512 blocks");
         assert!((1..=ALLOC_BLOCKS_MAX).contains(&blocks));
@@ -238,7 +247,7 @@ impl SimMemory {
                 share,
                 blocks,
                 bytes: shared.bytes,
-                late: RefCell::default(),
+                reads: RefCell::default(),
             }),
             first: shared.first,
             blocks: shared.blocks,

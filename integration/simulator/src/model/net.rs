@@ -165,7 +165,7 @@ impl Net {
         index
     }
 
-    /// A node has closed its end.
+    /// Marks one end of a connection as closed.
     pub(crate) fn close(&mut self, conn: usize, side: usize) {
         let c = &mut self.conns[conn];
         c.closed[side] = true;
@@ -174,13 +174,13 @@ impl Net {
         }
     }
 
-    /// The connection and side that an id names.
+    /// Returns the connection and the side that have this id.
     pub(crate) fn find(id: ConnId) -> (usize, usize) {
         let n = usize::try_from(id.0 - 1).expect("a small number");
         (n / 2, n % 2)
     }
 
-    /// From which node to which a side of a connection sends.
+    /// Returns the sender and the receiver of the frames from one side of a connection.
     pub(crate) fn link(&self, conn: usize, side: usize) -> (usize, usize) {
         let nodes = self.conns[conn].nodes;
         (nodes[side], nodes[1 - side])
@@ -190,13 +190,13 @@ impl Net {
         !self.cut.contains(&(from, to))
     }
 
-    /// Whether two nodes have a connection that neither end has closed.
+    /// Returns whether two nodes have a connection that neither end has closed.
     pub(crate) fn connected(&self, a: usize, b: usize) -> bool {
         let mut open = self.open.iter().map(|&conn| &self.conns[conn]);
         open.any(|c| c.nodes == [a.min(b), a.max(b)] && c.closed == [false; 2])
     }
 
-    /// The connections of a node that it has not closed.
+    /// Returns the ends of connections that a node has not closed.
     pub(crate) fn of(&self, node: usize) -> Vec<(usize, usize)> {
         self.open
             .iter()

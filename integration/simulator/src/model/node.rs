@@ -230,7 +230,8 @@ impl Node {
         self.disks.meta.superblock()
     }
 
-    /// Returns whether all copies of the superblock have the same version and none is being written.
+    /// Returns whether all copies of the superblock have the same version and none is being
+    /// written.
     pub(crate) fn superblock_is_settled(&self) -> bool {
         let version = |copy| {
             let block = self.disks.meta.block(copy_offset(copy) / BLOCK_BYTES_U64)?;

@@ -37,7 +37,8 @@ impl Cluster {
         }
     }
 
-    /// These nodes work again: they run, their disks are fast, and frames pass between them.
+    /// Ends all faults of these nodes and of the links between them, and restarts the nodes that
+    /// have stopped.
     fn restore(&mut self, nodes: &[usize]) {
         self.net.snags.clear();
         for &a in nodes {
@@ -82,13 +83,14 @@ impl Cluster {
         (0..self.nodes.len()).collect()
     }
 
-    /// The data nodes among these.
+    /// Returns the data nodes among `nodes`.
     fn data_of(&self, nodes: &[usize]) -> Vec<usize> {
         let data = |n: &usize| *n < self.options.nodes;
         nodes.iter().copied().filter(data).collect()
     }
 
-    /// Promotes one of these nodes, whichever can be; `None` if the life ends here: more was lost than anything can keep.
+    /// Promotes any of these nodes. Returns `None` if the cluster has an excuse for having no
+    /// Primary.
     fn promote_any(&mut self, nodes: &[usize]) -> Option<usize> {
         let mut data = self.data_of(nodes);
         data.retain(|&n| !self.is_forked(n));
@@ -107,7 +109,8 @@ impl Cluster {
             match self.promote(node, 3 * SECOND) {
                 Ok(()) => return (!self.is_unrecoverable()).then_some(node),
                 Err(error) => {
-                    // It was told to give its data up, and waits for the Primary's word: until that comes, or its connection ends.
+                    // The node is invalidating its data. It waits until the Primary replies or the
+                    // connection closes.
                     if matches!(&error, AdminError::Failed(why) if why.contains("discarding its data"))
                     {
                         self.run_for(SECOND);
@@ -119,10 +122,11 @@ impl Cluster {
                 return None;
             }
         }
-        // The first config is known to nodes that do not have its record, and the disk that held that is harmed, or its node went
-        // on alone. Nothing was ever committed; such nodes are created anew.
-        let hurt = self.nodes.iter().any(|n| n.damage.severe || n.forced);
-        if self.history.log.committed_end() == 0 && hurt {
+        // Nodes may have the first config without its record, while the only node with the record
+        // is damaged or has forked. Nothing was ever committed, so an operator would create the
+        // nodes again.
+        let damaged = self.nodes.iter().any(|n| n.damage.severe || n.forced);
+        if self.history.log.committed_end() == 0 && damaged {
             self.history.log.set_unrecoverable();
             return None;
         }
@@ -134,22 +138,22 @@ impl Cluster {
             return None;
         }
         errors.truncate(8);
-        panic!("nobody can be promoted: {errors:?}");
+        panic!("no node can be promoted: {errors:?}");
     }
 
-    /// Whether a majority has gone: nodes went on alone, or do not count since their disks were replaced.
+    /// Returns whether at most half of the data nodes are running, unforked and unwiped.
     fn has_lost_majority(&mut self) -> bool {
         let gone = |n: usize| self.nodes[n].damage.wiped || self.is_forked(n);
-        let there = (0..self.options.nodes).filter(|&n| self.up(n) && !gone(n));
-        let too_few = there.count() <= self.options.nodes / 2;
+        let running = (0..self.options.nodes).filter(|&n| self.up(n) && !gone(n));
+        let too_few = running.count() <= self.options.nodes / 2;
         self.stuck |= too_few;
         too_few
     }
 
-    /// Liveness: a majority works and sees each other, of the others nothing is heard. Somebody can be promoted and writes are
-    /// answered, whatever happened before.
+    /// Checks liveness. A connected majority must be able to promote a node and commit a write
+    /// while all other nodes are cut off.
     fn check_majority_makes_progress(&mut self) {
-        // Who drops a node just now may do so with the help of those that are about to be cut off.
+        // A drop in progress may rely on nodes that are about to be cut off.
         if !self.run_until(10 * SECOND, |c| !c.has_open_membership_commands()) {
             return;
         }
@@ -172,7 +176,7 @@ impl Cluster {
             core.push(witnesses.remove(self.rng.turns.index(witnesses.len())));
         }
         if !self.is_majority(&core) {
-            return; // The membership was changed, and these are too few by one of the configs.
+            return; // After a membership change, these nodes are too few for one config.
         }
         for a in 0..voters {
             for b in 0..voters {
@@ -182,8 +186,8 @@ impl Cluster {
             }
         }
         self.restore(&core);
-        self.restore(&core); // What was about to fail has failed by now.
-        // The first promotion needs all.
+        self.restore(&core); // Restart the nodes that failed during the first restore.
+        // The first promotion needs all nodes.
         if self.history.log.committed_end() == 0 {
             return;
         }
@@ -191,7 +195,8 @@ impl Cluster {
             return;
         };
         self.trace(|| format!("-- {core:?} go on, with {primary} as Primary"));
-        // Nobody is attached while an operator takes something away from the volumes, which waits for all nodes for so long.
+        // Clients cannot attach while a volume shrinks, and a shrink waits for all nodes until its
+        // deadline.
         self.run_until(20 * SECOND, |c| {
             let replica = c.nodes[primary].replica.as_ref();
             replica.is_none_or(|r| !r.exports_wait())
@@ -199,7 +204,7 @@ impl Cluster {
         let began = self.now;
         let outcome = self.write_until_done(primary, 5);
         let held_up = core.len() > 1 && self.is_resync_stalled(&core, began);
-        // A voter that was about to be let go when the others were cut off may be needed for that very change.
+        // If the drop of a voter was pending at the cut, that change may need the voter itself.
         let too_few = !self.is_majority(&core);
         assert!(
             held_up || too_few || self.is_unrecoverable() || outcome == Some(Outcome::Done),
@@ -207,8 +212,11 @@ impl Cluster {
         );
     }
 
-    /// Writes to a block, what it came to. What was held up by a slow link may still make the lease lapse for a moment; and where
-    /// writes do not wait, they fail then, and until a change of the membership that nobody can commit is taken back (M5).
+    /// Repeats a write until it does not fail, for up to 20 seconds, and returns its last outcome.
+    ///
+    /// Frames delayed by a slow link may still let the lease lapse briefly. Under the `io-error`
+    /// policy, writes fail during that time, and also until a membership change that cannot commit
+    /// is reverted (M5).
     fn write_until_done(&mut self, primary: usize, block: u64) -> Option<Outcome> {
         let began = self.now;
         loop {
@@ -221,8 +229,8 @@ impl Cluster {
         }
     }
 
-    /// Whether one of these nodes holds nothing yet, since it was away from the beginning, and what the others know of the
-    /// membership may yet be lost: so it can not join them before more nodes are there.
+    /// Returns whether one of these nodes has been absent from the start while some nodes are
+    /// missing. Such a node cannot join yet, because the config of the others could still be lost.
     fn has_fresh_node_that_cannot_join(&self, nodes: &[usize]) -> bool {
         let all = nodes.len() == self.nodes.len() && self.forks.is_empty();
         let fresh = |n: &usize| {
@@ -232,7 +240,8 @@ impl Cluster {
         !all && nodes.iter().any(fresh)
     }
 
-    /// Whether operators dropped so many nodes that of the others too many are lost with their disks, or alone.
+    /// Returns whether the nodes that are neither damaged nor forked are too few for a majority,
+    /// which drops can cause.
     fn lacks_intact_majority(&mut self, nodes: &[usize]) -> bool {
         let intact = |n: &usize| !self.nodes[*n].damage.severe && !self.is_forked(*n);
         let intact: Vec<usize> = nodes.iter().copied().filter(intact).collect();
@@ -241,7 +250,8 @@ impl Cluster {
         lost
     }
 
-    /// Whether these nodes are a majority of the voters and of the members by every config that may still count.
+    /// Returns whether these nodes are a majority of the voters and of the members of every config
+    /// in force.
     fn is_majority(&self, nodes: &[usize]) -> bool {
         let rules = |n| {
             self.history
@@ -262,26 +272,27 @@ impl Cluster {
             return;
         };
         let outcome = self.write_until_done(primary, 3);
-        // A node whose journal is harmed may step aside only now, when it is to read there.
-        let alone = !self.nodes[primary].view.quorum;
-        if outcome != Some(Outcome::Done) && alone && self.lacks_intact_majority(&self.all()) {
+        // A node with a damaged journal may fail only now, when it first reads the damaged part.
+        let lacks_quorum = !self.nodes[primary].view.quorum;
+        if outcome != Some(Outcome::Done) && lacks_quorum && self.lacks_intact_majority(&self.all())
+        {
             return;
         }
         assert_eq!(outcome, Some(Outcome::Done));
         let mut fed = self.run_until(30 * SECOND, |c| c.fed(primary));
         if !fed {
-            // A resync waits for blocks that the source's disk does not keep: that is replaced. For a minute after it was
-            // last mended such a block is not put in place again.
+            // A resync may be waiting for blocks that stay unreadable on its source, so those disks
+            // are replaced.
             for node in &mut self.nodes {
                 node.disks.stores.iter_mut().for_each(Disk::replace_worn);
             }
-            // A node trusts such a disk again a minute after it was last found not to keep a block.
+            // A node repairs such a block again only a minute after the last repair failed.
             let trusted = self.now + 61 * SECOND;
             fed = self.run_until(100 * SECOND, |c| c.fed(primary));
-            // Until then its bad blocks are given to whoever reads them, and not mended.
+            // Until then, reads get the block from a peer without repairing it.
             self.run_for(trusted.saturating_sub(self.now));
         }
-        // What nobody has can not be brought.
+        // A resync cannot deliver a block of which no good copy exists.
         if !fed && self.is_resync_stalled(&self.all(), self.now - 5 * SECOND) {
             return;
         }
@@ -290,7 +301,7 @@ impl Cluster {
             "not all peers catch up: {:?}",
             self.nodes[primary].view.peers
         );
-        // Who lays what a resync brought over its stores gives nobody a good copy until that is done.
+        // A node supplies no repair copies during a merge.
         let merged = self.run_until(20 * SECOND, |c| {
             let merges = |n: &Node| {
                 let resync = n.disks.meta.superblock().and_then(|s| s.resync);
@@ -301,12 +312,12 @@ impl Cluster {
         assert!(merged, "P7: a resync is never merged");
         self.calm = true;
         self.read_all(primary);
-        // What is bad and about to be written over is nobody's business.
+        // Let write-back overwrite the bad blocks that have newer contents in the log.
         self.run_for(SECOND);
         let applied = |c: &Self| c.nodes[primary].view.applied >= c.nodes[primary].view.committed;
         assert!(
             self.run_until(20 * SECOND, applied),
-            "P7: what is committed does not come to the Primary's stores"
+            "P7: the Primary does not apply its committed records"
         );
         blocks::check_all_repaired(&self.nodes[primary], &self.nodes, &self.history.log);
         self.verify_all(primary);
@@ -314,24 +325,25 @@ impl Cluster {
         let equal: Vec<usize> = (0..self.nodes.len())
             .filter(|&n| n == primary || self.is_fed(primary, n))
             .collect();
-        // Nobody writes any more: what is fed comes to have all of it.
-        let there = |c: &Self, n: usize| {
+        // Writes have stopped, so every up-to-date peer must receive the entire log.
+        let has_log = |c: &Self, n: usize| {
             let view = &c.nodes[primary].view;
             let has = |p: &PeerView| p.durable == Some(view.admitted);
             let of_node = |p: &&PeerView| usize::from(p.node.0) == n;
             n == primary || view.peers.iter().find(of_node).is_some_and(has)
         };
-        let all_there = self.run_until(20 * SECOND, |c| equal.iter().all(|&n| there(c, n)));
+        let all_have_log = self.run_until(20 * SECOND, |c| equal.iter().all(|&n| has_log(c, n)));
         assert!(
-            all_there || self.nodes.iter().any(|n| n.damage.severe),
+            all_have_log || self.nodes.iter().any(|n| n.damage.severe),
             "not all peers have everything: {:?}",
             self.nodes[primary].view
         );
-        // One that lost its connection meanwhile may need what a harmed disk can no longer give.
+        // A node that has lost its connection may need records that a damaged disk can no longer
+        // supply.
         let intact: Vec<usize> = equal
             .iter()
             .copied()
-            .filter(|&n| (!self.nodes[n].damage.severe || all_there) && there(self, n))
+            .filter(|&n| (!self.nodes[n].damage.severe || all_have_log) && has_log(self, n))
             .collect();
         assert_eq!(self.command(primary, AdminCommand::Demote), Ok(()));
         self.run_for(SECOND);
@@ -359,8 +371,10 @@ impl Cluster {
         }
     }
 
-    /// A Primary that has answered everything, and has it in its stores. One with a harmed journal may step aside when it reads there: then
-    /// that is known, and all are mended once more.
+    /// Promotes a node and waits until it has replied to all requests and applied all records.
+    ///
+    /// A Primary with a damaged journal may fail when it reads the damaged part. All nodes are then
+    /// restored for another attempt.
     fn promote_stable_primary(&mut self) -> Option<usize> {
         let mut attempts = 0;
         loop {
@@ -379,9 +393,10 @@ impl Cluster {
         }
     }
 
-    /// Whether all requests come to their end; else there is nobody to answer them.
+    /// Stops the clients and waits for all their requests to end. Returns false if the cluster has
+    /// an excuse for not replying.
     fn wait_for_replies(&mut self, primary: usize) -> bool {
-        // Clients go on meanwhile.
+        // Clients keep sending until the requests that are open now have ended.
         let last = self.last_id;
         let of_now = |c: &Self| {
             c.clients

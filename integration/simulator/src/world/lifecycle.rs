@@ -95,7 +95,7 @@ impl Cluster {
         self.observe_witness(node);
         self.nodes[node]
             .disks
-            .can_stage(&recovered.superblock.volumes);
+            .extend_stage(&recovered.superblock.volumes);
         let memory = SimMemory::new(self.options.shares, self.options.requests_max);
         let mut seed = [0; 32];
         for chunk in seed.chunks_exact_mut(8) {

@@ -8,16 +8,16 @@ use replicator::meta::config::{ClusterConfig, Standing};
 use replicator::meta::volumes::Volumes;
 use replicator::types::{BLOCK_BYTES, BLOCK_BYTES_U64, Incarnation, RecordId};
 
-use super::node_log::{Batch, Change, Journaled, Made, NodeLog, changes_of, crc_of_zeroes};
+use super::node_log::{Batch, Change, Created, Journaled, NodeLog, changes_of, crc_of_zeroes};
 use crate::model::block::Block;
 use crate::model::ids::{name, volume_id};
 use crate::model::image::Image;
 use crate::model::node::Node;
 
-/// What a node's superblock proves that its log had.
+/// The records that a node's superblock proves its log to have had.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Proven {
-    /// A record that it acknowledged, by its epoch and number.
+    /// The epoch and sequence number of a record that the node acknowledged.
     pub(crate) acked: (u64, u64),
     pub(crate) committed: u64,
 }
@@ -27,50 +27,52 @@ pub(crate) struct LogChecker {
     pub(super) logs: Vec<NodeLog>,
     /// The record of the config that each witness holds, as epoch and sequence number.
     pub(super) witnesses: Vec<(u64, u64)>,
-    /// The life of each node's disks, data nodes first.
-    lives: Vec<Incarnation>,
-    /// What nodes had, and in which life, before their disks were replaced or found to be damaged.
-    pub(super) gone: Vec<(Incarnation, NodeLog)>,
+    /// The current incarnation of each node.
+    incarnations: Vec<Incarnation>,
+    /// The logs that nodes had before their disks were replaced or damaged, each with its
+    /// incarnation.
+    pub(super) retired: Vec<(Incarnation, NodeLog)>,
     /// The config of each batch that carries one, by epoch and first record.
     pub(super) configs: BTreeMap<(u64, u64), Rc<ClusterConfig>>,
     /// The last config that is known to be committed, and its record's number.
     pub(super) config: Option<(u64, Rc<ClusterConfig>)>,
-    /// Who made the records of each epoch.
-    pub(super) makers: BTreeMap<u64, usize>,
-    /// The end of each node's log when it last said what is committed.
-    pub(super) judged: Vec<u64>,
-    /// All batches that were ever made, by epoch and first record.
-    pub(super) made: BTreeMap<(u64, u64), Made>,
-    /// Those that are a demote record.
+    /// The node that created the records of each epoch.
+    pub(super) creators: BTreeMap<u64, usize>,
+    /// The last record of each node's log when the node last reported its committed record.
+    pub(super) tails_at_commit: Vec<u64>,
+    /// Every batch that was ever created, by epoch and first record.
+    pub(super) created: BTreeMap<(u64, u64), Created>,
+    /// The batches that contain a demote record, by epoch and first record.
     demotes: BTreeSet<(u64, u64)>,
     pub(super) chain: BTreeMap<u64, Batch>,
     pub(super) chain_end: u64,
-    /// The committed history of each block.
+    /// The committed history of each block, as pairs of record and CRC.
     blocks: BTreeMap<(usize, u64), Vec<(u64, u32)>>,
-    /// The tables of volumes that batches brought, by epoch and first record.
+    /// The volume table of each batch that carries one, by epoch and first record.
     volumes: BTreeMap<(u64, u64), Rc<Volumes>>,
-    /// The volumes at each place of the committed log, by the record that brought them; the first are those at the beginning.
+    /// The committed volume tables, each with its record. The first entry is the initial table.
     tables: Vec<(u64, Rc<Volumes>)>,
-    /// Who served which epoch.
+    /// The node that served each epoch.
     served: BTreeMap<u64, usize>,
-    /// Batches of which a harmed disk lost its copy and nothing on it can prove that there was one, by epoch and first record.
+    /// The batches that a damaged disk has lost without leaving evidence, by epoch and first
+    /// record.
     silently_lost: BTreeSet<(u64, u64)>,
-    /// More was lost than anything can keep: from here on nothing is promised.
-    pub(super) beyond: bool,
+    /// Whether more was lost than any algorithm could survive. No promise is checked after that.
+    pub(super) unrecoverable: bool,
 }
 
 impl LogChecker {
     pub(crate) fn new(nodes: usize, witnesses: usize) -> Self {
         Self {
-            gone: Vec::new(),
-            lives: vec![Incarnation(0); nodes + witnesses],
+            retired: Vec::new(),
+            incarnations: vec![Incarnation(0); nodes + witnesses],
             configs: BTreeMap::new(),
             config: None,
-            makers: BTreeMap::new(),
-            judged: vec![0; nodes + witnesses],
+            creators: BTreeMap::new(),
+            tails_at_commit: vec![0; nodes + witnesses],
             logs: (0..nodes).map(|_| NodeLog::default()).collect(),
             witnesses: vec![(0, 0); witnesses],
-            made: BTreeMap::new(),
+            created: BTreeMap::new(),
             demotes: BTreeSet::new(),
             chain: BTreeMap::new(),
             chain_end: 0,
@@ -79,30 +81,31 @@ impl LogChecker {
             tables: vec![(0, Rc::default())],
             served: BTreeMap::new(),
             silently_lost: BTreeSet::new(),
-            beyond: false,
+            unrecoverable: false,
         }
     }
 
-    /// A node goes on alone from a record on (D2): all that its log holds is committed by that.
+    /// Returns the checker for a history that `node` forks at record `at` (D2). The fork commits
+    /// the node's entire log.
     pub(crate) fn fork(&self, node: usize, at: RecordId) -> Self {
         let mut fork = Self::new(self.logs.len(), self.witnesses.len());
-        fork.lives.clone_from(&self.lives);
+        fork.incarnations.clone_from(&self.incarnations);
         fork.tables[0] = self.tables[0].clone();
-        // The world that it left may give the same names to other records.
+        // The original history may use the same ids for other records after the fork.
         let had = self
             .configs
             .iter()
             .filter(|((_, first), _)| *first <= at.seq.0);
         fork.configs = had.map(|(id, config)| (*id, config.clone())).collect();
-        let mut alone = ClusterConfig {
+        let mut single = ClusterConfig {
             version: 1,
             ..ClusterConfig::default()
         };
         let name = name("alone");
-        alone
+        single
             .nodes
-            .push(Standing::full(name, self.lives[node], true));
-        fork.config = Some((at.seq.0, Rc::new(alone)));
+            .push(Standing::full(name, self.incarnations[node], true));
+        fork.config = Some((at.seq.0, Rc::new(single)));
         let log = &self.logs[node].batches;
         let from = log
             .first_key_value()
@@ -110,18 +113,18 @@ impl LogChecker {
         let before = self.chain.range(..from).map(|(_, batch)| batch);
         for batch in before.chain(log.values().map(|j| &j.batch)) {
             let key = (batch.epoch, batch.first);
-            let made = self.made[&key].clone();
+            let created = self.created[&key].clone();
             if let Some(volumes) = self.volumes.get(&key) {
                 fork.volumes.insert(key, volumes.clone());
             }
-            fork.note_changes(batch, &made.1);
-            fork.made.insert(key, made);
+            fork.record_changes(batch, &created.1);
+            fork.created.insert(key, created);
             fork.chain.insert(batch.first, batch.clone());
             fork.chain_end = batch.last;
         }
         assert_eq!(
             fork.chain_end, at.seq.0,
-            "D2: node {node} goes on with the log that it has"
+            "D2: node {node} does not fork at the end of its log"
         );
         fork.logs[node] = NodeLog {
             batches: log.clone(),
@@ -132,7 +135,8 @@ impl LogChecker {
         fork
     }
 
-    /// A node writes or sends the batch whose first block this is.
+    /// Records that a node journals a batch, or sends it if `sent` is set. `block` starts with the
+    /// batch's header.
     pub(crate) fn on_batch(
         &mut self,
         node: usize,
@@ -140,17 +144,17 @@ impl LogChecker {
         header: &batch::Header,
         sent: bool,
     ) {
-        if self.beyond {
+        if self.unrecoverable {
             return;
         }
         let (first, epoch) = (header.first.0, header.epoch.0);
-        let new = !self.made.contains_key(&(epoch, first));
+        let new = !self.created.contains_key(&(epoch, first));
         if block.len() > BLOCK_BYTES {
             self.learn_tables(block, header);
         }
         if new {
             self.check_epoch_start(node, epoch, first);
-            self.makers.entry(epoch).or_insert(node);
+            self.creators.entry(epoch).or_insert(node);
             let is = |kind| {
                 batch::descriptors(block, header)
                     .flatten()
@@ -163,7 +167,7 @@ impl LogChecker {
                 self.check_admission(node, (epoch, first), header.committed.0);
             }
         }
-        let (checksum, _) = self.made.entry((epoch, first)).or_insert_with(|| {
+        let (checksum, _) = self.created.entry((epoch, first)).or_insert_with(|| {
             let changes = changes_of(block, header);
             (header.checksum, Rc::new(changes))
         });
@@ -182,10 +186,10 @@ impl LogChecker {
             return;
         }
         if sent && log.batches.range(first..).next().is_some() {
-            return; // An old one, from before a restart.
+            return; // The node resends an old batch from before a restart.
         }
-        let gone = log.cut(first);
-        for old in gone.values().filter(|j| j.durable) {
+        let retired = log.cut(first);
+        for old in retired.values().filter(|j| j.durable) {
             assert_ne!(
                 self.chain.get(&old.batch.first),
                 Some(&old.batch),
@@ -196,7 +200,7 @@ impl LogChecker {
         self.add_batch(node, batch, false);
     }
 
-    /// A node has a batch in its journal.
+    /// Adds a batch to a node's log.
     fn add_batch(&mut self, node: usize, batch: Batch, durable: bool) {
         let log = &mut self.logs[node];
         if let Some(config) = self.configs.get(&(batch.epoch, batch.first)) {
@@ -205,9 +209,11 @@ impl LogChecker {
         log.insert(batch, durable);
     }
 
-    /// A node makes the first batch of its epoch: it must have all that is committed (P1). If it does not, then either
-    /// that is a fault of the core, or a member of every quorum that committed the rest has lost its copy by a fault of its
-    /// disk and can not know: nothing can keep that, and the life ends here.
+    /// Checks that a node has all committed records when it creates the first batch of its epoch
+    /// (P1).
+    ///
+    /// A missing record is excused only if a disk has lost a copy of it without leaving evidence.
+    /// No algorithm can survive that, so the run ends as unrecoverable.
     fn check_epoch_start(&mut self, node: usize, epoch: u64, first: u64) {
         let newest = self.chain.last_key_value().map_or(0, |(_, b)| b.epoch);
         if epoch <= newest || first > self.chain_end {
@@ -227,25 +233,25 @@ impl LogChecker {
             "P1: node {node} begins epoch {epoch} at {first}, and records up to {} are committed",
             self.chain_end
         );
-        self.beyond = true;
+        self.unrecoverable = true;
     }
 
-    /// More was lost than anything can keep: nothing is promised any more.
+    /// Stops checking promises, because more was lost than any algorithm could survive.
     pub(crate) fn set_unrecoverable(&mut self) {
-        self.beyond = true;
+        self.unrecoverable = true;
     }
 
-    /// Whether more was lost than anything can keep.
+    /// Returns whether more was lost than any algorithm could survive.
     pub(crate) fn is_unrecoverable(&self) -> bool {
-        self.beyond
+        self.unrecoverable
     }
 
     /// Returns whether a node is exempt from the checks that rely on its durable state.
     pub(crate) fn excuses(&self, node: &Node) -> bool {
-        node.damage.severe || self.beyond
+        node.damage.severe || self.unrecoverable
     }
 
-    /// A journal write with the batch that begins with record `first` ended.
+    /// Marks the batch that begins with record `first` as durable on a node.
     pub(crate) fn on_durable(&mut self, node: usize, first: u64) {
         let log = &mut self.logs[node];
         if let Some(journaled) = log.batches.get_mut(&first) {
@@ -254,17 +260,17 @@ impl LogChecker {
         }
     }
 
-    /// The record of the config on a witness's disk, by the numbers of its epoch and its own.
+    /// Records the config on a witness's disk, and checks that it never goes back (S1).
     pub(crate) fn on_witness_config(&mut self, node: usize, epoch: u64, seq: u64) {
         let held = &mut self.witnesses[node - self.logs.len()];
         assert!(
-            *held <= (epoch, seq) || self.beyond,
+            *held <= (epoch, seq) || self.unrecoverable,
             "S1: witness {node} forgets {held:?} for {epoch}.{seq}"
         );
         *held = (epoch, seq);
     }
 
-    /// A whole batch may carry a config.
+    /// Remembers the config and the volume table that a complete batch carries, if any.
     pub(crate) fn learn_tables(&mut self, bytes: &[u8], header: &batch::Header) {
         if let Some(config) = batch::config_of(bytes, header) {
             let key = (header.epoch.0, header.first.0);
@@ -282,28 +288,35 @@ impl LogChecker {
         }
     }
 
-    /// The volumes that all nodes are created with.
+    /// Sets the volumes that all nodes are created with.
     pub(crate) fn set_first_volumes(&mut self, volumes: Volumes) {
         self.tables[0] = (0, Rc::new(volumes));
     }
 
-    /// The resource begins with an image, which has everything through this record: nobody ever made that.
+    /// Begins the committed log after record `seq`, for a resource that starts from an existing
+    /// image.
     #[cfg(test)]
     pub(crate) fn start_after(&mut self, seq: u64) {
         assert!(self.chain.is_empty());
         self.chain_end = seq;
     }
 
-    /// The volumes after a record of the committed log.
+    /// Returns the volumes as of a committed record.
     pub(crate) fn volumes_at(&self, seq: u64) -> &Volumes {
         let table = self.tables.iter().rev().find(|(at, _)| *at <= seq);
-        &table.expect("the first begins at 0").1
+        &table.expect("the initial table is at record 0").1
     }
 
-    /// What a committed batch does to blocks; behind the end of a volume that it makes smaller there is nothing.
-    pub(super) fn note_changes(&mut self, batch: &Batch, changes: &[Change]) {
+    /// Appends a committed batch's changes to the block histories. Blocks that the batch cuts off a
+    /// volume become zeroes.
+    pub(super) fn record_changes(&mut self, batch: &Batch, changes: &[Change]) {
         let key = (batch.epoch, batch.first);
-        let table = self.tables.last().expect("the first stays").1.clone();
+        let table = self
+            .tables
+            .last()
+            .expect("the initial table is never removed")
+            .1
+            .clone();
         for &(volume, block, crc) in changes {
             let id = volume_id(volume);
             assert!(
@@ -326,46 +339,48 @@ impl LogChecker {
         }
     }
 
-    /// A node has new disks.
+    /// Records that a node has new disks.
     pub(crate) fn set_incarnation(&mut self, node: usize, incarnation: Incarnation) {
-        self.lives[node] = incarnation;
+        self.incarnations[node] = incarnation;
     }
 
-    /// Whether a life of disks has ended.
+    /// Returns whether a log of this incarnation was replaced or found damaged.
     pub(crate) fn is_retired(&self, incarnation: Incarnation) -> bool {
-        self.gone.iter().any(|(life, _)| *life == incarnation)
+        self.retired
+            .iter()
+            .any(|(retired, _)| *retired == incarnation)
     }
 
-    /// Which node this life of disks is, if it still is.
+    /// Returns the node that currently has this incarnation, if any.
     pub(crate) fn node_of(&self, incarnation: Incarnation) -> Option<usize> {
-        self.lives.iter().position(|&l| l == incarnation)
+        self.incarnations.iter().position(|&l| l == incarnation)
     }
 
-    /// The life of a node's disks.
+    /// Returns the current incarnation of a node.
     pub(crate) fn incarnation(&self, node: usize) -> Incarnation {
-        self.lives[node]
+        self.incarnations[node]
     }
 
-    /// Whether a node holds, or held before its disks were harmed, durably and with all before it, the batch with record `seq`
-    /// that is the one looked for.
+    /// Returns whether an incarnation has, or had before it was damaged, a durable log through
+    /// record `seq` whose batch at `seq` satisfies `matches`.
     pub(super) fn had(
         &self,
         incarnation: Incarnation,
-        is_it: impl Fn(&Journaled) -> bool,
+        matches: impl Fn(&Journaled) -> bool,
         seq: u64,
     ) -> bool {
         let had = |log: &NodeLog| {
             let last = log.batches.range(..=seq).next_back();
-            last.is_some_and(|(_, j)| is_it(j)) && log.torn(seq).is_none()
+            last.is_some_and(|(_, j)| matches(j)) && log.newest_undurable(seq).is_none()
         };
-        let mut gone = self.gone.iter();
+        let mut retired = self.retired.iter();
         self.node_of(incarnation)
             .and_then(|n| self.logs.get(n))
             .is_some_and(had)
-            || gone.any(|(i, log)| *i == incarnation && had(log))
+            || retired.any(|(i, log)| *i == incarnation && had(log))
     }
 
-    /// A node crashed: only what is durable is sure to be there.
+    /// Cuts a crashed node's log at its first batch that is not durable.
     pub(crate) fn on_crash(&mut self, node: usize) {
         let Some(log) = self.logs.get_mut(node) else {
             return;
@@ -375,52 +390,57 @@ impl LogChecker {
         }
     }
 
-    /// A node was recovered with this log.
+    /// Replaces a node's log with the recovered one, and checks that no durable batch is missing
+    /// (P1).
+    ///
+    /// `proven` is set if the node's disks are damaged. The node may then lack batches, but must
+    /// report the damage if its superblock proves that it had them (P6).
     pub(crate) fn on_recovery(
         &mut self,
         node: usize,
         batches: Vec<Batch>,
         committed: u64,
         applied: u64,
-        hurt: Option<Proven>,
+        proven: Option<Proven>,
         damaged: bool,
     ) {
-        if self.beyond {
+        if self.unrecoverable {
             return;
         }
         let known = std::mem::take(&mut self.logs[node]);
         let from = batches
             .first()
             .map_or(applied + 1, |b| b.first.min(applied + 1));
-        // They are in their order.
-        let is_there = |old: &Batch| {
+        // The batches are sorted.
+        let is_recovered = |old: &Batch| {
             let at = batches.binary_search_by_key(&old.first, |b| b.first);
             at.is_ok_and(|at| batches[at] == *old)
         };
         for (first, old) in known.batches.range(from..) {
-            if !old.durable || damaged || is_there(&old.batch) {
+            if !old.durable || damaged || is_recovered(&old.batch) {
                 continue;
             }
-            let Some(proven) = hurt else {
+            let Some(proven) = proven else {
                 panic!("P1: node {node} lost the durable batch at {first} in a crash");
             };
             let Batch { epoch, last, .. } = old.batch;
             assert!(
                 (epoch, last) > proven.acked && last > proven.committed,
-                "P6: node {node} does not say that it lost the batch at {first}, and knows that it had {proven:?}"
+                "P6: node {node} does not report the loss of the batch at {first}, although its superblock proves {proven:?}"
             );
             self.silently_lost.insert((old.batch.epoch, *first));
         }
-        if hurt.is_some() {
-            // What it has lost may have counted before.
-            let life = self.lives[node];
+        if proven.is_some() {
+            // The lost batches may have counted towards earlier commits.
+            let incarnation = self.incarnations[node];
             let checked = 0;
-            self.gone.push((life, NodeLog { checked, ..known }));
+            self.retired
+                .push((incarnation, NodeLog { checked, ..known }));
         }
         for batch in batches {
             assert!(
-                self.made.contains_key(&(batch.epoch, batch.first)),
-                "a batch out of nowhere was recovered: {batch:?}"
+                self.created.contains_key(&(batch.epoch, batch.first)),
+                "a batch that no node created was recovered: {batch:?}"
             );
             self.add_batch(node, batch, true);
         }
@@ -430,24 +450,25 @@ impl LogChecker {
         }
     }
 
-    /// A node says that its journal equals the Primary's through `seq`, durably (S2).
+    /// Checks that a node's log is durable through `seq` when the node acknowledges that record
+    /// (S2).
     pub(crate) fn check_ack(&self, node: usize, seq: u64) {
-        if self.beyond {
+        if self.unrecoverable {
             return;
         }
         let Some(log) = self.logs.get(node) else {
-            return; // A witness has none.
+            return; // A witness has no log.
         };
-        let torn = log.torn(seq);
+        let newest_undurable = log.newest_undurable(seq);
         let end = log.batches.range(..=seq).next_back();
         let end = end.map(|(_, j)| j.batch.last);
         assert!(
-            torn.is_none() && end.is_none_or(|e| e >= seq),
-            "S2: node {node} says that it has the log through {seq}, its journal ends with {end:?} and lacks {torn:?}"
+            newest_undurable.is_none() && end.is_none_or(|e| e >= seq),
+            "S2: node {node} acknowledges record {seq}, but its journal ends with {end:?} and lacks {newest_undurable:?}"
         );
     }
 
-    /// Whether an epoch's demote record is committed.
+    /// Returns whether an epoch's demote record is committed.
     pub(crate) fn ended_cleanly(&self, epoch: u64) -> bool {
         let of_epoch = self.demotes.range((epoch, 0)..(epoch + 1, 0));
         of_epoch.into_iter().any(|&(epoch, first)| {
@@ -456,102 +477,105 @@ impl LogChecker {
         })
     }
 
-    /// A node's superblock says that what a resync brought is its image, through a record (C2): that is committed, and nothing that the node
-    /// has is newer. Its log begins anew there.
-    pub(crate) fn on_merge(&mut self, node: usize, (epoch, seq): (u64, u64), hurt: bool) {
-        if self.beyond {
+    /// Checks the start of a merge (C2): the staged data ends at a committed record, and the node's
+    /// own log has nothing newer. The node's log restarts at that record.
+    pub(crate) fn on_merge(&mut self, node: usize, (epoch, seq): (u64, u64), damaged: bool) {
+        if self.unrecoverable {
             return;
         }
         let newest = self.chain.range(..=seq).next_back();
         assert!(
             newest.is_some_and(|(_, b)| (b.epoch, b.last) == (epoch, seq)),
-            "C2: node {node} makes what it staged through {epoch}.{seq} its image, committed is {newest:?}"
+            "C2: node {node} merges data staged through {epoch}.{seq}, but the committed batch is {newest:?}"
         );
         let log = std::mem::take(&mut self.logs[node]);
         let tail = log.batches.values().rev().find(|j| j.durable);
         let tail = tail.map_or((0, 0), |j| (j.batch.epoch, j.batch.last));
         assert!(
-            hurt || tail <= (epoch, seq),
-            "C2: node {node} has a log through {tail:?}, and gives it up for {epoch}.{seq}"
+            damaged || tail <= (epoch, seq),
+            "C2: node {node} has a log through {tail:?}, and discards it for {epoch}.{seq}"
         );
         self.logs[node].checked = seq;
-        self.gone.push((self.lives[node], log));
+        self.retired.push((self.incarnations[node], log));
     }
 
-    /// A node's disks were replaced, or are known to be damaged. What it had counted until then.
+    /// Retires a node's log, because its disks were replaced or are damaged. The log still counts
+    /// for earlier commits.
     pub(crate) fn on_wipe(&mut self, node: usize) {
         if let Some(witness) = node.checked_sub(self.logs.len()) {
             self.witnesses[witness] = (0, 0);
             return;
         }
         let log = std::mem::take(&mut self.logs[node]);
-        self.gone.push((self.lives[node], log));
-        self.judged[node] = 0;
+        self.retired.push((self.incarnations[node], log));
+        self.tails_at_commit[node] = 0;
     }
 
-    /// A node serves an epoch.
+    /// Records that a node serves an epoch, and checks that no other node has served it (P4).
     pub(crate) fn on_serve(&mut self, node: usize, epoch: u64) {
         let first = *self.served.entry(epoch).or_insert(node);
         assert!(
-            first == node || self.beyond,
+            first == node || self.unrecoverable,
             "P4: two Primaries of epoch {epoch}"
         );
     }
 
-    /// A node of this epoch answers a client.
+    /// Checks that no newer epoch has been served when a node replies to a client (P4).
     pub(crate) fn check_reply(&self, node: usize, epoch: u64) {
         let newest = self.served.last_key_value().map_or(0, |(e, _)| *e);
         assert!(
-            epoch >= newest || self.beyond,
+            epoch >= newest || self.unrecoverable,
             "P4: node {node} answers in epoch {epoch} while {newest} is served"
         );
     }
 
-    /// The newest epoch that was ever served.
+    /// Returns the newest epoch that was ever served.
     pub(crate) fn newest_epoch(&self) -> u64 {
         self.served.last_key_value().map_or(0, |(e, _)| *e)
     }
 
-    /// E3: a node leads with the very log that ended with this record, and its epoch record follows that.
+    /// Checks that a node's epoch begins directly after record `shown`, the end of the log that its
+    /// early clients read (E3).
     pub(crate) fn check_epoch_follows(&self, node: usize, shown: u64) {
         let Some((_, next)) = self.chain.range(shown + 1..).next() else {
             return;
         };
         assert!(
-            next.first == shown + 1 && self.makers.get(&next.epoch) == Some(&node),
+            next.first == shown + 1 && self.creators.get(&next.epoch) == Some(&node),
             "E3: clients of node {node} were shown the log until {shown}, and stay with another one: {next:?} follows"
         );
     }
 
-    /// In how many epochs somebody served.
+    /// Returns the number of epochs that were served.
     pub(crate) fn epochs_served(&self) -> u64 {
         self.served.len() as u64
     }
 
-    /// The last record that is known to be committed.
+    /// Returns the last record that is known to be committed.
     pub(crate) fn committed_end(&self) -> u64 {
         self.chain_end
     }
 
-    /// The last record that a node has given to its journal. What is only in its memory yet is not known here.
+    /// Returns the last record that a node has passed to its journal. Newer records may exist in
+    /// its memory.
     pub(crate) fn journaled(&self, node: usize) -> u64 {
         let log = &self.logs[node];
         let last = log.batches.values().next_back();
         last.map_or(log.checked, |j| j.batch.last.max(log.checked))
     }
 
-    /// The CRC of what a block holds by the log of a node, through a record.
+    /// Returns the CRC of a block as of record `through` in a node's log.
     pub(crate) fn crc_in_log(&self, node: usize, volume: usize, block: u64, through: u64) -> u32 {
         let log = &self.logs[node];
         let after = log.batches.range(log.checked + 1..).rev();
-        let mut beyond = after.filter(|(first, _)| **first <= through);
+        let mut unrecoverable = after.filter(|(first, _)| **first <= through);
         let of = |&&(v, b, _): &&Change| (v, b) == (volume, block);
         let id = volume_id(volume);
-        let beyond = beyond.find_map(|(first, j)| {
+        let unrecoverable = unrecoverable.find_map(|(first, j)| {
             let key = (j.batch.epoch, *first);
-            let (_, changes) = &self.made[&key];
+            let (_, changes) = &self.created[&key];
             let written = changes.iter().rev().find(of).map(|&(.., crc)| crc);
-            // Behind an end that is moved there is nothing.
+            // A block that is cut off its volume becomes zeroes.
             let cut = self
                 .volumes
                 .get(&key)
@@ -559,7 +583,7 @@ impl LogChecker {
             written.or_else(|| cut.then(|| crc_of_zeroes(id, block)))
         });
         let committed = through.min(log.checked);
-        beyond
+        unrecoverable
             .or_else(|| {
                 let history = self.blocks.get(&(volume, block))?;
                 let last = history.iter().rev().find(|(seq, _)| *seq <= committed);
@@ -568,7 +592,7 @@ impl LogChecker {
             .unwrap_or_else(|| crc_of_zeroes(id, block))
     }
 
-    /// Whether a block had this checksum as of some record from one through another, both known to be committed.
+    /// Returns whether a block had this CRC at any committed record in `from..=through`.
     pub(crate) fn had_crc(
         &self,
         volume: usize,
@@ -585,8 +609,10 @@ impl LogChecker {
         before.unwrap_or_else(|| crc_of_zeroes(id, block)) == crc || since.any(|(_, c)| *c == crc)
     }
 
-    /// P3: a store is the replay up to `applied`, but for blocks that the replay of records up to `committed` overwrites, and
-    /// for those that the disk harmed and nobody has mended yet.
+    /// Checks that a store is the replay of the log through `applied` (P3).
+    ///
+    /// Blocks are exempt if a record up to `committed` overwrites them, or if the disk has
+    /// corrupted them.
     pub(crate) fn check_store(
         &self,
         node: usize,
@@ -595,11 +621,11 @@ impl LogChecker {
         applied: u64,
         committed: u64,
     ) {
-        if self.beyond {
+        if self.unrecoverable {
             return;
         }
         let id = volume_id(volume);
-        // Both are in the order of the blocks.
+        // The written blocks and the histories are both sorted by block.
         let mut written = store.written().peekable();
         let mut foreign = Vec::new();
         for (&(_, block), history) in self.blocks.range((volume, 0)..(volume + 1, 0)) {
@@ -611,7 +637,7 @@ impl LogChecker {
             }
             let found = written.next_if(|(b, _)| *b == block);
             let crc = found.map_or_else(|| crc_of_zeroes(id, block), |(_, b)| b.crc(id, block));
-            // A batch with several changes of a block counts with the last.
+            // If a batch changes a block several times, the last change counts.
             let expected = history
                 .iter()
                 .rev()

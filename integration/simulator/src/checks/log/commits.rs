@@ -1,4 +1,5 @@
-//! What is called committed: by the rules (P1, N4, M2, M3), and the same on every node (P2).
+//! Checks that commits follow the quorum rules (P1, N4, M2, M3), and that all nodes commit the same
+//! log (P2).
 
 use std::rc::Rc;
 
@@ -8,44 +9,46 @@ use super::checker::LogChecker;
 use super::node_log::Batch;
 
 impl LogChecker {
-    /// How many members of a config have a batch.
+    /// Returns the number of members of a config that have a batch.
     fn copies(&self, config: &ClusterConfig, batch: &Batch) -> usize {
         let members = config.nodes.iter().filter(|n| n.member);
         let has = |n: &&Standing| self.had(n.incarnation, |j| j.batch == *batch, batch.first);
         members.filter(has).count()
     }
 
-    /// How many voters of a config have a batch that carries one; those count too whose confirmed stop it names.
+    /// Returns the number of voters of `config` that have a batch with the config `carried`. Voters
+    /// that `carried` lists as confirmed stopped also count.
     fn votes(&self, config: &ClusterConfig, batch: &Batch, carried: &ClusterConfig) -> usize {
         let voters = config.nodes.iter().filter(|n| n.voter);
         let votes = |n: &&Standing| {
             let stopped = carried.standing(n.incarnation).is_some_and(|s| s.stopped);
             let witness = self.node_of(n.incarnation);
             let witness = witness.and_then(|w| w.checked_sub(self.logs.len()));
-            let told = witness.is_some_and(|w| self.witnesses[w] >= (batch.epoch, batch.last));
-            stopped || told || self.had(n.incarnation, |j| j.batch == *batch, batch.first)
+            let witnessed = witness.is_some_and(|w| self.witnesses[w] >= (batch.epoch, batch.last));
+            stopped || witnessed || self.had(n.incarnation, |j| j.batch == *batch, batch.first)
         };
         voters.filter(votes).count()
     }
 
-    /// A node says that it knows everything up to `committed` to be committed.
+    /// Checks a node's claim that all records through `committed` are committed, and extends the
+    /// committed log.
     pub(crate) fn on_commit(&mut self, node: usize, committed: u64) {
-        let Some(log) = self.logs.get(node).filter(|_| !self.beyond) else {
+        let Some(log) = self.logs.get(node).filter(|_| !self.unrecoverable) else {
             return;
         };
-        let mut news = Vec::new();
+        let mut batches = Vec::new();
         let mut checked = log.checked;
         for (&first, journaled) in log.batches.range(log.checked + 1..) {
             let batch = &journaled.batch;
             if batch.last > committed {
                 break;
             }
-            let end = news.last().map_or(self.chain_end, |b: &Batch| b.last);
+            let end = batches.last().map_or(self.chain_end, |b: &Batch| b.last);
             if first > end + 1 {
-                break; // Another node knows what lies between and will say so.
+                break; // Another node has the records in between and will report them.
             }
             if first == end + 1 {
-                news.push(batch.clone());
+                batches.push(batch.clone());
             } else {
                 assert_eq!(
                     self.chain.get(&first),
@@ -55,15 +58,15 @@ impl LogChecker {
             }
             checked = batch.last;
         }
-        if !news.is_empty() {
-            self.check_commit_rules(node, &news);
+        if !batches.is_empty() {
+            self.check_commit_rules(node, &batches);
         }
-        for batch in news {
+        for batch in batches {
             self.extend_chain(batch);
         }
         let log = &mut self.logs[node];
         log.checked = log.checked.max(checked);
-        self.judged[node] = log
+        self.tails_at_commit[node] = log
             .batches
             .last_key_value()
             .map_or(0, |(_, j)| j.batch.last);
@@ -73,53 +76,60 @@ impl LogChecker {
         self.configs.get(&(batch.epoch, batch.first))
     }
 
-    /// Whether these batches, the next ones of the committed log, are committed by the rules (P1, N4, M2, M3): a change of the
-    /// membership by the voters of all configs since the last committed one and a majority of its own members, and with it all
-    /// before; other records by the members.
-    fn check_commit_rules(&self, node: usize, news: &[Batch]) {
+    /// Checks that the next batches of the committed log have their quorums (P1, N4, M2, M3).
+    ///
+    /// A membership change needs a majority of its own members, and a majority of the voters of
+    /// every config since the last committed one. It also commits all earlier records. Other
+    /// records need a majority of the members.
+    fn check_commit_rules(&self, node: usize, batches: &[Batch]) {
         let base = self.config.as_ref().map(|(_, config)| config);
         let carries = |b: &&Batch| self.config_in(b).is_some();
-        let change = news.iter().rposition(|b| carries(&b));
-        let carried = change.and_then(|at| self.config_in(&news[at]));
+        let change = batches.iter().rposition(|b| carries(&b));
+        let carried = change.and_then(|at| self.config_in(&batches[at]));
         if let (Some(at), Some(carried)) = (change, carried) {
-            let batch = &news[at];
+            let batch = &batches[at];
             let copies = self.copies(carried, batch);
             assert!(
                 copies >= majority(carried.members()),
-                "P1: node {node} says that {batch:?} is committed, {copies} journals have it"
+                "P1: node {node} reports that {batch:?} is committed, {copies} journals have it"
             );
-            let within = news[..=at].iter().filter_map(|b| self.config_in(b));
+            let within = batches[..=at].iter().filter_map(|b| self.config_in(b));
             for config in base.into_iter().chain(within) {
                 let votes = self.votes(config, batch, carried);
                 assert!(
                     votes >= majority(config.voters()),
-                    "M3, N4: node {node} says that {batch:?} is committed, {votes} voters of {config:?} have it"
+                    "M3, N4: node {node} reports that {batch:?} is committed, {votes} voters of {config:?} have it"
                 );
             }
         }
         let Some(config) = carried.or(base) else {
-            panic!("P1: node {node} calls {news:?} committed, and there is no config");
+            panic!("P1: node {node} calls {batches:?} committed, and there is no config");
         };
-        // N4: what an older epoch left is committed with this one's first record, not by counting.
+        // Records of an older epoch commit with the first record of the current epoch, not by
+        // counting their copies (N4).
         let log = &self.logs[node].batches;
         let term = log.last_key_value().map_or(0, |(_, j)| j.batch.epoch);
-        let rest = &news[change.map_or(0, |at| at + 1)..];
+        let rest = &batches[change.map_or(0, |at| at + 1)..];
         if rest.iter().any(|b| b.epoch < term) {
             let of_term = log.values().rev().take_while(|j| j.batch.epoch == term);
-            let begin = &of_term.last().expect("the last is one of them").batch;
+            let begin = &of_term
+                .last()
+                .expect("the last batch is of this term")
+                .batch;
             let carried = self.config_in(begin).unwrap_or(config);
             let copies = self.copies(carried, begin);
             assert!(
                 copies >= majority(carried.members()),
-                "N4: node {node} says that {rest:?} is committed, {copies} journals have the first record of epoch {term}"
+                "N4: node {node} reports that {rest:?} is committed, {copies} journals have the first record of epoch {term}"
             );
         }
-        // Who makes the records knows which changes are pending. What it committed in this turn may have come before a new one.
-        let end = news.last().map_or(0, |b| b.last);
-        let leads = self.makers.get(&term) == Some(&node);
+        // Only the Primary is bound by pending changes. A change made in this turn is left out,
+        // because the commit may have preceded it.
+        let end = batches.last().map_or(0, |b| b.last);
+        let leads = self.creators.get(&term) == Some(&node);
         let pending = log
             .range(end + 1..)
-            .filter(|(first, _)| leads && **first <= self.judged[node]);
+            .filter(|(first, _)| leads && **first <= self.tails_at_commit[node]);
         let pending = pending.filter_map(|(_, j)| self.config_in(&j.batch));
         let pending: Vec<_> = pending.collect();
         for batch in rest {
@@ -127,7 +137,7 @@ impl LogChecker {
                 let copies = self.copies(config, batch);
                 assert!(
                     copies >= majority(config.members()),
-                    "P1, M2: node {node} says that {batch:?} is committed, {copies} journals of {config:?} have it"
+                    "P1, M2: node {node} reports that {batch:?} is committed, {copies} journals of {config:?} have it"
                 );
             }
         }
@@ -137,8 +147,8 @@ impl LogChecker {
         if let Some(config) = self.config_in(&batch) {
             self.config = Some((batch.last, config.clone()));
         }
-        let (_, changes) = self.made[&(batch.epoch, batch.first)].clone();
-        self.note_changes(&batch, &changes);
+        let (_, changes) = self.created[&(batch.epoch, batch.first)].clone();
+        self.record_changes(&batch, &changes);
         self.chain_end = batch.last;
         self.chain.insert(batch.first, batch);
     }

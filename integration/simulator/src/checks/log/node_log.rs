@@ -1,4 +1,4 @@
-//! The log of one node, as what it writes to its journal shows it.
+//! The log of one node, reconstructed from its journal writes.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,11 +8,11 @@ use replicator::journal::batch::{self, Kind};
 use replicator::meta::config::ClusterConfig;
 use replicator::types::{BLOCK_BYTES, VolumeId};
 
-/// A change of one block: volume, block, and the CRC of what it holds then.
+/// A change of one block: the volume, the block, and the CRC of the new contents.
 pub(super) type Change = (usize, u64, u32);
 
-/// A batch's checksum, and what it changes.
-pub(super) type Made = (u32, Rc<Vec<Change>>);
+/// The checksum of a batch, and its changes.
+pub(super) type Created = (u32, Rc<Vec<Change>>);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Batch {
@@ -29,13 +29,14 @@ pub(super) struct Journaled {
     pub(super) durable: bool,
 }
 
-/// A node's log, from what it wrote to its journal.
+/// The batches in one node's journal, by first record.
 #[derive(Default)]
 pub(super) struct NodeLog {
     pub(super) batches: BTreeMap<u64, Journaled>,
-    /// The first records of those that are not durable: few at any time, while the log is long.
+    /// The first records of the batches that are not durable yet. These are few, while the log is
+    /// long.
     pub(super) pending: BTreeSet<u64>,
-    /// The configs that they carry, by the first record too.
+    /// The configs that the batches carry, by first record.
     pub(super) configs: BTreeMap<u64, Rc<ClusterConfig>>,
     pub(super) checked: u64,
 }
@@ -51,25 +52,25 @@ impl NodeLog {
             .insert(batch.first, Journaled { batch, durable });
     }
 
-    /// Takes away what is from a record on.
+    /// Removes and returns the batches from record `first` on.
     pub(super) fn cut(&mut self, first: u64) -> BTreeMap<u64, Journaled> {
         self.pending.split_off(&first);
         self.configs.split_off(&first);
         self.batches.split_off(&first)
     }
 
-    /// The newest that is not durable of the last hundred batches through a record.
-    pub(super) fn torn(&self, seq: u64) -> Option<&Journaled> {
+    /// Returns the newest batch that is not durable, among the last hundred through record `seq`.
+    pub(super) fn newest_undurable(&self, seq: u64) -> Option<&Journaled> {
         self.pending.range(..=seq).next()?;
         let upto = self.batches.range(..=seq).map(|(_, j)| j);
         upto.rev().take(100).find(|j| !j.durable)
     }
 }
 
-/// The checksum of a block of zeroes at a place.
+/// Returns the CRC that a block of zeroes has at this position.
 pub(super) fn crc_of_zeroes(volume: VolumeId, block: u64) -> u32 {
     thread_local! {
-        /// By volume and block, as far as anybody asked.
+        /// The CRCs computed so far, by volume and block.
         static KNOWN: RefCell<Vec<Vec<u32>>> = const { RefCell::new(Vec::new()) };
     }
     let (of, at) = (
