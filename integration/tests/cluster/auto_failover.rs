@@ -147,12 +147,17 @@ impl Kept {
         }
     }
 
-    /// Waits until the service was told to stop there.
+    /// Waits until the service's latest run on `node` has stopped.
     fn await_stop(&self, node: usize) {
-        let stopped = format!("stop {}", self.scene.cluster.name(node));
+        let name = self.scene.cluster.name(node);
+        let (started, stopped) = (format!("start {name}"), format!("stop {name}"));
         let began = Instant::now();
-        while !self.log().contains(&stopped) {
-            assert!(began.elapsed() < BOUND, "{:?}", self.log());
+        loop {
+            let log = self.log();
+            if log.iter().rfind(|line| [&started, &stopped].contains(line)) == Some(&stopped) {
+                return;
+            }
+            assert!(began.elapsed() < BOUND, "{log:?}");
             std::thread::sleep(Duration::from_millis(10));
         }
     }
@@ -177,12 +182,17 @@ impl Kept {
         std::fs::read_to_string(self.place.path().join(format!("{name}.log"))).unwrap_or_default()
     }
 
-    /// The service moved to another node, which is Primary and has everything.
+    /// Waits until the service runs on a node other than `from`, and verifies the data there.
+    /// Returns that node. The takeover may have finished before this call.
     fn taken_over(&mut self, from: usize, began: Instant) -> usize {
-        let starts = self.starts().len();
-        let to = self.next_start(starts);
+        let mut latest = self.starts().len() - 1;
+        let to = loop {
+            match self.next_start(latest) {
+                node if node == from => latest += 1,
+                node => break node,
+            }
+        };
         eprintln!("the service runs again after {:?}", began.elapsed());
-        assert_ne!(to, from);
         self.scene.verify(to);
         to
     }
@@ -247,6 +257,8 @@ fn the_lease_of_a_repld_that_is_seen_to_end_is_not_waited_for() {
     kept.scene.await_writes(&load, 100);
     let began = Instant::now();
     drop(kept.scene.kill_under(A, load));
+    // The takeover may be complete before this thread runs again. Force that order.
+    kept.next_start(1);
     let second = kept.taken_over(A, began);
     assert!(began.elapsed() < BOUND.min(Duration::from_secs(50)));
     assert!(
