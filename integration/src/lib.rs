@@ -5,6 +5,7 @@
 //! programs, and `test.sh` runs everything.
 
 mod build;
+mod checked_io;
 mod device;
 mod disk;
 mod network;

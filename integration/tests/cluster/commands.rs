@@ -168,7 +168,7 @@ fn a_daemon_without_a_created_node_exits_2_and_a_second_one_1() {
 fn an_attached_client_keeps_demote_away_unless_forced() {
     let mut scene = Scene::serving(small());
     let mut client = scene.open(0, "db");
-    client.write_at(0, &[7; 512], false).expect("served");
+    scene.write(&mut client, "db", 0..512, false);
     let attached = scene
         .cluster
         .wait_status(0, "the client is counted", BOUND, |status| {
@@ -176,16 +176,14 @@ fn an_attached_client_keeps_demote_away_unless_forced() {
         });
     attached.expect("status says so");
     assert_eq!(code(&scene, 0, &["demote"]), exit::IN_USE);
-    client.write_at(0, &[8; 512], false).expect("still served");
+    scene.write(&mut client, "db", 0..512, false);
 
     assert_eq!(code(&scene, 0, &["demote", "--force"]), exit::DONE);
     let error = client.flush().expect_err("it was dropped");
     assert!(matches!(error, ClientError::Lost(_)), "{error}");
     // What was acknowledged is in the next Primary.
     scene.promote(1);
-    let mut data = [0; 512];
-    scene.open(1, "db").read_at(0, &mut data).expect("readable");
-    assert_eq!(data, [8; 512]);
+    scene.verify(1);
 }
 
 #[test]

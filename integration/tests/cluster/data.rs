@@ -1,7 +1,5 @@
 //! Bytes in, bytes out. P1 (acknowledged is durable), P2 (one order), P10 (the image is yours).
 
-use std::sync::atomic::{AtomicU64, Ordering};
-
 use integration::{MIB, Scene, small};
 use nbd_server::nbd::client::ClientRequest;
 use tools::cluster::Spec;
@@ -59,29 +57,16 @@ fn reads_and_writes_of_any_offset_and_length_agree_with_the_model() {
 fn every_length_around_a_block_is_written_exactly() {
     let scene = Scene::serving(small());
     let mut client = scene.open(0, "db");
-    let mut model = vec![0u8; 64 << 10];
-    let mut value = 0u8;
+
     for start in [0, 1, 511, 512, 4095, 4096, 4097, 8191] {
         for length in [1, 2, 511, 513, 4095, 4096, 4097, 8191, 8192, 8193, 12_289] {
-            value = value.wrapping_add(1).max(1);
-            let data = vec![value; length];
-            client
-                .write_at(start as u64, &data, false)
-                .expect("written");
-            model[start..start + length].copy_from_slice(&data);
+            scene.write(&mut client, "db", start..start + length, false);
         }
-        let mut read = vec![0; model.len()];
-        client.read_at(0, &mut read).expect("read");
-        assert!(read == model, "after the writes at {start}");
+        scene.verify_range(&mut client, "db", 0..64 << 10);
     }
     // And the largest that the contract promises.
-    let data = vec![0xa5; 16 << 20];
-    client
-        .write_at(0, &data, true)
-        .expect("16 MiB in one request");
-    let mut read = vec![0; data.len()];
-    client.read_at(0, &mut read).expect("read");
-    assert!(read == data);
+    scene.write(&mut client, "db", 0..16 * MIB, true);
+    scene.verify_range(&mut client, "db", 0..16 * MIB);
     client.disconnect().expect("goodbye");
 }
 
@@ -92,14 +77,9 @@ fn what_one_connection_was_told_every_connection_sees() {
     for round in 0..400u64 {
         let writer = (round % 4) as usize;
         let offset = (round % 64) * 1000;
-        let data = round.to_le_bytes().repeat(100);
-        connections[writer]
-            .write_at(offset, &data, false)
-            .expect("written");
+        scene.write(&mut connections[writer], "db", offset..offset + 800, false);
         for other in &mut connections {
-            let mut read = vec![0; data.len()];
-            other.read_at(offset, &mut read).expect("read");
-            assert!(read == data, "round {round}");
+            scene.verify_range(other, "db", offset..offset + 800);
         }
     }
 }
@@ -107,18 +87,13 @@ fn what_one_connection_was_told_every_connection_sees() {
 #[test]
 fn a_flush_on_one_connection_covers_answered_writes_of_all() {
     let mut scene = Scene::serving(small());
-    let counter = AtomicU64::new(0);
-    let mut last = Vec::new();
+
     {
         let mut writers: Vec<_> = (0..3).map(|_| scene.open(0, "db")).collect();
         let mut flusher = scene.open(0, "db");
         for page in 0..60u64 {
-            let value = counter.fetch_add(1, Ordering::Relaxed) + 1;
-            let data = value.to_le_bytes().repeat(512);
-            writers[(page % 3) as usize]
-                .write_at(page * 4096, &data, false)
-                .expect("written");
-            last.push(data);
+            let writer = &mut writers[(page % 3) as usize];
+            scene.write(writer, "db", page * 4096..(page + 1) * 4096, false);
         }
         flusher.flush().expect("flushed");
         for node in 0..3 {
@@ -127,12 +102,7 @@ fn a_flush_on_one_connection_covers_answered_writes_of_all() {
     }
     scene.cluster.start_all().expect("all start again");
     scene.promote(1);
-    let mut client = scene.open(1, "db");
-    for (page, data) in last.iter().enumerate() {
-        let mut read = vec![0; 4096];
-        client.read_at(page as u64 * 4096, &mut read).expect("read");
-        assert!(read == *data, "page {page}");
-    }
+    scene.verify(1);
 }
 
 #[test]

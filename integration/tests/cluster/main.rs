@@ -24,6 +24,7 @@ mod metrics;
 mod names;
 mod needrestart;
 mod newcomer;
+mod oracle;
 mod pages;
 mod partition;
 mod places;

@@ -162,7 +162,7 @@ pub(crate) fn a_journal_that_fails_on_a_secondary_lets_no_client_down() {
 pub(crate) fn a_store_that_can_not_be_read_is_read_at_the_peers_and_named() {
     let (mut scene, disk) = with_disk(0, File::Store);
     let mut client = scene.open(0, "db");
-    client.write_at(0, &[7; 1 << 20], true).expect("written");
+    scene.write(&mut client, "db", 0..MIB, true);
     // What was applied is read from the store.
     let applied = scene
         .cluster
@@ -171,17 +171,13 @@ pub(crate) fn a_store_that_can_not_be_read_is_read_at_the_peers_and_named() {
         });
     applied.expect("soon");
     disk.fail(FailAt::Reading);
-    let mut data = vec![0; 1 << 20];
     for _ in 0..5 {
-        client.read_at(0, &mut data[..4096]).expect("a peer has it");
-        assert_eq!(data[..4096], [7; 4096]);
+        scene.verify_range(&mut client, "db", 0..4096);
     }
-    client.read_at(0, &mut data).expect("a peer has all of it");
-    assert_eq!(data, [7; 1 << 20]);
+    scene.verify_range(&mut client, "db", 0..MIB);
     // A part of a block needs the rest of it.
-    client.write_at(5000, &[8; 100], true).expect("written");
-    client.read_at(4096, &mut data[..4096]).expect("read");
-    assert_eq!((data[903], data[904], data[1003], data[1004]), (7, 8, 8, 7));
+    scene.write(&mut client, "db", 5000..5100, true);
+    scene.verify_range(&mut client, "db", 4096..8192);
     await_blame(
         &mut scene,
         0,
@@ -193,10 +189,7 @@ pub(crate) fn a_store_that_can_not_be_read_is_read_at_the_peers_and_named() {
     let done = scene.cluster.ctl(0, &["demote"], BOUND).expect("answers");
     assert_eq!(done.code, exit::DONE, "{}", done.message());
     scene.promote(1);
-    let mut client = scene.open(1, "db");
-    client.read_at(0, &mut data).expect("read elsewhere");
-    assert_eq!(data[..4096], [7; 4096]);
-    client.disconnect().expect("goodbye");
+    scene.verify(1);
 }
 
 pub(crate) fn a_journal_that_hangs_on_the_primary_stops_nobody() {

@@ -446,9 +446,9 @@ fn a_map_never_calls_a_hole_what_was_written() {
     let served = Served::new();
     let mut dice = Dice(2026);
     let (mut writer, mut mapper) = (served.open(true), served.open(true));
-    let mut model = vec![0_u8; DB_BYTES as usize];
+    let scene = &served.scene;
     let (mut holes, mut zero_bytes) = (0_u64, 0_u64);
-    for round in 0..1500_u64 {
+    for _ in 0..1500 {
         let len = match dice.below(3) {
             0 => 1 + dice.below(10_000),
             1 => 4096 * (1 + dice.below(8)),
@@ -456,21 +456,17 @@ fn a_map_never_calls_a_hole_what_was_written() {
         };
         let align = if dice.below(2) == 0 { 4096 } else { 1 };
         let offset = dice.below(DB_BYTES - len) / align * align;
-        let range = offset as usize..(offset + len) as usize;
-        let answer = match dice.below(5) {
-            0 | 1 => {
-                let value = round as u8 | 1;
-                model[range].fill(value);
-                writer.write(0, offset, &vec![value; len as usize])
-            }
-            kind => {
-                model[range].fill(0);
+        let range = offset..offset + len;
+        match dice.below(5) {
+            0 | 1 => scene.write_with("db", range, |data| {
+                assert_eq!(writer.write(0, offset, data).error, 0);
+            }),
+            kind => scene.zero_with("db", range, || {
                 let (command, flags) =
                     [(TRIM, 0), (ZEROES, 0), (ZEROES, NO_HOLE)][kind as usize - 2];
-                writer.call(command, flags, (offset, len as u32))
-            }
-        };
-        assert_eq!(answer.error, 0);
+                assert_eq!(writer.call(command, flags, (offset, len as u32)).error, 0);
+            }),
+        }
         // Another connection maps what was answered on the first, around where it happened and elsewhere.
         let begin = if dice.below(2) == 0 {
             offset
@@ -486,12 +482,8 @@ fn a_map_never_calls_a_hole_what_was_written() {
             let end = at + len;
             assert!(len > 0 && end <= begin + want && status <= 3);
             if status != 0 {
-                let part = &model[at as usize..end as usize];
                 assert_ne!(status & 2, 0, "a hole that reads as something");
-                assert!(
-                    part.iter().all(|&byte| byte == 0),
-                    "round {round}: {at}+{len}"
-                );
+                scene.assert_data("db", at, &vec![0; len as usize]);
                 holes += 1;
                 zero_bytes += len;
             }
@@ -500,7 +492,8 @@ fn a_map_never_calls_a_hole_what_was_written() {
     }
     assert!(holes > 100 && zero_bytes > 10 * MIB, "{holes} {zero_bytes}");
     let answer = mapper.call(READ, 0, (0, DB_BYTES as u32));
-    assert!(answer.data == model);
+    assert_eq!(answer.error, 0);
+    scene.assert_data("db", 0, &answer.data);
     drop((writer, mapper));
     served.ends_well();
 }

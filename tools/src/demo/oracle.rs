@@ -30,37 +30,30 @@ impl Stamp {
     /// Writes the bytes that this write puts at `offset..offset + out.len()` of its volume.
     pub fn fill(self, offset: u64, out: &mut [u8]) {
         let key = mix(self.counter ^ (u64::from(self.stream) << 40));
-        let mut at = offset;
-        let mut rest = out;
-        while !rest.is_empty() {
-            let word = word(key, at / 8).to_le_bytes();
-            let skip = (at % 8) as usize;
-            let take = rest.len().min(8 - skip);
-            let (head, tail) = rest.split_at_mut(take);
-            head.copy_from_slice(&word[skip..skip + take]);
-            rest = tail;
-            at += take as u64;
+        let (mut index, skip) = (offset / 8, (offset % 8) as usize);
+        let (head, rest) = out.split_at_mut(out.len().min(8 - skip));
+        head.copy_from_slice(&word(key, index)[skip..][..head.len()]);
+        let (words, tail) = rest.as_chunks_mut();
+        // The tests run this unoptimized, where an iterator would cost more than the work.
+        let (mut at, count) = (0, words.len());
+        while at < count {
+            index += 1;
+            words[at] = word(key, index);
+            at += 1;
         }
+        tail.copy_from_slice(&word(key, index + 1)[..tail.len()]);
     }
 
     /// Whether `data`, read at `offset`, is what this write put there.
     #[must_use]
     pub fn matches(self, offset: u64, data: &[u8]) -> bool {
-        let key = mix(self.counter ^ (u64::from(self.stream) << 40));
-        let mut at = offset;
-        let mut rest = data;
-        while !rest.is_empty() {
-            let word = word(key, at / 8).to_le_bytes();
-            let skip = (at % 8) as usize;
-            let take = rest.len().min(8 - skip);
-            let (head, tail) = rest.split_at(take);
-            if *head != word[skip..skip + take] {
-                return false;
-            }
-            rest = tail;
-            at += take as u64;
-        }
-        true
+        let mut expected = [0; BLOCK_BYTES as usize];
+        let offsets = (offset..).step_by(expected.len());
+        data.chunks(expected.len()).zip(offsets).all(|(chunk, at)| {
+            let expected = &mut expected[..chunk.len()];
+            self.fill(at, expected);
+            chunk == expected
+        })
     }
 }
 
@@ -450,8 +443,8 @@ pub fn is_zero(data: &[u8]) -> bool {
         .all(|chunk| chunk == &ZEROES[..chunk.len()])
 }
 
-fn word(key: u64, index: u64) -> u64 {
-    mix(key.wrapping_add(index.wrapping_mul(0x9e37_79b9_7f4a_7c15))) | 1
+fn word(key: u64, index: u64) -> [u8; 8] {
+    (mix(key.wrapping_add(index.wrapping_mul(0x9e37_79b9_7f4a_7c15))) | 1).to_le_bytes()
 }
 
 /// The finaliser of splitmix64.

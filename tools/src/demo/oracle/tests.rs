@@ -266,3 +266,40 @@ fn random_histories_of_a_correct_device_pass_and_one_forgotten_write_shows() {
         "{detected} of {visible}"
     );
 }
+
+#[test]
+fn a_block_that_is_written_to_the_wrong_offset_is_found() {
+    let mut pair = Pair::new();
+    // Both blocks belong to one write, so only the offset tells their bytes apart.
+    pair.write(0..8192, stamp(1));
+    pair.device.copy_within(0..4096, 4096);
+    // The second copy lands in a range that was never written.
+    pair.device.copy_within(0..4096, 65_536);
+    let losses = pair.losses();
+    let legal: Vec<_> = losses.iter().map(|loss| loss.legal.clone()).collect();
+    assert_eq!(legal, [[stamp(1)], [Content::Zeroes]]);
+    assert!(losses.iter().all(|l| matches!(l.found, Found::Other(_))));
+}
+
+#[test]
+fn a_stamp_covers_every_byte_at_any_alignment() {
+    let stamp = Stamp {
+        stream: 1,
+        counter: 2,
+    };
+    let key = mix(2 ^ (1 << 40));
+    for offset in 0..9 {
+        for length in (0..26).chain([4095, 4096, 4097, 8200]) {
+            let byte = |at: u64| word(key, at / 8)[(at % 8) as usize];
+            let expected: Vec<u8> = (offset..offset + length).map(byte).collect();
+            let mut data = vec![0; expected.len()];
+            stamp.fill(offset, &mut data);
+            assert!(data == expected, "{length} bytes at {offset}");
+            assert!(stamp.matches(offset, &data));
+            if let Some(last) = data.last_mut() {
+                *last ^= 2;
+                assert!(!stamp.matches(offset, &data), "{length} bytes at {offset}");
+            }
+        }
+    }
+}
