@@ -32,9 +32,12 @@ mkdir -p "$logs"
 export REPLICATOR_PROGRAMS=$target/ci
 # Whoever runs this once has no use for what makes a second build faster.
 [ -z "${CI:-}" ] || export CARGO_INCREMENTAL=0
-# Of what is too long for every run, each run has a sixth: which one, the commit says.
-: "${SWEEP:=$((16#$(git rev-parse --short=7 HEAD 2> /dev/null || echo 0) % 6 + 1))}"
-export SWEEP
+# Long sweeps are split into six parts. The default is always the first part, with fixed seeds, so
+# that an unrelated commit cannot run into an old fault.
+export SWEEP=${SWEEP:-1}
+[[ $SWEEP == [1-6] || $SWEEP == all ]] || { echo "SWEEP must be 1 to 6, or all" >&2; exit 2; }
+export TEST_SEED=${TEST_SEED:-${SWEEP/all/7}}
+export PROPTEST_RNG_SEED=$TEST_SEED
 passed=0 failed=0 skipped=0
 
 # Program or file, and the package that has it.
@@ -207,7 +210,7 @@ run() {
         # Most of them wait for clusters: .config/nextest.toml says how many at a time.
         tests) NEXTEST_TEST_THREADS=8 run_tests others "${others[@]}" ;;
         demo) "$REPLICATOR_PROGRAMS/demo" --json ;;
-        soak) "${own_mounts[@]}" integration/soak.sh --seconds 30 --seed 1 ;;
+        soak) "${own_mounts[@]}" integration/soak.sh --seconds 30 --seed "$TEST_SEED" ;;
         released-final) RELEASED=cc2b0b3 "${own_mounts[@]}" integration/real/released.sh ;;
         pbx-pacemaker) "${own_mounts[@]}" integration/real/pbx.sh --pacemaker ;;
         *) "${own_mounts[@]}" "integration/real/$1.sh" ;;
@@ -231,10 +234,12 @@ alone=(pbx pbx-pacemaker)
 by_hand=(eleven hosts units upgrade)
 
 is_in() { local name=$1; shift; [[ " $* " == *" $name "* ]]; }
-# What takes the processors for minutes is not all in one run.
+# Every run has one released version (released-final) and one guest kernel (kernel). The second of
+# each kind takes minutes, and is left to other sweeps.
 case $SWEEP in
-    [135]) not_now=(kernel oldest) ;;
-    [246]) not_now=(released released-final) ;;
+    1) not_now=(released oldest) ;;
+    [35]) not_now=(oldest) ;;
+    [246]) not_now=(released) ;;
     *) not_now=() ;;
 esac
 wanted=("$@")
@@ -295,7 +300,7 @@ stop_all() {
 }
 trap stop_all INT TERM
 
-say "sweep $SWEEP, of 6${not_now[*]:+, which leaves out ${not_now[*]}}"
+say "seed $TEST_SEED, sweep $SWEEP of 6${not_now[*]:+, which leaves out ${not_now[*]}}"
 mapfile -t missing < <(missing_packages)
 if [ ${#missing[@]} != 0 ] && [ "$(id -u)" = 0 ] && [ -z "${NO_INSTALL:-}" ] && command -v apt-get > /dev/null; then
     say "installing ${missing[*]}"

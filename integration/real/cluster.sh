@@ -25,7 +25,7 @@
 
 all_faults=(power power-of-dc partition replication freeze repld slow-repld corosync controld move others-off others-off-long all-off flapping catch-up upgrade slow-start)
 short_list=(power partition freeze repld others-off catch-up)
-faults=() hold='' compare=0 count=0 seed=$((RANDOM * 32768 + RANDOM))
+faults=() hold='' compare=0 count=0 seed=${TEST_SEED:-$((RANDOM * 32768 + RANDOM))}
 witness=
 while [ $# -gt 0 ]; do
     case $1 in

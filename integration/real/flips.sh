@@ -8,7 +8,7 @@
 . "$(dirname "$0")/lib.sh"
 need fio
 fio --enghelp 2> /dev/null | grep -qw nbd || skip "fio was built without ioengine=nbd"
-seconds=0 seed=$RANDOM
+seconds=0 seed=${TEST_SEED:-$RANDOM}
 while [ $# -gt 1 ]; do
     case $1 in
         --seconds) seconds=$2 ;;

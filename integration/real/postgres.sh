@@ -23,6 +23,7 @@ for round in $(seq "${ROUNDS:-1}"); do
     pg "$pgbin/pgbench" -h "$T/out" -n -c 2 -T 300 postgres > /dev/null 2>&1 &
     clients+=($!)
     wait_for 60 "the clients commit" test -s "$T/out/acked.4"
+    RANDOM=$((${TEST_SEED:-$RANDOM} + round))
     sleep "$((1 + RANDOM % 3)).$((RANDOM % 10))"
     kill9 "$from"
     acked=$(cat "$T/out"/acked.* | wc -l)

@@ -11,6 +11,7 @@ mod disk;
 mod network;
 pub mod pages;
 mod reader;
+mod rng;
 mod scene;
 
 pub use build::{BuildError, PROGRAMS_DIR, build_programs, programs};
@@ -18,4 +19,5 @@ pub use device::Device;
 pub use disk::{Disk, FailAt};
 pub use network::Network;
 pub use reader::read_on;
+pub use rng::{Rng, test_seed};
 pub use scene::{BOUND, MEMORY, MIB, Scene, dropped, roomy, small};

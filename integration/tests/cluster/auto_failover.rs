@@ -11,7 +11,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use integration::{BOUND, MEMORY, Scene, dropped, roomy};
+use integration::{BOUND, MEMORY, Rng, Scene, dropped, roomy, test_seed};
 use nbd_server::nbd::client::{Client, ClientError, Uri};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -439,28 +439,12 @@ fn daemons_end_when_auto_failover_or_the_supervisor_is_killed() {
     kept.kill_keepers();
 }
 
-/// A number that is different each time, and is told: so a life can be had again.
-fn seed() -> u64 {
-    let given = std::env::var("AUTO_FAILOVER_SEED").ok();
-    let seed = given.and_then(|text| text.parse().ok()).unwrap_or_else(|| {
-        let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-        now.map_or(1, |now| now.as_nanos() as u64)
-    });
-    eprintln!("AUTO_FAILOVER_SEED={seed}");
-    seed | 1
-}
-
 #[test]
 fn random_faults_need_no_hand_and_lose_nothing() {
     let faults = std::env::var("AUTO_FAILOVER_FAULTS").ok();
     let faults = faults.and_then(|text| text.parse().ok()).unwrap_or(4);
-    let mut random = seed();
-    let mut below = move |n: u64| {
-        random ^= random << 13;
-        random ^= random >> 7;
-        random ^= random << 17;
-        (random >> 8) % n
-    };
+    let mut rng = Rng::new(test_seed());
+    let mut below = move |bound| rng.below(bound);
     let mut kept = Kept::start();
     let mut primary = A;
     let mut load = kept.scene.work(primary, kept.scene.calm_streams());

@@ -11,7 +11,7 @@ use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use integration::{BOUND, Scene, roomy, small};
+use integration::{BOUND, Rng, Scene, roomy, small};
 use nbd_server::config::Config;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use replicator::meta::config::Name;
@@ -20,23 +20,6 @@ use replicator::wire::frame::{FRAME_BYTES_MAX, Frame, encode};
 use replicator::wire::hello::{FEATURE_LEVEL, HELLO_BYTES, Hello, WIRE_VERSION};
 use replicator::wire::numbers::NodeList;
 use tools::cluster::exit;
-
-/// Numbers that look random and are the same each time.
-struct Dice(u64);
-
-impl Dice {
-    fn roll(&mut self, below: u64) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        self.0 % below
-    }
-
-    fn bytes(&mut self, most: u64) -> Vec<u8> {
-        let length = 1 + self.roll(most);
-        (0..length).map(|_| self.roll(256) as u8).collect()
-    }
-}
 
 /// A connection that something is said on.
 trait Wire: Read + Write + Debug {
@@ -138,11 +121,11 @@ fn request(flags: u16, command: u16, offset: u64, length: u32) -> Vec<u8> {
 }
 
 /// Things that no peer, operator or client says, or does not say in this way.
-fn speeches(which: u64, dice: &mut Dice) -> Vec<Vec<u8>> {
+fn speeches(which: u64, rng: &mut Rng) -> Vec<Vec<u8>> {
     let mut all = vec![
         Vec::new(),
-        dice.bytes(40),
-        dice.bytes(5000),
+        rng.bytes(40),
+        rng.bytes(5000),
         vec![0; 9000],
         vec![0xff; 600],
     ];
@@ -174,7 +157,7 @@ fn speeches(which: u64, dice: &mut Dice) -> Vec<Vec<u8>> {
                 go("no such export"),
                 go(&"x".repeat(5000)),
                 then(Vec::new()),
-                then(dice.bytes(300)),
+                then(rng.bytes(300)),
                 then(request(0, 1, 0, u32::MAX)),
                 then(request(0, 1, u64::MAX, 4096)),
                 then(request(0, 0, u64::MAX - 5, 10)),
@@ -196,17 +179,17 @@ fn garbage_on_every_socket_disturbs_nobody() {
     let config = Config::load(scene.cluster.config()).expect("its config");
     let load = scene.work(0, scene.busy_streams());
     scene.await_writes(&load, 100);
-    let mut dice = Dice(0x5eed_1234);
+    let mut rng = Rng::new(0x5eed_1234);
     let mut silent = Vec::new();
     for _ in 0..2 {
         for node in 0..3 {
             let doors = Doors::of(&config, node);
             for which in 0..3 {
-                for speech in speeches(which, &mut dice) {
+                for speech in speeches(which, &mut rng) {
                     let mut wire = doors.open(which);
                     // What is not answered is left where it is, half said.
                     let _ = wire.write_all(&speech);
-                    if dice.roll(2) == 0 {
+                    if rng.below(2) == 0 {
                         drop(wire);
                     } else {
                         silent.push(wire);
@@ -238,7 +221,7 @@ fn whoever_takes_a_nodes_name_is_found_out_and_the_node_returns() {
     let config = Config::load(scene.cluster.config()).expect("its config");
     let load = scene.work(0, scene.busy_streams());
     scene.await_writes(&load, 100);
-    let mut dice = Dice(0xbad_cafe);
+    let mut rng = Rng::new(0xbad_cafe);
     // With the right config and the Primary's name, at a Secondary: its place on the wire is taken, its word is not.
     let ask = frame(&Frame::Ask { token: 1 }, 0);
     let ack = frame(
@@ -255,11 +238,11 @@ fn whoever_takes_a_nodes_name_is_found_out_and_the_node_returns() {
     let mut long = frame(&Frame::Ping, 0);
     long[6..8].copy_from_slice(&u16::MAX.to_le_bytes());
     let lies = [
-        dice.bytes(3000),
+        rng.bytes(3000),
         vec![0; 100],
         ask,
         ack,
-        [frame(&append, 384), dice.bytes(4000)].concat(),
+        [frame(&append, 384), rng.bytes(4000)].concat(),
         frame(&append, 384),
         long,
     ];

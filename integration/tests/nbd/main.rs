@@ -11,7 +11,7 @@ mod read_only;
 
 use std::path::PathBuf;
 
-use integration::{MIB, Scene, small};
+use integration::{MIB, Rng, Scene, small};
 use raw::*;
 use tools::demo::stop_cleanly;
 
@@ -428,36 +428,23 @@ fn replies_find_their_requests_in_any_order_and_with_one_cookie() {
     served.ends_well();
 }
 
-/// A small generator, so that a failure can be run again.
-struct Dice(u64);
-
-impl Dice {
-    fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self
-            .0
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1);
-        (self.0 >> 33) % bound
-    }
-}
-
 #[test]
 fn a_map_never_calls_a_hole_what_was_written() {
     let served = Served::new();
-    let mut dice = Dice(2026);
+    let mut rng = Rng::new(2026);
     let (mut writer, mut mapper) = (served.open(true), served.open(true));
     let scene = &served.scene;
     let (mut holes, mut zero_bytes) = (0_u64, 0_u64);
     for _ in 0..1500 {
-        let len = match dice.below(3) {
-            0 => 1 + dice.below(10_000),
-            1 => 4096 * (1 + dice.below(8)),
-            _ => 4096 * (1 + dice.below(100)),
+        let len = match rng.below(3) {
+            0 => 1 + rng.below(10_000),
+            1 => 4096 * (1 + rng.below(8)),
+            _ => 4096 * (1 + rng.below(100)),
         };
-        let align = if dice.below(2) == 0 { 4096 } else { 1 };
-        let offset = dice.below(DB_BYTES - len) / align * align;
+        let align = if rng.below(2) == 0 { 4096 } else { 1 };
+        let offset = rng.below(DB_BYTES - len) / align * align;
         let range = offset..offset + len;
-        match dice.below(5) {
+        match rng.below(5) {
             0 | 1 => scene.write_with("db", range, |data| {
                 assert_eq!(writer.write(0, offset, data).error, 0);
             }),
@@ -468,13 +455,13 @@ fn a_map_never_calls_a_hole_what_was_written() {
             }),
         }
         // Another connection maps what was answered on the first, around where it happened and elsewhere.
-        let begin = if dice.below(2) == 0 {
+        let begin = if rng.below(2) == 0 {
             offset
         } else {
-            dice.below(DB_BYTES - 1)
+            rng.below(DB_BYTES - 1)
         };
-        let want = (1 + dice.below(2 * MIB)).min(DB_BYTES - begin);
-        let one = if dice.below(4) == 0 { REQ_ONE } else { 0 };
+        let want = (1 + rng.below(2 * MIB)).min(DB_BYTES - begin);
+        let one = if rng.below(4) == 0 { REQ_ONE } else { 0 };
         let answer = mapper.call(STATUS, one, (begin, want as u32));
         assert!(!answer.extents.is_empty() && (one == 0 || answer.extents.len() == 1));
         let mut at = begin;

@@ -4,13 +4,13 @@ use std::cell::{OnceCell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use integration::Rng;
 use nbd_server::reactor::record::io_trace::Part;
 use replicator::Replica;
 use replicator::io::{DiskOp, Input, Output, Parts, SideFile};
 use replicator::memory::{Buffer, Memory, Purpose};
 use replicator::types::*;
 
-use crate::chance::Chance;
 use crate::cluster::config;
 use crate::judge::recovered;
 use crate::stream::{Op, OpId, Step, Work};
@@ -21,11 +21,7 @@ const TURNS_MAX: u64 = 80;
 
 /// Begins a second life of a node from what is on its disks, and leaves it at a random place of that: its disks with
 /// what was in flight. Says how many disk operations there were.
-pub(crate) fn second_life(
-    node: usize,
-    walk: &Walk,
-    chance: &mut Chance,
-) -> Result<(Walk, u64), String> {
+pub(crate) fn second_life(node: usize, walk: &Walk, rng: &mut Rng) -> Result<(Walk, u64), String> {
     let found = recovered(node, walk)?;
     let mut walk = walk.restarted(found.superblock.version);
     let mut now = Time(1_000_000_000);
@@ -33,7 +29,7 @@ pub(crate) fn second_life(
     let mut core = Replica::open(config(node), found, Plain, now, seed);
     let mut in_flight: Vec<(OpId, Ticket, DiskOp<Blocks>)> = Vec::new();
     let mut begun = 0;
-    for _ in 0..chance.below(TURNS_MAX) {
+    for _ in 0..rng.below(TURNS_MAX) {
         core.end_turn(now);
         while let Some(output) = core.poll() {
             if let Output::Disk { ticket, op } = output {
@@ -50,7 +46,7 @@ pub(crate) fn second_life(
             now = timeout.max(now.after(1_000_000));
             continue;
         }
-        let next = chance.below(in_flight.len() as u64) as usize;
+        let next = rng.below(in_flight.len() as u64) as usize;
         let (id, ticket, op) = in_flight.swap_remove(next);
         match &op {
             DiskOp::JournalRead { offset, buffer } => {

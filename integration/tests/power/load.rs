@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use integration::Rng;
 use nbd_server::nbd::protocol::CommandFlags;
 use nbd_server::nbd::wire::request;
 use nbd_server::nbd::{Cookie, SIMPLE_REPLY_BYTES};
 use replicator::types::VolumeId;
 
-use crate::chance::Chance;
 use crate::cluster::{BOUND, Cluster, VOLUMES};
 
 const WRITE: u16 = 1;
@@ -44,27 +44,27 @@ const CONNECTIONS: [(Job, u16, u64); 6] = [
 
 impl Job {
     /// Command, flags, offset and length of a request.
-    fn draw(self, volume_bytes: u64, chance: &mut Chance) -> (u16, CommandFlags, u64, u64) {
+    fn draw(self, volume_bytes: u64, rng: &mut Rng) -> (u16, CommandFlags, u64, u64) {
         let (command, flags, most) = match self {
             Self::Pages => {
-                let length = 4096 * (1 + chance.below(4));
-                let offset = chance.below((volume_bytes - length) / 4096) * 4096;
+                let length = 4096 * (1 + rng.below(4));
+                let offset = rng.below((volume_bytes - length) / 4096) * 4096;
                 return (WRITE, CommandFlags::NONE, offset, length);
             }
             Self::Scraps => {
-                let length = 8 + chance.below(700);
-                let offset = chance.below((64 << 10) - length);
+                let length = 8 + rng.below(700);
+                let offset = rng.below((64 << 10) - length);
                 return (WRITE, CommandFlags::NONE, offset, length);
             }
             Self::Large => (WRITE, CommandFlags::NONE, 3 << 20),
-            Self::Zeroes => match chance.below(3) {
+            Self::Zeroes => match rng.below(3) {
                 0 => (TRIM, CommandFlags::NONE, 1 << 20),
                 1 => (WRITE_ZEROES, CommandFlags::NONE, 64 << 10),
                 _ => (WRITE_ZEROES, CommandFlags::NO_HOLE, 64 << 10),
             },
         };
-        let length = 1 + chance.below(most);
-        (command, flags, chance.below(volume_bytes - length), length)
+        let length = 1 + rng.below(most);
+        (command, flags, rng.below(volume_bytes - length), length)
     }
 }
 
@@ -83,7 +83,7 @@ impl Load {
         let connect = |(number, (job, volume, depth)): (u64, (Job, u16, u64))| {
             let mut client = Client {
                 socket: cluster.client(node, VolumeId(volume)),
-                chance: Chance::of(&[seed, number]),
+                rng: Rng::from_numbers(&[seed, number]),
                 acknowledged: Arc::clone(&acknowledged),
             };
             let (stop, bytes) = (Arc::clone(&stop), VOLUMES[usize::from(volume)]);
@@ -125,7 +125,7 @@ impl Load {
 
 struct Client {
     socket: UnixStream,
-    chance: Chance,
+    rng: Rng,
     acknowledged: Arc<AtomicU64>,
 }
 
@@ -134,13 +134,13 @@ impl Client {
     fn round(&mut self, job: Job, volume_bytes: u64, depth: u64) -> io::Result<()> {
         let (mut bytes, mut total) = (Vec::new(), 0);
         for cookie in 0..depth {
-            let (command, flags, offset, length) = job.draw(volume_bytes, &mut self.chance);
+            let (command, flags, offset, length) = job.draw(volume_bytes, &mut self.rng);
             let cookie = Cookie(cookie);
             bytes.extend(request(command, flags, cookie, offset, length as u32));
             if command == WRITE {
                 let from = bytes.len();
                 bytes.resize(from + length as usize, 0);
-                self.chance.fill(&mut bytes[from..]);
+                self.rng.fill(&mut bytes[from..]);
                 total += length;
             }
         }

@@ -20,7 +20,6 @@
 //! earlier failure left, `REPLICATOR_POWER_SEED=N` with the same cuts as then.
 
 mod again;
-mod chance;
 mod cluster;
 mod judge;
 mod load;
@@ -33,10 +32,10 @@ use std::ops::AddAssign;
 use std::path::Path;
 use std::time::Instant;
 
+use integration::{Rng, test_seed};
 use nbd_server::reactor::record::io_trace::Part;
 use replicator::types::VolumeId;
 
-use crate::chance::Chance;
 use crate::cluster::{Cluster, NODES, VOLUMES, tape};
 use crate::judge::{Verdict, judge};
 use crate::load::Load;
@@ -182,14 +181,14 @@ impl Cutter<'_> {
     fn cut(&mut self, moment: (usize, u64), tearing: u64) -> Option<Verdict> {
         let (index, nanos) = moment;
         let numbers = [self.plan.seed, self.node as u64, index as u64, tearing];
-        let mut chance = Chance::of(&numbers);
-        let fate = Fate::draw(&mut chance);
-        let torn = self.walk.media.tear(fate, &mut chance);
+        let mut rng = Rng::from_numbers(&numbers);
+        let fate = Fate::draw(&mut rng);
+        let torn = self.walk.media.tear(fate, &mut rng);
         self.found.counts.images += 1;
         let mut verdict = judge(self.node, &self.walk, self.truth, nanos);
-        if verdict.is_ok() && chance.below(AGAIN_EVERY) == 0 {
+        if verdict.is_ok() && rng.below(AGAIN_EVERY) == 0 {
             verdict = self
-                .cut_again(nanos, &mut chance)
+                .cut_again(nanos, &mut rng)
                 .map_err(|error| format!("after a second cut: {error}"));
         }
         self.walk.media.mend(torn);
@@ -206,12 +205,12 @@ impl Cutter<'_> {
         }
     }
 
-    fn cut_again(&mut self, nanos: u64, chance: &mut Chance) -> Result<Verdict, String> {
-        let (mut walk, operations) = again::second_life(self.node, &self.walk, chance)?;
+    fn cut_again(&mut self, nanos: u64, rng: &mut Rng) -> Result<Verdict, String> {
+        let (mut walk, operations) = again::second_life(self.node, &self.walk, rng)?;
         self.found.counts.again += 1;
         self.found.counts.operations_again += operations;
-        let fate = Fate::draw(chance);
-        let _ = walk.media.tear(fate, chance);
+        let fate = Fate::draw(rng);
+        let _ = walk.media.tear(fate, rng);
         judge(self.node, &walk, self.truth, nanos)
     }
 }
@@ -333,9 +332,9 @@ fn judge_recordings(streams: &[Stream], plan: Plan) -> Vec<String> {
     let last = streams.iter().filter_map(|s| s.moments.last());
     let last = last.map(|m| m.nanos).min().expect("there are recordings");
     let end = all.partition_point(|nanos| *nanos < last) as u64;
-    let mut chance = Chance::new(plan.seed);
+    let mut rng = Rng::new(plan.seed);
     let mut instants: Vec<u64> = (0..plan.instants)
-        .map(|_| all[chance.below(end) as usize])
+        .map(|_| all[rng.below(end) as usize])
         .collect();
     instants.sort_unstable();
     instants.dedup();
@@ -390,7 +389,7 @@ fn laps(stream: &Stream) -> u64 {
 #[test]
 fn every_power_cut_leaves_a_legal_state() {
     let factor = number("REPLICATOR_POWER_FACTOR", 1);
-    let seed = number("REPLICATOR_POWER_SEED", 1);
+    let seed = number("REPLICATOR_POWER_SEED", test_seed());
     let left = std::env::var_os("REPLICATOR_POWER_TAPES");
     let dir = tempfile::tempdir().expect("a directory");
     let streams = match &left {

@@ -21,11 +21,11 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use integration::Rng;
 use nbd_server::reactor::record::io_trace::Part;
 use replicator::io::DiskError;
 use replicator::recover::BlockRead;
 
-use crate::chance::Chance;
 use crate::cluster::{JOURNAL_BYTES, VOLUMES, created, sums_bytes};
 use crate::stream::{Op, OpId, Step, Work};
 
@@ -82,12 +82,12 @@ pub(crate) enum Fate {
 }
 
 impl Fate {
-    pub(crate) fn draw(chance: &mut Chance) -> Self {
-        match chance.below(8) {
+    pub(crate) fn draw(rng: &mut Rng) -> Self {
+        match rng.below(8) {
             0 => Self::Lost,
             1 => Self::Kept,
             2 => Self::Whole,
-            3 | 4 => Self::Torn(1 + chance.below(7)),
+            3 | 4 => Self::Torn(1 + rng.below(7)),
             _ => Self::Mixed,
         }
     }
@@ -233,16 +233,16 @@ impl Media {
     }
 
     /// Cuts the power: lays down of the loose changes what `fate` keeps.
-    pub(crate) fn tear(&mut self, fate: Fate, chance: &mut Chance) -> Torn {
+    pub(crate) fn tear(&mut self, fate: Fate, rng: &mut Rng) -> Torn {
         let mut before = Vec::new();
         for (id, loose) in &self.loose {
             let fate = match fate {
-                Fate::Mixed => match chance.below(4) {
+                Fate::Mixed => match rng.below(4) {
                     0 => Fate::Lost,
                     1 => Fate::Kept,
-                    _ => Fate::Torn(1 + chance.below(7)),
+                    _ => Fate::Torn(1 + rng.below(7)),
                 },
-                Fate::Whole if chance.in_eight(4) => Fate::Kept,
+                Fate::Whole if rng.in_eight(4) => Fate::Kept,
                 Fate::Whole => Fate::Lost,
                 other => other,
             };
@@ -252,7 +252,7 @@ impl Media {
             for sector in 0..op.length() as usize / SECTOR {
                 let kept = match fate {
                     Fate::Kept => true,
-                    Fate::Torn(eighths) => chance.in_eight(eighths),
+                    Fate::Torn(eighths) => rng.in_eight(eighths),
                     Fate::Lost | Fate::Whole | Fate::Mixed => false,
                 };
                 if kept && file.owners[first + sector] <= id.0 {

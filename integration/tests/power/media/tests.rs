@@ -42,9 +42,9 @@ impl Disk {
     fn outcomes(&mut self, sectors: usize) -> Vec<Vec<u8>> {
         let mut seen = vec![Vec::new(); sectors];
         for seed in 0..200 {
-            let mut chance = Chance::new(seed);
-            let fate = Fate::draw(&mut chance);
-            let torn = self.media.tear(fate, &mut chance);
+            let mut rng = Rng::new(seed);
+            let fate = Fate::draw(&mut rng);
+            let torn = self.media.tear(fate, &mut rng);
             for (sector, seen) in seen.iter_mut().enumerate() {
                 seen.push(self.media.bytes(STORE)[sector * SECTOR]);
             }
