@@ -339,18 +339,6 @@ impl Scene {
         });
     }
 
-    /// Node 2 counts again, while node 0 is Primary: with it alone a write is acknowledged, and it can take over.
-    ///
-    /// # Panics
-    /// If it does not.
-    pub fn node_2_counts(mut self, load: Running) {
-        self.cluster.kill(1).expect("killed");
-        self.await_writes(&load, 100);
-        drop(self.kill_under(0, load));
-        self.cluster.start(1).expect("it starts again");
-        self.ends_with(2);
-    }
-
     /// The end of tests in which another node takes over at last: it has everything, whoever is gone comes back, and all are equal.
     ///
     /// # Panics

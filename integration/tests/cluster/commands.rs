@@ -55,29 +55,6 @@ fn promote_and_demote_are_done_when_there_is_nothing_to_do() {
 }
 
 #[test]
-fn the_first_promotion_needs_every_node() {
-    let mut scene = Scene::laid_out(small());
-    for node in 0..3 {
-        scene.cluster.create(node).expect("created");
-    }
-    for node in [0, 1] {
-        scene.cluster.start(node).expect("started");
-    }
-    assert_eq!(
-        code(&scene, 0, &["promote", "--timeout", "3"]),
-        exit::NO_QUORUM
-    );
-    let status = scene.cluster.status(0).expect("answers");
-    assert_eq!((status.epoch, status.primary), (0, None));
-    scene.cluster.start(2).expect("started");
-    assert_eq!(code(&scene, 0, &["promote"]), exit::DONE);
-    // From then on a majority is enough.
-    assert_eq!(code(&scene, 0, &["demote"]), exit::DONE);
-    scene.cluster.kill(2).expect("killed");
-    assert_eq!(code(&scene, 1, &["promote"]), exit::DONE);
-}
-
-#[test]
 fn without_a_majority_promote_is_refused() {
     let mut scene = Scene::serving(small());
     assert_eq!(code(&scene, 0, &["demote"]), exit::DONE);

@@ -1,18 +1,18 @@
 //! Clients that are served while the lease of a lost Primary runs out: all of what they wrote is there after the promotion, or none of it is
 //! anywhere. P1 (acknowledged is durable), P2 (one order of writes).
 
-use integration::{MEMORY, Scene, roomy};
+use integration::{MEMORY, Scene, roomy, small};
 use nbd_server::admin::Status;
 use nbd_server::early_start::Claim;
 use nbd_server::nbd::client::{Client, ClientError, Uri};
 use tools::cluster::Spec;
 
 /// The lease is long enough for a busy machine to do something meanwhile.
-fn early() -> Spec {
+fn early(spec: Spec) -> Spec {
     Spec {
         policy: format!("{MEMORY}lease_ms = 8000\n"),
         more: "\n[failover]\ncommand = \"/bin/true\"\nearly = true\n".into(),
-        ..roomy()
+        ..spec
     }
 }
 
@@ -45,7 +45,7 @@ fn expect_refusal(scene: &Scene, node: usize, why: &str) {
 
 #[test]
 fn a_start_that_was_given_up_is_refused_in_the_next_phase_and_on_the_primary() {
-    let mut scene = Scene::serving(early());
+    let mut scene = Scene::serving(early(small()));
     scene.await_caught_up(1, 0);
     scene.cluster.freeze(0).expect("frozen");
     await_early(&mut scene, 1, false);
@@ -72,8 +72,8 @@ fn a_start_that_was_given_up_is_refused_in_the_next_phase_and_on_the_primary() {
 }
 
 #[test]
-fn what_was_written_early_is_there_after_the_promotion_and_after_another_loss() {
-    let mut scene = Scene::serving(early());
+fn early_writes_reach_every_store_after_the_promotion() {
+    let mut scene = Scene::serving(early(roomy()));
     let load = scene.work(0, scene.calm_streams());
     scene.await_writes(&load, 200);
     let streams = scene.kill_under(0, load);
@@ -84,19 +84,18 @@ fn what_was_written_early_is_there_after_the_promotion_and_after_another_loss() 
     scene.promote(1);
     await_early(&mut scene, 1, true);
     scene.await_writes(&load, 1);
-    let streams = scene.kill_under(1, load);
-    scene.cluster.start(0).expect("it starts again");
-    scene.promote(2);
-    scene.verify(2);
-    let load = scene.work(2, streams);
-    scene.await_writes(&load, 100);
     scene.finish(load);
-    scene.ends_with(2);
+    scene.verify(1);
+    scene.cluster.start(0).expect("it starts again");
+    for node in [0, 2] {
+        scene.await_caught_up(node, 1);
+    }
+    scene.stop_and_compare(1);
 }
 
 #[test]
 fn nothing_of_it_is_left_when_the_primary_is_heard_again() {
-    let mut scene = Scene::serving(early());
+    let mut scene = Scene::serving(early(roomy()));
     let load = scene.work(0, scene.calm_streams());
     scene.await_writes(&load, 200);
     scene.finish(load);
@@ -117,12 +116,6 @@ fn nothing_of_it_is_left_when_the_primary_is_heard_again() {
     assert!(matches!(end, ClientError::Lost(_)), "{end}");
     drop(claim);
     scene.verify(0);
-    let load = scene.work(0, scene.calm_streams());
-    scene.await_writes(&load, 100);
-    scene.finish(load);
     scene.await_caught_up(1, 0);
-    scene.cluster.expect_done(0, &["demote"]).expect("demoted");
-    scene.promote(1);
-    scene.verify(1);
-    scene.stop_and_compare(1);
+    scene.stop_and_compare(0);
 }

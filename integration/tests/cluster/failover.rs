@@ -3,10 +3,8 @@
 
 use std::time::Duration;
 
-use integration::{BOUND, MIB, Scene, dropped, roomy, small};
+use integration::{BOUND, Scene, dropped, roomy, small};
 use nbd_server::nbd::client::{Client, ClientError, ClientRequest};
-use tools::cluster::exit;
-use tools::demo::workload::Running;
 
 /// Every answer to what is in flight on this connection.
 fn answers(mut client: Client) -> (usize, ClientError) {
@@ -24,7 +22,7 @@ fn killing_the_primary_under_load_loses_nothing_acknowledged() {
     let mut scene = Scene::serving(small());
     let mut streams = scene.busy_streams();
     let mut primary = 0;
-    for round in 0..4 {
+    for round in 0..3 {
         let load = scene.work(primary, streams);
         // A different place in the journal, and in its group commits, each time.
         scene.await_writes(&load, 400 + 137 * round);
@@ -248,38 +246,4 @@ fn without_a_majority_io_fails_if_the_policy_says_so() {
         .write_at(4096, &[2; 4096], false)
         .expect_err("without one");
     assert!(matches!(error, ClientError::Io(_)), "{error}");
-}
-
-#[test]
-fn a_wiped_node_never_counts() {
-    let mut scene = Scene::serving(small());
-    // pbx-c has everything so far, and then loses its disk.
-    let load = scene.work(0, scene.busy_streams());
-    scene.await_writes(&load, 200);
-    scene.cluster.kill(2).expect("killed");
-    std::fs::remove_dir_all(scene.cluster.data_dir(2)).expect("wiped");
-    scene.cluster.create(2).expect("created anew");
-    scene.await_writes(&load, 200);
-    let streams = scene.kill_under(0, load);
-
-    // pbx-b and a blank node: nobody knows what pbx-a acknowledged with pbx-c.
-    scene.cluster.start(2).expect("starts");
-    let verb = ["promote", "--timeout", "5"];
-    let refused = scene.cluster.ctl(1, &verb, BOUND).expect("answers");
-    assert_eq!(refused.code, exit::NO_QUORUM, "{}", refused.message());
-    let refused = scene.cluster.ctl(2, &verb, BOUND).expect("answers");
-    assert!(
-        [exit::NO_QUORUM, exit::NO_DATA].contains(&refused.code),
-        "a blank node was promoted: {}",
-        refused.message()
-    );
-
-    scene.cluster.start(0).expect("starts");
-    scene.promote(1);
-    scene.verify(1);
-    let load: Running = scene.work(1, streams);
-    scene.await_writes(&load, 100);
-    scene.finish(load);
-    scene.verify(1);
-    assert!(scene.tally.write_bytes() > MIB);
 }

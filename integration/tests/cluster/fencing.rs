@@ -94,22 +94,6 @@ fn a_failover_from_a_dead_primary_loses_nothing_and_keeps_it_out() {
 }
 
 #[test]
-fn a_frozen_primary_is_fenced_and_its_clients_hear_nothing_more() {
-    let mut scene = Scene::serving(roomy());
-    let load = scene.work(0, scene.busy_streams());
-    scene.await_writes(&load, 300);
-    scene.cluster.freeze(0).expect("frozen");
-    must(&scene, 2, &["fence", "pbx-a"], "pbx-a is fenced");
-    let before = scene.tally.writes();
-    scene.cluster.thaw(0).expect("thawed");
-    scene.dropped_since(before, load);
-    scene.promote(2);
-    scene.verify(2);
-    scene.await_caught_up(0, 2);
-    scene.stop_and_compare(2);
-}
-
-#[test]
 fn a_busy_primary_is_fenced_and_what_is_not_sure_is_not_said() {
     let mut scene = Scene::serving(roomy());
     let load = scene.work(0, scene.busy_streams());

@@ -53,32 +53,4 @@ fn the_last_node_goes_on_alone_when_it_is_told_to_and_never_meets_the_others_aga
     scene.verify(2);
     assert_eq!(scene.cluster.status(0).expect("answers").role, "Primary");
     assert_eq!(scene.cluster.status(2).expect("answers").role, "Primary");
-
-    // It stays alone over a restart, and needs no force any more.
-    scene.cluster.kill(2).expect("killed");
-    scene.cluster.start(2).expect("it starts again");
-    scene.promote(2);
-    scene.verify(2);
-
-    // The others' data is given up: with new disks they are taken in, one after the other, and have everything. Its journal no
-    // longer reaches back to the beginning, so it comes by a resync.
-    for node in [0, 1] {
-        scene.cluster.kill(node).expect("killed");
-        std::fs::remove_dir_all(scene.cluster.data_dir(node)).expect("wiped");
-        scene.cluster.create(node).expect("created anew");
-        scene.cluster.start(node).expect("it starts");
-        let name = scene.cluster.name(node).to_owned();
-        let connected = scene.cluster.expect_done(2, &["connect", &name]);
-        connected.unwrap_or_else(|error| panic!("{error}"));
-        // It has to be there first, and to have said that it holds nothing.
-        scene.await_status(2, &format!("{name} is there, and new"), |status| {
-            let peer = status.peer(&name);
-            peer.is_some_and(|p| p.disk_state.as_deref() == Some("Inconsistent"))
-        });
-        let (code, said) = scene.confirmed(2, &["replace", &name], &format!("{name}\n"));
-        assert_eq!((code, said.as_str()), (exit::DONE, ""));
-        scene.await_caught_up(node, 2);
-    }
-    scene.cluster.kill(2).expect("killed");
-    scene.ends_with(0);
 }

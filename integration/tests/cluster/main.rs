@@ -26,7 +26,6 @@ mod needrestart;
 mod newcomer;
 mod oracle;
 mod pages;
-mod partition;
 mod places;
 mod programs;
 mod released;

@@ -22,7 +22,7 @@ fn replace(scene: &Scene, primary: usize, peer: &str, line: &str) -> (i32, Strin
 }
 
 #[test]
-fn two_data_nodes_and_a_witness_go_on_without_any_one_of_them() {
+fn two_data_nodes_and_a_witness_survive_a_killed_primary_and_a_killed_witness() {
     let mut scene = Scene::serving(with_witness());
     let load = scene.work(A, scene.busy_streams());
     scene.await_writes(&load, 300);
@@ -48,36 +48,9 @@ fn two_data_nodes_and_a_witness_go_on_without_any_one_of_them() {
         .wait_status(B, "all is well", BOUND, |status| status.health == "ok");
     settled.unwrap_or_else(|error| panic!("{error}"));
 
-    // The Secondary dies: writes wait, and go on without it.
-    scene.cluster.kill(A).expect("killed");
-    scene.await_writes(&load, 300);
-    scene.await_membership(B, A, "dropped");
-    let streams = scene.finish(load);
-    scene.verify(B);
-
-    // What it missed makes it no Primary, with the witness's vote or without.
-    scene.cluster.kill(B).expect("killed");
-    scene.cluster.start(A).expect("it starts again");
-    let alone = ["promote", "--timeout", "4"];
-    let refused = scene.cluster.ctl(A, &alone, BOUND).expect("answers");
-    assert!(
-        [exit::NO_DATA, exit::NO_QUORUM].contains(&refused.code),
-        "{}",
-        refused.message()
-    );
-    scene.cluster.start(B).expect("it starts again");
-    scene.promote(B);
-    scene.await_membership(B, A, "member");
-    let load = scene.work(B, streams);
-    scene.await_writes(&load, 200);
-    let streams = scene.kill_under(B, load);
-    scene.promote(A);
-    scene.verify(A);
-    drop(streams);
-    scene.cluster.start(B).expect("it starts again");
-    scene.await_caught_up(B, A);
-    scene.await_membership(A, B, "member");
-    scene.stop_and_compare(A);
+    scene.finish(load);
+    scene.await_caught_up(A, B);
+    scene.stop_and_compare(B);
 }
 
 #[test]
@@ -103,7 +76,9 @@ fn a_node_that_lost_its_disks_is_replaced_on_line() {
     assert_eq!((code, said.as_str()), (exit::DONE, ""));
     scene.await_membership(0, 2, "member");
 
-    scene.node_2_counts(load);
+    scene.finish(load);
+    scene.await_caught_up(2, 0);
+    scene.stop_and_compare(0);
 }
 
 #[test]

@@ -22,8 +22,9 @@ fn a_node_gives_its_data_up_under_load_and_has_it_again() {
     assert_eq!(code, exit::FAILED, "{said}");
     let (code, said) = invalidate(&scene, 2, &[], "pbx\n");
     assert_eq!((code, said.as_str()), (exit::DONE, ""));
+    scene.finish(load);
     scene.await_caught_up(2, 0);
-    scene.node_2_counts(load);
+    scene.stop_and_compare(0);
 }
 
 #[test]
@@ -69,10 +70,9 @@ fn a_node_begins_with_an_image_that_was_carried_by_hand() {
     scene.await_membership(0, 2, "out");
     let (code, said) = scene.confirmed(0, &["replace", "pbx-c"], "pbx-c\n");
     assert_eq!((code, said.as_str()), (exit::DONE, ""));
-    scene.await_caught_up(2, 0);
     scene.finish(load);
-    scene.cluster.kill(0).expect("killed");
-    scene.ends_with(2);
+    scene.await_caught_up(2, 0);
+    scene.stop_and_compare(0);
 }
 
 #[test]
@@ -89,10 +89,16 @@ fn a_resource_does_not_begin_with_a_seed() {
     for node in 0..3 {
         scene.cluster.start(node).expect("it starts");
     }
-    let refused = scene.cluster.ctl(0, &["promote", "--timeout", "20"], BOUND);
-    let refused = refused.expect("answers");
-    assert_eq!(refused.code, exit::NO_DATA, "{}", refused.message());
-    assert!(refused.message().contains("--adopt"));
+    // The advice appears once pbx-c has connected.
+    let advised = scene
+        .cluster
+        .wait("promote advises --adopt", BOUND, |cluster| {
+            let refused = cluster.ctl(0, &["promote", "--timeout", "1"], BOUND)?;
+            assert_ne!(refused.code, exit::DONE);
+            let advises = refused.code == exit::NO_DATA && refused.message().contains("--adopt");
+            Ok(advises.then_some(()).ok_or(refused.stderr))
+        });
+    advised.unwrap_or_else(|error| panic!("{error}"));
     // A file that is larger than its volume is another image.
     scene.cluster.kill(2).expect("killed");
     let file = std::fs::File::create(&store).expect("a seed");

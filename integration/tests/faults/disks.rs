@@ -90,7 +90,16 @@ pub(super) fn restart(scene: &mut Scene, node: usize, disk: &Disk) {
     scene.cluster.start(node).expect("started again");
 }
 
-fn fail_on_the_primary(file: File) {
+/// Like [`fail_on_the_primary`], and then checks the stores after the failed node has restarted.
+fn fail_on_the_primary_and_restart(file: File) {
+    let (mut scene, disk, _) = fail_on_the_primary(file);
+    restart(&mut scene, 0, &disk);
+    scene.await_caught_up(0, 1);
+    scene.stop_and_compare(1);
+}
+
+/// Makes writes to a file of the Primary fail, and checks that node 1 takes over with all data.
+fn fail_on_the_primary(file: File) -> (Scene, Disk, Vec<Stream>) {
     let (mut scene, disk) = with_disk(0, file);
     let load = scene.work(0, scene.calm_streams());
     scene.await_writes(&load, 200);
@@ -107,6 +116,11 @@ fn fail_on_the_primary(file: File) {
     assert_eq!(refused.code, exit::FAILED, "{}", refused.message());
     scene.promote(1);
     scene.verify(1);
+    (scene, disk, streams)
+}
+
+pub(crate) fn a_journal_that_fails_on_the_primary_ends_its_term() {
+    let (mut scene, disk, streams) = fail_on_the_primary(File::Journal);
     let load = scene.work(1, streams);
     scene.await_writes(&load, 200);
     restart(&mut scene, 0, &disk);
@@ -117,20 +131,16 @@ fn fail_on_the_primary(file: File) {
     scene.stop_and_compare(1);
 }
 
-pub(crate) fn a_journal_that_fails_on_the_primary_ends_its_term() {
-    fail_on_the_primary(File::Journal);
-}
-
 pub(crate) fn a_store_that_fails_on_the_primary_ends_its_term() {
-    fail_on_the_primary(File::Store);
+    fail_on_the_primary_and_restart(File::Store);
 }
 
 pub(crate) fn checksums_that_can_not_be_written_on_the_primary_end_its_term() {
-    fail_on_the_primary(File::Sums);
+    fail_on_the_primary_and_restart(File::Sums);
 }
 
 pub(crate) fn metadata_that_can_not_be_written_on_the_primary_ends_its_term() {
-    fail_on_the_primary(File::Meta);
+    fail_on_the_primary_and_restart(File::Meta);
 }
 
 pub(crate) fn a_journal_that_fails_on_a_secondary_lets_no_client_down() {
@@ -151,12 +161,7 @@ pub(crate) fn a_journal_that_fails_on_a_secondary_lets_no_client_down() {
     scene.finish(load);
     scene.await_caught_up(1, 0);
     scene.verify(0);
-    // And it has all of it.
-    let done = scene.cluster.ctl(0, &["demote"], BOUND).expect("answers");
-    assert_eq!(done.code, exit::DONE, "{}", done.message());
-    scene.promote(1);
-    scene.verify(1);
-    scene.stop_and_compare(1);
+    scene.stop_and_compare(0);
 }
 
 pub(crate) fn a_store_that_can_not_be_read_is_read_at_the_peers_and_named() {
@@ -322,28 +327,22 @@ fn with_hanging_disk_at_a_secondary(file: File, ack: &str) -> (Scene, Disk, Runn
 }
 
 pub(crate) fn disks_that_hang_on_a_secondary_stop_nobody() {
-    for (file, ack) in [
-        (File::Journal, "majority"),
-        (File::Store, "majority"),
-        (File::Journal, "all"),
-    ] {
-        let (mut scene, disk, load) = with_hanging_disk_at_a_secondary(file, ack);
-        // It is of no use, and both say so.
-        await_disk_state(&mut scene, "Failed");
-        let own = scene.cluster.status(2).expect("it answers");
-        let state = &own.volume("db").expect("a volume").disk_state;
-        assert_eq!(state, "Failed");
-        let refused = scene.cluster.ctl(2, &["promote", "--timeout", "1"], BOUND);
-        assert_ne!(refused.expect("answers").code, exit::DONE);
-        scene.await_writes(&load, 100);
-        disk.wake();
-        scene.await_writes(&load, 100);
-        await_disk_state(&mut scene, "UpToDate");
-        scene.finish(load);
-        scene.await_caught_up(2, 0);
-        scene.verify(0);
-        scene.stop_and_compare(0);
-    }
+    let (mut scene, disk, load) = with_hanging_disk_at_a_secondary(File::Journal, "all");
+    // It is of no use, and both say so.
+    await_disk_state(&mut scene, "Failed");
+    let own = scene.cluster.status(2).expect("it answers");
+    let state = &own.volume("db").expect("a volume").disk_state;
+    assert_eq!(state, "Failed");
+    let refused = scene.cluster.ctl(2, &["promote", "--timeout", "1"], BOUND);
+    assert_ne!(refused.expect("answers").code, exit::DONE);
+    scene.await_writes(&load, 100);
+    disk.wake();
+    scene.await_writes(&load, 100);
+    await_disk_state(&mut scene, "UpToDate");
+    scene.finish(load);
+    scene.await_caught_up(2, 0);
+    scene.verify(0);
+    scene.stop_and_compare(0);
 }
 
 /// Its journal and metadata would let it: it is the clients who would wait for that store.

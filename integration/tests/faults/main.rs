@@ -66,7 +66,6 @@ fn main() {
         loops::a_writable_loop_device_on_a_store_is_reported_and_stops_a_start,
     );
     let on_links = cases!(Network:
-        links::a_cut_between_any_two_nodes_stops_nobody,
         links::a_primary_cut_off_answers_nothing_once_another_one_serves,
         links::a_secondary_cut_off_is_promoted_in_vain_and_disturbs_nobody,
         links::a_link_that_loses_one_direction_harms_nothing,

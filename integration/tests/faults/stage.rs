@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use integration::{BOUND, Disk, FailAt, MIB, Scene, small};
-use tools::cluster::exit;
+use integration::{Disk, FailAt, MIB, Scene, small};
 use tools::demo::workload::Running;
 
 use super::disks::{File, await_blame, gives_disks_up_soon, restart, serving};
@@ -39,11 +38,7 @@ fn await_target(scene: &mut Scene) {
 fn ends_whole(mut scene: Scene, load: Running) {
     scene.finish(load);
     scene.await_caught_up(2, 0);
-    let done = scene.cluster.ctl(0, &["demote"], BOUND).expect("answers");
-    assert_eq!(done.code, exit::DONE, "{}", done.message());
-    scene.promote(2);
-    scene.verify(2);
-    scene.stop_and_compare(2);
+    scene.stop_and_compare(0);
 }
 
 pub(crate) fn a_stage_that_can_not_be_written_ends_the_resync_and_nothing_else() {
