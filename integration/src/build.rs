@@ -7,33 +7,34 @@ use std::sync::OnceLock;
 
 use tools::cluster::{ClusterError, Programs};
 
-/// Names a directory with the programs ready to use; nothing is built then.
+/// The environment variable that names a directory of prebuilt programs. If it is set, nothing is
+/// built.
 pub const PROGRAMS_DIR: &str = "REPLICATOR_PROGRAMS";
 
-/// Why there are no programs.
+/// An error from building or locating the programs.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BuildError {
     /// Cargo did not start.
     #[error("can not run {}: {source}", cargo.display())]
     Cargo {
-        /// What was run.
+        /// The path of Cargo.
         cargo: PathBuf,
-        /// Why not.
+        /// The error from starting it.
         source: io::Error,
     },
-    /// It does not compile.
+    /// The build failed.
     #[error("`cargo build --release -p nbd-server -p tools` failed; its messages are above")]
     Failed,
-    /// Cargo did not say where the programs are.
+    /// Cargo's output does not list this program.
     #[error("cargo built no program {0}")]
     NoProgram(&'static str),
-    /// They are not where they should be.
+    /// A program is missing from the directory in [`PROGRAMS_DIR`].
     #[error(transparent)]
     Programs(#[from] ClusterError),
 }
 
-/// Builds `repld` and the tools in release mode, and says where they are.
+/// Builds `repld` and the tools in release mode, and returns their paths.
 pub fn build_programs() -> Result<Programs, BuildError> {
     if let Some(dir) = std::env::var_os(PROGRAMS_DIR) {
         return Ok(Programs::in_dir(Path::new(&dir))?);
@@ -80,7 +81,7 @@ pub fn build_programs() -> Result<Programs, BuildError> {
     })
 }
 
-/// The programs, built once in this process. For tests: panics with the reason if there are none.
+/// Returns the programs, building them on the first call. Panics if the build fails.
 pub fn programs() -> &'static Programs {
     static PROGRAMS: OnceLock<Programs> = OnceLock::new();
     PROGRAMS.get_or_init(|| build_programs().unwrap_or_else(|error| panic!("{error}")))

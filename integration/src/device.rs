@@ -1,8 +1,8 @@
-//! A block device in the place of a file, whose answers to the writes of one process can be held back, as those of a disk that tries a
-//! write again and again while it answers everything else.
+//! A block device that replaces a file, and can hold back the writes of one process. It imitates a
+//! disk that keeps retrying one write while it completes all other requests.
 //!
-//! It is a loop device. What a process writes waits under a limit of the kernel's `blkio` controller, and goes on waiting when that
-//! process is killed.
+//! The device is a loop device. A limit in the kernel's `blkio` controller blocks the writes, and
+//! they stay blocked after the process is killed.
 
 use std::io;
 use std::os::unix::fs::symlink;
@@ -17,18 +17,18 @@ use crate::BOUND;
 
 const CONTROLLER: &str = "/sys/fs/cgroup/blkio";
 
-/// A device in the place of a file, until it is dropped.
+/// A loop device that replaces a file. Dropping it detaches the device.
 #[derive(Debug)]
 pub struct Device {
     path: PathBuf,
     device: PathBuf,
-    /// The group of the processes whose writes are held back.
+    /// The cgroup of the process whose writes are held back.
     group: Option<PathBuf>,
     _home: TempDir,
 }
 
 impl Device {
-    /// Why there can be none on this machine, if so.
+    /// Returns the missing requirement if this machine cannot provide such a device.
     #[must_use]
     pub fn missing() -> Option<String> {
         let free = Command::new("losetup").arg("--find").output();
@@ -43,20 +43,20 @@ impl Device {
         (!works).then(|| format!("needs the blkio controller in {CONTROLLER}, and root"))
     }
 
-    /// Takes the place of an existing file that nobody has open, with what it holds.
+    /// Replaces the file at `path` by a device with the same contents. The file must not be open.
     ///
     /// # Panics
-    /// If that does not work.
+    /// If the device cannot be set up.
     #[must_use]
-    pub fn under(path: &Path) -> Self {
+    pub fn replace_file(path: &Path) -> Self {
         let home = scratch_dir(None).unwrap_or_else(|error| panic!("{error}"));
         let backing = home.path().join("backing");
         std::fs::rename(path, &backing).expect("the file is there");
         let mut command = Command::new("losetup");
         command.args(["--find", "--show", "--direct-io=on"]);
         let output = command.arg(&backing).output().expect("losetup starts");
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(output.status.success(), "losetup: {said}");
+        let message = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(output.status.success(), "losetup: {message}");
         let device = String::from_utf8(output.stdout).expect("a path");
         let device = PathBuf::from(device.trim());
         symlink(&device, path).expect("in place of the file");
@@ -68,16 +68,16 @@ impl Device {
         }
     }
 
-    /// Where the node finds it.
+    /// Returns the path that the node opens.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// From now on nothing is answered that a process writes there.
+    /// Blocks all further writes of process `pid` to the device.
     ///
     /// # Panics
-    /// If the kernel can not be told so.
+    /// If the cgroup cannot be set up.
     pub fn hold_writes_of(&mut self, pid: u32) {
         let name = self.device.file_name().expect("a device");
         let name = name.to_string_lossy().into_owned();
@@ -88,15 +88,15 @@ impl Device {
         std::fs::write(group.join("cgroup.procs"), pid.to_string()).expect("the process runs");
     }
 
-    /// Everything is answered, also what a process wrote that has ended since.
+    /// Lets all held writes complete, including those of a process that has exited.
     ///
     /// # Panics
-    /// If the kernel can not be told so.
+    /// If the limit cannot be removed.
     pub fn release(&self) {
         self.set_limit(0).expect("no limit");
     }
 
-    /// Bytes a second; 0 for no limit.
+    /// Sets the write limit in bytes per second. 0 removes the limit.
     fn set_limit(&self, bytes: u32) -> io::Result<()> {
         let Some(group) = &self.group else {
             return Ok(());
@@ -114,7 +114,7 @@ fn limit(group: &Path) -> PathBuf {
 
 impl Drop for Device {
     fn drop(&mut self) {
-        // Nothing can be done about errors here.
+        // Cleanup is best effort.
         let _ = self.set_limit(0);
         if let Some(group) = &self.group {
             let processes = std::fs::read_to_string(group.join("cgroup.procs"));
@@ -122,12 +122,12 @@ impl Drop for Device {
                 let _ = std::fs::write(Path::new(CONTROLLER).join("cgroup.procs"), pid);
             }
             let start = Instant::now();
-            // A process that has just ended is in it for a moment longer.
+            // A process that has just exited stays in the cgroup for a moment.
             while std::fs::remove_dir(group).is_err() && start.elapsed() < BOUND {
                 std::thread::sleep(std::time::Duration::from_millis(5));
             }
         }
-        // It goes with the last who has it open.
+        // The kernel detaches the device when its last user closes it.
         let _ = Command::new("losetup").arg("-d").arg(&self.device).status();
     }
 }

@@ -1,5 +1,5 @@
-//! A disk that fails, hangs or is slow when it is told to: nbdkit with its filters serves what was a node's file, and
-//! nbdfuse puts that in the file's place.
+//! A disk that fails, hangs or is slow on demand. nbdkit serves a node's file through its filters,
+//! and nbdfuse mounts the export in place of that file.
 
 use std::fs::File;
 use std::os::unix::fs::symlink;
@@ -14,7 +14,7 @@ use tools::demo::scratch_dir;
 
 use crate::BOUND;
 
-/// Which requests fail once [`Disk::fail`] was called.
+/// The requests that [`Disk::fail`] makes fail.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FailAt {
     /// Writes and zeroing.
@@ -32,11 +32,12 @@ impl FailAt {
     }
 }
 
-/// A disk in the place of a file, until it is dropped.
+/// A faulty disk that replaces a file. Dropping it unmounts the disk.
 #[derive(Debug)]
 pub struct Disk {
     path: PathBuf,
-    /// Where it really is: a directory that may be removed is none that something is mounted in.
+    /// The mount point, to which `path` is a symlink. It is outside the node's directory, so that
+    /// the directory can be removed.
     mounted: PathBuf,
     nbdkit: Child,
     nbdfuse: Child,
@@ -44,7 +45,7 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Why there can be none on this machine, if so.
+    /// Returns the missing requirement if this machine cannot provide such a disk.
     #[must_use]
     pub fn missing() -> Option<String> {
         for program in ["nbdkit", "nbdfuse", "fusermount3"] {
@@ -62,12 +63,13 @@ impl Disk {
         fuse.err().map(|error| format!("needs /dev/fuse: {error}"))
     }
 
-    /// Takes the place of an existing file that nobody has open; each write waits for `delay`.
+    /// Replaces the file at `path` by a disk with the same contents. The file must not be open.
+    /// Each write takes `delay` longer.
     ///
     /// # Panics
-    /// If that does not work.
+    /// If the disk cannot be set up.
     #[must_use]
-    pub fn under(path: &Path, delay: Duration) -> Self {
+    pub fn replace_file(path: &Path, delay: Duration) -> Self {
         let home = scratch_dir(None).unwrap_or_else(|error| panic!("{error}"));
         let file = |name: &str| home.path().join(name);
         let (backing, socket, mounted) = (file("backing"), file("socket"), file("disk"));
@@ -114,46 +116,46 @@ impl Disk {
         }
     }
 
-    /// Where the node finds it.
+    /// Returns the path that the node opens.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// From now on such requests fail.
+    /// Makes all further requests of one kind fail with EIO.
     ///
     /// # Panics
-    /// If it can not be told so.
+    /// If the flag file cannot be created.
     pub fn fail(&self, at: FailAt) {
         File::create(flag(&self.mounted, at)).expect("a file beside the disk");
     }
 
-    /// Nothing fails any more.
-    pub fn mend(&self) {
+    /// Undoes [`Self::fail`].
+    pub fn clear_faults(&self) {
         for at in [FailAt::Writing, FailAt::Reading] {
-            // It may not have failed so.
+            // The flag file may not exist.
             let _ = std::fs::remove_file(flag(&self.mounted, at));
         }
     }
 
-    /// From now on nothing is answered.
+    /// Makes all requests hang.
     ///
     /// # Panics
-    /// If it can not be told so.
+    /// If nbdkit has exited.
     pub fn hang(&self) {
         self.signal(Signal::SIGSTOP);
     }
 
-    /// Everything is answered.
+    /// Undoes [`Self::hang`]. Waiting requests complete.
     ///
     /// # Panics
-    /// If it can not be told so.
-    pub fn wake(&self) {
+    /// If nbdkit has exited.
+    pub fn resume(&self) {
         self.signal(Signal::SIGCONT);
     }
 
     fn signal(&self, signal: Signal) {
-        // The child has not been waited for, so the id is still its own.
+        // The child has not been reaped, so its pid cannot have been reused.
         let pid = i32::try_from(self.nbdkit.id()).expect("a process id");
         kill(Pid::from_raw(pid), signal).expect("nbdkit runs");
     }
@@ -161,7 +163,8 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        // Without its server nothing hangs: what is asked of the mount fails. Nothing can be done about errors here.
+        // Kill the server first, so that requests to the mount fail instead of hanging. Cleanup is
+        // best effort.
         let _ = self.nbdkit.kill();
         let _ = self.nbdkit.wait();
         let _ = Command::new("fusermount3")
@@ -173,12 +176,12 @@ impl Drop for Disk {
     }
 }
 
-/// Whether a program has written its process id, which it does when it is ready.
+/// Returns whether a program has written its pid file, which it does when it is ready.
 fn has_pid(file: &Path) -> bool {
     std::fs::metadata(file).is_ok_and(|pid| pid.len() > 0)
 }
 
-/// The file whose presence makes requests fail.
+/// Returns the path of the file whose presence makes requests fail.
 fn flag(path: &Path, at: FailAt) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(match at {

@@ -1,8 +1,8 @@
-//! What the tests with real processes share.
+//! Shared code for the tests that run real processes.
 //!
-//! A [`Scene`] is a small cluster on loopback with the model of what its volumes hold. The tests are in
-//! `tests/`, named after the property that they check; `real/` has the scripts that use other people's
-//! programs, and `test.sh` runs everything.
+//! A [`Scene`] is a small cluster on loopback, with an oracle for the contents of each volume. The
+//! tests are in `tests/`, and are named after the property that they check. `real/` has the scripts
+//! that use third-party programs, and `test.sh` runs everything.
 
 mod build;
 mod checked_io;
@@ -18,6 +18,6 @@ pub use build::{BuildError, PROGRAMS_DIR, build_programs, programs};
 pub use device::Device;
 pub use disk::{Disk, FailAt};
 pub use network::Network;
-pub use reader::read_on;
+pub use reader::read_until;
 pub use rng::{Rng, test_seed};
-pub use scene::{BOUND, MEMORY, MIB, Scene, dropped, roomy, small};
+pub use scene::{BOUND, MEMORY, MIB, Scene, await_disconnect, roomy, small};

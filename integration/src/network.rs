@@ -1,8 +1,8 @@
-//! Hosts on a switch, in network namespaces of their own, whose links can be cut: what is sent over such a link
-//! vanishes without a word, as behind a broken switch.
+//! Hosts in separate network namespaces, connected by a bridge whose links can be cut. A cut link
+//! drops packets silently, like a broken switch.
 //!
-//! It needs a network namespace that nobody else uses, with the right to make more: [`Network::rerun_in_own`] runs a
-//! test again in one, as root or in a user namespace.
+//! The test must run in a private network namespace, with the right to create more.
+//! [`Network::rerun_in_namespaces`] reruns a test in such a namespace, as root or in a user namespace.
 
 use std::net::Ipv4Addr;
 use std::process::{Child, Command, Stdio};
@@ -12,20 +12,20 @@ use tools::cluster::Host;
 
 use crate::{BOUND, PROGRAMS_DIR, programs};
 
-/// Says that this process has a network of its own.
-const OWN: &str = "REPLICATOR_OWN_NETWORK";
+/// The environment variable that is set when this process runs in private namespaces.
+const PRIVATE: &str = "REPLICATOR_OWN_NETWORK";
 
-/// Hosts, and the switch between them.
+/// A set of hosts and the bridge between them.
 #[derive(Debug)]
 pub struct Network {
     holders: Vec<Child>,
 }
 
 impl Network {
-    /// Why there can be none on this machine, if so.
+    /// Returns the missing requirement if this machine cannot provide such a network.
     #[must_use]
     pub fn missing() -> Option<String> {
-        if Self::is_own() {
+        if Self::is_private() {
             return None;
         }
         for (program, option) in [
@@ -34,59 +34,59 @@ impl Network {
             ("unshare", "-V"),
             ("nsenter", "-V"),
         ] {
-            if !quietly(Command::new(program).arg(option)) {
+            if !succeeds(Command::new(program).arg(option)) {
                 return Some(format!("needs {program}"));
             }
         }
         let script = "ip link add br0 type bridge && nft add table bridge probe";
-        let works = quietly(unshare(true).args(["sh", "-c", script]));
+        let works = succeeds(unshare(true).args(["sh", "-c", script]));
         (!works).then(|| "needs network namespaces with bridges and nftables".to_owned())
     }
 
-    /// Why a process in a network of its own can mount no small disk, if so.
+    /// Returns the missing requirement if a test cannot mount a small tmpfs in a private namespace.
     #[must_use]
-    pub fn lacks_mounts() -> Option<String> {
-        if Self::is_own() {
+    pub fn missing_for_mounts() -> Option<String> {
+        if Self::is_private() {
             return None;
         }
         let script = "mount -t tmpfs none /mnt && \
                       dd if=/dev/zero of=/mnt/probe bs=4096 count=1 oflag=direct";
-        let works = quietly(unshare(false).args(["sh", "-c", script]));
+        let works = succeeds(unshare(false).args(["sh", "-c", script]));
         (!works).then(|| "needs mount namespaces, and O_DIRECT on tmpfs (Linux 6.6)".to_owned())
     }
 
-    /// Whether this process is in a network of its own.
+    /// Returns whether this process was started by [`Self::rerun_in_namespaces`].
     #[must_use]
-    pub fn is_own() -> bool {
-        std::env::var_os(OWN).is_some()
+    pub fn is_private() -> bool {
+        std::env::var_os(PRIVATE).is_some()
     }
 
-    /// Runs one test of this very program with mounts of its own, and with a network of its own if that is wanted; whether
-    /// it passed.
+    /// Reruns one test of this program in a private mount namespace, and with `network` also in a
+    /// private network namespace. Returns whether the test passed.
     ///
     /// # Panics
-    /// If it can not be started.
+    /// If `unshare` cannot be started.
     #[must_use]
-    pub fn rerun_in_own(network: bool, test: &str) -> bool {
+    pub fn rerun_in_namespaces(network: bool, test: &str) -> bool {
         let programs = programs().repld.parent().expect("in a directory");
         let this = std::env::current_exe().expect("a test knows its program");
         let status = unshare(network)
             .arg(this)
             .args(["--exact", test])
-            .env(OWN, "1")
+            .env(PRIVATE, "1")
             .env(PROGRAMS_DIR, programs)
             .stdin(Stdio::null())
             .status();
         status.expect("unshare starts").success()
     }
 
-    /// A network of so many hosts.
+    /// Creates a network of `hosts` hosts.
     ///
     /// # Panics
-    /// If it can not be made.
+    /// If the network cannot be set up.
     #[must_use]
     pub fn new(hosts: usize) -> Self {
-        assert!(Self::is_own(), "not in the machine's own network");
+        assert!(Self::is_private(), "not in the machine's own network");
         run(&["ip", "link", "set", "lo", "up"]);
         run(&["ip", "link", "add", "switch", "type", "bridge"]);
         run(&["ip", "link", "set", "switch", "up"]);
@@ -137,21 +137,22 @@ impl Network {
         }
     }
 
-    /// The largest packet that the hosts make, in bytes. The switch loses those above 1500.
+    /// Sets the MTU of all hosts. The bridge still drops packets above 1500 bytes.
     ///
     /// # Panics
-    /// If they can not be told.
-    pub fn packets(&self, bytes: u32) {
+    /// If `ip` fails.
+    pub fn set_mtu(&self, bytes: u32) {
         for holder in &self.holders {
             let mut command = enter(&holder.id().to_string());
-            // As on a real wire, many small ones do not pass as a large one.
+            // Segmentation offload is turned off, so that the bridge sees the packets of a real
+            // wire.
             let set = format!("ip link set eth0 mtu {bytes} gso_max_segs 1");
             command.extend(set.split(' ').map(str::to_owned));
             run(&command.iter().map(String::as_str).collect::<Vec<_>>());
         }
     }
 
-    /// The hosts, for a cluster.
+    /// Returns the hosts, for a cluster's spec.
     #[must_use]
     pub fn hosts(&self) -> Vec<Host> {
         let hosts = self.holders.iter().enumerate();
@@ -163,19 +164,19 @@ impl Network {
             .collect()
     }
 
-    /// What one host sends another one vanishes.
+    /// Drops all packets from `from` to `to`.
     ///
     /// # Panics
-    /// If the switch can not be told.
+    /// If `nft` fails.
     pub fn cut_one_way(&self, from: usize, to: usize) {
         let pair = format!("{{ {} . {} }}", address(from), address(to));
         run(&["nft", "add", "element", "bridge", "links", "cut", &pair]);
     }
 
-    /// What two hosts send each other vanishes.
+    /// Drops all packets between two hosts, in both directions.
     ///
     /// # Panics
-    /// If the switch can not be told.
+    /// If `nft` fails.
     pub fn cut(&self, left: usize, right: usize) {
         self.cut_one_way(left, right);
         self.cut_one_way(right, left);
@@ -184,17 +185,17 @@ impl Network {
     /// Cuts a host off from all others.
     ///
     /// # Panics
-    /// If the switch can not be told.
+    /// If `nft` fails.
     pub fn isolate(&self, host: usize) {
         for other in (0..self.holders.len()).filter(|other| *other != host) {
             self.cut(host, other);
         }
     }
 
-    /// All links work.
+    /// Restores all links.
     ///
     /// # Panics
-    /// If the switch can not be told.
+    /// If `nft` fails.
     pub fn heal(&self) {
         run(&["nft", "flush", "set", "bridge", "links", "cut"]);
     }
@@ -203,7 +204,7 @@ impl Network {
 impl Drop for Network {
     fn drop(&mut self) {
         for holder in &mut self.holders {
-            // The namespaces go with the last process in them.
+            // A namespace is destroyed when its last process exits.
             let _ = holder.kill();
             let _ = holder.wait();
         }
@@ -218,7 +219,7 @@ fn enter(pid: &str) -> Vec<String> {
     vec!["nsenter".into(), format!("--net=/proc/{pid}/ns/net")]
 }
 
-/// The beginning of a command that runs something in namespaces of its own.
+/// Returns an `unshare` command. Append the program to run in the new namespaces.
 fn unshare(network: bool) -> Command {
     let mut command = Command::new("unshare");
     if !nix::unistd::geteuid().is_root() {
@@ -231,7 +232,7 @@ fn unshare(network: bool) -> Command {
     command
 }
 
-fn quietly(command: &mut Command) -> bool {
+fn succeeds(command: &mut Command) -> bool {
     let command = command.stdin(Stdio::null()).stdout(Stdio::null());
     let status = command.stderr(Stdio::null()).status();
     status.is_ok_and(|status| status.success())

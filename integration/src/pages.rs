@@ -11,12 +11,12 @@ use std::path::{Path, PathBuf};
 use clap::Command;
 use clap_complete::Shell;
 
-/// The manual's section of commands for administrators.
+/// The man section for administration commands.
 const SECTION: &str = "8";
-/// What is completed, in these shells.
+/// The shells that get completions.
 const SHELLS: [Shell; 3] = [Shell::Bash, Shell::Zsh, Shell::Fish];
 
-/// The programs' command lines.
+/// Returns the command-line definitions of all programs.
 #[must_use]
 pub fn commands() -> Vec<Command> {
     vec![
@@ -26,7 +26,7 @@ pub fn commands() -> Vec<Command> {
     ]
 }
 
-/// The verbs of a program that its help names, with the name of their page.
+/// Returns the verbs that a program's help lists, each with the name of its man page.
 pub fn verbs(command: &Command) -> impl Iterator<Item = (&Command, String)> {
     let shown = command
         .get_subcommands()
@@ -40,13 +40,13 @@ pub fn verbs(command: &Command) -> impl Iterator<Item = (&Command, String)> {
 /// Writes man pages to `DIR/man` and completions to `DIR/completions/SHELL`, and returns the files.
 ///
 /// # Errors
-/// If something can not be written.
+/// If a file cannot be written.
 pub fn generate(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     let man = dir.join("man").join(format!("man{SECTION}"));
     fs::create_dir_all(&man)?;
     for mut command in commands() {
-        // Options that every verb has are on its page too.
+        // `build` copies the global options to each verb, so that they appear on its page.
         command.build();
         for shell in SHELLS {
             let place = dir.join("completions").join(shell.to_string());

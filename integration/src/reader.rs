@@ -1,16 +1,18 @@
-//! A client that reads all the time, for P5: when was the last read asked for that was answered?
+//! A client that reads continuously, to check that a deposed Primary answers no read (P5).
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use nbd_server::nbd::client::{Client, ClientError, ClientRequest};
 
-/// Reads a block again and again until the connection ends or `over`; when was the last one asked for that was answered? An answer
-/// itself may be late: what it says is true if it was when it was asked for.
+/// Reads one block repeatedly, until the connection ends or `over` is set.
+///
+/// Returns the time at which the last answered read was sent. The time of the reply does not
+/// matter: a late reply is correct if its data was current when the read was sent.
 ///
 /// # Panics
-/// If an answer is an error.
-pub fn read_on(mut client: Client, over: &AtomicBool) -> Instant {
+/// If a reply is an error.
+pub fn read_until(mut client: Client, over: &AtomicBool) -> Instant {
     client.set_idle_timeout(Some(Duration::from_millis(50)));
     let mut last = Instant::now();
     let mut asked = last;

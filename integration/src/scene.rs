@@ -1,4 +1,4 @@
-//! A cluster, its volumes' model, and the steps that most tests are made of.
+//! A test cluster, the oracles of its volumes, and the steps that most tests share.
 
 use std::io::Write;
 use std::process::{Command, Stdio};
@@ -15,19 +15,23 @@ use tools::demo::{scratch_dir, stop_cleanly, stores};
 
 use crate::programs;
 
-/// For everything that takes a second or two on a good day: a test that needs it is wrong, not slow.
+/// The time limit for any wait. Steps normally take a second or two, so reaching the limit means a
+/// bug, not a slow machine.
 pub const BOUND: Duration = Duration::from_secs(60);
 
-/// 2^20.
+/// One mebibyte, in bytes.
 pub const MIB: u64 = 1 << 20;
 
-/// Of the tests of one process. A runner with a process for each test says itself how many clusters share the machine.
+/// Allows one cluster at a time in this process. nextest runs each test in its own process, and
+/// limits the number of clusters in `.config/nextest.toml`.
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
-/// A line of `[policy]`: the least that a node can set aside. It clears all of that when it starts, which is most of what short tests cost.
+/// The `[policy]` line for the smallest allowed memory pool. A node zeroes the whole pool when it
+/// starts, which is most of the cost of a short test.
 pub const MEMORY: &str = "memory = \"64MiB\"\n";
 
-/// Three nodes with small volumes and the smallest journal that is allowed, so that it wraps often.
+/// Returns a spec of three nodes with small volumes. The journal has the smallest allowed size, so
+/// that it wraps often.
 #[must_use]
 pub fn small() -> Spec {
     Spec {
@@ -38,7 +42,7 @@ pub fn small() -> Spec {
     }
 }
 
-/// The same with a journal that reaches back over a node's short absence under load.
+/// Like [`small`], with a journal that covers a node's short absence under load.
 #[must_use]
 pub fn roomy() -> Spec {
     Spec {
@@ -47,24 +51,25 @@ pub fn roomy() -> Spec {
     }
 }
 
-/// A cluster and what its volumes have to hold.
+/// A test cluster and the expected contents of its volumes.
 pub struct Scene {
-    /// The nodes.
+    /// The node processes.
     pub cluster: Cluster,
-    /// The models, in the order of the config.
+    /// The volumes with their oracles, in config order.
     pub volumes: Vec<Arc<Volume>>,
-    /// What was acknowledged and found.
+    /// The counts of acknowledged requests, and all wrong data found so far.
     pub tally: Arc<Tally>,
     _dir: TempDir,
     _alone: MutexGuard<'static, ()>,
 }
 
-/// The streams of clients that a node drops, with their unanswered writes given up.
+/// Waits until the node has disconnected all streams, and returns them. The oracle treats their
+/// unanswered writes as possibly done.
 ///
 /// # Panics
-/// If a stream ended in another way.
+/// If a stream ended in any other way.
 #[must_use]
-pub fn dropped(load: Running) -> Vec<Stream> {
+pub fn await_disconnect(load: Running) -> Vec<Stream> {
     let (streams, ends) = load.collect(BOUND);
     for end in ends {
         assert!(
@@ -76,9 +81,9 @@ pub fn dropped(load: Running) -> Vec<Stream> {
 }
 
 impl Scene {
-    /// Lays a cluster out; formats and starts nothing.
+    /// Writes the config of a cluster. No node is created or started.
     #[must_use]
-    pub fn laid_out(spec: Spec) -> Self {
+    pub fn configured(spec: Spec) -> Self {
         let programs = programs().clone();
         let alone = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
         let dir = scratch_dir(None).unwrap_or_else(|error| panic!("{error}"));
@@ -99,10 +104,10 @@ impl Scene {
         }
     }
 
-    /// A cluster of running Secondaries.
+    /// Creates and starts a cluster. All nodes are Secondary.
     #[must_use]
     pub fn started(spec: Spec) -> Self {
-        let mut scene = Self::laid_out(spec);
+        let mut scene = Self::configured(spec);
         scene
             .cluster
             .create_and_start()
@@ -110,7 +115,7 @@ impl Scene {
         scene
     }
 
-    /// A running cluster whose first node is Primary.
+    /// Creates and starts a cluster, and promotes node 0.
     #[must_use]
     pub fn serving(spec: Spec) -> Self {
         let scene = Self::started(spec);
@@ -118,15 +123,16 @@ impl Scene {
         scene
     }
 
-    /// Promotes a node, however long the old Primary's lease takes.
+    /// Promotes a node, waiting for the old Primary's lease if necessary.
     pub fn promote(&self, node: usize) {
         self.cluster
             .promote(node, BOUND)
             .unwrap_or_else(|error| panic!("{error}"));
     }
 
-    /// A verb of `replctl` that reads a line from stdin, to be sure that it is meant; its exit code and what it complains of.
-    pub fn confirmed(&self, node: usize, verb: &[&str], line: &str) -> (i32, String) {
+    /// Runs a `replctl` verb with `line` on stdin as its confirmation. Returns the exit code and
+    /// stderr.
+    pub fn ctl_with_input(&self, node: usize, verb: &[&str], line: &str) -> (i32, String) {
         let mut child = Command::new(&self.cluster.programs().replctl)
             .arg("--config")
             .arg(self.cluster.config())
@@ -138,7 +144,7 @@ impl Scene {
             .spawn()
             .expect("replctl starts");
         let mut stdin = child.stdin.take().expect("it was asked for");
-        // What is refused for another reason is not waited for.
+        // `replctl` may reject the command and exit before it reads the confirmation.
         match stdin.write_all(line.as_bytes()) {
             Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
                 panic!("replctl does not listen: {error}")
@@ -151,7 +157,7 @@ impl Scene {
         (output.status.code().expect("an exit code"), text)
     }
 
-    /// Opens a volume on a node; nothing may stand still for longer than the bound.
+    /// Connects an NBD client to a volume on a node. The client fails if it is idle for [`BOUND`].
     #[must_use]
     pub fn open(&self, node: usize, volume: &str) -> Client {
         let uri = Uri::unix(volume, self.cluster.nbd_socket(node));
@@ -163,14 +169,16 @@ impl Scene {
             .unwrap_or_else(|error| panic!("{volume} on {}: {error}", self.cluster.name(node)))
     }
 
-    /// Commits, appends of both kinds and reads, as fast as they are answered.
+    /// Returns streams that make a heavy load: database commits, large and small appends, and
+    /// reads.
     #[must_use]
     pub fn busy_streams(&self) -> Vec<Stream> {
-        // Enough to fill any pipeline, and no more than a slow disk digests between two checks.
+        // This rate fills every pipeline, and a slow disk can still keep up between two checks.
         self.streams(Duration::from_millis(10))
     }
 
-    /// The same work at a pace at which a large journal reaches back for half a minute.
+    /// Like [`Self::busy_streams`], but slow enough that the journal of [`roomy`] holds half a
+    /// minute of writes.
     #[must_use]
     pub fn calm_streams(&self) -> Vec<Stream> {
         self.streams(Duration::from_millis(60))
@@ -208,14 +216,14 @@ impl Scene {
         ]
     }
 
-    /// Sets streams to work on a node.
+    /// Starts the streams on a node.
     #[must_use]
-    pub fn work(&self, node: usize, streams: Vec<Stream>) -> Running {
+    pub fn start_load(&self, node: usize, streams: Vec<Stream>) -> Running {
         Running::start(streams, &self.cluster.nbd_socket(node), &self.tally)
             .unwrap_or_else(|error| panic!("{error}"))
     }
 
-    /// Waits until this many more writes were acknowledged.
+    /// Waits until `more` further writes are acknowledged. Panics if a stream ends first.
     pub fn await_writes(&mut self, load: &Running, more: u64) {
         let (tally, enough) = (Arc::clone(&self.tally), self.tally.writes() + more);
         let result = self.cluster.wait("the clients get on", BOUND, |_| {
@@ -234,8 +242,8 @@ impl Scene {
         result.unwrap_or_else(|error| panic!("{error}"));
     }
 
-    /// Lets streams finish what they have in flight; none may have been let down.
-    pub fn finish(&self, load: Running) -> Vec<Stream> {
+    /// Stops the streams after their requests in flight. Panics if any stream failed.
+    pub fn stop_load(&self, load: Running) -> Vec<Stream> {
         let (streams, ends) = load.stop(BOUND);
         for end in ends {
             assert!(
@@ -246,18 +254,21 @@ impl Scene {
         streams
     }
 
-    /// SIGKILL under load; returns the streams when they noticed, with their unanswered writes given up.
-    pub fn kill_under(&mut self, node: usize, load: Running) -> Vec<Stream> {
+    /// Sends SIGKILL to a node under load, and returns the streams as [`await_disconnect`] does.
+    pub fn kill_under_load(&mut self, node: usize, load: Running) -> Vec<Stream> {
         self.cluster
             .kill(node)
             .unwrap_or_else(|error| panic!("{error}"));
-        dropped(load)
+        await_disconnect(load)
     }
 
-    /// Waits until streams are dropped that were served when `writes` were acknowledged: what was in flight then may still be
-    /// answered (a reply can be late; `verify` demands those writes as well), and nothing that came after it.
-    pub fn dropped_since(&self, writes: u64, load: Running) {
-        let streams = dropped(load);
+    /// Waits until the node has disconnected all streams, and checks that it accepted no new write.
+    ///
+    /// `writes` is the number of acknowledged writes when the node had to stop serving. Requests in
+    /// flight at that moment may still get a late reply, and [`Self::verify`] then requires their
+    /// data too.
+    pub fn await_disconnect_since(&self, writes: u64, load: Running) {
+        let streams = await_disconnect(load);
         let in_flight: usize = streams.iter().map(Stream::depth).sum();
         let more = self.tally.writes() - writes;
         assert!(
@@ -266,14 +277,14 @@ impl Scene {
         );
     }
 
-    /// Reads every byte through a node and compares it with the model.
+    /// Reads every byte of every volume through a node, and panics unless the oracle accepts it.
     pub fn verify(&self, node: usize) {
         let result = verify(&self.cluster.nbd_socket(node), &self.volumes, &self.tally);
         result.unwrap_or_else(|error| panic!("{error}"));
         self.expect_no_loss();
     }
 
-    /// Fails with the findings if there are any.
+    /// Panics if any read so far returned wrong data.
     pub fn expect_no_loss(&self) {
         let losses = self.tally.losses();
         let first: Vec<String> = losses
@@ -289,21 +300,21 @@ impl Scene {
         );
     }
 
-    /// Waits until the status of a node is as it should be.
+    /// Waits until the status of a node meets `condition`.
     ///
     /// # Panics
-    /// If that takes too long.
+    /// After [`BOUND`].
     #[track_caller]
     pub fn await_status(&mut self, node: usize, what: &str, condition: impl Fn(&Status) -> bool) {
         let result = self.cluster.wait_status(node, what, BOUND, condition);
         result.unwrap_or_else(|error| panic!("{error}"));
     }
 
-    /// Waits until the log of a node has that. It is written by a thread of its own, so what follows from an event
-    /// may be seen before its line.
+    /// Waits until the log of a node contains `text`. A separate thread writes the log, so a line
+    /// may appear after the effects of its event.
     ///
     /// # Panics
-    /// If that takes too long.
+    /// After [`BOUND`].
     pub fn await_logged(&mut self, node: usize, text: &str) {
         let what = format!("the log of {} says {text:?}", self.cluster.name(node));
         let result = self.cluster.wait(&what, BOUND, |cluster| {
@@ -313,10 +324,11 @@ impl Scene {
         result.unwrap_or_else(|error| panic!("{error}"));
     }
 
-    /// Waits until a Primary says of a peer how it counts: "member", "dropped", "out".
+    /// Waits until the Primary reports the membership of `peer` as `how`: "member", "dropped" or
+    /// "out".
     ///
     /// # Panics
-    /// If that takes too long.
+    /// After [`BOUND`].
     #[track_caller]
     pub fn await_membership(&mut self, primary: usize, peer: usize, how: &str) {
         let name = self.cluster.name(peer).to_owned();
@@ -326,12 +338,12 @@ impl Scene {
         });
     }
 
-    /// Waits until a node says that another one is gone.
+    /// Waits until `node` reports that its connection to `peer` is down.
     ///
     /// # Panics
-    /// If that takes too long.
+    /// After [`BOUND`].
     #[track_caller]
-    pub fn await_gone(&mut self, node: usize, peer: usize) {
+    pub fn await_peer_down(&mut self, node: usize, peer: usize) {
         let name = self.cluster.name(peer).to_owned();
         self.await_status(node, &format!("{name} is gone"), |status| {
             let peer = status.peer(&name);
@@ -339,11 +351,12 @@ impl Scene {
         });
     }
 
-    /// The end of tests in which another node takes over at last: it has everything, whoever is gone comes back, and all are equal.
+    /// Ends a test with a failover. Promotes `primary`, verifies its data, restarts the stopped
+    /// nodes, and compares all stores.
     ///
     /// # Panics
-    /// If that is not so.
-    pub fn ends_with(mut self, primary: usize) {
+    /// If a step fails.
+    pub fn fail_over_and_compare(mut self, primary: usize) {
         self.promote(primary);
         self.verify(primary);
         let others = (0..self.cluster.len()).filter(|&n| n != primary);
@@ -359,25 +372,27 @@ impl Scene {
         self.stop_and_compare(primary);
     }
 
-    /// The end of tests of two nodes: one goes on without the other with these streams, and it counts again when it is back.
+    /// Ends a two-node test. Runs the streams on `primary` alone, restarts `lost`, waits until it
+    /// is a member again, and compares the stores.
     ///
     /// # Panics
-    /// If it does not.
-    pub fn ends_with_both(mut self, primary: usize, lost: usize, streams: Vec<Stream>) {
+    /// If a step fails.
+    pub fn rejoin_and_compare(mut self, primary: usize, lost: usize, streams: Vec<Stream>) {
         self.verify(primary);
-        let load = self.work(primary, streams);
+        let load = self.start_load(primary, streams);
         self.await_writes(&load, 100);
         self.cluster.start(lost).expect("it starts again");
         self.await_membership(primary, lost, "member");
         self.await_writes(&load, 50);
-        self.finish(load);
+        self.stop_load(load);
         self.await_caught_up(lost, primary);
         self.verify(primary);
         self.stop_and_compare(primary);
     }
 
-    /// Waits until a node is connected to `seen_by`, UpToDate, and has everything that was committed there when this was called: under load
-    /// something is always on its way.
+    /// Waits until `seen_by` reports `node` as connected and UpToDate, with every record that was
+    /// committed at the time of the call. Later records are not required, because under load some
+    /// are always in flight.
     pub fn await_caught_up(&mut self, node: usize, seen_by: usize) {
         let name = self.cluster.name(node).to_owned();
         let committed = std::cell::OnceCell::new();
@@ -391,7 +406,8 @@ impl Scene {
         });
     }
 
-    /// The end of most tests: a clean stop of everything, then all stores are equal and as written.
+    /// Ends a test. Stops all nodes cleanly, and checks that all stores are equal and match the
+    /// oracle.
     pub fn stop_and_compare(mut self, primary: usize) {
         stop_cleanly(&mut self.cluster, primary).unwrap_or_else(|error| panic!("{error}"));
         let findings = stores::compare(&self.cluster, &self.volumes, &self.tally);

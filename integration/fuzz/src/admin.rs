@@ -1,11 +1,11 @@
-//! What operators' programs and the daemon say to each other.
+//! Fuzzes the requests and responses on the admin socket.
 
 use nbd_server::admin::{
     LINE_BYTES_MAX, LineBuffer, LineError, Request, Response, Status, changes, read_request,
     to_line,
 };
 
-/// The lines of these bytes if so many come at a time.
+/// Splits `input` into lines, feeding it in chunks of `step` bytes.
 fn lines(input: &[u8], step: usize) -> Result<Vec<Vec<u8>>, LineError> {
     let mut buffer = LineBuffer::default();
     let mut lines = Vec::new();
@@ -19,7 +19,7 @@ fn lines(input: &[u8], step: usize) -> Result<Vec<Vec<u8>>, LineError> {
     Ok(lines)
 }
 
-/// Lines, each a request or an answer.
+/// Parses each line of the input as a request and as a response.
 pub fn check(input: &[u8]) {
     let all = lines(input, 4096);
     assert_eq!(lines(input, 7), all);
@@ -29,7 +29,7 @@ pub fn check(input: &[u8]) {
                 let again = to_line(&request).expect("it came as a line");
                 assert_eq!(read_request(&again).as_ref(), Ok(&request));
             }
-            // Whoever asked is told so, and people can read it.
+            // The error is sent to the client, so it must be readable and fit on a line.
             Err(error) => {
                 crate::assert_readable(&error.message);
                 assert!(to_line(&Response::Error(error)).is_some());
@@ -47,14 +47,15 @@ fn hear(response: &Response) {
     if let Response::Status(status) = response {
         assert_eq!(changes(Some(status), status, ""), []);
         for event in changes(None, status, "") {
-            // Names are those of the config. Whatever else is in a status is shown so that an event is a line.
+            // Names come from the config and are trusted. Control characters in any other field
+            // must be escaped, so that an event stays one line.
             let named = !event.name.contains(char::is_control);
             assert!(!named || !event.to_string().contains(char::is_control));
         }
     }
 }
 
-/// Requests, and answers of each kind.
+/// Returns several requests, and a response of each kind.
 pub fn seeds() -> Vec<Vec<u8>> {
     let peer = "pbx-b".to_owned();
     let requests = [

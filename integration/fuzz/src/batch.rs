@@ -1,4 +1,4 @@
-//! A batch, as it is in the journal and comes from peers.
+//! Fuzzes the batch format, which the journal and the wire share.
 
 use replicator::journal::batch::{
     BATCH_BLOCKS_MAX, Descriptor, Draft, Header, Kind, Place, config_of, crc_of, descriptors,
@@ -14,7 +14,8 @@ fn records(bytes: &[u8], header: &Header) -> Vec<Descriptor> {
         .collect()
 }
 
-/// Writes the header block of a batch with these records, and whatever payload is in the blocks behind.
+/// Writes the header block for `records` into `bytes`. The payload must already be in the following
+/// blocks.
 fn make(records: &[Descriptor], place: &Place, bytes: &mut [u8]) -> Header {
     let mut draft = Draft::default();
     for record in records {
@@ -31,7 +32,8 @@ fn make(records: &[Descriptor], place: &Place, bytes: &mut [u8]) -> Header {
     draft.write_header(place, &mut bytes[..BLOCK_BYTES])
 }
 
-/// Two pieces: the header block and the payload, each zero from where it ends.
+/// Parses a batch. The input has two pieces, the header block and the payload, each padded with
+/// zeroes.
 pub fn check(input: &[u8]) {
     let mut pieces = crate::pieces(input);
     let (Some(head), payload) = (pieces.next(), pieces.next().unwrap_or_default()) else {
@@ -49,7 +51,7 @@ pub fn check(input: &[u8]) {
     bytes[BLOCK_BYTES..][..used].copy_from_slice(&payload[..used]);
     let _ = verify(&bytes);
 
-    // Whatever is read can be written, and says the same then.
+    // A batch that parses must survive a round trip through the encoder.
     let said = records(&bytes, &header);
     let place = Place {
         uuid: header.uuid,
@@ -81,7 +83,7 @@ pub fn check(input: &[u8]) {
     }
 }
 
-/// Every kind of record.
+/// Returns batches with every kind of record.
 pub fn seeds() -> Vec<Vec<u8>> {
     let record = |kind, block, blocks, payload| Descriptor {
         kind,

@@ -1,11 +1,11 @@
-//! The config file.
+//! Fuzzes the config file parser.
 
 use std::path::Path;
 
 use nbd_server::config::{Config, size};
 use nbd_server::nbd::client::{Endpoint, Uri};
 
-/// The bytes of a file.
+/// Parses the input as a config file.
 pub fn check(input: &[u8]) {
     let file = Path::new("pbx.toml");
     let config = match Config::from_bytes(file, input) {
@@ -36,7 +36,7 @@ pub fn check(input: &[u8]) {
     }
 }
 
-/// A small one, and one with every section.
+/// Returns a minimal config, and one with every section.
 pub fn seeds() -> Vec<Vec<u8>> {
     [include_str!("small.toml"), include_str!("full.toml")]
         .map(|text| text.as_bytes().to_vec())

@@ -1,7 +1,7 @@
-//! All disks of a data node, as a start reads them: metadata, journal and checksums.
+//! Fuzzes recovery, which reads a data node's metadata, journal and checksums.
 //!
-//! The first piece of an input changes the superblock of a node that is in use: an offset (2 bytes) and what is there (8 bytes), again
-//! and again. Each piece after that is a batch of the journal.
+//! The first piece of an input is a list of edits to a valid superblock. Each edit has an offset (2
+//! bytes) and a value (8 bytes). Every further piece describes one batch of the journal.
 
 use replicator::journal::batch::{Draft, Kind, Place, write_config, write_volumes};
 use replicator::journal::log::{Log, Tail};
@@ -15,15 +15,15 @@ use replicator::{AckPolicy, OnNoQuorum, ReplicaConfig, WithoutRoom};
 use crate::sums::Disk;
 use crate::superblock;
 
-/// The batch begins another epoch.
+/// Flag: the batch starts a new epoch.
 const NEXT_EPOCH: u8 = 1;
-/// Its last block is not on the disk.
+/// Flag: the batch's last block is missing from the disk.
 const TORN: u8 = 2;
-/// It is of another history.
+/// Flag: the batch belongs to another history.
 const FOREIGN: u8 = 4;
-/// It names another batch before it.
+/// Flag: the batch has the wrong checksum of its predecessor.
 const UNCHAINED: u8 = 8;
-/// Its maker knew that all before it is committed.
+/// Flag: the batch marks all earlier records as committed.
 const COMMITTED: u8 = 16;
 
 fn config() -> ReplicaConfig {
@@ -51,7 +51,7 @@ fn used_node() -> Superblock {
     }
 }
 
-/// Adds the records that three bytes each stand for: kind, first block, blocks.
+/// Adds records to a batch. Each record is three input bytes: kind, first block and length.
 fn fill(draft: &mut Draft, records: &[u8], bytes: &mut Vec<u8>) {
     for &[kind, block, blocks] in records.as_chunks().0 {
         let mut payload = [0; BLOCK_BYTES];
@@ -85,7 +85,7 @@ fn fill(draft: &mut Draft, records: &[u8], bytes: &mut Vec<u8>) {
     }
 }
 
-/// Puts a batch where the one before ended, or some blocks behind that.
+/// Writes the batch that `piece` describes at the journal's tail, or a few blocks after it.
 fn put(piece: &[u8], tail: &mut Tail, superblock: &Superblock, journal: &mut Disk) {
     let &[how, gap, ref records @ ..] = piece else {
         return;
@@ -122,7 +122,7 @@ fn put(piece: &[u8], tail: &mut Tail, superblock: &Superblock, journal: &mut Dis
     };
 }
 
-/// What a start relies on, of a log that it was given.
+/// Checks the invariants of a recovered log that startup relies on.
 fn judge(recovered: Recovered) {
     let scanned = recovered.scanned;
     let mut end = scanned.parts.start;
@@ -142,7 +142,7 @@ fn judge(recovered: Recovered) {
     let _ = log.has_room(1, 1, 0);
 }
 
-/// The disks of a node.
+/// Builds a node's disks from the input, and runs recovery on them.
 pub fn check(input: &[u8]) {
     let mut pieces = crate::pieces(input);
     let mut block = [0; BLOCK_BYTES];
@@ -159,7 +159,7 @@ pub fn check(input: &[u8]) {
     let Ok(Some(superblock)) = Superblock::decode(0, &meta.0[&0]) else {
         return;
     };
-    // The label is the journal's own: a node's disks are its own ones here, and only what they say is not.
+    // Write a matching label, so that recovery accepts the journal and goes on to parse it.
     let mut first = [0; BLOCK_BYTES];
     label::encode(superblock.incarnation, superblock.journal_bytes, &mut first);
     journal.0.insert(0, first);
@@ -173,7 +173,7 @@ pub fn check(input: &[u8]) {
     }
 }
 
-/// A node that was just created, a log, a log with a hole, and one that ends torn.
+/// Returns an empty journal, a valid log, a log with a gap, and a log with a torn end.
 pub fn seeds() -> Vec<Vec<u8>> {
     let epoch = [NEXT_EPOCH, 0, 4, 0, 0];
     let write = [COMMITTED, 0, 0, 1, 2, 3, 40, 2];

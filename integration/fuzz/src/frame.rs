@@ -1,4 +1,4 @@
-//! The frames of a peer.
+//! Fuzzes the frames of the peer protocol.
 
 use replicator::journal::log::TableAt;
 use replicator::meta::config::ConfigAt;
@@ -13,7 +13,7 @@ const BODY_BYTES_AT: usize = 6;
 const BATCH_BLOCKS_AT: usize = 8;
 const BODY_CHECKSUM_AT: usize = 12;
 
-/// Puts length and checksums right.
+/// Corrects the length and the checksums in a frame's header.
 fn seal(bytes: &mut [u8]) {
     let (header, body) = bytes.split_at_mut(FRAME_HEADER_BYTES);
     let body_bytes = u16::try_from(body.len()).unwrap_or(u16::MAX);
@@ -31,7 +31,7 @@ fn read(bytes: &[u8]) -> Option<(Frame, u32)> {
     Some((frame, header.batch_blocks))
 }
 
-/// One frame.
+/// Parses the input as one frame, and checks that it survives a round trip.
 pub fn check(input: &[u8]) {
     read(input);
     if input.len() < FRAME_HEADER_BYTES {
@@ -47,7 +47,8 @@ pub fn check(input: &[u8]) {
     assert_eq!(read(&again[..length]), Some((frame, batch_blocks)));
 }
 
-/// Every kind of which a body of zeroes makes sense, and those with a membership.
+/// Returns every kind of frame that accepts a body of zeroes, and the kinds that carry a
+/// membership.
 pub fn seeds() -> Vec<Vec<u8>> {
     let encoded = |frame: &Frame, batch_blocks| {
         let mut bytes = vec![0; FRAME_BYTES_MAX];

@@ -1,17 +1,18 @@
-//! A client's side of the NBD handshake.
+//! Fuzzes the client's side of the NBD handshake.
 
 use nbd_server::nbd::client::{ClientError, ExportDetails, Handshake, HandshakeEvent};
 use nbd_server::nbd::protocol::PAYLOAD_BYTES_MAX;
 use nbd_server::nbd::{Export, ExportTable, Limits, Session};
 
-/// What a client makes of these bytes if so many come at a time, and how many it takes.
+/// Feeds `input` to a client in chunks of `step` bytes. If the export opens, returns the bytes
+/// consumed and the export's details.
 fn hear(input: &[u8], step: usize) -> Result<Option<(usize, ExportDetails)>, ClientError> {
     let mut handshake = Handshake::new("db")?;
     let mut output = Vec::new();
     let mut taken = 0;
     for piece in input.chunks(step) {
         let (bytes, event) = handshake.handle(piece, &mut output)?;
-        // It sends its flags and one option, whatever comes.
+        // The client sends only its flags and one option, for any input.
         assert!(output.len() < 64);
         taken += bytes;
         match event {
@@ -22,7 +23,8 @@ fn hear(input: &[u8], step: usize) -> Result<Option<(usize, ExportDetails)>, Cli
     Ok(None)
 }
 
-/// A byte that says how the rest is cut, and what a server sends.
+/// Parses a server's handshake. The first byte selects the chunk size, which must not affect the
+/// result.
 pub fn check(input: &[u8]) {
     let Some((&how, input)) = input.split_first() else {
         return;
@@ -43,7 +45,7 @@ pub fn check(input: &[u8]) {
     }
 }
 
-/// What our own server says: one that serves, and one that does not.
+/// Returns our own server's handshake, as Primary and as Secondary.
 pub fn seeds() -> Vec<Vec<u8>> {
     let answers = |serving| {
         let export = Export {

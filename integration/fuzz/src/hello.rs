@@ -1,4 +1,4 @@
-//! The hello of a peer, or its refusal.
+//! Fuzzes a peer's hello, which may carry a refusal.
 
 use replicator::wire::hello::{FEATURE_LEVEL, HELLO_BYTES, Hello, WIRE_VERSION};
 use replicator::wire::numbers::NodeList;
@@ -19,7 +19,7 @@ fn expected() -> Hello {
     }
 }
 
-/// A hello, zero from where the input ends.
+/// Parses the input, padded with zeroes, as a hello.
 pub fn check(input: &[u8]) {
     let mut bytes = [0; HELLO_BYTES];
     let used = input.len().min(HELLO_BYTES);
@@ -41,7 +41,7 @@ pub fn check(input: &[u8]) {
     }
 }
 
-/// A hello and a refusal.
+/// Returns a hello and a refusal.
 pub fn seeds() -> Vec<Vec<u8>> {
     let refusal = expected().refuse("run the same version on all nodes");
     [expected(), refusal]

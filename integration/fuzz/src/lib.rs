@@ -1,7 +1,8 @@
-//! What the fuzzers feed to the project's parsers, and what has to hold whatever that is.
+//! The fuzz targets for the project's parsers, and the invariants that must hold for any input.
 //!
-//! Each module has a target of its name. Its `check` gets the bytes, and its `seeds` are the inputs to begin with, made by the
-//! project's own encoders. A fuzzer does not guess checksums: where a format has some, they are put right before the parser looks.
+//! Each module implements the target of the same name. Its `check` runs one input. Its `seeds`
+//! returns the initial corpus, made with the project's encoders. A fuzzer cannot guess checksums,
+//! so `check` corrects them before it calls the parser.
 
 pub mod admin;
 pub mod batch;
@@ -23,7 +24,7 @@ use replicator::meta::config::{ClusterConfig, Name, Standing};
 use replicator::meta::volumes::{VolumeRecord, Volumes};
 use replicator::types::{BLOCK_BYTES, Incarnation};
 
-/// The target that a module is for.
+/// Defines the fuzz target for a module.
 #[macro_export]
 macro_rules! target {
     ($module:ident) => {
@@ -34,7 +35,7 @@ macro_rules! target {
     };
 }
 
-/// With `SEEDS=DIR` a target writes its seeds there, and ends.
+/// If `SEEDS=DIR` is set, writes the target's seeds to that directory and exits.
 pub fn write_seeds(seeds: fn() -> Vec<Vec<u8>>) {
     let Some(dir) = std::env::var_os("SEEDS") else {
         return;
@@ -46,7 +47,7 @@ pub fn write_seeds(seeds: fn() -> Vec<Vec<u8>>) {
     std::process::exit(0);
 }
 
-/// The pieces of an input, each with its length before it.
+/// Splits an input into pieces. Each piece has a 16-bit length prefix.
 pub fn pieces(input: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut rest = input;
     std::iter::from_fn(move || {
@@ -58,7 +59,7 @@ pub fn pieces(input: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// An input of these pieces.
+/// Builds an input from pieces. This is the inverse of [`pieces`].
 pub fn joined(pieces: &[&[u8]]) -> Vec<u8> {
     let mut input = Vec::new();
     for piece in pieces {
@@ -69,7 +70,7 @@ pub fn joined(pieces: &[&[u8]]) -> Vec<u8> {
     input
 }
 
-/// A block that begins with these bytes, and is zero from there on.
+/// Returns a block that starts with `bytes` and is padded with zeroes.
 pub fn block(bytes: &[u8]) -> [u8; BLOCK_BYTES] {
     let mut block = [0; BLOCK_BYTES];
     let used = bytes.len().min(BLOCK_BYTES);
@@ -77,20 +78,20 @@ pub fn block(bytes: &[u8]) -> [u8; BLOCK_BYTES] {
     block
 }
 
-/// What [`block`] makes this block of.
+/// Strips the trailing zeroes from a block. This is the inverse of [`block`].
 pub fn without_zeroes(block: &[u8]) -> &[u8] {
     let used = block.iter().rposition(|&byte| byte != 0);
     &block[..used.map_or(0, |last| last + 1)]
 }
 
-/// Puts a checksum right that is taken with its own four bytes, from `at` on, as zeroes.
+/// Stores the CRC of `bytes` at offset `at`. The checksum field counts as zeroes in the CRC.
 pub fn seal(bytes: &mut [u8], at: usize) {
     bytes[at..at + 4].fill(0);
     let checksum = crc32fast::hash(bytes);
     bytes[at..at + 4].copy_from_slice(&checksum.to_le_bytes());
 }
 
-/// What people are to read has to be one line, without anything that a terminal would obey.
+/// Checks that a message for users is a single line without control characters.
 pub fn assert_readable(text: &str) {
     assert!(!text.contains(char::is_control), "{text:?}");
 }
@@ -99,7 +100,7 @@ fn name(text: &str) -> Name {
     Name::from(text).expect("a short name")
 }
 
-/// The membership of a resource with two nodes.
+/// Returns the membership of a two-node resource.
 fn membership() -> ClusterConfig {
     let node = |text, incarnation| Standing::full(name(text), Incarnation(incarnation), true);
     ClusterConfig {
@@ -109,7 +110,7 @@ fn membership() -> ClusterConfig {
     }
 }
 
-/// Its volumes.
+/// Returns the volumes of that resource.
 fn volumes() -> Volumes {
     let volume = |text, blocks: u64| VolumeRecord {
         name: name(text),

@@ -1,4 +1,4 @@
-//! A server's side of the NBD handshake, and what the client sends after it.
+//! Fuzzes the server's side of the NBD handshake, and the requests that follow it.
 
 use nbd_server::nbd::protocol::{
     CommandFlags, Cookie, EXPORT_NAME_ZEROES_BYTES, OPTION_MAGIC, OPTION_REPLY_MAGIC,
@@ -10,7 +10,7 @@ use nbd_server::nbd::{Export, ExportTable, Limits, NegotiationEvent, Session};
 
 use crate::requests;
 
-/// No answer to one option is longer, with these exports.
+/// An upper bound on the size of the replies to one option, with these exports.
 const ANSWER_BYTES_MAX: usize = 512;
 
 const SIZES: [u64; 2] = [1 << 20, 8 << 30];
@@ -28,11 +28,11 @@ fn exports() -> ExportTable {
     table
 }
 
-/// The length of the first answer, which has to be a whole one.
+/// Returns the length of the first reply in `answers`, which must be complete.
 fn answer_bytes(answers: &[u8]) -> usize {
     let header = size_of::<OptionReplyHeader>();
     if !answers.starts_with(&OPTION_REPLY_MAGIC.to_be_bytes()) {
-        // That to EXPORT_NAME, with its zeroes or without.
+        // The reply to EXPORT_NAME has no magic, and its zero padding is optional.
         let bytes = size_of::<ExportNameReply>();
         assert!([bytes, bytes + EXPORT_NAME_ZEROES_BYTES].contains(&answers.len()));
         return answers.len();
@@ -41,7 +41,8 @@ fn answer_bytes(answers: &[u8]) -> usize {
     header + u32::from_be_bytes(bytes) as usize
 }
 
-/// What a server says to these bytes if so many come at a time, what it makes of them in the end, and of the requests behind.
+/// Feeds `input` to a server in chunks of `step` bytes. Returns the server's output, its
+/// negotiation events, and the parsed requests as text.
 fn serve(tls: bool, input: &[u8], step: usize) -> (Vec<u8>, Vec<NegotiationEvent>, String) {
     let new = if tls {
         Session::requiring_tls
@@ -77,7 +78,7 @@ fn serve(tls: bool, input: &[u8], step: usize) -> (Vec<u8>, Vec<NegotiationEvent
             _ => events.push(event),
         }
         match event {
-            // What came with it does not count.
+            // Plaintext that follows STARTTLS is discarded.
             NegotiationEvent::StartTls => return (output, events, String::new()),
             NegotiationEvent::Transmission { export } => {
                 let heard = requests::serve(&mut session, SIZES[export.0], &input[taken..], step);
@@ -88,7 +89,7 @@ fn serve(tls: bool, input: &[u8], step: usize) -> (Vec<u8>, Vec<NegotiationEvent
     }
 }
 
-/// A byte, and what a client sends. The byte says whether TLS is required, and how the rest is cut.
+/// Parses a client's handshake. The first byte selects whether TLS is required, and the chunk size.
 pub fn check(input: &[u8]) {
     let Some((&how, input)) = input.split_first() else {
         return;
@@ -98,7 +99,7 @@ pub fn check(input: &[u8]) {
     assert_eq!(serve(tls, input, 1 + usize::from(how >> 1)), whole);
 }
 
-/// Each option, with what it needs before it.
+/// Returns every option, each after the options that it depends on.
 pub fn seeds() -> Vec<Vec<u8>> {
     let option = |code: u32, data: &[u8]| {
         let bytes = u32::try_from(data.len()).expect("short data");

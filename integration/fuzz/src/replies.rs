@@ -1,10 +1,10 @@
-//! The replies of an NBD server, as a client reads them.
+//! Fuzzes the client's parser for NBD replies.
 
 use nbd_server::nbd::client::{ClientError, ClientRequest, Completion, Pipeline};
 use nbd_server::nbd::protocol::{Cookie, NbdError};
 use nbd_server::nbd::simple_reply;
 
-/// What is in flight; the cookies count from 0.
+/// The requests in flight. A request's cookie is its index.
 const REQUESTS: [ClientRequest<'static>; 5] = [
     ClientRequest::Read { offset: 0, len: 4 },
     ClientRequest::Flush,
@@ -24,7 +24,8 @@ const REQUESTS: [ClientRequest<'static>; 5] = [
     },
 ];
 
-/// What a client makes of these bytes if so many come at a time.
+/// Feeds `input` to a client in chunks of `step` bytes. Returns the completions and the first
+/// error.
 fn hear(input: &[u8], step: usize) -> (Vec<Completion>, Option<ClientError>) {
     let mut pipeline = Pipeline::new();
     for request in &REQUESTS {
@@ -48,7 +49,8 @@ fn hear(input: &[u8], step: usize) -> (Vec<Completion>, Option<ClientError>) {
     (completions, None)
 }
 
-/// A byte that says how the rest is cut, and what a server sends.
+/// Parses a server's replies. The first byte selects the chunk size, which must not affect the
+/// result.
 pub fn check(input: &[u8]) {
     let Some((&how, input)) = input.split_first() else {
         return;
@@ -65,7 +67,7 @@ pub fn check(input: &[u8]) {
     }
 }
 
-/// All answers, in another order, and an error.
+/// Returns replies to all requests, out of order, and an error reply.
 pub fn seeds() -> Vec<Vec<u8>> {
     let good = |cookie| simple_reply(Cookie(cookie), Ok(()));
     let all = [

@@ -1,4 +1,4 @@
-//! The requests of an NBD client.
+//! Fuzzes the server's parser for NBD requests.
 
 use nbd_server::nbd::protocol::{CommandFlags, Cookie, PAYLOAD_BYTES_MAX, UNFRAGMENTED_BYTES_MAX};
 use nbd_server::nbd::wire::{extended_request, request};
@@ -6,7 +6,8 @@ use nbd_server::nbd::{ExportIndex, Headers, Limits, Op, Session, Terms, Transmis
 
 const SIZE_BYTES: u64 = 8192;
 
-/// What a session makes of these bytes if so many come at a time; the payloads of writes are taken out.
+/// Feeds `input` to a session in chunks of `step` bytes, and returns its events. Write payloads are
+/// skipped.
 pub fn serve(
     session: &mut Session,
     size_bytes: u64,
@@ -42,7 +43,8 @@ pub fn serve(
     events
 }
 
-/// What is accepted lies within the export, and is of a length that can be served. Returns how many bytes follow it.
+/// Checks that an accepted request is within the export and within the length limits. Returns the
+/// size of its payload.
 fn judge(op: Op, size_bytes: u64, terms: Terms) -> usize {
     let (offset, len) = match op {
         Op::Flush => return 0,
@@ -77,7 +79,7 @@ fn judge(op: Op, size_bytes: u64, terms: Terms) -> usize {
     }
 }
 
-/// A byte, and what a client sends. The byte says what was agreed on, and how the rest is cut.
+/// Parses a client's requests. The first byte selects the negotiated terms and the chunk size.
 pub fn check(input: &[u8]) {
     let Some((&how, input)) = input.split_first() else {
         return;
@@ -99,7 +101,7 @@ pub fn check(input: &[u8]) {
     assert_eq!(heard(1 + usize::from(how >> 4)), heard(input.len()));
 }
 
-/// Every command, and a write that is refused.
+/// Returns every command, and writes that the server rejects.
 pub fn seeds() -> Vec<Vec<u8>> {
     let send = |command, offset, len| {
         request(

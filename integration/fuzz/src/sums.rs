@@ -1,4 +1,4 @@
-//! The pages of the table of checksums.
+//! Fuzzes the pages of the checksum table.
 
 use std::collections::BTreeMap;
 
@@ -11,13 +11,14 @@ use replicator::types::*;
 
 const CHECKSUM_AT: usize = 12;
 
-/// The volumes' sizes: some end within a group, one is a hole, and one has two pages.
+/// The sizes of the volumes. Some end inside a group, one slot is empty, and one volume has two
+/// pages.
 const SIZES: [u64; 6] = {
     let (small, large) = (20 * BLOCK_BYTES_U64, 900 * BLOCK_BYTES_U64);
     [small, large, 0, small, small, small]
 };
 
-/// A disk with some blocks; the others are zero.
+/// A sparse disk. Blocks that are not in the map read as zeroes.
 #[derive(Default)]
 pub struct Disk(pub BTreeMap<u64, [u8; BLOCK_BYTES]>);
 
@@ -38,7 +39,7 @@ fn load(table: Table, disk: &mut Disk) -> (SumTable, u32) {
     (loaded, found.whole)
 }
 
-/// Writes all of a table that is not on a disk yet.
+/// Writes all dirty pages of a table to `disk`.
 fn write(table: &mut SumTable, disk: &mut Disk) {
     let mut block = [0; BLOCK_BYTES];
     while let Some(offset) = table.take_dirty(&mut block) {
@@ -46,7 +47,8 @@ fn write(table: &mut SumTable, disk: &mut Disk) {
     }
 }
 
-/// Pages, each with a byte before it that says where it is: slot (1 bit), table (1 bit), page (1 bit), volume.
+/// Loads a table from the input's pieces. Each piece is a page, preceded by one byte for its
+/// location: slot (1 bit), table (1 bit), page (1 bit) and volume.
 pub fn check(input: &[u8]) {
     let mut disk = Disk::default();
     for piece in crate::pieces(input) {
@@ -64,7 +66,7 @@ pub fn check(input: &[u8]) {
         let (mut loaded, _) = load(table, &mut disk);
         loaded.outnumber(loaded.written());
         loaded.doubt(Seq(9));
-        // What was read can be written, and says the same then.
+        // A table that loads must survive a round trip through the encoder.
         let mut again = Disk::default();
         write(&mut loaded, &mut again);
         let (read, whole) = load(table, &mut again);
@@ -84,7 +86,7 @@ pub fn check(input: &[u8]) {
     }
 }
 
-/// A page in its first version, and one in two.
+/// Returns a page with one version, and a page with two.
 pub fn seeds() -> Vec<Vec<u8>> {
     let mut table = SumTable::new(Table::Stores, SIZES.into_iter());
     let mut disk = Disk::default();

@@ -1,4 +1,4 @@
-//! The superblock and its copies.
+//! Fuzzes the superblock and the choice among its copies.
 
 use replicator::journal::log::Tail;
 use replicator::journal::scan::ring_blocks;
@@ -7,12 +7,12 @@ use replicator::meta::label::{FormatParams, JOURNAL_BYTES_MIN, format_node};
 use replicator::meta::superblock::{COPIES, Fork, Resync, Superblock, choose};
 use replicator::types::*;
 
-/// Where a block says which copy it is.
+/// The offset of the copy number in a superblock.
 pub const COPY_AT: usize = 10;
-/// Where its checksum is.
+/// The offset of the checksum in a superblock.
 pub const CHECKSUM_AT: usize = 12;
 
-/// The four copies of what a block says.
+/// Returns four copies of `block`, each with its copy number and a valid checksum.
 pub fn copies(block: [u8; BLOCK_BYTES]) -> [[u8; BLOCK_BYTES]; COPIES] {
     let mut copies = [block; COPIES];
     for (block, copy) in copies.iter_mut().zip(0..) {
@@ -22,7 +22,7 @@ pub fn copies(block: [u8; BLOCK_BYTES]) -> [[u8; BLOCK_BYTES]; COPIES] {
     copies
 }
 
-/// A superblock, zero from where the input ends.
+/// Parses the input, padded with zeroes, as a superblock.
 pub fn check(input: &[u8]) {
     let mut copies = copies(crate::block(input));
     let Ok(chosen) = choose(&copies) else {
@@ -31,7 +31,7 @@ pub fn check(input: &[u8]) {
     assert!(chosen.whole);
     let said = chosen.superblock;
 
-    // What a start does with it, and the next write.
+    // Use the superblock as startup and the next write would.
     if said.journal_bytes > 0 {
         assert!(ring_blocks(said.journal_bytes) > u64::from(said.applied.blocks));
     }
@@ -43,7 +43,7 @@ pub fn check(input: &[u8]) {
         version: said.version + 1,
         ..said.clone()
     };
-    // Two copies of it make it the one that counts, and one does not.
+    // A new version takes effect with two copies, and not with one.
     next.encode(1, &mut copies[1]);
     let one = choose(&copies).expect("three copies are as they were");
     assert_eq!((one.superblock, one.whole), (said, false));
@@ -52,7 +52,7 @@ pub fn check(input: &[u8]) {
     assert_eq!((two.superblock, two.order), (next, [0, 2, 1, 3]));
 }
 
-/// A new node's.
+/// Returns the superblock of a new node.
 pub fn new_node() -> Superblock {
     let (meta, _) = format_node(&FormatParams {
         resource: crate::name("pbx"),
@@ -67,7 +67,7 @@ pub fn new_node() -> Superblock {
         .expect("it was just made")
 }
 
-/// One of a new node, and one that has everything.
+/// Returns the superblock of a new node, and one with its optional fields set.
 pub fn seeds() -> Vec<Vec<u8>> {
     let new = new_node();
     let id = |seq| RecordId {

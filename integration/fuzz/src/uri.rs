@@ -1,8 +1,8 @@
-//! The address of an export.
+//! Fuzzes the parser for NBD URIs.
 
 use nbd_server::nbd::client::Uri;
 
-/// An address.
+/// Parses the input as a URI, and checks that it survives a round trip.
 pub fn check(input: &[u8]) {
     let Ok(text) = std::str::from_utf8(input) else {
         return;
@@ -13,7 +13,7 @@ pub fn check(input: &[u8]) {
     }
 }
 
-/// One of each kind.
+/// Returns a URI of each kind.
 pub fn seeds() -> Vec<Vec<u8>> {
     let uris = [
         Uri::unix("db", "/run/replicator/pbx 1/nbd.sock"),

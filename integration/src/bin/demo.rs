@@ -1,4 +1,4 @@
-//! `cargo demo`: builds what the demo needs in release mode and becomes `replctl demo`.
+//! `cargo demo`: builds the programs in release mode and executes `replctl demo`.
 
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};

@@ -1,4 +1,4 @@
-//! A config file that is changed while the nodes run.
+//! Changes to the config file while the nodes run.
 
 use std::fs;
 use std::net::TcpListener;
@@ -9,10 +9,10 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tools::cluster::{Spec, exit};
 
+use crate::add_node::without;
 use crate::fencing::fence;
-use crate::newcomer::without;
 
-/// What a node says of its file: exit code, and what it printed.
+/// Runs `replctl adjust` on a node. Returns the exit code and all output.
 fn adjust(scene: &Scene, node: usize, options: &[&str]) -> (i32, String) {
     let verb = [&["adjust"], options].concat();
     let done = scene.cluster.ctl(node, &verb, BOUND).expect("it answers");
@@ -27,9 +27,9 @@ fn edit(scene: &Scene, from: &str, to: &str) {
 }
 
 #[test]
-fn sighup_has_a_node_take_up_the_file_and_go_on() {
+fn sighup_reloads_the_config_under_load() {
     let mut scene = Scene::serving(small());
-    let load = scene.work(0, scene.calm_streams());
+    let load = scene.start_load(0, scene.calm_streams());
     let mut file = fs::read_to_string(scene.cluster.config()).expect("readable");
     // The last table is [policy].
     file += "lease_ms = 1500\n";
@@ -39,18 +39,18 @@ fn sighup_has_a_node_take_up_the_file_and_go_on() {
     kill(pid, Signal::SIGHUP).expect("it is ours");
     let taken_up = scene.cluster.wait("it is taken up", BOUND, |cluster| {
         let log = cluster.log(0);
-        let said = log.contains("reloaded the config file: changed: lease_ms");
-        Ok(if said { Ok(()) } else { Err(log) })
+        let message = log.contains("reloaded the config file: changed: lease_ms");
+        Ok(if message { Ok(()) } else { Err(log) })
     });
     taken_up.expect("it is");
     scene.await_writes(&load, 50);
-    scene.finish(load);
+    scene.stop_load(load);
     scene.stop_and_compare(0);
 }
 
 #[test]
 fn sighup_while_a_node_starts_waits_until_it_runs() {
-    let mut scene = Scene::laid_out(small());
+    let mut scene = Scene::configured(small());
     scene.cluster.create(0).expect("created");
     let lock = fs::File::open(scene.cluster.data_dir(0).join("lock")).expect("it is there");
     lock.lock_shared().expect("nobody has it");
@@ -72,14 +72,14 @@ fn sighup_while_a_node_starts_waits_until_it_runs() {
     let taken_up = scene.cluster.wait("it is taken up", BOUND, |cluster| {
         cluster.ensure_running(0)?;
         let log = cluster.log(0);
-        let said = log.contains("reloaded the config file: changed: lease_ms");
-        Ok(if said { Ok(()) } else { Err(log) })
+        let message = log.contains("reloaded the config file: changed: lease_ms");
+        Ok(if message { Ok(()) } else { Err(log) })
     });
     taken_up.expect("it is");
 }
 
 #[test]
-fn a_node_is_found_where_it_runs_until_a_new_run_dir_counts() {
+fn a_new_run_dir_takes_effect_only_after_a_restart() {
     let mut scene = Scene::serving(small());
     let former = scene.cluster.nbd_socket(0);
     let former = former.parent().expect("run_dir").display().to_string();
@@ -90,8 +90,8 @@ fn a_node_is_found_where_it_runs_until_a_new_run_dir_counts() {
     assert_eq!(adjust(&scene, 0, &[]), restart);
     let status = scene.cluster.status(0).expect("it answers");
     assert_eq!(status.role, "Primary");
-    let (code, said) = fence(&scene, 0, &["fence", "pbx-b"]);
-    assert_eq!(code, 0, "{said}");
+    let (code, message) = fence(&scene, 0, &["fence", "pbx-b"]);
+    assert_eq!(code, 0, "{message}");
 
     scene.cluster.terminate(0).expect("it ends");
     scene.cluster.start(0).expect("it starts, and answers");
@@ -102,17 +102,20 @@ fn a_node_is_found_where_it_runs_until_a_new_run_dir_counts() {
 #[test]
 fn settings_addresses_and_volumes_change_while_clients_write() {
     let mut scene = Scene::serving(small());
-    let load = scene.work(0, scene.calm_streams());
+    let load = scene.start_load(0, scene.calm_streams());
     scene.await_writes(&load, 50);
     let all = fs::read_to_string(scene.cluster.config()).expect("readable");
 
-    // The last table is [policy]. A mistake changes nothing, whatever else is new.
+    // The last table is [policy]. One invalid value must block all changes in the file.
     let text = format!("{all}ack = \"all\"\nlease_ms = \"soon\"\n");
     fs::write(scene.cluster.config(), text).expect("written");
-    let (code, said) = adjust(&scene, 0, &[]);
-    assert!(code == exit::USAGE && said.contains("lease_ms"), "{said}");
+    let (code, message) = adjust(&scene, 0, &[]);
+    assert!(
+        code == exit::USAGE && message.contains("lease_ms"),
+        "{message}"
+    );
 
-    // Another address for node 2, another lease, metrics, and a volume.
+    // Change the address of node 2 and the lease, and add metrics and a volume.
     let address = {
         let text = all.split("[[node]]").nth(3).expect("three nodes");
         let from = text.find("address = \"").expect("one") + 11;
@@ -127,22 +130,22 @@ fn settings_addresses_and_volumes_change_while_clients_write() {
     edit(&scene, MEMORY, "memory = \"128MiB\"\n");
     edit(&scene, &address, &free);
     let changed = format!("pbx-c has the address {free}\nchanged: [metrics]\nchanged: lease_ms\n");
-    let (code, said) = adjust(&scene, 0, &["--dry-run"]);
+    let (code, message) = adjust(&scene, 0, &["--dry-run"]);
     let expected = format!(
         "would change: {}would change: volume logs is new\nby a restart of repld: memory\n",
         changed.replace("changed:", "would change:")
     );
-    assert_eq!((code, said), (exit::DONE, expected));
+    assert_eq!((code, message), (exit::DONE, expected));
     for node in [2, 1] {
-        let (code, said) = adjust(&scene, node, &[]);
+        let (code, message) = adjust(&scene, node, &[]);
         let left = "left to do: volume logs is new: once all nodes have the file, run replctl adjust on the Primary, pbx-a\n";
         let expected = format!("changed: {changed}by a restart of repld: memory\n{left}");
-        assert_eq!((code, said), (exit::DONE, expected));
+        assert_eq!((code, message), (exit::DONE, expected));
     }
-    let (code, said) = adjust(&scene, 0, &[]);
+    let (code, message) = adjust(&scene, 0, &[]);
     let expected =
         format!("changed: {changed}changed: volume logs is new\nby a restart of repld: memory\n");
-    assert_eq!((code, said), (exit::DONE, expected));
+    assert_eq!((code, message), (exit::DONE, expected));
     assert_eq!(
         adjust(&scene, 0, &[]),
         (exit::DONE, "by a restart of repld: memory\n".to_owned())
@@ -151,7 +154,7 @@ fn settings_addresses_and_volumes_change_while_clients_write() {
         assert!(metrics.join(name).exists());
     }
 
-    // Who looks for node 2 from now on finds it at its new address.
+    // A restarted peer must find node 2 at its new address.
     scene.cluster.kill(1).expect("killed");
     scene.cluster.start(1).expect("it starts");
     scene.await_status(1, "pbx-c is connected", |status| {
@@ -159,17 +162,17 @@ fn settings_addresses_and_volumes_change_while_clients_write() {
         peer.is_some_and(|p| p.connection.as_deref() == Some("Connected"))
     });
     scene.await_writes(&load, 50);
-    scene.finish(load);
+    scene.stop_load(load);
     drop(scene.open(0, "logs"));
-    // With the longer lease nobody is promoted too early, and somebody is in the end.
+    // Failover still works with the longer lease.
     scene.cluster.kill(0).expect("killed");
-    scene.ends_with(2);
+    scene.fail_over_and_compare(2);
 }
 
 #[test]
 fn a_host_gets_another_name_and_keeps_its_stores() {
     let names = ["pbx-a", "pbx-b", "pbx-c", "pbx-x"];
-    let mut scene = Scene::laid_out(Spec {
+    let mut scene = Scene::configured(Spec {
         nodes: names.map(String::from).to_vec(),
         ..small()
     });
@@ -180,7 +183,7 @@ fn a_host_gets_another_name_and_keeps_its_stores() {
         scene.cluster.start(node).expect("it starts");
     }
     scene.promote(0);
-    let load = scene.work(0, scene.calm_streams());
+    let load = scene.start_load(0, scene.calm_streams());
     scene.await_writes(&load, 100);
     scene.cluster.terminate(2).expect("it ends");
 
@@ -189,7 +192,7 @@ fn a_host_gets_another_name_and_keeps_its_stores() {
         let changed = "changed: pbx-c is gone\nchanged: pbx-x is new\n";
         assert_eq!(adjust(&scene, node, &[]), (exit::DONE, changed.to_owned()));
     }
-    // Its data_dir is the same under either name.
+    // The renamed host keeps its data directory.
     let data_dir = scene.cluster.data_dir(3).to_owned();
     fs::create_dir_all(data_dir.parent().expect("one")).expect("made");
     fs::rename(scene.cluster.data_dir(2), &data_dir).expect("moved");
@@ -209,11 +212,11 @@ fn a_host_gets_another_name_and_keeps_its_stores() {
         status.peer("pbx-c").is_none()
             && peer.is_some_and(|p| p.connection.as_deref() == Some("Connected"))
     });
-    let answer = scene.confirmed(0, &["replace", "pbx-x"], "pbx-x\n");
+    let answer = scene.ctl_with_input(0, &["replace", "pbx-x"], "pbx-x\n");
     assert_eq!(answer, (exit::DONE, String::new()));
     scene.await_caught_up(3, 0);
     scene.await_writes(&load, 50);
-    drop(scene.kill_under(0, load));
+    drop(scene.kill_under_load(0, load));
     scene.promote(3);
     scene.verify(3);
     scene.expect_no_loss();

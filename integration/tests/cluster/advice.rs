@@ -17,7 +17,7 @@ fn replctl(scene: &Scene, verb: &[&str]) -> Command {
 }
 
 #[test]
-fn the_store_of_a_renamed_volume_is_named_as_that_of_the_old_one() {
+fn errors_for_a_renamed_volume_name_the_old_volume_and_advise_no_wipe() {
     let mut scene = Scene::serving(small());
     let path = scene.cluster.config().to_owned();
     let config = fs::read_to_string(&path).expect("read");
@@ -30,10 +30,10 @@ fn the_store_of_a_renamed_volume_is_named_as_that_of_the_old_one() {
         (0, &["adjust"], exit::FAILED),
         (0, &["add-volume", "database"], exit::FAILED),
     ] {
-        let said = scene.cluster.ctl(node, verb, BOUND).expect("it runs");
-        let text = format!("{} {}", said.stdout, said.stderr);
+        let message = scene.cluster.ctl(node, verb, BOUND).expect("it runs");
+        let text = format!("{} {}", message.stdout, message.stderr);
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
-        assert_eq!(said.code, code, "{text}");
+        assert_eq!(message.code, code, "{text}");
         assert!(text.contains("is the store of volume db"), "{text}");
         assert!(!text.contains("wipe"), "{text}");
     }
@@ -41,8 +41,8 @@ fn the_store_of_a_renamed_volume_is_named_as_that_of_the_old_one() {
     scene.cluster.kill(0).expect("killed");
     let store = scene.cluster.store(0, "db");
     fs::rename(&store, store.with_extension("elsewhere")).expect("moved");
-    let said = scene.cluster.ctl(0, &["check"], BOUND).expect("it runs");
-    let text = said.stdout;
+    let message = scene.cluster.ctl(0, &["check"], BOUND).expect("it runs");
+    let text = message.stdout;
     assert!(text.contains("cannot be renamed"), "{text}");
     assert!(
         !text.contains("wipe") && !text.contains("empty store"),
@@ -52,7 +52,7 @@ fn the_store_of_a_renamed_volume_is_named_as_that_of_the_old_one() {
 
 #[test]
 fn renaming_a_volume_with_a_store_of_its_own_is_refused_with_the_old_name() {
-    let mut scene = Scene::laid_out(small());
+    let mut scene = Scene::configured(small());
     let path = scene.cluster.config().to_owned();
     let store = format!("store = \"{}/%n.disk\"", scene.cluster.dir().display());
     let config = fs::read_to_string(&path).expect("read");
@@ -60,16 +60,16 @@ fn renaming_a_volume_with_a_store_of_its_own_is_refused_with_the_old_name() {
     fs::write(&path, named("db")).expect("written");
     scene.cluster.create_and_start().expect("started");
     fs::write(&path, named("database")).expect("written");
-    let said = scene.cluster.ctl(0, &["adjust"], BOUND).expect("it runs");
-    assert_eq!(said.code, exit::USAGE, "{}", said.stderr);
+    let message = scene.cluster.ctl(0, &["adjust"], BOUND).expect("it runs");
+    assert_eq!(message.code, exit::USAGE, "{}", message.stderr);
     for words in ["is the store of volume db", "cannot be renamed"] {
-        assert!(said.stderr.contains(words), "{}", said.stderr);
+        assert!(message.stderr.contains(words), "{}", message.stderr);
     }
 }
 
 #[test]
 fn a_file_that_check_may_not_read_is_not_called_damaged() {
-    let scene = Scene::laid_out(small());
+    let scene = Scene::configured(small());
     scene.cluster.create(0).expect("created");
     let mode = |path: &std::path::Path, mode| {
         fs::set_permissions(path, fs::Permissions::from_mode(mode)).expect("changed");
@@ -82,17 +82,18 @@ fn a_file_that_check_may_not_read_is_not_called_damaged() {
     for hidden in [dir.join("meta"), dir.join("db.img"), dir.to_owned()] {
         files().for_each(|file| mode(&file.path(), 0o666));
         mode(&hidden, 0);
-        // Root ignores modes. The program may lie where another user cannot reach it by its path.
+        // Root ignores file modes, so `check` runs as another user. That user may not be able to
+        // reach the program's path, so the program is executed through its open descriptor.
         let program = File::open(&scene.cluster.programs().replctl).expect("opened");
         let mut check = Command::new("/proc/self/fd/0");
         check.args(replctl(&scene, &["check"]).get_args());
         if nix::unistd::geteuid().is_root() {
             check.uid(65_534).gid(65_534);
         }
-        let said = check.stdin(program).output().expect("it runs");
+        let message = check.stdin(program).output().expect("it runs");
         mode(&hidden, 0o777);
-        let text = String::from_utf8_lossy(&said.stdout);
-        assert!(text.contains("[unreadable]"), "{said:?}");
+        let text = String::from_utf8_lossy(&message.stdout);
+        assert!(text.contains("[unreadable]"), "{message:?}");
         for wrong in [
             "damaged-meta",
             "bad-file",
@@ -107,7 +108,7 @@ fn a_file_that_check_may_not_read_is_not_called_damaged() {
 
 #[test]
 fn on_a_terminal_a_wipe_needs_the_name_of_the_node() {
-    let scene = Scene::laid_out(small());
+    let scene = Scene::configured(small());
     scene.cluster.create(0).expect("created");
     let meta = || fs::read(scene.cluster.data_dir(0).join("meta")).expect("read");
     let before = meta();
@@ -128,7 +129,7 @@ fn on_a_terminal_a_wipe_needs_the_name_of_the_node() {
 
 #[test]
 fn an_outdated_drbd_image_is_adopted_only_on_request() {
-    let scene = Scene::laid_out(small());
+    let scene = Scene::configured(small());
     fs::create_dir_all(scene.cluster.data_dir(0)).expect("made");
     let image = File::create(scene.cluster.store(0, "db")).expect("made");
     // The last block has the flags MDF_CONSISTENT and MDF_AL_CLEAN, and the magic of format 09.

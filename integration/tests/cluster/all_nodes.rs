@@ -1,4 +1,4 @@
-//! `replctl status --all`: what all nodes say, asked from any of them.
+//! `replctl status --all` shows the status of all nodes, from any host.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
@@ -9,7 +9,7 @@ use serde_json::Value;
 use tools::cluster::exit;
 
 #[test]
-fn any_host_sees_all_nodes_also_without_a_daemon_of_its_own() {
+fn status_all_works_on_any_host_even_without_a_local_daemon() {
     let mut scene = Scene::serving(small());
     scene.await_status(0, "all are well", |status| status.health == "ok");
     let ask = |scene: &Scene, verb: &[&str]| scene.cluster.ctl(2, verb, BOUND).expect("it runs");
@@ -21,7 +21,7 @@ fn any_host_sees_all_nodes_also_without_a_daemon_of_its_own() {
     let rows = all.stdout.lines().filter(|l| l.starts_with("  pbx-"));
     assert_eq!(rows.count(), 3, "{}", all.stdout);
 
-    // Watched from the host whose own daemon ends.
+    // Watch from the host whose own daemon is about to be killed.
     let mut watching = Command::new(&scene.cluster.programs().replctl)
         .arg("--config")
         .arg(scene.cluster.config())

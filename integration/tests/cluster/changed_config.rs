@@ -1,4 +1,5 @@
-//! Commands against a config file that is broken, is another file, or would not start.
+//! Commands that are given a broken config file, a different file, or one that `repld` could not
+//! start with.
 
 use std::fs;
 use std::net::TcpListener;
@@ -8,7 +9,7 @@ use std::process::Command;
 use integration::{BOUND, MEMORY, Scene, small};
 use tools::cluster::exit;
 
-use crate::newcomer::without;
+use crate::add_node::without;
 
 /// Runs `replctl` as pbx-a with a config file. Returns the exit code, stdout and stderr.
 fn ctl(scene: &Scene, file: &Path, verb: &[&str]) -> (i32, String, String) {
@@ -30,7 +31,7 @@ fn with_witness(config: &str, node: &str) -> String {
 }
 
 #[test]
-fn adjust_and_check_refuse_what_would_not_start() {
+fn adjust_and_check_reject_a_config_that_would_not_start() {
     let scene = Scene::serving(small());
     let (file, dir) = (scene.cluster.config(), scene.cluster.dir().display());
     let good = read(file);
@@ -77,32 +78,35 @@ fn adjust_and_check_refuse_what_would_not_start() {
         assert_ne!(text, good, "{cause}");
         fs::write(file, text).expect("written");
         for verb in [&["adjust", "--dry-run"][..], &["adjust"]] {
-            let (code, _, said) = ctl(&scene, file, verb);
+            let (code, _, message) = ctl(&scene, file, verb);
             assert!(
-                code == exit::USAGE && said.contains(cause),
-                "{cause}: {said}"
+                code == exit::USAGE && message.contains(cause),
+                "{cause}: {message}"
             );
         }
-        let (code, said, _) = ctl(&scene, file, &["check"]);
+        let (code, message, _) = ctl(&scene, file, &["check"]);
         let names_it = |line: &str| line.starts_with("FAIL  config") && line.contains(cause);
         assert!(
-            code == exit::FAILED && said.lines().any(names_it),
-            "{cause}: {said}"
+            code == exit::FAILED && message.lines().any(names_it),
+            "{cause}: {message}"
         );
     }
 
     fs::write(file, good.replace("\"pbx\"", "\"pby\"")).expect("written");
     for verb in ["adjust", "check"] {
-        let (code, _, said) = ctl(&scene, file, &[verb]);
-        assert!(code == exit::USAGE && said.contains("pby"), "{said}");
+        let (code, _, message) = ctl(&scene, file, &[verb]);
+        assert!(code == exit::USAGE && message.contains("pby"), "{message}");
     }
 
-    // Another path to the same data is fine, and a trial leaves nothing behind.
+    // Another path to the same data is accepted, and probing the new `run_dir` leaves no files.
     std::os::unix::fs::symlink(&data_dir, format!("{dir}/link")).expect("linked");
     let text = path(&data_dir, &format!("{dir}/link")).replace(&run_dir, &format!("{dir}/new/run"));
     fs::write(file, text).expect("written");
-    let (code, said, error) = ctl(&scene, file, &["adjust"]);
-    assert!(code == exit::DONE && said.contains("data_dir"), "{error}");
+    let (code, message, error) = ctl(&scene, file, &["adjust"]);
+    assert!(
+        code == exit::DONE && message.contains("data_dir"),
+        "{error}"
+    );
     assert!(!scene.cluster.dir().join("new").exists());
 }
 
@@ -128,7 +132,7 @@ fn the_steps_in_the_refusal_change_a_role() {
     }
     done(&scene, 2, &["create", "--wipe"]);
     scene.cluster.start(2).expect("it starts");
-    let answer = scene.confirmed(0, &["replace", "pbx-c"], "pbx-c\n");
+    let answer = scene.ctl_with_input(0, &["replace", "pbx-c"], "pbx-c\n");
     assert_eq!(answer, (exit::DONE, String::new()));
     scene.await_status(0, "it is well", |status| status.health == "ok");
 }
@@ -139,24 +143,30 @@ fn another_file_and_another_journal_size_are_not_ignored() {
     let (file, new) = (scene.cluster.config(), scene.cluster.dir().join("new"));
     // The last table is [policy].
     fs::write(&new, read(file) + "ack = \"all\"\n").expect("written");
-    let (code, said, _) = ctl(&scene, &new, &["adjust", "--dry-run"]);
-    assert_eq!((code, &*said), (exit::DONE, "would change: ack\n"));
-    let (code, _, said) = ctl(&scene, &new, &["adjust"]);
-    assert!(code == exit::USAGE && said.contains(" cp "), "{said}");
+    let (code, message, _) = ctl(&scene, &new, &["adjust", "--dry-run"]);
+    assert_eq!((code, &*message), (exit::DONE, "would change: ack\n"));
+    let (code, _, message) = ctl(&scene, &new, &["adjust"]);
+    assert!(code == exit::USAGE && message.contains(" cp "), "{message}");
     assert_eq!(ctl(&scene, file, &["adjust"]).1, "nothing has changed\n");
 
     fs::write(&new, read(file).replace(MEMORY, "memory = \"8TiB\"\n")).expect("written");
-    let (code, _, said) = ctl(&scene, &new, &["check"]);
-    assert!(code == exit::FAILED && said.contains("memory"), "{said}");
+    let (code, _, message) = ctl(&scene, &new, &["check"]);
+    assert!(
+        code == exit::FAILED && message.contains("memory"),
+        "{message}"
+    );
 
     let larger = read(file).replace("[journal]\nsize =", "[journal]\nsize = \"1GiB\" #");
     fs::write(file, larger).expect("written");
-    let (_, said, _) = ctl(&scene, file, &["adjust"]);
-    assert!(said.starts_with("left to do: the journal has"), "{said}");
-    let (code, said, _) = ctl(&scene, file, &["check"]);
+    let (_, message, _) = ctl(&scene, file, &["adjust"]);
     assert!(
-        code == exit::DONE && said.contains("[journal-size]"),
-        "{said}"
+        message.starts_with("left to do: the journal has"),
+        "{message}"
+    );
+    let (code, message, _) = ctl(&scene, file, &["check"]);
+    assert!(
+        code == exit::DONE && message.contains("[journal-size]"),
+        "{message}"
     );
 }
 
@@ -177,12 +187,15 @@ fn a_running_daemon_is_reached_whatever_happened_to_the_file() {
             Some(text) => fs::write(file, text).expect("written"),
             None => fs::remove_file(file).expect("removed"),
         }
-        let (code, said, warning) = ctl(&scene, file, &["status"]);
-        assert!(code == exit::DONE && said.contains("Primary"), "{warning}");
+        let (code, message, warning) = ctl(&scene, file, &["status"]);
+        assert!(
+            code == exit::DONE && message.contains("Primary"),
+            "{warning}"
+        );
         assert!(warning.contains(cause), "{cause}: {warning}");
         // 8 is OCF_RUNNING_PROMOTED.
-        let (code, said, _) = ctl(&scene, file, &["ocf", "monitor", "--started"]);
-        assert!(code == 8 && said.contains(cause), "{cause}: {said}");
+        let (code, message, _) = ctl(&scene, file, &["ocf", "monitor", "--started"]);
+        assert!(code == 8 && message.contains(cause), "{cause}: {message}");
     }
     assert_eq!(ctl(&scene, file, &["ocf", "stop", "--started"]).0, 0);
     scene.await_status(0, "it is demoted", |status| status.role == "Secondary");

@@ -1,4 +1,4 @@
-//! What scripts rely on: exit codes, and what status says meanwhile.
+//! The exit codes and status values that scripts rely on.
 
 use std::process::Command;
 use std::sync::atomic::AtomicBool;
@@ -8,7 +8,8 @@ use integration::{BOUND, Scene, small};
 use nbd_server::nbd::client::{Client, ClientError, Uri};
 use tools::cluster::exit;
 
-/// Runs `replctl VERB...` on a node and returns its exit code; the complaint, if any, is one line.
+/// Runs a `replctl` verb on a node, and returns the exit code. Checks that a failure prints exactly
+/// one line.
 fn code(scene: &Scene, node: usize, verb: &[&str]) -> i32 {
     let finished = scene.cluster.ctl(node, verb, BOUND).expect("replctl runs");
     if finished.code != exit::DONE {
@@ -44,7 +45,7 @@ fn promote_and_demote_are_done_when_there_is_nothing_to_do() {
     assert_eq!(code(&scene, 0, &["demote"]), exit::DONE);
     assert_eq!(code(&scene, 0, &["demote"]), exit::DONE);
     assert_eq!(scene.cluster.status(0).expect("answers").role, "Secondary");
-    // After a clean demote nobody waits for a lease.
+    // After a clean demotion, a promotion does not wait for the lease.
     let start = Instant::now();
     assert_eq!(code(&scene, 2, &["promote"]), exit::DONE);
     assert!(
@@ -64,13 +65,13 @@ fn without_a_majority_promote_is_refused() {
     let promote = ["promote", "--timeout", "3"];
     let refused = scene.cluster.ctl(1, &promote, BOUND).expect("replctl runs");
     assert_eq!(refused.code, exit::NO_QUORUM);
-    let said = refused.message();
-    assert!(said.contains("replctl explain hosts-lost"), "{said}");
+    let message = refused.message();
+    assert!(message.contains("replctl explain hosts-lost"), "{message}");
 }
 
 #[test]
-fn a_daemon_that_does_not_run_is_3_and_a_config_error_is_2() {
-    let scene = Scene::laid_out(small());
+fn replctl_exits_3_without_a_daemon_and_2_on_a_config_error() {
+    let scene = Scene::configured(small());
     scene.cluster.create(0).expect("created");
     for verb in ["status", "promote", "demote"] {
         assert_eq!(code(&scene, 0, &[verb]), exit::UNREACHABLE, "{verb}");
@@ -108,7 +109,7 @@ fn a_daemon_that_does_not_run_is_3_and_a_config_error_is_2() {
 
 #[test]
 fn a_daemon_without_a_created_node_exits_2_and_a_second_one_1() {
-    let mut scene = Scene::laid_out(small());
+    let mut scene = Scene::configured(small());
     let config = scene.cluster.config().to_owned();
     let never = AtomicBool::new(false);
     let repld = |scene: &Scene| {
@@ -132,9 +133,9 @@ fn a_daemon_without_a_created_node_exits_2_and_a_second_one_1() {
     scene.cluster.start(0).expect("started");
     let second = repld(&scene);
     assert_eq!(second.code, 1, "{}", second.message());
-    // The first one does not mind, and its sockets are still its own.
+    // The first daemon is unaffected and keeps its sockets.
     scene.cluster.status(0).expect("answers");
-    // A killed one leaves sockets behind; they are in nobody's way.
+    // The stale sockets of a killed daemon do not block the next start.
     scene.cluster.kill(0).expect("killed");
     scene.cluster.start(0).expect("started again");
     let status = scene.cluster.terminate(0).expect("stops");
@@ -142,7 +143,7 @@ fn a_daemon_without_a_created_node_exits_2_and_a_second_one_1() {
 }
 
 #[test]
-fn an_attached_client_keeps_demote_away_unless_forced() {
+fn an_attached_client_blocks_demote_unless_forced() {
     let mut scene = Scene::serving(small());
     let mut client = scene.open(0, "db");
     scene.write(&mut client, "db", 0..512, false);
@@ -158,7 +159,7 @@ fn an_attached_client_keeps_demote_away_unless_forced() {
     assert_eq!(code(&scene, 0, &["demote", "--force"]), exit::DONE);
     let error = client.flush().expect_err("it was dropped");
     assert!(matches!(error, ClientError::Lost(_)), "{error}");
-    // What was acknowledged is in the next Primary.
+    // The next Primary has the acknowledged write.
     scene.promote(1);
     scene.verify(1);
 }
@@ -174,7 +175,7 @@ fn exports_of_a_secondary_are_refused_with_the_primarys_name() {
 }
 
 #[test]
-fn status_answers_within_a_second_whoever_hangs() {
+fn status_answers_within_a_second_while_peers_hang() {
     let mut scene = Scene::serving(small());
     let mut frozen = Vec::new();
     for victim in [1, 2] {
@@ -194,7 +195,8 @@ fn status_answers_within_a_second_whoever_hangs() {
             );
             times.push(answer.took);
         }
-        // One second is the promise; starting a process on a busy machine is not part of it, and may take long now and then.
+        // The promise is one second, without the time to start `replctl`. On a busy machine a start
+        // is sometimes slow, so the test checks the median.
         times.sort();
         assert!(
             times[times.len() / 2] < Duration::from_millis(1500),
@@ -240,7 +242,7 @@ fn disconnect_and_connect_are_obeyed() {
 }
 
 #[test]
-fn what_happened_is_known_afterwards_also_of_a_node_that_does_not_run() {
+fn events_are_kept_and_can_be_read_on_a_stopped_node() {
     let mut scene = Scene::serving(small());
     assert_eq!(code(&scene, 1, &["promote"]), exit::OTHER_PRIMARY);
     scene.await_status(1, "it hears the Primary", |s| s.primary.is_some());
@@ -265,20 +267,20 @@ fn what_happened_is_known_afterwards_also_of_a_node_that_does_not_run() {
         ),
     ];
     for (node, parts) in expected {
-        let said = scene.cluster.wait("its events are kept", BOUND, |cluster| {
-            let said = cluster.ctl(node, &["events", "--since", "1h"], BOUND)?;
-            assert_eq!(said.code, exit::DONE, "{}", said.message());
-            let all = parts.iter().all(|part| said.stdout.contains(part));
-            Ok(if all { Ok(()) } else { Err(said.stdout) })
+        let message = scene.cluster.wait("its events are kept", BOUND, |cluster| {
+            let message = cluster.ctl(node, &["events", "--since", "1h"], BOUND)?;
+            assert_eq!(message.code, exit::DONE, "{}", message.message());
+            let all = parts.iter().all(|part| message.stdout.contains(part));
+            Ok(if all { Ok(()) } else { Err(message.stdout) })
         });
-        said.unwrap_or_else(|error| panic!("{error}"));
+        message.unwrap_or_else(|error| panic!("{error}"));
     }
-    // What is done twice happened twice.
+    // A repeated command is recorded each time.
     assert_eq!(code(&scene, 1, &["promote"]), exit::DONE);
     let twice = scene.cluster.wait("it is kept again", BOUND, |cluster| {
-        let said = cluster.ctl(1, &["events", "--since", "1h"], BOUND)?.stdout;
-        let done = said.matches("command:promote outcome:done").count();
-        Ok(if done == 2 { Ok(()) } else { Err(said) })
+        let message = cluster.ctl(1, &["events", "--since", "1h"], BOUND)?.stdout;
+        let done = message.matches("command:promote outcome:done").count();
+        Ok(if done == 2 { Ok(()) } else { Err(message) })
     });
     twice.unwrap_or_else(|error| panic!("{error}"));
     let none = scene

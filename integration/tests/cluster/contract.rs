@@ -1,6 +1,7 @@
-//! Holds `docs/reference/contract.md` against the programs: every verb, option, exit code, status key and command
-//! that the page names is there, or is in the list below of those that are not there yet. A row that
-//! appears has to leave the list: the test fails until it does.
+//! Checks `docs/reference/contract.md` against the programs.
+//!
+//! Every verb, option, exit code, status key and command on that page must exist, unless it is
+//! listed in `NOT_THERE_YET`. The test also fails if a listed row does exist.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -21,7 +22,7 @@ fn page() -> String {
         .expect("docs/reference/contract.md")
 }
 
-/// The text under a heading of the second level.
+/// Returns the text under a second-level heading.
 fn section<'a>(page: &'a str, heading: &str) -> &'a str {
     let start = page
         .find(&format!("\n## {heading}"))
@@ -30,7 +31,7 @@ fn section<'a>(page: &'a str, heading: &str) -> &'a str {
     text.find("\n## ").map_or(text, |end| &text[..end])
 }
 
-/// The cells of a section's table, without its head.
+/// Returns the cells of a section's table, without the header row.
 fn rows(section: &str) -> Vec<Vec<String>> {
     let table: Vec<&str> = section
         .lines()
@@ -49,12 +50,12 @@ fn rows(section: &str) -> Vec<Vec<String>> {
     rows
 }
 
-/// What stands between backquotes.
+/// Returns the parts of a cell that are in backquotes.
 fn quoted(cell: &str) -> Vec<&str> {
     cell.split('`').skip(1).step_by(2).collect()
 }
 
-/// The first block of a section that is fenced with this language.
+/// Returns the section's first fenced code block in `language`.
 fn block<'a>(section: &'a str, language: &str) -> &'a str {
     let text = section
         .split_once(&format!("```{language}\n"))
@@ -63,8 +64,8 @@ fn block<'a>(section: &'a str, language: &str) -> &'a str {
     text.split_once("```").expect("its end").0
 }
 
-/// Compares what is there with the list; names the rows that have to move.
-fn settle(prefix: &str, present: &BTreeSet<String>, all: &BTreeSet<String>) {
+/// Checks that each row in `all` is either `present` or in `NOT_THERE_YET`, but not both.
+fn assert_rows_exist(prefix: &str, present: &BTreeSet<String>, all: &BTreeSet<String>) {
     for row in all {
         let listed = NOT_THERE_YET.contains(&row.as_str());
         assert!(
@@ -103,8 +104,8 @@ fn help_of(program: &Path, verbs: &[&str]) -> Option<String> {
         .then(|| String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// The help of a verb, and of the verb below it that the next word is, if it is one.
-fn whole_help(program: &Path, words: &[String]) -> Option<String> {
+/// Returns the help of the verb `words[0]`. If `words[1]` is a subcommand, its help is appended.
+fn full_help(program: &Path, words: &[String]) -> Option<String> {
     let text = help(program, &words[0])?;
     let below = words.get(1).filter(|word| {
         let mut lines = text.lines().skip_while(|line| *line != "Commands:");
@@ -114,7 +115,8 @@ fn whole_help(program: &Path, words: &[String]) -> Option<String> {
     Some(text + &below.flatten().unwrap_or_default())
 }
 
-/// A row of a verb table as words: the verb, then its arguments and options; [--a or --b] are two options.
+/// Splits a row of a verb table into the verb, its arguments and its options. `[--a or --b]` gives
+/// two options.
 fn words(row: &str) -> Vec<String> {
     let row = row.replace("replctl ", "").replace(" or ", " ");
     row.split_whitespace()
@@ -144,7 +146,7 @@ fn every_program_is_there() {
             present.insert(format!("program {name}"));
         }
     }
-    settle("program ", &present, &all);
+    assert_rows_exist("program ", &present, &all);
 }
 
 #[test]
@@ -162,7 +164,7 @@ fn every_verb_and_option_is_there() {
             let listed = general
                 .lines()
                 .any(|line| line.trim_start().split(' ').next() == Some(&words[0]));
-            let complete = whole_help(replctl, &words).is_some_and(|text| {
+            let complete = full_help(replctl, &words).is_some_and(|text| {
                 words[1..].iter().all(|word| {
                     let word = word.trim_matches(['<', '>']);
                     text.split(|c: char| !(c.is_alphanumeric() || c == '-'))
@@ -175,7 +177,7 @@ fn every_verb_and_option_is_there() {
             all.insert(name);
         }
     }
-    settle("replctl ", &present, &all);
+    assert_rows_exist("replctl ", &present, &all);
 }
 
 #[test]
@@ -196,7 +198,7 @@ fn every_fencing_verb_is_there() {
         }
         all.insert(format!("repl-fence {form}"));
     }
-    settle("repl-fence ", &present, &all);
+    assert_rows_exist("repl-fence ", &present, &all);
 }
 
 #[test]
@@ -230,7 +232,7 @@ fn exit_codes_are_those_of_the_page() {
     assert_eq!(seen, known);
 }
 
-/// Every key of `wanted` is in `there`, with a value of the same kind or null.
+/// Checks that every key of `wanted` is in `there`, with a value of the same type or null.
 fn expect_keys(path: &str, wanted: &Value, there: &Value) {
     match (wanted, there) {
         (Value::Object(wanted), Value::Object(there)) => {
@@ -318,5 +320,5 @@ fn every_developers_command_is_there() {
         }
         all.insert(name);
     }
-    settle("cargo ", &present, &all);
+    assert_rows_exist("cargo ", &present, &all);
 }

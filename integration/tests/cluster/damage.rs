@@ -1,5 +1,8 @@
-//! Disks that are not as `repld` left them: P6 (nothing silently wrong), P9 (bad input is an answer). The node stays out, or
-//! mends itself from its peers; its clients notice nothing; `replctl dump` says where it is.
+//! Files that were damaged while `repld` was stopped: P6 (no silent corruption) and P9 (bad input
+//! never crashes the daemon).
+//!
+//! The node either refuses to start or repairs itself from its peers. Clients are unaffected, and
+//! `replctl dump` locates the damage.
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
@@ -13,7 +16,7 @@ use replicator::store::sums::STRIPE_PAGES;
 use serde_json::Value;
 use tools::cluster::{Finished, Spec, exit};
 
-/// Which node is harmed. The Primary is the first.
+/// The node whose files are damaged. Node 0 is the Primary.
 const VICTIM: usize = 2;
 
 fn flip(path: &Path, offset: u64) {
@@ -24,7 +27,7 @@ fn flip(path: &Path, offset: u64) {
     file.write_all_at(&[byte[0] ^ 4], offset).expect("written");
 }
 
-fn cut(path: &Path, bytes: u64) {
+fn truncate(path: &Path, bytes: u64) {
     let file = OpenOptions::new()
         .write(true)
         .open(path)
@@ -36,19 +39,19 @@ fn file(scene: &Scene, node: usize, name: &str) -> PathBuf {
     scene.cluster.data_dir(node).join(name)
 }
 
-/// Runs `repld` of the victim, which must not start; what it says.
-fn refuses(scene: &Scene) -> String {
+/// Runs the victim's `repld`, which must refuse to start. Returns its error message.
+fn assert_start_fails(scene: &Scene) -> String {
     let mut command = Command::new(&scene.cluster.programs().repld);
     command.arg("--config").arg(scene.cluster.config());
     command.args(["--node", scene.cluster.name(VICTIM)]);
     let finished = tools::demo::finish(&mut command, BOUND, &AtomicBool::new(false));
     let finished = finished.expect("it runs");
     assert_eq!(finished.code, 1, "{}", finished.message());
-    let said = finished
+    let message = finished
         .stderr
         .lines()
         .find(|line| line.starts_with("repld: "));
-    said.expect("the reason").to_owned()
+    message.expect("the reason").to_owned()
 }
 
 fn dump(scene: &Scene, options: &[&str]) -> Finished {
@@ -61,7 +64,7 @@ fn dump(scene: &Scene, options: &[&str]) -> Finished {
     finished
 }
 
-/// The damage that `dump` names, as file and offset.
+/// Returns the file and offset of each damage that `dump` reports.
 fn damage(scene: &Scene) -> Vec<(PathBuf, u64)> {
     let finished = dump(scene, &["--json"]);
     let lines = finished.stdout.lines();
@@ -77,7 +80,7 @@ fn damage(scene: &Scene) -> Vec<(PathBuf, u64)> {
     found
 }
 
-/// The batches of the victim's log: offset, bytes, whether it is applied.
+/// Returns the offset, size and applied flag of each batch in the victim's journal.
 fn batches(scene: &Scene) -> Vec<(u64, u64, bool)> {
     let finished = dump(scene, &["--journal", "--json"]);
     let values = finished
@@ -94,7 +97,7 @@ fn batches(scene: &Scene) -> Vec<(u64, u64, bool)> {
 }
 
 #[test]
-fn damaged_metadata_is_mended_or_refused_and_the_copy_is_named() {
+fn damaged_metadata_is_repaired_or_rejected_and_dump_names_the_copy() {
     let mut scene = Scene::serving(small());
     let mut client = scene.open(0, "db");
     client.write_at(0, &[7; 8192], true).expect("written");
@@ -105,8 +108,9 @@ fn damaged_metadata_is_mended_or_refused_and_the_copy_is_named() {
     let copy = |number: u64| number * 65_536;
     assert_eq!(damage(&scene), []);
 
-    // One bit, two whole copies, half of the file: two equal copies are left, and it goes on.
-    let mut mend = |what: &str, harm: &dyn Fn(), found: &[u64]| {
+    // Damage one bit, two copies, and half of the file. Two equal copies remain each time, so the
+    // node starts and repairs the others.
+    let mut assert_repaired = |what: &str, harm: &dyn Fn(), found: &[u64]| {
         fs::write(&meta, &sound).expect("restored");
         harm();
         let named = damage(&scene);
@@ -123,34 +127,34 @@ fn damaged_metadata_is_mended_or_refused_and_the_copy_is_named() {
         scene.cluster.terminate(VICTIM).expect("stopped");
         assert_eq!(damage(&scene), [], "{what}: mended");
     };
-    mend("a bit", &|| flip(&meta, copy(1) + 300), &[copy(1)]);
+    assert_repaired("a bit", &|| flip(&meta, copy(1) + 300), &[copy(1)]);
     let two = || [0, 3].into_iter().for_each(|n| flip(&meta, copy(n)));
-    mend("two copies", &two, &[copy(0), copy(3)]);
+    assert_repaired("two copies", &two, &[copy(0), copy(3)]);
     let end = 100_000;
-    mend("cut", &|| cut(&meta, end), &[end, copy(2), copy(3)]);
+    assert_repaired("cut", &|| truncate(&meta, end), &[end, copy(2), copy(3)]);
 
-    // Three copies: nothing proves that the last one is the newest.
+    // With three copies damaged, nothing proves that the remaining one is the newest.
     fs::write(&meta, &sound).expect("restored");
     [0, 1, 2]
         .into_iter()
         .for_each(|n| flip(&meta, copy(n) + 20));
-    let said = refuses(&scene);
-    assert!(said.contains("1 of 4 copies are intact"), "{said}");
+    let message = assert_start_fails(&scene);
+    assert!(message.contains("1 of 4 copies are intact"), "{message}");
     let text = dump(&scene, &["--meta"]).stdout;
     assert!(
         text.contains("no two copies agree") && text.contains("resource     pbx"),
         "{text}"
     );
-    cut(&meta, 0);
-    let said = refuses(&scene);
-    assert!(said.contains("not created"), "{said}");
+    truncate(&meta, 0);
+    let message = assert_start_fails(&scene);
+    assert!(message.contains("not created"), "{message}");
     client
         .write_at(0, &[8; 8192], true)
         .expect("nobody else minds");
 }
 
 #[test]
-fn disks_that_belong_elsewhere_are_refused_by_name() {
+fn foreign_or_truncated_files_are_rejected_with_the_reason() {
     let mut scene = Scene::serving(small());
     scene.await_caught_up(VICTIM, 0);
     for node in [1, VICTIM] {
@@ -165,22 +169,22 @@ fn disks_that_belong_elsewhere_are_refused_by_name() {
         fs::write(&meta, &sound[0]).expect("restored");
         fs::write(&journal, &sound[1]).expect("restored");
     };
-    // Another node's journal, and all of another node.
+    // Use another node's journal, and then its metadata too.
     fs::copy(file(&scene, 1, "journal"), &journal).expect("copied");
-    let said = refuses(&scene);
+    let message = assert_start_fails(&scene);
     assert!(
-        said.contains("the journal belongs to another node"),
-        "{said}"
+        message.contains("the journal belongs to another node"),
+        "{message}"
     );
     assert_eq!(damage(&scene).first(), Some(&(journal.clone(), 0)));
     fs::copy(file(&scene, 1, "meta"), &meta).expect("copied");
-    let said = refuses(&scene);
+    let message = assert_start_fails(&scene);
     assert!(
-        said.contains("belongs to node `pbx-b`, but this is `pbx-c`"),
-        "{said}"
+        message.contains("belongs to node `pbx-b`, but this is `pbx-c`"),
+        "{message}"
     );
     restore();
-    // Another resource's.
+    // The files belong to another resource than the config.
     let config = scene.cluster.config().to_owned();
     let text = fs::read_to_string(&config).expect("readable");
     fs::write(
@@ -188,41 +192,41 @@ fn disks_that_belong_elsewhere_are_refused_by_name() {
         text.replace("resource = \"pbx\"", "resource = \"other\""),
     )
     .expect("written");
-    let said = refuses(&scene);
+    let message = assert_start_fails(&scene);
     assert!(
-        said.contains("belongs to resource `pbx`, but the config is for `other`"),
-        "{said}"
+        message.contains("belongs to resource `pbx`, but the config is for `other`"),
+        "{message}"
     );
     fs::write(&config, text).expect("restored");
-    // No label, and not all of the journal.
+    // The journal has a damaged label, and then is truncated.
     flip(&journal, 17);
-    let said = refuses(&scene);
-    assert!(said.contains("has no valid label"), "{said}");
+    let message = assert_start_fails(&scene);
+    assert!(message.contains("has no valid label"), "{message}");
     restore();
-    cut(&journal, 5 << 20);
-    let said = refuses(&scene);
+    truncate(&journal, 5 << 20);
+    let message = assert_start_fails(&scene);
     assert!(
-        said.contains("has 5242880 bytes") && said.contains("journal"),
-        "{said}"
+        message.contains("has 5242880 bytes") && message.contains("journal"),
+        "{message}"
     );
     assert_eq!(damage(&scene)[0], (journal.clone(), 5 << 20));
     restore();
     let store = scene.cluster.store(VICTIM, "recordings");
     let bytes = fs::metadata(&store).expect("there").len();
-    cut(&store, 4096);
-    // With a store that it can not use it runs, and says so.
+    truncate(&store, 4096);
+    // A node with an unusable store still starts, and reports the store.
     scene.cluster.start(VICTIM).expect("it runs all the same");
     scene.await_status(VICTIM, "it names the store that is too small", |s| {
         s.health_reason.contains("recordings") && s.health_reason.contains("too small")
     });
     scene.cluster.terminate(VICTIM).expect("stopped");
-    cut(&store, bytes);
+    truncate(&store, bytes);
     scene.cluster.start(VICTIM).expect("as it was");
     scene.await_caught_up(VICTIM, 0);
 }
 
 #[test]
-fn a_node_without_its_checksums_does_not_start_and_says_what_to_do() {
+fn a_node_without_its_checksums_does_not_start_and_prints_the_remedy() {
     let mut scene = Scene::serving(small());
     scene.await_caught_up(VICTIM, 0);
     scene.cluster.terminate(VICTIM).expect("stopped");
@@ -241,20 +245,20 @@ fn a_node_without_its_checksums_does_not_start_and_says_what_to_do() {
         let shown = path.display().to_string();
         let kept = path.with_extension("kept");
         fs::rename(&path, &kept).expect("renamed");
-        let said = refuses(&scene);
+        let message = assert_start_fails(&scene);
         let gone = format!("{shown} is missing");
         assert!(
-            said.contains(&format!("{shown} is missing")) && said.contains("create --wipe"),
-            "{said}"
+            message.contains(&format!("{shown} is missing")) && message.contains("create --wipe"),
+            "{message}"
         );
         check_fails(&gone);
         fs::copy(&kept, &path).expect("copied");
-        cut(&path, 4096);
-        let said = refuses(&scene);
+        truncate(&path, 4096);
+        let message = assert_start_fails(&scene);
         let short = format!("{shown} is truncated: it has 4096 bytes");
         assert!(
-            said.contains(&short) && said.contains("create --wipe"),
-            "{said}"
+            message.contains(&short) && message.contains("create --wipe"),
+            "{message}"
         );
         check_fails(&format!("{shown} has 4096 bytes"));
         fs::rename(&kept, &path).expect("put back");
@@ -263,7 +267,7 @@ fn a_node_without_its_checksums_does_not_start_and_says_what_to_do() {
     scene.await_caught_up(VICTIM, 0);
 }
 
-/// What `dump --sums --verify` says of the volumes, by name.
+/// Returns the result of `dump --sums --verify` for each volume, by name.
 fn verified(scene: &Scene) -> BTreeMap<String, Value> {
     let finished = dump(scene, &["--sums", "--verify", "--json"]);
     let lines = finished.stdout.lines();
@@ -275,7 +279,7 @@ fn verified(scene: &Scene) -> BTreeMap<String, Value> {
 }
 
 #[test]
-fn blocks_that_rotted_at_rest_are_named_by_the_dump() {
+fn dump_reports_blocks_that_were_damaged_at_rest() {
     let mut scene = Scene::serving(small());
     let mut client = scene.open(0, "db");
     let written = [3, 700, 701, 702, 4095];
@@ -287,7 +291,7 @@ fn blocks_that_rotted_at_rest_are_named_by_the_dump() {
     }
     client.disconnect().expect("goodbye");
     scene.await_caught_up(VICTIM, 0);
-    // What it does not know to be committed stays in its journal when it stops.
+    // At a stop, the node applies only the records that it has seen committed.
     scene.await_status(VICTIM, "it knows what is committed", |status| {
         status.seq.committed == status.seq.durable
     });
@@ -296,7 +300,8 @@ fn blocks_that_rotted_at_rest_are_named_by_the_dump() {
     for volume in verified(&scene).values() {
         assert_eq!(number(volume, "same"), number(volume, "blocks"), "{volume}");
     }
-    // One that was written, one in the midst of others and one that never was, each by one bit.
+    // Flip one bit each in a single written block, in a block between two written ones, and in a
+    // block that was never written.
     let store = scene.cluster.store(VICTIM, "db");
     let rotten: Vec<u64> = [3, 701, 1000].into_iter().map(|b| b * 4096).collect();
     for &offset in &rotten {
@@ -319,7 +324,7 @@ fn blocks_that_rotted_at_rest_are_named_by_the_dump() {
     for &offset in &rotten {
         flip(&store, offset + 4000);
     }
-    // Both versions of a page of checksums: nothing is known of its blocks, and nothing is wrong with them.
+    // Damage both versions of a checksum page. Its blocks must count as unknown, not as damaged.
     let sums = file(&scene, VICTIM, "sums");
     let kept = fs::read(&sums).expect("readable");
     for slot in 0..2 {
@@ -331,10 +336,11 @@ fn blocks_that_rotted_at_rest_are_named_by_the_dump() {
     fs::write(&sums, kept).expect("restored");
     assert_eq!(damage(&scene), []);
 
-    // What the journal has newer is skipped, whatever of it the stores have.
+    // After a crash, `dump` skips the blocks with a newer version in the journal, because the store
+    // may hold either version.
     scene.cluster.start(VICTIM).expect("started");
     scene.await_caught_up(VICTIM, 0);
-    // The load's model begins with volumes that hold nothing.
+    // The oracle expects the volumes to start as zeroes.
     let mut client = scene.open(0, "db");
     for block in written {
         client
@@ -344,10 +350,10 @@ fn blocks_that_rotted_at_rest_are_named_by_the_dump() {
     client.disconnect().expect("goodbye");
     let mut streams = scene.busy_streams();
     for _ in 0..3 {
-        let load = scene.work(0, streams);
+        let load = scene.start_load(0, streams);
         scene.await_writes(&load, 150);
         scene.cluster.kill(VICTIM).expect("killed");
-        streams = scene.finish(load);
+        streams = scene.stop_load(load);
         for volume in verified(&scene).values() {
             let newer = number(volume, "skipped");
             let same = number(volume, "same");
@@ -367,8 +373,8 @@ fn blocks_that_rotted_at_rest_are_named_by_the_dump() {
 }
 
 #[test]
-fn a_damaged_journal_is_named_and_mended_from_the_peers() {
-    // The peers' journals reach back over the victim's absence.
+fn a_damaged_journal_is_reported_and_repaired_from_the_peers() {
+    // The peers' journals must cover the victim's absence.
     let journal_bytes = 128 << 20;
     let mut scene = Scene::serving(Spec {
         journal_bytes,
@@ -377,15 +383,16 @@ fn a_damaged_journal_is_named_and_mended_from_the_peers() {
     let mut streams = scene.busy_streams();
     let mut harmed = 0;
     for round in 0..4 {
-        let load = scene.work(0, streams);
+        let load = scene.start_load(0, streams);
         scene.await_writes(&load, 150);
         scene.cluster.kill(VICTIM).expect("killed");
-        // No more than its peers' journals hold.
-        streams = scene.finish(load);
+        // Stop the load before it overruns the peers' journals.
+        streams = scene.stop_load(load);
         let journal = file(&scene, VICTIM, "journal");
         let batches = batches(&scene);
         let unapplied = batches.iter().filter(|(_, _, applied)| !applied);
-        // The newest that another one follows, and so on towards the older: a header, a payload.
+        // Damage a batch that is not the last one. Each round picks an older batch, and alternates
+        // between header and payload.
         if let Some(&(offset, bytes, _)) = unapplied.rev().nth(1 + round) {
             let payload = round % 2 == 1 && bytes > 4096;
             flip(&journal, offset + if payload { 4096 + 99 } else { 200 });
@@ -394,8 +401,9 @@ fn a_damaged_journal_is_named_and_mended_from_the_peers() {
             let before = scene.cluster.log(VICTIM).len();
             scene.cluster.start(VICTIM).expect("started");
             scene.await_caught_up(VICTIM, 0);
-            // A tail that nobody was told of is cut; anything else is damage, and has its place. What it says of that at its start
-            // may come a moment after it answers.
+            // The node truncates a tail that it never acknowledged. It reports any other loss as
+            // damage, and `dump` must agree. The log line may appear shortly after the node has
+            // started.
             let place = (journal, offset);
             let what = format!("its log agrees with {named:?}");
             let agrees = scene.cluster.wait(&what, BOUND, |cluster| {
@@ -421,8 +429,8 @@ fn a_damaged_journal_is_named_and_mended_from_the_peers() {
 }
 
 #[test]
-fn a_node_of_another_history_stays_alone_and_says_so() {
-    // The cluster is created anew, but for one node whose old disks come back.
+fn a_node_of_another_resource_is_rejected_and_reported() {
+    // Recreate the cluster, and then give one node its old files back.
     let mut scene = Scene::serving(small());
     let old = scene.cluster.data_dir(VICTIM).with_extension("old");
     scene.cluster.terminate_all().expect("stopped");

@@ -1,4 +1,5 @@
-//! Bytes in, bytes out. P1 (acknowledged is durable), P2 (one order), P10 (the image is yours).
+//! Reads return the written bytes: P1 (acknowledged writes are durable), P2 (one order of writes)
+//! and P10 (a store is the raw image).
 
 use integration::{MIB, Scene, small};
 use nbd_server::nbd::client::ClientRequest;
@@ -8,19 +9,20 @@ use tools::demo::workload::{Job, Pace, Stream};
 #[test]
 fn stores_are_equal_and_as_written_after_a_clean_stop() {
     let mut scene = Scene::serving(small());
-    let load = scene.work(0, scene.busy_streams());
-    // Several times the journal's size: it wraps, and old records are applied under load.
+    let load = scene.start_load(0, scene.busy_streams());
+    // Write three times the journal's size, so that it wraps and records are applied under load.
     while scene.tally.write_bytes() < 48 * MIB {
         scene.await_writes(&load, 100);
     }
-    scene.finish(load);
+    scene.stop_load(load);
     scene.stop_and_compare(0);
 }
 
 #[test]
 fn reads_and_writes_of_any_offset_and_length_agree_with_the_model() {
     let mut scene = Scene::serving(small());
-    // Small ones that share blocks, large ones that span records, and both at once; with trims and zeroes.
+    // Mix small writes that share blocks with large writes that span records. Both kinds of stream
+    // also trim and zero.
     let (small, db, recordings) = (
         Job::Scribble { most: 700 },
         &scene.volumes[0],
@@ -39,11 +41,11 @@ fn reads_and_writes_of_any_offset_and_length_agree_with_the_model() {
         Stream::new(5, recordings, 0..32 * MIB, small, Pace::unbounded(4)),
         Stream::new(6, recordings, 0..32 * MIB, read, Pace::unbounded(4)),
     ];
-    let load = scene.work(0, streams);
+    let load = scene.start_load(0, streams);
     while scene.tally.writes() < 4000 {
         scene.await_writes(&load, 100);
     }
-    scene.finish(load);
+    scene.stop_load(load);
     assert!(
         scene.tally.reads() > 100,
         "few reads: {}",
@@ -64,14 +66,14 @@ fn every_length_around_a_block_is_written_exactly() {
         }
         scene.verify_range(&mut client, "db", 0..64 << 10);
     }
-    // And the largest that the contract promises.
+    // The largest request that the contract promises.
     scene.write(&mut client, "db", 0..16 * MIB, true);
     scene.verify_range(&mut client, "db", 0..16 * MIB);
     client.disconnect().expect("goodbye");
 }
 
 #[test]
-fn what_one_connection_was_told_every_connection_sees() {
+fn an_acknowledged_write_is_visible_on_every_connection() {
     let scene = Scene::serving(small());
     let mut connections: Vec<_> = (0..4).map(|_| scene.open(0, "db")).collect();
     for round in 0..400u64 {
@@ -106,10 +108,10 @@ fn a_flush_on_one_connection_covers_answered_writes_of_all() {
 }
 
 #[test]
-fn the_log_of_a_request_that_spans_many_records_is_one_order() {
+fn overlapping_large_writes_have_the_same_order_on_every_node() {
     let scene = Scene::serving(small());
-    // Two connections overwrite the same 8 MiB in one request each, in flight together: block by block
-    // either may be last, but every node has to agree, and so do later reads.
+    // Two connections write the same 8 MiB concurrently, in one request each. Either write may win
+    // in each block, but all nodes and all later reads must agree.
     let mut left = scene.open(0, "recordings");
     let mut right = scene.open(0, "recordings");
     let (ones, twos) = (vec![1; 8 << 20], vec![2; 8 << 20]);
@@ -155,12 +157,12 @@ fn the_log_of_a_request_that_spans_many_records_is_one_order() {
 }
 
 #[test]
-fn bad_requests_are_answered_and_the_connection_lives_on() {
+fn bad_requests_get_an_error_and_the_connection_stays_open() {
     let scene = Scene::serving(Spec {
         volumes: vec![("db".into(), 16 * MIB)],
         ..small()
     });
-    // With one volume the export "" is that volume.
+    // If there is only one volume, the empty export name selects it.
     let mut client = scene.open(0, "");
     assert_eq!(client.size(), 16 * MIB);
     let mut data = [0; 1024];

@@ -1,5 +1,6 @@
-//! Clients that are served while the lease of a lost Primary runs out: all of what they wrote is there after the promotion, or none of it is
-//! anywhere. P1 (acknowledged is durable), P2 (one order of writes).
+//! Early start: a client is served while the lease of a lost Primary runs out. Its writes are all
+//! kept after a promotion, and all discarded otherwise. P1 (acknowledged writes are durable) and P2
+//! (one order of writes).
 
 use integration::{MEMORY, Scene, roomy, small};
 use nbd_server::admin::Status;
@@ -7,7 +8,7 @@ use nbd_server::early_start::Claim;
 use nbd_server::nbd::client::{Client, ClientError, Uri};
 use tools::cluster::Spec;
 
-/// The lease is long enough for a busy machine to do something meanwhile.
+/// Enables early start, with a lease that leaves a busy machine time for some I/O.
 fn early(spec: Spec) -> Spec {
     Spec {
         policy: format!("{MEMORY}lease_ms = 8000\n"),
@@ -24,7 +25,7 @@ fn await_early(scene: &mut Scene, node: usize, committed: bool) {
     });
 }
 
-/// Waits for an early phase, and makes this process its client, as a supervisor does.
+/// Waits for an early phase, and registers this process as its client, as a supervisor does.
 fn claim(scene: &mut Scene, node: usize) -> Claim {
     await_early(scene, node, false);
     let status = scene.cluster.expect_done(node, &["status", "--json"]);
@@ -34,7 +35,7 @@ fn claim(scene: &mut Scene, node: usize) -> Claim {
     Claim::take(socket.parent().expect("run_dir"), since_ms).expect("claimed")
 }
 
-/// Expects that a node refuses this process with a text that contains `why`.
+/// Checks that a node rejects this process with a message that contains `why`.
 fn expect_refusal(scene: &Scene, node: usize, why: &str) {
     let uri = Uri::unix("db", scene.cluster.nbd_socket(node));
     match Client::connect(&uri).err() {
@@ -44,7 +45,7 @@ fn expect_refusal(scene: &Scene, node: usize, why: &str) {
 }
 
 #[test]
-fn a_start_that_was_given_up_is_refused_in_the_next_phase_and_on_the_primary() {
+fn an_abandoned_early_start_is_rejected_in_the_next_phase_and_on_the_primary() {
     let mut scene = Scene::serving(early(small()));
     scene.await_caught_up(1, 0);
     scene.cluster.freeze(0).expect("frozen");
@@ -62,7 +63,7 @@ fn a_start_that_was_given_up_is_refused_in_the_next_phase_and_on_the_primary() {
     expect_refusal(&scene, 1, "was abandoned");
     scene.promote(1);
     expect_refusal(&scene, 1, "was abandoned");
-    // A new repld refuses it as well.
+    // The rejection survives a restart of `repld`.
     scene.cluster.terminate(1).expect("stopped");
     scene.cluster.start(1).expect("it starts again");
     scene.promote(1);
@@ -74,17 +75,17 @@ fn a_start_that_was_given_up_is_refused_in_the_next_phase_and_on_the_primary() {
 #[test]
 fn early_writes_reach_every_store_after_the_promotion() {
     let mut scene = Scene::serving(early(roomy()));
-    let load = scene.work(0, scene.calm_streams());
+    let load = scene.start_load(0, scene.calm_streams());
     scene.await_writes(&load, 200);
-    let streams = scene.kill_under(0, load);
+    let streams = scene.kill_under_load(0, load);
     let _claim = claim(&mut scene, 1);
-    let load = scene.work(1, streams);
+    let load = scene.start_load(1, streams);
     scene.await_writes(&load, 200);
-    // They go on over the promotion as if nothing had been.
+    // The clients stay connected across the promotion.
     scene.promote(1);
     await_early(&mut scene, 1, true);
     scene.await_writes(&load, 1);
-    scene.finish(load);
+    scene.stop_load(load);
     scene.verify(1);
     scene.cluster.start(0).expect("it starts again");
     for node in [0, 2] {
@@ -94,11 +95,11 @@ fn early_writes_reach_every_store_after_the_promotion() {
 }
 
 #[test]
-fn nothing_of_it_is_left_when_the_primary_is_heard_again() {
+fn early_writes_are_discarded_when_the_primary_returns() {
     let mut scene = Scene::serving(early(roomy()));
-    let load = scene.work(0, scene.calm_streams());
+    let load = scene.start_load(0, scene.calm_streams());
     scene.await_writes(&load, 200);
-    scene.finish(load);
+    scene.stop_load(load);
     scene.cluster.freeze(0).expect("frozen");
     let claim = claim(&mut scene, 1);
     let mut client = scene.open(1, "db");

@@ -1,4 +1,5 @@
-//! From clear text to encryption, and from one secret to the next, while clients write. Each node has a secret of its own, as hosts do.
+//! Switches a cluster to TLS and then replaces the secret, while clients write. Each node has its
+//! own secret file, as separate hosts do.
 
 use std::fs;
 
@@ -7,7 +8,7 @@ use tools::cluster::exit;
 
 const NODES: [usize; 3] = [0, 1, 2];
 
-/// What a node's `replctl certs` prints.
+/// Runs `replctl certs` on a node, and returns its stdout.
 fn certs(scene: &Scene, node: usize, words: &[&str]) -> String {
     let verb = [&["certs"], words].concat();
     let done = scene.cluster.ctl(node, &verb, BOUND).expect("it answers");
@@ -15,8 +16,8 @@ fn certs(scene: &Scene, node: usize, words: &[&str]) -> String {
     done.stdout
 }
 
-/// The word that is to be typed on the other hosts after these.
-fn told<'a>(text: &'a str, words: &str) -> &'a str {
+/// Returns the word that follows `words` in `text`: the argument to type on the other hosts.
+fn word_after<'a>(text: &'a str, words: &str) -> &'a str {
     let rest = text.split_once(words).expect(text).1;
     rest.split_whitespace().next().expect(text)
 }
@@ -34,8 +35,8 @@ fn await_encrypted(scene: &mut Scene) {
 }
 
 #[test]
-fn secrets_are_brought_and_replaced_one_host_at_a_time() {
-    let mut scene = Scene::laid_out(small());
+fn secrets_are_installed_and_replaced_one_host_at_a_time() {
+    let mut scene = Scene::configured(small());
     let secrets = scene.cluster.dir().join("%n.secret");
     let file = scene.cluster.config().to_owned();
     let bare = fs::read_to_string(&file).expect("readable");
@@ -50,11 +51,11 @@ fn secrets_are_brought_and_replaced_one_host_at_a_time() {
         scene.cluster.start(node).expect("it starts");
     }
     scene.promote(0);
-    let load = scene.work(0, scene.calm_streams());
+    let load = scene.start_load(0, scene.calm_streams());
     scene.await_writes(&load, 50);
 
     let printed = certs(&scene, 0, &["new"]);
-    let secret = told(&printed, "certs join ");
+    let secret = word_after(&printed, "certs join ");
     for node in [1, 2] {
         certs(&scene, node, &["join", secret]);
     }
@@ -68,9 +69,9 @@ fn secrets_are_brought_and_replaced_one_host_at_a_time() {
             .expect("taken up");
     }
 
-    // A node that restarts in the midst of a replacement has only new connections.
+    // Restart nodes during the replacement, because only new connections use the new secret.
     let printed = certs(&scene, 2, &["roll"]);
-    let new = told(&printed, "certs roll ");
+    let new = word_after(&printed, "certs roll ");
     let restart = |scene: &mut Scene, node| {
         scene.cluster.kill(node).expect("killed");
         scene.cluster.start(node).expect("it starts");
@@ -101,8 +102,8 @@ fn secrets_are_brought_and_replaced_one_host_at_a_time() {
         let text = text.expect("readable");
         assert!(text.contains(new) && !text.contains(secret), "{text}");
     }
-    scene.finish(load);
+    scene.stop_load(load);
     scene.await_caught_up(1, 0);
     scene.cluster.kill(0).expect("killed");
-    scene.ends_with(1);
+    scene.fail_over_and_compare(1);
 }

@@ -11,8 +11,8 @@ const A: usize = 0;
 const B: usize = 1;
 const C: usize = 2;
 
-/// Examples that need whole hosts or run without end, each with the part of `integration/test.sh`
-/// that runs the same verb. The unit tests of `tools` check that these examples parse.
+/// Examples that need real hosts or never exit, each with the part of `integration/test.sh` that
+/// runs the same verb. The unit tests of `tools` check that these examples parse.
 const RUN_ELSEWHERE: &[(&str, &str)] = &[
     ("replctl init ", "init"),
     ("replctl attach ", "kernel"),
@@ -24,7 +24,7 @@ const RUN_ELSEWHERE: &[(&str, &str)] = &[
     ("repld ", "demo"),
 ];
 
-/// The command lines of all examples.
+/// Returns the command lines of all examples.
 fn all_examples() -> BTreeSet<String> {
     let (mut pending, mut examples) = (commands(), BTreeSet::new());
     while let Some(command) = pending.pop() {
@@ -188,7 +188,7 @@ fn every_example_of_the_help_works() {
         ..small()
     };
     let mut operator = Operator {
-        scene: Scene::laid_out(spec.clone()),
+        scene: Scene::configured(spec.clone()),
         left: all_examples(),
     };
     for node in [A, B, C] {
@@ -216,7 +216,7 @@ fn every_example_of_the_help_works() {
         left,
     };
     pair.scene.cluster.kill(B).expect("pbx-b dies");
-    pair.scene.await_gone(A, B);
+    pair.scene.await_peer_down(A, B);
     pair.run(A, &["echo pbx-b | replctl confirm-stopped pbx-b"]);
 
     pair.left.retain(|line| {

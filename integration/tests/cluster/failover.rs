@@ -1,12 +1,12 @@
-//! The Primary dies, freezes or loses its peers. P1 (acknowledged is durable), P4 (one writer), P5 (no
-//! taken-back reads), P7 (bounded stall).
+//! The Primary is killed, is frozen or loses its peers: P1 (acknowledged writes are durable), P4
+//! (one writer), P5 (no stale reads) and P7 (one faulty node stalls no client).
 
 use std::time::Duration;
 
-use integration::{BOUND, Scene, dropped, roomy, small};
+use integration::{BOUND, Scene, await_disconnect, roomy, small};
 use nbd_server::nbd::client::{Client, ClientError, ClientRequest};
 
-/// Every answer to what is in flight on this connection.
+/// Reads replies until the connection fails. Returns their number and the error.
 fn answers(mut client: Client) -> (usize, ClientError) {
     let mut answered = 0;
     loop {
@@ -23,10 +23,10 @@ fn killing_the_primary_under_load_loses_nothing_acknowledged() {
     let mut streams = scene.busy_streams();
     let mut primary = 0;
     for round in 0..3 {
-        let load = scene.work(primary, streams);
-        // A different place in the journal, and in its group commits, each time.
+        let load = scene.start_load(primary, streams);
+        // Kill at a different position in the journal and in its group commits each round.
         scene.await_writes(&load, 400 + 137 * round);
-        streams = scene.kill_under(primary, load);
+        streams = scene.kill_under_load(primary, load);
         let (dead, next) = (primary, (primary + 1) % 3);
         scene.promote(next);
         scene.verify(next);
@@ -43,14 +43,14 @@ fn killing_the_primary_under_load_loses_nothing_acknowledged() {
 #[test]
 fn killing_all_nodes_at_once_under_load_loses_nothing_acknowledged() {
     let mut scene = Scene::serving(small());
-    let load = scene.work(0, scene.busy_streams());
+    let load = scene.start_load(0, scene.busy_streams());
     scene.await_writes(&load, 800);
     for node in [1, 2] {
         scene.cluster.kill(node).expect("killed");
     }
-    scene.kill_under(0, load);
+    scene.kill_under_load(0, load);
     scene.cluster.start_all().expect("all start again");
-    // Not the one that was Primary.
+    // Promote a node that was Secondary.
     scene.promote(2);
     scene.verify(2);
     scene.stop_and_compare(2);
@@ -59,13 +59,14 @@ fn killing_all_nodes_at_once_under_load_loses_nothing_acknowledged() {
 #[test]
 fn a_frozen_primary_answers_nothing_stale_and_returns_as_secondary() {
     let mut scene = Scene::serving(roomy());
-    let load = scene.work(0, scene.busy_streams());
+    let load = scene.start_load(0, scene.busy_streams());
     scene.await_writes(&load, 300);
     let mut reader = scene.open(0, "db");
     let mut writer = scene.open(0, "db");
 
     scene.cluster.freeze(0).expect("frozen");
-    // These wait in the sockets of a Primary that believes in its lease until it looks at its clock.
+    // These requests wait in the Primary's sockets. After the thaw, the Primary must notice that
+    // its lease has expired before it handles them.
     for page in 0..64 {
         let offset = page * 256 * 1024;
         reader
@@ -80,11 +81,12 @@ fn a_frozen_primary_answers_nothing_stale_and_returns_as_secondary() {
             fua: true,
         })
         .expect("sent");
-    // It returns only when the old lease is over; from then on the old Primary's word is worth nothing.
+    // The promotion returns only after the old lease has expired. From then on the old Primary must
+    // answer nothing.
     scene.promote(1);
-    // The load's own connections still lead to the frozen node: its streams end after the thaw.
+    // The streams are connected to the frozen node, so they end only after the thaw.
     scene.cluster.thaw(0).expect("thawed");
-    let streams = dropped(load);
+    let streams = await_disconnect(load);
     for (what, client) in [("read", reader), ("write", writer)] {
         let (answered, end) = answers(client);
         assert_eq!(
@@ -94,8 +96,8 @@ fn a_frozen_primary_answers_nothing_stale_and_returns_as_secondary() {
         assert!(matches!(end, ClientError::Lost(_)), "{what}: {end}");
     }
 
-    // The new one works, and the old one follows it by itself.
-    let load = scene.work(1, streams);
+    // The new Primary serves, and the old one becomes its Secondary automatically.
+    let load = scene.start_load(1, streams);
     scene.await_writes(&load, 300);
     let result = scene
         .cluster
@@ -103,26 +105,26 @@ fn a_frozen_primary_answers_nothing_stale_and_returns_as_secondary() {
             status.role == "Secondary" && status.primary.as_deref() == Some("pbx-b")
         });
     result.expect("by itself");
-    scene.finish(load);
+    scene.stop_load(load);
     scene.await_caught_up(0, 1);
     scene.verify(1);
     scene.stop_and_compare(1);
 }
 
 #[test]
-fn a_secondary_that_dies_and_returns_lets_no_client_down_and_catches_up() {
+fn a_killed_secondary_fails_no_client_and_catches_up() {
     let journal_bytes = 128 << 20;
     let mut scene = Scene::serving(tools::cluster::Spec {
         journal_bytes,
         ..roomy()
     });
-    let load = scene.work(0, scene.busy_streams());
+    let load = scene.start_load(0, scene.busy_streams());
     scene.await_writes(&load, 200);
     scene.cluster.kill(1).expect("killed");
     scene.await_writes(&load, 300);
     scene.cluster.start(1).expect("started again");
     scene.await_writes(&load, 200);
-    scene.finish(load);
+    scene.stop_load(load);
     scene.await_caught_up(1, 0);
     scene.verify(0);
     scene.stop_and_compare(0);
@@ -131,10 +133,11 @@ fn a_secondary_that_dies_and_returns_lets_no_client_down_and_catches_up() {
 #[test]
 fn a_frozen_secondary_adds_no_stall() {
     let mut scene = Scene::serving(roomy());
-    let load = scene.work(0, scene.busy_streams());
+    let load = scene.start_load(0, scene.busy_streams());
     scene.await_writes(&load, 200);
     let mut client = scene.open(0, "recordings");
-    // Far below any time-out that could hide in there, and that would be met each time; a busy machine's hiccup is not.
+    // This limit is below every timeout that could cause a stall. Such a stall would occur in each
+    // round, unlike a delay on a busy machine, so one fast round is enough.
     let short = Duration::from_millis(900);
     let mut longest = Duration::MAX;
     for round in 0..3 {
@@ -158,7 +161,7 @@ fn a_frozen_secondary_adds_no_stall() {
         }
     }
     assert!(longest < short, "in each round a request took {longest:?}");
-    scene.finish(load);
+    scene.stop_load(load);
     client.disconnect().expect("goodbye");
     scene.await_caught_up(2, 0);
     scene.stop_and_compare(0);

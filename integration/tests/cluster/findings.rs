@@ -1,4 +1,4 @@
-//! Faults beside the data path: every screen names the cause and the host, and none says `ok`.
+//! Faults outside the data path. Every report names the cause and the host, and none shows `ok`.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -22,7 +22,7 @@ fn await_ok(scene: &mut Scene, node: usize) {
     scene.await_status(node, "it is ok", |status| status.health == "ok");
 }
 
-/// Waits until a node has a fault, and checks that the other screens show it.
+/// Waits until a node's status reports a fault. Checks that `check` and the verdict report it too.
 fn await_fault(scene: &mut Scene, node: usize, words: &str, code: &str) {
     scene.await_status(node, words, |status| {
         status.health == "degraded" && status.health_reason.contains(words)
@@ -63,7 +63,7 @@ fn files_that_disappear_under_a_running_node_are_reported_and_the_advice_works()
     scene.await_status(0, "it asks for replace", |s| {
         s.health_reason.contains("was recreated")
     });
-    let (code, text) = scene.confirmed(0, &["replace", "pbx-b"], "pbx-b\n");
+    let (code, text) = scene.ctl_with_input(0, &["replace", "pbx-b"], "pbx-b\n");
     assert_eq!(code, exit::DONE, "{text}");
     await_ok(&mut scene, 1);
 }
@@ -108,7 +108,7 @@ fn after_a_forced_promotion_nobody_is_advised_to_return_the_other_nodes() {
         scene.cluster.kill(node).expect("killed");
     }
     scene.await_status(1, "it is alone", |status| status.primary.is_none());
-    let (code, text) = scene.confirmed(1, &["promote", "--force"], "pbx\n");
+    let (code, text) = scene.ctl_with_input(1, &["promote", "--force"], "pbx\n");
     assert_eq!(code, exit::DONE, "{text}");
     let reason = scene.cluster.status(1).expect("a status").health_reason;
     assert!(
@@ -143,9 +143,9 @@ fn a_dropped_node_and_a_witness_name_the_node_that_has_the_data() {
     let mut scene = Scene::serving(crate::membership::with_witness());
     await_ok(&mut scene, 0);
     scene.cluster.kill(1).expect("killed");
-    let load = scene.work(0, scene.calm_streams());
+    let load = scene.start_load(0, scene.calm_streams());
     scene.await_writes(&load, 5);
-    scene.finish(load);
+    scene.stop_load(load);
     scene.cluster.kill(0).expect("killed");
     scene.cluster.start(1).expect("started");
     let words = "the newest data may be only on pbx-a";

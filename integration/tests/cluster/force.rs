@@ -1,20 +1,21 @@
-//! Two of three are gone, and an operator lets the third go on alone. P4 holds per history: what one side writes never reaches the other.
+//! Forced promotion after two of three nodes are lost. P4 holds within each history: writes on one
+//! side of the fork never reach the other side.
 
 use integration::{BOUND, Scene, small};
 use tools::cluster::exit;
 
 fn force(scene: &Scene, node: usize, line: &str) -> (i32, String) {
-    scene.confirmed(node, &["promote", "--force"], line)
+    scene.ctl_with_input(node, &["promote", "--force"], line)
 }
 
 #[test]
-fn the_last_node_goes_on_alone_when_it_is_told_to_and_never_meets_the_others_again() {
+fn a_forced_promotion_forks_the_history_and_the_two_sides_stay_apart() {
     let mut scene = Scene::serving(small());
-    // With a live Primary in sight it can only be a mistake.
+    // Force is rejected while a live Primary is reachable.
     assert_eq!(force(&scene, 1, "pbx\n").0, exit::OTHER_PRIMARY);
-    let load = scene.work(0, scene.busy_streams());
+    let load = scene.start_load(0, scene.busy_streams());
     scene.await_writes(&load, 300);
-    let streams = scene.finish(load);
+    let streams = scene.stop_load(load);
     for node in [1, 2] {
         scene.await_caught_up(node, 0);
     }
@@ -27,16 +28,16 @@ fn the_last_node_goes_on_alone_when_it_is_told_to_and_never_meets_the_others_aga
     assert_eq!(force(&scene, 2, "yes\n").0, exit::USAGE);
     assert_eq!(force(&scene, 2, "pbx\n"), (exit::DONE, String::new()));
     scene.verify(2);
-    let load = scene.work(2, streams);
+    let load = scene.start_load(2, streams);
     scene.await_writes(&load, 300);
 
-    // The others come back, and go on as the majority that they are. Neither side disturbs the other.
+    // The other two nodes return and form their own majority. Neither side affects the other.
     for node in [0, 1] {
         scene.cluster.start(node).expect("the killed node starts");
     }
     scene.promote(0);
     scene.await_writes(&load, 300);
-    scene.finish(load);
+    scene.stop_load(load);
     for (node, peer) in [(2, 0), (2, 1), (0, 2), (1, 2)] {
         let name = scene.cluster.name(peer).to_owned();
         let result = scene

@@ -1,4 +1,5 @@
-//! Writes held for a snapshot. P1 (acknowledged is durable), P3 (a store is a point in time), P10 (the image is yours).
+//! Writes that are held for a snapshot: P1 (acknowledged writes are durable), P3 (a store is a
+//! point in time) and P10 (a store is the raw image).
 
 use integration::{BOUND, Scene, small};
 use nbd_server::nbd::client::ClientRequest;
@@ -15,18 +16,18 @@ fn copies(scene: &Scene, node: usize) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn stores_copied_while_writes_are_held_are_what_was_acknowledged() {
+fn stores_copied_during_a_hold_have_every_acknowledged_write() {
     let mut scene = Scene::serving(small());
-    let load = scene.work(0, scene.busy_streams());
+    let load = scene.start_load(0, scene.busy_streams());
     for round in 0..3 {
         scene.await_writes(&load, 300 + 150 * round);
         assert_eq!(ctl(&scene, 0, &["suspend-io"]), (exit::DONE, String::new()));
         let status = scene.cluster.status(0).expect("answers");
         assert_eq!((&*status.suspended, &*status.health), ("user", "degraded"));
-        // With whatever tool, on whatever node, however long it takes.
+        // During the hold, a plain copy of the stores is the same on every node.
         let images = copies(&scene, 0);
         assert!((1..3).all(|node| copies(&scene, node) == images));
-        // Reads go on, and show the same.
+        // Reads are still served, and match the copies.
         for (volume, image) in scene.volumes.iter().zip(&images) {
             let mut read = vec![0; image.len()];
             scene
@@ -39,7 +40,8 @@ fn stores_copied_while_writes_are_held_are_what_was_acknowledged() {
         let now = scene.cluster.status(0).expect("answers");
         assert_eq!(now.seq.admitted, status.seq.admitted);
         assert_eq!(now.seq.applied, status.seq.admitted);
-        // What waits is not in them, what was answered is.
+        // The copies must contain every acknowledged write. Check them against a clone of the
+        // oracle, because the held writes are still in flight.
         for (volume, image) in scene.volumes.iter().zip(&images) {
             let mut model = volume.oracle().clone();
             let losses = model.settle(0, image);
@@ -48,7 +50,7 @@ fn stores_copied_while_writes_are_held_are_what_was_acknowledged() {
         assert_eq!(ctl(&scene, 0, &["resume-io"]), (exit::DONE, String::new()));
     }
     scene.await_writes(&load, 200);
-    scene.finish(load);
+    scene.stop_load(load);
     scene.verify(0);
     scene.stop_and_compare(0);
 }
@@ -106,7 +108,7 @@ fn a_job_whose_hold_ended_early_is_told_to_discard_its_copy() {
 }
 
 #[test]
-fn who_resumes_hears_whether_the_copy_is_worth_anything() {
+fn resume_io_fails_if_another_node_was_promoted_during_the_hold() {
     let mut scene = Scene::serving(Spec {
         volumes: vec![("db".into(), 1 << 20)],
         ..small()
@@ -120,9 +122,9 @@ fn who_resumes_hears_whether_the_copy_is_worth_anything() {
         "nothing is held"
     );
 
-    // A peer that is away is named, and does not keep the others from it.
+    // An absent peer does not prevent the hold, and is named in the output.
     scene.cluster.kill(2).expect("killed");
-    scene.await_gone(0, 2);
+    scene.await_peer_down(0, 2);
     let (code, text) = ctl(&scene, 0, &["suspend-io"]);
     assert_eq!(code, exit::DONE, "{text}");
     assert!(text.contains("pbx-c"), "{text}");
@@ -135,7 +137,8 @@ fn who_resumes_hears_whether_the_copy_is_worth_anything() {
     };
     client.submit(&write).expect("sent");
 
-    // Another one is promoted while the holder can not know: its hold is over when it hears of that.
+    // Another node is promoted while the holder is frozen. The hold ends when the holder learns of
+    // the new Primary.
     scene.cluster.freeze(0).expect("frozen");
     scene.cluster.start(2).expect("started again");
     scene.promote(1);

@@ -1,10 +1,15 @@
-//! What one sees of a cluster from outside: its bytes, its answers, its exit codes, while nodes are killed, frozen and cut off.
-//! One program, so that it is linked once; each test has a [`integration::Scene`] of its own.
+//! Tests of a cluster from outside: its bytes, replies and exit codes, while nodes are killed,
+//! frozen and cut off.
+//!
+//! The tests are one program, so that they are linked once. Each test has its own
+//! [`integration::Scene`]. Tests of protocol rules belong in the simulator's scenarios.
 
+mod add_node;
 mod adjust;
 mod advice;
 mod all_nodes;
 mod auto_failover;
+mod bad_input;
 mod changed_config;
 mod commands;
 mod contract;
@@ -19,23 +24,21 @@ mod fencing;
 mod findings;
 mod force;
 mod holding;
+mod host_checks;
+mod invalidate;
 mod membership;
 mod metrics;
-mod names;
 mod needrestart;
-mod newcomer;
 mod oracle;
 mod pages;
-mod places;
 mod programs;
 mod released;
-mod renewal;
 mod sizes;
 mod sockets;
 mod stores;
-mod strangers;
 mod two_nodes;
 mod verify;
 mod volumes;
 mod waiting;
 mod witness_access;
+mod wrong_node;

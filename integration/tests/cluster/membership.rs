@@ -1,10 +1,10 @@
-//! Two data nodes and a witness go on after losing any one of them, and a node that lost its disks is replaced. P1
-//! (acknowledged is durable) at every step.
+//! Membership changes under load: a witness, a replaced node and a dropped node. P1 (acknowledged
+//! writes are durable) holds at every step.
 
 use integration::{BOUND, Scene, roomy};
 use tools::cluster::{Spec, exit};
 
-/// pbx-a and pbx-b keep the data, pbx-w votes.
+/// Returns a spec with the data nodes pbx-a and pbx-b and the witness pbx-w.
 pub(crate) fn with_witness() -> Spec {
     Spec {
         nodes: ["pbx-a", "pbx-b", "pbx-w"].map(String::from).to_vec(),
@@ -18,20 +18,20 @@ const B: usize = 1;
 const W: usize = 2;
 
 fn replace(scene: &Scene, primary: usize, peer: &str, line: &str) -> (i32, String) {
-    scene.confirmed(primary, &["replace", peer], line)
+    scene.ctl_with_input(primary, &["replace", peer], line)
 }
 
 #[test]
 fn two_data_nodes_and_a_witness_survive_a_killed_primary_and_a_killed_witness() {
     let mut scene = Scene::serving(with_witness());
-    let load = scene.work(A, scene.busy_streams());
+    let load = scene.start_load(A, scene.busy_streams());
     scene.await_writes(&load, 300);
 
     // The Primary dies.
-    let streams = scene.kill_under(A, load);
+    let streams = scene.kill_under_load(A, load);
     scene.promote(B);
     scene.verify(B);
-    let load = scene.work(B, streams);
+    let load = scene.start_load(B, streams);
     scene.await_writes(&load, 300);
     scene.await_membership(B, A, "dropped");
     scene.cluster.start(A).expect("it starts again");
@@ -48,15 +48,15 @@ fn two_data_nodes_and_a_witness_survive_a_killed_primary_and_a_killed_witness() 
         .wait_status(B, "all is well", BOUND, |status| status.health == "ok");
     settled.unwrap_or_else(|error| panic!("{error}"));
 
-    scene.finish(load);
+    scene.stop_load(load);
     scene.await_caught_up(A, B);
     scene.stop_and_compare(B);
 }
 
 #[test]
-fn a_node_that_lost_its_disks_is_replaced_on_line() {
+fn a_node_that_lost_its_disks_is_replaced_under_load() {
     let mut scene = Scene::serving(roomy());
-    let load = scene.work(0, scene.calm_streams());
+    let load = scene.start_load(0, scene.calm_streams());
     scene.await_writes(&load, 100);
     scene.cluster.kill(2).expect("killed");
     std::fs::remove_dir_all(scene.cluster.data_dir(2)).expect("wiped");
@@ -68,15 +68,15 @@ fn a_node_that_lost_its_disks_is_replaced_on_line() {
     let refused = scene.cluster.ctl(0, &returns, BOUND).expect("answers");
     assert_eq!(refused.code, exit::FAILED, "{}", refused.message());
     assert!(refused.message().contains("replctl replace"));
-    let (code, said) = replace(&scene, 0, "pbx-c", "yes\n");
-    assert_eq!(code, exit::USAGE, "{said}");
-    let (code, said) = replace(&scene, 1, "pbx-c", "pbx-c\n");
-    assert_eq!(code, exit::OTHER_PRIMARY, "{said}");
-    let (code, said) = replace(&scene, 0, "pbx-c", "pbx-c\n");
-    assert_eq!((code, said.as_str()), (exit::DONE, ""));
+    let (code, message) = replace(&scene, 0, "pbx-c", "yes\n");
+    assert_eq!(code, exit::USAGE, "{message}");
+    let (code, message) = replace(&scene, 1, "pbx-c", "pbx-c\n");
+    assert_eq!(code, exit::OTHER_PRIMARY, "{message}");
+    let (code, message) = replace(&scene, 0, "pbx-c", "pbx-c\n");
+    assert_eq!((code, message.as_str()), (exit::DONE, ""));
     scene.await_membership(0, 2, "member");
 
-    scene.finish(load);
+    scene.stop_load(load);
     scene.await_caught_up(2, 0);
     scene.stop_and_compare(0);
 }
@@ -84,7 +84,7 @@ fn a_node_that_lost_its_disks_is_replaced_on_line() {
 #[test]
 fn an_operator_drops_a_node_and_takes_it_back() {
     let mut scene = Scene::serving(roomy());
-    let load = scene.work(0, scene.calm_streams());
+    let load = scene.start_load(0, scene.calm_streams());
     let dropped = scene.cluster.ctl(0, &["drop", "pbx-b"], BOUND);
     let dropped = dropped.expect("answers");
     assert_eq!(dropped.code, exit::DONE, "{}", dropped.message());
@@ -98,7 +98,7 @@ fn an_operator_drops_a_node_and_takes_it_back() {
     scene.await_membership(0, 1, "out");
     let refused = scene.cluster.ctl(1, &["promote", "--timeout", "1"], BOUND);
     assert_ne!(refused.expect("answers").code, exit::DONE);
-    // The next one would be one too many.
+    // Dropping a second node would lose the quorum.
     scene.cluster.kill(2).expect("killed");
     let away = scene
         .cluster
@@ -117,7 +117,7 @@ fn an_operator_drops_a_node_and_takes_it_back() {
     let returned = returned.expect("answers");
     assert_eq!(returned.code, exit::DONE, "{}", returned.message());
     scene.await_membership(0, 1, "member");
-    scene.finish(load);
+    scene.stop_load(load);
     scene.verify(0);
     scene.stop_and_compare(0);
 }

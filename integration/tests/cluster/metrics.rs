@@ -1,5 +1,6 @@
-//! Metrics as a collector sees them: all that `docs/reference/metrics.md` names and nothing else, true numbers, and an answer also
-//! while the data thread is stopped.
+//! Metrics as a collector scrapes them. The page has exactly the metrics of
+//! `docs/reference/metrics.md`, its values are correct, and it is served while the data thread is
+//! stopped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::OpenOptions;
@@ -13,9 +14,9 @@ use nix::sys::ptrace;
 use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
 
-/// A running cluster, and where each node's metrics are.
+/// Starts a cluster with metrics. Returns the cluster and the directory of the metrics sockets.
 fn scene() -> (Scene, PathBuf) {
-    let mut scene = Scene::laid_out(small());
+    let mut scene = Scene::configured(small());
     let dir = scene.cluster.dir().to_owned();
     let mut config = OpenOptions::new()
         .append(true)
@@ -32,7 +33,7 @@ fn scene() -> (Scene, PathBuf) {
     (scene, dir)
 }
 
-/// The page of a node, read within the bound.
+/// Fetches and parses the metrics page of a node.
 fn scrape(dir: &Path, node: &str) -> Page {
     let path = dir.join(format!("{node}.metrics"));
     let mut stream = UnixStream::connect(&path).expect("somebody listens");
@@ -47,13 +48,13 @@ fn scrape(dir: &Path, node: &str) -> Page {
     Page::read(body)
 }
 
-/// What a page says.
+/// A parsed metrics page.
 struct Page {
     /// The type of each family.
     types: BTreeMap<String, String>,
     /// The labels of each family's samples.
     labels: BTreeMap<String, BTreeSet<String>>,
-    /// Name and labels as they are written, without those of the node, and the number.
+    /// The value of each series. The key is its name and labels, without `resource` and `node`.
     samples: BTreeMap<String, f64>,
 }
 
@@ -117,7 +118,7 @@ impl Page {
     }
 }
 
-/// Waits for a page that fits.
+/// Scrapes a node until the page meets the condition `fits`.
 fn wait_for(dir: &Path, node: &str, what: &str, fits: impl Fn(&Page) -> bool) -> Page {
     let began = Instant::now();
     loop {
@@ -131,7 +132,7 @@ fn wait_for(dir: &Path, node: &str, what: &str, fits: impl Fn(&Page) -> bool) ->
 }
 
 #[test]
-fn the_page_has_what_the_docs_say_and_nothing_else() {
+fn the_page_has_exactly_the_documented_metrics() {
     let read = |file: &str| {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file);
         std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{file}: {error}"))
@@ -158,7 +159,7 @@ fn the_page_has_what_the_docs_say_and_nothing_else() {
             row = cells
         );
     }
-    // Every name that an alert or the dashboard uses is one of them.
+    // Every name in the alerts and the dashboard must be a documented metric.
     for file in [
         "docs/reference/metrics.md",
         "tools/monitoring/alerts.yml",
@@ -188,11 +189,11 @@ fn the_page_has_what_the_docs_say_and_nothing_else() {
             .iter()
             .map(|(name, kind)| (name.clone(), kind.clone()))
             .collect();
-        let said: BTreeMap<_, _> = documented
+        let message: BTreeMap<_, _> = documented
             .iter()
             .map(|(name, (kind, _))| (name.clone(), kind.clone()))
             .collect();
-        assert_eq!(shown, said, "{node}");
+        assert_eq!(shown, message, "{node}");
         for (name, (_, labels)) in &documented {
             let seen = &page.labels[name];
             let is_there = page
@@ -205,7 +206,7 @@ fn the_page_has_what_the_docs_say_and_nothing_else() {
             );
         }
     }
-    // A Primary with peers knows everything.
+    // A Primary with peers has a sample of every metric.
     let page = scrape(&dir, "pbx-a");
     for name in documented.keys() {
         let is_there = page
@@ -217,7 +218,7 @@ fn the_page_has_what_the_docs_say_and_nothing_else() {
 }
 
 #[test]
-fn what_clients_did_is_counted_on_every_node() {
+fn client_requests_are_counted_on_every_node() {
     let (scene, dir) = scene();
     scene.promote(0);
     let mut client = scene.open(0, "recordings");
@@ -260,7 +261,8 @@ fn what_clients_did_is_counted_on_every_node() {
         page.get("repld_request_duration_seconds_count{volume=\"db\",operation=\"write\"}"),
         0.0
     );
-    // One write at a time: each is a batch of its own. How many of those a journal takes at once is its own affair.
+    // The writes were sent one at a time, so each is a separate batch. The journal may combine
+    // batches, so the test checks its bytes and not its number of writes.
     let written = "repld_disk_bytes_total{file=\"journal\",volume=\"\",operation=\"write\"}";
     let acknowledged = page.get(&peer("acknowledgement_duration_seconds_count"));
     assert!(
@@ -284,7 +286,7 @@ fn what_clients_did_is_counted_on_every_node() {
     assert!(page.get("repld_peer_received_bytes_total{peer=\"pbx-a\"}") > 40.0 * 8192.0);
 }
 
-/// The data thread of a node, stopped as a debugger stops it; it goes on when this is dropped.
+/// Keeps the data thread of a node stopped with ptrace. Dropping it resumes the thread.
 struct Stopped(Pid);
 
 impl Stopped {
@@ -306,7 +308,7 @@ impl Stopped {
 
 impl Drop for Stopped {
     fn drop(&mut self) {
-        // It may have been killed.
+        // The process may have been killed.
         let _ = ptrace::detach(self.0, None);
     }
 }

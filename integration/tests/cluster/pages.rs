@@ -1,4 +1,5 @@
-//! The man pages and completions are there for every program and every verb, with what its help says, and a shell can read them.
+//! Every program and verb has a man page that matches its help, and completions that a shell can
+//! parse.
 
 use std::path::Path;
 use std::process::Command;
@@ -10,7 +11,7 @@ fn read(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// The text of a page, without what is there for the formatter.
+/// Returns the text of a man page without roff escapes.
 fn plain(page: &str) -> String {
     let text = page
         .replace("\\-", "-")
@@ -101,7 +102,7 @@ fn every_program_and_every_verb_has_a_page_and_is_completed() {
     Config::parse(Path::new("pbx.toml"), CONFIG_EXAMPLE).expect("the example in pbx.toml(5)");
     assert!(pages > 30, "{pages}");
 
-    // The verb that an agent's shell calls is no operator's.
+    // `replctl ocf` is only for the resource agents, so it has no page.
     assert!(!dir.path().join("man/man8/replctl-ocf.8").exists());
     for name in ["repld", "replctl", "repl-fence"] {
         let file = dir.path().join(format!("completions/bash/{name}.bash"));

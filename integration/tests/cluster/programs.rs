@@ -1,4 +1,4 @@
-//! Programs that the config names: why one cannot run, and the mail example of the manual.
+//! Programs named in the config: the error when one cannot run, and the manual's mail example.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -10,9 +10,10 @@ use std::sync::mpsc;
 use integration::{BOUND, Scene, small};
 use tools::cluster::exit;
 
-/// Starts one node of three, which is unwell and so calls `script` as its notify command.
+/// Starts one node of three. Without its peers the node is unhealthy, so it calls `script` as its
+/// notify command.
 fn notifying(script: &str) -> Scene {
-    let mut scene = Scene::laid_out(small());
+    let mut scene = Scene::configured(small());
     let program = scene.cluster.dir().join("notify");
     fs::write(&program, script).expect("written");
     fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).expect("executable");

@@ -1,5 +1,8 @@
-//! Data directories of released versions, packed as they were when their Primary was killed: they open whole, and their nodes form one
-//! cluster. `db` and `recordings` hold 24 blocks each, with the volume's name and the block's number.
+//! Data directories of released versions must open without loss, and their nodes must form a
+//! cluster.
+//!
+//! Each archive was made after its Primary was killed. `db` and `recordings` have 24 written blocks
+//! each, which start with the volume's name and the block's number.
 
 use std::path::Path;
 use std::process::Command;
@@ -10,13 +13,13 @@ const BLOCK_BYTES: usize = 4096;
 const BLOCKS: usize = 24;
 
 #[test]
-fn data_directories_of_released_versions_open_whole() {
+fn data_directories_of_released_versions_open_without_loss() {
     let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cluster/released");
     let packed = std::fs::read_dir(released).expect("a directory");
     let mut opened = 0;
     for file in packed {
         let file = file.expect("an entry").path();
-        let mut scene = Scene::laid_out(small());
+        let mut scene = Scene::configured(small());
         for node in 0..scene.cluster.len() {
             let to = scene.cluster.data_dir(node);
             std::fs::create_dir_all(to).expect("made");

@@ -1,10 +1,10 @@
-//! Clusters of other sizes than three: one node, five data nodes, and witnesses beside them. Whatever may be lost is lost, with the Primary
-//! among it, and whoever is left goes on with everything that was acknowledged (P1, P7).
+//! The smallest and the largest cluster. Each loses as many nodes as it tolerates, including the
+//! Primary, and keeps every acknowledged write (P1, P7).
 
 use integration::{BOUND, MIB, Scene, small};
 use tools::cluster::{Spec, Status};
 
-fn of(data: usize, witnesses: usize) -> Spec {
+fn spec_with(data: usize, witnesses: usize) -> Spec {
     let data = ["pbx-a", "pbx-b", "pbx-c", "pbx-d", "pbx-e"]
         .into_iter()
         .take(data);
@@ -17,25 +17,26 @@ fn of(data: usize, witnesses: usize) -> Spec {
     }
 }
 
-/// Loses some nodes under load, the Primary first, goes on with another one, and takes all of them back.
-fn lose(scene: &mut Scene, gone: &[usize], next: usize) {
-    let load = scene.work(gone[0], scene.calm_streams());
+/// Kills the nodes in `gone` under load, promotes `next`, and restarts them. `gone[0]` is the
+/// Primary, and is killed last.
+fn lose_and_recover(scene: &mut Scene, gone: &[usize], next: usize) {
+    let load = scene.start_load(gone[0], scene.calm_streams());
     scene.await_writes(&load, 60);
     for &node in &gone[1..] {
         scene.cluster.kill(node).expect("killed");
     }
-    // Those that are left are as many as it takes.
+    // The remaining nodes are still a majority.
     scene.await_writes(&load, 60);
-    let streams = scene.kill_under(gone[0], load);
+    let streams = scene.kill_under_load(gone[0], load);
     scene.promote(next);
     scene.verify(next);
-    let load = scene.work(next, streams);
+    let load = scene.start_load(next, streams);
     scene.await_writes(&load, 60);
     for &node in gone {
         scene.cluster.start(node).expect("it starts again");
     }
     scene.await_writes(&load, 30);
-    scene.finish(load);
+    scene.stop_load(load);
     for &node in gone {
         if scene.cluster.is_witness(node) {
             continue;
@@ -52,12 +53,12 @@ fn lose(scene: &mut Scene, gone: &[usize], next: usize) {
 }
 
 #[test]
-fn one_node_alone_keeps_what_it_acknowledged() {
-    let mut scene = Scene::serving(of(1, 0));
+fn a_single_node_keeps_its_acknowledged_writes() {
+    let mut scene = Scene::serving(spec_with(1, 0));
     for _ in 0..3 {
-        let load = scene.work(0, scene.calm_streams());
+        let load = scene.start_load(0, scene.calm_streams());
         scene.await_writes(&load, 100);
-        scene.kill_under(0, load);
+        scene.kill_under_load(0, load);
         scene.cluster.start(0).expect("it starts again");
         scene.promote(0);
         scene.verify(0);
@@ -66,8 +67,8 @@ fn one_node_alone_keeps_what_it_acknowledged() {
 }
 
 #[test]
-fn five_data_nodes_and_three_witnesses_go_on_without_any_three() {
-    let mut scene = Scene::serving(of(5, 3));
-    lose(&mut scene, &[0, 1, 5], 2);
+fn five_data_nodes_and_three_witnesses_survive_the_loss_of_three() {
+    let mut scene = Scene::serving(spec_with(5, 3));
+    lose_and_recover(&mut scene, &[0, 1, 5], 2);
     scene.stop_and_compare(2);
 }

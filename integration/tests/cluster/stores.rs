@@ -1,5 +1,5 @@
-//! Stores that are not those that the node wrote: a device that has another one's name, a disk that was replaced, an old copy, nothing at
-//! all (P11). The node runs, says what is wrong and what to do, and writes nothing there before an operator says so.
+//! Foreign and missing stores (P11). The node runs and reports the problem with its remedy. It does
+//! not write to the store until an operator allows it.
 
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
@@ -8,26 +8,27 @@ use std::path::{Path, PathBuf};
 use integration::{BOUND, Scene, small};
 use tools::cluster::exit;
 
-/// Which node has the other disk. The Primary is the first.
+/// The node whose store is replaced. Node 0 is the Primary.
 const VICTIM: usize = 2;
 
-fn write_on(scene: &mut Scene) {
-    let load = scene.work(0, scene.busy_streams());
+fn run_load(scene: &mut Scene) {
+    let load = scene.start_load(0, scene.busy_streams());
     scene.await_writes(&load, 400);
-    scene.finish(load);
+    scene.stop_load(load);
 }
 
-/// A node that has everything, with something in each of its stores, and is stopped.
-fn stopped() -> (Scene, PathBuf) {
+/// Writes to all volumes, lets the victim catch up, and stops it. Returns the cluster and the
+/// victim's first store.
+fn with_stopped_victim() -> (Scene, PathBuf) {
     let mut scene = Scene::serving(small());
-    write_on(&mut scene);
+    run_load(&mut scene);
     scene.await_caught_up(VICTIM, 0);
     scene.cluster.terminate(VICTIM).expect("stopped");
     let store = scene.cluster.store(VICTIM, &scene.cluster.volumes()[0].0);
     (scene, store)
 }
 
-/// Puts an empty file in the place of a store.
+/// Replaces a store by a sparse file of the same size.
 fn replace_by_blank(store: &Path) {
     let bytes = fs::metadata(store).expect("it is there").len();
     fs::remove_file(store).expect("removed");
@@ -54,35 +55,35 @@ fn await_inconsistent(scene: &mut Scene, store: &Path) {
 }
 
 #[test]
-fn a_replaced_disk_is_left_alone_until_an_operator_gives_it_to_the_node() {
-    let (mut scene, store) = stopped();
+fn a_replaced_disk_is_not_written_until_the_node_is_invalidated() {
+    let (mut scene, store) = with_stopped_victim();
     replace_by_blank(&store);
     check_finds(&scene, &store);
     scene.cluster.start(VICTIM).expect("it runs all the same");
     await_inconsistent(&mut scene, &store);
-    write_on(&mut scene);
+    run_load(&mut scene);
     let promoted = scene
         .cluster
         .ctl(VICTIM, &["promote", "--timeout", "2"], BOUND);
     assert_eq!(promoted.expect("replctl runs").code, exit::NO_DATA);
     let written = fs::metadata(&store).expect("it is there").blocks();
     assert_eq!(written, 0, "nothing was written to it");
-    let (code, said) = scene.confirmed(VICTIM, &["invalidate"], "pbx\n");
-    assert_eq!(code, 0, "{said}");
+    let (code, message) = scene.ctl_with_input(VICTIM, &["invalidate"], "pbx\n");
+    assert_eq!(code, 0, "{message}");
     scene.await_caught_up(VICTIM, 0);
     scene.stop_and_compare(0);
 }
 
 #[test]
-fn a_node_whose_store_is_not_there_waits_for_it_and_goes_on_where_it_was() {
-    let (mut scene, store) = stopped();
+fn a_node_with_a_missing_store_catches_up_when_the_store_returns() {
+    let (mut scene, store) = with_stopped_victim();
     let elsewhere = store.with_extension("unmounted");
     fs::rename(&store, &elsewhere).expect("renamed");
     check_finds(&scene, &store);
     scene.cluster.start(VICTIM).expect("it runs all the same");
     await_inconsistent(&mut scene, &store);
-    let (code, said) = scene.confirmed(VICTIM, &["invalidate"], "pbx\n");
-    assert_eq!(code, exit::FAILED, "{said}");
+    let (code, message) = scene.ctl_with_input(VICTIM, &["invalidate"], "pbx\n");
+    assert_eq!(code, exit::FAILED, "{message}");
     assert!(!store.exists(), "nothing was made in its place");
     scene.cluster.terminate(VICTIM).expect("stopped");
     fs::rename(&elsewhere, &store).expect("back");
@@ -91,27 +92,27 @@ fn a_node_whose_store_is_not_there_waits_for_it_and_goes_on_where_it_was() {
     scene.stop_and_compare(0);
 }
 
-/// How many pages of checksums a node read at its last start.
+/// Returns the number of checksum pages that the victim read at its last start.
 fn pages_read(scene: &mut Scene) -> u64 {
     scene.await_caught_up(VICTIM, 0);
     let log = scene.cluster.log(VICTIM);
-    let said = log.lines().rev().find_map(|line| {
+    let message = log.lines().rev().find_map(|line| {
         let (before, _) = line.split_once(" checksum pages")?;
         before.split(' ').next_back()?.parse().ok()
     });
-    said.expect("it says so")
+    message.expect("it says so")
 }
 
 #[test]
-fn a_start_after_a_crash_reads_the_checksums_alone_that_were_written_to_since_the_last_stop() {
-    let (mut scene, _) = stopped();
+fn a_start_after_a_crash_reads_only_the_checksum_pages_changed_since_the_last_stop() {
+    let (mut scene, _) = with_stopped_victim();
     scene.cluster.start(VICTIM).expect("it starts again");
     assert_eq!(pages_read(&mut scene), 0);
     let mut streams = scene.busy_streams();
     streams.truncate(1);
-    let load = scene.work(0, streams);
+    let load = scene.start_load(0, streams);
     scene.await_writes(&load, 10);
-    scene.finish(load);
+    scene.stop_load(load);
     scene.await_caught_up(VICTIM, 0);
     scene.await_status(VICTIM, "its stores have it", |s| {
         s.seq.durable.is_some() && s.seq.applied == s.seq.durable

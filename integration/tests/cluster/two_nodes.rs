@@ -1,5 +1,6 @@
-//! Two data nodes alone (protocol F0, F2, F3): they stop when one is lost, go on once somebody answers for it that the other one is
-//! off, and that word is good for nothing where it could be wrong. P1 (acknowledged is durable) at every step.
+//! Two data nodes without a witness (protocol rules F0, F2 and F3). I/O stops when one node is
+//! lost, and resumes after `confirm-stopped`. A confirmation is void whenever it could be wrong. P1
+//! (acknowledged writes are durable) holds at every step.
 
 use integration::{BOUND, Scene, roomy};
 use tools::cluster::{Spec, exit};
@@ -7,7 +8,7 @@ use tools::cluster::{Spec, exit};
 const A: usize = 0;
 const B: usize = 1;
 
-fn two() -> Spec {
+fn two_nodes() -> Spec {
     Spec {
         nodes: ["pbx-a", "pbx-b"].map(String::from).to_vec(),
         ..roomy()
@@ -16,16 +17,16 @@ fn two() -> Spec {
 
 fn confirm(scene: &Scene, node: usize, peer: usize) -> (i32, String) {
     let name = scene.cluster.name(peer);
-    scene.confirmed(node, &["confirm-stopped", name], &format!("{name}\n"))
+    scene.ctl_with_input(node, &["confirm-stopped", name], &format!("{name}\n"))
 }
 
-fn confirmed(scene: &Scene, node: usize, peer: usize) {
-    let (code, said) = confirm(scene, node, peer);
-    assert_eq!((code, said.as_str()), (exit::DONE, ""));
+fn assert_confirmed(scene: &Scene, node: usize, peer: usize) {
+    let (code, message) = confirm(scene, node, peer);
+    assert_eq!((code, message.as_str()), (exit::DONE, ""));
 }
 
-/// Promotes a node in vain; what is said.
-fn refused(scene: &Scene, node: usize) -> String {
+/// Tries a promotion that must fail for lack of a quorum. Returns the error message.
+fn assert_promote_fails(scene: &Scene, node: usize) -> String {
     let promote = ["promote", "--timeout", "3"];
     let answer = scene.cluster.ctl(node, &promote, BOUND).expect("answers");
     assert_eq!(answer.code, exit::NO_QUORUM, "{}", answer.message());
@@ -33,25 +34,25 @@ fn refused(scene: &Scene, node: usize) -> String {
 }
 
 #[test]
-fn two_nodes_alone_go_on_once_the_other_one_is_confirmed_to_be_off() {
-    let mut scene = Scene::serving(two());
-    let load = scene.work(A, scene.calm_streams());
+fn one_of_two_nodes_continues_after_confirm_stopped() {
+    let mut scene = Scene::serving(two_nodes());
+    let load = scene.start_load(A, scene.calm_streams());
     scene.await_writes(&load, 100);
-    // What answers is not off, and a name is to be typed.
-    let (code, said) = confirm(&scene, A, B);
+    // A connected peer cannot be confirmed as stopped, and the operator must type the peer's name.
+    let (code, message) = confirm(&scene, A, B);
     assert!(
-        code == exit::FAILED && said.contains("is connected"),
-        "{said}"
+        code == exit::FAILED && message.contains("is connected"),
+        "{message}"
     );
-    let (code, said) = scene.confirmed(A, &["confirm-stopped", "pbx-b"], "yes\n");
+    let (code, message) = scene.ctl_with_input(A, &["confirm-stopped", "pbx-b"], "yes\n");
     assert!(
-        code == exit::USAGE && said.contains("nothing was done"),
-        "{said}"
+        code == exit::USAGE && message.contains("nothing was done"),
+        "{message}"
     );
-    let (code, said) = scene.confirmed(A, &["confirm-stopped", "pbx-x"], "pbx-x\n");
-    assert_eq!(code, exit::USAGE, "{said}");
+    let (code, message) = scene.ctl_with_input(A, &["confirm-stopped", "pbx-x"], "pbx-x\n");
+    assert_eq!(code, exit::USAGE, "{message}");
 
-    // The Secondary is lost: the Primary stops, and says what lets it go on.
+    // The Secondary is lost. The Primary suspends I/O, and its status names the remedy.
     scene.cluster.kill(B).expect("killed");
     scene.await_status(A, "I/O waits", |status| {
         status.suspended == "quorum"
@@ -59,64 +60,68 @@ fn two_nodes_alone_go_on_once_the_other_one_is_confirmed_to_be_off() {
             && status.health_reason.contains("confirm-stopped")
     });
     let before = scene.tally.writes();
-    confirmed(&scene, A, B);
+    assert_confirmed(&scene, A, B);
     scene.await_writes(&load, 100);
     assert!(scene.tally.writes() > before);
-    // Nobody waits for it any more.
-    let (code, said) = confirm(&scene, A, B);
+    // The peer no longer counts, so a second confirmation is rejected.
+    let (code, message) = confirm(&scene, A, B);
     assert!(
-        code == exit::FAILED && said.contains("does not count"),
-        "{said}"
+        code == exit::FAILED && message.contains("does not count"),
+        "{message}"
     );
-    // It is back, and counts.
+    // The peer returns and becomes a member again.
     scene.cluster.start(B).expect("it starts again");
     scene.await_membership(A, B, "member");
     scene.await_writes(&load, 100);
 
     // The Primary is lost.
-    let streams = scene.kill_under(A, load);
-    let said = refused(&scene, B);
-    assert!(said.contains("replctl confirm-stopped pbx-a"), "{said}");
-    confirmed(&scene, B, A);
+    let streams = scene.kill_under_load(A, load);
+    let message = assert_promote_fails(&scene, B);
+    assert!(
+        message.contains("replctl confirm-stopped pbx-a"),
+        "{message}"
+    );
+    assert_confirmed(&scene, B, A);
     scene.promote(B);
-    scene.ends_with_both(B, A, streams);
+    scene.rejoin_and_compare(B, A, streams);
 }
 
 #[test]
-fn a_word_that_may_be_wrong_is_good_for_nothing() {
-    let mut scene = Scene::serving(two());
-    let load = scene.work(A, scene.calm_streams());
+fn a_confirmation_that_may_be_stale_allows_no_promotion() {
+    let mut scene = Scene::serving(two_nodes());
+    let load = scene.start_load(A, scene.calm_streams());
     scene.await_writes(&load, 100);
-    scene.finish(load);
-    // What is heard of is not off, whatever was said; so it has to be said again.
+    scene.stop_load(load);
+    // A confirmation is cancelled when the peer reconnects, and must be given again.
     scene.cluster.kill(A).expect("killed");
-    scene.await_gone(B, A);
-    confirmed(&scene, B, A);
+    scene.await_peer_down(B, A);
+    assert_confirmed(&scene, B, A);
     scene.cluster.start(A).expect("it starts again");
     scene.await_logged(B, "is off is cancelled");
     scene.cluster.kill(A).expect("killed");
-    scene.await_gone(B, A);
-    assert!(refused(&scene, B).contains("replctl confirm-stopped pbx-a"));
-    // Nor does it outlive the process.
-    confirmed(&scene, B, A);
+    scene.await_peer_down(B, A);
+    assert!(assert_promote_fails(&scene, B).contains("replctl confirm-stopped pbx-a"));
+    // A confirmation does not survive a restart of `repld`.
+    assert_confirmed(&scene, B, A);
     scene.cluster.kill(B).expect("killed");
     scene.cluster.start(B).expect("it starts again");
-    assert!(refused(&scene, B).contains("replctl confirm-stopped pbx-a"));
+    assert!(assert_promote_fails(&scene, B).contains("replctl confirm-stopped pbx-a"));
     scene.cluster.start(A).expect("it starts again");
     scene.promote(A);
 
-    // One that was left behind does not know what it lacks, and what it is told of the other does not help it.
+    // B misses writes while A runs alone. A confirmation that A is stopped must not allow B's
+    // promotion.
     scene.await_caught_up(B, A);
     scene.cluster.kill(B).expect("killed");
-    scene.await_gone(A, B);
-    confirmed(&scene, A, B);
-    let load = scene.work(A, scene.calm_streams());
+    scene.await_peer_down(A, B);
+    assert_confirmed(&scene, A, B);
+    let load = scene.start_load(A, scene.calm_streams());
     scene.await_writes(&load, 50);
-    scene.kill_under(A, load);
+    scene.kill_under_load(A, load);
     scene.cluster.start(B).expect("it starts again");
-    confirmed(&scene, B, A);
-    let said = refused(&scene, B);
-    assert!(said.contains("but may have newer data"), "{said}");
+    assert_confirmed(&scene, B, A);
+    let message = assert_promote_fails(&scene, B);
+    assert!(message.contains("but may have newer data"), "{message}");
     scene.cluster.start(A).expect("it starts again");
     scene.promote(A);
     scene.await_membership(A, B, "member");

@@ -1,5 +1,5 @@
-//! `replctl verify` with real processes: bytes are flipped in a node's stores behind its back; they are named, nothing else is,
-//! they are mended, and clients notice nothing.
+//! `replctl verify` with real processes. The tests flip bytes directly in the stores. `verify` must
+//! report exactly those blocks and repair them, without affecting clients.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -18,7 +18,7 @@ fn flip(path: &Path, block: u64) {
     file.sync_all().expect("on the disk");
 }
 
-/// The exit code, and what it came to.
+/// Runs `replctl verify --json`. Returns the exit code and the result.
 fn verify(scene: &Scene, node: usize, options: &[&str]) -> (i32, Value) {
     let verb = [&["verify", "--json"], options].concat();
     let finished = scene.cluster.ctl(node, &verb, BOUND).expect("replctl runs");
@@ -27,7 +27,7 @@ fn verify(scene: &Scene, node: usize, options: &[&str]) -> (i32, Value) {
     (finished.code, value)
 }
 
-/// Node, volume and block of each bad one.
+/// Returns the node, volume and number of each bad block, sorted.
 fn found(result: &Value) -> Vec<(String, String, u64)> {
     let text = |v: &Value| v.as_str().expect("a text").to_owned();
     let findings = result["findings"].as_array().expect("a list");
@@ -44,14 +44,14 @@ fn found(result: &Value) -> Vec<(String, String, u64)> {
 }
 
 #[test]
-fn flipped_bytes_are_found_and_mended_under_load_and_nothing_else_is_reported() {
-    // Nobody writes to the last volume.
+fn exactly_the_flipped_blocks_are_reported_and_repaired_under_load() {
+    // The load does not write to the last volume.
     let mut volumes = small().volumes;
     volumes.push(("still".into(), 8 * MIB));
     let mut scene = Scene::serving(Spec { volumes, ..small() });
-    let load = scene.work(0, scene.busy_streams());
+    let load = scene.start_load(0, scene.busy_streams());
     scene.await_writes(&load, 400);
-    let streams = scene.finish(load);
+    let streams = scene.stop_load(load);
     for node in 1..3 {
         scene.await_caught_up(node, 0);
     }
@@ -68,7 +68,7 @@ fn flipped_bytes_are_found_and_mended_under_load_and_nothing_else_is_reported() 
         "{wire} bytes on the wire for {bytes}"
     );
 
-    // At rest: some of what was written, on a Secondary.
+    // Without load, damage some blocks on a Secondary.
     let names: Vec<String> = (0..3).map(|n| scene.cluster.name(n).to_owned()).collect();
     let mut wrong = Vec::new();
     for block in [0, 3, 700, 4095] {
@@ -83,8 +83,8 @@ fn flipped_bytes_are_found_and_mended_under_load_and_nothing_else_is_reported() 
     assert_eq!(code, exit::DONE, "{result}");
     assert_eq!(found(&result), wrong);
 
-    // Under load, also on the Primary.
-    let load = scene.work(0, streams);
+    // Under load, damage blocks on the Primary and on a Secondary.
+    let load = scene.start_load(0, streams);
     scene.await_writes(&load, 100);
     let mut wrong = Vec::new();
     for (node, blocks) in [(0, [5, 900]), (1, [17, 2047])] {
@@ -107,9 +107,9 @@ fn flipped_bytes_are_found_and_mended_under_load_and_nothing_else_is_reported() 
         assert_eq!(result["missed"], Value::Array(vec![]));
     }
     scene.await_writes(&load, 100);
-    scene.finish(load);
+    scene.stop_load(load);
 
-    // Every node knows the date, also after a restart.
+    // Every node reports the date of the last clean run, even after a restart.
     scene.cluster.terminate(2).expect("stopped");
     scene.cluster.start(2).expect("started");
     scene.await_caught_up(2, 0);
@@ -126,7 +126,7 @@ fn flipped_bytes_are_found_and_mended_under_load_and_nothing_else_is_reported() 
 }
 
 #[test]
-fn it_says_who_was_away_and_can_be_stopped() {
+fn verify_names_absent_nodes_and_can_be_stopped() {
     let mut scene = Scene::serving(small());
     scene.cluster.terminate(2).expect("stopped");
     let (code, result) = verify(&scene, 0, &["--repair"]);
@@ -135,7 +135,7 @@ fn it_says_who_was_away_and_can_be_stopped() {
     assert_eq!(result["finished"], true);
     scene.cluster.start(2).expect("started");
     scene.await_caught_up(2, 0);
-    // One at a time; the slow one is ended, and whoever waits for it hears of that.
+    // Only one verification runs at a time. Stopping it makes the waiting command fail.
     let slow = std::thread::scope(|threads| {
         let slow = threads.spawn(|| verify(&scene, 0, &["--rate", "64KiB"]));
         let running = |status: &Value| status["verify"]["running"]["by"].is_string();
@@ -166,7 +166,7 @@ fn it_says_who_was_away_and_can_be_stopped() {
         (slow.0, &slow.1["finished"]),
         (exit::FAILED, &Value::Bool(false))
     );
-    // On a node that is not Primary a timer has nothing to do.
+    // `--if-primary` lets a timer succeed without work on a Secondary.
     let idle = scene.cluster.ctl(1, &["verify", "--if-primary"], BOUND);
     assert_eq!(idle.expect("replctl runs").code, exit::DONE);
     assert!(scene.cluster.data_dir(1).join("verify.json").exists());
@@ -174,7 +174,7 @@ fn it_says_who_was_away_and_can_be_stopped() {
 }
 
 #[test]
-fn one_that_is_due_begins_by_itself() {
+fn a_scheduled_scrub_starts_automatically() {
     let mut scene = Scene::started(small());
     scene.cluster.terminate_all().expect("stopped");
     let config = scene.cluster.config().to_owned();
@@ -184,7 +184,8 @@ fn one_that_is_due_begins_by_itself() {
         format!("{text}\n[scrub]\nevery = \"1s\"\nrate = \"0\"\n"),
     )
     .expect("written");
-    // The first one begins with the term, and the next not before a minute has passed.
+    // The first scrub starts with the term, and the next one at least a minute later. So the block
+    // must be damaged before the promotion.
     flip(&scene.cluster.store(1, "db"), 11);
     scene.cluster.start_all().expect("started");
     scene.promote(0);

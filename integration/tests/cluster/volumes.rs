@@ -1,5 +1,5 @@
-//! Volumes that grow, are made smaller, come and go in a running resource: on all nodes or on none. P1 (acknowledged is durable), P10
-//! (the image is yours).
+//! Volumes are resized, added and removed in a running resource, on all nodes or on none. P1
+//! (acknowledged writes are durable) and P10 (a store is the raw image).
 
 use integration::{BOUND, MIB, Scene, small};
 use nbd_server::nbd::client::Client;
@@ -15,7 +15,7 @@ fn ctl(scene: &Scene, node: usize, verb: &[&str]) -> (i32, String) {
     (finished.code, finished.stderr)
 }
 
-/// Waits until a node says that a volume has this size; 0 is none.
+/// Waits until a node reports this size for a volume. A size of 0 means that the volume is absent.
 fn await_size(scene: &mut Scene, node: usize, volume: &str, bytes: u64) {
     let what = format!("{volume} has {bytes} bytes");
     let result = scene.cluster.wait_status(node, &what, BOUND, |status| {
@@ -25,37 +25,37 @@ fn await_size(scene: &mut Scene, node: usize, volume: &str, bytes: u64) {
     result.unwrap_or_else(|error| panic!("{error}"));
 }
 
-/// Writes the config file anew, with volumes of 4 MiB besides.
-fn list(scene: &Scene, config: &str, volumes: &[&str]) {
+/// Writes `config` to the config file, followed by a 4 MiB volume for each name in `volumes`.
+fn write_config(scene: &Scene, config: &str, volumes: &[&str]) {
     let volume = |name: &&str| format!("\n[[volume]]\nname = \"{name}\"\nsize = \"4MiB\"\n");
     let volumes: String = volumes.iter().map(volume).collect();
     let path = scene.cluster.config();
     std::fs::write(path, format!("{config}{volumes}")).expect("written");
 }
 
-fn adds(scene: &Scene, volume: &str, byte: u8) {
+fn add_volume(scene: &Scene, volume: &str, byte: u8) {
     let (code, text) = ctl(scene, A, &["add-volume", volume]);
     assert_eq!(code, exit::DONE, "{text}");
-    writes_a_byte(scene, volume, byte);
+    fill_block(scene, volume, byte);
 }
 
-/// Writes a block that is nothing but this byte.
-fn writes_a_byte(scene: &Scene, volume: &str, byte: u8) {
+/// Fills the block at 1 MiB with `byte`.
+fn fill_block(scene: &Scene, volume: &str, byte: u8) {
     let mut client = scene.open(A, volume);
     client.write_at(MIB, &[byte; 4096], true).expect("written");
     client.disconnect().expect("detached");
 }
 
-fn removes(scene: &mut Scene, volume: &str) {
+fn remove_volume(scene: &mut Scene, volume: &str) {
     let detached = scene.cluster.wait_status(A, "nobody is there", BOUND, |s| {
         s.volumes.iter().all(|v| v.nbd_clients == Some(0))
     });
     detached.unwrap_or_else(|error| panic!("{error}"));
-    let (code, text) = scene.confirmed(A, &["remove-volume", volume], &format!("{volume}\n"));
+    let (code, text) = scene.ctl_with_input(A, &["remove-volume", volume], &format!("{volume}\n"));
     assert_eq!(code, exit::DONE, "{text}");
 }
 
-/// A byte of a store that is not open.
+/// Returns one byte of a store that no node has open.
 fn stored(path: &std::path::Path, offset: u64) -> u8 {
     let bytes = std::fs::read(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     bytes[usize::try_from(offset).expect("small")]
@@ -70,19 +70,20 @@ fn read(client: &mut Client, offset: u64) -> [u8; 4096] {
 #[test]
 fn a_volume_grows_under_load() {
     let mut scene = Scene::serving(small());
-    // Three nodes and their clients share this machine: at full load the one that comes back would gain on the others by chance only.
-    let load = scene.work(A, scene.calm_streams());
+    // All nodes and clients share this machine. Under full load, a restarted node might never catch
+    // up.
+    let load = scene.start_load(A, scene.calm_streams());
     scene.await_writes(&load, 300);
     let mut before = scene.open(A, "db");
     assert_eq!(before.size(), 16 * MIB);
-    // A file that is longer already, with something behind the end, as a device may have.
+    // Give one store old data beyond the volume's end, as a reused device may have.
     let store = scene.cluster.store(C, "db");
     let file = std::fs::OpenOptions::new().write(true).open(&store);
     let file = file.expect("the store is a file");
     file.set_len(20 * MIB).expect("longer");
     std::os::unix::fs::FileExt::write_all_at(&file, &[9; 4096], 18 * MIB).expect("written");
 
-    // All or none: a node that is away is named.
+    // A resize needs every node, and the error names the absent one.
     scene.cluster.kill(B).expect("killed");
     let (code, text) = ctl(&scene, A, &["resize", "db", "24MiB", "--timeout", "3"]);
     assert_eq!(code, exit::FAILED, "{text}");
@@ -93,7 +94,7 @@ fn a_volume_grows_under_load() {
     let (code, text) = ctl(&scene, A, &["resize", "db", "24MiB"]);
     assert_eq!(code, exit::DONE, "{text}");
     assert!(text.contains("config file on every node"), "{text}");
-    // Whoever is attached can use it, whoever comes sees it.
+    // An attached client can use the new space, and a new client sees the new size.
     before
         .write_at(24 * MIB - 4096, &[5; 4096], false)
         .expect("behind the former end");
@@ -103,8 +104,9 @@ fn a_volume_grows_under_load() {
     assert_eq!(read(&mut after, 24 * MIB - 4096), [5; 4096]);
     scene.await_writes(&load, 200);
 
-    // The Primary dies; the file still has the old size, and is overruled.
-    let streams = scene.kill_under(A, load);
+    // The Primary dies. The config file still has the old size, and the size in the log overrides
+    // it.
+    let streams = scene.kill_under_load(A, load);
     scene.promote(B);
     let mut after = scene.open(B, "db");
     assert_eq!(after.size(), 24 * MIB);
@@ -119,13 +121,13 @@ fn a_volume_grows_under_load() {
         "{}",
         check.stdout
     );
-    let load = scene.work(B, streams);
+    let load = scene.start_load(B, streams);
     scene.await_writes(&load, 200);
     scene.await_caught_up(A, B);
     for node in [A, B, C] {
         await_size(&mut scene, node, "db", 24 * MIB);
     }
-    scene.finish(load);
+    scene.stop_load(load);
     drop((before, after));
     scene.verify(B);
     stop_cleanly(&mut scene.cluster, B).unwrap_or_else(|error| panic!("{error}"));
@@ -139,7 +141,7 @@ fn a_volume_grows_under_load() {
 }
 
 #[test]
-fn a_store_that_was_moved_away_grows_with_the_others_or_nobody_does() {
+fn a_resize_fails_on_all_nodes_while_one_store_is_moved_away() {
     let mut scene = Scene::serving(small());
     let store = scene.cluster.store(C, "db");
     let elsewhere = store.with_extension("moved");
@@ -148,7 +150,7 @@ fn a_store_that_was_moved_away_grows_with_the_others_or_nobody_does() {
     assert_eq!(code, exit::FAILED, "{text}");
     assert!(text.contains("pbx-c"), "{text}");
     await_size(&mut scene, A, "db", 16 * MIB);
-    // It is written to all the while, and has its place again.
+    // The node has kept the store open, so moving the file back is enough.
     std::fs::rename(&elsewhere, &store).expect("moved back");
     let (code, text) = ctl(&scene, A, &["resize", "db", "24MiB"]);
     assert_eq!(code, exit::DONE, "{text}");
@@ -160,7 +162,7 @@ fn a_store_that_was_moved_away_grows_with_the_others_or_nobody_does() {
 }
 
 #[test]
-fn a_volume_is_made_smaller_only_if_that_is_meant() {
+fn shrinking_a_volume_needs_force_and_a_confirmation() {
     let mut scene = Scene::serving(small());
     let mut client = scene.open(A, "db");
     client
@@ -169,37 +171,37 @@ fn a_volume_is_made_smaller_only_if_that_is_meant() {
     let (code, text) = ctl(&scene, A, &["resize", "db", "8MiB"]);
     assert_eq!(code, exit::FAILED, "{text}");
     let forced = ["resize", "db", "8MiB", "--force"];
-    let (code, text) = scene.confirmed(A, &forced, "yes\n");
+    let (code, text) = scene.ctl_with_input(A, &forced, "yes\n");
     assert_eq!(code, exit::USAGE, "{text}");
-    let (code, text) = scene.confirmed(A, &forced, "db\n");
+    let (code, text) = scene.ctl_with_input(A, &forced, "db\n");
     assert_eq!(code, exit::IN_USE, "{text}");
     client.disconnect().expect("detached");
     let detached = scene.cluster.wait_status(A, "nobody is there", BOUND, |s| {
         s.volumes.iter().all(|v| v.nbd_clients == Some(0))
     });
     detached.unwrap_or_else(|error| panic!("{error}"));
-    let (code, text) = scene.confirmed(A, &forced, "db\n");
+    let (code, text) = scene.ctl_with_input(A, &forced, "db\n");
     assert_eq!(code, exit::DONE, "{text}");
     assert_eq!(scene.open(A, "db").size(), 8 * MIB);
     for node in [A, B, C] {
         await_size(&mut scene, node, "db", 8 * MIB);
     }
-    // What was there is not there when it grows again.
+    // The truncated range reads as zeroes after the volume grows again.
     assert_eq!(ctl(&scene, A, &["resize", "db", "16MiB"]).0, exit::DONE);
     assert_eq!(read(&mut scene.open(A, "db"), 12 * MIB), [0; 4096]);
 }
 
 #[test]
-fn volumes_come_and_go() {
+fn a_volume_is_added_and_removed_under_load() {
     let mut scene = Scene::serving(small());
-    let load = scene.work(A, scene.busy_streams());
-    // It has to be in the file of every node first.
+    let load = scene.start_load(A, scene.busy_streams());
+    // The volume must be in every node's config file first.
     let (code, text) = ctl(&scene, A, &["add-volume", "mail"]);
     assert_eq!(code, exit::USAGE, "{text}");
     let config = scene.cluster.config().to_owned();
     let good = std::fs::read_to_string(&config).expect("readable");
-    list(&scene, &good, &["mail"]);
-    // There is something at its place.
+    write_config(&scene, &good, &["mail"]);
+    // A file with data already exists at the store's path.
     let place = scene.cluster.data_dir(C).join("mail.img");
     std::fs::write(&place, [1; 4096]).expect("written");
     let (code, text) = ctl(&scene, A, &["add-volume", "mail"]);
@@ -214,14 +216,14 @@ fn volumes_come_and_go() {
     let mut client = scene.open(A, "mail");
     client.write_at(MIB, &[3; 4096], true).expect("written");
     scene.await_writes(&load, 200);
-    let streams = scene.kill_under(A, load);
+    let streams = scene.kill_under_load(A, load);
     scene.promote(B);
     let mut client = scene.open(B, "mail");
     assert_eq!(read(&mut client, MIB), [3; 4096]);
     scene.cluster.start(A).expect("started");
     scene.await_caught_up(A, B);
-    let load = scene.work(B, streams);
-    let (code, text) = scene.confirmed(B, &["remove-volume", "mail"], "mail\n");
+    let load = scene.start_load(B, streams);
+    let (code, text) = scene.ctl_with_input(B, &["remove-volume", "mail"], "mail\n");
     assert_eq!(code, exit::IN_USE, "{text}");
     client.disconnect().expect("detached");
     let detached = scene.cluster.wait_status(B, "nobody is there", BOUND, |s| {
@@ -229,7 +231,7 @@ fn volumes_come_and_go() {
         mail.is_some_and(|v| v.nbd_clients == Some(0))
     });
     detached.unwrap_or_else(|error| panic!("{error}"));
-    let (code, text) = scene.confirmed(B, &["remove-volume", "mail"], "mail\n");
+    let (code, text) = scene.ctl_with_input(B, &["remove-volume", "mail"], "mail\n");
     assert_eq!(code, exit::DONE, "{text}");
     std::fs::write(&config, &good).expect("restored");
     for node in [A, B, C] {
@@ -245,29 +247,29 @@ fn volumes_come_and_go() {
         result.unwrap_or_else(|error| panic!("{error}"));
     }
     scene.await_writes(&load, 200);
-    scene.finish(load);
+    scene.stop_load(load);
     scene.verify(B);
     scene.stop_and_compare(B);
 }
 
 #[test]
-fn a_node_that_was_away_past_the_journal_gets_others_in_the_places_of_volumes_that_are_gone() {
+fn a_resync_puts_new_volumes_in_the_slots_of_removed_ones() {
     let mut scene = Scene::serving(small());
     let good = std::fs::read_to_string(scene.cluster.config()).expect("readable");
-    list(&scene, &good, &["mail", "fax"]);
-    adds(&scene, "mail", 1);
-    adds(&scene, "fax", 2);
+    write_config(&scene, &good, &["mail", "fax"]);
+    add_volume(&scene, "mail", 1);
+    add_volume(&scene, "fax", 2);
     scene.await_caught_up(C, A);
     await_size(&mut scene, C, "fax", 4 * MIB);
     assert_eq!(ctl(&scene, A, &["drop", "pbx-c"]).0, exit::DONE);
     scene.cluster.kill(C).expect("killed");
 
-    // One has another place then, and the other's place is that of a new one.
-    removes(&mut scene, "mail");
-    removes(&mut scene, "fax");
-    list(&scene, &good, &["fax", "voice"]);
-    adds(&scene, "fax", 3);
-    adds(&scene, "voice", 4);
+    // While C is away, `fax` moves to another slot, and a new volume takes its old slot.
+    remove_volume(&mut scene, "mail");
+    remove_volume(&mut scene, "fax");
+    write_config(&scene, &good, &["fax", "voice"]);
+    add_volume(&scene, "fax", 3);
+    add_volume(&scene, "voice", 4);
     let mut client = scene.open(A, "db");
     for n in 0..2 * small().journal_bytes / MIB {
         let bytes = vec![9; MIB as usize];
@@ -299,28 +301,28 @@ fn a_node_that_was_away_past_the_journal_gets_others_in_the_places_of_volumes_th
 }
 
 #[test]
-fn a_volume_that_could_be_added_only_the_second_time_is_in_files_that_are_there() {
+fn a_retried_add_volume_does_not_write_to_deleted_files() {
     let mut scene = Scene::serving(small());
     let config = std::fs::read_to_string(scene.cluster.config()).expect("the config");
-    list(&scene, &config, &["mail"]);
+    write_config(&scene, &config, &["mail"]);
     let stores = [A, B, C].map(|node| scene.cluster.store(node, "mail"));
     std::fs::write(&stores[C], [7; 4096]).expect("something is there");
     let (code, text) = ctl(&scene, A, &["add-volume", "mail", "--timeout", "10"]);
     assert_eq!(code, exit::FAILED, "{text}");
     assert!(text.contains("nothing is changed"), "{text}");
-    // The operator clears the place on every host, while the nodes delete their own new files.
+    // The operator removes the file on every host, while the nodes delete their own new files.
     for store in &stores {
         if let Err(error) = std::fs::remove_file(store) {
             assert_eq!(error.kind(), std::io::ErrorKind::NotFound);
         }
     }
-    // Who took one away while it was still being made hears of that, and tries again.
+    // The command fails if a file was removed while a node was still creating it, so retry.
     let added = scene.cluster.wait("it is added", BOUND, |cluster| {
         let done = cluster.ctl(A, &["add-volume", "mail"], BOUND)?;
         Ok((done.code == exit::DONE).then_some(()).ok_or(done.stderr))
     });
     added.unwrap_or_else(|error| panic!("{error}"));
-    writes_a_byte(&scene, "mail", 8);
+    fill_block(&scene, "mail", 8);
     stop_cleanly(&mut scene.cluster, A).expect("stopped");
     for store in &stores {
         assert_eq!(stored(store, MIB), 8, "{}", store.display());
@@ -329,13 +331,13 @@ fn a_volume_that_could_be_added_only_the_second_time_is_in_files_that_are_there(
 
 #[test]
 fn nodes_created_with_other_volumes_are_found_before_the_first_promotion() {
-    let mut scene = Scene::laid_out(small());
+    let mut scene = Scene::configured(small());
     let file = scene.cluster.config().to_owned();
     let right = std::fs::read_to_string(&file).expect("readable");
     let extra = "\n[[volume]]\nname = \"fax\"\nsize = \"1MiB\"\n";
     scene.cluster.create(A).expect("created");
     scene.cluster.start(A).expect("it starts");
-    // As a host that has another file.
+    // Create B as if its host had a different config file.
     std::fs::write(&file, right.clone() + extra).expect("written");
     scene.cluster.create(B).expect("created");
     scene.cluster.start(B).expect("it starts");
@@ -346,7 +348,7 @@ fn nodes_created_with_other_volumes_are_found_before_the_first_promotion() {
         assert!(found.contains("differ from this node's ("), "{found}");
     }
 
-    // What it says is enough.
+    // Following the advice, to create the node again, must be enough.
     scene.cluster.terminate(B).expect("it ends");
     scene
         .cluster

@@ -6,7 +6,7 @@ use std::thread;
 use integration::{BOUND, Scene, small};
 use tools::cluster::exit;
 
-/// Creates a node anew and leaves it stopped.
+/// Wipes and recreates a node, and leaves it stopped.
 fn wipe(scene: &mut Scene, node: usize) {
     scene.cluster.kill(node).expect("killed");
     let created = scene.cluster.expect_done(node, &["create", "--wipe"]);
@@ -25,21 +25,21 @@ fn commands_wait_for_a_peer_that_is_not_connected_yet() {
         (2, &["invalidate"], "pbx\n"),
     ] {
         scene.cluster.freeze(2 - node).expect("frozen");
-        scene.await_gone(node, 2 - node);
+        scene.await_peer_down(node, 2 - node);
         let pid = scene.cluster.pid(2 - node).expect("it runs");
         let pid = nix::unistd::Pid::from_raw(i32::try_from(pid).expect("a number"));
         // The short attempt shows that the peer is needed, and gives the long one a head start.
-        let (code, said) = thread::scope(|scope| {
-            let long = scope.spawn(|| scene.confirmed(node, verb, line));
+        let (code, message) = thread::scope(|scope| {
+            let long = scope.spawn(|| scene.ctl_with_input(node, verb, line));
             let words = verb.iter().take_while(|word| **word != "--timeout");
             let short: Vec<_> = words.chain(&["--timeout", "1"]).copied().collect();
-            let refused = scene.confirmed(node, &short, line);
+            let refused = scene.ctl_with_input(node, &short, line);
             nix::sys::signal::kill(pid, nix::sys::signal::SIGCONT).expect("it is ours");
             assert_ne!(refused.0, exit::DONE, "{verb:?}");
             long.join().expect("no panic")
         });
         scene.cluster.thaw(2 - node).expect("thawed");
-        assert_eq!(code, exit::DONE, "{verb:?}: {said}");
+        assert_eq!(code, exit::DONE, "{verb:?}: {message}");
     }
 }
 
@@ -60,7 +60,7 @@ fn verify_ends_and_names_a_node_that_is_inconsistent() {
 }
 
 #[test]
-fn promote_leads_to_force_when_two_of_three_nodes_were_created_anew() {
+fn promote_advises_force_when_two_of_three_nodes_were_recreated() {
     let mut scene = Scene::serving(small());
     scene.await_caught_up(2, 0);
     for node in [0, 1] {
@@ -68,34 +68,34 @@ fn promote_leads_to_force_when_two_of_three_nodes_were_created_anew() {
         scene.cluster.start(node).expect("it starts");
     }
     let says = |scene: &mut Scene, node, wanted: &'static str| {
-        let said = scene.cluster.wait("the refusal", BOUND, |cluster| {
-            let said = cluster
+        let message = scene.cluster.wait("the refusal", BOUND, |cluster| {
+            let message = cluster
                 .ctl(node, &["promote", "--timeout", "1"], BOUND)?
                 .stderr;
-            Ok(if said.contains(wanted) {
-                Ok(said)
+            Ok(if message.contains(wanted) {
+                Ok(message)
             } else {
-                Err(said)
+                Err(message)
             })
         });
-        said.unwrap_or_else(|error| panic!("{error}"))
+        message.unwrap_or_else(|error| panic!("{error}"))
     };
     says(&mut scene, 0, "replctl promote on pbx-c");
-    let said = says(&mut scene, 2, "without data or vote: pbx-a, pbx-b");
+    let message = says(&mut scene, 2, "without data or vote: pbx-a, pbx-b");
     let (loss, command) = (
-        said.find("are lost"),
-        said.find("promote --force` on pbx-c"),
+        message.find("are lost"),
+        message.find("promote --force` on pbx-c"),
     );
-    assert!(loss.is_some() && loss < command, "{said}");
-    assert!(!said.contains("nobody"), "{said}");
-    assert!(said.contains("replctl explain hosts-lost"), "{said}");
+    assert!(loss.is_some() && loss < command, "{message}");
+    assert!(!message.contains("nobody"), "{message}");
+    assert!(message.contains("replctl explain hosts-lost"), "{message}");
 
     assert_eq!(
-        scene.confirmed(2, &["promote", "--force"], "pbx\n").0,
+        scene.ctl_with_input(2, &["promote", "--force"], "pbx\n").0,
         exit::DONE
     );
     for name in ["pbx-a", "pbx-b"] {
-        let answer = scene.confirmed(2, &["replace", name], &format!("{name}\n"));
+        let answer = scene.ctl_with_input(2, &["replace", name], &format!("{name}\n"));
         assert_eq!(answer, (exit::DONE, String::new()));
     }
 }

@@ -1,4 +1,5 @@
-//! A witness gets no data, whatever frames it sends. The test takes the place of a stopped node.
+//! A witness gets no data, regardless of the frames that it sends. The test impersonates a stopped
+//! node.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -64,7 +65,8 @@ impl Connection {
         let _ = self.0.write_all(&bytes[..length]);
     }
 
-    /// The next frame and the blocks of data behind it; `None` at the end of the connection.
+    /// Returns the next frame and its number of data blocks, or `None` at the end of the
+    /// connection.
     fn receive(&mut self) -> Option<(Frame, u32)> {
         let mut header = [0; FRAME_HEADER_BYTES];
         self.0.read_exact(&mut header).ok()?;
@@ -139,7 +141,7 @@ fn a_witness_that_asks_for_data_or_acts_as_primary_is_disconnected() {
     }
     scene.await_logged(PRIMARY, "a witness may not ask for data");
 
-    // A data node gets the journal in the same way, so the role alone made the difference.
+    // The same request from a data node succeeds, so the role alone caused the rejection.
     scene.cluster.kill(SECONDARY).expect("killed");
     let mut secondary = Connection::open(&config, SECONDARY);
     secondary.send(&fetch);

@@ -1,4 +1,4 @@
-//! Stores on block devices: what was written to them by a process that is gone, and who else may have them.
+//! Stores on block devices: writes in flight from a killed process, and exclusive access.
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::OpenOptionsExt;
@@ -11,19 +11,19 @@ use integration::{BOUND, Device, MIB, Scene, small};
 use nix::errno::Errno;
 use tools::cluster::{Finished, Spec, exit};
 
-/// A cluster whose first node is Primary, and whose second one has `db` on a device.
+/// Starts a cluster with node 0 as Primary. Node 1 stores `db` on a loop device.
 fn with_device(spec: Spec) -> (Scene, Device) {
-    let mut scene = Scene::laid_out(spec);
+    let mut scene = Scene::configured(spec);
     for node in 0..scene.cluster.len() {
         scene.cluster.create(node).expect("created");
     }
-    let device = Device::under(&scene.cluster.store(1, "db"));
+    let device = Device::replace_file(&scene.cluster.store(1, "db"));
     scene.cluster.start_all().expect("all start");
     scene.promote(0);
     (scene, device)
 }
 
-pub(crate) fn what_a_killed_node_wrote_is_over_before_its_successor_begins() {
+pub(crate) fn a_restart_waits_for_the_writes_of_the_killed_process() {
     let (mut scene, mut device) = with_device(Spec {
         disk_timeout_ms: Some(1000),
         ..small()
@@ -37,7 +37,8 @@ pub(crate) fn what_a_killed_node_wrote_is_over_before_its_successor_begins() {
     scene.cluster.kill(1).expect("killed");
     client.write_at(MIB, &[2; 4096], true).expect("written");
     scene.cluster.spawn(1).expect("started again");
-    // What was written first has not reached the device. Whoever does not wait for that applies the second to it by now.
+    // The first write has not reached the device yet. A node that did not wait for it would apply
+    // the second write now, and the first would later overwrite it.
     let path = device.path().display().to_string();
     let waits = scene
         .cluster
@@ -53,7 +54,7 @@ pub(crate) fn what_a_killed_node_wrote_is_over_before_its_successor_begins() {
             Ok(applied.then_some(false).ok_or_else(|| "neither".into()))
         });
     let waits = waits.unwrap_or_else(|error| panic!("{error}"));
-    // Also whoever looks at that node's disks hears of it.
+    // `dump` still works while the node waits for the device.
     if waits {
         let dump = scene.cluster.ctl(1, &["dump", "--meta"], BOUND);
         assert_eq!(dump.expect("runs").code, exit::DONE);
@@ -69,9 +70,9 @@ pub(crate) fn what_a_killed_node_wrote_is_over_before_its_successor_begins() {
     assert!(waits, "it did not wait");
 }
 
-pub(crate) fn a_device_of_a_node_that_runs_is_nobody_elses() {
+pub(crate) fn a_running_node_holds_its_device_exclusively() {
     let (mut scene, device) = with_device(small());
-    // As mkfs, mount, pvcreate and mdadm ask for it.
+    // Open with O_EXCL, as mkfs, mount, pvcreate and mdadm do.
     let exclusively = || {
         let mut options = OpenOptions::new();
         options.read(true).custom_flags(nix::libc::O_EXCL);
@@ -80,7 +81,7 @@ pub(crate) fn a_device_of_a_node_that_runs_is_nobody_elses() {
     };
     let busy = Err(Some(Errno::EBUSY as i32));
     assert_eq!(exclusively(), busy);
-    // Volumes that change have their files opened anew.
+    // A resize reopens the backing files, and must keep the exclusive claim.
     let resize = ["resize", "recordings", "40MiB"];
     let resized = scene.cluster.ctl(0, &resize, BOUND).expect("answers");
     assert_eq!(resized.code, exit::DONE, "{}", resized.message());
@@ -95,7 +96,7 @@ pub(crate) fn a_device_of_a_node_that_runs_is_nobody_elses() {
     client.disconnect().expect("detached");
     scene.await_caught_up(1, 0);
 
-    // Another node to which it was given by mistake.
+    // Another node is configured with the same device by mistake.
     let refused = create_elsewhere(&scene, device.path());
     assert_eq!(refused.code, exit::FAILED, "{}", refused.message());
     assert!(
@@ -111,7 +112,7 @@ pub(crate) fn a_device_of_a_node_that_runs_is_nobody_elses() {
     free.unwrap_or_else(|error| panic!("{error}"));
 }
 
-/// `replctl create --wipe` of a node of another resource that has this store.
+/// Runs `replctl create --wipe` for a node of another resource that uses `store`.
 fn create_elsewhere(scene: &Scene, store: &Path) -> Finished {
     let dir = scene.cluster.dir().join("other");
     std::fs::create_dir(&dir).expect("made");

@@ -1,13 +1,13 @@
-//! Journals, stores and checksums that fail, hang or are slow, at the Primary and at a Secondary.
+//! Backing files that fail, hang or are slow, on the Primary and on a Secondary.
 
 use std::time::Duration;
 
-use integration::{BOUND, Disk, FailAt, MIB, Scene, dropped, roomy, small};
+use integration::{BOUND, Disk, FailAt, MIB, Scene, await_disconnect, roomy, small};
 use nbd_server::nbd::client::ClientRequest;
 use tools::cluster::{Spec, exit};
 use tools::demo::workload::{Job, Pace, Running, Stream};
 
-/// A file of a node.
+/// A backing file of a node.
 #[derive(Clone, Copy)]
 pub(super) enum File {
     Journal,
@@ -17,13 +17,14 @@ pub(super) enum File {
     Stage,
 }
 
-/// A cluster whose first node is Primary, with bad disks in some places; each write to them takes `delay`.
-pub(super) fn serving(spec: Spec, places: &[(usize, File)], delay: Duration) -> (Scene, Vec<Disk>) {
-    let mut scene = Scene::laid_out(spec);
+/// Starts a cluster with node 0 as Primary. Each file in `faulty` is replaced by a [`Disk`] whose
+/// writes take `delay`.
+pub(super) fn serving(spec: Spec, faulty: &[(usize, File)], delay: Duration) -> (Scene, Vec<Disk>) {
+    let mut scene = Scene::configured(spec);
     for node in 0..scene.cluster.len() {
         scene.cluster.create(node).expect("created");
     }
-    let disks = places.iter().map(|(node, file)| {
+    let disks = faulty.iter().map(|(node, file)| {
         let path = match file {
             File::Journal => scene.cluster.data_dir(*node).join("journal"),
             File::Store => scene.cluster.store(*node, "db"),
@@ -31,7 +32,7 @@ pub(super) fn serving(spec: Spec, places: &[(usize, File)], delay: Duration) -> 
             File::Meta => scene.cluster.data_dir(*node).join("meta"),
             File::Stage => scene.cluster.data_dir(*node).join("stage"),
         };
-        Disk::under(&path, delay)
+        Disk::replace_file(&path, delay)
     });
     let disks = disks.collect();
     scene.cluster.start_all().expect("all start");
@@ -39,8 +40,9 @@ pub(super) fn serving(spec: Spec, places: &[(usize, File)], delay: Duration) -> 
     (scene, disks)
 }
 
-/// This node alone gives a disk up after seconds: the others' are on the one that the tests share, which may well take as long.
-pub(super) fn gives_disks_up_soon(scene: &Scene, node: usize) {
+/// Sets a disk timeout of 4 s on one node. The other nodes keep the long timeout, because the disk
+/// that all tests share can stall for seconds.
+pub(super) fn shorten_disk_timeout(scene: &Scene, node: usize) {
     let path = scene.cluster.config();
     let config = std::fs::read_to_string(path).expect("read");
     let soon = config.replace("disk_timeout_ms = 30000", "disk_timeout_ms = 4000");
@@ -57,8 +59,9 @@ fn with_disk(node: usize, file: File) -> (Scene, Disk) {
     (scene, disks.pop().expect("one was wanted"))
 }
 
-/// Waits until status of a node is as bad as that and names the disk; the log of it has to name it, too.
-pub(super) fn await_blame(
+/// Waits until a node reports `health` with the disk's path. Checks that the reason contains every
+/// string in `what`, and that the log names the disk too.
+pub(super) fn await_disk_fault(
     scene: &mut Scene,
     node: usize,
     disk: &Disk,
@@ -80,9 +83,9 @@ pub(super) fn await_blame(
     scene.await_logged(node, &path);
 }
 
-/// The disk is mended and the node started again: it follows by itself.
+/// Clears the disk's faults and restarts the node.
 pub(super) fn restart(scene: &mut Scene, node: usize, disk: &Disk) {
-    disk.mend();
+    disk.clear_faults();
     scene
         .cluster
         .kill(node)
@@ -101,11 +104,11 @@ fn fail_on_the_primary_and_restart(file: File) {
 /// Makes writes to a file of the Primary fail, and checks that node 1 takes over with all data.
 fn fail_on_the_primary(file: File) -> (Scene, Disk, Vec<Stream>) {
     let (mut scene, disk) = with_disk(0, file);
-    let load = scene.work(0, scene.calm_streams());
+    let load = scene.start_load(0, scene.calm_streams());
     scene.await_writes(&load, 200);
     disk.fail(FailAt::Writing);
-    let streams = dropped(load);
-    await_blame(
+    let streams = await_disconnect(load);
+    await_disk_fault(
         &mut scene,
         0,
         &disk,
@@ -121,11 +124,11 @@ fn fail_on_the_primary(file: File) -> (Scene, Disk, Vec<Stream>) {
 
 pub(crate) fn a_journal_that_fails_on_the_primary_ends_its_term() {
     let (mut scene, disk, streams) = fail_on_the_primary(File::Journal);
-    let load = scene.work(1, streams);
+    let load = scene.start_load(1, streams);
     scene.await_writes(&load, 200);
     restart(&mut scene, 0, &disk);
     scene.await_writes(&load, 100);
-    scene.finish(load);
+    scene.stop_load(load);
     scene.await_caught_up(0, 1);
     scene.verify(1);
     scene.stop_and_compare(1);
@@ -135,20 +138,20 @@ pub(crate) fn a_store_that_fails_on_the_primary_ends_its_term() {
     fail_on_the_primary_and_restart(File::Store);
 }
 
-pub(crate) fn checksums_that_can_not_be_written_on_the_primary_end_its_term() {
+pub(crate) fn a_checksum_file_that_fails_on_the_primary_ends_its_term() {
     fail_on_the_primary_and_restart(File::Sums);
 }
 
-pub(crate) fn metadata_that_can_not_be_written_on_the_primary_ends_its_term() {
+pub(crate) fn metadata_that_fails_on_the_primary_ends_its_term() {
     fail_on_the_primary_and_restart(File::Meta);
 }
 
-pub(crate) fn a_journal_that_fails_on_a_secondary_lets_no_client_down() {
+pub(crate) fn a_journal_that_fails_on_a_secondary_fails_no_client() {
     let (mut scene, disk) = with_disk(1, File::Journal);
-    let load = scene.work(0, scene.calm_streams());
+    let load = scene.start_load(0, scene.calm_streams());
     scene.await_writes(&load, 200);
     disk.fail(FailAt::Writing);
-    await_blame(
+    await_disk_fault(
         &mut scene,
         1,
         &disk,
@@ -158,17 +161,17 @@ pub(crate) fn a_journal_that_fails_on_a_secondary_lets_no_client_down() {
     scene.await_writes(&load, 200);
     restart(&mut scene, 1, &disk);
     scene.await_writes(&load, 100);
-    scene.finish(load);
+    scene.stop_load(load);
     scene.await_caught_up(1, 0);
     scene.verify(0);
     scene.stop_and_compare(0);
 }
 
-pub(crate) fn a_store_that_can_not_be_read_is_read_at_the_peers_and_named() {
+pub(crate) fn an_unreadable_store_is_reported_and_reads_come_from_the_peers() {
     let (mut scene, disk) = with_disk(0, File::Store);
     let mut client = scene.open(0, "db");
     scene.write(&mut client, "db", 0..MIB, true);
-    // What was applied is read from the store.
+    // Only applied blocks are read from the store.
     let applied = scene
         .cluster
         .wait_status(0, "all is applied", BOUND, |status| {
@@ -180,10 +183,10 @@ pub(crate) fn a_store_that_can_not_be_read_is_read_at_the_peers_and_named() {
         scene.verify_range(&mut client, "db", 0..4096);
     }
     scene.verify_range(&mut client, "db", 0..MIB);
-    // A part of a block needs the rest of it.
+    // A partial write must read the rest of its block.
     scene.write(&mut client, "db", 5000..5100, true);
     scene.verify_range(&mut client, "db", 4096..8192);
-    await_blame(
+    await_disk_fault(
         &mut scene,
         0,
         &disk,
@@ -199,30 +202,31 @@ pub(crate) fn a_store_that_can_not_be_read_is_read_at_the_peers_and_named() {
 
 pub(crate) fn a_journal_that_hangs_on_the_primary_stops_nobody() {
     let (mut scene, disk) = with_disk(0, File::Journal);
-    let load = scene.work(0, vec![commits(&scene)]);
+    let load = scene.start_load(0, vec![commits(&scene)]);
     scene.await_writes(&load, 100);
     disk.hang();
-    // A majority has what is written without this disk, for as long as the memory reaches.
+    // The peers are a majority without this journal, as long as the Primary has memory for the
+    // unwritten batches.
     scene.await_writes(&load, 50);
-    await_blame(&mut scene, 0, &disk, "degraded", &["is not answered"]);
-    let said = |verb: &[&str]| scene.cluster.ctl(0, verb, BOUND).expect("it ends").stdout;
-    let all = said(&["status", "--all", "--json"]);
+    await_disk_fault(&mut scene, 0, &disk, "degraded", &["is not answered"]);
+    let message = |verb: &[&str]| scene.cluster.ctl(0, verb, BOUND).expect("it ends").stdout;
+    let all = message(&["status", "--all", "--json"]);
     assert!(all.contains("\"may_fail\": 0"), "{all}");
-    let check = said(&["check"]);
+    let check = message(&["check"]);
     assert!(check.contains("[disk-hangs]"), "{check}");
     scene.await_writes(&load, 50);
-    disk.wake();
+    disk.resume();
     let well = scene
         .cluster
         .wait_status(0, "all is well", BOUND, |status| status.health == "ok");
     well.expect("the disk is back");
     scene.await_writes(&load, 50);
-    scene.finish(load);
+    scene.stop_load(load);
     scene.verify(0);
     scene.stop_and_compare(0);
 }
 
-/// Database commits, a few at a time, that write little.
+/// Returns a light stream of database commits.
 fn commits(scene: &Scene) -> Stream {
     let pace = Pace {
         depth: 4,
@@ -240,20 +244,20 @@ fn commits(scene: &Scene) -> Stream {
 
 pub(crate) fn a_store_that_hangs_on_the_primary_moves_the_service() {
     let (mut scene, mut disks) = serving(roomy(), &[(0, File::Store)], Duration::ZERO);
-    gives_disks_up_soon(&scene, 0);
+    shorten_disk_timeout(&scene, 0);
     let disk = disks.pop().expect("one was wanted");
-    let load = scene.work(0, scene.calm_streams());
+    let load = scene.start_load(0, scene.calm_streams());
     scene.await_writes(&load, 200);
     let mut reader = scene.open(0, "db");
     disk.hang();
-    // Reads wait for this disk, so the node gives the service up as soon as that has lasted.
-    let streams = dropped(load);
+    // Reads depend on this disk, so the node demotes itself after the disk timeout.
+    let streams = await_disconnect(load);
     for page in 0..8 {
-        // It may have dropped this one before.
+        // The node may already have closed this connection.
         let offset = page * MIB;
         let _ = reader.submit(&ClientRequest::Read { offset, len: 4096 });
     }
-    await_blame(
+    await_disk_fault(
         &mut scene,
         0,
         &disk,
@@ -266,11 +270,11 @@ pub(crate) fn a_store_that_hangs_on_the_primary_moves_the_service() {
     assert_eq!(refused.code, exit::NO_DATA, "{}", refused.message());
     scene.promote(1);
     scene.verify(1);
-    let load = scene.work(1, streams);
+    let load = scene.start_load(1, streams);
     scene.await_writes(&load, 200);
-    disk.wake();
+    disk.resume();
     scene.await_writes(&load, 100);
-    scene.finish(load);
+    scene.stop_load(load);
     scene.await_caught_up(0, 1);
     let well = scene
         .cluster
@@ -280,9 +284,9 @@ pub(crate) fn a_store_that_hangs_on_the_primary_moves_the_service() {
     scene.stop_and_compare(1);
 }
 
-pub(crate) fn a_journal_that_hangs_for_longer_than_memory_reaches_moves_the_service() {
+pub(crate) fn a_journal_that_hangs_until_memory_is_full_moves_the_service() {
     let (mut scene, mut disks) = serving(roomy(), &[(0, File::Journal)], Duration::ZERO);
-    gives_disks_up_soon(&scene, 0);
+    shorten_disk_timeout(&scene, 0);
     let disk = disks.pop().expect("one was wanted");
     let pages = Job::Commit { page: 128 << 10 };
     let stream = Stream::new(
@@ -292,43 +296,43 @@ pub(crate) fn a_journal_that_hangs_for_longer_than_memory_reaches_moves_the_serv
         pages,
         Pace::unbounded(16),
     );
-    let load = scene.work(0, vec![stream]);
+    let load = scene.start_load(0, vec![stream]);
     scene.await_writes(&load, 20);
     disk.hang();
-    let streams = dropped(load);
+    let streams = await_disconnect(load);
     scene.await_logged(0, "demoting");
     scene.promote(1);
     scene.verify(1);
-    let load = scene.work(1, streams);
+    let load = scene.start_load(1, streams);
     scene.await_writes(&load, 20);
-    scene.finish(load);
-    disk.wake();
-    // What it had written and nobody had asked for goes.
+    scene.stop_load(load);
+    disk.resume();
+    // The old Primary truncates its uncommitted records and catches up.
     scene.await_caught_up(0, 1);
     scene.verify(1);
     scene.stop_and_compare(1);
 }
 
-/// The third node has a disk that hangs, and says so; clients go on.
+/// Starts a load and hangs a file of node 2. Returns when that node reports the disk.
 fn with_hanging_disk_at_a_secondary(file: File, ack: &str) -> (Scene, Disk, Running) {
     let spec = Spec {
         ack: Some(ack.into()),
         ..roomy()
     };
     let (mut scene, mut disks) = serving(spec, &[(2, file)], Duration::ZERO);
-    gives_disks_up_soon(&scene, 2);
+    shorten_disk_timeout(&scene, 2);
     let disk = disks.pop().expect("one was wanted");
-    let load = scene.work(0, scene.calm_streams());
+    let load = scene.start_load(0, scene.calm_streams());
     scene.await_writes(&load, 200);
     disk.hang();
     scene.await_writes(&load, 100);
-    await_blame(&mut scene, 2, &disk, "down", &["is not answered"]);
+    await_disk_fault(&mut scene, 2, &disk, "down", &["is not answered"]);
     (scene, disk, load)
 }
 
-pub(crate) fn disks_that_hang_on_a_secondary_stop_nobody() {
+pub(crate) fn a_journal_that_hangs_on_a_secondary_stops_nobody_even_with_ack_all() {
     let (mut scene, disk, load) = with_hanging_disk_at_a_secondary(File::Journal, "all");
-    // It is of no use, and both say so.
+    // The Primary and the node itself both report the disk as Failed.
     await_disk_state(&mut scene, "Failed");
     let own = scene.cluster.status(2).expect("it answers");
     let state = &own.volume("db").expect("a volume").disk_state;
@@ -336,16 +340,17 @@ pub(crate) fn disks_that_hang_on_a_secondary_stop_nobody() {
     let refused = scene.cluster.ctl(2, &["promote", "--timeout", "1"], BOUND);
     assert_ne!(refused.expect("answers").code, exit::DONE);
     scene.await_writes(&load, 100);
-    disk.wake();
+    disk.resume();
     scene.await_writes(&load, 100);
     await_disk_state(&mut scene, "UpToDate");
-    scene.finish(load);
+    scene.stop_load(load);
     scene.await_caught_up(2, 0);
     scene.verify(0);
     scene.stop_and_compare(0);
 }
 
-/// Its journal and metadata would let it: it is the clients who would wait for that store.
+/// The node's journal and metadata would allow a promotion, but its clients would wait for the
+/// store.
 pub(crate) fn a_node_whose_store_hangs_does_not_take_over_from_a_frozen_primary() {
     let (mut scene, disk, load) = with_hanging_disk_at_a_secondary(File::Store, "majority");
     let promote = |scene: &Scene, seconds| {
@@ -355,24 +360,24 @@ pub(crate) fn a_node_whose_store_hangs_does_not_take_over_from_a_frozen_primary(
         let answer = answer.expect("answers");
         (answer.code, answer.message())
     };
-    let (code, said) = promote(&scene, "1");
-    assert_eq!(code, exit::OTHER_PRIMARY, "{said}");
+    let (code, message) = promote(&scene, "1");
+    assert_eq!(code, exit::OTHER_PRIMARY, "{message}");
     scene.cluster.freeze(0).expect("frozen");
-    let (code, said) = promote(&scene, "8");
-    assert_eq!(code, exit::NO_DATA, "{said}");
+    let (code, message) = promote(&scene, "8");
+    assert_eq!(code, exit::NO_DATA, "{message}");
     scene.promote(1);
     scene.cluster.thaw(0).expect("thawed");
-    let streams = dropped(load);
-    disk.wake();
-    let load = scene.work(1, streams);
+    let streams = await_disconnect(load);
+    disk.resume();
+    let load = scene.start_load(1, streams);
     scene.await_writes(&load, 100);
-    scene.finish(load);
+    scene.stop_load(load);
     scene.await_caught_up(2, 1);
     scene.verify(1);
     scene.stop_and_compare(1);
 }
 
-/// Whoever changes its stores waits for that disk, and nobody else.
+/// Only the resize waits for the hung store. Replication continues on every node.
 pub(crate) fn a_store_that_hangs_while_volumes_change_stops_no_node() {
     let (mut scene, disk, load) = with_hanging_disk_at_a_secondary(File::Store, "majority");
     let durable = |scene: &Scene| {
@@ -385,20 +390,20 @@ pub(crate) fn a_store_that_hangs_while_volumes_change_stops_no_node() {
     assert_eq!(refused.code, exit::FAILED, "{}", refused.message());
     let waits = "timed out waiting for pbx-c to allocate space";
     assert!(refused.message().contains(waits), "{}", refused.message());
-    // Its journal is a sound disk: it is fed all the time.
+    // The node's journal is on a healthy disk, so it keeps acknowledging records.
     scene.await_status(0, "pbx-c acknowledges", |status| {
         let peer = status.peer("pbx-c");
         peer.is_some_and(|p| p.durable_seq.is_some_and(|seq| seq > before))
     });
     scene.await_writes(&load, 100);
-    disk.wake();
-    scene.finish(load);
+    disk.resume();
+    scene.stop_load(load);
     scene.await_caught_up(2, 0);
     scene.verify(0);
     scene.stop_and_compare(0);
 }
 
-/// Waits until the Primary shows the third node's disk so.
+/// Waits until the Primary reports `state` for the disk of node 2.
 fn await_disk_state(scene: &mut Scene, state: &str) {
     let what = format!("its disk is {state} to the Primary");
     let shown = scene.cluster.wait_status(0, &what, BOUND, |status| {
@@ -410,40 +415,41 @@ fn await_disk_state(scene: &mut Scene, state: &str) {
 
 pub(crate) fn metadata_that_hangs_on_the_primary_moves_the_service() {
     let (mut scene, mut disks) = serving(small(), &[(0, File::Meta)], Duration::ZERO);
-    gives_disks_up_soon(&scene, 0);
+    shorten_disk_timeout(&scene, 0);
     let disk = disks.pop().expect("one was wanted");
     let pages = Job::Commit { page: 128 << 10 };
     let pace = Pace::unbounded(16);
     let stream = Stream::new(1, &scene.volumes[0], 0..16 * MIB, pages, pace);
-    let load = scene.work(0, vec![stream]);
+    let load = scene.start_load(0, vec![stream]);
     scene.await_writes(&load, 20);
     disk.hang();
-    // Until the ring is full: what is applied can not be noted.
-    let streams = dropped(load);
+    // The node cannot record its applied position, so the journal fills and the node demotes
+    // itself.
+    let streams = await_disconnect(load);
     scene.await_logged(0, "demoting");
     scene.promote(1);
     scene.verify(1);
-    let load = scene.work(1, streams);
+    let load = scene.start_load(1, streams);
     scene.await_writes(&load, 20);
-    scene.finish(load);
-    disk.wake();
+    scene.stop_load(load);
+    disk.resume();
     scene.await_caught_up(0, 1);
     scene.verify(1);
     scene.stop_and_compare(1);
 }
 
-pub(crate) fn a_full_journal_slows_clients_down_and_lets_none_down() {
-    let places = [(0, File::Store), (1, File::Store), (2, File::Store)];
+pub(crate) fn a_full_journal_slows_clients_down_without_errors() {
+    let faulty = [(0, File::Store), (1, File::Store), (2, File::Store)];
     let spec = Spec {
-        // Nobody could do better.
+        // Every node's store hangs, so a failover would not help.
         disk_timeout_ms: Some(3_600_000),
         ..small()
     };
-    let (mut scene, disks) = serving(spec, &places, Duration::from_millis(50));
-    // Whole blocks: what covers a part of one has to read the rest of it.
+    let (mut scene, disks) = serving(spec, &faulty, Duration::from_millis(50));
+    // Write whole blocks, because a partial write would have to read from the hung store.
     let write = Job::Commit { page: 128 << 10 };
     let stream = Stream::new(1, &scene.volumes[0], 0..16 * MIB, write, Pace::unbounded(8));
-    let load = scene.work(0, vec![stream]);
+    let load = scene.start_load(0, vec![stream]);
     scene.await_writes(&load, 10);
     for disk in &disks {
         disk.hang();
@@ -458,15 +464,15 @@ pub(crate) fn a_full_journal_slows_clients_down_and_lets_none_down() {
         (full.role.as_str(), full.suspended.as_str()),
         ("Primary", "no")
     );
-    await_blame(&mut scene, 0, &disks[0], "degraded", &["is not answered"]);
+    await_disk_fault(&mut scene, 0, &disks[0], "degraded", &["is not answered"]);
     for disk in &disks {
-        disk.wake();
+        disk.resume();
     }
-    // Several times the journal's size, at the pace of the stores.
+    // Write more than twice the journal's size, at the speed of the slow stores.
     while scene.tally.write_bytes() < 40 * MIB {
         scene.await_writes(&load, 10);
     }
-    scene.finish(load);
+    scene.stop_load(load);
     scene.verify(0);
     scene.stop_and_compare(0);
 }

@@ -1,4 +1,4 @@
-//! A file system without room for a sparse store.
+//! File systems that run out of space for a sparse store.
 
 use std::io::Write;
 use std::os::unix::fs::{MetadataExt, symlink};
@@ -9,16 +9,16 @@ use tempfile::TempDir;
 use tools::cluster::{Spec, exit};
 use tools::demo::workload::{Job, Pace, Stream};
 
-pub(crate) fn a_full_disk_makes_a_node_step_aside_until_there_is_room() {
+pub(crate) fn a_node_with_a_full_disk_stops_serving_until_there_is_space() {
     let spec = Spec {
         volumes: vec![("db".into(), 32 * MIB)],
-        // What is written while that node is away fits.
+        // The journal must hold everything that is written while the node is away.
         journal_bytes: 64 * MIB,
         ..small()
     };
-    // The journal has its room for good; the store does not.
+    // The journal is allocated in full at creation. The store is sparse, and will not fit.
     let disk = SmallDisk::new("72m");
-    let mut scene = Scene::laid_out(spec);
+    let mut scene = Scene::configured(spec);
     let dir = scene.cluster.data_dir(1).to_owned();
     std::fs::create_dir_all(dir.parent().expect("a node's")).expect("made");
     symlink(disk.0.path(), &dir).expect("in place of the directory");
@@ -34,7 +34,7 @@ pub(crate) fn a_full_disk_makes_a_node_step_aside_until_there_is_room() {
         flush_every: 8,
     };
     let stream = Stream::new(1, &scene.volumes[0], 0..32 * MIB, write, Pace::unbounded(4));
-    let load = scene.work(0, vec![stream]);
+    let load = scene.start_load(0, vec![stream]);
     while scene.tally.write_bytes() < 20 * MIB {
         scene.await_writes(&load, 10);
     }
@@ -47,12 +47,12 @@ pub(crate) fn a_full_disk_makes_a_node_step_aside_until_there_is_room() {
     let reason = told.expect("it does").health_reason;
     assert!(reason.contains("No space left"), "{reason}");
     assert!(reason.contains("free space"), "{reason}");
-    // Nobody else minds.
+    // The other nodes keep serving.
     scene.await_writes(&load, 20);
-    scene.finish(load);
+    scene.stop_load(load);
     scene.verify(0);
 
-    // A restart alone does not help, and does no harm.
+    // A restart without more space neither helps nor does harm.
     scene.cluster.kill(1).expect("killed");
     scene.cluster.start(1).expect("started again");
     let told = scene
@@ -74,7 +74,7 @@ pub(crate) fn a_full_disk_makes_a_node_step_aside_until_there_is_room() {
 
 pub(crate) fn a_refused_resize_leaves_every_disk_as_free_as_before() {
     let disks = ["512m", "512m", "96m"].map(SmallDisk::new);
-    let mut scene = Scene::laid_out(small());
+    let mut scene = Scene::configured(small());
     for (node, disk) in disks.iter().enumerate() {
         let dir = scene.cluster.data_dir(node).to_owned();
         std::fs::create_dir_all(dir.parent().expect("a node's")).expect("made");
@@ -94,7 +94,7 @@ pub(crate) fn a_refused_resize_leaves_every_disk_as_free_as_before() {
         files.map(|m| (m.len(), m.blocks())).collect::<Vec<_>>()
     };
     let before = sizes();
-    // No node has room for the first size, and only the third node lacks it for the second.
+    // No node has space for the first size. Only the third node lacks space for the second.
     for size in ["1TiB", "20GiB"] {
         let refused = scene.cluster.ctl(0, &["resize", "db", size], BOUND);
         let refused = refused.expect("it runs");
@@ -107,8 +107,8 @@ pub(crate) fn a_refused_resize_leaves_every_disk_as_free_as_before() {
     }
     // A sparse store may be larger than its disk, with a warning.
     let grown = scene.cluster.expect_done(0, &["resize", "db", "1GiB"]);
-    let said = grown.expect("it fits").stderr;
-    assert!(said.contains("full stores need"), "{said}");
+    let message = grown.expect("it fits").stderr;
+    assert!(message.contains("full stores need"), "{message}");
     let check = scene.cluster.ctl(0, &["check"], BOUND).expect("it runs");
     assert!(check.stdout.contains("[little-space]"), "{}", check.stdout);
     scene.await_logged(2, "full stores need");
@@ -116,7 +116,7 @@ pub(crate) fn a_refused_resize_leaves_every_disk_as_free_as_before() {
 
 pub(crate) fn a_full_data_dir_is_reported_before_a_write_fails() {
     let disk = SmallDisk::new("200m");
-    let mut scene = Scene::laid_out(small());
+    let mut scene = Scene::configured(small());
     let dir = scene.cluster.data_dir(1).to_owned();
     std::fs::create_dir_all(dir.parent().expect("a node's")).expect("made");
     symlink(disk.0.path(), &dir).expect("in place of the directory");
@@ -134,7 +134,7 @@ pub(crate) fn a_full_data_dir_is_reported_before_a_write_fails() {
     scene.await_status(1, "it is ok again", |status| status.health == "ok");
 }
 
-/// A file system of so many bytes, as long as it lives.
+/// A tmpfs of a fixed size. Dropping it unmounts the file system.
 struct SmallDisk(TempDir);
 
 impl SmallDisk {
@@ -154,7 +154,7 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // Nothing can be done about an error here.
+        // Cleanup is best effort.
         let _ = Command::new("umount").arg("-l").arg(self.0.path()).status();
     }
 }

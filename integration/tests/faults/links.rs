@@ -1,10 +1,10 @@
-//! Links that swallow what is sent over them.
+//! Network links that drop packets silently.
 
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use integration::{BOUND, Network, Scene, dropped, read_on, roomy};
+use integration::{BOUND, Network, Scene, await_disconnect, read_until, roomy};
 use tools::cluster::{Spec, exit};
 use tools::demo::workload::Running;
 
@@ -17,8 +17,8 @@ fn serving() -> (Network, Scene) {
     (network, Scene::serving(spec))
 }
 
-/// Load goes on for longer than a lease and than a silent connection is kept.
-fn outlast(scene: &mut Scene, load: &Running) {
+/// Runs the load for longer than a lease, and longer than the timeout of a silent connection.
+fn run_past_timeouts(scene: &mut Scene, load: &Running) {
     let start = Instant::now();
     while start.elapsed() < Duration::from_secs(4) {
         scene.await_writes(load, 20);
@@ -27,12 +27,12 @@ fn outlast(scene: &mut Scene, load: &Running) {
 
 pub(crate) fn a_primary_cut_off_answers_nothing_once_another_one_serves() {
     let (network, mut scene) = serving();
-    let load = scene.work(0, scene.calm_streams());
+    let load = scene.start_load(0, scene.calm_streams());
     scene.await_writes(&load, 300);
     let reader = scene.open(0, "db");
     let over = AtomicBool::new(false);
     let streams = std::thread::scope(|scope| {
-        let reading = scope.spawn(|| read_on(reader, &over));
+        let reading = scope.spawn(|| read_until(reader, &over));
         network.isolate(0);
         scene.promote(1);
         let promoted = Instant::now();
@@ -57,22 +57,22 @@ pub(crate) fn a_primary_cut_off_answers_nothing_once_another_one_serves() {
             last - promoted
         );
         network.heal();
-        dropped(load)
+        await_disconnect(load)
     });
-    let load = scene.work(1, streams);
+    let load = scene.start_load(1, streams);
     scene.await_writes(&load, 200);
-    scene.finish(load);
+    scene.stop_load(load);
     scene.await_caught_up(0, 1);
     scene.verify(1);
     scene.stop_and_compare(1);
 }
 
-pub(crate) fn a_secondary_cut_off_is_promoted_in_vain_and_disturbs_nobody() {
+pub(crate) fn a_secondary_cut_off_cannot_be_promoted_and_disturbs_nobody() {
     let (network, mut scene) = serving();
-    let load = scene.work(0, scene.calm_streams());
+    let load = scene.start_load(0, scene.calm_streams());
     scene.await_writes(&load, 200);
     network.isolate(2);
-    outlast(&mut scene, &load);
+    run_past_timeouts(&mut scene, &load);
     let refused = scene
         .cluster
         .ctl(2, &["promote", "--timeout", "3"], BOUND)
@@ -89,7 +89,7 @@ pub(crate) fn a_secondary_cut_off_is_promoted_in_vain_and_disturbs_nobody() {
     degraded.expect("it says so");
     network.heal();
     scene.await_writes(&load, 100);
-    scene.finish(load);
+    scene.stop_load(load);
     assert_eq!(scene.cluster.status(0).expect("answers").role, "Primary");
     scene.await_caught_up(2, 0);
     scene.verify(0);
@@ -98,19 +98,20 @@ pub(crate) fn a_secondary_cut_off_is_promoted_in_vain_and_disturbs_nobody() {
 
 pub(crate) fn a_link_that_loses_one_direction_harms_nothing() {
     let (network, mut scene) = serving();
-    let load = scene.work(0, scene.calm_streams());
+    let load = scene.start_load(0, scene.calm_streams());
     for (from, to) in [(0, 1), (1, 0)] {
         network.cut_one_way(from, to);
-        outlast(&mut scene, &load);
+        run_past_timeouts(&mut scene, &load);
         network.heal();
         scene.await_writes(&load, 50);
     }
-    scene.finish(load);
+    scene.stop_load(load);
     for node in [1, 2] {
         scene.await_caught_up(node, 0);
     }
     scene.verify(0);
-    // The Primary hears all and none hears it: it answers nothing once its lease is over, and another one is promoted.
+    // The Primary receives from both peers, but its own packets are dropped. Its lease expires, so
+    // another node can be promoted.
     network.cut_one_way(0, 1);
     network.cut_one_way(0, 2);
     scene.promote(2);
@@ -121,29 +122,29 @@ pub(crate) fn a_link_that_loses_one_direction_harms_nothing() {
     scene.stop_and_compare(2);
 }
 
-pub(crate) fn a_network_that_loses_large_packets_is_done_with_and_named() {
+pub(crate) fn a_network_that_drops_large_packets_is_tolerated_and_reported() {
     let network = Network::new(3);
-    network.packets(9000);
+    network.set_mtu(9000);
     let spec = Spec {
         hosts: network.hosts(),
         ..roomy()
     };
     let mut scene = Scene::serving(spec);
-    let load = scene.work(0, scene.calm_streams());
+    let load = scene.start_load(0, scene.calm_streams());
     scene.await_writes(&load, 200);
-    let said = |verb| {
+    let message = |verb| {
         let output = scene.cluster.ctl(0, &[verb], BOUND).expect("answers");
         output.stdout
     };
     let lost = "packets of 9000 bytes do not arrive";
     let start = Instant::now();
     for peer in ["pbx-b", "pbx-c"] {
-        while !said("status").contains(&format!("{lost} at {peer}")) {
-            assert!(start.elapsed() < BOUND, "{}", said("status"));
+        while !message("status").contains(&format!("{lost} at {peer}")) {
+            assert!(start.elapsed() < BOUND, "{}", message("status"));
             std::thread::sleep(Duration::from_millis(200));
         }
     }
-    // That is asked on the host itself.
+    // `check` probes the network itself, so it must run in the host's namespace.
     let enter = &network.hosts()[0].enter;
     let check = Command::new(&enter[0])
         .args(&enter[1..])
@@ -157,14 +158,14 @@ pub(crate) fn a_network_that_loses_large_packets_is_done_with_and_named() {
         check.contains(lost) && check.contains("packets of 1500 bytes do"),
         "{check}"
     );
-    // It is noticed that the network, or the hosts, were corrected.
-    network.packets(1500);
+    // The warning clears after the MTU is corrected.
+    network.set_mtu(1500);
     let start = Instant::now();
-    while said("status").contains(lost) {
+    while message("status").contains(lost) {
         assert!(start.elapsed() < BOUND);
         std::thread::sleep(Duration::from_millis(200));
     }
     scene.await_writes(&load, 200);
-    scene.finish(load);
+    scene.stop_load(load);
     scene.verify(0);
 }

@@ -1,4 +1,4 @@
-//! A store that is attached to a loop device beside `repld`, as `mount -o loop` does it.
+//! A store that is attached to a loop device while `repld` uses it, as by `mount -o loop`.
 
 use std::path::Path;
 use std::process::Command;
@@ -21,7 +21,7 @@ impl Loop {
 
 impl Drop for Loop {
     fn drop(&mut self) {
-        // Nothing can be done about an error here.
+        // Cleanup is best effort.
         let _ = Command::new("losetup").args(["-d", &self.0]).status();
     }
 }

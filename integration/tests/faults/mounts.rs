@@ -1,4 +1,4 @@
-//! A disk that is not mounted is no disk that is empty.
+//! An unmounted disk must not be mistaken for an empty one.
 
 use std::path::Path;
 use std::process::Command;
@@ -11,8 +11,8 @@ fn run(program: &str, args: &[&Path]) {
     assert!(done.expect("it starts").success(), "{program} {args:?}");
 }
 
-/// Makes a directory a mount point of this host, with nothing mounted there.
-fn is_to_be_mounted(dir: &Path) {
+/// Lists `dir` as a mount point in `/etc/fstab`, without mounting anything there.
+fn add_to_fstab(dir: &Path) {
     std::fs::create_dir_all(dir).expect("made");
     let fstab = dir.with_extension("fstab");
     let line = format!("LABEL=pbx {} xfs noauto 0 2\n", dir.display());
@@ -27,7 +27,7 @@ pub(crate) fn a_new_volume_is_not_made_where_its_disk_is_not_mounted() {
     let mut scene = Scene::serving(small());
     let node = scene.cluster.data_dir(1).to_owned();
     let disk = node.with_extension("disk");
-    is_to_be_mounted(&disk);
+    add_to_fstab(&disk);
     let path = scene.cluster.config();
     let config = std::fs::read_to_string(path).expect("read");
     let store = disk.join("%n.img");
@@ -65,15 +65,15 @@ pub(crate) fn a_new_volume_is_not_made_where_its_disk_is_not_mounted() {
     assert_eq!(added.code, exit::DONE, "{}", added.stderr);
 }
 
-pub(crate) fn a_disk_that_is_not_mounted_is_no_new_node() {
-    let scene = Scene::laid_out(small());
+pub(crate) fn an_unmounted_disk_is_not_mistaken_for_a_new_node() {
+    let scene = Scene::configured(small());
     let dir = scene
         .cluster
         .data_dir(0)
         .parent()
         .expect("a node's")
         .to_owned();
-    is_to_be_mounted(&dir);
+    add_to_fstab(&dir);
     let ctl = |verb: &[&str]| scene.cluster.ctl(0, verb, BOUND).expect("it runs");
     let repld = || {
         let mut command = Command::new(&scene.cluster.programs().repld);
@@ -95,16 +95,16 @@ pub(crate) fn a_disk_that_is_not_mounted_is_no_new_node() {
         "nothing is made there"
     );
 
-    // A node is on the disk, and the disk is away.
+    // Create the node on the mounted disk, and then unmount the disk.
     run("mount", &["-t", "tmpfs", "none", &place].map(Path::new));
     assert_eq!(ctl(&["create"]).code, exit::DONE);
     run("umount", &[&dir]);
-    let (code, said) = repld();
-    let last = said.lines().next_back().unwrap_or_default();
-    assert_eq!(code, Some(exit::USAGE), "{said}");
+    let (code, message) = repld();
+    let last = message.lines().next_back().unwrap_or_default();
+    assert_eq!(code, Some(exit::USAGE), "{message}");
     assert!(
         last.contains(&wanted) && !last.contains("replctl create"),
-        "{said}"
+        "{message}"
     );
     let check = ctl(&["check"]);
     assert!(

@@ -1,21 +1,22 @@
-//! A node that was away for longer than the journal reaches back, whose stage fails or hangs while it is given what it lacks.
+//! A stage that fails or hangs during a resync.
 
 use std::time::Duration;
 
 use integration::{Disk, FailAt, MIB, Scene, small};
 use tools::demo::workload::Running;
 
-use super::disks::{File, await_blame, gives_disks_up_soon, restart, serving};
+use super::disks::{File, await_disk_fault, restart, serving, shorten_disk_timeout};
 
-/// Slow enough that somebody can see the resync in the middle, and to take less than the clients write: it
-/// ends once they rest.
+/// The write delay of the stage. It makes the resync slower than the load, so the test can observe
+/// it, and it finishes only after the load stops.
 const SLOW: Duration = Duration::from_millis(20);
 
-/// Such a node; it is away, and comes back once it is started. Each write to its stage takes `delay`.
-fn away(delay: Duration) -> (Scene, Disk, Running) {
+/// Kills node 2 and writes past the peers' journals, so that its next start needs a resync. Each
+/// write to its stage takes `delay`.
+fn with_node_past_the_journal(delay: Duration) -> (Scene, Disk, Running) {
     let (mut scene, mut disks) = serving(small(), &[(2, File::Stage)], delay);
     let disk = disks.pop().expect("one was wanted");
-    let load = scene.work(0, scene.calm_streams());
+    let load = scene.start_load(0, scene.calm_streams());
     scene.await_writes(&load, 200);
     scene.cluster.kill(2).expect("killed");
     let enough = scene.tally.write_bytes() + 48 * MIB;
@@ -25,7 +26,7 @@ fn away(delay: Duration) -> (Scene, Disk, Running) {
     (scene, disk, load)
 }
 
-/// It is given what it lacks, beside stores that have come to all that it knows.
+/// Waits until node 2 is a resync target and has applied all of its committed records.
 fn await_target(scene: &mut Scene) {
     scene.await_status(2, "it is given what it lacks", |status| {
         let peer = status.peer("pbx-a");
@@ -34,47 +35,47 @@ fn await_target(scene: &mut Scene) {
     });
 }
 
-/// It comes to have all of it, and serves.
-fn ends_whole(mut scene: Scene, load: Running) {
-    scene.finish(load);
+/// Stops the load, waits for the end of the resync, and compares all stores.
+fn finish_resync(mut scene: Scene, load: Running) {
+    scene.stop_load(load);
     scene.await_caught_up(2, 0);
     scene.stop_and_compare(0);
 }
 
-pub(crate) fn a_stage_that_can_not_be_written_ends_the_resync_and_nothing_else() {
-    let (mut scene, disk, load) = away(SLOW);
+pub(crate) fn a_stage_that_cannot_be_written_ends_only_the_resync() {
+    let (mut scene, disk, load) = with_node_past_the_journal(SLOW);
     let applied = |scene: &Scene| scene.cluster.status(2).expect("it answers").seq.applied;
     scene.cluster.start(2).expect("it starts");
     await_target(&mut scene);
     let before = applied(&scene);
     disk.fail(FailAt::Writing);
     let what = &["Input/output error", "restart repld"];
-    await_blame(&mut scene, 2, &disk, "down", what);
+    await_disk_fault(&mut scene, 2, &disk, "down", what);
     scene.await_writes(&load, 100);
     restart(&mut scene, 2, &disk);
-    // What it had staged by then is nothing that it gives away.
+    // The partly staged data must not advance the node's applied position.
     await_target(&mut scene);
     assert_eq!(applied(&scene), before);
-    ends_whole(scene, load);
+    finish_resync(scene, load);
 }
 
-pub(crate) fn a_stage_that_can_not_be_read_is_read_at_the_peers() {
-    let (mut scene, disk, load) = away(Duration::ZERO);
+pub(crate) fn blocks_of_an_unreadable_stage_come_from_the_peers() {
+    let (mut scene, disk, load) = with_node_past_the_journal(Duration::ZERO);
     disk.fail(FailAt::Reading);
     scene.cluster.start(2).expect("it starts");
-    // When it lays what it staged over its stores.
-    await_blame(&mut scene, 2, &disk, "degraded", &["reading"]);
-    ends_whole(scene, load);
+    // The node first reads the stage when it merges the stage into its stores.
+    await_disk_fault(&mut scene, 2, &disk, "degraded", &["reading"]);
+    finish_resync(scene, load);
 }
 
 pub(crate) fn a_stage_that_hangs_stops_nobody() {
-    let (mut scene, disk, load) = away(SLOW);
+    let (mut scene, disk, load) = with_node_past_the_journal(SLOW);
     scene.cluster.start(2).expect("it starts");
     await_target(&mut scene);
-    gives_disks_up_soon(&scene, 2);
+    shorten_disk_timeout(&scene, 2);
     disk.hang();
-    await_blame(&mut scene, 2, &disk, "down", &["is not answered"]);
+    await_disk_fault(&mut scene, 2, &disk, "down", &["is not answered"]);
     scene.await_writes(&load, 100);
-    disk.wake();
-    ends_whole(scene, load);
+    disk.resume();
+    finish_resync(scene, load);
 }

@@ -1,12 +1,12 @@
-//! Extended headers: 64-bit lengths, payloads that say that they are there, and the offset in every reply.
+//! Extended headers: 64-bit lengths, the PAYLOAD_LEN flag, and the offset in every reply.
 
 use super::*;
 
 const STATUS_PAYLOAD: (u16, u16) = (STATUS, PAYLOAD_LEN);
 
 fn status_payload(len: u64, contexts: &[u32]) -> Vec<u8> {
-    let contexts = contexts.iter().flat_map(|id| big(u64::from(*id), 4));
-    [big(len, 8), contexts.collect()].concat()
+    let contexts = contexts.iter().flat_map(|id| big_endian(u64::from(*id), 4));
+    [big_endian(len, 8), contexts.collect()].concat()
 }
 
 #[test]
@@ -15,7 +15,7 @@ fn all_commands_are_served_with_extended_headers() {
     let mut raw = Raw::open_extended(&served.socket, b"db");
     for (offset, len) in [(0, 1), (4095, 70_000), (MIB + 1, 3 * MIB)] {
         let data = vec![offset as u8 | 1; len as usize];
-        // QEMU's client leaves the flag out.
+        // QEMU's client omits PAYLOAD_LEN on writes.
         for flags in [0, PAYLOAD_LEN, PAYLOAD_LEN | FUA] {
             let answer = raw.call_extended((WRITE, flags), (offset, len), &data);
             assert_eq!(answer.error, 0);
@@ -29,14 +29,14 @@ fn all_commands_are_served_with_extended_headers() {
         assert_eq!(answer.error, 0, "{command}");
     }
     assert_eq!(raw.call_extended((READ, 0), (MIB, 9), &[]).data, [0; 9]);
-    // Which part is a hole is told with and without a payload that names the context.
+    // BLOCK_STATUS returns the same extents with and without a payload that selects the context.
     let plain = raw.call_extended((STATUS, 0), (2 * MIB, 2 * MIB), &[]);
     assert_eq!(plain.extents.iter().map(|e| e.0).sum::<u64>(), 2 * MIB);
     let payload = status_payload(2 * MIB, &[1]);
     let named = raw.call_extended(STATUS_PAYLOAD, (2 * MIB, 12), &payload);
     assert_eq!(named.extents, plain.extents);
     drop(raw);
-    served.ends_well();
+    served.stop_and_compare();
 }
 
 #[test]
@@ -58,11 +58,11 @@ fn lengths_of_64_bits_are_not_cut_off() {
     }
     assert_eq!(raw.call_extended((READ, 0), (0, 5), &[]).data, b"still");
     drop(raw);
-    served.ends_well();
+    served.stop_and_compare();
 }
 
 #[test]
-fn payloads_that_do_not_belong_there_are_read_and_refused() {
+fn unexpected_payloads_are_consumed_and_rejected() {
     let served = Served::new();
     let mut raw = Raw::open_extended(&served.socket, b"db");
     for len in [1, 12, 4096, 100_000] {
@@ -82,32 +82,32 @@ fn payloads_that_do_not_belong_there_are_read_and_refused() {
     let answer = raw.call_extended((WRITE, PAYLOAD_LEN), (DB_BYTES - 1, 4096), &past);
     assert_eq!(answer.error, NOSPC);
     assert_eq!(raw.call_extended((READ, 0), (0, 9), &[]).data, [0; 9]);
-    // More than any payload may have leaves nothing to go on with.
+    // A payload above the limit closes the connection.
     for (request, len) in [
         ((WRITE, PAYLOAD_LEN), 32 * MIB + 1),
         ((READ, PAYLOAD_LEN), 1 << 40),
     ] {
         let mut raw = Raw::open_extended(&served.socket, b"db");
         raw.send_extended(request, 1, (0, len));
-        raw.ends();
+        raw.assert_closed();
     }
     drop(raw);
-    served.ends_well();
+    served.stop_and_compare();
 }
 
 #[test]
-fn extended_headers_leave_no_way_back() {
+fn extended_headers_cannot_be_downgraded() {
     let served = Served::new();
     let mut raw = Raw::new(&served.socket);
     assert_eq!(raw.ask(STRUCTURED_REPLY, b""), [ACK]);
     assert_eq!(raw.ask(EXTENDED_HEADERS, b""), [ACK]);
     assert_eq!(raw.ask(STRUCTURED_REPLY, b""), [EXT_HEADER_REQD]);
     raw.send_option(EXPORT_NAME, b"db");
-    raw.ends();
+    raw.assert_closed();
     let mut raw = Raw::open_extended(&served.socket, b"db");
-    // A compact header is no request any more.
+    // A compact header is invalid after extended headers were negotiated.
     raw.send_request(FLUSH, 0, 1, (0, 0));
     raw.send(&[0; 4]);
-    raw.ends();
-    served.ends_well();
+    raw.assert_closed();
+    served.stop_and_compare();
 }

@@ -1,7 +1,7 @@
-//! A running `repld` against the NBD protocol: every option, command, flag and error that it implements, in and out of
-//! order, and what no client should send. P9 (bad input is an answer).
+//! Checks a running `repld` against the NBD protocol: every option, command, flag and error, in and
+//! out of order, and invalid input (P9).
 
-// NBD's integers are big-endian, and the bytes here are said by hand.
+// NBD integers are big-endian, and these tests build messages by hand.
 #![allow(clippy::big_endian_bytes)]
 
 mod extended;
@@ -37,8 +37,9 @@ impl Served {
         Raw::open(&self.socket, b"db", structured)
     }
 
-    /// Whoever was treated badly, others are served, and all stores are equal in the end.
-    fn ends_well(self) {
+    /// Checks that the server still serves a new client, stops the cluster, and checks that all
+    /// stores are equal.
+    fn stop_and_compare(self) {
         let answer = self.open(false).call(READ, 0, (0, 1));
         assert_eq!(answer.error, 0);
         let mut scene = self.scene;
@@ -58,7 +59,7 @@ fn options_are_answered_in_any_order_and_the_stream_stays_in_step() {
     let good: &[&[u8]] = &[b"base:allocation"];
     let junk = [&contexts(b"db", good)[..], b"junk"].concat();
     let mut raw = Raw::new(&served.socket);
-    // Two rounds: before STRUCTURED_REPLY, and after it.
+    // Run all cases twice: before STRUCTURED_REPLY and after it.
     for structured in [false, true] {
         let with = |code: &[u32]| {
             if structured {
@@ -116,7 +117,7 @@ fn options_are_answered_in_any_order_and_the_stream_stays_in_step() {
         }
         assert_eq!(raw.ask(STRUCTURED_REPLY, b""), [ACK]);
     }
-    // The last choice of a context failed, so there is none.
+    // The last SET_META_CONTEXT failed, so no context is selected.
     assert_eq!(
         raw.ask(GO, &query(b"db", &[])),
         [INFO_REPLY, INFO_REPLY, ACK]
@@ -124,35 +125,39 @@ fn options_are_answered_in_any_order_and_the_stream_stays_in_step() {
     assert_eq!(raw.call(STATUS, 0, (0, 512)).error, INVAL);
     assert_eq!(raw.call(READ, DF, (0, 512)).data, [0; 512]);
     drop(raw);
-    served.ends_well();
+    served.stop_and_compare();
 }
 
 #[test]
-fn handshakes_that_can_not_go_on_end() {
+fn invalid_handshakes_close_the_connection() {
     let served = Served::new();
     for flags in [4, 7, 1 << 31] {
-        Raw::with_flags(&served.socket, flags).ends();
+        Raw::with_flags(&served.socket, flags).assert_closed();
     }
     for option in [LIST, GO, STRUCTURED_REPLY, 99] {
         let mut old = Raw::with_flags(&served.socket, 0);
         old.send_option(option, b"");
-        old.ends();
+        old.assert_closed();
     }
     let mut raw = Raw::new(&served.socket);
     raw.send(b"IHAVEOPU\0\0\0\x03\0\0\0\0");
-    raw.ends();
+    raw.assert_closed();
     for option in [LIST, GO, SET_META, 99] {
         for len in [65_537_u32, 0x7fff_ffff, u32::MAX] {
             let mut raw = Raw::new(&served.socket);
-            let head = [big(u64::from(option), 4), big(u64::from(len), 4)].concat();
+            let head = [
+                big_endian(u64::from(option), 4),
+                big_endian(u64::from(len), 4),
+            ]
+            .concat();
             raw.send(&[&b"IHAVEOPT"[..], &head].concat());
-            raw.ends();
+            raw.assert_closed();
         }
     }
     let mut raw = Raw::new(&served.socket);
     assert_eq!(raw.ask(ABORT, b"bye"), [ACK]);
-    raw.ends();
-    // One that leaves without a word, at every byte.
+    raw.assert_closed();
+    // A client disconnects after each prefix of a valid handshake.
     let whole = [
         &b"\0\0\0\x03IHAVEOPT\0\0\0\x07"[..],
         &string(&query(b"db", &[3])),
@@ -161,11 +166,11 @@ fn handshakes_that_can_not_go_on_end() {
     for end in 0..whole.len() {
         Raw::greeted(&served.socket).send(&whole[..end]);
     }
-    served.ends_well();
+    served.stop_and_compare();
 }
 
 #[test]
-fn export_name_opens_or_closes() {
+fn export_name_opens_a_known_export_and_closes_on_any_other() {
     let served = Served::new();
     for (flags, zeroes) in [(0, 124), (1, 124), (2, 0), (3, 0)] {
         let mut raw = Raw::with_flags(&served.socket, flags);
@@ -186,9 +191,9 @@ fn export_name_opens_or_closes() {
     ] {
         let mut raw = Raw::new(&served.socket);
         raw.send_option(EXPORT_NAME, name);
-        raw.ends();
+        raw.assert_closed();
     }
-    // What was agreed on before holds.
+    // Options that were negotiated before EXPORT_NAME stay in effect.
     let mut raw = Raw::new(&served.socket);
     raw.ask(STRUCTURED_REPLY, b"");
     raw.ask(SET_META, &contexts(b"db", &[b"base:allocation"]));
@@ -196,11 +201,11 @@ fn export_name_opens_or_closes() {
     assert_eq!(raw.take(10)[8..], [0x0d, 0xed]);
     assert_eq!(raw.call(STATUS, 0, (0, 512)).extents, [(512, 3)]);
     drop(raw);
-    served.ends_well();
+    served.stop_and_compare();
 }
 
 #[test]
-fn a_secondary_tells_what_there_is_and_opens_nothing() {
+fn a_secondary_lists_its_exports_and_opens_none() {
     let served = Served::new();
     let socket = served.scene.cluster.nbd_socket(1);
     let primary = served.scene.cluster.name(0).to_owned();
@@ -220,8 +225,8 @@ fn a_secondary_tells_what_there_is_and_opens_nothing() {
         assert!(String::from_utf8(text).is_ok_and(|text| text.contains(&primary)));
     }
     raw.send_option(EXPORT_NAME, b"db");
-    raw.ends();
-    served.ends_well();
+    raw.assert_closed();
+    served.stop_and_compare();
 }
 
 #[test]
@@ -261,7 +266,8 @@ fn every_command_has_its_flags_its_range_and_its_errors() {
             assert_eq!(call(command, 0, (0, 512)).error, INVAL);
             assert_eq!(call(command, 0, (u64::MAX, u32::MAX)).error, INVAL);
         }
-        // Ranges: at the end, across it, near 2^64, of the greatest lengths, of nothing.
+        // Test ranges at the end of the volume, across it and near 2^64, and the largest and zero
+        // lengths.
         for command in all {
             if command == FLUSH || (command == STATUS && !structured) {
                 continue;
@@ -301,10 +307,10 @@ fn every_command_has_its_flags_its_range_and_its_errors() {
             }
         }
         assert_eq!(call(FLUSH, FUA, (u64::MAX, u32::MAX)).error, 0);
-        // Payloads at the limit and over it; the connection goes on.
-        let big = 32 * MIB32;
-        for len in [big, big + 1, big + 512] {
-            let error = if len == big { NOSPC } else { INVAL };
+        // Payloads at and above the limit get an error, and the connection stays usable.
+        let limit = 32 * MIB32;
+        for len in [limit, limit + 1, limit + 512] {
+            let error = if len == limit { NOSPC } else { INVAL };
             assert_eq!(call(WRITE, 0, (0, len)).error, error);
             assert_eq!(call(READ, 0, (0, len)).error, INVAL);
         }
@@ -314,24 +320,24 @@ fn every_command_has_its_flags_its_range_and_its_errors() {
         }
         assert_eq!(call(READ, 0, (0, 16 * MIB32)).error, 0);
     }
-    served.ends_well();
+    served.stop_and_compare();
 }
 
 #[test]
-fn streams_that_make_no_sense_any_more_end_and_disturb_nobody() {
+fn a_corrupt_request_stream_closes_only_its_own_connection() {
     let served = Served::new();
     for structured in [false, true] {
         for len in [64 * MIB32 + 1, u32::MAX - 511, u32::MAX] {
             for offset in [0, u64::MAX] {
                 let mut raw = served.open(structured);
                 raw.send_request(WRITE, 0, 1, (offset, len));
-                raw.ends();
+                raw.assert_closed();
             }
         }
         let mut raw = served.open(structured);
         raw.send(&[0xff; 28]);
-        raw.ends();
-        // One that leaves in the midst of a payload: nothing of it is written.
+        raw.assert_closed();
+        // A client disconnects in the middle of a payload. No part of the write may be applied.
         let mut raw = served.open(structured);
         raw.send_request(WRITE, 0, 1, (0, 100_000));
         raw.send(&[0xee; 50_000]);
@@ -341,11 +347,11 @@ fn streams_that_make_no_sense_any_more_end_and_disturb_nobody() {
             [0; 100_000]
         );
     }
-    served.ends_well();
+    served.stop_and_compare();
 }
 
 #[test]
-fn a_goodbye_right_behind_requests_does_not_cost_their_replies() {
+fn requests_sent_just_before_a_disconnect_get_their_replies() {
     let served = Served::new();
     for structured in [false, true] {
         for round in 0..20_u64 {
@@ -385,18 +391,18 @@ fn a_goodbye_right_behind_requests_does_not_cost_their_replies() {
                 .collect();
             cookies.sort_unstable();
             assert_eq!(cookies, (1..=expected).collect::<Vec<_>>());
-            raw.ends();
+            raw.assert_closed();
             let data = served
                 .open(structured)
                 .call(READ, 0, (round * 70_000, 70_000));
             assert_eq!(data.data, [round as u8 + 1; 70_000]);
         }
     }
-    served.ends_well();
+    served.stop_and_compare();
 }
 
 #[test]
-fn replies_find_their_requests_in_any_order_and_with_one_cookie() {
+fn replies_match_their_requests_in_any_order_and_with_a_shared_cookie() {
     let served = Served::new();
     for structured in [false, true] {
         let mut raw = served.open(structured);
@@ -417,7 +423,7 @@ fn replies_find_their_requests_in_any_order_and_with_one_cookie() {
             let (round, answer) = raw.reply(range);
             assert!(answer.data.iter().all(|&byte| byte == round as u8 + 1));
         }
-        // The same cookie many times at once: its owner gets as many answers.
+        // Requests that share a cookie each get a reply.
         for _ in 0..100 {
             raw.send_request(FLUSH, 0, 5, (0, 0));
         }
@@ -425,11 +431,11 @@ fn replies_find_their_requests_in_any_order_and_with_one_cookie() {
             assert_eq!(raw.reply(|_| (0, 0)), (5, Answer::default()));
         }
     }
-    served.ends_well();
+    served.stop_and_compare();
 }
 
 #[test]
-fn a_map_never_calls_a_hole_what_was_written() {
+fn block_status_never_reports_written_data_as_a_hole() {
     let served = Served::new();
     let mut rng = Rng::new(2026);
     let (mut writer, mut mapper) = (served.open(true), served.open(true));
@@ -454,7 +460,7 @@ fn a_map_never_calls_a_hole_what_was_written() {
                 assert_eq!(writer.call(command, flags, (offset, len as u32)).error, 0);
             }),
         }
-        // Another connection maps what was answered on the first, around where it happened and elsewhere.
+        // Query the block status on another connection, at the changed range or at a random offset.
         let begin = if rng.below(2) == 0 {
             offset
         } else {
@@ -482,5 +488,5 @@ fn a_map_never_calls_a_hole_what_was_written() {
     assert_eq!(answer.error, 0);
     scene.assert_data("db", 0, &answer.data);
     drop((writer, mapper));
-    served.ends_well();
+    served.stop_and_compare();
 }

@@ -1,28 +1,28 @@
-//! Clients beside others: whoever asks for much, or for nothing, holds nobody up.
+//! A greedy or idle client must not delay other clients.
 
 use std::time::{Duration, Instant};
 
 use super::*;
 
-/// How long a client may take to choose an export, and what a busy machine adds to that.
+/// The server's handshake timeout, plus a margin for a busy machine.
 const HANDSHAKE_BOUND: Duration = Duration::from_secs(40);
 
 #[test]
-fn a_byte_now_and_then_does_not_keep_a_handshake_alive() {
+fn a_trickle_of_bytes_does_not_keep_a_handshake_alive() {
     let served = Served::new();
     let mut raw = Raw::new(&served.socket);
     let begun = Instant::now();
-    // The data of an option, which never ends.
-    raw.send(&[&b"IHAVEOPT"[..], &big(99, 4), &big(60_000, 4)].concat());
+    // Announce a long option, and then send its data one byte at a time.
+    raw.send(&[&b"IHAVEOPT"[..], &big_endian(99, 4), &big_endian(60_000, 4)].concat());
     while std::io::Write::write_all(&mut raw.0, b"x").is_ok() {
         assert!(begun.elapsed() < HANDSHAKE_BOUND, "it is still there");
         std::thread::sleep(Duration::from_millis(100));
     }
-    served.ends_well();
+    served.stop_and_compare();
 }
 
 #[test]
-fn a_client_that_zeroes_everything_holds_nobody_up() {
+fn a_client_that_zeroes_a_whole_volume_delays_no_other_request() {
     const BYTES: u64 = 64 << 30;
     let spec = tools::cluster::Spec {
         volumes: vec![("db".into(), DB_BYTES), ("recordings".into(), BYTES)],
@@ -34,7 +34,8 @@ fn a_client_that_zeroes_everything_holds_nobody_up() {
     let (mut honest, mut first_read) = (served.open(false), 0);
     for round in 0..20_u64 {
         zeroing.send_extended((ZEROES, 0), 1, (0, BYTES));
-        // Its other requests are answered meanwhile, and so are those of others.
+        // During the zeroing, the server must answer this client's other requests and other
+        // clients.
         zeroing.send_extended((READ, 0), 2, (7, MIB));
         for at in 0..50 {
             assert_eq!(

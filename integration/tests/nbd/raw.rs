@@ -1,4 +1,4 @@
-//! A client that says what it is told to say, however little sense it makes, and reads what comes back.
+//! An NBD client that sends arbitrary bytes, valid or not, and parses the replies.
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read, Write};
@@ -54,35 +54,39 @@ pub(crate) const INVAL: u32 = 22;
 pub(crate) const NOSPC: u32 = 28;
 pub(crate) const OVERFLOW: u32 = 75;
 
-/// A connection, and the replies of which some chunks have come, by their cookies.
-pub(crate) struct Raw(pub(crate) UnixStream, BTreeMap<u64, Begun>);
+/// A connection, and its partly received replies by cookie.
+pub(crate) struct Raw(pub(crate) UnixStream, BTreeMap<u64, PartialReply>);
 
-/// A reply so far, and what was read: where in the range, and the bytes.
-type Begun = (Answer, Vec<(u64, Vec<u8>)>);
+/// A partly received reply, and its data chunks with their offsets in the requested range.
+type PartialReply = (Answer, Vec<(u64, Vec<u8>)>);
 
-/// A string behind its length.
+/// Encodes a string with a 32-bit length prefix.
 pub(crate) fn string(text: &[u8]) -> Vec<u8> {
-    [&big(text.len() as u64, 4), text].concat()
+    [&big_endian(text.len() as u64, 4), text].concat()
 }
 
-/// The data of INFO and GO.
+/// Encodes the data of INFO and GO.
 pub(crate) fn query(name: &[u8], infos: &[u16]) -> Vec<u8> {
     let mut data = string(name);
-    data.extend(big(infos.len() as u64, 2));
-    data.extend(infos.iter().flat_map(|&info| big(u64::from(info), 2)));
+    data.extend(big_endian(infos.len() as u64, 2));
+    data.extend(
+        infos
+            .iter()
+            .flat_map(|&info| big_endian(u64::from(info), 2)),
+    );
     data
 }
 
-/// The data of LIST_META_CONTEXT and SET_META_CONTEXT.
+/// Encodes the data of LIST_META_CONTEXT and SET_META_CONTEXT.
 pub(crate) fn contexts(name: &[u8], queries: &[&[u8]]) -> Vec<u8> {
     let mut data = string(name);
-    data.extend(big(queries.len() as u64, 4));
+    data.extend(big_endian(queries.len() as u64, 4));
     data.extend(queries.iter().flat_map(|query| string(query)));
     data
 }
 
-/// A number in so many bytes, the highest first.
-pub(crate) fn big(number: u64, bytes: usize) -> Vec<u8> {
+/// Encodes a number as `bytes` big-endian bytes.
+pub(crate) fn big_endian(number: u64, bytes: usize) -> Vec<u8> {
     (0..bytes)
         .rev()
         .map(|at| (number >> (8 * at)) as u8)
@@ -95,7 +99,7 @@ pub(crate) fn number(bytes: &[u8]) -> u64 {
         .fold(0, |all, &byte| all << 8 | u64::from(byte))
 }
 
-/// A reply: an error or none, a text, and what was read or is said of a range.
+/// A complete reply. `error` is 0 on success.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Answer {
     pub(crate) error: u32,
@@ -103,12 +107,12 @@ pub(crate) struct Answer {
     pub(crate) data: Vec<u8>,
     pub(crate) extents: Vec<(u64, u32)>,
     pub(crate) content_chunks: usize,
-    /// What an extended header repeats of the request.
+    /// The request's offset, which an extended reply header repeats.
     pub(crate) offset: Option<u64>,
 }
 
 impl Raw {
-    /// A connection that has read the greeting and said nothing.
+    /// Connects and reads the greeting, without sending anything.
     pub(crate) fn greeted(socket: &Path) -> Self {
         let stream = UnixStream::connect(socket).expect("the socket of a running repld");
         stream.set_read_timeout(Some(BOUND)).expect("a timeout");
@@ -117,19 +121,20 @@ impl Raw {
         raw
     }
 
-    /// One that has sent these client flags.
+    /// Connects and sends the client flags `flags`.
     pub(crate) fn with_flags(socket: &Path, flags: u32) -> Self {
         let mut raw = Self::greeted(socket);
-        raw.send(&big(u64::from(flags), 4));
+        raw.send(&big_endian(u64::from(flags), 4));
         raw
     }
 
-    /// One that may send options.
+    /// Connects with the usual client flags, ready to send options.
     pub(crate) fn new(socket: &Path) -> Self {
         Self::with_flags(socket, 3)
     }
 
-    /// One in transmission, with simple replies, or with chunks and the context.
+    /// Connects and opens an export. With `structured`, it first negotiates structured replies and
+    /// `base:allocation`.
     pub(crate) fn open(socket: &Path, name: &[u8], structured: bool) -> Self {
         let mut raw = Self::new(socket);
         if structured {
@@ -154,23 +159,23 @@ impl Raw {
         taken
     }
 
-    /// Waits for the end of the stream, before which nothing may come.
-    pub(crate) fn ends(&mut self) {
+    /// Waits until the server closes the connection. Panics if any data arrives first.
+    pub(crate) fn assert_closed(&mut self) {
         let mut byte = [0];
         match self.0.read(&mut byte) {
             Ok(0) => {}
             Ok(_) => panic!("something came before the end"),
-            // What was sent and not read may turn the end into a reset.
+            // Closing a socket with unread data causes a reset instead of an end of stream.
             Err(error) => assert_eq!(error.kind(), ErrorKind::ConnectionReset),
         }
     }
 
     pub(crate) fn send_option(&mut self, option: u32, data: &[u8]) {
-        self.send(&big(OPTION_MAGIC, 8));
-        self.send(&[big(u64::from(option), 4), string(data)].concat());
+        self.send(&big_endian(OPTION_MAGIC, 8));
+        self.send(&[big_endian(u64::from(option), 4), string(data)].concat());
     }
 
-    /// The next reply to an option, and its data.
+    /// Reads the next reply to an option. Returns its type and data.
     pub(crate) fn option_reply(&mut self, option: u32) -> (u32, Vec<u8>) {
         let head = self.take(20);
         assert_eq!(number(&head[..8]), 0x0003_e889_0455_65a9);
@@ -182,7 +187,7 @@ impl Raw {
         (code, data)
     }
 
-    /// The types of all replies to an option.
+    /// Sends an option, and returns the types of all its replies.
     pub(crate) fn ask(&mut self, option: u32, data: &[u8]) -> Vec<u32> {
         self.send_option(option, data);
         let mut codes = Vec::new();
@@ -206,7 +211,7 @@ impl Raw {
         self.send(&request(command, flags, Cookie(cookie), range.0, range.1));
     }
 
-    /// One with extended headers and the context.
+    /// Connects and opens an export with extended headers and `base:allocation`.
     pub(crate) fn open_extended(socket: &Path, name: &[u8]) -> Self {
         let mut raw = Self::new(socket);
         assert_eq!(raw.ask(EXTENDED_HEADERS, b""), [ACK]);
@@ -229,7 +234,8 @@ impl Raw {
         self.send(&extended_request(command, flags, cookie, range.0, range.1));
     }
 
-    /// A request with an extended header, its payload if it says that it has one, and its reply, which repeats the offset.
+    /// Sends a request with an extended header and `payload`, and returns the reply. Checks that
+    /// the reply repeats the offset.
     pub(crate) fn call_extended(
         &mut self,
         request: (u16, u16),
@@ -244,7 +250,7 @@ impl Raw {
         answer
     }
 
-    /// A request without a payload, and its reply.
+    /// Sends a request without a payload, and returns the reply.
     pub(crate) fn call(&mut self, command: u16, flags: u16, (offset, len): (u64, u32)) -> Answer {
         self.send_request(command, flags, 77, (offset, len));
         let want = if command == READ { len } else { 0 };
@@ -261,7 +267,11 @@ impl Raw {
         answer
     }
 
-    /// The next reply that is complete, simple or in chunks; chunks of others may come between its own. `range` says for a cookie where its READ begins and how many bytes it wants.
+    /// Reads the next complete reply, simple or structured, and returns it with its cookie. Chunks
+    /// of different replies may be interleaved.
+    ///
+    /// `range` returns the offset and length of the READ with a given cookie. The length must be 0
+    /// for other commands.
     pub(crate) fn reply(&mut self, range: impl Fn(u64) -> (u64, u32)) -> (u64, Answer) {
         let mut magic = number(&self.take(4));
         if magic == 0x6744_6698 {

@@ -4,7 +4,7 @@ use integration::BOUND;
 
 use super::*;
 
-/// Adds a line below the volume's, and has the node take it up.
+/// Replaces `from` by `to` in the config file and runs `replctl adjust`. Returns its stdout.
 fn edit(served: &Served, from: &str, to: &str) -> String {
     let file = served.scene.cluster.config();
     let text = std::fs::read_to_string(file).expect("readable");
@@ -22,13 +22,16 @@ fn a_read_only_volume_is_read_and_refuses_every_way_to_write() {
     let mut writer = served.open(false);
     assert_eq!(writer.write(0, 4096, b"years of recordings").error, 0);
     let name = "name = \"db\"\n";
-    let said = edit(&served, name, &format!("{name}read_only = true\n"));
-    assert!(said.contains("changed: volume db is read-only"), "{said}");
+    let message = edit(&served, name, &format!("{name}read_only = true\n"));
     assert!(
-        said.contains("left to do: volume db still has clients that can write (1)"),
-        "{said}"
+        message.contains("changed: volume db is read-only"),
+        "{message}"
     );
-    // What it was told when it came holds.
+    assert!(
+        message.contains("left to do: volume db still has clients that can write (1)"),
+        "{message}"
+    );
+    // A client that attached before the change can still write.
     assert_eq!(writer.write(0, 0, b"x").error, 0);
     drop(writer);
 
@@ -48,12 +51,15 @@ fn a_read_only_volume_is_read_and_refuses_every_way_to_write() {
     let answer = raw.call_extended((WRITE, PAYLOAD_LEN), (0, 4), b"data");
     assert_eq!(answer.error, PERM);
     drop(raw);
-    // The other volume is as it was, and this one can be written to again.
+    // The other volume stays writable, and the change can be undone.
     let mut other = Raw::open(&served.socket, b"recordings", false);
     assert_eq!(other.write(0, 0, b"x").error, 0);
     drop(other);
-    let said = edit(&served, "read_only = true\n", "");
-    assert!(said.contains("changed: volume db is writable"), "{said}");
+    let message = edit(&served, "read_only = true\n", "");
+    assert!(
+        message.contains("changed: volume db is writable"),
+        "{message}"
+    );
     assert_eq!(served.open(false).write(0, 0, b"y").error, 0);
-    served.ends_well();
+    served.stop_and_compare();
 }

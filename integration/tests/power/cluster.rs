@@ -1,5 +1,5 @@
-//! Three nodes in this process, as `repld` runs them: each with a data thread, a ring and files of its own. What the
-//! control thread does for them (hellos, dialling) is done here by hand.
+//! Runs three nodes in this process, each with its own data thread, io_uring and files, as in
+//! `repld`. This module replaces the control thread, and connects the nodes directly.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -33,16 +33,16 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::load::Load;
 
-/// How many nodes there are.
+/// The number of nodes.
 pub(crate) const NODES: usize = 3;
 
-/// The sizes of the volumes: small, so that a whole store is compared in no time.
+/// The sizes of the volumes. They are small, so that comparing a whole store is cheap.
 pub(crate) const VOLUMES: [u64; 2] = [2 << 20, 6 << 20];
 
-/// The size of the journal, the smallest that is allowed.
+/// The size of the journal, which is the smallest allowed.
 pub(crate) const JOURNAL_BYTES: u64 = 16 << 20;
 
-/// For everything that takes a second or two on a good day.
+/// The time limit for any wait. Steps normally take a second or two.
 pub(crate) const BOUND: Duration = Duration::from_secs(60);
 
 fn name(text: &str) -> Name {
@@ -59,7 +59,7 @@ fn volumes() -> Vec<VolumeRecord> {
         .collect()
 }
 
-/// What node `me` is told.
+/// Returns the config of node `me`.
 pub(crate) fn config(me: usize) -> ReplicaConfig {
     ReplicaConfig {
         resource: name("power"),
@@ -75,7 +75,8 @@ pub(crate) fn config(me: usize) -> ReplicaConfig {
     }
 }
 
-/// The metadata file and the first block of the journal of a node that was just created. All else is zeroes.
+/// Returns the metadata file and the first journal block of a new node. All its other bytes are
+/// zero.
 pub(crate) fn created(me: usize) -> (Vec<u8>, Vec<u8>) {
     let config = config(me);
     format_node(&FormatParams {
@@ -88,26 +89,27 @@ pub(crate) fn created(me: usize) -> (Vec<u8>, Vec<u8>) {
     })
 }
 
-/// The size of the table of checksums.
+/// Returns the size of the checksum table.
 pub(crate) fn sums_bytes() -> u64 {
     sums::file_bytes(VOLUMES.into_iter())
 }
 
-/// Where the recording of a node is.
+/// Returns the path of a node's I/O trace.
 pub(crate) fn tape(dir: &Path, node: usize) -> PathBuf {
     dir.join(format!("node-{node}.tape"))
 }
 
 struct Node {
     handle: DataHandle,
-    /// Not looked at; but the data thread wants somebody to tell.
+    /// Never read. It keeps the data thread's channel open.
     _events: mpsc::UnboundedReceiver<ToControl>,
     thread: JoinHandle<Result<(), RingError>>,
 }
 
 fn make_file(path: &Path, bytes: u64, start: &[u8]) {
     let file = File::create(path).expect("a file");
-    // The journal is written once, as `replctl create` does, so that overwriting it is nothing but that.
+    // The caller passes the journal's full contents. As after `replctl create`, later writes then
+    // need no allocation.
     file.set_len(bytes).expect("room");
     file.write_all_at(start, 0).expect("room");
 }
@@ -187,16 +189,16 @@ impl Node {
     }
 }
 
-/// A connection between two nodes, through this process.
+/// A connection between two nodes, relayed by this process.
 struct Link {
     nodes: [usize; 2],
     ends: [UnixStream; 2],
-    /// Whether what is sent is lost.
+    /// Whether the relay discards all bytes.
     silent: Arc<AtomicBool>,
 }
 
 impl Link {
-    /// Passes bytes on from one end to the other, until one is closed.
+    /// Starts a thread that copies bytes from end `from` to the other end, until either is closed.
     fn relay(&self, from: usize) {
         let end = |at: usize| self.ends[at].try_clone().expect("a descriptor");
         let (mut from, mut to, silent) = (end(from), end(1 - from), Arc::clone(&self.silent));
@@ -207,7 +209,7 @@ impl Link {
                     break;
                 }
             }
-            // They may be closed already.
+            // The sockets may be closed already.
             let _ = (from.shutdown(Shutdown::Both), to.shutdown(Shutdown::Both));
         });
     }
@@ -220,7 +222,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Creates and starts three nodes that record to `dir`, all connected.
+    /// Creates, starts and connects three nodes. They write their traces to `dir`.
     pub(crate) fn start(dir: &Path) -> Self {
         let nodes = (0..NODES).map(|me| Node::start(dir, me)).collect();
         let links = Vec::new();
@@ -260,13 +262,13 @@ impl Cluster {
         let between = |link: &mut Link| link.nodes == [a, b] || link.nodes == [b, a];
         for link in self.links.extract_if(.., between) {
             for end in link.ends {
-                // It may be closed already.
+                // The socket may be closed already.
                 let _ = end.shutdown(Shutdown::Both);
             }
         }
     }
 
-    /// A client of a volume, in transmission.
+    /// Returns a client socket for a volume, already in NBD's transmission phase.
     pub(crate) fn client(&self, node: usize, volume: VolumeId) -> UnixStream {
         let (ours, theirs) = UnixStream::pair().expect("a pair of sockets");
         ours.set_read_timeout(Some(BOUND)).expect("a timeout");
@@ -280,20 +282,20 @@ impl Cluster {
         ours
     }
 
-    /// Promotes a node, however long an old Primary's lease takes.
+    /// Promotes a node, waiting for the old Primary's lease if necessary.
     pub(crate) fn promote(&self, node: usize) {
         let timeout_ms = BOUND.as_millis() as u64;
         let result = self.nodes[node].command(DataCommand::Promote { timeout_ms });
         result.unwrap_or_else(|error| panic!("promotion of {node}: {}", error.message));
     }
 
-    /// Demotes a node, its clients dropped.
+    /// Demotes a node and disconnects its clients.
     pub(crate) fn demote(&self, node: usize) {
         let result = self.nodes[node].command(DataCommand::Demote { force: true });
         result.unwrap_or_else(|error| panic!("demotion of {node}: {}", error.message));
     }
 
-    /// Waits until the snapshot of a node is as wanted.
+    /// Waits until a node's snapshot meets the condition `wanted`.
     pub(crate) fn wait(&self, node: usize, what: &str, wanted: impl Fn(&Snapshot) -> bool) {
         let began = Instant::now();
         while began.elapsed() < BOUND {
@@ -306,9 +308,10 @@ impl Cluster {
         panic!("node {node} never got to this: {what}: {view:?}");
     }
 
-    /// Loses whatever a Primary sends and is sent, and gives it clients, until it has something in its journal that
-    /// nobody else has: their requests have to come before its lease is over.
-    pub(crate) fn leave_alone(&mut self, node: usize, seed: u64) -> Load {
+    /// Cuts a Primary off silently, and starts clients on it. Returns when its journal has
+    /// uncommitted records. If the lease expires before any request arrives, it reconnects and
+    /// retries.
+    pub(crate) fn isolate_under_load(&mut self, node: usize, seed: u64) -> Load {
         let others: Vec<usize> = (0..NODES).filter(|other| *other != node).collect();
         let began = Instant::now();
         loop {
@@ -333,7 +336,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until the log of `node` has reached what `other` has now.
+    /// Waits until the log of `node` reaches the current end of the log of `other`.
     pub(crate) fn wait_caught_up(&self, node: usize, other: usize) {
         let view = self.nodes[other].handle.snapshot().view;
         self.wait(node, "it has caught up", |snapshot| {
@@ -341,7 +344,8 @@ impl Cluster {
         });
     }
 
-    /// Stops the nodes, the Primary first; each applies what it knows to be committed.
+    /// Stops the nodes, the Primary first. Each node applies the records that it has seen
+    /// committed.
     pub(crate) fn stop(self, primary: usize) {
         let others = (0..NODES).filter(|node| *node != primary);
         for node in std::iter::once(primary).chain(others) {

@@ -1,4 +1,4 @@
-//! Whether an image is one that a node may start from.
+//! Checks that a node recovers a legal state from a disk image.
 
 use std::collections::HashMap;
 
@@ -14,16 +14,16 @@ use crate::media::Reader;
 use crate::truth::Truth;
 use crate::walk::{RING_BLOCKS, Walk, ring};
 
-/// What a node has after a cut, as far as others are concerned.
+/// The log that a node recovers after a power cut.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Verdict {
-    /// The end of its log.
+    /// The last record of the node's log.
     pub(crate) tail: RecordId,
-    /// How much of the log that came to be it holds.
+    /// The last record that the node shares with the cluster's final log.
     pub(crate) through: Seq,
 }
 
-/// What a node recovers from its disks.
+/// Runs the recovery code on a node's disks.
 pub(crate) fn recovered(node: usize, walk: &Walk) -> Result<Recovered, String> {
     let file = |part| Reader(walk.media.bytes(part));
     let (mut meta, mut journal) = (file(Part::Meta), file(Part::Journal));
@@ -36,7 +36,7 @@ pub(crate) fn recovered(node: usize, walk: &Walk) -> Result<Recovered, String> {
     .map_err(|error| error.to_string())
 }
 
-/// Judges what is on the disks of a node now, at a time when `nanos` was the last moment.
+/// Checks the current disk image of a node. `nanos` is the time of the power cut.
 pub(crate) fn judge(
     node: usize,
     walk: &Walk,
@@ -61,7 +61,8 @@ fn ensure(holds: bool, what: impl FnOnce() -> String) -> Result<(), String> {
     if holds { Ok(()) } else { Err(what()) }
 }
 
-/// The old one or the new one, and nothing that was said is forgotten.
+/// Checks that recovery chose the last durable superblock or the one in flight, and kept every
+/// promise that was reported to a peer.
 fn check_superblock(walk: &Walk, found: &Recovered) -> Result<(), String> {
     let (durable, chosen) = (walk.version, &found.superblock);
     let newest = *walk.versions.keys().last().expect("there is the first");
@@ -74,7 +75,7 @@ fn check_superblock(walk: &Walk, found: &Recovered) -> Result<(), String> {
             chosen.version
         )
     })?;
-    // A start that finds too few pages of checksums changes what it goes on with.
+    // Recovery changes these fields if it finds too few checksum pages.
     let mut written = walk.versions.get(&chosen.version).cloned();
     if let Some(written) = &mut written {
         if found.sums_forgotten {
@@ -95,7 +96,8 @@ fn check_superblock(walk: &Walk, found: &Recovered) -> Result<(), String> {
     })
 }
 
-/// A chain of what was written, with all that was durable; how much of the common log it holds.
+/// Checks that the recovered log is a chain of submitted batches and includes every durable one.
+/// Returns the last record that it shares with the cluster's final log.
 fn check_log(walk: &Walk, truth: &Truth, found: &Recovered) -> Result<Seq, String> {
     let (scanned, superblock) = (&found.scanned, &found.superblock);
     let parts = &scanned.parts;
@@ -132,7 +134,7 @@ fn check_log(walk: &Walk, truth: &Truth, found: &Recovered) -> Result<Seq, Strin
         before.checksum = entry.checksum;
         before.position = entry.end();
     }
-    // Together with the chain this is everything that was durable, and so everything that was acknowledged.
+    // The log is a chain. If it has the last durable batch, it has every acknowledged one.
     if let Some(last) = walk.chain.last().map(|link| link.header) {
         let mut entries = parts.entries.iter();
         let there = entries.any(|entry| entry.checksum == last.checksum)
@@ -166,15 +168,16 @@ fn check_committed(truth: &Truth, found: &Recovered, nanos: u64) -> Result<(), S
     })
 }
 
-/// What is on the disks, and what the journal has in its place.
+/// The journal records that still have to be applied to the stores.
 struct Replay {
-    /// The last record that is committed, as far as can be known.
+    /// The last recovered record that may be committed.
     through: Seq,
-    /// By block that one of the records after the floor changes: the place of its contents in the ring, `None` for zeroes.
+    /// The journal position of the newest contents of each block that an unapplied record changes.
+    /// `None` means zeroes.
     blocks: HashMap<(VolumeId, u64), Option<u64>>,
 }
 
-/// Goes through the records that follow what is applied, as far as they can be committed.
+/// Collects the unapplied records that may be committed.
 fn replay(truth: &Truth, found: &Recovered, nanos: u64) -> Replay {
     let parts = &found.scanned.parts;
     let most = truth.majority_at(nanos);
@@ -202,8 +205,7 @@ fn replay(truth: &Truth, found: &Recovered, nanos: u64) -> Replay {
     Replay { through, blocks }
 }
 
-/// P3: with the records that follow what is applied, as far as they can be committed, replayed from the journal, the
-/// stores are the replay of the log from its beginning.
+/// Checks P3: the stores, with `replay` applied, equal the replay of the log from its first record.
 fn check_stores(
     walk: &Walk,
     truth: &Truth,
@@ -232,8 +234,11 @@ fn check_stores(
     Ok(())
 }
 
-/// P6: no page of the table of checksums is lost by a mere power cut; the sum of each block that the journal does not have
-/// newer is that of what the stores hold, and no group was changed later than is known.
+/// Checks P6 for the checksum table:
+///
+/// - A power cut loses no page.
+/// - Each block's checksum matches the store, unless the journal has a newer version of the block.
+/// - No group's last-changed record is older than its real last change.
 fn check_sums(truth: &Truth, found: &Recovered, replay: &Replay) -> Result<(), String> {
     let (sums, lost) = (&found.sums, found.sums_found.lost);
     ensure(lost == 0, || format!("{lost} pages of checksums are lost"))?;
@@ -256,8 +261,9 @@ fn check_sums(truth: &Truth, found: &Recovered, replay: &Replay) -> Result<(), S
             let of_group = group * GROUP_BLOCKS..blocks.min((group + 1) * GROUP_BLOCKS);
             let last = of_group.map(|block| truth.changed(volume, block, applied.seq));
             let last = last.max().unwrap_or_default();
-            // Where a page was torn nobody knows whether the version before it is the newest: its groups count as changed by
-            // all that is applied. A change that is not known would be one that a peer is never told of.
+            // The value may be too new. After a torn page, recovery cannot tell whether the older
+            // version is current, so it marks the page's groups as changed by the last applied
+            // record. A value that is too old would hide a change from a resync.
             let changed = sums.changed(volume, group);
             ensure((last..=replay.through).contains(&changed), || {
                 format!(

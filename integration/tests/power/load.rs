@@ -1,4 +1,4 @@
-//! Clients that write all sorts of things at once.
+//! Concurrent clients that make a mix of writes, trims and zeroings.
 
 use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;
@@ -19,31 +19,31 @@ const WRITE: u16 = 1;
 const TRIM: u16 = 4;
 const WRITE_ZEROES: u16 = 6;
 
-/// What a connection does.
+/// The kind of requests that a connection sends.
 #[derive(Clone, Copy, Debug)]
 enum Job {
-    /// A few whole blocks at a time, as a database does.
+    /// Writes of a few whole blocks, like a database.
     Pages,
-    /// Parts of blocks, all in the same few blocks.
-    Scraps,
-    /// Up to 3 MiB at any byte.
+    /// Partial writes, all within the first few blocks.
+    PartialBlocks,
+    /// Writes of up to 3 MiB at any offset.
     Large,
-    /// TRIM and WRITE_ZEROES, small and large, at any byte.
+    /// TRIM and WRITE_ZEROES, small and large, at any offset.
     Zeroes,
 }
 
-/// The connections: what, on which volume, and how many requests at a time.
+/// The job, volume and queue depth of each connection.
 const CONNECTIONS: [(Job, u16, u64); 6] = [
     (Job::Pages, 0, 8),
     (Job::Pages, 1, 4),
-    (Job::Scraps, 0, 8),
-    (Job::Scraps, 1, 2),
+    (Job::PartialBlocks, 0, 8),
+    (Job::PartialBlocks, 1, 2),
     (Job::Large, 1, 2),
     (Job::Zeroes, 1, 1),
 ];
 
 impl Job {
-    /// Command, flags, offset and length of a request.
+    /// Returns the command, flags, offset and length of a random request.
     fn draw(self, volume_bytes: u64, rng: &mut Rng) -> (u16, CommandFlags, u64, u64) {
         let (command, flags, most) = match self {
             Self::Pages => {
@@ -51,7 +51,7 @@ impl Job {
                 let offset = rng.below((volume_bytes - length) / 4096) * 4096;
                 return (WRITE, CommandFlags::NONE, offset, length);
             }
-            Self::Scraps => {
+            Self::PartialBlocks => {
                 let length = 8 + rng.below(700);
                 let offset = rng.below((64 << 10) - length);
                 return (WRITE, CommandFlags::NONE, offset, length);
@@ -68,7 +68,7 @@ impl Job {
     }
 }
 
-/// A load that runs.
+/// A set of running clients.
 pub(crate) struct Load {
     acknowledged: Arc<AtomicU64>,
     stop: Arc<AtomicBool>,
@@ -76,7 +76,7 @@ pub(crate) struct Load {
 }
 
 impl Load {
-    /// Sets clients to work on a node.
+    /// Starts the clients on a node.
     pub(crate) fn start(cluster: &Cluster, node: usize, seed: u64) -> Self {
         let acknowledged = Arc::new(AtomicU64::new(0));
         let stop = Arc::new(AtomicBool::new(false));
@@ -88,7 +88,8 @@ impl Load {
             };
             let (stop, bytes) = (Arc::clone(&stop), VOLUMES[usize::from(volume)]);
             std::thread::spawn(move || {
-                // An error is a client that was dropped, as happens when its Primary is one no longer.
+                // An error means that the node disconnected the client, because it is no longer
+                // Primary.
                 while !stop.load(Ordering::Relaxed) && client.round(job, bytes, depth).is_ok() {}
             })
         };
@@ -100,7 +101,7 @@ impl Load {
         }
     }
 
-    /// Waits until so many bytes were acknowledged since the start.
+    /// Waits until `bytes` bytes have been acknowledged since the start.
     pub(crate) fn wait(&self, bytes: u64) {
         let began = Instant::now();
         while self.acknowledged.load(Ordering::Relaxed) < bytes {
@@ -109,12 +110,12 @@ impl Load {
         }
     }
 
-    /// No more requests from now on.
+    /// Tells the clients to send no more requests.
     pub(crate) fn halt(&self) {
         self.stop.store(true, Ordering::Relaxed);
     }
 
-    /// Waits until every client has its answers or was dropped.
+    /// Stops the clients, and waits until each has its replies or is disconnected.
     pub(crate) fn finish(self) {
         self.halt();
         for thread in self.threads {
@@ -130,7 +131,7 @@ struct Client {
 }
 
 impl Client {
-    /// Some requests at once, and their replies.
+    /// Sends `depth` requests at once, and reads their replies.
     fn round(&mut self, job: Job, volume_bytes: u64, depth: u64) -> io::Result<()> {
         let (mut bytes, mut total) = (Vec::new(), 0);
         for cookie in 0..depth {

@@ -1,30 +1,38 @@
-//! Power cuts on what the data path really wrote. P1, P2, P3, that the checksums of the stores are right (P6), and that a
-//! mere power cut is never taken for damage.
+//! Simulates power cuts on the writes that the real data path made.
 //!
-//! Three nodes with real files and real rings run under a mixed load, with partitions, promotions and demotions; each
-//! records what it submits to its disks, what ends, and what it tells clients and peers (`record` in the reactor). Then
-//! the power is cut, off-line, at every place where something became durable and at random places between, and what
-//! the disks may hold then (`media` has the rule) is given to the code that a node starts with. (The idea is that of
-//! dm-log-writes, in userspace.) What must be there is worked out from the recordings alone (`truth`, `walk`).
+//! The tests check P1, P2 and P3, that the stores' checksums are correct (P6), and that recovery
+//! never mistakes a power cut for damage.
 //!
-//! | module | |
+//! Three nodes with real files and io_uring run a mixed load, with partitions, promotions and
+//! demotions. Each node records an I/O trace (the reactor's feature `record`): its disk operations,
+//! their completions, and its replies to clients and peers.
+//!
+//! The test then replays the traces offline, as dm-log-writes does. It cuts the power wherever
+//! something became durable, and at random points between. Each resulting disk image is given to
+//! the recovery code. The expected state is derived from the traces alone.
+//!
+//! | module | job |
 //! |---|---|
-//! | `cluster`, `load` | what is recorded |
-//! | `stream` | a recording, read |
-//! | `media` | what may be on the disks after a cut |
-//! | `walk`, `truth` | what a node, and what the cluster, had durable and had said at any time |
-//! | `judge` | whether an image is legal |
-//! | `again` | a second power cut, while the node works on what it recovered |
+//! | `cluster`, `load` | run the nodes and clients that are recorded |
+//! | `trace` | parses a trace |
+//! | `media` | models what a disk may hold after a cut |
+//! | `walk` | tracks what one node has made durable and has reported |
+//! | `truth` | derives the cluster's log and the acknowledged writes |
+//! | `judge` | checks a disk image |
+//! | `second_cut` | cuts the power again during recovery |
 //!
-//! A run has a sixth of those cuts unless `SWEEP` is "all". `REPLICATOR_POWER_FACTOR=N` makes it N times as thorough; `REPLICATOR_POWER_TAPES=DIR` judges recordings that an
-//! earlier failure left, `REPLICATOR_POWER_SEED=N` with the same cuts as then.
+//! A run makes a sixth of the cuts, unless `SWEEP` is `all`. These variables change it:
+//!
+//! - `REPLICATOR_POWER_FACTOR=N` makes the run N times as thorough.
+//! - `REPLICATOR_POWER_TAPES=DIR` checks the traces that an earlier failure left.
+//! - `REPLICATOR_POWER_SEED=N` repeats the cuts of that failure. The default is `TEST_SEED`.
 
-mod again;
 mod cluster;
 mod judge;
 mod load;
 mod media;
-mod stream;
+mod second_cut;
+mod trace;
 mod truth;
 mod walk;
 
@@ -40,37 +48,39 @@ use crate::cluster::{Cluster, NODES, VOLUMES, tape};
 use crate::judge::{Verdict, judge};
 use crate::load::Load;
 use crate::media::Fate;
-use crate::stream::{Moment, OpId, Step, Stream, Work};
+use crate::trace::{Moment, OpId, Step, Trace, Work};
 use crate::truth::Truth;
 use crate::walk::Walk;
 
 const MIB: u64 = 1 << 20;
 
-/// Findings after which a node's images are not looked at any further.
+/// The check of a node stops after this many findings.
 const FINDINGS_MAX: usize = 5;
 
-/// One in so many images is started from, and loses power again.
-const AGAIN_EVERY: u64 = 8;
+/// One in this many images is booted and gets a second power cut.
+const SECOND_CUT_EVERY: u64 = 8;
 
 fn number(variable: &str, otherwise: u64) -> u64 {
     std::env::var(variable).map_or(otherwise, |text| text.parse().expect("a number"))
 }
 
-/// The long story: the ring goes round several times on every node, and each node is Primary once.
+/// Records the long run. The journal wraps several times on every node, and each node is Primary
+/// once.
 fn record(dir: &Path, seed: u64, factor: u64) {
     let mut cluster = Cluster::start(dir);
     cluster.promote(0);
     let load = Load::start(&cluster, 0, seed);
     load.wait(12 * MIB * factor);
-    // A Secondary that misses something and catches up from the journal, under load.
+    // A Secondary misses records and catches up from the journal, under load.
     cluster.cut(0, 2);
     load.wait(14 * MIB * factor);
     cluster.join(0, 2);
     cluster.wait_caught_up(2, 0);
     load.wait(24 * MIB * factor);
 
-    // The Primary is cut off under load. What it journals alone until its lease is over is cut when it comes back.
-    let alone = cluster.leave_alone(0, seed + 3);
+    // The Primary is cut off under load. The records that it journals alone are truncated when it
+    // returns.
+    let alone = cluster.isolate_under_load(0, seed + 3);
     cluster.promote(1);
     let second = Load::start(&cluster, 1, seed + 1);
     second.wait(2 * MIB);
@@ -85,7 +95,7 @@ fn record(dir: &Path, seed: u64, factor: u64) {
     alone.finish();
     second.wait(10 * MIB * factor);
 
-    // A demotion under load, and a third Primary.
+    // Demote under load, and promote the third node.
     second.halt();
     cluster.demote(1);
     second.finish();
@@ -97,8 +107,8 @@ fn record(dir: &Path, seed: u64, factor: u64) {
     cluster.stop(2);
 }
 
-/// The short story, for showing that faults are found.
-fn record_shortly(dir: &Path) {
+/// Records a short run, for the test that injects disk faults.
+fn record_short_run(dir: &Path) {
     let cluster = Cluster::start(dir);
     cluster.promote(0);
     let load = Load::start(&cluster, 0, 1);
@@ -107,34 +117,34 @@ fn record_shortly(dir: &Path) {
     cluster.stop(0);
 }
 
-fn read(dir: &Path) -> Vec<Stream> {
+fn read(dir: &Path) -> Vec<Trace> {
     (0..NODES)
-        .map(|node| Stream::read(&tape(dir, node)))
+        .map(|node| Trace::read(&tape(dir, node)))
         .collect()
 }
 
-/// What is done to the recordings, so that there is something to find.
+/// A disk fault that is injected into the replay, to show that the checks detect it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Fault {
     None,
-    /// RWF_DSYNC means nothing.
+    /// Writes with RWF_DSYNC are not durable.
     DurableWritesIgnored,
     /// Flushes of stores do nothing.
     FlushesIgnored,
-    /// Flushes of the table of checksums do nothing.
+    /// Flushes of the checksum table do nothing.
     SumsFlushesIgnored,
-    /// One journal write, of those that ended well, never happened.
+    /// One journal write reports success and is lost.
     WriteLost,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Plan {
     seed: u64,
-    /// Of the places where something became durable, one in so many.
+    /// The power is cut at one in this many points where something became durable.
     one_in: u64,
-    /// Times at which the power of all nodes goes.
+    /// The number of random instants at which all nodes lose power together.
     instants: u64,
-    /// Tearings at each of those.
+    /// The number of different disk images to check at each instant.
     tearings: u64,
     fault: Fault,
 }
@@ -144,7 +154,7 @@ struct Counts {
     moments: u64,
     boundaries: u64,
     images: u64,
-    /// Images of a second power cut, and the disk operations between the cuts.
+    /// The number of images that got a second power cut.
     again: u64,
     operations_again: u64,
 }
@@ -159,7 +169,7 @@ impl AddAssign for Counts {
     }
 }
 
-/// What is found on a node: the verdicts for each instant, and what is wrong.
+/// The results for one node: the verdicts at each instant, and all violations.
 #[derive(Default)]
 struct Found {
     counts: Counts,
@@ -167,7 +177,7 @@ struct Found {
     findings: Vec<String>,
 }
 
-/// All cuts of one node.
+/// Makes the power cuts of one node.
 struct Cutter<'a> {
     node: usize,
     plan: Plan,
@@ -177,7 +187,7 @@ struct Cutter<'a> {
 }
 
 impl Cutter<'_> {
-    /// Cuts the power here, once.
+    /// Cuts the power at the current step, and checks one possible disk image.
     fn cut(&mut self, moment: (usize, u64), tearing: u64) -> Option<Verdict> {
         let (index, nanos) = moment;
         let numbers = [self.plan.seed, self.node as u64, index as u64, tearing];
@@ -186,12 +196,12 @@ impl Cutter<'_> {
         let torn = self.walk.media.tear(fate, &mut rng);
         self.found.counts.images += 1;
         let mut verdict = judge(self.node, &self.walk, self.truth, nanos);
-        if verdict.is_ok() && rng.below(AGAIN_EVERY) == 0 {
+        if verdict.is_ok() && rng.below(SECOND_CUT_EVERY) == 0 {
             verdict = self
                 .cut_again(nanos, &mut rng)
                 .map_err(|error| format!("after a second cut: {error}"));
         }
-        self.walk.media.mend(torn);
+        self.walk.media.restore(torn);
         match verdict {
             Ok(verdict) => Some(verdict),
             Err(error) => {
@@ -206,7 +216,7 @@ impl Cutter<'_> {
     }
 
     fn cut_again(&mut self, nanos: u64, rng: &mut Rng) -> Result<Verdict, String> {
-        let (mut walk, operations) = again::second_life(self.node, &self.walk, rng)?;
+        let (mut walk, operations) = second_cut::boot_and_run(self.node, &self.walk, rng)?;
         self.found.counts.again += 1;
         self.found.counts.operations_again += operations;
         let fate = Fate::draw(rng);
@@ -215,10 +225,10 @@ impl Cutter<'_> {
     }
 }
 
-/// Cuts the power of a node wherever the plan wants it.
+/// Replays a node's trace, and cuts the power at every point that `plan` selects.
 fn cut_everywhere(
     node: usize,
-    stream: &Stream,
+    trace: &Trace,
     truth: &Truth,
     plan: Plan,
     instants: &[u64],
@@ -233,7 +243,7 @@ fn cut_everywhere(
             }
         }
         Fault::SumsFlushesIgnored => walk.media.ignore_flushes(Part::Sums),
-        Fault::WriteLost => walk.lose(some_journal_write(stream)),
+        Fault::WriteLost => walk.lose(some_journal_write(trace)),
     }
     let mut cutter = Cutter {
         node,
@@ -244,8 +254,8 @@ fn cut_everywhere(
     };
     let mut durable = std::collections::HashSet::new();
     let mut instants = instants.iter().peekable();
-    for (index, Moment { nanos, step }) in stream.moments.iter().enumerate() {
-        // All nodes lose power at the same instant: what this one had seen before it counts.
+    for (index, Moment { nanos, step }) in trace.moments.iter().enumerate() {
+        // All nodes lose power at the same instant, so only the steps before that instant count.
         while instants.next_if(|instant| *instant < nanos).is_some() {
             let before = (index, nanos - 1);
             let cuts = (0..plan.tearings).map(|tearing| cutter.cut(before, 1 + tearing));
@@ -280,8 +290,8 @@ fn cut_everywhere(
     cutter.found
 }
 
-fn some_journal_write(stream: &Stream) -> OpId {
-    let writes = stream
+fn some_journal_write(trace: &Trace) -> OpId {
+    let writes = trace
         .moments
         .iter()
         .filter_map(|moment| match &moment.step {
@@ -292,12 +302,12 @@ fn some_journal_write(stream: &Stream) -> OpId {
     writes[writes.len() / 2]
 }
 
-/// P1 at one instant: whichever two nodes are left, with the longer of their logs they have everything that clients were
-/// promised.
+/// Checks P1 at each instant: for any two nodes, the longer of their logs has every acknowledged
+/// write. Returns the number of pairs checked, and the violations.
 fn check_majorities(found: &[Found], truth: &Truth, instants: &[u64]) -> (u64, Vec<String>) {
     let (mut pairs, mut findings) = (0, Vec::new());
     for (at, instant) in instants.iter().enumerate() {
-        let needed = truth.promised_at(*instant);
+        let needed = truth.acknowledged_at(*instant);
         for (a, b) in [(0, 1), (0, 2), (1, 2)] {
             let verdicts = |node: usize| found[node].verdicts.get(at).into_iter().flatten();
             for one in verdicts(a) {
@@ -317,19 +327,19 @@ fn check_majorities(found: &[Found], truth: &Truth, instants: &[u64]) -> (u64, V
     (pairs, findings)
 }
 
-/// Cuts the power of all nodes wherever the plan wants it; what is wrong.
-fn judge_recordings(streams: &[Stream], plan: Plan) -> Vec<String> {
-    let truth = match Truth::of(streams) {
+/// Checks all nodes at every power cut that `plan` selects. Returns the violations.
+fn judge_recordings(traces: &[Trace], plan: Plan) -> Vec<String> {
+    let truth = match Truth::of(traces) {
         Ok(truth) => truth,
         Err(error) => return vec![error],
     };
-    let mut all: Vec<u64> = streams
+    let mut all: Vec<u64> = traces
         .iter()
-        .flat_map(|stream| stream.moments.iter().map(|moment| moment.nanos))
+        .flat_map(|trace| trace.moments.iter().map(|moment| moment.nanos))
         .collect();
     all.sort_unstable();
-    // Every node has moments after the last instant.
-    let last = streams.iter().filter_map(|s| s.moments.last());
+    // Choose only instants that are before the end of every trace.
+    let last = traces.iter().filter_map(|s| s.moments.last());
     let last = last.map(|m| m.nanos).min().expect("there are recordings");
     let end = all.partition_point(|nanos| *nanos < last) as u64;
     let mut rng = Rng::new(plan.seed);
@@ -340,11 +350,11 @@ fn judge_recordings(streams: &[Stream], plan: Plan) -> Vec<String> {
     instants.dedup();
     let found: Vec<Found> = std::thread::scope(|scope| {
         let (truth, instants) = (&truth, &instants);
-        let threads: Vec<_> = streams
+        let threads: Vec<_> = traces
             .iter()
             .enumerate()
-            .map(|(node, stream)| {
-                scope.spawn(move || cut_everywhere(node, stream, truth, plan, instants))
+            .map(|(node, trace)| {
+                scope.spawn(move || cut_everywhere(node, trace, truth, plan, instants))
             })
             .collect();
         let results = threads.into_iter().map(|thread| thread.join());
@@ -375,7 +385,7 @@ fn judge_recordings(streams: &[Stream], plan: Plan) -> Vec<String> {
     findings.chain(lost).collect()
 }
 
-fn laps(stream: &Stream) -> u64 {
+fn laps(trace: &Trace) -> u64 {
     let bytes = |moment: &Moment| match &moment.step {
         Step::Begin(_, op) if op.part == Part::Journal => match &op.work {
             Work::Write(bytes) => bytes.len() as u64,
@@ -383,7 +393,7 @@ fn laps(stream: &Stream) -> u64 {
         },
         _ => 0,
     };
-    stream.moments.iter().map(bytes).sum::<u64>() / cluster::JOURNAL_BYTES
+    trace.moments.iter().map(bytes).sum::<u64>() / cluster::JOURNAL_BYTES
 }
 
 #[test]
@@ -392,7 +402,7 @@ fn every_power_cut_leaves_a_legal_state() {
     let seed = number("REPLICATOR_POWER_SEED", test_seed());
     let left = std::env::var_os("REPLICATOR_POWER_TAPES");
     let dir = tempfile::tempdir().expect("a directory");
-    let streams = match &left {
+    let traces = match &left {
         Some(left) => read(Path::new(left)),
         None => {
             let began = Instant::now();
@@ -401,33 +411,33 @@ fn every_power_cut_leaves_a_legal_state() {
             read(dir.path())
         }
     };
-    // Each run has other recordings, so that a sixth of each says as much in six runs.
-    let whole = std::env::var("SWEEP").is_ok_and(|sweep| sweep == "all") || factor > 1;
+    // The seed selects which sixth of the cuts is made.
+    let every_cut = std::env::var("SWEEP").is_ok_and(|sweep| sweep == "all") || factor > 1;
     let plan = Plan {
         seed,
-        one_in: if whole { 1 } else { 6 },
-        instants: if whole { 300 * factor } else { 50 },
+        one_in: if every_cut { 1 } else { 6 },
+        instants: if every_cut { 300 * factor } else { 50 },
         tearings: 2,
         fault: Fault::None,
     };
     let began = Instant::now();
-    let findings = judge_recordings(&streams, plan);
+    let findings = judge_recordings(&traces, plan);
     println!("judged in {:?}", began.elapsed());
     if !findings.is_empty() {
         let kept = left.map_or_else(|| dir.keep(), Into::into);
         let text = findings.join("\n");
         panic!("{text}\nthe recordings are in {}", kept.display());
     }
-    for (node, stream) in streams.iter().enumerate() {
-        assert!(laps(stream) >= 2, "the ring of node {node} went round once");
+    for (node, trace) in traces.iter().enumerate() {
+        assert!(laps(trace) >= 2, "the ring of node {node} went round once");
     }
 }
 
 #[test]
-fn disks_that_lie_are_found_out() {
+fn injected_disk_faults_are_detected() {
     let dir = tempfile::tempdir().expect("a directory");
-    record_shortly(dir.path());
-    let streams = read(dir.path());
+    record_short_run(dir.path());
+    let traces = read(dir.path());
     let plan = |fault| Plan {
         seed: 1,
         one_in: 1,
@@ -435,7 +445,7 @@ fn disks_that_lie_are_found_out() {
         tearings: 1,
         fault,
     };
-    let findings = judge_recordings(&streams, plan(Fault::None));
+    let findings = judge_recordings(&traces, plan(Fault::None));
     assert!(findings.is_empty(), "{}", findings.join("\n"));
     for (fault, what) in [
         (Fault::DurableWritesIgnored, "was chosen"),
@@ -443,7 +453,7 @@ fn disks_that_lie_are_found_out() {
         (Fault::SumsFlushesIgnored, "is not the sum of block"),
         (Fault::WriteLost, "was durable, the log ends with"),
     ] {
-        let findings = judge_recordings(&streams, plan(fault));
+        let findings = judge_recordings(&traces, plan(fault));
         let found = findings.iter().any(|finding| finding.contains(what));
         assert!(found, "{fault:?}: {findings:?}");
     }

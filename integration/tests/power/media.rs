@@ -1,22 +1,25 @@
-//! What a disk may hold after the power was cut.
+//! A model of what a disk may hold after a power cut.
 //!
 //! # The rule
 //!
-//! A *sector* is 512 bytes; it is written whole or not at all. Of the operations that were submitted before the cut, a
-//! change (a write, or a range of zeroes) is **durable** if
+//! A *sector* is 512 bytes, and is written atomically. A *change* is a write or a zeroed range. A
+//! change that was submitted before the cut is **durable** in two cases:
 //!
-//! - it was a write with RWF_DSYNC whose end was seen before the cut (as far as it moved bytes), or
-//! - its end was seen before a flush of the same file was submitted, and the end of that flush before the cut.
+//! - It is a write with RWF_DSYNC that completed before the cut. A short write is durable only for
+//!   the bytes that it transferred.
+//! - It completed before a flush of the same file was submitted, and that flush completed before
+//!   the cut.
 //!
-//! Neither kind makes anything else durable: not the other writes in flight, and a durable write not the plain ones
-//! before it.
+//! Nothing else becomes durable. In particular, a write with RWF_DSYNC does not flush earlier
+//! writes.
 //!
-//! No two operations that change the same sector are ever in flight at once; a stream in which they are is refused. (The
-//! core relies on no order among operations in flight, so that would be a mistake of its own.) So all changes of a
-//! sector have one order, that of their submission. After the cut it holds what the last durable change made of it,
-//! **or any later change that was submitted**, whichever: each change that is not durable is, for each of its sectors
-//! by itself, kept or lost, and what is kept is laid down in the order of submission. A change that an already
-//! durable one of the same sector came after is gone for good.
+//! Two changes to the same sector are never in flight together. The core must not rely on any order
+//! among operations in flight, so a trace with such an overlap is an error. The changes to a sector
+//! are therefore ordered by submission.
+//!
+//! After the cut, a sector holds its last durable change **or any change that was submitted
+//! later**. Each sector of a change that is not durable is kept or lost independently. Kept sectors
+//! are applied in submission order, and never replace a later durable change.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -27,15 +30,15 @@ use replicator::io::DiskError;
 use replicator::recover::BlockRead;
 
 use crate::cluster::{JOURNAL_BYTES, VOLUMES, created, sums_bytes};
-use crate::stream::{Op, OpId, Step, Work};
+use crate::trace::{Op, OpId, Step, Work};
 
 const SECTOR: usize = 512;
 
-/// A file as it is for certain.
+/// The durable contents of a file.
 #[derive(Clone, Debug)]
 struct File {
     bytes: Vec<u8>,
-    /// By sector: the operation that made it what it is, and one; 0 for none.
+    /// For each sector, the id of the operation that last changed it, plus one. 0 means unchanged.
     owners: Vec<u64>,
 }
 
@@ -43,41 +46,41 @@ struct File {
 enum State {
     InFlight,
     Ended,
-    /// Or fell short.
+    /// The operation failed, or was a short write.
     Failed,
 }
 
 /// A change that is not durable.
 #[derive(Clone, Debug)]
-struct Loose {
+struct Volatile {
     op: Arc<Op>,
     state: State,
 }
 
-/// The disks of a node at some place of its recording.
+/// The disks of a node at one point in its trace.
 #[derive(Clone, Debug)]
 pub(crate) struct Media {
     files: BTreeMap<Part, File>,
-    loose: BTreeMap<OpId, Loose>,
-    /// Flushes in flight, and what each makes durable.
+    volatile: BTreeMap<OpId, Volatile>,
+    /// The flushes in flight, each with the changes that it will make durable.
     flushes: HashMap<OpId, Vec<OpId>>,
     durable_writes_count: bool,
-    /// The files of which flushes do nothing.
+    /// The files whose flushes do nothing.
     flushes_ignored: Vec<Part>,
 }
 
-/// What becomes of changes that are not durable.
+/// The effect of a power cut on the changes that are not durable.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Fate {
     /// All are lost.
     Lost,
     /// All are kept.
     Kept,
-    /// Each is kept or lost whole.
+    /// Each change is kept or lost as a whole.
     Whole,
-    /// Of each, so many eighths of the sectors are kept.
+    /// Each sector is kept with a probability of this many eighths.
     Torn(u64),
-    /// Each has a fate of its own.
+    /// Each change is lost, kept or torn, chosen at random.
     Mixed,
 }
 
@@ -93,12 +96,12 @@ impl Fate {
     }
 }
 
-/// What a tearing replaced.
+/// The sectors that [`Media::tear`] overwrote, with their old contents.
 #[derive(Debug)]
 pub(crate) struct Torn(Vec<(Part, usize, [u8; SECTOR])>);
 
 impl Media {
-    /// The disks of a node that was just created.
+    /// Returns the disks of a new node.
     pub(crate) fn created(node: usize) -> Self {
         let (meta, mut journal) = created(node);
         journal.resize(JOURNAL_BYTES as usize, 0);
@@ -119,29 +122,30 @@ impl Media {
         });
         Self {
             files: files.collect(),
-            loose: BTreeMap::new(),
+            volatile: BTreeMap::new(),
             flushes: HashMap::new(),
             durable_writes_count: true,
             flushes_ignored: Vec::new(),
         }
     }
 
-    /// From now on, a write with RWF_DSYNC is like any other. To show that this would be noticed.
+    /// Injects a fault: writes with RWF_DSYNC are no longer durable.
     pub(crate) fn ignore_durable_writes(&mut self) {
         self.durable_writes_count = false;
     }
 
-    /// From now on, a flush of this file does nothing.
+    /// Injects a fault: flushes of this file do nothing.
     pub(crate) fn ignore_flushes(&mut self, part: Part) {
         self.flushes_ignored.push(part);
     }
 
-    /// The bytes of a file.
+    /// Returns the contents of a file.
     pub(crate) fn bytes(&self, part: Part) -> &[u8] {
         &self.files[&part].bytes
     }
 
-    /// Takes what happened to the disks. An error if two operations get in each other's way, or outside of their file.
+    /// Applies one step of the trace. Fails if an operation overlaps another one in flight, or is
+    /// outside its file.
     pub(crate) fn step(&mut self, step: &Step) -> Result<(), String> {
         match step {
             Step::Begin(id, op) => self.begin(*id, op),
@@ -154,7 +158,7 @@ impl Media {
     }
 
     fn begin(&mut self, id: OpId, op: &Arc<Op>) -> Result<(), String> {
-        let of_file = self.loose.iter().filter(|(_, l)| l.op.part == op.part);
+        let of_file = self.volatile.iter().filter(|(_, l)| l.op.part == op.part);
         if op.work == Work::Flush {
             let counts = !self.flushes_ignored.contains(&op.part);
             let covered = of_file.filter(|(_, l)| l.state == State::Ended && counts);
@@ -181,7 +185,7 @@ impl Media {
         }
         let op = Arc::clone(op);
         let state = State::InFlight;
-        self.loose.insert(id, Loose { op, state });
+        self.volatile.insert(id, Volatile { op, state });
         Ok(())
     }
 
@@ -189,30 +193,30 @@ impl Media {
         if let Some(covered) = self.flushes.remove(&id) {
             if moved.is_some() {
                 for id in covered {
-                    if let Some(loose) = self.loose.remove(&id) {
-                        self.settle(id, &loose.op, loose.op.length());
+                    if let Some(volatile) = self.volatile.remove(&id) {
+                        self.settle(id, &volatile.op, volatile.op.length());
                     }
                 }
             }
             return;
         }
-        let Some(loose) = self.loose.get_mut(&id) else {
+        let Some(volatile) = self.volatile.get_mut(&id) else {
             return;
         };
-        // What failed or fell short may still have changed anything.
-        let complete = match loose.op.work {
-            Work::Write(_) => moved == Some(loose.op.length()),
+        // A failed or short write may still have changed any of its sectors.
+        let complete = match volatile.op.work {
+            Work::Write(_) => moved == Some(volatile.op.length()),
             Work::Zero(_) | Work::Flush => moved.is_some(),
         };
-        loose.state = if complete {
+        volatile.state = if complete {
             State::Ended
         } else {
             State::Failed
         };
-        if loose.op.durable && self.durable_writes_count {
-            let op = Arc::clone(&loose.op);
+        if volatile.op.durable && self.durable_writes_count {
+            let op = Arc::clone(&volatile.op);
             if complete {
-                self.loose.remove(&id);
+                self.volatile.remove(&id);
             }
             self.settle(id, &op, moved.unwrap_or(0));
         }
@@ -227,15 +231,15 @@ impl Media {
             if *owner <= id.0 {
                 *owner = id.0 + 1;
                 let to = &mut file.bytes[(first + sector) * SECTOR..][..SECTOR];
-                lay_down(op, sector, to);
+                apply_sector(op, sector, to);
             }
         }
     }
 
-    /// Cuts the power: lays down of the loose changes what `fate` keeps.
+    /// Cuts the power: applies the part of the volatile changes that `fate` keeps.
     pub(crate) fn tear(&mut self, fate: Fate, rng: &mut Rng) -> Torn {
         let mut before = Vec::new();
-        for (id, loose) in &self.loose {
+        for (id, volatile) in &self.volatile {
             let fate = match fate {
                 Fate::Mixed => match rng.below(4) {
                     0 => Fate::Lost,
@@ -246,7 +250,7 @@ impl Media {
                 Fate::Whole => Fate::Lost,
                 other => other,
             };
-            let op = &loose.op;
+            let op = &volatile.op;
             let file = self.files.get_mut(&op.part).expect("it has begun");
             let first = op.offset as usize / SECTOR;
             for sector in 0..op.length() as usize / SECTOR {
@@ -261,25 +265,26 @@ impl Media {
                     let mut old = [0; SECTOR];
                     old.copy_from_slice(to);
                     before.push((op.part, at, old));
-                    lay_down(op, sector, to);
+                    apply_sector(op, sector, to);
                 }
             }
         }
         Torn(before)
     }
 
-    /// Takes a tearing back.
-    pub(crate) fn mend(&mut self, torn: Torn) {
+    /// Undoes [`Self::tear`].
+    pub(crate) fn restore(&mut self, torn: Torn) {
         for (part, at, old) in torn.0.into_iter().rev() {
             let file = self.files.get_mut(&part).expect("it was torn");
             file.bytes[at..][..SECTOR].copy_from_slice(&old);
         }
     }
 
-    /// After a cut: what is on the disks is all there is.
+    /// Returns the disks after a restart. The current contents are durable, and nothing is in
+    /// flight.
     pub(crate) fn restarted(&self) -> Self {
         let mut after = self.clone();
-        after.loose.clear();
+        after.volatile.clear();
         after.flushes.clear();
         for file in after.files.values_mut() {
             file.owners.fill(0);
@@ -288,14 +293,14 @@ impl Media {
     }
 }
 
-fn lay_down(op: &Op, sector: usize, to: &mut [u8]) {
+fn apply_sector(op: &Op, sector: usize, to: &mut [u8]) {
     match &op.work {
         Work::Write(bytes) => to.copy_from_slice(&bytes[sector * SECTOR..][..SECTOR]),
         Work::Zero(_) | Work::Flush => to.fill(0),
     }
 }
 
-/// Reads a file of an image.
+/// Reads one file of a disk image.
 pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
 
 impl BlockRead for Reader<'_> {

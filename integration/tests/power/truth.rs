@@ -1,5 +1,6 @@
-//! What the three recordings together say: the one log, what of it was committed when, and what clients were promised
-//! when. From the writes that ended, without the code that recovers.
+//! Derives the expected state from all three traces: the cluster's log, when each record was
+//! committed, and when each write was acknowledged. It uses only the completed writes, not the
+//! recovery code.
 
 use std::collections::HashMap;
 
@@ -9,56 +10,56 @@ use replicator::store::sums::BlockSum;
 use replicator::types::*;
 
 use crate::cluster::NODES;
-use crate::stream::{Done, Moment, Stream};
+use crate::trace::{Done, Moment, Trace};
 use crate::walk::{Link, Walk};
 
-/// A batch that became durable somewhere.
+/// A batch that became durable on at least one node.
 #[derive(Debug)]
 struct Batch {
     header: Header,
     bytes: Vec<u8>,
 }
 
-/// What a record of the log made of a block.
+/// The contents of a block after one record.
 #[derive(Clone, Copy, Debug)]
 struct Version {
     seq: Seq,
-    /// The batch, and the block in it; `None` for zeroes.
+    /// The batch's checksum and the block's index in that batch. `None` means zeroes.
     from: Option<(u32, u32)>,
-    /// What the table of checksums should have of it.
+    /// The expected entry in the checksum table.
     sum: BlockSum,
 }
 
-/// The log, and times.
+/// The cluster's final log, and its progress over time.
 #[derive(Debug, Default)]
 pub(crate) struct Truth {
     batches: HashMap<u32, Batch>,
-    /// The batches of the log, by checksum, and the last record of each.
+    /// The last record of each batch in the log, by the batch's checksum.
     log: HashMap<u32, Seq>,
     pub(crate) tail: RecordId,
     /// All versions of a block, oldest first.
     blocks: HashMap<(VolumeId, u64), Vec<Version>>,
-    /// When how much of the log was durable on a majority.
+    /// The last record that was durable on a majority, over time.
     majority: Vec<(u64, Seq)>,
-    /// When clients were promised how much of the log.
+    /// The last record that an acknowledged write depends on, over time.
     promised: Vec<(u64, Seq)>,
-    /// Batches that were durable somewhere and did not become part of the log.
+    /// The number of batches that were durable on some node but are not in the final log.
     pub(crate) cut: usize,
-    /// Changes that clients were told to be done.
+    /// The number of acknowledged changes.
     pub(crate) done: usize,
 }
 
 static ZEROES: [u8; BLOCK_BYTES] = [0; BLOCK_BYTES];
 
 impl Truth {
-    /// Goes through the recordings. An error if they contradict each other or the rules.
-    pub(crate) fn of(streams: &[Stream]) -> Result<Self, String> {
+    /// Analyzes the traces. Fails if they contradict each other or break a protocol rule.
+    pub(crate) fn of(traces: &[Trace]) -> Result<Self, String> {
         let mut truth = Self::default();
         let mut names = HashMap::new();
         let (mut tails, mut ends) = (Vec::new(), Vec::new());
-        for (node, stream) in streams.iter().enumerate() {
+        for (node, trace) in traces.iter().enumerate() {
             let mut walk = Walk::created(node);
-            for Moment { nanos, step } in &stream.moments {
+            for Moment { nanos, step } in &trace.moments {
                 let before = walk.tail();
                 let mut added = Vec::new();
                 walk.step(step, |link, bytes| added.push((*link, bytes.to_vec())))
@@ -86,9 +87,9 @@ impl Truth {
             }
         }
         truth.time(tails);
-        for stream in streams {
-            for done in &stream.done {
-                let needed = truth.needed_for(done)?;
+        for trace in traces {
+            for done in &trace.done {
+                let needed = truth.last_record_needed_for(done)?;
                 truth.promised.push((done.nanos, needed));
                 truth.done += 1;
             }
@@ -99,7 +100,7 @@ impl Truth {
         Ok(truth)
     }
 
-    /// Makes the log what ends with this batch.
+    /// Builds the final log by following the chain back from the batch `end`.
     fn follow(&mut self, end: &Header) -> Result<(), String> {
         self.tail = end.last_id();
         let mut chain = vec![end.checksum];
@@ -135,7 +136,7 @@ impl Truth {
         Ok(())
     }
 
-    /// Works out when how much of the log was durable on a majority, from when a node's log had which end.
+    /// Computes `majority` from `tails`, which has the time, node and batch of each new log end.
     fn time(&mut self, mut tails: Vec<(u64, usize, u32)>) {
         tails.sort_unstable();
         let mut durable = [Seq(0); NODES];
@@ -147,7 +148,7 @@ impl Truth {
         }
     }
 
-    /// The last record of the log that a chain ending with this batch holds.
+    /// Returns the last record of the final log in the chain that ends with batch `name`.
     fn part_of_log(&self, mut name: u32) -> Seq {
         loop {
             if let Some(seq) = self.log.get(&name) {
@@ -160,8 +161,8 @@ impl Truth {
         }
     }
 
-    /// Up to which record the log must be kept so that a change stays done.
-    fn needed_for(&self, done: &Done) -> Result<Seq, String> {
+    /// Returns the last record that the log must keep to preserve an acknowledged change.
+    fn last_record_needed_for(&self, done: &Done) -> Result<Seq, String> {
         let length = match &done.change {
             Change::Bytes(bytes) => bytes.len() as u64,
             Change::Zeroes(length) => *length,
@@ -211,39 +212,40 @@ impl Truth {
         versions[..newer].last()
     }
 
-    /// A block after the replay of records 1 to `through`.
+    /// Returns the contents of a block after records 1 to `through`.
     pub(crate) fn block(&self, volume: VolumeId, block: u64, through: Seq) -> &[u8] {
         let version = self.version(volume, block, through);
         version.map_or(&ZEROES, |version| self.contents(version))
     }
 
-    /// The last of the records 1 to `through` that changed a block; 0 if none did.
+    /// Returns the last of records 1 to `through` that changed a block, or 0 if none did.
     pub(crate) fn changed(&self, volume: VolumeId, block: u64, through: Seq) -> Seq {
         let version = self.version(volume, block, through);
         version.map_or(Seq(0), |version| version.seq)
     }
 
-    /// Whether what the table of checksums has of a block is right after the replay of records 1 to `through`.
+    /// Returns whether `sum` is a correct checksum of a block after records 1 to `through`.
     pub(crate) fn is_sum(&self, volume: VolumeId, block: u64, through: Seq, sum: BlockSum) -> bool {
         let version = self.version(volume, block, through);
-        // Mostly it is the very sum; that spares the work of another one.
+        // The checksum is usually identical, which avoids computing another one.
         sum == version.map_or(BlockSum::ZERO, |version| version.sum)
             || (sum != BlockSum::UNKNOWN
                 && sum.admits(volume, block, self.block(volume, block, through)))
     }
 
-    /// The last record of a batch, if it is part of the log.
+    /// Returns the last record of a batch, if the batch is in the final log.
     pub(crate) fn in_log(&self, name: u32) -> Option<Seq> {
         self.log.get(&name).copied()
     }
 
-    /// How much of the log was durable on a majority by then: nothing beyond it was committed.
+    /// Returns the last record that was durable on a majority at `nanos`. No later record can have
+    /// been committed.
     pub(crate) fn majority_at(&self, nanos: u64) -> Seq {
         at(&self.majority, nanos)
     }
 
-    /// How much of the log clients were promised by then.
-    pub(crate) fn promised_at(&self, nanos: u64) -> Seq {
+    /// Returns the last record that the writes acknowledged by `nanos` depend on.
+    pub(crate) fn acknowledged_at(&self, nanos: u64) -> Seq {
         at(&self.promised, nanos)
     }
 }

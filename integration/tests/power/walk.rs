@@ -1,4 +1,5 @@
-//! Going through a node's recording: its disks, and what it has durably and said, at each place.
+//! Replays one node's trace. It tracks the node's disks, its durable state and its reports to
+//! peers.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
@@ -11,12 +12,12 @@ use replicator::types::*;
 
 use crate::cluster::JOURNAL_BYTES;
 use crate::media::Media;
-use crate::stream::{Op, OpId, Step, Work};
+use crate::trace::{Op, OpId, Step, Work};
 
-/// Blocks of the ring.
+/// The number of blocks in the journal's ring.
 pub(crate) const RING_BLOCKS: u64 = JOURNAL_BYTES / BLOCK_BYTES_U64 - 1;
 
-/// A batch of the log, and its place.
+/// A batch of the log and its position in the ring.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Link {
     pub(crate) header: Header,
@@ -29,31 +30,32 @@ impl Link {
     }
 }
 
-/// A node at some place of its recording.
+/// The state of a node at one point in its trace.
 #[derive(Clone)]
 pub(crate) struct Walk {
     pub(crate) media: Media,
-    /// The journal as it is for certain, if no durable write was in vain; zeroes elsewhere.
+    /// The journal's contents from completed durable writes, without injected faults. A range with
+    /// a write in flight is zeroed.
     journal: Arc<Vec<u8>>,
     open: HashMap<OpId, Arc<Op>>,
-    /// The batches that are durable, each following the one before.
+    /// The durable batches, in log order.
     pub(crate) chain: Vec<Link>,
     places: HashMap<u32, usize>,
-    /// Every batch that was ever submitted, by checksum: its header, and the block of the ring that it was meant for.
+    /// The header and ring block of every submitted batch, by checksum.
     pub(crate) submitted: HashMap<u32, (Header, u64)>,
-    /// Every superblock that was ever submitted, by version.
+    /// Every submitted superblock, by version.
     pub(crate) versions: BTreeMap<u64, Superblock>,
     copies: [u64; COPIES],
-    /// The newest superblock that is durable.
+    /// The version of the newest durable superblock.
     pub(crate) version: u64,
-    /// The highest epoch that a peer was told to be promised.
+    /// The highest promised epoch that the node has reported to a peer.
     pub(crate) promised: Epoch,
-    /// A durable write that the disk loses, to show that this would be noticed.
+    /// The durable write that an injected fault loses.
     lost: Option<OpId>,
 }
 
 impl Walk {
-    /// A node that was just created.
+    /// Returns the state of a new node.
     pub(crate) fn created(node: usize) -> Self {
         let media = Media::created(node);
         let block = &media.bytes(Part::Meta)[..BLOCK_BYTES];
@@ -74,14 +76,15 @@ impl Walk {
         }
     }
 
-    /// From now on the disk does not carry out this operation, and says that it did.
+    /// Injects a fault: the disk reports success for this operation without performing it.
     pub(crate) fn lose(&mut self, id: OpId) {
         self.lost = Some(id);
     }
 
-    /// The node's life after the power was cut in this state of its disks: it has said what it has said, has nothing in
-    /// flight, and goes on from superblock `chosen`. A newer one that is there in a single copy is none; another may
-    /// get its number.
+    /// Returns the state after a restart from superblock version `chosen`. Earlier reports to peers
+    /// still bind the node, and nothing is in flight.
+    ///
+    /// A newer superblock with only one copy is void, and its version number may be reused.
     pub(crate) fn restarted(&self, chosen: u64) -> Self {
         let mut after = Self {
             media: self.media.restarted(),
@@ -94,7 +97,7 @@ impl Walk {
             let at = copy * COPY_STRIDE_BYTES as usize;
             let block = &after.media.bytes(Part::Meta)[at..at + BLOCK_BYTES];
             let found = Superblock::decode(copy, block).ok().flatten();
-            // A newer one is no copy of the one that may yet get its number.
+            // A void copy must not count towards a later superblock with the same version.
             *version = found.map_or(0, |superblock| superblock.version);
             if *version > chosen {
                 *version = 0;
@@ -103,14 +106,14 @@ impl Walk {
         after
     }
 
-    /// The newest record that is durable, with all before it.
+    /// Returns the last record of the durable chain.
     pub(crate) fn tail(&self) -> RecordId {
         let last = self.chain.last();
         last.map_or(RecordId::NONE, |link| link.header.last_id())
     }
 
-    /// Takes the next step. `fresh` is given each batch that becomes durable. An error if the node did or said what it
-    /// must not.
+    /// Applies the next step, and calls `fresh` for each batch that becomes durable. Fails if the
+    /// node's write or report breaks a protocol rule.
     pub(crate) fn step(
         &mut self,
         step: &Step,
@@ -162,7 +165,7 @@ impl Walk {
         if lost { Ok(()) } else { self.media.step(step) }
     }
 
-    /// The newest superblock that is durable.
+    /// Returns the newest durable superblock.
     pub(crate) fn durable_version(&self) -> &Superblock {
         &self.versions[&self.version]
     }
@@ -178,7 +181,7 @@ impl Walk {
 
     fn journal_begins(&mut self, offset: u64, bytes: &[u8]) -> Result<(), String> {
         let mut at = 0;
-        // A piece of a batch that goes on at the start of the ring has no header.
+        // A write that continues a batch at the start of the ring has no header.
         while let Some(block) = bytes.get(at..at + BLOCK_BYTES)
             && let Ok(header) = batch::read_header(block)
         {
@@ -187,13 +190,13 @@ impl Walk {
             self.diverge(&header)?;
             at += header.blocks() as usize * BLOCK_BYTES;
         }
-        // Until it has ended, nothing there is certain.
+        // The range has no certain contents until the write completes.
         Arc::make_mut(&mut self.journal)[offset as usize..][..bytes.len()].fill(0);
         Ok(())
     }
 
-    /// A batch that follows an earlier one than the last takes the place of what came after it: from now on the disk may
-    /// have the one or the other.
+    /// Truncates the chain if `header` follows an earlier batch than the last. The disk may now
+    /// hold either the old batches or the new one.
     fn diverge(&mut self, header: &Header) -> Result<(), String> {
         let Some(place) = self.places.get(&header.prev_checksum).copied() else {
             return Ok(());
@@ -262,7 +265,7 @@ impl Walk {
     }
 }
 
-/// Blocks of the ring of a journal, which may lie across its end.
+/// Returns `blocks` blocks of a journal's ring from `position`, wrapping at the end.
 pub(crate) fn ring(journal: &[u8], position: u64, blocks: u64) -> Cow<'_, [u8]> {
     let at = position % RING_BLOCKS;
     let before = (RING_BLOCKS - at).min(blocks);
@@ -273,8 +276,8 @@ pub(crate) fn ring(journal: &[u8], position: u64, blocks: u64) -> Cow<'_, [u8]> 
     if before == blocks {
         Cow::Borrowed(bytes(at, blocks))
     } else {
-        let mut whole = bytes(at, before).to_vec();
-        whole.extend_from_slice(bytes(0, blocks - before));
-        Cow::Owned(whole)
+        let mut joined = bytes(at, before).to_vec();
+        joined.extend_from_slice(bytes(0, blocks - before));
+        Cow::Owned(joined)
     }
 }

@@ -7,17 +7,17 @@ use nbd_server::config::Config;
 
 use super::*;
 
-/// Ends every `auto-failover` and its service, also when a test fails.
-pub(super) struct Guarded(pub(super) Kept);
+/// Kills every `auto-failover` and its service when dropped, even if the test fails.
+pub(super) struct Guarded(pub(super) Failover);
 
 impl Drop for Guarded {
     fn drop(&mut self) {
-        for node in 0..self.0.keepers.len() {
+        for node in 0..self.0.processes.len() {
             if std::thread::panicking() {
-                eprintln!("{}", self.0.said(node));
+                eprintln!("{}", self.0.stderr(node));
             }
-            let _ = self.0.keepers[node].kill();
-            let _ = self.0.keepers[node].wait();
+            let _ = self.0.processes[node].kill();
+            let _ = self.0.processes[node].wait();
         }
     }
 }
@@ -30,9 +30,9 @@ fn service_request(scene: &Scene, from: usize, to: usize, request: ServiceReques
 }
 
 /// Waits until the service runs on node 0, and every other node could take over.
-pub(super) fn ready(mut kept: Kept) -> Guarded {
-    assert_eq!(kept.next_start(0), A);
-    let mut guarded = Guarded(kept);
+pub(super) fn await_ready(mut failover: Failover) -> Guarded {
+    assert_eq!(failover.await_start(0), A);
+    let mut guarded = Guarded(failover);
     let scene = &mut guarded.0.scene;
     for node in 0..3 {
         if node != A {
@@ -50,94 +50,132 @@ pub(super) fn ready(mut kept: Kept) -> Guarded {
     guarded
 }
 
-fn refused(scene: &Scene, node: usize, verb: &[&str], code: i32, cause: &str) {
-    let (found, said) = scene.confirmed(node, verb, "");
-    assert!(found == code && said.contains(cause), "{found}: {said}");
+fn assert_refused(scene: &Scene, node: usize, verb: &[&str], code: i32, cause: &str) {
+    let (found, message) = scene.ctl_with_input(node, verb, "");
+    assert!(
+        found == code && message.contains(cause),
+        "{found}: {message}"
+    );
 }
 
 #[test]
 fn the_service_moves_between_all_pairs_of_nodes_from_any_host() {
-    let mut guarded = ready(Kept::watching(Scene::serving));
-    let kept = &mut guarded.0;
-    refused(&kept.scene, 1, &["promote"], 11, "run replctl move pbx-b");
-    let (_, said) = kept.scene.confirmed(A, &["invalidate"], "pbx\n");
-    assert!(said.contains("with replctl move NODE"), "{said}");
-    let (_, said) = kept.scene.confirmed(1, &["promote", "--force"], "pbx\n");
-    assert!(said.contains("run replctl move pbx-b"), "{said}");
+    let mut guarded = await_ready(Failover::with_nodes(Scene::serving));
+    let failover = &mut guarded.0;
+    assert_refused(
+        &failover.scene,
+        1,
+        &["promote"],
+        11,
+        "run replctl move pbx-b",
+    );
+    let (_, message) = failover.scene.ctl_with_input(A, &["invalidate"], "pbx\n");
+    assert!(message.contains("with replctl move NODE"), "{message}");
+    let (_, message) = failover
+        .scene
+        .ctl_with_input(1, &["promote", "--force"], "pbx\n");
+    assert!(message.contains("run replctl move pbx-b"), "{message}");
     let mut expected = vec!["pbx-a".to_owned()];
     let mut from = A;
     for (number, to) in [2, 1, 0, 1, 2, 0].into_iter().enumerate() {
-        kept.scene.await_caught_up(to, from);
-        let name = kept.scene.cluster.name(to).to_owned();
-        let (code, said) = kept.scene.confirmed(number % 3, &["move", &name], "");
-        assert_eq!(code, 0, "{said}");
+        failover.scene.await_caught_up(to, from);
+        let name = failover.scene.cluster.name(to).to_owned();
+        let (code, message) = failover
+            .scene
+            .ctl_with_input(number % 3, &["move", &name], "");
+        assert_eq!(code, 0, "{message}");
         expected.push(name);
-        assert_eq!(kept.next_start(number + 1), to, "{:?}", kept.log());
+        assert_eq!(failover.await_start(number + 1), to, "{:?}", failover.log());
         from = to;
     }
-    assert_eq!(kept.scene.confirmed(1, &["move", "pbx-a"], "").0, 0);
-    assert_eq!(kept.starts(), expected);
+    assert_eq!(
+        failover.scene.ctl_with_input(1, &["move", "pbx-a"], "").0,
+        0
+    );
+    assert_eq!(failover.starts(), expected);
 }
 
 #[test]
 fn a_move_is_refused_before_the_service_stops() {
-    let mut guarded = ready(Kept::watching(Scene::serving));
-    let kept = &mut guarded.0;
-    refused(&kept.scene, A, &["move", "pbx-x"], 2, "pbx-a, pbx-b, pbx-c");
-    kept.keepers[1].kill().expect("killed");
+    let mut guarded = await_ready(Failover::with_nodes(Scene::serving));
+    let failover = &mut guarded.0;
+    assert_refused(
+        &failover.scene,
+        A,
+        &["move", "pbx-x"],
+        2,
+        "pbx-a, pbx-b, pbx-c",
+    );
+    failover.processes[1].kill().expect("killed");
     let absent = "auto-failover is not running on pbx-b";
-    refused(&kept.scene, A, &["move", "pbx-b"], 1, absent);
-    kept.scene.cluster.kill(2).expect("killed");
-    refused(&kept.scene, A, &["move", "pbx-c"], 1, "nothing was stopped");
-    assert_eq!(kept.log(), ["start pbx-a"]);
+    assert_refused(&failover.scene, A, &["move", "pbx-b"], 1, absent);
+    failover.scene.cluster.kill(2).expect("killed");
+    assert_refused(
+        &failover.scene,
+        A,
+        &["move", "pbx-c"],
+        1,
+        "nothing was stopped",
+    );
+    assert_eq!(failover.log(), ["start pbx-a"]);
 }
 
 #[test]
 fn another_node_takes_over_when_the_target_dies_during_the_move() {
-    let mut guarded = ready(Kept::watching(Scene::serving));
-    let kept = &mut guarded.0;
-    let place = kept.place.path().to_owned();
-    std::fs::write(place.join("stubborn"), "").expect("written");
-    let mut moving = Command::new(&kept.scene.cluster.programs().replctl)
+    let mut guarded = await_ready(Failover::with_nodes(Scene::serving));
+    let failover = &mut guarded.0;
+    let dir = failover.dir.path().to_owned();
+    std::fs::write(dir.join("stubborn"), "").expect("written");
+    let mut moving = Command::new(&failover.scene.cluster.programs().replctl)
         .arg("--config")
-        .arg(kept.scene.cluster.config())
+        .arg(failover.scene.cluster.config())
         .args(["--node", "pbx-a", "move", "pbx-b"])
-        .stderr(File::create(place.join("move.log")).expect("a log"))
+        .stderr(File::create(dir.join("move.log")).expect("a log"))
         .spawn()
         .expect("replctl starts");
-    let said = || std::fs::read_to_string(place.join("move.log")).expect("a log");
+    let message = || std::fs::read_to_string(dir.join("move.log")).expect("a log");
     let began = Instant::now();
-    while !said().contains("waiting for pbx-a to stop the service") {
-        assert!(began.elapsed() < BOUND, "{}", said());
+    while !message().contains("waiting for pbx-a to stop the service") {
+        assert!(began.elapsed() < BOUND, "{}", message());
         std::thread::sleep(Duration::from_millis(10));
     }
-    refused(&kept.scene, 2, &["move", "pbx-c"], 1, "is in progress");
+    assert_refused(&failover.scene, 2, &["move", "pbx-c"], 1, "is in progress");
     let late = ["move", "pbx-b", "--timeout", "1"];
-    refused(&kept.scene, 2, &late, 1, "timed out after 1 s waiting for");
+    assert_refused(
+        &failover.scene,
+        2,
+        &late,
+        1,
+        "timed out after 1 s waiting for",
+    );
 
-    kept.scene.cluster.kill(1).expect("killed");
-    std::fs::write(place.join("end-pbx-a"), "").expect("written");
-    assert_eq!(kept.next_start(1), 2);
+    failover.scene.cluster.kill(1).expect("killed");
+    std::fs::write(dir.join("end-pbx-a"), "").expect("written");
+    assert_eq!(failover.await_start(1), 2);
     assert_eq!(moving.wait().expect("it ends").code(), Some(1));
-    assert!(said().contains("pbx-c took over instead"), "{}", said());
+    assert!(
+        message().contains("pbx-c took over instead"),
+        "{}",
+        message()
+    );
 }
 
 #[test]
 fn a_move_fails_when_the_service_does_not_stay_up_on_the_target() {
-    let mut guarded = ready(Kept::watching(Scene::serving));
-    let kept = &mut guarded.0;
-    let end = kept.place.path().join("end-pbx-c");
+    let mut guarded = await_ready(Failover::with_nodes(Scene::serving));
+    let failover = &mut guarded.0;
+    let end = failover.dir.path().join("end-pbx-c");
     std::fs::write(&end, "").expect("written");
-    refused(&kept.scene, A, &["move", "pbx-c"], 1, "failed on pbx-c");
-    let next = kept.next_start(2);
+    assert_refused(&failover.scene, A, &["move", "pbx-c"], 1, "failed on pbx-c");
+    let next = failover.await_start(2);
     assert_ne!(next, 2);
 
     // An operator's move overrides the pause after a failure.
     std::fs::remove_file(end).expect("removed");
-    kept.scene.await_caught_up(2, next);
-    let (code, said) = kept.scene.confirmed(A, &["move", "pbx-c"], "");
-    assert_eq!(code, 0, "{said}");
-    assert_eq!(kept.next_start(3), 2);
+    failover.scene.await_caught_up(2, next);
+    let (code, message) = failover.scene.ctl_with_input(A, &["move", "pbx-c"], "");
+    assert_eq!(code, 0, "{message}");
+    assert_eq!(failover.await_start(3), 2);
 }
 
 #[test]
@@ -146,8 +184,8 @@ fn a_witness_moves_nothing_and_other_setups_get_their_own_commands() {
         witnesses: vec!["pbx-c".into()],
         ..roomy()
     });
-    refused(&scene, A, &["move", "pbx-c"], 2, "pbx-c is a witness");
-    refused(&scene, 2, &["move", "pbx-b"], 2, "may not move");
+    assert_refused(&scene, A, &["move", "pbx-c"], 2, "pbx-c is a witness");
+    assert_refused(&scene, 2, &["move", "pbx-b"], 2, "may not move");
     let planned = || Move::new("pbx-b", 1);
     let prepared = service_request(&scene, 1, A, ServiceRequest::Prepare(planned()));
     assert!(matches!(prepared, Response::Service(_)), "{prepared:?}");

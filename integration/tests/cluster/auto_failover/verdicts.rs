@@ -2,10 +2,10 @@
 
 use serde_json::Value;
 
-use super::moves::ready;
+use super::moves::await_ready;
 use super::*;
 
-/// The health and the text of the verdict.
+/// Returns the health and the text of the cluster's verdict.
 fn verdict(scene: &Scene) -> (String, String) {
     let all = scene.cluster.expect_done(A, &["status", "--all", "--json"]);
     let all: Value = serde_json::from_str(&all.expect("a status").stdout).expect("JSON");
@@ -43,41 +43,43 @@ fn with_notify(spec: Spec) -> Spec {
 
 #[test]
 fn a_service_that_fails_on_every_node_is_reported_until_it_runs_again() {
-    let mut guarded = ready(Kept::watching(|spec| Scene::serving(with_notify(spec))));
-    let kept = &mut guarded.0;
-    let place = kept.place.path().to_owned();
-    let ends = ["a", "b", "c"].map(|node| place.join(format!("end-pbx-{node}")));
+    let mut guarded = await_ready(Failover::with_nodes(|spec| {
+        Scene::serving(with_notify(spec))
+    }));
+    let failover = &mut guarded.0;
+    let dir = failover.dir.path().to_owned();
+    let ends = ["a", "b", "c"].map(|node| dir.join(format!("end-pbx-{node}")));
     for end in ends.iter().rev() {
         std::fs::write(end, "").expect("written");
     }
-    let service = place.join("service").display().to_string();
+    let service = dir.join("service").display().to_string();
     let names = |text: &str| {
         text.contains(&format!("the service {service} failed on pbx-"))
             && text.contains("exit status: 1")
     };
-    await_verdict(&kept.scene, |_, text| names(text));
-    await_verdict(&kept.scene, |health, text| {
+    await_verdict(&failover.scene, |_, text| names(text));
+    await_verdict(&failover.scene, |health, text| {
         assert!(health != "ok" && names(text), "{health}: {text}");
         assert!(!text.contains("replctl promote"), "{text}");
-        let told = std::fs::read_to_string(place.join("told")).unwrap_or_default();
-        kept.starts().len() >= 3 && health == "down" && names(&told)
+        let told = std::fs::read_to_string(dir.join("told")).unwrap_or_default();
+        failover.starts().len() >= 3 && health == "down" && names(&told)
     });
 
     for end in ends {
         std::fs::remove_file(end).expect("removed");
     }
-    await_verdict(&kept.scene, |health, _| health == "ok");
+    await_verdict(&failover.scene, |health, _| health == "ok");
 }
 
 #[test]
 fn a_node_without_auto_failover_is_reported_until_it_is_started() {
-    let mut guarded = ready(Kept::watching(Scene::serving));
-    let kept = &mut guarded.0;
-    kept.keepers[2].kill().expect("killed");
-    kept.keepers[2].wait().expect("it was ours");
-    await_verdict(&kept.scene, |health, text| {
+    let mut guarded = await_ready(Failover::with_nodes(Scene::serving));
+    let failover = &mut guarded.0;
+    failover.processes[2].kill().expect("killed");
+    failover.processes[2].wait().expect("it was ours");
+    await_verdict(&failover.scene, |health, text| {
         health == "degraded" && text.contains("auto-failover is not running on pbx-c")
     });
-    kept.keepers[2] = kept.spawn(2);
-    await_verdict(&kept.scene, |health, _| health == "ok");
+    failover.processes[2] = failover.spawn(2);
+    await_verdict(&failover.scene, |health, _| health == "ok");
 }

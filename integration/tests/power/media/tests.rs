@@ -1,4 +1,4 @@
-//! The rule itself: what must be there, what may be, and what can not.
+//! Tests of the disk model: which contents are required, possible and impossible after a cut.
 
 use replicator::types::VolumeId;
 
@@ -38,7 +38,8 @@ impl Disk {
         self.end(id, length);
     }
 
-    /// What the first sectors of the store may hold after a cut: for each, its first byte in many tearings.
+    /// Returns, for each of the store's first `sectors` sectors, the values that its first byte had
+    /// in 200 power cuts.
     fn outcomes(&mut self, sectors: usize) -> Vec<Vec<u8>> {
         let mut seen = vec![Vec::new(); sectors];
         for seed in 0..200 {
@@ -48,7 +49,7 @@ impl Disk {
             for (sector, seen) in seen.iter_mut().enumerate() {
                 seen.push(self.media.bytes(STORE)[sector * SECTOR]);
             }
-            self.media.mend(torn);
+            self.media.restore(torn);
         }
         for seen in &mut seen {
             seen.sort_unstable();
@@ -77,7 +78,7 @@ fn flush() -> Op {
 }
 
 #[test]
-fn a_durable_write_is_there_once_it_has_ended() {
+fn a_dsync_write_is_durable_once_it_completes() {
     let mut disk = Disk::new();
     let id = disk.begin(write(0, 2, 7, true));
     assert_eq!(disk.outcomes(2), [[0, 7], [0, 7]]);
@@ -86,7 +87,7 @@ fn a_durable_write_is_there_once_it_has_ended() {
 }
 
 #[test]
-fn of_a_write_that_fell_short_the_rest_may_be_anything() {
+fn the_rest_of_a_short_write_may_be_old_or_new() {
     let mut disk = Disk::new();
     let id = disk.begin(write(0, 2, 7, true));
     disk.end(id, SECTOR as u64);
@@ -96,7 +97,7 @@ fn of_a_write_that_fell_short_the_rest_may_be_anything() {
 }
 
 #[test]
-fn a_flush_makes_durable_what_had_ended_before_it_was_submitted() {
+fn a_flush_covers_only_writes_that_completed_before_it_was_submitted() {
     let mut disk = Disk::new();
     disk.run(write(0, 1, 1, false));
     let slow = disk.begin(write(1, 1, 2, false));
@@ -118,7 +119,7 @@ fn changes_of_a_sector_keep_their_order() {
     assert_eq!(disk.outcomes(1), [[0, 1, 2]]);
     disk.run(write(0, 1, 3, true));
     assert_eq!(disk.outcomes(1), [[3]]);
-    // That flush covers the first two, which the third came after.
+    // This flush covers the first two writes, but must not undo the third.
     disk.run(flush());
     assert_eq!(disk.outcomes(1), [[3]]);
     let length = SECTOR as u64;

@@ -1,4 +1,4 @@
-//! A node that starts from an image and loses power once more, while it applies what it recovered.
+//! Boots a node from a disk image, and cuts the power again while it applies the recovered records.
 
 use std::cell::{OnceCell, RefCell};
 use std::rc::Rc;
@@ -13,20 +13,20 @@ use replicator::types::*;
 
 use crate::cluster::config;
 use crate::judge::recovered;
-use crate::stream::{Op, OpId, Step, Work};
+use crate::trace::{Op, OpId, Step, Work};
 use crate::walk::Walk;
 
-/// Turns after which the node has done all that it does alone.
+/// An upper bound on the turns that a node without peers needs to become idle.
 const TURNS_MAX: u64 = 80;
 
-/// Begins a second life of a node from what is on its disks, and leaves it at a random place of that: its disks with
-/// what was in flight. Says how many disk operations there were.
-pub(crate) fn second_life(node: usize, walk: &Walk, rng: &mut Rng) -> Result<(Walk, u64), String> {
+/// Boots a node from its disks and runs it for a random number of turns. Returns its state,
+/// including the operations in flight, and the number of disk operations that it started.
+pub(crate) fn boot_and_run(node: usize, walk: &Walk, rng: &mut Rng) -> Result<(Walk, u64), String> {
     let found = recovered(node, walk)?;
     let mut walk = walk.restarted(found.superblock.version);
     let mut now = Time(1_000_000_000);
     let seed = [node as u8; 32];
-    let mut core = Replica::open(config(node), found, Plain, now, seed);
+    let mut core = Replica::open(config(node), found, UnlimitedMemory, now, seed);
     let mut in_flight: Vec<(OpId, Ticket, DiskOp<Blocks>)> = Vec::new();
     let mut begun = 0;
     for _ in 0..rng.below(TURNS_MAX) {
@@ -57,7 +57,7 @@ pub(crate) fn second_life(node: usize, walk: &Walk, rng: &mut Rng) -> Result<(Wa
                 offset,
                 buffer,
             } => {
-                buffer.arrived_from(walk.media.bytes(beside(*file)), *offset);
+                buffer.arrived_from(walk.media.bytes(side_part(*file)), *offset);
             }
             DiskOp::StoreRead { .. } => return Err("nobody asked for a read".into()),
             _ => {
@@ -72,21 +72,21 @@ pub(crate) fn second_life(node: usize, walk: &Walk, rng: &mut Rng) -> Result<(Wa
     Ok((walk, begun))
 }
 
-fn beside(file: SideFile) -> Part {
+fn side_part(file: SideFile) -> Part {
     match file {
         SideFile::Sums => Part::Sums,
         SideFile::Stage => Part::Stage,
     }
 }
 
-/// What an operation does to a file; `None` if it reads.
+/// Converts a disk operation to its effect on a file. Returns `None` if it changes no data.
 fn written(op: &DiskOp<Blocks>) -> Option<Op> {
     let bytes = |parts: &Parts<Blocks>| {
         let parts = parts.iter().map(|part| part.bytes());
         Work::Write(parts.collect::<Vec<_>>().concat())
     };
     let (part, offset, durable, work) = match op {
-        // Volumes do not change here.
+        // Reads change nothing, and these tests never resize or add volumes.
         DiskOp::JournalRead { .. }
         | DiskOp::StoreRead { .. }
         | DiskOp::SideRead { .. }
@@ -110,13 +110,13 @@ fn written(op: &DiskOp<Blocks>) -> Option<Op> {
             file,
             offset,
             parts,
-        } => (beside(*file), *offset, false, bytes(parts)),
-        DiskOp::SideFlush { file } => (beside(*file), 0, true, Work::Flush),
+        } => (side_part(*file), *offset, false, bytes(parts)),
+        DiskOp::SideFlush { file } => (side_part(*file), 0, true, Work::Flush),
         DiskOp::SideDiscard {
             file,
             offset,
             length,
-        } => (beside(*file), *offset, false, Work::Zero(*length)),
+        } => (side_part(*file), *offset, false, Work::Zero(*length)),
     };
     Some(Op {
         part,
@@ -126,16 +126,16 @@ fn written(op: &DiskOp<Blocks>) -> Option<Op> {
     })
 }
 
-/// Memory without end.
-struct Plain;
+/// A memory pool that never runs out.
+struct UnlimitedMemory;
 
-impl Memory for Plain {
+impl Memory for UnlimitedMemory {
     type Buffer = Blocks;
 
     fn alloc(&mut self, _: Purpose, blocks: u32) -> Option<Blocks> {
         Some(Blocks {
             shared: Rc::default(),
-            whole: blocks as usize,
+            total_blocks: blocks as usize,
             first: 0,
             blocks: blocks as usize,
         })
@@ -153,15 +153,15 @@ impl Memory for Plain {
 #[derive(Debug, Default)]
 struct Shared {
     bytes: OnceCell<Vec<u8>>,
-    /// What reads brought before anybody looked, and where to.
+    /// Data from completed reads, with its offsets. It is copied into `bytes` on the first access.
     arrived: RefCell<Vec<(usize, Vec<u8>)>>,
 }
 
-/// A handle to blocks.
+/// A handle to a range of blocks in a shared buffer.
 #[derive(Clone, Debug)]
 struct Blocks {
     shared: Rc<Shared>,
-    whole: usize,
+    total_blocks: usize,
     first: usize,
     blocks: usize,
 }
@@ -179,7 +179,7 @@ impl Blocks {
 
     fn all(&self) -> &Vec<u8> {
         self.shared.bytes.get_or_init(|| {
-            let mut all = vec![0; self.whole * BLOCK_BYTES];
+            let mut all = vec![0; self.total_blocks * BLOCK_BYTES];
             for (at, bytes) in self.shared.arrived.borrow_mut().drain(..) {
                 all[at..at + bytes.len()].copy_from_slice(&bytes);
             }
@@ -204,7 +204,7 @@ impl Buffer for Blocks {
         assert!((first + blocks) as usize <= self.blocks);
         Self {
             shared: Rc::clone(&self.shared),
-            whole: self.whole,
+            total_blocks: self.total_blocks,
             first: self.first + first as usize,
             blocks: blocks as usize,
         }

@@ -1,7 +1,7 @@
-//! Whoever reaches a socket and is no friend: P9 (bad input is an answer), P7 (the others are not disturbed). All of it
-//! while a load runs whose every byte is checked.
+//! Bad input on every socket: P9 (it never crashes the daemon) and P7 (other clients are
+//! unaffected). A load runs meanwhile, and the oracle checks all of its bytes.
 
-// NBD's integers are big-endian, and what is said here is no type of anybody's.
+// NBD integers are big-endian, and these tests build malformed messages by hand.
 #![allow(clippy::big_endian_bytes)]
 
 use std::fmt::Debug;
@@ -21,33 +21,33 @@ use replicator::wire::hello::{FEATURE_LEVEL, HELLO_BYTES, Hello, WIRE_VERSION};
 use replicator::wire::numbers::NodeList;
 use tools::cluster::exit;
 
-/// A connection that something is said on.
+/// A TCP or Unix connection.
 trait Wire: Read + Write + Debug {
-    fn patient(&self) -> std::io::Result<()>;
+    fn set_timeouts(&self) -> std::io::Result<()>;
 }
 
 impl Wire for TcpStream {
-    fn patient(&self) -> std::io::Result<()> {
+    fn set_timeouts(&self) -> std::io::Result<()> {
         self.set_read_timeout(Some(BOUND))?;
         self.set_write_timeout(Some(BOUND))
     }
 }
 
 impl Wire for UnixStream {
-    fn patient(&self) -> std::io::Result<()> {
+    fn set_timeouts(&self) -> std::io::Result<()> {
         self.set_read_timeout(Some(BOUND))?;
         self.set_write_timeout(Some(BOUND))
     }
 }
 
-/// What a node listens on.
-struct Doors {
+/// The addresses that a node listens on.
+struct Listeners {
     peers: SocketAddr,
     admin: PathBuf,
     nbd: PathBuf,
 }
 
-impl Doors {
+impl Listeners {
     fn of(config: &Config, node: usize) -> Self {
         let node = &config.nodes[node];
         Self {
@@ -63,7 +63,7 @@ impl Doors {
             1 => Box::new(UnixStream::connect(&self.admin).expect("it listens")),
             _ => Box::new(UnixStream::connect(&self.nbd).expect("it listens")),
         };
-        wire.patient().expect("a timeout");
+        wire.set_timeouts().expect("a timeout");
         wire
     }
 }
@@ -83,13 +83,14 @@ fn hello(config: &Config, from: usize, to: usize) -> Hello {
     }
 }
 
-/// Says something, hears whatever comes back, and goes. The other end may hang up at any time.
-fn say(wire: &mut dyn Wire, bytes: &[u8]) {
+/// Sends `bytes` and reads one reply. Errors are ignored, because the node may disconnect at any
+/// time.
+fn send_and_read(wire: &mut dyn Wire, bytes: &[u8]) {
     let _ = wire.write_all(bytes);
     let _ = wire.read(&mut [0; 4096]);
 }
 
-/// The bytes of a frame with other numbers in its header, and with a checksum that fits.
+/// Encodes a frame whose header announces `batch_blocks` blocks of data, with a valid checksum.
 fn frame(frame: &Frame, batch_blocks: u32) -> Vec<u8> {
     let mut bytes = vec![0; FRAME_BYTES_MAX];
     let length = encode(frame, batch_blocks, &mut bytes);
@@ -97,7 +98,7 @@ fn frame(frame: &Frame, batch_blocks: u32) -> Vec<u8> {
     bytes
 }
 
-/// What an NBD client says until it has an export: newstyle, no zeroes, GO with this name.
+/// Returns a client's NBD handshake: fixed newstyle, no zeroes, and GO for `export`.
 fn go(export: &str) -> Vec<u8> {
     let mut bytes = 3u32.to_be_bytes().to_vec();
     bytes.extend(b"IHAVEOPT");
@@ -120,8 +121,8 @@ fn request(flags: u16, command: u16, offset: u64, length: u32) -> Vec<u8> {
     bytes
 }
 
-/// Things that no peer, operator or client says, or does not say in this way.
-fn speeches(which: u64, rng: &mut Rng) -> Vec<Vec<u8>> {
+/// Returns malformed messages for a socket: 0 is the peer socket, 1 is admin and 2 is NBD.
+fn malformed_messages(which: u64, rng: &mut Rng) -> Vec<Vec<u8>> {
     let mut all = vec![
         Vec::new(),
         rng.bytes(40),
@@ -164,7 +165,7 @@ fn speeches(which: u64, rng: &mut Rng) -> Vec<Vec<u8>> {
                 then(request(0, 4, 0, u32::MAX)),
                 then(request(0xffff, 3, 0, 0)),
                 then(request(0, 0x7777, 0, 0)),
-                // Half of a write, and half of a header.
+                // A truncated write, and a truncated header.
                 then([request(0, 1, 0, 65_536), vec![0; 30_000]].concat()),
                 then(request(0, 1, 0, 512)[..13].to_vec()),
             ]);
@@ -177,18 +178,18 @@ fn speeches(which: u64, rng: &mut Rng) -> Vec<Vec<u8>> {
 fn garbage_on_every_socket_disturbs_nobody() {
     let mut scene = Scene::serving(roomy());
     let config = Config::load(scene.cluster.config()).expect("its config");
-    let load = scene.work(0, scene.busy_streams());
+    let load = scene.start_load(0, scene.busy_streams());
     scene.await_writes(&load, 100);
     let mut rng = Rng::new(0x5eed_1234);
     let mut silent = Vec::new();
     for _ in 0..2 {
         for node in 0..3 {
-            let doors = Doors::of(&config, node);
+            let listeners = Listeners::of(&config, node);
             for which in 0..3 {
-                for speech in speeches(which, &mut rng) {
-                    let mut wire = doors.open(which);
-                    // What is not answered is left where it is, half said.
-                    let _ = wire.write_all(&speech);
+                for malformed in malformed_messages(which, &mut rng) {
+                    let mut wire = listeners.open(which);
+                    // Half of the connections stay open, possibly in the middle of a message.
+                    let _ = wire.write_all(&malformed);
                     if rng.below(2) == 0 {
                         drop(wire);
                     } else {
@@ -207,7 +208,7 @@ fn garbage_on_every_socket_disturbs_nobody() {
             .expect("replctl runs");
         assert_eq!(status.code, exit::DONE, "{}", status.message());
     }
-    scene.finish(load);
+    scene.stop_load(load);
     for node in [1, 2] {
         scene.await_caught_up(node, 0);
     }
@@ -216,13 +217,14 @@ fn garbage_on_every_socket_disturbs_nobody() {
 }
 
 #[test]
-fn whoever_takes_a_nodes_name_is_found_out_and_the_node_returns() {
+fn an_impostor_does_no_harm_and_the_real_node_reconnects() {
     let mut scene = Scene::serving(roomy());
     let config = Config::load(scene.cluster.config()).expect("its config");
-    let load = scene.work(0, scene.busy_streams());
+    let load = scene.start_load(0, scene.busy_streams());
     scene.await_writes(&load, 100);
     let mut rng = Rng::new(0xbad_cafe);
-    // With the right config and the Primary's name, at a Secondary: its place on the wire is taken, its word is not.
+    // Connect to a Secondary under the Primary's name, with the right config. The impostor takes
+    // over the connection, but its frames must do no harm.
     let ask = frame(&Frame::Ask { token: 1 }, 0);
     let ack = frame(
         &Frame::Ack {
@@ -237,7 +239,7 @@ fn whoever_takes_a_nodes_name_is_found_out_and_the_node_returns() {
     };
     let mut long = frame(&Frame::Ping, 0);
     long[6..8].copy_from_slice(&u16::MAX.to_le_bytes());
-    let lies = [
+    let forged_frames = [
         rng.bytes(3000),
         vec![0; 100],
         ask,
@@ -246,25 +248,25 @@ fn whoever_takes_a_nodes_name_is_found_out_and_the_node_returns() {
         frame(&append, 384),
         long,
     ];
-    for lie in lies {
+    for forged in forged_frames {
         let mut wire = TcpStream::connect(config.nodes[1].address).expect("it listens");
-        wire.patient().expect("a timeout");
+        wire.set_timeouts().expect("a timeout");
         let mut answer = [0; HELLO_BYTES];
         wire.write_all(&hello(&config, 0, 1).encode())
             .expect("said");
         wire.read_exact(&mut answer).expect("answered");
         assert_eq!(Hello::decode(&answer).expect("a hello").refusal, None);
-        let _ = wire.write_all(&lie);
+        let _ = wire.write_all(&forged);
         scene.await_writes(&load, 30);
     }
-    // A hello that does not fit is told why.
+    // A mismatched hello is rejected with the reason.
     let name = |text: &str| Name::from(text).expect("short");
     let own = hello(&config, 0, 1);
     let mut version = own.encode();
     version[8] = 9;
     let crc = crc32(&version[..HELLO_BYTES - 4]);
     version[HELLO_BYTES - 4..].copy_from_slice(&crc.to_le_bytes());
-    for (said, reason) in [
+    for (message, reason) in [
         (version, "protocol version 9"),
         (
             Hello {
@@ -316,8 +318,8 @@ fn whoever_takes_a_nodes_name_is_found_out_and_the_node_returns() {
         ),
     ] {
         let mut wire = TcpStream::connect(config.nodes[1].address).expect("it listens");
-        wire.patient().expect("a timeout");
-        wire.write_all(&said).expect("said");
+        wire.set_timeouts().expect("a timeout");
+        wire.write_all(&message).expect("said");
         let mut answer = [0; HELLO_BYTES];
         wire.read_exact(&mut answer).expect("answered");
         let refusal = Hello::decode(&answer).expect("a hello").refusal;
@@ -325,7 +327,7 @@ fn whoever_takes_a_nodes_name_is_found_out_and_the_node_returns() {
         assert!(refusal.contains(reason), "{refusal}");
     }
     scene.await_writes(&load, 100);
-    scene.finish(load);
+    scene.stop_load(load);
     scene.await_caught_up(1, 0);
     scene.verify(0);
     scene.stop_and_compare(0);
@@ -343,14 +345,14 @@ fn crc32(bytes: &[u8]) -> u32 {
 }
 
 #[test]
-fn strangers_who_call_in_turn_are_logged_once_each() {
-    let mut scene = Scene::laid_out(small());
+fn unknown_peers_that_alternate_are_logged_once_each() {
+    let mut scene = Scene::configured(small());
     scene.cluster.create(0).expect("created");
     scene.cluster.start(0).expect("it starts");
     let config = Config::load(scene.cluster.config()).expect("its config");
     let call = |from: &str| {
         let mut wire = TcpStream::connect(config.nodes[0].address).expect("it listens");
-        wire.patient().expect("a timeout");
+        wire.set_timeouts().expect("a timeout");
         let stranger = Hello {
             from: Name::from(from).expect("short"),
             ..hello(&config, 1, 0)
@@ -372,26 +374,26 @@ fn strangers_who_call_in_turn_are_logged_once_each() {
 }
 
 #[test]
-fn thousands_of_silent_connections_keep_nobody_away() {
-    // Each end of a connection is a file here, or one of the daemon's.
+fn thousands_of_idle_connections_block_no_client_or_peer() {
+    // Each connection needs one descriptor in this process and one in the daemon.
     let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).expect("limits");
     let files = hard.min(4000);
     setrlimit(Resource::RLIMIT_NOFILE, files, hard).expect("below the hard limit");
     let each = (files - 500) / 3;
     let mut scene = Scene::serving(roomy());
     let config = Config::load(scene.cluster.config()).expect("its config");
-    let load = scene.work(0, scene.busy_streams());
+    let load = scene.start_load(0, scene.busy_streams());
     scene.await_writes(&load, 100);
-    let primary = Doors::of(&config, 0);
-    let secondary = Doors::of(&config, 1);
+    let primary = Listeners::of(&config, 0);
+    let secondary = Listeners::of(&config, 1);
     let mut silent = Vec::new();
     for _ in 0..each {
-        // The Secondary accepts the Primary, so that is where a stranger could stand in the way.
+        // The Primary connects to the Secondary, so idle connections could block it only there.
         silent.push(secondary.open(0));
         silent.push(primary.open(1));
         silent.push(primary.open(2));
     }
-    // Operators, clients and peers come in as ever, and who is there already goes on.
+    // New operators, clients and peers can still connect, and existing clients continue.
     let status = scene
         .cluster
         .ctl(0, &["status"], BOUND)
@@ -412,9 +414,9 @@ fn thousands_of_silent_connections_keep_nobody_away() {
     scene.await_caught_up(1, 0);
     scene.await_writes(&load, 200);
     for mut wire in silent.into_iter().step_by(97) {
-        say(wire.as_mut(), b"too late\n");
+        send_and_read(wire.as_mut(), b"too late\n");
     }
-    scene.finish(load);
+    scene.stop_load(load);
     scene.verify(0);
     scene.stop_and_compare(0);
 }

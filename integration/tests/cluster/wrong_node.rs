@@ -1,4 +1,5 @@
-//! Commands that name a node, on a host where another one runs: as in the README's config, all nodes have the same directories.
+//! Commands that name one node on a host where another node runs. As in the README's config, all
+//! nodes have the same directories.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -8,8 +9,8 @@ use integration::{BOUND, Scene, small};
 use nbd_server::config::Config;
 use tools::cluster::exit;
 
-/// The config of a cluster as the host of pbx-b sees it.
-fn seen_by_b(scene: &Scene) -> PathBuf {
+/// Writes a copy of the config in which every node has the directories of pbx-b. Returns its path.
+fn config_on_host_b(scene: &Scene) -> PathBuf {
     let mut text = std::fs::read_to_string(scene.cluster.config()).expect("readable");
     for other in ["pbx-a", "pbx-c"] {
         for dir in ["data", "run"] {
@@ -34,7 +35,7 @@ fn run(program: &Path, config: &Path, node: &[&str], verb: &[&str], line: &str) 
         .stderr(Stdio::piped())
         .spawn()
         .expect("it starts");
-    // Who refuses does not read it.
+    // A program that rejects the command exits without reading stdin.
     let _ = writeln!(child.stdin.take().expect("asked for"), "{line}");
     child.wait_with_output().expect("it ends")
 }
@@ -48,7 +49,7 @@ fn last_line(output: &Output) -> String {
 fn a_command_for_another_node_changes_nothing_here() {
     let mut scene = Scene::serving(small());
     scene.await_caught_up(1, 0);
-    let config = seen_by_b(&scene);
+    let config = config_on_host_b(&scene);
     let programs = scene.cluster.programs().clone();
     let replctl: &[(&[&str], &str)] = &[
         (&["invalidate"], "pbx"),
@@ -91,12 +92,20 @@ fn a_command_for_another_node_changes_nothing_here() {
     let all = all.chain(fence.iter().map(|c| (&fence_program, c)));
     for (program, (verb, line)) in all {
         let output = run(program, &config, &["--node", "pbx-c"], verb, line);
-        let said = last_line(&output);
-        assert_eq!(output.status.code(), Some(exit::USAGE), "{verb:?}: {said}");
-        assert!(said.contains("pbx-b") && said.contains("pbx-c"), "{said}");
+        let message = last_line(&output);
+        assert_eq!(
+            output.status.code(),
+            Some(exit::USAGE),
+            "{verb:?}: {message}"
+        );
+        assert!(
+            message.contains("pbx-b") && message.contains("pbx-c"),
+            "{message}"
+        );
         assert!(output.stdout.is_empty(), "{verb:?}");
     }
-    // Pacemaker has codes of its own: it is told why, and that nothing runs for it.
+    // The OCF verbs use Pacemaker's exit codes. They print the reason, and `stop` succeeds because
+    // the named node does not run here.
     for (verb, code) in [("monitor", 1), ("stop", 0), ("demote", 1)] {
         let output = run(
             &programs.replctl,
@@ -105,11 +114,14 @@ fn a_command_for_another_node_changes_nothing_here() {
             &["ocf", verb],
             "",
         );
-        let said = String::from_utf8_lossy(&output.stdout);
-        assert_eq!(output.status.code(), Some(code), "{verb}: {said}");
-        assert!(said.contains("pbx-b") && said.contains("pbx-c"), "{said}");
+        let message = String::from_utf8_lossy(&output.stdout);
+        assert_eq!(output.status.code(), Some(code), "{verb}: {message}");
+        assert!(
+            message.contains("pbx-b") && message.contains("pbx-c"),
+            "{message}"
+        );
     }
-    // A config of another resource with the same directories.
+    // Use the config of another resource with the same directories.
     let text = std::fs::read_to_string(&config).expect("readable");
     let other = config.with_extension("other");
     std::fs::write(
@@ -124,11 +136,11 @@ fn a_command_for_another_node_changes_nothing_here() {
         &["invalidate"],
         "crm",
     );
-    let said = last_line(&output);
-    assert_eq!(output.status.code(), Some(exit::USAGE), "{said}");
+    let message = last_line(&output);
+    assert_eq!(output.status.code(), Some(exit::USAGE), "{message}");
     assert!(
-        said.contains("resource pbx") && said.contains("pbx-b of crm"),
-        "{said}"
+        message.contains("resource pbx") && message.contains("pbx-b of crm"),
+        "{message}"
     );
 
     let output = run(
@@ -146,28 +158,28 @@ fn a_command_for_another_node_changes_nothing_here() {
 }
 
 #[test]
-fn who_names_no_node_sees_the_status_of_the_one_that_runs_here() {
+fn status_without_a_node_name_shows_the_node_that_runs_here() {
     let scene = Scene::started(small());
     let host = nix::unistd::gethostname().expect("a name");
     let host = host.to_string_lossy();
-    let config = seen_by_b(&scene);
+    let config = config_on_host_b(&scene);
     let text = std::fs::read_to_string(&config).expect("readable");
     std::fs::write(&config, text.replace("\"pbx-c\"", &format!("\"{host}\""))).expect("written");
     Config::load(&config).expect("the host's name can be that of a node");
     let replctl = &scene.cluster.programs().replctl;
     let output = run(replctl, &config, &[], &["status", "--json"], "");
-    let said = last_line(&output);
-    assert!(output.status.success(), "{said}");
+    let message = last_line(&output);
+    assert!(output.status.success(), "{message}");
     assert!(String::from_utf8_lossy(&output.stdout).contains("\"node\": \"pbx-b\""));
     assert!(
-        said.contains(&*host) && said.contains("--node pbx-b"),
-        "{said}"
+        message.contains(&*host) && message.contains("--node pbx-b"),
+        "{message}"
     );
     let output = run(replctl, &config, &[], &["demote"], "");
     assert_eq!(output.status.code(), Some(exit::USAGE));
 }
 
-/// Runs `replctl` on a terminal where somebody types a line.
+/// Runs `replctl` on a terminal and types `line`. Returns the exit code and all output.
 fn on_a_terminal(scene: &Scene, node: usize, verb: &str, line: &str) -> (Option<i32>, String) {
     let command = format!(
         "{} --config {} --node {} {verb}",
@@ -185,39 +197,39 @@ fn on_a_terminal(scene: &Scene, node: usize, verb: &str, line: &str) -> (Option<
     writeln!(stdin, "{line}").expect("typed");
     let output = child.wait_with_output().expect("it ends");
     drop(stdin);
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    (output.status.code(), said)
+    let message = String::from_utf8_lossy(&output.stdout).into_owned();
+    (output.status.code(), message)
 }
 
 #[test]
-fn a_disconnect_that_costs_the_quorum_asks_who_sits_at_a_terminal() {
+fn a_disconnect_that_loses_the_quorum_prompts_on_a_terminal() {
     let mut scene = Scene::serving(small());
     scene.await_caught_up(1, 0);
     scene.await_caught_up(2, 0);
-    // A majority is left: nobody is asked.
-    let (code, said) = on_a_terminal(&scene, 0, "disconnect pbx-c", "");
+    // A majority remains, so there is no prompt.
+    let (code, message) = on_a_terminal(&scene, 0, "disconnect pbx-c", "");
     assert_eq!(
-        (code, said.contains("Type the name")),
+        (code, message.contains("Type the name")),
         (Some(0), false),
-        "{said}"
+        "{message}"
     );
     scene.await_status(0, "pbx-c is disconnected", |status| {
         let peer = status.peer("pbx-c");
         peer.is_some_and(|p| p.connection.as_deref() == Some("StandAlone"))
     });
-    let (code, said) = on_a_terminal(&scene, 0, "disconnect pbx-b", "no");
-    assert_eq!(code, Some(exit::USAGE), "{said}");
+    let (code, message) = on_a_terminal(&scene, 0, "disconnect pbx-b", "no");
+    assert_eq!(code, Some(exit::USAGE), "{message}");
     assert!(
-        said.contains("Type the name") && said.contains("replctl connect pbx-b"),
-        "{said}"
+        message.contains("Type the name") && message.contains("replctl connect pbx-b"),
+        "{message}"
     );
     assert_eq!(scene.cluster.status(0).expect("answers").quorum, Some(true));
-    let (code, said) = on_a_terminal(&scene, 0, "disconnect pbx-b", "pbx-b");
-    assert_eq!(code, Some(exit::DONE), "{said}");
+    let (code, message) = on_a_terminal(&scene, 0, "disconnect pbx-b", "pbx-b");
+    assert_eq!(code, Some(exit::DONE), "{message}");
     scene.await_status(0, "the quorum is lost", |status| {
         status.quorum == Some(false)
     });
-    // Scripts are not asked, and told how to undo it.
+    // Without a terminal there is no prompt, and the output explains how to undo the command.
     scene
         .cluster
         .ctl(0, &["connect", "pbx-b"], BOUND)
@@ -239,30 +251,30 @@ fn a_disconnect_that_costs_the_quorum_asks_who_sits_at_a_terminal() {
 
 #[test]
 fn the_last_line_says_why_repld_ended() {
-    let mut scene = Scene::laid_out(small());
+    let mut scene = Scene::configured(small());
     let repld = scene.cluster.programs().repld.clone();
     let config = scene.cluster.config().to_owned();
     let ends = |node: &str, args: &[&str]| run(&repld, &config, &["--node", node], args, "");
-    let said = last_line(&ends("pbx-a", &[]));
+    let message = last_line(&ends("pbx-a", &[]));
     assert!(
-        said.contains("was never created, run `replctl create`"),
-        "{said}"
+        message.contains("was never created, run `replctl create`"),
+        "{message}"
     );
     scene.cluster.create(0).expect("created");
     scene.cluster.start(0).expect("starts");
-    // The log is written by a thread of its own.
+    // A separate thread writes the log. Repeat the run to catch a log line after the error.
     for _ in 0..10 {
         let output = ends("pbx-a", &[]);
-        let said = last_line(&output);
+        let message = last_line(&output);
         assert!(
-            output.status.code() == Some(exit::FAILED) && said.contains("is locked by"),
-            "{said}"
+            output.status.code() == Some(exit::FAILED) && message.contains("is locked by"),
+            "{message}"
         );
     }
     let output = ends("pbx-a", &["--no-such-option"]);
-    let said = last_line(&output);
+    let message = last_line(&output);
     assert!(
-        output.status.code() == Some(exit::USAGE) && said.contains("--no-such-option"),
-        "{said}"
+        output.status.code() == Some(exit::USAGE) && message.contains("--no-such-option"),
+        "{message}"
     );
 }

@@ -1,4 +1,5 @@
-//! Hosts on which a node can not start: `repld` names the setting that keeps it, and `replctl check` has found it before.
+//! Hosts on which a node cannot start. `repld` names the responsible setting, and `replctl check`
+//! finds the same problem.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -10,7 +11,8 @@ use std::time::Duration;
 use integration::{BOUND, Scene, small};
 use tools::cluster::{Finished, Spec, exit};
 
-/// Forbids io_uring_setup (number 425 on every architecture) by seccomp, then runs the rest of its arguments.
+/// Forbids io_uring_setup (number 425 on every architecture) by seccomp, then runs the rest of its
+/// arguments.
 const WITHOUT_IO_URING: &str = "
 import ctypes, os, struct, sys
 libc = ctypes.CDLL(None, use_errno=True)
@@ -25,14 +27,14 @@ assert libc.prctl(22, 2, ctypes.byref(program), 0, 0) == 0
 os.execv(sys.argv[1], sys.argv[1:])
 ";
 
-/// A node that is created and does not run, on a host that something is wrong with.
+/// A node that is created but not running. The tests start it under different restrictions.
 struct Host {
     scene: Scene,
 }
 
 impl Host {
     fn new() -> Self {
-        let scene = Scene::laid_out(Spec {
+        let scene = Scene::configured(Spec {
             volumes: vec![("db".into(), 1 << 20)],
             ..small()
         });
@@ -49,7 +51,7 @@ impl Host {
         socket.parent().expect("a directory").to_owned()
     }
 
-    /// The command line of a program, behind what runs it.
+    /// Runs `program` for this node. `before` is a wrapper command, such as `unshare`.
     fn run(&self, before: &[&str], program: &Path, verb: &[&str], bound: Duration) -> Finished {
         let mut words: Vec<String> = before.iter().map(|&word| word.to_owned()).collect();
         words.push(program.display().to_string());
@@ -64,16 +66,17 @@ impl Host {
         tools::demo::finish(&mut command, bound, &AtomicBool::new(false)).expect("it runs")
     }
 
-    /// Behind `before`, `repld` does not start and `replctl check` does not pass, and both say these words.
+    /// Checks that `repld` and `replctl check` both fail under the wrapper `before`, and that both
+    /// print all `words`.
     fn expect(&self, before: &[&str], words: &[&str]) {
         let programs = self.scene.cluster.programs().clone();
         let daemon = self.run(before, &programs.repld, &[], BOUND);
         assert_eq!(daemon.code, exit::FAILED, "{}", daemon.message());
-        let said = daemon
+        let message = daemon
             .stderr
             .lines()
             .find(|line| line.starts_with("repld: "));
-        let said = said.expect("the reason").to_owned();
+        let message = message.expect("the reason").to_owned();
         let check = self.run(before, &programs.replctl, &["check"], BOUND);
         assert_eq!(check.code, exit::FAILED, "{}", check.message());
         assert_eq!(check.stderr.lines().count(), 1, "{}", check.stderr);
@@ -83,7 +86,7 @@ impl Host {
             .filter(|line| line.starts_with("FAIL"))
             .collect();
         for word in words {
-            assert!(said.contains(word), "{word:?} is not in: {said}");
+            assert!(message.contains(word), "{word:?} is not in: {message}");
             assert!(
                 wrong.iter().any(|line| line.contains(word)),
                 "{word:?} is not in: {wrong:?}"
@@ -91,7 +94,8 @@ impl Host {
         }
     }
 
-    /// The same in a mount namespace of its own, after `setup` with the directory as `$0`. Skipped where there are none.
+    /// Like `expect`, in a private mount namespace that the shell command `setup` prepares. `setup`
+    /// gets `dir` as `$0`. The check is skipped without user namespaces.
     fn expect_with_mount(&self, setup: &str, dir: &Path, words: &[&str]) {
         let unshare = ["unshare", "-Urm", "sh", "-c"];
         let possible = Command::new(unshare[0]).args(["-Urm", "true"]).status();
@@ -106,7 +110,7 @@ impl Host {
 }
 
 #[test]
-fn what_keeps_a_node_from_starting_is_named_by_its_setting() {
+fn a_failed_start_names_the_responsible_setting() {
     let host = Host::new();
     let shell = |limit: &str| format!("ulimit {limit} && exec \"$@\"");
     host.expect(
@@ -132,7 +136,7 @@ fn what_keeps_a_node_from_starting_is_named_by_its_setting() {
         "cp -r \"$0\" \"$0.copy\" && mount -t ramfs none \"$0\" && cp -r \"$0.copy/.\" \"$0\"";
     host.expect_with_mount(no_direct, host.data_dir(), &["O_DIRECT", "ext4"]);
 
-    // Too little memory is found when it is asked for.
+    // A memory limit is detected only when `repld` allocates its pool.
     let programs = host.scene.cluster.programs().clone();
     let little = ["sh", "-c", &shell("-v 200000"), "sh"];
     let daemon = host.run(&little, &programs.repld, &[], BOUND);
@@ -146,7 +150,7 @@ fn what_keeps_a_node_from_starting_is_named_by_its_setting() {
 
 #[test]
 fn check_passes_a_good_cluster_and_leaves_nothing_behind() {
-    let mut scene = Scene::laid_out(small());
+    let mut scene = Scene::configured(small());
     let check =
         |scene: &Scene, node: usize| scene.cluster.ctl(node, &["check"], BOUND).expect("runs");
     let files = |dir: &Path| -> BTreeSet<PathBuf> {
@@ -155,7 +159,7 @@ fn check_passes_a_good_cluster_and_leaves_nothing_behind() {
             .map(|entry| entry.expect("an entry").path())
             .collect()
     };
-    // Before anything is there: all is fine but that nobody else is.
+    // Before any node exists, only the two unreachable peers fail the check.
     let before = files(scene.cluster.dir());
     let alone = check(&scene, 0);
     assert_eq!(alone.code, exit::FAILED, "{}", alone.message());
@@ -171,7 +175,7 @@ fn check_passes_a_good_cluster_and_leaves_nothing_behind() {
     );
     assert_eq!(files(scene.cluster.dir()), before);
 
-    // The peers run, this node is not even created.
+    // The peers run, and this node is not created yet.
     for node in [1, 2] {
         scene.cluster.create(node).expect("created");
         scene.cluster.start(node).expect("started");
@@ -189,7 +193,7 @@ fn check_passes_a_good_cluster_and_leaves_nothing_behind() {
     );
     assert!(!scene.cluster.data_dir(0).join("meta").exists());
 
-    // All run, and stay connected whoever checks.
+    // With all nodes running, `check` must not disturb their connections.
     scene.cluster.create(0).expect("created");
     scene.cluster.start(0).expect("started");
     scene.promote(0);
@@ -205,7 +209,7 @@ fn check_passes_a_good_cluster_and_leaves_nothing_behind() {
             .all(|peer| peer.connection.as_deref() == Some("Connected"))
     );
 
-    // Peers with another config, another resource, each other's addresses.
+    // The config has an extra node, and then swaps the addresses of the peers.
     let config = scene.cluster.config().to_owned();
     let good = fs::read_to_string(&config).expect("readable");
     let addresses: Vec<&str> = good
@@ -241,7 +245,7 @@ fn check_passes_a_good_cluster_and_leaves_nothing_behind() {
             refused.stdout
         );
     }
-    // What runs here is of another resource already.
+    // The config names another resource than the running daemon.
     let other = good.replace("resource = \"pbx\"", "resource = \"pbx2\"");
     fs::write(&config, other).expect("written");
     let refused = check(&scene, 0);

@@ -1,4 +1,4 @@
-//! Hosts are added while the others serve: each gets the new config file and takes it up, without a restart.
+//! Adds hosts to a serving cluster. Each node reloads the new config file without a restart.
 
 use std::fs;
 
@@ -8,12 +8,13 @@ use tools::cluster::{Spec, exit};
 use crate::fencing::fence;
 
 const FIRST: usize = 0;
-/// The name of the one that comes first is between the others, so that numbers of nodes differ from host to host in the end.
+/// The first node to be added. Its name sorts between the others, so the hosts end up with
+/// different node numbers.
 const BETWEEN: usize = 1;
 const OTHERS: [usize; 2] = [2, 3];
 const LAST: usize = 4;
 
-/// A config file without a node.
+/// Returns the config `all` without the node `name`.
 pub(crate) fn without(all: &str, name: &str) -> String {
     let begin = all
         .find(&format!("name = \"{name}\""))
@@ -23,7 +24,7 @@ pub(crate) fn without(all: &str, name: &str) -> String {
     format!("{}{}", &all[..begin], &all[end..])
 }
 
-/// Has a node take up its file; what it says of that.
+/// Runs `replctl adjust` on a node, and returns its stdout.
 #[track_caller]
 fn adjust(scene: &Scene, node: usize) -> String {
     let done = scene
@@ -44,7 +45,7 @@ fn await_same_file(scene: &mut Scene, node: usize, same: bool) {
     result.unwrap_or_else(|error| panic!("{error}"));
 }
 
-/// A node that all know by now is created, and admitted.
+/// Creates, starts and admits a node that is already in every node's config.
 fn join(scene: &mut Scene, node: usize) {
     let name = scene.cluster.name(node).to_owned();
     scene.cluster.create(node).expect("created");
@@ -53,7 +54,7 @@ fn join(scene: &mut Scene, node: usize) {
         let peer = status.peer(&name);
         peer.is_some_and(|p| p.connection.as_deref() == Some("Connected"))
     });
-    let answer = scene.confirmed(FIRST, &["replace", &name], &format!("{name}\n"));
+    let answer = scene.ctl_with_input(FIRST, &["replace", &name], &format!("{name}\n"));
     assert_eq!(answer, (exit::DONE, String::new()));
     scene.await_caught_up(node, FIRST);
 }
@@ -61,7 +62,7 @@ fn join(scene: &mut Scene, node: usize) {
 #[test]
 fn nodes_are_added_under_load_without_a_restart() {
     let names = ["pbx-a", "pbx-b", "pbx-c", "pbx-d", "pbx-e"];
-    let mut scene = Scene::laid_out(Spec {
+    let mut scene = Scene::configured(Spec {
         nodes: names.map(String::from).to_vec(),
         ..roomy()
     });
@@ -74,7 +75,7 @@ fn nodes_are_added_under_load_without_a_restart() {
         scene.cluster.start(node).expect("it starts");
     }
     scene.promote(FIRST);
-    let load = scene.work(FIRST, scene.calm_streams());
+    let load = scene.start_load(FIRST, scene.calm_streams());
     scene.await_writes(&load, 100);
 
     fs::write(&config, &four).expect("written");
@@ -82,14 +83,14 @@ fn nodes_are_added_under_load_without_a_restart() {
         assert_eq!(adjust(&scene, node), "changed: pbx-b is new\n");
     }
     await_same_file(&mut scene, FIRST, false);
-    // A fence is kept by nodes with either file, and is about the same node for all of them.
+    // A fence must apply to the same node under the old and the new config file.
     assert_eq!(fence(&scene, OTHERS[0], &["fence", "pbx-d"]).0, exit::DONE);
     for node in [FIRST, OTHERS[0]] {
         scene.await_logged(node, "pbx-d is fenced");
         assert!(!scene.cluster.log(node).contains("pbx-c is fenced"));
     }
     scene.await_logged(OTHERS[1], "this node is fenced");
-    // One that starts with the file numbers the nodes anew.
+    // A restart with the new file renumbers the nodes on that host.
     scene.cluster.kill(OTHERS[1]).expect("killed");
     scene.cluster.start(OTHERS[1]).expect("it starts");
     scene.await_caught_up(OTHERS[1], FIRST);
@@ -108,7 +109,7 @@ fn nodes_are_added_under_load_without_a_restart() {
         assert_eq!(adjust(&scene, node), "changed: pbx-e is new\n");
     }
     join(&mut scene, LAST);
-    // Who was there from the beginning, and who came, agree on who is who.
+    // The original nodes and the added ones must agree on which node is fenced.
     assert_eq!(fence(&scene, LAST, &["fence", "pbx-b"]).0, exit::DONE);
     for node in [FIRST, OTHERS[0], OTHERS[1], LAST] {
         scene.await_logged(node, "pbx-b is fenced");
@@ -116,11 +117,14 @@ fn nodes_are_added_under_load_without_a_restart() {
     assert_eq!(fence(&scene, LAST, &["unfence", "pbx-b"]).0, exit::DONE);
     scene.await_writes(&load, 50);
 
-    // One that is taken out of the file before it is dropped is no more than down.
+    // A node that is removed from the file without `drop` still counts as a member that is down.
     fs::write(&config, &four).expect("written");
     let (changed, left) = ("changed: pbx-e is gone\n", "left to do: pbx-e still counts");
-    let said = adjust(&scene, FIRST);
-    assert!(said.starts_with(changed) && said.contains(left), "{said}");
+    let message = adjust(&scene, FIRST);
+    assert!(
+        message.starts_with(changed) && message.contains(left),
+        "{message}"
+    );
     scene.await_status(FIRST, "who still counts is named", |s| {
         s.health_reason.contains("pbx-e still counts")
     });
@@ -146,6 +150,6 @@ fn nodes_are_added_under_load_without_a_restart() {
         .expect_done(FIRST, &["return", "pbx-e"])
         .expect("returned");
     scene.await_caught_up(LAST, FIRST);
-    drop(scene.kill_under(FIRST, load));
-    scene.ends_with(BETWEEN);
+    drop(scene.kill_under_load(FIRST, load));
+    scene.fail_over_and_compare(BETWEEN);
 }

@@ -1,5 +1,5 @@
-//! A node gives its data up and fetches it anew, begins with an image that was carried by hand, or belongs to a history that the others
-//! left behind; or a resource begins with a disk that was used before. P1 (acknowledged is durable) under load, and only what differs is carried.
+//! Ways for a node to get new data: `invalidate`, a seed image, rejoining after a forced promotion,
+//! and adopting an existing image. P1 (acknowledged writes are durable) holds under load.
 
 use integration::{BOUND, MIB, Scene, roomy, small};
 use tools::cluster::exit;
@@ -8,36 +8,36 @@ use tools::demo::stop_cleanly;
 fn invalidate(scene: &Scene, node: usize, more: &[&str], line: &str) -> (i32, String) {
     let mut verb = vec!["invalidate", "--timeout", "60"];
     verb.extend(more);
-    scene.confirmed(node, &verb, line)
+    scene.ctl_with_input(node, &verb, line)
 }
 
 #[test]
-fn a_node_gives_its_data_up_under_load_and_has_it_again() {
+fn an_invalidated_node_resyncs_under_load() {
     let mut scene = Scene::serving(roomy());
-    let load = scene.work(0, scene.calm_streams());
+    let load = scene.start_load(0, scene.calm_streams());
     scene.await_writes(&load, 200);
-    let (code, said) = invalidate(&scene, 2, &[], "yes\n");
-    assert_eq!(code, exit::USAGE, "{said}");
-    let (code, said) = invalidate(&scene, 0, &[], "pbx\n");
-    assert_eq!(code, exit::FAILED, "{said}");
-    let (code, said) = invalidate(&scene, 2, &[], "pbx\n");
-    assert_eq!((code, said.as_str()), (exit::DONE, ""));
-    scene.finish(load);
+    let (code, message) = invalidate(&scene, 2, &[], "yes\n");
+    assert_eq!(code, exit::USAGE, "{message}");
+    let (code, message) = invalidate(&scene, 0, &[], "pbx\n");
+    assert_eq!(code, exit::FAILED, "{message}");
+    let (code, message) = invalidate(&scene, 2, &[], "pbx\n");
+    assert_eq!((code, message.as_str()), (exit::DONE, ""));
+    scene.stop_load(load);
     scene.await_caught_up(2, 0);
     scene.stop_and_compare(0);
 }
 
 #[test]
-fn a_node_that_gave_its_data_up_starts_whatever_its_volumes_were_once() {
+fn an_invalidated_node_starts_after_a_volume_was_resized() {
     let scene = &mut Scene::serving(small());
-    // The config file has another size since then.
+    // After the resize, the volume's size differs from the config file.
     let smaller = ["resize", "db", "8MiB", "--force"];
-    let (code, said) = scene.confirmed(0, &smaller, "db\n");
-    assert_eq!(code, exit::DONE, "{said}");
+    let (code, message) = scene.ctl_with_input(0, &smaller, "db\n");
+    assert_eq!(code, exit::DONE, "{message}");
     let demoted = scene.cluster.ctl(0, &["demote"], BOUND).expect("answers");
     assert_eq!(demoted.code, exit::DONE);
-    let (code, said) = invalidate(scene, 2, &["--force"], "pbx\n");
-    assert_eq!(code, exit::DONE, "{said}");
+    let (code, message) = invalidate(scene, 2, &["--force"], "pbx\n");
+    assert_eq!(code, exit::DONE, "{message}");
     scene.cluster.kill(2).expect("killed");
     scene.cluster.start(2).expect("it starts");
     scene.await_status(2, "it says what it is", |status| {
@@ -46,11 +46,12 @@ fn a_node_that_gave_its_data_up_starts_whatever_its_volumes_were_once() {
 }
 
 #[test]
-fn a_node_begins_with_an_image_that_was_carried_by_hand() {
+fn a_node_joins_with_a_copied_image_as_its_seed() {
     let mut scene = Scene::serving(roomy());
-    let load = scene.work(0, scene.calm_streams());
+    let load = scene.start_load(0, scene.calm_streams());
     scene.await_writes(&load, 200);
-    // What is copied is no image of one moment, and what it lacks or has too much is found.
+    // The copy is taken under load, so it is inconsistent. The resync must find every block that
+    // differs.
     scene.cluster.kill(2).expect("killed");
     let (from, to) = (scene.cluster.data_dir(1), scene.cluster.data_dir(2));
     std::fs::remove_dir_all(to).expect("wiped");
@@ -68,16 +69,16 @@ fn a_node_begins_with_an_image_that_was_carried_by_hand() {
     let refused = scene.cluster.ctl(2, &["promote", "--timeout", "1"], BOUND);
     assert_eq!(refused.expect("answers").code, exit::NO_DATA);
     scene.await_membership(0, 2, "out");
-    let (code, said) = scene.confirmed(0, &["replace", "pbx-c"], "pbx-c\n");
-    assert_eq!((code, said.as_str()), (exit::DONE, ""));
-    scene.finish(load);
+    let (code, message) = scene.ctl_with_input(0, &["replace", "pbx-c"], "pbx-c\n");
+    assert_eq!((code, message.as_str()), (exit::DONE, ""));
+    scene.stop_load(load);
     scene.await_caught_up(2, 0);
     scene.stop_and_compare(0);
 }
 
 #[test]
-fn a_resource_does_not_begin_with_a_seed() {
-    let mut scene = Scene::laid_out(small());
+fn the_first_promotion_is_rejected_while_a_node_has_a_seed() {
+    let mut scene = Scene::configured(small());
     for node in [0, 1] {
         scene.cluster.create(node).expect("created");
     }
@@ -99,7 +100,7 @@ fn a_resource_does_not_begin_with_a_seed() {
             Ok(advises.then_some(()).ok_or(refused.stderr))
         });
     advised.unwrap_or_else(|error| panic!("{error}"));
-    // A file that is larger than its volume is another image.
+    // A file that is larger than its volume is rejected as a seed.
     scene.cluster.kill(2).expect("killed");
     let file = std::fs::File::create(&store).expect("a seed");
     file.set_len(17 * MIB).expect("it grows");
@@ -108,11 +109,11 @@ fn a_resource_does_not_begin_with_a_seed() {
 }
 
 #[test]
-fn nodes_that_were_left_behind_give_their_data_up_and_are_three_again() {
+fn invalidated_nodes_rejoin_after_a_forced_promotion() {
     let mut scene = Scene::serving(small());
-    let load = scene.work(0, scene.busy_streams());
+    let load = scene.start_load(0, scene.busy_streams());
     scene.await_writes(&load, 300);
-    let streams = scene.finish(load);
+    let streams = scene.stop_load(load);
     for node in [1, 2] {
         scene.await_caught_up(node, 0);
     }
@@ -120,11 +121,11 @@ fn nodes_that_were_left_behind_give_their_data_up_and_are_three_again() {
         scene.cluster.kill(node).expect("killed");
     }
     for node in [0, 1] {
-        scene.await_gone(2, node);
+        scene.await_peer_down(2, node);
     }
-    let forced = scene.confirmed(2, &["promote", "--force"], "pbx\n");
+    let forced = scene.ctl_with_input(2, &["promote", "--force"], "pbx\n");
     assert_eq!(forced, (exit::DONE, String::new()));
-    let load = scene.work(2, streams);
+    let load = scene.start_load(2, streams);
     scene.await_writes(&load, 100);
     for node in [0, 1] {
         scene.cluster.start(node).expect("it starts again");
@@ -138,23 +139,24 @@ fn nodes_that_were_left_behind_give_their_data_up_and_are_three_again() {
             });
         apart.unwrap_or_else(|error| panic!("{error}"));
         if node == 1 {
-            // The one that came over before is apart from it too.
+            // Node 0 has already joined the new history, so it must reject node 1 too.
             scene.await_status(0, "it is left behind", |status| {
                 let peer = status.peer("pbx-b");
                 peer.is_some_and(|p| p.connection.as_deref() == Some("StandAlone"))
             });
         }
-        // It waits for somebody to let it join, in vain so far.
-        let (code, said) = scene.confirmed(node, &["invalidate", "--timeout", "1"], "pbx\n");
-        assert_eq!(code, exit::FAILED, "{said}");
-        assert!(said.contains("replctl replace"), "{said}");
+        // `invalidate` times out, because the node has not been admitted yet.
+        let (code, message) =
+            scene.ctl_with_input(node, &["invalidate", "--timeout", "1"], "pbx\n");
+        assert_eq!(code, exit::FAILED, "{message}");
+        assert!(message.contains("replctl replace"), "{message}");
         let name = scene.cluster.name(node).to_owned();
         let connected = scene.cluster.expect_done(2, &["connect", &name]);
         connected.unwrap_or_else(|error| panic!("{error}"));
         let mut replaced = (exit::FAILED, String::new());
         for _ in 0..300 {
-            // It has to be there first.
-            replaced = scene.confirmed(2, &["replace", &name], &format!("{name}\n"));
+            // `replace` fails until the node has connected.
+            replaced = scene.ctl_with_input(2, &["replace", &name], &format!("{name}\n"));
             if replaced.0 == exit::DONE {
                 break;
             }
@@ -163,7 +165,7 @@ fn nodes_that_were_left_behind_give_their_data_up_and_are_three_again() {
         assert_eq!(replaced, (exit::DONE, String::new()));
         scene.await_caught_up(node, 2);
     }
-    scene.finish(load);
+    scene.stop_load(load);
     scene.cluster.kill(2).expect("killed");
     scene.promote(0);
     scene.verify(0);
@@ -174,13 +176,13 @@ fn nodes_that_were_left_behind_give_their_data_up_and_are_three_again() {
 }
 
 #[test]
-fn a_disk_that_was_used_before_is_the_first_image_of_a_resource() {
+fn an_adopted_image_becomes_the_data_of_a_new_resource() {
     let mut scene = Scene::serving(roomy());
-    let load = scene.work(0, scene.calm_streams());
+    let load = scene.start_load(0, scene.calm_streams());
     scene.await_writes(&load, 300);
-    let streams = scene.finish(load);
+    let streams = scene.stop_load(load);
     stop_cleanly(&mut scene.cluster, 0).unwrap_or_else(|error| panic!("{error}"));
-    // What is left is images with something on them, whoever wrote that.
+    // Keep only the images of node 0, as if another product had written them.
     for node in 0..3 {
         for entry in std::fs::read_dir(scene.cluster.data_dir(node)).expect("it is there") {
             let path = entry.expect("an entry").path();
@@ -201,22 +203,22 @@ fn a_disk_that_was_used_before_is_the_first_image_of_a_resource() {
     for node in 0..3 {
         scene.cluster.start(node).expect("it starts");
     }
-    // The others hold nothing, and can not begin another resource beside it.
+    // The blank nodes cannot be promoted while a peer has an adopted image.
     let refused = scene.cluster.ctl(1, &["promote", "--timeout", "3"], BOUND);
     assert_eq!(refused.expect("answers").code, exit::NO_DATA);
-    // It serves at once, and the others get what it holds meanwhile.
+    // Node 0 serves at once, and the other nodes resync in the background.
     scene.promote(0);
     scene.verify(0);
-    let load = scene.work(0, streams);
+    let load = scene.start_load(0, streams);
     for (node, name) in [(1, "pbx-b"), (2, "pbx-c")] {
         scene.await_membership(0, node, "out");
-        let answer = scene.confirmed(0, &["replace", name], &format!("{name}\n"));
+        let answer = scene.ctl_with_input(0, &["replace", name], &format!("{name}\n"));
         assert_eq!(answer, (exit::DONE, String::new()));
     }
     scene.await_writes(&load, 100);
     for node in [1, 2] {
         scene.await_caught_up(node, 0);
     }
-    drop(scene.kill_under(0, load));
-    scene.ends_with(2);
+    drop(scene.kill_under_load(0, load));
+    scene.fail_over_and_compare(2);
 }

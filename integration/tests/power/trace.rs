@@ -1,4 +1,5 @@
-//! A node's recording, read: operations with their ends, and promises, in the order in which the reactor saw them.
+//! Parses a node's I/O trace into disk operations, completions and reports to peers, in the
+//! reactor's order.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -7,29 +8,29 @@ use std::sync::Arc;
 use nbd_server::reactor::record::io_trace::{self, Change, Entry, Noted, Part};
 use replicator::types::*;
 
-/// What an operation does to its file.
+/// The effect of an operation on its file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Work {
     /// Writes bytes.
     Write(Vec<u8>),
-    /// Makes so many bytes zeroes.
+    /// Zeroes this many bytes.
     Zero(u64),
-    /// Makes durable what has been done to the file.
+    /// Makes the file's completed changes durable.
     Flush,
 }
 
-/// An operation.
+/// A disk operation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Op {
     pub(crate) part: Part,
     pub(crate) offset: u64,
-    /// Whether it is durable when it has ended.
+    /// Whether the operation is durable once it completes.
     pub(crate) durable: bool,
     pub(crate) work: Work,
 }
 
 impl Op {
-    /// The bytes that it changes.
+    /// Returns the number of bytes that the operation changes.
     pub(crate) fn length(&self) -> u64 {
         match &self.work {
             Work::Write(bytes) => bytes.len() as u64,
@@ -39,60 +40,60 @@ impl Op {
     }
 }
 
-/// The name of an operation: rises with each that is submitted.
+/// Identifies an operation. Ids increase in submission order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(crate) struct OpId(pub(crate) u64);
 
-/// One thing that happened.
+/// One event of a trace.
 #[derive(Clone, Debug)]
 pub(crate) enum Step {
     /// An operation was submitted.
     Begin(OpId, Arc<Op>),
-    /// It ended; how many bytes it moved if it did not fail.
+    /// An operation completed, with the number of bytes transferred. `None` means that it failed.
     End(OpId, Option<u64>),
-    /// A peer was told that the log through here is durable.
+    /// The node reported to a peer that its log is durable through this record.
     Acked(Seq),
-    /// A peer was told of a promise, and of the end of the log.
+    /// The node reported its promised epoch and its last record to a peer.
     Reported(Epoch, RecordId),
 }
 
-/// A step, and when.
+/// A step and its time.
 #[derive(Clone, Debug)]
 pub(crate) struct Moment {
     pub(crate) nanos: u64,
     pub(crate) step: Step,
 }
 
-/// A change that a client asked for and was told to be done.
+/// A client's write or zeroing that was acknowledged.
 #[derive(Debug)]
 pub(crate) struct Done {
-    /// When it was answered.
+    /// The time of the reply.
     pub(crate) nanos: u64,
     pub(crate) volume: VolumeId,
     pub(crate) offset: u64,
     pub(crate) change: Change,
-    /// Its records come after this one.
+    /// The last record admitted before the request. The request's records come after it.
     pub(crate) after: Seq,
-    /// And not after this one.
+    /// The last committed record at the time of the reply. The request's records are not after it.
     pub(crate) until: Seq,
 }
 
-/// What is in a recording.
+/// The parsed trace of one node.
 #[derive(Debug, Default)]
-pub(crate) struct Stream {
+pub(crate) struct Trace {
     pub(crate) moments: Vec<Moment>,
     pub(crate) done: Vec<Done>,
 }
 
-impl Stream {
-    /// Reads one from its file.
+impl Trace {
+    /// Reads a trace from its file.
     pub(crate) fn read(path: &Path) -> Self {
         let entries = io_trace::read(path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
         Self::of(entries)
     }
 
     fn of(entries: Vec<Entry>) -> Self {
-        let mut stream = Self::default();
+        let mut trace = Self::default();
         let mut open = HashMap::new();
         let mut asked = HashMap::new();
         let mut next = 0;
@@ -154,7 +155,7 @@ impl Stream {
                     admitted,
                     change,
                 } => {
-                    // A request that was never answered leaves its name to the next.
+                    // The id of a request that was never answered may be reused.
                     asked.insert(req, (admitted, change));
                     continue;
                 }
@@ -165,7 +166,7 @@ impl Stream {
                 } => {
                     let (after, change) = asked.remove(&req).expect("what is answered was asked");
                     if let (Some((volume, offset, change)), true) = (change, done) {
-                        stream.done.push(Done {
+                        trace.done.push(Done {
                             nanos,
                             volume,
                             offset,
@@ -177,8 +178,8 @@ impl Stream {
                     continue;
                 }
             };
-            stream.moments.push(Moment { nanos, step });
+            trace.moments.push(Moment { nanos, step });
         }
-        stream
+        trace
     }
 }
