@@ -12,7 +12,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use integration::{BOUND, MEMORY, Rng, Scene, await_disconnect, roomy, test_seed};
+use integration::{BOUND, MEMORY, Rng, Scene, await_disconnect, roomy, small, test_seed};
 use nbd_server::nbd::client::{Client, ClientError, Uri};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -45,7 +45,15 @@ fn service(dir: &Path) -> Spec {
         // on a busy machine would look like a hung Primary.
         policy: format!("{MEMORY}lease_ms = 3000\n"),
         more: format!("\n[failover]\ncommand = \"{}\"\n", program.display()),
-        ..roomy()
+        ..small()
+    }
+}
+
+/// Sets a journal size that lets a node catch up without a resync after an absence under load.
+fn with_large_journal(spec: Spec) -> Spec {
+    Spec {
+        journal_bytes: roomy().journal_bytes,
+        ..spec
     }
 }
 
@@ -76,7 +84,7 @@ struct Failover {
 impl Failover {
     /// Starts a cluster, and waits until the service runs on node 0.
     fn start() -> Self {
-        let mut failover = Self::with_nodes(Scene::serving);
+        let mut failover = Self::with_nodes(|spec| Scene::serving(with_large_journal(spec)));
         assert_eq!(failover.await_start(0), A);
         failover
     }
@@ -325,7 +333,7 @@ fn the_service_moves_after_a_clean_stop_or_a_failure_and_stops_without_a_majorit
 fn the_first_promotion_is_manual_and_a_full_restart_promotes_the_newest_data() {
     const B: usize = 1;
     const C: usize = 2;
-    let mut failover = Failover::with_nodes(Scene::started);
+    let mut failover = Failover::with_nodes(|spec| Scene::started(with_large_journal(spec)));
     // The first promotion is left to the operator, who chooses the initial data.
     let began = Instant::now();
     while !(0..3).all(|node| failover.stderr(node).contains("watching node")) {
@@ -355,7 +363,7 @@ fn the_first_promotion_is_manual_and_a_full_restart_promotes_the_newest_data() {
 
 #[test]
 fn a_service_is_started_early_and_told_when_its_node_is_primary() {
-    let mut failover = Failover::with_nodes(|spec| Scene::serving(early(spec)));
+    let mut failover = Failover::with_nodes(|spec| Scene::serving(with_large_journal(early(spec))));
     assert_eq!(failover.await_start(0), A);
     let load = failover.scene.start_load(A, failover.scene.calm_streams());
     failover.scene.await_writes(&load, 100);

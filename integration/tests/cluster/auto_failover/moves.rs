@@ -182,7 +182,7 @@ fn a_move_fails_when_the_service_does_not_stay_up_on_the_target() {
 fn a_witness_moves_nothing_and_other_setups_get_their_own_commands() {
     let scene = Scene::serving(Spec {
         witnesses: vec!["pbx-c".into()],
-        ..roomy()
+        ..small()
     });
     assert_refused(&scene, A, &["move", "pbx-c"], 2, "pbx-c is a witness");
     assert_refused(&scene, 2, &["move", "pbx-b"], 2, "may not move");
