@@ -1,36 +1,47 @@
 #!/bin/bash
-# Everything that is checked before a change goes in: format, lints, all tests, the demo, and PostgreSQL, fio, libnbd's and
-# QEMU's tools, file systems and the kernel's NBD client on a real cluster, also on the oldest kernel that is supported.
+# Runs every check that a change must pass: format, lints, all tests, the demo, and third-party
+# programs on a real cluster (PostgreSQL, fio, libnbd, QEMU, file systems, the kernel's NBD client).
 #
-# What computes runs beside what waits for leases, disks and guests. All of it runs on one build, of the profile "ci".
+# All parts share one build, with the profile "ci". Parts that compute run beside parts that mostly
+# wait for leases, disks and guests.
 #
-#   integration/test.sh              everything but eleven, hosts, units and upgrade
-#   integration/test.sh PART...      only these: format lint scripts python links build compile core tests
-#                                    demo copy tools qemu reconnect fio flips filesystems compare postgres resync released released-final full devices alone attach metrics web phones init tls sip
-#                                    agents cluster pbx pbx-serve pbx-setup pbx-pacemaker soak kernel oldest package eleven hosts units upgrade
-#                                    recovery backup operate
-#   integration/test.sh eleven hosts units upgrade
-#                                    what install.md says of the package, install.md and operate.md of three hosts, failover.md of failover, resets
-#                                    and watchdogs, and install.md of upgrades, under systemd in a guest: by hand, since they take minutes
-#   NO_INSTALL=1                     install nothing
-#   SWEEP=N                          of what is swept in turn the Nth sixth, or "all"; else the commit chooses. A run without parts has
-#                                    the released versions with 1, 3 and 5, the guests with other kernels with 2, 4 and 6
-#   REFRESH=1                        recovery, backup and operate write the real screens to the guides
-#   AT_ONCE=N                        so many scripts with real clusters at the same time, beside the tests
+#   integration/test.sh            the default run, which is the same for every commit
+#   integration/test.sh PART...    only these parts
 #
-# As root it installs the Debian packages that are missing, without starting or enabling a service, while the parts run
-# that need none. Else it names them, and what needs them is skipped by name. Logs are in target/test-logs, with a file NAME.time
-# that says what a part took of the processors, which is what this has least of. The
-# last line is "N passed, N failed, N skipped"; each test of the suites counts, and each other part counts as one.
+# The parts are:
+#
+#   format lint scripts python links build compile core tests demo copy tools qemu reconnect fio
+#   flips filesystems compare postgres resync released released-final full devices alone attach
+#   metrics web phones init tls sip agents cluster pbx pbx-serve pbx-setup pbx-pacemaker soak kernel
+#   oldest package recovery diagnosis backup operate eleven hosts units upgrade
+#
+# The parts eleven, hosts, units and upgrade take minutes, and run only when they are named. They
+# follow install.md, operate.md and failover.md under systemd in a guest.
+#
+# Environment variables:
+#
+#   SWEEP=N        runs the Nth sixth of the long sweeps, or all of them with "all". The default is
+#                  1. Sweeps 3 and 5 add the part "released", and 2, 4 and 6 add "oldest".
+#   TEST_SEED=N    seeds the tests' random choices. The default follows from SWEEP.
+#   NO_INSTALL=1   installs nothing
+#   REFRESH=1      makes recovery, backup and operate write their real output to the guides
+#   AT_ONCE=N      runs N scripts with real clusters at a time, beside the tests
+#
+# As root, the script installs missing Debian packages without starting or enabling any service.
+# Otherwise it lists them, and skips the parts that need them.
+#
+# Logs are in target/test-logs. NAME.time has the processor time of a part, which is what limits
+# the speed of a run. The last line is "N passed, N failed, N skipped". Each test of a suite counts
+# as one, and so does each other part.
 
 set -u
 cd "$(dirname "$0")/.." || exit 1
-# Where Debian keeps what only root is expected to use.
+# Debian leaves the sbin directories out of a normal user's PATH.
 export PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin LC_ALL=C CARGO_TERM_COLOR=never
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}") logs=$target/test-logs
 mkdir -p "$logs"
 export REPLICATOR_PROGRAMS=$target/ci
-# Whoever runs this once has no use for what makes a second build faster.
+# CI builds only once, so incremental compilation would only cost time.
 [ -z "${CI:-}" ] || export CARGO_INCREMENTAL=0
 # Long sweeps are split into six parts. The default is always the first part, with fixed seeds, so
 # that an unrelated commit cannot run into an old fault.
@@ -40,7 +51,7 @@ export TEST_SEED=${TEST_SEED:-${SWEEP/all/7}}
 export PROPTEST_RNG_SEED=$TEST_SEED
 passed=0 failed=0 skipped=0
 
-# Program or file, and the package that has it.
+# Each entry is a required program or file, and the Debian package that provides it.
 packages=(
     nbdcopy:libnbd-bin nbdfuse:libnbd-bin fusermount3:fuse3 nbd-client:nbd-client fio:fio
     qemu-img:qemu-utils qemu-storage-daemon:qemu-system-common nbdsh:python3-libnbd stress-ng:stress-ng
@@ -73,7 +84,7 @@ missing_packages() {
     done | sort -u
 }
 
-# Installs packages so that no daemon is started now, and none that is new is enabled for later.
+# Installs packages without starting their daemons or enabling them at boot.
 install_packages() {
     local links_before links_after link policy=/usr/sbin/policy-rc.d clusters=/etc/postgresql-common/createcluster.conf
     local made_policy=
@@ -91,7 +102,7 @@ install_packages() {
     local code=$?
     [ -z "$made_policy" ] || rm -f $policy
     links_after=$(enabled_links)
-    # What Debian enabled by itself is disabled again.
+    # Disable the services that the installation has enabled.
     comm -13 <(echo "$links_before") <(echo "$links_after") | while read -r link; do
         case $link in
             /etc/systemd/*) rm -f "$link" ;;
@@ -101,7 +112,8 @@ install_packages() {
     return $code
 }
 
-# ended NAME SECONDS CODE: counts a part that has ended, and says how. Exit 0 is passed, 77 is skipped with the reason that the log ends with.
+# ended NAME SECONDS CODE: counts and reports a finished part. Exit code 0 means passed. 77 means
+# skipped, and the log's last SKIP line has the reason.
 ended() {
     local name=$1 seconds=$2 code=$3 log=$logs/$1.log
     case $name:$code in
@@ -112,7 +124,7 @@ ended() {
     esac
 }
 
-# suite NAME SECONDS CODE: the same of a test runner, whose own counts are added
+# suite NAME SECONDS CODE: like ended, for a test runner. Adds the runner's own counts.
 suite() {
     local name=$1 seconds=$2 code=$3 log=$logs/$1.log good bad ignored
     # nextest: "Summary [..] 9 tests run: 7 passed, 2 failed, 1 skipped"; cargo test: "test result: ..."
@@ -128,14 +140,14 @@ suite() {
         echo "passed: $name, $good tests ($seconds s)"
     else
         grep -hE '^ +(FAIL|TIMEOUT|SIGABRT) |^test .* FAILED$' "$log" | sort -u | sed 's/^ */    /'
-        # Why, of each of them: the end of the log has the last one alone.
+        # Print every panic, because the end of the log shows only the last one.
         grep -hA 3 ' panicked at ' "$log" | cut -c -400 | head -n 60 | sed 's/^ */    /'
         fail "$name" "$log"
         failed=$((failed + bad - 1))
     fi
 }
 
-# --- What the parts do.
+# --- The parts.
 
 check_scripts() {
     local file
@@ -143,7 +155,7 @@ check_scripts() {
         bash -n "$file" || exit 1
     done || return 1
     command -v shellcheck > /dev/null || { echo "SKIP: no program shellcheck"; return 77; }
-    # One at a time: together they take it many times as long.
+    # Check one file at a time, because one call with all files is many times slower.
     for file in integration/*.sh integration/{real,fuzz}/*.sh benches/src/*.sh tools/package.sh .ci/run; do shellcheck -x -P SCRIPTDIR -S warning "$file" || return 1; done
     for file in tools/pbx/{serve,standby,setup,postgres,phones}; do shellcheck -x -P SCRIPTDIR -S warning "$file" || return 1; done
     shellcheck tools/ocf/* tools/reset-when-fenced tools/packages/debian/replicator.postinst
@@ -164,11 +176,12 @@ check_python() {
     "$env/bin/mypy" --strict --cache-dir "$env/cache" "${files[@]}"
 }
 
-# Each part has mounts of its own: whoever begins with a copy of all mounts, as a guest does, would keep those of another part.
+# Each part gets a private mount namespace. Otherwise a process that copies all mounts, as a guest
+# does, would keep another part's mounts busy.
 own_mounts=()
 [ "$(id -u)" != 0 ] || ! unshare --mount true 2> /dev/null || own_mounts=(unshare --mount)
 
-# Tests of the core, and all others.
+# The package selections for the two test suites.
 core=(-p replicator -p simulator --features planted)
 others=(--workspace --exclude replicator --exclude simulator)
 
@@ -183,7 +196,8 @@ build_tests() {
         cargo test --no-run --locked --profile ci --tests "$@"
     fi
 }
-# run_tests NAME CARGO-ARGUMENT...: as they were built, without a look at the sources: others build something else meanwhile
+# run_tests NAME CARGO-ARGUMENT...: runs the binaries from build_tests. nextest does not call cargo
+# for this, because other parts are building meanwhile.
 run_tests() {
     local name=$1
     shift
@@ -202,12 +216,12 @@ run() {
         scripts) check_scripts ;;
         python) check_python ;;
         links) integration/links.py ;;
-        # With the features that the tests want: else all of it would be built once more.
+        # Use the same features as the tests, or everything would be built twice.
         build) cargo build --locked --profile ci --bins -p nbd-server -p tools -p integration -p benches --features nbd-server/record ;;
         lint) cargo clippy --locked --profile ci --workspace --all-targets --features simulator/planted,benches/pieces -- -D warnings ;;
         compile) build_tests others "${others[@]}" ;;
         core) build_tests core "${core[@]}" && run_tests core "${core[@]}" ;;
-        # Most of them wait for clusters: .config/nextest.toml says how many at a time.
+        # Most tests wait for clusters. .config/nextest.toml limits how many run at a time.
         tests) NEXTEST_TEST_THREADS=8 run_tests others "${others[@]}" ;;
         demo) "$REPLICATOR_PROGRAMS/demo" --json ;;
         soak) "${own_mounts[@]}" integration/soak.sh --seconds 30 --seed "$TEST_SEED" ;;
@@ -217,20 +231,22 @@ run() {
     esac
 }
 
-# --- Which parts there are, and the order in which they begin.
+# --- The schedule.
 
-# One after the other, with all cores, and giving way to all others; first the programs, then the tests that use them, since much waits for
-# them. All of it is built in one directory, and so what they have in common only once.
+# These parts use all cores, and run one after the other. The programs and their tests are built
+# first, because many parts wait for them. They share one target directory.
 computing=(build compile core lint)
 quick=(format scripts links python)
-# So many at a time, the longest first: most of the time they wait for leases, disks, packages and guests.
+# AT_ONCE of these run at a time, the longest first. They mostly wait for leases, disks, packages
+# and guests.
 real=(cluster agents released released-final flips kernel oldest resync soak filesystems postgres compare full devices tools demo recovery diagnosis operate backup fio copy alone qemu reconnect attach metrics web phones init tls sip pbx-serve pbx-setup package)
 at_once=${AT_ONCE:-3}
-# Beside them, with clusters of their own.
+# The test suite runs beside those scripts, with its own clusters.
 suites=(tests)
-# When all else has ended but the lints, which give way: beside others a failover takes longer than a phone waits.
+# These run last, beside nothing but the low-priority lints. Under load, a failover takes longer
+# than a phone waits.
 alone=(pbx pbx-pacemaker)
-# Only when they are asked for.
+# These run only when they are named.
 by_hand=(eleven hosts units upgrade)
 
 is_in() { local name=$1; shift; [[ " $* " == *" $name "* ]]; }
@@ -252,7 +268,7 @@ else
 fi
 for name in "${wanted[@]}"; do
     is_in "$name" "${computing[@]}" "${quick[@]}" "${suites[@]}" "${real[@]}" "${alone[@]}" "${by_hand[@]}" || { echo "no part $name" >&2; exit 2; }
-    # What uses the programs implies that they are built.
+    # A part that needs the programs implies the build.
     if is_in "$name" "${suites[@]}" "${real[@]}" "${alone[@]}" "${by_hand[@]}" && ! is_in build "${wanted[@]}"; then wanted+=(build); fi
     if is_in "$name" "${suites[@]}" && ! is_in compile "${wanted[@]}"; then wanted+=(compile); fi
 done
@@ -263,12 +279,13 @@ export PORTS=12000
 begin() { # PART
     [ "$1" = packages ] || say "$1"
     begun[$1]=$SECONDS
-    # A group of its own, so that all of it can be ended.
+    # Start the part in its own process group, so that all its processes can be stopped.
     set -m
     {
-        # Real clusters have the cores first.
+        # Real clusters have timeouts, so they get the processor first.
         ! is_in "$1" lint core scripts || renice -n 19 "$BASHPID" > /dev/null
-        # A guest is a whole machine on one core, with time-outs of its own: it starves where others only wait.
+        # A guest runs a whole machine on one core, with its own timeouts. It needs priority to meet
+        # them.
         ! is_in "$1" kernel oldest "${by_hand[@]}" || renice -n -10 "$BASHPID" > /dev/null 2>&1 || :
         time run "$1" > "$logs/$1.log" 2>&1 < /dev/null
     } 2> "$logs/$1.time" &
@@ -276,7 +293,8 @@ begin() { # PART
     set +m
     PORTS=$((PORTS + 300))
 }
-# begin_some COUNT PART...: those that are wanted and have not begun, as long as fewer than that many of them run
+# begin_some COUNT PART...: starts wanted parts that have not begun, until COUNT of them are
+# running.
 begin_some() {
     local count=$1 name
     shift
@@ -290,7 +308,7 @@ begin_some() {
     done
 }
 
-# Ctrl-C ends all of it, and each script tidies up.
+# Ctrl-C stops all parts, and each script cleans up.
 stop_all() {
     trap '' INT TERM
     local pid
@@ -331,7 +349,7 @@ while :; do
     case $name:$code in
         build:0) built=yes ;;
         compile:0) compiled=yes ;;
-        # Nothing else can run, and the lints may say more.
+        # After a failed build only the lints can run, and they may explain the failure.
         build:*) if is_in lint "${wanted[@]}"; then wanted=(lint); else wanted=(); fi ;;
     esac
 done

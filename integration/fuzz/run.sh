@@ -1,10 +1,11 @@
 #!/bin/bash
-# Feeds each parser of the project, for some time, with what a fuzzer makes of the inputs in corpus/.
+# Fuzzes each parser of the project for some time, starting from the inputs in corpus/.
 #
 #   integration/fuzz/run.sh [--seconds N] [--seed N] [TARGET...]
 #
-# Without targets it takes all of them. The same seed begins with the same inputs. It needs the project's Rust and a C++ compiler.
-# Exits with 0 only if nothing was found; README.md says what to do with what was.
+# Without targets it runs all of them. A given seed always starts with the same inputs. It needs the
+# project's Rust toolchain and a C++ compiler. The exit code is 0 only if nothing was found.
+# README.md explains how to handle a finding.
 
 set -u
 cd "$(dirname "$0")" || exit 1
@@ -21,7 +22,7 @@ if [ $# = 0 ]; then
     for target in fuzz_targets/*.rs; do set -- "$@" "$(basename "$target" .rs)"; done
 fi
 
-# Other people's crates are the same as in the project's own build, and are taken from there.
+# Share the main target directory, to reuse its compiled dependencies.
 dir=$(realpath -m "${CARGO_TARGET_DIR:-../../target}")
 RUSTC_WRAPPER=$PWD/rustc.sh cargo build --release --target-dir "$dir" --bins || exit 1
 

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Called by cargo in place of rustc: the project's own crates count what they reach, and which comparisons fail.
+# A rustc wrapper that adds coverage and comparison tracing to the project's own crates.
 case " $* " in
     *" --crate-name replicator "* | *" --crate-name nbd_server "* | *" --crate-name fuzz "*)
         set -- "$@" -Cpasses=sancov-module \
