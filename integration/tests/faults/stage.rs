@@ -36,10 +36,16 @@ fn await_target(scene: &mut Scene) {
 }
 
 /// Stops the load, waits for the end of the resync, and compares all stores.
+///
+/// Node 2 is UpToDate before it has merged its stage, which is slow on a faulty disk. So the node
+/// is promoted and read first. That also checks the data that it serves during the merge.
 fn finish_resync(mut scene: Scene, load: Running) {
     scene.stop_load(load);
     scene.await_caught_up(2, 0);
-    scene.stop_and_compare(0);
+    scene.cluster.expect_done(0, &["demote"]).expect("demoted");
+    scene.promote(2);
+    scene.verify(2);
+    scene.stop_and_compare(2);
 }
 
 pub(crate) fn a_stage_that_cannot_be_written_ends_only_the_resync() {
