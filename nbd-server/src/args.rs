@@ -37,13 +37,13 @@ Exit codes:
 See also:
   replctl(8), pbx.toml(5)";
 
-/// The whole command line, for completions and man pages.
+/// Returns the clap definition of the command line, for completions and man pages.
 #[must_use]
 pub fn command() -> clap::Command {
     Args::command()
 }
 
-/// What clap says of a command line that makes no sense, without its usage and in one line.
+/// Formats a clap error as one line, without the usage text.
 #[must_use]
 pub fn usage_text(error: &clap::Error) -> String {
     let text = error.render().to_string();
@@ -52,7 +52,7 @@ pub fn usage_text(error: &clap::Error) -> String {
     });
     let lines: Vec<_> = lines.filter(|line| !line.is_empty()).collect();
     let text = lines.join(" ").trim_start_matches("error: ").to_owned();
-    // A command that was copied may have a dash that is none.
+    // A pasted command may contain a Unicode dash that looks like `-`.
     match Character::first_unusual(&text) {
         Some(character) => format!("{text}; it has {character}"),
         None => text,

@@ -19,17 +19,17 @@ use crate::tls::identity::replctl;
 /// The directory in which `replctl attach` keeps one directory per device.
 pub const ROOT: &str = "/run/replicator-attached";
 
-/// The file of a record with the time of the attachment, as [`now_ms`] gives it.
+/// The file in a record that holds the time of the attachment, as returned by [`now_ms`].
 pub const SINCE_FILE: &str = "since";
 
-/// Milliseconds since the host booted. Setting the clock does not change them.
+/// Returns the milliseconds since the host booted. Setting the clock does not affect the value.
 #[must_use]
 pub fn now_ms() -> u64 {
     let now = clock_gettime(ClockId::CLOCK_BOOTTIME).map(std::time::Duration::from);
     now.map_or(0, |now| u64::try_from(now.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// The device whose record has this directory name.
+/// Decodes the name of a record's directory into the device's path.
 #[must_use]
 pub fn device_of(name: &str) -> PathBuf {
     let name = name
@@ -44,15 +44,15 @@ pub fn device_of(name: &str) -> PathBuf {
 pub struct UsedDevice {
     path: PathBuf,
     volume: String,
-    /// When it was attached; version 0.1 did not record that.
+    /// The time of the attachment. `None` for records of version 0.1, which lack it.
     since_ms: Option<u64>,
-    /// Empty if the user is not a mount that this process can see.
+    /// The device's mount points. Empty if it is in use without a mount that this process can see.
     mounts: Vec<PathBuf>,
-    /// The options of `replctl attach` that give the same device again.
+    /// The `replctl attach` options that recreate the device.
     options: String,
 }
 
-/// The devices in use that `replctl attach` made from the volumes of a node.
+/// Returns the devices that `replctl attach` created for the node's volumes and that are in use.
 #[must_use]
 pub fn used_devices(node: &Node) -> Vec<UsedDevice> {
     used_below(Path::new("/"), node)
@@ -84,7 +84,7 @@ impl UsedDevice {
         let kernel_path = word(&record.join("loop")).map_or_else(|| path.clone(), PathBuf::from);
         let name = kernel_path.file_name()?;
         let block = root.join("sys/block").join(name);
-        // Another program may have taken the device's number since.
+        // Another program may have reused the device number since the record was written.
         for (recorded, current) in [("seq", "diskseq"), ("pid", "pid")] {
             let both = word(&record.join(recorded)).zip(word(&block.join(current)));
             if both.is_some_and(|(recorded, current)| recorded != current) {
@@ -114,18 +114,20 @@ impl UsedDevice {
         })
     }
 
-    /// Whether the device has no connection to the `repld` that started at `started_ms`. The time
-    /// decides when another client of the volume, such as a backup, is connected.
+    /// Whether the device has no connection to the `repld` that started at `started_ms`.
+    ///
+    /// The client count is not enough, because another client such as a backup may be connected to
+    /// the volume. So a device that is older than `repld` also counts as dead.
     pub(crate) fn is_dead(&self, status: &Status, started_ms: u64) -> bool {
-        // The export without a name is the only volume.
+        // An empty export name refers to the only volume.
         let mut volumes = status.volumes.iter();
         let volume = volumes.find(|v| self.volume.is_empty() || v.name == self.volume);
         volume.is_none_or(|volume| volume.nbd_clients == Some(0))
             || self.since_ms.is_some_and(|since| since < started_ms)
     }
 
-    /// Names this device as dead, with the commands that bring it back. `status` is `None` if
-    /// `repld` does not run.
+    /// Builds the finding for a dead device, with the commands that restore it. `status` is `None`
+    /// if `repld` is not running.
     #[must_use]
     pub fn finding(&self, config: &Config, node: &Node, status: Option<&Status>) -> Finding {
         let show = |path: &Path| quoted(&path.display().to_string());
@@ -145,7 +147,7 @@ impl UsedDevice {
         if primary.is_none() {
             commands.push(format!("{replctl} promote"));
         }
-        // The service belongs on the Primary, so another node only cleans up.
+        // The service must run on the Primary, so any other node only unmounts and detaches.
         if primary.is_none_or(|primary| primary == name) {
             commands.push(format!(
                 "{replctl} attach{} {volume} {device}",
@@ -173,7 +175,7 @@ impl UsedDevice {
     }
 }
 
-/// The mount points of a device and its partitions, given their directories in `/sys`.
+/// Returns the mount points of a device and its partitions, given their directories in `/sys`.
 fn mounts_of(root: &Path, parts: &[PathBuf]) -> Vec<PathBuf> {
     let numbers: Vec<_> = parts.iter().filter_map(|p| word(&p.join("dev"))).collect();
     let table = lossy::read(root.join("proc/self/mountinfo")).unwrap_or_default();

@@ -26,9 +26,9 @@ use crate::lossy;
 
 /// The name of the locked file in `run_dir`.
 const CLAIM_FILE: &str = "early-start";
-/// The longest text of that file: a `u64` in decimal.
+/// The maximum length of that file's text: a `u64` in decimal.
 const CLAIM_BYTES_MAX: u64 = 20;
-/// The most steps that are taken from a client towards the supervisor.
+/// The maximum number of parent links that are followed from a client to the supervisor.
 const STEPS_MAX: usize = 1024;
 
 /// Marks this process and its descendants as the clients of one early phase, until it is dropped.
@@ -39,7 +39,7 @@ impl Claim {
     /// Claims the phase that the status of the node in `run_dir` reports as `early.since_ms`.
     ///
     /// # Errors
-    /// If the file can not be created or locked.
+    /// Fails if the file cannot be created or locked.
     pub fn take(run_dir: &Path, since_ms: u64) -> io::Result<Self> {
         let path = run_dir.join(CLAIM_FILE);
         // Each claim has a new file, so a lock never covers the text of another claim.
@@ -72,12 +72,12 @@ pub(crate) struct EarlyStart {
     since_ms: u64,
 }
 
-/// The starts of the connections that are on their way to the data thread, by file descriptor.
-/// `ToData::Client` is a released type and can not get a field for this.
+/// The early starts of connections that are being passed to the data thread, by file descriptor.
+/// `ToData::Client` is a released type, so it cannot get a field for this.
 static IN_TRANSIT: Mutex<BTreeMap<RawFd, EarlyStart>> = Mutex::new(BTreeMap::new());
 
 impl EarlyStart {
-    /// The start that a connection belongs to; `None` for every other client.
+    /// Returns the early start that a connection belongs to, or `None` for an ordinary client.
     pub(crate) fn of(stream: &Stream, run_dir: &Path) -> Option<Self> {
         let Stream::Unix(stream) = stream else {
             return None;
@@ -118,7 +118,7 @@ impl EarlyStart {
         starts.remove(&stream.as_raw_fd())
     }
 
-    /// Whether this start's phase still runs, or was committed.
+    /// Whether this start's phase is still running or was committed.
     pub(crate) fn is_current(self, view: &View) -> bool {
         view.early
             .is_some_and(|early| early.since.0 / 1_000_000 == self.since_ms)
@@ -152,7 +152,7 @@ fn descends_from(process: i32, ancestor: i32) -> bool {
     false
 }
 
-/// The parent of a process; `None` if the process is gone.
+/// Returns the parent of a process, or `None` if the process is gone.
 #[must_use]
 pub fn parent_of(process: i32) -> Option<i32> {
     // Reading `stat` or `cmdline` can wait for a process that is blocked on an NBD device.
@@ -173,7 +173,8 @@ mod tests {
     #[test]
     fn a_start_is_served_in_its_own_phase_only_and_other_clients_on_a_primary_only() {
         let start = Some(EarlyStart { since_ms: 7 });
-        // The phase and whether it is committed, whether the node serves, and who is served.
+        // Columns: the phase and whether it is committed, whether the node serves, whether the
+        // early client is served, and whether an ordinary client is served.
         for (early, serving, own, other) in [
             (None, false, false, false),
             (Some((7, false)), false, true, false),

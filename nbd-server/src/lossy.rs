@@ -1,12 +1,13 @@
-//! Files in which the system, or its administrator, names things. A name can have any bytes, and one that is no UTF-8 hides none of the others.
+//! Reads system files that list names, such as mount tables. A name can contain any bytes, and one
+//! name that is not UTF-8 must not make the rest unreadable.
 
 use std::io;
 use std::path::Path;
 
-/// The text of such a file, with U+FFFD for what is no character.
+/// Reads a file as text, replacing invalid UTF-8 with U+FFFD.
 ///
 /// # Errors
-/// The system's.
+/// Fails if the file cannot be read.
 pub fn read(file: impl AsRef<Path>) -> io::Result<String> {
     let bytes = std::fs::read(file)?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())

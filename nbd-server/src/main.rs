@@ -1,7 +1,7 @@
-//! `repld`: the daemon. It puts the parts together; each of them has its own module in the library.
+//! `repld`, the daemon. This file only connects the library's modules.
 //!
-//! Two threads: the data thread owns the ring, the disks and the core, the main thread becomes the control thread. All
-//! that can fail fails before readiness is announced.
+//! The data thread owns the ring, the disks and the core. The main thread becomes the control
+//! thread. Every startup step that can fail runs before readiness is announced.
 
 mod backing_files;
 
@@ -37,7 +37,7 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
-/// Why the daemon did not start or go on, and its exit code.
+/// The message and exit code with which the daemon ends after an error.
 struct Failure {
     code: u8,
     text: String,
@@ -60,9 +60,11 @@ impl Failure {
 }
 
 fn main() -> ExitCode {
-    // Before any thread starts, so that all of them have it. It needs a capability; the log says if it is missing.
+    // This must precede the first thread, so that all threads inherit the flag. It needs a
+    // capability; a failure is logged below.
     let io_flusher = flusher::become_io_flusher();
-    // It is to have this node take up its config file, and would end a node that starts. It waits until the control thread can take it.
+    // SIGHUP requests a config reload, but its default action would kill a node that is still
+    // starting. Blocking it keeps it pending until the control thread handles it.
     let hangup = SigSet::from(Signal::SIGHUP).thread_block();
     let args = match Args::try_parse() {
         Ok(args) => args,
@@ -72,7 +74,7 @@ fn main() -> ExitCode {
         }
         Err(help) => help.exit(),
     };
-    // A log that nobody reads must not stop the data path: lines are dropped then.
+    // A blocked stderr must not stall the data path, so this writer drops lines instead.
     let (writer, guard) = tracing_appender::non_blocking(std::io::stderr());
     let log = Arc::new(Mutex::new(Some(guard)));
     let wanted = std::env::var("REPLD_LOG").unwrap_or_default();
@@ -86,7 +88,8 @@ fn main() -> ExitCode {
         .with(lines)
         .with(wanted.parse().unwrap_or_else(|_| info()))
         .init();
-    // A thread that panics must not leave the others serving: whatever invariant broke, the peers take over.
+    // A panic aborts the process. The other threads must not serve with a broken invariant, and the
+    // peers can take over.
     let default_hook = std::panic::take_hook();
     let log_of_hook = Arc::clone(&log);
     std::panic::set_hook(Box::new(move |info| {
@@ -103,16 +106,17 @@ fn main() -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            // Not through the log, which may drop lines.
+            // Bypass the log, which may drop lines.
             eprintln!("repld: {}", one_line(&failure.text));
             ExitCode::from(failure.code)
         }
     }
 }
 
-/// Writes what the log still has, and ends it: the last line is the reason why `repld` ends. Waits a second at most.
+/// Flushes and closes the log, so that the reason for the exit is the last line on stderr. Waits at
+/// most one second.
 fn end_log(log: &Mutex<Option<WorkerGuard>>) {
-    // Who holds it is doing the same.
+    // If the lock is held, another thread is already closing the log.
     let guard = log.try_lock().ok().and_then(|mut guard| guard.take());
     drop(guard);
 }
@@ -140,7 +144,7 @@ fn run(args: &Args) -> Result<(), Failure> {
              read it"
         ))
     })?;
-    // What is not there may only be hidden: to create it anew would be the wrong thing to do.
+    // A missing file may be on a disk that is not mounted. Do not advise `replctl create` then.
     match &unmounted {
         Some((place, why)) if !created || !place.exists() => {
             return Err(Failure::usage(format!(
@@ -163,7 +167,7 @@ fn run(args: &Args) -> Result<(), Failure> {
     let tell = |text: &str| tracing::warn!("{text}");
     let _lock = DataDirLock::take(&node.data_dir, &tell).map_err(Failure::failed)?;
     running::publish(&name, &config_bytes);
-    // A process before this one may have been killed, and what it wrote be on its way to a disk that does not answer.
+    // A killed predecessor may still have writes in flight to a disk that hangs.
     for path in [&meta, &node.journal_path()] {
         lock::await_quiet(path, &tell).map_err(Failure::failed)?;
     }
@@ -215,7 +219,7 @@ fn run(args: &Args) -> Result<(), Failure> {
     };
     let ready = || {
         tracing::info!("ready: {name} of resource {}", config.resource);
-        // Without systemd there is nobody to tell.
+        // Errors are ignored, because `repld` also runs without systemd.
         let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
     };
     let result = control::run(
@@ -235,8 +239,8 @@ fn run(args: &Args) -> Result<(), Failure> {
     }
 }
 
-/// A metadata file that was cut short gets its length back: of four copies of the superblock two are enough, and the others
-/// are written anew.
+/// Extends a truncated metadata file to its full length. Two of the four superblock copies are
+/// enough to start, and the missing copies are rewritten.
 fn lengthen(meta: &Path) -> Result<(), String> {
     let short = |error: std::io::Error| {
         format!(
@@ -258,7 +262,7 @@ fn lengthen(meta: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Reads the disks and starts the state machine from them.
+/// Recovers the node's state from its disks and opens the replica.
 fn open_core(
     ground: Ground<'_>,
     replica_config: ReplicaConfig,
@@ -281,7 +285,8 @@ fn open_core(
     let summary = std::fs::read(&path).ok();
     let summary = summary.as_deref().map(|bytes| Summary {
         bytes,
-        // The first release changes checksums, knows of no summary, and leaves the file.
+        // The first release updates the checksums but not the summary, so a summary older than the
+        // checksum file is stale.
         is_newest: written_at(&path) >= written_at(&node.sums_path()),
     });
     let recovered = match (&mut journal, &mut sums) {
@@ -323,7 +328,8 @@ fn open_core(
     Ok(replica)
 }
 
-/// Which stores are not those that this node wrote. What to do about them goes to `advice`.
+/// Returns the foreign stores: those whose content this node did not write. Puts the remedy into
+/// `advice`.
 fn look_at_stores(
     config: &Config,
     node: &Node,
@@ -338,7 +344,7 @@ fn look_at_stores(
     });
     if findings.strange.any() {
         tracing::error!("{}", findings.advice);
-        // It is set once, here.
+        // This is the only place that sets the advice, so it cannot fail.
         let _ = advice.set(findings.advice);
     } else if let Err(error) = stores::devices_of(recovered, node).save(node) {
         tracing::warn!(
@@ -349,7 +355,8 @@ fn look_at_stores(
     findings.strange
 }
 
-/// Takes what the hard limits allow of locked memory and open files.
+/// Raises the soft limits on locked memory and open files to the hard limits. Fails if too few
+/// files can be opened.
 fn raise_limits() -> Result<(), Failure> {
     for resource in [Resource::RLIMIT_MEMLOCK, Resource::RLIMIT_NOFILE] {
         if let Ok((soft, hard)) = getrlimit(resource)

@@ -1,8 +1,9 @@
-//! Numbers that only rise, kept by the data thread for whoever wants to know: how many, how much, how long.
+//! Monotonic counters and histograms that the data thread keeps for metrics and status.
 //!
-//! The data thread is the only writer and never waits for a reader: a step is one load and one store of a word that
-//! nobody else writes, without a lock, a locked instruction or an allocation. Readers see each word whole; words of
-//! one histogram may be a step apart. So the numbers can be read also when the data thread hangs.
+//! The data thread is the only writer and never waits for a reader. An update is one load and one
+//! store, without a lock, an atomic read-modify-write or an allocation. Readers see each counter
+//! atomically, but the counters of one histogram may be one update apart. The values stay readable
+//! while the data thread hangs.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -11,7 +12,8 @@ use replicator::io::SideFile;
 use replicator::types::{NODES_MAX, VOLUMES_MAX};
 use replicator::view::Diagnosis;
 
-/// The upper ends of all buckets of a [`Histogram`] but the last, which has none, in nanoseconds.
+/// The inclusive upper bounds of a [`Histogram`]'s buckets, in nanoseconds. One more bucket holds
+/// all longer durations.
 pub const BUCKET_NANOS: [u64; 18] = [
     20_000,
     50_000,
@@ -33,58 +35,58 @@ pub const BUCKET_NANOS: [u64; 18] = [
     10_000_000_000,
 ];
 
-/// A number that only rises, until it wraps.
+/// A monotonic counter that wraps on overflow.
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
 
 impl Counter {
-    /// Adds to it. To be called by one thread only.
+    /// Adds to the counter. Only one thread may call this.
     pub fn add(&self, more: u64) {
         let now = self.0.load(Ordering::Relaxed).wrapping_add(more);
         self.0.store(now, Ordering::Relaxed);
     }
 
-    /// What it is now.
+    /// Returns the current value.
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-/// How long something took, each time.
+/// A histogram of durations.
 #[derive(Debug, Default)]
 pub struct Histogram {
-    /// The last is for what is longer than all of [`BUCKET_NANOS`].
+    /// The last bucket counts durations above all of [`BUCKET_NANOS`].
     buckets: [Counter; BUCKET_NANOS.len() + 1],
     sum_nanos: Counter,
 }
 
 impl Histogram {
-    /// Counts one in. To be called by one thread only.
+    /// Records one duration. Only one thread may call this.
     pub fn observe(&self, nanos: u64) {
         let bucket = BUCKET_NANOS.partition_point(|end| *end < nanos);
         self.buckets[bucket].add(1);
         self.sum_nanos.add(nanos);
     }
 
-    /// How many are in each bucket.
+    /// Returns the count of each bucket.
     pub fn buckets(&self) -> [u64; BUCKET_NANOS.len() + 1] {
         std::array::from_fn(|bucket| self.buckets[bucket].get())
     }
 
-    /// All of them together.
+    /// Returns the sum of all recorded durations.
     pub fn sum_nanos(&self) -> u64 {
         self.sum_nanos.get()
     }
 }
 
-/// Things of one kind: how long each took, how many bytes they moved, and how many failed.
+/// The durations, bytes and failures of one kind of operation.
 #[derive(Debug, Default)]
 pub struct Work {
-    /// From begin to end, whatever the end.
+    /// The durations of all operations, including failed ones.
     pub duration: Histogram,
-    /// Of those that ended well.
+    /// The bytes of the successful operations.
     pub bytes: Counter,
-    /// Those that did not.
+    /// The number of failed operations.
     pub failed: Counter,
 }
 
@@ -97,10 +99,10 @@ macro_rules! kinds {
         }
 
         impl $name {
-            /// All of them, in the order of their numbers.
+            /// All variants, in discriminant order.
             pub const ALL: &[Self] = &[$(Self::$variant),+];
 
-            /// How operators read it.
+            /// Returns the name that operators see.
             pub const fn as_str(self) -> &'static str {
                 match self {
                     $(Self::$variant => $word,)+
@@ -111,7 +113,7 @@ macro_rules! kinds {
 }
 
 kinds! {
-    /// What clients ask for.
+    /// The kind of a client request.
     RequestKind {
         /// A read.
         Read = "read",
@@ -125,15 +127,15 @@ kinds! {
 }
 
 kinds! {
-    /// What is done to a file.
+    /// The kind of a disk operation.
     DiskKind {
         /// A read.
         Read = "read",
-        /// A write; to journal and metadata durable when it ends.
+        /// A write. Journal and metadata writes are durable when they complete.
         Write = "write",
-        /// Zeroes, or a hole.
+        /// Writing zeroes or punching a hole.
         Zero = "zero",
-        /// Everything before is made durable.
+        /// A flush, which makes all earlier writes durable.
         Flush = "flush",
     }
 }
@@ -147,27 +149,28 @@ pub enum DiskFile {
     Meta,
     /// The store of the volume with this index.
     Store(usize),
-    /// A file beside the stores.
+    /// The checksum file or the stage.
     Side(SideFile),
 }
 
 const REQUEST_KINDS: usize = RequestKind::ALL.len();
 const DISK_KINDS: usize = DiskKind::ALL.len();
 
-/// What is counted of a peer.
+/// The meters of one peer.
 #[derive(Debug, Default)]
 pub struct PeerMeters {
-    /// From the end of the turn in which a Primary admitted something to the turn in which the peer's acknowledgement came.
+    /// The time from the end of the turn in which the Primary admitted a record to the turn in
+    /// which the peer's acknowledgement arrived.
     pub acknowledgement: Histogram,
     /// Bytes sent.
     pub sent_bytes: Counter,
     /// Bytes received.
     pub received_bytes: Counter,
-    /// Connections that came to stand.
+    /// The number of connections that were established.
     pub connections: Counter,
 }
 
-/// All that the data thread counts.
+/// All meters of the data thread.
 #[derive(Debug, Default)]
 pub struct Meters {
     requests: [[Work; REQUEST_KINDS]; VOLUMES_MAX],
@@ -178,32 +181,33 @@ pub struct Meters {
     stage: [Work; DISK_KINDS],
     peers: [PeerMeters; NODES_MAX],
     diagnosis: Mutex<Diagnosis>,
-    /// Turns of the data thread.
+    /// The number of turns of the data thread.
     pub turns: Counter,
-    /// Nanoseconds that it had nothing to do.
+    /// The time that the data thread was idle.
     pub idle_nanos: Counter,
 }
 
 impl Meters {
-    /// The diagnosis that the data thread published last.
+    /// Returns the diagnosis that the data thread published last.
     pub(crate) fn diagnosis(&self) -> Diagnosis {
         let diagnosis = self.diagnosis.lock();
         diagnosis.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Publishes a diagnosis. The data thread never waits: if the lock is held, a later turn does it.
+    /// Publishes a diagnosis. The data thread must not wait, so if the lock is held this does
+    /// nothing and a later turn publishes.
     pub(crate) fn publish_diagnosis(&self, diagnosis: Diagnosis) {
         if let Ok(mut published) = self.diagnosis.try_lock() {
             *published = diagnosis;
         }
     }
 
-    /// Requests of a kind to a volume.
+    /// Returns the meters for one kind of request to a volume.
     pub fn requests(&self, volume: usize, kind: RequestKind) -> &Work {
         &self.requests[volume][kind as usize]
     }
 
-    /// Operations of a kind on a file.
+    /// Returns the meters for one kind of operation on a file.
     pub fn disk(&self, file: DiskFile, kind: DiskKind) -> &Work {
         let work = match file {
             DiskFile::Journal => &self.journal,
@@ -215,7 +219,7 @@ impl Meters {
         &work[kind as usize]
     }
 
-    /// What is counted of a node.
+    /// Returns the meters of the peer with this node index.
     pub fn peer(&self, node: usize) -> &PeerMeters {
         &self.peers[node]
     }

@@ -1,5 +1,7 @@
-//! Places where no file may be made, though the kernel lets one. Below a mount point on which nothing is mounted it is hidden, or on the
-//! wrong disk, as soon as the file system is mounted; in /dev it is in memory, and gone with the next boot.
+//! Detects paths at which a file must not be created, although the kernel allows it.
+//!
+//! A file below an unmounted mount point lands on the wrong disk, and is hidden once the file
+//! system is mounted. A file in `/dev` is in memory and is lost at the next boot.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -8,15 +10,16 @@ use crate::config::{Config, Node, NodeRole};
 use crate::lossy;
 
 const FSTAB: &str = "/etc/fstab";
-/// Where administrators keep units. Those of distributions need not be in use.
+/// The directory for the administrator's units. The distribution's units are ignored, because they
+/// may be unused.
 const UNITS: &str = "/etc/systemd/system";
 
-/// A mount point without its file system.
+/// A configured mount point on which nothing is mounted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unmounted {
     /// The mount point.
     pub place: PathBuf,
-    /// The file that says so.
+    /// The fstab or mount unit that lists the mount point.
     pub file: PathBuf,
 }
 
@@ -30,7 +33,8 @@ impl fmt::Display for Unmounted {
     }
 }
 
-/// The first mount point above one of the places of a node's files on which nothing is mounted, and which place that is.
+/// Returns the first of the node's `data_dir`, journal and stores that lies below an unmounted
+/// mount point, together with that mount point.
 pub fn unmounted(config: &Config, node: &Node) -> Option<(PathBuf, Unmounted)> {
     let mut places = vec![node.data_dir.clone()];
     if node.role == NodeRole::Data {
@@ -45,10 +49,11 @@ pub fn unmounted(config: &Config, node: &Node) -> Option<(PathBuf, Unmounted)> {
     })
 }
 
-/// The mount point above a file that is to be made, if nothing is mounted there; not one that `beside` is below as well, which is there.
+/// Returns the unmounted mount point above `new`, a file that is about to be created. A mount point
+/// that is also above the existing file `beside` is ignored.
 pub fn unmounted_above(new: &Path, beside: &Path) -> Option<Unmounted> {
     let table = lossy::read("/proc/self/mountinfo").ok()?;
-    // A file that is gone was on a disk that was unmounted while repld ran, and excuses nothing.
+    // If `beside` is gone, its disk was unmounted while repld ran, so no mount point is ignored.
     let beside = beside.canonicalize().ok();
     above_new(&real(new), beside.as_deref(), wanted(), &mounted(&table))
 }
@@ -65,10 +70,11 @@ fn above_new(
     above(new, &wanted, mounted)
 }
 
-/// A path without links, as the kernel lists it. They are followed also where nothing is at their end yet: a file would be made there.
+/// Resolves symbolic links, to get a path as the kernel lists it. Dangling links are followed too,
+/// because a new file would be created at their target.
 #[must_use]
 pub fn real(path: &Path) -> PathBuf {
-    // As many as the kernel follows.
+    // The kernel's own limit on the number of links.
     follow(path, 40)
 }
 
@@ -87,7 +93,8 @@ fn follow(path: &Path, links: u32) -> PathBuf {
     }
 }
 
-/// Whether a path leads to where devices are. A file that is not there is not made there; /dev/shm is meant for files.
+/// Whether a path resolves to a location in `/dev`, where no file must be created. `/dev/shm` is
+/// excepted, because it is meant for files.
 #[must_use]
 pub fn is_for_devices(path: &Path) -> bool {
     let real = real(path);
@@ -96,7 +103,7 @@ pub fn is_for_devices(path: &Path) -> bool {
 
 fn above(path: &Path, wanted: &[Unmounted], mounted: &[PathBuf]) -> Option<Unmounted> {
     let lacks = |w: &&Unmounted| path.starts_with(&w.place) && !mounted.contains(&w.place);
-    // The outermost is to be mounted first.
+    // Report the outermost mount point, which must be mounted first.
     wanted
         .iter()
         .filter(lacks)
@@ -104,7 +111,7 @@ fn above(path: &Path, wanted: &[Unmounted], mounted: &[PathBuf]) -> Option<Unmou
         .cloned()
 }
 
-/// Every mount point that this host is configured with.
+/// Returns the mount points in this host's fstab and mount units.
 fn wanted() -> Vec<Unmounted> {
     let of = |file: &Path, places: Vec<PathBuf>| {
         let wanted = |place: PathBuf| Unmounted {
@@ -128,21 +135,21 @@ fn wanted() -> Vec<Unmounted> {
     all
 }
 
-/// The mount points of a table like fstab(5): the second word of a line.
+/// Returns the mount points of an fstab(5): the second field of each line.
 fn in_fstab(table: &str) -> Vec<PathBuf> {
     let lines = table
         .lines()
         .map(str::trim_start)
         .filter(|line| !line.starts_with('#'));
     let places = lines.filter_map(|line| line.split_whitespace().nth(1));
-    // Swap space has "none" there.
+    // Swap entries have "none" as their mount point.
     places
         .filter(|place| place.starts_with('/'))
         .map(unescape)
         .collect()
 }
 
-/// The mount point of a mount unit of systemd.
+/// Returns the mount point of a systemd mount unit.
 fn in_unit(unit: &str) -> Option<PathBuf> {
     let lines = unit.lines().map(str::trim);
     let mut places =
@@ -155,13 +162,16 @@ struct Mount<'a> {
     id: &'a str,
     parent: &'a str,
     device: &'a str,
-    /// What of the file system is seen there.
+    /// The directory of the file system that appears at the mount point.
     root: PathBuf,
     place: PathBuf,
 }
 
-/// Where something is mounted that is not there without the mount. systemd binds directories that a service may write to onto
-/// themselves, also those that are no more than mount points.
+/// Returns the mount points in a mountinfo table, except directories that are bind-mounted onto
+/// themselves.
+///
+/// systemd creates such bind mounts for the directories that a service may write to, even for an
+/// empty mount point.
 fn mounted(table: &str) -> Vec<PathBuf> {
     let mount = |line| {
         let mut words = str::split(line, ' ');
@@ -186,11 +196,12 @@ fn mounted(table: &str) -> Vec<PathBuf> {
     of_their_own.map(|mount| mount.place.clone()).collect()
 }
 
-/// A path as fstab(5) and /proc/self/mountinfo have it: both write blanks and backslashes as three octal digits.
+/// Decodes a path from fstab(5) or /proc/self/mountinfo. Both write whitespace and backslashes as
+/// octal escapes.
 #[must_use]
 pub fn unescape(word: &str) -> PathBuf {
     let mut path = word.to_owned();
-    // The backslash last: what it makes is no escape.
+    // Decode the backslash last, so that the result is not decoded again.
     for (escaped, plain) in [
         ("\\040", " "),
         ("\\011", "\t"),

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::config::Node;
 
-/// Where resource agents keep their state, unless `HA_RSCTMP` names another directory.
+/// The directory for the resource agents' state, unless `HA_RSCTMP` names another.
 const AGENT_STATE: &str = "/run/resource-agents";
 /// Pacemaker's configuration, unless `CIB_file` names another file.
 const CIB: &str = "/var/lib/pacemaker/cib/cib.xml";

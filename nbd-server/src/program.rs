@@ -18,15 +18,15 @@ use crate::shell::quoted;
 /// The `PATH` of the programs that `repld` runs. It is also systemd's default for services.
 pub const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// How much of a program is read.
+/// The number of bytes that are inspected at the start of a program.
 const HEAD_BYTES: u64 = 64 << 10;
-/// How many scripts the kernel follows when an interpreter is itself a script.
+/// The number of scripts that the kernel follows when an interpreter is itself a script.
 const INTERPRETERS_MAX: u32 = 4;
 
 /// The key of the one program that `replctl auto-failover` runs. `repld` runs the others.
 pub(crate) const FAILOVER_KEY: &str = "[failover] command";
 
-/// The programs that a config names, each with its key.
+/// Returns the programs that a config names, each with its key.
 pub(crate) fn in_config(config: &Config) -> impl Iterator<Item = (&'static str, &Path)> {
     let service = config.failover.as_ref().and_then(|f| match &f.service {
         Service::Command(command) => Some(command),
@@ -63,7 +63,8 @@ pub fn start_error(path: &Path, error: &io::Error) -> String {
     }
 }
 
-/// The start of a program's file. Empty if it is no regular file or cannot be read.
+/// Returns the start of a program's file. The result is empty if the path is not a readable regular
+/// file.
 #[must_use]
 pub fn head(path: &Path) -> Vec<u8> {
     let mut bytes = Vec::new();
@@ -138,7 +139,8 @@ fn content_fault(path: &Path, depth_left: u32) -> Option<String> {
     })
 }
 
-/// `script` is the text after `#!`, and `word` the script's path for a shell.
+/// Returns the reason why a script cannot start. `script` is the text after `#!`, and `quoted_path`
+/// is the script's path, quoted for a shell.
 fn script_fault(script: &[u8], word: &str, depth_left: u32) -> Option<String> {
     let mut lines = script.split(|byte| *byte == b'\n');
     let first = lines.next().unwrap_or_default();
@@ -196,7 +198,8 @@ fn script_fault(script: &[u8], word: &str, depth_left: u32) -> Option<String> {
     })
 }
 
-/// The dynamic loader that a 64-bit little-endian ELF file names in its `PT_INTERP` segment.
+/// Returns the dynamic loader that a 64-bit little-endian ELF file names in its `PT_INTERP`
+/// segment.
 fn elf_loader(elf: &[u8]) -> Option<&Path> {
     const PT_INTERP: usize = 3;
     let number = |at: usize, bytes: usize| {

@@ -36,9 +36,9 @@ struct ConfigCopy {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Running {
-    /// Its process id.
+    /// The process id.
     pub pid: i32,
-    /// The config that it was started with, or that `adjust` accepted last.
+    /// The config that the process was started with, or that `adjust` accepted last.
     pub config: Config,
 }
 
@@ -57,7 +57,7 @@ pub fn publish(node: &str, bytes: &[u8]) {
     *COPY.lock().unwrap_or_else(PoisonError::into_inner) = file.ok();
 }
 
-/// The `repld` that was started with config file `file` as node `node`.
+/// Finds the `repld` that was started with config file `file` as node `node`.
 #[must_use]
 pub fn find(file: &Path, node: &str) -> Option<Running> {
     let wanted = real(&std::path::absolute(file).ok()?);
@@ -75,7 +75,8 @@ pub fn find(file: &Path, node: &str) -> Option<Running> {
     })
 }
 
-/// A `repld` in a container can have the same path for another file.
+/// Whether process `pid` sees the same directory of `file` as this process. A `repld` in a
+/// container can have the same path for another file.
 fn sees_same_directory(pid: i32, file: &Path) -> bool {
     let dir = file.parent().unwrap_or(file);
     let id = |path: &Path| std::fs::metadata(path).map(|dir| (dir.dev(), dir.ino()));
@@ -87,7 +88,7 @@ fn sees_same_directory(pid: i32, file: &Path) -> bool {
     }
 }
 
-/// The config file that process `pid`, a `repld` of any version, was started with.
+/// Returns the config file that process `pid`, a `repld` of any version, was started with.
 #[must_use]
 pub fn config_file(pid: i32) -> Option<PathBuf> {
     let line = std::fs::read(format!("/proc/{pid}/cmdline")).ok()?;

@@ -27,7 +27,7 @@ pub(crate) fn may_hide(path: &Path) -> bool {
     hidden.any(|dir| path.starts_with(dir))
 }
 
-/// What the unit allows below a directory, from most to least.
+/// The access that the unit allows below a directory, from most to least.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Access {
     Write,
@@ -53,7 +53,8 @@ pub struct Sandbox {
 }
 
 impl Sandbox {
-    /// `None` if no installed unit starts `repld` with this file.
+    /// Loads the sandbox of the unit that starts `repld` with this config file. Returns `None` if
+    /// no installed unit does.
     #[must_use]
     pub fn of(config: &Config) -> Option<Self> {
         Self::load(&unit::search_path(), config)
@@ -76,14 +77,14 @@ impl Sandbox {
         })
     }
 
-    /// The unit's name, without `.service`.
+    /// Returns the unit's name, without `.service`.
     #[must_use]
     pub fn name(&self) -> String {
         format!("repld@{}", self.instance)
     }
 
-    /// One sentence for each path that `repld` needs and the unit denies, with the drop-in to
-    /// write.
+    /// Returns one message for each path that `repld` needs and the unit denies. Each message
+    /// includes the drop-in that allows the path.
     #[must_use]
     pub fn conflicts(&self, config: &Config, node: &Node) -> Vec<String> {
         let parent = |file: &Path| real(file).parent().unwrap_or(file).to_owned();
@@ -165,7 +166,8 @@ impl Sandbox {
         })
     }
 
-    /// `writable_dir` is the directory that has to be writable; `None` if `path` is only read.
+    /// Returns the message for `path` if the unit denies it. `writable_dir` is the directory that
+    /// must be writable, or `None` if `path` is only read.
     fn conflict(&self, key: &str, path: &Path, writable_dir: Option<&Path>) -> Option<String> {
         let needed = writable_dir.map_or(Access::Read, |_| Access::Write);
         let rule = self.rule(path, needed)?;
@@ -217,7 +219,7 @@ impl Sandbox {
         )
     }
 
-    /// The rule that denies the needed access to a path. The rule for the deepest directory
+    /// Returns the rule that denies the needed access to a path. The rule for the deepest directory
     /// applies.
     fn rule(&self, path: &Path, needed: Access) -> Option<&Rule> {
         let path = real(&std::path::absolute(path).ok()?);

@@ -1,6 +1,6 @@
-//! Words as a shell takes them, for commands that are to be pasted.
+//! Shell quoting, for commands that messages ask the user to paste.
 
-/// The word, in quotes where a shell would take it apart.
+/// Returns `word` as a single shell word, in quotes if necessary.
 #[must_use]
 pub fn quoted(word: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=@%+,[]".contains(c);

@@ -1,5 +1,8 @@
-//! Connections to Unix sockets. A `repld` that reads its journal accepts nobody, for minutes perhaps, and its queue keeps also those who
-//! have given up: once it is full, the system has the next one wait for ever.
+//! Connects to Unix sockets with a timeout.
+//!
+//! A `repld` that is reading its journal accepts no connections, possibly for minutes. Its listen
+//! backlog also keeps clients that have given up. Once the backlog is full, a blocking `connect`
+//! waits indefinitely.
 
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
@@ -15,10 +18,11 @@ use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, UnixAddr};
 /// The pause between attempts.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// Connects. A queue that is full is waited for as long as this, or for ever.
+/// Connects to a socket. While its backlog is full, retries for `timeout`, or indefinitely if that
+/// is `None`.
 ///
 /// # Errors
-/// [`io::ErrorKind::WouldBlock`] if it stays full, else the system's.
+/// Returns [`io::ErrorKind::WouldBlock`] if the backlog stays full, or else the system's error.
 pub fn connect(path: &Path, patience: Option<Duration>) -> io::Result<UnixStream> {
     let address = UnixAddr::new(path)?;
     let flags = SockFlag::SOCK_NONBLOCK | SockFlag::SOCK_CLOEXEC;
@@ -39,7 +43,8 @@ pub fn connect(path: &Path, patience: Option<Duration>) -> io::Result<UnixStream
     }
 }
 
-/// Whether somebody listens, without waiting for it: also a process that is stopped, or accepts nobody yet.
+/// Whether a process listens on the socket, even if it is stopped or not accepting yet. Does not
+/// block.
 #[must_use]
 pub fn listens(path: &Path) -> bool {
     match connect(path, Some(Duration::ZERO)) {
@@ -77,11 +82,11 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// Listens, and accepts nobody; the queue is full.
+    /// Returns a listener whose backlog is full.
     pub(crate) fn full(path: &Path) -> UnixListener {
         let listener = UnixListener::bind(path).unwrap();
         socket::listen(&listener, socket::Backlog::new(0).unwrap()).unwrap();
-        // Who has given up stays in it.
+        // A closed connection stays in the backlog.
         drop(UnixStream::connect(path).unwrap());
         listener
     }
@@ -95,7 +100,7 @@ pub(crate) mod tests {
         assert!(listens(&path));
         let error = connect(&path, Some(PAUSE)).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::WouldBlock);
-        // Who waits gets in as soon as there is room.
+        // A waiting client connects as soon as the backlog has room.
         let waits = std::thread::spawn({
             let path = path.clone();
             move || connect(&path, None)

@@ -5,7 +5,7 @@ const CONFIG: &str = "resource = \"pbx\"\njournal = { size = \"16MiB\" }\n\
     volume = [{ name = \"db\", size = \"64MiB\" }]\n[[node]]\nname = \"node-a\"\n\
     address = \"127.0.0.1:7001\"\ndata_dir = \"/d\"\nrun_dir = \"/r\"\n";
 
-/// A host on which the kernel's client has the volume as `/dev/nbd0`, mounted at `/srv/my pbx`.
+/// A fake host on which the volume is attached as `/dev/nbd0` and mounted at `/srv/my pbx`.
 struct Host(tempfile::TempDir, Config);
 
 impl Host {

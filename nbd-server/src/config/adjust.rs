@@ -1,4 +1,5 @@
-//! A config file that was changed while `repld` runs: what can be taken up at once, and what has to wait for a restart.
+//! Reloads the config of a running `repld`: decides which changes apply at once and which need a
+//! restart.
 
 use replicator::meta::volumes::Volumes;
 use replicator::types::NODES_MAX;
@@ -6,18 +7,19 @@ use replicator::types::NODES_MAX;
 use super::parse::collide;
 use super::{Config, Node, NodeRole, Volume};
 
-/// What a running node makes of its file.
+/// The result of comparing the running config with the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Adjustment {
-    /// What it goes on with: the file, with the former value of all that needs a restart. Nodes keep their places.
+    /// The config to use from now on. Settings that need a restart keep their running values, and
+    /// every node keeps its index.
     pub config: Config,
-    /// What is new in it.
+    /// Descriptions of the changes that apply at once.
     pub changed: Vec<String>,
-    /// What is taken up by the next start.
+    /// Descriptions of the changes that apply only after a restart.
     pub restart: Vec<String>,
 }
 
-/// Sorts settings by when they can change.
+/// Collects changed settings, grouped by whether they need a restart.
 #[derive(Default)]
 struct Sorter {
     changed: Vec<String>,
@@ -45,10 +47,11 @@ impl Sorter {
 }
 
 impl Config {
-    /// Compares what a node runs with, which is the one at place `me`, with its file as it is now. `volumes` are those of the resource.
+    /// Compares the running config of the node at index `me` with the reloaded `file`. `volumes`
+    /// are the volumes that currently exist in the resource.
     ///
     /// # Errors
-    /// Why the file can not be this node's any more, and what to do.
+    /// Returns the reason and the remedy if this node cannot use the file.
     pub fn adjusted(
         &self,
         me: usize,
@@ -124,8 +127,8 @@ impl Config {
         })
     }
 
-    /// The nodes of a file, at the places that they have while this node runs: what it has no more keeps its place, and what came is
-    /// behind the others.
+    /// Orders the file's nodes so that every known node keeps its index. A removed node stays in
+    /// the list, marked as gone. New nodes are appended.
     fn placed(&self, mut file: Vec<Node>, sorter: &mut Sorter) -> Result<Vec<Node>, String> {
         let mut nodes = Vec::new();
         for runs in &self.nodes {
@@ -143,7 +146,8 @@ impl Config {
                 if !runs.gone {
                     return Err(role_change_refusal(runs, &node));
                 }
-                // A place keeps its role while the daemon runs, so the node stays gone until then.
+                // The role at an index is fixed while the daemon runs, so the node stays gone until
+                // a restart.
                 sorter
                     .restart
                     .push(format!("{name} is back with another role"));
@@ -173,13 +177,13 @@ impl Config {
         Ok(nodes)
     }
 
-    /// Whether the nodes have the places that they have after a start: then a version that does not say which place is whose can be
-    /// talked to.
+    /// Whether the node indexes are the same as after a fresh start. A peer whose version sends no
+    /// node list assumes that order, so it can only be accepted while this holds.
     pub fn is_in_order(&self) -> bool {
         self.nodes.is_sorted_by(|a, b| a.name < b.name) && self.nodes.iter().all(|node| !node.gone)
     }
 
-    /// The places of the nodes that the file has, but for this one, sorted by name.
+    /// Returns the indexes of all nodes in the file except `me`, sorted by node name.
     pub fn peers_of(&self, me: usize) -> Vec<usize> {
         let mut peers: Vec<_> = (0..self.nodes.len())
             .filter(|n| *n != me && !self.nodes[*n].gone)
@@ -189,8 +193,8 @@ impl Config {
     }
 }
 
-/// A node does not start with another role than it was created with, and nodes that disagree about
-/// a role refuse each other.
+/// Returns the error text for a changed role. A node refuses to start with another role than it was
+/// created with, and nodes that disagree about a role refuse each other.
 fn role_change_refusal(runs: &Node, file: &Node) -> String {
     let role = |node: &Node| match node.role {
         NodeRole::Data => "data node",
@@ -207,9 +211,9 @@ fn role_change_refusal(runs: &Node, file: &Node) -> String {
     )
 }
 
-/// What concerns the node itself.
+/// Compares the settings of the local node.
 fn own_settings(runs: &Node, file: &mut Node, volumes: &Volumes, sorter: &mut Sorter) {
-    // One can not be taken while the other one is held.
+    // A new address that overlaps the old one cannot be bound while the old one is in use.
     let collide =
         matches!((runs.nbd_listen, file.nbd_listen), (Some(a), Some(b)) if a != b && collide(a, b));
     if collide {
@@ -224,7 +228,8 @@ fn own_settings(runs: &Node, file: &mut Node, volumes: &Volumes, sorter: &mut So
         &runs.journal_device,
         &mut file.journal_device,
     );
-    // Where a volume is to be that comes later, the file says then.
+    // Only existing volumes are checked. The store path of a volume that is not added yet may still
+    // change.
     for store in &runs.stores {
         if volumes.find(&store.volume).is_none() {
             continue;

@@ -1,4 +1,4 @@
-//! Why a config is refused, in sentences that say what to write instead.
+//! Config errors. Each message says what is wrong and how to correct it.
 
 use std::io;
 use std::path::PathBuf;
@@ -9,54 +9,54 @@ use super::{
     VOLUMES_MAX, WITNESSES_MAX, size,
 };
 
-/// Why a config file could not be used. Its text is one line.
+/// An error in loading a config file. The message is a single line.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {
     /// The file could not be read.
     #[error("{}: cannot read the config: {source}; {}", file.display(), where_else(source))]
     Read {
-        /// The file.
+        /// The config file.
         file: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
     /// The file is far too large to be a config.
     #[error("{}: is over 1 MiB, too large for a config file; pass the right file with --config FILE", file.display())]
     TooLarge {
-        /// The file.
+        /// The config file.
         file: PathBuf,
     },
-    /// Something in the file is refused.
+    /// The file's content is invalid.
     #[error("{}:{line}: {refusal}", file.display())]
     Refused {
-        /// The file.
+        /// The config file.
         file: PathBuf,
         /// The line, counted from 1.
         line: usize,
-        /// What is wrong there and what to write instead.
+        /// The problem on that line, and its remedy.
         refusal: Box<Refusal>,
     },
-    /// The node that was asked for is not in the file.
+    /// The requested node is not in the file.
     #[error("{}: there is no node {name:?}; its nodes are {known}: name one with --node NAME", file.display())]
     NoSuchNode {
-        /// The file.
+        /// The config file.
         file: PathBuf,
-        /// The name that was asked for.
+        /// The requested name.
         name: String,
-        /// The names that are there.
+        /// The names of the file's nodes, separated by commas.
         known: String,
     },
 }
 
-/// What is wrong in a config and what to write instead.
+/// A problem in the content of a config. Each message includes the remedy.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Refusal {
-    /// Bytes that are no text.
+    /// The file is binary.
     #[error("is not text; pass the config file with --config FILE")]
     NotText,
-    /// A file without any setting.
+    /// The file has no settings.
     #[error(
         "the config file is empty{}; copy it from another host of the resource, or create one with replctl init",
         if *.has_comments { " except for comments" } else { "" }
@@ -65,97 +65,97 @@ pub enum Refusal {
         /// Whether the file has comments.
         has_comments: bool,
     },
-    /// A character that came with a copy from elsewhere.
+    /// A line has an invisible or non-ASCII character, usually from copy and paste.
     #[error("has {character}{}", so_have(*.more))]
     Character {
         /// The character.
         character: Character,
-        /// How many lines after this one have such characters.
+        /// The number of later lines that also have such characters.
         more: usize,
     },
-    /// Something is refused in a line with a character that may be the reason.
+    /// A line is invalid and also has a non-ASCII character that may be the cause.
     #[error("{refusal}; the line has {character}")]
     BesideCharacter {
-        /// What is refused.
+        /// The problem that the parser found.
         refusal: Box<Refusal>,
         /// The character.
         character: Character,
     },
-    /// The marks around a text in Markdown.
+    /// A line is a Markdown code fence that was pasted with the config.
     #[error("begins with {0}, a Markdown code fence: remove this line and the closing one")]
     Fence(&'static str),
-    /// Not TOML.
+    /// The file is not valid TOML.
     #[error("is not TOML: {0}")]
     Syntax(String),
-    /// A key nobody knows, with the nearest one that is known.
+    /// A key is unknown, but resembles a known key.
     #[error("unknown key {key:?} in {place}; did you mean {nearest:?}?")]
     UnknownKeyNear {
         /// The key.
         key: String,
-        /// The table.
+        /// The table that has the key.
         place: &'static str,
         /// The nearest known key.
         nearest: &'static str,
     },
-    /// A key nobody knows.
+    /// A key is unknown and resembles no known key.
     #[error("unknown key {key:?} in {place}; valid keys are {known}")]
     UnknownKey {
         /// The key.
         key: String,
-        /// The table.
+        /// The table that has the key.
         place: &'static str,
-        /// The keys that are known.
+        /// The valid keys of the table, separated by commas.
         known: String,
     },
-    /// A key that has to be there.
+    /// A required key is missing.
     #[error("{place} has no {key:?}; add {example}")]
     Missing {
-        /// The table.
+        /// The table that lacks the key.
         place: &'static str,
         /// The key.
         key: &'static str,
-        /// What to write.
+        /// An example of a valid setting.
         example: &'static str,
     },
-    /// A value of another type.
+    /// A value has the wrong type.
     #[error("{key} is {found}; expected {example}")]
     WrongType {
         /// The key.
         key: &'static str,
         /// The type that was found.
         found: &'static str,
-        /// What to write.
+        /// An example of a valid setting.
         example: &'static str,
     },
-    /// A word that is none of the known ones.
+    /// A string is not one of the accepted values.
     #[error("{key} = {found:?} is unknown; use {known}")]
     UnknownWord {
         /// The key.
         key: &'static str,
         /// The value.
         found: String,
-        /// The words that are known.
+        /// A description of the accepted values.
         known: &'static str,
     },
-    /// A name with characters that names do not have.
+    /// A name is empty, too long, or has an invalid character.
     #[error(
         "{key} {found:?} is not a valid name; use 1 to {NAME_BYTES_MAX} letters, digits, '.', '_' or '-', starting with a letter or digit"
     )]
     BadName {
-        /// What is being named.
+        /// The key that holds the name.
         key: &'static str,
         /// The value.
         found: String,
     },
-    /// Two things with one name.
+    /// Two nodes, volumes or services have the same name.
     #[error("two {what}s are named {name:?}; give each a different name")]
     DuplicateName {
-        /// `node` or `volume`.
+        /// `node`, `volume` or `service`.
         what: &'static str,
         /// The name.
         name: String,
     },
-    /// No `[[node]]` or no `[[volume]]`.
+    /// The file has no `[[node]]` or no `[[volume]]`.
     #[error("there is no {what}; add at least one [[{what}]]")]
     None {
         /// `node` or `volume`.
@@ -164,7 +164,7 @@ pub enum Refusal {
     /// Too many data nodes.
     #[error("there are {0} data nodes; remove some, at most {DATA_NODES_MAX} are supported")]
     TooManyDataNodes(usize),
-    /// Witnesses only.
+    /// All nodes are witnesses.
     #[error("all nodes are witnesses, which store no data; set role = \"data\" for at least one")]
     NoDataNode,
     /// Too many witnesses.
@@ -173,15 +173,15 @@ pub enum Refusal {
     /// Too many volumes.
     #[error("there are {0} volumes; remove some, at most {VOLUMES_MAX} are supported")]
     TooManyVolumes(usize),
-    /// A size that can not be read.
+    /// A size cannot be parsed.
     #[error("{key}: {source}")]
     Size {
         /// The key.
         key: &'static str,
-        /// What is wrong with it.
+        /// The parse error.
         source: size::SizeError,
     },
-    /// A size that is no whole number of blocks.
+    /// A size is not a multiple of 4 KiB.
     #[error(
         "{key} is {bytes} bytes, which is not a multiple of 4 KiB; use {}", whole_blocks(*bytes)
     )]
@@ -191,22 +191,22 @@ pub enum Refusal {
         /// The size.
         bytes: u64,
     },
-    /// A journal that is too small.
+    /// The journal is smaller than the minimum.
     #[error(
         "the journal is {}, but the minimum is {}; set size = \"16MiB\" or more",
         size::texts(*.0, JOURNAL_BYTES_MIN).0, size::text(JOURNAL_BYTES_MIN)
     )]
     JournalTooSmall(u64),
-    /// Too little memory.
+    /// `memory` is below the minimum.
     #[error(
         "memory is {}, but the minimum is {}; set memory = \"64MiB\" or more",
         size::texts(*.0, MEMORY_BYTES_MIN).0, size::text(MEMORY_BYTES_MIN)
     )]
     MemoryTooSmall(u64),
-    /// A volume without a byte.
+    /// A volume has size 0.
     #[error("the volume's size is 0; set a size, for example size = \"8GiB\"")]
     VolumeEmpty,
-    /// A volume that is too large.
+    /// A size is above the maximum.
     #[error("{key} is {}, but the maximum is {}", size::texts(*bytes, VOLUME_BYTES_MAX).0, size::text(VOLUME_BYTES_MAX))]
     TooLarge {
         /// The key.
@@ -214,7 +214,7 @@ pub enum Refusal {
         /// The size.
         bytes: u64,
     },
-    /// A number outside its range.
+    /// `lease_ms` is out of range.
     #[error(
         "lease_ms = {found} is out of range; use {} to {} milliseconds",
         LEASE_MS_RANGE.start(), LEASE_MS_RANGE.end()
@@ -223,7 +223,7 @@ pub enum Refusal {
         /// The value.
         found: i128,
     },
-    /// A number outside its range.
+    /// `disk_timeout_ms` is out of range.
     #[error(
         "disk_timeout_ms = {found} is out of range; use {} to {} milliseconds",
         DISK_TIMEOUT_MS_RANGE.start(), DISK_TIMEOUT_MS_RANGE.end()
@@ -232,7 +232,7 @@ pub enum Refusal {
         /// The value.
         found: i128,
     },
-    /// A number outside its range.
+    /// `drop_after_ms` is out of range.
     #[error(
         "drop_after_ms = {found} is out of range; use {} to {} milliseconds, or 0 for never",
         DROP_AFTER_MS_RANGE.start(), DROP_AFTER_MS_RANGE.end()
@@ -241,32 +241,33 @@ pub enum Refusal {
         /// The value.
         found: i128,
     },
-    /// A number outside its range.
+    /// A duration in milliseconds is out of range.
     #[error("{key} = {found} is out of range; use {least} to {most} milliseconds")]
     OutOfRange {
         /// The key.
         key: &'static str,
         /// The value.
         found: i128,
-        /// The least.
+        /// The minimum.
         least: u32,
-        /// The most.
+        /// The maximum.
         most: u32,
     },
-    /// A handler where nobody's word would help, or where I/O does not wait for it.
+    /// A fence-peer handler is set, but the cluster is not exactly two data nodes with
+    /// `on_no_quorum = "suspend-io"`.
     #[error(
         "handler: needs exactly two data nodes, no witness and on_no_quorum = \"suspend-io\"; with more nodes a majority decides, so remove [fencing]"
     )]
     HandlerForTwo,
-    /// A command and a unit.
+    /// `[failover]` has both `command` and `unit`.
     #[error("unit: command is also set; keep only one of the two")]
     TwoServices,
-    /// A unit that is to be started early.
+    /// `[failover]` has `early = true` with a unit. Only a command can be started early.
     #[error(
         "unit: early = true needs a command, because a unit cannot be told when the node becomes Primary; replace unit with command, or remove early"
     )]
     EarlyUnit,
-    /// An address with a host name, or none at all.
+    /// A value is not of the form `IP:PORT`. Host names are not accepted.
     #[error(
         "{key} = {found:?} is not an address; use \"IP:PORT\", for example \"10.0.0.1:7789\" or \"[fd00::1]:7789\"; host names are not supported"
     )]
@@ -276,7 +277,7 @@ pub enum Refusal {
         /// The value.
         found: String,
     },
-    /// Port 0.
+    /// An address has port 0.
     #[error("{key} = {found:?} has port 0; set the port to listen on, for example 7789")]
     PortZero {
         /// The key.
@@ -284,20 +285,20 @@ pub enum Refusal {
         /// The value.
         found: String,
     },
-    /// 0.0.0.0 or [::].
+    /// A node's address is a wildcard: `0.0.0.0` or `[::]`.
     #[error(
         "address = {0:?} is a wildcard, which peers cannot connect to; use the node's own address, for example \"10.0.0.1:7789\""
     )]
     Unspecified(String),
-    /// One address used twice, or all addresses of a host beside one of them.
+    /// An address is used twice, or a wildcard address overlaps another address.
     #[error("the address {address} is already used by node {node:?}; use another address or port")]
     DuplicateAddress {
         /// The address.
         address: String,
-        /// Who has it.
+        /// The node that already uses the address.
         node: String,
     },
-    /// A path that a socket can not have.
+    /// A path is too long for a Unix socket.
     #[error(
         "{key} makes the socket path {path:?} {} bytes long, but the maximum is {SOCKET_PATH_BYTES_MAX}; use a shorter {key}", path.len()
     )]
@@ -307,7 +308,7 @@ pub enum Refusal {
         /// The path.
         path: String,
     },
-    /// A path that is empty, relative or has a NUL.
+    /// A path is empty, relative or contains a NUL.
     #[error("{key} = {found:?} is not an absolute path; start it with /")]
     BadPath {
         /// The key.
@@ -315,7 +316,7 @@ pub enum Refusal {
         /// The value.
         found: String,
     },
-    /// A `%` that is not `%n`.
+    /// A path has a `%` that is neither `%n` nor `%%`.
     #[error(
         "{key} = {found:?} has a % that is not %n; use %n for the node's name, or %% for a literal %"
     )]
@@ -325,19 +326,19 @@ pub enum Refusal {
         /// The value.
         found: String,
     },
-    /// Two things would write to one path.
+    /// Two files or sockets of a node have the same path.
     #[error("{what} and {other} would both use {path:?} on node {node:?}; give each its own path")]
     DuplicatePath {
-        /// What is declared here.
+        /// The file or socket that this line declares.
         what: String,
         /// The path.
         path: String,
-        /// The node where they meet.
+        /// The node on which the paths collide.
         node: String,
-        /// What uses it already.
+        /// The file or socket that already uses the path.
         other: String,
     },
-    /// A volume or journal that does not fit its device.
+    /// A volume or the journal is larger than its device.
     #[error(
         "{what} is {}, larger than {path} with {}; set size = \"{}\" or less, or use a larger device", size::texts(*bytes, *device_bytes).0, size::texts(*bytes, *device_bytes).1,
         size::format(device_bytes / 4096 * 4096)
@@ -345,14 +346,14 @@ pub enum Refusal {
     LargerThanDevice {
         /// The volume or the journal.
         what: String,
-        /// Its configured size.
+        /// The configured size.
         bytes: u64,
         /// The device.
         path: String,
         /// The device's size.
         device_bytes: u64,
     },
-    /// A certificate without its key, or the like.
+    /// `[tls]` sets some of `ca`, `cert` and `key`, but not all three.
     #[error(
         "[tls] needs ca, cert and key together, but {missing} is missing; set all three, or remove them and use the secret from `replctl certs new`"
     )]
@@ -360,7 +361,7 @@ pub enum Refusal {
         /// The key that is missing.
         missing: &'static str,
     },
-    /// Metrics for everybody.
+    /// The metrics address is neither a loopback address nor an absolute path.
     #[error(
         "listen {found:?} under [metrics] is not a loopback address or an absolute path; metrics have no access control, so set listen = \"127.0.0.1:9783\" or listen = \"/run/replicator/%n-metrics.sock\""
     )]
@@ -368,7 +369,7 @@ pub enum Refusal {
         /// The value.
         found: String,
     },
-    /// An address that only one host has.
+    /// The `[web]` address is specific to one host, although all hosts share the file.
     #[error(
         "listen = {found:?} under [web] is the address of one host, but this file is the same on every host. Use \"0.0.0.0:9784\" for all \
          addresses, or \"127.0.0.1:9784\" for local access only"
@@ -377,34 +378,34 @@ pub enum Refusal {
         /// The value.
         found: String,
     },
-    /// Something else than the hash of a password.
+    /// A value under `[web.passwords]` is not a password hash.
     #[error(
         "{name} under [web.passwords] is not a password hash. Replace the line with the output of: replctl web --hash-password {name}"
     )]
     NoHash {
-        /// Whose it is.
+        /// The user's name.
         name: String,
     },
-    /// Too many of something under `[web]`.
+    /// `[web]` has no passwords, or too many passwords or services.
     #[error("[web] has {count} {what}, but 1 to {most} are allowed")]
     WebCount {
-        /// What is counted.
+        /// `passwords` or `services`.
         what: &'static str,
-        /// How many there are.
+        /// The number in the file.
         count: usize,
-        /// How many there can be.
+        /// The maximum.
         most: usize,
     },
-    /// A unit that is to be started by commands.
+    /// A `[[web.service]]` has both a unit and commands.
     #[error(
         "a service with unit cannot have status, start or stop, because systemd controls it. Remove unit, or remove the commands"
     )]
     UnitAndCommands,
-    /// Certificates are given.
+    /// No longer returned: certificates are supported.
     #[deprecated(note = "certificates are read")]
     #[error("TLS is not supported; remove {0}")]
     Tls(&'static str),
-    /// A network address without TLS and without consent.
+    /// No longer returned: connections to an address that is not loopback are encrypted.
     #[deprecated(note = "such an address is encrypted")]
     #[error("{key} {address} is not loopback and there is no TLS")]
     NeedsInsecure {
@@ -415,7 +416,7 @@ pub enum Refusal {
     },
 }
 
-/// Says that a character is not the only one.
+/// Returns the end of the message for a file with `more` other affected lines.
 fn so_have(more: usize) -> String {
     match more {
         0 => String::new(),
@@ -424,7 +425,7 @@ fn so_have(more: usize) -> String {
     }
 }
 
-/// The sizes of whole blocks next to one that is none.
+/// Suggests the multiples of 4 KiB below and above an unaligned size.
 fn whole_blocks(bytes: u64) -> String {
     let below = bytes / 4096 * 4096;
     let above = size::format(below.saturating_add(4096));
@@ -434,7 +435,7 @@ fn whole_blocks(bytes: u64) -> String {
     }
 }
 
-/// Where to get a config that can not be read.
+/// Returns the advice for a config file that cannot be read.
 fn where_else(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::NotFound => {

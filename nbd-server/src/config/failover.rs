@@ -1,4 +1,5 @@
-//! `[failover]`: what runs where this resource is Primary, without a cluster manager. Off unless it is there.
+//! The optional `[failover]` table: the service that runs on the Primary when there is no cluster
+//! manager.
 
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -8,34 +9,36 @@ use super::Refusal;
 use super::keys;
 use super::table::{Result, Table};
 
-/// How long a new Primary waits before it starts the service where the config says nothing.
+/// The default of `start_delay_ms`.
 pub(super) const START_DELAY_MS_DEFAULT: u32 = 0;
-/// The times that can be configured for it, in milliseconds.
+/// The valid values of `start_delay_ms`.
 pub(super) const START_DELAY_MS_RANGE: RangeInclusive<u32> = 0..=600_000;
-/// How long a service may take to stop while the lease runs where the config says nothing.
+/// The default of `stop_timeout_ms`.
 pub(super) const STOP_TIMEOUT_MS_DEFAULT: u32 = 60_000;
-/// The times that can be configured for it, in milliseconds.
+/// The valid values of `stop_timeout_ms`.
 pub(super) const STOP_TIMEOUT_MS_RANGE: RangeInclusive<u32> = 100..=3_600_000;
 
-/// What runs where this resource is Primary.
+/// The settings of `[failover]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failover {
-    /// What that is.
+    /// The service that runs on the Primary.
     pub service: Service,
-    /// How long a new Primary waits before it starts it, which is how long it may take to stop after a lease is over.
+    /// The time that a new Primary waits before it starts the service. The service on the old
+    /// Primary has this long to stop after its lease has expired.
     pub start_delay: Duration,
-    /// How long it may take to stop while the lease runs.
+    /// The time limit for stopping the service while the lease is still valid.
     pub stop_timeout: Duration,
-    /// Whether it is started while the lease of a lost Primary runs out. It does not speak to the outside before it is told to.
+    /// Whether the service starts while the lost Primary's lease is still running. The service must
+    /// not contact other hosts until it is told that its node is Primary.
     pub early: bool,
 }
 
-/// What is started and stopped.
+/// The service that `replctl auto-failover` starts and stops.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Service {
-    /// A program that runs as long as it is wanted.
+    /// A program that runs in the foreground until it is stopped.
     Command(PathBuf),
-    /// A unit of systemd.
+    /// A systemd unit.
     Unit(String),
 }
 
@@ -86,7 +89,8 @@ pub(super) fn failover(root: &Table<'_>) -> Result<Option<Failover>> {
     }))
 }
 
-/// A name with a suffix, of the characters that such names have, and no option.
+/// Whether `name` is a valid systemd unit name with a suffix. A name that would look like a
+/// command-line option is rejected.
 pub(super) fn is_unit(name: &str) -> bool {
     let known = |b: u8| b.is_ascii_alphanumeric() || b":-_.\\@".contains(&b);
     name.bytes().all(known)

@@ -1,4 +1,4 @@
-//! `[fencing]` and `[watchdog]`: what makes sure of a node that is lost, and what a node does about itself. Off unless they are there.
+//! The optional `[fencing]` and `[watchdog]` tables: fencing a lost peer, and self-fencing.
 
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -8,30 +8,30 @@ use super::keys;
 use super::table::{Result, Table};
 use super::{Node, NodeRole, OnNoQuorum, Policy, Refusal};
 
-/// How long a handler may take where the config says nothing.
+/// The default of `timeout_ms` under `[fencing]`.
 pub(super) const HANDLER_TIMEOUT_MS_DEFAULT: u32 = 120_000;
-/// The times that can be configured for it, in milliseconds.
+/// The valid values of `timeout_ms` under `[fencing]`.
 pub(super) const HANDLER_TIMEOUT_MS_RANGE: RangeInclusive<u32> = 1000..=3_600_000;
-/// How long a watchdog is fed after a lease is over where the config says nothing.
+/// The default of `after_ms` under `[watchdog]`.
 pub(super) const WATCHDOG_AFTER_MS_DEFAULT: u32 = 5000;
-/// The times that can be configured for it, in milliseconds.
+/// The valid values of `after_ms` under `[watchdog]`.
 pub(super) const WATCHDOG_AFTER_MS_RANGE: RangeInclusive<u32> = 0..=3_600_000;
 
-/// Who makes sure that the other one of two nodes is off.
+/// The handler that powers off the lost peer in a cluster of two nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FencePeer {
-    /// The program.
+    /// The handler's path.
     pub handler: PathBuf,
-    /// How long it may take.
+    /// The handler is killed after this time.
     pub timeout: Duration,
 }
 
-/// A device that resets the host unless it is fed.
+/// A watchdog device, which resets the host unless `repld` feeds it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Watchdog {
-    /// The device.
+    /// The device's path.
     pub device: PathBuf,
-    /// How long a node has to be unwell before it is fed no more.
+    /// Feeding stops this long after a Primary's lease has expired or the data thread has stalled.
     pub after: Duration,
 }
 

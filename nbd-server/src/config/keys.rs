@@ -55,7 +55,7 @@ enum Unset {
 }
 
 impl Key {
-    /// The accepted values, in words.
+    /// Describes the accepted values.
     #[must_use]
     pub fn values(&self) -> String {
         match &self.values {
@@ -68,7 +68,7 @@ impl Key {
         }
     }
 
-    /// The default in words; `None` if the key is required.
+    /// Describes the default. Returns `None` if the key is required.
     #[must_use]
     pub fn default(&self) -> Option<String> {
         match self.unset {

@@ -1,7 +1,8 @@
-//! The config file: TOML in, a validated [`Config`] out, or one line that says what to write instead.
+//! Parses the TOML config file into a validated [`Config`]. Each error is one line that includes
+//! the remedy.
 //!
-//! The same file lies on every node. What has to be equal on all of them goes into
-//! [`Config::digest`], which peers compare when they meet.
+//! Every node has the same file. The settings that must be equal on all nodes go into
+//! [`Config::digest`], which peers compare when they connect.
 
 mod adjust;
 mod error;
@@ -41,101 +42,104 @@ use std::path::{Path, PathBuf};
 
 /// The file that the programs read unless `--config` names another.
 pub const DEFAULT_FILE: &str = "/etc/replicator/pbx.toml";
-/// The unit of every size.
+/// The block size. Every configured size is a multiple of it.
 pub const BLOCK_BYTES: u64 = 4096;
-/// The smallest journal.
+/// The minimum size of the journal.
 pub const JOURNAL_BYTES_MIN: u64 = 16 << 20;
-/// The least memory for the data path.
+/// The minimum of `memory`, the buffer memory of the data path.
 pub const MEMORY_BYTES_MIN: u64 = 64 << 20;
-/// The memory of the data path where the config gives none.
+/// The default of `memory`.
 pub const MEMORY_BYTES_DEFAULT: u64 = 256 << 20;
-/// The largest volume and journal.
+/// The maximum size of a volume or the journal.
 pub const VOLUME_BYTES_MAX: u64 = 1 << 50;
-/// The lease where the config gives none, in milliseconds.
+/// The default of `lease_ms`.
 pub const LEASE_MS_DEFAULT: u32 = 1000;
-/// The leases that can be configured, in milliseconds.
+/// The valid values of `lease_ms`.
 pub const LEASE_MS_RANGE: RangeInclusive<u32> = 200..=60_000;
-/// The disk timeouts that can be configured, in milliseconds; where the config gives none it is the lease.
+/// The valid values of `disk_timeout_ms`. Its default is `lease_ms`.
 pub const DISK_TIMEOUT_MS_RANGE: RangeInclusive<u32> = 200..=3_600_000;
-/// After how long a member is dropped where the config says nothing, in milliseconds.
+/// The default of `drop_after_ms`.
 pub const DROP_AFTER_MS_DEFAULT: u32 = 3000;
-/// The times after which a member can be dropped, in milliseconds.
+/// The valid values of `drop_after_ms`, apart from 0, which means never.
 pub const DROP_AFTER_MS_RANGE: RangeInclusive<u32> = 500..=3_600_000;
-/// The times after which a Primary without a majority can disconnect its clients, in milliseconds.
+/// The valid values of `disconnect_clients_after_ms`.
 pub const DISCONNECT_CLIENTS_AFTER_MS_RANGE: RangeInclusive<u32> = 0..=3_600_000;
-/// The longest name of a resource, node or volume.
+/// The maximum length of a resource, node or volume name.
 pub const NAME_BYTES_MAX: usize = 63;
-/// The most data nodes.
+/// The maximum number of data nodes.
 pub const DATA_NODES_MAX: usize = 5;
-/// The most witnesses.
+/// The maximum number of witnesses.
 pub const WITNESSES_MAX: usize = 3;
-/// The most volumes.
+/// The maximum number of volumes.
 pub const VOLUMES_MAX: usize = 16;
-/// The longest path of a Unix socket, without the NUL that ends it.
+/// The maximum length of a Unix socket's path, without the terminating NUL.
 pub const SOCKET_PATH_BYTES_MAX: usize = 107;
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// A config that passed every check.
+/// A validated config.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {
-    /// Where it was read from.
+    /// The file that the config was read from.
     pub file: PathBuf,
     /// The resource's name.
     pub resource: String,
-    /// The nodes, sorted by name: a node's position is its index everywhere. ([`Config::adjusted`] keeps positions.)
+    /// The nodes, sorted by name. A node's position here is its index everywhere. After a reload,
+    /// [`Config::adjusted`] preserves the indexes instead of the sort order.
     pub nodes: Vec<Node>,
-    /// The volumes, sorted by name: as a node is created with them. What it knows of them later is in its superblock.
+    /// The volumes in the file, sorted by name. A node is created with these; afterwards its
+    /// superblock is the authority on which volumes exist.
     pub volumes: Vec<Volume>,
-    /// The journal.
+    /// The `[journal]` table.
     pub journal: Journal,
-    /// What to do when.
+    /// The `[policy]` table: time-outs and the behaviour during faults.
     pub policy: Policy,
-    /// Verifications that begin by themselves.
+    /// The `[scrub]` table: periodic verification.
     pub scrub: Scrub,
-    /// Who makes sure that the other one of two nodes is off.
+    /// The `[fencing]` table: the handler that powers off a lost peer.
     pub fence_peer: Option<FencePeer>,
-    /// A device that resets the host unless it is fed.
+    /// The `[watchdog]` table: the device that resets the host.
     pub watchdog: Option<Watchdog>,
-    /// Who is told when a node's health changes.
+    /// The `[notify]` table: the program that runs when a node's health changes.
     pub notify: Option<Notify>,
-    /// What runs where this resource is Primary, without a cluster manager.
+    /// The `[failover]` table: the service that runs on the Primary without a cluster manager.
     pub failover: Option<Failover>,
-    /// A page from which all of it is seen and run.
+    /// The `[web]` table: the web page that shows and controls the cluster.
     pub web: Option<Web>,
-    /// Transport security.
+    /// The `[tls]` table.
     pub tls: Tls,
 }
 
 /// One node of the resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Node {
-    /// Its name.
+    /// The node's name.
     pub name: String,
     /// The resource's name.
     pub resource: String,
-    /// Where its peers reach it.
+    /// The replication address, to which peers connect.
     pub address: SocketAddr,
-    /// Journal, metadata, file-backed stores.
+    /// The directory for the metadata, and for a journal and stores that are files.
     pub data_dir: PathBuf,
-    /// The sockets.
+    /// The directory for the Unix sockets.
     pub run_dir: PathBuf,
-    /// NBD over TCP, besides the Unix socket.
+    /// The TCP address for NBD, in addition to the Unix socket.
     pub nbd_listen: Option<SocketAddr>,
-    /// What it is there for.
+    /// Whether the node is a data node or a witness.
     pub role: NodeRole,
-    /// Where its metrics are served; nowhere unless the config says so.
+    /// The node's metrics endpoint. `None` without a `[metrics]` table.
     pub metrics_listen: Option<MetricsListen>,
-    /// Where it serves the page of [`Config::web`].
+    /// The address on which the node serves the page of [`Config::web`].
     pub web_listen: Option<SocketAddr>,
-    /// The file has it no more.
+    /// Whether a reload removed the node from the file. The entry stays so that indexes do not
+    /// shift.
     pub(crate) gone: bool,
     pub(crate) journal_device: Option<PathBuf>,
-    /// One per volume, in the order of [`Config::volumes`], with `%n` replaced.
+    /// One path per volume, in the order of [`Config::volumes`], with `%n` replaced.
     pub(crate) stores: Vec<StorePath>,
 }
 
-/// Where metrics are served. They are not protected, so nothing but this host reaches them.
+/// A metrics endpoint. Metrics have no access control, so only local endpoints are allowed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MetricsListen {
     /// A loopback address.
@@ -144,72 +148,73 @@ pub enum MetricsListen {
     Unix(PathBuf),
 }
 
-/// Where a volume's bytes are on one node.
+/// The path of a volume's store on one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct StorePath {
     pub(crate) volume: String,
     pub(crate) path: PathBuf,
 }
 
-/// What a node is there for.
+/// The role that a node is created with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum NodeRole {
-    /// It holds data and votes.
+    /// The node stores data and votes.
     Data,
-    /// It votes only.
+    /// The node votes but stores no data.
     Witness,
 }
 
 /// One volume of the resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Volume {
-    /// Its name, which is also its export's.
+    /// The volume's name, which is also its NBD export name.
     pub name: String,
-    /// Its size, a multiple of 4 KiB.
+    /// The volume's size, a multiple of 4 KiB.
     pub size_bytes: u64,
-    /// The configured store as it is written, `%n` and all.
+    /// The `store` setting, with `%n` not yet replaced.
     pub store: Option<String>,
-    /// Whether clients can only read it.
+    /// Whether writes from clients are refused.
     pub read_only: bool,
-    /// The line of its size, for refusals that come later.
+    /// The line of the `size` key, for errors found after parsing.
     pub size_line: usize,
 }
 
-/// The journal's part of the config.
+/// The settings of `[journal]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Journal {
-    /// Its size, a multiple of 4 KiB.
+    /// The journal's size, a multiple of 4 KiB.
     pub size_bytes: u64,
-    /// The configured device as it is written, `%n` and all.
+    /// The `device` setting, with `%n` not yet replaced.
     pub device: Option<String>,
-    /// The line of its size, for refusals that come later.
+    /// The line of the `size` key, for errors found after parsing.
     pub size_line: usize,
 }
 
-/// The policies.
+/// The settings of `[policy]`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Policy {
-    /// What a Primary does that lost its majority.
+    /// The behaviour of a Primary that has lost its majority.
     pub on_no_quorum: OnNoQuorum,
-    /// When a write is acknowledged.
+    /// The condition for acknowledging a write.
     pub ack: Ack,
-    /// How long a Primary may serve after a majority answered it.
+    /// How long a Primary may serve after it last heard from a majority.
     pub lease_ms: u32,
-    /// After how long a disk that does not answer counts as failed, and for how long a Primary's clients wait for one before
-    /// it leaves the service to another node.
+    /// How long a disk may leave a request unanswered before it counts as failed. This also limits
+    /// how long a Primary's clients wait for the disk before the Primary stops serving.
     pub disk_timeout_ms: u32,
-    /// After how long a member that does not get on is dropped where the others could go on without it, in milliseconds; 0 if
-    /// never.
+    /// How long a member may make no progress before it is dropped, provided that the others can
+    /// continue without it. 0 never drops a member.
     pub drop_after_ms: u32,
-    /// For how long a Primary keeps its clients after its lease is over, in milliseconds; 0 for ever.
+    /// How long a Primary keeps its client connections after its lease has expired. 0 keeps them
+    /// indefinitely.
     pub disconnect_clients_after_ms: u32,
-    /// What a node does that has no room to stage a resync.
+    /// The behaviour of a node that has no space to stage a resync.
     pub resync_without_room: WithoutRoom,
-    /// The memory of the data path.
+    /// The buffer memory of the data path.
     pub memory_bytes: u64,
 }
 
-/// What a Primary does that lost its majority.
+/// The behaviour of a Primary that has lost its majority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum OnNoQuorum {
     /// I/O waits.
@@ -218,31 +223,33 @@ pub enum OnNoQuorum {
     IoError,
 }
 
-/// What a node does that has no room to stage a resync.
+/// The behaviour of a node that has no space to stage a resync.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum WithoutRoom {
-    /// It waits for room, as it is.
+    /// The node keeps its older, consistent data and waits for space.
     Wait,
-    /// It takes it straight to the stores, and is Inconsistent until it is whole.
+    /// The resync writes directly to the stores. The node is Inconsistent until the resync
+    /// finishes.
     InPlace,
 }
 
-/// When a write is acknowledged.
+/// The condition for acknowledging a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Ack {
-    /// When a majority of the members has it durably.
+    /// The write is durable on a majority of the members.
     Majority,
-    /// When every connected member has it besides.
+    /// The write is durable on a majority and on every connected member that is keeping up.
     All,
 }
 
 impl Config {
-    /// Reads and checks a config file.
+    /// Reads and validates a config file.
     pub fn load(file: &Path) -> Result<Self, ConfigError> {
         Self::from_bytes(file, &Self::read(file)?)
     }
 
-    /// The text in the bytes of a config file, however an editor saved it. `None` if it is no text.
+    /// Decodes a config file that was saved as UTF-8 or UTF-16, with any line ends. Returns `None`
+    /// for a binary file.
     #[must_use]
     pub fn text(bytes: &[u8]) -> Option<String> {
         text::decode(bytes)
@@ -266,7 +273,7 @@ impl Config {
         Ok(bytes)
     }
 
-    /// Checks the bytes of a config file, however an editor saved it; `file` is what errors name.
+    /// Decodes and validates the bytes of a config file. Errors name `file`.
     pub fn from_bytes(file: &Path, bytes: &[u8]) -> Result<Self, ConfigError> {
         let text = text::decode(bytes).ok_or_else(|| ConfigError::Refused {
             file: file.to_owned(),
@@ -276,7 +283,7 @@ impl Config {
         Self::parse(file, &text)
     }
 
-    /// Checks the text of a config; `file` is what its errors name.
+    /// Parses and validates the text of a config. Errors name `file`.
     pub fn parse(file: &Path, text: &str) -> Result<Self, ConfigError> {
         parse::parse(file, text).map_err(|refused| ConfigError::Refused {
             file: file.to_owned(),
@@ -285,7 +292,7 @@ impl Config {
         })
     }
 
-    /// The node of that name, with its index.
+    /// Returns the node with this name, and its index.
     pub fn node(&self, name: &str) -> Result<(usize, &Node), ConfigError> {
         self.nodes
             .iter()
@@ -301,7 +308,8 @@ impl Config {
             })
     }
 
-    /// Whether clients can only read a volume; not if the file does not have it.
+    /// Whether the volume is configured as read-only. Returns `false` for a volume that is not in
+    /// the file.
     pub fn is_read_only(&self, volume: &str) -> bool {
         let mut volumes = self.volumes.iter();
         volumes.any(|v| v.name == volume && v.read_only)
@@ -368,9 +376,12 @@ impl Config {
         })
     }
 
-    /// A number over what must be equal on all nodes: resource, nodes with role and address. The order in the file and the
-    /// paths do not count. Volumes can change while nodes are away: what counts is what nodes know of them, not the file. It
-    /// finds mistakes, not attacks.
+    /// Returns a hash of the settings that must be equal on all nodes: the resource name, and each
+    /// node's name, role and address.
+    ///
+    /// Paths and the order in the file are not included. Volumes are not included either, because
+    /// they can change while a node is offline, and the replicated state decides which exist. The
+    /// hash detects mistakes; it is no defence against an attacker.
     pub fn digest(&self) -> [u8; 16] {
         let mut hash = Fnv128::new();
         hash.text("config-2");
@@ -389,7 +400,8 @@ impl Config {
         hash.state.to_le_bytes()
     }
 
-    /// The nodes, for a peer whose config has others.
+    /// Returns the node list that is sent to peers, so that a peer with a different config can
+    /// translate node numbers.
     pub fn node_list(&self) -> NodeList {
         let nodes = self.nodes.iter().map(|node| {
             let name = if node.gone { "" } else { node.name.as_str() };
@@ -398,7 +410,7 @@ impl Config {
         NodeList::new(nodes)
     }
 
-    /// The URI under which a volume is reached on a node's Unix socket.
+    /// Returns the NBD URI of a volume on the node's Unix socket.
     pub fn nbd_uri(&self, node: &Node, volume: &Volume) -> String {
         format!(
             "nbd+unix:///{}?socket={}",
@@ -409,7 +421,7 @@ impl Config {
 }
 
 impl Volume {
-    /// A volume that need not be in the file.
+    /// Creates a volume with default settings, whether or not the file lists it.
     pub fn named(name: &str, size_bytes: u64) -> Self {
         Self {
             name: name.to_owned(),
@@ -422,17 +434,19 @@ impl Volume {
 }
 
 impl Node {
-    /// The socket that `replctl` talks to.
+    /// Returns the path of the admin socket, to which `replctl` connects.
     pub fn admin_socket(&self) -> PathBuf {
         self.run_dir.join("admin.sock")
     }
 
-    /// A link to the `run_dir` that `repld` was started with: one that is new in the config counts from the next start on.
+    /// Returns the path of a link to the `run_dir` that `repld` was started with. A changed
+    /// `run_dir` applies only after a restart, so it can differ from the config.
     pub fn run_link(&self) -> PathBuf {
         self.data_dir.join("run_dir")
     }
 
-    /// Where other nodes, and people, find its page. `None` if it serves none, or serves it for its own host alone.
+    /// Returns the address at which other nodes and browsers reach this node's page. Returns `None`
+    /// if there is no page, or if the other nodes cannot reach it because it listens on loopback.
     pub fn web_address(&self) -> Option<SocketAddr> {
         let listen = self.web_listen?;
         let host = self.address.ip();
@@ -445,55 +459,55 @@ impl Node {
         is_reached.then(|| SocketAddr::new(ip, listen.port()))
     }
 
-    /// Whether its page is for others than its own host, and so encrypted.
+    /// Whether the page uses HTTPS, which it does on any address except loopback.
     pub fn web_is_encrypted(&self) -> bool {
         self.web_listen
             .is_some_and(|listen| !listen.ip().to_canonical().is_loopback())
     }
 
-    /// When verifications ended, and what the last one came to.
+    /// Returns the path of the file that records when verifications ended, and the last result.
     pub fn verify_file(&self) -> PathBuf {
         self.data_dir.join("verify.json")
     }
 
-    /// What happened to the node ([`crate::history`]).
+    /// Returns the path of the node's event history ([`crate::history`]).
     pub fn events_file(&self) -> PathBuf {
         self.data_dir.join("events")
     }
 
-    /// The socket that NBD clients talk to.
+    /// Returns the path of the Unix socket for NBD clients.
     pub fn nbd_socket(&self) -> PathBuf {
         self.run_dir.join("nbd.sock")
     }
 
-    /// The file with the superblock.
+    /// Returns the path of the metadata file, which holds the superblock.
     pub fn meta_path(&self) -> PathBuf {
         self.data_dir.join("meta")
     }
 
-    /// The file with the checksums of the stores' blocks.
+    /// Returns the path of the file with the checksums of the stores' blocks.
     pub fn sums_path(&self) -> PathBuf {
         self.data_dir.join("sums")
     }
 
-    /// The file with what a resync has brought until it is whole.
+    /// Returns the path of the stage, which holds the data of a resync until it is complete.
     pub fn stage_path(&self) -> PathBuf {
         self.data_dir.join("stage")
     }
 
-    /// The file that is locked while somebody uses the directory.
+    /// Returns the path of the file that is locked while a process uses `data_dir`.
     pub fn lock_path(&self) -> PathBuf {
         self.data_dir.join("lock")
     }
 
-    /// The journal's file or device.
+    /// Returns the path of the journal's file or device.
     pub fn journal_path(&self) -> PathBuf {
         self.journal_device
             .clone()
             .unwrap_or_else(|| self.data_dir.join("journal"))
     }
 
-    /// The file or device with a volume's bytes.
+    /// Returns the path of the file or device that stores a volume.
     pub fn store_path(&self, volume: &Volume) -> PathBuf {
         self.stores
             .iter()
@@ -505,7 +519,7 @@ impl Node {
     }
 }
 
-/// Escapes what may not stand in a query of a URI.
+/// Percent-encodes a path for the query of a URI.
 fn uri_escape(path: &Path) -> String {
     use std::os::unix::ffi::OsStrExt;
     let mut out = String::new();
@@ -520,7 +534,7 @@ fn uri_escape(path: &Path) -> String {
     out
 }
 
-/// FNV-1a with 128 bits, each text with its length before it.
+/// A 128-bit FNV-1a hash. Each string is hashed with its length as a prefix.
 struct Fnv128 {
     state: u128,
 }

@@ -1,4 +1,4 @@
-//! `[notify]`: what is called when a node is no longer as it was. Off unless it is there.
+//! The optional `[notify]` table: a program that runs when a node's health changes.
 
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -7,23 +7,24 @@ use std::time::Duration;
 use super::keys;
 use super::table::{Result, Table};
 
-/// How long a change has to last where the config says nothing: restarts and failovers that go well are over by then.
+/// The default of `after_ms`. A successful restart or failover is over by then, so it is not
+/// reported.
 pub(super) const AFTER_MS_DEFAULT: u32 = 10_000;
-/// The times that can be configured for it, in milliseconds.
+/// The valid values of `after_ms`.
 pub(super) const AFTER_MS_RANGE: RangeInclusive<u32> = 0..=3_600_000;
-/// How long the command may take where the config says nothing.
+/// The default of `timeout_ms`.
 pub(super) const TIMEOUT_MS_DEFAULT: u32 = 30_000;
-/// The times that can be configured for it, in milliseconds.
+/// The valid values of `timeout_ms`.
 pub(super) const TIMEOUT_MS_RANGE: RangeInclusive<u32> = 1000..=3_600_000;
 
-/// What is called when a node's health has changed.
+/// The settings of `[notify]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Notify {
-    /// The program.
+    /// The program's path.
     pub command: PathBuf,
-    /// How long a change has to last.
+    /// A change is reported only if it lasts this long.
     pub after: Duration,
-    /// How long the program may take.
+    /// The program is killed after this time.
     pub timeout: Duration,
 }
 

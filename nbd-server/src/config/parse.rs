@@ -1,5 +1,4 @@
-//! From TOML with spans to a [`Config`]: every value is looked at where it stands, so that every
-//! refusal names its line.
+//! Builds a [`Config`] from TOML. Values keep their spans, so every error names its line.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -34,7 +33,7 @@ pub(super) fn parse(file: &Path, text: &str) -> Result<Config> {
     config(file, text).map_err(|refused| explain(text, refused))
 }
 
-/// Names what is likely to be the reason where TOML, or a name, only says what it can not be.
+/// Adds the likely cause to an error if its line has a Markdown fence or a non-ASCII character.
 fn explain(text: &str, Refused { line, refusal }: Refused) -> Refused {
     let is_syntax = matches!(*refusal, Refusal::Syntax(_));
     let written = text.lines().nth(line - 1).unwrap_or_default().trim_start();
@@ -237,7 +236,7 @@ fn policy(root: &Table<'_>) -> Result<Policy> {
             _ => return table.refuse(&lease.span, Refusal::LeaseOutOfRange { found: lease.value }),
         }
     }
-    // Clients are not to wait longer for a disk than they would for a host that died.
+    // By default, clients wait no longer for a hung disk than for a host that died.
     policy.disk_timeout_ms = policy.lease_ms;
     if let Some(timeout) = table.opt_integer("disk_timeout_ms", "disk_timeout_ms = 1000")? {
         let found = timeout.value;
@@ -269,7 +268,7 @@ fn policy(root: &Table<'_>) -> Result<Policy> {
     Ok(policy)
 }
 
-/// Works out where each node serves its metrics.
+/// Parses `[metrics]` and sets each node's endpoint.
 fn metrics(root: &Table<'_>, nodes: &mut [Node]) -> Result<()> {
     let Some(table) = root.section("metrics", "a table [metrics]")? else {
         return Ok(());
@@ -321,7 +320,8 @@ fn metrics_address(
     }
 }
 
-/// Whether one host can not listen on both: one may stand for all its addresses, `[::]` also for those of IPv4.
+/// Whether one host cannot bind both addresses. A wildcard overlaps every address of its family,
+/// and `[::]` also overlaps IPv4 addresses.
 pub(super) fn collide(a: SocketAddr, b: SocketAddr) -> bool {
     let all = |a: SocketAddr, b: SocketAddr| {
         a.ip().is_unspecified() && (a.is_ipv6() || b.ip().to_canonical().is_ipv4())
@@ -330,7 +330,7 @@ pub(super) fn collide(a: SocketAddr, b: SocketAddr) -> bool {
     a.port() == b.port() && (same || all(a, b) || all(b, a))
 }
 
-/// Nothing else of the node may be at the path of the metrics.
+/// Fails if another file or socket of the node has the path of the metrics socket.
 fn metrics_path_is_free(
     table: &Table<'_>,
     listen: &Located<&str>,
@@ -390,7 +390,7 @@ fn nodes(
     Ok(nodes)
 }
 
-/// One node.
+/// Parses one `[[node]]` table. `before` are the nodes that precede it in the file.
 fn node(
     table: &Table<'_>,
     before: &[Node],
@@ -414,7 +414,7 @@ fn node(
     }
     let nbd_listen = table.opt_address("nbd_listen")?;
     for Located { value, span } in [Some(&address), nbd_listen.as_ref()].into_iter().flatten() {
-        // 0.0.0.0:PORT is every host's own.
+        // Several hosts can bind the same wildcard address, so it is no duplicate.
         let own = value.ip().is_unspecified();
         if let Some(node) = (!own)
             .then(|| addresses.insert(*value, name.clone()))
@@ -456,7 +456,7 @@ fn node(
 
     let mut node = Node {
         name,
-        // Known to the caller.
+        // The caller fills this in.
         resource: String::new(),
         address: address.value,
         data_dir,
@@ -480,7 +480,7 @@ fn node(
     Ok(node)
 }
 
-/// Works out where journal and stores are on a node; no two things may share a path.
+/// Resolves the paths of a node's journal and stores. Fails if two files share a path.
 fn stores(
     table: &Table<'_>,
     node: &mut Node,

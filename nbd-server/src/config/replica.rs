@@ -1,4 +1,4 @@
-//! What the core needs to know of the config.
+//! Converts the config into the settings of the core.
 
 use replicator::meta::config::Name;
 use replicator::types::NodeId;
@@ -8,10 +8,10 @@ use super::{Ack, Config, NodeRole, OnNoQuorum, WithoutRoom};
 use crate::reactor::REQUESTS_MAX;
 
 impl Config {
-    /// The core's part of it, for the node at place `me` of the nodes.
+    /// Returns the core's config for the node at index `me`.
     ///
     /// # Errors
-    /// A name that is too long, or more nodes than there can be.
+    /// Fails if a name is too long or there are too many nodes.
     pub fn replica(&self, me: usize) -> Result<ReplicaConfig, String> {
         let core_name =
             |text: &str| Name::from(text).map_err(|_| format!("the name {text:?} is too long"));

@@ -1,4 +1,4 @@
-//! `[scrub]`: when all copies are read and compared by themselves, and how fast.
+//! The `[scrub]` table: how often and how fast all copies are verified automatically.
 
 use std::time::Duration;
 
@@ -6,17 +6,18 @@ use super::Refusal;
 use super::keys;
 use super::table::{Result, Table};
 
-/// How often where the config says nothing.
+/// The default of `every`.
 const EVERY_DEFAULT: Duration = Duration::from_secs(7 * 86_400);
-/// How fast where the config says nothing, in bytes per second.
+/// The default of `rate`, in bytes per second.
 pub(super) const RATE_DEFAULT: u64 = 20 << 20;
 
-/// Verifications that begin by themselves.
+/// The settings of periodic verification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Scrub {
-    /// How long after the last one; `None` for never.
+    /// The time from the end of one verification to the start of the next. `None` turns periodic
+    /// verification off.
     pub every: Option<Duration>,
-    /// How fast at most; 0 for as fast as clients leave room for.
+    /// The maximum read rate. 0 reads as fast as the client load allows.
     pub bytes_per_second: u64,
 }
 
@@ -56,7 +57,8 @@ pub(super) fn scrub(root: &Table<'_>) -> Result<Scrub> {
     Ok(scrub)
 }
 
-/// A whole number of days, hours, minutes or seconds; not 0, and at most ten years.
+/// Parses a whole number of days, hours, minutes or seconds, such as `7d`. Returns `None` for zero
+/// or more than ten years.
 fn time(text: &str) -> Option<Duration> {
     let unit = match text.chars().last()? {
         'd' => 86_400,

@@ -1,36 +1,37 @@
-//! Sizes as people write them: `4096`, `"16MiB"`, `"1T"`; and as they read them.
+//! Parses sizes such as `4096`, `"16MiB"` and `"1T"`, and formats sizes for display.
 
 const UNITS: [(&str, u32); 4] = [("KiB", 10), ("MiB", 20), ("GiB", 30), ("TiB", 40)];
 
-/// Why a text is no size.
+/// An error in parsing a size.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SizeError {
-    /// Neither bytes nor a unit.
+    /// The text is not a number with an optional known unit.
     #[error("{0:?} is not a size; use a number with KiB, MiB, GiB or TiB, for example \"8GiB\"")]
     Unknown(String),
-    /// A unit that is decimal for some and binary for others.
+    /// The unit is ambiguous, such as `GB`: some programs read it as decimal, others as binary.
     #[error(
         "{found:?} is ambiguous (powers of 1000 or of 1024); use {instead:?} for powers of 1024"
     )]
     DecimalUnit {
-        /// The text.
+        /// The text that was given.
         found: String,
-        /// The same with a unit that is known.
+        /// The same number with the binary unit.
         instead: String,
     },
-    /// More than 64 bits.
+    /// The size does not fit in 64 bits.
     #[error("{0:?} is too large; use less than 16384 TiB")]
     TooLarge(String),
-    /// Less than nothing.
+    /// The size is negative.
     #[error("{0} is negative; use a number of bytes, or a size such as \"8GiB\"")]
     Negative(i128),
 }
 
-/// The bytes of a size such as `8GiB`, `8G`, `1.5 TiB` or `4096`. Units are binary: K, M, G and T are the same as KiB, MiB, GiB and TiB.
+/// Parses a size such as `8GiB`, `8G`, `1.5 TiB` or `4096` into bytes. Units are binary: K, M, G
+/// and T mean KiB, MiB, GiB and TiB.
 ///
 /// # Errors
-/// [`SizeError::DecimalUnit`] for GB and the like, which other programs take for one or the other.
+/// Returns [`SizeError::DecimalUnit`] for ambiguous units such as GB.
 pub fn parse(text: &str) -> Result<u64, SizeError> {
     let unknown = || SizeError::Unknown(text.to_owned());
     let trimmed = text.trim();
@@ -71,7 +72,7 @@ pub fn parse(text: &str) -> Result<u64, SizeError> {
     }
     let too_large = || SizeError::TooLarge(text.to_owned());
     let whole: u64 = whole.parse().map_err(|_| too_large())?;
-    // A fraction of a byte is none, and nobody needs more places than 9.
+    // The result must be a whole number of bytes, with at most 9 decimal places in the text.
     let places = u32::try_from(fraction.len()).unwrap_or(u32::MAX);
     let parts: u64 = fraction.parse().map_err(|_| unknown())?;
     let parts = u128::from(parts) << shift;
@@ -84,7 +85,8 @@ pub fn parse(text: &str) -> Result<u64, SizeError> {
     whole.checked_add(parts).ok_or_else(too_large)
 }
 
-/// A size in the largest unit that leaves a whole number, as a config takes it: for what is to be typed. [`text`] is for people.
+/// Formats a size exactly, in the largest unit that divides it, so that a config or a command
+/// accepts it. Use [`text`] for display.
 pub fn format(bytes: u64) -> String {
     for (name, shift) in UNITS.iter().rev() {
         let unit = 1u64 << shift;
@@ -95,7 +97,7 @@ pub fn format(bytes: u64) -> String {
     bytes.to_string()
 }
 
-/// A size as people read it: `256 MiB`, rounded to one decimal at most.
+/// Formats a size for display, such as `256 MiB`, rounded to at most one decimal.
 pub fn text(bytes: u64) -> String {
     let tenths = |shift: u32| (u128::from(bytes) * 10 + ((1 << shift) >> 1)) >> shift;
     let (mut name, mut shift) = ("B", 0);
@@ -111,7 +113,8 @@ pub fn text(bytes: u64) -> String {
     }
 }
 
-/// Two sizes that differ, so that it is seen: in bytes where [`text`] has one word for both.
+/// Formats two different sizes for display. Uses bytes if [`text`] would round both to the same
+/// string.
 pub fn texts(one: u64, other: u64) -> (String, String) {
     match (text(one), text(other)) {
         (a, b) if a == b => (format!("{one} bytes"), format!("{other} bytes")),

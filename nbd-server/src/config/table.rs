@@ -1,4 +1,4 @@
-//! A TOML table whose every complaint names its line.
+//! Typed access to a TOML table, with a line number in every error.
 
 use std::net::SocketAddr;
 use std::ops::{Range, RangeInclusive};
@@ -11,7 +11,7 @@ use toml::de::{DeTable, DeValue};
 use super::keys::Section;
 use super::{BLOCK_BYTES, NAME_BYTES_MAX, Refusal, VOLUME_BYTES_MAX, size};
 
-/// A refusal and the line that it is about.
+/// A config error and its line.
 pub(super) struct Refused {
     pub(super) line: usize,
     pub(super) refusal: Box<Refusal>,
@@ -19,13 +19,13 @@ pub(super) struct Refused {
 
 pub(super) type Result<T> = std::result::Result<T, Refused>;
 
-/// A value and where it stands.
+/// A value and its byte range in the file.
 pub(super) struct Located<T> {
     pub(super) value: T,
     pub(super) span: Range<usize>,
 }
 
-/// A table with what its refusals need.
+/// A TOML table, with the file's text and the table's name for error messages.
 pub(super) struct Table<'t> {
     pub(super) text: &'t str,
     pub(super) place: &'static str,
@@ -48,7 +48,7 @@ impl<'t> Table<'t> {
     /// Refuses every key that `section` does not have.
     pub(super) fn only(&self, section: &Section) -> Result<()> {
         let known = section.names();
-        // The first in the file is the one to name; the map is sorted by name.
+        // The map is sorted by name, but the error should name the first unknown key in the file.
         let unknown = self
             .table
             .keys()
@@ -235,7 +235,8 @@ impl<'t> Table<'t> {
         }
     }
 
-    /// A section, if it is there: `example` is "a table [key]", and its place is called "[key]".
+    /// Returns the nested table `key`, if present. `example` must have the form "a table \[key\]";
+    /// its last word names the table in errors.
     pub(super) fn section(
         &self,
         key: &'static str,
@@ -255,7 +256,7 @@ impl<'t> Table<'t> {
         }
     }
 
-    /// The tables under `[[key]]`; at least one.
+    /// Returns the `[[key]]` tables. Fails if there is none.
     pub(super) fn tables(&self, key: &'static str, place: &'static str) -> Result<Vec<Table<'t>>> {
         let end = self.text.len()..self.text.len();
         let Some(value) = self.get(key) else {
@@ -298,7 +299,7 @@ impl<'t> Table<'t> {
         }
     }
 
-    /// A number of milliseconds.
+    /// Reads a duration in milliseconds within `range`. Returns `default` if the key is absent.
     pub(super) fn milliseconds(
         &self,
         key: &'static str,
@@ -328,7 +329,7 @@ impl<'t> Table<'t> {
         Ok(Duration::from_millis(ms.into()))
     }
 
-    /// A path that is the same on every node.
+    /// Validates an absolute path that is the same on every node.
     pub(super) fn path(&self, key: &'static str, located: &Located<&str>) -> Result<PathBuf> {
         if located.value.starts_with('/') && !located.value.contains('\0') {
             return Ok(PathBuf::from(located.value));
@@ -337,7 +338,7 @@ impl<'t> Table<'t> {
         self.refuse(&located.span, Refusal::BadPath { key, found })
     }
 
-    /// A path that differs from node to node, as it is written.
+    /// Validates a path that may contain `%n`, and returns it unexpanded.
     pub(super) fn opt_expandable(
         &self,
         key: &'static str,
@@ -346,12 +347,12 @@ impl<'t> Table<'t> {
         let Some(text) = self.opt_text(key, example)? else {
             return Ok(None);
         };
-        // Whether it is a path does not depend on the node.
+        // Validity does not depend on the node's name, so any name will do.
         self.expand(key, &text, "node")?;
         Ok(Some(text.value.to_owned()))
     }
 
-    /// A path with `%n` replaced by the node's name.
+    /// Replaces `%n` with the node's name, and checks that the result is an absolute path.
     pub(super) fn expand(
         &self,
         key: &'static str,
@@ -369,7 +370,7 @@ impl<'t> Table<'t> {
     }
 }
 
-/// A text with `%n` replaced by a node's name, and `%%` by a `%`; `None` if there is another `%`.
+/// Replaces `%n` with the node's name and `%%` with `%`. Returns `None` for any other use of `%`.
 pub(super) fn expanded(text: &str, node: &str) -> Option<String> {
     let mut out = String::new();
     let mut chars = text.chars();
@@ -386,25 +387,26 @@ pub(super) fn expanded(text: &str, node: &str) -> Option<String> {
     Some(out)
 }
 
-/// Whether nodes, volumes and people can be called so.
+/// Whether `name` is valid for a resource, node, volume, service or user.
 pub fn is_name(name: &str) -> bool {
     let first_ok = name.starts_with(|c: char| c.is_ascii_alphanumeric());
     let known = |b: u8| b.is_ascii_alphanumeric() || b"._-".contains(&b);
     first_ok && name.bytes().all(known) && name.len() <= NAME_BYTES_MAX
 }
 
-/// The line of a byte, counted from 1.
+/// Returns the line of a byte offset, counted from 1.
 pub(super) fn line_of(text: &str, at: usize) -> usize {
     let end = at.min(text.len());
     let lines = 1 + text.as_bytes()[..end]
         .iter()
         .filter(|&&byte| byte == b'\n')
         .count();
-    // Past the last newline there is no line to name.
+    // An offset after the final newline is reported on the last line.
     lines.min(text.lines().count().max(1))
 }
 
-/// How many letters have to be changed, added, removed or swapped to make `b` of `a`.
+/// Returns the edit distance: the number of characters to replace, insert, delete or swap to turn
+/// `a` into `b`.
 fn distance(a: &str, b: &str) -> usize {
     let a: Vec<char> = a.chars().take(64).collect();
     let b: Vec<char> = b.chars().collect();

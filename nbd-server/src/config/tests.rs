@@ -1,4 +1,4 @@
-//! Good configs, and a table of bad ones with what they are told.
+//! Valid configs, and tables of invalid configs with their expected messages.
 
 mod services;
 mod text;
@@ -196,7 +196,7 @@ fn the_digest_is_about_what_must_be_equal() {
     let base = digest(SMALL);
     for same in [
         SMALL.replace("16MiB", "32MiB"),
-        // What volumes there are is said by the logs.
+        // The log, not the file, decides which volumes exist.
         SMALL.replace("\"db\"", "\"dc\""),
         SMALL.replace("64MiB", "65MiB"),
         SMALL.replace("/d/%n", "/elsewhere"),
@@ -211,7 +211,7 @@ fn the_digest_is_about_what_must_be_equal() {
     ] {
         assert_ne!(digest(&other), base);
     }
-    // It is compared between builds, so it may not change by accident.
+    // Different builds compare the digest, so it must not change by accident.
     assert_eq!(
         format!("{:032x}", u128::from_le_bytes(base)),
         "9630471e49b4c9ef8b0606d53d800381"
@@ -270,7 +270,7 @@ fn sizes_are_read_and_written() {
     ] {
         assert!(size::parse(text).is_err(), "{text}");
     }
-    // For some programs that is 2000000000 bytes.
+    // Some programs read 2GB as 2000000000 bytes.
     let error = size::parse("2GB").unwrap_err().to_string();
     assert!(
         error.contains("\"2GB\"") && error.contains("use \"2GiB\""),
@@ -302,7 +302,7 @@ fn people_read_sizes_in_the_largest_unit() {
     );
 }
 
-/// What is replaced in `SMALL`, by what, and what the refusal has to contain; it starts with the line.
+/// Each case has a text in `SMALL`, its replacement, and the fragments that the error must contain.
 const BAD: &[(&str, &str, &[&str])] = &[
     (
         "resource",
@@ -549,7 +549,8 @@ const BAD: &[(&str, &str, &[&str])] = &[
     ),
 ];
 
-/// What is added to `SMALL`, from line 17 on.
+/// Each case has a text that is appended to `SMALL` at line 17, and the fragments that the error
+/// must contain.
 const BAD_TAIL: &[(&str, &[&str])] = &[
     (
         "[policy]\nack = \"some\"",

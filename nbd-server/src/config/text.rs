@@ -1,21 +1,24 @@
-//! The text of a config file, however an editor saved it, and the characters in it that came with a copy from a web page, a chat or a
-//! word processor: they look like others, or like nothing at all.
+//! Decodes a config file, and finds invisible or look-alike characters that were pasted from a web
+//! page, a chat or a word processor.
 //!
-//! In comments every character is fine. Elsewhere one that nobody sees is refused also where TOML would take it, in a path for example:
-//! who means it writes it as `\u00A0`. One that can be seen is named where its line is refused.
+//! Comments may contain any character. Elsewhere an invisible character is refused even if TOML
+//! accepts it, for example in a path; it can be written as an escape such as `\u00A0`. A visible
+//! non-ASCII character is only reported if its line has an error.
 
 use std::fmt;
 
 use toml_parser::Source;
 use toml_parser::lexer::TokenKind;
 
-/// The bytes of a file as text; `None` if they are none. What is no character in it becomes U+FFFD, which is refused outside of comments.
+/// Decodes a UTF-8 or UTF-16 file. Returns `None` for a binary file. Invalid sequences become
+/// U+FFFD, which is refused outside of comments.
 pub(crate) fn decode(bytes: &[u8]) -> Option<String> {
     let units = |of: fn([u8; 2]) -> u16| {
         let units: Vec<u16> = bytes.chunks_exact(2).map(|b| of([b[0], b[1]])).collect();
         String::from_utf16_lossy(&units)
     };
-    // Without a mark at its beginning UTF-16 is known by the zeroes of its first character, which is ASCII in every config.
+    // Every config starts with an ASCII character, so its zero byte identifies UTF-16 without a
+    // byte-order mark.
     let text = match bytes {
         [0xff, 0xfe, ..] | [1..=0xff, 0, ..] => units(u16::from_le_bytes),
         [0xfe, 0xff, ..] | [0, 1..=0xff, ..] => units(u16::from_be_bytes),
@@ -25,7 +28,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<String> {
         return None;
     }
     let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
-    // Lines that end as those of old Macs do.
+    // Classic Mac OS ends lines with CR alone.
     Some(if text.contains('\n') {
         text.to_owned()
     } else {
@@ -33,12 +36,13 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<String> {
     })
 }
 
-/// A character that does not belong where it stands.
+/// An invisible or non-ASCII character. Its `Display` names it and, where possible, its
+/// replacement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Character(char);
 
 impl Character {
-    /// The first character of a text that is not ASCII, or can not be seen.
+    /// Returns the first character of `text` that is invisible or not ASCII.
     pub fn first_unusual(text: &str) -> Option<Self> {
         text.chars().find(|c| is_unusual(*c)).map(Self)
     }
@@ -81,7 +85,7 @@ impl fmt::Display for Character {
     }
 }
 
-/// Whether nobody sees it, or takes it for a plain space.
+/// Whether the character is invisible or looks like a plain space.
 fn is_invisible(c: char) -> bool {
     let is_format = matches!(c,
         '\u{ad}' | '\u{61c}' | '\u{180e}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{206f}'
@@ -94,7 +98,7 @@ fn is_unusual(c: char) -> bool {
     !c.is_ascii() || is_invisible(c)
 }
 
-/// The characters outside of comments that are not ASCII, or can not be seen, each with its line.
+/// Returns the invisible and non-ASCII characters outside of comments, each with its line.
 fn unusual(text: &str) -> impl Iterator<Item = (usize, char)> {
     let tokens = Source::new(text).lex();
     let tokens = tokens.filter(|token| token.kind() != TokenKind::Comment);
@@ -104,7 +108,8 @@ fn unusual(text: &str) -> impl Iterator<Item = (usize, char)> {
         let unusual = chars.filter(|(_, c)| is_unusual(*c));
         unusual.map(move |(at, c)| (span.start + at, c))
     });
-    // There can be as many as the file has room for, so lines are counted on from one to the next.
+    // Count lines incrementally. A file can be full of such characters, and counting from the start
+    // would take quadratic time.
     unusual.scan((1, 0), move |(line, counted), (at, c)| {
         let between = &text.as_bytes()[*counted..at];
         *line += between.iter().filter(|&&byte| byte == b'\n').count();
@@ -113,7 +118,8 @@ fn unusual(text: &str) -> impl Iterator<Item = (usize, char)> {
     })
 }
 
-/// The first character that nobody sees, its line, and how many lines after that have some too.
+/// Returns the line of the first invisible character, the character, and the number of later lines
+/// that have one.
 pub(super) fn invisible(text: &str) -> Option<(usize, Character, usize)> {
     let mut found = unusual(text).filter(|(_, c)| is_invisible(*c));
     let (line, first) = found.next()?;
@@ -123,7 +129,7 @@ pub(super) fn invisible(text: &str) -> Option<(usize, Character, usize)> {
     Some((line, Character(first), more))
 }
 
-/// The first character of a line that is not ASCII.
+/// Returns the first invisible or non-ASCII character on a line.
 pub(super) fn unusual_in(text: &str, line: usize) -> Option<Character> {
     let found = unusual(text).find(|(at, _)| *at == line);
     found.map(|(_, c)| Character(c))

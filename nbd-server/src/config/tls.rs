@@ -1,4 +1,5 @@
-//! `[tls]`: what encrypts connections over TCP. Files are only named here; [`crate::tls::identity`] reads them.
+//! The `[tls]` table: encryption of TCP connections. This module only resolves paths;
+//! [`crate::tls::identity`] reads the files.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -7,29 +8,29 @@ use super::keys;
 use super::table::{Result, Table, expanded};
 use super::{Config, Node, Refusal};
 
-/// Transport security.
+/// The settings of `[tls]`. Paths are kept as written, with `%n` not yet replaced.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Tls {
-    /// Plain TCP is wanted, also on a network.
+    /// Whether unencrypted connections are accepted on any address.
     pub insecure: bool,
-    /// The file with the resource's secret, if it is not beside the config, `%n` and all.
+    /// The file with the resource's secret. `None` means the default file next to the config.
     pub secret: Option<String>,
-    /// The authority's certificate, `%n` and all.
+    /// The file with the trusted certificate authorities.
     pub ca: Option<String>,
-    /// The node's certificate, `%n` and all.
+    /// The file with the node's certificate.
     pub cert: Option<String>,
-    /// The node's key, `%n` and all.
+    /// The file with the node's private key.
     pub key: Option<String>,
 }
 
-/// Certificates of one's own, as one node has them.
+/// The paths of one node's operator-provided certificates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// The certificates of the authorities.
+    /// The trusted certificate authorities.
     pub ca: PathBuf,
     /// The node's certificate.
     pub cert: PathBuf,
-    /// Its key.
+    /// The node's private key.
     pub key: PathBuf,
 }
 
@@ -60,7 +61,7 @@ pub(super) fn tls(root: &Table<'_>) -> Result<Tls> {
 }
 
 impl Tls {
-    /// The certificates of one's own, where there are any.
+    /// Returns the paths of the node's operator-provided certificates, if the config sets them.
     pub fn files(&self, node: &str) -> Option<TlsFiles> {
         Some(TlsFiles {
             ca: path(self.ca.as_deref(), node)?,
@@ -75,21 +76,22 @@ fn path(text: Option<&str>, node: &str) -> Option<PathBuf> {
 }
 
 impl Config {
-    /// Where a node has the resource's secret, if there is one: beside the config, or where `[tls]` says.
+    /// Returns the path of the resource's secret on a node: the `secret` setting, or else the file
+    /// next to the config. The file need not exist.
     pub fn secret_file(&self, node: &str) -> PathBuf {
         let beside = || self.file.with_extension("secret");
         path(self.tls.secret.as_deref(), node).unwrap_or_else(beside)
     }
 
-    /// Whether a connection in clear text is accepted at an address, or made to one. `encrypts` says whether this node has an
-    /// [`Identity`](crate::tls::identity::Identity).
+    /// Whether an unencrypted connection is allowed at or to `address`. `encrypts` is whether this
+    /// node has an [`Identity`](crate::tls::identity::Identity).
     pub fn accepts_clear(&self, address: IpAddr, encrypts: bool) -> bool {
         self.tls.insecure || !encrypts && address.to_canonical().is_loopback()
     }
 }
 
 impl Node {
-    /// The first address of this node that others than its own host reach.
+    /// Returns the node's first replication or NBD address that is not loopback.
     pub fn network_address(&self) -> Option<std::net::SocketAddr> {
         let addresses = [Some(self.address), self.nbd_listen].into_iter().flatten();
         addresses

@@ -1,4 +1,4 @@
-//! `[web]`: a page from which the cluster and what runs on it are seen and run. Off unless it is there.
+//! The optional `[web]` table: a web page that shows and controls the cluster and its services.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -11,66 +11,68 @@ use super::parse::collide;
 use super::table::{Result, Table, expanded, is_name};
 use super::{Node, Refusal};
 
-/// The most services that the page shows.
+/// The maximum number of services on the page.
 const SERVICES_MAX: usize = 32;
-/// The most people who can log in.
+/// The maximum number of users.
 const PASSWORDS_MAX: usize = 64;
 
-/// The page, as it is on every node. Where a node serves it is in [`Node::web_listen`].
+/// The page's settings that all nodes share. Each node's address is in [`Node::web_listen`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Web {
-    /// Who may look.
+    /// Whether viewing the page needs a login.
     pub read: WebRead,
-    /// Who may log in, and so change something: names with the hashes of their passwords, sorted by name.
+    /// The users who may log in and make changes: names and password hashes, sorted by name.
     pub passwords: Vec<(String, String)>,
-    /// What runs on each host.
+    /// The services that the page shows for each host.
     pub services: Vec<WebService>,
-    /// A shell line that prints which phones are registered: columns with tabs between them, the first line has their names.
+    /// A shell command that prints the registered phones as tab-separated columns, with a header
+    /// line.
     pub phones: Option<String>,
-    /// The certificate that browsers are shown, `%n` and all; else each host makes one.
+    /// The certificate for browsers, with `%n` not yet replaced. If `None`, each host generates its
+    /// own.
     pub cert: Option<String>,
-    /// Its key.
+    /// The private key of `cert`.
     pub key: Option<String>,
 }
 
 impl Web {
-    /// The certificate and the key that a node shows to browsers, where the config names them.
+    /// Returns the paths of the node's certificate and key for browsers, if the config sets them.
     pub fn files(&self, node: &str) -> Option<(PathBuf, PathBuf)> {
         let path = |text: &Option<String>| Some(PathBuf::from(expanded(text.as_deref()?, node)?));
         Some((path(&self.cert)?, path(&self.key)?))
     }
 }
 
-/// Who may look at the page.
+/// The access policy for viewing the page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WebRead {
-    /// Who has logged in.
+    /// Only users who have logged in may view the page.
     Login,
-    /// Who reaches it.
+    /// Anyone who can connect may view the page.
     Anyone,
 }
 
-/// A service of the hosts.
+/// A service that the page shows, starts and stops.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WebService {
-    /// What it is called.
+    /// The name shown on the page.
     pub name: String,
-    /// How it is asked for, started and stopped.
+    /// The way to query, start and stop the service.
     pub control: WebControl,
 }
 
-/// How a service is asked for, started and stopped.
+/// The way to query, start and stop a service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WebControl {
-    /// A unit of systemd.
+    /// A systemd unit.
     Unit(String),
-    /// Shell lines.
+    /// Shell commands.
     Commands {
-        /// Exits 0 if it runs, 1 to 3 if it does not, and with more if something is wrong.
+        /// Exits 0 if the service runs, 1 to 3 if it is stopped, and higher on an error.
         status: String,
-        /// Starts it.
+        /// Starts the service.
         start: Option<String>,
-        /// Stops it.
+        /// Stops the service.
         stop: Option<String>,
     },
 }
@@ -111,7 +113,7 @@ pub(super) fn web(root: &Table<'_>, nodes: &mut [Node]) -> Result<Option<Web>> {
     }))
 }
 
-/// Works out where each node serves the page: those that share a host have ports of their own, one after the other by name.
+/// Sets each node's page address. Nodes that share a host get consecutive ports, ordered by name.
 fn listen(table: &Table<'_>, nodes: &mut [Node]) -> Result<()> {
     let Some(listen) = table.opt_address("listen")? else {
         return table.missing("listen", "listen = \"0.0.0.0:9784\"");
@@ -147,7 +149,7 @@ fn listen(table: &Table<'_>, nodes: &mut [Node]) -> Result<()> {
     Ok(())
 }
 
-/// A shell line.
+/// Reads an optional shell command, which must not be blank or contain a NUL.
 fn line(table: &Table<'_>, key: &'static str, example: &'static str) -> Result<Option<String>> {
     let Some(text) = table.opt_text(key, example)? else {
         return Ok(None);
@@ -251,7 +253,8 @@ fn services(web: &Table<'_>) -> Result<Vec<WebService>> {
     Ok(services)
 }
 
-/// A hash in the format of the password hashing competition. What is in it is read when somebody logs in.
+/// Whether `text` has the shape of an Argon2 hash in PHC string format. Its fields are only parsed
+/// at login.
 fn is_hash(text: &str) -> bool {
     let plain = |b: u8| b.is_ascii_graphic() && b != b'"';
     text.starts_with("$argon2") && text.bytes().all(plain) && text.split('$').count() == 6

@@ -1,9 +1,8 @@
-//! The client's side of NBD, for our own tools and tests.
+//! An NBD client for our own tools and tests.
 //!
-//! Two layers without I/O, [`Handshake`] and [`Pipeline`], treat what a server sends as input from
-//! a stranger: every length is checked before it is believed, and a reply that belongs to no
-//! request ends the connection. [`Client`] puts them on a socket and keeps any number of requests in
-//! flight.
+//! [`Handshake`] and [`Pipeline`] do no I/O and treat the server's bytes as untrusted. They check
+//! every length before use, and a reply that matches no request ends the connection. [`Client`]
+//! runs them on a socket and keeps any number of requests in flight.
 
 mod blocking;
 mod handshake;
@@ -21,36 +20,36 @@ use thiserror::Error;
 
 use super::protocol::{NbdError, ReplyCode};
 
-/// What can go wrong between a client and a server.
+/// An error of the NBD client.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum ClientError {
-    /// The address can not be understood.
+    /// The URI is invalid.
     #[error(transparent)]
     Uri(#[from] UriError),
-    /// No connection came about.
+    /// The connection could not be established.
     #[error("cannot connect to the NBD server")]
     Connect(#[source] io::Error),
-    /// The server does not serve the export at present, or not to us. On a node that is not
-    /// Primary the text names the node that is.
+    /// The server's policy refuses the export at present. A node that is not Primary names the
+    /// Primary in the text.
     #[error("refused by the server's policy: {text}")]
     Policy {
-        /// The server's words.
+        /// The server's message.
         text: String,
     },
-    /// The server answered the choice of an export with another error.
+    /// The server refused the export with another error than a policy error.
     #[error("refused by the server ({code:?}): {text}")]
     Refused {
-        /// The error.
+        /// The server's error code.
         code: ReplyCode,
-        /// The server's words.
+        /// The server's message.
         text: String,
     },
-    /// The connection ended. Requests without an answer may or may not have been carried out.
+    /// The connection ended. Unanswered requests may or may not have been executed.
     #[error("connection to the NBD server lost")]
     Lost(#[source] Option<io::Error>),
-    /// Nothing moved on the connection for as long as the caller wanted to wait. The connection
-    /// can be waited on again.
+    /// The connection was idle for the whole idle timeout. It is still usable, and the caller may
+    /// wait again.
     #[error("timed out waiting for the NBD server")]
     TimedOut,
     /// The server sent something that the protocol does not allow.
@@ -59,7 +58,8 @@ pub enum ClientError {
     /// The server answered a request with an error.
     #[error("request failed: {0}")]
     Io(#[from] NbdError),
-    /// The request does not fit into the protocol, or nothing is in flight to wait for.
+    /// The caller made a request that the protocol cannot express, or a call that is invalid in
+    /// this state.
     #[error("{0}")]
     Usage(&'static str),
 }

@@ -1,30 +1,30 @@
-//! What a client can choose from, and whether this node serves it at present.
+//! The table of exports, and whether this node currently serves them.
 
 use thiserror::Error;
 
 use super::protocol::STRING_BYTES_MAX;
 
-/// Position of an export in the config, counted from 0.
+/// The position of an export in the [`ExportTable`], counted from 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ExportIndex(pub usize);
 
-/// One volume as NBD shows it.
+/// A volume as NBD clients see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Export {
     /// The volume's name.
     pub name: String,
     /// The volume's size in bytes.
     pub size_bytes: u64,
-    /// Whether its store gives a range back without writing zeroes there: only then is TRIM offered.
+    /// Whether the store can release a range without writing zeroes. TRIM is offered only then.
     pub trims: bool,
-    /// Whether nothing may be written to it.
+    /// Whether writes are refused.
     pub read_only: bool,
 }
 
-/// All exports in the order of the config, and whether they may be opened now.
+/// All exports, and whether clients may open them now.
 ///
-/// A session borrows it for one step at a time and keeps nothing of it but the size of the export
-/// that was chosen, so the owner may change it between steps.
+/// A session borrows the table for one step at a time and copies the properties of the chosen
+/// export. The owner may therefore change the table between steps.
 #[derive(Clone, Debug)]
 pub struct ExportTable {
     exports: Vec<Export>,
@@ -32,11 +32,11 @@ pub struct ExportTable {
     stopping: bool,
 }
 
-/// Why a table of exports can not be shown to NBD clients.
+/// An error in building an [`ExportTable`].
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ExportTableError {
-    /// The empty name stands for the only volume, so no volume can have it.
+    /// An export has the empty name, which is reserved for the default export.
     #[error("an export needs a name")]
     Unnamed,
     /// The protocol does not allow this name.
@@ -45,19 +45,19 @@ pub enum ExportTableError {
     /// Two exports have the same name.
     #[error("two exports have the name {0:?}")]
     Duplicate(String),
-    /// Clients handle sizes as signed numbers.
+    /// An export's size does not fit in the signed 64-bit integers that clients use.
     #[error("export {name:?} has {size_bytes} bytes, which is more than 2^63 - 1")]
     TooLarge {
         /// The export's name.
         name: String,
-        /// Its size in bytes.
+        /// The export's size in bytes.
         size_bytes: u64,
     },
 }
 
 impl ExportTable {
-    /// A table that refuses to open any export with `reason`, a sentence for the client's user,
-    /// until [`set_serving`](Self::set_serving) says otherwise.
+    /// Creates a table that refuses to open any export until [`set_serving`](Self::set_serving)
+    /// allows it. Clients get `reason` as the error message.
     pub fn new(exports: Vec<Export>, reason: impl Into<String>) -> Result<Self, ExportTableError> {
         for (index, export) in exports.iter().enumerate() {
             let name = &export.name;
@@ -82,41 +82,43 @@ impl ExportTable {
         })
     }
 
-    /// The volumes have changed: their names and sizes by their ids. A place without a name is no export.
+    /// Replaces the exports. `volumes` is in slot order, and an entry with an empty name is an
+    /// unused slot.
     pub fn set_exports(&mut self, volumes: impl Iterator<Item = Export>) {
         self.exports.clear();
         self.exports.extend(volumes);
     }
 
-    /// Opens the exports, or closes them with the sentence that INFO and GO answer; on a Secondary
-    /// it names the Primary. Sessions that are in transmission already do not notice.
+    /// Allows clients to open exports, or refuses INFO and GO with the given message. On a
+    /// Secondary the message names the Primary. Sessions that are already in transmission are not
+    /// affected.
     pub fn set_serving(&mut self, serving: Result<(), String>) {
         self.serving = serving;
     }
 
-    /// The server ends: every option is refused from here on.
+    /// Marks the server as shutting down. Options are then refused with `ERR_SHUTDOWN`, except
+    /// ABORT and EXPORT_NAME, which cannot carry an error.
     pub fn stop(&mut self) {
         self.stopping = true;
     }
 
-    /// Whether it does.
+    /// Whether [`stop`](Self::stop) has been called.
     pub fn is_stopping(&self) -> bool {
         self.stopping
     }
 
-    /// Whether exports may be opened, or why not.
+    /// Returns `Ok` if exports may be opened, or else the reason.
     pub fn serving(&self) -> Result<(), &str> {
         self.serving.as_ref().copied().map_err(String::as_str)
     }
 
-    /// All exports, in the order of the config.
+    /// Returns the exports with their indexes, skipping unused slots.
     pub fn exports(&self) -> impl Iterator<Item = (ExportIndex, &Export)> {
         let all = (0..).map(ExportIndex).zip(&self.exports);
         all.filter(|(_, export)| !export.name.is_empty())
     }
 
-    /// The export that a client means by `name`; the empty name is the only export, if there is
-    /// only one.
+    /// Looks up an export by name. The empty name matches if there is exactly one export.
     pub fn find(&self, name: &str) -> Option<(ExportIndex, &Export)> {
         let mut exports = self.exports();
         if name.is_empty() {

@@ -1,26 +1,29 @@
-//! NBD as a session without I/O: bytes in, requests out.
+//! The NBD protocol without I/O: bytes in, requests out.
 //!
 //! [`Session`] is the server's side of one connection, from the greeting to the last request. It
-//! owns no socket, clock or thread, never waits, and never sees the payload of a WRITE: whoever
-//! owns the socket takes those bytes from the stream itself. Bytes from a client are checked here
-//! and nowhere else; a [`Request`] that comes out lies within its export.
+//! owns no socket, clock or thread and never blocks. It does not see the payload of an accepted
+//! WRITE, which the socket's owner reads from the stream. All validation of client input happens
+//! here, so every [`Request`] lies within its export.
 //!
-//! | module | what it knows |
+//! | module | contents |
 //! |---|---|
-//! | [`protocol`] | the protocol's numbers |
-//! | [`wire`] | the protocol's structures |
-//! | [`exports`] | what there is to choose from, and whether it may be opened |
-//! | [`session`] | the connection's phases, and which bytes belong to which |
+//! | [`protocol`] | constants and codes |
+//! | [`wire`] | fixed-size structures |
+//! | [`exports`] | the exports, and whether they may be opened |
+//! | [`session`] | the phases of a connection |
 //! | [`negotiation`] | options: the fixed newstyle handshake |
-//! | [`transmission`] | requests: the one place that validates them |
-//! | [`reply`] | replies, simple ones and chunks |
-//! | [`client`] | the other end, for our own tools and tests |
+//! | [`transmission`] | parsing and validation of requests |
+//! | [`reply`] | simple and structured replies |
+//! | [`client`] | a client for our own tools and tests |
 //!
-//! What is offered: EXPORT_NAME, ABORT, LIST, STARTTLS (when the owner of the socket can do it),
-//! INFO, GO, STRUCTURED_REPLY, EXTENDED_HEADERS, and LIST_META_CONTEXT and SET_META_CONTEXT with
-//! `base:allocation`; READ with DF, WRITE, DISC, FLUSH, TRIM, CACHE, WRITE_ZEROES with NO_HOLE and
-//! FAST_ZERO, and BLOCK_STATUS with REQ_ONE and a payload, with FUA on all of them; several
-//! connections to one export; exports that are read-only.
+//! The server supports:
+//!
+//! - Options: EXPORT_NAME, ABORT, LIST, STARTTLS (if the socket's owner provides TLS), INFO, GO,
+//!   STRUCTURED_REPLY, EXTENDED_HEADERS, and LIST_META_CONTEXT and SET_META_CONTEXT with
+//!   `base:allocation`.
+//! - Commands: READ with DF, WRITE, DISC, FLUSH, TRIM, CACHE, WRITE_ZEROES with NO_HOLE and
+//!   FAST_ZERO, and BLOCK_STATUS with REQ_ONE and a payload. Every command accepts FUA.
+//! - Several connections to one export, and read-only exports.
 
 pub mod client;
 pub mod exports;

@@ -1,8 +1,8 @@
-//! The fixed newstyle handshake: client flags, then options until one of them chooses an export.
+//! The fixed newstyle handshake: client flags, then options until one of them selects an export.
 //!
-//! A client is a stranger here. Each option costs it bytes that it really sent, what is buffered of
-//! them is bounded, and every answer leaves the stream in step or ends the connection. INFO leaves
-//! no trace: a GO after it gets the same answer as one without it.
+//! The client is untrusted. Memory grows only with the bytes that it has actually sent, up to a
+//! limit. After each option the stream is either at the next option's start or closed. INFO has no
+//! side effects, so it does not change the reply to a later GO.
 
 mod contexts;
 
@@ -21,18 +21,17 @@ use super::wire::{
     BlockSizeInfo, ExportInfo, ExportNameReply, Greeting, OptionHeader, OptionReplyHeader,
 };
 
-/// What the owner of the socket has to do next.
+/// The next step for the socket's owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NegotiationEvent {
-    /// All of the input was taken; more is needed.
+    /// All input was consumed, and more is needed.
     NeedInput,
-    /// Send the output, then go on with the rest of the input.
+    /// Send the output, then continue with the rest of the input.
     Send,
-    /// Send the output, then let TLS begin on this connection and go on with what it decrypts. All
-    /// input was taken: bytes that came in the clear do not count from here on.
+    /// Send the output, start TLS, and continue with the decrypted bytes. All input was consumed:
+    /// cleartext that follows STARTTLS is discarded.
     StartTls,
-    /// Send the output; then the connection is in transmission, beginning with the rest of the
-    /// input.
+    /// Send the output. The transmission phase begins with the rest of the input.
     Transmission {
         /// The export that the client chose.
         export: ExportIndex,
@@ -41,11 +40,11 @@ pub enum NegotiationEvent {
     Close(CloseReason),
 }
 
-/// Why a negotiation ended without an export.
+/// The reason why a negotiation ended without an export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum CloseReason {
-    /// The client sent ABORT: nothing is wrong.
+    /// The client sent ABORT. This is not an error.
     #[error("the client ended the negotiation")]
     Aborted,
     /// The client set a flag that was not offered.
@@ -54,18 +53,19 @@ pub enum CloseReason {
     /// An option does not start with its magic number.
     #[error("option has the wrong magic number {0:#018x}")]
     BadOptionMagic(u64),
-    /// An option has more data than is worth reading.
+    /// An option's data exceeds [`Limits::option_bytes_max`].
     #[error("option {option} has {len} bytes of data")]
     OptionTooLong {
         /// The option's number.
         option: u32,
-        /// Its length in bytes.
+        /// The length of the option's data in bytes.
         len: u32,
     },
-    /// The client keeps asking and does not choose.
+    /// The client sent more than [`Limits::options_max`] options.
     #[error("more than {0} options on one connection")]
     TooManyOptions(u32),
-    /// A client that does not know option replies sent an option that needs one.
+    /// A client without fixed newstyle, which cannot receive option replies, sent an option that
+    /// needs one.
     #[error("option {0} from a client that did not ask for the fixed newstyle protocol")]
     NotFixedNewstyle(u32),
     /// EXPORT_NAME with a name that the protocol does not allow.
@@ -85,7 +85,7 @@ pub enum CloseReason {
     TlsRequired,
 }
 
-/// What a step came to.
+/// The result of one negotiation step.
 pub(super) enum Outcome {
     NeedInput,
     Answered,
@@ -98,11 +98,11 @@ pub(super) enum Outcome {
     Close(CloseReason),
 }
 
-/// What is known about TLS on this connection.
+/// The TLS state of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Tls {
     Unavailable,
-    /// Clients may do without.
+    /// TLS is available but optional.
     Offered,
     Required,
     Active,
@@ -112,9 +112,9 @@ pub(super) enum Tls {
 enum State {
     ClientFlags,
     Header,
-    /// Collecting the data of an option whose data matters.
+    /// Buffering the data of an option that needs it.
     Collect(Received),
-    /// Dropping the data of any other option.
+    /// Discarding the data of any other option; the number is the bytes left.
     Skip(Received, usize),
 }
 
@@ -133,21 +133,21 @@ pub(super) struct Negotiation {
     fixed_newstyle: bool,
     no_zeroes: bool,
     headers: Headers,
-    /// The export for which the client chose the metadata context that there is.
+    /// The export for which the client selected the `base:allocation` context.
     allocation_of: Option<ExportIndex>,
     options: u32,
     state: State,
     buffer: Vec<u8>,
 }
 
-/// A valid INFO or GO.
+/// The parsed data of an INFO or GO option.
 struct Query<'a> {
     name: &'a str,
     name_wanted: bool,
 }
 
 impl Negotiation {
-    /// A negotiation that begins with its greeting, which goes to `output`.
+    /// Starts a negotiation and writes the greeting to `output`.
     pub(super) fn new(limits: Limits, tls: Tls, output: &mut Vec<u8>) -> Self {
         put(
             output,
@@ -170,7 +170,7 @@ impl Negotiation {
         }
     }
 
-    /// Takes bytes up to the end of one option, and answers it into `output`.
+    /// Consumes input up to the end of one option, and writes its reply to `output`.
     pub(super) fn step(
         &mut self,
         input: &[u8],
@@ -191,7 +191,8 @@ impl Negotiation {
         (input.len() - rest.len(), outcome)
     }
 
-    /// One item of the stream. `None`: it was taken, look at the next.
+    /// Consumes the client flags, an option header or an option's data. Returns `None` if the
+    /// caller should continue with the next item.
     fn advance(
         &mut self,
         rest: &mut &[u8],
@@ -241,7 +242,7 @@ impl Negotiation {
         }
     }
 
-    /// Moves bytes to the buffer until it holds `wanted`; says whether it does.
+    /// Moves input to the buffer until it holds `wanted` bytes. Returns whether it does.
     fn fill(&mut self, rest: &mut &[u8], wanted: usize) -> bool {
         let missing = wanted - self.buffer.len();
         let (head, tail) = rest.split_at(missing.min(rest.len()));
@@ -250,14 +251,14 @@ impl Negotiation {
         self.buffer.len() == wanted
     }
 
-    /// Empties the buffer, which was filled with exactly a `T`.
+    /// Takes the buffer's content as a `T`. The buffer must hold exactly that size.
     fn take_buffer<T: FromBytes>(&mut self) -> T {
         let value = T::read_from_bytes(&self.buffer).expect("filled to the structure's size");
         self.buffer.clear();
         value
     }
 
-    /// Whether an option with this header is read at all, and whether its data is kept.
+    /// Validates an option header, and decides whether to buffer or discard the option's data.
     fn admit(&mut self, header: &OptionHeader) -> Result<State, CloseReason> {
         if header.magic != OPTION_MAGIC {
             return Err(CloseReason::BadOptionMagic(header.magic.get()));
@@ -297,7 +298,7 @@ impl Negotiation {
         }
     }
 
-    /// Answers an option. `data` is what was collected of it, nothing if it was skipped.
+    /// Replies to an option. `data` is empty if the option's data was discarded.
     fn answer(
         &mut self,
         received: Received,
@@ -331,7 +332,7 @@ impl Negotiation {
                 Tls::Offered | Tls::Required => {
                     reply.put(ReplyCode::Ack, &[]);
                     self.tls = Tls::Active;
-                    // What was agreed on in the clear may be somebody else's work.
+                    // An attacker may have injected the options that were negotiated in cleartext.
                     self.headers = Headers::Simple;
                     self.allocation_of = None;
                     return Ok(Outcome::StartTls);
@@ -380,7 +381,7 @@ impl Negotiation {
             O::ListMetaContext | O::SetMetaContext => {
                 let found = contexts::answer(data, self.headers, exports, &mut reply);
                 if received.option == O::SetMetaContext {
-                    // Each replaces the one before, also when it fails.
+                    // Each SET_META_CONTEXT replaces the previous selection, even if it fails.
                     self.allocation_of = found;
                 }
             }
@@ -392,7 +393,7 @@ impl Negotiation {
         Ok(Outcome::Answered)
     }
 
-    /// EXPORT_NAME: there is no way to say no but to close.
+    /// Handles EXPORT_NAME. The option has no error reply, so a refusal closes the connection.
     fn open_by_name(
         &self,
         data: &[u8],
@@ -418,7 +419,7 @@ impl Negotiation {
         Ok(self.chosen(index, export))
     }
 
-    /// Answers INFO or GO; the export if the answer was positive.
+    /// Replies to INFO or GO. Returns the export on success.
     fn describe<'a>(
         &self,
         data: &[u8],
@@ -443,7 +444,8 @@ impl Negotiation {
             let info = U16::new(InfoType::Name.to_wire());
             reply.put(ReplyCode::Info, &[info.as_bytes(), export.name.as_bytes()]);
         }
-        // Sent to those, too, who did not ask: what applies is the same, and some log it.
+        // Send the block sizes even if not requested: the same limits apply, and some clients log
+        // them.
         let info = BlockSizeInfo {
             info: InfoType::BlockSize.to_wire().into(),
             min: BLOCK_BYTES_MIN.into(),
@@ -455,7 +457,7 @@ impl Negotiation {
         Some((index, export))
     }
 
-    /// What an export can do for this client.
+    /// Returns an export's transmission flags for the features that this client negotiated.
     fn flags(&self, index: ExportIndex, export: &Export) -> TransmissionFlags {
         use TransmissionFlags as F;
         let names_contexts = self.headers == Headers::Extended && self.allocation_of == Some(index);
@@ -484,7 +486,7 @@ impl Negotiation {
     }
 }
 
-/// The export of this name, or the error that says why it can not be opened.
+/// Looks up an export. If it cannot be opened, writes the error reply and returns `None`.
 fn find<'a>(
     name: &str,
     exports: &'a ExportTable,
@@ -506,7 +508,7 @@ fn find<'a>(
 }
 
 impl<'a> Query<'a> {
-    /// Parses the data of INFO or GO, in which every length has to be exact.
+    /// Parses the data of INFO or GO. Every length must match exactly.
     fn parse(data: &'a [u8]) -> Result<Self, &'static str> {
         let (name, rest) = split_string(data).ok_or(TOO_SHORT)?;
         let (count, rest) = U16::read_from_prefix(rest).map_err(|_| TOO_SHORT)?;
@@ -522,14 +524,14 @@ impl<'a> Query<'a> {
     }
 }
 
-/// Where the answers to one option go.
+/// A writer for the replies to one option.
 struct Reply<'a> {
     option: OptionCode,
     output: &'a mut Vec<u8>,
 }
 
 impl Reply<'_> {
-    /// One reply whose data is the concatenation of `parts`.
+    /// Writes one reply whose data is the concatenation of `parts`.
     fn put(&mut self, code: ReplyCode, parts: &[&[u8]]) {
         let len: usize = parts.iter().map(|part| part.len()).sum();
         put(
@@ -546,7 +548,7 @@ impl Reply<'_> {
         }
     }
 
-    /// An error with a sentence for the client's user, cut to what the protocol allows.
+    /// Writes an error reply with a message for the user, truncated to the protocol's limit.
     fn error(&mut self, code: ReplyCode, text: &str) {
         let text = &text[..text.floor_char_boundary(STRING_BYTES_MAX)];
         self.put(code, &[text.as_bytes()]);
@@ -556,13 +558,13 @@ impl Reply<'_> {
 const TOO_SHORT: &str = "the option's data is too short";
 const BAD_NAME: &str = "an export name must be UTF-8, at most 4096 bytes, without NUL";
 
-/// A string that begins with its length, and what follows it.
+/// Splits off a length-prefixed string. Returns the string and the remaining data.
 fn split_string(data: &[u8]) -> Option<(&[u8], &[u8])> {
     let (len, rest) = U32::read_from_prefix(data).ok()?;
     rest.split_at_checked(usize::try_from(len.get()).ok()?)
 }
 
-/// The name as a string, if the protocol allows it.
+/// Returns the name as a string, if the protocol allows it.
 fn valid_name(name: &[u8]) -> Option<&str> {
     if name.len() > STRING_BYTES_MAX || name.contains(&0) {
         return None;

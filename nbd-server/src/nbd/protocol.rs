@@ -1,8 +1,8 @@
-//! The protocol's numbers, and names for them.
+//! The constants and codes of the NBD protocol.
 //!
-//! Nothing here decides anything; that is the business of [`negotiation`](super::negotiation) and
-//! [`transmission`](super::transmission). A number from outside that has no name here stays what it
-//! is, as `Other` or `None`: it is up to the reader what to make of it.
+//! This module has no policy; that is in [`negotiation`](super::negotiation) and
+//! [`transmission`](super::transmission). An unknown code is decoded as `Other` or `None`, and the
+//! caller decides how to handle it.
 
 use thiserror::Error;
 
@@ -23,36 +23,38 @@ pub const CHUNK_MAGIC: u32 = 0x668e_33ef;
 /// Start of every chunk where extended headers are in use.
 pub const EXTENDED_CHUNK_MAGIC: u32 = 0x6e8a_278c;
 
-/// Flag of a chunk: it is the last one of its reply.
+/// The chunk flag that marks the last chunk of a reply.
 pub const CHUNK_FLAG_DONE: u16 = 1 << 0;
 
-/// The one metadata context that there is: which ranges are allocated, and which read as zeroes.
+/// The only metadata context. It reports which ranges are allocated and which read as zeroes.
 pub const ALLOCATION_CONTEXT: &str = "base:allocation";
-/// The number that stands for it in transmission.
+/// The id of [`ALLOCATION_CONTEXT`] in the transmission phase.
 pub const ALLOCATION_CONTEXT_ID: u32 = 1;
-/// Status of an extent in it: not allocated in the store.
+/// The extent status bit for a range that is not allocated in the store.
 pub const STATE_HOLE: u32 = 1 << 0;
-/// Status of an extent in it: reads as zeroes.
+/// The extent status bit for a range that reads as zeroes.
 pub const STATE_ZERO: u32 = 1 << 1;
 
-/// Handshake flag, server and client: option replies and errors exist.
+/// The handshake flag, of server and client, that enables option replies and errors.
 pub const FLAG_FIXED_NEWSTYLE: u16 = 1 << 0;
-/// Handshake flag, server and client: no 124 zero bytes after the answer to EXPORT_NAME.
+/// The handshake flag, of server and client, that omits the 124 zero bytes after the reply to
+/// EXPORT_NAME.
 pub const FLAG_NO_ZEROES: u16 = 1 << 1;
 
 /// Longest string that the protocol allows in either direction, in bytes.
 pub const STRING_BYTES_MAX: usize = 4096;
-/// Zero bytes that end the answer to EXPORT_NAME unless both sides agreed to leave them out.
+/// The number of zero bytes that end the reply to EXPORT_NAME without [`FLAG_NO_ZEROES`].
 pub const EXPORT_NAME_ZEROES_BYTES: usize = 124;
 
-/// Smallest unit of offset and length, in bytes: any byte range is served.
+/// The minimum block size. It is one byte, so any byte range is served.
 pub const BLOCK_BYTES_MIN: u32 = 1;
-/// Offsets and lengths in multiples of this cost least, in bytes.
+/// The preferred block size. Requests that are aligned to it are the cheapest.
 pub const BLOCK_BYTES_PREFERRED: u32 = 4096;
 /// Largest payload of one READ or WRITE, in bytes. TRIM and WRITE_ZEROES carry no payload and may
 /// be longer.
 pub const PAYLOAD_BYTES_MAX: u32 = 32 << 20;
-/// Longest READ that is answered in one piece when a client insists on that (DF), in bytes. The protocol asks for 64 KiB.
+/// The maximum length of a READ with the DF (don't fragment) flag. The protocol requires at least
+/// 64 KiB.
 pub const UNFRAGMENTED_BYTES_MAX: u32 = 1 << 20;
 
 const _: () = assert!(BLOCK_BYTES_PREFERRED.is_power_of_two() && BLOCK_BYTES_PREFERRED >= 512);
@@ -61,9 +63,9 @@ const _: () = assert!(PAYLOAD_BYTES_MAX.is_multiple_of(BLOCK_BYTES_PREFERRED));
 /// An option that a client may send before the transmission phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OptionCode {
-    /// Choose an export the old way; no error can be answered.
+    /// Select an export the legacy way, which has no error reply.
     ExportName,
-    /// End the negotiation in good order.
+    /// End the negotiation cleanly.
     Abort,
     /// Ask for the names of all exports.
     List,
@@ -75,7 +77,7 @@ pub enum OptionCode {
     Info,
     /// Ask about an export and choose it.
     Go,
-    /// Ask for replies in chunks.
+    /// Ask for structured replies, which consist of chunks.
     StructuredReply,
     /// Ask which metadata contexts exist.
     ListMetaContext,
@@ -83,12 +85,12 @@ pub enum OptionCode {
     SetMetaContext,
     /// Ask for 64-bit request headers.
     ExtendedHeaders,
-    /// A number that this server does not know.
+    /// An unknown option.
     Other(u32),
 }
 
 impl OptionCode {
-    /// The option with this number on the wire.
+    /// Decodes an option code.
     pub fn from_wire(code: u32) -> Self {
         match code {
             1 => Self::ExportName,
@@ -106,7 +108,7 @@ impl OptionCode {
         }
     }
 
-    /// The option's number on the wire.
+    /// Returns the option's code on the wire.
     pub fn to_wire(self) -> u32 {
         match self {
             Self::ExportName => 1,
@@ -128,7 +130,7 @@ impl OptionCode {
 /// The type of a reply to an option.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplyCode {
-    /// Done; nothing more follows for this option.
+    /// Success. This is the last reply to the option.
     Ack,
     /// One export's name (answer to LIST).
     Server,
@@ -140,7 +142,7 @@ pub enum ReplyCode {
     ErrUnsup,
     /// The server's policy or present state forbids it.
     ErrPolicy,
-    /// The option's data does not make sense.
+    /// The option's data is malformed.
     ErrInvalid,
     /// Not supported on this platform.
     ErrPlatform,
@@ -152,19 +154,19 @@ pub enum ReplyCode {
     ErrShutdown,
     /// The client has to ask for the block sizes.
     ErrBlockSizeReqd,
-    /// The request is too large to be handled.
+    /// The request is too large.
     ErrTooBig,
     /// Extended headers have to be chosen first.
     ErrExtHeaderReqd,
-    /// A number that we do not know.
+    /// An unknown reply type.
     Other(u32),
 }
 
-/// Set in the type of every reply that reports an error.
+/// The bit that is set in the type of every error reply.
 pub const REPLY_ERROR_BIT: u32 = 1 << 31;
 
 impl ReplyCode {
-    /// The reply type with this number on the wire.
+    /// Decodes a reply type.
     pub fn from_wire(code: u32) -> Self {
         match code {
             1 => Self::Ack,
@@ -185,7 +187,7 @@ impl ReplyCode {
         }
     }
 
-    /// The reply type's number on the wire.
+    /// Returns the reply type's code on the wire.
     pub fn to_wire(self) -> u32 {
         match self {
             Self::Ack => 1,
@@ -212,23 +214,23 @@ impl ReplyCode {
     }
 }
 
-/// What a piece of information about an export is about.
+/// The type of an information reply to INFO or GO.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InfoType {
-    /// Size and transmission flags; part of every positive answer.
+    /// The size and the transmission flags. Every successful INFO or GO includes them.
     Export,
-    /// The export's own name.
+    /// The export's canonical name.
     Name,
-    /// A text for people.
+    /// A human-readable description.
     Description,
     /// Minimum and preferred block size, and the largest payload.
     BlockSize,
-    /// A number that we do not know; to be ignored.
+    /// An unknown type, which the receiver ignores.
     Other(u16),
 }
 
 impl InfoType {
-    /// The information type with this number on the wire.
+    /// Decodes an information type.
     pub fn from_wire(code: u16) -> Self {
         match code {
             0 => Self::Export,
@@ -239,7 +241,7 @@ impl InfoType {
         }
     }
 
-    /// The information type's number on the wire.
+    /// Returns the information type's code on the wire.
     pub fn to_wire(self) -> u16 {
         match self {
             Self::Export => 0,
@@ -251,35 +253,35 @@ impl InfoType {
     }
 }
 
-/// What an export can do, as told to the client at the end of the negotiation.
+/// The capabilities of an export, which the server sends at the end of the negotiation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransmissionFlags(u16);
 
 impl TransmissionFlags {
-    /// The field is meaningful; always set.
+    /// Marks the flags as valid. Always set.
     pub const HAS_FLAGS: Self = Self(1 << 0);
     /// Writes are refused.
     pub const READ_ONLY: Self = Self(1 << 1);
-    /// FLUSH is understood.
+    /// FLUSH is supported.
     pub const SEND_FLUSH: Self = Self(1 << 2);
-    /// FUA is understood, on every command.
+    /// FUA is supported on every command.
     pub const SEND_FUA: Self = Self(1 << 3);
-    /// TRIM is understood.
+    /// TRIM is supported.
     pub const SEND_TRIM: Self = Self(1 << 5);
-    /// WRITE_ZEROES and NO_HOLE are understood.
+    /// WRITE_ZEROES and NO_HOLE are supported.
     pub const SEND_WRITE_ZEROES: Self = Self(1 << 6);
-    /// DF is understood.
+    /// DF is supported.
     pub const SEND_DF: Self = Self(1 << 7);
     /// FLUSH and FUA hold across all connections to the export.
     pub const CAN_MULTI_CONN: Self = Self(1 << 8);
-    /// CACHE is understood.
+    /// CACHE is supported.
     pub const SEND_CACHE: Self = Self(1 << 10);
-    /// FAST_ZERO is understood.
+    /// FAST_ZERO is supported.
     pub const SEND_FAST_ZERO: Self = Self(1 << 11);
-    /// BLOCK_STATUS may name the contexts that it is about.
+    /// BLOCK_STATUS may have a payload that lists the contexts to query.
     pub const BLOCK_STATUS_PAYLOAD: Self = Self(1 << 12);
 
-    /// What every export of this server can do.
+    /// The flags of a writable export that supports TRIM.
     pub const SERVED: Self = Self(
         Self::HAS_FLAGS.0
             | Self::SEND_FLUSH.0
@@ -291,11 +293,11 @@ impl TransmissionFlags {
             | Self::SEND_FAST_ZERO.0,
     );
 
-    /// The ways to write that are not offered where nothing may be written.
+    /// The trim and zeroing flags, which a read-only export does not offer.
     pub const ZEROING: Self =
         Self(Self::SEND_TRIM.0 | Self::SEND_WRITE_ZEROES.0 | Self::SEND_FAST_ZERO.0);
 
-    /// These flags and others, if `condition` holds.
+    /// Returns these flags, with `others` added if `condition` holds.
     #[must_use]
     pub fn with_if(self, condition: bool, others: Self) -> Self {
         if condition {
@@ -305,18 +307,18 @@ impl TransmissionFlags {
         }
     }
 
-    /// These flags without others.
+    /// Returns these flags without `others`.
     #[must_use]
     pub fn without(self, others: Self) -> Self {
         Self(self.0 & !others.0)
     }
 
-    /// The flags with this number on the wire; unknown bits are kept.
+    /// Decodes the flags. Unknown bits are kept.
     pub fn from_wire(bits: u16) -> Self {
         Self(bits)
     }
 
-    /// The flags' number on the wire.
+    /// Returns the flags' bits on the wire.
     pub fn to_wire(self) -> u16 {
         self.0
     }
@@ -334,24 +336,24 @@ pub enum Command {
     Read,
     /// Write a byte range; its payload follows the request.
     Write,
-    /// End the connection once all replies are out.
+    /// End the connection once all replies are sent.
     Disconnect,
-    /// Make all answered writes durable.
+    /// Make all acknowledged writes durable.
     Flush,
-    /// A byte range is not needed any more.
+    /// Discard a byte range.
     Trim,
-    /// Prefetch.
+    /// Prefetch a byte range.
     Cache,
     /// Write zeroes without a payload.
     WriteZeroes,
-    /// Ask for metadata.
+    /// Query the allocation status of a byte range.
     BlockStatus,
     /// Withdrawn from the protocol; not offered.
     Resize,
 }
 
 impl Command {
-    /// The command with this number on the wire, if there is one.
+    /// Decodes a command. Returns `None` for an unknown code.
     pub fn from_wire(code: u16) -> Option<Self> {
         Some(match code {
             0 => Self::Read,
@@ -367,7 +369,7 @@ impl Command {
         })
     }
 
-    /// The command's number on the wire.
+    /// Returns the command's code on the wire.
     pub fn to_wire(self) -> u16 {
         match self {
             Self::Read => 0,
@@ -394,21 +396,21 @@ impl CommandFlags {
     pub const FUA: Self = Self(1 << 0);
     /// Zeroes must be allocated.
     pub const NO_HOLE: Self = Self(1 << 1);
-    /// Do not split the answer; structured replies only.
+    /// Do not split the reply into several chunks. Structured replies only.
     pub const DF: Self = Self(1 << 2);
-    /// One extent is enough; BLOCK_STATUS only.
+    /// Return only one extent. BLOCK_STATUS only.
     pub const REQ_ONE: Self = Self(1 << 3);
-    /// Write zeroes only if that is faster than writing them.
+    /// Fail WRITE_ZEROES unless it is faster than an ordinary write.
     pub const FAST_ZERO: Self = Self(1 << 4);
-    /// The length is a payload's; extended headers only.
+    /// The length field is the length of a payload. Extended headers only.
     pub const PAYLOAD_LEN: Self = Self(1 << 5);
 
-    /// The flags with this number on the wire; unknown bits are kept.
+    /// Decodes the flags. Unknown bits are kept.
     pub fn from_wire(bits: u16) -> Self {
         Self(bits)
     }
 
-    /// The flags' number on the wire.
+    /// Returns the flags' bits on the wire.
     pub fn to_wire(self) -> u16 {
         self.0
     }
@@ -418,20 +420,20 @@ impl CommandFlags {
         self.0 & other.0 == other.0
     }
 
-    /// These flags and those of `other`.
+    /// Returns the union with `other`.
     #[must_use]
     pub fn with(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 
-    /// `self` if `condition` holds, else none.
+    /// Returns `self` if `condition` holds, or else no flags.
     #[must_use]
     pub fn when(self, condition: bool) -> Self {
         if condition { self } else { Self::NONE }
     }
 }
 
-/// An error that a reply can carry: the only numbers that the protocol allows.
+/// The errors that the protocol allows in a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum NbdError {
     /// EPERM.
@@ -455,15 +457,16 @@ pub enum NbdError {
     /// ENOTSUP.
     #[error("operation not supported (ENOTSUP)")]
     NotSup,
-    /// ESHUTDOWN. Not sent: the kernel's client and QEMU's hand it to whoever reads or writes, as an I/O error. What makes
-    /// both wait, connect again and repeat the request is a connection that closes.
+    /// ESHUTDOWN. This server never sends it, because the kernel's and QEMU's clients pass it to
+    /// the application as an I/O error. Closing the connection instead makes both wait, reconnect
+    /// and retry the request.
     #[error("server is shutting down (ESHUTDOWN)")]
     Shutdown,
 }
 
 impl NbdError {
-    /// The error with this number on the wire. A number that the protocol does not list counts as
-    /// EINVAL, as the specification asks of clients. Zero, which is no error, gives `None`.
+    /// Decodes an error code. Returns `None` for zero, which means success. An unknown code becomes
+    /// EINVAL, as the specification requires of clients.
     pub fn from_wire(code: u32) -> Option<Self> {
         Some(match code {
             0 => return None,
@@ -478,7 +481,7 @@ impl NbdError {
         })
     }
 
-    /// The error's number on the wire.
+    /// Returns the error's code on the wire.
     pub fn to_wire(self) -> u32 {
         match self {
             Self::Perm => 1,
@@ -492,8 +495,8 @@ impl NbdError {
         }
     }
 
-    /// What to tell a client when a system call failed with this `errno`. What the protocol has no
-    /// number for becomes EIO.
+    /// Maps the `errno` of a failed system call to an NBD error. Errors without an equivalent
+    /// become EIO.
     pub fn from_errno(errno: i32) -> Self {
         const EFBIG: i32 = 27;
         const EDQUOT: i32 = 122;
@@ -513,26 +516,26 @@ impl NbdError {
 /// The type of a chunk of a structured reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChunkType {
-    /// Nothing; ends a reply.
+    /// An empty chunk that ends a reply.
     None,
-    /// A part of what was read.
+    /// Part of the data of a READ.
     Data,
-    /// A part of what was read, all zeroes.
+    /// Part of a READ that is all zeroes.
     Hole,
     /// Extents of a metadata context.
     BlockStatus,
-    /// The same with 64-bit lengths, where extended headers are in use.
+    /// Extents with 64-bit lengths, for extended headers.
     BlockStatusExt,
     /// The request failed.
     Error,
     /// The request failed at an offset; not used here.
     ErrorOffset,
-    /// A number that we do not know.
+    /// An unknown chunk type.
     Other(u16),
 }
 
 impl ChunkType {
-    /// The chunk type with this number on the wire.
+    /// Decodes a chunk type.
     pub fn from_wire(code: u16) -> Self {
         match code {
             0 => Self::None,
@@ -546,7 +549,7 @@ impl ChunkType {
         }
     }
 
-    /// The chunk type's number on the wire.
+    /// Returns the chunk type's code on the wire.
     pub fn to_wire(self) -> u16 {
         match self {
             Self::None => 0,
@@ -561,11 +564,11 @@ impl ChunkType {
     }
 }
 
-/// The client's name for a request; a reply carries it back unchanged. Opaque to a server.
+/// The client's identifier of a request. The server returns it unchanged in the reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Cookie(pub u64);
 
-/// What a reply repeats of its request. Simple and structured replies have no place for the offset.
+/// The fields of a request that its reply repeats. Only extended replies include the offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Echo {
     /// The request's cookie.

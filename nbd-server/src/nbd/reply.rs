@@ -1,7 +1,8 @@
-//! Replies as they travel: simple ones, or chunks for a client that asked for structured replies.
+//! Encodes replies: simple replies, or chunks if the client negotiated structured replies.
 //!
-//! A [`Head`] is everything of a reply but the bytes of a READ, which follow it from where they are. With structured replies
-//! every answer is made of chunks, also where the protocol would allow a simple one: there is one way for each client.
+//! A [`Head`] is a reply without the data of a READ, which is sent from its own buffer. With
+//! structured replies every reply consists of chunks, even where the protocol allows a simple
+//! reply, so each client sees one format.
 
 use arrayvec::ArrayVec;
 use zerocopy::byteorder::big_endian::{U16, U32, U64};
@@ -17,23 +18,24 @@ use super::wire::{
     ExtentStatus, HoleChunk, simple_reply,
 };
 
-/// The most extents in one answer to BLOCK_STATUS. A client asks again from where they end.
+/// The maximum number of extents in a reply to BLOCK_STATUS. The client queries the rest of the
+/// range again.
 pub const EXTENTS_MAX: usize = 128;
 
-/// The longest text in an error, in bytes.
+/// The maximum length of an error message.
 pub const TEXT_BYTES_MAX: usize = 160;
 
-/// The most bytes of a [`Head`].
+/// The maximum encoded size of a [`Head`].
 pub const HEAD_BYTES_MAX: usize =
     CHUNK_HEADER_BYTES_MAX + 2 * size_of::<U32>() + EXTENTS_MAX * size_of::<ExtendedExtentStatus>();
 
 const _: () =
     assert!(HEAD_BYTES_MAX >= CHUNK_HEADER_BYTES_MAX + size_of::<ErrorChunk>() + TEXT_BYTES_MAX);
 
-/// A part of an export with one status.
+/// A range of an export with a uniform status.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Extent {
-    /// How many bytes; never 0, and at most as many as were asked for.
+    /// The length in bytes. It is never 0 and never exceeds the requested length.
     pub len: u64,
     /// [`STATE_HOLE`](super::protocol::STATE_HOLE) and [`STATE_ZERO`](super::protocol::STATE_ZERO).
     pub status: u32,
@@ -42,45 +44,45 @@ pub struct Extent {
 /// Consecutive extents, at least one.
 pub type Extents = ArrayVec<Extent, EXTENTS_MAX>;
 
-/// Everything of a reply, or of a part of one, but the data of a READ.
+/// A reply or one chunk of it, without the data of a READ.
 #[derive(Clone, Debug)]
 pub enum Head {
-    /// A simple reply. After a READ that succeeded all of its data must follow: once this says success there is no way left
-    /// to report an error but to disconnect.
+    /// A simple reply. After a successful READ header all data must follow; a later error can only
+    /// be reported by disconnecting.
     Simple(Result<(), NbdError>),
-    /// A chunk whose data follows.
+    /// The header of a data chunk. The data follows it.
     Data {
-        /// The first byte.
+        /// The start of the range.
         offset: u64,
-        /// How many bytes.
+        /// The length of the range.
         len: u32,
-        /// Whether it is the last one of its reply.
+        /// Whether this is the reply's last chunk.
         last: bool,
     },
-    /// A chunk that stands for zeroes.
+    /// A chunk for a range that reads as zeroes.
     Hole {
-        /// The first byte.
+        /// The start of the range.
         offset: u64,
-        /// How many bytes.
+        /// The length of the range.
         len: u32,
-        /// Whether it is the last one of its reply.
+        /// Whether this is the reply's last chunk.
         last: bool,
     },
-    /// The end of a reply.
+    /// The final chunk of a successful reply.
     Done,
-    /// The end of a reply: the request failed.
+    /// The final chunk of a failed request.
     Error {
-        /// How.
+        /// The error code.
         error: NbdError,
-        /// Why, for people.
+        /// A message for the user.
         text: &'static str,
     },
-    /// The answer to BLOCK_STATUS.
+    /// The reply to BLOCK_STATUS.
     Status(Box<Extents>),
 }
 
 impl Head {
-    /// How many bytes it has.
+    /// Returns the encoded size in bytes.
     pub fn bytes(&self, headers: Headers) -> usize {
         let mut counted = Bytes(None, 0);
         let nobody = Echo {
@@ -91,7 +93,8 @@ impl Head {
         counted.1
     }
 
-    /// Writes it to the front of `into`, which has room for it; how many bytes it took.
+    /// Encodes the head at the start of `into`, which must be large enough. Returns the number of
+    /// bytes written.
     pub fn encode(&self, headers: Headers, echo: Echo, into: &mut [u8]) -> usize {
         let mut bytes = Bytes(Some(into), 0);
         self.write(headers, echo, &mut bytes);
@@ -165,7 +168,7 @@ impl Head {
                 bytes.put(&U32::new(ALLOCATION_CONTEXT_ID));
                 for extent in extents.iter() {
                     bytes.put(&ExtentStatus {
-                        // Nobody can ask for more with a compact header.
+                        // The cast cannot truncate, because a compact request has a 32-bit length.
                         len: U32::new(extent.len as u32),
                         status: extent.status.into(),
                     });
@@ -175,7 +178,7 @@ impl Head {
     }
 }
 
-/// Where bytes go, if anywhere, and how many there were.
+/// An output buffer and the number of bytes written. Without a buffer it only counts.
 struct Bytes<'a>(Option<&'a mut [u8]>, usize);
 
 impl Bytes<'_> {

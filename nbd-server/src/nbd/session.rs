@@ -1,27 +1,29 @@
 //! One client connection, from the greeting to the end.
 //!
-//! A session has two phases. In *negotiation* the caller moves bytes both ways and the session
-//! answers into a buffer of its own; in *transmission* the caller feeds bytes, gets requests, and
-//! writes the replies itself. The phases may run on different threads: when
-//! [`negotiate`](Session::negotiate) returns [`NegotiationEvent::Transmission`], the caller sends
-//! what [`output`](Session::output) holds and moves the session, together with the bytes that it
-//! read from the socket and that `negotiate` did not take, to wherever requests are served. Those
-//! bytes are the first input of [`next_request`](Session::next_request).
+//! A session has two phases. In *negotiation* the caller moves bytes in both directions, and the
+//! session writes its replies into its own buffer. In *transmission* the caller supplies bytes,
+//! gets requests, and writes the replies itself.
+//!
+//! The phases may run on different threads. When [`negotiate`](Session::negotiate) returns
+//! [`NegotiationEvent::Transmission`], the caller sends the remaining [`output`](Session::output).
+//! It then moves the session to the thread that serves requests, together with any input that
+//! `negotiate` did not consume. That input goes first to [`next_request`](Session::next_request).
 
 use super::exports::{ExportIndex, ExportTable};
 use super::negotiation::{CloseReason, Negotiation, NegotiationEvent, Outcome, Tls};
 use super::transmission::{FatalReason, Transmission, TransmissionEvent};
 
-/// What one connection may cost.
+/// The resource limits of one connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Longest data of one option, in bytes; a longer one ends the connection. Also the most that a
-    /// session ever buffers of a client's input.
+    /// The maximum data length of one option; a longer option ends the connection. This also bounds
+    /// the input that a session buffers.
     pub option_bytes_max: u32,
-    /// Options per connection; one more ends the connection.
+    /// The maximum number of options per connection; one more ends the connection.
     pub options_max: u32,
-    /// Longest WRITE whose payload is read and thrown away so that the error can be answered, in
-    /// bytes; a longer one ends the connection. At least the largest payload that is served.
+    /// The maximum payload of a rejected WRITE that is read and discarded so that the error can be
+    /// sent. A longer payload ends the connection. The effective limit is never below the largest
+    /// valid payload.
     pub skip_bytes_max: u32,
 }
 
@@ -35,7 +37,7 @@ impl Default for Limits {
     }
 }
 
-/// How requests and replies are written.
+/// The negotiated format of requests and replies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Headers {
     /// Compact requests, simple replies.
@@ -54,14 +56,14 @@ impl Headers {
     }
 }
 
-/// What client and server have agreed on for the transmission, besides the export.
+/// The negotiated settings of the transmission phase, apart from the export.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Terms {
-    /// How both write.
+    /// The format of requests and replies.
     pub headers: Headers,
-    /// The client may ask for `base:allocation`.
+    /// Whether the client may query `base:allocation`.
     pub allocation: bool,
-    /// The client was told that it can not write.
+    /// Whether the export was announced as read-only.
     pub read_only: bool,
 }
 
@@ -81,31 +83,29 @@ enum Phase {
 }
 
 impl Session {
-    /// A session that has its greeting to send and offers no TLS.
+    /// Creates a session that does not offer TLS. Its greeting is ready to send.
     pub fn new(limits: Limits) -> Self {
         Self::start(limits, Tls::Unavailable)
     }
 
-    /// A session that has its greeting to send and tells nothing and opens nothing before
-    /// [`NegotiationEvent::StartTls`].
+    /// Creates a session that reveals and opens no export before [`NegotiationEvent::StartTls`].
+    /// Its greeting is ready to send.
     pub fn requiring_tls(limits: Limits) -> Self {
         Self::start(limits, Tls::Required)
     }
 
-    /// A session that has its greeting to send, and lets the client choose whether it says [`NegotiationEvent::StartTls`].
+    /// Creates a session in which TLS is optional for the client. Its greeting is ready to send.
     pub fn offering_tls(limits: Limits) -> Self {
         Self::start(limits, Tls::Offered)
     }
 
-    /// A session in transmission on an export of `size_bytes`, as if a client had just chosen it
-    /// and agreed on nothing else. For benches, fuzzers and tests of what comes after the
-    /// negotiation.
+    /// Creates a session in transmission on an export of `size_bytes`, with default terms. Benches,
+    /// fuzzers and tests use this to skip the negotiation.
     pub fn transmitting(export: ExportIndex, size_bytes: u64, limits: Limits) -> Self {
         Self::transmitting_on(export, size_bytes, Terms::default(), limits)
     }
 
-    /// A session in transmission on these terms, for whoever takes over where another session's
-    /// negotiation has ended.
+    /// Creates a session in transmission with the `terms` that another session negotiated.
     pub fn transmitting_on(
         export: ExportIndex,
         size_bytes: u64,
@@ -121,7 +121,7 @@ impl Session {
         }
     }
 
-    /// The export has another size from now on.
+    /// Sets the export size against which later requests are validated.
     pub fn resize(&mut self, size_bytes: u64) {
         if let Phase::Transmission(transmission, _) = &mut self.phase {
             transmission.resize(size_bytes);
@@ -138,13 +138,13 @@ impl Session {
         }
     }
 
-    /// Bytes that are waiting to be sent. At most the answer to one option; never grows in
-    /// transmission.
+    /// Returns the bytes that are waiting to be sent. They are at most the replies to one option,
+    /// and the transmission phase adds none.
     pub fn output(&self) -> &[u8] {
         &self.output[self.sent_bytes..]
     }
 
-    /// The first `bytes` of [`output`](Self::output) have been sent.
+    /// Marks the first `bytes` of [`output`](Self::output) as sent.
     pub fn advance_output(&mut self, bytes: usize) {
         self.sent_bytes = self.output.len().min(self.sent_bytes.saturating_add(bytes));
         if self.sent_bytes == self.output.len() {
@@ -156,12 +156,12 @@ impl Session {
         }
     }
 
-    /// Takes bytes from the client during negotiation; returns how many it took and what to do
-    /// next. At most one option is answered by one call, and none while output is waiting: then it
-    /// takes nothing and says [`NegotiationEvent::Send`] again. Call it with no input to begin.
+    /// Consumes client input during negotiation. Returns the number of bytes consumed and the next
+    /// step. The first call may have empty input.
     ///
-    /// `exports` is looked at anew for each option. In transmission, and after the negotiation has
-    /// failed, it takes nothing and repeats its last event.
+    /// One call answers at most one option. While output is pending, it consumes nothing and
+    /// returns [`NegotiationEvent::Send`] again. `exports` is consulted again for each option. Once
+    /// the negotiation has ended, a call consumes nothing and repeats the last event.
     pub fn negotiate(&mut self, input: &[u8], exports: &ExportTable) -> (usize, NegotiationEvent) {
         let (negotiation, limits) = match &mut self.phase {
             Phase::Negotiation(negotiation, limits) => (negotiation, *limits),
@@ -195,13 +195,13 @@ impl Session {
         (taken, event)
     }
 
-    /// Takes bytes from the client during transmission; returns how many it took and the next
-    /// event. Call it again with the rest until it says [`TransmissionEvent::NeedInput`], which it
-    /// does only when it took everything.
+    /// Consumes client input during transmission. Returns the number of bytes consumed and the next
+    /// event. Call it with the remaining input until it returns [`TransmissionEvent::NeedInput`],
+    /// which means that all input was consumed. Never allocates.
     ///
-    /// After a [`TransmissionEvent::Request`] with an [`Op::Write`](super::Op::Write) the next
-    /// `len` bytes of the stream are its payload. The caller takes exactly those, from the rest of
-    /// the input and then from the socket, and goes on here with what follows. Never allocates.
+    /// After a [`TransmissionEvent::Request`] with an [`Op::Write`](super::Op::Write), the next
+    /// `len` bytes of the stream are the payload. The caller must read exactly those, first from
+    /// the remaining input and then from the socket, before it calls this again.
     pub fn next_request(&mut self, input: &[u8]) -> (usize, TransmissionEvent) {
         match &mut self.phase {
             Phase::Transmission(transmission, _) => transmission.step(input),
@@ -211,7 +211,7 @@ impl Session {
         }
     }
 
-    /// What was agreed on; nothing before transmission.
+    /// Returns the negotiated terms, or the defaults before transmission.
     pub fn terms(&self) -> Terms {
         match &self.phase {
             Phase::Transmission(transmission, _) => transmission.terms(),
@@ -219,7 +219,7 @@ impl Session {
         }
     }
 
-    /// The export that was chosen; `None` before transmission.
+    /// Returns the selected export, or `None` before transmission.
     pub fn export(&self) -> Option<ExportIndex> {
         match &self.phase {
             Phase::Transmission(_, export) => Some(*export),

@@ -1,4 +1,4 @@
-//! What the tests of this module share: a stranger's bytes, and a reader of the answers.
+//! Test helpers that build client input and parse the server's replies.
 
 use zerocopy::byteorder::big_endian::{U16, U32};
 use zerocopy::{FromBytes, IntoBytes};
@@ -10,7 +10,7 @@ use super::{Export, ExportTable, Limits, NegotiationEvent, Session, Terms};
 pub(super) const DB_BYTES: u64 = 8 << 30;
 pub(super) const FIXED_NO_ZEROES: u32 = 3;
 
-/// Two exports that are served.
+/// Returns a table with two exports that may be opened.
 pub(super) fn table() -> ExportTable {
     table_of(&[("db", DB_BYTES), ("recordings", 1 << 20)])
 }
@@ -31,7 +31,7 @@ pub(super) fn client_flags(flags: u32) -> Vec<u8> {
     U32::new(flags).as_bytes().to_vec()
 }
 
-/// An option whose length is that of its data.
+/// Encodes an option with a correct length field.
 pub(super) fn option(code: u32, data: &[u8]) -> Vec<u8> {
     [&option_header(code, data.len() as u32), data].concat()
 }
@@ -45,7 +45,7 @@ pub(super) fn option_header(code: u32, len: u32) -> Vec<u8> {
     header.as_bytes().to_vec()
 }
 
-/// The data of INFO or GO.
+/// Encodes the data of INFO or GO.
 pub(super) fn query(name: &[u8], infos: &[u16]) -> Vec<u8> {
     let mut data = U32::new(name.len() as u32).as_bytes().to_vec();
     data.extend_from_slice(name);
@@ -56,7 +56,7 @@ pub(super) fn query(name: &[u8], infos: &[u16]) -> Vec<u8> {
     data
 }
 
-/// The data of LIST_META_CONTEXT or SET_META_CONTEXT.
+/// Encodes the data of LIST_META_CONTEXT or SET_META_CONTEXT.
 pub(super) fn contexts(name: &[u8], queries: &[&[u8]]) -> Vec<u8> {
     let string = |text: &[u8]| [U32::new(text.len() as u32).as_bytes(), text].concat();
     let mut data = string(name);
@@ -67,21 +67,21 @@ pub(super) fn contexts(name: &[u8], queries: &[&[u8]]) -> Vec<u8> {
     data
 }
 
-/// What a session made of some input.
+/// The result of feeding input to a session.
 #[derive(Debug, PartialEq)]
 pub(super) struct Transcript {
-    /// Everything that it sent, without the greeting.
+    /// The session's output, without the greeting.
     pub(super) output: Vec<u8>,
-    /// Everything that it said but `NeedInput` and `Send`.
+    /// All events except `NeedInput` and `Send`.
     pub(super) events: Vec<NegotiationEvent>,
-    /// Input that it did not take.
+    /// The input that was not consumed.
     pub(super) rest: Vec<u8>,
-    /// What was agreed on.
+    /// The negotiated terms.
     pub(super) terms: Terms,
 }
 
 impl Transcript {
-    /// The last event, or `NeedInput` if the negotiation goes on.
+    /// Returns the last event, or `NeedInput` if there was none.
     pub(super) fn end(&self) -> NegotiationEvent {
         self.events
             .last()
@@ -89,7 +89,7 @@ impl Transcript {
             .unwrap_or(NegotiationEvent::NeedInput)
     }
 
-    /// The output as replies to options.
+    /// Parses the output into option replies.
     pub(super) fn replies(&self) -> Vec<(u32, ReplyCode, Vec<u8>)> {
         let mut replies = Vec::new();
         let mut output = self.output.as_slice();
@@ -104,7 +104,7 @@ impl Transcript {
         replies
     }
 
-    /// The replies' types alone.
+    /// Returns the type of each reply.
     pub(super) fn codes(&self) -> Vec<ReplyCode> {
         self.replies()
             .into_iter()
@@ -113,7 +113,7 @@ impl Transcript {
     }
 }
 
-/// Feeds pieces of input to a new session until it ends or the input does.
+/// Feeds `pieces` to a new session until the negotiation or the input ends.
 pub(super) fn negotiate_pieces<'a>(
     session: &mut Session,
     exports: &ExportTable,
@@ -154,7 +154,7 @@ pub(super) fn negotiate(exports: &ExportTable, input: &[u8]) -> Transcript {
     negotiate_pieces(&mut session, exports, [input])
 }
 
-/// As `negotiate`, with the usual client flags before the input.
+/// Like `negotiate`, but sends the usual client flags first.
 pub(super) fn negotiate_options(exports: &ExportTable, options: &[u8]) -> Transcript {
     negotiate(exports, &[&client_flags(FIXED_NO_ZEROES), options].concat())
 }

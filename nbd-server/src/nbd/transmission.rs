@@ -1,8 +1,8 @@
-//! Requests: from bytes to operations that are known to lie within the export.
+//! Parses requests into operations that lie within the export.
 //!
 //! This is the only place that validates a request. The order of the checks decides which error a
-//! client sees: magic, payload that is too long to skip, command, whether it may write, flags, length, range. Where replies
-//! are made of chunks the error comes with a sentence.
+//! client sees: magic number, payload too long to skip, command, write permission, flags, length,
+//! range. With structured replies an error includes a message.
 
 use thiserror::Error;
 use zerocopy::FromBytes;
@@ -17,121 +17,123 @@ use super::wire::{
     STATUS_PAYLOAD_BYTES, StatusPayload,
 };
 
-/// What the client's bytes amount to.
+/// The result of parsing client input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransmissionEvent {
-    /// All of the input was taken; more is needed.
+    /// All input was consumed, and more is needed.
     NeedInput,
-    /// A valid request, with more than zero bytes unless it is a FLUSH.
+    /// A valid request. Its length is above zero, unless it is a FLUSH.
     Request(Request),
-    /// A valid request that asks for nothing: it is about zero bytes, or it is a CACHE, and there is
-    /// no cache. Answer it with success, now. There is nothing to order or to make durable, so it
-    /// does not reach the core.
+    /// A valid request with no effect: its length is zero, or it is a CACHE, and this server has no
+    /// cache. Reply with success at once, without involving the core.
     Done {
-        /// What the reply repeats.
+        /// The fields that the reply repeats.
         echo: Echo,
     },
-    /// A request that can not be served: answer it with `error`. Where it has a payload this comes once that
-    /// has been read and thrown away, by this session and out of the input of any number
-    /// of calls: some clients take an answer to what they are still sending for nonsense.
+    /// An invalid request. Reply with `error`.
+    ///
+    /// If the request has a payload, the session first discards it, over as many calls as needed.
+    /// Some clients treat a reply to a request that they are still sending as a protocol error.
     Reject {
-        /// What the reply repeats.
+        /// The fields that the reply repeats.
         echo: Echo,
-        /// What to answer.
+        /// The error code for the reply.
         error: NbdError,
-        /// What is wrong, for people.
+        /// A message for the user.
         text: &'static str,
     },
-    /// The client is going: take no more from it, let all outstanding requests finish, send their
-    /// replies, then close. Repeated by every further call.
+    /// The client sent DISC. Stop reading, finish the outstanding requests, send their replies, and
+    /// close. Every later call returns this event again.
     Disconnect,
-    /// The stream makes no sense any more: close, without waiting for anything. Repeated by every
-    /// further call.
+    /// The stream cannot be parsed any further. Close at once. Every later call returns this event
+    /// again.
     Fatal(FatalReason),
 }
 
 /// A request within the bounds of its export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Request {
-    /// What the reply repeats. Clients may use a cookie twice at a time.
+    /// The fields that the reply repeats. A client may have two requests with the same cookie in
+    /// flight.
     pub echo: Echo,
-    /// What to do.
+    /// The requested operation.
     pub op: Op,
 }
 
-/// What a request asks for. Offsets and lengths are in bytes and of any alignment.
+/// A requested operation. Offsets and lengths are in bytes and may have any alignment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Op {
     /// Read `1..=`[`PAYLOAD_BYTES_MAX`] bytes.
     Read {
-        /// Where to begin.
+        /// The start of the range.
         offset: u64,
-        /// How many bytes.
+        /// The length of the range.
         len: u32,
-        /// Answer in one piece; they are at most [`UNFRAGMENTED_BYTES_MAX`] then.
+        /// The DF flag: reply with a single chunk. `len` is then at most
+        /// [`UNFRAGMENTED_BYTES_MAX`].
         whole: bool,
     },
     /// Write `1..=`[`PAYLOAD_BYTES_MAX`] bytes, which are the next `len` bytes of the stream.
     Write {
-        /// Where to begin.
+        /// The start of the range.
         offset: u64,
-        /// How many bytes.
+        /// The length of the range.
         len: u32,
         /// Reply only when the data is durable.
         fua: bool,
     },
-    /// Make everything durable that was answered before, on whichever connection.
+    /// Make all acknowledged writes durable, including those of other connections.
     Flush,
-    /// Forget any number of bytes.
+    /// Discard a range of any length.
     Trim {
-        /// Where to begin.
+        /// The start of the range.
         offset: u64,
-        /// How many bytes.
+        /// The length of the range.
         len: u64,
         /// Reply only when the effect is durable.
         fua: bool,
     },
-    /// Write any number of zero bytes.
+    /// Zero a range of any length.
     WriteZeroes {
-        /// Where to begin.
+        /// The start of the range.
         offset: u64,
-        /// How many bytes.
+        /// The length of the range.
         len: u64,
         /// Reply only when the zeroes are durable.
         fua: bool,
         /// Keep the range allocated.
         no_hole: bool,
     },
-    /// Tell which of any number of bytes are allocated, and which read as zeroes.
+    /// Report which parts of a range are allocated and which read as zeroes.
     BlockStatus {
-        /// Where to begin.
+        /// The start of the range.
         offset: u64,
-        /// How many bytes.
+        /// The length of the range.
         len: u64,
-        /// One extent is enough.
+        /// The REQ_ONE flag: return only one extent.
         one: bool,
     },
 }
 
-/// Why a connection in transmission can not go on.
+/// The reason why a connection in transmission must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum FatalReason {
     /// A request does not start with its magic number.
     #[error("request has the wrong magic number {0:#010x}")]
     BadMagic(u32),
-    /// A request has more payload than is worth reading for the sake of an error.
+    /// A request's payload is too long to discard before an error reply.
     #[error("payload of {len} bytes is too long to skip")]
     PayloadTooLong {
         /// The payload's length in bytes.
         len: u64,
     },
-    /// The session never got to transmission: a mistake of the caller.
+    /// The caller asked for a request although the session is not in transmission.
     #[error("the session is not in transmission")]
     NotInTransmission,
 }
 
-/// The most that is collected of a request: an extended header, and the payload of a BLOCK_STATUS.
+/// The maximum buffered size of a request: an extended header and the payload of a BLOCK_STATUS.
 const PARTIAL_BYTES_MAX: usize = EXTENDED_REQUEST_BYTES + STATUS_PAYLOAD_BYTES;
 
 /// The transmission phase of one connection.
@@ -146,7 +148,7 @@ pub(super) struct Transmission {
     partial_bytes: usize,
 }
 
-/// A request that will be rejected when its payload is gone.
+/// A request that will be rejected once its payload has been discarded.
 #[derive(Clone, Copy, Debug)]
 struct Skip {
     echo: Echo,
@@ -156,8 +158,11 @@ struct Skip {
 }
 
 impl Transmission {
-    /// The phase on an export of `size_bytes`. WRITEs of more than `skip_bytes_max` are fatal, and with extended headers every
-    /// payload that is longer than what is served: there a client has been told.
+    /// Starts the transmission phase on an export of `size_bytes`.
+    ///
+    /// A payload above both `skip_bytes_max` and [`PAYLOAD_BYTES_MAX`] is fatal. With extended
+    /// headers any payload above [`PAYLOAD_BYTES_MAX`] is fatal, because such a client has been
+    /// sent that limit.
     pub(super) fn new(size_bytes: u64, terms: Terms, skip_bytes_max: u32) -> Self {
         let payload_bytes_max = match terms.headers {
             Headers::Extended => PAYLOAD_BYTES_MAX,
@@ -178,12 +183,13 @@ impl Transmission {
         self.terms
     }
 
-    /// The export has another size from now on.
+    /// Sets the export size against which later requests are validated.
     pub(super) fn resize(&mut self, size_bytes: u64) {
         self.size_bytes = size_bytes;
     }
 
-    /// Takes bytes up to the end of one request; says how many it took and what it found.
+    /// Consumes input up to the end of one request. Returns the number of bytes consumed and the
+    /// event.
     pub(super) fn step(&mut self, input: &[u8]) -> (usize, TransmissionEvent) {
         if let Some(event) = self.ended {
             return (0, event);
@@ -213,7 +219,7 @@ impl Transmission {
         }
     }
 
-    /// Collects bytes until there are `wanted`; says whether there are.
+    /// Buffers input until `wanted` bytes are available. Returns whether they are.
     fn fill(&mut self, rest: &mut &[u8], wanted: usize) -> bool {
         let missing = wanted.saturating_sub(self.partial_bytes).min(rest.len());
         let (head, tail) = rest.split_at(missing);
@@ -223,7 +229,7 @@ impl Transmission {
         self.partial_bytes >= wanted
     }
 
-    /// The header that has been collected, as if all were extended.
+    /// Returns the buffered header, widened to the extended format.
     fn header(&self) -> ExtendedRequestHeader {
         const THERE: &str = "there is room for it";
         if self.terms.headers == Headers::Extended {
@@ -241,7 +247,7 @@ impl Transmission {
         }
     }
 
-    /// Whether the request is a BLOCK_STATUS whose payload is as long as one that names the one context that there is.
+    /// Whether the request is a BLOCK_STATUS whose payload has the length for exactly one context.
     fn names_context(&self) -> bool {
         if self.terms.headers != Headers::Extended {
             return false;
@@ -252,7 +258,8 @@ impl Transmission {
             && header.len == STATUS_PAYLOAD_BYTES as u64
     }
 
-    /// What to do about one request, and be it the last; or the payload that has to go first.
+    /// Turns the buffered request into an event. Returns `Err` for a rejected request, whose
+    /// payload must be discarded first.
     fn judge(&mut self) -> Result<TransmissionEvent, Skip> {
         let header = self.header();
         let extended = self.terms.headers == Headers::Extended;
@@ -271,7 +278,8 @@ impl Transmission {
                 self.ended = Some(TransmissionEvent::Disconnect);
                 return Ok(TransmissionEvent::Disconnect);
             }
-            // It has one, and should say so with an extended header. QEMU's client does not.
+            // A WRITE always has a payload. With extended headers it should set PAYLOAD_LEN, but
+            // QEMU's client does not.
             Some(Command::Write) => true,
             _ => extended && flags.contains(CommandFlags::PAYLOAD_LEN),
         };
@@ -290,7 +298,7 @@ impl Transmission {
                 echo,
                 error,
                 text,
-                // That of a BLOCK_STATUS was collected.
+                // This BLOCK_STATUS payload has been buffered already.
                 left_bytes: if self.names_context() {
                     0
                 } else {
@@ -300,7 +308,7 @@ impl Transmission {
         }
     }
 
-    /// Throws away the payload of a rejected request, as far as it is there.
+    /// Discards the part of a rejected request's payload that is in `input`.
     fn skip(&mut self, skip: Skip, input: &[u8]) -> (usize, TransmissionEvent) {
         let Skip {
             echo,
@@ -324,7 +332,7 @@ impl Transmission {
         event
     }
 
-    /// The operation that a request stands for; `None` if it has nothing to do.
+    /// Validates a request and returns its operation, or `None` if it has no effect.
     fn validate(
         &self,
         command: Option<Command>,
@@ -353,12 +361,12 @@ impl Transmission {
         let accepted = match command {
             Command::Read => F::DF.when(self.terms.headers.has_chunks()),
             Command::Write => F::PAYLOAD_LEN.when(self.terms.headers == Headers::Extended),
-            // Zeroes carry no payload, neither here nor to the peers: they are always fast.
+            // Zeroing is always fast, because no payload is received or replicated.
             Command::WriteZeroes => F::NO_HOLE.with(F::FAST_ZERO),
             Command::BlockStatus => F::REQ_ONE.with(F::PAYLOAD_LEN.when(names_context)),
             _ => F::NONE,
         };
-        // FUA is offered, so every command has to accept it, also where it means nothing.
+        // FUA is advertised, so every command must accept it, even where it has no effect.
         if !accepted.with(F::FUA).contains(flags) {
             return invalid("invalid flags for this command");
         }
@@ -371,7 +379,7 @@ impl Transmission {
             len = payload.len.get();
         }
         match command {
-            // Its offset and length are reserved; some clients leave rubbish there.
+            // The offset and length of a FLUSH are reserved, and some clients send garbage there.
             Command::Flush => return Ok(Some(Op::Flush)),
             Command::Read | Command::Write if len > PAYLOAD_BYTES_MAX.into() => {
                 return invalid("the payload is longer than the largest block size, 32 MiB");
@@ -432,7 +440,7 @@ impl Transmission {
     }
 }
 
-/// An error, and what is wrong.
+/// An error code and its message.
 struct Refusal(NbdError, &'static str);
 
 #[cfg(test)]

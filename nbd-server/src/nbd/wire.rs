@@ -1,7 +1,7 @@
-//! The protocol's structures of fixed size, byte for byte as they travel.
+//! The protocol's fixed-size structures, in their wire layout.
 //!
-//! Everything is big-endian and unaligned, so any byte sequence of the right length is a value;
-//! whether it makes sense is checked by the reader.
+//! All fields are big-endian and unaligned, so any bytes of the right length form a value. The
+//! caller validates the content.
 
 use zerocopy::byteorder::big_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned, transmute};
@@ -22,7 +22,7 @@ pub struct Greeting {
     pub flags: U16,
 }
 
-/// What precedes the data of an option.
+/// The header of an option.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 pub struct OptionHeader {
@@ -34,13 +34,13 @@ pub struct OptionHeader {
     pub len: U32,
 }
 
-/// What precedes the data of a reply to an option.
+/// The header of a reply to an option.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 pub struct OptionReplyHeader {
     /// [`OPTION_REPLY_MAGIC`](super::protocol::OPTION_REPLY_MAGIC).
     pub magic: U64,
-    /// The option that this answers.
+    /// The option that this reply answers.
     pub option: U32,
     /// A [`ReplyCode`](super::protocol::ReplyCode).
     pub reply: U32,
@@ -48,7 +48,8 @@ pub struct OptionReplyHeader {
     pub len: U32,
 }
 
-/// Data of a [`ReplyCode::Info`](super::protocol::ReplyCode::Info) of type [`InfoType::Export`](super::protocol::InfoType::Export).
+/// Data of a [`ReplyCode::Info`](super::protocol::ReplyCode::Info) of type
+/// [`InfoType::Export`](super::protocol::InfoType::Export).
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 pub struct ExportInfo {
@@ -60,7 +61,8 @@ pub struct ExportInfo {
     pub flags: U16,
 }
 
-/// Data of a [`ReplyCode::Info`](super::protocol::ReplyCode::Info) of type [`InfoType::BlockSize`](super::protocol::InfoType::BlockSize). All sizes are in bytes.
+/// Data of a [`ReplyCode::Info`](super::protocol::ReplyCode::Info) of type
+/// [`InfoType::BlockSize`](super::protocol::InfoType::BlockSize). All sizes are in bytes.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 pub struct BlockSizeInfo {
@@ -74,7 +76,7 @@ pub struct BlockSizeInfo {
     pub max: U32,
 }
 
-/// The answer to EXPORT_NAME, without the zeroes at its end.
+/// The reply to EXPORT_NAME, without the trailing zeroes.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 pub struct ExportNameReply {
@@ -94,15 +96,15 @@ pub struct RequestHeader {
     pub flags: U16,
     /// A [`Command`](super::protocol::Command).
     pub command: U16,
-    /// The client's name for the request.
+    /// The client's identifier of the request.
     pub cookie: U64,
-    /// Where the byte range starts.
+    /// The start of the byte range.
     pub offset: U64,
-    /// How many bytes it has.
+    /// The length of the byte range.
     pub len: U32,
 }
 
-/// A request of the transmission phase, where extended headers are in use.
+/// A request of the transmission phase, with an extended header.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 pub struct ExtendedRequestHeader {
@@ -112,21 +114,22 @@ pub struct ExtendedRequestHeader {
     pub flags: U16,
     /// A [`Command`](super::protocol::Command).
     pub command: U16,
-    /// The client's name for the request.
+    /// The client's identifier of the request.
     pub cookie: U64,
-    /// Where the byte range starts.
+    /// The start of the byte range.
     pub offset: U64,
-    /// With [`CommandFlags::PAYLOAD_LEN`] how many bytes follow, else how many the byte range has.
+    /// The length of the payload if [`CommandFlags::PAYLOAD_LEN`] is set, or else of the byte
+    /// range.
     pub len: U64,
 }
 
-/// Payload of a BLOCK_STATUS that names the one context that there is.
+/// The payload of a BLOCK_STATUS that lists exactly one context.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 pub struct StatusPayload {
-    /// How many bytes the byte range has.
+    /// The length of the byte range.
     pub len: U64,
-    /// The context's number.
+    /// The context's id.
     pub context: U32,
 }
 
@@ -142,13 +145,13 @@ pub struct SimpleReplyHeader {
     pub cookie: U64,
 }
 
-/// What precedes the payload of a chunk of a structured reply.
+/// The header of a chunk of a structured reply.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 pub struct ChunkHeader {
     /// [`CHUNK_MAGIC`](super::protocol::CHUNK_MAGIC).
     pub magic: U32,
-    /// [`CHUNK_FLAG_DONE`](super::protocol::CHUNK_FLAG_DONE), or nothing.
+    /// [`CHUNK_FLAG_DONE`](super::protocol::CHUNK_FLAG_DONE) or zero.
     pub flags: U16,
     /// A [`ChunkType`](super::protocol::ChunkType).
     pub chunk: U16,
@@ -158,13 +161,13 @@ pub struct ChunkHeader {
     pub len: U32,
 }
 
-/// What precedes the payload of a chunk where extended headers are in use.
+/// The header of a chunk, with extended headers.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 pub struct ExtendedChunkHeader {
     /// [`EXTENDED_CHUNK_MAGIC`](super::protocol::EXTENDED_CHUNK_MAGIC).
     pub magic: U32,
-    /// [`CHUNK_FLAG_DONE`](super::protocol::CHUNK_FLAG_DONE), or nothing.
+    /// [`CHUNK_FLAG_DONE`](super::protocol::CHUNK_FLAG_DONE) or zero.
     pub flags: U16,
     /// A [`ChunkType`](super::protocol::ChunkType).
     pub chunk: U16,
@@ -180,52 +183,54 @@ pub struct ExtendedChunkHeader {
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 pub struct HoleChunk {
-    /// The first byte.
+    /// The start of the hole.
     pub offset: U64,
-    /// How many bytes.
+    /// The length of the hole.
     pub len: U32,
 }
 
-/// Beginning of the payload of a [`ChunkType::Error`](super::protocol::ChunkType::Error); a text follows.
+/// The start of the payload of a [`ChunkType::Error`](super::protocol::ChunkType::Error). The
+/// message follows.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 pub struct ErrorChunk {
     /// An [`NbdError`].
     pub error: U32,
-    /// Bytes of text.
+    /// The length of the message.
     pub text_len: U16,
 }
 
-/// One extent in a [`ChunkType::BlockStatus`](super::protocol::ChunkType::BlockStatus), behind the context's number.
+/// One extent in a [`ChunkType::BlockStatus`](super::protocol::ChunkType::BlockStatus). The extents
+/// follow the context id.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 pub struct ExtentStatus {
-    /// How many bytes.
+    /// The extent's length.
     pub len: U32,
-    /// What holds for them.
+    /// The extent's status bits.
     pub status: U32,
 }
 
-/// One extent in a [`ChunkType::BlockStatusExt`](super::protocol::ChunkType::BlockStatusExt), behind the context's number and
-/// that of the extents.
+/// One extent in a [`ChunkType::BlockStatusExt`](super::protocol::ChunkType::BlockStatusExt). The
+/// extents follow the context id and the extent count.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 pub struct ExtendedExtentStatus {
-    /// How many bytes.
+    /// The extent's length.
     pub len: U64,
-    /// What holds for them.
+    /// The extent's status bits.
     pub status: U64,
 }
 
-/// Bytes of a [`RequestHeader`].
+/// The size of a [`RequestHeader`].
 pub const REQUEST_BYTES: usize = size_of::<RequestHeader>();
-/// Bytes of an [`ExtendedRequestHeader`].
+/// The size of an [`ExtendedRequestHeader`].
 pub const EXTENDED_REQUEST_BYTES: usize = size_of::<ExtendedRequestHeader>();
-/// Bytes of a [`StatusPayload`].
+/// The size of a [`StatusPayload`].
 pub const STATUS_PAYLOAD_BYTES: usize = size_of::<StatusPayload>();
-/// Bytes of a [`SimpleReplyHeader`].
+/// The size of a [`SimpleReplyHeader`].
 pub const SIMPLE_REPLY_BYTES: usize = size_of::<SimpleReplyHeader>();
-/// Bytes of an [`ExtendedChunkHeader`], the longer one of both.
+/// The size of an [`ExtendedChunkHeader`], the longer of the two chunk headers.
 pub const CHUNK_HEADER_BYTES_MAX: usize = size_of::<ExtendedChunkHeader>();
 
 const _: () = assert!(size_of::<Greeting>() == 18);
@@ -245,8 +250,8 @@ const _: () = assert!(size_of::<ErrorChunk>() == 6);
 const _: () = assert!(size_of::<ExtentStatus>() == 8);
 const _: () = assert!(size_of::<ExtendedExtentStatus>() == 16);
 
-/// The 16 bytes that answer a request. After a READ that succeeded its data must follow, all of
-/// it: once this header says success there is no way left to report an error but to disconnect.
+/// Encodes a simple reply. After a successful READ header all data must follow; a later error can
+/// only be reported by disconnecting.
 pub fn simple_reply(cookie: Cookie, result: Result<(), NbdError>) -> [u8; SIMPLE_REPLY_BYTES] {
     let error = result.err().map_or(0, NbdError::to_wire);
     transmute!(SimpleReplyHeader {
@@ -256,8 +261,7 @@ pub fn simple_reply(cookie: Cookie, result: Result<(), NbdError>) -> [u8; SIMPLE
     })
 }
 
-/// The 28 bytes of a request, as a client sends it. Takes numbers that no command has, too: what
-/// a server does with those is worth a test.
+/// Encodes a request. `command` may be any number, so that tests can send unknown commands.
 pub fn request(
     command: u16,
     flags: CommandFlags,
@@ -275,7 +279,7 @@ pub fn request(
     })
 }
 
-/// The 32 bytes of a request with an extended header.
+/// Encodes a request with an extended header.
 pub fn extended_request(
     command: u16,
     flags: CommandFlags,

@@ -4,7 +4,7 @@ use tempfile::TempDir;
 
 use super::*;
 
-/// The shipped unit in a directory of its own.
+/// Installs the shipped unit in a temporary directory.
 fn installed() -> TempDir {
     let dir = TempDir::new().unwrap();
     let unit = include_str!("../../../tools/systemd/repld@.service");

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use crate::lossy;
 
-/// Where systemd looks for units, highest priority first.
+/// systemd's search path for units, highest priority first.
 const SEARCH_PATH: [&str; 8] = [
     "/etc/systemd/system.control",
     "/run/systemd/system.control",
@@ -19,7 +19,7 @@ const SEARCH_PATH: [&str; 8] = [
     "/lib/systemd/system",
 ];
 
-/// The directories with unit files. `SYSTEMD_UNIT_PATH` has the meaning that it has for systemd.
+/// Returns the directories with unit files. `SYSTEMD_UNIT_PATH` has the same effect as for systemd.
 pub(super) fn search_path() -> Vec<PathBuf> {
     let usual = SEARCH_PATH.map(PathBuf::from);
     let own = std::env::var("SYSTEMD_UNIT_PATH").unwrap_or_default();
@@ -38,7 +38,7 @@ pub(super) struct Unit {
 }
 
 impl Unit {
-    /// `None` if the unit is not installed.
+    /// Loads the unit and its drop-ins. Returns `None` if the unit is not installed.
     pub(super) fn load(dirs: &[PathBuf], instance: &str) -> Option<Self> {
         let names = [&format!("repld@{instance}.service"), "repld@.service"];
         let places = |name| dirs.iter().map(move |dir| dir.join(name));
@@ -63,7 +63,7 @@ impl Unit {
         })
     }
 
-    /// The last value of a setting; empty if there is none.
+    /// Returns the last value of a setting, or an empty string if it is not set.
     pub(super) fn value(&self, key: &str) -> &str {
         let last = self.settings.iter().rfind(|(name, _)| name == key);
         last.map_or("", |(_, value)| value)
@@ -75,7 +75,8 @@ impl Unit {
         ["1", "yes", "y", "true", "t", "on"].contains(&value.as_str())
     }
 
-    /// The words of a list setting. Assignments add up, and an empty one resets the list.
+    /// Returns the words of a list setting. Assignments accumulate, and an empty one resets the
+    /// list.
     pub(super) fn list(&self, key: &str) -> Vec<String> {
         let mut list = Vec::new();
         for (_, value) in self.settings.iter().filter(|(name, _)| name == key) {

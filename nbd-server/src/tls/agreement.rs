@@ -1,18 +1,20 @@
-//! Whether a connection between nodes is encrypted.
+//! Decides whether a connection between nodes is encrypted.
 //!
-//! The first hello goes in the clear, so that nodes of two versions, or with different configs, can tell each other what is wrong. It
-//! says whether its sender can encrypt. If both can, what was said so far does not count: TLS begins, each makes sure by the other's
-//! certificate who that is, and both say their hellos again.
+//! The first hello is sent in cleartext, so that nodes with different versions or configs can
+//! report the mismatch. It states whether its sender supports encryption. If both do, they discard
+//! the cleartext hellos, start TLS, authenticate each other by certificate, and exchange the hellos
+//! again.
 
 use replicator::wire::hello::Hello;
 
 use super::Handshake;
 use super::identity::Identity;
 
-/// What who has dialled `to` does after its answer: a handshake, or nothing, where the connection stays in the clear.
+/// Decides the next step of the node that dialled `to` and received `answer`. Returns the TLS
+/// handshake to run, or `None` if the connection stays unencrypted.
 ///
 /// # Errors
-/// Why it can not go on, and what to do.
+/// Returns the reason and the remedy if the connection must be closed.
 pub fn after_answer(
     identity: Option<&Identity>,
     accepts_clear: bool,
@@ -30,7 +32,7 @@ pub fn after_answer(
     if accepts_clear {
         return Ok(None);
     }
-    // It may have more to say than that.
+    // The peer's own reason for refusing is more specific than the missing encryption.
     Err(match answer.refusal {
         Some(refusal) => format!("the peer refused, without encryption: {refusal}"),
         None => {

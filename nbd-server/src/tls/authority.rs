@@ -1,4 +1,5 @@
-//! The certificate authority of a resource. Every host makes the same one of the secret, so that nobody has to bring certificates anywhere.
+//! The certificate authority of a resource. Every host derives the same authority from the secret,
+//! so no certificates need to be distributed.
 
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -15,7 +16,7 @@ use sha2::{Digest, Sha256};
 use super::names::dns_name;
 use super::secret::Secret;
 
-/// What PKCS #8 has before the 32 bytes of an Ed25519 key.
+/// The PKCS #8 prefix that precedes the 32 bytes of an Ed25519 key.
 const PKCS8_ED25519: [u8; 16] = [
     0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20,
 ];
@@ -29,17 +30,18 @@ pub struct Authority {
     fingerprint: String,
 }
 
-/// From when to when a certificate counts.
+/// The validity period of a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Validity {
-    /// Its first second.
+    /// The first valid second.
     pub from: SystemTime,
-    /// Its last one.
+    /// The last valid second.
     pub to: SystemTime,
 }
 
 impl Validity {
-    /// Around a moment: so that clocks may differ by as much.
+    /// Returns the period from `each_side` before `now` to `each_side` after it, which tolerates
+    /// that much clock skew.
     pub fn around(now: SystemTime, each_side: Duration) -> Self {
         Self {
             from: now.checked_sub(each_side).unwrap_or(UNIX_EPOCH),
@@ -49,10 +51,10 @@ impl Validity {
 }
 
 impl Authority {
-    /// The one that a secret stands for: its key is derived from the secret alone, and so is everything in its certificate.
+    /// Derives the authority from a secret. Its key and its certificate depend on the secret alone.
     ///
     /// # Errors
-    /// Never, unless the libraries changed what they take.
+    /// Fails only if a crypto library rejects the fixed parameters.
     pub fn of(secret: &Secret) -> Result<Self, rcgen::Error> {
         let mut mac = Hmac::<Sha256>::new_from_slice(secret.bytes())
             .map_err(|_| rcgen::Error::CouldNotParseKeyPair)?;
@@ -63,22 +65,22 @@ impl Authority {
         Self::with_key(KeyPair::from_pkcs8_der_and_sign_algo(&key, &PKCS_ED25519)?)
     }
 
-    /// The one whose key is in a file.
+    /// Creates the authority from a private key in PEM form.
     ///
     /// # Errors
-    /// If there is none, or one of another kind.
+    /// Fails if `pem` has no key of a supported type.
     pub fn from_key_pem(pem: &str) -> Result<Self, rcgen::Error> {
         Self::with_key(KeyPair::from_pem(pem)?)
     }
 
-    /// The one with this key.
+    /// Creates the authority from its key.
     ///
     /// # Errors
-    /// Never, unless the libraries changed what they take.
+    /// Fails only if a crypto library rejects the fixed parameters.
     pub fn with_key(key: KeyPair) -> Result<Self, rcgen::Error> {
         let fingerprint = fingerprint(&key.subject_public_key_info());
         let mut params = CertificateParams::default();
-        // Two of them are told apart by their names too, where some tools look for the issuer by it.
+        // Some tools look up the issuer by name, so each authority needs a distinct name.
         params.distinguished_name = name(&format!("replicator {fingerprint}"));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -93,25 +95,27 @@ impl Authority {
         })
     }
 
-    /// Its certificate: what those have to have who believe it.
+    /// Returns the authority's certificate, which a client needs in order to trust it.
     pub fn certificate(&self) -> &CertificateDer<'static> {
         &self.certificate
     }
 
-    /// The same, as files have it.
+    /// Returns the authority's certificate in PEM form.
     pub fn pem(&self) -> &str {
         &self.pem
     }
 
-    /// What two hosts compare to see whether they have the same. It tells nothing of the secret.
+    /// Returns the fingerprint that operators compare between hosts. It reveals nothing about the
+    /// secret.
     pub fn fingerprint(&self) -> &str {
         &self.fingerprint
     }
 
-    /// A certificate with which a node is both server and client. It names the node, and besides by what clients reach it.
+    /// Issues a node's certificate, valid for both server and client use. It lists the node's name,
+    /// and the `hosts` and `addresses` at which clients reach the node.
     ///
     /// # Errors
-    /// If `hosts` has something else than ASCII.
+    /// Fails if a name in `hosts` is not ASCII.
     pub fn node(
         &self,
         node: &str,
@@ -136,10 +140,11 @@ impl Authority {
         self.sign(node, names, &both, key, validity)
     }
 
-    /// A certificate for an NBD client. It never is a node's: it has no DNS name, and no server may show it.
+    /// Issues a certificate for an NBD client. It cannot pass as a node's certificate, because it
+    /// has no DNS name and is not valid for a server.
     ///
     /// # Errors
-    /// Never, unless the libraries changed what they take.
+    /// Fails only if a crypto library rejects the fixed parameters.
     pub fn client(
         &self,
         client: &str,
@@ -164,7 +169,7 @@ impl Authority {
     }
 }
 
-/// A certificate of a server that no authority has signed: people are asked whether they mean it.
+/// Creates a self-signed server certificate. Browsers ask the user to confirm it.
 pub(super) fn self_signed(
     names: &[&str],
     addresses: &[IpAddr],
@@ -200,7 +205,8 @@ fn params(
     params.distinguished_name = name(subject);
     params.subject_alt_names = names;
     params.is_ca = IsCa::ExplicitNoCa;
-    // TLS 1.3 has no use for the second; older versions of QEMU refuse certificates without it.
+    // TLS 1.3 does not use KeyEncipherment, but older versions of QEMU reject certificates without
+    // it.
     params.key_usages = vec![
         KeyUsagePurpose::DigitalSignature,
         KeyUsagePurpose::KeyEncipherment,
@@ -212,15 +218,16 @@ fn params(
     params
 }
 
-/// A new key for a certificate, of a kind whose file every TLS library reads.
+/// Generates an ECDSA P-256 key, a type that every TLS library can load.
 ///
 /// # Errors
-/// If the system has no random bytes.
+/// Fails if the system provides no random bytes.
 pub fn new_key() -> Result<KeyPair, rcgen::Error> {
     KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
 }
 
-/// The beginning of what openssl calls the key identifier of such a certificate.
+/// Returns the first 8 bytes of the public key's SHA-256 hash, in hexadecimal. openssl shows them
+/// at the start of the key identifier of our certificates.
 pub fn fingerprint(public_key_info: &[u8]) -> String {
     let hash = Sha256::digest(public_key_info);
     hash[..8].iter().map(|byte| format!("{byte:02x}")).collect()

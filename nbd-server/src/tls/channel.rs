@@ -1,4 +1,5 @@
-//! A handshake, and the encrypted connection that it ends in, without I/O: for whoever reads and writes sockets.
+//! The TLS handshake and the resulting encrypted channel, without I/O. [`Stream`] runs both on a
+//! blocking socket.
 
 use std::io;
 use std::sync::Arc;
@@ -13,16 +14,16 @@ use super::records::{
     HEADER_BYTES, OVERHEAD_BYTES, PAYLOAD_BYTES_MAX, RECORD_BYTES_MAX, RecordError, Records,
 };
 
-/// The most that a handshake has to say at a time.
+/// The maximum amount of unprocessed input during a handshake.
 const HANDSHAKE_BYTES_MAX: usize = 128 << 10;
 
-/// A handshake that is under way.
+/// A TLS handshake in progress.
 pub struct Handshake {
     side: Side,
     arrived: Vec<u8>,
-    /// What came right behind the handshake.
+    /// Application data that was decrypted right after the handshake's last message.
     opened: Vec<u8>,
-    /// Why it has failed, which the other side is still to be told.
+    /// The error to return once the alert for the peer has been written.
     failed: Option<Error>,
 }
 
@@ -31,7 +32,7 @@ enum Side {
     Server(Box<UnbufferedServerConnection>),
 }
 
-/// What comes next.
+/// The next step of the handshake loop.
 enum Next {
     Again,
     Arrival,
@@ -39,19 +40,19 @@ enum Next {
 }
 
 impl Handshake {
-    /// As who has dialled.
+    /// Starts a handshake as the client.
     ///
     /// # Errors
-    /// The config does not do.
+    /// Fails if rustls rejects the config.
     pub fn client(config: Arc<ClientConfig>, name: ServerName<'static>) -> Result<Self, Error> {
         let connection = UnbufferedClientConnection::new(config, name)?;
         Ok(Self::new(Side::Client(Box::new(connection))))
     }
 
-    /// As who was dialled.
+    /// Starts a handshake as the server.
     ///
     /// # Errors
-    /// The config does not do.
+    /// Fails if rustls rejects the config.
     pub fn server(config: Arc<ServerConfig>) -> Result<Self, Error> {
         let connection = UnbufferedServerConnection::new(config)?;
         Ok(Self::new(Side::Server(Box::new(connection))))
@@ -66,10 +67,11 @@ impl Handshake {
         }
     }
 
-    /// Takes what has arrived, nothing at first. What is to be sent is added to `out`, also when it fails. Whether it is done.
+    /// Consumes received bytes, and returns whether the handshake is complete. The first call may
+    /// have no input. The bytes to send are appended to `out`, even on failure.
     ///
     /// # Errors
-    /// Why the two do not come together.
+    /// Returns the reason why the handshake failed.
     pub fn advance(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<bool, Error> {
         self.arrived.extend_from_slice(bytes);
         if self.arrived.len() > HANDSHAKE_BYTES_MAX {
@@ -86,18 +88,19 @@ impl Handshake {
                 (Ok(Next::Again), failed) => self.failed = failed,
                 (_, Some(failed)) => return Err(failed),
                 (Ok(next), None) => return Ok(matches!(next, Next::Done)),
-                // The alert that says so comes first.
+                // Run one more step, so that the alert is written to `out` before the error is
+                // returned.
                 (Err(error), None) => self.failed = Some(error),
             }
         }
     }
 
-    /// The certificate of the other side, if it has shown one.
+    /// Returns the peer's certificate, if it has presented one.
     pub fn certificate(&self) -> Option<CertificateDer<'static>> {
         self.chain().into_iter().next()
     }
 
-    /// The certificate of the other side, followed by its intermediate certificates.
+    /// Returns the peer's certificate, followed by its intermediate certificates.
     pub(crate) fn chain(&self) -> Vec<CertificateDer<'static>> {
         let certificates = match &self.side {
             Side::Client(side) => side.peer_certificates(),
@@ -106,10 +109,10 @@ impl Handshake {
         certificates.unwrap_or_default().to_vec()
     }
 
-    /// The connection, once it is done.
+    /// Converts the completed handshake into an encrypted channel.
     ///
     /// # Errors
-    /// It is not.
+    /// Fails if the handshake is not complete.
     pub fn finish(self) -> Result<Channel, Error> {
         let records = match self.side {
             Side::Client(side) => Records::client(side.dangerous_into_kernel_connection()?),
@@ -125,7 +128,7 @@ impl Handshake {
     }
 }
 
-/// Does what a state of the handshake asks for; how many bytes are done with, and what comes next.
+/// Handles one rustls state. Returns the number of input bytes to discard, and the next step.
 fn step<Data>(
     status: UnbufferedStatus<'_, '_, Data>,
     out: &mut Vec<u8>,
@@ -143,7 +146,7 @@ fn step<Data>(
             encoded.map_err(|error| Error::General(error.to_string()))?;
             Ok(Next::Again)
         }
-        // It is in `out`, and goes on its way.
+        // The data is already in `out`, which the caller sends.
         ConnectionState::TransmitTlsData(data) => {
             data.done();
             Ok(Next::Again)
@@ -165,19 +168,19 @@ fn step<Data>(
 #[derive(Debug)]
 pub struct Channel {
     records: Records,
-    /// What has arrived of the next record.
+    /// The received part of the next record.
     sealed: Vec<u8>,
-    /// What was opened, and nobody has read yet.
+    /// Decrypted bytes that have not been read yet.
     opened: Vec<u8>,
-    /// The other side has sent close_notify.
+    /// Whether the peer has sent close_notify.
     closed: bool,
 }
 
 impl Channel {
-    /// Takes what has arrived.
+    /// Consumes received bytes and decrypts all complete records.
     ///
     /// # Errors
-    /// The connection is over. What came before can still be read.
+    /// Any error ends the connection. The data that was decrypted before it can still be read.
     pub fn arrived(&mut self, bytes: &[u8]) -> Result<(), RecordError> {
         if self.closed {
             return Err(RecordError::Closed);
@@ -196,22 +199,22 @@ impl Channel {
             }
         };
         self.closed = end == Err(RecordError::Closed);
-        // A record can be opened only once, and nothing after close_notify counts.
+        // A record can be decrypted only once, and input after close_notify is ignored.
         let done = if self.closed { self.sealed.len() } else { from };
         self.sealed.drain(..done);
         end
     }
 
-    /// The next bytes that were opened, at most `max`.
+    /// Removes and returns up to `max` decrypted bytes.
     pub fn take(&mut self, max: usize) -> Vec<u8> {
         let rest = self.opened.split_off(max.min(self.opened.len()));
         std::mem::replace(&mut self.opened, rest)
     }
 
-    /// What is to be sent in place of `bytes`.
+    /// Encrypts `bytes` and returns the records to send.
     ///
     /// # Errors
-    /// No more can be sent.
+    /// Fails if a due key update fails. Nothing more can be sent then.
     pub fn seal(&mut self, bytes: &[u8]) -> Result<Vec<u8>, RecordError> {
         let mut out = Vec::new();
         for piece in bytes.chunks(PAYLOAD_BYTES_MAX) {
@@ -225,24 +228,24 @@ impl Channel {
         Ok(out)
     }
 
-    /// As [`Records::renew_after`].
+    /// See [`Records::renew_after`].
     #[cfg(test)]
     pub(crate) fn renew_after(&mut self, records: u64) {
         self.records.renew_after(records);
     }
 
-    /// As [`Records::ask_for_key`].
+    /// See [`Records::ask_for_key`].
     #[cfg(test)]
     pub(crate) fn ask_for_key(&mut self) -> Vec<u8> {
         self.records.ask_for_key()
     }
 
-    /// As [`Records::close`].
+    /// See [`Records::close`].
     pub(crate) fn close(&mut self) -> Vec<u8> {
         self.records.close()
     }
 
-    /// One that goes on from there.
+    /// Reassembles a channel from the result of [`Self::into_parts`].
     pub(super) fn from_parts(records: Records, opened: Vec<u8>, sealed: Vec<u8>) -> Self {
         Self {
             records,
@@ -252,13 +255,14 @@ impl Channel {
         }
     }
 
-    /// The records, what was opened, and what has arrived of the next one.
+    /// Returns the record layer, the unread decrypted bytes, and the received part of the next
+    /// record.
     pub fn into_parts(self) -> (Records, Vec<u8>, Vec<u8>) {
         (self.records, self.opened, self.sealed)
     }
 }
 
-/// A socket whose bytes may be encrypted, for who waits for each of them.
+/// A blocking socket with optional encryption.
 #[derive(Debug)]
 pub struct Stream<S> {
     socket: S,
@@ -266,7 +270,7 @@ pub struct Stream<S> {
 }
 
 impl<S: io::Read + io::Write> Stream<S> {
-    /// One that is not encrypted.
+    /// Wraps a socket, initially without encryption.
     pub fn new(socket: S) -> Self {
         Self {
             socket,
@@ -274,12 +278,12 @@ impl<S: io::Read + io::Write> Stream<S> {
         }
     }
 
-    /// The socket.
+    /// Returns the underlying socket.
     pub fn socket(&self) -> &S {
         &self.socket
     }
 
-    /// The same, with the socket as something else.
+    /// Converts the socket to another type, and keeps the encryption state.
     pub fn map<T>(self, to: impl FnOnce(S) -> T) -> Stream<T> {
         Stream {
             socket: to(self.socket),
@@ -287,10 +291,10 @@ impl<S: io::Read + io::Write> Stream<S> {
         }
     }
 
-    /// Encrypts it from here on.
+    /// Runs `handshake` on the socket, and encrypts all later traffic.
     ///
     /// # Errors
-    /// The socket's; or why the two do not come together, as the source.
+    /// Returns the socket's error, or an error that wraps the rustls error of a failed handshake.
     pub fn secure(&mut self, mut handshake: Handshake) -> io::Result<()> {
         let mut arrived = vec![0; RECORD_BYTES_MAX];
         let mut length = 0;

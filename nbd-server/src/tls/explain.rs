@@ -1,4 +1,4 @@
-//! What a failed handshake means, and what to do about it.
+//! Turns TLS handshake errors into messages with a cause and a remedy.
 
 use std::io;
 use std::time::{Duration, UNIX_EPOCH};
@@ -8,7 +8,7 @@ use rustls::{AlertDescription, CertificateError, Error};
 
 use super::files::date;
 
-/// The cause of an error on a connection with `peer`, in a sentence that says what to do.
+/// Returns the cause and the remedy for a TLS error on a connection with `peer`.
 pub fn explain(error: &Error, peer: &str) -> String {
     use AlertDescription as Alert;
     let other_secret = || {
@@ -42,13 +42,14 @@ pub fn explain(error: &Error, peer: &str) -> String {
     }
 }
 
-/// The same, if that is what an error of a socket came from.
+/// Like [`explain()`], for an I/O error that wraps a TLS error. Returns `None` for any other I/O
+/// error.
 pub fn explain_io(error: &io::Error, peer: &str) -> Option<String> {
     let tls = error.get_ref()?.downcast_ref()?;
     Some(explain(tls, peer))
 }
 
-/// `None` if it is one of another authority.
+/// Explains a certificate error. Returns `None` if the certificate is from an untrusted authority.
 fn certificate(error: &CertificateError, peer: &str) -> Option<String> {
     use CertificateError as C;
     let day = |time: &UnixTime| date(UNIX_EPOCH + Duration::from_secs(time.as_secs()));

@@ -1,4 +1,4 @@
-//! Certificates of one's own: PEM files, and what is wrong with them in words that say what to type.
+//! Loads operator-provided certificates from PEM files. Each error message includes the remedy.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,20 +15,20 @@ use x509_parser::time::ASN1Time;
 use super::authority::fingerprint;
 use crate::config::{TlsFiles, decode};
 
-/// What a person calls a month: for so long it is warned before something ends.
+/// Warnings start this long, one month, before a certificate expires.
 const WARN_BEFORE: Duration = Duration::from_secs(31 * 24 * 3600);
 
-/// When something ends without which connections are refused.
+/// The expiry of a certificate that connections depend on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Expiry {
     /// The file with the certificate.
     pub file: PathBuf,
-    /// The last second in which it counts.
+    /// The last second in which the certificate is valid.
     pub at: SystemTime,
 }
 
 impl Expiry {
-    /// What is to be said about it now, if it is near or over.
+    /// Returns a warning if the certificate has expired or expires within a month.
     pub fn warning(&self, now: SystemTime) -> Option<String> {
         let (file, day) = (self.file.display(), date(self.at));
         let left = self.at.duration_since(now).unwrap_or_default();
@@ -46,7 +46,7 @@ impl Expiry {
     }
 }
 
-/// A day, as 2027-01-31.
+/// Formats the date of `time`, such as 2027-01-31.
 pub fn date(time: SystemTime) -> String {
     let seconds = time
         .duration_since(UNIX_EPOCH)
@@ -60,51 +60,51 @@ pub fn date(time: SystemTime) -> String {
     )
 }
 
-/// Why a file can not be used. Its text names the file.
+/// An error in a certificate or key file. The message names the file.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum FileError {
-    /// It can not be read.
+    /// The file cannot be read.
     #[error("{}: cannot be read: {source}", file.display())]
     Read {
         /// The file.
         file: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: std::io::Error,
     },
-    /// It is no PEM file.
+    /// The file is in DER form instead of PEM.
     #[error("{0}: is in binary form (DER), but must be PEM; convert it with openssl {command} -inform der -in {0} -out {0}.pem", file.display())]
     Der {
         /// The file.
         file: PathBuf,
-        /// What openssl calls its kind.
+        /// The openssl subcommand that converts this kind of file.
         command: &'static str,
     },
-    /// A key with a password.
+    /// The key is protected by a password.
     #[error("{0}: the key is encrypted, and repld cannot ask for a password; decrypt it with openssl pkey -in {0} -out NEW", file.display())]
     Encrypted {
         /// The file.
         file: PathBuf,
     },
-    /// Something else than what it has to have.
+    /// The file lacks the expected PEM section.
     #[error("{}: has no {what} in PEM form (-----BEGIN {begin}-----)", file.display())]
     None {
         /// The file.
         file: PathBuf,
-        /// What it has to have.
+        /// The expected content: `certificate` or `private key`.
         what: &'static str,
-        /// How that begins.
+        /// The label of the expected `BEGIN` line.
         begin: &'static str,
     },
-    /// A certificate or key that is damaged, or of a kind that is not supported.
+    /// A certificate or key is damaged, or of an unsupported type.
     #[error("{}: {problem}", file.display())]
     Bad {
         /// The file.
         file: PathBuf,
-        /// What is wrong.
+        /// A description of the problem.
         problem: String,
     },
-    /// A key of another certificate.
+    /// The key does not match the certificate.
     #[error("{}: is not the key of the certificate in {}: set cert and key to a matching pair", key.display(), cert.display())]
     OtherKey {
         /// The file with the key.
@@ -114,25 +114,25 @@ pub enum FileError {
     },
 }
 
-/// The certificate of a node with its key, and the authorities that are believed.
+/// A node's certificate and key, and the authorities that it trusts.
 #[derive(Debug)]
 pub struct Loaded {
-    /// The authorities.
+    /// The trusted authorities.
     pub authorities: Vec<CertificateDer<'static>>,
-    /// What the node shows.
+    /// The certificate chain that the node presents, with its key.
     pub own: Arc<CertifiedKey>,
-    /// What ends first.
+    /// The earlier of the expiry of the node's chain and the expiry of the last authority.
     pub expires: Option<Expiry>,
 }
 
-/// Reads the files of a node.
+/// Loads a node's certificate, key and authorities.
 ///
 /// # Errors
-/// What is wrong with which of them.
+/// Names the first file that cannot be used, and its problem.
 pub fn load(files: &TlsFiles, provider: &CryptoProvider) -> Result<Loaded, FileError> {
     let authorities = certificates(&files.ca)?;
     let own = own(&files.cert, &files.key, provider)?;
-    // An authority that ended is no matter as long as another one is there.
+    // An expired authority does not matter while another one is valid.
     let ends = [
         (&files.cert, own.cert.iter().filter_map(end).min()),
         (&files.ca, authorities.iter().filter_map(end).max()),
@@ -148,10 +148,10 @@ pub fn load(files: &TlsFiles, provider: &CryptoProvider) -> Result<Loaded, FileE
     })
 }
 
-/// Reads a certificate with its key.
+/// Loads a certificate chain and its key, and checks that they match.
 ///
 /// # Errors
-/// What is wrong with which file.
+/// Names the file that cannot be used, and its problem.
 pub fn own(cert: &Path, key: &Path, provider: &CryptoProvider) -> Result<CertifiedKey, FileError> {
     let chain = certificates(cert)?;
     let signing = provider.key_provider.load_private_key(private_key(key)?);
@@ -175,16 +175,16 @@ pub fn own(cert: &Path, key: &Path, provider: &CryptoProvider) -> Result<Certifi
     Ok(own)
 }
 
-/// What two hosts compare to see whether they have the same authority.
+/// Returns the fingerprint of an authority's certificate, which operators compare between hosts.
 pub fn fingerprint_of(certificate: &CertificateDer<'_>) -> Option<String> {
     let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
     Some(fingerprint(certificate.public_key().raw))
 }
 
-/// The certificates of a file; at least one.
+/// Loads all certificates of a PEM file.
 ///
 /// # Errors
-/// What is wrong with the file.
+/// Fails if the file is unreadable, is damaged or has no certificate.
 pub fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, FileError> {
     let bytes = read(file, "x509")?;
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
@@ -216,10 +216,10 @@ pub fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, FileErr
     Ok(found)
 }
 
-/// When the first certificate of a file ends.
+/// Returns the earliest expiry among the certificates of a file.
 ///
 /// # Errors
-/// What is wrong with the file.
+/// Fails like [`certificates`].
 pub fn ends(file: &Path) -> Result<Option<SystemTime>, FileError> {
     Ok(certificates(file)?.iter().filter_map(end).min())
 }
@@ -238,13 +238,15 @@ fn private_key(file: &Path) -> Result<PrivateKeyDer<'static>, FileError> {
     })
 }
 
-/// The text of a PEM file, however an editor saved it, without what came with it where it was copied from.
+/// Reads a PEM file in any text encoding, and removes indentation and quotes left by copy and
+/// paste.
 fn read(file: &Path, command: &'static str) -> Result<Vec<u8>, FileError> {
     let bytes = std::fs::read(file).map_err(|source| FileError::Read {
         file: file.to_owned(),
         source,
     })?;
-    // A sequence, as all of them are: no text begins so.
+    // DER starts with an ASN.1 SEQUENCE tag and a long-form length. No text starts with these
+    // bytes.
     if let [0x30, 0x80..=0xff, ..] = bytes.as_slice() {
         let file = file.to_owned();
         return Err(FileError::Der { file, command });

@@ -1,7 +1,8 @@
-//! Who a node is and whom it believes: what connections over TCP are opened with.
+//! A node's TLS identity: the certificates that it presents and the authorities that it trusts.
 //!
-//! What it shows is chosen for each connection: the certificate of an authority that the other side believes. So a secret, or certificates of
-//! one's own, are replaced one host at a time, while each host believes both.
+//! For each connection the node presents a certificate from an authority that the peer trusts. A
+//! secret or operator-provided certificates can therefore be replaced one host at a time, while
+//! each host trusts both the old and the new.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -33,20 +34,22 @@ use super::secret::{Secret, SecretError};
 use crate::config::{Config, DEFAULT_FILE, Node};
 use crate::shell::quoted;
 
-/// By how much the clocks of two hosts may differ: the certificates that a secret makes count from so long ago to so far ahead.
+/// The tolerated clock skew between hosts. A certificate issued from a secret is valid for this
+/// long before and after its creation.
 pub const CLOCKS_DIFFER: Duration = Duration::from_secs(28 * 24 * 3600);
 
-/// How a node proves who it is, and whom it believes. Cheap to clone.
+/// The credentials with which a node authenticates itself and verifies others. Cheap to clone.
 #[derive(Clone)]
 pub struct Identity(Arc<Inner>);
 
 struct Inner {
     node: String,
-    /// What no certificate of this node may say, whoever asks for it.
+    /// The DNS names of the other nodes. This node never puts them in its certificate, even if a
+    /// client asks for one.
     others: Vec<String>,
-    /// What it can show, in the order of preference; at least one.
+    /// The credentials that this node can present, in order of preference. Never empty.
     shown: Vec<Shown>,
-    /// The key of the certificates that it makes.
+    /// The key of the certificates that this node issues for itself.
     key: KeyPair,
     signing: Arc<dyn SigningKey>,
     clients: Arc<dyn ClientCertVerifier>,
@@ -56,7 +59,7 @@ struct Inner {
     fingerprints: Vec<String>,
 }
 
-/// A way to show who it is, with the authorities of it.
+/// A source of this node's certificate, with the names of its authorities.
 struct Shown {
     authorities: Vec<DistinguishedName>,
     by: By,
@@ -70,18 +73,18 @@ enum By {
 /// The certificates that the other side presented in a successful handshake.
 #[derive(Debug, Clone)]
 pub(crate) struct Presented {
-    /// Its own certificate, then the intermediate ones.
+    /// The peer's own certificate, followed by the intermediate certificates.
     pub(crate) chain: Vec<CertificateDer<'static>>,
-    /// The time of the handshake. Validity is judged as of then, because a connection may outlive
-    /// its certificate.
+    /// The time of the handshake. Validity is checked as of that time, because a connection may
+    /// outlive its certificate.
     pub(crate) at: UnixTime,
 }
 
-/// Why there is no identity. Its text says what to type.
+/// An error in loading an identity. The message includes the remedy.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum IdentityError {
-    /// A network address, and nothing to encrypt with.
+    /// The node has a network address, but neither a secret nor certificates.
     #[error(
         "{} is missing, so connections to {address} cannot be encrypted: copy it from another host, or run `{replctl} certs new` on the first host (only on a network private to these hosts, set insecure = true under [tls] instead)", file.display()
     )]
@@ -90,55 +93,55 @@ pub enum IdentityError {
         file: PathBuf,
         /// The address that is not loopback.
         address: SocketAddr,
-        /// How the command is called for this config.
+        /// The `replctl` command line for this config.
         replctl: String,
     },
-    /// The secret's file is named, and not there or not readable.
+    /// The secret's file is unreadable, or the config names a file that does not exist.
     #[error("{}: cannot read the secret: {source}; `{replctl} certs` shows how to get it", file.display())]
     Read {
         /// The secret's file.
         file: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: std::io::Error,
-        /// How the command is called for this config.
+        /// The `replctl` command line for this config.
         replctl: String,
     },
-    /// Something else than a secret.
+    /// The secret's file has invalid content.
     #[error("{}: {source}", file.display())]
     Secret {
         /// The secret's file.
         file: PathBuf,
-        /// What is wrong with it.
+        /// The parse error.
         source: SecretError,
     },
-    /// Certificates of one's own that can not be used.
+    /// An operator-provided certificate or key cannot be used.
     #[error(transparent)]
     File(#[from] FileError),
-    /// A certificate of something else.
+    /// The certificate has the wrong name or key usage for this node.
     #[error(
         "{}: is not a certificate of node {node}: it is for {found}, but needs subjectAltName = DNS:{name} and extendedKeyUsage = serverAuth, clientAuth", file.display()
     )]
     OtherNode {
-        /// The file.
+        /// The file with the certificate.
         file: PathBuf,
-        /// The node.
+        /// The node's name.
         node: String,
-        /// The name that it has to have.
+        /// The DNS name that the certificate must have.
         name: String,
-        /// What it is for.
+        /// The names and usage that the certificate has.
         found: String,
     },
-    /// A certificate that the authority did not sign.
+    /// No trusted authority has signed the certificate.
     #[error("{}: is not signed by an authority in {}: set ca to the authority that signed it, and append any intermediate certificates to the certificate file ({source})", file.display(), ca.display())]
     OtherAuthority {
         /// The file with the certificate.
         file: PathBuf,
         /// The file with the authorities.
         ca: PathBuf,
-        /// What was found.
+        /// The verification error.
         source: rustls::Error,
     },
-    /// The libraries refuse what they are given.
+    /// A TLS or certificate library returned an unexpected error.
     #[error("cannot set up TLS: {0}")]
     Setup(String),
 }
@@ -147,7 +150,8 @@ pub(super) fn setup(error: impl fmt::Display) -> IdentityError {
     IdentityError::Setup(error.to_string())
 }
 
-/// How `replctl` is called for a config.
+/// Returns the start of a `replctl` command line for this config, with `--config` if it is not the
+/// default file.
 pub fn replctl(config: &Config) -> String {
     if config.file == std::path::Path::new(DEFAULT_FILE) {
         return "replctl".to_owned();
@@ -156,10 +160,11 @@ pub fn replctl(config: &Config) -> String {
     format!("replctl --config {file}")
 }
 
-/// The secrets of a resource, the first in force first; `None` if its file is not there and need not be.
+/// Reads the resource's secrets, the preferred one first. Returns `None` if the file does not exist
+/// and is optional.
 ///
 /// # Errors
-/// What is wrong with the file.
+/// Fails if the file is unreadable or invalid, or if it is required and missing.
 pub fn secrets(config: &Config, node: &Node) -> Result<Option<Vec<Secret>>, IdentityError> {
     let file = config.secret_file(&node.name);
     let missing_is_fine = config.tls.secret.is_none() || config.tls.insecure;
@@ -184,10 +189,11 @@ pub fn secrets(config: &Config, node: &Node) -> Result<Option<Vec<Secret>>, Iden
 }
 
 impl Identity {
-    /// Reads what there is: certificates of one's own, secrets, or both. `None`: this resource talks in the clear.
+    /// Loads the operator-provided certificates, the secrets, or both. Returns `None` if there are
+    /// none and the node may run unencrypted.
     ///
     /// # Errors
-    /// What is missing or wrong, and what to type.
+    /// Returns the missing or invalid file, with the remedy.
     pub fn load(config: &Config, node: &Node) -> Result<Option<Self>, IdentityError> {
         let provider = Arc::new(provider());
         let mut roots = RootCertStore::empty();
@@ -256,18 +262,21 @@ impl Identity {
         }))))
     }
 
-    /// For one connection of a node that came in at an address: TLS 1.3 only, with a client certificate of the authority.
+    /// Returns the server config for one connection from a node. It allows only TLS 1.3, and
+    /// requires a client certificate from a trusted authority. `reached_at` is the connection's
+    /// local address.
     ///
     /// # Errors
-    /// Never, unless the libraries changed what they take.
+    /// Fails only if rustls rejects the fixed parameters.
     pub fn server(&self, reached_at: Option<IpAddr>) -> Result<Arc<ServerConfig>, IdentityError> {
         self.server_with(&[&TLS13], reached_at, Vec::new())
     }
 
-    /// The same for one of an NBD client. `nbd-client` knows nothing newer than TLS 1.2.
+    /// Like [`Identity::server`], for an NBD client. It also allows TLS 1.2, the newest version
+    /// that `nbd-client` supports.
     ///
     /// # Errors
-    /// Never, unless the libraries changed what they take.
+    /// Fails only if rustls rejects the fixed parameters.
     pub fn nbd_server(
         &self,
         reached_at: Option<IpAddr>,
@@ -324,10 +333,11 @@ impl Identity {
         Ok(Arc::new(config))
     }
 
-    /// For one connection that goes out to a node: its certificate has to be of the authority and to name the node that is asked for.
+    /// Returns the client config for one connection to a node. The server's certificate must be
+    /// from a trusted authority and name the dialled node.
     ///
     /// # Errors
-    /// Never, unless the libraries changed what they take.
+    /// Fails only if rustls rejects the fixed parameters.
     pub fn client(&self) -> Result<Arc<ClientConfig>, IdentityError> {
         let config = ClientConfig::builder_with_provider(Arc::clone(&self.0.provider));
         let config = config.with_protocol_versions(&[&TLS13]).map_err(setup)?;
@@ -341,32 +351,34 @@ impl Identity {
         Ok(Arc::new(config))
     }
 
-    /// The name to ask for and to expect of a node.
+    /// Returns the server name to request from a node and to expect in its certificate.
     pub fn name_of(node: &str) -> ServerName<'static> {
         names::server_name(node)
     }
 
-    /// Whether a peer's certificate, whose chain is verified, is that of this node.
+    /// Whether a certificate belongs to `node`. The caller must have verified its chain.
     pub fn is_node(certificate: &CertificateDer<'_>, node: &str) -> bool {
         Named::of(certificate).is_some_and(|named| named.is_node(node))
     }
 
-    /// When what it depends on ends. Nothing does that a secret makes.
+    /// Returns the expiry of the operator-provided certificates. An identity that has only secrets
+    /// does not expire.
     pub fn expires(&self) -> Option<Expiry> {
         self.0.expires.clone()
     }
 
-    /// The fingerprints of the authorities that it believes: what hosts compare.
+    /// Returns the fingerprints of the trusted authorities, which operators compare between hosts.
     pub fn fingerprints(&self) -> &[String] {
         &self.0.fingerprints
     }
 
-    /// Whether another one shows the same and believes the same. A certificate that was renewed is not the same.
+    /// Whether both identities trust the same authorities and present the same certificates. A
+    /// renewed certificate counts as different.
     pub fn equals(&self, other: &Self) -> bool {
         self.fingerprints() == other.fingerprints() && self.files().eq(other.files())
     }
 
-    /// The certificates of one's own that it shows.
+    /// Returns the operator-provided certificate chains that this node presents.
     fn files(&self) -> impl Iterator<Item = &[CertificateDer<'static>]> {
         self.0.shown.iter().filter_map(|shown| match &shown.by {
             By::Files(own) => Some(own.cert.as_slice()),
@@ -374,7 +386,8 @@ impl Identity {
         })
     }
 
-    /// What to show to a side that believes these authorities, or does not say which.
+    /// Returns the certificate to present to a peer that trusts the authorities in `trusted`. Uses
+    /// the preferred credential if none matches.
     fn certified(
         &self,
         believed: &[&[u8]],
@@ -397,7 +410,7 @@ impl Identity {
             By::Files(own) => return Some(Arc::clone(own)),
             By::Secret(authority) => authority,
         };
-        // Never the name of another node: who looks for that one and came here has to notice.
+        // Never include another node's name, so that a peer that reached the wrong host notices.
         let is_other = |name: &str| {
             inner
                 .others
@@ -431,7 +444,7 @@ impl fmt::Debug for Identity {
     }
 }
 
-/// The fastest one first.
+/// Returns the crypto provider, with the fastest cipher suite first.
 #[expect(
     deprecated,
     reason = "the other provider has key exchange that quantum computers do not break, and needs a C library"
@@ -442,7 +455,7 @@ pub(crate) fn provider() -> CryptoProvider {
             cipher_suite::TLS13_AES_128_GCM_SHA256,
             cipher_suite::TLS13_AES_256_GCM_SHA384,
             cipher_suite::TLS13_CHACHA20_POLY1305_SHA256,
-            // All of TLS 1.2 that records are made for.
+            // These are the only TLS 1.2 suites that `Records` implements.
             cipher_suite::TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256,
             cipher_suite::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
         ],
@@ -450,7 +463,7 @@ pub(crate) fn provider() -> CryptoProvider {
     }
 }
 
-/// Believes authorities, and says by which names others know them.
+/// Adds authorities to `roots`, and returns their subject names.
 fn add(
     roots: &mut RootCertStore,
     authorities: &[CertificateDer<'static>],
@@ -477,8 +490,10 @@ fn other_node(file: PathBuf, node: &str, named: &Named) -> IdentityError {
     }
 }
 
-/// Whether the node's own certificate is signed by an authority that it believes. That it ended is warned of elsewhere: a host whose clock
-/// is wrong for a minute after it has started has to start all the same.
+/// Verifies that a trusted authority signed the node's own certificate.
+///
+/// The validity period is not enforced here and only causes a warning elsewhere. A host whose clock
+/// is wrong for a minute after boot must still start.
 fn signed(
     loaded: &files::Loaded,
     roots: &RootCertStore,
@@ -504,7 +519,7 @@ fn signed(
     }
 }
 
-/// What is shown to one client.
+/// Selects the certificate for one incoming connection.
 #[derive(Debug)]
 struct Server {
     identity: Identity,
@@ -535,7 +550,7 @@ impl ResolvesClientCert for Identity {
     }
 }
 
-/// Whom a node believes that it connects to.
+/// Verifies the certificate of a dialled node, and tells that node which authorities are trusted.
 #[derive(Debug)]
 struct TrustedNodes {
     inner: Arc<WebPkiServerVerifier>,

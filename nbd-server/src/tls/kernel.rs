@@ -1,5 +1,8 @@
-//! TLS in the kernel: it seals and opens the records of a socket, and who has the socket reads and writes plain bytes, without a copy in
-//! between. For connections that last, so only where the kernel can renew keys, as Linux does from 6.14 on.
+//! Kernel TLS. The kernel encrypts and decrypts a socket's records, so the socket's owner reads and
+//! writes plaintext without an extra copy.
+//!
+//! Connections are long-lived, so kernel TLS is used only if the kernel supports key updates. Linux
+//! does from 6.14 on.
 
 use std::fs;
 use std::io::IoSliceMut;
@@ -18,27 +21,28 @@ use zerocopy::big_endian::U64;
 use super::Channel;
 use super::records::{ALERT, HANDSHAKE, KeyUpdate, RecordError, Records, Secrets};
 
-/// What the kernel has counted of its TLS. It has lines about new keys where it can renew them.
+/// The kernel's TLS statistics. They include rekey counters if the kernel supports key updates.
 const COUNTERS: &str = "/proc/net/tls_stat";
 const COUNTER_OF_RENEWALS: &str = "Rekey";
 
-/// The kernel ends a record after so many bytes, or sooner.
+/// The record size that is assumed when estimating how many records the kernel sends.
 const RECORD_BYTES: usize = 4096;
 
-/// An encrypted connection, for who takes over its socket.
+/// The encryption state that is handed over with a socket.
 #[derive(Debug)]
 pub enum Encryption {
-    /// Who has the socket seals and opens.
+    /// The socket's owner encrypts and decrypts.
     Records(Box<Channel>),
-    /// The kernel does. What was opened before is still to be read.
+    /// The kernel encrypts and decrypts. The bytes were decrypted before the handover and are still
+    /// unread.
     Kernel(Box<KernelRecords>, Vec<u8>),
 }
 
 impl Encryption {
-    /// Lets the kernel take over, if it can.
+    /// Moves encryption to the kernel if possible, or else keeps it in user space.
     pub fn hand_over(channel: Channel, socket: &TcpStream) -> Self {
         let (records, opened, sealed) = channel.into_parts();
-        // The kernel opens whole records only, and a part of this one is here.
+        // The kernel must start at a record boundary, but part of a record has been received.
         if !sealed.is_empty() {
             return Self::Records(Box::new(Channel::from_parts(records, opened, sealed)));
         }
@@ -50,12 +54,12 @@ impl Encryption {
     }
 }
 
-/// The keys of a connection whose records the kernel seals and opens.
+/// The key state of a connection that the kernel encrypts.
 pub struct KernelRecords {
     secrets: Secrets,
-    /// How many records were sealed with the present key, at most.
+    /// An upper bound on the records sent with the current key.
     sent: u64,
-    /// The other side wants a new key for what it is sent.
+    /// Whether the peer has requested an update of the sending key.
     owes_key: bool,
     records_per_key: u64,
 }
@@ -70,8 +74,8 @@ impl KernelRecords {
         }
     }
 
-    /// Notes that so many bytes in so many pieces are about to be sent. Whether a record with [`KEY_UPDATE`] has to go before them, and
-    /// [`KernelRecords::renew`] behind it.
+    /// Counts a send of `bytes` in `pieces` buffers. Returns whether a key update is due. If so,
+    /// the caller must first send a [`KEY_UPDATE`] record and then call [`KernelRecords::renew`].
     ///
     /// [`KEY_UPDATE`]: super::records::KEY_UPDATE
     pub fn sends(&mut self, bytes: usize, pieces: usize) -> bool {
@@ -79,25 +83,27 @@ impl KernelRecords {
         self.owes_key || self.sent >= self.records_per_key
     }
 
-    /// What is sent from here on has a new key.
+    /// Installs the next sending key in the socket.
     ///
     /// # Errors
-    /// There is none.
+    /// Returns [`RecordError::NoKey`] if the key cannot be derived or installed.
     pub fn renew(&mut self, socket: &OwnedFd) -> Result<(), RecordError> {
         install(socket, TcpTlsTx, self.secrets.renew_sends()?)?;
         (self.sent, self.owes_key) = (0, false);
         Ok(())
     }
 
-    /// Whether it is the encryption for which the kernel could not receive.
+    /// Whether kernel TLS can be the cause of a receive that failed with `errno`.
     pub fn explains(errno: Errno) -> bool {
         [Errno::EIO, Errno::EBADMSG, Errno::EMSGSIZE].contains(&errno)
     }
 
-    /// The kernel could not receive: what came can not be opened, or is a record without data. That is read here.
+    /// Handles a receive that failed in kernel TLS. Either a record could not be decrypted, or it
+    /// is a control record, which this method reads. Returns `Ok` after a key update, and the
+    /// caller can then receive again.
     ///
     /// # Errors
-    /// The connection is over.
+    /// Any error ends the connection.
     pub fn failed(&mut self, socket: &OwnedFd, errno: Errno) -> Result<(), RecordError> {
         if errno != Errno::EIO {
             return Err(RecordError::Tampered);
@@ -123,14 +129,14 @@ impl KernelRecords {
 
 impl std::fmt::Debug for KernelRecords {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Keys are nobody's business.
+        // Keys must not appear in logs.
         f.debug_struct("KernelRecords")
             .field("sent", &self.sent)
             .finish_non_exhaustive()
     }
 }
 
-/// Gives the keys of a socket to the kernel; whether it takes them.
+/// Installs a connection's keys in the kernel. Returns whether the kernel accepted them.
 fn kernel_takes(records: &Records, socket: &TcpStream) -> bool {
     let keys = records.keys().and_then(|[sends, receives]| {
         let sends = crypto_info(sends.0, sends.1)?;
@@ -139,7 +145,8 @@ fn kernel_takes(records: &Records, socket: &TcpStream) -> bool {
     let Some((sends, receives)) = keys else {
         return false;
     };
-    // To ask for it makes the kernel load its module, and only then there are counters to look at.
+    // Setting the ULP loads the kernel's TLS module. Its statistics exist only after that, so check
+    // twice.
     if renews_keys() == Some(false)
         || setsockopt(socket, TcpUlp::default(), b"tls").is_err()
         || renews_keys() != Some(true)
@@ -149,13 +156,14 @@ fn kernel_takes(records: &Records, socket: &TcpStream) -> bool {
     }
     let takes = setsockopt(socket, TcpTlsRx, &receives).is_ok();
     if !takes {
-        // It seals already, which can not be taken back: the other side connects again.
+        // The kernel already encrypts outgoing data, which cannot be undone. Close, so that the
+        // peer reconnects.
         let _ = socket.shutdown(Shutdown::Both);
     }
     takes
 }
 
-/// Whether the kernel can give a connection new keys; `None` while its module is not there.
+/// Whether the kernel supports TLS key updates. Returns `None` while its TLS module is not loaded.
 pub(crate) fn renews_keys() -> Option<bool> {
     let counters = fs::read_to_string(COUNTERS).ok()?;
     Some(counters.contains(COUNTER_OF_RENEWALS))
@@ -170,7 +178,8 @@ fn install(
     setsockopt(socket, direction, &info).map_err(|_| RecordError::NoKey)
 }
 
-/// A key as the kernel takes it: the first four bytes of the IV are the salt, but for ChaCha20.
+/// Converts a key to the kernel's format. For AES-GCM the first four bytes of the IV are the salt;
+/// ChaCha20 has no salt.
 fn crypto_info(next: u64, secrets: &ConnectionTrafficSecrets) -> Option<TlsCryptoInfo> {
     let info = |cipher_type| libc::tls_crypto_info {
         version: libc::TLS_1_3_VERSION,

@@ -1,21 +1,22 @@
-//! TLS 1.3 between nodes, and with NBD clients.
+//! TLS between nodes and with NBD clients.
 //!
-//! Who dials and who answers do the handshake where a connection begins, in the control thread or in a program; then rustls hands the
-//! keys over, and whoever has the socket seals and opens records by itself.
+//! rustls runs the handshake where a connection is opened: in the control thread or in a tool. It
+//! then hands over the keys, and the socket's owner encrypts ("seals") and decrypts ("opens") the
+//! records.
 //!
-//! | module | what |
+//! | module | contents |
 //! |---|---|
-//! | [`secret`] | the one secret of a resource, as people copy it |
-//! | [`authority`] | the certificate authority that every host makes of the secret, and the certificates that it makes |
-//! | [`identity`] | who this node is and whom it believes: what a connection is opened with |
-//! | [`names`] | how a certificate names a node |
-//! | [`files`] | certificates of one's own |
-//! | [`agreement`] | whether a connection between nodes is encrypted |
-//! | [`channel`] | a handshake, and the connection that it ends in, without I/O |
-//! | [`records`] | records: sealed and opened in place, keys renewed |
-//! | [`kernel`] | records that the kernel seals and opens |
-//! | [`page`] | what the page of `[web]` shows to browsers |
-//! | [`explain`] | what to do when a handshake fails |
+//! | [`secret`] | the resource's shared secret and its text form |
+//! | [`authority`] | the certificate authority that is derived from the secret |
+//! | [`identity`] | the node's certificates and trusted authorities |
+//! | [`names`] | node names in certificates |
+//! | [`files`] | operator-provided certificates |
+//! | [`agreement`] | the decision to encrypt a connection between nodes |
+//! | [`channel`] | the handshake and the encrypted channel, without I/O |
+//! | [`records`] | the record layer: encryption in place, and key updates |
+//! | [`kernel`] | kernel TLS |
+//! | [`page`] | the certificate of the `[web]` page |
+//! | [`mod@explain`] | messages for failed handshakes |
 
 pub mod agreement;
 pub mod authority;

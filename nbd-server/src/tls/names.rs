@@ -1,22 +1,26 @@
-//! How a certificate names a node: by a DNS name that is the node's own name, as with any other host. Names that DNS does not have are
-//! written in hexadecimal. As with hosts, capitals do not count.
+//! Maps node names to the DNS names in certificates.
+//!
+//! A node's name is used unchanged if it is a valid DNS name, and is hex-encoded otherwise.
+//! Comparisons ignore case, as for host names.
 
 use rustls::pki_types::{CertificateDer, DnsName, ServerName};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::FromDer;
 
-/// The last part of a name that is written in hexadecimal. No node is called so itself without being written so too.
+/// The suffix of a hex-encoded name. A node name that ends with it is also encoded, so names cannot
+/// collide.
 const HEX: &str = ".hex";
 
-/// The DNS name under which a node's certificate has it.
+/// Returns the DNS name that identifies `node` in its certificate.
 pub fn dns_name(node: &str) -> String {
     let plain = DnsName::try_from(node).is_ok_and(|name| name.as_ref() == node);
     if plain && !node.to_ascii_lowercase().ends_with(HEX) {
         return node.to_owned();
     }
     let digits: String = node.bytes().map(|byte| format!("{byte:02x}")).collect();
-    // The parts of a name have 63 characters at most. Each begins with a letter, so that it is no number.
+    // A DNS label has at most 63 characters. Each label starts with a letter, so that it is not
+    // read as a number.
     let mut name = String::new();
     for (at, digit) in digits.chars().enumerate() {
         match at {
@@ -29,26 +33,27 @@ pub fn dns_name(node: &str) -> String {
     name + HEX
 }
 
-/// The same, as rustls wants it.
+/// Returns [`dns_name`] as a rustls server name.
 pub(super) fn server_name(node: &str) -> ServerName<'static> {
     match DnsName::try_from(dns_name(node)) {
         Ok(name) => ServerName::DnsName(name),
-        // Letters, digits and dots alone: a name that config files can not have.
+        // Only a name that no config can contain gets here. The unspecified address matches no
+        // node.
         Err(_) => ServerName::IpAddress(std::net::Ipv6Addr::UNSPECIFIED.into()),
     }
 }
 
-/// What a certificate says about whose it is.
+/// The names and key usage in a certificate.
 #[derive(Debug, Default)]
 pub struct Named {
-    /// Its DNS names.
+    /// The certificate's DNS names.
     pub names: Vec<String>,
-    /// Whether it may be shown by a server, and by a client.
+    /// Whether the certificate is valid for a server, and whether it is valid for a client.
     pub server_and_client: (bool, bool),
 }
 
 impl Named {
-    /// Reads a certificate; `None` if it is none.
+    /// Parses a certificate. Returns `None` if it is malformed.
     pub fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
         let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
         let names = certificate.subject_alternative_name().ok()?;
@@ -74,8 +79,9 @@ impl Named {
         })
     }
 
-    /// Whether it is that of a node. An NBD client's never is: it has no DNS name, and may not be shown by a server. Nor is one for all
-    /// hosts of a domain.
+    /// Whether the certificate belongs to `node`. An NBD client's certificate never does, because
+    /// it has no DNS name and is not valid for a server. A wildcard certificate does not match
+    /// either.
     pub fn is_node(&self, node: &str) -> bool {
         let own = dns_name(node);
         let named = self

@@ -1,7 +1,8 @@
-//! The certificate that the page of `[web]` shows to browsers: one that the config names, or one of the host's own.
+//! The certificate that the `[web]` page presents to browsers: the one in the config, or a
+//! self-signed one.
 //!
-//! Browsers take no Ed25519, and believe no authority of ours. So people are asked once whether they mean this host, and its certificate is kept,
-//! so that they are not asked again.
+//! Browsers do not accept Ed25519 and do not trust the resource's authority, so users must confirm
+//! a self-signed certificate. It is saved to disk so that they confirm it only once.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -24,15 +25,16 @@ use super::identity::{CLOCKS_DIFFER, IdentityError, provider, setup};
 use crate::atomic_file;
 use crate::config::{Config, Node};
 
-/// Some browsers refuse what lasts longer than 825 days.
+/// The lifetime of a self-signed certificate. Some browsers reject more than 825 days.
 const LASTS: Duration = Duration::from_secs(750 * 24 * 3600);
-/// One that ends earlier than this after the start is replaced.
+/// A saved certificate is replaced at startup if less than this much of its lifetime is left.
 const LEFT: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// What the page of a node is served with, under the names and addresses that its host has.
+/// Returns the TLS config of a node's page. A self-signed certificate lists the host's `names` and
+/// `addresses`.
 ///
 /// # Errors
-/// What is wrong with the files that `[web]` names.
+/// Fails if the files that `[web]` names cannot be used.
 pub fn server(
     config: &Config,
     node: &Node,
@@ -53,7 +55,8 @@ pub fn server(
     ))
 }
 
-/// The host's own certificate, which is made if there is none that lasts.
+/// Loads the host's self-signed certificate. Creates a new one if it is missing or expires within a
+/// year.
 fn kept(
     file: &Path,
     names: &[&str],
@@ -72,7 +75,7 @@ fn kept(
         to: now + LASTS,
     };
     let certificate = self_signed(names, addresses, &key, validity).map_err(setup)?;
-    // Where it can not be kept people are asked again after the next start.
+    // If saving fails, users only have to confirm a new certificate after the next start.
     let text = certificate.pem() + &key.serialize_pem();
     let _ = atomic_file::write(file, &text, 0o600, true);
     let der = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.serialize_der()));
@@ -80,11 +83,13 @@ fn kept(
     Ok(CertifiedKey::new(vec![certificate.into()], signing))
 }
 
-/// For questions to the page of another host. Whose that is, its certificate does not say: hosts seal what they say to each other, and for one
-/// connection.
+/// Returns the TLS config for requests to another host's page.
+///
+/// It accepts any certificate, because a page's certificate does not identify its host. Hosts
+/// instead authenticate their messages themselves, and bind them to the connection.
 ///
 /// # Errors
-/// Never, unless the libraries changed what they take.
+/// Fails only if rustls rejects the fixed parameters.
 pub fn client() -> Result<Arc<ClientConfig>, IdentityError> {
     let provider = Arc::new(provider());
     let algorithms = provider.signature_verification_algorithms;

@@ -1,6 +1,8 @@
-//! TLS records, once the handshake is done: opened and sealed where they lie, without an allocation.
+//! The TLS record layer after the handshake. Data records are encrypted and decrypted in place,
+//! without allocation.
 //!
-//! They are those of TLS 1.3; and of 1.2 with ChaCha20-Poly1305, for `nbd-client`, which knows nothing newer. That cipher needs no new keys.
+//! It implements TLS 1.3, and TLS 1.2 with ChaCha20-Poly1305 for `nbd-client`, which supports
+//! nothing newer. That cipher needs no key updates.
 
 use std::fmt;
 
@@ -14,63 +16,64 @@ use rustls::{ConnectionTrafficSecrets, ExtractedSecrets, ProtocolVersion};
 use zerocopy::IntoBytes;
 use zerocopy::big_endian::{U16, U64};
 
-/// Bytes before the payload of a record.
+/// The size of a record's header.
 pub const HEADER_BYTES: usize = 5;
-/// The kind of its contents, and what shows that nobody has changed it.
+/// The size of a TLS 1.3 record's trailer: the content type and the authentication tag.
 const TRAILER_BYTES: usize = 1 + TAG_BYTES;
 const TAG_BYTES: usize = 16;
-/// By how much a record is longer than its payload, at most.
+/// The maximum number of bytes that encryption adds to a payload.
 pub const OVERHEAD_BYTES: usize = HEADER_BYTES + TRAILER_BYTES;
-/// The most payload of a record.
+/// The maximum payload of a record.
 pub const PAYLOAD_BYTES_MAX: usize = 1 << 14;
-/// The longest record that others may make.
+/// The maximum size of a received record.
 pub const RECORD_BYTES_MAX: usize = HEADER_BYTES + PAYLOAD_BYTES_MAX + 256;
 
-/// So many records are sealed with one key. AES-GCM stays safe for 2^24.5 (RFC 8446, 5.5).
+/// The number of records that are sent with one key. AES-GCM is safe for 2^24.5 (RFC 8446, 5.5).
 const RECORDS_PER_KEY: u64 = 1 << 23;
 
 pub(crate) const ALERT: u8 = 21;
-/// The kind of a record with [`KEY_UPDATE`].
+/// The content type of a handshake record, such as [`KEY_UPDATE`].
 pub const HANDSHAKE: u8 = 22;
 const DATA: u8 = 23;
 const CLOSE_NOTIFY: u8 = 0;
 /// The payload of a close_notify record: the level "warning", and the alert.
 pub(crate) const CLOSE_ALERT: [u8; 2] = [1, CLOSE_NOTIFY];
-/// The handshake message that says that the sender goes on with a new key. Its last byte asks for the same in return.
+/// The KeyUpdate message, which announces that the sender switches to a new key. A last byte of 1
+/// would ask the receiver to update its key too.
 pub const KEY_UPDATE: [u8; 5] = [24, 0, 0, 1, 0];
 
-/// Why an encrypted connection ends.
+/// The reason why an encrypted connection ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RecordError {
-    /// The other side said so.
+    /// The peer sent close_notify.
     #[error("closed by the other side")]
     Closed,
-    /// The other side does not like what it was sent.
+    /// The peer sent another alert.
     #[error("the other side ended the encryption (TLS alert {0})")]
     Alert(u8),
-    /// It can not be opened.
+    /// A record is malformed or failed authentication.
     #[error("the received data was altered in transit, or is not TLS")]
     Tampered,
-    /// It is none that belongs there.
+    /// A record is not valid at this point of the connection.
     #[error("the other side sent an unexpected TLS message")]
     Unexpected,
-    /// There are no new keys.
+    /// A key update failed.
     #[error("the keys of the connection cannot be renewed")]
     NoKey,
 }
 
-/// What renews the keys.
+/// The rustls state that derives the next keys.
 pub(super) enum Secrets {
     Client(KernelConnection<ClientConnectionData>),
     Server(KernelConnection<ServerConnectionData>),
 }
 
-/// What renews the key of a direction: the number of its next record, and the key.
+/// A key for one direction, with the sequence number of its next record.
 pub(super) type NewKey = (u64, ConnectionTrafficSecrets);
 
 impl Secrets {
-    /// The next key for what is sent.
+    /// Derives the next sending key.
     pub(super) fn renew_sends(&mut self) -> Result<NewKey, RecordError> {
         let new = match self {
             Self::Client(keys) => keys.update_tx_secret(),
@@ -79,7 +82,7 @@ impl Secrets {
         new.map_err(|_| RecordError::NoKey)
     }
 
-    /// The next key for what is received.
+    /// Derives the next receiving key.
     pub(super) fn renew_receives(&mut self) -> Result<NewKey, RecordError> {
         let new = match self {
             Self::Client(keys) => keys.update_rx_secret(),
@@ -89,18 +92,19 @@ impl Secrets {
     }
 }
 
-/// What a record says that has no data.
+/// A received KeyUpdate message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct KeyUpdate {
-    /// The other side wants a new key for what it is sent, too.
+    /// Whether the peer requests an update of our sending key too.
     pub(super) asks: bool,
 }
 
 impl KeyUpdate {
-    /// Reads a record of this kind. Nothing else may come once the handshake is done.
+    /// Decodes a control record with content type `kind`. After the handshake, only a key update
+    /// lets the connection continue.
     ///
     /// # Errors
-    /// The connection is over.
+    /// Fails for an alert or any other message, which ends the connection.
     pub(super) fn decode(kind: u8, payload: &[u8]) -> Result<Self, RecordError> {
         match (kind, payload) {
             (ALERT, [_, CLOSE_NOTIFY]) => Err(RecordError::Closed),
@@ -113,12 +117,12 @@ impl KeyUpdate {
     }
 }
 
-/// The key of one direction.
+/// The key and the sequence number of one direction.
 struct Key {
     aead: LessSafeKey,
     iv: [u8; NONCE_LEN],
     next: u64,
-    /// The same key, for the kernel.
+    /// The raw key, for handing over to the kernel.
     secrets: ConnectionTrafficSecrets,
 }
 
@@ -138,7 +142,8 @@ impl Key {
         })
     }
 
-    /// What is authenticated of a record of TLS 1.2 besides its payload of `length` bytes.
+    /// Returns the additional authenticated data of a TLS 1.2 record with a payload of `length`
+    /// bytes.
     fn header_12(&self, kind: u8, length: usize) -> [u8; 13] {
         let mut header = [0; 13];
         header[..8].copy_from_slice(U64::new(self.next).as_bytes());
@@ -148,7 +153,7 @@ impl Key {
         header
     }
 
-    /// That of the next record.
+    /// Returns the nonce of the next record, and advances the sequence number.
     fn nonce(&mut self) -> Nonce {
         let mut nonce = self.iv;
         let number = U64::new(self.next);
@@ -160,36 +165,36 @@ impl Key {
     }
 }
 
-/// The records of a connection, in both directions.
+/// The record layer of a connection, for both directions.
 pub struct Records {
     sends: Key,
     receives: Key,
     secrets: Secrets,
-    /// The version is 1.2 and not 1.3.
+    /// Whether the version is TLS 1.2 instead of 1.3.
     is_old: bool,
-    /// The other side wants a new key for what it is sent.
+    /// Whether the peer has requested an update of the sending key.
     owes_key: bool,
     records_per_key: u64,
 }
 
-/// A record that was opened.
+/// The sizes of a decrypted record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Opened {
-    /// How many bytes it had.
+    /// The size of the encrypted record.
     pub record_bytes: usize,
-    /// How many bytes of payload are at the front now.
+    /// The size of the payload, which is now at the start of the buffer.
     pub payload_bytes: usize,
 }
 
 impl Records {
-    /// For who has dialled.
+    /// Creates the record layer of a client.
     pub(super) fn client(
         (secrets, keys): (ExtractedSecrets, KernelConnection<ClientConnectionData>),
     ) -> Option<Self> {
         Self::new(secrets, Secrets::Client(keys))
     }
 
-    /// For who was dialled.
+    /// Creates the record layer of a server.
     pub(super) fn server(
         (secrets, keys): (ExtractedSecrets, KernelConnection<ServerConnectionData>),
     ) -> Option<Self> {
@@ -211,17 +216,18 @@ impl Records {
         })
     }
 
-    /// Opens the record that begins at byte `from` of `bytes`, and puts its payload to their front. `None` if it is not all there.
+    /// Decrypts the record that starts at `bytes[from]`, and moves its payload to the start of
+    /// `bytes`. Returns `None` if the record is incomplete.
     ///
     /// # Errors
-    /// The connection is over.
+    /// Any error ends the connection.
     pub fn open(&mut self, bytes: &mut [u8], from: usize) -> Result<Option<Opened>, RecordError> {
         let Some(&header) = bytes[from..].first_chunk::<HEADER_BYTES>() else {
             return Ok(None);
         };
         let [kind, _, _, high, low] = header;
         let length = usize::from(high) << 8 | usize::from(low);
-        // In 1.3 the kind is sealed too, and all look alike.
+        // TLS 1.3 encrypts the content type, so every header has the type DATA.
         let is_sealed = kind == DATA || self.is_old && [ALERT, HANDSHAKE].contains(&kind);
         let least = if self.is_old {
             TAG_BYTES
@@ -245,7 +251,7 @@ impl Records {
         let contents = if self.is_old {
             (kind, opened)
         } else {
-            // Zeroes behind the kind are there to hide how long it is.
+            // Zero padding may follow the content type, to hide the payload's length.
             let end = opened.iter().rposition(|byte| *byte != 0);
             let end = end.ok_or(RecordError::Unexpected)?;
             (opened[end], &opened[..end])
@@ -268,8 +274,11 @@ impl Records {
         }))
     }
 
-    /// Seals the `length` bytes from byte [`HEADER_BYTES`] of `record` on; how many bytes the record has. Behind them there is room for
-    /// what it is longer by. What [`Records::renew`] makes comes first.
+    /// Encrypts, in place, the `length` bytes at offset [`HEADER_BYTES`] of `record`. Returns the
+    /// record's size.
+    ///
+    /// `record` must have room for `length` plus [`OVERHEAD_BYTES`]. Call [`Records::renew`] first,
+    /// and send its record before this one.
     pub fn seal(&mut self, record: &mut [u8], length: usize) -> usize {
         self.seal_as(DATA, record, length)
     }
@@ -283,7 +292,7 @@ impl Records {
             HEADER_BYTES + length + 1
         };
         let bytes = u16::try_from(end - HEADER_BYTES + TAG_BYTES).expect("at most 16 KiB");
-        // TLS 1.2 has the kind in the header, and 1.3 hides it.
+        // TLS 1.2 has the content type in the header; TLS 1.3 encrypts it.
         let mut header = [if self.is_old { kind } else { DATA }, 3, 3, 0, 0];
         header[3..].copy_from_slice(U16::new(bytes).as_bytes());
         record[..HEADER_BYTES].copy_from_slice(&header);
@@ -298,10 +307,11 @@ impl Records {
         end + TAG_BYTES
     }
 
-    /// Says in `record` that another key follows, when it is time for one; how many bytes that took.
+    /// If a key update is due, writes a KeyUpdate record to `record` and switches to the next
+    /// sending key. Returns the record's size, or 0 if no update is due.
     ///
     /// # Errors
-    /// There is none.
+    /// Returns [`RecordError::NoKey`] if the key cannot be derived.
     pub fn renew(&mut self, record: &mut [u8]) -> Result<usize, RecordError> {
         if self.is_old || !self.owes_key && self.sends.next < self.records_per_key {
             return Ok(0);
@@ -313,39 +323,41 @@ impl Records {
         Ok(bytes)
     }
 
-    /// The keys for what is sent and received, each with the number of its next record; `None` in 1.2.
+    /// Returns the sending and receiving keys, each with its next sequence number. Returns `None`
+    /// for TLS 1.2.
     pub(super) fn keys(&self) -> Option<[(u64, &ConnectionTrafficSecrets); 2]> {
         let keys = [&self.sends, &self.receives].map(|key| (key.next, &key.secrets));
         (!self.is_old).then_some(keys)
     }
 
-    /// How many records were sealed with the present key.
+    /// Returns the number of records sent with the current key.
     pub(super) fn sent(&self) -> u64 {
         self.sends.next
     }
 
-    /// How many records are sealed with one key.
+    /// Returns the number of records after which the sending key is updated.
     pub(super) fn records_per_key(&self) -> u64 {
         self.records_per_key
     }
 
-    /// Whether the other side wants a new key for what it is sent.
+    /// Whether the peer has requested an update of the sending key.
     pub(super) fn owes_key(&self) -> bool {
         self.owes_key
     }
 
-    /// What renews the keys, once nothing is sealed or opened here any more.
+    /// Returns the state that derives the next keys, for use after the kernel has taken over.
     pub(super) fn into_secrets(self) -> Secrets {
         self.secrets
     }
 
-    /// For a test that does not want to wait for millions of records.
+    /// Updates the key after `records` records, so that a test need not send millions.
     #[cfg(test)]
     pub(super) fn renew_after(&mut self, records: u64) {
         self.records_per_key = records;
     }
 
-    /// Wants a new key of the other side, and has one itself from there on.
+    /// Returns a KeyUpdate record that requests an update from the peer, and switches to the next
+    /// sending key.
     #[cfg(test)]
     pub(super) fn ask_for_key(&mut self) -> Vec<u8> {
         let record = self.say(HANDSHAKE, &[24, 0, 0, 1, 1]);
@@ -369,7 +381,7 @@ impl Records {
 
 impl fmt::Debug for Records {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Keys are nobody's business.
+        // Keys must not appear in logs.
         f.debug_struct("Records")
             .field("sent", &self.sends.next)
             .field("received", &self.receives.next)

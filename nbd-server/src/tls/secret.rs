@@ -1,7 +1,7 @@
-//! The secret of a resource: 128 random bits as text that a person can copy from one terminal to another, or type from paper.
+//! The shared secret of a resource: 128 random bits, in a text form that is easy to copy or type.
 //!
-//! It is six groups of five characters; the end of the last one is a check. The alphabet has no I, L, O and U: the first three are read as
-//! the digits that they are taken for.
+//! The text is six groups of five characters and ends with a checksum. The alphabet omits I, L, O
+//! and U. When parsing, I and L are read as 1, and O as 0.
 
 use std::fmt;
 
@@ -10,58 +10,58 @@ use sha2::{Digest, Sha256};
 use crate::config::decode;
 
 const ALPHABET: &[u8; 32] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
-/// The characters of a secret, without what separates them: 128 bits and a check of 22.
+/// The number of characters without separators. They encode 128 bits and a 22-bit checksum.
 const CHARACTERS: usize = 30;
 const GROUP: usize = 5;
 
-/// What all hosts of a resource have, and nobody else.
+/// The secret that all hosts of a resource share.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret([u8; 16]);
 
-/// Why a text is no secret.
+/// An error in parsing a secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SecretError {
-    /// Bytes that are no text.
+    /// The file is binary.
     #[error("it is not text")]
     NotText,
-    /// No line has one.
+    /// The file contains no secret.
     #[error("it contains no secret")]
     Empty,
-    /// Too many characters, or too few.
+    /// The text has too many or too few characters.
     #[error("it has {0} letters and digits, but a secret has {CHARACTERS}: copy all of it")]
     Length(usize),
-    /// A character that no secret has.
+    /// The text has a character outside the alphabet.
     #[error("it contains {0:?}, but a secret has only digits and letters other than I, L, O and U")]
     Character(char),
-    /// The check does not fit.
+    /// The checksum does not match.
     #[error("it contains a typing mistake: compare it with the secret on the other host")]
     Mistake,
-    /// What is wrong with one line of several.
+    /// One line of a file is invalid.
     #[error("line {line}: {error}")]
     Line {
         /// The line, counted from 1.
         line: usize,
-        /// What is wrong with it.
+        /// The error on that line.
         error: Box<SecretError>,
     },
 }
 
 impl Secret {
-    /// A new one.
+    /// Generates a random secret.
     ///
     /// # Errors
-    /// If the system has no random bytes.
+    /// Fails if the system provides no random bytes.
     pub fn generate() -> Result<Self, getrandom::Error> {
         let mut bytes = [0; 16];
         getrandom::fill(&mut bytes)?;
         Ok(Self(bytes))
     }
 
-    /// Reads one as people type and copy it.
+    /// Parses a typed or pasted secret. Case, whitespace, dashes and quotes are ignored.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Fails for an invalid character, a wrong length or a wrong checksum.
     pub fn parse(text: &str) -> Result<Self, SecretError> {
         let mut digits = Vec::new();
         for typed in text.chars().filter(|c| !is_separator(*c)) {
@@ -92,10 +92,10 @@ impl Secret {
         Ok(secret)
     }
 
-    /// Reads the secrets of a file, one a line, whatever editor saved it. There is at least one.
+    /// Parses a file with one secret per line, in any text encoding.
     ///
     /// # Errors
-    /// What is wrong, with the line.
+    /// Fails if a line is invalid or the file has no secret.
     pub fn parse_file(bytes: &[u8]) -> Result<Vec<Self>, SecretError> {
         let text = decode(bytes).ok_or(SecretError::NotText)?;
         let mut secrets = Vec::new();
@@ -118,7 +118,8 @@ impl Secret {
         Ok(secrets)
     }
 
-    /// The text that people copy. There is no `Display`, so that none gets into a log by mistake.
+    /// Returns the secret's text form. There is no `Display`, so that a secret is not logged by
+    /// mistake.
     pub fn text(&self) -> String {
         let digits = self.digits();
         let letters = digits.iter().map(|d| char::from(ALPHABET[usize::from(*d)]));
@@ -127,7 +128,7 @@ impl Secret {
         groups.collect::<Vec<String>>().join("-")
     }
 
-    /// Its bits, for what is derived from them.
+    /// Returns the raw bytes, for key derivation.
     pub(super) fn bytes(&self) -> &[u8] {
         &self.0
     }
@@ -155,13 +156,15 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// Where the five bits of a digit are: the byte in which they begin, and how far they are from the end of the next one.
+/// Locates the five bits of a digit. Returns the byte in which they start, and their shift within
+/// the big-endian `u16` at that byte.
 fn place(index: usize) -> (usize, usize) {
     let bit = index * 5;
     (bit / 8, 11 - bit % 8)
 }
 
-/// What stands between, before and after the letters and digits, also where a word processor was on the way.
+/// Whether a character is ignored in a secret. This includes the dashes, quotes and invisible
+/// characters that word processors insert.
 fn is_separator(c: char) -> bool {
     let invisible = matches!(
         c,

@@ -51,10 +51,10 @@ impl Place {
     }
 }
 
-/// What the client and the server found wrong.
+/// The errors of the client and the server.
 type Failures = Box<[Option<Error>; 2]>;
 
-/// Lets two sides talk until both are done, and a word crosses. The certificates of client and server.
+/// Runs a handshake and sends a message. Returns the certificates of the client and the server.
 fn meet(
     client: Arc<ClientConfig>,
     name: ServerName<'static>,
@@ -116,7 +116,7 @@ fn hosts_with_one_secret_believe_each_other_by_name() {
         assert!(Identity::is_node(certificate, own));
         assert!(!Identity::is_node(certificate, other));
     }
-    // The address of b leads to a.
+    // The client dials b but reaches a.
     let [Some(error), _] = *connect(&a, &a, "b").unwrap_err() else {
         panic!("the client believed it");
     };
@@ -203,7 +203,8 @@ fn an_nbd_client_connects_and_is_no_node() {
     .unwrap();
     assert_eq!(&shown, certificate.der());
     assert!(!Identity::is_node(&shown, "b"));
-    // Nor does a company's certificate that names the node and is for clients alone pass for it.
+    // A client-only certificate from another source is not a node's either, even if it has the
+    // node's name.
     let usage = [rcgen::ExtendedKeyUsagePurpose::ClientAuth];
     let mut params = rcgen::CertificateParams::new(["b".to_owned()]).unwrap();
     params.extended_key_usages = usage.to_vec();
@@ -241,7 +242,8 @@ fn every_name_of_a_config_has_one_of_its_own() {
     assert_eq!(seen.len(), names.len());
 }
 
-/// Files of one's own for node b, signed by an authority; the config that names them.
+/// Writes node b's certificate files, issued by `authority` for `node`. Returns the `[tls]`
+/// settings that name them.
 fn own_files(place: &Place, authority: &Authority, node: &str, validity: Validity) -> String {
     let key = new_key().unwrap();
     let certificate = authority.node(node, &[], &[], &key, validity).unwrap();
@@ -302,7 +304,7 @@ fn a_certificate_that_ended_is_named_by_whoever_refuses_it() {
         .unwrap()
         .unwrap();
     for (validity, word) in [(past, "expired on"), (ahead, "is not valid before")] {
-        // It starts all the same: the clock may be corrected a minute later.
+        // The identity still loads, because the clock may be corrected a minute later.
         let bad = place
             .load("b", &own_files(&place, &authority, "b", validity))
             .unwrap()
@@ -441,7 +443,7 @@ fn without_a_secret_only_loopback_and_consent_are_in_the_clear() {
     ] {
         assert!(error.contains(word), "{word:?} is not in {error}");
     }
-    // Who names a file means it, unless clear text will do.
+    // A secret file that the config names is required, unless `insecure` is set.
     let named = format!("secret = \"{}\"", place.path("%n").display());
     let error = load("127.0.0.1", &named).unwrap_err().to_string();
     assert!(error.contains("/a: cannot read the secret"), "{error}");

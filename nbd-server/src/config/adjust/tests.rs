@@ -80,7 +80,7 @@ fn nodes_keep_their_places_and_the_digest_is_that_of_the_file() {
     let back = adjusted(&less.config, &with_b).unwrap();
     assert_eq!(back.changed, ["c is back", "e is gone"]);
     assert_eq!(back.config.digest(), parsed(&with_b).digest());
-    // Who heard both lists knows who is who.
+    // The two node lists are enough to translate node numbers.
     let numbers = parsed(&with_b)
         .node_list()
         .translate(&back.config.node_list());
@@ -112,7 +112,7 @@ fn what_needs_a_restart_stays_as_it_runs() {
         changed,
         restart,
     } = adjusted(&runs, &text).unwrap();
-    // The time-out of disks is the lease, where the file says nothing else.
+    // `disk_timeout_ms` changes too, because it defaults to `lease_ms`.
     let expected = [
         "c has the address 127.0.0.1:8003",
         "lease_ms",
@@ -128,7 +128,7 @@ fn what_needs_a_restart_stays_as_it_runs() {
     );
     assert_eq!(config.policy.lease_ms, 2000);
     assert_eq!(config.policy.memory_bytes, runs.policy.memory_bytes);
-    // Until then it is said each time.
+    // Every reload reports the pending changes again until the restart.
     assert_eq!(adjusted(&config, &text).unwrap().restart, restart);
     assert_eq!(
         adjusted(&config, &text).unwrap().changed,

@@ -1,4 +1,4 @@
-//! What the config names besides the disks: handlers, a watchdog, the service of a failover.
+//! Tests of the optional tables: `[fencing]`, `[watchdog]`, `[notify]`, `[failover]` and `[web]`.
 
 use super::*;
 use crate::config::{Node, WebRead};

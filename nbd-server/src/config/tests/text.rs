@@ -1,11 +1,11 @@
-//! Files as people save them, and what they copy into them.
+//! Tests of file encodings, and of characters that come from copy and paste.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use super::{Config, SMALL, parse};
 
-/// Bytes as a file that `Config::load` reads.
+/// Writes the bytes to a file and loads it with `Config::load`.
 fn load(bytes: &[u8]) -> Result<Config, String> {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("pbx.toml");
@@ -58,7 +58,7 @@ fn a_config_is_the_same_however_an_editor_saved_it() {
     );
 }
 
-/// Somebody names a text that is no config, as long as one may be.
+/// The user passes a text file that is not a config and has the maximum size.
 #[test]
 fn a_file_full_of_foreign_characters_is_refused_without_delay() {
     let began = Instant::now();
@@ -98,7 +98,7 @@ fn characters_that_came_with_a_copy_are_named() {
             "resource\u{200b} ",
             "pbx.toml:1: has an invisible character (U+200B): remove it",
         ),
-        // TOML takes it, and a directory would have it in its name.
+        // TOML accepts this character, so it would end up in the directory's name.
         (
             "/d/%n",
             "/d/%n\u{200b}",
@@ -140,7 +140,7 @@ fn characters_that_came_with_a_copy_are_named() {
         let refused = parse(&SMALL.replacen(from, to, count)).unwrap_err();
         assert!(refused.contains(wanted), "{refused:?} has no {wanted:?}");
     }
-    // Who means it says so, and what can be seen is left to him.
+    // An escaped invisible character and a visible non-ASCII character are both accepted.
     let config = parse(&SMALL.replace("/d/%n", "/d/\\u00A0\u{e4}")).unwrap();
     assert_eq!(config.nodes[0].data_dir, Path::new("/d/\u{a0}\u{e4}"));
 }

@@ -1,4 +1,4 @@
-//! The client on a socket.
+//! The blocking NBD client, which owns a socket.
 
 use std::collections::VecDeque;
 use std::io;
@@ -17,28 +17,29 @@ use super::{
 use crate::nbd::protocol::{Cookie, TransmissionFlags};
 use crate::unix;
 
-/// Bytes asked of the socket at once.
+/// The buffer size of one `recv` call.
 const RECEIVE_BYTES: usize = 64 << 10;
 
-/// How patient a client is.
+/// The timeouts of a client.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Options {
-    /// How long each address of a TCP server is tried; `None`: as long as the system likes.
+    /// The connect timeout for each address of a TCP server. `None` uses the system's timeout.
     pub connect_timeout: Option<Duration>,
-    /// How long nothing may move on the connection while something is awaited, at a resolution of
-    /// milliseconds; `None`: for ever.
+    /// How long a call waits while no bytes can be sent or received, rounded up to milliseconds.
+    /// `None` waits indefinitely.
     pub idle_timeout: Option<Duration>,
 }
 
 /// A connection to one export, with any number of requests in flight.
 ///
-/// [`submit`](Self::submit) and [`wait`](Self::wait) pipeline; [`read_at`](Self::read_at) and its
-/// like do one thing and wait for it, whatever else is in flight. While a request is being sent,
-/// answers are received, so that a server that sends before it reads on can not lock up with us.
+/// Use [`submit`](Self::submit) and [`wait`](Self::wait) to pipeline requests.
+/// [`read_at`](Self::read_at) and similar methods send one request and wait for its reply; other
+/// requests may be in flight meanwhile. The client receives replies while it sends, so it cannot
+/// deadlock with a server that sends before it reads again.
 ///
-/// After [`ClientError::Lost`] or [`ClientError::Protocol`] the connection is dead: answers that
-/// arrived before can still be waited for, everything else fails. Dropping a client closes the
-/// connection at once, as the death of its process would.
+/// After [`ClientError::Lost`] or [`ClientError::Protocol`] the connection is dead. `wait` still
+/// returns the replies that arrived earlier, and all other calls fail. Dropping a client closes the
+/// connection at once, as if its process had died.
 #[derive(Debug)]
 pub struct Client {
     link: Link,
@@ -48,7 +49,7 @@ pub struct Client {
     dead: bool,
 }
 
-/// A socket and the bytes on their way to and from it.
+/// A socket with its send and receive buffers.
 #[derive(Debug)]
 struct Link {
     socket: OwnedFd,
@@ -60,9 +61,9 @@ struct Link {
 }
 
 impl Client {
-    /// Connects to the export at `uri` without a limit to its patience.
+    /// Connects to the export at `uri`, without timeouts.
     ///
-    /// [`ClientError::Policy`] means that the server is there and does not serve the export now.
+    /// [`ClientError::Policy`] means that the server is running but does not serve the export now.
     pub fn connect(uri: &Uri) -> Result<Self, ClientError> {
         Self::connect_with(uri, &Options::default())
     }
@@ -83,7 +84,7 @@ impl Client {
         Self::negotiate(socket.map_err(ClientError::Connect)?, &uri.export, options)
     }
 
-    /// Opens `export` on a stream socket that is connected to a server.
+    /// Negotiates `export` on a stream socket that is already connected to a server.
     pub fn negotiate(
         socket: OwnedFd,
         export: &str,
@@ -120,30 +121,30 @@ impl Client {
         }
     }
 
-    /// The export's size in bytes.
+    /// Returns the export's size in bytes.
     pub fn size(&self) -> u64 {
         self.details.size_bytes
     }
 
-    /// What the export can do.
+    /// Returns the export's transmission flags.
     pub fn flags(&self) -> TransmissionFlags {
         self.details.flags
     }
 
-    /// Everything that the server said about the export.
+    /// Returns the export's details, as reported by the server.
     pub fn details(&self) -> &ExportDetails {
         &self.details
     }
 
-    /// Changes how long nothing may move while something is awaited; `None`: for ever.
+    /// Sets [`Options::idle_timeout`] for later calls.
     pub fn set_idle_timeout(&mut self, timeout: Option<Duration>) {
         self.link.idle_timeout = poll_timeout(timeout);
     }
 
-    /// Sends a request and returns its name, without waiting for the answer.
+    /// Sends a request and returns its cookie, without waiting for the reply.
     ///
-    /// After [`ClientError::TimedOut`] the request is in flight, perhaps not sent to its end: the
-    /// next call goes on with it.
+    /// After [`ClientError::TimedOut`] the request is in flight but may be only partly sent. The
+    /// next call sends the rest.
     pub fn submit(&mut self, request: &ClientRequest<'_>) -> Result<Cookie, ClientError> {
         self.check_alive()?;
         let cookie = self.pipeline.submit(request, &mut self.link.output)?;
@@ -151,8 +152,8 @@ impl Client {
         Ok(cookie)
     }
 
-    /// Waits for the next answer, whichever request it belongs to. Fails with
-    /// [`ClientError::Usage`] if nothing is in flight.
+    /// Waits for the next reply to any request. Fails with [`ClientError::Usage`] if no request is
+    /// in flight.
     pub fn wait(&mut self) -> Result<Completion, ClientError> {
         if let Some(completion) = self.completed.pop_front() {
             return Ok(completion);
@@ -171,8 +172,8 @@ impl Client {
         })
     }
 
-    /// The requests that have not been answered; after [`ClientError::Lost`] those of which nobody
-    /// knows whether they were carried out.
+    /// Returns the cookies of the unanswered requests. After [`ClientError::Lost`] it is unknown
+    /// whether these were executed.
     pub fn unanswered(&self) -> impl Iterator<Item = Cookie> + '_ {
         self.pipeline.unanswered()
     }
@@ -191,12 +192,12 @@ impl Client {
             .map(drop)
     }
 
-    /// Makes everything durable that was answered before, on any connection.
+    /// Makes all acknowledged writes durable, including those of other connections.
     pub fn flush(&mut self) -> Result<(), ClientError> {
         self.call(&ClientRequest::Flush).map(drop)
     }
 
-    /// Tells the server that `len` bytes at `offset` are not needed any more.
+    /// Tells the server that `len` bytes at `offset` are no longer needed.
     pub fn trim(&mut self, offset: u64, len: u32, fua: bool) -> Result<(), ClientError> {
         self.call(&ClientRequest::Trim { offset, len, fua })
             .map(drop)
@@ -219,8 +220,8 @@ impl Client {
         .map(drop)
     }
 
-    /// Says goodbye and waits until the server has answered everything and closed. Returns the
-    /// answers that nobody has waited for; fails if some never came.
+    /// Sends DISC and waits until the server closes the connection. Returns the replies that the
+    /// caller has not collected. Fails if a request remains unanswered.
     pub fn disconnect(mut self) -> Result<Vec<Completion>, ClientError> {
         self.check_alive()?;
         self.pipeline.disconnect(&mut self.link.output);
@@ -237,8 +238,8 @@ impl Client {
         }
     }
 
-    /// The socket, for somebody else to go on with in the transmission phase, such as the kernel.
-    /// Fails if anything is in flight or unread.
+    /// Returns the socket, so that another client such as the kernel's can continue the
+    /// transmission phase. Fails if a request is in flight or a reply is unread.
     pub fn into_socket(self) -> Result<OwnedFd, ClientError> {
         self.check_alive()?;
         let unread = self.link.pending_input();
@@ -250,7 +251,7 @@ impl Client {
         Ok(self.link.socket)
     }
 
-    /// Submits a request and waits for its own answer; keeps those of others for `wait`.
+    /// Submits a request and waits for its reply. Replies to other requests are kept for `wait`.
     fn call(&mut self, request: &ClientRequest<'_>) -> Result<Vec<u8>, ClientError> {
         let cookie = self.submit(request)?;
         self.drive(|client| {
@@ -275,7 +276,7 @@ impl Client {
         }
     }
 
-    /// Runs `step` and remembers if the connection did not survive it.
+    /// Runs `step`, and marks the connection as dead after a fatal error.
     fn drive<T>(
         &mut self,
         step: impl FnOnce(&mut Self) -> Result<T, ClientError>,
@@ -298,7 +299,7 @@ impl Client {
         Ok(())
     }
 
-    /// Sends what can be sent and receives once, waiting if there is nothing yet.
+    /// Sends pending output and receives once, blocking until some input arrives.
     fn exchange(&mut self) -> Result<(), ClientError> {
         loop {
             self.link.try_send()?;
@@ -334,12 +335,12 @@ impl Link {
         }
     }
 
-    /// Bytes that were received and not taken.
+    /// Returns the received bytes that are not yet parsed.
     fn pending_input(&self) -> &[u8] {
         &self.input[self.taken_bytes..]
     }
 
-    /// Sends without waiting; says whether everything is sent.
+    /// Sends without blocking. Returns whether all output has been sent.
     fn try_send(&mut self) -> Result<bool, ClientError> {
         let flags = MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL;
         while self.sent_bytes < self.output.len() {
@@ -359,7 +360,8 @@ impl Link {
         Ok(true)
     }
 
-    /// Receives without waiting, all earlier input having been taken; says whether anything came.
+    /// Receives without blocking, and returns whether any bytes arrived. All earlier input must
+    /// have been parsed, because it is overwritten.
     fn try_receive(&mut self) -> Result<bool, ClientError> {
         self.input.resize(RECEIVE_BYTES, 0);
         self.taken_bytes = self.input.len();
@@ -382,7 +384,7 @@ impl Link {
         }
     }
 
-    /// Waits until something can be received, or sent if there is something to send.
+    /// Waits until the socket is readable, or writable if output is pending.
     fn wait(&self) -> Result<(), ClientError> {
         let mut events = PollFlags::POLLIN;
         if self.sent_bytes < self.output.len() {

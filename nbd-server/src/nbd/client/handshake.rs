@@ -1,4 +1,4 @@
-//! Choosing an export with GO.
+//! The client's side of the negotiation, which selects an export with GO.
 
 use zerocopy::byteorder::big_endian::{U16, U32};
 use zerocopy::{FromBytes, IntoBytes};
@@ -11,32 +11,32 @@ use crate::nbd::protocol::{
 };
 use crate::nbd::wire::{BlockSizeInfo, ExportInfo, Greeting, OptionHeader, OptionReplyHeader};
 
-/// Longest reply that is read, in bytes.
+/// The maximum accepted length of an option reply.
 const REPLY_BYTES_MAX: usize = 64 << 10;
-/// Most replies to one option.
+/// The maximum accepted number of replies to one option.
 const REPLIES_MAX: u32 = 256;
 
-/// What the server says about an export.
+/// The properties of an export, as reported by the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExportDetails {
     /// Size in bytes.
     pub size_bytes: u64,
-    /// What the export can do.
+    /// The export's transmission flags.
     pub flags: TransmissionFlags,
-    /// The export's own name, if the server told it.
+    /// The export's canonical name, if the server sent it.
     pub name: Option<String>,
     /// Offsets and lengths must be multiples of this many bytes.
     pub block_bytes_min: u32,
     /// Offsets and lengths should be multiples of this many bytes.
     pub block_bytes_preferred: u32,
-    /// Largest payload in bytes.
+    /// The maximum payload in bytes.
     pub payload_bytes_max: u32,
 }
 
-/// What to do next.
+/// The caller's next step in a handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HandshakeEvent {
-    /// Send the output; then more input is needed.
+    /// Send the output, then supply more input.
     NeedInput,
     /// The export is open; the rest of the input belongs to the transmission phase.
     Open(ExportDetails),
@@ -61,8 +61,8 @@ enum State {
 }
 
 impl Handshake {
-    /// A handshake for `export`, which is empty for the server's default. Fails if the protocol does
-    /// not allow the name.
+    /// Creates a handshake for `export`; an empty name selects the server's default. Fails if the
+    /// protocol does not allow the name.
     pub fn new(export: &str) -> Result<Self, ClientError> {
         if export.len() > STRING_BYTES_MAX || export.contains('\0') {
             return Err(ClientError::Usage("invalid export name"));
@@ -77,7 +77,7 @@ impl Handshake {
                 size_bytes: 0,
                 flags: TransmissionFlags::from_wire(0),
                 name: None,
-                // What the protocol says when the server says nothing.
+                // The protocol's defaults, for a server that sends no block sizes.
                 block_bytes_min: 1,
                 block_bytes_preferred: 4096,
                 payload_bytes_max: PAYLOAD_BYTES_MAX,
@@ -85,8 +85,9 @@ impl Handshake {
         })
     }
 
-    /// Takes bytes from the server and appends to `output` what has to be sent; returns how many
-    /// bytes it took. After an error or [`HandshakeEvent::Open`] it must not be called again.
+    /// Consumes bytes from the server, and appends the bytes to send to `output`. Returns the
+    /// number of bytes consumed and the next step. Must not be called again after an error or
+    /// [`HandshakeEvent::Open`].
     pub fn handle(
         &mut self,
         input: &[u8],
@@ -176,7 +177,7 @@ impl Handshake {
         Ok(())
     }
 
-    /// One reply to GO; the last one gives the details.
+    /// Handles one reply to GO. Returns the export's details after the final reply.
     fn reply(
         &mut self,
         reply: ReplyCode,
@@ -191,7 +192,7 @@ impl Handshake {
             ReplyCode::Ack => self.open(data).map(Some),
             error if error.is_error() => {
                 let text = &data[..data.len().min(STRING_BYTES_MAX)];
-                // People read it, and no terminal is to obey it.
+                // The text is shown to users, so remove terminal control characters.
                 let text = String::from_utf8_lossy(text).replace(char::is_control, " ");
                 Err(match error {
                     ReplyCode::ErrPolicy => ClientError::Policy { text },
@@ -261,7 +262,7 @@ impl Handshake {
     }
 }
 
-/// The bytes as a structure of exactly their size.
+/// Reads a structure from a slice that must have exactly its size.
 fn exactly<T: FromBytes>(bytes: &[u8]) -> Result<T, ClientError> {
     T::read_from_bytes(bytes).map_err(|_| ClientError::Protocol("a structure of the wrong size"))
 }

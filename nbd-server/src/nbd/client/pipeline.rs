@@ -1,4 +1,4 @@
-//! Requests in flight on one connection, without I/O.
+//! Tracks the requests in flight on one connection, without I/O.
 
 use std::collections::BTreeMap;
 
@@ -15,59 +15,59 @@ use crate::nbd::wire::{SIMPLE_REPLY_BYTES, SimpleReplyHeader, request};
 pub enum ClientRequest<'a> {
     /// Read a byte range.
     Read {
-        /// Where to begin.
+        /// The start of the range.
         offset: u64,
-        /// How many bytes.
+        /// The length of the range.
         len: u32,
     },
     /// Write bytes.
     Write {
-        /// Where to begin.
+        /// The start of the range.
         offset: u64,
-        /// The bytes.
+        /// The data to write.
         data: &'a [u8],
-        /// Answer only when they are durable.
+        /// Reply only when the data is durable.
         fua: bool,
     },
-    /// Make everything durable that was answered before.
+    /// Make all acknowledged writes durable.
     Flush,
-    /// Forget a byte range.
+    /// Discard a byte range.
     Trim {
-        /// Where to begin.
+        /// The start of the range.
         offset: u64,
-        /// How many bytes.
+        /// The length of the range.
         len: u32,
-        /// Answer only when the effect is durable.
+        /// Reply only when the effect is durable.
         fua: bool,
     },
     /// Write zeroes.
     WriteZeroes {
-        /// Where to begin.
+        /// The start of the range.
         offset: u64,
-        /// How many bytes.
+        /// The length of the range.
         len: u32,
-        /// Answer only when they are durable.
+        /// Reply only when the zeroes are durable.
         fua: bool,
         /// Keep the range allocated.
         no_hole: bool,
     },
 }
 
-/// The answer to one request.
+/// The reply to one request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 pub struct Completion {
-    /// What [`Pipeline::submit`] gave the request.
+    /// The cookie that [`Pipeline::submit`] returned for the request.
     pub cookie: Cookie,
-    /// The data of a READ, nothing for the others, or the server's error.
+    /// The data of a READ, an empty vector for other requests, or the server's error.
     pub result: Result<Vec<u8>, NbdError>,
 }
 
-/// Turns requests into bytes and bytes into completions, in whatever order the server answers.
+/// Encodes requests and decodes their replies, which may arrive in any order.
 #[derive(Debug, Default)]
 pub struct Pipeline {
     next_cookie: u64,
-    /// Bytes of data that a positive answer to each unanswered request brings.
+    /// The payload length of a successful reply, for each unanswered request.
     unanswered: BTreeMap<Cookie, usize>,
     state: State,
     buffer: Vec<u8>,
@@ -84,12 +84,12 @@ enum State {
 }
 
 impl Pipeline {
-    /// A pipeline with nothing in flight.
+    /// Creates a pipeline with no request in flight.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Appends a request to `output` and returns its name. Fails, and appends nothing, if its
+    /// Appends a request to `output` and returns its cookie. Fails, and appends nothing, if the
     /// payload is longer than the protocol allows.
     pub fn submit(
         &mut self,
@@ -142,15 +142,16 @@ impl Pipeline {
         Ok(cookie)
     }
 
-    /// Appends DISC to `output`; the server will answer what is in flight and close.
+    /// Appends DISC to `output`. The server then answers the requests in flight and closes.
     pub fn disconnect(&mut self, output: &mut Vec<u8>) {
         let command = Command::Disconnect.to_wire();
         let cookie = Cookie(self.next_cookie);
         output.extend_from_slice(&request(command, CommandFlags::NONE, cookie, 0, 0));
     }
 
-    /// Takes bytes from the server; returns how many it took and the first answer that they
-    /// complete. Without an answer it took everything. After an error it must not be called again.
+    /// Consumes bytes from the server up to the end of one reply. Returns the number of bytes
+    /// consumed and that reply. If no reply is complete, all input was consumed. Must not be called
+    /// again after an error.
     pub fn receive(&mut self, input: &[u8]) -> Result<(usize, Option<Completion>), ClientError> {
         let mut rest = input;
         loop {
@@ -182,7 +183,7 @@ impl Pipeline {
         }
     }
 
-    /// The requests whose answer has not arrived completely.
+    /// Returns the cookies of the requests whose reply has not fully arrived.
     pub fn unanswered(&self) -> impl Iterator<Item = Cookie> + '_ {
         let reading = match self.state {
             State::Header => None,
@@ -191,12 +192,12 @@ impl Pipeline {
         reading.into_iter().chain(self.unanswered.keys().copied())
     }
 
-    /// Whether no answer is outstanding, nor half received.
+    /// Whether no reply is outstanding or partly received.
     pub fn is_idle(&self) -> bool {
         self.unanswered.is_empty() && self.buffer.is_empty() && matches!(self.state, State::Header)
     }
 
-    /// A whole header is in the buffer: finds the request, and completes it if no data follows.
+    /// Handles the complete reply header in the buffer. Returns the completion unless data follows.
     fn header(&mut self) -> Result<Option<Completion>, ClientError> {
         let header = SimpleReplyHeader::read_from_bytes(&self.buffer)
             .map_err(|_| ClientError::Protocol("a reply of the wrong size"))?;

@@ -36,7 +36,7 @@ fn handshake(server_bytes: &[u8]) -> Result<(usize, HandshakeEvent), ClientError
         .handle(server_bytes, &mut Vec::new())
 }
 
-/// A client of a memory server that runs on its own thread.
+/// Connects a client to an in-memory server on its own thread.
 fn connected(table: ExportTable) -> (Result<Client, ClientError>, JoinHandle<MemoryServer>) {
     let (ours, theirs) = UnixStream::pair().unwrap();
     let server = thread::spawn(move || MemoryServer::new(table).run(theirs));
@@ -46,7 +46,7 @@ fn connected(table: ExportTable) -> (Result<Client, ClientError>, JoinHandle<Mem
     )
 }
 
-/// A client of a server that opens an export of 1 MiB and then does what `serve` does.
+/// Connects a client to a server that opens a 1 MiB export and then runs `serve`.
 fn scripted(serve: impl FnOnce(UnixStream) + Send + 'static) -> (Client, JoinHandle<()>) {
     let (ours, mut theirs) = UnixStream::pair().unwrap();
     let server = thread::spawn(move || {
@@ -449,7 +449,7 @@ fn many_large_requests_in_flight_do_not_lock_up() {
         };
         cookies.push((client.submit(&read).unwrap(), Some(data)));
     }
-    // A simple call does not take the answers of others.
+    // A blocking call must not consume the replies to other requests.
     client.flush().unwrap();
     for (cookie, data) in cookies {
         let completion = client.wait().unwrap();
@@ -560,7 +560,7 @@ fn addresses_of_both_kinds_can_be_connected_to() {
     });
     let client = Client::connect(&Uri::unix("db", path)).unwrap();
     assert_eq!(client.size(), 4096);
-    // In transmission, a socket without anything in flight can be handed on.
+    // An idle socket in the transmission phase can be handed to another client.
     let socket = client.into_socket().unwrap();
     drop(socket);
     server.join().unwrap();

@@ -1,4 +1,4 @@
-//! Where an export is: the part of the NBD URI scheme that our servers have a use for.
+//! NBD URIs, limited to the forms that our servers need.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -8,52 +8,52 @@ use thiserror::Error;
 
 use crate::nbd::protocol::STRING_BYTES_MAX;
 
-/// The TCP port that is meant when a URI names none.
+/// The TCP port for a URI that has none.
 pub const DEFAULT_PORT: u16 = 10809;
 
-/// An export's address: `nbd+unix:///EXPORT?socket=PATH` or `nbd://HOST[:PORT]/EXPORT`, with
-/// `%XX` for bytes that can not stand for themselves.
+/// An export's address: `nbd+unix:///EXPORT?socket=PATH` or `nbd://HOST[:PORT]/EXPORT`. Reserved
+/// bytes are percent-encoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Uri {
-    /// Where the server listens.
+    /// The server's address.
     pub endpoint: Endpoint,
     /// The export's name; empty for the server's default.
     pub export: String,
 }
 
-/// Where a server listens.
+/// The address of a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Endpoint {
     /// A Unix stream socket.
     Unix(PathBuf),
     /// A TCP port.
     Tcp {
-        /// Name or address; an IPv6 address without its brackets.
+        /// A host name or an IP address. An IPv6 address has no brackets.
         host: String,
         /// Port number.
         port: u16,
     },
 }
 
-/// Why a string is no address of an export.
+/// An error in parsing an NBD URI.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum UriError {
-    /// It starts with something else.
+    /// The scheme is missing or unknown.
     #[error(
         "not an NBD address: expected nbd+unix:///EXPORT?socket=PATH or nbd://HOST:PORT/EXPORT"
     )]
     Scheme,
-    /// TLS was asked for.
+    /// The scheme requires TLS, which this client does not support.
     #[error("nbds addresses (TLS) are not supported by this client")]
     Tls,
-    /// No server's socket in it.
+    /// The host, port or socket path is missing or invalid.
     #[error("the address has no valid server: {0}")]
     Endpoint(&'static str),
-    /// Something after the `?` has no meaning here.
+    /// A query parameter is not supported.
     #[error("unknown parameter {0:?}: only socket=PATH is supported")]
     Parameter(String),
-    /// A `%` is not followed by two hexadecimal digits, or what they make is not UTF-8.
+    /// A `%` is not followed by two hexadecimal digits, or the decoded text is not UTF-8.
     #[error("bad %XX sequence in {0:?}")]
     Escape(String),
     /// The protocol does not allow the export's name.
@@ -62,7 +62,7 @@ pub enum UriError {
 }
 
 impl Uri {
-    /// The address of `export` behind the Unix socket at `socket`.
+    /// Returns the URI of `export` on the Unix socket at `socket`.
     pub fn unix(export: impl Into<String>, socket: impl Into<PathBuf>) -> Self {
         Self {
             endpoint: Endpoint::Unix(socket.into()),
@@ -70,7 +70,7 @@ impl Uri {
         }
     }
 
-    /// The address of `export` behind a TCP port.
+    /// Returns the URI of `export` on a TCP port.
     pub fn tcp(export: impl Into<String>, host: impl Into<String>, port: u16) -> Self {
         Self {
             endpoint: Endpoint::Tcp {
@@ -186,7 +186,7 @@ fn path_bytes(path: &Path) -> &[u8] {
     path.as_os_str().as_encoded_bytes()
 }
 
-/// Shows bytes with `%XX` for those that could be mistaken for a part of the address.
+/// Displays bytes with percent-encoding for all that are not safe in a URI.
 struct Encoded<'a>(&'a [u8]);
 
 impl fmt::Display for Encoded<'_> {

@@ -1,7 +1,8 @@
-//! LIST_META_CONTEXT and SET_META_CONTEXT: there is one metadata context, `base:allocation`, for every export.
+//! LIST_META_CONTEXT and SET_META_CONTEXT. Every export has one metadata context,
+//! `base:allocation`.
 //!
-//! Every length has to be exact. What a query means is another matter: a context that does not exist is no error, since
-//! clients ask for those of all servers that they know.
+//! Every length must match exactly. An unknown context is not an error, because clients also ask
+//! for the contexts of other servers.
 
 use zerocopy::byteorder::big_endian::U32;
 use zerocopy::{FromBytes, IntoBytes};
@@ -11,10 +12,10 @@ use crate::nbd::exports::{ExportIndex, ExportTable};
 use crate::nbd::protocol::{ALLOCATION_CONTEXT, ALLOCATION_CONTEXT_ID, OptionCode, ReplyCode};
 use crate::nbd::session::Headers;
 
-/// What stands for all contexts of the namespace in a list.
+/// The query that lists all contexts of the `base` namespace.
 const WILDCARD: &str = "base:";
 
-/// Answers one of the two; the export for which the context was chosen, or would be shown.
+/// Replies to either option. Returns the export if a query matched `base:allocation`.
 pub(super) fn answer(
     data: &[u8],
     headers: Headers,
@@ -39,7 +40,7 @@ pub(super) fn answer(
     let (export, _) = find(query.name, exports, reply)?;
     let found = query.named || (is_list && (query.wildcard || query.is_empty));
     if found {
-        // In a list the number means nothing.
+        // The context id has no meaning in a reply to LIST_META_CONTEXT.
         let id = U32::new(if is_list { 0 } else { ALLOCATION_CONTEXT_ID });
         let name = ALLOCATION_CONTEXT.as_bytes();
         reply.put(ReplyCode::MetaContext, &[id.as_bytes(), name]);
@@ -48,7 +49,7 @@ pub(super) fn answer(
     found.then_some(export)
 }
 
-/// A valid request.
+/// The parsed data of either option.
 struct Query<'a> {
     name: &'a str,
     is_empty: bool,

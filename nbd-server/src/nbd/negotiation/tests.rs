@@ -79,7 +79,7 @@ fn an_option_without_its_magic_number_ends_the_connection() {
     assert!(matches!(end, E::Close(CloseReason::BadOptionMagic(_))));
 }
 
-/// Options that get one error and leave the stream in step: what follows is answered as usual.
+/// Each of these options gets one error, and the next option is answered as usual.
 #[test]
 fn refused_options_are_skipped_and_the_stream_stays_in_step() {
     let long_name = [b'x'; 4097];

@@ -32,7 +32,7 @@ fn any_option() -> impl Strategy<Value = Vec<u8>> {
     ]
 }
 
-/// Names of metadata contexts, mostly of the one that there is.
+/// Context queries, mostly `base:allocation`.
 fn any_query() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         2 => Just(b"base:allocation".to_vec()),
@@ -66,7 +66,7 @@ fn any_terms() -> impl Strategy<Value = Terms> {
     })
 }
 
-/// Cuts `input` into pieces of the given lengths, over and over.
+/// Splits `input` into pieces, cycling through `lengths`.
 fn pieces<'a>(input: &'a [u8], lengths: &[usize]) -> Vec<&'a [u8]> {
     let mut rest = input;
     let mut pieces = Vec::new();
@@ -81,7 +81,8 @@ fn pieces<'a>(input: &'a [u8], lengths: &[usize]) -> Vec<&'a [u8]> {
     pieces
 }
 
-/// All events but `NeedInput` of the transmission phase; payloads of writes are taken out.
+/// Returns all transmission events except `NeedInput`. Skips the payloads of writes, as a server
+/// must.
 fn transmit(session: &mut Session, pieces: &[&[u8]]) -> Vec<TransmissionEvent> {
     let mut events = Vec::new();
     let mut payload_left = 0;
@@ -276,6 +277,6 @@ fn a_session_can_move_to_the_thread_that_serves_requests() {
     fn movable<T: Send + 'static>(_: &T) {}
     movable(&Session::new(Limits::default()));
     movable(&Terms::default());
-    // It is small enough to be kept by value in a table of connections.
+    // A session must be small enough to be stored by value in a connection table.
     assert!(size_of::<Session>() <= 256);
 }

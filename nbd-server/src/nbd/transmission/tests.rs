@@ -29,7 +29,7 @@ fn phase() -> Transmission {
     Transmission::new(SIZE, Terms::default(), 64 << 20)
 }
 
-/// A phase of a client that has agreed on all that there is.
+/// Returns a transmission phase with structured replies and `base:allocation`.
 fn rich_phase() -> Transmission {
     let terms = Terms {
         headers: Headers::Structured,
@@ -49,7 +49,7 @@ fn bytes(command: u16, flags: u16, offset: u64, len: u32) -> [u8; REQUEST_BYTES]
     )
 }
 
-/// What a request comes to when nothing follows it.
+/// Returns the event for a request without a payload.
 fn judge(command: u16, flags: u16, offset: u64, len: u32) -> E {
     judge_in(&mut phase(), command, flags, (offset, len))
 }
@@ -60,7 +60,7 @@ fn judge_in(phase: &mut Transmission, command: u16, flags: u16, (offset, len): (
     event
 }
 
-/// What a request comes to that is rejected, if at all, after `payload_bytes` more.
+/// Returns the event for a request that is rejected after a payload of `payload_bytes`.
 fn judge_payload(request: &[u8], payload_bytes: u32) -> E {
     judge_payload_in(&mut phase(), request, payload_bytes)
 }
@@ -102,7 +102,7 @@ fn done(offset: u64) -> E {
     E::Done { echo }
 }
 
-/// The error, if it is one and comes with a sentence.
+/// Returns the error of a rejection that has the right cookie and a message.
 fn error_of(event: E) -> Option<NbdError> {
     match event {
         E::Reject {
@@ -386,7 +386,7 @@ fn the_status_of_any_range_of_the_export_may_be_asked_for() {
             assert_eq!(error, Some(NbdError::Inval), "{offset}+{len}");
         }
     }
-    // On an export that is large enough the longest question is one like any other.
+    // The maximum length is valid on an export that is large enough.
     let terms = Terms {
         headers: Headers::Structured,
         allocation: true,
@@ -522,7 +522,8 @@ fn extended_phase(size_bytes: u64) -> Transmission {
     Transmission::new(size_bytes, terms, 64 << 20)
 }
 
-/// What a request with an extended header comes to, whether its payload comes with it or byte by byte. Everything is taken.
+/// Returns the event for a request with an extended header. Checks that all input is consumed, and
+/// that the event is the same when the input arrives byte by byte.
 fn judge_extended(command: u16, flags: u16, (offset, len): (u64, u64), payload: &[u8]) -> E {
     const HUGE: u64 = 1 << 62;
     let flags = CommandFlags::from_wire(flags);
@@ -555,7 +556,7 @@ fn with_extended_headers_what_carries_nothing_may_be_of_any_length() {
         accepted(Op::BlockStatus { offset, len, one })
     );
     assert_eq!(judge(CACHE), done(offset));
-    // Those that fit 32 bits once they are cut off are no shorter.
+    // A length must not become valid by being truncated to 32 bits.
     for len in [(1 << 32) + 512, (32 << 20) + 1, u64::MAX] {
         let event = judge_extended(READ, 0, (0, len), &[]);
         assert_eq!(error_of(event), Some(NbdError::Inval), "{len}");
@@ -572,7 +573,7 @@ fn with_extended_headers_a_flag_says_whether_there_is_a_payload() {
     let request = |command, flags, len| {
         extended_request(command, CommandFlags::from_wire(flags), Cookie(1), 0, len)
     };
-    // The payload is the caller's.
+    // The payload of a WRITE is left to the caller.
     let (taken, event) = phase.step(&[&request(WRITE, PAYLOAD_LEN, 5)[..], b"abcde"].concat());
     assert_eq!(taken, 32);
     assert!(matches!(
@@ -582,7 +583,7 @@ fn with_extended_headers_a_flag_says_whether_there_is_a_payload() {
             ..
         })
     ));
-    // All others read and throw it away.
+    // The payload of any other command is discarded.
     for command in [READ, FLUSH, TRIM, CACHE, ZEROES, STATUS, 8, 99] {
         for payload in [1, 11, 13, 4096] {
             let event = judge_extended(
@@ -600,10 +601,10 @@ fn with_extended_headers_a_flag_says_whether_there_is_a_payload() {
         };
         assert_eq!(event, E::Fatal(reason));
     }
-    // A write has one without the flag, too.
+    // A WRITE has a payload even without the flag.
     let (_, event) = phase.step(&request(WRITE, 0, 5));
     assert!(matches!(event, E::Request(_)));
-    // The other kind of header is none.
+    // A compact header is not accepted.
     let (_, event) =
         extended_phase(SIZE).step(&[bytes(READ, 0, 0, 1), bytes(READ, 0, 0, 1)].concat());
     assert_eq!(event, E::Fatal(FatalReason::BadMagic(0x2560_9513)));
@@ -635,7 +636,7 @@ fn a_status_may_name_the_context_that_it_is_about() {
     ] {
         assert_eq!(error_of(judge(len, context, flags)), Some(NbdError::Inval));
     }
-    // Twice the same is one too many.
+    // Listing the context twice is invalid.
     let payload = [0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 1, 0, 0, 0, 1];
     let event = judge_extended(STATUS, PAYLOAD_LEN, (0, 16), &payload);
     assert_eq!(error_of(event), Some(NbdError::Inval));

@@ -68,7 +68,8 @@ fn handshakes(version: &'static SupportedProtocolVersion) -> (Handshake, Handsha
     )
 }
 
-/// Two ends of an encrypted connection. What they say to each other meanwhile arrives in pieces of this size.
+/// Returns both ends of an encrypted connection. The handshake is delivered in pieces of `piece`
+/// bytes.
 pub(crate) fn pair(piece: usize) -> (Channel, Channel) {
     pair_of(&TLS13, piece)
 }
@@ -96,7 +97,7 @@ fn bytes(length: usize) -> Vec<u8> {
 }
 
 #[test]
-fn what_is_said_arrives_whatever_the_pieces() {
+fn data_arrives_intact_in_any_fragmentation() {
     for (version, piece) in [(&TLS13, 1), (&TLS13, 7), (&TLS13, 5000), (&TLS12, 5000)] {
         let (mut client, mut server) = pair_of(version, piece);
         for length in [
@@ -107,47 +108,47 @@ fn what_is_said_arrives_whatever_the_pieces() {
             PAYLOAD_BYTES_MAX + 1,
             70_000,
         ] {
-            let said = bytes(length);
-            let sealed = client.seal(&said).unwrap();
+            let sent = bytes(length);
+            let sealed = client.seal(&sent).unwrap();
             assert!(sealed.len() > length);
-            let mut heard = Vec::new();
+            let mut received = Vec::new();
             for part in sealed.chunks(piece) {
                 server.arrived(part).unwrap();
-                heard.extend(server.take(1000));
+                received.extend(server.take(1000));
             }
-            heard.extend(server.take(usize::MAX));
-            assert_eq!(heard, said);
-            client.arrived(&server.seal(&said).unwrap()).unwrap();
-            assert_eq!(client.take(usize::MAX), said);
+            received.extend(server.take(usize::MAX));
+            assert_eq!(received, sent);
+            client.arrived(&server.seal(&sent).unwrap()).unwrap();
+            assert_eq!(client.take(usize::MAX), sent);
         }
     }
 }
 
 #[test]
-fn keys_are_renewed_in_time_and_when_the_other_side_wants_it() {
+fn keys_are_updated_at_the_limit_and_on_request() {
     let (client, server) = pair(5000);
     let ((mut client, ..), (mut server, ..)) = (client.into_parts(), server.into_parts());
     client.renew_after(3);
-    let said = bytes(100);
+    let sent = bytes(100);
     let (mut renewed, mut asked) = (0, 0);
     for round in 0..20 {
         let mut record = vec![0; 1000];
         let start = client.renew(&mut record).unwrap();
         renewed += usize::from(start > 0);
-        record[start + HEADER_BYTES..][..said.len()].copy_from_slice(&said);
-        let end = start + client.seal(&mut record[start..], said.len());
+        record[start + HEADER_BYTES..][..sent.len()].copy_from_slice(&sent);
+        let end = start + client.seal(&mut record[start..], sent.len());
         let mut from = 0;
         while from < end {
             let opened = server.open(&mut record[from..end], 0).unwrap().unwrap();
             let payload = &record[from..from + opened.payload_bytes];
-            assert!(payload.is_empty() || payload == said);
+            assert!(payload.is_empty() || payload == sent);
             from += opened.record_bytes;
         }
         assert_eq!(from, end);
         if round % 5 == 0 {
-            let mut wish = server.ask_for_key();
-            let opened = client.open(&mut wish, 0).unwrap().unwrap();
-            assert_eq!((opened.record_bytes, opened.payload_bytes), (wish.len(), 0));
+            let mut request = server.ask_for_key();
+            let opened = client.open(&mut request, 0).unwrap().unwrap();
+            assert_eq!((opened.record_bytes, opened.payload_bytes), (request.len(), 0));
             asked += 1;
         }
     }
@@ -155,7 +156,7 @@ fn keys_are_renewed_in_time_and_when_the_other_side_wants_it() {
 }
 
 #[test]
-fn nothing_is_taken_that_was_changed_left_out_or_repeated() {
+fn altered_dropped_and_replayed_records_are_rejected() {
     let damages: [fn(&mut Vec<u8>); 6] = [
         |sealed| sealed[0] = 22,
         |sealed| sealed[4] ^= 1,
@@ -177,7 +178,8 @@ fn nothing_is_taken_that_was_changed_left_out_or_repeated() {
         let mut sealed = client.seal(&bytes(500)).unwrap();
         sealed.extend(client.seal(&bytes(500)).unwrap());
         damage(&mut sealed);
-        // A length that has grown would be waited for.
+        // Add padding, because the receiver would wait for more input if the damage increased the
+        // length field.
         sealed.resize(sealed.len() + 20_000, 0);
         assert_eq!(
             server.arrived(&sealed),
@@ -188,7 +190,7 @@ fn nothing_is_taken_that_was_changed_left_out_or_repeated() {
 }
 
 #[test]
-fn who_knows_another_authority_is_refused_and_told() {
+fn an_untrusted_server_is_refused_with_an_alert() {
     let ((mut client, _), (_, mut server)) = (handshakes(&TLS13), handshakes(&TLS13));
     let (mut to_server, mut to_client) = (Vec::new(), Vec::new());
     assert!(!client.advance(&[], &mut to_server).unwrap());

@@ -1,4 +1,4 @@
-//! The smallest server that can be built on a session: one disk in memory.
+//! A minimal NBD server on top of a session, with one disk in memory.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
@@ -34,7 +34,7 @@ impl MemoryServer {
         }
     }
 
-    /// Takes what a client sent and returns what it gets for it.
+    /// Consumes bytes from the client and returns the server's response.
     pub(super) fn handle(&mut self, bytes: &[u8]) -> Vec<u8> {
         self.input.extend_from_slice(bytes);
         let mut output = Vec::new();
@@ -79,7 +79,7 @@ impl MemoryServer {
         output
     }
 
-    /// Serves a socket until the client goes; answers each piece before it reads the next.
+    /// Serves a socket until the client disconnects. Sends its replies before each further read.
     pub(super) fn run(mut self, mut stream: UnixStream) -> Self {
         let mut buffer = vec![0; 1 << 16];
         let mut received = 0;

@@ -9,7 +9,7 @@ const STRUCTURED: u32 = 8;
 const LIST_META: u32 = 9;
 const SET_META: u32 = 10;
 
-/// What a client gets that has asked for structured replies and then sends these options.
+/// Negotiates structured replies, then sends `options` and returns the replies to them.
 fn after_structured(table: &ExportTable, options: &[Vec<u8>]) -> Transcript {
     let input = [option(STRUCTURED, b""), options.concat()].concat();
     let mut transcript = negotiate_options(table, &input);
@@ -41,7 +41,7 @@ fn structured_replies_may_be_asked_for_twice_and_bring_a_flag() {
         ..Terms::default()
     };
     assert_eq!(again.terms, terms);
-    // Without the option, and with one that was refused, nothing is agreed on.
+    // A refused STRUCTURED_REPLY leaves the default terms.
     let refused = [option(STRUCTURED, b"x"), go(b"db")].concat();
     let transcript = negotiate_options(&table(), &refused);
     assert_eq!(transcript.terms, Terms::default());
@@ -72,7 +72,7 @@ fn lists_of_contexts_know_wildcards() {
             expected.insert(0, (LIST_META, C::MetaContext, allocation(0)));
         }
         assert_eq!(replies[..expected.len()], expected, "{queries:?}");
-        // To look is not to choose.
+        // Listing a context does not select it.
         assert!(!transcript.terms.allocation);
     }
 }
@@ -128,7 +128,7 @@ fn a_choice_of_contexts_holds_for_its_export_until_the_next_choice() {
     ];
     let all = [&[of_db.clone()][..], &between, &[go(b"db")]].concat();
     assert!(chosen(&all));
-    // A choice that fails is one of nothing.
+    // A failed selection clears the previous one.
     for failing in [
         set(b"nothing", good),
         set(b"db", &[]),
@@ -138,7 +138,7 @@ fn a_choice_of_contexts_holds_for_its_export_until_the_next_choice() {
     ] {
         assert!(!chosen(&[of_db.clone(), failing, go(b"db")]));
     }
-    // The default export is the same one.
+    // The empty name refers to the same export.
     let only = table_of(&[("db", 4096)]);
     let by_default = after_structured(&only, &[set(b"", good), go(b"db")]);
     assert!(by_default.terms.allocation);
@@ -216,7 +216,7 @@ fn context_options_that_make_no_sense_are_refused_and_stay_in_step() {
 
 #[test]
 fn starttls_takes_back_what_was_agreed_on_in_the_clear() {
-    // Before TLS nothing can be agreed on at all; what a man in the middle injects does not count.
+    // Options before STARTTLS are refused, so a man in the middle cannot inject any.
     let mut session = Session::requiring_tls(Limits::default());
     let set = option(SET_META, &contexts(b"db", &[b"base:allocation"]));
     let clear = [
@@ -247,7 +247,7 @@ fn extended_headers_take_the_place_of_structured_replies() {
         let info = replies.iter().find(|reply| reply.0 == GO).unwrap();
         info.2[10..].to_vec()
     };
-    // With a context it may be named in a BLOCK_STATUS, else there is none to name.
+    // BLOCK_STATUS_PAYLOAD is offered only once a context is selected.
     let plain = negotiate_options(&table(), &[extended.clone(), go(b"db")].concat());
     assert_eq!(flags(&plain), [0x0d, 0xed]);
     let terms = Terms {
@@ -270,7 +270,7 @@ fn extended_headers_take_the_place_of_structured_replies() {
     }
     let options = [extended.clone(), set, go(b"recordings")].concat();
     assert_eq!(flags(&negotiate_options(&table(), &options)), [0x0d, 0xed]);
-    // There is no way back, and no EXPORT_NAME.
+    // After EXTENDED_HEADERS, both STRUCTURED_REPLY and EXPORT_NAME are refused.
     let back = [extended.clone(), option(STRUCTURED, b""), go(b"db")].concat();
     let transcript = negotiate_options(&table(), &back);
     assert_eq!(transcript.codes()[1], C::ErrExtHeaderReqd);
