@@ -65,8 +65,8 @@ mod tests {
 
     #[test]
     fn a_usage_error_is_one_line_with_the_reason() {
-        let said = |args: &[&str]| usage_text(&Args::try_parse_from(args).unwrap_err());
-        let text = said(&["repld", "--confg", "x"]);
+        let usage_error = |args: &[&str]| usage_text(&Args::try_parse_from(args).unwrap_err());
+        let text = usage_error(&["repld", "--confg", "x"]);
         assert!(
             text.starts_with("unexpected argument '--confg'") && !text.contains('\n'),
             "{text}"
@@ -75,7 +75,7 @@ mod tests {
             !text.contains("Usage") && !text.contains("For more"),
             "{text}"
         );
-        let text = said(&["repld", "\u{2013}\u{2013}config", "x"]);
+        let text = usage_error(&["repld", "\u{2013}\u{2013}config", "x"]);
         assert!(
             text.ends_with("it has the dash \u{2013} (U+2013): replace it with -"),
             "{text}"

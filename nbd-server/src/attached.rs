@@ -55,10 +55,10 @@ pub struct UsedDevice {
 /// Returns the devices that `replctl attach` created for the node's volumes and that are in use.
 #[must_use]
 pub fn used_devices(node: &Node) -> Vec<UsedDevice> {
-    used_below(Path::new("/"), node)
+    used_devices_under(Path::new("/"), node)
 }
 
-fn used_below(root: &Path, node: &Node) -> Vec<UsedDevice> {
+fn used_devices_under(root: &Path, node: &Node) -> Vec<UsedDevice> {
     let records = fs::read_dir(root.join(ROOT.trim_start_matches('/')));
     let records = records.into_iter().flatten().flatten();
     let mut devices: Vec<_> = records
@@ -68,7 +68,7 @@ fn used_below(root: &Path, node: &Node) -> Vec<UsedDevice> {
     devices
 }
 
-fn word(file: &Path) -> Option<String> {
+fn read_trimmed(file: &Path) -> Option<String> {
     Some(lossy::read(file).ok()?.trim().to_owned())
 }
 
@@ -81,12 +81,12 @@ impl UsedDevice {
             return None;
         }
         let path = device_of(record.file_name()?.to_str()?);
-        let kernel_path = word(&record.join("loop")).map_or_else(|| path.clone(), PathBuf::from);
+        let kernel_path = read_trimmed(&record.join("loop")).map_or_else(|| path.clone(), PathBuf::from);
         let name = kernel_path.file_name()?;
         let block = root.join("sys/block").join(name);
         // Another program may have reused the device number since the record was written.
         for (recorded, current) in [("seq", "diskseq"), ("pid", "pid")] {
-            let both = word(&record.join(recorded)).zip(word(&block.join(current)));
+            let both = read_trimmed(&record.join(recorded)).zip(read_trimmed(&block.join(current)));
             if both.is_some_and(|(recorded, current)| recorded != current) {
                 return None;
             }
@@ -99,16 +99,16 @@ impl UsedDevice {
             return None;
         }
         let mut options = String::new();
-        if word(&block.join("queue/logical_block_size")).is_some_and(|bytes| bytes == "512") {
+        if read_trimmed(&block.join("queue/logical_block_size")).is_some_and(|bytes| bytes == "512") {
             options += " --block-size 512";
         }
-        if word(&block.join("ro")).is_some_and(|ro| ro != "0") {
+        if read_trimmed(&block.join("ro")).is_some_and(|ro| ro != "0") {
             options += " --read-only";
         }
         Some(Self {
             path,
             volume: volume.to_owned(),
-            since_ms: word(&record.join(SINCE_FILE)).and_then(|ms| ms.parse().ok()),
+            since_ms: read_trimmed(&record.join(SINCE_FILE)).and_then(|ms| ms.parse().ok()),
             mounts,
             options,
         })
@@ -137,7 +137,7 @@ impl UsedDevice {
         if host != name.as_str() {
             replctl += &format!(" --node {name}");
         }
-        let unmount = |place: &PathBuf| format!("umount {}", show(place));
+        let unmount = |mount_point: &PathBuf| format!("umount {}", show(mount_point));
         let mut commands: Vec<_> = self.mounts.iter().rev().map(unmount).collect();
         commands.push(format!("replctl detach {device}"));
         let primary = status.and_then(|status| status.primary.as_ref());
@@ -153,11 +153,11 @@ impl UsedDevice {
                 "{replctl} attach{} {volume} {device}",
                 self.options
             ));
-            let mount = |place: &PathBuf| format!("mount -o _netdev {device} {}", show(place));
+            let mount = |mount_point: &PathBuf| format!("mount -o _netdev {device} {}", show(mount_point));
             commands.extend(self.mounts.first().map(mount));
         }
         let user = match self.mounts.first() {
-            Some(place) => format!("the mount at {}", place.display()),
+            Some(mount_point) => format!("the mount at {}", mount_point.display()),
             None => format!("the user of {device}"),
         };
         Finding::new(
@@ -177,13 +177,13 @@ impl UsedDevice {
 
 /// Returns the mount points of a device and its partitions, given their directories in `/sys`.
 fn mounts_of(root: &Path, parts: &[PathBuf]) -> Vec<PathBuf> {
-    let numbers: Vec<_> = parts.iter().filter_map(|p| word(&p.join("dev"))).collect();
+    let numbers: Vec<_> = parts.iter().filter_map(|p| read_trimmed(&p.join("dev"))).collect();
     let table = lossy::read(root.join("proc/self/mountinfo")).unwrap_or_default();
-    let place = |line: &str| match line.split(' ').collect::<Vec<_>>()[..] {
-        [_, _, dev, _, place, ..] if numbers.iter().any(|n| n == dev) => Some(unescape(place)),
+    let mount_point = |line: &str| match line.split(' ').collect::<Vec<_>>()[..] {
+        [_, _, dev, _, mount_point, ..] if numbers.iter().any(|n| n == dev) => Some(unescape(mount_point)),
         _ => None,
     };
-    table.lines().filter_map(place).collect()
+    table.lines().filter_map(mount_point).collect()
 }
 
 /// Whether LVM, RAID, or a file system in another mount namespace uses a device.

@@ -93,7 +93,7 @@ fn main() -> ExitCode {
     let default_hook = std::panic::take_hook();
     let log_of_hook = Arc::clone(&log);
     std::panic::set_hook(Box::new(move |info| {
-        end_log(&log_of_hook);
+        close_log(&log_of_hook);
         default_hook(info);
         eprintln!("repld: internal error: {}", one_line(&info.to_string()));
         std::process::abort();
@@ -102,7 +102,7 @@ fn main() -> ExitCode {
         tracing::info!("not marked as an I/O flusher (needs CAP_SYS_RESOURCE): {error}");
     }
     let result = hangup.map_err(Failure::failed).and_then(|()| run(&args));
-    end_log(&log);
+    close_log(&log);
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
@@ -115,7 +115,7 @@ fn main() -> ExitCode {
 
 /// Flushes and closes the log, so that the reason for the exit is the last line on stderr. Waits at
 /// most one second.
-fn end_log(log: &Mutex<Option<WorkerGuard>>) {
+fn close_log(log: &Mutex<Option<WorkerGuard>>) {
     // If the lock is held, another thread is already closing the log.
     let guard = log.try_lock().ok().and_then(|mut guard| guard.take());
     drop(guard);
@@ -164,14 +164,14 @@ fn run(args: &Args) -> Result<(), Failure> {
             quoted(&args.config.display().to_string()),
         )));
     }
-    let tell = |text: &str| tracing::warn!("{text}");
-    let _lock = DataDirLock::take(&node.data_dir, &tell).map_err(Failure::failed)?;
+    let warn_line = |text: &str| tracing::warn!("{text}");
+    let _lock = DataDirLock::take(&node.data_dir, &warn_line).map_err(Failure::failed)?;
     running::publish(&name, &config_bytes);
     // A killed predecessor may still have writes in flight to a disk that hangs.
     for path in [&meta, &node.journal_path()] {
-        lock::await_quiet(path, &tell).map_err(Failure::failed)?;
+        lock::await_quiet(path, &warn_line).map_err(Failure::failed)?;
     }
-    lengthen(&meta).map_err(Failure::failed)?;
+    extend_metadata(&meta).map_err(Failure::failed)?;
     raise_limits()?;
     startup::check_memory(&config, nix::unistd::getpid().as_raw()).map_err(Failure::failed)?;
     let places = backing_files::locate(&config, node)?;
@@ -204,10 +204,10 @@ fn run(args: &Args) -> Result<(), Failure> {
     };
     let replica_config = config.replica(me).map_err(Failure::usage)?;
     let advice = Arc::new(OnceLock::new());
-    let (told, of_core) = (Arc::clone(&advice), config.clone());
+    let (core_advice, core_config) = (Arc::clone(&advice), config.clone());
     let data = reactor::spawn(params, move |ground| {
-        let node = &of_core.nodes[me];
-        open_core(ground, replica_config, &of_core, node, &told)
+        let node = &core_config.nodes[me];
+        open_core(ground, replica_config, &core_config, node, &core_advice)
     })
     .map_err(Failure::failed)?;
     let handle = DataHandle {
@@ -241,7 +241,7 @@ fn run(args: &Args) -> Result<(), Failure> {
 
 /// Extends a truncated metadata file to its full length. Two of the four superblock copies are
 /// enough to start, and the missing copies are rewritten.
-fn lengthen(meta: &Path) -> Result<(), String> {
+fn extend_metadata(meta: &Path) -> Result<(), String> {
     let short = |error: std::io::Error| {
         format!(
             "{}: the metadata file is truncated and cannot be extended: {error}",
@@ -317,7 +317,7 @@ fn open_core(
         ));
     }
     if node.role == NodeRole::Data {
-        recovered.strange = look_at_stores(config, node, &recovered, stores, &pool, advice);
+        recovered.strange = find_foreign_stores(config, node, &recovered, stores, &pool, advice);
     }
     let mut seed = [0; 32];
     getrandom::fill(&mut seed).map_err(|error| format!("cannot get random numbers: {error}"))?;
@@ -330,7 +330,7 @@ fn open_core(
 
 /// Returns the foreign stores: those whose content this node did not write. Puts the remedy into
 /// `advice`.
-fn look_at_stores(
+fn find_foreign_stores(
     config: &Config,
     node: &Node,
     recovered: &Recovered,

@@ -42,9 +42,9 @@ pub fn unmounted(config: &Config, node: &Node) -> Option<(PathBuf, Unmounted)> {
         places.extend(config.volumes.iter().map(|v| node.store_path(v)));
     }
     let table = lossy::read("/proc/self/mountinfo").ok()?;
-    let (wanted, mounted) = (wanted(), mounted(&table));
+    let (configured, mounted) = (configured(), mounted(&table));
     places.into_iter().find_map(|place| {
-        let found = above(&real(&place), &wanted, &mounted)?;
+        let found = find_unmounted(&real(&place), &configured, &mounted)?;
         Some((place, found))
     })
 }
@@ -55,19 +55,19 @@ pub fn unmounted_above(new: &Path, beside: &Path) -> Option<Unmounted> {
     let table = lossy::read("/proc/self/mountinfo").ok()?;
     // If `beside` is gone, its disk was unmounted while repld ran, so no mount point is ignored.
     let beside = beside.canonicalize().ok();
-    above_new(&real(new), beside.as_deref(), wanted(), &mounted(&table))
+    find_unmounted_for_new(&real(new), beside.as_deref(), configured(), &mounted(&table))
 }
 
 /// Skips the mount points above `beside`: the operator put the node there with
 /// `--allow-unmounted`. Mount points further down still count.
-fn above_new(
+fn find_unmounted_for_new(
     new: &Path,
     beside: Option<&Path>,
-    mut wanted: Vec<Unmounted>,
+    mut configured: Vec<Unmounted>,
     mounted: &[PathBuf],
 ) -> Option<Unmounted> {
-    wanted.retain(|w| beside.is_none_or(|beside| !beside.starts_with(&w.place)));
-    above(new, &wanted, mounted)
+    configured.retain(|w| beside.is_none_or(|beside| !beside.starts_with(&w.place)));
+    find_unmounted(new, &configured, mounted)
 }
 
 /// Resolves symbolic links, to get a path as the kernel lists it. Dangling links are followed too,
@@ -101,10 +101,10 @@ pub fn is_for_devices(path: &Path) -> bool {
     real.starts_with("/dev") && !real.starts_with("/dev/shm")
 }
 
-fn above(path: &Path, wanted: &[Unmounted], mounted: &[PathBuf]) -> Option<Unmounted> {
+fn find_unmounted(path: &Path, configured: &[Unmounted], mounted: &[PathBuf]) -> Option<Unmounted> {
     let lacks = |w: &&Unmounted| path.starts_with(&w.place) && !mounted.contains(&w.place);
     // Report the outermost mount point, which must be mounted first.
-    wanted
+    configured
         .iter()
         .filter(lacks)
         .min_by_key(|w| w.place.as_os_str().len())
@@ -112,31 +112,31 @@ fn above(path: &Path, wanted: &[Unmounted], mounted: &[PathBuf]) -> Option<Unmou
 }
 
 /// Returns the mount points in this host's fstab and mount units.
-fn wanted() -> Vec<Unmounted> {
+fn configured() -> Vec<Unmounted> {
     let of = |file: &Path, places: Vec<PathBuf>| {
-        let wanted = |place: PathBuf| Unmounted {
+        let configured = |place: PathBuf| Unmounted {
             place: real(&place),
             file: file.to_owned(),
         };
-        places.into_iter().map(wanted).collect::<Vec<_>>()
+        places.into_iter().map(configured).collect::<Vec<_>>()
     };
     let read = |file: &Path| lossy::read(file).unwrap_or_default();
     let fstab = Path::new(FSTAB);
-    let mut all = of(fstab, in_fstab(&read(fstab)));
+    let mut all = of(fstab, parse_fstab(&read(fstab)));
     for entry in std::fs::read_dir(UNITS).into_iter().flatten().flatten() {
         let file = entry.path();
         if file
             .extension()
             .is_some_and(|extension| extension == "mount")
         {
-            all.extend(of(&file, in_unit(&read(&file)).into_iter().collect()));
+            all.extend(of(&file, parse_mount_unit(&read(&file)).into_iter().collect()));
         }
     }
     all
 }
 
 /// Returns the mount points of an fstab(5): the second field of each line.
-fn in_fstab(table: &str) -> Vec<PathBuf> {
+fn parse_fstab(table: &str) -> Vec<PathBuf> {
     let lines = table
         .lines()
         .map(str::trim_start)
@@ -150,7 +150,7 @@ fn in_fstab(table: &str) -> Vec<PathBuf> {
 }
 
 /// Returns the mount point of a systemd mount unit.
-fn in_unit(unit: &str) -> Option<PathBuf> {
+fn parse_mount_unit(unit: &str) -> Option<PathBuf> {
     let lines = unit.lines().map(str::trim);
     let mut places =
         lines.filter_map(|line| line.strip_prefix("Where")?.trim_start().strip_prefix('='));
@@ -184,7 +184,7 @@ fn mounted(table: &str) -> Vec<PathBuf> {
         })
     };
     let mounts: Vec<Mount<'_>> = table.lines().filter_map(mount).collect();
-    let shows_the_same = |mount: &Mount<'_>| {
+    let is_self_bind = |mount: &Mount<'_>| {
         let parent = mounts.iter().find(|other| other.id == mount.parent);
         parent.is_some_and(|parent| {
             let below = mount.place.strip_prefix(&parent.place);
@@ -192,8 +192,8 @@ fn mounted(table: &str) -> Vec<PathBuf> {
                 && below.is_ok_and(|below| parent.root.join(below) == mount.root)
         })
     };
-    let of_their_own = mounts.iter().filter(|mount| !shows_the_same(mount));
-    of_their_own.map(|mount| mount.place.clone()).collect()
+    let real_mounts = mounts.iter().filter(|mount| !is_self_bind(mount));
+    real_mounts.map(|mount| mount.place.clone()).collect()
 }
 
 /// Decodes a path from fstab(5) or /proc/self/mountinfo. Both write whitespace and backslashes as
@@ -232,21 +232,21 @@ UUID=2  none            swap  sw                 0 0
 ";
 
     fn found(path: &str, mounted_too: &str) -> Option<String> {
-        let wanted = in_fstab(TABLE).into_iter().map(|place| Unmounted {
+        let configured = parse_fstab(TABLE).into_iter().map(|place| Unmounted {
             place,
             file: FSTAB.into(),
         });
         let table = format!("{MOUNTED}{mounted_too}");
-        let found = above(
+        let found = find_unmounted(
             Path::new(path),
-            &wanted.collect::<Vec<_>>(),
+            &configured.collect::<Vec<_>>(),
             &mounted(&table),
         );
         found.map(|unmounted| unmounted.place.display().to_string())
     }
 
     #[test]
-    fn a_place_below_a_mount_point_needs_what_belongs_there() {
+    fn a_path_below_an_unmounted_mount_point_is_reported() {
         let pbx = "30 22 8:2 / /srv/pbx rw - xfs /dev/vg0/pbx rw\n";
         let big = "31 30 8:3 / /srv/pbx/big\\040disk rw - xfs /dev/x rw\n";
         assert_eq!(found("/srv/pbx/data", "").as_deref(), Some("/srv/pbx"));
@@ -271,14 +271,14 @@ UUID=2  none            swap  sw                 0 0
     }
 
     #[test]
-    fn a_node_below_an_unmounted_place_excuses_only_that_place() {
+    fn only_the_mount_points_above_the_existing_file_are_ignored() {
         let found = |new: &str, beside: Option<&str>| {
-            let wanted = in_fstab(TABLE).into_iter().map(|place| Unmounted {
+            let configured = parse_fstab(TABLE).into_iter().map(|place| Unmounted {
                 place,
                 file: FSTAB.into(),
             });
             let (new, beside) = (Path::new(new), beside.map(Path::new));
-            above_new(new, beside, wanted.collect(), &mounted(MOUNTED)).map(|found| found.place)
+            find_unmounted_for_new(new, beside, configured.collect(), &mounted(MOUNTED)).map(|found| found.place)
         };
         let sums = Some("/srv/pbx/sums");
         assert_eq!(found("/srv/pbx/v.img", sums), None);
@@ -288,21 +288,21 @@ UUID=2  none            swap  sw                 0 0
     }
 
     #[test]
-    fn a_name_that_is_no_utf_8_hides_no_mount_point() {
+    fn invalid_utf_8_in_fstab_hides_no_other_mount_point() {
         let dir = tempfile::tempdir().unwrap();
         let table = dir.path().join("fstab");
         let text =
             b"# f\xfcr die Anlage\n/dev/vg0/b\xfcro /srv/b\xfcro xfs\n/dev/vg0/pbx /srv/pbx xfs\n";
         std::fs::write(&table, text).unwrap();
-        let places = in_fstab(&lossy::read(&table).unwrap());
+        let places = parse_fstab(&lossy::read(&table).unwrap());
         assert!(places.contains(&"/srv/pbx".into()), "{places:?}");
     }
 
     #[test]
-    fn a_mount_unit_says_where() {
+    fn the_mount_point_is_read_from_a_mount_unit() {
         let unit = "[Unit]\nDescription=Data\n[Mount]\nWhat=/dev/vg0/pbx\nWhere = /srv/pbx\n";
-        assert_eq!(in_unit(unit), Some("/srv/pbx".into()));
-        assert_eq!(in_unit(""), None, "one that is masked");
+        assert_eq!(parse_mount_unit(unit), Some("/srv/pbx".into()));
+        assert_eq!(parse_mount_unit(""), None, "one that is masked");
     }
 
     #[test]
@@ -316,7 +316,7 @@ UUID=2  none            swap  sw                 0 0
     }
 
     #[test]
-    fn a_link_is_followed_to_where_nothing_is_yet() {
+    fn dangling_links_are_followed() {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path().canonicalize().unwrap();
         let link = |to: &str, name: &str| {

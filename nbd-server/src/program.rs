@@ -83,14 +83,14 @@ fn check_nested(path: &Path, depth_left: u32) -> Result<(), String> {
 }
 
 fn file_fault(path: &Path) -> Option<String> {
-    let word = quoted(&path.display().to_string());
+    let quoted_path = quoted(&path.display().to_string());
     Some(match std::fs::metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => match std::fs::read_link(path) {
             Ok(target) => format!(
                 "is a link to {}, which does not exist; correct the link",
                 target.display()
             ),
-            Err(_) if word.contains(' ') => "does not exist; the setting takes one path without \
+            Err(_) if quoted_path.contains(' ') => "does not exist; the setting takes one path without \
                                              arguments, so put the command line into a script"
                 .to_owned(),
             Err(_) => "does not exist; install it, or correct the path".to_owned(),
@@ -99,7 +99,7 @@ fn file_fault(path: &Path) -> Option<String> {
         Ok(file) if file.is_dir() => "is a directory; name the program itself".to_owned(),
         Ok(file) if !file.is_file() => "is not a regular file; name a program".to_owned(),
         Ok(file) if file.permissions().mode() & 0o111 == 0 => {
-            format!("is not executable; run chmod +x {word}")
+            format!("is not executable; run chmod +x {quoted_path}")
         }
         Ok(_) if access(path, AccessFlags::X_OK).is_err() => {
             "may not be executed by this user, or its file system is mounted noexec; move it to \
@@ -112,7 +112,7 @@ fn file_fault(path: &Path) -> Option<String> {
 }
 
 fn content_fault(path: &Path, depth_left: u32) -> Option<String> {
-    let word = quoted(&path.display().to_string());
+    let quoted_path = quoted(&path.display().to_string());
     let head = head(path);
     Some(match head.as_slice() {
         // A binary may be executable without being readable.
@@ -126,13 +126,13 @@ fn content_fault(path: &Path, depth_left: u32) -> Option<String> {
         }
         [0xef, 0xbb, 0xbf, ..] => format!(
             "begins with a byte-order mark (BOM), which hides its #! line; run \
-             sed -i '1s/^\\xEF\\xBB\\xBF//; s/\\r$//' {word}"
+             sed -i '1s/^\\xEF\\xBB\\xBF//; s/\\r$//' {quoted_path}"
         ),
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [b'#', 0, ..] | [0, b'#', ..] => {
             "is saved as UTF-16; save it as UTF-8 without a byte-order mark and with Unix line ends"
                 .to_owned()
         }
-        [b'#', b'!', script @ ..] => return script_fault(script, &word, depth_left),
+        [b'#', b'!', script @ ..] => return script_fault(script, &quoted_path, depth_left),
         _ => "has no #! line (shebang) at its very start; make #!/bin/sh, or another interpreter, \
               its first line"
             .to_owned(),
@@ -141,7 +141,7 @@ fn content_fault(path: &Path, depth_left: u32) -> Option<String> {
 
 /// Returns the reason why a script cannot start. `script` is the text after `#!`, and `quoted_path`
 /// is the script's path, quoted for a shell.
-fn script_fault(script: &[u8], word: &str, depth_left: u32) -> Option<String> {
+fn script_fault(script: &[u8], quoted_path: &str, depth_left: u32) -> Option<String> {
     let mut lines = script.split(|byte| *byte == b'\n');
     let first = lines.next().unwrap_or_default();
     let words = first.split(|byte| matches!(byte, b' ' | b'\t'));
@@ -152,12 +152,12 @@ fn script_fault(script: &[u8], word: &str, depth_left: u32) -> Option<String> {
     if first.ends_with(b"\r") || (is_shell && !crlf.is_empty() && crlf.len() >= lf.len()) {
         return Some(format!(
             "has Windows line ends (CRLF): the carriage return becomes part of each line; run \
-             sed -i 's/\\r$//' {word}"
+             sed -i 's/\\r$//' {quoted_path}"
         ));
     }
     if first.contains(&b'\r') {
         return Some(format!(
-            "has a carriage return (CR) in place of line ends; run sed -i 's/\\r/\\n/g' {word}"
+            "has a carriage return (CR) in place of line ends; run sed -i 's/\\r/\\n/g' {quoted_path}"
         ));
     }
     let Some((interpreter, arguments)) = words.split_first() else {
@@ -246,11 +246,11 @@ mod tests {
             (b"", "is empty"),
         ];
         for (bytes, cause) in cases {
-            let said = verdict(bytes, 0o755).unwrap_err();
-            assert!(said.contains(cause), "{said}");
+            let message = verdict(bytes, 0o755).unwrap_err();
+            assert!(message.contains(cause), "{message}");
         }
-        let said = verdict(b"#!/bin/sh\n", 0o644).unwrap_err();
-        assert!(said.contains("chmod +x"), "{said}");
+        let message = verdict(b"#!/bin/sh\n", 0o644).unwrap_err();
+        assert!(message.contains("chmod +x"), "{message}");
         assert!(check(Path::new("/")).unwrap_err().contains("directory"));
     }
 

@@ -23,14 +23,14 @@ const PAUSE: Duration = Duration::from_millis(10);
 ///
 /// # Errors
 /// Returns [`io::ErrorKind::WouldBlock`] if the backlog stays full, or else the system's error.
-pub fn connect(path: &Path, patience: Option<Duration>) -> io::Result<UnixStream> {
+pub fn connect(path: &Path, timeout: Option<Duration>) -> io::Result<UnixStream> {
     let address = UnixAddr::new(path)?;
     let flags = SockFlag::SOCK_NONBLOCK | SockFlag::SOCK_CLOEXEC;
     let made = socket::socket(AddressFamily::Unix, SockType::Stream, flags, None)?;
     let began = Instant::now();
     loop {
         match socket::connect(made.as_raw_fd(), &address) {
-            Err(Errno::EAGAIN) if patience.is_none_or(|most| began.elapsed() < most) => {
+            Err(Errno::EAGAIN) if timeout.is_none_or(|most| began.elapsed() < most) => {
                 sleep(PAUSE);
             }
             connected => {
@@ -92,7 +92,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_queue_that_is_full_keeps_nobody_waiting() {
+    fn a_full_backlog_blocks_no_longer_than_the_timeout() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("sock");
         assert!(!listens(&path));

@@ -21,27 +21,27 @@ pub struct Adjustment {
 
 /// Collects changed settings, grouped by whether they need a restart.
 #[derive(Default)]
-struct Sorter {
+struct Changes {
     changed: Vec<String>,
     restart: Vec<String>,
 }
 
-impl Sorter {
-    fn at_once<T: PartialEq>(&mut self, what: impl Into<String>, runs: &T, file: &T) {
-        if runs != file {
+impl Changes {
+    fn apply_now<T: PartialEq>(&mut self, what: impl Into<String>, running: &T, file: &T) {
+        if running != file {
             self.changed.push(what.into());
         }
     }
 
-    fn by_restart<T: PartialEq + Clone>(
+    fn defer_to_restart<T: PartialEq + Clone>(
         &mut self,
         what: impl Into<String>,
-        runs: &T,
+        running: &T,
         file: &mut T,
     ) {
-        if runs != file {
+        if running != file {
             self.restart.push(what.into());
-            file.clone_from(runs);
+            file.clone_from(running);
         }
     }
 }
@@ -71,9 +71,9 @@ impl Config {
                 own.name
             ));
         }
-        let mut sorter = Sorter::default();
-        file.nodes = self.placed(std::mem::take(&mut file.nodes), &mut sorter)?;
-        own_settings(own, &mut file.nodes[me], volumes, &mut sorter);
+        let mut changes = Changes::default();
+        file.nodes = self.keep_indexes(std::mem::take(&mut file.nodes), &mut changes)?;
+        compare_local_settings(own, &mut file.nodes[me], volumes, &mut changes);
 
         for Volume {
             name, read_only, ..
@@ -85,86 +85,86 @@ impl Config {
                 "is writable"
             };
             let what = format!("volume {name} {what}");
-            sorter.at_once(what, &self.is_read_only(name), read_only);
+            changes.apply_now(what, &self.is_read_only(name), read_only);
         }
 
-        let (runs, policy) = (&self.policy, &mut file.policy);
-        sorter.at_once("lease_ms", &runs.lease_ms, &policy.lease_ms);
-        sorter.at_once("on_no_quorum", &runs.on_no_quorum, &policy.on_no_quorum);
-        sorter.at_once("ack", &runs.ack, &policy.ack);
-        sorter.at_once(
+        let (running, policy) = (&self.policy, &mut file.policy);
+        changes.apply_now("lease_ms", &running.lease_ms, &policy.lease_ms);
+        changes.apply_now("on_no_quorum", &running.on_no_quorum, &policy.on_no_quorum);
+        changes.apply_now("ack", &running.ack, &policy.ack);
+        changes.apply_now(
             "disk_timeout_ms",
-            &runs.disk_timeout_ms,
+            &running.disk_timeout_ms,
             &policy.disk_timeout_ms,
         );
-        sorter.at_once("drop_after_ms", &runs.drop_after_ms, &policy.drop_after_ms);
-        sorter.at_once(
+        changes.apply_now("drop_after_ms", &running.drop_after_ms, &policy.drop_after_ms);
+        changes.apply_now(
             "disconnect_clients_after_ms",
-            &runs.disconnect_clients_after_ms,
+            &running.disconnect_clients_after_ms,
             &policy.disconnect_clients_after_ms,
         );
-        sorter.at_once(
+        changes.apply_now(
             "resync_without_room",
-            &runs.resync_without_room,
+            &running.resync_without_room,
             &policy.resync_without_room,
         );
-        sorter.by_restart("memory", &runs.memory_bytes, &mut policy.memory_bytes);
-        sorter.at_once("[scrub]", &self.scrub, &file.scrub);
-        sorter.at_once("[fencing]", &self.fence_peer, &file.fence_peer);
-        sorter.at_once("[tls]", &self.tls, &file.tls);
-        sorter.at_once("[notify]", &self.notify, &file.notify);
-        sorter.by_restart("[watchdog]", &self.watchdog, &mut file.watchdog);
-        sorter.by_restart(
+        changes.defer_to_restart("memory", &running.memory_bytes, &mut policy.memory_bytes);
+        changes.apply_now("[scrub]", &self.scrub, &file.scrub);
+        changes.apply_now("[fencing]", &self.fence_peer, &file.fence_peer);
+        changes.apply_now("[tls]", &self.tls, &file.tls);
+        changes.apply_now("[notify]", &self.notify, &file.notify);
+        changes.defer_to_restart("[watchdog]", &self.watchdog, &mut file.watchdog);
+        changes.defer_to_restart(
             "[failover] (restart replctl auto-failover)",
             &self.failover,
             &mut file.failover,
         );
-        sorter.by_restart("[web] (restart replctl web)", &self.web, &mut file.web);
+        changes.defer_to_restart("[web] (restart replctl web)", &self.web, &mut file.web);
         Ok(Adjustment {
             config: file,
-            changed: sorter.changed,
-            restart: sorter.restart,
+            changed: changes.changed,
+            restart: changes.restart,
         })
     }
 
     /// Orders the file's nodes so that every known node keeps its index. A removed node stays in
     /// the list, marked as gone. New nodes are appended.
-    fn placed(&self, mut file: Vec<Node>, sorter: &mut Sorter) -> Result<Vec<Node>, String> {
+    fn keep_indexes(&self, mut file: Vec<Node>, changes: &mut Changes) -> Result<Vec<Node>, String> {
         let mut nodes = Vec::new();
-        for runs in &self.nodes {
-            let name = &runs.name;
+        for running in &self.nodes {
+            let name = &running.name;
             let Some(at) = file.iter().position(|node| node.name == *name) else {
-                sorter.at_once(format!("{name} is gone"), &runs.gone, &true);
+                changes.apply_now(format!("{name} is gone"), &running.gone, &true);
                 nodes.push(Node {
                     gone: true,
-                    ..runs.clone()
+                    ..running.clone()
                 });
                 continue;
             };
             let node = file.remove(at);
-            if runs.role != node.role {
-                if !runs.gone {
-                    return Err(role_change_refusal(runs, &node));
+            if running.role != node.role {
+                if !running.gone {
+                    return Err(role_change_refusal(running, &node));
                 }
                 // The role at an index is fixed while the daemon runs, so the node stays gone until
                 // a restart.
-                sorter
+                changes
                     .restart
                     .push(format!("{name} is back with another role"));
-                nodes.push(runs.clone());
+                nodes.push(running.clone());
                 continue;
             }
-            if runs.gone {
-                sorter.changed.push(format!("{name} is back"));
+            if running.gone {
+                changes.changed.push(format!("{name} is back"));
             }
-            sorter.at_once(
+            changes.apply_now(
                 format!("{name} has the address {}", node.address),
-                &runs.address,
+                &running.address,
                 &node.address,
             );
             nodes.push(node);
         }
-        sorter
+        changes
             .changed
             .extend(file.iter().map(|node| format!("{} is new", node.name)));
         nodes.append(&mut file);
@@ -195,12 +195,12 @@ impl Config {
 
 /// Returns the error text for a changed role. A node refuses to start with another role than it was
 /// created with, and nodes that disagree about a role refuse each other.
-fn role_change_refusal(runs: &Node, file: &Node) -> String {
+fn role_change_refusal(running: &Node, file: &Node) -> String {
     let role = |node: &Node| match node.role {
         NodeRole::Data => "data node",
         NodeRole::Witness => "witness",
     };
-    let (name, old, new) = (&runs.name, role(runs), role(file));
+    let (name, old, new) = (&running.name, role(running), role(file));
     format!(
         "{name} is a {old} and the file makes it a {new}: {name} would not start again, and a \
          restarted node would refuse the others. Restore its role in the file. Changing a role \
@@ -212,30 +212,30 @@ fn role_change_refusal(runs: &Node, file: &Node) -> String {
 }
 
 /// Compares the settings of the local node.
-fn own_settings(runs: &Node, file: &mut Node, volumes: &Volumes, sorter: &mut Sorter) {
+fn compare_local_settings(running: &Node, file: &mut Node, volumes: &Volumes, changes: &mut Changes) {
     // A new address that overlaps the old one cannot be bound while the old one is in use.
     let collide =
-        matches!((runs.nbd_listen, file.nbd_listen), (Some(a), Some(b)) if a != b && collide(a, b));
+        matches!((running.nbd_listen, file.nbd_listen), (Some(a), Some(b)) if a != b && collide(a, b));
     if collide {
-        sorter.by_restart("nbd_listen", &runs.nbd_listen, &mut file.nbd_listen);
+        changes.defer_to_restart("nbd_listen", &running.nbd_listen, &mut file.nbd_listen);
     }
-    sorter.at_once("nbd_listen", &runs.nbd_listen, &file.nbd_listen);
-    sorter.at_once("[metrics]", &runs.metrics_listen, &file.metrics_listen);
-    sorter.by_restart("data_dir", &runs.data_dir, &mut file.data_dir);
-    sorter.by_restart("run_dir", &runs.run_dir, &mut file.run_dir);
-    sorter.by_restart(
+    changes.apply_now("nbd_listen", &running.nbd_listen, &file.nbd_listen);
+    changes.apply_now("[metrics]", &running.metrics_listen, &file.metrics_listen);
+    changes.defer_to_restart("data_dir", &running.data_dir, &mut file.data_dir);
+    changes.defer_to_restart("run_dir", &running.run_dir, &mut file.run_dir);
+    changes.defer_to_restart(
         "device under [journal]",
-        &runs.journal_device,
+        &running.journal_device,
         &mut file.journal_device,
     );
     // Only existing volumes are checked. The store path of a volume that is not added yet may still
     // change.
-    for store in &runs.stores {
+    for store in &running.stores {
         if volumes.find(&store.volume).is_none() {
             continue;
         }
         match file.stores.iter_mut().find(|s| s.volume == store.volume) {
-            Some(new) => sorter.by_restart(
+            Some(new) => changes.defer_to_restart(
                 format!("store of volume {}", store.volume),
                 &store.path,
                 &mut new.path,

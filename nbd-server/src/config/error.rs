@@ -14,7 +14,7 @@ use super::{
 #[non_exhaustive]
 pub enum ConfigError {
     /// The file could not be read.
-    #[error("{}: cannot read the config: {source}; {}", file.display(), where_else(source))]
+    #[error("{}: cannot read the config: {source}; {}", file.display(), read_advice(source))]
     Read {
         /// The config file.
         file: PathBuf,
@@ -66,7 +66,7 @@ pub enum Refusal {
         has_comments: bool,
     },
     /// A line has an invisible or non-ASCII character, usually from copy and paste.
-    #[error("has {character}{}", so_have(*.more))]
+    #[error("has {character}{}", more_lines(*.more))]
     Character {
         /// The character.
         character: Character,
@@ -183,7 +183,7 @@ pub enum Refusal {
     },
     /// A size is not a multiple of 4 KiB.
     #[error(
-        "{key} is {bytes} bytes, which is not a multiple of 4 KiB; use {}", whole_blocks(*bytes)
+        "{key} is {bytes} bytes, which is not a multiple of 4 KiB; use {}", aligned_sizes(*bytes)
     )]
     SizeUnaligned {
         /// The key.
@@ -417,7 +417,7 @@ pub enum Refusal {
 }
 
 /// Returns the end of the message for a file with `more` other affected lines.
-fn so_have(more: usize) -> String {
+fn more_lines(more: usize) -> String {
     match more {
         0 => String::new(),
         1 => "; another line has such characters too".to_owned(),
@@ -426,7 +426,7 @@ fn so_have(more: usize) -> String {
 }
 
 /// Suggests the multiples of 4 KiB below and above an unaligned size.
-fn whole_blocks(bytes: u64) -> String {
+fn aligned_sizes(bytes: u64) -> String {
     let below = bytes / 4096 * 4096;
     let above = size::format(below.saturating_add(4096));
     match below {
@@ -436,7 +436,7 @@ fn whole_blocks(bytes: u64) -> String {
 }
 
 /// Returns the advice for a config file that cannot be read.
-fn where_else(error: &io::Error) -> &'static str {
+fn read_advice(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::NotFound => {
             "copy it from another host, create the first one with `replctl init`, or name the file with --config FILE"

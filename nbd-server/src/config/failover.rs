@@ -46,7 +46,7 @@ pub(super) fn failover(root: &Table<'_>) -> Result<Option<Failover>> {
     let Some(table) = root.section("failover", "a table [failover]")? else {
         return Ok(None);
     };
-    table.only(&keys::FAILOVER)?;
+    table.reject_unknown_keys(&keys::FAILOVER)?;
     let early = table.opt_bool("early", "early = true or early = false")?;
     let early = early.unwrap_or(false);
     let command = table.opt_text("command", "command = \"/usr/local/sbin/pbx\"")?;

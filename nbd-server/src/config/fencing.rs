@@ -43,7 +43,7 @@ pub(super) fn fencing(
     let Some(table) = root.section("fencing", "a table [fencing]")? else {
         return Ok(None);
     };
-    table.only(&keys::FENCING)?;
+    table.reject_unknown_keys(&keys::FENCING)?;
     let located = table.text("handler", "handler = \"/usr/local/sbin/fence-peer\"")?;
     let handler = table.path("handler", &located)?;
     let two = nodes.len() == 2 && nodes.iter().all(|node| node.role == NodeRole::Data);
@@ -63,7 +63,7 @@ pub(super) fn watchdog(root: &Table<'_>) -> Result<Option<Watchdog>> {
     let Some(table) = root.section("watchdog", "a table [watchdog]")? else {
         return Ok(None);
     };
-    table.only(&keys::WATCHDOG)?;
+    table.reject_unknown_keys(&keys::WATCHDOG)?;
     let located = table.text("device", "device = \"/dev/watchdog\"")?;
     let device = table.path("device", &located)?;
     let after = table.milliseconds(

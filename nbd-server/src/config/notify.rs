@@ -32,7 +32,7 @@ pub(super) fn notify(root: &Table<'_>) -> Result<Option<Notify>> {
     let Some(table) = root.section("notify", "a table [notify]")? else {
         return Ok(None);
     };
-    table.only(&keys::NOTIFY)?;
+    table.reject_unknown_keys(&keys::NOTIFY)?;
     let located = table.text("command", "command = \"/usr/local/sbin/notify\"")?;
     Ok(Some(Notify {
         command: table.path("command", &located)?,

@@ -30,11 +30,11 @@ pub(super) fn parse(file: &Path, text: &str) -> Result<Config> {
         let refusal = Box::new(Refusal::Character { character, more });
         return Err(Refused { line, refusal });
     }
-    config(file, text).map_err(|refused| explain(text, refused))
+    config(file, text).map_err(|refused| add_likely_cause(text, refused))
 }
 
 /// Adds the likely cause to an error if its line has a Markdown fence or a non-ASCII character.
-fn explain(text: &str, Refused { line, refusal }: Refused) -> Refused {
+fn add_likely_cause(text: &str, Refused { line, refusal }: Refused) -> Refused {
     let is_syntax = matches!(*refusal, Refusal::Syntax(_));
     let written = text.lines().nth(line - 1).unwrap_or_default().trim_start();
     let fence = ["```", "~~~"].into_iter().find(|f| written.starts_with(f));
@@ -58,7 +58,7 @@ fn config(file: &Path, text: &str) -> Result<Config> {
         span: root.span(),
         table: root.get_ref(),
     };
-    root.only(&keys::TOP)?;
+    root.reject_unknown_keys(&keys::TOP)?;
 
     let resource = root.name("resource", "resource = \"pbx\" at the top")?.0;
     let tls = super::tls::tls(&root)?;
@@ -96,7 +96,7 @@ fn volumes(root: &Table<'_>) -> Result<Vec<Located<Volume>>> {
     let tables = root.tables("volume", "[[volume]]")?;
     let count = tables.len();
     for table in tables {
-        table.only(&keys::VOLUME)?;
+        table.reject_unknown_keys(&keys::VOLUME)?;
         let (name, name_span) = table.name("name", "name = \"db\"")?;
         if volumes.iter().any(|other| other.value.name == name) {
             return table.refuse(
@@ -147,7 +147,7 @@ fn journal(root: &Table<'_>) -> Result<Located<Journal>> {
             },
         );
     };
-    table.only(&keys::JOURNAL)?;
+    table.reject_unknown_keys(&keys::JOURNAL)?;
     let size = table.size("size", "size = \"1GiB\"")?;
     if size.value < JOURNAL_BYTES_MIN {
         return table.refuse(&size.span, Refusal::JournalTooSmall(size.value));
@@ -182,7 +182,7 @@ fn policy(root: &Table<'_>) -> Result<Policy> {
     let Some(table) = root.section("policy", "a table [policy]")? else {
         return Ok(policy);
     };
-    table.only(&keys::POLICY)?;
+    table.reject_unknown_keys(&keys::POLICY)?;
 
     let known = "\"suspend-io\" or \"io-error\"";
     if let Some(word) = table.opt_text("on_no_quorum", known)? {
@@ -273,7 +273,7 @@ fn metrics(root: &Table<'_>, nodes: &mut [Node]) -> Result<()> {
     let Some(table) = root.section("metrics", "a table [metrics]")? else {
         return Ok(());
     };
-    table.only(&keys::METRICS)?;
+    table.reject_unknown_keys(&keys::METRICS)?;
     let listen = table.text("listen", "listen = \"127.0.0.1:9783\"")?;
     for index in 0..nodes.len() {
         let place = if listen.value.starts_with('/') {
@@ -283,7 +283,7 @@ fn metrics(root: &Table<'_>, nodes: &mut [Node]) -> Result<()> {
                 let key = "listen";
                 return table.refuse(&listen.span, Refusal::SocketPathTooLong { key, path });
             }
-            metrics_path_is_free(&table, &listen, &path, &nodes[index])?;
+            check_metrics_path(&table, &listen, &path, &nodes[index])?;
             MetricsListen::Unix(path)
         } else {
             MetricsListen::Tcp(metrics_address(&table, &listen, nodes)?)
@@ -331,7 +331,7 @@ pub(super) fn collide(a: SocketAddr, b: SocketAddr) -> bool {
 }
 
 /// Fails if another file or socket of the node has the path of the metrics socket.
-fn metrics_path_is_free(
+fn check_metrics_path(
     table: &Table<'_>,
     listen: &Located<&str>,
     path: &Path,
@@ -398,7 +398,7 @@ fn node(
     volumes: &[Located<Volume>],
     journal: &Located<Journal>,
 ) -> Result<Node> {
-    table.only(&keys::NODE)?;
+    table.reject_unknown_keys(&keys::NODE)?;
     let (name, name_span) = table.name("name", "name = \"pbx-a\"")?;
     if before.iter().any(|other| other.name == name) {
         return table.refuse(&name_span, Refusal::DuplicateName { what: "node", name });

@@ -35,10 +35,10 @@ pub(super) fn scrub(root: &Table<'_>) -> Result<Scrub> {
     let Some(table) = root.section("scrub", "a table [scrub]")? else {
         return Ok(scrub);
     };
-    table.only(&keys::SCRUB)?;
+    table.reject_unknown_keys(&keys::SCRUB)?;
     let known = "\"off\", or a time such as \"7d\", \"12h\" or \"30m\"";
     if let Some(text) = table.opt_text("every", known)? {
-        scrub.every = match (text.value, time(text.value)) {
+        scrub.every = match (text.value, parse_duration(text.value)) {
             ("off", _) => None,
             (_, Some(every)) => Some(every),
             (found, None) => {
@@ -59,7 +59,7 @@ pub(super) fn scrub(root: &Table<'_>) -> Result<Scrub> {
 
 /// Parses a whole number of days, hours, minutes or seconds, such as `7d`. Returns `None` for zero
 /// or more than ten years.
-fn time(text: &str) -> Option<Duration> {
+fn parse_duration(text: &str) -> Option<Duration> {
     let unit = match text.chars().last()? {
         'd' => 86_400,
         'h' => 3600,

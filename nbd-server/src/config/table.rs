@@ -46,7 +46,7 @@ impl<'t> Table<'t> {
     }
 
     /// Refuses every key that `section` does not have.
-    pub(super) fn only(&self, section: &Section) -> Result<()> {
+    pub(super) fn reject_unknown_keys(&self, section: &Section) -> Result<()> {
         let known = section.names();
         // The map is sorted by name, but the error should name the first unknown key in the file.
         let unknown = self
@@ -60,12 +60,12 @@ impl<'t> Table<'t> {
         let name = key.get_ref().to_string();
         let nearest = known
             .iter()
-            .map(|known| (distance(&name, known), *known))
+            .map(|known| (edit_distance(&name, known), *known))
             .min();
         self.refuse(
             &key.span(),
             match nearest {
-                Some((distance, nearest)) if distance <= 1 + nearest.len() / 4 => {
+                Some((edit_distance, nearest)) if edit_distance <= 1 + nearest.len() / 4 => {
                     Refusal::UnknownKeyNear {
                         key: name,
                         place,
@@ -407,7 +407,7 @@ pub(super) fn line_of(text: &str, at: usize) -> usize {
 
 /// Returns the edit distance: the number of characters to replace, insert, delete or swap to turn
 /// `a` into `b`.
-fn distance(a: &str, b: &str) -> usize {
+fn edit_distance(a: &str, b: &str) -> usize {
     let a: Vec<char> = a.chars().take(64).collect();
     let b: Vec<char> = b.chars().collect();
     let mut rows = vec![(0..=b.len()).collect::<Vec<usize>>()];

@@ -78,7 +78,7 @@ fn parse(text: &str) -> Result<Config, String> {
 }
 
 #[test]
-fn metrics_are_served_nowhere_unless_the_config_says_where() {
+fn metrics_are_off_unless_configured() {
     let listen = |place: &str| {
         let text = format!("{SMALL}[metrics]\nlisten = \"{place}\"\n");
         let nodes = parse(&text).unwrap().nodes.into_iter();
@@ -102,7 +102,7 @@ fn metrics_are_served_nowhere_unless_the_config_says_where() {
 }
 
 #[test]
-fn a_disk_is_waited_for_as_long_as_the_lease_lasts_unless_the_config_says_otherwise() {
+fn the_disk_timeout_defaults_to_the_lease() {
     let of = |policy: &str| parse(&format!("{SMALL}[policy]\n{policy}\n")).unwrap();
     let of = |policy: &str| of(policy).policy.disk_timeout_ms;
     assert_eq!(of("lease_ms = 3000"), 3000);
@@ -111,7 +111,7 @@ fn a_disk_is_waited_for_as_long_as_the_lease_lasts_unless_the_config_says_otherw
 }
 
 #[test]
-fn the_contracts_example_is_taken() {
+fn the_documented_example_is_accepted() {
     let config = parse(CONTRACT).unwrap();
     assert_eq!(config.resource, "pbx");
     assert_eq!(config.nodes.len(), 3);
@@ -191,7 +191,7 @@ tls = { insecure = true }
 }
 
 #[test]
-fn the_digest_is_about_what_must_be_equal() {
+fn the_digest_covers_only_settings_that_must_be_equal() {
     let digest = |text: &str| parse(text).unwrap().digest();
     let base = digest(SMALL);
     for same in [
@@ -282,7 +282,7 @@ fn sizes_are_read_and_written() {
 }
 
 #[test]
-fn people_read_sizes_in_the_largest_unit() {
+fn sizes_are_displayed_in_the_largest_unit() {
     for (bytes, text) in [
         (0, "0 B"),
         (1023, "1023 B"),
@@ -612,7 +612,7 @@ const BAD_TAIL: &[(&str, &[&str])] = &[
 ];
 
 #[test]
-fn bad_configs_are_told_what_to_write() {
+fn errors_name_the_line_and_the_remedy() {
     let check = |text: &str, wanted: &[&str]| {
         let error = parse(text).expect_err(text);
         assert!(!error.contains('\n'), "{error}");
@@ -643,7 +643,7 @@ fn bad_configs_are_told_what_to_write() {
 }
 
 #[test]
-fn there_are_limits_to_how_many() {
+fn the_numbers_of_nodes_and_volumes_are_limited() {
     let node = |i: usize, role: &str| {
         format!(
             "[[node]]\nname = \"n{i}\"\naddress = \"127.0.0.1:{}\"\ndata_dir = \"/d\"\n\
@@ -700,7 +700,7 @@ fn a_missing_file_is_named() {
 
 proptest::proptest! {
     #[test]
-    fn no_text_makes_it_panic(text in "\\PC{0,200}", at in 0usize..400, cut in 0usize..40) {
+    fn the_parser_never_panics(text in "\\PC{0,200}", at in 0usize..400, cut in 0usize..40) {
         let _ = parse(&text);
         let mut mixed = SMALL.to_owned();
         let start = mixed.floor_char_boundary(at.min(mixed.len()));

@@ -38,7 +38,7 @@ pub(super) fn tls(root: &Table<'_>) -> Result<Tls> {
     let Some(table) = root.section("tls", "a table [tls]")? else {
         return Ok(Tls::default());
     };
-    table.only(&keys::TLS)?;
+    table.reject_unknown_keys(&keys::TLS)?;
     let ca = table.opt_expandable("ca", "ca = \"/etc/replicator/tls/ca.pem\"")?;
     let cert = table.opt_expandable("cert", "cert = \"/etc/replicator/tls/%n.pem\"")?;
     let key = table.opt_expandable("key", "key = \"/etc/replicator/tls/%n-key.pem\"")?;

@@ -81,7 +81,7 @@ pub(super) fn web(root: &Table<'_>, nodes: &mut [Node]) -> Result<Option<Web>> {
     let Some(table) = root.section("web", "a table [web]")? else {
         return Ok(None);
     };
-    table.only(&keys::WEB)?;
+    table.reject_unknown_keys(&keys::WEB)?;
     listen(&table, nodes)?;
     let known = "\"login\" or \"anyone\"";
     let read = match table.opt_text("read", known)? {
@@ -203,7 +203,7 @@ fn services(web: &Table<'_>) -> Result<Vec<WebService>> {
         return Ok(services);
     }
     for table in web.tables("service", "[[web.service]]")? {
-        table.only(&keys::WEB_SERVICE)?;
+        table.reject_unknown_keys(&keys::WEB_SERVICE)?;
         let unit = table.opt_text("unit", "unit = \"asterisk.service\"")?;
         let status = line(&table, "status", "status = \"supervisorctl status pbx\"")?;
         let start = line(&table, "start", "start = \"supervisorctl start pbx\"")?;

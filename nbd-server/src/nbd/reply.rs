@@ -85,11 +85,11 @@ impl Head {
     /// Returns the encoded size in bytes.
     pub fn bytes(&self, headers: Headers) -> usize {
         let mut counted = Bytes(None, 0);
-        let nobody = Echo {
+        let placeholder = Echo {
             cookie: Cookie(0),
             offset: 0,
         };
-        self.write(headers, nobody, &mut counted);
+        self.write(headers, placeholder, &mut counted);
         counted.1
     }
 

@@ -202,15 +202,15 @@ impl Transmission {
             _ => REQUEST_BYTES,
         };
         let mut rest = input;
-        let is_there = self.fill(&mut rest, header_bytes)
-            && (!self.names_context() || self.fill(&mut rest, PARTIAL_BYTES_MAX));
-        if !is_there {
+        let is_complete = self.fill(&mut rest, header_bytes)
+            && (!self.has_context_payload() || self.fill(&mut rest, PARTIAL_BYTES_MAX));
+        if !is_complete {
             return (input.len(), TransmissionEvent::NeedInput);
         }
-        let judged = self.judge();
+        let decoded = self.decode();
         self.partial_bytes = 0;
         let taken = input.len() - rest.len();
-        match judged {
+        match decoded {
             Ok(event) => (taken, event),
             Err(skip) => {
                 let (skipped, event) = self.skip(skip, rest);
@@ -231,12 +231,12 @@ impl Transmission {
 
     /// Returns the buffered header, widened to the extended format.
     fn header(&self) -> ExtendedRequestHeader {
-        const THERE: &str = "there is room for it";
+        const FITS: &str = "the buffer holds a whole header";
         if self.terms.headers == Headers::Extended {
-            let (header, _) = ExtendedRequestHeader::read_from_prefix(&self.partial).expect(THERE);
+            let (header, _) = ExtendedRequestHeader::read_from_prefix(&self.partial).expect(FITS);
             return header;
         }
-        let (header, _) = RequestHeader::read_from_prefix(&self.partial).expect(THERE);
+        let (header, _) = RequestHeader::read_from_prefix(&self.partial).expect(FITS);
         ExtendedRequestHeader {
             magic: header.magic,
             flags: header.flags,
@@ -248,7 +248,7 @@ impl Transmission {
     }
 
     /// Whether the request is a BLOCK_STATUS whose payload has the length for exactly one context.
-    fn names_context(&self) -> bool {
+    fn has_context_payload(&self) -> bool {
         if self.terms.headers != Headers::Extended {
             return false;
         }
@@ -260,7 +260,7 @@ impl Transmission {
 
     /// Turns the buffered request into an event. Returns `Err` for a rejected request, whose
     /// payload must be discarded first.
-    fn judge(&mut self) -> Result<TransmissionEvent, Skip> {
+    fn decode(&mut self) -> Result<TransmissionEvent, Skip> {
         let header = self.header();
         let extended = self.terms.headers == Headers::Extended;
         let magic = if extended {
@@ -299,7 +299,7 @@ impl Transmission {
                 error,
                 text,
                 // This BLOCK_STATUS payload has been buffered already.
-                left_bytes: if self.names_context() {
+                left_bytes: if self.has_context_payload() {
                     0
                 } else {
                     payload_bytes as u32
@@ -341,7 +341,7 @@ impl Transmission {
     ) -> Result<Option<Op>, Refusal> {
         use CommandFlags as F;
         let invalid = |text| Err(Refusal(NbdError::Inval, text));
-        let names_context = self.names_context();
+        let has_context_payload = self.has_context_payload();
         let command = match command {
             None | Some(Command::Disconnect | Command::Resize) => {
                 return invalid("unknown command");
@@ -363,14 +363,14 @@ impl Transmission {
             Command::Write => F::PAYLOAD_LEN.when(self.terms.headers == Headers::Extended),
             // Zeroing is always fast, because no payload is received or replicated.
             Command::WriteZeroes => F::NO_HOLE.with(F::FAST_ZERO),
-            Command::BlockStatus => F::REQ_ONE.with(F::PAYLOAD_LEN.when(names_context)),
+            Command::BlockStatus => F::REQ_ONE.with(F::PAYLOAD_LEN.when(has_context_payload)),
             _ => F::NONE,
         };
         // FUA is advertised, so every command must accept it, even where it has no effect.
         if !accepted.with(F::FUA).contains(flags) {
             return invalid("invalid flags for this command");
         }
-        if names_context {
+        if has_context_payload {
             let (_, payload) = self.partial.split_at(EXTENDED_REQUEST_BYTES);
             let payload = StatusPayload::ref_from_bytes(payload).expect("it was collected");
             if payload.context != ALLOCATION_CONTEXT_ID {

@@ -50,9 +50,9 @@ fn the_suggested_drop_in_resolves_each_conflict() {
         ("/var/tmp/pbx", RUN, "/dev/x", "`PrivateTmp=no`"),
     ] {
         let units = installed();
-        let said = conflicts(&units, data_dir, run_dir, store);
-        assert!(said.contains(line), "{said}");
-        let lines: Vec<_> = said.split('`').skip(3).step_by(2).collect();
+        let message = conflicts(&units, data_dir, run_dir, store);
+        assert!(message.contains(line), "{message}");
+        let lines: Vec<_> = message.split('`').skip(3).step_by(2).collect();
         drop_in(&units, "repld@pbx.service.d/a.conf", &lines.join("\n"));
         assert_eq!(conflicts(&units, data_dir, run_dir, store), "");
     }
@@ -93,8 +93,8 @@ fn mail_through_the_spool_needs_a_drop_in() {
     };
     assert_eq!(conflict("# | mail\ncurl --mail-rcpt root smtp://x"), None);
     let mails = "echo \"$1\" |\n  /usr/bin/mail -s fault root";
-    let said = conflict(mails).unwrap();
-    let lines: Vec<_> = said.split('`').skip(3).step_by(2).collect();
+    let message = conflict(mails).unwrap();
+    let lines: Vec<_> = message.split('`').skip(3).step_by(2).collect();
     drop_in(&units, "repld@pbx.service.d/a.conf", &lines.join("\n"));
     assert_eq!(conflict(mails), None);
 }

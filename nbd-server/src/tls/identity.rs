@@ -48,7 +48,7 @@ struct Inner {
     /// client asks for one.
     others: Vec<String>,
     /// The credentials that this node can present, in order of preference. Never empty.
-    shown: Vec<Shown>,
+    credentials: Vec<Credential>,
     /// The key of the certificates that this node issues for itself.
     key: KeyPair,
     signing: Arc<dyn SigningKey>,
@@ -60,12 +60,12 @@ struct Inner {
 }
 
 /// A source of this node's certificate, with the names of its authorities.
-struct Shown {
+struct Credential {
     authorities: Vec<DistinguishedName>,
-    by: By,
+    source: Source,
 }
 
-enum By {
+enum Source {
     Secret(Box<Authority>),
     Files(Arc<CertifiedKey>),
 }
@@ -197,7 +197,7 @@ impl Identity {
     pub fn load(config: &Config, node: &Node) -> Result<Option<Self>, IdentityError> {
         let provider = Arc::new(provider());
         let mut roots = RootCertStore::empty();
-        let mut shown = Vec::new();
+        let mut credentials = Vec::new();
         let mut expires = None;
         let mut fingerprints = Vec::new();
         if let Some(paths) = config.tls.files(&node.name) {
@@ -208,25 +208,25 @@ impl Identity {
                 return Err(other_node(paths.cert, &node.name, &named));
             }
             let authorities = add(&mut roots, &loaded.authorities)?;
-            signed(&loaded, &roots, &provider).map_err(|source| IdentityError::OtherAuthority {
+            verify_own_chain(&loaded, &roots, &provider).map_err(|source| IdentityError::OtherAuthority {
                 file: paths.cert,
                 ca: paths.ca,
                 source,
             })?;
             expires = loaded.expires;
-            let believed = loaded.authorities.iter();
-            fingerprints.extend(believed.filter_map(files::fingerprint_of));
-            let by = By::Files(loaded.own);
-            shown.push(Shown { authorities, by });
+            let trusted = loaded.authorities.iter();
+            fingerprints.extend(trusted.filter_map(files::fingerprint_of));
+            let source = Source::Files(loaded.own);
+            credentials.push(Credential { authorities, source });
         }
         for secret in secrets(config, node)?.unwrap_or_default() {
             let authority = Authority::of(&secret).map_err(setup)?;
             let authorities = add(&mut roots, std::slice::from_ref(authority.certificate()))?;
             fingerprints.push(authority.fingerprint().to_owned());
-            let by = By::Secret(Box::new(authority));
-            shown.push(Shown { authorities, by });
+            let source = Source::Secret(Box::new(authority));
+            credentials.push(Credential { authorities, source });
         }
-        if shown.is_empty() {
+        if credentials.is_empty() {
             return match node.network_address() {
                 Some(address) if !config.tls.insecure => Err(IdentityError::Missing {
                     file: config.secret_file(&node.name),
@@ -248,7 +248,7 @@ impl Identity {
         Ok(Some(Self(Arc::new(Inner {
             node: node.name.clone(),
             others: others.map(|other| dns_name(&other.name)).collect(),
-            shown,
+            credentials,
             key,
             signing,
             clients: clients.build().map_err(setup)?,
@@ -301,12 +301,12 @@ impl Identity {
         dialled: Option<&str>,
     ) -> Result<(), rustls::Error> {
         let chain = presented.chain.split_first();
-        let (own, between) = chain.ok_or(rustls::Error::NoCertificatesPresented)?;
+        let (own, intermediates) = chain.ok_or(rustls::Error::NoCertificatesPresented)?;
         let (Inner { clients, nodes, .. }, at) = (&*self.0, presented.at);
         match dialled.map(Self::name_of) {
-            None => clients.verify_client_cert(own, between, at).map(drop),
+            None => clients.verify_client_cert(own, intermediates, at).map(drop),
             Some(name) => nodes
-                .verify_server_cert(own, between, &name, &[], at)
+                .verify_server_cert(own, intermediates, &name, &[], at)
                 .map(drop),
         }
     }
@@ -321,7 +321,7 @@ impl Identity {
         let config = config.with_protocol_versions(versions).map_err(setup)?;
         let mut config = config
             .with_client_cert_verifier(Arc::clone(&self.0.clients))
-            .with_cert_resolver(Arc::new(Server {
+            .with_cert_resolver(Arc::new(ServerResolver {
                 identity: self.clone(),
                 reached_at,
                 names,
@@ -380,35 +380,35 @@ impl Identity {
 
     /// Returns the operator-provided certificate chains that this node presents.
     fn files(&self) -> impl Iterator<Item = &[CertificateDer<'static>]> {
-        self.0.shown.iter().filter_map(|shown| match &shown.by {
-            By::Files(own) => Some(own.cert.as_slice()),
-            By::Secret(_) => None,
+        self.0.credentials.iter().filter_map(|credential| match &credential.source {
+            Source::Files(own) => Some(own.cert.as_slice()),
+            Source::Secret(_) => None,
         })
     }
 
     /// Returns the certificate to present to a peer that trusts the authorities in `trusted`. Uses
     /// the preferred credential if none matches.
-    fn certified(
+    fn select_certificate(
         &self,
-        believed: &[&[u8]],
+        trusted: &[&[u8]],
         reached_at: Option<IpAddr>,
         names: &[&str],
     ) -> Option<Arc<CertifiedKey>> {
         let inner = &*self.0;
-        let is_believed = |shown: &&Shown| {
-            shown
+        let is_trusted = |credential: &&Credential| {
+            credential
                 .authorities
                 .iter()
-                .any(|own| believed.contains(&own.as_ref()))
+                .any(|own| trusted.contains(&own.as_ref()))
         };
-        let shown = inner
-            .shown
+        let credential = inner
+            .credentials
             .iter()
-            .find(is_believed)
-            .or(inner.shown.first())?;
-        let authority = match &shown.by {
-            By::Files(own) => return Some(Arc::clone(own)),
-            By::Secret(authority) => authority,
+            .find(is_trusted)
+            .or(inner.credentials.first())?;
+        let authority = match &credential.source {
+            Source::Files(own) => return Some(Arc::clone(own)),
+            Source::Secret(authority) => authority,
         };
         // Never include another node's name, so that a peer that reached the wrong host notices.
         let is_other = |name: &str| {
@@ -494,12 +494,12 @@ fn other_node(file: PathBuf, node: &str, named: &Named) -> IdentityError {
 ///
 /// The validity period is not enforced here and only causes a warning elsewhere. A host whose clock
 /// is wrong for a minute after boot must still start.
-fn signed(
+fn verify_own_chain(
     loaded: &files::Loaded,
     roots: &RootCertStore,
     provider: &Arc<CryptoProvider>,
 ) -> Result<(), rustls::Error> {
-    let Some((end_entity, between)) = loaded.own.cert.split_first() else {
+    let Some((end_entity, intermediates)) = loaded.own.cert.split_first() else {
         return Err(rustls::Error::NoCertificatesPresented);
     };
     let roots = Arc::new(roots.clone());
@@ -507,7 +507,7 @@ fn signed(
     let verifier = verifier
         .build()
         .map_err(|error| rustls::Error::General(error.to_string()))?;
-    match verifier.verify_client_cert(end_entity, between, UnixTime::now()) {
+    match verifier.verify_client_cert(end_entity, intermediates, UnixTime::now()) {
         Ok(_) => Ok(()),
         Err(rustls::Error::InvalidCertificate(
             CertificateError::Expired
@@ -521,28 +521,28 @@ fn signed(
 
 /// Selects the certificate for one incoming connection.
 #[derive(Debug)]
-struct Server {
+struct ServerResolver {
     identity: Identity,
     reached_at: Option<IpAddr>,
     /// The names of this host, for clients that do not send the name they dialled.
     names: Vec<String>,
 }
 
-impl ResolvesServerCert for Server {
+impl ResolvesServerCert for ServerResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let believed = hello.certificate_authorities().unwrap_or_default();
-        let believed: Vec<&[u8]> = believed.iter().map(AsRef::as_ref).collect();
+        let trusted = hello.certificate_authorities().unwrap_or_default();
+        let trusted: Vec<&[u8]> = trusted.iter().map(AsRef::as_ref).collect();
         let names = match hello.server_name() {
             Some(asked) => vec![asked],
             None => self.names.iter().map(String::as_str).collect(),
         };
-        self.identity.certified(&believed, self.reached_at, &names)
+        self.identity.select_certificate(&trusted, self.reached_at, &names)
     }
 }
 
 impl ResolvesClientCert for Identity {
-    fn resolve(&self, believed: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        self.certified(believed, None, &[])
+    fn resolve(&self, trusted: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        self.select_certificate(trusted, None, &[])
     }
 
     fn has_certs(&self) -> bool {

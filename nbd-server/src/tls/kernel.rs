@@ -23,7 +23,7 @@ use super::records::{ALERT, HANDSHAKE, KeyUpdate, RecordError, Records, Secrets}
 
 /// The kernel's TLS statistics. They include rekey counters if the kernel supports key updates.
 const COUNTERS: &str = "/proc/net/tls_stat";
-const COUNTER_OF_RENEWALS: &str = "Rekey";
+const REKEY_COUNTER: &str = "Rekey";
 
 /// The record size that is assumed when estimating how many records the kernel sends.
 const RECORD_BYTES: usize = 4096;
@@ -46,7 +46,7 @@ impl Encryption {
         if !sealed.is_empty() {
             return Self::Records(Box::new(Channel::from_parts(records, opened, sealed)));
         }
-        if kernel_takes(&records, socket) {
+        if try_install_keys(&records, socket) {
             Self::Kernel(Box::new(KernelRecords::new(records)), opened)
         } else {
             Self::Records(Box::new(Channel::from_parts(records, opened, sealed)))
@@ -60,7 +60,7 @@ pub struct KernelRecords {
     /// An upper bound on the records sent with the current key.
     sent: u64,
     /// Whether the peer has requested an update of the sending key.
-    owes_key: bool,
+    is_update_requested: bool,
     records_per_key: u64,
 }
 
@@ -69,7 +69,7 @@ impl KernelRecords {
         Self {
             sent: records.sent(),
             records_per_key: records.records_per_key(),
-            owes_key: records.owes_key(),
+            is_update_requested: records.is_update_requested(),
             secrets: records.into_secrets(),
         }
     }
@@ -80,7 +80,7 @@ impl KernelRecords {
     /// [`KEY_UPDATE`]: super::records::KEY_UPDATE
     pub fn sends(&mut self, bytes: usize, pieces: usize) -> bool {
         self.sent += (bytes / RECORD_BYTES + pieces) as u64;
-        self.owes_key || self.sent >= self.records_per_key
+        self.is_update_requested || self.sent >= self.records_per_key
     }
 
     /// Installs the next sending key in the socket.
@@ -88,8 +88,8 @@ impl KernelRecords {
     /// # Errors
     /// Returns [`RecordError::NoKey`] if the key cannot be derived or installed.
     pub fn renew(&mut self, socket: &OwnedFd) -> Result<(), RecordError> {
-        install(socket, TcpTlsTx, self.secrets.renew_sends()?)?;
-        (self.sent, self.owes_key) = (0, false);
+        install(socket, TcpTlsTx, self.secrets.next_send_key()?)?;
+        (self.sent, self.is_update_requested) = (0, false);
         Ok(())
     }
 
@@ -122,8 +122,8 @@ impl KernelRecords {
         };
         let length = message.bytes;
         let update = KeyUpdate::decode(kind, &payload[..length])?;
-        self.owes_key |= update.asks;
-        install(socket, TcpTlsRx, self.secrets.renew_receives()?)
+        self.is_update_requested |= update.requests_update;
+        install(socket, TcpTlsRx, self.secrets.next_receive_key()?)
     }
 }
 
@@ -137,7 +137,7 @@ impl std::fmt::Debug for KernelRecords {
 }
 
 /// Installs a connection's keys in the kernel. Returns whether the kernel accepted them.
-fn kernel_takes(records: &Records, socket: &TcpStream) -> bool {
+fn try_install_keys(records: &Records, socket: &TcpStream) -> bool {
     let keys = records.keys().and_then(|[sends, receives]| {
         let sends = crypto_info(sends.0, sends.1)?;
         Some((sends, crypto_info(receives.0, receives.1)?))
@@ -154,19 +154,19 @@ fn kernel_takes(records: &Records, socket: &TcpStream) -> bool {
     {
         return false;
     }
-    let takes = setsockopt(socket, TcpTlsRx, &receives).is_ok();
-    if !takes {
+    let accepted = setsockopt(socket, TcpTlsRx, &receives).is_ok();
+    if !accepted {
         // The kernel already encrypts outgoing data, which cannot be undone. Close, so that the
         // peer reconnects.
         let _ = socket.shutdown(Shutdown::Both);
     }
-    takes
+    accepted
 }
 
 /// Whether the kernel supports TLS key updates. Returns `None` while its TLS module is not loaded.
 pub(crate) fn renews_keys() -> Option<bool> {
     let counters = fs::read_to_string(COUNTERS).ok()?;
-    Some(counters.contains(COUNTER_OF_RENEWALS))
+    Some(counters.contains(REKEY_COUNTER))
 }
 
 fn install(

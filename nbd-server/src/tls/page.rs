@@ -26,9 +26,9 @@ use crate::atomic_file;
 use crate::config::{Config, Node};
 
 /// The lifetime of a self-signed certificate. Some browsers reject more than 825 days.
-const LASTS: Duration = Duration::from_secs(750 * 24 * 3600);
+const LIFETIME: Duration = Duration::from_secs(750 * 24 * 3600);
 /// A saved certificate is replaced at startup if less than this much of its lifetime is left.
-const LEFT: Duration = Duration::from_secs(365 * 24 * 3600);
+const RENEW_BEFORE: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// Returns the TLS config of a node's page. A self-signed certificate lists the host's `names` and
 /// `addresses`.
@@ -43,13 +43,13 @@ pub fn server(
 ) -> Result<Arc<ServerConfig>, IdentityError> {
     let provider = Arc::new(provider());
     let files = config.web.as_ref().and_then(|web| web.files(&node.name));
-    let shown = match files {
+    let certified = match files {
         Some((cert, key)) => own(&cert, &key, &provider)?,
-        None => kept(&node.data_dir.join("page.pem"), names, addresses, &provider)?,
+        None => load_or_create(&node.data_dir.join("page.pem"), names, addresses, &provider)?,
     };
     let config = ServerConfig::builder_with_provider(provider);
     let config = config.with_protocol_versions(&[&TLS13]).map_err(setup)?;
-    let resolver = Arc::new(SingleCertAndKey::from(shown));
+    let resolver = Arc::new(SingleCertAndKey::from(certified));
     Ok(Arc::new(
         config.with_no_client_auth().with_cert_resolver(resolver),
     ))
@@ -57,22 +57,22 @@ pub fn server(
 
 /// Loads the host's self-signed certificate. Creates a new one if it is missing or expires within a
 /// year.
-fn kept(
+fn load_or_create(
     file: &Path,
     names: &[&str],
     addresses: &[IpAddr],
     provider: &CryptoProvider,
 ) -> Result<CertifiedKey, IdentityError> {
     let now = SystemTime::now();
-    if let (Ok(Some(end)), Ok(shown)) = (ends(file), own(file, file, provider))
-        && end > now + LEFT
+    if let (Ok(Some(end)), Ok(certified)) = (ends(file), own(file, file, provider))
+        && end > now + RENEW_BEFORE
     {
-        return Ok(shown);
+        return Ok(certified);
     }
     let key = new_key().map_err(setup)?;
     let validity = Validity {
         from: Validity::around(now, CLOCKS_DIFFER).from,
-        to: now + LASTS,
+        to: now + LIFETIME,
     };
     let certificate = self_signed(names, addresses, &key, validity).map_err(setup)?;
     // If saving fails, users only have to confirm a new certificate after the next start.
@@ -97,16 +97,16 @@ pub fn client() -> Result<Arc<ClientConfig>, IdentityError> {
     let config = config.with_protocol_versions(&[&TLS13]).map_err(setup)?;
     let mut config = config
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Anybody(algorithms)))
+        .with_custom_certificate_verifier(Arc::new(AcceptAnyCertificate(algorithms)))
         .with_no_client_auth();
     config.resumption = Resumption::disabled();
     Ok(Arc::new(config))
 }
 
 #[derive(Debug)]
-struct Anybody(WebPkiSupportedAlgorithms);
+struct AcceptAnyCertificate(WebPkiSupportedAlgorithms);
 
-impl ServerCertVerifier for Anybody {
+impl ServerCertVerifier for AcceptAnyCertificate {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,

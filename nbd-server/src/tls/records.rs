@@ -74,7 +74,7 @@ pub(super) type NewKey = (u64, ConnectionTrafficSecrets);
 
 impl Secrets {
     /// Derives the next sending key.
-    pub(super) fn renew_sends(&mut self) -> Result<NewKey, RecordError> {
+    pub(super) fn next_send_key(&mut self) -> Result<NewKey, RecordError> {
         let new = match self {
             Self::Client(keys) => keys.update_tx_secret(),
             Self::Server(keys) => keys.update_tx_secret(),
@@ -83,7 +83,7 @@ impl Secrets {
     }
 
     /// Derives the next receiving key.
-    pub(super) fn renew_receives(&mut self) -> Result<NewKey, RecordError> {
+    pub(super) fn next_receive_key(&mut self) -> Result<NewKey, RecordError> {
         let new = match self {
             Self::Client(keys) => keys.update_rx_secret(),
             Self::Server(keys) => keys.update_rx_secret(),
@@ -96,7 +96,7 @@ impl Secrets {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct KeyUpdate {
     /// Whether the peer requests an update of our sending key too.
-    pub(super) asks: bool,
+    pub(super) requests_update: bool,
 }
 
 impl KeyUpdate {
@@ -109,8 +109,8 @@ impl KeyUpdate {
         match (kind, payload) {
             (ALERT, [_, CLOSE_NOTIFY]) => Err(RecordError::Closed),
             (ALERT, [_, alert]) => Err(RecordError::Alert(*alert)),
-            (HANDSHAKE, [message @ .., asks @ (0 | 1)]) if *message == KEY_UPDATE[..4] => {
-                Ok(Self { asks: *asks == 1 })
+            (HANDSHAKE, [message @ .., requests_update @ (0 | 1)]) if *message == KEY_UPDATE[..4] => {
+                Ok(Self { requests_update: *requests_update == 1 })
             }
             _ => Err(RecordError::Unexpected),
         }
@@ -144,7 +144,7 @@ impl Key {
 
     /// Returns the additional authenticated data of a TLS 1.2 record with a payload of `length`
     /// bytes.
-    fn header_12(&self, kind: u8, length: usize) -> [u8; 13] {
+    fn tls12_aad(&self, kind: u8, length: usize) -> [u8; 13] {
         let mut header = [0; 13];
         header[..8].copy_from_slice(U64::new(self.next).as_bytes());
         header[8..11].copy_from_slice(&[kind, 3, 3]);
@@ -171,9 +171,9 @@ pub struct Records {
     receives: Key,
     secrets: Secrets,
     /// Whether the version is TLS 1.2 instead of 1.3.
-    is_old: bool,
+    is_tls12: bool,
     /// Whether the peer has requested an update of the sending key.
-    owes_key: bool,
+    is_update_requested: bool,
     records_per_key: u64,
 }
 
@@ -207,11 +207,11 @@ impl Records {
             Secrets::Server(keys) => keys.protocol_version(),
         };
         Some(Self {
-            is_old: version == ProtocolVersion::TLSv1_2,
+            is_tls12: version == ProtocolVersion::TLSv1_2,
             sends: Key::new(extracted.tx)?,
             receives: Key::new(extracted.rx)?,
             secrets,
-            owes_key: false,
+            is_update_requested: false,
             records_per_key: RECORDS_PER_KEY,
         })
     }
@@ -228,8 +228,8 @@ impl Records {
         let [kind, _, _, high, low] = header;
         let length = usize::from(high) << 8 | usize::from(low);
         // TLS 1.3 encrypts the content type, so every header has the type DATA.
-        let is_sealed = kind == DATA || self.is_old && [ALERT, HANDSHAKE].contains(&kind);
-        let least = if self.is_old {
+        let is_sealed = kind == DATA || self.is_tls12 && [ALERT, HANDSHAKE].contains(&kind);
+        let least = if self.is_tls12 {
             TAG_BYTES
         } else {
             TRAILER_BYTES
@@ -241,14 +241,14 @@ impl Records {
         let Some(bytes) = bytes.get_mut(..from + record_bytes) else {
             return Ok(None);
         };
-        let header_12 = self.receives.header_12(kind, length - least);
-        let header: &[u8] = if self.is_old { &header_12 } else { &header };
+        let tls12_aad = self.receives.tls12_aad(kind, length - least);
+        let header: &[u8] = if self.is_tls12 { &tls12_aad } else { &header };
         let nonce = self.receives.nonce();
         let sealed = from + HEADER_BYTES..;
         let aead = &self.receives.aead;
         let opened = aead.open_within(nonce, Aad::from(header), bytes, sealed);
         let opened = &*opened.map_err(|_| RecordError::Tampered)?;
-        let contents = if self.is_old {
+        let contents = if self.is_tls12 {
             (kind, opened)
         } else {
             // Zero padding may follow the content type, to hide the payload's length.
@@ -260,11 +260,11 @@ impl Records {
             payload.len()
         } else {
             let update = KeyUpdate::decode(contents.0, contents.1)?;
-            if self.is_old {
+            if self.is_tls12 {
                 return Err(RecordError::Unexpected);
             }
-            self.owes_key |= update.asks;
-            let new = self.secrets.renew_receives()?;
+            self.is_update_requested |= update.requests_update;
+            let new = self.secrets.next_receive_key()?;
             self.receives = Key::new(new).ok_or(RecordError::NoKey)?;
             0
         };
@@ -285,7 +285,7 @@ impl Records {
 
     fn seal_as(&mut self, kind: u8, record: &mut [u8], length: usize) -> usize {
         assert!(length <= PAYLOAD_BYTES_MAX, "a record has at most 16 KiB");
-        let end = if self.is_old {
+        let end = if self.is_tls12 {
             HEADER_BYTES + length
         } else {
             record[HEADER_BYTES + length] = kind;
@@ -293,11 +293,11 @@ impl Records {
         };
         let bytes = u16::try_from(end - HEADER_BYTES + TAG_BYTES).expect("at most 16 KiB");
         // TLS 1.2 has the content type in the header; TLS 1.3 encrypts it.
-        let mut header = [if self.is_old { kind } else { DATA }, 3, 3, 0, 0];
+        let mut header = [if self.is_tls12 { kind } else { DATA }, 3, 3, 0, 0];
         header[3..].copy_from_slice(U16::new(bytes).as_bytes());
         record[..HEADER_BYTES].copy_from_slice(&header);
-        let header_12 = self.sends.header_12(kind, length);
-        let header: &[u8] = if self.is_old { &header_12 } else { &header };
+        let tls12_aad = self.sends.tls12_aad(kind, length);
+        let header: &[u8] = if self.is_tls12 { &tls12_aad } else { &header };
         let nonce = self.sends.nonce();
         let plain = &mut record[HEADER_BYTES..end];
         let aead = &self.sends.aead;
@@ -313,13 +313,13 @@ impl Records {
     /// # Errors
     /// Returns [`RecordError::NoKey`] if the key cannot be derived.
     pub fn renew(&mut self, record: &mut [u8]) -> Result<usize, RecordError> {
-        if self.is_old || !self.owes_key && self.sends.next < self.records_per_key {
+        if self.is_tls12 || !self.is_update_requested && self.sends.next < self.records_per_key {
             return Ok(0);
         }
         record[HEADER_BYTES..][..KEY_UPDATE.len()].copy_from_slice(&KEY_UPDATE);
         let bytes = self.seal_as(HANDSHAKE, record, KEY_UPDATE.len());
-        self.sends = Key::new(self.secrets.renew_sends()?).ok_or(RecordError::NoKey)?;
-        self.owes_key = false;
+        self.sends = Key::new(self.secrets.next_send_key()?).ok_or(RecordError::NoKey)?;
+        self.is_update_requested = false;
         Ok(bytes)
     }
 
@@ -327,7 +327,7 @@ impl Records {
     /// for TLS 1.2.
     pub(super) fn keys(&self) -> Option<[(u64, &ConnectionTrafficSecrets); 2]> {
         let keys = [&self.sends, &self.receives].map(|key| (key.next, &key.secrets));
-        (!self.is_old).then_some(keys)
+        (!self.is_tls12).then_some(keys)
     }
 
     /// Returns the number of records sent with the current key.
@@ -341,8 +341,8 @@ impl Records {
     }
 
     /// Whether the peer has requested an update of the sending key.
-    pub(super) fn owes_key(&self) -> bool {
-        self.owes_key
+    pub(super) fn is_update_requested(&self) -> bool {
+        self.is_update_requested
     }
 
     /// Returns the state that derives the next keys, for use after the kernel has taken over.
@@ -360,17 +360,17 @@ impl Records {
     /// sending key.
     #[cfg(test)]
     pub(super) fn ask_for_key(&mut self) -> Vec<u8> {
-        let record = self.say(HANDSHAKE, &[24, 0, 0, 1, 1]);
-        self.sends = Key::new(self.secrets.renew_sends().unwrap()).expect("a key");
+        let record = self.seal_control(HANDSHAKE, &[24, 0, 0, 1, 1]);
+        self.sends = Key::new(self.secrets.next_send_key().unwrap()).expect("a key");
         record
     }
 
     /// Seals the close_notify alert, which marks the end of the stream as intended.
     pub(crate) fn close(&mut self) -> Vec<u8> {
-        self.say(ALERT, &CLOSE_ALERT)
+        self.seal_control(ALERT, &CLOSE_ALERT)
     }
 
-    fn say(&mut self, kind: u8, payload: &[u8]) -> Vec<u8> {
+    fn seal_control(&mut self, kind: u8, payload: &[u8]) -> Vec<u8> {
         let mut record = vec![0; OVERHEAD_BYTES + payload.len()];
         record[HEADER_BYTES..][..payload.len()].copy_from_slice(payload);
         let bytes = self.seal_as(kind, &mut record, payload.len());

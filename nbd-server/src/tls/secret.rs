@@ -79,7 +79,7 @@ impl Secret {
         }
         let mut bits = [0u8; 20];
         for (index, digit) in digits.iter().enumerate() {
-            let (byte, shift) = place(index);
+            let (byte, shift) = bit_position(index);
             let [low, high] = (u16::from(*digit) << shift).to_le_bytes();
             bits[byte] |= high;
             bits[byte + 1] |= low;
@@ -141,7 +141,7 @@ impl Secret {
             .chain_update(self.0);
         bits[16..].copy_from_slice(&check.finalize()[..4]);
         let digit = |index| {
-            let (byte, shift) = place(index);
+            let (byte, shift) = bit_position(index);
             let both = u16::from(bits[byte]) << 8 | u16::from(bits[byte + 1]);
             let [digit, _] = (both >> shift).to_le_bytes();
             digit & 31
@@ -158,7 +158,7 @@ impl fmt::Debug for Secret {
 
 /// Locates the five bits of a digit. Returns the byte in which they start, and their shift within
 /// the big-endian `u16` at that byte.
-fn place(index: usize) -> (usize, usize) {
+fn bit_position(index: usize) -> (usize, usize) {
     let bit = index * 5;
     (bit / 8, 11 - bit % 8)
 }
@@ -184,12 +184,12 @@ mod tests {
     }
 
     #[test]
-    fn its_text_stays_what_it_is() {
+    fn the_text_form_is_stable() {
         assert_eq!(known().text(), "008J4-CT4AN-K7F24-SNAXW-SQFEZ-XK1VJ");
     }
 
     #[test]
-    fn it_is_read_however_it_was_typed_copied_or_saved() {
+    fn parsing_ignores_case_separators_and_encoding() {
         let text = known().text();
         for typed in [
             text.clone(),
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_not_in_what_is_logged() {
+    fn debug_output_hides_the_secret() {
         assert_eq!(format!("{:?}", known()), "Secret");
     }
 }

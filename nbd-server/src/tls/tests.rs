@@ -16,9 +16,9 @@ use super::names::dns_name;
 use super::secret::Secret;
 use crate::config::Config;
 
-struct Place(tempfile::TempDir);
+struct ConfigDir(tempfile::TempDir);
 
-impl Place {
+impl ConfigDir {
     fn new() -> Self {
         Self(tempfile::tempdir().unwrap())
     }
@@ -55,7 +55,7 @@ impl Place {
 type Failures = Box<[Option<Error>; 2]>;
 
 /// Runs a handshake and sends a message. Returns the certificates of the client and the server.
-fn meet(
+fn handshake(
     client: Arc<ClientConfig>,
     name: ServerName<'static>,
     server: Arc<ServerConfig>,
@@ -99,7 +99,7 @@ fn connect(
     to: &Identity,
     node: &str,
 ) -> Result<[CertificateDer<'static>; 2], Failures> {
-    meet(
+    handshake(
         from.client().unwrap(),
         Identity::name_of(node),
         to.server(None).unwrap(),
@@ -107,8 +107,8 @@ fn connect(
 }
 
 #[test]
-fn hosts_with_one_secret_believe_each_other_by_name() {
-    let place = Place::new();
+fn hosts_with_the_same_secret_authenticate_each_other_by_name() {
+    let place = ConfigDir::new();
     place.secrets(&[&Secret::generate().unwrap()]);
     let (a, b) = (place.identity("a"), place.identity("b"));
     let [of_a, of_b] = connect(&a, &b, "b").unwrap();
@@ -129,7 +129,7 @@ fn hosts_with_one_secret_believe_each_other_by_name() {
 
 #[test]
 fn another_secret_is_named_on_both_sides() {
-    let (here, there) = (Place::new(), Place::new());
+    let (here, there) = (ConfigDir::new(), ConfigDir::new());
     here.secrets(&[&Secret::generate().unwrap()]);
     there.secrets(&[&Secret::generate().unwrap()]);
     let errors = connect(&here.identity("a"), &there.identity("b"), "b").unwrap_err();
@@ -149,7 +149,7 @@ fn a_secret_is_replaced_one_host_at_a_time_in_any_order() {
             if !here.iter().any(|secret| there.contains(secret)) {
                 continue;
             }
-            let (a, b) = (Place::new(), Place::new());
+            let (a, b) = (ConfigDir::new(), ConfigDir::new());
             a.secrets(here);
             b.secrets(there);
             connect(&a.identity("a"), &b.identity("b"), "b").unwrap();
@@ -158,24 +158,24 @@ fn a_secret_is_replaced_one_host_at_a_time_in_any_order() {
 }
 
 #[test]
-fn what_a_client_asked_for_and_reached_is_in_the_certificate_but_no_other_node() {
-    let place = Place::new();
+fn the_certificate_has_the_requested_name_and_address_but_no_other_node() {
+    let place = ConfigDir::new();
     place.secrets(&[&Secret::generate().unwrap()]);
     let (a, b) = (place.identity("a"), place.identity("b"));
     let address: IpAddr = "::ffff:10.0.0.2".parse().unwrap();
     for name in ["b", "pbx-b.example.com", "10.0.0.2"] {
         let name = ServerName::try_from(name).unwrap().to_owned();
-        meet(a.client().unwrap(), name, b.server(Some(address)).unwrap()).unwrap();
+        handshake(a.client().unwrap(), name, b.server(Some(address)).unwrap()).unwrap();
     }
     for name in ["a", "A", "10.0.0.3"] {
         let name = ServerName::try_from(name).unwrap().to_owned();
-        meet(a.client().unwrap(), name, b.server(Some(address)).unwrap()).unwrap_err();
+        handshake(a.client().unwrap(), name, b.server(Some(address)).unwrap()).unwrap_err();
     }
 }
 
 #[test]
-fn an_nbd_client_connects_and_is_no_node() {
-    let place = Place::new();
+fn an_nbd_client_connects_but_cannot_pass_as_a_node() {
+    let place = ConfigDir::new();
     let secret = Secret::generate().unwrap();
     place.secrets(&[&secret]);
     let authority = Authority::of(&secret).unwrap();
@@ -195,7 +195,7 @@ fn an_nbd_client_connects_and_is_no_node() {
         )
         .unwrap();
     let b = place.identity("b");
-    let [shown, _] = meet(
+    let [shown, _] = handshake(
         client.into(),
         Identity::name_of("b"),
         b.server(None).unwrap(),
@@ -213,7 +213,7 @@ fn an_nbd_client_connects_and_is_no_node() {
 }
 
 #[test]
-fn every_name_of_a_config_has_one_of_its_own() {
+fn every_node_name_maps_to_a_distinct_dns_name() {
     let long = "9".repeat(63);
     let names = [
         "a",
@@ -244,7 +244,7 @@ fn every_name_of_a_config_has_one_of_its_own() {
 
 /// Writes node b's certificate files, issued by `authority` for `node`. Returns the `[tls]`
 /// settings that name them.
-fn own_files(place: &Place, authority: &Authority, node: &str, validity: Validity) -> String {
+fn own_files(place: &ConfigDir, authority: &Authority, node: &str, validity: Validity) -> String {
     let key = new_key().unwrap();
     let certificate = authority.node(node, &[], &[], &key, validity).unwrap();
     fs::write(place.path("ca.pem"), authority.pem()).unwrap();
@@ -255,10 +255,10 @@ fn own_files(place: &Place, authority: &Authority, node: &str, validity: Validit
 }
 
 #[test]
-fn certificates_of_ones_own_are_believed_beside_a_secret() {
+fn operator_certificates_are_trusted_alongside_a_secret() {
     let authority = Authority::with_key(new_key().unwrap()).unwrap();
     let now = Validity::around(SystemTime::now(), Duration::from_secs(10 * 24 * 3600));
-    let (here, there, both) = (Place::new(), Place::new(), Place::new());
+    let (here, there, both) = (ConfigDir::new(), ConfigDir::new(), ConfigDir::new());
     let secret = Secret::generate().unwrap();
     here.secrets(&[&secret]);
     both.secrets(&[&secret]);
@@ -290,7 +290,7 @@ fn certificates_of_ones_own_are_believed_beside_a_secret() {
 }
 
 #[test]
-fn a_certificate_that_ended_is_named_by_whoever_refuses_it() {
+fn a_certificate_outside_its_validity_is_refused_with_the_cause() {
     let authority = Authority::with_key(new_key().unwrap()).unwrap();
     let day = Duration::from_secs(24 * 3600);
     let now = Validity::around(SystemTime::now(), day);
@@ -298,7 +298,7 @@ fn a_certificate_that_ended_is_named_by_whoever_refuses_it() {
         Validity::around(SystemTime::now() - 50 * day, day),
         Validity::around(SystemTime::now() + 50 * day, day),
     );
-    let place = Place::new();
+    let place = ConfigDir::new();
     let good = place
         .load("b", &own_files(&place, &authority, "b", now))
         .unwrap()
@@ -319,11 +319,11 @@ fn a_certificate_that_ended_is_named_by_whoever_refuses_it() {
 }
 
 #[test]
-fn what_is_wrong_with_a_file_is_said_with_what_to_type() {
+fn file_errors_name_the_cause_and_the_remedy() {
     let authority = Authority::with_key(new_key().unwrap()).unwrap();
     let now = Validity::around(SystemTime::now(), Duration::from_secs(3600));
-    let place = Place::new();
-    let refused = |change: &dyn Fn(&Place), words: &[&str]| {
+    let place = ConfigDir::new();
+    let refused = |change: &dyn Fn(&ConfigDir), words: &[&str]| {
         let tls = own_files(&place, &authority, "b", now);
         change(&place);
         let error = place.load("b", &tls).unwrap_err().to_string();
@@ -332,7 +332,7 @@ fn what_is_wrong_with_a_file_is_said_with_what_to_type() {
         }
     };
     let write = |name: &'static str, bytes: Vec<u8>| {
-        move |place: &Place| fs::write(place.path(name), &bytes).unwrap()
+        move |place: &ConfigDir| fs::write(place.path(name), &bytes).unwrap()
     };
     let other = new_key().unwrap().serialize_pem();
     refused(
@@ -388,7 +388,7 @@ fn what_is_wrong_with_a_file_is_said_with_what_to_type() {
 fn files_are_read_however_they_were_saved_or_pasted() {
     let authority = Authority::with_key(new_key().unwrap()).unwrap();
     let now = Validity::around(SystemTime::now(), Duration::from_secs(3600));
-    let place = Place::new();
+    let place = ConfigDir::new();
     type Save = fn(&str) -> Vec<u8>;
     let forms: [(&str, Save); 4] = [
         ("Windows", |text| {
@@ -418,16 +418,16 @@ fn files_are_read_however_they_were_saved_or_pasted() {
 }
 
 #[test]
-fn a_command_that_is_to_be_typed_names_a_config_with_blanks_in_its_path() {
-    let place = Place::new();
+fn a_suggested_command_quotes_the_config_path() {
+    let place = ConfigDir::new();
     let mut config = place.config("10.0.0.1", "");
     config.file = "/srv/my pbx/pbx.toml".into();
     assert_eq!(replctl(&config), "replctl --config '/srv/my pbx/pbx.toml'");
 }
 
 #[test]
-fn without_a_secret_only_loopback_and_consent_are_in_the_clear() {
-    let place = Place::new();
+fn without_a_secret_cleartext_needs_loopback_or_insecure() {
+    let place = ConfigDir::new();
     let load = |address: &str, tls: &str| {
         let config = place.config(address, tls);
         Identity::load(&config, &config.nodes[0])

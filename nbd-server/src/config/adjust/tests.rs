@@ -43,8 +43,8 @@ fn volumes() -> Volumes {
     [VolumeRecord { name, bytes }].into_iter().collect()
 }
 
-fn adjusted(runs: &Config, text: &str) -> Result<Adjustment, String> {
-    runs.adjusted(0, &volumes(), parsed(text))
+fn adjusted(running: &Config, text: &str) -> Result<Adjustment, String> {
+    running.adjusted(0, &volumes(), parsed(text))
 }
 
 fn names(config: &Config) -> Vec<&str> {
@@ -53,22 +53,22 @@ fn names(config: &Config) -> Vec<&str> {
 
 #[test]
 fn the_same_file_changes_nothing() {
-    let runs = parsed(FILE);
-    let same = adjusted(&runs, &FILE.replace("[[node]]", "\n[[node]] # as before")).unwrap();
+    let running = parsed(FILE);
+    let same = adjusted(&running, &FILE.replace("[[node]]", "\n[[node]] # as before")).unwrap();
     assert_eq!((same.changed, same.restart), (vec![], vec![]));
-    assert_eq!(same.config.nodes, runs.nodes);
+    assert_eq!(same.config.nodes, running.nodes);
 }
 
 #[test]
-fn nodes_keep_their_places_and_the_digest_is_that_of_the_file() {
-    let runs = parsed(FILE);
+fn nodes_keep_their_indexes_and_the_digest_matches_the_file() {
+    let running = parsed(FILE);
     let with_b = format!("{FILE}{B}");
-    let more = adjusted(&runs, &with_b).unwrap();
+    let more = adjusted(&running, &with_b).unwrap();
     assert_eq!(names(&more.config), ["a", "c", "d", "b"]);
     assert_eq!(more.changed, ["b is new"]);
     assert_eq!(more.config.digest(), parsed(&with_b).digest());
     assert_eq!(more.config.peers_of(0), [3, 1, 2]);
-    assert!(runs.is_in_order() && !more.config.is_in_order());
+    assert!(running.is_in_order() && !more.config.is_in_order());
 
     let without_c = with_b.replace("\"c\"", "\"e\"");
     let less = adjusted(&more.config, &without_c).unwrap();
@@ -97,8 +97,8 @@ fn nodes_keep_their_places_and_the_digest_is_that_of_the_file() {
 }
 
 #[test]
-fn what_needs_a_restart_stays_as_it_runs() {
-    let runs = parsed(FILE);
+fn settings_that_need_a_restart_keep_their_running_values() {
+    let running = parsed(FILE);
     let text = FILE
         .replace("/data", "/other")
         .replace(
@@ -111,7 +111,7 @@ fn what_needs_a_restart_stays_as_it_runs() {
         config,
         changed,
         restart,
-    } = adjusted(&runs, &text).unwrap();
+    } = adjusted(&running, &text).unwrap();
     // `disk_timeout_ms` changes too, because it defaults to `lease_ms`.
     let expected = [
         "c has the address 127.0.0.1:8003",
@@ -127,7 +127,7 @@ fn what_needs_a_restart_stays_as_it_runs() {
         Path::new("/data/db.img")
     );
     assert_eq!(config.policy.lease_ms, 2000);
-    assert_eq!(config.policy.memory_bytes, runs.policy.memory_bytes);
+    assert_eq!(config.policy.memory_bytes, running.policy.memory_bytes);
     // Every reload reports the pending changes again until the restart.
     assert_eq!(adjusted(&config, &text).unwrap().restart, restart);
     assert_eq!(
@@ -137,12 +137,12 @@ fn what_needs_a_restart_stays_as_it_runs() {
 }
 
 #[test]
-fn a_file_that_is_not_this_nodes_is_refused() {
-    let runs = parsed(FILE);
-    let refused = |from: &str, to: &str| adjusted(&runs, &FILE.replace(from, to)).unwrap_err();
+fn a_file_that_this_node_cannot_use_is_refused() {
+    let running = parsed(FILE);
+    let refused = |from: &str, to: &str| adjusted(&running, &FILE.replace(from, to)).unwrap_err();
     assert!(refused("\"pbx\"", "\"other\"").contains("resource other"));
     assert!(refused("\"a\"", "\"b\"").contains("no longer lists this node, a"));
-    let mut config = runs.clone();
+    let mut config = running.clone();
     for n in 0..5 {
         let next = format!("{FILE}{}", B.replace("\"b\"", &format!("\"n{n}\"")));
         config = adjusted(&config, &next).unwrap().config;
@@ -152,20 +152,20 @@ fn a_file_that_is_not_this_nodes_is_refused() {
 }
 
 #[test]
-fn an_address_that_is_part_of_the_present_one_needs_a_restart() {
+fn an_address_that_overlaps_the_current_one_needs_a_restart() {
     let with = |address: &str| {
         let listen = format!("name = \"a\"\nnbd_listen = \"{address}\"");
         let text = FILE.replace("name = \"a\"", &listen);
         format!("tls = {{ insecure = true }}\n{text}")
     };
-    let runs = parsed(&with("0.0.0.0:10809"));
-    let part = adjusted(&runs, &with("127.0.0.1:10809")).unwrap();
+    let running = parsed(&with("0.0.0.0:10809"));
+    let part = adjusted(&running, &with("127.0.0.1:10809")).unwrap();
     assert_eq!(
         (part.changed, part.restart),
         (vec![], vec!["nbd_listen".to_owned()])
     );
-    assert_eq!(part.config.nodes, runs.nodes);
-    let other = adjusted(&runs, &with("127.0.0.1:10810")).unwrap();
+    assert_eq!(part.config.nodes, running.nodes);
+    let other = adjusted(&running, &with("127.0.0.1:10810")).unwrap();
     assert_eq!(
         (other.changed, other.restart),
         (vec!["nbd_listen".to_owned()], vec![])

@@ -4,7 +4,7 @@ use super::*;
 use crate::config::{Node, WebRead};
 
 #[test]
-fn fencing_by_others_and_by_oneself_is_off_unless_the_config_says_so() {
+fn fencing_and_the_watchdog_are_off_unless_configured() {
     let small = parse(SMALL).unwrap();
     assert_eq!((&small.fence_peer, &small.watchdog), (&None, &None));
     assert_eq!(small.policy.disconnect_clients_after_ms, 0);
@@ -21,7 +21,7 @@ fn fencing_by_others_and_by_oneself_is_off_unless_the_config_says_so() {
     assert_eq!(all.policy.disconnect_clients_after_ms, 9000);
 
     let third = "[[node]]\nname = \"c\"\naddress = \"127.0.0.1:7003\"\ndata_dir = \"/d/%n\"\nrun_dir = \"/r/%n\"\n";
-    for (more, told) in [
+    for (more, expected) in [
         (
             "[fencing]\nhandler = \"h\"\n".to_owned(),
             "pbx.toml:18: handler",
@@ -49,12 +49,12 @@ fn fencing_by_others_and_by_oneself_is_off_unless_the_config_says_so() {
         ),
     ] {
         let refused = parse(&format!("{SMALL}{more}")).unwrap_err();
-        assert!(refused.contains(told), "{refused}");
+        assert!(refused.contains(expected), "{refused}");
     }
 }
 
 #[test]
-fn a_notify_command_has_times_of_its_own() {
+fn the_notify_command_has_a_delay_and_a_timeout() {
     assert_eq!(parse(SMALL).unwrap().notify, None);
     let notify = |text: &str| parse(&format!("{SMALL}[notify]\n{text}\n"));
     let plain = notify("command = \"/n\"").unwrap().notify.unwrap();
@@ -63,7 +63,7 @@ fn a_notify_command_has_times_of_its_own() {
     let times = notify("command = \"/n\"\nafter_ms = 0\ntimeout_ms = 2000").unwrap();
     let times = times.notify.unwrap();
     assert_eq!((times.after.as_secs(), times.timeout.as_secs()), (0, 2));
-    for (text, told) in [
+    for (text, expected) in [
         ("", "command = \"/usr/local/sbin/notify\""),
         ("command = \"mail root\"", "command"),
         ("command = \"/n\"\nafter_ms = -1", "use 0 to 3600000"),
@@ -71,7 +71,7 @@ fn a_notify_command_has_times_of_its_own() {
         ("command = \"/n\"\nto = \"root\"", "to"),
     ] {
         let refused = notify(text).unwrap_err();
-        assert!(refused.contains(told), "{refused}");
+        assert!(refused.contains(expected), "{refused}");
     }
 }
 
@@ -97,7 +97,7 @@ fn a_service_is_a_command_or_a_unit_and_not_both() {
     );
     let early = failover("command = \"/c\"\nearly = true").unwrap();
     assert!(early.failover.as_ref().is_some_and(|f| f.early));
-    for (text, told) in [
+    for (text, expected) in [
         ("", "unit"),
         ("command = \"c\"", "command"),
         ("unit = \"--now\"", "the name of a unit"),
@@ -115,7 +115,7 @@ fn a_service_is_a_command_or_a_unit_and_not_both() {
         ("command = \"/c\"\nearly = \"yes\"", "early = true"),
     ] {
         let refused = failover(text).unwrap_err();
-        assert!(refused.contains(told), "{refused}");
+        assert!(refused.contains(expected), "{refused}");
     }
 }
 
@@ -123,7 +123,7 @@ const HASH: &str =
     "$argon2id$v=19$m=19456,t=2,p=1$c2FsdHNhbHRzYWx0$aGFzaGhhc2hoYXNoaGFzaGhhc2hoYXNo";
 
 #[test]
-fn a_page_is_served_by_every_node_and_by_those_of_one_host_on_ports_of_their_own() {
+fn every_node_serves_the_page_and_nodes_on_one_host_get_separate_ports() {
     let small = parse(SMALL).unwrap();
     assert_eq!((&small.web, small.nodes[0].web_listen), (&None, None));
     let web = |first: &str, more: &str| {
@@ -166,7 +166,7 @@ fn a_page_is_served_by_every_node_and_by_those_of_one_host_on_ports_of_their_own
     );
     assert_eq!(open("127.0.0.1:9784").unwrap().nodes[0].web_address(), None);
 
-    for (listen, more, told) in [
+    for (listen, more, expected) in [
         ("10.0.0.1:9784", "", "the same on every host"),
         ("127.0.0.1:7001", "", "already used"),
         (
@@ -192,7 +192,7 @@ fn a_page_is_served_by_every_node_and_by_those_of_one_host_on_ports_of_their_own
         ),
     ] {
         let refused = web(&format!("listen = \"{listen}\""), more).unwrap_err();
-        assert!(refused.contains(told), "{refused}");
+        assert!(refused.contains(expected), "{refused}");
     }
     let refused = parse(&format!("{SMALL}[web]\nlisten = \"127.0.0.1:9784\"\n")).unwrap_err();
     assert!(refused.contains("replctl web --hash-password"), "{refused}");

@@ -71,7 +71,7 @@ fn a_file_full_of_foreign_characters_is_refused_without_delay() {
 }
 
 #[test]
-fn characters_that_came_with_a_copy_are_named() {
+fn pasted_lookalike_characters_are_named() {
     for (from, to, wanted) in [
         (
             "\"db\"",

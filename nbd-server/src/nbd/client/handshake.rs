@@ -122,7 +122,7 @@ impl Handshake {
 
     /// Answers the greeting with the client's flags and GO.
     fn greeting(&mut self, bytes: &[u8], output: &mut Vec<u8>) -> Result<(), ClientError> {
-        let greeting: Greeting = exactly(bytes)?;
+        let greeting: Greeting = read_exact(bytes)?;
         if greeting.magic != GREETING_MAGIC || greeting.option_magic != OPTION_MAGIC {
             return Err(ClientError::Protocol(
                 "the server does not use newstyle negotiation",
@@ -153,7 +153,7 @@ impl Handshake {
     }
 
     fn header(&mut self, bytes: &[u8]) -> Result<(), ClientError> {
-        let header: OptionReplyHeader = exactly(bytes)?;
+        let header: OptionReplyHeader = read_exact(bytes)?;
         if header.magic != OPTION_REPLY_MAGIC {
             return Err(ClientError::Protocol("an option reply has no magic number"));
         }
@@ -207,7 +207,7 @@ impl Handshake {
         let (info, rest) = U16::read_from_prefix(data)
             .map_err(|_| ClientError::Protocol("information without a type"))?;
         match InfoType::from_wire(info.get()) {
-            InfoType::Export => self.found = Some(exactly(data)?),
+            InfoType::Export => self.found = Some(read_exact(data)?),
             InfoType::Name => {
                 let name = std::str::from_utf8(rest).ok();
                 let name = name.filter(|name| name.len() <= STRING_BYTES_MAX);
@@ -215,7 +215,7 @@ impl Handshake {
                 self.details.name = Some(name.to_owned());
             }
             InfoType::BlockSize => {
-                let sizes: BlockSizeInfo = exactly(data)?;
+                let sizes: BlockSizeInfo = read_exact(data)?;
                 let (min, preferred) = (sizes.min.get(), sizes.preferred.get());
                 let max = sizes.max.get();
                 let valid = min.is_power_of_two()
@@ -263,6 +263,6 @@ impl Handshake {
 }
 
 /// Reads a structure from a slice that must have exactly its size.
-fn exactly<T: FromBytes>(bytes: &[u8]) -> Result<T, ClientError> {
+fn read_exact<T: FromBytes>(bytes: &[u8]) -> Result<T, ClientError> {
     T::read_from_bytes(bytes).map_err(|_| ClientError::Protocol("a structure of the wrong size"))
 }

@@ -65,7 +65,7 @@ fn scripted(serve: impl FnOnce(UnixStream) + Send + 'static) -> (Client, JoinHan
 }
 
 #[test]
-fn addresses_are_understood_and_shown_the_same() {
+fn uris_round_trip() {
     let cases = [
         (
             "nbd+unix:///db?socket=/run/r/nbd.sock",
@@ -97,7 +97,7 @@ fn addresses_are_understood_and_shown_the_same() {
 }
 
 #[test]
-fn addresses_that_mean_nothing_here_are_refused() {
+fn invalid_or_unsupported_uris_are_refused() {
     use UriError as U;
     type Check = fn(&U) -> bool;
     let scheme: Check = |error| matches!(error, U::Scheme);
@@ -135,7 +135,7 @@ fn addresses_that_mean_nothing_here_are_refused() {
 }
 
 #[test]
-fn a_servers_details_are_believed_when_they_make_sense() {
+fn valid_export_details_are_accepted() {
     let sizes = [0, 3, 0, 0, 2, 0, 0, 0, 0x10, 0, 0, 0x10, 0, 0];
     let replies = [
         GREETING,
@@ -171,7 +171,7 @@ fn a_servers_details_are_believed_when_they_make_sense() {
 }
 
 #[test]
-fn a_server_that_breaks_the_protocol_is_left() {
+fn a_protocol_violation_fails_the_handshake() {
     let mut negative = EXPORT_INFO;
     negative[2] = 0x80;
     let mut no_flags = EXPORT_INFO;
@@ -236,7 +236,7 @@ fn a_server_that_breaks_the_protocol_is_left() {
 }
 
 #[test]
-fn refusals_keep_the_servers_words() {
+fn refusals_include_the_servers_message() {
     let policy = handshake(&[GREETING, &reply(7, (1 << 31) | 2, b"pbx-a is Primary")].concat());
     assert!(matches!(policy, Err(ClientError::Policy { text }) if text == "pbx-a is Primary"));
     let unknown = handshake(&[GREETING, &reply(7, (1 << 31) | 6, b"\xff")].concat());
@@ -273,7 +273,7 @@ fn names_and_payloads_that_do_not_fit_are_not_sent() {
 }
 
 #[test]
-fn answers_find_their_requests_in_any_order_and_in_any_pieces() {
+fn replies_are_matched_in_any_order_and_fragmentation() {
     let mut pipeline = Pipeline::new();
     let mut output = Vec::new();
     let read = ClientRequest::Read { offset: 0, len: 3 };
@@ -306,7 +306,7 @@ fn answers_find_their_requests_in_any_order_and_in_any_pieces() {
 }
 
 #[test]
-fn a_reply_to_nothing_or_a_second_reply_ends_the_connection() {
+fn an_unknown_or_duplicate_reply_ends_the_connection() {
     let mut pipeline = Pipeline::new();
     let cookie = pipeline
         .submit(&ClientRequest::Flush, &mut Vec::new())
@@ -395,7 +395,7 @@ fn client_and_session_agree_on_every_command() {
 }
 
 #[test]
-fn simple_calls_do_what_they_say() {
+fn blocking_calls_read_write_trim_and_zero() {
     let (client, server) = connected(table_of(&[("db", 1 << 20)]));
     let mut client = client.unwrap();
     assert_eq!(
@@ -462,7 +462,7 @@ fn many_large_requests_in_flight_do_not_lock_up() {
 }
 
 #[test]
-fn a_node_that_does_not_serve_is_told_from_one_that_is_gone() {
+fn refusals_and_lost_connections_have_distinct_errors() {
     let mut table = table_of(&[("db", 4096)]);
     table.set_serving(Err("pbx-b is Primary".to_owned()));
     let (client, server) = connected(table);
@@ -493,7 +493,7 @@ fn a_node_that_does_not_serve_is_told_from_one_that_is_gone() {
 }
 
 #[test]
-fn a_server_that_accepts_nobody_is_waited_for_as_long_as_one_that_says_nothing() {
+fn the_idle_timeout_applies_to_a_full_backlog() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("nbd.sock");
     let _starting = crate::unix::tests::full(&path);
@@ -506,7 +506,7 @@ fn a_server_that_accepts_nobody_is_waited_for_as_long_as_one_that_says_nothing()
 }
 
 #[test]
-fn a_lost_connection_says_what_was_not_answered() {
+fn a_lost_connection_lists_the_unanswered_requests() {
     let (mut client, server) = scripted(|mut stream| {
         let mut requests = [0; 3 * 28];
         stream.read_exact(&mut requests).unwrap();
@@ -523,7 +523,7 @@ fn a_lost_connection_says_what_was_not_answered() {
 }
 
 #[test]
-fn goodbye_fails_if_the_server_leaves_answers_out() {
+fn disconnect_fails_if_a_request_is_unanswered() {
     let (mut client, server) = scripted(|mut stream| {
         stream.read_exact(&mut [0; 2 * 28]).unwrap();
     });
@@ -533,7 +533,7 @@ fn goodbye_fails_if_the_server_leaves_answers_out() {
 }
 
 #[test]
-fn patience_ends_and_can_be_renewed() {
+fn the_client_can_wait_again_after_a_timeout() {
     let (go, may_go) = std::sync::mpsc::channel();
     let (mut client, server) = scripted(move |mut stream| {
         stream.read_exact(&mut [0; 28]).unwrap();

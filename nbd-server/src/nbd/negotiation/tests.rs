@@ -81,7 +81,7 @@ fn an_option_without_its_magic_number_ends_the_connection() {
 
 /// Each of these options gets one error, and the next option is answered as usual.
 #[test]
-fn refused_options_are_skipped_and_the_stream_stays_in_step() {
+fn refused_options_are_skipped_and_negotiation_continues() {
     let long_name = [b'x'; 4097];
     let cases: Vec<(&str, u32, Vec<u8>, C)> = vec![
         ("unknown option", 99, vec![], C::ErrUnsup),
@@ -326,7 +326,7 @@ fn repeated_and_unknown_information_requests_are_harmless() {
 }
 
 #[test]
-fn the_name_of_the_default_export_is_told_on_request() {
+fn the_name_of_the_default_export_is_sent_on_request() {
     let table = table_of(&[("db", 4096)]);
     let transcript = negotiate_options(&table, &option(GO, &query(b"", &[1])));
     assert_eq!(transcript.replies()[1].2, b"\0\x01db");
@@ -361,7 +361,7 @@ fn where_exports_are_not_served_info_and_go_name_the_reason() {
 }
 
 #[test]
-fn serving_is_looked_at_anew_for_each_option() {
+fn the_serving_state_is_checked_for_each_option() {
     let mut table = table();
     let mut session = Session::new(Limits::default());
     let go = option(GO, &query(b"db", &[]));
@@ -411,7 +411,7 @@ fn export_name_answers_size_and_flags_with_padding_unless_agreed_otherwise() {
 }
 
 #[test]
-fn export_name_that_can_not_be_served_is_closed_without_a_word() {
+fn a_refused_export_name_closes_without_a_reply() {
     let cases: [(&[u8], CloseReason); 5] = [
         (b"nothing", CloseReason::UnknownExport),
         (b"", CloseReason::UnknownExport),
@@ -448,7 +448,7 @@ fn a_server_that_stops_refuses_all_options() {
 }
 
 #[test]
-fn where_tls_is_required_nothing_is_told_or_opened_before_it() {
+fn nothing_is_revealed_or_opened_before_required_tls() {
     let start = |options: &[u8]| {
         let mut session = Session::requiring_tls(Limits::default());
         let input = [&client_flags(FIXED_NO_ZEROES), options].concat();
@@ -465,7 +465,7 @@ fn where_tls_is_required_nothing_is_told_or_opened_before_it() {
 }
 
 #[test]
-fn bytes_in_the_clear_after_starttls_count_for_nothing() {
+fn cleartext_after_starttls_is_discarded() {
     let mut session = Session::requiring_tls(Limits::default());
     let injected = option(LIST, b"");
     let clear = [

@@ -27,7 +27,7 @@ fn chunk(flags: u8, chunk: [u8; 2], len: u8, payload: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn heads_travel_as_the_protocol_says() {
+fn heads_are_encoded_as_specified() {
     let (offset, len) = (0x1000, 512);
     let data = |last| Head::Data { offset, len, last };
     let at = [0, 0, 0, 0, 0, 0, 0x10, 0];

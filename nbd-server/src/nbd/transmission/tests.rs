@@ -30,7 +30,7 @@ fn phase() -> Transmission {
 }
 
 /// Returns a transmission phase with structured replies and `base:allocation`.
-fn rich_phase() -> Transmission {
+fn structured_phase() -> Transmission {
     let terms = Terms {
         headers: Headers::Structured,
         allocation: true,
@@ -50,22 +50,22 @@ fn bytes(command: u16, flags: u16, offset: u64, len: u32) -> [u8; REQUEST_BYTES]
 }
 
 /// Returns the event for a request without a payload.
-fn judge(command: u16, flags: u16, offset: u64, len: u32) -> E {
-    judge_in(&mut phase(), command, flags, (offset, len))
+fn decode(command: u16, flags: u16, offset: u64, len: u32) -> E {
+    decode_in(&mut phase(), command, flags, (offset, len))
 }
 
-fn judge_in(phase: &mut Transmission, command: u16, flags: u16, (offset, len): (u64, u32)) -> E {
+fn decode_in(phase: &mut Transmission, command: u16, flags: u16, (offset, len): (u64, u32)) -> E {
     let (taken, event) = phase.step(&bytes(command, flags, offset, len));
     assert_eq!(taken, REQUEST_BYTES);
     event
 }
 
 /// Returns the event for a request that is rejected after a payload of `payload_bytes`.
-fn judge_payload(request: &[u8], payload_bytes: u32) -> E {
-    judge_payload_in(&mut phase(), request, payload_bytes)
+fn decode_with_payload(request: &[u8], payload_bytes: u32) -> E {
+    decode_with_payload_in(&mut phase(), request, payload_bytes)
 }
 
-fn judge_payload_in(phase: &mut Transmission, request: &[u8], payload_bytes: u32) -> E {
+fn decode_with_payload_in(phase: &mut Transmission, request: &[u8], payload_bytes: u32) -> E {
     let (_, event) = phase.step(request);
     if payload_bytes == 0 {
         return event;
@@ -189,28 +189,28 @@ fn requests_within_the_export_become_operations() {
         ),
     ];
     for (command, flags, event) in cases {
-        assert_eq!(judge(command, flags, offset, bytes), event);
+        assert_eq!(decode(command, flags, offset, bytes), event);
     }
-    assert_eq!(judge(FLUSH, 0, 0, 0), accepted(Op::Flush));
-    assert_eq!(judge(FLUSH, FUA, 0, 0), accepted(Op::Flush));
+    assert_eq!(decode(FLUSH, 0, 0, 0), accepted(Op::Flush));
+    assert_eq!(decode(FLUSH, FUA, 0, 0), accepted(Op::Flush));
 }
 
 #[test]
 fn byte_granular_requests_are_served() {
-    assert_eq!(judge(READ, 0, 1, 1), read(1, 1));
+    assert_eq!(decode(READ, 0, 1, 1), read(1, 1));
     let op = Op::Write {
         offset: 4095,
         len: 2,
         fua: false,
     };
-    assert_eq!(judge(WRITE, 0, 4095, 2), accepted(op));
+    assert_eq!(decode(WRITE, 0, 4095, 2), accepted(op));
 }
 
 #[test]
 fn flush_ignores_its_reserved_fields() {
     let echo = echo(u64::MAX);
     let op = Op::Flush;
-    let event = judge(FLUSH, 0, u64::MAX, u32::MAX);
+    let event = decode(FLUSH, 0, u64::MAX, u32::MAX);
     assert_eq!(event, E::Request(Request { echo, op }));
 }
 
@@ -230,7 +230,7 @@ fn ranges_past_the_end_get_the_error_of_their_command() {
             (TRIM, NbdError::Inval, 0),
             (ZEROES, NbdError::NoSpc, 0),
         ] {
-            let event = judge_payload(&bytes(command, 0, offset, len), payload_bytes);
+            let event = decode_with_payload(&bytes(command, 0, offset, len), payload_bytes);
             assert_eq!(error_of(event), Some(error), "{command} at {offset}+{len}");
         }
     }
@@ -239,23 +239,23 @@ fn ranges_past_the_end_get_the_error_of_their_command() {
 #[test]
 fn payloads_over_the_maximum_are_rejected_and_skipped_or_fatal() {
     let max = 32 * MIB;
-    assert_eq!(judge(READ, 0, 0, max), read(0, max));
+    assert_eq!(decode(READ, 0, 0, max), read(0, max));
     let op = Op::Write {
         offset: 0,
         len: max,
         fua: false,
     };
-    assert_eq!(judge(WRITE, 0, 0, max), accepted(op));
+    assert_eq!(decode(WRITE, 0, 0, max), accepted(op));
     for len in [max + 1, max + 512, 64 * MIB] {
-        assert_eq!(error_of(judge(READ, 0, 0, len)), Some(NbdError::Inval));
-        let event = judge_payload(&bytes(WRITE, 0, 0, len), len);
+        assert_eq!(error_of(decode(READ, 0, 0, len)), Some(NbdError::Inval));
+        let event = decode_with_payload(&bytes(WRITE, 0, 0, len), len);
         assert_eq!(error_of(event), Some(NbdError::Inval));
     }
     for len in [64 * MIB + 1, 0xffff_fe00, u32::MAX] {
-        assert_eq!(error_of(judge(READ, 0, 0, len)), Some(NbdError::Inval));
+        assert_eq!(error_of(decode(READ, 0, 0, len)), Some(NbdError::Inval));
         for flags in [0, 0x80] {
             let reason = FatalReason::PayloadTooLong { len: len.into() };
-            assert_eq!(judge(WRITE, flags, 0, len), E::Fatal(reason));
+            assert_eq!(decode(WRITE, flags, 0, len), E::Fatal(reason));
         }
     }
 }
@@ -304,7 +304,7 @@ fn flags_that_do_not_belong_to_the_command_are_invalid() {
             let payload_bytes = if command == WRITE { 512 } else { 0 };
             for flags in [flag, flag | FUA, flag | own(command)] {
                 let request = bytes(command, flags, 0, 512);
-                let event = judge_payload_in(&mut rich_phase(), &request, payload_bytes);
+                let event = decode_with_payload_in(&mut structured_phase(), &request, payload_bytes);
                 assert_eq!(
                     error_of(event),
                     Some(NbdError::Inval),
@@ -314,7 +314,7 @@ fn flags_that_do_not_belong_to_the_command_are_invalid() {
         }
         let payload_bytes = if command == WRITE { 512 } else { 0 };
         for flags in [0, FUA, own(command), FUA | own(command)] {
-            let event = judge_in(&mut rich_phase(), command, flags, (0, 512));
+            let event = decode_in(&mut structured_phase(), command, flags, (0, 512));
             let good = matches!(event, E::Request(_) | E::Done { .. });
             assert!(good, "{command} {flags:#x} {payload_bytes} {event:?}");
         }
@@ -322,7 +322,7 @@ fn flags_that_do_not_belong_to_the_command_are_invalid() {
 }
 
 #[test]
-fn what_was_not_agreed_on_is_invalid() {
+fn features_that_were_not_negotiated_are_invalid() {
     let error = |structured, allocation, command, flags| {
         let headers = if structured {
             Headers::Structured
@@ -335,7 +335,7 @@ fn what_was_not_agreed_on_is_invalid() {
             ..Terms::default()
         };
         let mut phase = Transmission::new(SIZE, terms, 0);
-        error_of(judge_in(&mut phase, command, flags, (0, 512)))
+        error_of(decode_in(&mut phase, command, flags, (0, 512)))
     };
     let invalid = Some(NbdError::Inval);
     assert_eq!(error(false, false, READ, DF), invalid);
@@ -348,27 +348,27 @@ fn what_was_not_agreed_on_is_invalid() {
 }
 
 #[test]
-fn reads_in_one_piece_have_a_limit_of_their_own() {
-    let judge = |offset, len| judge_in(&mut rich_phase(), READ, DF, (offset, len));
+fn reads_with_df_have_a_lower_limit() {
+    let decode = |offset, len| decode_in(&mut structured_phase(), READ, DF, (offset, len));
     for len in [1, 65_536, MIB] {
         let (offset, whole) = (SIZE - u64::from(len), true);
         assert_eq!(
-            judge(offset, len),
+            decode(offset, len),
             accepted(Op::Read { offset, len, whole })
         );
     }
-    assert_eq!(error_of(judge(0, MIB + 1)), Some(NbdError::Overflow));
-    assert_eq!(error_of(judge(0, 32 * MIB)), Some(NbdError::Overflow));
-    assert_eq!(error_of(judge(0, 32 * MIB + 1)), Some(NbdError::Inval));
-    assert_eq!(error_of(judge(SIZE, 2 * MIB)), Some(NbdError::Inval));
+    assert_eq!(error_of(decode(0, MIB + 1)), Some(NbdError::Overflow));
+    assert_eq!(error_of(decode(0, 32 * MIB)), Some(NbdError::Overflow));
+    assert_eq!(error_of(decode(0, 32 * MIB + 1)), Some(NbdError::Inval));
+    assert_eq!(error_of(decode(SIZE, 2 * MIB)), Some(NbdError::Inval));
 }
 
 #[test]
 fn the_status_of_any_range_of_the_export_may_be_asked_for() {
-    let judge = |flags, offset, len| judge_in(&mut rich_phase(), STATUS, flags, (offset, len));
+    let decode = |flags, offset, len| decode_in(&mut structured_phase(), STATUS, flags, (offset, len));
     for (flags, one) in [(0, false), (REQ_ONE, true)] {
         for (offset, len) in [(0, 1), (SIZE - 1, 1), (0, SIZE as u32), (4095, 70_000_000)] {
-            let event = judge(flags, offset, len);
+            let event = decode(flags, offset, len);
             let len = len.into();
             assert_eq!(event, accepted(Op::BlockStatus { offset, len, one }));
         }
@@ -382,7 +382,7 @@ fn the_status_of_any_range_of_the_export_may_be_asked_for() {
             (u64::MAX, 1),
             (u64::MAX - 511, 512),
         ] {
-            let error = error_of(judge(flags, offset, len));
+            let error = error_of(decode(flags, offset, len));
             assert_eq!(error, Some(NbdError::Inval), "{offset}+{len}");
         }
     }
@@ -394,7 +394,7 @@ fn the_status_of_any_range_of_the_export_may_be_asked_for() {
     };
     for len in [u32::MAX, u32::MAX - 511] {
         let mut phase = Transmission::new(8 << 30, terms, 0);
-        let event = judge_in(&mut phase, STATUS, 0, (512, len));
+        let event = decode_in(&mut phase, STATUS, 0, (512, len));
         let (offset, len, one) = (512, len.into(), false);
         assert_eq!(event, accepted(Op::BlockStatus { offset, len, one }));
     }
@@ -403,11 +403,11 @@ fn the_status_of_any_range_of_the_export_may_be_asked_for() {
 #[test]
 fn cache_has_an_answer_and_no_effect() {
     for (offset, len) in [(0, 0), (0, 1), (SIZE - 7, 7), (0, SIZE as u32), (SIZE, 0)] {
-        assert_eq!(judge(CACHE, 0, offset, len), done(offset));
-        assert_eq!(judge(CACHE, FUA, offset, len), done(offset));
+        assert_eq!(decode(CACHE, 0, offset, len), done(offset));
+        assert_eq!(decode(CACHE, FUA, offset, len), done(offset));
     }
     for (offset, len) in [(SIZE, 1), (0, u32::MAX), (u64::MAX - 511, 512)] {
-        let error = error_of(judge(CACHE, 0, offset, len));
+        let error = error_of(decode(CACHE, 0, offset, len));
         assert_eq!(error, Some(NbdError::Inval), "{offset}+{len}");
     }
 }
@@ -415,19 +415,19 @@ fn cache_has_an_answer_and_no_effect() {
 #[test]
 fn commands_that_are_not_offered_are_invalid_and_have_no_payload() {
     for command in [8, 9, 100, u16::MAX] {
-        assert_eq!(error_of(judge(command, 0, 0, 512)), Some(NbdError::Inval));
+        assert_eq!(error_of(decode(command, 0, 0, 512)), Some(NbdError::Inval));
         assert_eq!(
-            error_of(judge(command, 0, u64::MAX, u32::MAX)),
+            error_of(decode(command, 0, u64::MAX, u32::MAX)),
             Some(NbdError::Inval)
         );
     }
 }
 
 #[test]
-fn requests_about_nothing_succeed_at_once() {
+fn zero_length_requests_succeed_at_once() {
     for command in [READ, WRITE, TRIM, ZEROES] {
         for offset in [0, 7, SIZE] {
-            assert_eq!(judge(command, FUA, offset, 0), done(offset));
+            assert_eq!(decode(command, FUA, offset, 0), done(offset));
         }
     }
 }
@@ -524,7 +524,7 @@ fn extended_phase(size_bytes: u64) -> Transmission {
 
 /// Returns the event for a request with an extended header. Checks that all input is consumed, and
 /// that the event is the same when the input arrives byte by byte.
-fn judge_extended(command: u16, flags: u16, (offset, len): (u64, u64), payload: &[u8]) -> E {
+fn decode_extended(command: u16, flags: u16, (offset, len): (u64, u64), payload: &[u8]) -> E {
     const HUGE: u64 = 1 << 62;
     let flags = CommandFlags::from_wire(flags);
     let head = extended_request(command, flags, Cookie(0xc00c1e), offset, len);
@@ -540,29 +540,29 @@ fn judge_extended(command: u16, flags: u16, (offset, len): (u64, u64), payload: 
 }
 
 #[test]
-fn with_extended_headers_what_carries_nothing_may_be_of_any_length() {
+fn with_extended_headers_commands_without_data_may_have_any_length() {
     let (offset, len, fua, no_hole, one) = (1 << 40, 8 << 40, false, false, false);
-    let judge = |command| judge_extended(command, 0, (offset, len), &[]);
-    assert_eq!(judge(TRIM), accepted(Op::Trim { offset, len, fua }));
+    let decode = |command| decode_extended(command, 0, (offset, len), &[]);
+    assert_eq!(decode(TRIM), accepted(Op::Trim { offset, len, fua }));
     let op = Op::WriteZeroes {
         offset,
         len,
         fua,
         no_hole,
     };
-    assert_eq!(judge(ZEROES), accepted(op));
+    assert_eq!(decode(ZEROES), accepted(op));
     assert_eq!(
-        judge(STATUS),
+        decode(STATUS),
         accepted(Op::BlockStatus { offset, len, one })
     );
-    assert_eq!(judge(CACHE), done(offset));
+    assert_eq!(decode(CACHE), done(offset));
     // A length must not become valid by being truncated to 32 bits.
     for len in [(1 << 32) + 512, (32 << 20) + 1, u64::MAX] {
-        let event = judge_extended(READ, 0, (0, len), &[]);
+        let event = decode_extended(READ, 0, (0, len), &[]);
         assert_eq!(error_of(event), Some(NbdError::Inval), "{len}");
     }
     for (command, error) in [(TRIM, NbdError::Inval), (ZEROES, NbdError::NoSpc)] {
-        let event = judge_extended(command, 0, (512, u64::MAX - 511), &[]);
+        let event = decode_extended(command, 0, (512, u64::MAX - 511), &[]);
         assert_eq!(error_of(event), Some(error));
     }
 }
@@ -586,7 +586,7 @@ fn with_extended_headers_a_flag_says_whether_there_is_a_payload() {
     // The payload of any other command is discarded.
     for command in [READ, FLUSH, TRIM, CACHE, ZEROES, STATUS, 8, 99] {
         for payload in [1, 11, 13, 4096] {
-            let event = judge_extended(
+            let event = decode_extended(
                 command,
                 PAYLOAD_LEN,
                 (0, payload),
@@ -611,19 +611,19 @@ fn with_extended_headers_a_flag_says_whether_there_is_a_payload() {
 }
 
 #[test]
-fn a_status_may_name_the_context_that_it_is_about() {
-    let judge = |len: u64, context: u32, flags| {
+fn block_status_may_list_its_context_in_a_payload() {
+    let decode = |len: u64, context: u32, flags| {
         let payload = StatusPayload {
             len: len.into(),
             context: context.into(),
         };
         let payload = payload.as_bytes();
-        judge_extended(STATUS, PAYLOAD_LEN | flags, (4096, 12), payload)
+        decode_extended(STATUS, PAYLOAD_LEN | flags, (4096, 12), payload)
     };
     let (offset, len) = (4096, 8 << 40);
     for (flags, one) in [(0, false), (REQ_ONE, true)] {
         assert_eq!(
-            judge(len, 1, flags),
+            decode(len, 1, flags),
             accepted(Op::BlockStatus { offset, len, one })
         );
     }
@@ -634,11 +634,11 @@ fn a_status_may_name_the_context_that_it_is_about() {
         (u64::MAX, 1, 0),
         (len, 1, DF),
     ] {
-        assert_eq!(error_of(judge(len, context, flags)), Some(NbdError::Inval));
+        assert_eq!(error_of(decode(len, context, flags)), Some(NbdError::Inval));
     }
     // Listing the context twice is invalid.
     let payload = [0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 1, 0, 0, 0, 1];
-    let event = judge_extended(STATUS, PAYLOAD_LEN, (0, 16), &payload);
+    let event = decode_extended(STATUS, PAYLOAD_LEN, (0, 16), &payload);
     assert_eq!(error_of(event), Some(NbdError::Inval));
 }
 
@@ -654,11 +654,11 @@ fn nothing_changes_a_read_only_export() {
         for (command, payload_bytes) in [(WRITE, 4096), (TRIM, 0), (ZEROES, 0)] {
             for offset in [0, SIZE] {
                 let request = bytes(command, FUA, offset, 4096);
-                let event = judge_payload_in(&mut phase, &request, payload_bytes);
+                let event = decode_with_payload_in(&mut phase, &request, payload_bytes);
                 assert_eq!(error_of(event), Some(NbdError::Perm), "{command}");
             }
         }
-        assert_eq!(judge_in(&mut phase, READ, 0, (7, 9)), read(7, 9));
-        assert_eq!(judge_in(&mut phase, FLUSH, 0, (0, 0)), accepted(Op::Flush));
+        assert_eq!(decode_in(&mut phase, READ, 0, (7, 9)), read(7, 9));
+        assert_eq!(decode_in(&mut phase, FLUSH, 0, (0, 0)), accepted(Op::Flush));
     }
 }

@@ -4,7 +4,7 @@ use super::*;
 use crate::nbd::protocol::{Command, GREETING_MAGIC, OPTION_MAGIC, OptionCode, ReplyCode};
 
 #[test]
-fn structures_travel_big_endian_and_without_gaps() {
+fn structures_are_big_endian_and_unpadded() {
     let greeting = Greeting {
         magic: GREETING_MAGIC.into(),
         option_magic: OPTION_MAGIC.into(),
@@ -41,7 +41,7 @@ fn simple_replies_carry_the_cookie_back_and_the_error() {
 }
 
 #[test]
-fn every_number_survives_the_way_through_its_name() {
+fn codes_round_trip() {
     for code in 0..32 {
         assert_eq!(OptionCode::from_wire(code).to_wire(), code);
         assert_eq!(ReplyCode::from_wire(code).to_wire(), code);
@@ -58,7 +58,7 @@ fn every_number_survives_the_way_through_its_name() {
 }
 
 #[test]
-fn only_the_protocols_error_numbers_leave_or_enter() {
+fn only_the_protocols_error_codes_are_sent_or_decoded() {
     const ALLOWED: [u32; 8] = [1, 5, 12, 22, 28, 75, 95, 108];
     assert_eq!(NbdError::from_wire(0), None);
     for code in 1..200 {

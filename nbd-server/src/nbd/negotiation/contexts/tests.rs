@@ -52,7 +52,7 @@ fn structured_replies_may_be_asked_for_twice_and_bring_a_flag() {
 }
 
 #[test]
-fn lists_of_contexts_know_wildcards() {
+fn context_lists_support_wildcards() {
     let cases: [(&[&[u8]], bool); 8] = [
         (&[], true),
         (&[b"base:"], true),
@@ -145,7 +145,7 @@ fn a_choice_of_contexts_holds_for_its_export_until_the_next_choice() {
 }
 
 #[test]
-fn context_options_that_make_no_sense_are_refused_and_stay_in_step() {
+fn malformed_context_options_are_refused_and_negotiation_continues() {
     let valid = contexts(b"db", &[b"base:allocation"]);
     let long = [b'x'; 4097];
     let with_count = |count: u8| {
@@ -215,7 +215,7 @@ fn context_options_that_make_no_sense_are_refused_and_stay_in_step() {
 }
 
 #[test]
-fn starttls_takes_back_what_was_agreed_on_in_the_clear() {
+fn options_sent_before_starttls_have_no_effect() {
     // Options before STARTTLS are refused, so a man in the middle cannot inject any.
     let mut session = Session::requiring_tls(Limits::default());
     let set = option(SET_META, &contexts(b"db", &[b"base:allocation"]));
