@@ -1,8 +1,9 @@
-//! The pieces that every request passes: what they cost alone, without disk and network.
+//! Microbenchmarks of the code that every request passes through, without disk or network.
 //!
-//! `cargo bench -p benches --features pieces`; what the whole costs is the matter of `cargo side-by-side`.
+//! Run them with `cargo bench -p benches --features pieces`. `cargo side-by-side` measures the
+//! whole system.
 
-mod lone_node;
+mod single_node;
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use nbd_server::nbd::protocol::CommandFlags;
@@ -30,7 +31,7 @@ fn place() -> Place {
     }
 }
 
-/// A batch of 32 writes of 4 KiB.
+/// Fills `bytes` with a batch of 4 KiB writes, as many as fit after the header block.
 fn make_batch(draft: &mut Draft, bytes: &mut [u8]) {
     draft.clear();
     let (header, payload) = bytes.split_at_mut(BLOCK_BYTES);
@@ -55,7 +56,7 @@ fn journal(c: &mut Criterion) {
     group.throughput(Throughput::Bytes((RECORDS * BLOCK_BYTES) as u64));
     make_batch(&mut draft, &mut bytes);
     group.bench_function("verify a batch of 32 x 4 KiB", |b| {
-        b.iter(|| batch::verify(black_box(&bytes)).expect("it was just made"));
+        b.iter(|| batch::verify(black_box(&bytes)).expect("it was just encoded"));
     });
     group.finish();
 }
@@ -80,7 +81,7 @@ fn overlay(c: &mut Criterion) {
     });
 }
 
-/// What a read asks first: which of its blocks are newer than the store.
+/// The first step of a read: finding the blocks that are newer than the store.
 fn lookup(c: &mut Criterion) {
     let mut map = ExtentMap::with_capacity(1 << 17);
     for n in 0..65536_u64 {
@@ -114,10 +115,10 @@ fn frames(c: &mut Criterion) {
             let header = out
                 .first_chunk()
                 .expect("a frame is longer than its header");
-            let header = FrameHeader::decode(header).expect("it was just made");
+            let header = FrameHeader::decode(header).expect("it was just encoded");
             header
                 .decode_body(&out[frame::FRAME_HEADER_BYTES..length])
-                .expect("it was just made")
+                .expect("it was just encoded")
         });
     });
 }
@@ -131,10 +132,10 @@ fn nbd(c: &mut Criterion) {
     });
 }
 
-/// Everything that the core does for a write, from the request to the reply and to the store.
+/// The core's whole work for a write: the request, the reply, and applying it to the store.
 fn core(c: &mut Criterion) {
     const WRITES: u32 = 32;
-    let mut node = lone_node::LoneNode::primary();
+    let mut node = single_node::SingleNode::primary();
     let mut group = c.benchmark_group("core");
     group.throughput(Throughput::Elements(u64::from(WRITES)));
     group.bench_function("a turn with 32 writes of 4 KiB", |b| {

@@ -1,6 +1,6 @@
-//! The results as an SVG: a panel for each job and place, a bar for each system.
+//! Draws the results as an SVG, with a panel for each job and medium, and a bar for each system.
 //!
-//! A filled bar is durable, a hatched one is not. Bars of a panel have a scale of their own.
+//! A filled bar is durable, and a hatched bar is not. Each panel has its own scale.
 
 use std::fmt::Write as _;
 
@@ -22,7 +22,7 @@ const OURS: &str = "#1765a3";
 const MIRROR: &str = "#c2611a";
 const OTHERS: &str = "#6b7280";
 
-/// The picture.
+/// Returns the SVG document.
 #[must_use]
 pub fn render(results: &Results) -> String {
     let jobs = results
@@ -117,8 +117,8 @@ fn panel(svg: &mut String, section: &Section, job: &Job, (left, top): (f64, f64)
             format!("url(#{pattern})")
         };
         let baseline = y + BAR_HEIGHT - 3.5;
-        let place = (bars_left - 8.0, baseline);
-        text(svg, place, (11, "#111827", "end", false), cell.system.title);
+        let position = (bars_left - 8.0, baseline);
+        text(svg, position, (11, "#111827", "end", false), cell.system.title);
         let length = (cell.iops() / most * room).max(1.0);
         let _ = writeln!(
             svg,
@@ -130,8 +130,8 @@ fn panel(svg: &mut String, section: &Section, job: &Job, (left, top): (f64, f64)
         {
             let _ = write!(value, "  ({ratio:.1} x)");
         }
-        let place = (bars_left + length + 6.0, baseline);
-        text(svg, place, (11, "#111827", "start", false), &value);
+        let position = (bars_left + length + 6.0, baseline);
+        text(svg, position, (11, "#111827", "start", false), &value);
         y += BAR_STEP;
     }
 }
@@ -146,7 +146,7 @@ fn colours(cell: &Cell) -> (&'static str, &'static str) {
     }
 }
 
-/// "12 345".
+/// Formats a number in groups of three digits, such as "12 345".
 fn grouped(number: f64) -> String {
     let digits = format!("{number:.0}");
     let mut text = String::new();
@@ -159,9 +159,9 @@ fn grouped(number: f64) -> String {
     text
 }
 
-type Look = (u32, &'static str, &'static str, bool);
+type TextStyle = (u32, &'static str, &'static str, bool);
 
-fn text(svg: &mut String, (x, y): (f64, f64), (size, colour, anchor, bold): Look, words: &str) {
+fn text(svg: &mut String, (x, y): (f64, f64), (size, colour, anchor, bold): TextStyle, words: &str) {
     let weight = if bold { " font-weight=\"bold\"" } else { "" };
     let words = words
         .replace('&', "&amp;")

@@ -1,8 +1,9 @@
-//! What a job costs each process of a system: CPU time from /proc, system calls from `perf stat` or else `strace -c`.
+//! Measures the cost of a job for each process of a system: CPU time from /proc, and system calls
+//! from `perf stat` or `strace -c`.
 //!
-//! A pass of its own, since counting costs something, too. It goes on until the system has done what it put off, so that this is counted.
-//! What the kernel does for a process on threads of its own (the disk's interrupts, the network's soft interrupts as far as they interrupt
-//! others) is in nobody's books.
+//! This is a separate pass, because counting slows the system down. It lasts until the system has
+//! finished its deferred work, so that work is included. Kernel work outside of the processes, such
+//! as disk and network interrupts, is not counted.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -13,16 +14,16 @@ use nix::unistd::{Pid, SysconfVar, sysconf};
 use serde::Serialize;
 
 use crate::error::BenchError;
-use crate::fio::{Fio, Measured, Span, bound_of, complete, parse};
+use crate::fio::{Fio, Measured, Span, timeout_of, run_to_completion, parse};
 use crate::jobs::Job;
-use crate::process::{is_there, wait_for};
+use crate::process::{is_installed, wait_for};
 use crate::run::Context;
 use crate::systems::Running;
 
-/// Long enough for what a system puts off.
-const AFTER: &str = "0.7";
+/// The seconds for which counting continues after the job, to include deferred work.
+const PAUSE_SECONDS: &str = "0.7";
 
-/// How system calls are counted.
+/// The tool that counts system calls.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Counter {
@@ -30,23 +31,23 @@ pub enum Counter {
     Perf,
     /// `strace -c -f`.
     Strace,
-    /// Not at all.
+    /// System calls are not counted.
     None,
 }
 
-/// What an operation of a job cost one process.
+/// The cost of one operation for one process.
 #[derive(Clone, PartialEq, Debug, Serialize)]
 pub struct Cost {
-    /// The process.
+    /// The process's name.
     pub name: String,
-    /// CPU time, of the process and of what the kernel does in its name.
+    /// The user and system CPU time.
     pub cpu_us_per_op: f64,
-    /// Calls into the kernel.
+    /// The number of system calls, if they were counted.
     pub syscalls_per_op: Option<f64>,
 }
 
 impl Counter {
-    /// The best that works here.
+    /// Returns the best tool that works on this machine.
     #[must_use]
     pub fn find(scratch: &Path) -> Self {
         let file = scratch.join("perf-probe");
@@ -59,8 +60,9 @@ impl Counter {
         if perf.is_ok_and(|status| status.success()) && read_perf(&file).is_some() {
             return Self::Perf;
         }
-        // Whether processes that are not its children may be traced is seen when it is tried.
-        if is_there("strace") && nix::unistd::geteuid().is_root() {
+        // strace attaches to processes that are not its children. Whether that is permitted shows
+        // only when it runs.
+        if is_installed("strace") && nix::unistd::geteuid().is_root() {
             return Self::Strace;
         }
         Self::None
@@ -84,7 +86,8 @@ fn perf_arguments(file: &Path, pid: u32) -> Vec<String> {
     .to_vec()
 }
 
-/// The count in perf's line. A process that did not run at all was "not counted", which is none.
+/// Reads the count from perf's output. perf reports "not counted" for a process that never ran,
+/// which means zero.
 fn read_perf(file: &Path) -> Option<u64> {
     let text = std::fs::read_to_string(file).ok()?;
     let line = text.lines().find(|line| line.contains("raw_syscalls"))?;
@@ -94,10 +97,10 @@ fn read_perf(file: &Path) -> Option<u64> {
     }
 }
 
-/// Runs a job once more and looks what it costs.
+/// Runs a job once more, and returns its cost for each process.
 ///
 /// # Errors
-/// The job failed.
+/// Fails if the job fails.
 pub fn measure(
     context: &Context,
     fio: &Fio,
@@ -122,14 +125,14 @@ pub fn measure(
         }
     }
     let before = cpu_times(&processes);
-    let measured = run_then_rest(context, fio, (running, job), span, words)?;
+    let measured = run_then_pause(context, fio, (running, job), span, words)?;
     running.settle()?;
     let after = cpu_times(&processes);
     let mut calls: Vec<Option<u64>> = files.iter().map(|file| read_perf(file)).collect();
     let mut call_operations = measured.operations;
     if context.counter == Counter::Strace {
         let tracers = trace(context, &processes, &files)?;
-        let measured = run_then_rest(context, fio, (running, job), span, Vec::new());
+        let measured = run_then_pause(context, fio, (running, job), span, Vec::new());
         for tracer in tracers {
             end(tracer);
         }
@@ -138,7 +141,7 @@ pub fn measure(
         running.settle()?;
     }
     for file in &files {
-        // Those that are not there were not written.
+        // A file is missing if no counter wrote it.
         let _ = std::fs::remove_file(file);
     }
     let per_op = |count: f64, operations: u64| count / operations.max(1) as f64;
@@ -154,24 +157,24 @@ pub fn measure(
         .collect())
 }
 
-/// Runs the job under the command that `words` begins, which also sees the time after it.
-fn run_then_rest(
+/// Runs the job and then a pause, both under the wrapper command in `words`.
+fn run_then_pause(
     context: &Context,
     fio: &Fio,
     (running, job): (&Running, &Job),
     span: Span,
     mut words: Vec<String>,
 ) -> Result<Measured, BenchError> {
-    let script = format!("\"$@\"; code=$?; sleep {AFTER}; exit $code");
+    let script = format!("\"$@\"; code=$?; sleep {PAUSE_SECONDS}; exit $code");
     words.extend(["sh", "-c", &script, "sh"].map(str::to_owned));
     words.extend(fio.arguments(job, &running.uri, span, 1));
     let mut command = Command::new(&words[0]);
     command.args(&words[1..]);
-    let text = complete(&mut command, bound_of(span), &context.interrupted)?;
+    let text = run_to_completion(&mut command, timeout_of(span), &context.interrupted)?;
     parse(&text, job)
 }
 
-/// CPU time of processes and of those of their children that have ended, in seconds.
+/// Returns the CPU time of each process, including its exited children, in seconds.
 fn cpu_times(processes: &[(String, u32)]) -> Vec<f64> {
     let ticks = sysconf(SysconfVar::CLK_TCK).ok().flatten().unwrap_or(100);
     let seconds = |pid: u32| {
@@ -184,7 +187,8 @@ fn cpu_times(processes: &[(String, u32)]) -> Vec<f64> {
     times.collect()
 }
 
-/// proc(5): utime, stime, cutime and cstime are the fields 14 to 17; the second may hold anything in its brackets.
+/// Sums utime, stime, cutime and cstime, which are fields 14 to 17 in proc(5). Field 2, the name in
+/// parentheses, may contain any character.
 fn ticks_of(stat: &str) -> Option<u64> {
     let (_, rest) = stat.rsplit_once(") ")?;
     let fields = rest.split(' ').skip(11).take(4);
@@ -230,16 +234,18 @@ fn trace(
     Ok(tracers)
 }
 
-/// Ends a tracer so that it writes its table.
+/// Interrupts strace, which then writes its summary.
 fn end(mut tracer: Child) {
     if let Ok(pid) = i32::try_from(tracer.id()) {
-        // It has not been waited for, so the id is its own. It may have ended, which is as good.
+        // The child has not been reaped, so its pid cannot have been reused. It may have exited
+        // already.
         let _ = kill(Pid::from_raw(pid), Signal::SIGINT);
     }
     let _ = tracer.wait();
 }
 
-/// The number of calls in the last line: "100.00 SECONDS USECS/CALL CALLS [ERRORS] total".
+/// Reads the number of calls from strace's last line:
+/// `100.00 SECONDS USECS/CALL CALLS [ERRORS] total`.
 fn read_strace(file: &Path) -> Option<u64> {
     let text = std::fs::read_to_string(file).ok()?;
     let line = text.lines().rev().find(|line| line.ends_with(" total"))?;
@@ -251,7 +257,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_with_brackets_does_not_confuse() {
+    fn a_process_name_may_contain_parentheses() {
         let stat = "12 (a) b (c) S 1 1 1 0 -1 4194304 1 2 3 4 10 20 30 40 20 0 1 0";
         assert_eq!(ticks_of(stat), Some(100));
         assert_eq!(ticks_of("12 (a) S 1 1"), None);
@@ -260,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn both_counters_tables_are_read() {
+    fn perf_and_strace_output_is_parsed() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("table");
         std::fs::write(

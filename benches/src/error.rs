@@ -1,64 +1,64 @@
-//! Why there is no comparison.
+//! The error type of the benchmarks.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use tools::cluster::ClusterError;
 
-/// What went wrong.
+/// An error that ends a benchmark or skips a system.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BenchError {
-    /// A file operation.
+    /// A file operation failed.
     #[error("can not {what} {}: {source}", path.display())]
     Io {
         /// The operation.
         what: &'static str,
-        /// On what.
+        /// The file.
         path: PathBuf,
-        /// Why.
+        /// The I/O error.
         source: io::Error,
     },
-    /// A program that nothing goes without.
+    /// A required program is missing. The fields are its name and its Debian package.
     #[error("{0} is needed; Debian has it in the package {1}")]
     Missing(&'static str, &'static str),
     /// A program ended with an error.
     #[error("{program}: {message}")]
     Program {
-        /// Which.
+        /// The program's name.
         program: String,
-        /// What it said.
+        /// The program's error message.
         message: String,
     },
     /// A server does not answer.
     #[error("{0} does not answer: {1}")]
     NotReady(&'static str, String),
-    /// What this machine lacks for one of the systems.
+    /// This machine lacks something that one of the systems needs.
     #[error("{0}")]
     Unusable(String),
-    /// Our own nodes.
+    /// A `repld` cluster failed.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
-    /// Our own programs.
+    /// The workspace's programs could not be built.
     #[error(transparent)]
     Build(#[from] integration::BuildError),
-    /// The signals can not be handled.
+    /// The signal handlers could not be installed.
     #[error(transparent)]
     Signals(#[from] tools::demo::DemoError),
-    /// A system call that should not fail did.
+    /// A system call failed unexpectedly.
     #[error("{what}: {source}")]
     Os {
-        /// Which.
+        /// The operation.
         what: &'static str,
-        /// Why.
+        /// The system's error.
         source: io::Error,
     },
-    /// Ctrl-C.
+    /// The user pressed Ctrl-C.
     #[error("interrupted")]
     Interrupted,
 }
 
-/// A failed file operation.
+/// Builds a [`BenchError::Io`].
 #[must_use]
 pub fn io_error(what: &'static str, path: &Path, source: io::Error) -> BenchError {
     let path = path.to_owned();

@@ -1,4 +1,4 @@
-//! fio: how a job is run, and what came of it.
+//! Runs jobs with fio and parses its results.
 
 use std::path::Path;
 use std::process::Command;
@@ -11,43 +11,45 @@ use tools::demo::finish;
 
 use crate::error::{BenchError, io_error};
 use crate::jobs::{Job, Pattern};
-use crate::process::is_there;
+use crate::process::is_installed;
 
-/// How a job went.
+/// The result of one run of a job.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Measured {
-    /// Reads or writes that were answered per second; with flushes, writes that were flushed.
+    /// Completed reads or writes per second. In a job with flushes, a write counts once it is
+    /// flushed.
     pub iops: f64,
-    /// Mean time until the answer; with flushes, until the answer to the write and then to its flush.
+    /// The mean latency. In a job with flushes, the sum of the means of the write and the flush.
     pub mean_us: f64,
-    /// 99 of 100 were answered within this; with flushes, writes or flushes, whichever take longer.
+    /// The 99th percentile of the latency. In a job with flushes, the higher of the write's and the
+    /// flush's.
     pub p99_us: Option<f64>,
-    /// How many reads or writes.
+    /// The number of reads or writes.
     pub operations: u64,
 }
 
-/// How long a job runs.
+/// The duration of a job.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Span {
-    /// What is measured.
+    /// The measured period.
     pub run: Duration,
-    /// What goes before, so that caches and queues are as they are in the long run.
+    /// The warm-up before it, which brings caches and queues to a steady state.
     pub ramp: Duration,
 }
 
-/// fio with its engine for NBD.
+/// fio with its NBD engine.
 #[derive(Debug)]
 pub struct Fio {
     volume_bytes: u64,
 }
 
 impl Fio {
-    /// fio, if it is there and knows NBD.
+    /// Checks that fio is installed and has the NBD engine.
     ///
     /// # Errors
-    /// It is not.
+    /// Returns [`BenchError::Missing`] otherwise.
     pub fn find(volume_bytes: u64) -> Result<Self, BenchError> {
-        if !is_there("fio") {
+        if !is_installed("fio") {
             return Err(BenchError::Missing("fio", "fio"));
         }
         let help = Command::new("fio")
@@ -65,11 +67,11 @@ impl Fio {
         }
     }
 
-    /// The command for a job. `seed` decides where it writes.
+    /// Returns the command line for a job. `seed` determines the random offsets.
     #[must_use]
     pub fn arguments(&self, job: &Job, uri: &Uri, span: Span, seed: u32) -> Vec<String> {
         let pattern = match job.pattern {
-            // Databases are pgbench's.
+            // Database jobs run in pgbench and never get here.
             Pattern::RandomWrite | Pattern::Database => "randwrite",
             Pattern::RandomRead => "randread",
             Pattern::SequentialWrite => "write",
@@ -100,7 +102,7 @@ impl Fio {
     /// Writes the whole volume once.
     ///
     /// # Errors
-    /// fio failed.
+    /// Fails if fio fails.
     pub fn fill(&self, uri: &Uri, interrupted: &AtomicBool) -> Result<(), BenchError> {
         let mut command = Command::new("fio");
         command
@@ -109,13 +111,13 @@ impl Fio {
             .arg(format!("--uri={uri}"))
             .arg(format!("--size={}", self.volume_bytes));
         let bound = Duration::from_secs(300);
-        complete(&mut command, bound, interrupted).map(drop)
+        run_to_completion(&mut command, bound, interrupted).map(drop)
     }
 
     /// Runs a job.
     ///
     /// # Errors
-    /// fio failed, or an operation did.
+    /// Fails if fio or one of its operations fails.
     pub fn run(
         &self,
         (job, uri): (&Job, &Uri),
@@ -126,22 +128,22 @@ impl Fio {
         let arguments = self.arguments(job, uri, span, seed);
         let mut command = Command::new(&arguments[0]);
         command.args(&arguments[1..]);
-        let text = complete(&mut command, bound_of(span), interrupted)?;
+        let text = run_to_completion(&mut command, timeout_of(span), interrupted)?;
         parse(&text, job)
     }
 }
 
-/// How long a job may take before something is wrong.
+/// Returns the timeout for a job of this duration.
 #[must_use]
-pub fn bound_of(span: Span) -> Duration {
+pub fn timeout_of(span: Span) -> Duration {
     (span.run + span.ramp) * 4 + Duration::from_secs(60)
 }
 
-/// Runs a command to its end; what it printed.
+/// Runs a command to completion and returns its stdout.
 ///
 /// # Errors
-/// It failed, or took longer than the bound.
-pub fn complete(
+/// Fails if the command fails or takes longer than `bound`.
+pub fn run_to_completion(
     command: &mut Command,
     bound: Duration,
     interrupted: &AtomicBool,
@@ -196,10 +198,10 @@ struct Completion {
     percentile: std::collections::BTreeMap<String, f64>,
 }
 
-/// Reads what fio printed as JSON, which warnings may go before.
+/// Parses fio's JSON output, which may be preceded by warnings.
 ///
 /// # Errors
-/// An operation failed, or there was none.
+/// Fails if the output is malformed, an operation failed, or none completed.
 pub fn parse(text: &str, job: &Job) -> Result<Measured, BenchError> {
     let wrong = |message: String| BenchError::Program {
         program: format!("fio ({})", job.name),
@@ -255,7 +257,7 @@ mod tests {
           "sync": {"total_ios": 499, "lat_ns": {"mean": 3000.0, "percentile": {"99.000000": 12000}}}}]}"#;
 
     #[test]
-    fn a_flushed_write_takes_as_long_as_both() {
+    fn the_latency_of_a_flushed_write_includes_the_flush() {
         let job = Job::named("randwrite-4k-qd1-flush").unwrap();
         let measured = parse(TEXT, job).unwrap();
         assert_eq!((measured.mean_us, measured.p99_us), (5.0, Some(12.0)));
@@ -266,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_that_did_nothing_or_failed_is_no_measurement() {
+    fn an_empty_or_failed_job_is_an_error() {
         let job = Job::named("randread-4k-qd32").unwrap();
         assert!(parse(TEXT, job).is_err());
         let failed = TEXT.replace(r#""error": 0"#, r#""error": 5"#);

@@ -1,41 +1,43 @@
-//! The work that every system does.
+//! The workloads that the systems run.
 
-/// What a job does to its blocks.
+/// The access pattern of a job.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Pattern {
     /// Writes blocks at random.
     RandomWrite,
     /// Reads blocks at random.
     RandomRead,
-    /// Writes one block after the other.
+    /// Writes blocks sequentially.
     SequentialWrite,
-    /// Commits transactions in a database on a file system on the volume: for pgbench, not for fio.
+    /// Commits database transactions on a file system on the volume. pgbench runs this instead of
+    /// fio.
     Database,
 }
 
-/// A piece of work.
+/// A workload.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Job {
-    /// Its name in the results.
+    /// The job's name in JSON and on the command line.
     pub name: &'static str,
-    /// Its name for people.
+    /// The job's title in tables and charts.
     pub title: &'static str,
-    /// What it does.
+    /// The access pattern.
     pub pattern: Pattern,
-    /// Bytes of a request.
+    /// The size of a request.
     pub block_bytes: u32,
-    /// Requests in flight, or clients of the database.
+    /// The number of requests in flight, or of database clients.
     pub depth: u32,
     /// Whether each write is followed by a flush.
     pub flush: bool,
-    /// For how long, where that is longer than others take: what was put off comes due. Only by those that replicate, and once.
+    /// The fixed duration of a long job, which exposes the cost of deferred work. Only [`HEALTHY`]
+    /// and [`BASELINE`] run a long job, and only once.
     pub seconds: Option<u64>,
 }
 
-/// A system that others are compared with, and its name in the results.
+/// The name of the system that all others are compared with.
 pub const BASELINE: &str = "qemu-quorum";
 
-/// Ours with nothing wrong, which those with a hindered node are compared with.
+/// The name of the healthy `repld` cluster, which the clusters with a fault are compared with.
 pub const HEALTHY: &str = "repld-3";
 
 /// All jobs, in the order of the table.
@@ -115,13 +117,13 @@ pub const JOBS: &[Job] = &[
 ];
 
 impl Job {
-    /// The job of that name.
+    /// Returns the job with this name.
     #[must_use]
     pub fn named(name: &str) -> Option<&'static Self> {
         JOBS.iter().find(|job| job.name == name)
     }
 
-    /// Whether it is looked at what an operation costs: those that are short and have fio's operations.
+    /// Whether the cost per operation is measured, which is the case for short fio jobs.
     #[must_use]
     pub fn has_costs(&self) -> bool {
         self.seconds.is_none() && self.pattern != Pattern::Database

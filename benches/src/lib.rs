@@ -1,34 +1,35 @@
-//! The comparison with other servers: `cargo side-by-side`.
+//! Compares `repld` with other NBD servers: `cargo side-by-side`.
 //!
-//! Every system serves a volume of the same size over a Unix socket; fio's nbd engine does the same jobs on each, one after the
-//! other, in several rounds. All systems are up all the time, and the order changes from job to job, so that whatever
-//! else goes on on the machine meets each of them alike. What counts are ratios within a round, and their median.
+//! Every system serves a volume of the same size over a Unix socket. fio's NBD engine runs the same
+//! jobs on each system in turn, for several rounds. All systems stay up throughout, and their order
+//! changes from job to job, so background load affects them equally. The meaningful results are the
+//! ratios within a round, and their median.
 //!
-//! Criterion benches of single pieces live in `benches/`.
+//! The Criterion microbenchmarks are in `benches/`.
 //!
-//! | module | what it knows |
+//! | module | contents |
 //! |---|---|
-//! | [`place`] | a disk, or memory; what a flush there costs |
-//! | [`chain`] | what a lone write takes at least |
-//! | [`systems`], [`process`] | the servers: how each is started, what it promises, when it is at rest |
-//! | [`hindrance`] | what may be wrong with one of our nodes |
-//! | [`jobs`], [`fio`], [`pgbench`] | the work, and how it went |
-//! | [`cost`] | CPU time and system calls of the servers' processes |
-//! | [`run`] | who does what when |
-//! | [`results`] | medians, ratios, JSON |
-//! | [`drift`] | whether a long run ends as it began |
-//! | [`table`], [`chart`] | the same for people |
+//! | [`storage`] | the directory for the stores, and the cost of a flush there |
+//! | [`lower_bound`] | the minimum latency of a write at depth 1 |
+//! | [`systems`], [`process`] | the servers and their durability promises |
+//! | [`fault`] | faults that are injected into a `repld` node |
+//! | [`jobs`], [`fio`], [`pgbench`] | the workloads and their measurements |
+//! | [`cost`] | CPU time and system calls of the servers |
+//! | [`run`] | the schedule of systems, jobs and rounds |
+//! | [`results`] | medians, ratios and JSON |
+//! | [`drift`] | drift detection for long runs |
+//! | [`table`], [`chart`] | the results as Markdown and SVG |
 
-pub mod chain;
+pub mod lower_bound;
 pub mod chart;
 pub mod cost;
 pub mod drift;
 pub mod error;
 pub mod fio;
-pub mod hindrance;
+pub mod fault;
 pub mod jobs;
 pub mod pgbench;
-pub mod place;
+pub mod storage;
 pub mod process;
 pub mod results;
 pub mod run;

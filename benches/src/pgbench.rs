@@ -1,4 +1,4 @@
-//! pgbench: PostgreSQL's own benchmark, on a file system on the volume.
+//! Runs pgbench, PostgreSQL's benchmark, on a file system on the volume.
 
 use std::path::Path;
 use std::process::Command;
@@ -8,54 +8,56 @@ use std::time::Duration;
 use nbd_server::nbd::client::Uri;
 
 use crate::error::{BenchError, io_error};
-use crate::fio::{Measured, Span, bound_of, complete};
+use crate::fio::{Measured, Span, timeout_of, run_to_completion};
 use crate::jobs::Job;
-use crate::process::is_there;
+use crate::process::is_installed;
 
 const SCRIPT: &str = include_str!("pgbench.sh");
 
-/// What the database and its file system have room in.
-const LEAST_BYTES: u64 = 256 << 20;
+/// The minimum volume size for the database and its file system.
+const VOLUME_BYTES_MIN: u64 = 256 << 20;
 
-/// A transaction takes as long as many writes, so a run is no shorter than this.
-const LEAST_RUN: Duration = Duration::from_secs(5);
+/// The minimum duration of a run. A transaction takes as long as many writes, so a shorter run has
+/// too few samples.
+const RUN_MIN: Duration = Duration::from_secs(5);
 
-/// Why it can not be done here, if it can not.
+/// Returns the reason why pgbench cannot run on this machine, if there is one.
 #[must_use]
 pub fn missing(volume_bytes: u64) -> Option<String> {
     if !nix::unistd::geteuid().is_root() {
         return Some("only root can mount".to_owned());
     }
-    if volume_bytes < LEAST_BYTES {
-        return Some(format!("it needs volumes of {} MiB", LEAST_BYTES >> 20));
+    if volume_bytes < VOLUME_BYTES_MIN {
+        return Some(format!("it needs volumes of {} MiB", VOLUME_BYTES_MIN >> 20));
     }
     let programs = [
         ("nbdfuse", "libnbd-bin"),
         ("fusermount3", "fuse3"),
         ("mkfs.ext4", "e2fsprogs"),
     ];
-    let lacks = programs.iter().find(|(program, _)| !is_there(program));
-    if let Some((program, package)) = lacks {
+    let absent = programs.iter().find(|(program, _)| !is_installed(program));
+    if let Some((program, package)) = absent {
         return Some(format!("no {program} (Debian has it in {package})"));
     }
     let versions = std::fs::read_dir("/usr/lib/postgresql");
-    let is_installed = versions
+    let has_pgbench = versions
         .into_iter()
         .flatten()
         .flatten()
         .any(|version| version.path().join("bin/pgbench").exists());
-    if !is_installed {
+    if !has_pgbench {
         return Some("no PostgreSQL (Debian has it in postgresql)".to_owned());
     }
     let devices = ["/dev/fuse", "/dev/loop-control"];
-    let lacks = devices.into_iter().find(|path| !Path::new(path).exists());
-    lacks.map(|path| format!("no {path}"))
+    let absent = devices.into_iter().find(|path| !Path::new(path).exists());
+    absent.map(|path| format!("no {path}"))
 }
 
-/// Puts a new file system with a database on the volume, and lets clients commit. `dir` is kept for the next time.
+/// Creates a file system with a database on the volume, and runs pgbench on it. `dir` caches the
+/// initial database between runs.
 ///
 /// # Errors
-/// One of the programs failed.
+/// Fails if one of the programs fails.
 pub fn run(
     dir: &Path,
     (job, uri): (&Job, &Uri),
@@ -63,7 +65,7 @@ pub fn run(
     interrupted: &AtomicBool,
 ) -> Result<Measured, BenchError> {
     std::fs::create_dir_all(dir).map_err(|source| io_error("make", dir, source))?;
-    let seconds = span.run.max(LEAST_RUN).as_secs();
+    let seconds = span.run.max(RUN_MIN).as_secs();
     let mut command = Command::new("unshare");
     command
         .args(["--mount", "--pid", "--fork", "--kill-child", "--mount-proc"])
@@ -71,19 +73,20 @@ pub fn run(
         .arg(uri.to_string())
         .arg(dir)
         .args([job.depth.to_string(), seconds.to_string()]);
-    let bound = bound_of(span) + Duration::from_secs(60 + seconds);
-    let said = complete(&mut command, bound, interrupted)?;
+    let bound = timeout_of(span) + Duration::from_secs(60 + seconds);
+    let output = run_to_completion(&mut command, bound, interrupted)?;
     let path = dir.join("transactions");
     let log = std::fs::read_to_string(&path).map_err(|source| io_error("read", &path, source))?;
-    parse(&said, &log).ok_or_else(|| BenchError::Program {
+    parse(&output, &log).ok_or_else(|| BenchError::Program {
         program: "pgbench".to_owned(),
-        message: format!("no transaction was committed: {said}"),
+        message: format!("no transaction was committed: {output}"),
     })
 }
 
-/// What it said at the end, and its log with a line for each transaction: client, number, microseconds, and more.
-fn parse(said: &str, log: &str) -> Option<Measured> {
-    let rate = said.lines().find_map(|line| line.strip_prefix("tps = "))?;
+/// Parses pgbench's summary and its transaction log. Each log line starts with the client, the
+/// transaction number, and the latency in microseconds.
+fn parse(output: &str, log: &str) -> Option<Measured> {
+    let rate = output.lines().find_map(|line| line.strip_prefix("tps = "))?;
     let iops = rate.split(' ').next()?.parse().ok()?;
     let mut times: Vec<u64> = log
         .lines()
@@ -104,14 +107,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_transaction_counts() {
-        let said = "latency average = 3.0 ms\ntps = 284.5 (without initial connection time)\n";
+    fn latencies_come_from_the_transaction_log() {
+        let output = "latency average = 3.0 ms\ntps = 284.5 (without initial connection time)\n";
         let log =
             "0 1 1000 0 1797907787 879747\n1 1 2000 0 1797907787 901345\n0 2 6000 0 1797907788 1\n";
-        let measured = parse(said, log).unwrap();
+        let measured = parse(output, log).unwrap();
         assert_eq!((measured.iops, measured.operations), (284.5, 3));
         assert_eq!((measured.mean_us, measured.p99_us), (3000.0, Some(6000.0)));
-        assert_eq!(parse(said, ""), None);
+        assert_eq!(parse(output, ""), None);
         assert_eq!(parse("pgbench: error", log), None);
     }
 }

@@ -1,6 +1,7 @@
 #!/bin/bash
-# pgbench on ext4 on an NBD export. The kernel may have no client for NBD, so nbdfuse makes a file of the export, and mount a loop device of that:
-# the same for every system. pgbench.rs starts this in namespaces of its own; processes and mounts that are left at the end go with them.
+# Runs pgbench on ext4 on an NBD export. The kernel may lack an NBD client, so every system is
+# mounted through nbdfuse and a loop device. pgbench.rs starts this script in its own namespaces,
+# which removes any leftover processes and mounts at the end.
 # usage: pgbench.sh URI DIR CLIENTS SECONDS
 set -euo pipefail
 uri=$1 dir=$2 clients=$3 seconds=$4
@@ -14,7 +15,7 @@ serve() { # DATA
 }
 pgbench() { as_postgres "$bin/pgbench" -h "$dir" "$@" postgres; }
 
-# Made once, and copied for each system and round: they begin with the same database.
+# The database is created once and then copied, so every system and round starts with the same data.
 if [ ! -d made ]; then
     chown postgres .
     as_postgres "$bin/initdb" -D new -A trust --no-sync --wal-segsize=4 --no-instructions > /dev/null
@@ -32,14 +33,14 @@ until [ -s pid ]; do
     kill -0 $nbdfuse
     sleep 0.01
 done
-# As /dev/nbd0: sectors of 4096 bytes, and each request is sent as it is, beside others. Through the page cache it would be sent in pages, one
-# after the other.
+# Behave like /dev/nbd0: 4096-byte sectors, and whole requests sent concurrently. The page cache
+# would send them one page at a time.
 loop=$(losetup --find --show --direct-io=on --sector-size 4096 export/disk)
 trap 'losetup --detach "$loop"' EXIT
-# No trim, and few inodes: the stores keep their blocks for the jobs that come next.
+# No trim and few inodes, so that the stores stay allocated for the following jobs.
 mkfs.ext4 -q -E nodiscard -N 8192 "$loop"
 mount "$loop" files
-# Once it is unmounted.
+# The kernel defers this detach until the file system is unmounted.
 losetup --detach "$loop"
 trap - EXIT
 cp -a made files/database

@@ -1,4 +1,4 @@
-//! Processes of other people's servers: started, watched, and ended by their id.
+//! Starts, watches and stops the processes of third-party servers.
 
 use std::fs::File;
 use std::io;
@@ -15,30 +15,30 @@ use nix::unistd::Pid;
 
 use crate::error::{BenchError, io_error};
 
-/// How long a server may take to answer, or to come to rest.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// The time that a server may take to start or to become idle.
+const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A server's process. It ends with the value.
+/// A server process, which is stopped on drop.
 #[derive(Debug)]
 pub struct Server {
-    /// What it is called in the results.
+    /// The process's name in the results.
     pub label: String,
     pid: u32,
     child: Option<Child>,
     log: PathBuf,
 }
 
-/// Where a server listens.
+/// The address on which a server listens.
 #[derive(Clone, Debug)]
-pub enum Door {
+pub enum Endpoint {
     /// A Unix socket.
     Unix(PathBuf),
     /// A port on loopback.
     Tcp(u16),
 }
 
-impl Door {
-    fn try_knock(&self) -> io::Result<()> {
+impl Endpoint {
+    fn try_connect(&self) -> io::Result<()> {
         match self {
             Self::Unix(path) => UnixStream::connect(path).map(drop),
             Self::Tcp(port) => {
@@ -49,24 +49,25 @@ impl Door {
 }
 
 impl Server {
-    /// Starts a program that stays in the foreground; returns when its door opens.
+    /// Starts a foreground server, and waits until it accepts connections.
     ///
     /// # Errors
-    /// It does not start, ends, or does not answer; with what it said.
+    /// Fails if the server does not start, exits or times out. If it exits, the error includes its
+    /// output.
     pub fn start(
         label: &str,
         command: &mut Command,
         log: &Path,
-        door: &Door,
+        endpoint: &Endpoint,
         interrupted: &AtomicBool,
     ) -> Result<Self, BenchError> {
         let mut child = spawn(command, log)?;
         let pid = child.id();
         let result = wait_for(interrupted, || {
             if let Ok(Some(status)) = child.try_wait() {
-                return Err(failed(command, &format!("{status}; {}", said(log))));
+                return Err(failed(command, &format!("{status}; {}", output(log))));
             }
-            Ok(door.try_knock().is_ok())
+            Ok(endpoint.try_connect().is_ok())
         });
         let server = Self {
             label: label.to_owned(),
@@ -78,22 +79,24 @@ impl Server {
         Ok(server)
     }
 
-    /// Starts a program that goes to the background and writes its id to `pid_file`; returns when its door opens.
+    /// Starts a server that daemonizes and writes its pid to `pid_file`, and waits until it accepts
+    /// connections.
     ///
     /// # Errors
-    /// It does not start or does not answer; with what it said.
+    /// Fails if the server does not start or times out. If it exits with an error, the error
+    /// includes its output.
     pub fn start_daemon(
         label: &str,
         command: &mut Command,
         (log, pid_file): (&Path, &Path),
-        door: &Door,
+        endpoint: &Endpoint,
         interrupted: &AtomicBool,
     ) -> Result<Self, BenchError> {
         let status = spawn(command, log)?
             .wait()
             .map_err(|source| io_error("wait for", log, source))?;
         if !status.success() {
-            return Err(failed(command, &format!("{status}; {}", said(log))));
+            return Err(failed(command, &format!("{status}; {}", output(log))));
         }
         let mut pid = None;
         wait_for(interrupted, || {
@@ -107,30 +110,31 @@ impl Server {
             child: None,
             log: log.to_owned(),
         };
-        wait_for(interrupted, || Ok(door.try_knock().is_ok()))?;
+        wait_for(interrupted, || Ok(endpoint.try_connect().is_ok()))?;
         Ok(server)
     }
 
-    /// Its id.
+    /// Returns the process id.
     #[must_use]
     pub fn pid(&self) -> u32 {
         self.pid
     }
 
-    /// Waits until what it started for a connection has ended, so that its books are complete.
-    pub fn wait_childless(&self, interrupted: &AtomicBool) -> Result<(), BenchError> {
+    /// Waits until the server's per-connection child processes have exited. Only then does its CPU
+    /// time include theirs.
+    pub fn wait_for_children(&self, interrupted: &AtomicBool) -> Result<(), BenchError> {
         let path = format!("/proc/{0}/task/{0}/children", self.pid);
         wait_for(interrupted, || {
-            // Kernels without this file have nothing to wait for.
+            // A kernel without this file counts as having no children.
             let children = std::fs::read_to_string(&path).unwrap_or_default();
             Ok(children.trim().is_empty())
         })
     }
 
-    /// What it said.
+    /// Returns the server's output.
     #[must_use]
-    pub fn said(&self) -> String {
-        said(&self.log)
+    pub fn output(&self) -> String {
+        output(&self.log)
     }
 }
 
@@ -143,7 +147,8 @@ impl Drop for Server {
                 let _ = child.wait();
             }
             None => {
-                // Not our child: only if the id is still that of a process that was started with a file of ours.
+                // A daemon is not our child, so its pid may have been reused. Signal it only if its
+                // command line names our directory.
                 let line = std::fs::read(format!("/proc/{}/cmdline", self.pid)).unwrap_or_default();
                 let line = String::from_utf8_lossy(&line).into_owned();
                 let ours = self.log.parent().is_some_and(|dir| {
@@ -167,7 +172,8 @@ fn spawn(command: &mut Command, log: &Path) -> Result<Child, BenchError> {
         .stdin(Stdio::null())
         .stdout(file)
         .stderr(too)
-        // Ctrl-C at the terminal is for us; we stop the servers.
+        // A separate process group keeps Ctrl-C from the servers, so that we can stop them in
+        // order.
         .process_group(0)
         .spawn()
         .map_err(|error| failed(command, &error.to_string()))
@@ -180,12 +186,12 @@ fn failed(command: &Command, message: &str) -> BenchError {
     }
 }
 
-fn said(log: &Path) -> String {
+fn output(log: &Path) -> String {
     let text = std::fs::read_to_string(log).unwrap_or_default();
     text.trim().replace('\n', "; ")
 }
 
-/// Asks again and again until the answer is yes.
+/// Polls `condition` until it returns `true`. Fails on a timeout or Ctrl-C.
 pub(crate) fn wait_for(
     interrupted: &AtomicBool,
     mut condition: impl FnMut() -> Result<bool, BenchError>,
@@ -196,8 +202,8 @@ pub(crate) fn wait_for(
         if interrupted.load(Ordering::Relaxed) {
             return Err(BenchError::Interrupted);
         }
-        if begun.elapsed() > PATIENCE {
-            let seconds = PATIENCE.as_secs();
+        if begun.elapsed() > TIMEOUT {
+            let seconds = TIMEOUT.as_secs();
             return Err(BenchError::NotReady(
                 "a server",
                 format!("not within {seconds} s"),
@@ -209,9 +215,9 @@ pub(crate) fn wait_for(
     Ok(())
 }
 
-/// Whether a program can be started.
+/// Whether a program is in `PATH`, `/usr/sbin` or `/sbin`.
 #[must_use]
-pub fn is_there(program: &str) -> bool {
+pub fn is_installed(program: &str) -> bool {
     let dirs = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&dirs)
         .chain(["/usr/sbin".into(), "/sbin".into()])
@@ -223,16 +229,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_that_ends_is_quoted() {
+    fn the_error_includes_the_output_of_a_server_that_exits() {
         let dir = tempfile::tempdir().unwrap();
         let error = Server::start(
             "shell",
             Command::new("sh").args(["-c", "echo no such luck; exit 3"]),
             &dir.path().join("log"),
-            &Door::Unix(dir.path().join("none")),
+            &Endpoint::Unix(dir.path().join("none")),
             &AtomicBool::new(false),
         );
-        let text = error.expect_err("it has ended").to_string();
+        let text = error.expect_err("the server has exited").to_string();
         assert!(
             text.contains("no such luck") && text.contains("exit status: 3"),
             "{text}"
@@ -241,7 +247,7 @@ mod tests {
 
     #[test]
     fn a_program_that_is_missing_is_noticed() {
-        assert!(is_there("sh"));
-        assert!(!is_there("a program that nobody has"));
+        assert!(is_installed("sh"));
+        assert!(!is_installed("a program that nobody has"));
     }
 }

@@ -1,57 +1,58 @@
-//! What was measured, and what is made of it: medians over rounds, and ratios within them.
+//! The measurements, their medians over rounds, and the ratios between systems.
 //!
-//! A ratio compares two systems in the same round, a second or two apart; then the median is taken over the rounds. What else the machine does
-//! meets both, so a ratio holds where a figure does not.
+//! A ratio compares two systems in the same round, a second or two apart, and the median is then
+//! taken over the rounds. Background load affects both systems, so ratios are more stable than
+//! absolute figures.
 
 use nix::sys::utsname::uname;
 use serde::Serialize;
 
-use crate::chain::LoneWrite;
+use crate::lower_bound::LowerBound;
 use crate::cost::{Cost, Counter};
 use crate::fio::Measured;
 use crate::jobs::{BASELINE, HEALTHY, Job};
-use crate::place::{FlushCost, Medium};
+use crate::storage::{FlushCost, Medium};
 use crate::run::Plan;
 use crate::systems::{Promise, System};
 
-/// One system doing one job once.
+/// The result of one system running one job once.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Round {
-    /// What fio saw.
+    /// The client's measurement.
     pub measured: Measured,
-    /// What the disk did meanwhile, whoever asked.
+    /// The disk's flushes during the job, from all processes.
     pub device_flushes: Option<u64>,
 }
 
-/// One system doing one job.
+/// All results of one system for one job.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Cell {
-    /// Which system.
+    /// The system.
     pub system: &'static System,
-    /// Which job.
+    /// The job.
     pub job: &'static Job,
-    /// Where its stores are.
+    /// The medium that the stores are on.
     pub medium: Medium,
-    /// All rounds.
+    /// The result of each round.
     pub rounds: Vec<Round>,
-    /// What it costs, by process.
+    /// The cost per operation of each process.
     pub costs: Vec<Cost>,
 }
 
-/// Everything in one place.
+/// All results for one storage directory.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Section {
-    /// What the place is.
+    /// The directory's medium.
     pub medium: Medium,
-    /// What a flush costs there.
+    /// The disk's latencies. `None` in memory.
     pub flush: Option<FlushCost>,
-    /// What a lone write takes at least.
-    pub lone_write: Option<LoneWrite>,
-    /// System by system, job by job.
+    /// The lower bound for a write at depth 1.
+    pub lower_bound: Option<LowerBound>,
+    /// One cell for each system and job, ordered by system.
     pub cells: Vec<Cell>,
 }
 
-/// The machine.
+/// The machine on which the benchmark ran.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Host {
     kernel: String,
@@ -59,14 +60,14 @@ pub struct Host {
     load: String,
 }
 
-/// Everything.
+/// All results of a run.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Results {
-    /// Where it was measured.
+    /// The machine.
     pub host: Host,
-    /// What was not, and why.
+    /// The skipped systems, jobs and directories, each with the reason.
     pub skipped: Vec<String>,
-    /// By place.
+    /// One section for each storage directory.
     pub sections: Vec<Section>,
     rounds: u32,
     seconds: f64,
@@ -75,7 +76,7 @@ pub struct Results {
 }
 
 impl Cell {
-    /// Nothing measured yet.
+    /// Creates a cell without measurements.
     #[must_use]
     pub fn new(system: &'static System, job: &'static Job, medium: Medium) -> Self {
         Self {
@@ -87,21 +88,21 @@ impl Cell {
         }
     }
 
-    /// Whether what was acknowledged, or read, is still there after all machines lost their power.
+    /// Whether the acknowledged or read data survives a power cut of all machines.
     #[must_use]
     pub fn is_durable(&self) -> bool {
         let promised = self.job.flush || self.system.promise == Promise::Write;
-        promised && self.medium == Medium::Disk && !self.system.forgets()
+        promised && self.medium == Medium::Disk && !self.system.is_partly_in_memory()
     }
 
-    /// Median operations per second.
+    /// Returns the median operations per second.
     #[must_use]
     pub fn iops(&self) -> f64 {
-        self.middle(|round| Some(round.measured.iops))
+        self.median_of(|round| Some(round.measured.iops))
             .unwrap_or(0.0)
     }
 
-    /// The slowest and the fastest round's operations per second.
+    /// Returns the operations per second of the slowest and the fastest round.
     #[must_use]
     pub fn range(&self) -> (f64, f64) {
         let all = self.rounds.iter().map(|round| round.measured.iops);
@@ -111,28 +112,28 @@ impl Cell {
         )
     }
 
-    /// Median of the mean times.
+    /// Returns the median of the rounds' mean latencies.
     #[must_use]
     pub fn mean_us(&self) -> f64 {
-        self.middle(|round| Some(round.measured.mean_us))
+        self.median_of(|round| Some(round.measured.mean_us))
             .unwrap_or(0.0)
     }
 
-    /// Median of the 99th percentiles.
+    /// Returns the median of the rounds' 99th percentiles.
     #[must_use]
     pub fn p99_us(&self) -> Option<f64> {
-        self.middle(|round| round.measured.p99_us)
+        self.median_of(|round| round.measured.p99_us)
     }
 
-    /// How often the disk flushed, for each operation.
+    /// Returns the median number of disk flushes per operation.
     #[must_use]
     pub fn flushes_per_op(&self) -> Option<f64> {
-        self.middle(|round| {
+        self.median_of(|round| {
             Some(round.device_flushes? as f64 / round.measured.operations.max(1) as f64)
         })
     }
 
-    /// The sum over the processes, if it is known of all.
+    /// Sums a cost over the processes. Returns `None` unless it is known for all of them.
     #[must_use]
     pub fn sum(&self, of: impl Fn(&Cost) -> Option<f64>) -> Option<f64> {
         let all: Option<Vec<f64>> = self.costs.iter().map(of).collect();
@@ -140,22 +141,22 @@ impl Cell {
             .map(|all| all.iter().sum())
     }
 
-    fn middle(&self, of: impl Fn(&Round) -> Option<f64>) -> Option<f64> {
+    fn median_of(&self, of: impl Fn(&Round) -> Option<f64>) -> Option<f64> {
         median(self.rounds.iter().filter_map(of).collect())
     }
 }
 
 impl Section {
-    /// How many times as fast as the baseline a cell is.
+    /// Returns the cell's throughput as a multiple of the baseline's.
     #[must_use]
     pub fn ratio(&self, cell: &Cell) -> Option<f64> {
         self.compare(cell, BASELINE, |measured| Some(measured.iops))
     }
 
-    /// How many times as long 99 of 100 operations take with a hindered node as without it.
+    /// Returns the p99 latency of a cluster with a fault as a multiple of the healthy cluster's.
     #[must_use]
     pub fn p99_ratio(&self, cell: &Cell) -> Option<f64> {
-        cell.system.hindrance()?;
+        cell.system.fault()?;
         self.compare(cell, HEALTHY, |measured| measured.p99_us)
     }
 
@@ -175,7 +176,7 @@ impl Section {
         median(pairs.filter_map(ratio).collect())
     }
 
-    /// The jobs, in their order.
+    /// Returns the measured jobs, in order of first appearance.
     #[must_use]
     pub fn jobs(&self) -> Vec<&'static Job> {
         let mut jobs: Vec<&'static Job> = Vec::new();
@@ -187,7 +188,7 @@ impl Section {
         jobs
     }
 
-    /// What all systems did of a job.
+    /// Returns the cells of all systems for one job.
     pub fn of_job(&self, job: &Job) -> impl Iterator<Item = &Cell> {
         let name = job.name;
         self.cells.iter().filter(move |cell| cell.job.name == name)
@@ -195,9 +196,9 @@ impl Section {
 }
 
 impl Host {
-    /// This machine.
+    /// Describes this machine and its current load.
     #[must_use]
-    pub fn look() -> Self {
+    pub fn describe() -> Self {
         let kernel = uname().map_or_else(
             |_| "unknown".to_owned(),
             |name| name.release().to_string_lossy().into_owned(),
@@ -222,10 +223,10 @@ struct Json<'a> {
     skipped: &'a [String],
     #[serde(skip_serializing_if = "Option::is_none")]
     disk: Option<FlushCost>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    lone_write: Option<LoneWrite>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    memory_lone_write: Option<LoneWrite>,
+    #[serde(rename = "lone_write", skip_serializing_if = "Option::is_none")]
+    lower_bound: Option<LowerBound>,
+    #[serde(rename = "memory_lone_write", skip_serializing_if = "Option::is_none")]
+    memory_lower_bound: Option<LowerBound>,
     runs: Vec<Run<'a>>,
     memory_runs: Vec<Run<'a>>,
 }
@@ -251,7 +252,7 @@ struct Run<'a> {
 }
 
 impl Results {
-    /// Nothing measured yet.
+    /// Creates results without sections.
     #[must_use]
     pub fn new(host: Host, plan: &Plan, counter: Counter) -> Self {
         Self {
@@ -265,12 +266,12 @@ impl Results {
         }
     }
 
-    /// Takes what was measured in a place.
+    /// Adds the results of one storage directory.
     pub fn add(&mut self, section: Section) {
         self.sections.push(section);
     }
 
-    /// One line about how it was measured.
+    /// Describes the machine and the run's parameters in one line.
     #[must_use]
     pub fn conditions(&self) -> String {
         let rounds = if self.rounds == 1 { "round" } else { "rounds" };
@@ -285,12 +286,13 @@ impl Results {
         )
     }
 
-    /// Everything, for programs. `runs` is the first place (the disk), `memory_runs` the second.
+    /// Returns all results as JSON. `runs` holds the first section (the disk), and `memory_runs`
+    /// the second.
     ///
     /// # Errors
-    /// A figure is not a number, which can not be.
+    /// Fails only if serialization fails, which these types never cause.
     pub fn json(&self) -> serde_json::Result<String> {
-        let lone_write = |index: usize| self.sections.get(index)?.lone_write;
+        let lower_bound = |index: usize| self.sections.get(index)?.lower_bound;
         let runs = |index: usize| {
             let section = self.sections.get(index);
             let cells = section.map_or(&[][..], |section| &section.cells);
@@ -305,8 +307,8 @@ impl Results {
             syscalls_counted_with: self.counter,
             skipped: &self.skipped,
             disk: self.sections.first().and_then(|section| section.flush),
-            lone_write: lone_write(0),
-            memory_lone_write: lone_write(1),
+            lower_bound: lower_bound(0),
+            memory_lower_bound: lower_bound(1),
             runs: runs(0),
             memory_runs: runs(1),
         })
@@ -335,7 +337,7 @@ fn run<'a>(section: Option<&Section>, cell: &'a Cell) -> Run<'a> {
     }
 }
 
-/// The middle one, or the mean of both; `None` of none.
+/// Returns the median, or `None` if there are no numbers.
 #[must_use]
 pub fn median(mut numbers: Vec<f64>) -> Option<f64> {
     numbers.sort_by(f64::total_cmp);
@@ -394,15 +396,15 @@ pub(crate) mod tests {
             },
             cost: second,
             cost_once: false,
-            places: Vec::new(),
+            dirs: Vec::new(),
             systems: Vec::new(),
             jobs: Vec::new(),
         };
-        let mut results = Results::new(Host::look(), &plan, Counter::None);
+        let mut results = Results::new(Host::describe(), &plan, Counter::None);
         results.add(Section {
             medium: Medium::Disk,
             flush: None,
-            lone_write: None,
+            lower_bound: None,
             cells: vec![
                 cell("repld-3", job, &[100.0, 400.0, 10.0]),
                 cell(BASELINE, job, &[50.0, 100.0, 5.0]),
@@ -428,7 +430,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn only_what_survives_the_power_is_durable() {
+    fn only_data_that_survives_a_power_cut_is_durable() {
         let results = results();
         let durable = |n: usize| results.sections[0].cells[n].is_durable();
         assert!(durable(0) && !durable(1) && durable(2));
@@ -451,7 +453,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_median_of_an_even_number_lies_between() {
+    fn the_median_of_an_even_count_is_the_mean_of_the_middle_two() {
         assert_eq!(median(vec![3.0, 1.0]), Some(2.0));
         assert_eq!(median(Vec::new()), None);
     }

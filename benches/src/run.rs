@@ -1,4 +1,4 @@
-//! Who does what when.
+//! Schedules the systems, jobs and rounds of a comparison.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -9,44 +9,45 @@ use std::time::{Duration, Instant};
 
 use tools::cluster::Programs;
 
-use crate::chain::{self, LoneWrite};
+use crate::lower_bound::{self, LowerBound};
 use crate::cost::{self, Counter};
 use crate::error::{BenchError, io_error};
 use crate::fio::{Fio, Span};
 use crate::jobs::{JOBS, Job, Pattern};
 use crate::pgbench;
-use crate::place::{Medium, Place};
+use crate::storage::{Medium, Storage};
 use crate::results::{Cell, Host, Results, Round, Section};
-use crate::systems::{Ground, Running, SYSTEMS, System, await_export};
+use crate::systems::{Setup, Running, SYSTEMS, System, await_export};
 
-/// How long the limit of a lone write is looked at in each round.
-const LONE_WRITES_BOUND: Duration = Duration::from_millis(300);
+/// The time for which the lower bound is measured in each round.
+const LOWER_BOUND_DURATION: Duration = Duration::from_millis(300);
 
-/// What is to be measured.
+/// The parameters of a run.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Bytes of every volume.
+    /// The size of every volume.
     pub volume_bytes: u64,
-    /// How often every job is done by every system.
+    /// The number of times that each system runs each job.
     pub rounds: u32,
-    /// How long, each time.
+    /// The duration of each job.
     pub span: Span,
-    /// How long a job's cost is looked at.
+    /// The duration of the pass that measures a job's cost.
     pub cost: Duration,
-    /// Whether that is done in the first place only.
+    /// Whether this is a quick run: costs are measured in the first directory only, and long jobs
+    /// run only if named.
     pub cost_once: bool,
-    /// Directories to work in, one after the other: a disk, and perhaps memory.
-    pub places: Vec<PathBuf>,
-    /// Only these systems, if any are named.
+    /// The directories to run in, in order: one on a disk, and optionally one in memory.
+    pub dirs: Vec<PathBuf>,
+    /// The systems to run; empty for all.
     pub systems: Vec<String>,
-    /// Only these jobs, if any are named.
+    /// The jobs to run; empty for all.
     pub jobs: Vec<String>,
 }
 
-/// What the parts of a run share.
+/// The state that all parts of a run share.
 #[derive(Debug)]
 pub struct Context {
-    /// How system calls are counted.
+    /// The tool that counts system calls.
     pub counter: Counter,
     /// Set by Ctrl-C.
     pub interrupted: Arc<AtomicBool>,
@@ -55,13 +56,13 @@ pub struct Context {
 }
 
 impl Context {
-    /// A directory for small files.
+    /// Returns a temporary directory for small files.
     #[must_use]
     pub fn scratch(&self) -> &Path {
         self.scratch.path()
     }
 
-    fn say(&self, text: &str) {
+    fn report(&self, text: &str) {
         eprintln!("{:6.1} s  {text}", self.begun.elapsed().as_secs_f64());
     }
 
@@ -91,17 +92,17 @@ fn is_database(job: &Job) -> bool {
     job.pattern == Pattern::Database
 }
 
-/// Measures everything.
+/// Runs the whole plan.
 ///
 /// # Errors
-/// fio is not there, our own nodes fail, or a job fails.
+/// Fails if fio is missing, a `repld` cluster fails, or a job fails.
 pub fn run(
     plan: &Plan,
     programs: &Programs,
     interrupted: &Arc<AtomicBool>,
 ) -> Result<Results, BenchError> {
     let fio = Fio::find(plan.volume_bytes)?;
-    // PostgreSQL has a user of its own, who has to get in.
+    // PostgreSQL runs as its own user, which needs access to the directory.
     let mut scratch = tempfile::Builder::new();
     let scratch = scratch.permissions(Permissions::from_mode(0o755)).tempdir();
     let scratch = scratch.map_err(|source| BenchError::Os {
@@ -114,15 +115,15 @@ pub fn run(
         scratch,
         begun: Instant::now(),
     };
-    let ground = Ground {
+    let setup = Setup {
         programs: programs.clone(),
         volume_bytes: plan.volume_bytes,
-        memory_dir: plan.places.get(1).cloned(),
+        memory_dir: plan.dirs.get(1).cloned(),
         interrupted: Arc::clone(interrupted),
     };
-    let mut results = Results::new(Host::look(), plan, context.counter);
+    let mut results = Results::new(Host::describe(), plan, context.counter);
     let wanted: Vec<&'static System> = SYSTEMS.iter().filter(|s| plan.has_system(s)).collect();
-    let (here, missing): (Vec<&System>, Vec<&System>) =
+    let (available, missing): (Vec<&System>, Vec<&System>) =
         wanted.into_iter().partition(|s| s.missing().is_none());
     for system in missing {
         let why = system.missing().unwrap_or_default();
@@ -135,20 +136,20 @@ pub fn run(
         skip(&context, &mut results, format!("{}: {why}", job.name));
         jobs.retain(|job| !is_database(job));
     }
-    for parent in &plan.places {
-        // Room for all stores and journals, and some more.
-        let needed = here.iter().map(|s| s.bytes(plan.volume_bytes)).sum::<u64>();
-        match Place::new(parent, needed + needed / 8)? {
-            Ok(place) => {
+    for parent in &plan.dirs {
+        // Require space for all stores and journals, plus an eighth.
+        let needed = available.iter().map(|s| s.bytes(plan.volume_bytes)).sum::<u64>();
+        match Storage::new(parent, needed + needed / 8)? {
+            Ok(storage) => {
                 let costs = results.sections.is_empty() || !plan.cost_once;
                 let task = Task {
                     plan,
                     jobs: &jobs,
                     fio: &fio,
-                    place: &place,
+                    storage: &storage,
                     costs,
                 };
-                let (section, skipped) = measure_place(&context, &task, (&here, &ground))?;
+                let (section, skipped) = measure_storage(&context, &task, (&available, &setup))?;
                 for why in skipped {
                     skip(&context, &mut results, why);
                 }
@@ -161,45 +162,45 @@ pub fn run(
 }
 
 fn skip(context: &Context, results: &mut Results, what: String) {
-    context.say(&format!("skipped: {what}"));
+    context.report(&format!("skipped: {what}"));
     results.skipped.push(what);
 }
 
-/// What is to be done in one place.
+/// The work for one storage directory.
 struct Task<'a> {
     plan: &'a Plan,
     jobs: &'a [&'static Job],
     fio: &'a Fio,
-    place: &'a Place,
-    /// Whether the costs of operations are looked at.
+    storage: &'a Storage,
+    /// Whether to measure the cost per operation.
     costs: bool,
 }
 
-fn measure_place(
+fn measure_storage(
     context: &Context,
     task: &Task<'_>,
-    (systems, ground): (&[&'static System], &Ground),
+    (systems, setup): (&[&'static System], &Setup),
 ) -> Result<(Section, Vec<String>), BenchError> {
     let Task {
         plan,
         jobs,
         fio,
-        place,
+        storage,
         ..
     } = *task;
-    let medium = place.medium;
-    context.say(&format!("{}: {}", medium.title(), place.dir().display()));
+    let medium = storage.medium;
+    context.report(&format!("{}: {}", medium.title(), storage.dir().display()));
     let flush = match medium {
-        Medium::Disk => Some(place.flush_cost(Duration::from_secs(1))?),
+        Medium::Disk => Some(storage.flush_cost(Duration::from_secs(1))?),
         Medium::Memory => None,
     };
-    let has_work = |system: &&System| jobs.iter().any(|job| system.does(job, medium));
+    let has_work = |system: &&System| jobs.iter().any(|job| system.can_run(job, medium));
     let systems: Vec<&System> = systems.iter().copied().filter(has_work).collect();
-    let (mut fleet, skipped) = start_all(context, place, &systems, ground)?;
+    let (mut fleet, skipped) = start_all(context, storage, &systems, setup)?;
     for running in &mut fleet {
         fio.fill(&running.uri, &context.interrupted)
             .and_then(|()| running.settle())
-            .map_err(|error| explained(error, running))?;
+            .map_err(|error| with_logs(error, running))?;
     }
     let mut cells: Vec<Vec<Cell>> = fleet
         .iter()
@@ -208,27 +209,27 @@ fn measure_place(
             jobs.iter().map(cell).collect()
         })
         .collect();
-    let mut lone_writes = Vec::new();
+    let mut bound_samples = Vec::new();
     for round in 0..plan.rounds {
-        let path = place.dir().join("lone");
-        let times = chain::lone_writes(&path, LONE_WRITES_BOUND);
-        lone_writes.extend(times.map_err(|source| io_error("write beside", &path, source))?);
+        let path = storage.dir().join("lone");
+        let times = lower_bound::measure_writes(&path, LOWER_BOUND_DURATION);
+        bound_samples.extend(times.map_err(|source| io_error("write beside", &path, source))?);
         for (number, job) in jobs.iter().enumerate() {
-            let mut seen = Vec::new();
+            let mut rates = Vec::new();
             for turn in 0..fleet.len() {
-                // Each job and each round begins with another one.
+                // Rotate the order, so that each job and each round starts with a different system.
                 let index = (turn + number + round as usize) % fleet.len();
                 let running = &mut fleet[index];
                 context.check()?;
-                if !running.system.does(job, medium) || job.seconds.is_some() && round > 0 {
+                if !running.system.can_run(job, medium) || job.seconds.is_some() && round > 0 {
                     continue;
                 }
                 let mut span = plan.span;
                 if let Some(seconds) = job.seconds {
                     span.run = Duration::from_secs(seconds);
                 }
-                let flushes = place.device_flushes();
-                let hindered = running.hinder(place.device().as_deref())?;
+                let flushes = storage.device_flushes();
+                let injected = running.inject_fault(storage.device().as_deref())?;
                 let work = (*job, &running.uri);
                 let measured = if is_database(job) {
                     let dir = context.scratch().join("pgbench");
@@ -236,27 +237,27 @@ fn measure_place(
                 } else {
                     fio.run(work, span, round + 1, &context.interrupted)
                 };
-                drop(hindered);
-                let measured = measured.map_err(|error| explained(error, running))?;
-                let flushed = place.device_flushes().zip(flushes);
+                drop(injected);
+                let measured = measured.map_err(|error| with_logs(error, running))?;
+                let flushed = storage.device_flushes().zip(flushes);
                 running
                     .settle()
-                    .map_err(|error| explained(error, running))?;
-                seen.push((index, measured.iops));
+                    .map_err(|error| with_logs(error, running))?;
+                rates.push((index, measured.iops));
                 cells[index][number].rounds.push(Round {
                     measured,
                     device_flushes: flushed.map(|(after, before)| after - before),
                 });
             }
-            seen.sort_by_key(|(index, _)| *index);
-            let words: Vec<String> = seen
+            rates.sort_by_key(|(index, _)| *index);
+            let words: Vec<String> = rates
                 .iter()
                 .map(|(index, iops)| format!("{} {iops:.0}", fleet[*index].system.name))
                 .collect();
             if words.is_empty() {
                 continue;
             }
-            context.say(&format!(
+            context.report(&format!(
                 "round {} of {}, {}: {}",
                 round + 1,
                 plan.rounds,
@@ -266,15 +267,15 @@ fn measure_place(
         }
     }
     if task.costs {
-        context.say("what an operation costs");
-        let healthy = |running: &Running| running.system.hindrance().is_none();
+        context.report("what an operation costs");
+        let healthy = |running: &Running| running.system.fault().is_none();
         let systems = fleet.iter_mut().zip(&mut cells);
         for (running, cells) in systems.filter(|(running, _)| healthy(running)) {
-            let looked_at = jobs.iter().zip(cells).filter(|(job, _)| job.has_costs());
-            for (job, cell) in looked_at {
+            let measured = jobs.iter().zip(cells).filter(|(job, _)| job.has_costs());
+            for (job, cell) in measured {
                 context.check()?;
                 cell.costs = cost::measure(context, fio, running, job, plan.cost)
-                    .map_err(|error| explained(error, running))?;
+                    .map_err(|error| with_logs(error, running))?;
             }
         }
     }
@@ -282,26 +283,28 @@ fn measure_place(
     let section = Section {
         medium,
         flush,
-        lone_write: LoneWrite::of(lone_writes),
+        lower_bound: LowerBound::of(bound_samples),
         cells: done.collect(),
     };
     Ok((section, skipped))
 }
 
-/// Starts all; the peers that do not start are named and left out.
+/// Starts all systems. Also returns the reason for each system that is skipped: a third-party
+/// server that fails to start, or a system that this machine cannot run.
 fn start_all(
     context: &Context,
-    place: &Place,
+    storage: &Storage,
     systems: &[&'static System],
-    ground: &Ground,
+    setup: &Setup,
 ) -> Result<(Vec<Running>, Vec<String>), BenchError> {
     let (mut fleet, mut skipped) = (Vec::new(), Vec::new());
     for system in systems {
         context.check()?;
-        let started = system.start(place.dir(), ground).and_then(|running| {
+        let started = system.start(storage.dir(), setup).and_then(|running| {
             await_export(&running)?;
-            // What is to be hindered is tried now: a run that has begun is not given up for it.
-            running.hinder(place.device().as_deref())?;
+            // Try the fault now, so that an unsupported fault skips the system instead of aborting
+            // the run.
+            running.inject_fault(storage.device().as_deref())?;
             Ok(running)
         });
         match started {
@@ -311,7 +314,7 @@ fn start_all(
                 return Err(error);
             }
             Err(error) => {
-                let medium = place.medium.title();
+                let medium = storage.medium.title();
                 skipped.push(format!("{} ({medium}): {error}", system.name));
             }
         }
@@ -319,7 +322,7 @@ fn start_all(
     Ok((fleet, skipped))
 }
 
-fn explained(error: BenchError, running: &Running) -> BenchError {
+fn with_logs(error: BenchError, running: &Running) -> BenchError {
     match error {
         BenchError::Program { program, message } => BenchError::Program {
             program: format!("{program} on {}", running.system.name),

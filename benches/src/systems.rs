@@ -1,6 +1,7 @@
-//! The systems that are compared: ours with three nodes and with one, and what else serves a file over NBD.
+//! The systems under comparison: `repld` with three nodes or one, and other NBD servers.
 //!
-//! What each promises when it answers a write is said here once ([`Promise`]); what the disk was seen to do for it is measured.
+//! Each system's durability is declared here as a [`Promise`]. The flushes that the disk actually
+//! performs are measured separately.
 
 use std::fmt::Write as _;
 use std::fs::File;
@@ -15,27 +16,27 @@ use nbd_server::tls::secret::Secret;
 use tools::cluster::{Cluster, Port, Programs, Spec};
 
 use crate::error::{BenchError, io_error};
-use crate::hindrance::{Hindered, Hindrance};
+use crate::fault::{InjectedFault, Fault};
 use crate::jobs::{BASELINE, HEALTHY, Job, Pattern};
-use crate::place::{Medium, Place, make_zeroed};
-use crate::process::{Door, Server, is_there, wait_for};
+use crate::storage::{Medium, Storage, make_zeroed};
+use crate::process::{Endpoint, Server, is_installed, wait_for};
 
-/// How long a cluster may take to become ready, or to come to rest.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The time that a cluster may take to become ready or idle.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Bytes of each node's journal.
+/// The size of each node's journal.
 pub const JOURNAL_BYTES: u64 = 256 << 20;
 
-/// When what was answered is on stable media, on all copies that the system waits for.
+/// The moment at which data is on stable media, on all copies that the system waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Promise {
-    /// When a write is answered.
+    /// When the write is acknowledged.
     Write,
-    /// When a flush is answered.
+    /// When a later flush is acknowledged.
     Flush,
 }
 
-/// Which system.
+/// The server program and its setup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Kind {
     Ours(Ours),
@@ -45,21 +46,21 @@ enum Kind {
     QemuQuorum { encrypted: bool },
 }
 
-/// How our nodes are.
+/// The setup of a `repld` cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Ours {
     nodes: usize,
     encrypted: bool,
-    /// What the last node suffers from while there is work.
-    hindrance: Option<Hindrance>,
-    /// What is in memory where all else is on the disk.
+    /// The fault that is injected into the last node during each job.
+    fault: Option<Fault>,
+    /// The part that is kept in memory while the rest is on the disk.
     in_memory: Option<Part>,
 }
 
-/// A part of what a node keeps.
+/// A part of a node's data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Part {
-    /// Its journal, and the little that belongs to it: metadata and checksums.
+    /// The journal, with the metadata and the checksums.
     Journal,
     Store,
 }
@@ -67,23 +68,23 @@ enum Part {
 const THREE: Ours = Ours {
     nodes: 3,
     encrypted: false,
-    hindrance: None,
+    fault: None,
     in_memory: None,
 };
 
-/// A system that takes part.
+/// A system under comparison.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct System {
     kind: Kind,
-    /// Its name in the results.
+    /// The system's name in JSON and on the command line.
     pub name: &'static str,
-    /// Its name for people.
+    /// The system's title in tables and charts.
     pub title: &'static str,
-    /// On how many stores the data is.
+    /// The number of copies of the data.
     pub copies: u32,
-    /// What an answer means.
+    /// The system's durability promise.
     pub promise: Promise,
-    /// The program that it needs, and Debian's package with it.
+    /// The required program and its Debian package.
     needs: Option<(&'static str, &'static str)>,
 }
 
@@ -110,7 +111,7 @@ pub const SYSTEMS: &[System] = &[
     },
     System {
         kind: Kind::Ours(Ours {
-            hindrance: Some(Hindrance::Hangs),
+            fault: Some(Fault::Hangs),
             ..THREE
         }),
         name: "repld-3-hung",
@@ -121,7 +122,7 @@ pub const SYSTEMS: &[System] = &[
     },
     System {
         kind: Kind::Ours(Ours {
-            hindrance: Some(Hindrance::Slow),
+            fault: Some(Fault::Slow),
             ..THREE
         }),
         name: "repld-3-slow",
@@ -132,7 +133,7 @@ pub const SYSTEMS: &[System] = &[
     },
     System {
         kind: Kind::Ours(Ours {
-            hindrance: Some(Hindrance::Throttled),
+            fault: Some(Fault::Throttled),
             ..THREE
         }),
         name: "repld-3-throttled",
@@ -213,34 +214,34 @@ pub const SYSTEMS: &[System] = &[
     },
 ];
 
-/// What systems are started with.
+/// The settings with which all systems are started.
 #[derive(Clone, Debug)]
-pub struct Ground {
-    /// Our programs.
+pub struct Setup {
+    /// The paths of the workspace's programs.
     pub programs: Programs,
-    /// Bytes of the volume.
+    /// The size of the volume.
     pub volume_bytes: u64,
-    /// Where files are in memory, for the systems that keep a part there.
+    /// A directory in memory, for the systems that keep a part of their data there.
     pub memory_dir: Option<PathBuf>,
     /// Set by Ctrl-C.
     pub interrupted: Arc<AtomicBool>,
 }
 
-/// A system that is up.
+/// A started system.
 #[derive(Debug)]
 pub struct Running {
-    /// Which.
+    /// The system's description.
     pub system: &'static System,
-    /// Where fio finds it.
+    /// The URI of the system's export.
     pub uri: Uri,
-    body: Body,
+    processes: Processes,
     interrupted: Arc<AtomicBool>,
-    /// What it has in memory goes with it.
-    _memory: Option<Place>,
+    /// The directory in memory, which is deleted with this value.
+    _memory: Option<Storage>,
 }
 
 #[derive(Debug)]
-enum Body {
+enum Processes {
     Nodes(Box<Cluster>),
     Servers {
         servers: Vec<Server>,
@@ -249,14 +250,14 @@ enum Body {
 }
 
 impl System {
-    /// Why it can not take part here, if it can not.
+    /// Returns the reason why the system cannot run on this machine, if there is one.
     #[must_use]
     pub fn missing(&self) -> Option<String> {
-        let (program, package) = self.needs.filter(|(program, _)| !is_there(program))?;
+        let (program, package) = self.needs.filter(|(program, _)| !is_installed(program))?;
         Some(format!("no {program} (Debian has it in {package})"))
     }
 
-    /// Whether its failure to start is ours.
+    /// Whether the system is a `repld` cluster.
     #[must_use]
     pub fn is_ours(&self) -> bool {
         self.ours().is_some()
@@ -269,24 +270,28 @@ impl System {
         }
     }
 
-    /// What one of its nodes suffers from while there is work.
+    /// Returns the fault that is injected into one node during each job.
     #[must_use]
-    pub fn hindrance(&self) -> Option<Hindrance> {
-        self.ours()?.hindrance
+    pub fn fault(&self) -> Option<Fault> {
+        self.ours()?.fault
     }
 
-    /// Whether a part of what was answered is gone with the power, wherever the rest is.
+    /// Whether the system keeps a part of its data in memory, so that a power cut loses
+    /// acknowledged writes.
     #[must_use]
-    pub fn forgets(&self) -> bool {
+    pub fn is_partly_in_memory(&self) -> bool {
         self.ours().is_some_and(|ours| ours.in_memory.is_some())
     }
 
-    /// Whether it does a job there. Long ones are for what replicates, as it is by default, and the database for a plain file besides.
+    /// Whether the system runs `job` on `medium`.
+    ///
+    /// Only [`HEALTHY`] and [`BASELINE`] run long jobs. They and plain qemu-nbd run the database.
+    /// These jobs, and systems that vary the disk setup, run on a disk only.
     #[must_use]
-    pub fn does(&self, job: &Job, medium: Medium) -> bool {
+    pub fn can_run(&self, job: &Job, medium: Medium) -> bool {
         let replicates = self.name == HEALTHY || self.name == BASELINE;
         let is_long = job.seconds.is_some();
-        let about_disks = self.forgets() || self.hindrance() == Some(Hindrance::Throttled);
+        let about_disks = self.is_partly_in_memory() || self.fault() == Some(Fault::Throttled);
         if job.pattern == Pattern::Database {
             medium == Medium::Disk && (replicates || self.kind == Kind::QemuNbd)
         } else if is_long || about_disks {
@@ -296,43 +301,43 @@ impl System {
         }
     }
 
-    /// Bytes that its stores and journals take.
+    /// Returns the space that the system's stores and journals need.
     #[must_use]
     pub fn bytes(&self, volume_bytes: u64) -> u64 {
         let journal = if self.is_ours() { JOURNAL_BYTES } else { 0 };
         u64::from(self.copies) * (volume_bytes + journal)
     }
 
-    /// Starts it in a new directory below `parent`.
+    /// Starts the system in a new directory below `parent`.
     ///
     /// # Errors
-    /// It does not come up.
-    pub fn start(&'static self, parent: &Path, ground: &Ground) -> Result<Running, BenchError> {
+    /// Fails if the system does not start.
+    pub fn start(&'static self, parent: &Path, setup: &Setup) -> Result<Running, BenchError> {
         let dir = parent.join(self.name);
         std::fs::create_dir(&dir).map_err(|source| io_error("make", &dir, source))?;
-        let memory = match &ground.memory_dir {
-            _ if !self.forgets() => None,
+        let memory = match &setup.memory_dir {
+            _ if !self.is_partly_in_memory() => None,
             None => return Err(BenchError::Unusable("nothing may be in memory".to_owned())),
             Some(parent) => {
-                let place = Place::new(parent, self.bytes(ground.volume_bytes))?;
-                Some(place.map_err(BenchError::Unusable)?)
+                let storage = Storage::new(parent, self.bytes(setup.volume_bytes))?;
+                Some(storage.map_err(BenchError::Unusable)?)
             }
         };
-        let (uri, body) = match self.kind {
+        let (uri, processes) = match self.kind {
             Kind::Ours(ours) => {
-                let memory = memory.as_ref().map_or(dir.as_path(), Place::dir);
-                start_nodes((&dir, memory), ours, ground)?
+                let memory = memory.as_ref().map_or(dir.as_path(), Storage::dir);
+                start_nodes((&dir, memory), ours, setup)?
             }
-            Kind::NbdkitFile => start_nbdkit(&dir, ground)?,
-            Kind::QemuNbd => start_qemu_nbd(&dir, ground)?,
-            Kind::NbdServer => start_nbd_server(&dir, ground)?,
-            Kind::QemuQuorum { encrypted } => start_quorum(&dir, encrypted, ground)?,
+            Kind::NbdkitFile => start_nbdkit(&dir, setup)?,
+            Kind::QemuNbd => start_qemu_nbd(&dir, setup)?,
+            Kind::NbdServer => start_nbd_server(&dir, setup)?,
+            Kind::QemuQuorum { encrypted } => start_quorum(&dir, encrypted, setup)?,
         };
-        let interrupted = Arc::clone(&ground.interrupted);
+        let interrupted = Arc::clone(&setup.interrupted);
         Ok(Running {
             system: self,
             uri,
-            body,
+            processes,
             interrupted,
             _memory: memory,
         })
@@ -340,52 +345,53 @@ impl System {
 }
 
 impl Running {
-    /// Its processes: what they are called, and their ids.
+    /// Returns the name and pid of each of the system's processes.
     #[must_use]
     pub fn processes(&self) -> Vec<(String, u32)> {
-        match &self.body {
-            Body::Nodes(cluster) => (0..cluster.len())
+        match &self.processes {
+            Processes::Nodes(cluster) => (0..cluster.len())
                 .filter_map(|node| Some((cluster.name(node).to_owned(), cluster.pid(node)?)))
                 .collect(),
-            Body::Servers { servers, .. } => servers
+            Processes::Servers { servers, .. } => servers
                 .iter()
                 .map(|server| (server.label.clone(), server.pid()))
                 .collect(),
         }
     }
 
-    /// Hinders the last node, if this system is about that, until the value is dropped. `device` is the disk, as "254:0".
+    /// Injects the system's fault, if it has one, into the last node until the result is dropped.
+    /// `device` is the disk, such as "254:0".
     ///
     /// # Errors
-    /// It can not be done here.
-    pub fn hinder(&self, device: Option<&str>) -> Result<Option<Hindered>, BenchError> {
+    /// Fails if this machine cannot inject the fault.
+    pub fn inject_fault(&self, device: Option<&str>) -> Result<Option<InjectedFault>, BenchError> {
         let last = self.processes().pop();
-        let hindrance = self.system.hindrance().zip(last);
-        hindrance
-            .map(|(hindrance, (_, pid))| Hindered::new(hindrance, pid, device))
+        let fault = self.system.fault().zip(last);
+        fault
+            .map(|(fault, (_, pid))| InjectedFault::new(fault, pid, device))
             .transpose()
     }
 
-    /// Waits until it has done all that it put off: journals applied to stores, the page cache written. What comes next is not disturbed
-    /// by it then.
+    /// Waits until the system has finished its deferred work, so that it does not disturb the next
+    /// job. `repld` applies its journals, and the other servers' page cache is flushed.
     ///
     /// # Errors
-    /// It does not come to rest.
+    /// Fails on a timeout or a failed flush.
     pub fn settle(&mut self) -> Result<(), BenchError> {
-        match &mut self.body {
-            Body::Nodes(cluster) => {
+        match &mut self.processes {
+            Processes::Nodes(cluster) => {
                 let committed = cluster.status(0)?.seq.committed;
                 for node in 0..cluster.len() {
                     let what = format!("{} has applied everything", cluster.name(node));
-                    cluster.wait_status(node, &what, PATIENCE, |status| {
+                    cluster.wait_status(node, &what, TIMEOUT, |status| {
                         status.seq.applied >= committed
                     })?;
                 }
                 Ok(())
             }
-            Body::Servers { servers, stores } => {
+            Processes::Servers { servers, stores } => {
                 for server in servers {
-                    server.wait_childless(&self.interrupted)?;
+                    server.wait_for_children(&self.interrupted)?;
                 }
                 for path in stores {
                     let flush = || File::options().write(true).open(&*path)?.sync_data();
@@ -396,15 +402,15 @@ impl Running {
         }
     }
 
-    /// What its processes said, for a failure report.
+    /// Returns the output of the system's processes, for a failure report.
     #[must_use]
     pub fn logs(&self) -> String {
-        match &self.body {
-            Body::Nodes(cluster) => cluster.logs(),
-            Body::Servers { servers, .. } => {
+        match &self.processes {
+            Processes::Nodes(cluster) => cluster.logs(),
+            Processes::Servers { servers, .. } => {
                 let mut text = String::new();
                 for server in servers {
-                    let _ = writeln!(text, "--- {}\n{}", server.label, server.said());
+                    let _ = writeln!(text, "--- {}\n{}", server.label, server.output());
                 }
                 text
             }
@@ -415,10 +421,10 @@ impl Running {
 fn start_nodes(
     (dir, memory): (&Path, &Path),
     ours: Ours,
-    ground: &Ground,
-) -> Result<(Uri, Body), BenchError> {
+    setup: &Setup,
+) -> Result<(Uri, Processes), BenchError> {
     let names = ["pbx-a", "pbx-b", "pbx-c"];
-    // Everything but the stores is where the cluster is.
+    // Everything except the stores goes into the cluster's directory.
     let (dir, stores) = match ours.in_memory {
         Some(Part::Journal) => (memory, dir),
         Some(Part::Store) | None => (dir, memory),
@@ -432,13 +438,13 @@ fn start_nodes(
         journal_bytes: JOURNAL_BYTES,
         more: format!(
             "\n[[volume]]\nname = \"data\"\nsize = {}\nstore = \"{}/%n.img\"\n",
-            ground.volume_bytes,
+            setup.volume_bytes,
             stores.display()
         ),
         ..Spec::default()
     };
-    let interrupted = Arc::clone(&ground.interrupted);
-    let mut cluster = Cluster::new(dir, ground.programs.clone(), spec, interrupted)?;
+    let interrupted = Arc::clone(&setup.interrupted);
+    let mut cluster = Cluster::new(dir, setup.programs.clone(), spec, interrupted)?;
     if ours.encrypted {
         let secret = Secret::generate().map_err(|error| BenchError::Os {
             what: "no random bytes",
@@ -448,20 +454,20 @@ fn start_nodes(
         std::fs::write(&path, secret.text()).map_err(|source| io_error("write", &path, source))?;
     }
     cluster.create_and_start()?;
-    cluster.promote(0, PATIENCE)?;
+    cluster.promote(0, TIMEOUT)?;
     let uri = Uri::unix("data", cluster.nbd_socket(0));
-    Ok((uri, Body::Nodes(Box::new(cluster))))
+    Ok((uri, Processes::Nodes(Box::new(cluster))))
 }
 
-/// A file for a server.
-fn store(dir: &Path, name: &str, ground: &Ground) -> Result<PathBuf, BenchError> {
+/// Creates a fully allocated store for a third-party server.
+fn store(dir: &Path, name: &str, setup: &Setup) -> Result<PathBuf, BenchError> {
     let path = dir.join(name);
-    make_zeroed(&path, ground.volume_bytes)?;
+    make_zeroed(&path, setup.volume_bytes)?;
     Ok(path)
 }
 
-fn start_nbdkit(dir: &Path, ground: &Ground) -> Result<(Uri, Body), BenchError> {
-    let store = store(dir, "store", ground)?;
+fn start_nbdkit(dir: &Path, setup: &Setup) -> Result<(Uri, Processes), BenchError> {
+    let store = store(dir, "store", setup)?;
     let socket = dir.join("nbd.sock");
     let mut command = Command::new("nbdkit");
     command
@@ -469,21 +475,21 @@ fn start_nbdkit(dir: &Path, ground: &Ground) -> Result<(Uri, Body), BenchError> 
         .arg(&socket)
         .arg("file")
         .arg(&store);
-    let door = Door::Unix(socket.clone());
+    let endpoint = Endpoint::Unix(socket.clone());
     let log = dir.join("log");
-    let server = Server::start("nbdkit", &mut command, &log, &door, &ground.interrupted)?;
+    let server = Server::start("nbdkit", &mut command, &log, &endpoint, &setup.interrupted)?;
     Ok(served("", socket, vec![server], vec![store]))
 }
 
-/// The options of every qemu-nbd: it stays, and takes several connections.
+/// Returns a qemu-nbd command that accepts several connections and outlives them.
 fn qemu_nbd() -> Command {
     let mut command = Command::new("qemu-nbd");
     command.args(["--persistent", "--shared=16"]);
     command
 }
 
-fn start_qemu_nbd(dir: &Path, ground: &Ground) -> Result<(Uri, Body), BenchError> {
-    let store = store(dir, "store", ground)?;
+fn start_qemu_nbd(dir: &Path, setup: &Setup) -> Result<(Uri, Processes), BenchError> {
+    let store = store(dir, "store", setup)?;
     let socket = dir.join("nbd.sock");
     let mut command = qemu_nbd();
     command
@@ -491,16 +497,16 @@ fn start_qemu_nbd(dir: &Path, ground: &Ground) -> Result<(Uri, Body), BenchError
         .arg(&socket)
         .args(["--format=raw", "--cache=none", "--aio=io_uring"])
         .arg(&store);
-    let door = Door::Unix(socket.clone());
+    let endpoint = Endpoint::Unix(socket.clone());
     let log = dir.join("log");
-    let server = Server::start("qemu-nbd", &mut command, &log, &door, &ground.interrupted)?;
+    let server = Server::start("qemu-nbd", &mut command, &log, &endpoint, &setup.interrupted)?;
     Ok(served("", socket, vec![server], vec![store]))
 }
 
-fn start_nbd_server(dir: &Path, ground: &Ground) -> Result<(Uri, Body), BenchError> {
-    let store = store(dir, "store", ground)?;
+fn start_nbd_server(dir: &Path, setup: &Setup) -> Result<(Uri, Processes), BenchError> {
+    let store = store(dir, "store", setup)?;
     let socket = dir.join("nbd.sock");
-    // It listens on a port, too, whether one wants it or not.
+    // nbd-server always listens on a TCP port too.
     let port = Port::reserve()?;
     let config = dir.join("config");
     let text = format!(
@@ -518,22 +524,23 @@ fn start_nbd_server(dir: &Path, ground: &Ground) -> Result<(Uri, Body), BenchErr
         .arg("-p")
         .arg(&pid_file)
         .env("PATH", path_with_sbin());
-    let door = Door::Unix(socket.clone());
+    let endpoint = Endpoint::Unix(socket.clone());
     let files = (log.as_path(), pid_file.as_path());
     let server = Server::start_daemon(
         "nbd-server",
         &mut command,
         files,
-        &door,
-        &ground.interrupted,
+        &endpoint,
+        &setup.interrupted,
     )?;
     Ok(served("data", socket, vec![server], vec![store]))
 }
 
-/// One qemu-nbd writes to a file of its own and to two others' over TCP; two of three have to agree.
-fn start_quorum(dir: &Path, encrypted: bool, ground: &Ground) -> Result<(Uri, Body), BenchError> {
+/// Starts a qemu-nbd that mirrors a local file to two other qemu-nbd servers over TCP, with a
+/// quorum of two.
+fn start_quorum(dir: &Path, encrypted: bool, setup: &Setup) -> Result<(Uri, Processes), BenchError> {
     let socket = dir.join("nbd.sock");
-    // What both ends need to encrypt: a key that they share.
+    // Both ends encrypt with a pre-shared key.
     let object = |endpoint: &str| {
         let object = format!(
             "tls-creds-psk,id=tls,endpoint={endpoint},dir={}",
@@ -550,7 +557,7 @@ fn start_quorum(dir: &Path, encrypted: bool, ground: &Ground) -> Result<(Uri, Bo
         let key = format!("qemu:{}\n", "5e".repeat(32));
         std::fs::write(&path, key).map_err(|source| io_error("write", &path, source))?;
     }
-    let own = store(dir, "store-0", ground)?;
+    let own = store(dir, "store-0", setup)?;
     let (mut servers, mut stores) = (Vec::new(), vec![own.clone()]);
     let mut children = format!(
         "driver=quorum,vote-threshold=2,children.0.driver=raw,children.0.file.driver=file,children.0.file.filename={},\
@@ -558,7 +565,7 @@ fn start_quorum(dir: &Path, encrypted: bool, ground: &Ground) -> Result<(Uri, Bo
         own.display()
     );
     for mirror in 1..=2 {
-        let store = store(dir, &format!("store-{mirror}"), ground)?;
+        let store = store(dir, &format!("store-{mirror}"), setup)?;
         let port = Port::reserve()?;
         let mut command = qemu_nbd();
         command
@@ -571,8 +578,8 @@ fn start_quorum(dir: &Path, encrypted: bool, ground: &Ground) -> Result<(Uri, Bo
             &format!("mirror-{mirror}"),
             &mut command,
             &dir.join(format!("log-{mirror}")),
-            &Door::Tcp(port.number()),
-            &ground.interrupted,
+            &Endpoint::Tcp(port.number()),
+            &setup.interrupted,
         )?);
         stores.push(store);
         let _ = write!(
@@ -591,13 +598,13 @@ fn start_quorum(dir: &Path, encrypted: bool, ground: &Ground) -> Result<(Uri, Bo
         .arg(&socket)
         .args(object("client"))
         .args(["--image-opts", &children]);
-    let door = Door::Unix(socket.clone());
+    let endpoint = Endpoint::Unix(socket.clone());
     let front = Server::start(
         "quorum",
         &mut command,
         &dir.join("log-0"),
-        &door,
-        &ground.interrupted,
+        &endpoint,
+        &setup.interrupted,
     )?;
     servers.insert(0, front);
     Ok(served("", socket, servers, stores))
@@ -608,8 +615,8 @@ fn served(
     socket: PathBuf,
     servers: Vec<Server>,
     stores: Vec<PathBuf>,
-) -> (Uri, Body) {
-    (Uri::unix(export, socket), Body::Servers { servers, stores })
+) -> (Uri, Processes) {
+    (Uri::unix(export, socket), Processes::Servers { servers, stores })
 }
 
 fn path_with_sbin() -> String {
@@ -617,10 +624,10 @@ fn path_with_sbin() -> String {
     format!("{path}:/usr/sbin:/sbin")
 }
 
-/// Waits until fio could begin: the export answers a whole negotiation.
+/// Waits until the system's export completes an NBD negotiation.
 ///
 /// # Errors
-/// It does not.
+/// Fails on a timeout.
 pub fn await_export(running: &Running) -> Result<(), BenchError> {
     use nbd_server::nbd::client::{Client, Options};
     let mut last = String::new();

@@ -1,14 +1,14 @@
-//! The results as a page in Markdown.
+//! Formats the results as a Markdown page.
 
 use std::fmt::Write as _;
 
-use crate::chain::LoneWrite;
+use crate::lower_bound::LowerBound;
 use crate::cost::Cost;
 use crate::jobs::BASELINE;
-use crate::place::FlushCost;
+use crate::storage::FlushCost;
 use crate::results::{Cell, Results, Section};
 
-/// The page.
+/// Returns the page.
 #[must_use]
 pub fn render(results: &Results) -> String {
     let mut text = format!(
@@ -25,7 +25,7 @@ pub fn render(results: &Results) -> String {
         if let Some(flush) = section.flush {
             let _ = writeln!(text, "{}\n", disk(flush));
         }
-        if let Some(LoneWrite { median_us, p99_us }) = section.lone_write {
+        if let Some(LowerBound { median_us, p99_us }) = section.lower_bound {
             let _ = writeln!(
                 text,
                 "The measured lower bound for a write at depth 1 to three nodes is \
@@ -34,7 +34,7 @@ pub fn render(results: &Results) -> String {
             );
         }
         section_table(&mut text, section);
-        hindrance_table(&mut text, section);
+        fault_table(&mut text, section);
     }
     if !results.skipped.is_empty() {
         let _ = write!(text, "\n## Skipped\n\n");
@@ -90,8 +90,8 @@ fn section_table(text: &mut String, section: &Section) {
     }
 }
 
-/// Only if there is something to compare.
-fn hindrance_table(text: &mut String, section: &Section) {
+/// Appends the table of p99 ratios, if any system with a fault was measured.
+fn fault_table(text: &mut String, section: &Section) {
     let mut rows = String::new();
     for cell in &section.cells {
         if let Some(ratio) = section.p99_ratio(cell) {
@@ -107,7 +107,7 @@ fn hindrance_table(text: &mut String, section: &Section) {
     }
 }
 
-/// "6.0 = 3.0 + 2.0 + 1.0", a share for each process.
+/// Formats a total with one term per process, such as "6.0 = 3.0 + 2.0 + 1.0".
 fn shares(cell: &Cell, digits: usize, of: impl Fn(&Cost) -> Option<f64> + Copy) -> String {
     let Some(sum) = cell.sum(of) else {
         return "-".to_owned();
@@ -133,12 +133,12 @@ mod tests {
     fn every_row_has_every_column() {
         let text = super::render(&results());
         let rows: Vec<&str> = text.lines().filter(|line| line.starts_with('|')).collect();
-        let (rows, hindered) = rows.split_at(2 + 4);
+        let (rows, injected) = rows.split_at(2 + 4);
         for row in rows {
             assert_eq!(row.matches('|').count(), 12, "{row}");
         }
-        assert_eq!(hindered.len(), 2 + 1, "{text}");
-        assert!(hindered[2].ends_with("| 2.00 |"), "{}", hindered[2]);
+        assert_eq!(injected.len(), 2 + 1, "{text}");
+        assert!(injected[2].ends_with("| 2.00 |"), "{}", injected[2]);
         assert!(
             rows[2].contains("| 2.00 | yes | 12.5 | - | 0.50 |"),
             "{}",

@@ -1,7 +1,9 @@
-//! `cargo outages`: how long clients wait when the Primary is lost and no cluster manager is there.
+//! `cargo outages`: measures how long clients wait after the Primary is lost, without a cluster
+//! manager.
 //!
-//! Three nodes on loopback, time after time: the Primary is killed or frozen, somebody sees to it that another node is promoted, and the
-//! clock stops when that one has answered a durable write. What can not be avoided is the lease.
+//! Three nodes run on loopback. In each round the Primary is killed or frozen, and another node is
+//! promoted. The outage ends when that node acknowledges a durable write. The lease is the lower
+//! bound, unless the old Primary is known to have exited.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -20,14 +22,15 @@ use nix::unistd::Pid;
 use tools::cluster::{Cluster, Spec};
 use tools::demo::{scratch_dir, watch_signals};
 
-/// Whatever is not done by then is not going to be.
-const BOUND: Duration = Duration::from_secs(60);
+/// The timeout of every wait.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Times outages without a cluster manager: from the loss of the Primary to a durable write that another node has answered.
+/// Times outages without a cluster manager: from the loss of the Primary until another node
+/// acknowledges a durable write.
 #[derive(Debug, Parser)]
 #[command(name = "cargo outages --", version)]
 struct Options {
-    /// How often each way loses its Primary in each manner
+    /// The number of outages for each failover method and kind of loss
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: u32,
     /// The lease, in milliseconds
@@ -35,21 +38,21 @@ struct Options {
     lease_ms: u32,
 }
 
-/// Who sees to it that another node is promoted.
+/// The mechanism that promotes another node.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Way {
-    /// Somebody who notices at once, with `repl-fence failover` on one of the nodes that are left.
+enum Method {
+    /// `repl-fence failover`, run on a surviving node immediately after the loss.
     Fence,
     /// `replctl auto-failover` on each node.
     Auto,
 }
 
-/// How the Primary is lost.
+/// The way in which the Primary is lost.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Loss {
-    /// `repld` is killed; who looks after it sees that.
+    /// `repld` is killed, but `replctl auto-failover` on its host keeps running.
     Killed,
-    /// `repld` is killed, and nobody there can tell.
+    /// `repld` and `replctl auto-failover` are both killed, as if the host had failed.
     Host,
     Frozen,
 }
@@ -66,18 +69,18 @@ impl Loss {
     }
 }
 
-/// A cluster of which one node is Primary, whatever happens.
-struct Kept {
+/// A cluster that gets a new Primary after each loss.
+struct FailoverCluster {
     cluster: Cluster,
     primary: usize,
-    way: Way,
-    keepers: Vec<Child>,
+    method: Method,
+    supervisors: Vec<Child>,
     repl_fence: PathBuf,
 }
 
-impl Kept {
+impl FailoverCluster {
     fn start(
-        way: Way,
+        method: Method,
         lease_ms: u32,
         dir: &Path,
         interrupted: &Arc<AtomicBool>,
@@ -97,33 +100,33 @@ impl Kept {
         };
         let mut cluster = Cluster::new(dir, programs, spec, Arc::clone(interrupted))?;
         cluster.create_and_start()?;
-        cluster.promote(0, BOUND)?;
-        let mut kept = Self {
+        cluster.promote(0, TIMEOUT)?;
+        let mut this = Self {
             cluster,
             primary: 0,
-            way,
-            keepers: Vec::new(),
+            method,
+            supervisors: Vec::new(),
             repl_fence,
         };
-        if way == Way::Auto {
-            for node in 0..kept.cluster.len() {
-                let keeper = kept.keep(node)?;
-                kept.keepers.push(keeper);
+        if method == Method::Auto {
+            for node in 0..this.cluster.len() {
+                let supervisor = this.start_supervisor(node)?;
+                this.supervisors.push(supervisor);
             }
         }
-        Ok(kept)
+        Ok(this)
     }
 
-    fn keep(&self, node: usize) -> Result<Child, BenchError> {
+    fn start_supervisor(&self, node: usize) -> Result<Child, BenchError> {
         let replctl = self.cluster.programs().replctl.clone();
         self.command(replctl, node, "auto-failover")
     }
 
-    fn lose_keeper(&mut self, node: usize) -> Result<(), BenchError> {
-        let Some(keeper) = self.keepers.get_mut(node) else {
+    fn kill_supervisor(&mut self, node: usize) -> Result<(), BenchError> {
+        let Some(supervisor) = self.supervisors.get_mut(node) else {
             return Ok(());
         };
-        let ended = keeper.kill().and_then(|()| keeper.wait());
+        let ended = supervisor.kill().and_then(|()| supervisor.wait());
         ended.map(drop).map_err(|source| BenchError::Os {
             what: "kill a program of ours",
             source,
@@ -145,27 +148,28 @@ impl Kept {
         })
     }
 
-    /// Loses the Primary; how long it was until another node answered.
-    fn lose(&mut self, loss: Loss) -> Result<Duration, BenchError> {
+    /// Causes the loss of the Primary, and restores the cluster afterwards. Returns the time until
+    /// another node acknowledged a write.
+    fn measure_outage(&mut self, loss: Loss) -> Result<Duration, BenchError> {
         let lost = self.primary;
         let others: Vec<usize> = (0..self.cluster.len()).filter(|n| *n != lost).collect();
         let began = Instant::now();
         match loss {
             Loss::Killed => self.cluster.kill(lost)?,
             Loss::Host => {
-                self.lose_keeper(lost)?;
+                self.kill_supervisor(lost)?;
                 self.cluster.kill(lost)?;
             }
             Loss::Frozen => self.cluster.freeze(lost)?,
         }
-        let fence = match self.way {
-            Way::Fence => Some(self.command(self.repl_fence.clone(), others[0], "failover")?),
-            Way::Auto => None,
+        let fence = match self.method {
+            Method::Fence => Some(self.command(self.repl_fence.clone(), others[0], "failover")?),
+            Method::Auto => None,
         };
         self.primary = self
             .cluster
-            .wait("another node answers", BOUND, |cluster| {
-                let answers = |node: &&usize| is_written(cluster, **node);
+            .wait("another node answers", TIMEOUT, |cluster| {
+                let answers = |node: &&usize| accepts_write(cluster, **node);
                 Ok(others
                     .iter()
                     .find(answers)
@@ -174,25 +178,25 @@ impl Kept {
             })?;
         let took = began.elapsed();
         if let Some(fence) = fence {
-            ended_well("repl-fence failover", fence)?;
+            wait_for_success("repl-fence failover", fence)?;
         }
         match loss {
             Loss::Killed => self.cluster.start(lost)?,
             Loss::Host => {
                 self.cluster.start(lost)?;
-                if self.way == Way::Auto {
-                    self.keepers[lost] = self.keep(lost)?;
+                if self.method == Method::Auto {
+                    self.supervisors[lost] = self.start_supervisor(lost)?;
                 }
             }
             Loss::Frozen => self.cluster.thaw(lost)?,
         }
-        if self.way == Way::Fence {
+        if self.method == Method::Fence {
             let verb = format!("unfence {}", self.cluster.name(lost));
             let unfence = self.command(self.repl_fence.clone(), self.primary, &verb)?;
-            ended_well("repl-fence unfence", unfence)?;
+            wait_for_success("repl-fence unfence", unfence)?;
         }
         self.cluster
-            .wait_status(self.primary, "all are up to date", BOUND, |status| {
+            .wait_status(self.primary, "all are up to date", TIMEOUT, |status| {
                 status.peers.iter().all(|peer| {
                     peer.connection.as_deref() == Some("Connected")
                         && peer.disk_state.as_deref() == Some("UpToDate")
@@ -202,19 +206,19 @@ impl Kept {
     }
 }
 
-impl Drop for Kept {
+impl Drop for FailoverCluster {
     fn drop(&mut self) {
-        for keeper in &mut self.keepers {
-            // What it says then is of no interest, and the service ends with it.
-            if let Ok(pid) = i32::try_from(keeper.id()) {
+        for supervisor in &mut self.supervisors {
+            // SIGTERM also stops the service. The exit status does not matter.
+            if let Ok(pid) = i32::try_from(supervisor.id()) {
                 let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
             }
-            let _ = keeper.wait();
+            let _ = supervisor.wait();
         }
     }
 }
 
-fn ended_well(program: &str, mut child: Child) -> Result<(), BenchError> {
+fn wait_for_success(program: &str, mut child: Child) -> Result<(), BenchError> {
     let ended = child.wait().map_err(|source| BenchError::Os {
         what: "wait for a program of ours",
         source,
@@ -228,11 +232,11 @@ fn ended_well(program: &str, mut child: Child) -> Result<(), BenchError> {
     })
 }
 
-/// Whether a node answers a durable write. It is open to clients only as Primary.
-fn is_written(cluster: &Cluster, node: usize) -> bool {
+/// Whether a node acknowledges a durable write. Only a Primary accepts clients.
+fn accepts_write(cluster: &Cluster, node: usize) -> bool {
     let uri = Uri::unix("data", cluster.nbd_socket(node));
     let options = ClientOptions {
-        idle_timeout: Some(BOUND),
+        idle_timeout: Some(TIMEOUT),
         ..ClientOptions::default()
     };
     Client::connect_with(&uri, &options)
@@ -256,25 +260,25 @@ fn measure(options: &Options) -> Result<(), BenchError> {
         "| by | the Primary is | times | median | least to most | over the lease, in the median |"
     );
     println!("|---|---|--:|--:|--:|--:|");
-    for (way, name) in [
-        (Way::Fence, "`repl-fence failover`"),
-        (Way::Auto, "`replctl auto-failover`"),
+    for (method, name) in [
+        (Method::Fence, "`repl-fence failover`"),
+        (Method::Auto, "`replctl auto-failover`"),
     ] {
         let dir = scratch_dir(None)?;
-        let mut kept = Kept::start(way, options.lease_ms, dir.path(), &interrupted)?;
+        let mut cluster = FailoverCluster::start(method, options.lease_ms, dir.path(), &interrupted)?;
         let mut took = Loss::ALL.map(|_| Vec::new());
         for _ in 0..options.rounds {
             for (loss, took) in Loss::ALL.into_iter().zip(&mut took) {
-                took.push(kept.lose(loss)?.as_secs_f64());
+                took.push(cluster.measure_outage(loss)?.as_secs_f64());
             }
         }
         for (loss, took) in Loss::ALL.into_iter().zip(took) {
             let least = took.iter().copied().fold(f64::INFINITY, f64::min);
             let most = took.iter().copied().fold(0.0, f64::max);
-            let middle = median(took).unwrap_or_default();
-            let over = middle - f64::from(options.lease_ms) / 1000.0;
+            let typical = median(took).unwrap_or_default();
+            let over = typical - f64::from(options.lease_ms) / 1000.0;
             println!(
-                "| {name} | {} | {} | {middle:.2} s | {least:.2} to {most:.2} s | {over:.2} s |",
+                "| {name} | {} | {} | {typical:.2} s | {least:.2} to {most:.2} s | {over:.2} s |",
                 loss.name(),
                 options.rounds
             );

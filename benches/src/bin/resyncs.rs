@@ -1,8 +1,9 @@
-//! `cargo resyncs`: what a resync costs the clients, and what the clients leave of it.
+//! `cargo resyncs`: measures how a resync and the clients slow each other down.
 //!
-//! Three nodes on loopback. The third one is away while much more is written than the journals hold, and comes back: first with nobody
-//! else there, then beside clients that commit as fast as they can. Their latencies in the seconds before are compared with those of the
-//! time that the resync takes, in the same run.
+//! Three nodes run on loopback. The third is down while much more is written than the journals
+//! hold, and then restarts. It resyncs once on an idle cluster, and once while clients commit as
+//! fast as they can. The clients' latencies during the resync are compared with those just before
+//! it.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -18,44 +19,44 @@ use nbd_server::nbd::client::{Client, ClientError, Options as ClientOptions, Uri
 use tools::cluster::{Cluster, Spec};
 use tools::demo::{scratch_dir, watch_signals};
 
-/// Whatever is not done by then is not going to be.
-const BOUND: Duration = Duration::from_secs(300);
-/// The node that is away.
-const AWAY: usize = 2;
+/// The timeout of every wait.
+const TIMEOUT: Duration = Duration::from_secs(300);
+/// The index of the node that goes down and resyncs.
+const TARGET: usize = 2;
 const MIB: u64 = 1 << 20;
-/// What clients commit.
+/// The size of each client write.
 const COMMIT_BYTES: u64 = 4096;
 
-/// Measures what a resync costs the clients, and what the clients leave of it.
+/// Measures how a resync and the clients slow each other down.
 #[derive(Debug, Parser)]
 #[command(name = "cargo resyncs --", version)]
 struct Options {
-    /// How often the node is away
+    /// The number of rounds
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: u32,
-    /// How much is written meanwhile, in MiB
+    /// The amount written while the node is down, in MiB
     #[arg(long, value_name = "MIB", default_value_t = 512, value_parser = clap::value_parser!(u64).range(64..=65_536))]
     mib: u64,
-    /// How many clients there are
+    /// The number of clients
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=64))]
     clients: u32,
-    /// How long clients are looked at before, in seconds
+    /// How long the clients are measured before the resync, in seconds
     #[arg(long, value_name = "SECS", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=600))]
     seconds: u64,
 }
 
-/// A durable write: when it was answered, and how long that took.
+/// A durable write: the time of its acknowledgement, and its latency.
 type Commit = (Instant, Duration);
 
-/// What clients saw in a stretch of time.
+/// The clients' throughput and latency in one period.
 #[derive(Clone, Copy)]
-struct Seen {
+struct ClientStats {
     per_second: f64,
     median_ms: f64,
     p99_ms: f64,
 }
 
-impl Seen {
+impl ClientStats {
     fn between(from: Instant, to: Instant, commits: &[Commit]) -> Self {
         let within = commits.iter().filter(|(at, _)| *at >= from && *at < to);
         let mut took: Vec<f64> = within.map(|(_, t)| t.as_secs_f64() * 1000.0).collect();
@@ -72,17 +73,17 @@ impl Seen {
     }
 }
 
-/// One stay away, without clients and with.
+/// The results of two resyncs, one without clients and one with.
 struct Round {
-    alone_per_second: f64,
-    beside_per_second: f64,
-    before: Seen,
-    meanwhile: Seen,
+    idle_per_second: f64,
+    loaded_per_second: f64,
+    before: ClientStats,
+    during: ClientStats,
 }
 
 fn connect(socket: PathBuf) -> Result<Client, ClientError> {
     let options = ClientOptions {
-        idle_timeout: Some(BOUND),
+        idle_timeout: Some(TIMEOUT),
         ..ClientOptions::default()
     };
     Client::connect_with(&Uri::unix("data", socket), &options)
@@ -92,24 +93,24 @@ fn client_error(error: &ClientError) -> BenchError {
     BenchError::NotReady("repld", error.to_string())
 }
 
-/// Clients that commit one write after the other, at places all over the volume, until they are told to end.
+/// Client threads that commit one write at a time, all over the volume, until they are stopped.
 struct Clients {
-    ends: Arc<AtomicBool>,
+    stopping: Arc<AtomicBool>,
     threads: Vec<JoinHandle<Result<Vec<Commit>, ClientError>>>,
 }
 
 impl Clients {
     fn start(count: u32, socket: &std::path::Path, bytes: u64) -> Self {
-        let ends = Arc::new(AtomicBool::new(false));
+        let stopping = Arc::new(AtomicBool::new(false));
         let threads = (0..u64::from(count)).map(|n| {
-            let (ends, socket) = (Arc::clone(&ends), socket.to_owned());
+            let (stopping, socket) = (Arc::clone(&stopping), socket.to_owned());
             std::thread::spawn(move || {
                 let mut client = connect(socket)?;
                 let mut commits = Vec::new();
                 let data = [n as u8; COMMIT_BYTES as usize];
-                // Weyl's sequence: it visits all places, and none twice for long.
+                // A Weyl sequence spreads the writes evenly and rarely repeats a block.
                 let mut at = n;
-                while !ends.load(Ordering::Relaxed) {
+                while !stopping.load(Ordering::Relaxed) {
                     at = at.wrapping_add(0x9e37_79b9_7f4a_7c15);
                     let offset = (at >> 20) % (bytes / COMMIT_BYTES) * COMMIT_BYTES;
                     let began = Instant::now();
@@ -123,12 +124,12 @@ impl Clients {
         });
         Self {
             threads: threads.collect(),
-            ends,
+            stopping,
         }
     }
 
     fn end(self) -> Result<Vec<Commit>, BenchError> {
-        self.ends.store(true, Ordering::Relaxed);
+        self.stopping.store(true, Ordering::Relaxed);
         let mut commits = Vec::new();
         for thread in self.threads {
             let ended = thread.join().map_err(|_| BenchError::Interrupted)?;
@@ -138,9 +139,9 @@ impl Clients {
     }
 }
 
-/// The node is killed, and so much is written without it.
-fn leave(cluster: &mut Cluster, mib: u64, fill: u8) -> Result<(), BenchError> {
-    cluster.kill(AWAY)?;
+/// Kills the node, and writes `mib` MiB without it.
+fn write_without_target(cluster: &mut Cluster, mib: u64, fill: u8) -> Result<(), BenchError> {
+    cluster.kill(TARGET)?;
     let write = || {
         let mut client = connect(cluster.nbd_socket(0))?;
         let data = vec![fill; MIB as usize];
@@ -153,12 +154,12 @@ fn leave(cluster: &mut Cluster, mib: u64, fill: u8) -> Result<(), BenchError> {
     write().map(drop).map_err(|error| client_error(&error))
 }
 
-/// The node is started; how long until it has everything.
-fn come_back(cluster: &mut Cluster) -> Result<Duration, BenchError> {
+/// Restarts the node, and returns the time until it is up to date.
+fn time_resync(cluster: &mut Cluster) -> Result<Duration, BenchError> {
     let began = Instant::now();
-    cluster.start(AWAY)?;
-    let name = cluster.name(AWAY).to_owned();
-    cluster.wait_status(0, "the node has everything", BOUND, |status| {
+    cluster.start(TARGET)?;
+    let name = cluster.name(TARGET).to_owned();
+    cluster.wait_status(0, "the node has everything", TIMEOUT, |status| {
         status.peer(&name).is_some_and(|p| p.up_to_date())
     })?;
     Ok(began.elapsed())
@@ -167,22 +168,22 @@ fn come_back(cluster: &mut Cluster) -> Result<Duration, BenchError> {
 fn round(cluster: &mut Cluster, options: &Options, number: u32) -> Result<Round, BenchError> {
     let fill = |n: u32| ((number * 2 + n) % 255 + 1) as u8;
     let mib = options.mib as f64;
-    leave(cluster, options.mib, fill(0))?;
-    let alone = come_back(cluster)?;
-    leave(cluster, options.mib, fill(1))?;
+    write_without_target(cluster, options.mib, fill(0))?;
+    let idle = time_resync(cluster)?;
+    write_without_target(cluster, options.mib, fill(1))?;
     let socket = cluster.nbd_socket(0);
     let clients = Clients::start(options.clients, &socket, options.mib * MIB);
     let began = Instant::now();
     std::thread::sleep(Duration::from_secs(options.seconds));
-    let back = Instant::now();
-    let beside = come_back(cluster);
-    let whole = Instant::now();
+    let restarted = Instant::now();
+    let loaded = time_resync(cluster);
+    let finished = Instant::now();
     let commits = clients.end()?;
     Ok(Round {
-        alone_per_second: mib / alone.as_secs_f64(),
-        beside_per_second: mib / beside?.as_secs_f64(),
-        before: Seen::between(began, back, &commits),
-        meanwhile: Seen::between(back, whole, &commits),
+        idle_per_second: mib / idle.as_secs_f64(),
+        loaded_per_second: mib / loaded?.as_secs_f64(),
+        before: ClientStats::between(began, restarted, &commits),
+        during: ClientStats::between(restarted, finished, &commits),
     })
 }
 
@@ -202,38 +203,38 @@ fn measure(options: &Options) -> Result<(), BenchError> {
     let dir = scratch_dir(None)?;
     let spec = Spec {
         volumes: vec![("data".to_owned(), options.mib * MIB)],
-        // Past it at once, whatever is written.
+        // The journal is smaller than the smallest `--mib`, so the node always needs a resync.
         journal_bytes: 32 * MIB,
         ..Spec::default()
     };
     let mut cluster = Cluster::new(dir.path(), programs, spec, interrupted)?;
     cluster.create_and_start()?;
-    cluster.promote(0, BOUND)?;
+    cluster.promote(0, TIMEOUT)?;
     let rounds: Result<Vec<_>, _> = (0..options.rounds)
         .map(|n| round(&mut cluster, options, n))
         .collect();
     let rounds = rounds?;
-    let middle =
+    let median_of =
         |of: &dyn Fn(&Round) -> f64| median(rounds.iter().map(of).collect()).unwrap_or(f64::NAN);
-    let (alone, beside) = (
-        middle(&|r| r.alone_per_second),
-        middle(&|r| r.beside_per_second),
+    let (idle, loaded) = (
+        median_of(&|r| r.idle_per_second),
+        median_of(&|r| r.loaded_per_second),
     );
     println!("| {} MiB, {} times | MiB/s |", options.mib, options.rounds);
     println!("|---|--:|");
-    println!("| nobody else there | {alone:.0} |");
+    println!("| nobody else there | {idle:.0} |");
     println!(
-        "| beside {} clients that commit | {beside:.0} |",
+        "| beside {} clients that commit | {loaded:.0} |",
         options.clients
     );
     println!();
     println!("| the clients | before | meanwhile | ratio, in the median |");
     println!("|---|--:|--:|--:|");
-    let row = |what: &str, of: fn(&Seen) -> f64| {
-        let before = middle(&|r| of(&r.before));
-        let meanwhile = middle(&|r| of(&r.meanwhile));
-        let ratio = middle(&|r| of(&r.meanwhile) / of(&r.before));
-        println!("| {what} | {before:.2} | {meanwhile:.2} | {ratio:.2} |");
+    let row = |what: &str, of: fn(&ClientStats) -> f64| {
+        let before = median_of(&|r| of(&r.before));
+        let during = median_of(&|r| of(&r.during));
+        let ratio = median_of(&|r| of(&r.during) / of(&r.before));
+        println!("| {what} | {before:.2} | {during:.2} | {ratio:.2} |");
     };
     row("commits per second", |s| s.per_second);
     row("median, ms", |s| s.median_ms);

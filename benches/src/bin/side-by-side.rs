@@ -1,4 +1,4 @@
-//! `cargo side-by-side`: other servers and ours on the same work, in one run.
+//! `cargo side-by-side`: runs the same workloads on `repld` and on other NBD servers.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -14,11 +14,12 @@ use clap::Parser;
 use clap::builder::PossibleValuesParser;
 use tools::demo::watch_signals;
 
-/// Compares repld with other NBD servers on the same work, interleaved, and prints a table with ratios.
+/// Compares repld with other NBD servers on the same work, interleaved, and prints a table with
+/// ratios.
 #[derive(Debug, Parser)]
 #[command(name = "cargo side-by-side --", version)]
 struct Options {
-    /// One short round of everything: under three minutes, and only good for a first look
+    /// Run one short round: under three minutes, and only good for a first look
     #[arg(long)]
     quick: bool,
     /// Write the results as JSON
@@ -27,22 +28,22 @@ struct Options {
     /// Draw the results as an SVG
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
-    /// Keep the stores in a new directory below this one; a disk, and O_DIRECT
+    /// Keep the stores in a new directory below this one, on a disk that supports O_DIRECT
     #[arg(long, value_name = "DIR", default_value = "/var/tmp")]
     dir: PathBuf,
-    /// And once more below this one; a tmpfs that takes O_DIRECT (Linux 6.6)
+    /// Repeat the run below this directory, on a tmpfs that supports O_DIRECT (Linux 6.6)
     #[arg(long, value_name = "DIR", default_value = "/dev/shm")]
     memory_dir: PathBuf,
-    /// Only in --dir
+    /// Skip the run in --memory-dir
     #[arg(long)]
     no_memory: bool,
-    /// How often each system does each job
+    /// The number of times that each system runs each job
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: Option<u32>,
-    /// How long each time, in milliseconds
+    /// The duration of each job, in milliseconds
     #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(100..=3_600_000))]
     run_ms: Option<u64>,
-    /// MiB of each volume
+    /// The size of each volume, in MiB
     #[arg(long, value_name = "N", default_value_t = 256, value_parser = clap::value_parser!(u64).range(16..=1 << 20))]
     volume_mib: u64,
     /// Only this system; may be given more than once
@@ -60,9 +61,9 @@ impl Options {
         } else {
             (3, 2000, 300, 1000)
         };
-        let mut places = vec![self.dir.clone()];
+        let mut dirs = vec![self.dir.clone()];
         if !self.no_memory {
-            places.push(self.memory_dir.clone());
+            dirs.push(self.memory_dir.clone());
         }
         Plan {
             volume_bytes: self.volume_mib << 20,
@@ -73,7 +74,7 @@ impl Options {
             },
             cost: Duration::from_millis(cost_ms),
             cost_once: self.quick,
-            places,
+            dirs,
             systems: self.systems.clone(),
             jobs: self.jobs.clone(),
         }

@@ -1,5 +1,8 @@
-//! The way of a lone write, walked by nothing but system calls: a client, a node that hands it on and writes it, and two that write it and
-//! say so. It is answered when one of them has said so, and the first node has written it too. What no three nodes here can do in less.
+//! Measures the lower bound for a replicated write at depth 1, with bare system calls.
+//!
+//! A client sends a write to a primary thread, which forwards it to two secondary threads. All
+//! three write it to a journal. The client gets its reply once the primary and one secondary have
+//! written it. No three-node system on this machine can be faster.
 
 use std::fs::OpenOptions;
 use std::io::{self, Read, Write};
@@ -15,13 +18,13 @@ use nix::fcntl::OFlag;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use serde::Serialize;
 
-use crate::place::make_zeroed;
+use crate::storage::make_zeroed;
 
-/// What a client sends for 4 KiB, and hears.
+/// The sizes of an NBD request with 4 KiB of data, and of its reply.
 const REQUEST_BYTES: usize = 28 + 4096;
 const REPLY_BYTES: usize = 16;
 
-/// What a node journals for it, and what the others answer.
+/// The sizes of the journal batch for such a write, and of a peer's acknowledgement.
 pub(crate) const BATCH_BYTES: usize = 8192;
 const ACK_BYTES: usize = 88;
 
@@ -30,17 +33,17 @@ const JOURNAL_BYTES: u64 = 16 << 20;
 #[repr(align(4096))]
 pub(crate) struct Batch(pub(crate) [u8; BATCH_BYTES]);
 
-/// How long a lone write takes at least, in microseconds.
+/// The lower bound for the latency of a write at depth 1, in microseconds.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize)]
-pub struct LoneWrite {
+pub struct LowerBound {
     /// The median.
     pub median_us: f64,
-    /// 99 of 100 end within this.
+    /// The 99th percentile.
     pub p99_us: f64,
 }
 
-impl LoneWrite {
-    /// What is said of so many; `None` of none.
+impl LowerBound {
+    /// Summarizes measured latencies. Returns `None` if there are none.
     #[must_use]
     pub fn of(mut times: Vec<Duration>) -> Option<Self> {
         times.sort_unstable();
@@ -52,14 +55,15 @@ impl LoneWrite {
     }
 }
 
-/// How long each write took, for as long as `bound`. The journals are files beside `path`.
+/// Sends writes for the duration `bound`, and returns their latencies. The journals are temporary
+/// files next to `path`.
 ///
 /// # Errors
-/// There is no room for them, or the disk does not do it.
-pub fn lone_writes(path: &Path, bound: Duration) -> io::Result<Vec<Duration>> {
+/// Fails if a journal cannot be created or written.
+pub fn measure_writes(path: &Path, bound: Duration) -> io::Result<Vec<Duration>> {
     let (mut client, server) = UnixStream::pair()?;
-    let (first, first_peer) = connected()?;
-    let (second, second_peer) = connected()?;
+    let (first, first_peer) = loopback_pair()?;
+    let (second, second_peer) = loopback_pair()?;
     let journal = |number| Journal::new(path, number);
     let (own, others) = (journal(0)?, [journal(1)?, journal(2)?]);
     let times = thread::scope(|scope| {
@@ -78,18 +82,18 @@ pub fn lone_writes(path: &Path, bound: Duration) -> io::Result<Vec<Duration>> {
             times.push(sent.elapsed());
             request[28..].rotate_left(1);
         }
-        // Each ends when the one before it hangs up.
+        // Closing the client ends the primary, which in turn ends the secondaries.
         drop(client);
         for node in nodes {
-            node.join().expect("it does not panic")?;
+            node.join().expect("the thread does not panic")?;
         }
         Ok::<_, io::Error>(times)
     })?;
     Ok(times)
 }
 
-/// Both ends of a connection over loopback.
-pub(crate) fn connected() -> io::Result<(TcpStream, TcpStream)> {
+/// Returns both ends of a TCP connection over loopback.
+pub(crate) fn loopback_pair() -> io::Result<(TcpStream, TcpStream)> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let near = TcpStream::connect(listener.local_addr()?)?;
     let (far, _) = listener.accept()?;
@@ -98,21 +102,21 @@ pub(crate) fn connected() -> io::Result<(TcpStream, TcpStream)> {
     Ok((near, far))
 }
 
-/// A file that is written durably, from its beginning to its end and again.
+/// A file that is written durably and sequentially, wrapping around at its end.
 pub(crate) struct Journal {
     file: std::fs::File,
     end: u64,
 }
 
 impl Journal {
-    /// One of several beside `path`.
+    /// Creates journal number `number` next to `path`.
     pub(crate) fn new(path: &Path, number: usize) -> io::Result<Self> {
         let path = path.with_extension(format!("journal-{number}"));
         make_zeroed(&path, JOURNAL_BYTES).map_err(io::Error::other)?;
         let flags = (OFlag::O_DIRECT | OFlag::O_DSYNC).bits();
         let mut options = OpenOptions::new();
         let file = options.write(true).custom_flags(flags).open(&path)?;
-        // It stays for as long as it is open.
+        // The unlinked file exists until it is closed, so nothing is left behind.
         std::fs::remove_file(&path)?;
         Ok(Self { file, end: 0 })
     }
@@ -124,7 +128,7 @@ impl Journal {
     }
 }
 
-/// Whether there was something to read; `false` when the other end has hung up.
+/// Fills `into`. Returns `false` if the other end has closed the connection.
 fn read_or_end(from: &mut impl Read, into: &mut [u8]) -> io::Result<bool> {
     match from.read_exact(into) {
         Ok(()) => Ok(true),
@@ -140,7 +144,7 @@ fn primary(
 ) -> io::Result<()> {
     let mut batch = Box::new(Batch([0; BATCH_BYTES]));
     let mut ack = [0; ACK_BYTES];
-    // How many acknowledgements each peer has not sent yet.
+    // The number of outstanding acknowledgements of each peer.
     let mut owed = [0_u32; 2];
     while read_or_end(&mut client, &mut batch.0[..REQUEST_BYTES])? {
         for (peer, owed) in peers.iter_mut().zip(&mut owed) {
@@ -163,7 +167,7 @@ fn primary(
         }
         client.write_all(&ack[..REPLY_BYTES])?;
     }
-    // What is not read would end the connection with an error.
+    // Closing a socket with unread data would reset the connection.
     for (peer, owed) in peers.iter_mut().zip(owed) {
         (0..owed).try_for_each(|_| peer.read_exact(&mut ack))?;
     }
@@ -184,13 +188,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lone_writes_go_all_the_way() {
+    fn writes_are_timed_and_leave_no_files() {
         let dir = tools::demo::scratch_dir(None).unwrap();
         let path = dir.path().join("file");
-        let times = lone_writes(&path, Duration::from_millis(1)).unwrap();
+        let times = measure_writes(&path, Duration::from_millis(1)).unwrap();
         assert!(times.len() >= 20);
-        let lone = LoneWrite::of(times).unwrap();
-        assert!(0.0 < lone.median_us && lone.median_us <= lone.p99_us);
+        let bound = LowerBound::of(times).unwrap();
+        assert!(0.0 < bound.median_us && bound.median_us <= bound.p99_us);
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
     }
 }

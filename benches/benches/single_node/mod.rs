@@ -1,6 +1,8 @@
-//! A Primary without peers, on disks that are done at once and keep nothing: what is left is the core's own work.
+//! A Primary without peers, on fake disks that complete at once and store nothing. Only the core's
+//! own work remains to be measured.
 //!
-//! It drives the core just as a program did that was written against the first release. Where it has to change to compile, theirs would too.
+//! This module uses the core's API as a program written for the first release would. If it has to
+//! change in order to compile, such programs break too.
 
 use nbd_server::reactor::pool::Pool;
 use nbd_server::reactor::sizes;
@@ -16,18 +18,18 @@ const VOLUME_BYTES: u64 = 256 << 20;
 const JOURNAL_BYTES: u64 = 256 << 20;
 const MEMORY_BYTES: u64 = 256 << 20;
 
-/// What a turn is said to take.
+/// The virtual duration of one turn.
 const TURN_NANOS: u64 = 100_000;
 
-/// A node of its own.
-pub(crate) struct LoneNode {
+/// A cluster of one node.
+pub(crate) struct SingleNode {
     core: Replica<Pool>,
     now: Time,
     payload: Vec<u8>,
     random: u64,
 }
 
-/// The first bytes of a disk; the rest is zeroes.
+/// A disk that starts with these bytes and reads as zeroes after them.
 struct Image(Vec<u8>);
 
 impl BlockRead for Image {
@@ -42,8 +44,8 @@ impl BlockRead for Image {
     }
 }
 
-impl LoneNode {
-    /// A new node, promoted.
+impl SingleNode {
+    /// Creates a node and promotes it.
     pub(crate) fn primary() -> Self {
         let name = |text: &str| Name::from(text).expect("a short name");
         let volumes = vec![VolumeRecord {
@@ -71,7 +73,7 @@ impl LoneNode {
             without_room: replicator::WithoutRoom::Wait,
         };
         let [mut meta, mut label, mut sums] = [meta, label, Vec::new()].map(Image);
-        let recovered = recover(&mut meta, &mut label, &mut sums, &config).expect("just made");
+        let recovered = recover(&mut meta, &mut label, &mut sums, &config).expect("the node was just formatted");
         let pool = Pool::new(&sizes(MEMORY_BYTES)).expect("memory");
         let now = Time(1_000_000_000);
         let mut node = Self {
@@ -94,10 +96,11 @@ impl LoneNode {
                 return node;
             }
         }
-        panic!("nobody else is there, so nothing keeps it from serving");
+        panic!("a single node must start serving");
     }
 
-    /// Hands in so many writes of a block each in one turn; how many were answered in the end.
+    /// Submits `writes` one-block writes in one turn, and runs turns until all are answered.
+    /// Returns the number of replies.
     pub(crate) fn write_at_random(&mut self, writes: u32) -> u32 {
         for n in 0..writes {
             self.random = self
@@ -121,7 +124,7 @@ impl LoneNode {
         answered
     }
 
-    /// One turn in which every disk operation is done at once; how many requests it answered.
+    /// Runs one turn, completing every disk operation at once. Returns the number of replies.
     fn turn(&mut self) -> u32 {
         self.now = self.now.after(TURN_NANOS);
         self.core.end_turn(self.now);

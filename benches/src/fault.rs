@@ -1,4 +1,4 @@
-//! What may be wrong with a node while there is work: it hangs, it is slow, or its disk is.
+//! Injects a fault into a node during a job: the node hangs, is slow, or has a slow disk.
 
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
@@ -10,80 +10,82 @@ use nix::unistd::Pid;
 
 use crate::error::{BenchError, io_error};
 
-/// What a node suffers from.
+/// A fault of one node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Hindrance {
-    /// It does not run.
+pub enum Fault {
+    /// The process is stopped.
     Hangs,
-    /// It runs for a tenth of the time, as on a host that has too much to do.
+    /// The process runs a tenth of the time, as on an overloaded host.
     Slow,
-    /// Its disk does as many writes as an old hard disk.
+    /// The node's disk writes are limited to the rate of an old hard disk.
     Throttled,
 }
 
-/// How long a slow node runs, and how long it does not, in turns.
-const RUNS: Duration = Duration::from_millis(10);
-const RESTS: Duration = Duration::from_millis(90);
+/// A slow node alternates between running and being stopped for these durations.
+const RUN_TIME: Duration = Duration::from_millis(10);
+const STOP_TIME: Duration = Duration::from_millis(90);
 
-/// Writes per second of a disk that is throttled.
+/// The writes per second of a throttled disk.
 const DISK_WRITES: u32 = 100;
 
-/// A node that is hindered as long as this value lives.
+/// A fault that lasts until this value is dropped.
 #[derive(Debug)]
-pub struct Hindered {
+pub struct InjectedFault {
     pid: Pid,
-    /// Of a slow node: who stops it time and again, until the sender is gone.
+    /// For a slow node, the thread that stops and continues it. Dropping the sender ends the
+    /// thread.
     turns: Option<(Sender<()>, JoinHandle<()>)>,
-    /// Of a throttled one.
+    /// For a throttled node, its control group.
     throttle: Option<Throttle>,
 }
 
-impl Hindered {
-    /// Hinders the process; `device` is the disk that it writes to, as "254:0".
+impl InjectedFault {
+    /// Injects the fault into process `pid`. `device` is the disk that it writes to, such as
+    /// "254:0".
     ///
     /// # Errors
-    /// It can not be stopped, or nothing here limits disks.
-    pub fn new(hindrance: Hindrance, pid: u32, device: Option<&str>) -> Result<Self, BenchError> {
+    /// Fails if the process cannot be signalled, or this machine cannot throttle the disk.
+    pub fn new(fault: Fault, pid: u32, device: Option<&str>) -> Result<Self, BenchError> {
         let pid = Pid::from_raw(pid.cast_signed());
-        let mut hindered = Self {
+        let mut injected = Self {
             pid,
             turns: None,
             throttle: None,
         };
-        match hindrance {
-            Hindrance::Hangs => signal(pid, Signal::SIGSTOP)?,
-            Hindrance::Slow => {
+        match fault {
+            Fault::Hangs => signal(pid, Signal::SIGSTOP)?,
+            Fault::Slow => {
                 signal(pid, Signal::SIGSTOP)?;
                 let (end, ended) = channel::<()>();
-                let goes_on =
+                let should_continue =
                     move |pause| ended.recv_timeout(pause) == Err(RecvTimeoutError::Timeout);
                 let turns = std::thread::spawn(move || {
-                    while goes_on(RESTS) && signal(pid, Signal::SIGCONT).is_ok() {
-                        if !goes_on(RUNS) || signal(pid, Signal::SIGSTOP).is_err() {
+                    while should_continue(STOP_TIME) && signal(pid, Signal::SIGCONT).is_ok() {
+                        if !should_continue(RUN_TIME) || signal(pid, Signal::SIGSTOP).is_err() {
                             break;
                         }
                     }
                 });
-                hindered.turns = Some((end, turns));
+                injected.turns = Some((end, turns));
             }
-            Hindrance::Throttled => {
+            Fault::Throttled => {
                 let device =
                     device.ok_or_else(|| unusable("this is no disk that can be throttled"))?;
-                hindered.throttle = Some(Throttle::new(pid, device)?);
+                injected.throttle = Some(Throttle::new(pid, device)?);
             }
         }
-        Ok(hindered)
+        Ok(injected)
     }
 }
 
-impl Drop for Hindered {
+impl Drop for InjectedFault {
     fn drop(&mut self) {
         if let Some((end, turns)) = self.turns.take() {
             drop(end);
-            // It does not panic.
+            // The thread does not panic.
             let _ = turns.join();
         }
-        // Who is gone by now needs no word.
+        // The process may have exited already.
         let _ = kill(self.pid, Signal::SIGCONT);
     }
 }
@@ -99,12 +101,12 @@ fn unusable(why: &str) -> BenchError {
     BenchError::Unusable(why.to_owned())
 }
 
-/// A control group with one process, whose disk writes are limited. Both versions of the kernel's interface have one.
+/// A control group that limits the disk writes of one process. Works with cgroup v1 and v2.
 #[derive(Debug)]
 struct Throttle {
     group: PathBuf,
     pid: Pid,
-    /// Where the limit is written, and what says that there is none.
+    /// The file that holds the limit, and the text that removes the limit.
     limit: PathBuf,
     none: String,
 }
@@ -139,7 +141,8 @@ impl Throttle {
 
 impl Drop for Throttle {
     fn drop(&mut self) {
-        // What waits in the kernel goes on at once. The group can only go when nobody is in it.
+        // Removing the limit releases the queued writes. The group must be empty before it can be
+        // deleted.
         let _ = std::fs::write(&self.limit, &self.none);
         if let Some(parent) = self.group.parent() {
             let _ = std::fs::write(parent.join("cgroup.procs"), self.pid.to_string());
@@ -155,15 +158,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_goes_on_when_nothing_hinders_it_any_more() {
+    fn a_process_resumes_when_its_fault_is_dropped() {
         let mut child = Command::new("sleep").arg("60").spawn().unwrap();
         let stat = format!("/proc/{}/stat", child.id());
         let is_stopped = || std::fs::read_to_string(&stat).unwrap().contains(") T ");
-        for hindrance in [Hindrance::Hangs, Hindrance::Slow] {
-            let hindered = Hindered::new(hindrance, child.id(), None).unwrap();
-            std::thread::sleep(RESTS + RUNS);
-            drop(hindered);
-            assert!(!is_stopped(), "{hindrance:?}");
+        for fault in [Fault::Hangs, Fault::Slow] {
+            let injected = InjectedFault::new(fault, child.id(), None).unwrap();
+            std::thread::sleep(STOP_TIME + RUN_TIME);
+            drop(injected);
+            assert!(!is_stopped(), "{fault:?}");
         }
         child.kill().unwrap();
         child.wait().unwrap();

@@ -1,4 +1,5 @@
-//! Where the stores are: on a disk, or in memory. What a write and a flush of that disk cost, and how many flushes it did.
+//! The directory that holds the stores, on a disk or in memory. Measures the disk's write and flush
+//! latency, and counts its flushes.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -13,21 +14,21 @@ use serde::Serialize;
 use tempfile::TempDir;
 use tools::demo::probe_direct_io;
 
-use crate::chain::{BATCH_BYTES, Batch, Journal, connected};
+use crate::lower_bound::{BATCH_BYTES, Batch, Journal, loopback_pair};
 use crate::error::{BenchError, io_error};
 
-/// What kind of place it is.
+/// The kind of storage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Medium {
-    /// What is flushed stays when the power goes.
+    /// Flushed data survives a power cut.
     Disk,
-    /// Nothing stays.
+    /// No data survives a power cut.
     Memory,
 }
 
 impl Medium {
-    /// For people.
+    /// Returns the heading for tables and charts.
     #[must_use]
     pub fn title(self) -> &'static str {
         match self {
@@ -37,38 +38,40 @@ impl Medium {
     }
 }
 
-/// A directory of our own, gone with the value.
+/// A temporary directory for stores, which is deleted on drop.
 #[derive(Debug)]
-pub struct Place {
-    /// What it is on.
+pub struct Storage {
+    /// The medium that the directory is on.
     pub medium: Medium,
     dir: TempDir,
-    /// The kernel's counters of the device below.
+    /// The sysfs `stat` file of the underlying disk.
     counters: Option<PathBuf>,
 }
 
-/// What a disk takes for 4 KiB, in microseconds (medians).
+/// Latencies of the disk and of loopback, in microseconds. All are medians unless noted.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize)]
 pub struct FlushCost {
-    /// A write without any promise.
+    /// A 4 KiB direct write that is not durable.
     pub write_us: f64,
     /// `fdatasync` after such a write.
     pub flush_us: f64,
-    /// A write that is durable when it ends (`O_DSYNC`).
+    /// A durable 4 KiB write (`O_DSYNC`).
     pub durable_write_us: f64,
-    /// The same of 8 KiB, while two other files are written so: a batch with one write, on three nodes.
+    /// A durable 8 KiB write while two other files get the same writes. This models a batch with
+    /// one write on three nodes.
     pub three_writes_us: f64,
-    /// 99 of 100 of these end within this.
+    /// The 99th percentile of those 8 KiB writes.
     pub three_writes_p99_us: f64,
-    /// 4 KiB over TCP on loopback, and back.
+    /// A 4 KiB round trip over loopback TCP.
     pub round_trip_us: f64,
 }
 
-impl Place {
-    /// A new directory in `parent`, which has to do O_DIRECT and to have room for `bytes`. The inner error says why it can not be used.
+impl Storage {
+    /// Creates a directory in `parent`, which must support O_DIRECT and have `bytes` free.
+    /// Otherwise the inner error gives the reason.
     ///
     /// # Errors
-    /// The directory can not be made or looked at.
+    /// Fails if the directory cannot be created or inspected.
     pub fn new(parent: &Path, bytes: u64) -> Result<Result<Self, String>, BenchError> {
         let dir = tempfile::Builder::new().prefix("sbs-").tempdir_in(parent);
         let dir = dir.map_err(|source| io_error("make a directory in", parent, source))?;
@@ -111,35 +114,36 @@ impl Place {
         }))
     }
 
-    /// The directory.
+    /// Returns the directory's path.
     #[must_use]
     pub fn dir(&self) -> &Path {
         self.dir.path()
     }
 
-    /// How many flushes the device has done since the system started, whoever asked; `None` where nobody counts.
+    /// Returns the disk's total number of flushes since boot, from all processes. Returns `None` if
+    /// the kernel has no such counter.
     #[must_use]
     pub fn device_flushes(&self) -> Option<u64> {
         let text = std::fs::read_to_string(self.counters.as_ref()?).ok()?;
-        // Documentation/block/stat.rst: the sixteenth number.
+        // Flushes are field 16; see Documentation/block/stat.rst.
         text.split_whitespace().nth(15)?.parse().ok()
     }
 
-    /// The disk's number, as "254:0"; `None` where it has none.
+    /// Returns the disk's device number, such as "254:0", or `None` if there is no disk.
     #[must_use]
     pub fn device(&self) -> Option<String> {
         let text = std::fs::read_to_string(self.counters.as_ref()?.with_file_name("dev")).ok()?;
         Some(text.trim().to_owned())
     }
 
-    /// Measures what a write and a flush cost here.
+    /// Measures the latency of writes and flushes in this directory.
     ///
     /// # Errors
-    /// The disk does not do it.
+    /// Fails if a write or a flush fails.
     pub fn flush_cost(&self, bound: Duration) -> Result<FlushCost, BenchError> {
         let path = self.dir().join("flush-cost");
         let measured = measure(&path, bound / 2).map_err(|source| io_error("write", &path, source));
-        // A file that stays goes with the directory.
+        // If this fails, the file is deleted with the directory.
         let _ = std::fs::remove_file(&path);
         measured
     }
@@ -165,9 +169,9 @@ fn measure(path: &Path, bound: Duration) -> io::Result<FlushCost> {
         file.write_all_at(&page.0, at)?;
     }
     file.sync_all()?;
-    // Every place once, in an order that is none.
-    let mut place = (0_u64..).map(|n| n * 1031 % (PROBE_BYTES / 4096) * 4096);
-    let mut next = || place.next().unwrap_or(0);
+    // A stride that is coprime to the block count visits every block once, out of order.
+    let mut offsets = (0_u64..).map(|n| n * 1031 % (PROBE_BYTES / 4096) * 4096);
+    let mut next = || offsets.next().unwrap_or(0);
     let (mut writes, mut flushes) = (Vec::new(), Vec::new());
     let begun = Instant::now();
     while begun.elapsed() < bound || writes.len() < 20 {
@@ -184,16 +188,17 @@ fn measure(path: &Path, bound: Duration) -> io::Result<FlushCost> {
     three.sort_unstable();
     let p99 = three[three.len() * 99 / 100];
     Ok(FlushCost {
-        write_us: middle(writes),
-        flush_us: middle(flushes),
-        durable_write_us: middle(durable_writes),
-        three_writes_us: middle(three),
+        write_us: median_us(writes),
+        flush_us: median_us(flushes),
+        durable_write_us: median_us(durable_writes),
+        three_writes_us: median_us(three),
         three_writes_p99_us: p99.as_secs_f64() * 1e6,
-        round_trip_us: middle(round_trips()?),
+        round_trip_us: median_us(round_trips()?),
     })
 }
 
-/// How long durable writes take that three threads do at a time, each to a file of its own, one place after the other.
+/// Returns the latencies of durable sequential writes by three concurrent threads, each to its own
+/// file.
 fn three_at_a_time(path: &Path, bound: Duration) -> io::Result<Vec<Duration>> {
     let write = |number: usize| -> io::Result<Vec<Duration>> {
         let mut journal = Journal::new(path, number)?;
@@ -206,7 +211,7 @@ fn three_at_a_time(path: &Path, bound: Duration) -> io::Result<Vec<Duration>> {
     };
     std::thread::scope(|scope| {
         let writers = [0, 1, 2].map(|number| scope.spawn(move || write(number)));
-        let times = writers.map(|writer| writer.join().expect("it does not panic"));
+        let times = writers.map(|writer| writer.join().expect("the thread does not panic"));
         let times: io::Result<Vec<_>> = times.into_iter().collect();
         Ok(times?.concat())
     })
@@ -214,7 +219,7 @@ fn three_at_a_time(path: &Path, bound: Duration) -> io::Result<Vec<Duration>> {
 
 fn round_trips() -> io::Result<Vec<Duration>> {
     const COUNT: usize = 2000;
-    let (mut near, mut far) = connected()?;
+    let (mut near, mut far) = loopback_pair()?;
     let mut bytes = [0; 4096];
     std::thread::scope(|scope| {
         let echo = scope.spawn(move || -> io::Result<()> {
@@ -230,7 +235,7 @@ fn round_trips() -> io::Result<Vec<Duration>> {
             near.read_exact(&mut bytes)
         };
         let times: io::Result<Vec<_>> = (0..COUNT).map(|_| timed(&mut trip)).collect();
-        echo.join().expect("it does not panic")?;
+        echo.join().expect("the thread does not panic")?;
         times
     })
 }
@@ -241,12 +246,13 @@ fn timed(work: impl FnOnce() -> io::Result<()>) -> io::Result<Duration> {
     Ok(begun.elapsed())
 }
 
-fn middle(mut times: Vec<Duration>) -> f64 {
+fn median_us(mut times: Vec<Duration>) -> f64 {
     times.sort_unstable();
     times[times.len() / 2].as_secs_f64() * 1e6
 }
 
-/// The counters of a block device, or of the whole disk for a partition, since flushes are counted there.
+/// Returns the `stat` file of a block device. For a partition it returns the whole disk's, because
+/// flushes are counted there.
 fn counters_of(device: u64) -> Option<PathBuf> {
     let link = format!("/sys/dev/block/{}:{}", major(device), minor(device));
     let mut dir = std::fs::canonicalize(link).ok()?;
@@ -266,7 +272,7 @@ fn available_memory_bytes() -> Option<u64> {
     Some(kib << 10)
 }
 
-/// Makes a file of zeroes that are really there, so that writing to it needs no new blocks.
+/// Creates a file and writes zeroes to all of it, so that later writes allocate no blocks.
 pub(crate) fn make_zeroed(path: &Path, bytes: u64) -> Result<(), BenchError> {
     const CHUNK: usize = 1 << 20;
     let make = || -> io::Result<()> {
@@ -286,10 +292,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_without_room_says_so() {
+    fn a_directory_without_enough_space_is_rejected() {
         let parent = std::env::temp_dir();
-        let answer = Place::new(&parent, u64::MAX).unwrap();
-        let reason = answer.expect_err("nobody has that much");
+        let answer = Storage::new(&parent, u64::MAX).unwrap();
+        let reason = answer.expect_err("no disk is that large");
         assert!(
             reason.contains("are needed") || reason.contains("O_DIRECT"),
             "{reason}"
