@@ -118,7 +118,12 @@ fn panel(svg: &mut String, section: &Section, job: &Job, (left, top): (f64, f64)
         };
         let baseline = y + BAR_HEIGHT - 3.5;
         let position = (bars_left - 8.0, baseline);
-        text(svg, position, (11, "#111827", "end", false), cell.system.title);
+        text(
+            svg,
+            position,
+            (11, "#111827", "end", false),
+            cell.system.title,
+        );
         let length = (cell.iops() / most * room).max(1.0);
         let _ = writeln!(
             svg,
@@ -161,7 +166,12 @@ fn grouped(number: f64) -> String {
 
 type TextStyle = (u32, &'static str, &'static str, bool);
 
-fn text(svg: &mut String, (x, y): (f64, f64), (size, colour, anchor, bold): TextStyle, words: &str) {
+fn text(
+    svg: &mut String,
+    (x, y): (f64, f64),
+    (size, colour, anchor, bold): TextStyle,
+    words: &str,
+) {
     let weight = if bold { " font-weight=\"bold\"" } else { "" };
     let words = words
         .replace('&', "&amp;")

@@ -14,7 +14,7 @@ use nix::unistd::{Pid, SysconfVar, sysconf};
 use serde::Serialize;
 
 use crate::error::BenchError;
-use crate::fio::{Fio, Measured, Span, timeout_of, run_to_completion, parse};
+use crate::fio::{Fio, Measured, Span, parse, run_to_completion, timeout_of};
 use crate::jobs::Job;
 use crate::process::{is_installed, wait_for};
 use crate::run::Context;

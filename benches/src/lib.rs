@@ -20,18 +20,18 @@
 //! | [`drift`] | drift detection for long runs |
 //! | [`table`], [`chart`] | the results as Markdown and SVG |
 
-pub mod lower_bound;
 pub mod chart;
 pub mod cost;
 pub mod drift;
 pub mod error;
-pub mod fio;
 pub mod fault;
+pub mod fio;
 pub mod jobs;
+pub mod lower_bound;
 pub mod pgbench;
-pub mod storage;
 pub mod process;
 pub mod results;
 pub mod run;
+pub mod storage;
 pub mod systems;
 pub mod table;

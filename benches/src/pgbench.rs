@@ -8,7 +8,7 @@ use std::time::Duration;
 use nbd_server::nbd::client::Uri;
 
 use crate::error::{BenchError, io_error};
-use crate::fio::{Measured, Span, timeout_of, run_to_completion};
+use crate::fio::{Measured, Span, run_to_completion, timeout_of};
 use crate::jobs::Job;
 use crate::process::is_installed;
 
@@ -28,7 +28,10 @@ pub fn missing(volume_bytes: u64) -> Option<String> {
         return Some("only root can mount".to_owned());
     }
     if volume_bytes < VOLUME_BYTES_MIN {
-        return Some(format!("it needs volumes of {} MiB", VOLUME_BYTES_MIN >> 20));
+        return Some(format!(
+            "it needs volumes of {} MiB",
+            VOLUME_BYTES_MIN >> 20
+        ));
     }
     let programs = [
         ("nbdfuse", "libnbd-bin"),
@@ -86,7 +89,9 @@ pub fn run(
 /// Parses pgbench's summary and its transaction log. Each log line starts with the client, the
 /// transaction number, and the latency in microseconds.
 fn parse(output: &str, log: &str) -> Option<Measured> {
-    let rate = output.lines().find_map(|line| line.strip_prefix("tps = "))?;
+    let rate = output
+        .lines()
+        .find_map(|line| line.strip_prefix("tps = "))?;
     let iops = rate.split(' ').next()?.parse().ok()?;
     let mut times: Vec<u64> = log
         .lines()

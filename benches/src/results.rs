@@ -7,12 +7,12 @@
 use nix::sys::utsname::uname;
 use serde::Serialize;
 
-use crate::lower_bound::LowerBound;
 use crate::cost::{Cost, Counter};
 use crate::fio::Measured;
 use crate::jobs::{BASELINE, HEALTHY, Job};
-use crate::storage::{FlushCost, Medium};
+use crate::lower_bound::LowerBound;
 use crate::run::Plan;
+use crate::storage::{FlushCost, Medium};
 use crate::systems::{Promise, System};
 
 /// The result of one system running one job once.

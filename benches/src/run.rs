@@ -9,15 +9,15 @@ use std::time::{Duration, Instant};
 
 use tools::cluster::Programs;
 
-use crate::lower_bound::{self, LowerBound};
 use crate::cost::{self, Counter};
 use crate::error::{BenchError, io_error};
 use crate::fio::{Fio, Span};
 use crate::jobs::{JOBS, Job, Pattern};
+use crate::lower_bound::{self, LowerBound};
 use crate::pgbench;
-use crate::storage::{Medium, Storage};
 use crate::results::{Cell, Host, Results, Round, Section};
-use crate::systems::{Setup, Running, SYSTEMS, System, await_export};
+use crate::storage::{Medium, Storage};
+use crate::systems::{Running, SYSTEMS, Setup, System, await_export};
 
 /// The time for which the lower bound is measured in each round.
 const LOWER_BOUND_DURATION: Duration = Duration::from_millis(300);
@@ -138,7 +138,10 @@ pub fn run(
     }
     for parent in &plan.dirs {
         // Require space for all stores and journals, plus an eighth.
-        let needed = available.iter().map(|s| s.bytes(plan.volume_bytes)).sum::<u64>();
+        let needed = available
+            .iter()
+            .map(|s| s.bytes(plan.volume_bytes))
+            .sum::<u64>();
         match Storage::new(parent, needed + needed / 8)? {
             Ok(storage) => {
                 let costs = results.sections.is_empty() || !plan.cost_once;

@@ -14,8 +14,8 @@ use serde::Serialize;
 use tempfile::TempDir;
 use tools::demo::probe_direct_io;
 
-use crate::lower_bound::{BATCH_BYTES, Batch, Journal, loopback_pair};
 use crate::error::{BenchError, io_error};
+use crate::lower_bound::{BATCH_BYTES, Batch, Journal, loopback_pair};
 
 /// The kind of storage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]

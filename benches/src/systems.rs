@@ -16,10 +16,10 @@ use nbd_server::tls::secret::Secret;
 use tools::cluster::{Cluster, Port, Programs, Spec};
 
 use crate::error::{BenchError, io_error};
-use crate::fault::{InjectedFault, Fault};
+use crate::fault::{Fault, InjectedFault};
 use crate::jobs::{BASELINE, HEALTHY, Job, Pattern};
-use crate::storage::{Medium, Storage, make_zeroed};
 use crate::process::{Endpoint, Server, is_installed, wait_for};
+use crate::storage::{Medium, Storage, make_zeroed};
 
 /// The time that a cluster may take to become ready or idle.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -499,7 +499,13 @@ fn start_qemu_nbd(dir: &Path, setup: &Setup) -> Result<(Uri, Processes), BenchEr
         .arg(&store);
     let endpoint = Endpoint::Unix(socket.clone());
     let log = dir.join("log");
-    let server = Server::start("qemu-nbd", &mut command, &log, &endpoint, &setup.interrupted)?;
+    let server = Server::start(
+        "qemu-nbd",
+        &mut command,
+        &log,
+        &endpoint,
+        &setup.interrupted,
+    )?;
     Ok(served("", socket, vec![server], vec![store]))
 }
 
@@ -538,7 +544,11 @@ fn start_nbd_server(dir: &Path, setup: &Setup) -> Result<(Uri, Processes), Bench
 
 /// Starts a qemu-nbd that mirrors a local file to two other qemu-nbd servers over TCP, with a
 /// quorum of two.
-fn start_quorum(dir: &Path, encrypted: bool, setup: &Setup) -> Result<(Uri, Processes), BenchError> {
+fn start_quorum(
+    dir: &Path,
+    encrypted: bool,
+    setup: &Setup,
+) -> Result<(Uri, Processes), BenchError> {
     let socket = dir.join("nbd.sock");
     // Both ends encrypt with a pre-shared key.
     let object = |endpoint: &str| {
@@ -616,7 +626,10 @@ fn served(
     servers: Vec<Server>,
     stores: Vec<PathBuf>,
 ) -> (Uri, Processes) {
-    (Uri::unix(export, socket), Processes::Servers { servers, stores })
+    (
+        Uri::unix(export, socket),
+        Processes::Servers { servers, stores },
+    )
 }
 
 fn path_with_sbin() -> String {

@@ -2,11 +2,11 @@
 
 use std::fmt::Write as _;
 
-use crate::lower_bound::LowerBound;
 use crate::cost::Cost;
 use crate::jobs::BASELINE;
-use crate::storage::FlushCost;
+use crate::lower_bound::LowerBound;
 use crate::results::{Cell, Results, Section};
+use crate::storage::FlushCost;
 
 /// Returns the page.
 #[must_use]

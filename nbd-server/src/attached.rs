@@ -81,7 +81,8 @@ impl UsedDevice {
             return None;
         }
         let path = device_of(record.file_name()?.to_str()?);
-        let kernel_path = read_trimmed(&record.join("loop")).map_or_else(|| path.clone(), PathBuf::from);
+        let kernel_path =
+            read_trimmed(&record.join("loop")).map_or_else(|| path.clone(), PathBuf::from);
         let name = kernel_path.file_name()?;
         let block = root.join("sys/block").join(name);
         // Another program may have reused the device number since the record was written.
@@ -99,7 +100,8 @@ impl UsedDevice {
             return None;
         }
         let mut options = String::new();
-        if read_trimmed(&block.join("queue/logical_block_size")).is_some_and(|bytes| bytes == "512") {
+        if read_trimmed(&block.join("queue/logical_block_size")).is_some_and(|bytes| bytes == "512")
+        {
             options += " --block-size 512";
         }
         if read_trimmed(&block.join("ro")).is_some_and(|ro| ro != "0") {
@@ -153,7 +155,8 @@ impl UsedDevice {
                 "{replctl} attach{} {volume} {device}",
                 self.options
             ));
-            let mount = |mount_point: &PathBuf| format!("mount -o _netdev {device} {}", show(mount_point));
+            let mount =
+                |mount_point: &PathBuf| format!("mount -o _netdev {device} {}", show(mount_point));
             commands.extend(self.mounts.first().map(mount));
         }
         let user = match self.mounts.first() {
@@ -177,10 +180,15 @@ impl UsedDevice {
 
 /// Returns the mount points of a device and its partitions, given their directories in `/sys`.
 fn mounts_of(root: &Path, parts: &[PathBuf]) -> Vec<PathBuf> {
-    let numbers: Vec<_> = parts.iter().filter_map(|p| read_trimmed(&p.join("dev"))).collect();
+    let numbers: Vec<_> = parts
+        .iter()
+        .filter_map(|p| read_trimmed(&p.join("dev")))
+        .collect();
     let table = lossy::read(root.join("proc/self/mountinfo")).unwrap_or_default();
     let mount_point = |line: &str| match line.split(' ').collect::<Vec<_>>()[..] {
-        [_, _, dev, _, mount_point, ..] if numbers.iter().any(|n| n == dev) => Some(unescape(mount_point)),
+        [_, _, dev, _, mount_point, ..] if numbers.iter().any(|n| n == dev) => {
+            Some(unescape(mount_point))
+        }
         _ => None,
     };
     table.lines().filter_map(mount_point).collect()

@@ -55,7 +55,12 @@ pub fn unmounted_above(new: &Path, beside: &Path) -> Option<Unmounted> {
     let table = lossy::read("/proc/self/mountinfo").ok()?;
     // If `beside` is gone, its disk was unmounted while repld ran, so no mount point is ignored.
     let beside = beside.canonicalize().ok();
-    find_unmounted_for_new(&real(new), beside.as_deref(), configured(), &mounted(&table))
+    find_unmounted_for_new(
+        &real(new),
+        beside.as_deref(),
+        configured(),
+        &mounted(&table),
+    )
 }
 
 /// Skips the mount points above `beside`: the operator put the node there with
@@ -129,7 +134,10 @@ fn configured() -> Vec<Unmounted> {
             .extension()
             .is_some_and(|extension| extension == "mount")
         {
-            all.extend(of(&file, parse_mount_unit(&read(&file)).into_iter().collect()));
+            all.extend(of(
+                &file,
+                parse_mount_unit(&read(&file)).into_iter().collect(),
+            ));
         }
     }
     all
@@ -278,7 +286,8 @@ UUID=2  none            swap  sw                 0 0
                 file: FSTAB.into(),
             });
             let (new, beside) = (Path::new(new), beside.map(Path::new));
-            find_unmounted_for_new(new, beside, configured.collect(), &mounted(MOUNTED)).map(|found| found.place)
+            find_unmounted_for_new(new, beside, configured.collect(), &mounted(MOUNTED))
+                .map(|found| found.place)
         };
         let sums = Some("/srv/pbx/sums");
         assert_eq!(found("/srv/pbx/v.img", sums), None);

@@ -90,9 +90,11 @@ fn file_fault(path: &Path) -> Option<String> {
                 "is a link to {}, which does not exist; correct the link",
                 target.display()
             ),
-            Err(_) if quoted_path.contains(' ') => "does not exist; the setting takes one path without \
+            Err(_) if quoted_path.contains(' ') => {
+                "does not exist; the setting takes one path without \
                                              arguments, so put the command line into a script"
-                .to_owned(),
+                    .to_owned()
+            }
             Err(_) => "does not exist; install it, or correct the path".to_owned(),
         },
         Err(error) => format!("cannot be accessed: {error}"),

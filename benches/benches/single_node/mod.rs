@@ -73,7 +73,8 @@ impl SingleNode {
             without_room: replicator::WithoutRoom::Wait,
         };
         let [mut meta, mut label, mut sums] = [meta, label, Vec::new()].map(Image);
-        let recovered = recover(&mut meta, &mut label, &mut sums, &config).expect("the node was just formatted");
+        let recovered = recover(&mut meta, &mut label, &mut sums, &config)
+            .expect("the node was just formatted");
         let pool = Pool::new(&sizes(MEMORY_BYTES)).expect("memory");
         let now = Time(1_000_000_000);
         let mut node = Self {

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use benches::drift::{Bound, Series};
 use benches::error::{BenchError, io_error};
-use benches::fio::{Fio, Measured, Span, timeout_of, run_to_completion, parse};
+use benches::fio::{Fio, Measured, Span, parse, run_to_completion, timeout_of};
 use benches::jobs::{Job, Pattern};
 use clap::Parser;
 use nbd_server::nbd::client::Uri;
@@ -208,7 +208,10 @@ fn load(
         run,
         ramp: Duration::ZERO,
     };
-    parse(&run_to_completion(&mut command, timeout_of(span), interrupted)?, &JOB)
+    parse(
+        &run_to_completion(&mut command, timeout_of(span), interrupted)?,
+        &JOB,
+    )
 }
 
 fn measure(options: &Options) -> Result<bool, BenchError> {
@@ -236,7 +239,8 @@ fn measure(options: &Options) -> Result<bool, BenchError> {
             sampled.and(measured)
         })?;
         samples.writes.samples.push(measured.iops);
-        samples.p99
+        samples
+            .p99
             .samples
             .push(measured.p99_us.unwrap_or_default() / 1000.0);
         println!("{}", samples.row(begun));
@@ -254,7 +258,11 @@ fn measure(options: &Options) -> Result<bool, BenchError> {
             drift.first,
             drift.last,
             drift.limit,
-            if drift.exceeds_limit { "drifts" } else { "steady" }
+            if drift.exceeds_limit {
+                "drifts"
+            } else {
+                "steady"
+            }
         );
     }
     Ok(is_steady)

@@ -265,7 +265,8 @@ fn measure(options: &Options) -> Result<(), BenchError> {
         (Method::Auto, "`replctl auto-failover`"),
     ] {
         let dir = scratch_dir(None)?;
-        let mut cluster = FailoverCluster::start(method, options.lease_ms, dir.path(), &interrupted)?;
+        let mut cluster =
+            FailoverCluster::start(method, options.lease_ms, dir.path(), &interrupted)?;
         let mut took = Loss::ALL.map(|_| Vec::new());
         for _ in 0..options.rounds {
             for (loss, took) in Loss::ALL.into_iter().zip(&mut took) {

@@ -30,7 +30,7 @@ impl Host {
     }
 
     fn used(&self) -> Vec<UsedDevice> {
-        used_below(self.0.path(), &self.1.nodes[0])
+        used_devices_under(self.0.path(), &self.1.nodes[0])
     }
 }
 

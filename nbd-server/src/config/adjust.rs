@@ -97,7 +97,11 @@ impl Config {
             &running.disk_timeout_ms,
             &policy.disk_timeout_ms,
         );
-        changes.apply_now("drop_after_ms", &running.drop_after_ms, &policy.drop_after_ms);
+        changes.apply_now(
+            "drop_after_ms",
+            &running.drop_after_ms,
+            &policy.drop_after_ms,
+        );
         changes.apply_now(
             "disconnect_clients_after_ms",
             &running.disconnect_clients_after_ms,
@@ -129,7 +133,11 @@ impl Config {
 
     /// Orders the file's nodes so that every known node keeps its index. A removed node stays in
     /// the list, marked as gone. New nodes are appended.
-    fn keep_indexes(&self, mut file: Vec<Node>, changes: &mut Changes) -> Result<Vec<Node>, String> {
+    fn keep_indexes(
+        &self,
+        mut file: Vec<Node>,
+        changes: &mut Changes,
+    ) -> Result<Vec<Node>, String> {
         let mut nodes = Vec::new();
         for running in &self.nodes {
             let name = &running.name;
@@ -212,10 +220,14 @@ fn role_change_refusal(running: &Node, file: &Node) -> String {
 }
 
 /// Compares the settings of the local node.
-fn compare_local_settings(running: &Node, file: &mut Node, volumes: &Volumes, changes: &mut Changes) {
+fn compare_local_settings(
+    running: &Node,
+    file: &mut Node,
+    volumes: &Volumes,
+    changes: &mut Changes,
+) {
     // A new address that overlaps the old one cannot be bound while the old one is in use.
-    let collide =
-        matches!((running.nbd_listen, file.nbd_listen), (Some(a), Some(b)) if a != b && collide(a, b));
+    let collide = matches!((running.nbd_listen, file.nbd_listen), (Some(a), Some(b)) if a != b && collide(a, b));
     if collide {
         changes.defer_to_restart("nbd_listen", &running.nbd_listen, &mut file.nbd_listen);
     }

@@ -208,23 +208,31 @@ impl Identity {
                 return Err(other_node(paths.cert, &node.name, &named));
             }
             let authorities = add(&mut roots, &loaded.authorities)?;
-            verify_own_chain(&loaded, &roots, &provider).map_err(|source| IdentityError::OtherAuthority {
-                file: paths.cert,
-                ca: paths.ca,
-                source,
+            verify_own_chain(&loaded, &roots, &provider).map_err(|source| {
+                IdentityError::OtherAuthority {
+                    file: paths.cert,
+                    ca: paths.ca,
+                    source,
+                }
             })?;
             expires = loaded.expires;
             let trusted = loaded.authorities.iter();
             fingerprints.extend(trusted.filter_map(files::fingerprint_of));
             let source = Source::Files(loaded.own);
-            credentials.push(Credential { authorities, source });
+            credentials.push(Credential {
+                authorities,
+                source,
+            });
         }
         for secret in secrets(config, node)?.unwrap_or_default() {
             let authority = Authority::of(&secret).map_err(setup)?;
             let authorities = add(&mut roots, std::slice::from_ref(authority.certificate()))?;
             fingerprints.push(authority.fingerprint().to_owned());
             let source = Source::Secret(Box::new(authority));
-            credentials.push(Credential { authorities, source });
+            credentials.push(Credential {
+                authorities,
+                source,
+            });
         }
         if credentials.is_empty() {
             return match node.network_address() {
@@ -380,10 +388,13 @@ impl Identity {
 
     /// Returns the operator-provided certificate chains that this node presents.
     fn files(&self) -> impl Iterator<Item = &[CertificateDer<'static>]> {
-        self.0.credentials.iter().filter_map(|credential| match &credential.source {
-            Source::Files(own) => Some(own.cert.as_slice()),
-            Source::Secret(_) => None,
-        })
+        self.0
+            .credentials
+            .iter()
+            .filter_map(|credential| match &credential.source {
+                Source::Files(own) => Some(own.cert.as_slice()),
+                Source::Secret(_) => None,
+            })
     }
 
     /// Returns the certificate to present to a peer that trusts the authorities in `trusted`. Uses
@@ -536,7 +547,8 @@ impl ResolvesServerCert for ServerResolver {
             Some(asked) => vec![asked],
             None => self.names.iter().map(String::as_str).collect(),
         };
-        self.identity.select_certificate(&trusted, self.reached_at, &names)
+        self.identity
+            .select_certificate(&trusted, self.reached_at, &names)
     }
 }
 

@@ -109,8 +109,12 @@ impl KeyUpdate {
         match (kind, payload) {
             (ALERT, [_, CLOSE_NOTIFY]) => Err(RecordError::Closed),
             (ALERT, [_, alert]) => Err(RecordError::Alert(*alert)),
-            (HANDSHAKE, [message @ .., requests_update @ (0 | 1)]) if *message == KEY_UPDATE[..4] => {
-                Ok(Self { requests_update: *requests_update == 1 })
+            (HANDSHAKE, [message @ .., requests_update @ (0 | 1)])
+                if *message == KEY_UPDATE[..4] =>
+            {
+                Ok(Self {
+                    requests_update: *requests_update == 1,
+                })
             }
             _ => Err(RecordError::Unexpected),
         }

@@ -54,7 +54,11 @@ fn names(config: &Config) -> Vec<&str> {
 #[test]
 fn the_same_file_changes_nothing() {
     let running = parsed(FILE);
-    let same = adjusted(&running, &FILE.replace("[[node]]", "\n[[node]] # as before")).unwrap();
+    let same = adjusted(
+        &running,
+        &FILE.replace("[[node]]", "\n[[node]] # as before"),
+    )
+    .unwrap();
     assert_eq!((same.changed, same.restart), (vec![], vec![]));
     assert_eq!(same.config.nodes, running.nodes);
 }

@@ -304,7 +304,8 @@ fn flags_that_do_not_belong_to_the_command_are_invalid() {
             let payload_bytes = if command == WRITE { 512 } else { 0 };
             for flags in [flag, flag | FUA, flag | own(command)] {
                 let request = bytes(command, flags, 0, 512);
-                let event = decode_with_payload_in(&mut structured_phase(), &request, payload_bytes);
+                let event =
+                    decode_with_payload_in(&mut structured_phase(), &request, payload_bytes);
                 assert_eq!(
                     error_of(event),
                     Some(NbdError::Inval),
@@ -365,7 +366,8 @@ fn reads_with_df_have_a_lower_limit() {
 
 #[test]
 fn the_status_of_any_range_of_the_export_may_be_asked_for() {
-    let decode = |flags, offset, len| decode_in(&mut structured_phase(), STATUS, flags, (offset, len));
+    let decode =
+        |flags, offset, len| decode_in(&mut structured_phase(), STATUS, flags, (offset, len));
     for (flags, one) in [(0, false), (REQ_ONE, true)] {
         for (offset, len) in [(0, 1), (SIZE - 1, 1), (0, SIZE as u32), (4095, 70_000_000)] {
             let event = decode(flags, offset, len);

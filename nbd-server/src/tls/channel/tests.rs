@@ -148,7 +148,10 @@ fn keys_are_updated_at_the_limit_and_on_request() {
         if round % 5 == 0 {
             let mut request = server.ask_for_key();
             let opened = client.open(&mut request, 0).unwrap().unwrap();
-            assert_eq!((opened.record_bytes, opened.payload_bytes), (request.len(), 0));
+            assert_eq!(
+                (opened.record_bytes, opened.payload_bytes),
+                (request.len(), 0)
+            );
             asked += 1;
         }
     }
