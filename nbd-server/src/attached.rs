@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use nix::time::{ClockId, clock_gettime};
 
-use crate::admin::{Finding, Severity, Status};
+use crate::admin::{Finding, Status, faults};
 use crate::config::{Config, Node};
 use crate::lossy;
 use crate::mounts::unescape;
@@ -163,18 +163,7 @@ impl UsedDevice {
             Some(mount_point) => format!("the mount at {}", mount_point.display()),
             None => format!("the user of {device}"),
         };
-        Finding::new(
-            "dead-mount",
-            Severity::Degraded,
-            format!(
-                "{user} on {name} gets I/O errors: {device} (volume {volume}) has lost its \
-                 connection to repld and does not reconnect"
-            ),
-            format!(
-                "on {name} stop the programs that use it, then run: {}",
-                commands.join(" && ")
-            ),
-        )
+        faults::dead_mount(name, &user, &device, &volume, &commands)
     }
 }
 

@@ -27,3 +27,5 @@ pub mod tape {
         Change, Entry, Noted, Part, TraceError as TapeError, TraceWriter as Tape, read,
     };
 }
+
+pub(crate) mod commands;

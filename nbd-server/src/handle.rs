@@ -5,21 +5,27 @@
 //! upon as [`ToControl`], and publishes a [`Snapshot`] whenever something changes, so that status is answered also when the data
 //! thread hangs. The data thread never waits for the control thread: it only ever tries the lock.
 
+mod commands;
+
+use std::io;
 use std::net::TcpStream;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Mutex, OnceLock};
 
-use nix::sys::eventfd::EventFd;
+use nix::sys::eventfd::{EfdFlags, EventFd};
 use replicator::ReplicaConfig;
 use replicator::io::DropReason;
-use replicator::meta::config::Name;
+
 use replicator::meta::volumes::Volumes;
 use replicator::types::{AdminId, NODES_MAX, NodeId, Time, VOLUMES_MAX, VolumeId};
 use replicator::view::View;
 use replicator::wire::numbers::Numbers;
 use tokio::sync::{mpsc, oneshot};
 
+pub use self::commands::{AnswerReceiver, AnswerSender, CommandReceiver, CommandSender, Queued};
+#[allow(deprecated)]
+pub use crate::compat::commands::{DataCommand, DataError};
 use crate::meters::Meters;
 use crate::nbd::Terms;
 use crate::tls::Encryption;
@@ -47,155 +53,6 @@ impl From<Stream> for OwnedFd {
             Stream::Tcp(s) => s.into(),
         }
     }
-}
-
-/// What an operator may ask of the data thread.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum DataCommand {
-    /// Become Primary, trying for `timeout_ms`.
-    Promote {
-        /// When to give up, in milliseconds from now.
-        timeout_ms: u64,
-    },
-    /// Become Primary alone, with what is here, in a history of its own.
-    Force {
-        /// When to give up, in milliseconds from now.
-        timeout_ms: u64,
-    },
-    /// Stop being Primary; refused as in use (12) while a client is attached, unless `force`.
-    Demote {
-        /// Drop the clients.
-        force: bool,
-    },
-    /// Replicate with this peer again.
-    Connect {
-        /// Which.
-        peer: NodeId,
-    },
-    /// End replication with this peer.
-    Disconnect {
-        /// Which.
-        peer: NodeId,
-    },
-    /// Take a node out of members and voters, trying for `timeout_ms`.
-    Drop {
-        /// Which.
-        peer: NodeId,
-        /// When to give up, in milliseconds from now.
-        timeout_ms: u64,
-    },
-    /// Take a node that was dropped back, waiting for `timeout_ms`.
-    Return {
-        /// Which.
-        peer: NodeId,
-        /// When to give up, in milliseconds from now.
-        timeout_ms: u64,
-    },
-    /// Admit a node with new disks, waiting for `timeout_ms`.
-    Replace {
-        /// Which.
-        peer: NodeId,
-        /// When to give up, in milliseconds from now.
-        timeout_ms: u64,
-    },
-    /// Give this node's data up, waiting for `timeout_ms` for the Primary's consent.
-    Invalidate {
-        /// When to give up, in milliseconds from now.
-        timeout_ms: u64,
-        /// Also where no Primary is connected.
-        force: bool,
-    },
-    /// Make sure that a node commits nothing more, trying for `timeout_ms`.
-    Fence {
-        /// Which.
-        peer: NodeId,
-        /// When to give up, in milliseconds from now.
-        timeout_ms: u64,
-    },
-    /// Let a node that was fenced be promoted again, trying for `timeout_ms`.
-    Unfence {
-        /// Which.
-        peer: NodeId,
-        /// When to give up, in milliseconds from now.
-        timeout_ms: u64,
-    },
-    /// Fence the Primary and promote the node with the best data, trying for `timeout_ms`.
-    Failover {
-        /// When to give up, in milliseconds from now.
-        timeout_ms: u64,
-    },
-    /// Take it that a node is off.
-    ConfirmStopped {
-        /// Which.
-        peer: NodeId,
-    },
-    /// The process in which a node was Primary of this epoch has ended, as its host says.
-    TermEnded {
-        /// Which node.
-        peer: NodeId,
-        /// The epoch.
-        epoch: u64,
-    },
-    /// Give a volume another size, trying for `timeout_ms`; refused as in use (12) while a client is attached to one that gets
-    /// smaller.
-    Resize {
-        /// Which volume.
-        volume: Name,
-        /// The size in bytes.
-        bytes: u64,
-        /// When to give up, in milliseconds from now.
-        timeout_ms: u64,
-    },
-    /// Add a volume, trying for `timeout_ms`.
-    AddVolume {
-        /// Its name.
-        volume: Name,
-        /// Its size in bytes.
-        bytes: u64,
-        /// When to give up, in milliseconds from now.
-        timeout_ms: u64,
-    },
-    /// Remove a volume, trying for `timeout_ms`; refused as in use (12) while a client is attached to it.
-    RemoveVolume {
-        /// Which volume.
-        volume: Name,
-        /// When to give up, in milliseconds from now.
-        timeout_ms: u64,
-    },
-    /// Drop all clients, without an answer to what they wait for.
-    DropClients,
-    /// Let the resource use what all its nodes know, trying for `timeout_ms`.
-    Upgrade {
-        /// When to give up, in milliseconds from now.
-        timeout_ms: u64,
-    },
-    /// Hold writes and bring the stores up to date, trying for `timeout_ms`.
-    SuspendIo {
-        /// When to give up, in milliseconds from now.
-        timeout_ms: u64,
-    },
-    /// Let writes go on.
-    ResumeIo,
-    /// Verify.
-    Verify {
-        /// Mend what is found.
-        repair: bool,
-        /// How fast at most; 0 for as fast as it goes.
-        bytes_per_second: u64,
-    },
-    /// End that.
-    StopVerify,
-    /// Demote, apply, make durable, and end the data thread.
-    Stop,
-}
-
-/// Why the data thread refused. `code` is an exit code of `replctl`.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct DataError {
-    /// 1, 10, 11, 12 or 17.
-    pub code: u8,
-    /// One sentence.
-    pub message: String,
 }
 
 /// What the control thread tells the data thread.
@@ -247,11 +104,13 @@ pub enum ToData {
         /// How long clients wait for this node's disks while another node could serve them, in milliseconds.
         disk_timeout_ms: u32,
     },
-    /// An operator's command.
+    /// A command in the form of version 0.1. The data thread converts it.
+    #[deprecated(note = "use `CommandSender`")]
+    #[allow(deprecated)]
     Command {
-        /// What to do.
+        /// The command.
         command: DataCommand,
-        /// Where the answer goes.
+        /// The sender of its answer.
         answer: oneshot::Sender<Result<(), DataError>>,
     },
 }
@@ -408,6 +267,66 @@ pub struct ControlHandle {
     pub meters: Arc<Meters>,
     /// Messages to the control thread. Unbounded, but only a handful per connection or command are ever sent.
     pub sender: mpsc::UnboundedSender<ToControl>,
+}
+
+/// Everything that the control thread needs to work with the data thread.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct ControlEnd {
+    /// Sends connections and configs, and reads the snapshot.
+    pub data: DataHandle,
+    /// Sends commands.
+    pub commands: CommandSender,
+    /// Receives the data thread's messages.
+    pub from_data: mpsc::UnboundedReceiver<ToControl>,
+}
+
+/// Everything that the data thread needs to work with the control thread.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct DataEnd {
+    /// Receives connections and configs, and publishes the snapshot.
+    pub control: ControlHandle,
+    /// Receives commands.
+    pub commands: CommandReceiver,
+}
+
+/// Creates the channels between a control thread and a data thread.
+///
+/// # Errors
+/// Fails if the eventfd cannot be created.
+pub fn connect() -> io::Result<(ControlEnd, DataEnd)> {
+    let bell = Arc::new(EventFd::from_flags(
+        EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK,
+    )?);
+    let (to_data, from_control) = std::sync::mpsc::channel();
+    let (to_control, from_data) = mpsc::unbounded_channel();
+    let (commands, command_queue) = CommandSender::new(Arc::clone(&bell));
+    let data = DataHandle {
+        sender: to_data,
+        bell,
+        snapshot: Arc::default(),
+        meters: Arc::default(),
+        stores_advice: Arc::default(),
+    };
+    let data_end = DataEnd {
+        control: ControlHandle {
+            receiver: from_control,
+            bell: Arc::clone(&data.bell),
+            snapshot: Arc::clone(&data.snapshot),
+            meters: Arc::clone(&data.meters),
+            sender: to_control,
+        },
+        commands: command_queue,
+    };
+    Ok((
+        ControlEnd {
+            data,
+            commands,
+            from_data,
+        },
+        data_end,
+    ))
 }
 
 /// Names for commands on their way through the core.

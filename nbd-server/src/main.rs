@@ -13,9 +13,8 @@ use clap::Parser;
 use nbd_server::args::{Args, usage_text};
 use nbd_server::config::{Config, Node, NodeRole};
 use nbd_server::control::{self, FILES_MIN, Listeners};
-use nbd_server::handle::{ControlHandle, DataHandle, Snapshot};
+use nbd_server::handle;
 use nbd_server::lock::{self, DataDirLock};
-use nbd_server::meters::Meters;
 use nbd_server::mounts;
 use nbd_server::reactor::file::{BlockingReader, DirectFile};
 use nbd_server::reactor::pool::Pool;
@@ -24,7 +23,6 @@ use nbd_server::reactor::{self, Ground, ReactorParams, flusher};
 use nbd_server::shell::quoted;
 use nbd_server::tls::identity::Identity;
 use nbd_server::{running, startup, stores};
-use nix::sys::eventfd::{EfdFlags, EventFd};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::signal::{SigSet, Signal};
 use replicator::meta::superblock::META_BYTES;
@@ -177,19 +175,7 @@ fn run(args: &Args) -> Result<(), Failure> {
     let places = backing_files::locate(&config, node)?;
     let listeners = Listeners::bind(node).map_err(Failure::failed)?;
 
-    let bell = EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK);
-    let bell = Arc::new(bell.map_err(Failure::failed)?);
-    let snapshot = Arc::new(Mutex::new(Snapshot::default()));
-    let meters = Arc::new(Meters::default());
-    let (to_data, from_control) = std::sync::mpsc::channel();
-    let (to_control, from_data) = tokio::sync::mpsc::unbounded_channel();
-    let control = ControlHandle {
-        receiver: from_control,
-        bell: Arc::clone(&bell),
-        snapshot: Arc::clone(&snapshot),
-        sender: to_control,
-        meters: Arc::clone(&meters),
-    };
+    let (control_end, data_end) = handle::connect().map_err(Failure::failed)?;
     // A witness votes and keeps no data.
     let data = node.role == NodeRole::Data;
     let params = ReactorParams {
@@ -199,36 +185,27 @@ fn run(args: &Args) -> Result<(), Failure> {
         memory_bytes: config.policy.memory_bytes,
         requests_max: reactor::REQUESTS_MAX,
         disk_timeout_ms: config.policy.disk_timeout_ms,
-        control,
+        control: data_end.control,
         recorder: Recorder::from_environment().map_err(Failure::failed)?,
     };
     let replica_config = config.replica(me).map_err(Failure::usage)?;
-    let advice = Arc::new(OnceLock::new());
-    let (core_advice, core_config) = (Arc::clone(&advice), config.clone());
-    let data = reactor::spawn(params, move |ground| {
+    let (advice, core_config) = (Arc::clone(&control_end.data.stores_advice), config.clone());
+    let data = reactor::start(params, data_end.commands, move |ground| {
         let node = &core_config.nodes[me];
-        open_core(ground, replica_config, &core_config, node, &core_advice)
+        open_core(ground, replica_config, &core_config, node, &advice)
     })
     .map_err(Failure::failed)?;
-    let handle = DataHandle {
-        sender: to_data,
-        bell,
-        snapshot,
-        meters,
-        stores_advice: advice,
-    };
     let ready = || {
         tracing::info!("ready: {name} of resource {}", config.resource);
         // Errors are ignored, because `repld` also runs without systemd.
         let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
     };
-    let result = control::run(
+    let result = control::serve(
         Arc::new(config.clone()),
         me,
         identity,
         listeners,
-        handle,
-        from_data,
+        control_end,
         ready,
     );
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Stopping]);

@@ -26,6 +26,7 @@
 //! |---|---|
 //! | [`replica`] | the state machine, its contract, and the rules of the protocol |
 //! | [`io`], [`view`] | the inputs and outputs, and the status snapshot |
+//! | [`status`] | the status words that operators see |
 //! | [`memory`], [`types`] | buffer handles, and the basic newtypes |
 //! | [`journal`] | the batch format, the in-memory log, and the scan of the ring at startup |
 //! | [`meta`] | the superblock, the membership, and the journal's label |
@@ -52,6 +53,7 @@ pub mod meta;
 mod quorum;
 pub mod recover;
 pub mod replica;
+pub mod status;
 pub mod store;
 pub mod types;
 pub mod view;

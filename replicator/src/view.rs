@@ -7,73 +7,9 @@ use std::ops::Deref;
 use arrayvec::{ArrayString, ArrayVec};
 
 use crate::meta::config::Standing;
+pub use crate::status::{ConnectionState, DiskState, FindingKind, Health, ReplicationState, Role};
 use crate::types::*;
 use crate::wire::frame::Verified;
-
-/// DRBD's words for roles.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Role {
-    /// Serves the exports.
-    Primary,
-    /// Holds a copy.
-    Secondary,
-    /// Votes only.
-    Witness,
-    /// Not known.
-    #[default]
-    Unknown,
-}
-
-/// DRBD's words for the state of a disk.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum DiskState {
-    /// Not known.
-    #[default]
-    DUnknown,
-    /// The stores are not an image of the resource, for example on a newly created node.
-    Inconsistent,
-    /// A consistent point in time, known to be behind.
-    Outdated,
-    /// A consistent point in time, but no peer can confirm that it is the newest.
-    Consistent,
-    /// The node has the newest data.
-    UpToDate,
-    /// A device failed.
-    Failed,
-    /// The node is a witness and stores no data.
-    Diskless,
-}
-
-/// DRBD's words for a connection.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum ConnectionState {
-    /// The node is trying to connect.
-    #[default]
-    Connecting,
-    /// The connection is established.
-    Connected,
-    /// Replication is off, because an operator disconnected the peer or the two nodes' data is
-    /// unrelated.
-    StandAlone,
-}
-
-/// DRBD's words for the replication activity on a connection.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum ReplicationState {
-    /// No replication.
-    #[default]
-    Off,
-    /// Records are replicated as they are written.
-    Established,
-    /// The peer is catching up from this node's journal.
-    Behind,
-    /// This node is catching up from the peer's journal.
-    Ahead,
-    /// This node is resyncing the peer, which is too far behind for the journal.
-    SyncSource,
-    /// The peer is resyncing this node, which is too far behind for the journal.
-    SyncTarget,
-}
 
 /// The progress of a resync.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -157,18 +93,6 @@ impl fmt::Display for Sentence {
     }
 }
 
-/// The overall health of a node.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Health {
-    /// Nothing is wrong.
-    #[default]
-    Ok,
-    /// Serving or ready, but redundancy is lost.
-    Degraded,
-    /// The node cannot serve.
-    Down,
-}
-
 /// A node's membership according to the newest config.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Membership {
@@ -227,17 +151,6 @@ pub struct Integrity {
     pub lost_blocks: u64,
     /// The pages of the checksum table that could not be read. Their blocks' checksums are unknown.
     pub sums_pages_lost: u32,
-}
-
-/// The kind of fault in a copy of a block.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum FindingKind {
-    /// The store does not return the data that was written.
-    Bad,
-    /// The recorded checksum differs from that of the authoritative copy.
-    Differs,
-    /// No checksum is recorded.
-    Unknown,
 }
 
 /// A faulty copy of a block that a verification found.

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use indicatif::ProgressBar;
 use nbd_server::admin::client::Client;
 use nbd_server::admin::{
-    Connection, DiskState, Membership, PeerStatus, Request, Response, Role, Status, VerifyResult,
-    VerifyRun, VerifyStatus, VolumeStatus,
+    Connection, DiskState, FindingKind, Membership, PeerStatus, Request, Response, Role, Status,
+    VerifyResult, VerifyRun, VerifyStatus, VolumeStatus,
 };
 use nbd_server::config::{Node, size};
 
@@ -109,8 +109,9 @@ fn unfit_peers(status: &Status) -> Vec<String> {
     let peers = peers.filter(|p| p.role != Role::Witness && p.membership != Some(Membership::Out));
     let reason = |peer: &PeerStatus| {
         let state = match (peer.connection, peer.disk_state) {
-            (Connection::Connected, DiskState::Inconsistent) => "Inconsistent",
-            (Connection::Connected, DiskState::Outdated) => "Outdated",
+            (Connection::Connected, DiskState::Inconsistent | DiskState::Outdated) => {
+                peer.disk_state.as_str()
+            }
             (Connection::Connected, _) => return None,
             _ => "not connected",
         };
@@ -185,9 +186,9 @@ fn told(result: &VerifyResult, repair: bool) -> String {
         }
     ));
     for finding in &result.findings {
-        let what = match finding.kind.as_str() {
-            "bad" => "is bad in the store",
-            "differs" => "differs from the correct copy",
+        let what = match FindingKind::from_word(&finding.kind) {
+            Some(FindingKind::Bad) => "is bad in the store",
+            Some(FindingKind::Differs) => "differs from the correct copy",
             _ => "has no checksum",
         };
         out.push_str(&format!(

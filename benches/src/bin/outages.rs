@@ -197,10 +197,7 @@ impl FailoverCluster {
         }
         self.cluster
             .wait_status(self.primary, "all are up to date", TIMEOUT, |status| {
-                status.peers.iter().all(|peer| {
-                    peer.connection.as_deref() == Some("Connected")
-                        && peer.disk_state.as_deref() == Some("UpToDate")
-                })
+                status.peers.iter().all(|peer| peer.up_to_date())
             })?;
         Ok(took)
     }

@@ -7,21 +7,19 @@ use std::net::Shutdown;
 use std::os::unix::fs::FileExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use nbd_server::handle::{
-    ControlHandle, DataCommand, DataError, DataHandle, Snapshot, Stream, ToControl, ToData,
-};
-use nbd_server::meters::Meters;
+use nbd_server::admin::AdminError;
+use nbd_server::handle::{self, CommandSender, DataHandle, Snapshot, Stream, ToControl, ToData};
 use nbd_server::nbd::Terms;
 use nbd_server::reactor::backing_files::BackingFiles;
 use nbd_server::reactor::record::Recorder;
 use nbd_server::reactor::ring::RingError;
-use nbd_server::reactor::{ReactorParams, spawn};
-use nix::sys::eventfd::EventFd;
+use nbd_server::reactor::{ReactorParams, engine, start};
+use replicator::io::AdminCommand;
 use replicator::meta::config::Name;
 use replicator::meta::label::{FormatParams, format_node};
 use replicator::meta::superblock::VolumeRecord;
@@ -29,7 +27,7 @@ use replicator::recover::recover;
 use replicator::store::sums;
 use replicator::types::*;
 use replicator::{AckPolicy, OnNoQuorum, Replica, ReplicaConfig};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 
 use crate::load::Load;
 
@@ -101,6 +99,7 @@ pub(crate) fn tape(dir: &Path, node: usize) -> PathBuf {
 
 struct Node {
     handle: DataHandle,
+    commands: CommandSender,
     /// Never read. It keeps the data thread's channel open.
     _events: mpsc::UnboundedReceiver<ToControl>,
     thread: JoinHandle<Result<(), RingError>>,
@@ -128,12 +127,8 @@ impl Node {
         }
         make_file(&path("sums"), sums_bytes(), &[]);
         make_file(&path("stage"), VOLUMES.iter().sum(), &[]);
-        let (sender, receiver) = std::sync::mpsc::channel();
-        let (to_control, events) = mpsc::unbounded_channel();
-        let bell = Arc::new(EventFd::new().expect("an eventfd"));
-        let snapshot = Arc::new(Mutex::new(Snapshot::default()));
+        let (control_end, data_end) = handle::connect().expect("an eventfd");
         let config = config(me);
-        let meters = Arc::new(Meters::default());
         let params = ReactorParams {
             journal: Some(path("journal")),
             meta: path("meta"),
@@ -146,16 +141,10 @@ impl Node {
             memory_bytes: 64 << 20,
             requests_max: config.requests_max,
             disk_timeout_ms: 3_600_000,
-            control: ControlHandle {
-                receiver,
-                bell: Arc::clone(&bell),
-                snapshot: Arc::clone(&snapshot),
-                sender: to_control,
-                meters: Arc::clone(&meters),
-            },
+            control: data_end.control,
             recorder: Recorder::create(&tape(dir, me)).expect("a new file"),
         };
-        let thread = spawn(params, move |mut ground| {
+        let thread = start(params, data_end.commands, move |mut ground| {
             let journal = ground.journal.as_mut().expect("it has a journal");
             let sums = ground.sums.as_mut().expect("it has checksums");
             let recovered = recover(&mut ground.meta, journal, sums, &config);
@@ -170,21 +159,15 @@ impl Node {
             ))
         });
         Self {
-            handle: DataHandle {
-                sender,
-                bell,
-                snapshot,
-                meters,
-                stores_advice: Arc::default(),
-            },
-            _events: events,
+            handle: control_end.data,
+            commands: control_end.commands,
+            _events: control_end.from_data,
             thread: thread.expect("the data thread starts"),
         }
     }
 
-    fn command(&self, command: DataCommand) -> Result<(), DataError> {
-        let (answer, answered) = oneshot::channel();
-        assert!(self.handle.send(ToData::Command { command, answer }));
+    fn command(&self, command: AdminCommand) -> Result<(), AdminError> {
+        let answered = self.commands.send(command);
         answered.blocking_recv().expect("every command is answered")
     }
 }
@@ -284,14 +267,15 @@ impl Cluster {
 
     /// Promotes a node, waiting for the old Primary's lease if necessary.
     pub(crate) fn promote(&self, node: usize) {
-        let timeout_ms = BOUND.as_millis() as u64;
-        let result = self.nodes[node].command(DataCommand::Promote { timeout_ms });
+        let deadline = engine::now().after(BOUND.as_nanos() as u64);
+        let result = self.nodes[node].command(AdminCommand::Promote { deadline });
         result.unwrap_or_else(|error| panic!("promotion of {node}: {}", error.message));
     }
 
     /// Demotes a node and disconnects its clients.
     pub(crate) fn demote(&self, node: usize) {
-        let result = self.nodes[node].command(DataCommand::Demote { force: true });
+        let answer = self.nodes[node].commands.demote(true).blocking_recv();
+        let result = answer.expect("every command is answered");
         result.unwrap_or_else(|error| panic!("demotion of {node}: {}", error.message));
     }
 
@@ -349,7 +333,7 @@ impl Cluster {
     pub(crate) fn stop(self, primary: usize) {
         let others = (0..NODES).filter(|node| *node != primary);
         for node in std::iter::once(primary).chain(others) {
-            let result = self.nodes[node].command(DataCommand::Stop);
+            let result = self.nodes[node].command(AdminCommand::Drain);
             result.unwrap_or_else(|error| panic!("stop of {node}: {}", error.message));
         }
         for node in self.nodes {

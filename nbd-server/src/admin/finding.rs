@@ -9,7 +9,7 @@ use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Health, Status};
+use super::{Code, Health, Status};
 
 /// The most findings in a report. With the limits below, a report always fits into one line.
 const FINDINGS_MAX: usize = 12;
@@ -17,9 +17,6 @@ const FINDINGS_MAX: usize = 12;
 const CODE_BYTES_MAX: usize = 32;
 /// The longest text or remedy, in bytes.
 const TEXT_BYTES_MAX: usize = 512;
-
-/// The code for a disk that does not answer. The verdict does not count such a node's copy.
-pub(crate) const DISK_HANGS: &str = "disk-hangs";
 
 /// How a finding affects the node's `health`. No severity stops, moves or blocks a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -51,8 +48,7 @@ impl Severity {
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Notice => "notice",
-            Self::Degraded => "degraded",
-            Self::Down => "down",
+            Self::Degraded | Self::Down => self.health().as_str(),
         }
     }
 }
@@ -61,7 +57,7 @@ impl Severity {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Finding {
-    /// A stable code that `replctl explain` has an entry for.
+    /// The name of a [`Code`]. It is a string because a later version may send other names.
     pub code: String,
     /// How it affects the health.
     pub severity: Severity,
@@ -75,14 +71,13 @@ impl Finding {
     /// A finding. Each text becomes one line, and is cut if it is too long.
     #[must_use]
     pub fn new(
-        code: &str,
+        code: Code,
         severity: Severity,
         text: impl AsRef<str>,
         remedy: impl AsRef<str>,
     ) -> Self {
-        let allowed = |c: &char| c.is_ascii_alphanumeric() || *c == '-';
         Self {
-            code: code.chars().filter(allowed).take(CODE_BYTES_MAX).collect(),
+            code: code.name().to_owned(),
             severity,
             text: bounded_line(text.as_ref()),
             remedy: bounded_line(remedy.as_ref()),
@@ -91,7 +86,20 @@ impl Finding {
 
     /// Applies the limits of [`Finding::new`] to a finding that came over a socket.
     pub(crate) fn bounded(&self) -> Self {
-        Self::new(&self.code, self.severity, &self.text, &self.remedy)
+        let allowed = |c: &char| c.is_ascii_alphanumeric() || *c == '-';
+        let code = self.code.chars().filter(allowed).take(CODE_BYTES_MAX);
+        Self {
+            code: code.collect(),
+            severity: self.severity,
+            text: bounded_line(&self.text),
+            remedy: bounded_line(&self.remedy),
+        }
+    }
+
+    /// Returns the code, or `None` if it comes from a later version.
+    #[must_use]
+    pub fn code(&self) -> Option<Code> {
+        Code::named(&self.code)
     }
 }
 
@@ -167,8 +175,10 @@ impl Report {
 
     /// Whether there is a finding with this code.
     #[must_use]
-    pub fn has(&self, code: &str) -> bool {
-        self.findings.iter().any(|finding| finding.code == code)
+    pub fn has(&self, code: Code) -> bool {
+        self.findings
+            .iter()
+            .any(|finding| finding.code == code.name())
     }
 }
 
@@ -243,7 +253,7 @@ mod tests {
     use crate::admin::{Response, to_line};
 
     fn finding(severity: Severity, text: &str) -> Finding {
-        Finding::new("a-code", severity, text, "type this")
+        Finding::new(Code::DiskFull, severity, text, "type this")
     }
 
     #[test]
@@ -280,7 +290,18 @@ mod tests {
     #[test]
     fn any_number_of_long_findings_fits_into_a_line() {
         let long = "\"".repeat(100_000);
-        let findings = vec![Finding::new(&long, Severity::Down, &long, &long); 100];
+        let received = Finding {
+            code: "x".repeat(100_000),
+            severity: Severity::Down,
+            text: long.clone(),
+            remedy: long.clone(),
+        };
+        let own = Finding::new(Code::DiskFull, Severity::Down, &long, &long);
+        let findings = [received.bounded(), own]
+            .into_iter()
+            .cycle()
+            .take(100)
+            .collect();
         let report = Report::merge(example(), findings);
         assert!(to_line(&ReportLine { status: &report }).is_some());
     }

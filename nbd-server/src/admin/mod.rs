@@ -7,6 +7,7 @@
 //! Other nodes can be asked for `status` and `watch` ([`remote`]). Data nodes can also move the
 //! service ([`service`]).
 
+mod catalogue;
 pub mod client;
 mod event;
 mod finding;
@@ -19,15 +20,20 @@ pub(crate) mod tests;
 mod verdict;
 mod verify;
 
+pub use catalogue::Code;
+pub(crate) use catalogue::faults;
 pub use event::{Event, EventKind, EventObject, changes, timestamp};
-pub(crate) use finding::{DISK_HANGS, ReportLine};
+pub(crate) use finding::ReportLine;
 pub use finding::{Finding, Report, Severity, UnlistedNode};
 pub use line::{LineBuffer, LineError};
-pub use status::{
-    Connection, DiskState, EarlyStatus, Health, IntegrityStatus, JournalStatus, Limits, Membership,
-    MemoryStatus, PeerStatus, Replication, Role, SeqStatus, Status, Suspended, VolumeStatus,
+pub use replicator::status::{
+    ConnectionState as Connection, DiskState, FindingKind, Health, Membership,
+    ReplicationState as Replication, Role, Suspended,
 };
-
+pub use status::{
+    EarlyStatus, IntegrityStatus, JournalStatus, Limits, MemoryStatus, PeerStatus, SeqStatus,
+    Status, VolumeStatus,
+};
 pub use verdict::{Answer, Verdict, verdict, verdict_of_reports};
 pub use verify::{VerifyCounts, VerifyFinding, VerifyResult, VerifyRun, VerifyStatus};
 
@@ -279,6 +285,19 @@ impl AdminError {
             message.push_str("...");
         }
         Self { code, message }
+    }
+}
+
+/// Gives a refusal of the core its exit code.
+impl From<replicator::io::AdminError> for AdminError {
+    fn from(error: replicator::io::AdminError) -> Self {
+        use replicator::io::AdminError as Refusal;
+        match error {
+            Refusal::Failed(text) => Self::new(ExitCode::Failed, text),
+            Refusal::NoQuorum(text) => Self::new(ExitCode::NoQuorum, text),
+            Refusal::OtherPrimary(text) => Self::new(ExitCode::OtherPrimary, text),
+            Refusal::NoData(text) => Self::new(ExitCode::NotUpToDate, text),
+        }
     }
 }
 

@@ -1,10 +1,10 @@
 //! `status --json`, exactly as the contract has it, and what we add to it.
 
-use std::fmt;
-
 use serde::{Deserialize, Serialize};
 
-use super::VerifyStatus;
+use super::{
+    Connection, DiskState, Health, Membership, Replication, Role, Suspended, VerifyStatus,
+};
 
 /// A node's view of the resource. Every key is always there, null where unknown.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -242,136 +242,4 @@ pub struct MemoryStatus {
     pub used: Option<u64>,
     /// Whether the buffers are registered with the ring.
     pub registered: Option<bool>,
-}
-
-macro_rules! words {
-    ($(#[$doc:meta])* $name:ident { $($(#[$word_doc:meta])* $variant:ident = $word:literal,)+ }) => {
-        $(#[$doc])*
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-        pub enum $name {
-            $($(#[$word_doc])* #[serde(rename = $word)] $variant,)+
-        }
-
-        impl $name {
-            /// All of them.
-            pub const ALL: &[Self] = &[$(Self::$variant),+];
-
-            /// The word that operators know.
-            pub const fn as_str(self) -> &'static str {
-                match self {
-                    $(Self::$variant => $word,)+
-                }
-            }
-        }
-
-        impl fmt::Display for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.pad(self.as_str())
-            }
-        }
-    };
-}
-
-words! {
-    /// The role of a node.
-    Role {
-        /// It serves.
-        Primary = "Primary",
-        /// It holds a copy.
-        Secondary = "Secondary",
-        /// Not known.
-        Unknown = "Unknown",
-        /// It votes only.
-        Witness = "Witness",
-    }
-}
-
-words! {
-    /// Why I/O is held.
-    Suspended {
-        /// It is not.
-        No = "no",
-        /// A majority can not be reached.
-        Quorum = "quorum",
-        /// A fence is awaited.
-        Fencing = "fencing",
-        /// The operator wanted it.
-        User = "user",
-    }
-}
-
-words! {
-    /// One verdict over everything.
-    Health {
-        /// As it should be.
-        Ok = "ok",
-        /// Serving or ready, redundancy lost.
-        Degraded = "degraded",
-        /// Can not serve.
-        Down = "down",
-    }
-}
-
-words! {
-    /// The state of a connection.
-    Connection {
-        /// Not attempted, until an operator says so.
-        StandAlone = "StandAlone",
-        /// Being attempted.
-        Connecting = "Connecting",
-        /// It stands.
-        Connected = "Connected",
-    }
-}
-
-words! {
-    /// What happens on a connection.
-    Replication {
-        /// Nothing.
-        Off = "Off",
-        /// Every write goes there at once.
-        Established = "Established",
-        /// The peer is brought up to date from here.
-        SyncSource = "SyncSource",
-        /// This node is brought up to date from there.
-        SyncTarget = "SyncTarget",
-        /// This node sends later what it can not send now.
-        Ahead = "Ahead",
-        /// The peer sends later what it can not send now.
-        Behind = "Behind",
-    }
-}
-
-words! {
-    /// Whether a node counts.
-    Membership {
-        /// It votes, and its data counts if it has any.
-        Member = "member",
-        /// Its data does not count; it returns by itself once it has everything.
-        Dropped = "dropped",
-        /// It is new, or has new disks, and counts once it has everything.
-        Joining = "joining",
-        /// It does not count until an operator says otherwise.
-        Out = "out",
-    }
-}
-
-words! {
-    /// The state of a copy.
-    DiskState {
-        /// There is none.
-        Diskless = "Diskless",
-        /// A device failed.
-        Failed = "Failed",
-        /// No point in time.
-        Inconsistent = "Inconsistent",
-        /// A point in time that is known to be old.
-        Outdated = "Outdated",
-        /// Not known.
-        DUnknown = "DUnknown",
-        /// A point in time; nobody can be asked whether it is the newest.
-        Consistent = "Consistent",
-        /// The newest.
-        UpToDate = "UpToDate",
-    }
 }

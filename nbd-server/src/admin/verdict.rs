@@ -8,8 +8,8 @@ use replicator::meta::config::majority;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Connection, DISK_HANGS, DiskState, Health, Membership, PeerStatus, Replication, Report, Role,
-    Status, Suspended, UnlistedNode,
+    Code, Connection, DiskState, Health, Membership, PeerStatus, Replication, Report, Role, Status,
+    Suspended, UnlistedNode,
 };
 use crate::config::{Config, NodeRole};
 use reasons::Cause;
@@ -70,7 +70,9 @@ pub fn verdict_of_reports(config: &Config, answers: &[Answer<'_>], reports: &[&R
 fn disk_hangs(node: &str, answers: &[Answer<'_>], reports: &[&Report]) -> bool {
     // Version 0.1 says so only in words.
     let in_words = |s: &Status| s.node == node && s.health_reason.contains("is not answered");
-    reports.iter().any(|r| r.node == node && r.has(DISK_HANGS))
+    reports
+        .iter()
+        .any(|r| r.node == node && r.has(Code::DiskHangs))
         || answers.iter().any(|a| a.said.is_ok_and(in_words))
 }
 

@@ -2,20 +2,22 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use replicator::io::AdminCommand;
 use replicator::meta::config::Name;
 use replicator::meta::label::LABEL_BLOCKS;
 use replicator::meta::volumes::Volumes;
-use replicator::types::{BLOCK_BYTES_U64, NodeId};
+use replicator::types::{BLOCK_BYTES_U64, NodeId, Time};
 use replicator::view::Membership;
 use tokio::sync::oneshot;
 
+use super::commands::deadline_in;
 use super::listen::{Moved, socket_files};
 use super::{Shared, peers};
 use crate::admin::{AdminError, ExitCode};
 use crate::config::{Adjustment, Config, NodeRole, Volume, size};
-use crate::handle::{DataCommand, ToData};
+use crate::handle::ToData;
 use crate::startup::{self, Daemon};
 use crate::tls::identity::Identity;
 use crate::{program, running};
@@ -161,8 +163,8 @@ impl Shared {
             tracing::info!("reloaded the config file: {text}");
         }
         if self.node().role == NodeRole::Data {
-            let timeout_ms = (!dry_run).then_some(timeout_ms);
-            self.adjust_volumes(&wanted, &volumes, timeout_ms, &mut adjusted)
+            let deadline = (!dry_run).then(|| deadline_in(timeout_ms));
+            self.adjust_volumes(&wanted, &volumes, deadline, &mut adjusted)
                 .await;
         }
         let text = adjusted.text(dry_run);
@@ -290,10 +292,9 @@ impl Shared {
         &self,
         wanted: &[Volume],
         volumes: &Volumes,
-        timeout_ms: Option<u64>,
+        deadline: Option<Time>,
         adjusted: &mut Adjusted,
     ) {
-        let began = Instant::now();
         let view = self.data.snapshot().view;
         for volume in wanted {
             let (name, bytes) = (&volume.name, volume.size_bytes);
@@ -314,7 +315,7 @@ impl Shared {
             };
             let store = self.node().store_path(volume);
             if let Some(why) = self.store_taken(&store, volumes).filter(|_| has.is_none()) {
-                let list = match view.serving && timeout_ms.is_some() {
+                let list = match view.serving && deadline.is_some() {
                     true => &mut adjusted.failed,
                     false => &mut adjusted.left,
                 };
@@ -329,25 +330,23 @@ impl Shared {
                 ));
                 continue;
             }
-            let done = match (timeout_ms, Name::from(name)) {
+            let done = match (deadline, Name::from(name)) {
                 (None, _) => Ok(()),
                 (_, Err(_)) => Err(refused("the name is too long")),
-                (Some(timeout_ms), Ok(volume)) => {
-                    let spent = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
-                    let left = timeout_ms.saturating_sub(spent);
-                    self.change(left, |timeout_ms| match has {
-                        None => DataCommand::AddVolume {
+                (Some(deadline), Ok(volume)) => {
+                    let command = match has {
+                        None => AdminCommand::AddVolume {
                             volume,
                             bytes,
-                            timeout_ms,
+                            deadline,
                         },
-                        Some(_) => DataCommand::Resize {
+                        Some(_) => AdminCommand::Resize {
                             volume,
                             bytes,
-                            timeout_ms,
+                            deadline,
                         },
-                    })
-                    .await
+                    };
+                    self.execute(command).await
                 }
             };
             match done {

@@ -12,18 +12,16 @@ use std::process::Command;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use replicator::io::AdminCommand;
 use replicator::meta::volumes::Volumes;
 use replicator::types::{NodeId, VolumeId};
 use replicator::view::{ConnectionState, DiskState, Membership, Role, Suspended, View};
 
 use super::{Shared, programs};
 use crate::config::{Config, FencePeer};
-use crate::handle::DataCommand;
 
 /// How often it is looked at whether somebody is lost.
 const TICK: Duration = Duration::from_millis(200);
-/// How long the data thread may take to hear of it.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(8);
 /// A node that is to be promoted waits so many leases for the other one before it calls the handler.
 const GRACE_LEASES: u32 = 2;
 
@@ -170,9 +168,9 @@ async fn call(shared: &Shared, fence_peer: &FencePeer, peer: usize, view: &View)
         }
         Ok((Some(SWITCHED_OFF), _)) => {
             let node = NodeId(u8::try_from(peer).unwrap_or(u8::MAX));
-            let command = DataCommand::ConfirmStopped { peer: node };
+            let command = AdminCommand::ConfirmStopped { peer: node };
             tracing::warn!("{handler} reports that {name} was switched off (7)");
-            let done = shared.command(command, COMMAND_TIMEOUT).await;
+            let done = shared.execute(command).await;
             done.err().map(|error| {
                 format!(
                     "the fence-peer handler switched {name} off, but this node cannot continue alone: {error}"
@@ -226,7 +224,7 @@ fn command(
         .env("DRBD_PEER_NODE_ID", peer.to_string())
         .env("DRBD_PEER_ADDRESS", other.address.ip().to_string())
         .env("DRBD_PEER_AF", family(other.address))
-        .env("DRBD_CSTATE", "Connecting")
+        .env("DRBD_CSTATE", ConnectionState::Connecting.as_str())
         .env("DRBD_VOLUME", &minors)
         .env("DRBD_MINOR", &minors)
         .env("UP_TO_DATE_NODES", format!("0x{up_to_date:08X}"));

@@ -13,8 +13,8 @@ use nix::sys::statvfs::{FsFlags, statvfs};
 
 use super::Shared;
 use super::findings::{Subject, probe};
-use crate::admin::{Finding, Severity};
-use crate::config::{Config, Volume, size};
+use crate::admin::{Finding, Severity, faults};
+use crate::config::{Config, Volume};
 use crate::file_id::FileId;
 use crate::tls::identity::Identity;
 
@@ -74,7 +74,7 @@ impl OpenFiles {
         let lock_fault = self.fault(&lock, 0);
         let before = std::mem::replace(&mut self.suspected, faults.clone());
         let name = &node.name;
-        let unit = format!("repld@{}", node.resource);
+
         let confirmed: Vec<_> = faults
             .iter()
             .filter(|fault| before.contains(fault))
@@ -88,15 +88,10 @@ impl OpenFiles {
                     0 => (*first).clone(),
                     count => format!("{first} (and {count} more of its files)"),
                 };
-                let text = format!("on {name}, {cause}: this node's copy is lost when repld stops");
-                let remedy = "if it was moved, move it back; otherwise leave repld running and follow replctl explain files-gone";
-                Finding::new("files-gone", Severity::Degraded, text, remedy)
+                faults::data_file_gone(name, &cause)
             }
             ([], Some(fault)) if faults.is_empty() => {
-                let text = format!("on {name}, {fault}: other programs cannot see that repld runs");
-                let remedy =
-                    format!("run systemctl restart {unit} on {name} while it is not Primary");
-                Finding::new("files-gone", Severity::Degraded, text, remedy)
+                faults::lock_file_gone(&node.resource, name, &fault)
             }
             ([], _) => return Vec::new(),
         };
@@ -143,34 +138,18 @@ fn space(subject: &Subject, full: &mut BTreeSet<u64>) -> Vec<Finding> {
         if !seen.insert(device) {
             continue;
         }
-        let subject = format!("the file system of {} on {name}", path.display());
         if stat.flags().contains(FsFlags::ST_RDONLY) {
-            let text = format!("{subject} is read-only, so the next write fails");
-            let remedy = format!("look for disk errors with journalctl -k on {name}");
-            findings.push(Finding::new(
-                "disk-failed",
-                Severity::Degraded,
-                text,
-                remedy,
-            ));
+            findings.push(faults::read_only(name, path));
             continue;
         }
         let bytes = |blocks: u64| blocks.saturating_mul(stat.fragment_size());
         let (free, total) = (bytes(stat.blocks_available()), bytes(stat.blocks()));
-        let state = if let Some(limit) = nearly_full(free, total, were_full.contains(&device)) {
+        if let Some(limit) = nearly_full(free, total, were_full.contains(&device)) {
             full.insert(device);
-            format!(
-                "is full or nearly full (less than {} free)",
-                size::text(limit)
-            )
+            findings.push(faults::little_space(name, path, limit));
         } else if stat.files() > 0 && stat.files_available() == 0 {
-            "has no free inodes".to_owned()
-        } else {
-            continue;
-        };
-        let text = format!("{subject} {state}, and the node stops when a write finds no room");
-        let remedy = "delete other files there, or enlarge the file system";
-        findings.push(Finding::new("disk-full", Severity::Degraded, text, remedy));
+            findings.push(faults::no_inodes(name, path));
+        }
     }
     findings
 }
@@ -201,15 +180,13 @@ impl StartFiles {
         self.had_config |= config.file.exists();
         let in_file = Config::load(&config.file);
         if let Some(error) = in_file.as_ref().err().filter(|_| self.had_config) {
-            let text = format!("repld on {name} runs, but would not start again: {error}");
-            let remedy = format!("correct the file, then run replctl check on {name}");
             // A mistake in the file is usually an edit in progress. A missing file is not.
             let severity = if config.file.exists() {
                 Severity::Notice
             } else {
                 Severity::Degraded
             };
-            findings.push(Finding::new("no-restart", severity, text, remedy));
+            findings.push(faults::bad_config(severity, name, error));
         }
         // An expired certificate has its own finding.
         let ends = |seconds| UNIX_EPOCH + Duration::from_secs(seconds);
@@ -221,9 +198,7 @@ impl StartFiles {
             && let Err(error) = Identity::load(next, node)
             && !expired
         {
-            let text = format!("repld on {name} runs, but would not start again: {error}");
-            let remedy = format!("then run replctl check on {name}");
-            findings.push(Finding::new("no-restart", Severity::Degraded, text, remedy));
+            findings.push(faults::bad_identity(name, error));
         }
         findings
     }

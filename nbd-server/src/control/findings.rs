@@ -7,10 +7,8 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
-
-use tokio::sync::oneshot;
 
 use super::{Shared, runtime};
 use crate::admin::{AdminError, ExitCode, Finding, Severity, Status};
@@ -121,28 +119,20 @@ pub(super) struct Subject {
     pub(super) status: Status,
 }
 
-/// Runs `look` every `period`, and makes its result the findings of the source `name`.
+/// Runs `check` every `period`, and makes its result the findings of the source `name`.
 ///
-/// `look` runs on its own thread, so it may block on a disk or a mount. While it blocks, its last
-/// findings stay and it is not started again. The first run waits for the data thread to start.
+/// `check` runs on the [worker thread](super::worker), so it may block on a disk or a mount. While
+/// it blocks, its last findings stay and it is not started again. The first run waits for the data
+/// thread to start.
 pub(super) fn probe(
     shared: &Rc<Shared>,
     name: &'static str,
     period: Duration,
-    mut look: impl FnMut(&Subject) -> Vec<Finding> + Send + 'static,
+    check: impl FnMut(&Subject) -> Vec<Finding> + Send + 'static,
 ) {
-    let (jobs, queue) = std::sync::mpsc::channel::<(Subject, oneshot::Sender<Vec<Finding>>)>();
-    let work = move || {
-        for (subject, answer) in queue {
-            // The control thread may have ended.
-            let _ = answer.send(look(&subject));
-        }
-    };
-    if let Err(error) = std::thread::Builder::new().name(name.into()).spawn(work) {
-        return tracing::warn!("cannot start a thread for the periodic check of {name}: {error}");
-    }
-    let shared = Rc::clone(shared);
+    let (shared, check) = (Rc::clone(shared), Arc::new(Mutex::new(check)));
     runtime::spawn(async move {
+        let mut has_warned = false;
         while !shared.stopping.get() {
             if shared.volumes().is_none() {
                 tokio::time::sleep(START_PAUSE).await;
@@ -153,11 +143,18 @@ pub(super) fn probe(
                 node: shared.node(),
                 status: shared.status(),
             };
-            let (answer, answered) = oneshot::channel();
-            // If the thread has ended, the next line notices.
-            let _ = jobs.send((subject, answer));
-            let Ok(findings) = answered.await else { return };
-            shared.set_findings(name, findings);
+            let check = Arc::clone(&check);
+            let job = move || check.lock().unwrap_or_else(PoisonError::into_inner)(&subject);
+            match shared.worker.run(job).await {
+                Ok(findings) => shared.set_findings(name, findings),
+                Err(_) if has_warned => {}
+                Err(error) => {
+                    has_warned = true;
+                    tracing::warn!(
+                        "cannot start a thread for the periodic check of {name}: {error}"
+                    );
+                }
+            }
             tokio::time::sleep(period).await;
         }
     });

@@ -7,7 +7,7 @@ use replicator::view::{Diagnosis, View};
 
 use super::Shared;
 use crate::admin::{
-    Connection, DISK_HANGS, Finding, Health, Report, Role, Severity, Status, UnlistedNode,
+    Connection, Finding, Health, Report, Role, Severity, Status, UnlistedNode, faults,
 };
 use crate::config::Config;
 use crate::handle::{Snapshot, Trouble};
@@ -51,9 +51,7 @@ fn disk(config: &Config, status: &mut Status, view: &View, trouble: &Trouble) ->
     let advice = trouble.advice;
     Some(match (&trouble.failure, &trouble.silence) {
         (Some(failure), _) if view.failed => {
-            let text = format!("{}: {failure}", std::mem::take(&mut status.health_reason));
-            let remedy = format!("{advice}, then restart repld");
-            Finding::new("disk-failed", Severity::Down, text, remedy)
+            faults::node_failed(&std::mem::take(&mut status.health_reason), failure, advice)
         }
         // A Primary continues with the other nodes' disks. Any other node is useless meanwhile.
         (_, Some(silence)) => {
@@ -62,19 +60,9 @@ fn disk(config: &Config, status: &mut Status, view: &View, trouble: &Trouble) ->
             } else {
                 Severity::Down
             };
-            Finding::new(DISK_HANGS, severity, silence, "check that device")
+            faults::disk_hangs(severity, silence)
         }
-        (Some(failure), None) => {
-            let first = if view.serving && config.failover.is_some() {
-                "run replctl move NODE to move the service away, "
-            } else if view.serving {
-                "promote another node, "
-            } else {
-                ""
-            };
-            let remedy = format!("{first}{advice}, then restart repld");
-            Finding::new("disk-failed", Severity::Degraded, failure, remedy)
-        }
+        (Some(failure), None) => faults::disk_error(config, view.serving, failure, advice),
         (None, None) => return None,
     })
 }
@@ -85,22 +73,7 @@ fn unlisted(config: &Config, status: &Status, diagnosis: &Diagnosis) -> Option<F
         return None;
     }
     let names: Vec<_> = diagnosis.unlisted.iter().map(|n| n.name.as_str()).collect();
-    let text = format!(
-        "{} is missing from {} on {}, but still counts as a node that is down",
-        names.join(", "),
-        config.file.display(),
-        status.node
-    );
-    let remedy = format!(
-        "add it to the file again and run replctl adjust; to remove it, first run replctl drop {} on the Primary",
-        names[0]
-    );
-    Some(Finding::new(
-        "not-in-config",
-        Severity::Degraded,
-        text,
-        remedy,
-    ))
+    Some(faults::not_in_config(&status.node, &config.file, &names))
 }
 
 /// A Secondary that is disconnected from the Primary cannot see that it falls behind.
@@ -117,27 +90,20 @@ fn disconnected(status: &Status) -> Option<Finding> {
         return None;
     }
     let peer = peers.find(|peer| peer.connection == Connection::StandAlone)?;
-    let (node, peer) = (&status.node, &peer.name);
-    let text = format!("{node} is disconnected from {peer}, and follows no Primary");
-    let remedy = "run replctl explain standalone";
-    Some(Finding::new("standalone", Severity::Degraded, text, remedy))
+    Some(faults::standalone(&status.node, &peer.name))
 }
 
 fn certificate(expiry: &Expiry, node: &str, now: SystemTime) -> Option<Finding> {
-    let (file, day) = (expiry.file.display(), date(expiry.at));
-    let text = match expiry.at.duration_since(now) {
+    let has_expired = match expiry.at.duration_since(now) {
         Ok(left) if left >= CERTIFICATE_MARGIN => return None,
-        Ok(_) => format!("the certificate in {file} on {node} expires on {day}"),
-        Err(_) => format!(
-            "the certificate in {file} on {node} expired on {day}, so new connections are refused"
-        ),
+        left => left.is_err(),
     };
-    let remedy = format!("replace the file and run replctl adjust on {node}");
-    Some(Finding::new(
-        "certificate-ends",
-        Severity::Degraded,
-        text,
-        remedy,
+    let day = date(expiry.at);
+    Some(faults::certificate_ends(
+        node,
+        &expiry.file,
+        &day,
+        has_expired,
     ))
 }
 

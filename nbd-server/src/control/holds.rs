@@ -12,16 +12,16 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime};
 
+use replicator::io::AdminCommand;
+use replicator::types::Time;
 use replicator::view::Suspended;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, oneshot};
 
 use super::Shared;
-use super::admin::COMMAND_TIMEOUT;
 use crate::admin::{AdminError, ExitCode};
 use crate::atomic_file;
 use crate::config::Node;
-use crate::handle::DataCommand;
 
 /// A job that has not resumed this long after its hold ended has probably crashed, and no longer
 /// makes later jobs fail.
@@ -182,14 +182,11 @@ impl Shared {
     /// Holds writes for one more job. Returns warnings for that job.
     pub(super) async fn suspend_io(
         self: &Rc<Self>,
-        timeout_ms: u64,
+        deadline: Time,
     ) -> Result<Vec<String>, AdminError> {
         self.note_end_of_hold();
         let resumes = self.holds.resumes.get();
-        let timeout_ms = timeout_ms.min(86_400_000);
-        let timeout = COMMAND_TIMEOUT + Duration::from_millis(timeout_ms);
-        self.command(DataCommand::SuspendIo { timeout_ms }, timeout)
-            .await?;
+        self.execute(AdminCommand::SuspendIo { deadline }).await?;
         if self.holds.resumes.get() != resumes {
             let text = "a resume-io ended the hold as it began; run suspend-io again";
             return Err(AdminError::new(ExitCode::Failed, text));
@@ -225,7 +222,7 @@ impl Shared {
         self.holds.resumes.set(self.holds.resumes.get() + 1);
         let resumed = self.holds.jobs.borrow_mut().resume(now_s());
         let others = self.holds.jobs.borrow().outstanding();
-        let mut result = self.command(DataCommand::ResumeIo, COMMAND_TIMEOUT).await;
+        let mut result = self.execute(AdminCommand::ResumeIo).await;
         if resumed == Resumed::Held && result.is_ok() {
             result = self.confirm_primary().await;
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::Shared;
 use super::findings::{Subject, probe};
-use crate::admin::{Finding, Severity};
+use crate::admin::{Finding, faults};
 use crate::config::NodeRole;
 use crate::{program, sandbox};
 
@@ -26,17 +26,8 @@ fn address(subject: &Subject) -> Option<Finding> {
     let (name, mut address): (_, SocketAddr) = (&subject.node.name, subject.node.address);
     address.set_port(0);
     let error = UdpSocket::bind(address).err()?;
-    (error.kind() == ErrorKind::AddrNotAvailable).then(|| {
-        let text = format!(
-            "{name} no longer has its address {}, so other nodes cannot connect to it",
-            address.ip()
-        );
-        let remedy = format!(
-            "give {name} that address again, or set its new address in {} on every host and restart repld",
-            subject.config.file.display()
-        );
-        Finding::new("bad-address", Severity::Degraded, text, remedy)
-    })
+    (error.kind() == ErrorKind::AddrNotAvailable)
+        .then(|| faults::address_lost(name, address.ip(), &subject.config.file))
 }
 
 fn programs(subject: &Subject) -> Vec<Finding> {
@@ -48,9 +39,7 @@ fn programs(subject: &Subject) -> Vec<Finding> {
     };
     let fault = |(key, path)| {
         let cause = program::check(path).err()?;
-        let text = format!("{key} cannot run on {name}: {cause}");
-        let remedy = format!("then run replctl check on {name}");
-        Some(Finding::new("no-program", Severity::Degraded, text, remedy))
+        Some(faults::no_program(name, key, &cause))
     };
     let programs = program::in_config(&subject.config);
     programs.filter(can_check).filter_map(fault).collect()

@@ -39,6 +39,7 @@ mod adjust;
 mod admin;
 mod aliases;
 mod clients;
+mod commands;
 mod devices;
 mod fencing;
 mod files;
@@ -67,7 +68,10 @@ mod tests;
 mod trial;
 mod trust;
 mod waiting;
+mod worker;
 
+#[allow(deprecated)]
+pub use crate::compat::commands::run;
 pub use listen::{ListenError, Listeners};
 pub(crate) use status::HANGS_AFTER_MS;
 pub(crate) use trial::try_listeners;
@@ -80,14 +84,15 @@ use std::time::Duration;
 
 use nix::sys::signal::{SigSet, Signal};
 use nix::time::{ClockId, clock_gettime};
+use replicator::io::AdminCommand;
 use replicator::meta::volumes::VolumeRecord;
-use replicator::types::{NODES_MAX, Time};
+use replicator::types::{NODES_MAX, NodeId, Time};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::sync::{Notify, mpsc, watch};
 
 use crate::admin::{Report, Status};
 use crate::config::{Config, Node, Volume};
-use crate::handle::{DataCommand, DataHandle, Snapshot, ToControl, ToData};
+use crate::handle::{CommandSender, ControlEnd, DataHandle, Snapshot, ToControl};
 use crate::history::Writer;
 use crate::nbd::{Export, ExportTable, ExportTableError};
 use crate::reactor::{CLIENTS_MAX, file};
@@ -159,15 +164,19 @@ pub enum ControlError {
 ///
 /// # Errors
 /// Why it could not start, or what the data thread died of.
-pub fn run(
+pub fn serve(
     config: Arc<Config>,
     me: usize,
     identity: Option<Identity>,
     listeners: Listeners,
-    data: DataHandle,
-    from_data: mpsc::UnboundedReceiver<ToControl>,
+    end: ControlEnd,
     ready: impl FnOnce(),
 ) -> Result<(), ControlError> {
+    let ControlEnd {
+        data,
+        commands,
+        from_data,
+    } = end;
     let exports = config.volumes.iter().map(|volume| Export {
         name: volume.name.clone(),
         size_bytes: volume.size_bytes,
@@ -191,11 +200,13 @@ pub fn run(
             me,
             identity: RefCell::new(identity),
             data,
+            commands,
             exports: RefCell::new(exports),
             links: Default::default(),
             refusals: RefCell::default(),
             status: RefCell::new(StatusBuilder::new(&config, me)),
             findings: findings::Findings::default(),
+            worker: worker::Worker::default(),
             primary_status: RefCell::default(),
             service: service::Relay::default(),
             adjusted: Notify::new(),
@@ -217,7 +228,7 @@ pub fn run(
             aliases: aliases::Aliases::default(),
             config: RefCell::new(config),
         });
-        let ended = serve(&shared, listeners, from_data, ready).await;
+        let ended = run_tasks(&shared, listeners, from_data, ready).await;
         for path in listen::socket_files(&shared.node()) {
             // What stays behind is replaced by the next start.
             let _ = std::fs::remove_file(path);
@@ -231,7 +242,7 @@ pub fn run(
     })
 }
 
-async fn serve(
+async fn run_tasks(
     shared: &Rc<Shared>,
     listeners: Listeners,
     mut from_data: mpsc::UnboundedReceiver<ToControl>,
@@ -291,11 +302,8 @@ async fn serve(
 
     shared.stopping.set(true);
     shared.bump();
-    let (answer, _answered) = oneshot::channel();
-    shared.data.send(ToData::Command {
-        command: DataCommand::Stop,
-        answer,
-    });
+    // The data thread reports its end with a message, so the answer is not needed.
+    drop(shared.commands.send(AdminCommand::Drain));
     let stopped = async {
         loop {
             if let Some(ended) = shared.take(from_data.recv().await) {
@@ -319,6 +327,7 @@ struct Shared {
     /// What connections over TCP are encrypted with; `None` if they are not.
     identity: RefCell<Option<Identity>>,
     data: DataHandle,
+    commands: CommandSender,
     exports: RefCell<ExportTable>,
     /// One per node, this one included.
     links: [Link; NODES_MAX],
@@ -329,6 +338,7 @@ struct Shared {
     refusals: RefCell<VecDeque<String>>,
     status: RefCell<StatusBuilder>,
     findings: findings::Findings,
+    worker: worker::Worker,
     /// The last status of the Primary that this node follows.
     primary_status: RefCell<Option<Box<Status>>>,
     service: service::Relay,
@@ -378,6 +388,10 @@ impl Shared {
 
     fn node(&self) -> Node {
         self.config.borrow().nodes[self.me].clone()
+    }
+
+    fn name_of(&self, node: NodeId) -> String {
+        self.config().nodes[usize::from(node.0)].name.clone()
     }
 
     fn identity(&self) -> Option<Identity> {

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify as Wakener;
 
 use super::{Shared, programs, runtime};
-use crate::admin::{Finding, Health, Report, Severity};
+use crate::admin::{Health, Report, faults};
 
 /// Things that nobody is told of are looked at this often.
 const TICK: Duration = Duration::from_secs(1);
@@ -169,16 +169,9 @@ async fn tell(shared: Rc<Shared>, queue: Rc<Queue>) {
             Ok(status) => (!status.success()).then(|| status.to_string()),
             Err(why) => Some(why.to_string()),
         };
-        // Only a notice: a lower health would be another change for the same command to report.
-        let finding = failure.map(|why| {
-            let node = &change.status.node;
-            let text = format!("the last alert from {node} was not sent: {program} failed ({why})");
-            let remedy = format!(
-                "read its output with journalctl -u repld@{} on {node}, and correct it",
-                config.resource
-            );
-            Finding::new("notify-failed", Severity::Notice, text, remedy)
-        });
+        let (resource, node) = (&config.resource, &change.status.node);
+        let finding =
+            failure.map(|why| faults::notify_failed(resource, node, &notify.command, &why));
         shared.set_findings("notify", Vec::from_iter(finding));
     }
 }

@@ -14,12 +14,12 @@ use std::io;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use replicator::io::DropReason;
+use replicator::io::{AdminCommand, DropReason};
 use replicator::meta::config::Name;
-use replicator::types::NodeId;
+use replicator::types::{Epoch, NodeId};
 use replicator::wire::hello::{FEATURE_LEVEL, HELLO_BYTES, Hello, HelloError, WIRE_VERSION};
 use replicator::wire::numbers::{NodeList, Numbers};
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::Notify;
 
 pub(super) use self::questions::compare;
 use self::questions::{look_at_packets, wonder};
@@ -32,7 +32,7 @@ use super::trust::Party;
 use super::waiting::{Place, WaitingRoom};
 use crate::admin::remote;
 use crate::config::Config;
-use crate::handle::{DataCommand, Stream, ToData};
+use crate::handle::{Stream, ToData};
 
 /// How long hellos may take, and how long connecting.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
@@ -299,10 +299,9 @@ impl Shared {
     /// The host of a peer says that the process has ended in which that was Primary.
     fn term_ended(&self, peer: usize, epoch: u64) {
         let peer = NodeId(u8::try_from(peer).expect("at most 8 nodes"));
-        let command = DataCommand::TermEnded { peer, epoch };
-        // Nobody waits for an answer.
-        let (answer, _) = oneshot::channel();
-        self.data.send(ToData::Command { command, answer });
+        let epoch = Epoch(epoch);
+        // The sender of the report does not wait for the result.
+        drop(self.commands.send(AdminCommand::TermEnded { peer, epoch }));
     }
 
     /// Gives the connection on which a peer said this hello to the data thread.

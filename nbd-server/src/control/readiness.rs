@@ -5,15 +5,17 @@
 
 use std::time::{Duration, Instant};
 
+use replicator::io::AdminCommand;
 use replicator::meta::config::majority;
 use replicator::meta::volumes::Volumes;
+use replicator::types::Time;
 use replicator::view::{
     ConnectionState, DiskState, Membership, PeerView, ReplicationState, Role, View,
 };
 
-use super::Shared;
+use super::commands::{deadline_mut, time_until};
+use super::{Shared, boottime};
 use crate::admin::{AdminError, ExitCode};
-use crate::handle::DataCommand;
 
 /// How often the snapshot is read.
 const POLL: Duration = Duration::from_millis(20);
@@ -22,7 +24,7 @@ const RETRY: Duration = Duration::from_millis(250);
 /// The longest wait for a state that the next message of a peer changes, or else nothing does.
 const BRIEF: Duration = Duration::from_secs(3);
 /// The least time that a delayed command gets for its own work, if its time-out was that long.
-const WORK_MS_MIN: u64 = 1000;
+const WORK_MIN: Duration = Duration::from_secs(1);
 
 /// How long a command is worth delaying.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,40 +35,41 @@ enum Delay {
 }
 
 impl Shared {
-    /// Waits until `command` can succeed or its time-out is over, and returns the time that is left
-    /// for it. The caller sends the command either way, so that the core names the reason.
-    pub(super) async fn await_peers(&self, command: DataCommand, timeout_ms: u64) -> u64 {
-        let began = Instant::now();
-        let timeout = Duration::from_millis(timeout_ms);
-        let mut brief_since = began;
-        let mut left_ms = timeout_ms;
-        while began.elapsed() < timeout && !self.stopping.get() {
+    /// Waits until `command` can succeed or its deadline has passed. If that leaves it less than
+    /// [`WORK_MIN`], moves the deadline back.
+    ///
+    /// The caller sends the command either way, so that the core names the reason for a refusal.
+    pub(super) async fn await_peers(&self, command: &mut AdminCommand) {
+        let original = *command;
+        let Some(deadline) = deadline_mut(command) else {
+            return;
+        };
+        let work_nanos = time_until(*deadline).min(WORK_MIN).as_nanos();
+        let work_nanos = u64::try_from(work_nanos).unwrap_or(u64::MAX);
+        let (until, mut brief_since) = (*deadline, Instant::now());
+        while boottime() < until && !self.stopping.get() {
             let snapshot = self.data.snapshot();
-            match delay(command, &snapshot.view, &snapshot.volumes) {
+            match delay(original, &snapshot.view, &snapshot.volumes) {
                 Delay::UntilTimeout => brief_since = Instant::now(),
                 Delay::Brief if brief_since.elapsed() < BRIEF => {}
                 Delay::Brief | Delay::None => break,
             }
             tokio::time::sleep(POLL).await;
-            let left = timeout.saturating_sub(began.elapsed());
-            left_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
+            *deadline = until.max(boottime().after(work_nanos));
         }
-        left_ms.max(WORK_MS_MIN.min(timeout_ms))
     }
 
     /// Invalidates this node. The Primary refuses while it needs this copy, which a Secondary cannot
     /// see beforehand. The third node may be just reconnecting, so the request is repeated briefly.
-    pub(super) async fn invalidate(&self, timeout_ms: u64, force: bool) -> Result<(), AdminError> {
-        let (began, mut first_refusal) = (Instant::now(), None);
-        let mut left_ms = timeout_ms;
+    pub(super) async fn invalidate(&self, deadline: Time, insists: bool) -> Result<(), AdminError> {
+        let mut first_refusal = None;
         loop {
-            let command = |timeout_ms| DataCommand::Invalidate { timeout_ms, force };
-            let result = self.change(left_ms, command).await;
-            let left = Duration::from_millis(timeout_ms).saturating_sub(began.elapsed());
-            left_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
+            let result = self
+                .execute(AdminCommand::Invalidate { deadline, insists })
+                .await;
             let is_needed = matches!(&result, Err(error) if error.code == ExitCode::NoQuorum);
             let refused_for = first_refusal.get_or_insert_with(Instant::now).elapsed();
-            if !is_needed || refused_for >= BRIEF || left_ms < WORK_MS_MIN {
+            if !is_needed || refused_for >= BRIEF || time_until(deadline) < WORK_MIN + RETRY {
                 return result;
             }
             tokio::time::sleep(RETRY).await;
@@ -82,7 +85,7 @@ impl Shared {
     }
 }
 
-fn delay(command: DataCommand, view: &View, volumes: &Volumes) -> Delay {
+fn delay(command: AdminCommand, view: &View, volumes: &Volumes) -> Delay {
     let for_peers = |needed: &dyn Fn(&PeerView) -> bool| {
         let delays = || view.peers.iter().filter(|p| needed(p)).map(peer_delay);
         let mut longest_first = [Delay::UntilTimeout, Delay::Brief].into_iter();
@@ -93,7 +96,7 @@ fn delay(command: DataCommand, view: &View, volumes: &Volumes) -> Delay {
         || for_peers(&|p| p.membership == Membership::Full && p.role != Role::Witness);
     let size_of = |name: &str| volumes.find(name).map(|(_, volume)| volume.bytes);
     match command {
-        DataCommand::Invalidate { force: false, .. }
+        AdminCommand::Invalidate { insists: false, .. }
             if view.role == Role::Secondary && view.primary.is_none() =>
         {
             match for_peers(&|_| true) {
@@ -105,9 +108,9 @@ fn delay(command: DataCommand, view: &View, volumes: &Volumes) -> Delay {
         }
         // Only the Primary accepts the remaining commands.
         _ if !view.serving => Delay::None,
-        DataCommand::Replace { peer, .. } => for_peers(&|p| p.node == peer),
-        DataCommand::Upgrade { .. } => for_peers(&|p| p.membership != Membership::Out),
-        DataCommand::Drop { peer, .. } => {
+        AdminCommand::Replace { peer, .. } => for_peers(&|p| p.node == peer),
+        AdminCommand::RaiseLevel { .. } => for_peers(&|p| p.membership != Membership::Out),
+        AdminCommand::Drop { peer, .. } => {
             let stays = |p: &PeerView| p.node != peer && p.membership == Membership::Full;
             let staying = || view.peers.iter().filter(|p| stays(p));
             let connected = staying().filter(|p| p.connection == ConnectionState::Connected);
@@ -117,13 +120,13 @@ fn delay(command: DataCommand, view: &View, volumes: &Volumes) -> Delay {
                 Delay::None
             }
         }
-        DataCommand::Resize { volume, bytes, .. }
-        | DataCommand::AddVolume { volume, bytes, .. }
+        AdminCommand::Resize { volume, bytes, .. }
+        | AdminCommand::AddVolume { volume, bytes, .. }
             if size_of(&volume) != Some(bytes) =>
         {
             for_members()
         }
-        DataCommand::RemoveVolume { .. } => for_members(),
+        AdminCommand::RemoveVolume { .. } => for_members(),
         _ => Delay::None,
     }
 }

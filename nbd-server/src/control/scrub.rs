@@ -12,9 +12,10 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use replicator::io::AdminCommand;
 use replicator::meta::volumes::Volumes;
 use replicator::types::NODES_MAX;
-use replicator::view::{FindingKind, View};
+use replicator::view::View;
 use replicator::wire::frame::Verified;
 use serde::{Deserialize, Serialize};
 
@@ -22,12 +23,9 @@ use super::Shared;
 use crate::admin::{VerifyCounts, VerifyFinding, VerifyResult, VerifyRun, VerifyStatus, timestamp};
 use crate::atomic_file;
 use crate::config::{Config, NodeRole};
-use crate::handle::DataCommand;
 
 /// How often it is looked at whether something is due.
 const TICK: Duration = Duration::from_secs(1);
-/// How long the data thread may take to begin.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(8);
 /// One that was refused is tried again after this.
 const RETRY: Duration = Duration::from_secs(60);
 
@@ -212,12 +210,7 @@ impl Dates {
                 // A volume's place in the table is not its place in the config file.
                 volume: volumes.get(f.volume)?.name.to_string(),
                 block: f.block,
-                kind: match f.kind {
-                    FindingKind::Bad => "bad",
-                    FindingKind::Differs => "differs",
-                    FindingKind::Unknown => "unknown",
-                }
-                .to_owned(),
+                kind: f.kind.to_string(),
             })
         });
         if verified.is_clean() {
@@ -327,11 +320,11 @@ pub(super) async fn run(shared: Rc<Shared>) {
         let is_due = next.is_some_and(|at| now() >= at) && Instant::now() >= not_before;
         if is_due && view.serving && view.verify.by.is_none() && !shared.stopping.get() {
             not_before = Instant::now() + RETRY;
-            let command = DataCommand::Verify {
+            let command = AdminCommand::Verify {
                 repair: true,
                 bytes_per_second: shared.config().scrub.bytes_per_second,
             };
-            match shared.command(command, COMMAND_TIMEOUT).await {
+            match shared.execute(command).await {
                 Ok(()) => tracing::info!("started a scheduled verification"),
                 Err(error) => tracing::warn!("cannot start a scheduled verification: {error}"),
             }

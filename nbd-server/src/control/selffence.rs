@@ -12,11 +12,10 @@ use std::time::{Duration, Instant};
 
 use replicator::types::Time;
 use replicator::view::Role;
-use tokio::sync::oneshot;
 
 use super::{Shared, boottime};
 use crate::config;
-use crate::handle::{DataCommand, Snapshot, ToData};
+use crate::handle::Snapshot;
 
 /// How often it is looked.
 const TICK: Duration = Duration::from_millis(100);
@@ -126,9 +125,7 @@ pub(super) async fn run(shared: Rc<Shared>) {
         // One time for each thing that the data thread has said: it may hang.
         if late.is_some() && clients > 0 && snapshot.at > dropped_at {
             dropped_at = now;
-            let (answer, _nobody) = oneshot::channel();
-            let command = DataCommand::DropClients;
-            shared.data.send(ToData::Command { command, answer });
+            drop(shared.commands.drop_clients());
         }
         tokio::time::sleep(TICK).await;
     }

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use replicator::io::DEMOTE_ADVICE;
 
 use super::Shared;
-use super::findings::{self, Subject};
+use super::findings;
 use crate::admin::service::{Move, ServiceReport, ServiceRequest, ServiceView};
-use crate::admin::{AdminError, Connection, ExitCode, Finding, Response, Role, Severity};
-use crate::config::{NodeRole, Service};
+use crate::admin::{AdminError, Connection, ExitCode, Response, Role, Severity, faults};
+use crate::config::NodeRole;
 use crate::pacemaker;
 
 /// `replctl auto-failover` counts as absent when its last report is older than this.
@@ -104,7 +104,8 @@ impl Shared {
         match request {
             ServiceRequest::Show => {}
             ServiceRequest::Report(report) => {
-                let failed = report.failure.as_deref().map(|how| self.failed(how));
+                let finding = |how| faults::service_failed(&self.config(), &self.node().name, how);
+                let failed = report.failure.as_deref().map(finding);
                 self.service.lock().report = Some((now, report));
                 let lifetime_ms = u64::try_from(REPORT_LIFETIME.as_millis()).ok();
                 let source = "auto-failover".to_owned();
@@ -163,23 +164,6 @@ impl Shared {
         nodes.any(|node| node.name == name && node.role == NodeRole::Data)
     }
 
-    fn failed(&self, how: &str) -> Finding {
-        let config = self.config();
-        let (me, resource) = (&config.nodes[self.me].name, &config.resource);
-        let own_unit = format!("replicator-failover@{resource}");
-        let (name, units) = match config.failover.as_ref().map(|f| &f.service) {
-            Some(Service::Command(path)) => (path.display().to_string(), own_unit),
-            Some(Service::Unit(unit)) => (unit.clone(), format!("{own_unit} -u {unit}")),
-            None => ("of [failover]".to_owned(), own_unit),
-        };
-        Finding::new(
-            "service-failed",
-            Severity::Degraded,
-            format!("the service {name} failed on {me} ({how})"),
-            format!("on {me} run journalctl -u {units}"),
-        )
-    }
-
     /// Replaces the advice to demote the Primary where `[failover]` is configured, because a manual
     /// demotion starts a race there.
     pub(super) fn advise_move(&self, message: String) -> String {
@@ -224,7 +208,14 @@ pub(super) fn watch(shared: &Rc<Shared>) {
             return Vec::new();
         }
         let absent_for = now - *absent_since.get_or_insert(now);
-        vec![absent(subject, severity(has_run, absent_for))]
+        let (severity, node) = (severity(has_run, absent_for), &subject.node);
+        let is_primary = subject.status.role == Role::Primary;
+        vec![faults::no_auto_failover(
+            severity,
+            &node.resource,
+            &node.name,
+            is_primary,
+        )]
     });
 }
 
@@ -239,22 +230,6 @@ fn severity(has_run: bool, absent_for: Duration) -> Severity {
     } else {
         Severity::Degraded
     }
-}
-
-fn absent(subject: &Subject, severity: Severity) -> Finding {
-    let (me, resource) = (&subject.node.name, &subject.config.resource);
-    let effect = if subject.status.role == Role::Primary {
-        "nothing starts or watches the service there"
-    } else {
-        "that node cannot take over"
-    };
-    // A restart also replaces a process of version 0.1, which sends no reports.
-    Finding::new(
-        "no-auto-failover",
-        severity,
-        format!("auto-failover is not running on {me}, so {effect}"),
-        format!("on {me} run systemctl restart replicator-failover@{resource}"),
-    )
 }
 
 #[cfg(test)]

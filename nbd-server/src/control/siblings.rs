@@ -7,7 +7,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use replicator::view::{self, ConnectionState};
 use tokio::sync::mpsc;
 
 use super::Shared;
@@ -69,10 +68,10 @@ fn primary_to_watch(shared: &Shared) -> Option<usize> {
     let view = shared.data.snapshot().view;
     let connected = |role| {
         let mut peers = view.peers.iter();
-        peers.find(|peer| peer.role == role && peer.connection == ConnectionState::Connected)
+        peers.find(|peer| peer.role == role && peer.connection == Connection::Connected)
     };
-    let has_sibling = connected(view::Role::Secondary).or(connected(view::Role::Witness));
-    let primary = has_sibling.and(connected(view::Role::Primary))?;
+    let has_sibling = connected(Role::Secondary).or(connected(Role::Witness));
+    let primary = has_sibling.and(connected(Role::Primary))?;
     (!shared.stopping.get()).then_some(usize::from(primary.node.0))
 }
 

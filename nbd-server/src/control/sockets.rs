@@ -13,7 +13,7 @@ use std::time::Duration;
 use super::listen::{self, ListenError, Moved};
 use super::runtime::{self, Task, UnixListener};
 use super::{Shared, admin, clients};
-use crate::admin::{Finding, Severity};
+use crate::admin::faults;
 use crate::config::{MetricsListen, Node};
 
 /// How often the files are checked. `replctl` waits several periods for a missing socket.
@@ -136,7 +136,10 @@ async fn keep(shared: Rc<Shared>, mut run_dir: Directory) {
             }
         }
         errors.extend(restore_metrics(&shared).await.err());
-        let findings = errors.iter().map(|error| finding(&run_dir.node, error));
+        let Node { resource, name, .. } = &run_dir.node;
+        let findings = errors
+            .iter()
+            .map(|error| faults::socket_lost(resource, name, error));
         shared.set_findings("sockets", findings.collect());
     }
 }
@@ -158,17 +161,4 @@ async fn restore_metrics(shared: &Rc<Shared>) -> Result<(), ListenError> {
         );
     }
     Ok(())
-}
-
-fn finding(node: &Node, error: &ListenError) -> Finding {
-    let Node { name, resource, .. } = node;
-    Finding::new(
-        "socket-lost",
-        Severity::Degraded,
-        format!("a socket of {name} was deleted and cannot be created again ({error})"),
-        format!(
-            "correct that on {name}; if the fault stays, move the service to another node and \
-             run systemctl restart repld@{resource} on {name}"
-        ),
-    )
 }

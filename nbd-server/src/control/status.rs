@@ -14,8 +14,8 @@ use super::{
     ADMIN_CONNECTIONS_MAX, NBD_CONNECTIONS_MAX, NBD_NEGOTIATING_MAX, REMOTE_CONNECTIONS_MAX, Shared,
 };
 use crate::admin::{
-    Connection, DiskState, EarlyStatus, Health, IntegrityStatus, JournalStatus, Limits, Membership,
-    MemoryStatus, PeerStatus, Replication, Role, SeqStatus, Status, Suspended, VolumeStatus,
+    Connection, EarlyStatus, Health, IntegrityStatus, JournalStatus, Limits, MemoryStatus,
+    PeerStatus, Replication, SeqStatus, Status, Suspended, VolumeStatus,
 };
 use crate::config::NodeRole;
 use crate::handle::Snapshot;
@@ -119,7 +119,7 @@ impl StatusBuilder {
                     ms / 1000
                 ),
             ),
-            Some(_) => (health(view.health), reason(shared, view)),
+            Some(_) => (view.health, reason(shared, view)),
         };
         let health_reason = match shared.fencing.note(config) {
             Some(note) if !health_reason.is_empty() => format!("{health_reason}; {note}"),
@@ -127,24 +127,22 @@ impl StatusBuilder {
             _ => health_reason,
         };
         let known = |value: u64| seen.then_some(value);
-        let disk_state = disk_state(view.disk_state);
+
         let primary = view
             .primary
             .and_then(|node| config.nodes.get(usize::from(node.0)));
         Status {
             resource: config.resource.clone(),
             node: node.name.clone(),
-            role: role(view.role),
-            membership: membership(view.membership),
+            role: view.role,
+            membership: view.membership.into(),
             fenced: seen.then_some(view.fenced),
             epoch: view.epoch.0,
             primary: primary.map(|node| node.name.clone()),
             quorum: seen.then_some(view.quorum),
             suspended: match view.suspended {
-                view::Suspended::No => Suspended::No,
                 view::Suspended::Quorum if shared.fencing.runs() => Suspended::Fencing,
-                view::Suspended::Quorum => Suspended::Quorum,
-                view::Suspended::User => Suspended::User,
+                other => other.into(),
             },
             health,
             health_reason,
@@ -159,7 +157,7 @@ impl StatusBuilder {
             volumes: volumes(config, node, snapshot)
                 .map(|(id, volume)| VolumeStatus {
                     id,
-                    disk_state,
+                    disk_state: view.disk_state,
                     nbd_clients: snapshot.nbd_clients.get(id).copied().filter(|_| seen),
                     read_only: Some(config.is_read_only(&volume.name)),
                     uri: config.nbd_uri(node, &volume),
@@ -235,10 +233,8 @@ impl StatusBuilder {
         let (known, peer) = (peer, peer.copied().unwrap_or_default());
         let link = &shared.links[index];
         let connection = match peer.connection {
-            view::ConnectionState::Connected => Connection::Connected,
-            view::ConnectionState::StandAlone => Connection::StandAlone,
-            view::ConnectionState::Connecting if link.wanted() => Connection::Connecting,
-            view::ConnectionState::Connecting => Connection::StandAlone,
+            Connection::Connecting if !link.wanted() => Connection::StandAlone,
+            other => other,
         };
         let reason = match connection {
             Connection::Connected => None,
@@ -256,7 +252,7 @@ impl StatusBuilder {
         let sync_percent = match peer.sync {
             Some(sync) => Some(percent(sync.left_bytes.max(1), sync.total_bytes)),
             // What is on its way to a peer that keeps up is no lag.
-            None if peer.replication == view::ReplicationState::Established => Some(100.0),
+            None if peer.replication == Replication::Established => Some(100.0),
             None => peer.behind_bytes.map(|behind| percent(behind, *most)),
         };
         let sync_bytes_per_second = self.paces[index].of(at, peer.sync);
@@ -266,18 +262,11 @@ impl StatusBuilder {
         };
         PeerStatus {
             name: config.nodes[index].name.clone(),
-            role: role(peer.role),
+            role: peer.role,
             connection,
-            replication: match peer.replication {
-                view::ReplicationState::Off => Replication::Off,
-                view::ReplicationState::Established => Replication::Established,
-                view::ReplicationState::Behind => Replication::Behind,
-                view::ReplicationState::Ahead => Replication::Ahead,
-                view::ReplicationState::SyncSource => Replication::SyncSource,
-                view::ReplicationState::SyncTarget => Replication::SyncTarget,
-            },
-            disk_state: disk_state(peer.disk_state),
-            membership: membership(peer.membership),
+            replication: peer.replication,
+            disk_state: peer.disk_state,
+            membership: peer.membership.into(),
             fenced: known.map(|peer| peer.fenced),
             feature_level: known.map(|peer| peer.level),
             durable_seq: peer.durable.map(|seq| seq.0),
@@ -331,43 +320,4 @@ pub(super) fn percent(behind: u64, most: u64) -> f64 {
     }
     let tenths = u128::from(most.saturating_sub(behind)) * 1000 / u128::from(most.max(1));
     f64::from(u16::try_from(tenths.min(999)).unwrap_or(999)) / 10.0
-}
-
-fn role(role: view::Role) -> Role {
-    match role {
-        view::Role::Primary => Role::Primary,
-        view::Role::Secondary => Role::Secondary,
-        view::Role::Unknown => Role::Unknown,
-        view::Role::Witness => Role::Witness,
-    }
-}
-
-fn health(health: view::Health) -> Health {
-    match health {
-        view::Health::Ok => Health::Ok,
-        view::Health::Degraded => Health::Degraded,
-        view::Health::Down => Health::Down,
-    }
-}
-
-fn membership(membership: view::Membership) -> Option<Membership> {
-    match membership {
-        view::Membership::Unknown => None,
-        view::Membership::Full => Some(Membership::Member),
-        view::Membership::Dropped => Some(Membership::Dropped),
-        view::Membership::Joining => Some(Membership::Joining),
-        view::Membership::Out => Some(Membership::Out),
-    }
-}
-
-fn disk_state(state: view::DiskState) -> DiskState {
-    match state {
-        view::DiskState::DUnknown => DiskState::DUnknown,
-        view::DiskState::Inconsistent => DiskState::Inconsistent,
-        view::DiskState::Outdated => DiskState::Outdated,
-        view::DiskState::Consistent => DiskState::Consistent,
-        view::DiskState::UpToDate => DiskState::UpToDate,
-        view::DiskState::Failed => DiskState::Failed,
-        view::DiskState::Diskless => DiskState::Diskless,
-    }
 }

@@ -7,7 +7,7 @@ use replicator::meta::volumes::Volumes;
 
 use super::Shared;
 use super::findings::{self, Subject};
-use crate::admin::{Finding, Severity};
+use crate::admin::{Finding, faults};
 use crate::config::{NodeRole, Volume};
 use crate::mounts;
 use crate::stores::loops::writable_loop;
@@ -33,15 +33,7 @@ fn with_reminder(subject: &Subject, unverified: &mut Option<Option<String>>) -> 
         return mounted;
     }
     unverified.take_if(|then| then != last_clean);
-    let name = &subject.node.name;
-    let reminder = || {
-        Finding::new(
-            "store-mounted",
-            Severity::Notice,
-            format!("a store of {name} had a writable loop device, and may be damaged"),
-            "run replctl verify --repair",
-        )
-    };
+    let reminder = || faults::store_was_mounted(&subject.node.name);
     unverified.iter().map(|_| reminder()).collect()
 }
 
@@ -51,17 +43,7 @@ fn mounted_stores(subject: &Subject) -> Vec<Finding> {
     let stores = volumes.map(|v| node.store_path(&Volume::named(&v.name, v.size)));
     let loops = stores.filter_map(|store| writable_loop(&store));
     loops
-        .map(|found| {
-            Finding::new(
-                "store-mounted",
-                Severity::Degraded,
-                format!("on {name}, {found}"),
-                format!(
-                    "on {name} run {}, then replctl verify --repair",
-                    found.remedy()
-                ),
-            )
-        })
+        .map(|found| faults::store_mounted(name, &found, found.remedy()))
         .collect()
 }
 

@@ -20,26 +20,27 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use nix::sys::eventfd::EventFd;
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::{
     KeepAlive, TcpKeepCount, TcpKeepIdle, TcpKeepInterval, TcpUserTimeout,
 };
-use replicator::io::DropReason;
+use replicator::io::{AdminCommand, DropReason};
 use replicator::meta::config::Name;
 use replicator::meta::volumes::VolumeRecord;
-use replicator::types::{NodeId, Time};
+use replicator::types::{Epoch, NodeId, Time};
 use replicator::view::{ConnectionState, DiskState, EarlyView, Health, PeerView, Role};
 use replicator::wire::hello::{HELLO_BYTES, Hello, WIRE_VERSION};
 use replicator::wire::numbers::NodeList;
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 
-use super::{ControlError, Listeners, run};
+use super::{ControlError, Listeners, boottime, serve};
 use crate::admin::client::{Client, status};
-use crate::admin::{Connection, ExitCode, LINE_BYTES_MAX, Request, Response};
+use crate::admin::{AdminError, Connection, ExitCode, LINE_BYTES_MAX, Request, Response};
 use crate::config::{Config, NodeRole};
-use crate::handle::{DataCommand, DataError, DataHandle, Snapshot, Stream, ToControl, ToData};
+use crate::handle::{
+    self, AnswerSender, CommandReceiver, DataEnd, Queued, Snapshot, Stream, ToControl, ToData,
+};
 use crate::meters::Meters;
 use crate::nbd::Terms;
 use crate::tls::identity::Identity;
@@ -50,6 +51,7 @@ struct Daemon {
     config: Arc<Config>,
     me: usize,
     from_control: Receiver<ToData>,
+    commands: CommandReceiver,
     to_control: mpsc::UnboundedSender<ToControl>,
     snapshot: Arc<Mutex<Snapshot>>,
     meters: Arc<Meters>,
@@ -59,48 +61,29 @@ struct Daemon {
 impl Daemon {
     fn start(config: &Arc<Config>, me: usize) -> Self {
         let listeners = Listeners::bind(&config.nodes[me]).unwrap();
-        let (sender, from_control) = channel();
-        let (to_control, from_data) = mpsc::unbounded_channel();
+        let (end, DataEnd { control, commands }) = handle::connect().unwrap();
         let volumes = config.volumes.iter().map(|v| VolumeRecord {
             name: Name::from(&v.name).unwrap(),
             bytes: v.size_bytes,
         });
-        let snapshot = Arc::new(Mutex::new(Snapshot {
-            volumes: Arc::new(volumes.collect()),
-            ..Snapshot::default()
-        }));
-        let data = DataHandle {
-            sender,
-            bell: Arc::new(EventFd::new().unwrap()),
-            snapshot: Arc::clone(&snapshot),
-            meters: Arc::default(),
-            stores_advice: Arc::default(),
-        };
-        let meters = Arc::clone(&data.meters);
+        control.snapshot.lock().unwrap().volumes = Arc::new(volumes.collect());
         let (ready_sender, ready) = channel();
         let shared = Arc::clone(config);
         let identity = Identity::load(config, &config.nodes[me]).unwrap();
         let thread = std::thread::spawn(move || {
-            run(
-                shared,
-                me,
-                identity,
-                listeners,
-                data,
-                from_data,
-                move || {
-                    ready_sender.send(()).unwrap();
-                },
-            )
+            serve(shared, me, identity, listeners, end, move || {
+                ready_sender.send(()).unwrap();
+            })
         });
         ready.recv_timeout(WAIT).unwrap();
         Self {
             config: Arc::clone(config),
             me,
-            from_control,
-            to_control,
-            snapshot,
-            meters,
+            from_control: control.receiver,
+            commands,
+            to_control: control.sender,
+            snapshot: control.snapshot,
+            meters: control.meters,
             thread: Some(thread),
         }
     }
@@ -131,6 +114,18 @@ impl Daemon {
 
     fn next(&self) -> ToData {
         self.from_control.recv_timeout(WAIT).unwrap()
+    }
+
+    fn next_command(&self) -> (AdminCommand, AnswerSender) {
+        match self.commands.recv_timeout(WAIT).unwrap() {
+            (Queued::Command(command), answer) => (command, answer),
+            (other, _) => panic!("{other:?}"),
+        }
+    }
+
+    /// Returns whether the control thread has sent no further message or command.
+    fn has_sent_nothing(&self) -> bool {
+        self.from_control.try_recv().is_err() && self.commands.try_recv().is_err()
     }
 
     fn peer_reason(&self, peer: usize, fragment: &str) {
@@ -198,7 +193,7 @@ fn status_is_answered_before_the_data_thread_has_moved() {
         panic!()
     };
     assert_eq!((status.node.as_str(), status.last_progress_ms), ("b", None));
-    assert_eq!(status.health, crate::admin::Health::Down);
+    assert_eq!(status.health, Health::Down);
     assert_eq!(
         status
             .peers
@@ -216,7 +211,7 @@ fn status_is_answered_before_the_data_thread_has_moved() {
     let Response::Status(status) = daemon.call(&Request::Status) else {
         panic!()
     };
-    assert_eq!(status.health, crate::admin::Health::Ok);
+    assert_eq!(status.health, Health::Ok);
     assert_eq!(status.primary.as_deref(), Some("c"));
 
     // It hangs.
@@ -224,7 +219,7 @@ fn status_is_answered_before_the_data_thread_has_moved() {
     let Response::Status(status) = daemon.call(&Request::Status) else {
         panic!()
     };
-    assert_eq!(status.health, crate::admin::Health::Down);
+    assert_eq!(status.health, Health::Down);
     assert!(
         status.health_reason.contains("has made no progress for 6"),
         "{}",
@@ -254,14 +249,14 @@ fn status_names_the_disk_that_is_at_fault_and_the_remedy() {
         snapshot.view.health = Health::Ok;
         snapshot.trouble.silence = Some("/dev/vg0/j: writing 4096 bytes at byte 0".into());
     });
-    assert_eq!(health, crate::admin::Health::Degraded);
+    assert_eq!(health, Health::Degraded);
     assert_eq!(
         reason,
         "/dev/vg0/j: writing 4096 bytes at byte 0; check that device"
     );
     // One that could only take over can not.
     let (health, _) = told(|snapshot| snapshot.view.serving = false);
-    assert_eq!(health, crate::admin::Health::Down);
+    assert_eq!(health, Health::Down);
     // A read failed: whoever asked for it got an error.
     let (health, reason) = told(|snapshot| {
         snapshot.view.serving = true;
@@ -269,7 +264,7 @@ fn status_names_the_disk_that_is_at_fault_and_the_remedy() {
         snapshot.trouble.failure = Some("/dev/vg0/s: reading failed".into());
         snapshot.trouble.advice = "mend or replace that device";
     });
-    assert_eq!(health, crate::admin::Health::Degraded);
+    assert_eq!(health, Health::Degraded);
     assert_eq!(
         reason,
         "/dev/vg0/s: reading failed; promote another node, mend or replace that device, then restart repld"
@@ -282,7 +277,7 @@ fn status_names_the_disk_that_is_at_fault_and_the_remedy() {
         snapshot.view.health = Health::Down;
         snapshot.view.health_reason = "a store can not be written".into();
     });
-    assert_eq!(health, crate::admin::Health::Down);
+    assert_eq!(health, Health::Down);
     assert_eq!(
         reason,
         "a store can not be written: /dev/vg0/s: reading failed; mend or replace that device, then restart repld"
@@ -294,6 +289,7 @@ fn commands_are_forwarded_and_their_refusals_come_back() {
     let dir = TempDir::new().unwrap();
     let daemon = Daemon::start(&config(&dir, 1), 0);
     let socket = daemon.config.nodes[0].admin_socket();
+    let earliest = boottime().after(1_234_000_000);
     let asking = std::thread::spawn(move || {
         let mut client = Client::connect(&socket).unwrap();
         client
@@ -303,14 +299,12 @@ fn commands_are_forwarded_and_their_refusals_come_back() {
             })
             .unwrap()
     });
-    let ToData::Command { command, answer } = daemon.next() else {
-        panic!()
+    let (command, answer) = daemon.next_command();
+    let AdminCommand::Promote { deadline } = command else {
+        panic!("{command:?}")
     };
-    assert_eq!(command, DataCommand::Promote { timeout_ms: 1234 });
-    let refusal = DataError {
-        code: 11,
-        message: "node b is Primary".to_owned(),
-    };
+    assert!((earliest..=boottime().after(1_234_000_000)).contains(&deadline));
+    let refusal = AdminError::new(ExitCode::OtherPrimary, "node b is Primary");
     answer.send(Err(refusal)).unwrap();
     let Response::Error(error) = asking.join().unwrap() else {
         panic!()
@@ -349,10 +343,8 @@ fn losing_the_quorum_by_disconnect_is_said() {
                 peer: "b".to_owned(),
             })
     });
-    let ToData::Command { command, answer } = daemon.next() else {
-        panic!()
-    };
-    assert_eq!(command, DataCommand::Disconnect { peer: NodeId(1) });
+    let (command, answer) = daemon.next_command();
+    assert_eq!(command, AdminCommand::Disconnect { peer: NodeId(1) });
     answer.send(Ok(())).unwrap();
     let Response::Done {
         notice: Some(notice),
@@ -598,7 +590,7 @@ fn two_nodes_meet_and_meet_again() {
         0,
         "the peer refused: b is disconnected from a; run replctl connect a on b",
     );
-    assert!(b.from_control.try_recv().is_err());
+    assert!(b.has_sent_nothing());
     b.to_control
         .send(ToControl::Reach {
             peer: NodeId(0),
@@ -644,7 +636,7 @@ fn nodes_with_other_configs_do_not_meet() {
     let b = Daemon::start(&Arc::new(other), 1);
     a.peer_reason(0, "the peer refused: the peer's config has different nodes");
     b.peer_reason(0, "the peer's config has different nodes");
-    assert!(a.from_control.try_recv().is_err() && b.from_control.try_recv().is_err());
+    assert!(a.has_sent_nothing() && b.has_sent_nothing());
 
     // A stranger is told what is wrong and changes nothing.
     let mut stranger = TcpStream::connect(config.nodes[1].address).unwrap();
@@ -666,7 +658,7 @@ fn who_has_stepped_aside_takes_no_connections_and_says_why() {
     others[0].peer_reason(0, "b has stopped replicating");
     others[1].peer_reason(1, "b has stopped replicating");
     b.peer_reason(1, "b has stopped replicating");
-    assert!(b.from_control.try_recv().is_err());
+    assert!(b.has_sent_nothing());
 }
 
 #[test]
@@ -690,7 +682,7 @@ fn a_node_that_nobody_dials_says_why() {
         0,
         "its incoming connection failed: the peer's config has different nodes, roles or addresses",
     );
-    assert!(a.from_control.try_recv().is_err() && b.from_control.try_recv().is_err());
+    assert!(a.has_sent_nothing() && b.has_sent_nothing());
 }
 
 #[test]
@@ -726,7 +718,7 @@ fn who_only_asks_is_no_reason_for_anything() {
         .connection_reason
         .clone();
     assert!(reason.is_none_or(|text| !text.contains("only looks")));
-    assert!(b.from_control.try_recv().is_err());
+    assert!(b.has_sent_nothing());
 }
 
 #[test]

@@ -1,85 +1,77 @@
-//! Operators' commands on their way through the core.
+//! Tracks operators' commands while the core works on them.
 
-use replicator::io::{AdminError, AdminResult};
+use replicator::io::{self, AdminResult};
 use replicator::types::AdminId;
 use tokio::sync::oneshot;
 
-use crate::handle::DataError;
+use crate::admin::AdminError;
+#[allow(deprecated)]
+pub use crate::compat::commands::{AnswerSender, Commands, refusal};
 
-/// Where the answer to a command goes.
-pub type AnswerSender = oneshot::Sender<Result<(), DataError>>;
+type Answer<E> = oneshot::Sender<Result<(), E>>;
 
-/// Commands that have no answer yet, and answers that have not been given.
-#[derive(Debug, Default)]
-pub struct Commands {
+/// The commands that the core has not answered yet, and the answers that await delivery.
+#[derive(Debug)]
+pub struct PendingCommands<E = AdminError> {
     next: u64,
-    open: Vec<(AdminId, AnswerSender)>,
-    /// Answers are given when the snapshot shows what they say.
-    answers: Vec<(AnswerSender, Result<(), DataError>)>,
+    open: Vec<(AdminId, Answer<E>)>,
+    /// Answers wait until the next snapshot is published, so that a status request that follows
+    /// a command shows its effect.
+    answers: Vec<(Answer<E>, Result<(), E>)>,
 }
 
-impl Commands {
-    /// A name for a command.
-    pub fn open(&mut self, answer: AnswerSender) -> AdminId {
+impl<E> Default for PendingCommands<E> {
+    fn default() -> Self {
+        Self {
+            next: 0,
+            open: Vec::new(),
+            answers: Vec::new(),
+        }
+    }
+}
+
+impl<E: Clone + From<io::AdminError>> PendingCommands<E> {
+    /// Registers a command, and returns the id under which the core will answer it.
+    pub fn open(&mut self, answer: Answer<E>) -> AdminId {
         self.next += 1;
         let id = AdminId(self.next);
         self.open.push((id, answer));
         id
     }
 
-    /// The core has answered.
+    /// Queues the core's answer to a command. Ignores an unknown id.
     pub fn answered(&mut self, id: AdminId, result: AdminResult) {
         let Some(at) = self.open.iter().position(|(open, _)| *open == id) else {
             return;
         };
         let (_, answer) = self.open.swap_remove(at);
-        self.answers.push((answer, result.map_err(data_error)));
+        self.answers.push((answer, result.map_err(E::from)));
     }
 
-    /// An answer that the core has no part in.
-    pub fn answer(&mut self, answer: AnswerSender, result: Result<(), DataError>) {
+    /// Queues the answer to a command that never reached the core.
+    pub fn answer(&mut self, answer: Answer<E>, result: Result<(), E>) {
         self.answers.push((answer, result));
     }
 
-    /// Whether there are answers to give.
+    /// Returns whether any answer awaits delivery.
     pub fn are_answered(&self) -> bool {
         !self.answers.is_empty()
     }
 
-    /// Gives all answers.
+    /// Delivers all queued answers.
     pub fn deliver(&mut self) {
         for (answer, result) in self.answers.drain(..) {
-            // Whoever asked may have gone.
+            // The caller may have stopped waiting.
             let _ = answer.send(result);
         }
     }
 
-    /// Answers everything that is open: the data thread ends.
-    pub fn end(&mut self, result: &Result<(), DataError>) {
+    /// Delivers all queued answers, and answers every open command with `result`. Call this when
+    /// the data thread ends.
+    pub fn end(&mut self, result: &Result<(), E>) {
         self.deliver();
         for (_, answer) in self.open.drain(..) {
             let _ = answer.send(result.clone());
         }
-    }
-}
-
-/// A refusal.
-pub fn refusal(code: u8, message: &str) -> DataError {
-    DataError {
-        code,
-        message: message.to_owned(),
-    }
-}
-
-fn data_error(error: AdminError) -> DataError {
-    let code = match &error {
-        AdminError::Failed(_) => 1,
-        AdminError::NoQuorum(_) => 10,
-        AdminError::OtherPrimary(_) => 11,
-        AdminError::NoData(_) => 17,
-    };
-    DataError {
-        code,
-        message: error.to_string(),
     }
 }

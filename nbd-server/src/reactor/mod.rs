@@ -20,7 +20,7 @@
 //! | [`record`] | the I/O trace for power-cut tests |
 //!
 //! All setup that can fail happens in [`prepare`], on the thread that then runs the returned
-//! server. [`spawn`] does both on a new thread.
+//! server. [`start`] does both on a new thread.
 
 pub mod acks;
 pub mod admin;
@@ -66,8 +66,10 @@ use self::record::Recorder;
 use self::ring::{Ring, RingError};
 use self::server::{Parts, Server};
 #[allow(deprecated)]
+pub use crate::compat::commands::spawn;
+#[allow(deprecated)]
 pub use crate::compat::places;
-use crate::handle::ControlHandle;
+use crate::handle::{CommandReceiver, ControlHandle};
 
 /// The maximum number of NBD connections in the transmission phase.
 pub const CLIENTS_MAX: usize = 64;
@@ -304,8 +306,9 @@ fn open_side(path: &Path, needed: u64) -> Result<DirectFile, ReactorError> {
 ///
 /// # Errors
 /// See [`prepare`].
-pub fn spawn<C: Core + 'static>(
+pub fn start<C: Core + 'static>(
     params: ReactorParams,
+    commands: CommandReceiver,
     make_core: impl FnOnce(Ground<'_>) -> Result<C, String> + Send + 'static,
 ) -> Result<JoinHandle<Result<(), RingError>>, ReactorError> {
     let (ready, is_ready) = mpsc::channel();
@@ -314,7 +317,7 @@ pub fn spawn<C: Core + 'static>(
         Ok(server) => {
             // The send cannot fail: the caller is blocked on the receiver.
             let _ = ready.send(Ok(()));
-            server.run()
+            server.with_commands(commands).run()
         }
         Err(error) => {
             let _ = ready.send(Err(error));

@@ -21,7 +21,7 @@ use replicator::meta::volumes::Volumes;
 use replicator::types::*;
 
 use super::acks::Acknowledgements;
-use super::admin::{Commands, refusal};
+use super::admin::PendingCommands;
 use super::client::{Client, CloseReason};
 use super::disk::{self, Disks};
 use super::engine::{self, Asked, Core, Engine, Progress, ReadBudget};
@@ -38,7 +38,8 @@ use super::slab::Slab;
 use super::summary::SummaryFile;
 use super::tag::Tag;
 use super::{CLIENTS_MAX, PEERS_MAX};
-use crate::handle::{ControlHandle, DataCommand, ToControl, ToData};
+use crate::admin::{AdminError, ExitCode};
+use crate::handle::{CommandReceiver, ControlHandle, ToControl, ToData};
 use crate::nbd::{ExportIndex, Limits, Session, Terms};
 
 /// How long a stop waits for the core to apply the committed records. Giving up loses nothing,
@@ -96,7 +97,8 @@ pub struct Server<C> {
     disk_ops: Vec<(Ticket, DiskOp<PoolBuffer>)>,
     control: ControlHandle,
     bell: Rc<OwnedFd>,
-    commands: Commands,
+    command_queue: CommandReceiver,
+    commands: PendingCommands,
     publisher: Publisher,
     acks: Acknowledgements,
     /// The time at which the current wait for completions began.
@@ -174,7 +176,8 @@ impl<C: Core> Server<C> {
             disk_ops: Vec::with_capacity(disk::OPERATIONS_MAX),
             control,
             bell,
-            commands: Commands::default(),
+            command_queue: std::sync::mpsc::channel().1,
+            commands: PendingCommands::default(),
             acks: Acknowledgements::default(),
             idle_since: None,
             completions: Vec::with_capacity(super::OPERATIONS_MAX as usize),
@@ -185,6 +188,13 @@ impl<C: Core> Server<C> {
         })
     }
 
+    /// Sets the queue from which the server takes commands. A new server has none.
+    #[must_use]
+    pub fn with_commands(mut self, queue: CommandReceiver) -> Self {
+        self.command_queue = queue;
+        self
+    }
+
     /// Runs the event loop until a stop command has completed.
     ///
     /// # Errors
@@ -193,7 +203,7 @@ impl<C: Core> Server<C> {
         let result = self.work();
         let answer = match &result {
             Ok(()) => Ok(()),
-            Err(error) => Err(refusal(1, &error.to_string())),
+            Err(error) => Err(AdminError::new(ExitCode::Failed, error.to_string())),
         };
         self.commands.end(&answer);
         let failed = result.as_ref().err().map(ToString::to_string);

@@ -11,10 +11,10 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::support::{Behaviour, Node};
-use nbd_server::handle::DataCommand;
 use nbd_server::nbd::protocol::CommandFlags;
 use nbd_server::nbd::wire::request;
 use nbd_server::nbd::{Cookie, Headers, SIMPLE_REPLY_BYTES, Terms};
+use replicator::io::AdminCommand;
 use replicator::types::NodeId;
 use replicator::view::{ConnectionState, Health, PeerView};
 
@@ -141,7 +141,9 @@ fn replicated_requests_allocate_nothing() {
         let id = |n: usize| NodeId(n as u8);
         nodes[a].join(id(a), &nodes[b], id(b));
     }
-    let promote = DataCommand::Promote { timeout_ms: 20_000 };
+    let promote = AdminCommand::Promote {
+        deadline: crate::support::deadline(),
+    };
     nodes[0].command(promote).expect("all nodes are there");
     work_without_allocating(&nodes[0]);
     work_in_chunks_without_allocating(&nodes[0]);
@@ -157,7 +159,9 @@ fn requests_without_a_peer_allocate_nothing() {
     let [a, b, c] = [0, 1, 2].map(|me| Node::real(3, me, || COUNTED.set(true)));
     a.join(NodeId(0), &b, NodeId(1));
     a.join(NodeId(0), &c, NodeId(2));
-    let promote = DataCommand::Promote { timeout_ms: 20_000 };
+    let promote = AdminCommand::Promote {
+        deadline: crate::support::deadline(),
+    };
     a.command(promote).expect("all nodes are there");
     c.stop();
     a.wait_for(|snapshot| snapshot.view.health == Health::Degraded);

@@ -4,7 +4,6 @@ use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 
 use crate::support::{Behaviour, Node, VOLUME_BYTES};
-use nbd_server::handle::DataCommand;
 use nbd_server::nbd::protocol::CommandFlags;
 use nbd_server::nbd::wire::request;
 use nbd_server::nbd::{Cookie, Headers, Terms};
@@ -183,6 +182,6 @@ fn concurrent_block_status_requests_survive_disconnects() {
     }
     // The data thread must also stop cleanly with a map pending.
     writer.write_all(&header(STATUS, 7, 0, MIB)).unwrap();
-    node.command(DataCommand::Demote { force: true }).unwrap();
+    node.force_demote();
     node.stop();
 }

@@ -6,10 +6,10 @@ use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 
 use crate::support::{Behaviour, Node, VOLUME_BYTES};
-use nbd_server::handle::DataCommand;
 use nbd_server::nbd::protocol::CommandFlags;
 use nbd_server::nbd::wire::request;
 use nbd_server::nbd::{Cookie, Headers, SIMPLE_REPLY_BYTES, Terms};
+use replicator::io::AdminCommand;
 
 const READ: u16 = 0;
 const WRITE: u16 = 1;
@@ -128,7 +128,7 @@ fn reads_of_any_size_are_answered_while_a_write_is_held() {
         }
         client.ask(FLUSH, 9, 0, 0);
         assert_eq!(client.answer().0, 9);
-        node.command(DataCommand::ResumeIo).unwrap();
+        node.command(AdminCommand::ResumeIo).unwrap();
         assert_eq!(client.answer().0, 0);
         client.write(0, 0, &[0; 4096]);
         assert_eq!(client.answer().0, 0);

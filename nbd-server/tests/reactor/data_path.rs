@@ -5,11 +5,13 @@ use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
 use crate::support::{Behaviour, Node, VOLUME_BYTES};
-use nbd_server::handle::{DataCommand, ToControl};
+use nbd_server::admin::ExitCode;
+use nbd_server::handle::ToControl;
 use nbd_server::nbd::protocol::CommandFlags;
 use nbd_server::nbd::wire::request;
 use nbd_server::nbd::{Cookie, SIMPLE_REPLY_BYTES};
 use nbd_server::reactor::client::JOBS_MAX;
+use replicator::io::AdminCommand;
 use replicator::types::*;
 use replicator::wire::frame::{FRAME_BYTES_MAX, Frame, encode};
 
@@ -262,9 +264,9 @@ fn a_demotion_drops_clients_and_rejects_new_ones() {
     let node = Node::start(normal(), || {});
     let mut socket = node.client();
     write(&mut socket, 1, 0, &pattern(1, 100));
-    let refused = node.command(DataCommand::Demote { force: false });
-    assert_eq!(refused.unwrap_err().code, 12);
-    node.command(DataCommand::Demote { force: true }).unwrap();
+    let refused = node.command(AdminCommand::Demote);
+    assert_eq!(refused.unwrap_err().code, ExitCode::InUse);
+    node.force_demote();
     let snapshot = node.handle.snapshot();
     assert!(
         !snapshot.view.serving,
@@ -375,7 +377,7 @@ fn a_client_that_hangs_up_while_its_writes_wait_is_not_attached_any_more() {
         drop(client);
         node.wait_for(|s| s.nbd_clients[0] == 0);
     }
-    node.command(DataCommand::Demote { force: false }).unwrap();
+    node.command(AdminCommand::Demote).unwrap();
     node.stop();
 }
 
@@ -389,8 +391,8 @@ fn a_client_that_half_closes_and_hangs_up_later_is_not_attached_any_more() {
     client.shutdown(std::net::Shutdown::Write).unwrap();
     node.wait_for(|s| s.nbd_clients[0] == 1 && s.queues.memory[0].used >= 1);
     // The client still waits for its reply. The command also gives the half-close time to arrive.
-    let refused = node.command(DataCommand::Demote { force: false });
-    assert_eq!(refused.unwrap_err().code, 12);
+    let refused = node.command(AdminCommand::Demote);
+    assert_eq!(refused.unwrap_err().code, ExitCode::InUse);
     drop(client);
     node.wait_for(|s| s.nbd_clients[0] == 0);
     node.stop();

@@ -6,11 +6,12 @@ use std::time::{Duration, Instant};
 
 use crate::concurrent_reads::{KINDS, PipelinedClient};
 use crate::support::Node;
-use nbd_server::handle::{DataCommand, Snapshot};
+use nbd_server::handle::Snapshot;
 use nbd_server::nbd::protocol::CommandFlags;
 use nbd_server::nbd::wire::request;
 use nbd_server::nbd::{Cookie, SIMPLE_REPLY_BYTES};
 use nbd_server::reactor::CLIENTS_MAX;
+use replicator::io::AdminCommand;
 
 const READ: u16 = 0;
 const WRITE: u16 = 1;
@@ -48,7 +49,9 @@ fn unread_replies_do_not_block_writes_that_have_started() {
 
 /// Starts large writes without sending their payloads, and waits until each has allocated a buffer.
 fn start_stalled_writes(node: &Node) -> Vec<UnixStream> {
-    let promote = DataCommand::Promote { timeout_ms: 60_000 };
+    let promote = AdminCommand::Promote {
+        deadline: crate::support::deadline(),
+    };
     node.command(promote).unwrap();
     node.wait_for(|s| s.view.serving);
     let clients = (0..CLIENTS).map(|n| {
@@ -89,7 +92,9 @@ fn idle_clients_cannot_starve_a_working_client() {
     // Vary the read size, so that the idle clients fill their budget in one step or in many.
     for read_bytes in [LENGTH, 32 << 10, 4096] {
         let node = Node::real(1, 0, || {});
-        let promote = DataCommand::Promote { timeout_ms: 60_000 };
+        let promote = AdminCommand::Promote {
+            deadline: crate::support::deadline(),
+        };
         node.command(promote).unwrap();
         node.wait_for(|s| s.view.serving);
         let idle = idle_clients(&node, read_bytes);

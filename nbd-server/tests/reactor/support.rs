@@ -4,23 +4,20 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::os::unix::net::UnixStream;
-use std::sync::{Arc, Mutex};
+
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use nbd_server::handle::{
-    ControlHandle, DataCommand, DataError, DataHandle, Snapshot, Stream, ToControl, ToData,
-};
-use nbd_server::meters::Meters;
+use nbd_server::admin::AdminError;
+use nbd_server::handle::{self, CommandSender, DataHandle, Snapshot, Stream, ToControl, ToData};
 use nbd_server::nbd::Terms;
 use nbd_server::reactor::backing_files::BackingFiles;
-use nbd_server::reactor::engine::Core;
+use nbd_server::reactor::engine::{self, Core};
 use nbd_server::reactor::holes::Cover;
 use nbd_server::reactor::pool::{Pool, PoolBuffer};
 use nbd_server::reactor::record::Recorder;
 use nbd_server::reactor::ring::RingError;
-use nbd_server::reactor::{Ground, ReactorParams, spawn};
-use nix::sys::eventfd::EventFd;
+use nbd_server::reactor::{Ground, ReactorParams, start};
 use replicator::io::*;
 use replicator::memory::{Buffer, Memory, Purpose};
 use replicator::meta::config::Name;
@@ -36,7 +33,7 @@ use replicator::wire::frame::Frame;
 use replicator::wire::hello::FEATURE_LEVEL;
 use replicator::{AckPolicy, OnNoQuorum, Replica, ReplicaConfig};
 use tempfile::TempDir;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 
 /// The size of the only volume.
 pub(crate) const VOLUME_BYTES: u64 = 64 << 20;
@@ -284,9 +281,15 @@ fn write_file(dir: &TempDir, name: &str, bytes: u64, start: &[u8]) {
     file.write_all_at(start, 0).expect("room");
 }
 
+/// Returns a deadline for a command that a test expects to succeed.
+pub(crate) fn deadline() -> Time {
+    engine::now().after(60_000_000_000)
+}
+
 /// A running data thread.
 pub(crate) struct Node {
     pub(crate) handle: DataHandle,
+    commands: CommandSender,
     pub(crate) events: mpsc::UnboundedReceiver<ToControl>,
     thread: Option<JoinHandle<Result<(), RingError>>>,
     _dir: TempDir,
@@ -348,16 +351,19 @@ impl Node {
     /// Starts a single real node as Primary, with its writes held.
     pub(crate) fn holding() -> Self {
         let node = Self::real(1, 0, || {});
-        let promote = DataCommand::Promote { timeout_ms: 60_000 };
-        node.command(promote)
-            .expect("a single node can be promoted");
+        let promote = AdminCommand::Promote {
+            deadline: deadline(),
+        };
+        node.command(promote).expect("a single node can be promoted");
         node.hold();
         node
     }
 
     /// Holds all later writes.
     pub(crate) fn hold(&self) {
-        let hold = DataCommand::SuspendIo { timeout_ms: 60_000 };
+        let hold = AdminCommand::SuspendIo {
+            deadline: deadline(),
+        };
         self.command(hold).expect("the node is Primary");
     }
 
@@ -370,11 +376,7 @@ impl Node {
         let sums_bytes = sums::file_bytes([VOLUME_BYTES].into_iter());
         write_file(&dir, "sums", sums_bytes, &[0; BLOCK_BYTES]);
         write_file(&dir, "stage", VOLUME_BYTES, &[]);
-        let (sender, receiver) = std::sync::mpsc::channel();
-        let (to_control, events) = mpsc::unbounded_channel();
-        let bell = Arc::new(EventFd::new().expect("an eventfd"));
-        let snapshot = Arc::new(Mutex::new(Snapshot::default()));
-        let meters = Arc::new(Meters::default());
+        let (control_end, data_end) = handle::connect().expect("an eventfd");
         let params = ReactorParams {
             journal: Some(dir.path().join("journal")),
             meta: dir.path().join("meta"),
@@ -387,25 +389,14 @@ impl Node {
             memory_bytes: 64 << 20,
             requests_max,
             disk_timeout_ms: 60_000,
-            control: ControlHandle {
-                receiver,
-                bell: Arc::clone(&bell),
-                snapshot: Arc::clone(&snapshot),
-                sender: to_control,
-                meters: Arc::clone(&meters),
-            },
+            control: data_end.control,
             recorder: Recorder::default(),
         };
-        let thread = spawn(params, make_core).expect("the data thread starts");
+        let thread = start(params, data_end.commands, make_core).expect("the data thread starts");
         Self {
-            handle: DataHandle {
-                sender,
-                bell,
-                snapshot,
-                meters,
-                stores_advice: Arc::default(),
-            },
-            events,
+            handle: control_end.data,
+            commands: control_end.commands,
+            events: control_end.from_data,
             thread: Some(thread),
             _dir: dir,
         }
@@ -467,10 +458,17 @@ impl Node {
         ours
     }
 
+    /// Demotes the node although clients are attached.
+    pub(crate) fn force_demote(&self) {
+        let answer = self.commands.demote(true).blocking_recv();
+        answer
+            .expect("every command is answered")
+            .expect("the demotion succeeds");
+    }
+
     /// Sends a command and waits for its result.
-    pub(crate) fn command(&self, command: DataCommand) -> Result<(), DataError> {
-        let (answer, answered) = oneshot::channel();
-        assert!(self.handle.send(ToData::Command { command, answer }));
+    pub(crate) fn command(&self, command: AdminCommand) -> Result<(), AdminError> {
+        let answered = self.commands.send(command);
         answered.blocking_recv().expect("every command is answered")
     }
 
@@ -488,7 +486,7 @@ impl Node {
 
     /// Stops the data thread and checks that it exits cleanly.
     pub(crate) fn stop(mut self) {
-        self.command(DataCommand::Stop).expect("the stop succeeds");
+        self.command(AdminCommand::Drain).expect("the stop succeeds");
         let thread = self.thread.take().expect("stopped once");
         thread.join().expect("no panic").expect("no error");
     }

@@ -120,7 +120,7 @@ pub(crate) fn check(config: &Config, node: &Node) -> Result<(), Failure> {
     // A test write to a hung disk would never return.
     if !report
         .as_ref()
-        .is_some_and(|report| report.has(Code::DiskHangs.name()))
+        .is_some_and(|report| report.has(Code::DiskHangs))
     {
         findings.extend(start::look(config, node, daemon.as_ref()));
         findings.extend(this_host(&start::as_created(config, node), node, running));

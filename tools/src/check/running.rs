@@ -6,7 +6,7 @@ use nbd_server::attached::{UsedDevice, used_devices};
 use nbd_server::config::{Config, Node};
 
 use super::{Finding, Verdict, fine, wrong};
-use crate::explain::{self, Code};
+use crate::explain::Code;
 
 const WHAT: &str = "status";
 
@@ -83,7 +83,7 @@ fn lines(config: &Config, report: &Report) -> Vec<Finding> {
             },
             what: WHAT,
             text: finding.to_string(),
-            code: Code::named(&finding.code),
+            code: finding.code(),
         });
     }
     // The state of the replication is only a warning: a new cluster has to pass `check` before
@@ -94,9 +94,10 @@ fn lines(config: &Config, report: &Report) -> Vec<Finding> {
             verdict: Verdict::Warning,
             what: WHAT,
             text: format!("{} is {}: {rest}", report.node, report.health),
-            code: explain::all_codes(report, config)
+            code: report
+                .codes(config)
                 .into_iter()
-                .find(|code| !report.has(code.name())),
+                .find(|code| !report.has(*code)),
         });
     }
     lines

@@ -177,7 +177,7 @@ fn text(config: &Config, said: &[Said], screen: &Screen, line: bool) -> Result<S
     });
     let answers: Vec<_> = answers.collect();
     let verdict = verdict_of_reports(config, &answers, &Vec::from_iter(said.iter().flatten()));
-    let codes = |status| explain::all_codes(status, config);
+    let codes = |status| nbd_server::admin::Report::codes(status, config);
     if screen.json {
         let nodes = answers.iter().zip(said).map(|(answer, said)| One {
             node: answer.node,

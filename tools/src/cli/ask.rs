@@ -222,7 +222,7 @@ pub(super) fn show_status(
 ) -> Result<(), Failure> {
     let screen = Screen::new(json);
     let text = |status: &Report| {
-        let codes = explain::all_codes(status, config);
+        let codes = status.codes(config);
         if json {
             return screen.json(&Coded::new(status, &codes), watch);
         }

@@ -34,6 +34,7 @@ use std::time::{Duration, Instant};
 
 use crate::{Failure, signals};
 use cluster::{Cluster, ClusterError, Programs, Spec};
+use nbd_server::admin::Role;
 use nbd_server::nbd::client::ClientError;
 pub use place::{probe_direct_io, scratch_dir};
 pub use process::{Finished, finish};
@@ -390,7 +391,7 @@ pub fn stop_cleanly(cluster: &mut Cluster, primary: usize) -> Result<(), Cluster
                 && status
                     .peers
                     .iter()
-                    .filter(|peer| peer.role.as_deref() != Some("Witness"))
+                    .filter(|peer| peer.role.as_deref() != Some(Role::Witness.as_str()))
                     .all(|peer| peer.up_to_date() && peer.behind_bytes == Some(0));
             Ok(if quiet {
                 Ok(())

@@ -1,5 +1,6 @@
 //! What `replctl status --json` prints, as its readers outside see it.
 
+use nbd_server::admin::{Connection, DiskState, Role, Suspended};
 use serde::Deserialize;
 
 /// One node's view of the resource.
@@ -136,7 +137,7 @@ impl Status {
     /// Whether it serves and nothing holds its writes back.
     #[must_use]
     pub fn serves(&self) -> bool {
-        self.role == "Primary" && self.suspended == "no"
+        self.role == Role::Primary.as_str() && self.suspended == Suspended::No.as_str()
     }
 }
 
@@ -144,8 +145,8 @@ impl Peer {
     /// Whether it is connected and UpToDate.
     #[must_use]
     pub fn up_to_date(&self) -> bool {
-        self.connection.as_deref() == Some("Connected")
-            && self.disk_state.as_deref() == Some("UpToDate")
+        self.connection.as_deref() == Some(Connection::Connected.as_str())
+            && self.disk_state.as_deref() == Some(DiskState::UpToDate.as_str())
     }
 }
 

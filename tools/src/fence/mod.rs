@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use clap::{CommandFactory, Parser, Subcommand};
 use nbd_server::admin::client::{Client, ClientError};
-use nbd_server::admin::{Connection, Membership, PeerStatus, Request, Response, Role, Status};
+use nbd_server::admin::{Membership, Request, Response, Role, Status};
 use nbd_server::config::{Config, DEFAULT_FILE, Node};
 
 use crate::cli::{host_name, usage_text};
@@ -314,19 +314,9 @@ fn show_status(node: &Node, json: bool) -> Result<(), Failure> {
             status.fenced,
             "this node",
         );
-        let peer = |p: &PeerStatus| {
-            let connection = match p.connection {
-                Connection::Connected => "Connected",
-                other => other.as_str(),
-            };
-            (p.name.clone(), p.role, p.fenced, connection.to_owned())
-        };
-        let peers: Vec<_> = status.peers.iter().map(peer).collect();
-        let rows = std::iter::once((own.0, own.1, own.2, own.3)).chain(
-            peers
-                .iter()
-                .map(|(n, r, f, c)| (n.as_str(), *r, *f, c.as_str())),
-        );
+        let peers = status.peers.iter();
+        let peers = peers.map(|p| (p.name.as_str(), p.role, p.fenced, p.connection.as_str()));
+        let rows = std::iter::once(own).chain(peers);
         for (name, role, fenced, connection) in rows {
             let role = match (role, status.primary.as_deref()) {
                 (Role::Secondary, Some(primary)) if primary == name => Role::Primary,

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
-use nbd_server::admin::{Event, EventKind, EventObject};
+use nbd_server::admin::{
+    DiskState, Event, EventKind, EventObject, Health, Replication, Role, Suspended,
+};
 use serde_json::Value;
 
 use super::command::shortened;
@@ -68,7 +70,7 @@ impl Past {
                     );
                 }
                 if let Some(role) = text("role") {
-                    let is_primary = role == "Primary";
+                    let is_primary = role == Role::Primary.as_str();
                     if is_primary && !self.is_primary {
                         let epoch = event
                             .changes
@@ -119,9 +121,9 @@ impl Past {
                 if let Some(health) = text("health") {
                     let reason = text("health_reason").filter(|reason| !reason.is_empty());
                     let reason = reason.map_or_else(String::new, |reason| format!(": {reason}"));
-                    let weight = match health {
-                        "ok" => Weight::Good,
-                        "degraded" => Weight::Warn,
+                    let weight = match Health::from_word(health) {
+                        Some(Health::Ok) => Weight::Good,
+                        Some(Health::Degraded) => Weight::Warn,
                         _ => Weight::Bad,
                     };
                     self.trouble(event, "health", weight, format!("{health}{reason}"), lines);
@@ -135,9 +137,9 @@ impl Past {
                     self.trouble(event, "primary", weight, words, lines);
                 }
                 if let Some(held) = text("suspended") {
-                    let (weight, words) = match held {
-                        "no" => (Weight::Good, "I/O resumed".to_owned()),
-                        why => (Weight::Warn, format!("I/O is suspended ({why})")),
+                    let (weight, words) = match Suspended::from_word(held) {
+                        Some(Suspended::No) => (Weight::Good, "I/O resumed".to_owned()),
+                        _ => (Weight::Warn, format!("I/O is suspended ({held})")),
                     };
                     self.trouble(event, "suspended", weight, words, lines);
                 }
@@ -147,9 +149,9 @@ impl Past {
                     return;
                 };
                 // That a copy is behind its health says, for all volumes at once.
-                let weight = match state {
-                    "UpToDate" => Weight::Good,
-                    "Failed" | "Diskless" => Weight::Bad,
+                let weight = match DiskState::from_word(state) {
+                    Some(DiskState::UpToDate) => Weight::Good,
+                    Some(DiskState::Failed | DiskState::Diskless) => Weight::Bad,
                     _ => return,
                 };
                 let (name, words) = (&event.name, format!("volume {} is {state}", event.name));
@@ -157,11 +159,11 @@ impl Past {
             }
             EventObject::Peer => {
                 let (name, replication) = (&event.name, text("replication"));
-                let (weight, words) = match replication {
-                    Some("SyncSource") => {
+                let (weight, words) = match replication.and_then(Replication::from_word) {
+                    Some(Replication::SyncSource) => {
                         (Weight::Note, format!("the resync of {name} has started"))
                     }
-                    Some("Established") => {
+                    Some(Replication::Established) => {
                         (Weight::Good, format!("the resync of {name} is complete"))
                     }
                     _ => return,

@@ -7,7 +7,7 @@ use replicator::meta::config::majority;
 
 use super::Answer;
 use crate::admin::{
-    Connection, DISK_HANGS, DiskState, Health, Membership, PeerStatus, Replication, Report, Role,
+    Code, Connection, DiskState, Health, Membership, PeerStatus, Replication, Report, Role,
     Severity, Status, Suspended,
 };
 use crate::config::Config;
@@ -94,7 +94,9 @@ fn is_named(config: &Config, cause: &Cause, report: &Report, answers: &[Answer<'
         }
         Cause::Nodes(named) => {
             named.contains(&report.node)
-                && (is_cut_off(report) || report.has(DISK_HANGS) || is_resyncing_or_fenced(report))
+                && (is_cut_off(report)
+                    || report.has(Code::DiskHangs)
+                    || is_resyncing_or_fenced(report))
         }
         Cause::SplitBrain => report.role == Role::Primary && report.health == Health::Degraded,
         Cause::Primary { has_quorum, .. } => !has_quorum && is_cut_off(report),

@@ -246,7 +246,7 @@ fn two_data_nodes_alone_need_each_other() {
 fn a_copy_on_a_hung_disk_does_not_count() {
     let hangs = |names: &str, node: &str| {
         let mut scene = Scene::new(names);
-        let finding = Finding::new(DISK_HANGS, Severity::Degraded, "/j hangs", "");
+        let finding = Finding::new(Code::DiskHangs, Severity::Degraded, "/j hangs", "");
         let report = Report::merge(scene.of(node).clone(), vec![finding]);
         *scene.of(node) = report.status.clone();
         scene.reports.push(report);
@@ -294,8 +294,8 @@ fn a_reason_that_repeats_the_cause_is_omitted_and_findings_are_kept() {
     let text = "a serves; if another node fails now, I/O stops: c is down";
     scene.is(Health::Degraded, 0, text);
     let findings = vec![
-        Finding::new("disk-full", Severity::Degraded, "/d is full", "free it"),
-        Finding::new("no-restart", Severity::Notice, "a typo", ""),
+        Finding::new(Code::DiskFull, Severity::Degraded, "/d is full", "free it"),
+        Finding::new(Code::NoRestart, Severity::Notice, "a typo", ""),
     ];
     scene.reports("a", Health::Degraded, "c is away", findings);
     let with_finding = format!("{text}; a reports: /d is full; free it");

@@ -3,7 +3,7 @@
 use replicator::view::{Diagnosis, View};
 
 use super::Dates;
-use crate::admin::{DiskState, Finding, Severity, Status};
+use crate::admin::{DiskState, Finding, Status, faults};
 use crate::config::Config;
 
 impl Dates {
@@ -49,27 +49,10 @@ impl Dates {
         let mut findings = Vec::new();
         if !self.kept.damaged.is_empty() {
             let names: Vec<_> = self.kept.damaged.iter().map(String::as_str).collect();
-            let text = format!("verify found damaged blocks on {}", names.join(" and "));
-            let remedy = "run replctl verify --repair";
-            findings.push(Finding::new(
-                "damaged-blocks",
-                Severity::Degraded,
-                text,
-                remedy,
-            ));
+            findings.push(faults::damaged_blocks(&names));
         }
         if view.integrity.lost_blocks > self.lost_repaired {
-            let text = format!(
-                "{} has damaged blocks, and no connected node had a good copy",
-                status.node
-            );
-            let remedy = "start all data nodes, then run replctl verify --repair";
-            findings.push(Finding::new(
-                "lost-blocks",
-                Severity::Degraded,
-                text,
-                remedy,
-            ));
+            findings.push(faults::lost_blocks(&status.node));
         }
         findings
     }

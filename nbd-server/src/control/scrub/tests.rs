@@ -7,6 +7,7 @@ use replicator::view::Finding;
 use tempfile::TempDir;
 
 use super::*;
+use crate::admin::FindingKind;
 
 fn config(dir: &TempDir) -> Config {
     let text = format!(

@@ -98,13 +98,11 @@ fn a_peer_that_the_handler_switched_off_is_confirmed_to_be_stopped() {
     let status = status_of(&daemon);
     assert_eq!(status.suspended, Suspended::Fencing);
     assert!(status.health_reason.contains("handler is running for b"));
-    assert!(daemon.from_control.try_recv().is_err());
+    assert!(daemon.has_sent_nothing());
 
     std::fs::write(dir.path().join("go"), "").unwrap();
-    let ToData::Command { command, answer } = daemon.next() else {
-        panic!()
-    };
-    assert_eq!(command, DataCommand::ConfirmStopped { peer: NodeId(1) });
+    let (command, answer) = daemon.next_command();
+    assert_eq!(command, AdminCommand::ConfirmStopped { peer: NodeId(1) });
     answer.send(Ok(())).unwrap();
     until("it is over", || {
         (status_of(&daemon).suspended == Suspended::Quorum).then_some(())
@@ -150,7 +148,7 @@ fn whatever_else_a_handler_says_confirms_nothing_and_is_told() {
         });
         lose(&daemon);
         until("it is called again", || (calls(&dir) == 2).then_some(()));
-        assert!(daemon.from_control.try_recv().is_err());
+        assert!(daemon.has_sent_nothing());
     }
 }
 
@@ -179,7 +177,7 @@ fn a_handler_that_can_not_be_run_or_does_not_end_is_told() {
             .contains("cannot be run")
             .then_some(())
     });
-    assert!(daemon.from_control.try_recv().is_err());
+    assert!(daemon.has_sent_nothing());
 }
 
 #[test]
@@ -202,18 +200,13 @@ fn what_a_handler_says_after_the_peer_was_back_comes_too_late() {
     std::fs::write(dir.path().join("go1"), "").unwrap();
     // That was another loss than this one, for which it is called anew.
     until("it is called again", || (calls(&dir) == 2).then_some(()));
+    assert!(a.commands.try_recv().is_err());
     while let Ok(message) = a.from_control.try_recv() {
         assert!(matches!(message, ToData::Peer { .. }), "{message:?}");
     }
     std::fs::write(dir.path().join("go2"), "").unwrap();
-    let command = loop {
-        match a.next() {
-            ToData::Peer { .. } => {}
-            ToData::Command { command, .. } => break command,
-            message => panic!("{message:?}"),
-        }
-    };
-    assert_eq!(command, DataCommand::ConfirmStopped { peer: NodeId(1) });
+    let (command, _) = a.next_command();
+    assert_eq!(command, AdminCommand::ConfirmStopped { peer: NodeId(1) });
 }
 
 #[test]
@@ -237,10 +230,8 @@ fn a_promotion_calls_the_handler_when_the_other_node_does_not_come() {
             };
             Client::connect(&socket).unwrap().call(&request).unwrap()
         });
-        let ToData::Command { command, answer } = daemon.next() else {
-            panic!()
-        };
-        assert_eq!(command, DataCommand::Promote { timeout_ms: 5000 });
+        let (command, answer) = daemon.next_command();
+        assert!(matches!(command, AdminCommand::Promote { .. }));
         until("it is called", || (calls(&dir) >= count).then_some(()));
         until("it has ended", || {
             status_of(&daemon)
@@ -248,10 +239,7 @@ fn a_promotion_calls_the_handler_when_the_other_node_does_not_come() {
                 .contains("exited with 5")
                 .then_some(())
         });
-        let refusal = DataError {
-            code: 10,
-            message: "1 of 2 voters".to_owned(),
-        };
+        let refusal = AdminError::new(ExitCode::NoQuorum, "1 of 2 voters");
         answer.send(Err(refusal)).unwrap();
         let Response::Error(error) = asking.join().unwrap() else {
             panic!()
@@ -301,10 +289,8 @@ fn clients_of_a_primary_without_a_majority_are_disconnected_after_a_while() {
 
     let began = Instant::now();
     daemon.publish(|snapshot| snapshot.view.lease_until = until_ns(0));
-    let ToData::Command { command, .. } = daemon.next() else {
-        panic!()
-    };
-    assert_eq!(command, DataCommand::DropClients);
+    let (entry, _) = daemon.commands.recv_timeout(WAIT).unwrap();
+    assert_eq!(entry, Queued::DropClients);
     assert!(began.elapsed() >= Duration::from_millis(300));
     until("clients are turned away", || {
         opens().contains("has no quorum").then_some(())
@@ -364,16 +350,8 @@ fn a_watchdog_is_fed_while_the_node_is_well_and_closed_with_v_only_then() {
     let mut other = Config::clone(&config);
     other.watchdog.as_mut().unwrap().device = dir.path().join("nothing");
     let listeners = Listeners::bind(&other.nodes[0]).unwrap();
-    let (sender, _from_control) = channel();
-    let (_to_control, from_data) = mpsc::unbounded_channel();
-    let data = DataHandle {
-        sender,
-        bell: Arc::new(EventFd::new().unwrap()),
-        snapshot: Arc::default(),
-        meters: Arc::default(),
-        stores_advice: Arc::default(),
-    };
-    let error = run(Arc::new(other), 0, None, listeners, data, from_data, || {
+    let (end, _data_end) = handle::connect().unwrap();
+    let error = serve(Arc::new(other), 0, None, listeners, end, || {
         panic!("it starts")
     });
     let error = error.unwrap_err().to_string();

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::admin::client::{report_of, set_findings};
-use crate::admin::{Finding, Severity};
+use crate::admin::{Code, Finding, Severity};
 
 fn healthy(daemon: &Daemon) {
     daemon.publish(|snapshot| snapshot.view.health = Health::Ok);
@@ -15,7 +15,7 @@ fn a_finding_reaches_other_hosts_until_it_is_cleared_or_expires() {
     let daemon = Daemon::start(&config, 0);
     let (a, b) = (&config.nodes[0], &config.nodes[1]);
     let found = [Finding::new(
-        "x",
+        Code::DiskFull,
         Severity::Degraded,
         "x fails on a",
         "fix x",
@@ -28,7 +28,7 @@ fn a_finding_reaches_other_hosts_until_it_is_cleared_or_expires() {
         panic!()
     };
     let report = remote.report(*status);
-    assert_eq!(report.health, crate::admin::Health::Degraded);
+    assert_eq!(report.health, Health::Degraded);
     assert_eq!(report.health_reason, "x fails on a; fix x");
     assert_eq!(report.findings, found);
 
@@ -38,10 +38,10 @@ fn a_finding_reaches_other_hosts_until_it_is_cleared_or_expires() {
         lifetime_ms: None,
     };
     assert!(matches!(remote.call(&clear), Ok(Response::Error(_))));
-    assert!(report_of(a).unwrap().has("x"));
+    assert!(report_of(a).unwrap().has(Code::DiskFull));
     set_findings(a, "test", &[], None).unwrap();
-    assert!(!report_of(a).unwrap().has("x"));
+    assert!(!report_of(a).unwrap().has(Code::DiskFull));
 
     set_findings(a, "test", &found, Some(Duration::ZERO)).unwrap();
-    assert!(!report_of(a).unwrap().has("x"));
+    assert!(!report_of(a).unwrap().has(Code::DiskFull));
 }

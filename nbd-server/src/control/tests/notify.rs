@@ -59,9 +59,9 @@ fn each_change_of_health_is_told_one_after_the_other() {
     // The command hangs. Operators do not wait, and of what waits for it the newest is kept.
     for _ in 0..10 {
         turn(&daemon, Health::Degraded, "b is behind");
-        health_is(&daemon, crate::admin::Health::Degraded);
+        health_is(&daemon, Health::Degraded);
         turn(&daemon, Health::Ok, "");
-        health_is(&daemon, crate::admin::Health::Ok);
+        health_is(&daemon, Health::Ok);
     }
     assert_eq!(lines_with(&told, "is down").len(), 1);
     std::fs::write(dir.path().join("go"), "").unwrap();
@@ -73,7 +73,7 @@ fn each_change_of_health_is_told_one_after_the_other() {
 }
 
 /// Waits until that is seen by operators, and so by whoever watches the health.
-fn health_is(daemon: &Daemon, health: crate::admin::Health) {
+fn health_is(daemon: &Daemon, health: Health) {
     let mut watch = daemon.client();
     watch.send(&Request::Watch).unwrap();
     let began = Instant::now();
@@ -98,5 +98,5 @@ fn a_command_that_can_not_be_run_or_does_not_end_disturbs_nobody() {
     lines_with(&told, "next");
     std::fs::remove_file(dir.path().join("notify")).unwrap();
     turn(&daemon, Health::Ok, "");
-    health_is(&daemon, crate::admin::Health::Ok);
+    health_is(&daemon, Health::Ok);
 }

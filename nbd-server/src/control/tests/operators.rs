@@ -5,11 +5,8 @@ use replicator::wire::frame::Verified;
 
 use super::*;
 
-fn refused(code: u8, message: &str) -> DataError {
-    DataError {
-        code,
-        message: message.to_owned(),
-    }
+fn refused(code: u8, message: &str) -> AdminError {
+    AdminError::new(code.try_into().unwrap(), message)
 }
 
 /// Asks for something on a thread of its own.
@@ -21,9 +18,7 @@ fn asking(daemon: &Daemon, request: Request) -> JoinHandle<Response> {
 fn disconnect(daemon: &Daemon, peer: &str) -> Option<String> {
     let peer = peer.to_owned();
     let asking = asking(daemon, Request::Disconnect { peer });
-    let ToData::Command { answer, .. } = daemon.next() else {
-        panic!()
-    };
+    let (_, answer) = daemon.next_command();
     answer.send(Ok(())).unwrap();
     match asking.join().unwrap() {
         Response::Done { notice } => notice,
@@ -73,15 +68,11 @@ fn a_promotion_waits_for_a_disk_that_does_not_answer_for_a_moment() {
     daemon.publish(|s| s.trouble.silence = Some("/dev/vg0/j: flushing".into()));
     let (timeout_ms, force) = (60_000, false);
     let promote = || asking(&daemon, Request::Promote { timeout_ms, force });
-    let answers = |result: Result<(), DataError>| {
-        let ToData::Command { command, answer } = daemon.next() else {
-            panic!()
-        };
+    let answers = |result: Result<(), AdminError>| {
+        let (command, answer) = daemon.next_command();
         assert!(matches!(
             command,
-            DataCommand::Promote {
-                timeout_ms: 1..=60_000
-            }
+            AdminCommand::Promote { deadline } if (1..=60_000_000_000).contains(&deadline.since(boottime()))
         ));
         answer.send(result).unwrap();
     };
@@ -120,9 +111,7 @@ fn a_promotion_that_a_silent_disk_held_up_names_another_primary_first() {
         force: false,
     };
     let promoting = asking(&daemon, request);
-    let ToData::Command { answer, .. } = daemon.next() else {
-        panic!()
-    };
+    let (_, answer) = daemon.next_command();
     answer.send(Err(refused(17, "the disk is silent"))).unwrap();
     let Response::Error(error) = promoting.join().unwrap() else {
         panic!()
@@ -148,10 +137,8 @@ fn a_verification_that_an_operator_ends_is_not_due_when_it_ends() {
     // Nothing runs here: nothing was left out by it.
     let stopping = asking(&daemon, Request::StopVerify);
     let answer = |result| {
-        let ToData::Command { command, answer } = daemon.next() else {
-            panic!()
-        };
-        assert_eq!(command, DataCommand::StopVerify);
+        let (command, answer) = daemon.next_command();
+        assert_eq!(command, AdminCommand::StopVerify);
         answer.send(result).unwrap();
     };
     answer(Err(refused(1, "none runs here")));
@@ -163,9 +150,7 @@ fn a_verification_that_an_operator_ends_is_not_due_when_it_ends() {
         s.view.verify.running = Some(Verified::default());
     });
     let stopping = asking(&daemon, Request::StopVerify);
-    let ToData::Command { answer, .. } = daemon.next() else {
-        panic!()
-    };
+    let (_, answer) = daemon.next_command();
     assert!(!next().starts_with("1970"), "{}", next());
     answer.send(Ok(())).unwrap();
     stopping.join().unwrap();

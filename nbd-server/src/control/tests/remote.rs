@@ -71,7 +71,7 @@ fn a_node_tells_others_its_status_and_nothing_else() {
             error.message
         );
     }
-    assert!(b.from_control.try_recv().is_err());
+    assert!(b.has_sent_nothing());
 }
 
 #[test]
@@ -204,13 +204,7 @@ fn word_that_a_process_has_ended_counts_only_from_the_host_of_that_node() {
     assert!(text.contains("resource"), "{text}");
     assert!(tell(&config, 1).is_err());
     tell(&config, 2).unwrap();
-    loop {
-        // Others may be heard of meanwhile.
-        if let ToData::Command { command, .. } = b.next() {
-            let peer = NodeId(2);
-            assert_eq!(command, DataCommand::TermEnded { peer, epoch: 7 });
-            break;
-        }
-    }
-    assert!(b.from_control.try_recv().is_err());
+    let (peer, epoch) = (NodeId(2), Epoch(7));
+    assert_eq!(b.next_command().0, AdminCommand::TermEnded { peer, epoch });
+    assert!(b.commands.try_recv().is_err());
 }

@@ -60,7 +60,8 @@ fn the_daemon_stays_reachable_if_run_dir_cannot_be_created() {
         let _ = fs::remove_dir_all(&run);
         std::os::unix::fs::symlink("/nonexistent/run", &run).is_ok()
     });
-    let is_reported = |wanted| report_of(node).is_ok_and(|r| r.has("socket-lost") == wanted);
+    let is_reported =
+        |wanted| report_of(node).is_ok_and(|r| r.has(crate::admin::Code::SocketLost) == wanted);
     until("the fault is reported", || is_reported(true));
     fs::remove_file(&run).unwrap();
     until("the fault is over", || is_reported(false));

@@ -78,11 +78,15 @@ fn nodes_with_one_secret_talk_encrypted() {
     };
     assert_eq!(status.node, "b");
     tell_end(&config, &config.nodes[0], &config.nodes[1], 7).unwrap();
-    let ToData::Command { command, .. } = b.next() else {
-        panic!()
-    };
+    let (command, _) = b.next_command();
     let peer = NodeId(0);
-    assert_eq!(command, DataCommand::TermEnded { peer, epoch: 7 });
+    assert_eq!(
+        command,
+        AdminCommand::TermEnded {
+            peer,
+            epoch: Epoch(7)
+        }
+    );
 }
 
 #[test]
@@ -110,7 +114,7 @@ fn who_has_another_secret_or_none_is_told_so() {
     let told = tell_end(&a.config, &a.config.nodes[0], &a.config.nodes[1], 7);
     drop(told);
     drop(a);
-    assert!(b.from_control.try_iter().next().is_none());
+    assert!(b.has_sent_nothing());
 }
 
 #[test]
@@ -139,7 +143,7 @@ fn a_node_does_not_pass_for_another_one() {
     let (_, answer) = greet(&config, c, to, &hello, WAIT).unwrap();
     let refusal = answer.refusal.expect("it is refused").to_string();
     assert!(refusal.contains("for another name"), "{refusal}");
-    assert!(b.from_control.try_recv().is_err());
+    assert!(b.has_sent_nothing());
     let (_, answer) = greet(&config, a, to, &hello, WAIT).unwrap();
     assert_eq!(answer.refusal, None);
     assert!(connection(&b).is_some());

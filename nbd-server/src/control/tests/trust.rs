@@ -152,7 +152,7 @@ fn a_witnesses_certificate_opens_no_export() {
     witness.read_to_end(&mut answer).unwrap();
     let answer = String::from_utf8_lossy(&answer);
     assert!(answer.contains("a witness gets no data"), "{answer}");
-    assert!(daemon.from_control.try_recv().is_err());
+    assert!(daemon.has_sent_nothing());
     open(&daemon, &mut encrypted(&daemon, of("b"), "a"));
 }
 

@@ -3,10 +3,29 @@
 
 use super::*;
 use crate::early_start::{EarlyStart, may_serve};
+use crate::handle::{AnswerSender, Queued};
 use replicator::wire::numbers::Numbers;
 
 impl<C: Core> Server<C> {
+    /// Handles all messages and commands that the control thread has sent.
     pub(super) fn take_messages(&mut self) {
+        loop {
+            // Taking the command first ensures that every message sent before it is handled first.
+            let command = self.command_queue.try_recv();
+            let is_connected = self.handle_messages();
+            match command {
+                Ok((entry, answer)) => self.run_command(entry, answer),
+                Err(_) if !is_connected && self.stop.is_none() => {
+                    let (answer, _) = tokio::sync::oneshot::channel();
+                    return self.run_command(Queued::Command(AdminCommand::Drain), answer);
+                }
+                Err(_) => return,
+            }
+        }
+    }
+
+    /// Handles all waiting messages. Returns `false` if the control thread has ended.
+    fn handle_messages(&mut self) -> bool {
         use std::sync::mpsc::TryRecvError;
         loop {
             match self.control.receiver.try_recv() {
@@ -51,15 +70,14 @@ impl<C: Core> Server<C> {
                     self.disks.set_timeout(self.disk_timeout_nanos);
                     self.engine.input(Input::Config { config, gone });
                 }
-                Ok(ToData::Command { command, answer }) => self.command(command, answer),
-                Err(TryRecvError::Empty) => return,
-                Err(TryRecvError::Disconnected) => {
-                    if self.stop.is_none() {
-                        let (answer, _) = tokio::sync::oneshot::channel();
-                        self.command(DataCommand::Stop, answer);
-                    }
-                    return;
+                #[allow(deprecated)]
+                Ok(ToData::Command { command, answer }) => {
+                    let (entry, answer) =
+                        crate::compat::commands::convert(command, answer, self.engine.now);
+                    self.run_command(entry, answer);
                 }
+                Err(TryRecvError::Empty) => return true,
+                Err(TryRecvError::Disconnected) => return false,
             }
         }
     }
@@ -153,137 +171,58 @@ impl<C: Core> Server<C> {
         known.is_some_and(|(id, v)| bytes < v.bytes && self.nbd_clients[usize::from(id.0)] > 0)
     }
 
-    fn command(&mut self, command: DataCommand, answer: crate::reactor::admin::AnswerSender) {
-        if let (Some(_), true) = (&self.stop, command != DataCommand::Stop) {
-            let stopping = refusal(1, "this node is stopping");
-            self.commands.answer(answer, Err(stopping));
-            return;
+    fn run_command(&mut self, entry: Queued, answer: AnswerSender) {
+        if let Err(refusal) = self.check_command(entry) {
+            return self.commands.answer(answer, Err(refusal));
         }
-        let now = self.engine.now;
-        let serving = self.engine.core.view().serving;
-        if let (DataCommand::Promote { .. }, false, Some(silence)) =
-            (command, serving, &self.disks.watch().trouble().silence)
-        {
-            let message = format!("{silence}; promote another node, or check that device");
-            self.commands.answer(answer, Err(refusal(17, &message)));
-            return;
-        }
-        let until = |timeout_ms: u64| now.after(timeout_ms.saturating_mul(1_000_000));
-        let command = match command {
-            DataCommand::Promote { timeout_ms } => AdminCommand::Promote {
-                deadline: until(timeout_ms),
-            },
-            DataCommand::Force { timeout_ms } => AdminCommand::Force {
-                deadline: until(timeout_ms),
-            },
-            DataCommand::Demote { force } => {
-                let clients: u32 = self.nbd_clients.iter().sum();
-                if clients > 0 && !force {
-                    let message = "in use: an NBD client is attached; detach it, or use --force";
-                    self.commands.answer(answer, Err(refusal(12, message)));
-                    return;
-                }
-                AdminCommand::Demote
-            }
-            DataCommand::Connect { peer } => AdminCommand::Connect { peer },
-            DataCommand::Disconnect { peer } => AdminCommand::Disconnect { peer },
-            DataCommand::Drop { peer, timeout_ms } => AdminCommand::Drop {
-                peer,
-                deadline: until(timeout_ms),
-            },
-            DataCommand::Return { peer, timeout_ms } => AdminCommand::Return {
-                peer,
-                deadline: until(timeout_ms),
-            },
-            DataCommand::Replace { peer, timeout_ms } => AdminCommand::Replace {
-                peer,
-                deadline: until(timeout_ms),
-            },
-            DataCommand::Invalidate { timeout_ms, force } => AdminCommand::Invalidate {
-                deadline: until(timeout_ms),
-                insists: force,
-            },
-            DataCommand::Fence { peer, timeout_ms } => AdminCommand::Fence {
-                peer,
-                deadline: until(timeout_ms),
-            },
-            DataCommand::Unfence { peer, timeout_ms } => AdminCommand::Unfence {
-                peer,
-                deadline: until(timeout_ms),
-            },
-            DataCommand::Failover { timeout_ms } => AdminCommand::Failover {
-                deadline: until(timeout_ms),
-            },
-            DataCommand::ConfirmStopped { peer } => AdminCommand::ConfirmStopped { peer },
-            DataCommand::TermEnded { peer, epoch } => AdminCommand::TermEnded {
-                peer,
-                epoch: Epoch(epoch),
-            },
-            DataCommand::Resize { volume, bytes, .. } if self.in_use(&volume, bytes) => {
-                let message = "in use: an NBD client is attached to this volume; detach it \
-                     before shrinking the volume";
-                self.commands.answer(answer, Err(refusal(12, message)));
-                return;
-            }
-            DataCommand::RemoveVolume { volume, .. } if self.in_use(&volume, 0) => {
-                let message = "in use: an NBD client is attached to this volume; detach it \
-                     before removing the volume";
-                self.commands.answer(answer, Err(refusal(12, message)));
-                return;
-            }
-            DataCommand::Resize {
-                volume,
-                bytes,
-                timeout_ms,
-            } => AdminCommand::Resize {
-                volume,
-                bytes,
-                deadline: until(timeout_ms),
-            },
-            DataCommand::AddVolume {
-                volume,
-                bytes,
-                timeout_ms,
-            } => AdminCommand::AddVolume {
-                volume,
-                bytes,
-                deadline: until(timeout_ms),
-            },
-            DataCommand::RemoveVolume { volume, timeout_ms } => AdminCommand::RemoveVolume {
-                volume,
-                deadline: until(timeout_ms),
-            },
-            DataCommand::DropClients => {
+        let command = match entry {
+            Queued::Command(command) => command,
+            Queued::ForcedDemote => AdminCommand::Demote,
+            Queued::DropClients => {
                 self.drop_clients();
-                self.commands.answer(answer, Ok(()));
-                return;
-            }
-            DataCommand::SuspendIo { timeout_ms } => AdminCommand::SuspendIo {
-                deadline: until(timeout_ms),
-            },
-            DataCommand::Upgrade { timeout_ms } => AdminCommand::RaiseLevel {
-                deadline: until(timeout_ms),
-            },
-            DataCommand::ResumeIo => AdminCommand::ResumeIo,
-            DataCommand::Verify {
-                repair,
-                bytes_per_second,
-            } => AdminCommand::Verify {
-                repair,
-                bytes_per_second,
-            },
-            DataCommand::StopVerify => AdminCommand::StopVerify,
-            DataCommand::Stop => {
-                self.drop_clients();
-                AdminCommand::Drain
+                return self.commands.answer(answer, Ok(()));
             }
         };
         let id = self.commands.open(answer);
-        if command == AdminCommand::Drain && self.stop.is_none() {
-            let deadline = now.after(STOP_NANOS_MAX);
+        if command == AdminCommand::Drain {
+            self.drop_clients();
+            let deadline = self.engine.now.after(STOP_NANOS_MAX);
             let done = false;
-            self.stop = Some(Stop { id, deadline, done });
+            self.stop.get_or_insert(Stop { id, deadline, done });
         }
         self.engine.input(Input::Admin { id, command });
+    }
+
+    /// Refuses a command for the reasons that the core cannot see: attached clients, a hung disk,
+    /// or a stop in progress.
+    fn check_command(&self, entry: Queued) -> Result<(), AdminError> {
+        if self.stop.is_some() && entry != Queued::Command(AdminCommand::Drain) {
+            return Err(AdminError::new(ExitCode::Failed, "this node is stopping"));
+        }
+        let Queued::Command(command) = entry else {
+            return Ok(());
+        };
+        let in_use = |text: &str| Err(AdminError::new(ExitCode::InUse, text));
+        match command {
+            AdminCommand::Promote { .. } if !self.engine.core.view().serving => {
+                let Some(silence) = &self.disks.watch().trouble().silence else {
+                    return Ok(());
+                };
+                let text = format!("{silence}; promote another node, or check that device");
+                Err(AdminError::new(ExitCode::NotUpToDate, text))
+            }
+            AdminCommand::Demote if self.nbd_clients.iter().any(|count| *count > 0) => {
+                in_use("in use: an NBD client is attached; detach it, or use --force")
+            }
+            AdminCommand::Resize { volume, bytes, .. } if self.in_use(&volume, bytes) => in_use(
+                "in use: an NBD client is attached to this volume; detach it before shrinking the \
+                 volume",
+            ),
+            AdminCommand::RemoveVolume { volume, .. } if self.in_use(&volume, 0) => in_use(
+                "in use: an NBD client is attached to this volume; detach it before removing the \
+                 volume",
+            ),
+            _ => Ok(()),
+        }
     }
 }

@@ -57,7 +57,7 @@ fn card(
 fn role(node: &Node, own: Option<&Status>) -> &'static str {
     match own {
         Some(status) => status.role.as_str(),
-        None if node.role == NodeRole::Witness => "Witness",
+        None if node.role == NodeRole::Witness => Role::Witness.as_str(),
         None => "",
     }
 }

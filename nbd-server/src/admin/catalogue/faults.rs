@@ -1,0 +1,246 @@
+//! The code, text and advice of every finding that `repld` reports.
+//!
+//! The checks only detect a fault, and call the function for it here. `node` is always the name of
+//! the node that has the fault.
+
+use std::fmt::Display;
+use std::net::IpAddr;
+use std::path::Path;
+
+use super::Code;
+use crate::admin::{Finding, Severity};
+use crate::config::{Config, Service, size};
+
+fn degraded(code: Code, text: impl AsRef<str>, remedy: impl AsRef<str>) -> Finding {
+    Finding::new(code, Severity::Degraded, text, remedy)
+}
+
+/// A disk failed, and the node has stopped serving. `reason` is the core's health reason.
+pub(crate) fn node_failed(reason: &str, failure: &str, advice: &str) -> Finding {
+    let text = format!("{reason}: {failure}");
+    let remedy = format!("{advice}, then restart repld");
+    Finding::new(Code::DiskFailed, Severity::Down, text, remedy)
+}
+
+/// A disk operation failed, but the node continues to work.
+pub(crate) fn disk_error(config: &Config, serves: bool, failure: &str, advice: &str) -> Finding {
+    let first = match (serves, &config.failover) {
+        (true, Some(_)) => "run replctl move NODE to move the service away, ",
+        (true, None) => "promote another node, ",
+        (false, _) => "",
+    };
+    let remedy = format!("{first}{advice}, then restart repld");
+    degraded(Code::DiskFailed, failure, remedy)
+}
+
+/// A disk operation does not complete.
+pub(crate) fn disk_hangs(severity: Severity, operation: &str) -> Finding {
+    Finding::new(Code::DiskHangs, severity, operation, "check that device")
+}
+
+fn file_system(node: &str, path: &Path) -> String {
+    format!("the file system of {} on {node}", path.display())
+}
+
+/// The file system that holds `path` is mounted read-only.
+pub(crate) fn read_only(node: &str, path: &Path) -> Finding {
+    let subject = file_system(node, path);
+    let text = format!("{subject} is read-only, so the next write fails");
+    let remedy = format!("look for disk errors with journalctl -k on {node}");
+    degraded(Code::DiskFailed, text, remedy)
+}
+
+/// The file system that holds `path` has less than `limit_bytes` free.
+pub(crate) fn little_space(node: &str, path: &Path, limit_bytes: u64) -> Finding {
+    let limit = size::text(limit_bytes);
+    let state = format!("is full or nearly full (less than {limit} free)");
+    disk_full(node, path, &state)
+}
+
+/// The file system that holds `path` has no free inodes.
+pub(crate) fn no_inodes(node: &str, path: &Path) -> Finding {
+    disk_full(node, path, "has no free inodes")
+}
+
+fn disk_full(node: &str, path: &Path, state: &str) -> Finding {
+    let subject = file_system(node, path);
+    let text = format!("{subject} {state}, and the node stops when a write finds no room");
+    let remedy = "delete other files there, or enlarge the file system";
+    degraded(Code::DiskFull, text, remedy)
+}
+
+/// An open data file was deleted, replaced or truncated.
+pub(crate) fn data_file_gone(node: &str, cause: &str) -> Finding {
+    let text = format!("on {node}, {cause}: this node's copy is lost when repld stops");
+    let remedy = "if it was moved, move it back; otherwise leave repld running and follow replctl explain files-gone";
+    degraded(Code::FilesGone, text, remedy)
+}
+
+/// The lock file was deleted or replaced.
+pub(crate) fn lock_file_gone(resource: &str, node: &str, cause: &str) -> Finding {
+    let text = format!("on {node}, {cause}: other programs cannot see that repld runs");
+    let remedy =
+        format!("run systemctl restart repld@{resource} on {node} while it is not Primary");
+    degraded(Code::FilesGone, text, remedy)
+}
+
+/// A verification left damaged blocks on these nodes.
+pub(crate) fn damaged_blocks(nodes: &[&str]) -> Finding {
+    let text = format!("verify found damaged blocks on {}", nodes.join(" and "));
+    degraded(Code::DamagedBlocks, text, "run replctl verify --repair")
+}
+
+/// Read repair found no intact copy of a block.
+pub(crate) fn lost_blocks(node: &str) -> Finding {
+    let text = format!("{node} has damaged blocks, and no connected node had a good copy");
+    let remedy = "start all data nodes, then run replctl verify --repair";
+    degraded(Code::LostBlocks, text, remedy)
+}
+
+/// A writable loop device is on top of a store. `undo` is the command that removes it.
+pub(crate) fn store_mounted(node: &str, found: impl Display, undo: impl Display) -> Finding {
+    let remedy = format!("on {node} run {undo}, then replctl verify --repair");
+    degraded(Code::StoreMounted, format!("on {node}, {found}"), remedy)
+}
+
+/// A writable loop device was on top of a store, and no verification has been clean since.
+pub(crate) fn store_was_mounted(node: &str) -> Finding {
+    let text = format!("a store of {node} had a writable loop device, and may be damaged");
+    let remedy = "run replctl verify --repair";
+    Finding::new(Code::StoreMounted, Severity::Notice, text, remedy)
+}
+
+/// An attached device has lost its connection. `user` describes the mount or program that uses it.
+pub(crate) fn dead_mount(
+    node: &str,
+    user: &str,
+    device: &str,
+    volume: &str,
+    commands: &[String],
+) -> Finding {
+    let text = format!(
+        "{user} on {node} gets I/O errors: {device} (volume {volume}) has lost its connection to \
+         repld and does not reconnect"
+    );
+    let commands = commands.join(" && ");
+    let remedy = format!("on {node} stop the programs that use it, then run: {commands}");
+    degraded(Code::DeadMount, text, remedy)
+}
+
+/// The nodes in `missing`, which must not be empty, left the config file without `replctl drop`.
+pub(crate) fn not_in_config(node: &str, file: &Path, missing: &[&str]) -> Finding {
+    let text = format!(
+        "{} is missing from {} on {node}, but still counts as a node that is down",
+        missing.join(", "),
+        file.display(),
+    );
+    let remedy = format!(
+        "add it to the file again and run replctl adjust; to remove it, first run replctl drop {} on the Primary",
+        missing[0]
+    );
+    degraded(Code::NotInConfig, text, remedy)
+}
+
+/// A Secondary is StandAlone towards `peer`, and has no Primary.
+pub(crate) fn standalone(node: &str, peer: &str) -> Finding {
+    let text = format!("{node} is disconnected from {peer}, and follows no Primary");
+    degraded(Code::Standalone, text, "run replctl explain standalone")
+}
+
+fn no_restart(node: &str, error: impl Display) -> String {
+    format!("repld on {node} runs, but would not start again: {error}")
+}
+
+/// The config file can no longer be loaded.
+pub(crate) fn bad_config(severity: Severity, node: &str, error: impl Display) -> Finding {
+    let remedy = format!("correct the file, then run replctl check on {node}");
+    Finding::new(Code::NoRestart, severity, no_restart(node, error), remedy)
+}
+
+/// The TLS secret or certificates can no longer be loaded. `error` contains the first step.
+pub(crate) fn bad_identity(node: &str, error: impl Display) -> Finding {
+    let remedy = format!("then run replctl check on {node}");
+    degraded(Code::NoRestart, no_restart(node, error), remedy)
+}
+
+/// The certificate in `file` expires soon, or has expired.
+pub(crate) fn certificate_ends(node: &str, file: &Path, day: &str, has_expired: bool) -> Finding {
+    let subject = format!("the certificate in {} on {node}", file.display());
+    let text = if has_expired {
+        format!("{subject} expired on {day}, so new connections are refused")
+    } else {
+        format!("{subject} expires on {day}")
+    };
+    let remedy = format!("replace the file and run replctl adjust on {node}");
+    degraded(Code::CertificateEnds, text, remedy)
+}
+
+/// The host no longer has the node's replication address.
+pub(crate) fn address_lost(node: &str, address: IpAddr, config_file: &Path) -> Finding {
+    let text =
+        format!("{node} no longer has its address {address}, so other nodes cannot connect to it");
+    let remedy = format!(
+        "give {node} that address again, or set its new address in {} on every host and restart repld",
+        config_file.display()
+    );
+    degraded(Code::BadAddress, text, remedy)
+}
+
+/// A socket file was deleted, and binding it again failed.
+pub(crate) fn socket_lost(resource: &str, node: &str, error: impl Display) -> Finding {
+    let text = format!("a socket of {node} was deleted and cannot be created again ({error})");
+    let remedy = format!(
+        "correct that on {node}; if the fault stays, move the service to another node and run \
+         systemctl restart repld@{resource} on {node}"
+    );
+    degraded(Code::SocketLost, text, remedy)
+}
+
+/// The program of the config key `key` cannot run. `cause` contains the first step.
+pub(crate) fn no_program(node: &str, key: &str, cause: &str) -> Finding {
+    let text = format!("{key} cannot run on {node}: {cause}");
+    let remedy = format!("then run replctl check on {node}");
+    degraded(Code::NoProgram, text, remedy)
+}
+
+/// The `[notify]` command failed.
+///
+/// This is only a notice: a lower health would be another change for the same command to report.
+pub(crate) fn notify_failed(resource: &str, node: &str, program: &Path, why: &str) -> Finding {
+    let program = program.display();
+    let text = format!("the last alert from {node} was not sent: {program} failed ({why})");
+    let remedy =
+        format!("read its output with journalctl -u repld@{resource} on {node}, and correct it");
+    Finding::new(Code::NotifyFailed, Severity::Notice, text, remedy)
+}
+
+/// The `[failover]` service failed.
+pub(crate) fn service_failed(config: &Config, node: &str, how: &str) -> Finding {
+    let own_unit = format!("replicator-failover@{}", config.resource);
+    let (name, units) = match config.failover.as_ref().map(|f| &f.service) {
+        Some(Service::Command(path)) => (path.display().to_string(), own_unit),
+        Some(Service::Unit(unit)) => (unit.clone(), format!("{own_unit} -u {unit}")),
+        None => ("of [failover]".to_owned(), own_unit),
+    };
+    let text = format!("the service {name} failed on {node} ({how})");
+    let remedy = format!("on {node} run journalctl -u {units}");
+    degraded(Code::ServiceFailed, text, remedy)
+}
+
+/// `replctl auto-failover` is configured, but sends no reports.
+pub(crate) fn no_auto_failover(
+    severity: Severity,
+    resource: &str,
+    node: &str,
+    is_primary: bool,
+) -> Finding {
+    let effect = if is_primary {
+        "nothing starts or watches the service there"
+    } else {
+        "that node cannot take over"
+    };
+    let text = format!("auto-failover is not running on {node}, so {effect}");
+    // A restart also replaces a process of version 0.1, which sends no reports.
+    let remedy = format!("on {node} run systemctl restart replicator-failover@{resource}");
+    Finding::new(Code::NoAutoFailover, severity, text, remedy)
+}

@@ -1,0 +1,123 @@
+//! Carries out the requests that have a single answer, and records them in the event history.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use replicator::io::AdminCommand;
+
+use crate::admin::{AdminError, Request, Response};
+use crate::control::Shared;
+
+/// The time-out for adding or growing volumes after SIGHUP, which carries no time-out itself.
+const ADJUST_TIMEOUT_MS: u64 = 30_000;
+/// The pause between checks for the data thread's first snapshot.
+const START_PAUSE: Duration = Duration::from_millis(20);
+
+/// Reloads the config file, as `replctl adjust` does. The result goes to the log and the history.
+pub(in crate::control) async fn adjust_by_signal(shared: Rc<Shared>) {
+    // A reload is refused during the start, and the sender of a signal cannot see that and retry.
+    while shared.volumes().is_none() {
+        tokio::time::sleep(START_PAUSE).await;
+    }
+    let request = Request::Adjust {
+        dry_run: false,
+        timeout_ms: ADJUST_TIMEOUT_MS,
+    };
+    if let Err(error) = shared.answer(request).await {
+        tracing::warn!("cannot reload the config file after SIGHUP: {error}");
+    }
+}
+
+impl Shared {
+    /// Carries out a request. If it is meant to change something, records it with its outcome.
+    pub(super) async fn answer(self: &Rc<Self>, request: Request) -> Result<Response, AdminError> {
+        let command_line = request.command();
+        let result = self.dispatch(request).await;
+        if let Some(command_line) = command_line {
+            self.keep_command(command_line, &result);
+        }
+        result
+    }
+
+    async fn dispatch(self: &Rc<Self>, request: Request) -> Result<Response, AdminError> {
+        let notice = match request {
+            Request::Service { request } => return self.answer_service(request),
+            Request::SetFindings {
+                source,
+                findings,
+                lifetime_ms,
+            } => {
+                self.set_findings_of_program(source, &findings, lifetime_ms)?;
+                None
+            }
+            Request::Adjust {
+                dry_run,
+                timeout_ms,
+            } => Some(self.adjust(dry_run, timeout_ms).await?),
+            Request::PreviewConfig { text } => {
+                Some(self.adjust_to(text.as_bytes(), true, 0).await?)
+            }
+            request => {
+                let force = request == Request::Demote { force: true };
+                self.run_command(self.resolve(request)?, force).await?
+            }
+        };
+        Ok(Response::Done { notice })
+    }
+
+    /// Runs an operator's command together with the control thread's share of it. Returns the
+    /// notice for the operator, if there is one. `force` permits a demotion with attached clients.
+    async fn run_command(
+        self: &Rc<Self>,
+        command: AdminCommand,
+        force: bool,
+    ) -> Result<Option<String>, AdminError> {
+        match command {
+            AdminCommand::Promote { deadline } => {
+                let promotion = self.fencing.promotion();
+                let result = self.promote(deadline).await;
+                drop(promotion);
+                result.map_err(|error| self.add_fencing_note(error))?;
+            }
+            AdminCommand::Force { .. } => {
+                let result = self.execute(command).await;
+                result.map_err(|error| self.add_fencing_note(error))?;
+            }
+            AdminCommand::Demote => self.demote(force).await?,
+            AdminCommand::Invalidate { deadline, insists } => {
+                self.invalidate(deadline, insists).await?;
+                self.remember_devices();
+            }
+            AdminCommand::SuspendIo { deadline } => {
+                let mut notices = self.suspend_io(deadline).await?;
+                notices.extend(self.lagging_stores_notice());
+                return Ok((!notices.is_empty()).then(|| notices.join("; ")));
+            }
+            AdminCommand::ResumeIo => return self.resume_io().await,
+            AdminCommand::StopVerify => {
+                // A verification that is due starts as soon as no other runs. Move the date first,
+                // or the stopped one would start again at once.
+                if self.data.snapshot().view.verify.running.is_some() {
+                    self.status.borrow_mut().dates.skip();
+                }
+                self.execute(command).await?;
+            }
+            AdminCommand::Disconnect { peer } => {
+                // The notice depends on the quorum before the disconnect.
+                let notice = self.disconnect_notice(peer);
+                self.execute(command).await?;
+                return Ok(notice);
+            }
+            _ => self.execute(command).await?,
+        }
+        Ok(self.notice_after(command))
+    }
+
+    /// Appends the state of the fence-peer handler, which may explain why a promotion failed.
+    fn add_fencing_note(&self, error: AdminError) -> AdminError {
+        match self.fencing.note(&self.config()) {
+            Some(note) => AdminError::new(error.code, format!("{}; {note}", error.message)),
+            None => error,
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! The queue that carries the core's [`AdminCommand`] from the control thread to the data thread.
+//!
+//! The data thread runs a command only after it has handled every [`ToData`](super::ToData)
+//! message that was sent before it. So a command may name a node that a new config has just added.
+
+use std::sync::{Arc, mpsc};
+
+use nix::sys::eventfd::EventFd;
+use replicator::io::AdminCommand;
+use tokio::sync::oneshot;
+
+use crate::admin::AdminError;
+
+/// The data thread's side of the answer to a command.
+pub type AnswerSender = oneshot::Sender<Result<(), AdminError>>;
+
+/// The caller's side of the answer to a command. It fails if the data thread has ended. Dropping
+/// it does not cancel the command.
+pub type AnswerReceiver = oneshot::Receiver<Result<(), AdminError>>;
+
+/// The data thread's end of the queue.
+pub type CommandReceiver = mpsc::Receiver<(Queued, AnswerSender)>;
+
+/// An entry of the queue.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Queued {
+    /// A command for the core.
+    Command(AdminCommand),
+    /// [`AdminCommand::Demote`], without the check for attached clients.
+    ForcedDemote,
+    /// Disconnects all NBD clients without answering their pending requests. The core has no
+    /// command for this, because the data thread owns the connections.
+    DropClients,
+}
+
+/// The control thread's end of the queue.
+#[derive(Clone, Debug)]
+pub struct CommandSender {
+    queue: mpsc::Sender<(Queued, AnswerSender)>,
+    bell: Arc<EventFd>,
+}
+
+impl CommandSender {
+    /// Creates a queue whose sender wakes the data thread through `bell`.
+    pub(crate) fn new(bell: Arc<EventFd>) -> (Self, CommandReceiver) {
+        let (queue, receiver) = mpsc::channel();
+        (Self { queue, bell }, receiver)
+    }
+
+    /// Sends a command to the core.
+    ///
+    /// The data thread refuses it as [in use](crate::admin::ExitCode::InUse) if it would take data
+    /// away from an attached client. [`AdminCommand::Drain`] disconnects all clients and ends the
+    /// data thread.
+    pub fn send(&self, command: AdminCommand) -> AnswerReceiver {
+        self.push(Queued::Command(command))
+    }
+
+    /// Sends [`AdminCommand::Demote`]. With `force`, attached clients do not prevent it.
+    pub fn demote(&self, force: bool) -> AnswerReceiver {
+        if force {
+            self.push(Queued::ForcedDemote)
+        } else {
+            self.send(AdminCommand::Demote)
+        }
+    }
+
+    /// Disconnects all NBD clients without answering their pending requests.
+    pub fn drop_clients(&self) -> AnswerReceiver {
+        self.push(Queued::DropClients)
+    }
+
+    fn push(&self, entry: Queued) -> AnswerReceiver {
+        let (answer, receiver) = oneshot::channel();
+        // If the data thread has ended, `answer` is dropped, and `receiver` reports that.
+        if self.queue.send((entry, answer)).is_ok() {
+            // The write fails only if the counter is full, and then the bell is already ringing.
+            let _ = self.bell.write(1);
+        }
+        receiver
+    }
+}
