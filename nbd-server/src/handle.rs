@@ -1,9 +1,10 @@
-//! The one door between the control thread and the data thread.
+//! The channels between the control thread and the data thread.
 //!
-//! The control thread sends [`ToData`] messages and rings the data thread's bell (an eventfd that its ring polls).
-//! The data thread answers operators through their [`oneshot`] senders, reports what the control thread has to act
-//! upon as [`ToControl`], and publishes a [`Snapshot`] whenever something changes, so that status is answered also when the data
-//! thread hangs. The data thread never waits for the control thread: it only ever tries the lock.
+//! The control thread sends connections and configs as [`ToData`], and commands through a
+//! [`CommandSender`]. Both ring the *bell*, an eventfd that the data thread's ring polls. The data
+//! thread reports events as [`ToControl`]. It also publishes a [`Snapshot`] after each change, so
+//! that status requests are answered even while it hangs. It never waits for the control thread: it
+//! only tries the snapshot's lock.
 
 mod commands;
 
@@ -40,7 +41,7 @@ pub enum Stream {
 }
 
 impl Stream {
-    /// Whether who is at the other end is on this host, for certain.
+    /// Returns whether the other end is certain to be on this host.
     pub fn is_of_host(&self) -> bool {
         matches!(self, Self::Unix(_))
     }
@@ -55,53 +56,54 @@ impl From<Stream> for OwnedFd {
     }
 }
 
-/// What the control thread tells the data thread.
+/// A message from the control thread to the data thread.
 #[derive(Debug)]
 pub enum ToData {
-    /// A client has negotiated.
+    /// An NBD client has completed its negotiation.
     Client {
-        /// Its socket.
+        /// The client's socket.
         stream: Stream,
-        /// Its encryption.
+        /// The TLS state, if the connection is encrypted.
         tls: Option<Encryption>,
-        /// The export it chose.
+        /// The export that the client chose.
         volume: VolumeId,
-        /// What else was agreed on.
+        /// The other negotiated options.
         terms: Terms,
         /// Bytes that were read past the negotiation.
         leftover: Vec<u8>,
     },
-    /// A peer has said hello, and the hellos fit.
+    /// A peer has completed the exchange of hellos.
     Peer {
-        /// Its socket.
+        /// The peer's socket.
         stream: Stream,
-        /// Its encryption.
+        /// The TLS state, if the connection is encrypted.
         tls: Option<Encryption>,
-        /// Who it is.
+        /// The peer's node number.
         peer: NodeId,
-        /// Its feature level.
+        /// The peer's feature level.
         level: u16,
-        /// How its numbers of nodes translate into this node's.
+        /// The translation of the peer's node numbers into this node's.
         numbers: Numbers,
         /// Bytes that were read past the hello.
         leftover: Vec<u8>,
     },
-    /// What a connected peer's numbers are by now: its config has changed, or this node's.
+    /// The translation of a connected peer's node numbers has changed, because one of the two nodes
+    /// reloaded its config.
     PeerKnows {
-        /// Which.
+        /// The peer's node number.
         peer: NodeId,
-        /// Its feature level.
+        /// The peer's feature level.
         level: u16,
-        /// How its numbers of nodes translate into this node's.
+        /// The translation of the peer's node numbers into this node's.
         numbers: Numbers,
     },
     /// The config has changed.
     Config {
-        /// The core's part of it.
+        /// The core's part of the new config.
         replica: Box<ReplicaConfig>,
-        /// The nodes that it has no more.
+        /// The nodes that were removed from the config.
         gone: Vec<NodeId>,
-        /// How long clients wait for this node's disks while another node could serve them, in milliseconds.
+        /// How long clients may wait for hung local disks while another node could serve them.
         disk_timeout_ms: u32,
     },
     /// A command in the form of version 0.1. The data thread converts it.
@@ -115,57 +117,60 @@ pub enum ToData {
     },
 }
 
-/// What the data thread tells the control thread.
+/// A message from the data thread to the control thread.
 #[derive(Debug)]
 pub enum ToControl {
-    /// The connection to this peer ended; dial again or await it, if it is wanted.
+    /// The connection to a peer has ended. The control thread reconnects unless the peer is
+    /// StandAlone.
     PeerDown {
-        /// Which.
+        /// The peer's node number.
         peer: NodeId,
-        /// How many of it the data thread has been given: with more there is a newer one on its way.
+        /// How many connections to this peer the data thread has received. If the control thread
+        /// has sent more, a newer connection is still in the channel.
         given: u64,
     },
-    /// Whether this peer is to be dialled and accepted (`connect`), or not (`disconnect`).
+    /// Enables (`connect`) or disables (`disconnect`) connections to a peer.
     Reach {
-        /// Which.
+        /// The peer's node number.
         peer: NodeId,
-        /// Whether to.
+        /// Whether to dial and accept the peer.
         wanted: bool,
     },
-    /// The connection to this peer was ended for something that does not pass by itself: it is not dialled nor accepted until an
-    /// operator connects again.
+    /// The connection to a peer was closed for a permanent reason. The peer is neither dialled nor
+    /// accepted until an operator runs `connect`.
     StandAlone {
-        /// Which.
+        /// The peer's node number.
         peer: NodeId,
-        /// What it was.
+        /// The reason.
         why: DropReason,
     },
-    /// State changed in a way that status watchers and `events` want to see: read the snapshot.
+    /// The snapshot has a change that `watch` and `events` must report.
     Changed,
-    /// The data thread has ended. `failed` says why if it was not asked to.
+    /// The data thread has ended.
     Ended {
-        /// Why.
+        /// The error, or `None` after a requested stop.
         failed: Option<String>,
     },
 }
 
-/// What is wrong with the disks of this node.
+/// The faults of this node's disks.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Trouble {
-    /// What failed, of which file or device, and why; the worst since the start.
+    /// The worst failure since the start: the operation, its file or device, and the error.
     pub failure: Option<Arc<str>>,
-    /// What to do about that.
+    /// The remedy for `failure`.
     pub advice: &'static str,
-    /// Which operation is not answered.
+    /// A description of the operation that hangs.
     pub silence: Option<Arc<str>>,
 }
 
-/// What the data thread publishes of itself.
+/// The state that the data thread publishes.
 #[derive(Clone, Debug, Default)]
 pub struct Snapshot {
     /// The core's own view.
     pub view: View,
-    /// When it was published, on CLOCK_BOOTTIME: older than a moment means that the data thread hangs.
+    /// When the snapshot was published, on CLOCK_BOOTTIME; 0 before the first. An old snapshot
+    /// means that the data thread hangs.
     pub at: Time,
     /// The volumes, as the stores have them.
     pub volumes: Arc<Volumes>,
@@ -173,46 +178,46 @@ pub struct Snapshot {
     pub nbd_clients: [u32; VOLUMES_MAX],
     /// Whether the memory of the data path is locked.
     pub memory_locked: bool,
-    /// Whether its buffers are registered with the ring.
+    /// Whether the buffers are registered with the ring.
     pub buffers_registered: bool,
     /// Bytes of memory set aside for the data path.
     pub memory_bytes: u64,
-    /// Bytes of it in use.
+    /// Bytes of that memory in use.
     pub memory_used_bytes: u64,
     /// How full the data thread's queues are.
     pub queues: Queues,
-    /// What is wrong with the disks.
+    /// The faults of the disks.
     pub trouble: Trouble,
 }
 
-/// How much of something bounded is used.
+/// The usage of a bounded resource.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Usage {
-    /// How much is used.
+    /// The amount in use.
     pub used: u32,
-    /// How much there is.
+    /// The capacity.
     pub limit: u32,
 }
 
 /// How full the queues and shares of the data thread are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Queues {
-    /// The shares of the memory, in blocks: what clients send and read, blocks that they cover in part, batches of the core, what is being applied, batches of peers,
-    /// connections' own buffers.
+    /// The shares of the buffer pool, in blocks: client payloads, partly covered blocks, the core's
+    /// batches, data being applied, batches from peers, and connection buffers.
     pub memory: [Usage; 6],
-    /// Blocks of answers to reads that were not sent yet.
+    /// Blocks in read replies that have not been sent yet.
     pub read_answers: Usage,
-    /// Operations that the ring has.
+    /// Operations in flight on the ring.
     pub operations: Usage,
-    /// Disk operations that the ring has.
+    /// Disk operations in flight on the ring.
     pub disk_operations: Usage,
     /// Disk operations that wait for others to end.
     pub disk_waiting: u32,
-    /// How long the oldest disk operation has not been answered, in nanoseconds, once that is noteworthy.
+    /// The age of the oldest pending disk operation, once it counts as hung; otherwise 0.
     pub disk_silent_nanos: u64,
-    /// NBD connections, those on their way out included.
+    /// NBD connections, including those that are being closed.
     pub nbd_connections: Usage,
-    /// Connections to peers, those on their way out included.
+    /// Peer connections, including those that are being closed.
     pub peer_connections: Usage,
     /// Connections that wait for memory or for the core.
     pub starved: u32,
@@ -220,32 +225,33 @@ pub struct Queues {
     pub peer_frames: [u32; NODES_MAX],
     /// The bound of each of `peer_frames`.
     pub peer_frames_max: u32,
-    /// Since when a peer has not acknowledged something, by node; the beginning of time if it has acknowledged everything.
+    /// By node, when the oldest batch that the peer has not acknowledged was admitted; 0 if there
+    /// is none.
     pub unacknowledged_since: [Time; NODES_MAX],
 }
 
-/// The control thread's end.
+/// The control thread's handle to the data thread.
 #[derive(Clone, Debug)]
 pub struct DataHandle {
     /// Messages to the data thread.
     pub sender: std::sync::mpsc::Sender<ToData>,
-    /// Rings the data thread's bell.
+    /// The eventfd that wakes the data thread.
     pub bell: Arc<EventFd>,
-    /// What it published last.
+    /// The latest snapshot.
     pub snapshot: Arc<Mutex<Snapshot>>,
-    /// What it counts.
+    /// The data thread's counters.
     pub meters: Arc<Meters>,
-    /// What to do about stores that are not those that this node wrote, once that is known.
+    /// The remedy for foreign stores, which is set at startup if there are any.
     pub stores_advice: Arc<OnceLock<String>>,
 }
 
 impl DataHandle {
-    /// Sends a message and rings the bell. `false` if the data thread has ended.
+    /// Sends a message and wakes the data thread. Returns `false` if that thread has ended.
     pub fn send(&self, message: ToData) -> bool {
         self.sender.send(message).is_ok() && self.bell.write(1).is_ok()
     }
 
-    /// What the data thread published last.
+    /// Returns a copy of the latest snapshot.
     pub fn snapshot(&self) -> Snapshot {
         self.snapshot
             .lock()
@@ -254,18 +260,19 @@ impl DataHandle {
     }
 }
 
-/// The data thread's end.
+/// The data thread's handle to the control thread.
 #[derive(Debug)]
 pub struct ControlHandle {
     /// Messages from the control thread.
     pub receiver: std::sync::mpsc::Receiver<ToData>,
-    /// Readable when there are messages.
+    /// An eventfd that is readable while messages or commands are waiting.
     pub bell: Arc<EventFd>,
-    /// Where to publish.
+    /// The slot for the latest snapshot.
     pub snapshot: Arc<Mutex<Snapshot>>,
-    /// Where to count.
+    /// The counters that the metrics report.
     pub meters: Arc<Meters>,
-    /// Messages to the control thread. Unbounded, but only a handful per connection or command are ever sent.
+    /// Messages to the control thread. Unbounded, but only a handful per connection or command are
+    /// ever sent.
     pub sender: mpsc::UnboundedSender<ToControl>,
 }
 
@@ -329,5 +336,5 @@ pub fn connect() -> io::Result<(ControlEnd, DataEnd)> {
     ))
 }
 
-/// Names for commands on their way through the core.
+/// The id of a command while the core works on it.
 pub type CommandId = AdminId;

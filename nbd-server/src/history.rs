@@ -1,6 +1,8 @@
-//! What happened to a node, over restarts: its events, one JSON object a line, in `DATA_DIR/events`. A full file becomes `events.old`, in
-//! place of the one before, so both together have at most twice [`FILE_BYTES_MAX`]. What is written is not flushed: a power cut can take the
-//! last seconds of it.
+//! The event history of a node, which survives restarts: one JSON object per line in
+//! `DATA_DIR/events`.
+//!
+//! A full file replaces `events.old`, so the two together hold at most twice [`FILE_BYTES_MAX`].
+//! Writes are not flushed, and a power cut can lose the last seconds.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Write};
@@ -12,21 +14,21 @@ use std::time::SystemTime;
 use crate::admin::{Event, timestamp};
 use crate::config::Node;
 
-/// The most bytes of a file.
+/// The maximum size of one history file.
 pub const FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// Events that wait for a slow disk, at most.
+/// The maximum number of events that wait for a slow disk.
 const WAITING_MAX: usize = 1024;
 
-/// Writes events down in a thread of its own, since a disk may hang.
+/// Appends events to the history from its own thread, because the disk may hang.
 #[derive(Debug)]
 pub struct Writer(SyncSender<Event>);
 
 impl Writer {
-    /// Starts the thread. It ends with the writer.
+    /// Starts the thread, which ends when the writer is dropped.
     ///
     /// # Errors
-    /// If there is no thread to be had.
+    /// Fails if the thread cannot be started.
     pub fn start(node: &Node) -> io::Result<Self> {
         let (sender, events) = sync_channel(WAITING_MAX);
         let path = node.events_file();
@@ -35,7 +37,7 @@ impl Writer {
         Ok(Self(sender))
     }
 
-    /// Keeps an event. Where the disk is so slow that too many wait it is lost.
+    /// Queues an event. The event is lost if the queue is full.
     pub fn keep(&self, event: Event) {
         let _ = self.0.try_send(event);
     }
@@ -43,12 +45,12 @@ impl Writer {
 
 fn write_all(path: &Path, events: &Receiver<Event>) {
     let mut file = None;
-    let mut is_told = false;
+    let mut has_warned = false;
     while let Ok(event) = events.recv() {
         match write(path, &mut file, &event) {
-            Ok(()) => is_told = false,
+            Ok(()) => has_warned = false,
             Err(error) => {
-                if !std::mem::replace(&mut is_told, true) {
+                if !std::mem::replace(&mut has_warned, true) {
                     tracing::warn!("{}: cannot save events: {error}", path.display());
                 }
                 file = None;
@@ -57,13 +59,15 @@ fn write_all(path: &Path, events: &Receiver<Event>) {
     }
 }
 
-/// Adds an event from outside of `repld`, which may run meanwhile: it is one write at the end of the file. A full file is left to `repld`,
-/// which has it open.
+/// Appends an event from a program other than `repld`.
+///
+/// This is one write at the end of the file, so `repld` may run at the same time. A full file is
+/// not rotated, because `repld` has it open.
 ///
 /// # Errors
-/// If it can not be written.
+/// Fails if the file cannot be opened or written.
 pub fn add(node: &Node, event: &Event) -> io::Result<()> {
-    // The last line may have been cut off.
+    // Start a new line, in case a crash truncated the last one.
     let mut line = b"\n".to_vec();
     serde_json::to_writer(&mut line, event)?;
     line.push(b'\n');
@@ -81,14 +85,14 @@ fn write(path: &Path, file: &mut Option<File>, event: &Event) -> io::Result<()> 
     let mut out = match file.take() {
         Some(file) => file,
         None => {
-            // The last line may have been cut off.
+            // Start a new line, in case a crash truncated the last one.
             let mut file = open(path)?;
             file.write_all(b"\n")?;
             file
         }
     };
     if out.metadata()?.len() + line.len() as u64 > FILE_BYTES_MAX {
-        std::fs::rename(path, older(path))?;
+        std::fs::rename(path, rotated_path(path))?;
         out = open(path)?;
     }
     out.write_all(&line)?;
@@ -96,25 +100,25 @@ fn write(path: &Path, file: &mut Option<File>, event: &Event) -> io::Result<()> 
     Ok(())
 }
 
-fn older(path: &Path) -> PathBuf {
+fn rotated_path(path: &Path) -> PathBuf {
     path.with_extension("old")
 }
 
-/// The events of a node since a time, in their order. The node need not run.
+/// Returns a node's events from `since` on, oldest first. The node need not run.
 ///
 /// # Errors
-/// If they can not be read.
+/// Fails if a history file exists but cannot be read.
 pub fn read_since(node: &Node, since: SystemTime) -> io::Result<Vec<Event>> {
     let (path, since) = (node.events_file(), timestamp(since));
     let mut events = Vec::new();
-    for path in [older(&path), path] {
+    for path in [rotated_path(&path), path] {
         let file = match File::open(&path) {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             Err(error) => return Err(error),
         };
         for line in BufReader::new(file).split(b'\n') {
-            // A line that is no event was cut off.
+            // Skip lines that do not parse: they are empty, or a crash truncated them.
             if let Ok(event) = serde_json::from_slice::<Event>(&line?)
                 && event.time >= since
             {
@@ -181,7 +185,7 @@ mod tests {
         let kept = read_since(&node, second(0)).unwrap();
         assert_eq!(kept.last(), Some(&event(299, &long)));
         assert!(kept.len() >= 64, "{}", kept.len());
-        for path in [older(&path), path] {
+        for path in [rotated_path(&path), path] {
             assert!(std::fs::metadata(path).unwrap().len() <= FILE_BYTES_MAX);
         }
     }

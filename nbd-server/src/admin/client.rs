@@ -1,4 +1,4 @@
-//! The client's side of the admin protocol, blocking.
+//! A blocking client for the admin protocol.
 
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
@@ -17,28 +17,28 @@ use crate::lock::{self, User};
 use crate::tls::Stream;
 use crate::unix;
 
-/// How long an answer may take that needs no work.
+/// The time-out for a request that `repld` answers at once.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a `repld` is waited for that accepts nobody, and has its queue full of others.
+/// How long to wait for a `repld` whose accept queue is full.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a running `repld` gets to create a socket that was deleted.
 const SOCKET_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The pause between attempts to reach such a socket.
+/// The pause between attempts to reach a deleted socket.
 const SOCKET_PAUSE: Duration = Duration::from_millis(20);
 
 /// Why `repld` did not answer.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClientError {
-    /// Nobody is there.
+    /// Nothing listens on the socket, or it cannot be opened.
     #[error("{}", absent(path, source))]
     Absent {
-        /// The socket.
+        /// The path of the socket.
         path: PathBuf,
-        /// What the system said.
+        /// The error from `connect`.
         source: io::Error,
     },
     /// `repld` runs, but no socket file leads to it.
@@ -47,54 +47,54 @@ pub enum ClientError {
         .0.display()
     )]
     SocketGone(PathBuf),
-    /// Another node can not be asked, or it is not the one that is meant.
+    /// A remote node cannot be reached, or a different node answers at its address.
     #[error("{node} cannot be queried at {address}: {why}")]
     Remote {
-        /// Its name.
+        /// The name of the node.
         node: String,
-        /// Its replication address.
+        /// The node's replication address.
         address: SocketAddr,
-        /// Why not, and what to do.
+        /// The cause and the remedy.
         why: String,
     },
-    /// Another node that tells its status on its own host only.
+    /// The remote node runs a version that does not report its status over the network.
     #[error(
         "{node} runs an older version, which reports its status only on its own host: upgrade it, or run replctl status there"
     )]
     Older {
-        /// Its name.
+        /// The name of the node.
         node: String,
     },
     /// The connection broke.
     #[error("repld closed the connection: {0}; check its log, or try again")]
     Broken(io::Error),
-    /// It closed without an answer.
+    /// `repld` closed the connection without an answer.
     #[error("repld closed the connection without an answer; check its log")]
     Closed,
-    /// It does not answer.
+    /// `repld` did not answer within this time.
     #[error("repld did not answer within {} s: it is starting, suspended or hung. The command may still take effect; check the log", .0.as_secs())]
     Late(Duration),
-    /// Another node than the one that is meant, or one of another resource, answers on the socket that the config names.
+    /// The socket from the config belongs to a different node or resource.
     #[error(
         "the repld at {} is node {found_node} of resource {found_resource}, not {node} of {resource}: {}",
         path.display(), remedy(found_resource == resource, node, found_node)
     )]
     OtherNode {
-        /// The socket.
+        /// The path of the socket.
         path: PathBuf,
-        /// The node that is meant.
+        /// The expected node.
         node: String,
-        /// Its resource.
+        /// The expected resource.
         resource: String,
-        /// The node that answers.
+        /// The node that answered.
         found_node: String,
-        /// Its resource.
+        /// The resource that answered.
         found_resource: String,
     },
-    /// A line that is too long.
+    /// The answer exceeds the line limit.
     #[error("cannot read repld's answer: {0}")]
     Line(#[from] LineError),
-    /// A line that is no answer.
+    /// The answer is not a valid [`Response`].
     #[error("cannot read repld's answer: {0}; use the same version of replctl and repld")]
     Json(#[from] serde_json::Error),
 }
@@ -104,7 +104,7 @@ fn absent(path: &Path, error: &io::Error) -> String {
     let why = match error.kind() {
         io::ErrorKind::NotFound => "does not exist".to_owned(),
         io::ErrorKind::ConnectionRefused => "refuses connections".to_owned(),
-        // It may well run.
+        // `repld` may be running, so do not claim otherwise.
         io::ErrorKind::PermissionDenied => {
             return format!("cannot query repld: permission denied on {path}; run this as root");
         }
@@ -121,15 +121,15 @@ fn remedy(same_resource: bool, node: &str, found: &str) -> String {
     }
 }
 
-/// Who has to answer.
+/// The node that a client expects on its socket.
 #[derive(Debug)]
-struct Meant {
+struct ExpectedNode {
     path: PathBuf,
     node: String,
     resource: String,
 }
 
-impl Meant {
+impl ExpectedNode {
     fn check(&self, status: &Status) -> Result<(), ClientError> {
         if status.node == self.node && status.resource == self.resource {
             return Ok(());
@@ -147,25 +147,27 @@ impl Meant {
 /// A connection to `repld`.
 #[derive(Debug)]
 pub struct Client {
-    /// Reads and writes do not care that it is TCP to another node.
+    /// For a remote node this wraps a TCP socket. Reads and writes work the same on both.
     stream: Stream<UnixStream>,
-    /// How long an answer may take, where that does not depend on the request.
+    /// A fixed time-out for answers, which replaces the one that depends on the request.
     timeout: Option<Duration>,
     lines: LineBuffer,
-    /// Who has to answer, until it is known who does.
-    meant: Option<Meant>,
-    /// What was answered to the question who it is, where that was no status.
+    /// The expected node, until a status has confirmed it.
+    expected: Option<ExpectedNode>,
+    /// An error that answered the identity check. [`Client::next`] returns it.
     refusal: Option<Response>,
     /// The findings that came with the last status.
     extras: Extras,
 }
 
 impl Client {
-    /// Connects to the `repld` of a node. Nothing that is asked reaches another one: all nodes may have the same `run_dir`, and then
-    /// the socket is that of whichever runs on this host.
+    /// Connects to the `repld` of `node`, and ensures that no command reaches another node.
+    ///
+    /// All nodes may have the same `run_dir`, so the socket belongs to whichever node runs on this
+    /// host.
     ///
     /// # Errors
-    /// As [`Client::connect`]. That it is another node is said by the first request.
+    /// As [`Client::connect`]. A wrong node is reported by the first request.
     pub fn connect_to(node: &Node) -> Result<Self, ClientError> {
         let mut path = node.admin_socket();
         let attempt = || {
@@ -178,7 +180,7 @@ impl Client {
             Self::connect_once(&path)
         };
         let mut client = await_socket(attempt, |_| is_running(node))?;
-        client.meant = Some(Meant {
+        client.expected = Some(ExpectedNode {
             path,
             node: node.name.clone(),
             resource: node.resource.clone(),
@@ -186,11 +188,13 @@ impl Client {
         Ok(client)
     }
 
-    /// Connects to an admin socket, whoever answers there. [`Client::connect_to`] is for who means a certain node.
+    /// Connects to an admin socket without checking which node answers. Use [`Client::connect_to`]
+    /// to reach a specific node.
     ///
     /// # Errors
-    /// [`ClientError::Absent`] if nobody listens there, [`ClientError::Late`] if too many wait to be accepted.
-    /// [`ClientError::SocketGone`] if the socket file was deleted and does not come back.
+    /// - [`ClientError::Absent`] if nothing listens there.
+    /// - [`ClientError::Late`] if the accept queue is full.
+    /// - [`ClientError::SocketGone`] if the socket file was deleted and does not come back.
     pub fn connect(path: &Path) -> Result<Self, ClientError> {
         await_socket(|| Self::connect_once(path), unix::is_bound)
     }
@@ -211,39 +215,44 @@ impl Client {
             stream: Stream::new(stream),
             timeout: None,
             lines: LineBuffer::default(),
-            meant: None,
+            expected: None,
             refusal: None,
             extras: Extras::default(),
         })
     }
 
-    /// Connects to the `repld` of another node over its replication address, to ask for its status or to watch it; it refuses anything
-    /// else. `from` is the node that this runs on, whose `repld` need not run. One that is dead costs two seconds, and so does one that
-    /// does not answer a [`Client::call`].
+    /// Connects to the `repld` of another node at its replication address. See [`remote`] for the
+    /// requests that it accepts.
+    ///
+    /// `from` is the node of this host; its `repld` need not run. Connecting and each
+    /// [`Client::call`] time out after two seconds.
     ///
     /// # Errors
-    /// [`ClientError::Remote`] if it is not reached, [`ClientError::Older`] if it is of the first release.
+    /// [`ClientError::Remote`] if the node is unreachable, or [`ClientError::Older`] if its version
+    /// has no remote status.
     pub fn connect_remote(config: &Config, from: &Node, to: &Node) -> Result<Self, ClientError> {
         let stream = remote::connect(config, from, to)?;
         Ok(Self {
             stream: stream.map(|socket| UnixStream::from(OwnedFd::from(socket))),
             timeout: Some(remote::TIMEOUT),
             lines: LineBuffer::default(),
-            meant: None,
+            expected: None,
             refusal: None,
             extras: Extras::default(),
         })
     }
 
-    /// Sends a request; read the answers with [`Client::next`].
+    /// Sends a request. Read the answers with [`Client::next`].
     ///
     /// # Errors
-    /// [`ClientError::Broken`] if it can not be sent, [`ClientError::OtherNode`] if it was not since another node would get it.
+    /// [`ClientError::Broken`] if sending fails. [`ClientError::OtherNode`] if the wrong node is
+    /// connected; the request is not sent then.
     pub fn send(&mut self, request: &Request) -> Result<(), ClientError> {
-        // The answers to these two say themselves whose they are. For all others it is asked first, on the same connection, which
-        // stays with one process; every version of repld answers that.
-        let tells = matches!(request, Request::Status | Request::Watch);
-        if self.meant.is_some() && !tells {
+        // The answers to these two requests name their node. Before any other request, check the
+        // node with `status`, which every version supports. The same connection is used, so the
+        // request reaches the process that was checked.
+        let names_node = matches!(request, Request::Status | Request::Watch);
+        if self.expected.is_some() && !names_node {
             self.write(&Request::Status)?;
             let answer = self.receive(Some(ANSWER_TIMEOUT))?;
             if !matches!(answer, Response::Status(_)) {
@@ -256,17 +265,18 @@ impl Client {
 
     fn write(&mut self, request: &Request) -> Result<(), ClientError> {
         let line = to_line(request).ok_or(LineError::TooLong)?;
-        // A daemon that refuses hangs up at once: its words are still there to be read.
+        // A daemon that refuses a connection closes it at once, but its error can still be read.
         match self.stream.write_all(&line) {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
             other => other.map_err(ClientError::Broken),
         }
     }
 
-    /// The next answer; `None` waits without end.
+    /// Returns the next answer. A `timeout` of `None` waits indefinitely.
     ///
     /// # Errors
-    /// Any but [`ClientError::Absent`].
+    /// Fails if the connection ends, the time-out expires, the answer is malformed, or the wrong
+    /// node answers.
     pub fn next(&mut self, timeout: Option<Duration>) -> Result<Response, ClientError> {
         match self.refusal.take() {
             Some(refusal) => Ok(refusal),
@@ -276,9 +286,9 @@ impl Client {
 
     fn receive(&mut self, timeout: Option<Duration>) -> Result<Response, ClientError> {
         let response = self.read(timeout)?;
-        if let (Some(meant), Response::Status(status)) = (&self.meant, &response) {
-            meant.check(status)?;
-            self.meant = None;
+        if let (Some(expected), Response::Status(status)) = (&self.expected, &response) {
+            expected.check(status)?;
+            self.expected = None;
         }
         Ok(response)
     }
@@ -313,7 +323,7 @@ impl Client {
                 Ok(0) => return Err(ClientError::Closed),
                 Ok(n) => self.lines.push(&buffer[..n]),
                 Err(error) => match error.kind() {
-                    // A timeout is looked at above.
+                    // The next iteration checks the deadline.
                     io::ErrorKind::WouldBlock
                     | io::ErrorKind::TimedOut
                     | io::ErrorKind::Interrupted => {}
@@ -329,22 +339,24 @@ impl Client {
         self.extras.clone().with(status)
     }
 
-    /// The process that answers. It is certain once it has answered.
+    /// Returns the process id of the `repld`. It is reliable only after the first answer.
     ///
     /// # Errors
-    /// The system's.
+    /// Fails if the socket's peer credentials cannot be read.
     pub fn process(&self) -> io::Result<i32> {
         let peer = getsockopt(self.stream.socket(), PeerCredentials)?;
         Ok(peer.pid())
     }
 
-    /// Sends a request and reads its answer, waiting as long as the request may take.
+    /// Sends a request and returns its answer. The time-out depends on the request.
     ///
     /// # Errors
-    /// Any but [`ClientError::Absent`].
+    /// As [`Client::send`] and [`Client::next`].
     pub fn call(&mut self, request: &Request) -> Result<Response, ClientError> {
         self.send(request)?;
-        self.next(Some(self.timeout.unwrap_or_else(|| patience(request))))
+        self.next(Some(
+            self.timeout.unwrap_or_else(|| answer_timeout(request)),
+        ))
     }
 }
 
@@ -382,8 +394,8 @@ fn is_running(node: &Node) -> bool {
     }
 }
 
-/// A node with the `run_dir` in which its `repld` has its sockets, whatever is in the config by now. Where none runs it is that of the
-/// config.
+/// Returns `node` with the `run_dir` that its running `repld` uses, which differs from the config
+/// after an edit. Returns it unchanged if no `repld` runs.
 #[must_use]
 pub fn as_it_runs(node: &Node) -> Node {
     let mut runs = node.clone();
@@ -398,8 +410,8 @@ pub fn as_it_runs(node: &Node) -> Node {
     node.clone()
 }
 
-/// How long the answer to a request may take.
-pub(super) fn patience(request: &Request) -> Duration {
+/// Returns how long to wait for the answer to a request.
+pub(super) fn answer_timeout(request: &Request) -> Duration {
     let timeout = match request {
         Request::Promote { timeout_ms, .. }
         | Request::SuspendIo { timeout_ms }
@@ -435,10 +447,10 @@ pub(super) fn patience(request: &Request) -> Duration {
     timeout.min(Duration::from_secs(1 << 30))
 }
 
-/// The status of a node.
+/// Returns the status of a node on this host.
 ///
 /// # Errors
-/// Any, also when something else is answered than a status.
+/// Fails if the node cannot be reached, or answers with anything but a status.
 pub fn status_of(node: &Node) -> Result<Status, ClientError> {
     match Client::connect_to(node)?.call(&Request::Status)? {
         Response::Status(status) => Ok(*status),
@@ -478,10 +490,10 @@ pub fn set_findings(
     Ok(matches!(answer, Response::Done { .. }))
 }
 
-/// The status of the node whose admin socket this is.
+/// Returns the status of the node that listens on this admin socket.
 ///
 /// # Errors
-/// Any, also when something else is answered than a status.
+/// As [`status_of`].
 pub fn status(path: &Path) -> Result<Status, ClientError> {
     match Client::connect(path)?.call(&Request::Status)? {
         Response::Status(status) => Ok(*status),

@@ -1,4 +1,4 @@
-//! Events: what is there, then what changed, one object of the resource each.
+//! Events: the differences between two statuses, one event for each object of the resource.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,34 +9,34 @@ use serde_json::Value;
 
 use super::Status;
 
-/// Something that is there, came, changed or went.
+/// The current state of an object, a change to it, or its removal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// When, in UTC: `2026-01-31T12:00:00.123Z`.
+    /// The time in UTC, such as `2026-01-31T12:00:00.123Z`.
     pub time: String,
-    /// What happened.
+    /// The kind of event.
     pub kind: EventKind,
-    /// What it happened to.
+    /// The type of the object.
     pub what: EventObject,
-    /// Its name.
+    /// The name of the object.
     pub name: String,
-    /// The state of it; with `change` only what is new.
+    /// The object's state. A `change` event has only the keys that changed.
     pub changes: BTreeMap<String, Value>,
 }
 
-/// What happened.
+/// The kind of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum EventKind {
-    /// It is there.
+    /// The object exists. This is its first event.
     Exists,
-    /// It changed.
+    /// The object changed.
     Change,
-    /// It is gone.
+    /// The object was removed.
     Destroy,
 }
 
-/// What an event is about.
+/// The type of object that an event describes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum EventObject {
@@ -49,7 +49,7 @@ pub enum EventObject {
 }
 
 impl fmt::Display for Event {
-    /// `TIME change peer pbx-b connection:Connecting replication:Off`
+    /// Formats the event as `TIME change peer pbx-b connection:Connecting replication:Off`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kind = match self.kind {
             EventKind::Exists => "exists",
@@ -74,7 +74,7 @@ impl fmt::Display for Event {
     }
 }
 
-/// Whether a text can stand without quotes.
+/// Returns whether a value can be printed without quotes.
 fn is_word(text: &str) -> bool {
     let breaks = |c: char| c.is_whitespace() || c.is_control() || c == '"';
     !text.is_empty() && !text.contains(breaks)
@@ -82,8 +82,8 @@ fn is_word(text: &str) -> bool {
 
 type Objects = BTreeMap<(EventObject, String), BTreeMap<String, Value>>;
 
-/// The events that lead from one status to the next; without a status before, what is there. Counters that move with
-/// every write are left out.
+/// Returns the events that lead from `before` to `after`. Without `before`, returns an `exists`
+/// event for each object. Counters that change with every write are left out.
 pub fn changes(before: Option<&Status>, after: &Status, time: &str) -> Vec<Event> {
     let old = before.map(objects).unwrap_or_default();
     let new = objects(after);
@@ -162,11 +162,11 @@ fn objects(status: &Status) -> Objects {
     objects
 }
 
-/// A time of the wall clock in UTC, with milliseconds.
+/// Formats a wall-clock time in UTC, with milliseconds.
 pub fn timestamp(time: SystemTime) -> String {
     let since = time.duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
     let (days, seconds) = (since.as_secs() / 86_400, since.as_secs() % 86_400);
-    // Years that begin in March have their leap day at the end; 146097 days are 400 years.
+    // Years are counted from March, which puts the leap day last. 400 years have 146097 days.
     let days = days + 719_468;
     let (era, day_of_era) = (days / 146_097, days % 146_097);
     let year_of_era =

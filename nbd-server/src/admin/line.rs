@@ -1,17 +1,17 @@
-//! Cuts a stream of bytes into lines, with a bound.
+//! Splits a byte stream into lines of bounded length.
 
 use super::LINE_BYTES_MAX;
 
-/// Why there will be no further line.
+/// The reason why no further line can be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LineError {
-    /// No newline within the bound.
+    /// There is no newline within [`LINE_BYTES_MAX`].
     #[error("a line is longer than {LINE_BYTES_MAX} bytes; send one JSON object per line")]
     TooLong,
 }
 
-/// Bytes that were received and are not yet taken as lines.
+/// Received bytes that have not been returned as lines yet.
 #[derive(Debug, Default)]
 pub struct LineBuffer {
     bytes: Vec<u8>,
@@ -19,15 +19,15 @@ pub struct LineBuffer {
 }
 
 impl LineBuffer {
-    /// Adds what was received.
+    /// Appends received bytes.
     pub fn push(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// The next whole line, without its newline.
+    /// Returns the next complete line without its newline, or `None` if more bytes are needed.
     ///
     /// # Errors
-    /// [`LineError::TooLong`] if there is none within the bound.
+    /// [`LineError::TooLong`] if the line exceeds [`LINE_BYTES_MAX`].
     pub fn next_line(&mut self) -> Result<Option<Vec<u8>>, LineError> {
         let newline = self.bytes[self.searched..]
             .iter()

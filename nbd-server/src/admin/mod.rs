@@ -1,8 +1,9 @@
-//! The admin protocol: what `replctl` and `repld` say to each other over `RUN_DIR/admin.sock`.
+//! The admin protocol between `replctl` and `repld`, on `RUN_DIR/admin.sock`.
 //!
-//! One JSON object per line each way, a line at most [`LINE_BYTES_MAX`]. The client sends one [`Request`]; it is
-//! answered by one [`Response`], or for `watch` and `events` by one after the other until the client hangs up.
-//! After an answer that is not an error the client may send its next request on the same connection.
+//! Each message is one JSON object on one line of at most [`LINE_BYTES_MAX`]. The client sends a
+//! [`Request`] and gets one [`Response`]. For `watch` and `events` it gets a stream of responses
+//! until it disconnects. After any answer but an error, the client may send another request on the
+//! same connection.
 //!
 //! Other nodes can be asked for `status` and `watch` ([`remote`]). Data nodes can also move the
 //! service ([`service`]).
@@ -42,147 +43,156 @@ use serde::{Deserialize, Serialize};
 /// The longest line, newline included.
 pub const LINE_BYTES_MAX: usize = 64 << 10;
 
-/// How long `promote` tries where nothing is said.
+/// The default time-out of `promote`.
 pub const PROMOTE_TIMEOUT_MS_DEFAULT: u64 = 30_000;
 
-/// How long `suspend-io` tries where nothing is said.
+/// The default time-out of `suspend-io`.
 pub const SUSPEND_TIMEOUT_MS_DEFAULT: u64 = 10_000;
 
-/// What a client asks for.
+/// A request, in the form in which it travels over the socket.
+///
+/// The daemon does not ask for confirmation. For a request that can lose data, the client must do
+/// that first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "verb", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Request {
-    /// The node's view, once: [`Response::Status`].
+    /// Returns the node's status once, as [`Response::Status`].
     Status,
-    /// The node's view, at each change and each second.
+    /// Streams the node's status, after each change and at least once a second.
     Watch,
-    /// The present state as `exists` events, then every change: [`Response::Event`].
+    /// Streams [`Response::Event`]: the present state as `exists` events, then every change.
     Events,
     /// Makes the node Primary; answers when the exports serve.
     Promote {
         /// How long to try, in milliseconds.
         timeout_ms: u64,
-        /// Alone, with the data that is here, in a history of its own. Whoever asks has made sure that it is meant.
+        /// Promotes without a majority, on this node's data, and forks the history. This can lose
+        /// acknowledged writes.
         #[serde(default)]
         force: bool,
     },
     /// Stops serving.
     Demote {
-        /// Also while clients are attached.
+        /// Demotes even while clients are attached.
         #[serde(default)]
         force: bool,
     },
-    /// Takes a node out of members and voters; answers when that is committed.
+    /// Removes a node from the members and voters; answers when that is committed.
     Drop {
-        /// Its name.
+        /// The name of the node.
         peer: String,
         /// How long to try, in milliseconds.
         timeout_ms: u64,
     },
-    /// Takes a node that was dropped back; answers when it counts.
+    /// Readmits a dropped node; answers when it counts towards the majority again.
     Return {
-        /// Its name.
+        /// The name of the node.
         peer: String,
         /// How long to wait, in milliseconds.
         timeout_ms: u64,
     },
-    /// Admits a node with new disks; answers when it counts. Whoever asks has made sure that it is meant.
+    /// Admits a node with new disks; answers when it counts towards the majority.
     Replace {
-        /// Its name.
+        /// The name of the node.
         peer: String,
         /// How long to wait, in milliseconds.
         timeout_ms: u64,
     },
-    /// Gives this node's data up and fetches it anew; answers when it is given up. Whoever asks has made sure that it is meant.
+    /// Discards this node's data, so that it is resynced; answers when the data is discarded.
     Invalidate {
         /// How long to wait for the Primary's consent, in milliseconds.
         timeout_ms: u64,
-        /// Also where no Primary is connected.
+        /// Invalidates even if no Primary is connected.
         #[serde(default)]
         force: bool,
     },
-    /// Makes sure that a node commits nothing more; answers when it does not, whatever it does itself.
+    /// Prevents a node from committing anything more; answers when that is guaranteed, whatever the
+    /// node does.
     Fence {
-        /// Its name.
+        /// The name of the node.
         peer: String,
         /// How long to try, in milliseconds.
         timeout_ms: u64,
     },
-    /// Lets a node that was fenced be promoted again; answers when enough voters do.
+    /// Allows a fenced node to be promoted again; answers when enough voters have agreed.
     Unfence {
-        /// Its name; this node's too.
+        /// The name of the node, which may be this node.
         peer: String,
         /// How long to try, in milliseconds.
         timeout_ms: u64,
     },
-    /// Fences the Primary and promotes the node with the best data; answers when that one serves.
+    /// Fences the Primary and promotes the node with the best data; answers when that node serves.
     Failover {
         /// How long to try, in milliseconds.
         timeout_ms: u64,
     },
-    /// Somebody answers for it that a node is off: an operator, or a fence that cut its power. Whoever asks has made sure of it.
+    /// Declares that a node is off. The client must be certain: an operator has checked it, or a
+    /// fence device has cut its power.
     ConfirmStopped {
-        /// Its name.
+        /// The name of the node.
         peer: String,
     },
-    /// Gives a volume another size; answers when clients of this node can have it. Who makes one smaller has made sure that it is
-    /// meant.
+    /// Changes the size of a volume; answers when this node's clients can use the new size.
     Resize {
-        /// Its name.
+        /// The name of the volume.
         volume: String,
-        /// Its size in bytes.
+        /// The new size in bytes.
         size: u64,
-        /// Whether it may get smaller.
+        /// Allows shrinking, which destroys the data past the new end.
         force: bool,
         /// How long to try, in milliseconds.
         timeout_ms: u64,
     },
-    /// Adds a volume that the config file of every node has; answers when clients of this node can have it.
+    /// Adds a volume that is in every node's config file; answers when this node's clients can use
+    /// it.
     AddVolume {
-        /// Its name.
+        /// The name of the volume.
         volume: String,
         /// How long to try, in milliseconds.
         timeout_ms: u64,
     },
-    /// Removes a volume; answers when that is committed. Who asks has made sure that it is meant.
+    /// Removes a volume with its data; answers when that is committed.
     RemoveVolume {
-        /// Its name.
+        /// The name of the volume.
         volume: String,
         /// How long to try, in milliseconds.
         timeout_ms: u64,
     },
-    /// Lets the resource use what all its nodes know; answers when that is committed. Older versions are refused from then on.
+    /// Raises the feature level to the highest that all nodes support; answers when that is
+    /// committed. Nodes with older versions are refused from then on.
     Upgrade {
         /// How long to try, in milliseconds.
         timeout_ms: u64,
     },
-    /// Takes up what was changed in the config file, as far as that can be done without a restart. The notice says what
-    /// came of it, a line each.
+    /// Reloads the config file, and applies the changes that need no restart. The notice has one
+    /// line for each change.
     Adjust {
-        /// Only say what that would be.
+        /// Reports the changes without applying them.
         #[serde(default)]
         dry_run: bool,
         /// How long volumes may take to come or to grow, in milliseconds.
         timeout_ms: u64,
     },
-    /// Says what [`Request::Adjust`] would do if the config file had this text. Changes nothing.
+    /// Reports what [`Request::Adjust`] would do if the config file had this text. Changes nothing.
     PreviewConfig {
         /// The text of the file.
         text: String,
     },
-    /// Holds writes; answers when the stores are the image, and stay so.
+    /// Holds writes; answers when the stores contain every acknowledged write. They do not change
+    /// until the hold ends.
     SuspendIo {
         /// How long to try, in milliseconds.
         timeout_ms: u64,
     },
-    /// Lets writes go on.
+    /// Ends the hold of [`Request::SuspendIo`].
     ResumeIo,
-    /// Reads all blocks of all data nodes and compares them; answers when it has begun, the rest is in the status.
+    /// Compares all blocks of all data nodes; answers when that has started. The status shows the
+    /// progress and the result.
     Verify {
-        /// Mend what is found.
+        /// Repairs the damaged blocks that are found.
         #[serde(default)]
         repair: bool,
-        /// How fast at most; 0 for as fast as clients leave room for.
+        /// The rate limit. With 0, only client I/O limits the rate.
         #[serde(default)]
         bytes_per_second: u64,
     },
@@ -205,18 +215,19 @@ pub enum Request {
     },
     /// Restores replication with a peer.
     Connect {
-        /// Its name.
+        /// The name of the peer.
         peer: String,
     },
     /// Ends replication with a peer.
     Disconnect {
-        /// Its name.
+        /// The name of the peer.
         peer: String,
     },
 }
 
 impl Request {
-    /// What changes something, as it is typed: `promote --force`, `drop pbx-b`. `None` of a question.
+    /// Returns the request as a command line, such as `promote --force` or `drop pbx-b`, for the
+    /// event history. Returns `None` for queries and for reports of other programs.
     #[must_use]
     pub fn command(&self) -> Option<String> {
         if matches!(
@@ -244,40 +255,42 @@ impl Request {
     }
 }
 
-/// What the daemon answers.
+/// An answer of the daemon.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Response {
-    /// To `status` and `watch`.
+    /// The answer to `status` and `watch`.
     Status(Box<Status>),
-    /// To `events`.
+    /// The answer to `events`.
     Event(Event),
-    /// To `service`.
+    /// The answer to `service`.
     Service(service::ServiceView),
     /// A command was carried out.
     Done {
-        /// What the operator should know besides, for example that the quorum is lost now.
+        /// Additional information for the operator, for example that the quorum is now lost.
         notice: Option<String>,
     },
-    /// It was refused, or failed.
+    /// The request was refused, or failed.
     Error(AdminError),
 }
 
-/// Why something was refused, or failed.
+/// The reason why a request was refused or failed. The data thread, the control thread and the
+/// socket all use this type.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct AdminError {
-    /// What `replctl` exits with.
+    /// The exit code for `replctl`.
     pub code: ExitCode,
-    /// One line: what is wrong and what to do.
+    /// The cause and the remedy, on one line.
     pub message: String,
 }
 
-/// The longest message of an error, in bytes: whatever it is made of, it fits into a line.
+/// The longest error message, in bytes. It fits into a line even if JSON escapes every character.
 const MESSAGE_BYTES_MAX: usize = 4096;
 
 impl AdminError {
-    /// An error with its code. The message may have words in it that somebody sent: it is made one line, and cut if it is far too long.
+    /// Creates an error. The message may quote a client's input, so control characters are replaced
+    /// and an overlong message is truncated.
     pub fn new(code: ExitCode, message: impl Into<String>) -> Self {
         let mut message = message.into().replace(char::is_control, " ");
         if message.len() > MESSAGE_BYTES_MAX {
@@ -306,15 +319,15 @@ impl From<replicator::io::AdminError> for AdminError {
 #[serde(into = "u8", try_from = "u8")]
 #[repr(u8)]
 pub enum ExitCode {
-    /// Done.
+    /// The command succeeded.
     Done = 0,
-    /// Failed; the message says why.
+    /// The command failed; the message has the reason.
     Failed = 1,
     /// Usage or config error.
     Usage = 2,
-    /// `repld` of this node can not be reached.
+    /// This node's `repld` cannot be reached.
     Unreachable = 3,
-    /// No quorum: a majority of voters can not be reached, or did not promise.
+    /// A majority of the voters is unreachable, or did not promise.
     NoQuorum = 10,
     /// Another node is Primary.
     OtherPrimary = 11,
@@ -325,7 +338,7 @@ pub enum ExitCode {
 }
 
 impl ExitCode {
-    /// Every code.
+    /// All exit codes.
     pub const ALL: [Self; 8] = [
         Self::Done,
         Self::Failed,
@@ -350,7 +363,7 @@ impl From<ExitCode> for std::process::ExitCode {
     }
 }
 
-/// A number that is no exit code of `replctl`.
+/// A number that is not an exit code of `replctl`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{0} is not an exit code of replctl")]
 pub struct UnknownExitCode(u8);
@@ -366,10 +379,10 @@ impl TryFrom<u8> for ExitCode {
     }
 }
 
-/// Reads a request from its line.
+/// Parses a request from its line.
 ///
 /// # Errors
-/// What the client is to be told.
+/// Returns the error to send to the client if the line is not a valid request.
 pub fn read_request(line: &[u8]) -> Result<Request, AdminError> {
     serde_json::from_slice(line).map_err(|error| {
         let text =
@@ -378,7 +391,7 @@ pub fn read_request(line: &[u8]) -> Result<Request, AdminError> {
     })
 }
 
-/// A message as a line, newline included; `None` if it would be too long.
+/// Encodes a message as a line, newline included. Returns `None` if it exceeds [`LINE_BYTES_MAX`].
 pub fn to_line<M: Serialize>(message: &M) -> Option<Vec<u8>> {
     let mut line = serde_json::to_vec(message).ok()?;
     line.push(b'\n');

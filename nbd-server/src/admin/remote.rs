@@ -1,9 +1,11 @@
-//! What programs on one host say to the `repld` of another one, over its replication address: the admin protocol, only to look; and that the
-//! `repld` of their own host has ended.
+//! Requests to the `repld` of another host, at its replication address: the admin protocol, and the
+//! report that this host's `repld` has exited.
 //!
-//! It begins with a hello that refuses, as every question between nodes does, so that nobody takes it for a peer's connection. A node
-//! that knows this question answers with a hello that does not refuse, and from there on the connection is one of an operator who may
-//! ask for `status` and `watch`; a data node may also move the service. The first release refuses and hangs up.
+//! The client opens with a *query*: a hello with its `refusal` field set, which no version mistakes
+//! for a replication connection. A node that supports remote status answers with a normal hello.
+//! The connection then carries the admin protocol, limited to `status`, `watch` and the state of
+//! the service; a data node may also move the service. An older node refuses and closes the
+//! connection.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -19,67 +21,71 @@ use crate::tls::agreement::after_answer;
 use crate::tls::identity::Identity;
 use crate::tls::{Stream, explain_io};
 
-/// How long another node may take to be reached, and to answer: a packet that was lost is sent again after a second.
+/// The time-out for connecting and for each answer. It allows for one retransmission, which TCP
+/// sends after a second.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// For how long a node is left alone that is too old to answer: it may log each question.
+/// The pause before a node without remote status is queried again. Such a node may log each query.
 pub const OLDER_PAUSE: Duration = Duration::from_secs(300);
 
-/// What the hello says that asks for this. Always the same words: the first release logs what it refuses when that is not what it
-/// refused last.
-const ASKS_STATUS: &str = "it is only asked for its status";
+/// The refusal text of a status query. It is constant, because an older node logs a refusal only if
+/// it differs from the previous one.
+const STATUS_QUERY: &str = "it is only asked for its status";
 
-/// What the hello says, before the epoch, that brings word of a term that has ended. It fits, as any peer's does.
-const TELLS_END: &str = "its process has ended that was Primary of epoch ";
+/// The refusal text that reports an ended term, followed by the epoch. This hello must pass the
+/// same checks as a peer's.
+const TERM_ENDED: &str = "its process has ended that was Primary of epoch ";
 
-/// Tells `to` that the process has ended in which `from`, on this host, was Primary of an epoch. That is for whoever has seen it end.
+/// Reports to `to` that the process in which `from` was Primary of `epoch` has exited. Call this
+/// only on the host of `from`, after observing the exit.
 ///
 /// # Errors
-/// [`ClientError::Remote`] if it is not reached, or does not take this from `from`.
+/// [`ClientError::Remote`] if `to` is unreachable, or does not accept the report from `from`.
 pub fn tell_end(config: &Config, from: &Node, to: &Node, epoch: u64) -> Result<(), ClientError> {
-    let words = format!("{TELLS_END}{epoch}");
+    let words = format!("{TERM_ENDED}{epoch}");
     let hello = Hello {
         resource: Name::from(&config.resource).unwrap_or_default(),
-        ..question(config, from, to)
+        ..query(config, from, to)
     };
     let hello = Hello {
         nodes: config.node_list(),
         ..hello.refuse(&words)
     };
-    let (_, answer) = say(config, from, to, &hello)?;
-    // Whoever takes it repeats it.
+    let (_, answer) = send_hello(config, from, to, &hello)?;
+    // A node that accepts the report echoes its text.
     match answer.refusal {
         Some(why) if !why.contains(&words) => Err(failed(to, why.to_string())),
         _ => Ok(()),
     }
 }
 
-/// The epoch that has ended, if that is what a refusal says.
+/// Returns the epoch if `refusal` reports an ended term.
 pub(crate) fn ended_epoch(refusal: &str) -> Option<u64> {
-    refusal.strip_prefix(TELLS_END)?.parse().ok()
+    refusal.strip_prefix(TERM_ENDED)?.parse().ok()
 }
 
-/// Whether a node is asked for its status.
-pub(crate) fn is_question(hello: &Hello) -> bool {
-    hello.refusal.is_some_and(|text| text == *ASKS_STATUS)
+/// Returns whether a hello is a status query.
+pub(crate) fn is_status_query(hello: &Hello) -> bool {
+    hello.refusal.is_some_and(|text| text == *STATUS_QUERY)
 }
 
-fn question(config: &Config, from: &Node, to: &Node) -> Hello {
+fn query(config: &Config, from: &Node, to: &Node) -> Hello {
     let name = |text: &str| Name::from(text).unwrap_or_default();
     let hello = Hello {
         version: WIRE_VERSION,
         level: FEATURE_LEVEL,
         encrypts: false,
         digest: config.digest(),
-        // Where the resource is its own, the first release takes the refusal for what its peer `from` has against it, says so in its
-        // status, and logs it each time. Whose node answers is looked at here.
+        // Left empty on purpose. With a matching resource, an older node treats the refusal as a
+        // fault of its peer `from`, shows it in its status and logs it every time. `connect` checks
+        // the answering node's identity instead.
         resource: Name::default(),
         from: name(&from.name),
         to: name(&to.name),
         nodes: NodeList::default(),
         refusal: None,
     };
-    hello.refuse(ASKS_STATUS)
+    hello.refuse(STATUS_QUERY)
 }
 
 fn failed(to: &Node, why: String) -> ClientError {
@@ -90,12 +96,12 @@ fn failed(to: &Node, why: String) -> ClientError {
     }
 }
 
-/// Why a node could not be asked.
+/// The reason why an exchange of hellos failed.
 #[derive(Debug)]
 pub enum GreetError {
-    /// It was not reached.
+    /// The node was not reached, or the connection broke.
     Socket(io::Error),
-    /// It, or this node, does not want to.
+    /// One of the two nodes refused the connection.
     Refused(String),
 }
 
@@ -105,10 +111,10 @@ impl From<io::Error> for GreetError {
     }
 }
 
-/// Connects to a node with a hello, encrypted if both can, and reads the one that answers it.
+/// Connects to `to`, sends `hello` and returns the answer. Uses TLS if both nodes support it.
 ///
 /// # Errors
-/// Why there is no answer.
+/// Fails if the connection or the TLS handshake fails, or if the answer is not a hello.
 pub fn greet(
     config: &Config,
     from: &Node,
@@ -127,13 +133,13 @@ pub fn greet(
     socket.set_read_timeout(Some(timeout))?;
     socket.set_write_timeout(Some(timeout))?;
     let mut stream = Stream::new(socket);
-    let say = |stream: &mut Stream<TcpStream>| {
+    let send_hello = |stream: &mut Stream<TcpStream>| {
         stream.write_all(&hello.encode())?;
         let mut answer = [0; HELLO_BYTES];
         stream.read_exact(&mut answer)?;
         Hello::decode(&answer).map_err(|error| refused(&error))
     };
-    let answer = say(&mut stream)?;
+    let answer = send_hello(&mut stream)?;
     let next = after_answer(identity.as_ref(), config.tls.insecure, &to.name, &answer);
     let Some(handshake) = next.map_err(GreetError::Refused)? else {
         return Ok((stream, answer));
@@ -143,11 +149,11 @@ pub fn greet(
         Some(why) => GreetError::Refused(why),
         None => GreetError::Socket(error),
     })?;
-    let answer = say(&mut stream)?;
+    let answer = send_hello(&mut stream)?;
     Ok((stream, answer))
 }
 
-fn say(
+fn send_hello(
     config: &Config,
     from: &Node,
     to: &Node,
@@ -159,13 +165,13 @@ fn say(
     })
 }
 
-/// Reaches `to`, and makes sure that it is the one that answers.
+/// Opens a status connection to `to`, and checks that the right node answers.
 pub(super) fn connect(
     config: &Config,
     from: &Node,
     to: &Node,
 ) -> Result<Stream<TcpStream>, ClientError> {
-    let (stream, answer) = say(config, from, to, &question(config, from, to))?;
+    let (stream, answer) = send_hello(config, from, to, &query(config, from, to))?;
     let other = |error: HelloError| Err(failed(to, error.to_string()));
     if answer.resource.as_str() != config.resource {
         return other(HelloError::Resource {
@@ -187,25 +193,26 @@ pub(super) fn connect(
     Ok(stream)
 }
 
-/// Says a hello on a connection, and reads the one that answers it.
+/// Sends an encoded hello on a connection and returns the answer, without TLS.
 ///
 /// # Errors
-/// The system's.
+/// Fails on a socket error or a time-out.
 pub fn exchange(
     stream: &mut TcpStream,
-    question: &[u8],
+    query: &[u8],
     timeout: Duration,
 ) -> io::Result<[u8; HELLO_BYTES]> {
     stream.set_nodelay(true)?;
     stream.set_read_timeout(Some(timeout))?;
     stream.set_write_timeout(Some(timeout))?;
-    stream.write_all(question)?;
+    stream.write_all(query)?;
     let mut answer = [0; HELLO_BYTES];
     stream.read_exact(&mut answer)?;
     Ok(answer)
 }
 
-/// Why a node did not answer at its replication address within `timeout`, and what to do.
+/// Explains why a node did not answer at its replication address within `timeout`, and gives the
+/// remedy.
 #[must_use]
 pub fn unreachable(error: &io::Error, node: &Node, timeout: Duration) -> String {
     match error.kind() {

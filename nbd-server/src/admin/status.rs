@@ -1,4 +1,4 @@
-//! `status --json`, exactly as the contract has it, and what we add to it.
+//! The JSON of `status --json`: the keys of the contract, and some additional ones.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,72 +6,74 @@ use super::{
     Connection, DiskState, Health, Membership, Replication, Role, Suspended, VerifyStatus,
 };
 
-/// A node's view of the resource. Every key is always there, null where unknown.
+/// A node's view of the resource. Every key is always present, and null if its value is unknown.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Status {
     /// The resource's name.
     pub resource: String,
     /// The node that answers.
     pub node: String,
-    /// Its role.
+    /// The node's role.
     pub role: Role,
-    /// Whether it counts; null where unknown.
+    /// Whether the node counts towards the majority; null if unknown.
     pub membership: Option<Membership>,
-    /// Whether it is fenced: not promoted before it is unfenced; null where unknown.
+    /// Whether the node is fenced, which bars it from promotion; null if unknown.
     #[serde(default)]
     pub fenced: Option<bool>,
-    /// 0 before the first promotion.
+    /// The newest epoch known to have had a Primary; 0 before the first promotion.
     pub epoch: u64,
-    /// Who is Primary, as far as this node knows.
+    /// The name of the Primary, if this node is in contact with one.
     pub primary: Option<String>,
     /// Whether a majority of voters is reached.
     pub quorum: Option<bool>,
     /// Why I/O is held.
     pub suspended: Suspended,
-    /// One verdict over everything.
+    /// The node's overall health.
     pub health: Health,
-    /// Why it is not ok; empty if it is.
+    /// The reason why the health is not `ok`; otherwise empty.
     pub health_reason: String,
-    /// What an operator has to know that costs no health, and what to do; empty if there is nothing.
+    /// Advice for the operator that does not lower the health; empty if there is none.
     #[serde(default)]
     pub notice: String,
-    /// How far the records are.
+    /// The positions in the log.
     pub seq: SeqStatus,
-    /// The volumes, by name.
+    /// The volumes, sorted by name.
     pub volumes: Vec<VolumeStatus>,
-    /// The other nodes, by name.
+    /// The other nodes, sorted by name.
     pub peers: Vec<PeerStatus>,
     /// The version of `repld`.
     pub version: String,
-    /// The feature level of the resource: what all its nodes know, once an operator has said so; null where unknown.
+    /// The resource's feature level, which `replctl upgrade` raises; null if unknown.
     #[serde(default)]
     pub feature_level: Option<u16>,
     /// Whether the data path's memory is locked.
     pub memory_locked: Option<bool>,
-    /// How long the data thread has not moved, in milliseconds.
+    /// The time since the data thread last published a snapshot, in milliseconds.
     pub last_progress_ms: Option<u64>,
-    /// For how long a Primary may still answer, or for how long another node keeps to the lease of one that it has heard of, in
-    /// milliseconds; null where unknown.
+    /// The remaining lease time in milliseconds; null if unknown. On a Primary this is its own
+    /// lease. On another node it is the lease that the node has granted to a Primary.
     #[serde(default)]
     pub lease_left_ms: Option<u64>,
-    /// Whether a store is not the one that this node wrote, so that nothing is written to any; null where unknown.
+    /// Whether a store is foreign, that is, not the one that this node wrote; null if unknown. The
+    /// node then writes to none of its stores.
     #[serde(default)]
     pub strange_stores: Option<bool>,
-    /// Whether a resync of this node waits for room; null where unknown.
+    /// Whether a resync is waiting for disk space; null if unknown.
     #[serde(default)]
     pub resync_lacks_room: Option<bool>,
-    /// When the certificates end that this node was given, in seconds since 1970; null where it makes its own.
+    /// When the configured certificates expire, in Unix seconds; null if the node generates its
+    /// own.
     #[serde(default)]
     pub certificate_ends: Option<u64>,
-    /// Clients that use the volumes before this node is Primary, or did; null if there may be none.
+    /// The state of an early start; null if there is none.
     #[serde(default)]
     pub early: Option<EarlyStatus>,
-    /// What is bounded, and how much of it is used.
+    /// The bounded resources and their usage.
     pub limits: Limits,
-    /// What was found of the blocks at rest since the start.
+    /// The counts of damaged blocks since the start.
     #[serde(default)]
     pub integrity: IntegrityStatus,
-    /// Verifications: the one that is under way, and what the last one came to.
+    /// The running verification and the result of the last one.
     #[serde(default)]
     pub verify: VerifyStatus,
 }
@@ -85,110 +87,112 @@ impl Status {
     }
 }
 
-/// Clients of this host that are served while the lease of a lost Primary runs out.
+/// An early start: local clients are served while the lease of a lost Primary runs out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EarlyStatus {
-    /// Since when, in milliseconds since the host's boot. With another time those of before were dropped.
+    /// When the early start began, in milliseconds since the host booted. A new value means that
+    /// the clients of the previous early start were disconnected.
     pub since_ms: u64,
-    /// This node is Primary, and all that they wrote is committed.
+    /// Whether this node has become Primary and has committed all early writes.
     pub committed: bool,
 }
 
-/// What was found of the blocks at rest in the stores since the start; null where unknown.
+/// The counts of damaged blocks in the stores since the start; null if unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct IntegrityStatus {
-    /// Blocks that were not what was recorded of them.
+    /// Blocks that did not match their checksum.
     pub bad_blocks: Option<u64>,
-    /// Those that were written anew from a good copy.
+    /// Bad blocks that were rewritten from an intact copy.
     pub repaired_blocks: Option<u64>,
-    /// Those that no node has a good copy of.
+    /// Bad blocks of which no node has an intact copy.
     pub lost_blocks: Option<u64>,
-    /// Pages of the table of checksums that could not be read.
+    /// Pages of the checksum table that could not be read.
     pub sums_pages_lost: Option<u32>,
 }
 
-/// How far the records are, as sequence numbers.
+/// Positions in the log, as sequence numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct SeqStatus {
-    /// The newest that was admitted here.
+    /// The newest record that this node has admitted.
     pub admitted: Option<u64>,
-    /// The newest that is durable here.
+    /// The newest record that is durable on this node.
     pub durable: Option<u64>,
-    /// The newest that is known to be committed.
+    /// The newest record that is known to be committed.
     pub committed: Option<u64>,
-    /// The newest that is in the stores.
+    /// The newest record that is in the stores.
     pub applied: Option<u64>,
-    /// For how long the oldest committed one has waited to go there, in milliseconds; 0 if none waits.
+    /// How long the oldest committed record has waited to be applied, in milliseconds; 0 if none
+    /// waits.
     pub unapplied_ms: Option<u64>,
 }
 
 /// A volume.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeStatus {
-    /// Its place among the volumes, for who counts by that.
+    /// The volume's slot in the volume table, which indexes the meters.
     #[serde(skip)]
     pub id: usize,
-    /// Its name.
+    /// The volume's name.
     pub name: String,
-    /// Its size in bytes.
+    /// The size in bytes.
     pub size: u64,
-    /// The state of its data here.
+    /// The state of this node's copy.
     pub disk_state: DiskState,
     /// NBD connections in transmission.
     pub nbd_clients: Option<u32>,
-    /// Whether clients can only read it; null where unknown.
+    /// Whether the export is read-only; null if unknown.
     #[serde(default)]
     pub read_only: Option<bool>,
-    /// How a client on this host reaches it.
+    /// The NBD URI for clients on this host.
     pub uri: String,
 }
 
 /// Another node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PeerStatus {
-    /// Its name.
+    /// The peer's name.
     pub name: String,
-    /// Its role.
+    /// The peer's role.
     pub role: Role,
-    /// The connection to it.
+    /// The state of the connection.
     pub connection: Connection,
-    /// What happens on the connection.
+    /// The replication activity on the connection.
     pub replication: Replication,
-    /// The state of its data.
+    /// The state of the peer's copy.
     pub disk_state: DiskState,
-    /// Whether it counts; null where unknown.
+    /// Whether the peer counts towards the majority; null if unknown.
     pub membership: Option<Membership>,
-    /// Whether it is fenced, as this node knows; null where unknown.
+    /// Whether this node has the peer recorded as fenced; null if unknown.
     #[serde(default)]
     pub fenced: Option<bool>,
-    /// Its feature level; null where unknown.
+    /// The highest feature level that the peer supports; null if unknown.
     #[serde(default)]
     pub feature_level: Option<u16>,
-    /// How far its journal is known to be durable.
+    /// The newest record that is known to be durable in the peer's journal.
     pub durable_seq: Option<u64>,
-    /// How far its stores are known to have all; known to a Primary.
+    /// The newest record that is known to be in the peer's stores. Only a Primary has this.
     pub applied_seq: Option<u64>,
-    /// Journal bytes that it lacks.
+    /// The journal bytes that the peer lacks.
     pub behind_bytes: Option<u64>,
-    /// How much of what it lacked when it fell behind it has now.
+    /// The progress of the peer's resync or catch-up.
     pub sync_percent: Option<f64>,
-    /// Bytes that a resync between it and this node has still to look at or to bring.
+    /// The bytes that a resync with this peer still has to compare or transfer.
     #[serde(default)]
     pub sync_left_bytes: Option<u64>,
-    /// How many of them go per second.
+    /// The rate of that resync.
     #[serde(default)]
     pub sync_bytes_per_second: Option<u64>,
-    /// In how many seconds it is complete at that speed.
+    /// The estimated time until that resync completes.
     #[serde(default)]
     pub sync_seconds_left: Option<u64>,
-    /// Why it is not connected, as far as known.
+    /// The reason why the peer is not connected, if known.
     pub connection_reason: Option<String>,
-    /// Whether the connection is encrypted; null where there is none.
+    /// Whether the connection is encrypted; null without a connection.
     #[serde(default)]
     pub encrypted: Option<bool>,
 }
 
-/// What is bounded, and how much of it is used.
+/// The bounded resources and their usage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Limits {
     /// The journal's ring.
@@ -199,7 +203,7 @@ pub struct Limits {
     pub requests: Option<u32>,
     /// The bound of `requests`.
     pub requests_max: Option<u32>,
-    /// NBD connections, those on their way out included.
+    /// NBD connections, including those that are being closed.
     #[serde(default)]
     pub nbd_connections: Option<u32>,
     /// The bound of `nbd_connections`.
@@ -214,7 +218,7 @@ pub struct Limits {
     pub admin_connections: Option<u32>,
     /// The bound of `admin_connections`.
     pub admin_connections_max: u32,
-    /// Connections over the replication address that look at this status.
+    /// Status connections from other hosts, at the replication address.
     #[serde(default)]
     pub remote_connections: Option<u32>,
     /// The bound of `remote_connections`.
@@ -227,16 +231,16 @@ pub struct Limits {
 /// The journal's ring.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct JournalStatus {
-    /// Its size in bytes.
+    /// The size in bytes.
     pub size: Option<u64>,
-    /// Bytes of it that hold records not yet applied durably.
+    /// The bytes that hold records not yet durable in the stores.
     pub used: Option<u64>,
 }
 
 /// The data path's memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct MemoryStatus {
-    /// Bytes set aside.
+    /// The reserved bytes.
     pub size: Option<u64>,
     /// Bytes in use.
     pub used: Option<u64>,

@@ -1,4 +1,4 @@
-//! The words on the wire are the contract's.
+//! Tests of the admin protocol's encoding, and of its client.
 
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixListener;
@@ -76,7 +76,7 @@ pub(crate) fn example() -> Status {
     }
 }
 
-/// Whether everything in `part` is in `whole`, as it is there.
+/// Returns whether `whole` has every key of `part`, with the same value.
 fn contains(whole: &Value, part: &Value) -> bool {
     match (whole, part) {
         (Value::Object(whole), Value::Object(part)) => part
@@ -90,7 +90,7 @@ fn contains(whole: &Value, part: &Value) -> bool {
 }
 
 #[test]
-fn the_status_is_the_contracts() {
+fn the_status_has_the_keys_of_the_contract() {
     let contract: Value = serde_json::from_str(
         r#"{
   "resource": "pbx", "node": "pbx-a", "role": "Primary", "epoch": 3,
@@ -111,7 +111,7 @@ fn the_status_is_the_contracts() {
 }
 
 #[test]
-fn requests_are_what_they_were() {
+fn requests_keep_their_json_encoding() {
     for (request, text) in [
         (Request::Status, json!({"verb": "status"})),
         (
@@ -168,9 +168,9 @@ fn errors_carry_the_exit_code() {
     assert_eq!(codes, [0, 1, 2, 3, 10, 11, 12, 17]);
 }
 
-/// An error says what was sent, which can be as long as a line, and longer once it is JSON again.
+/// An error quotes the request. That can be as long as a line, and grows when it is escaped again.
 #[test]
-fn whatever_is_asked_the_answer_is_a_line_that_people_can_read() {
+fn an_error_that_quotes_any_request_is_one_printable_line() {
     for sent in ["x", "\\n", "\\u0001", "\\u001b[2J", "\\u00e4"] {
         let verb = sent.repeat((LINE_BYTES_MAX - 20) / sent.len());
         let error = read_request(format!("{{\"verb\":\"{verb}\"}}").as_bytes()).unwrap_err();
@@ -190,7 +190,7 @@ fn an_event_is_one_line() {
 }
 
 #[test]
-fn events_tell_what_is_there_and_then_what_changed() {
+fn events_report_the_state_and_then_the_changes() {
     let before = example();
     let all = changes(None, &before, "T");
     assert_eq!(all.len(), 3);
@@ -232,7 +232,7 @@ fn times_are_utc() {
 }
 
 #[test]
-fn lines_are_cut_and_bounded() {
+fn lines_are_split_and_bounded() {
     let mut lines = LineBuffer::default();
     lines.push(b"one\ntw");
     assert_eq!(lines.next_line(), Ok(Some(b"one".to_vec())));
@@ -252,7 +252,7 @@ fn lines_are_cut_and_bounded() {
 }
 
 #[test]
-fn whoever_asks_waits_for_longer_than_what_was_asked_may_take() {
+fn the_client_waits_longer_than_the_time_out_of_its_request() {
     let (volume, peer, timeout_ms) = (String::from("db"), String::from("b"), 3_600_000);
     let requests = [
         Request::Promote {
@@ -273,12 +273,16 @@ fn whoever_asks_waits_for_longer_than_what_was_asked_may_take() {
         Request::Return { peer, timeout_ms },
     ];
     for request in requests {
-        let patience = client::patience(&request);
-        assert!(patience > Duration::from_millis(timeout_ms), "{request:?}");
+        let answer_timeout = client::answer_timeout(&request);
+        assert!(
+            answer_timeout > Duration::from_millis(timeout_ms),
+            "{request:?}"
+        );
     }
 }
 
-/// A `repld` that is pbx-a of pbx and answers on a connection until it ends; then what was asked there.
+/// Starts a fake `repld` for node pbx-a of resource pbx. It serves one connection, and returns the
+/// requests that it received.
 fn pbx_a(socket: &Path) -> JoinHandle<Vec<Value>> {
     let listener = UnixListener::bind(socket).unwrap();
     std::thread::spawn(move || {
@@ -356,7 +360,7 @@ fn a_request_for_a_node_reaches_no_other_one() {
 }
 
 #[test]
-fn a_node_is_found_where_it_runs_until_a_new_run_dir_counts() {
+fn a_running_node_is_found_after_its_run_dir_was_edited() {
     let dir = tempfile::tempdir().unwrap();
     let place = dir.path().display();
     let text = format!(
@@ -379,7 +383,7 @@ fn a_node_is_found_where_it_runs_until_a_new_run_dir_counts() {
 }
 
 #[test]
-fn who_may_not_ask_is_told_so() {
+fn a_refusal_of_the_connection_reaches_the_caller() {
     let dir = tempfile::tempdir().unwrap();
     let text = format!(
         "resource = \"pbx\"\njournal = {{ size = \"16MiB\" }}\nvolume = [{{ name = \"db\", size = 4096 }}]\n[[node]]\n\
@@ -401,7 +405,7 @@ fn who_may_not_ask_is_told_so() {
 }
 
 #[test]
-fn who_may_not_ask_is_not_told_that_repld_is_down() {
+fn permission_denied_is_not_reported_as_a_stopped_daemon() {
     let absent = |kind: std::io::ErrorKind| {
         let source = kind.into();
         let path = "/run/r/admin.sock".into();

@@ -1,6 +1,8 @@
-//! One verdict over all nodes, from what each of them says: who serves, and whether another one may fail now.
+//! Combines the statuses of all nodes into one verdict: which node serves, and how many others may
+//! fail.
 //!
-//! The Primary knows best how the others are; where it can not be asked, they say so themselves.
+//! The Primary's view of the other nodes is preferred. If the Primary cannot be queried, each
+//! node's own status is used.
 
 mod reasons;
 
@@ -14,41 +16,42 @@ use super::{
 use crate::config::{Config, NodeRole};
 use reasons::Cause;
 
-/// What a node says, or why it was not heard.
+/// The result of querying one node.
 #[derive(Debug, Clone, Copy)]
 pub struct Answer<'a> {
-    /// Its name.
+    /// The node's name.
     pub node: &'a str,
-    /// Its status, or why there is none.
+    /// The node's status, or the reason why the query failed.
     pub said: Result<&'a Status, &'a str>,
 }
 
-/// How the resource is as a whole.
+/// The state of the whole resource.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verdict {
-    /// `ok`; `degraded` while it is served and something is not as it should be; `down` while nobody serves.
+    /// `down` if no node serves, `degraded` if one serves despite a fault, otherwise `ok`.
     pub health: Health,
     /// The node that serves; null if none does.
     pub serves: Option<String>,
-    /// How many of the other nodes may fail at once, whichever they are, without I/O being held; null while nobody serves.
+    /// How many of the other nodes, in any combination, may fail without stopping I/O; null if no
+    /// node serves.
     pub may_fail: Option<usize>,
-    /// The same in words, with what is to be done.
+    /// The verdict as a sentence, with the remedy.
     pub text: String,
 }
 
-/// How a node is, as far as it matters to who serves.
+/// The facts about a node that determine its part in the quorum.
 struct Standing<'a> {
     name: &'a str,
     votes: bool,
     is_dropped: bool,
-    /// Its journal counts for commits.
+    /// Whether the node's journal counts for commits.
     is_member: bool,
     is_connected: bool,
-    /// It has everything.
-    is_whole: bool,
+    /// Whether the node is connected and up to date.
+    is_up_to_date: bool,
     is_fenced: bool,
-    /// What is wrong with it.
-    lacks: Option<&'static str>,
+    /// The node's fault, worded to follow "NODE is".
+    fault: Option<&'static str>,
 }
 
 /// The verdict over what the nodes of a config answered. Prefer [`verdict_of_reports`]: a status
@@ -61,14 +64,14 @@ pub fn verdict(config: &Config, answers: &[Answer<'_>]) -> Verdict {
 /// The verdict over the nodes' answers and the reports that these came with.
 #[must_use]
 pub fn verdict_of_reports(config: &Config, answers: &[Answer<'_>], reports: &[&Report]) -> Verdict {
-    let (mut verdict, cause) = who_serves(config, answers, reports);
+    let (mut verdict, cause) = base_verdict(config, answers, reports);
     verdict.text += &reasons::additions(config, &cause, answers, reports);
     verdict
 }
 
 /// Whether a node reports that a disk of its own does not answer.
 fn disk_hangs(node: &str, answers: &[Answer<'_>], reports: &[&Report]) -> bool {
-    // Version 0.1 says so only in words.
+    // Version 0.1 has no findings, and mentions a hung disk only in its reason.
     let in_words = |s: &Status| s.node == node && s.health_reason.contains("is not answered");
     reports
         .iter()
@@ -76,13 +79,13 @@ fn disk_hangs(node: &str, answers: &[Answer<'_>], reports: &[&Report]) -> bool {
         || answers.iter().any(|a| a.said.is_ok_and(in_words))
 }
 
-fn who_serves(config: &Config, answers: &[Answer<'_>], reports: &[&Report]) -> (Verdict, Cause) {
+fn base_verdict(config: &Config, answers: &[Answer<'_>], reports: &[&Report]) -> (Verdict, Cause) {
     let statuses = || answers.iter().filter_map(|answer| answer.said.ok());
     let mut primaries: Vec<_> = statuses().filter(|s| s.role == Role::Primary).collect();
-    // The newest one is right: one that was cut off learns last that it is Primary no more.
+    // Prefer the newest epoch: a Primary that was cut off may not have noticed its successor yet.
     primaries.sort_by_key(|s| std::cmp::Reverse((s.epoch, s.quorum)));
     if let [first, others @ ..] = primaries.as_slice()
-        && let Some(other) = others.iter().find(|other| are_apart(first, other))
+        && let Some(other) = others.iter().find(|other| have_forked(first, other))
     {
         let text = format!(
             "{} and {} both serve, with different data since a forced promotion; one side must discard its writes: see replctl explain standalone",
@@ -101,18 +104,21 @@ fn who_serves(config: &Config, answers: &[Answer<'_>], reports: &[&Report]) -> (
             || !matches!(primary.suspended, Suspended::No | Suspended::User)
         {
             let (node, reason) = (primary.node.clone(), &primary.health_reason);
-            let verdict = nobody(&format!("{node} is Primary, but cannot serve: {reason}"));
+            let verdict = not_served(&format!("{node} is Primary, but cannot serve: {reason}"));
             let has_quorum = primary.quorum == Some(true);
             return (verdict, Cause::Primary { node, has_quorum });
         }
         let peers = primary.peers.iter();
-        let others = peers.map(|peer| seen_by_primary(peer, answers)).collect();
+        let others = peers
+            .map(|peer| standing_from_primary(peer, answers))
+            .collect();
         return served(config, &primary.node, others, answers, reports);
     }
-    let follows = |s: &&Status| leader(s).is_some_and(|p| p.connection == Connection::Connected);
+    let follows =
+        |s: &&Status| primary_of(s).is_some_and(|p| p.connection == Connection::Connected);
     if let Some(primary) = statuses().find(follows).and_then(|s| s.primary.as_deref()) {
         let others = answers.iter().filter(|answer| answer.node != primary);
-        let others = others.map(|other| seen_by_itself(config, primary, *other, answers));
+        let others = others.map(|other| standing_from_own_status(config, primary, *other, answers));
         let (mut verdict, cause) = served(config, primary, others.collect(), answers, reports);
         let why = answers.iter().find(|answer| answer.node == primary);
         let why = why.and_then(|answer| answer.said.err()).unwrap_or("");
@@ -124,10 +130,10 @@ fn who_serves(config: &Config, answers: &[Answer<'_>], reports: &[&Report]) -> (
         return (verdict, cause);
     }
     let (why, cause) = why_no_primary(config, answers);
-    (nobody(&why), cause)
+    (not_served(&why), cause)
 }
 
-fn nobody(why: &str) -> Verdict {
+fn not_served(why: &str) -> Verdict {
     Verdict {
         health: Health::Down,
         serves: None,
@@ -180,36 +186,36 @@ fn why_no_primary(config: &Config, answers: &[Answer<'_>]) -> (String, Cause) {
     (format!("no node has quorum{away}"), Cause::NoQuorum)
 }
 
-/// Whether two that are Primary have nothing to do with each other any more.
-fn are_apart(one: &Status, other: &Status) -> bool {
+/// Returns whether two Primaries both serve, on forked histories.
+fn have_forked(one: &Status, other: &Status) -> bool {
     let serves = |s: &Status| s.quorum == Some(true) && s.health != Health::Down;
-    let alone = |s: &Status, to: &Status| {
+    let is_standalone = |s: &Status, to: &Status| {
         let mut peers = s.peers.iter();
         peers.any(|p| p.name == to.node && p.connection == Connection::StandAlone)
     };
-    serves(one) && serves(other) && (alone(one, other) || alone(other, one))
+    serves(one) && serves(other) && (is_standalone(one, other) || is_standalone(other, one))
 }
 
-/// What a Secondary knows of its Primary.
-fn leader(status: &Status) -> Option<&PeerStatus> {
+/// Returns a Secondary's entry for its Primary.
+fn primary_of(status: &Status) -> Option<&PeerStatus> {
     let primary = status.primary.as_ref()?;
     status.peers.iter().find(|peer| peer.name == *primary)
 }
 
-fn seen_by_primary<'a>(peer: &'a PeerStatus, answers: &[Answer<'_>]) -> Standing<'a> {
+fn standing_from_primary<'a>(peer: &'a PeerStatus, answers: &[Answer<'_>]) -> Standing<'a> {
     let mut answers = answers.iter();
     let answers_here = answers.any(|answer| answer.node == peer.name && answer.said.is_ok());
     let is_witness = peer.role == Role::Witness;
     let is_connected = peer.connection == Connection::Connected;
-    let is_whole = is_witness || peer.disk_state == DiskState::UpToDate;
-    let lacks = if !is_connected {
+    let is_up_to_date = is_witness || peer.disk_state == DiskState::UpToDate;
+    let fault = if !is_connected {
         Some(match (peer.connection, answers_here) {
             (Connection::StandAlone, _) => "disconnected",
             (_, true) => "not connected",
             (_, false) => "down",
         })
     } else {
-        lack(
+        fault_of(
             peer.membership,
             peer.replication,
             peer.disk_state,
@@ -222,14 +228,14 @@ fn seen_by_primary<'a>(peer: &'a PeerStatus, answers: &[Answer<'_>]) -> Standing
         is_dropped: peer.membership == Some(Membership::Dropped),
         is_member: !is_witness && is_member(peer.membership),
         is_connected,
-        is_whole: is_connected && is_whole,
+        is_up_to_date: is_connected && is_up_to_date,
         is_fenced: peer.fenced == Some(true),
-        lacks,
+        fault,
     }
 }
 
-/// The same of a node whose Primary can not be asked.
-fn seen_by_itself<'a>(
+/// Returns a node's standing from its own status, for when the Primary cannot be queried.
+fn standing_from_own_status<'a>(
     config: &Config,
     primary: &str,
     answer: Answer<'a>,
@@ -238,7 +244,7 @@ fn seen_by_itself<'a>(
     let mut nodes = config.nodes.iter();
     let is_witness = nodes.any(|n| n.name == answer.node && n.role == NodeRole::Witness);
     let Ok(status) = answer.said else {
-        // What the others know of it.
+        // The node does not answer, so take its membership from another node's status.
         let peers = answers.iter().filter_map(|a| a.said.ok());
         let mut peers = peers.flat_map(|status| &status.peers);
         let peer = peers.find(|peer| peer.name == answer.node);
@@ -249,14 +255,14 @@ fn seen_by_itself<'a>(
             is_dropped: membership == Some(Membership::Dropped),
             is_member: !is_witness && is_member(membership),
             is_connected: false,
-            is_whole: false,
+            is_up_to_date: false,
             is_fenced: false,
-            lacks: Some("down"),
+            fault: Some("down"),
         };
     };
-    let leader = leader(status).filter(|peer| peer.name == primary);
-    let is_connected = leader.is_some_and(|peer| peer.connection == Connection::Connected);
-    let replication = leader.map_or(Replication::Off, |peer| peer.replication);
+    let primary_of = primary_of(status).filter(|peer| peer.name == primary);
+    let is_connected = primary_of.is_some_and(|peer| peer.connection == Connection::Connected);
+    let replication = primary_of.map_or(Replication::Off, |peer| peer.replication);
     let disk = status.volumes.iter().map(|volume| volume.disk_state);
     let disk = disk.min_by_key(|state| DiskState::ALL.iter().position(|s| s == state));
     let disk = disk.unwrap_or(DiskState::Diskless);
@@ -266,10 +272,10 @@ fn seen_by_itself<'a>(
         is_dropped: status.membership == Some(Membership::Dropped),
         is_member: !is_witness && is_member(status.membership),
         is_connected,
-        is_whole: is_connected && (is_witness || disk == DiskState::UpToDate),
+        is_up_to_date: is_connected && (is_witness || disk == DiskState::UpToDate),
         is_fenced: status.fenced == Some(true),
-        lacks: if is_connected {
-            lack(status.membership, replication, disk, is_witness)
+        fault: if is_connected {
+            fault_of(status.membership, replication, disk, is_witness)
         } else {
             Some("not connected")
         },
@@ -284,24 +290,24 @@ fn unlisted(node: &UnlistedNode) -> Standing<'_> {
         is_dropped: false,
         is_member: node.holds_data,
         is_connected: false,
-        is_whole: false,
+        is_up_to_date: false,
         is_fenced: false,
-        lacks: Some("missing from the config file, but still counted"),
+        fault: Some("missing from the config file, but still counted"),
     }
 }
 
-/// Before the first promotion nobody knows who counts, and all do.
+/// Before the first promotion the membership is unknown, and every node counts.
 fn is_member(membership: Option<Membership>) -> bool {
     membership.is_none_or(|membership| membership == Membership::Member)
 }
 
-/// A node that was dropped since the others could go on without it keeps its vote.
+/// A node that was dropped automatically keeps its vote.
 fn votes(membership: Option<Membership>) -> bool {
     is_member(membership) || membership == Some(Membership::Dropped)
 }
 
-/// What a node that is connected lacks.
-fn lack(
+/// Returns the fault of a connected node, if it has one.
+fn fault_of(
     membership: Option<Membership>,
     replication: Replication,
     disk: DiskState,
@@ -318,10 +324,10 @@ fn lack(
     }
 }
 
-/// Who takes part in decisions beside the Primary, which always does.
+/// The nodes that decide together with the Primary, which is always a voter and a member.
 struct Quorum<'a> {
     others: Vec<Standing<'a>>,
-    /// Whether a member is dropped where the others can go on without it and not with it.
+    /// Whether a lost member is dropped automatically if that lets the others commit.
     drops: bool,
     /// The Primary's own disk does not answer, so commits need a majority of the other copies.
     own_disk_hangs: bool,
@@ -336,18 +342,18 @@ impl Quorum<'_> {
         1 + self.others.iter().filter(|n| n.is_member).count()
     }
 
-    /// How many votes and how many whole copies there are of such others.
+    /// Returns the numbers of votes and of up-to-date copies among the selected connected nodes.
     fn count(&self, which: impl Fn(&Standing<'_>) -> bool) -> (usize, usize) {
         let others = || self.others.iter().filter(|n| n.is_connected && which(n));
         let votes = others().filter(|n| n.votes).count();
         (
             votes,
-            others().filter(|n| n.is_member && n.is_whole).count(),
+            others().filter(|n| n.is_member && n.is_up_to_date).count(),
         )
     }
 
-    /// Whether the Primary commits with such others alone.
-    fn goes_on(&self, which: impl Fn(&Standing<'_>) -> bool) -> bool {
+    /// Returns whether the Primary can commit with only the selected nodes.
+    fn can_commit_with(&self, which: impl Fn(&Standing<'_>) -> bool) -> bool {
         let (votes, copies) = self.count(which);
         let (votes, members) = (votes + 1, self.members());
         if self.own_disk_hangs {
@@ -362,31 +368,34 @@ impl Quorum<'_> {
     fn can_take_over(&self) -> bool {
         let (votes, copies) = self.count(|_| true);
         let members = self.members();
-        let mut candidates = self.others.iter().filter(|n| n.is_member && n.is_whole);
+        let mut candidates = self
+            .others
+            .iter()
+            .filter(|n| n.is_member && n.is_up_to_date);
         votes >= majority(self.voters())
             && copies > members - majority(members)
             && candidates.any(|n| !n.is_fenced)
     }
 
-    /// How many others may fail at once, whichever they are.
+    /// Returns how many other nodes, in any combination, may fail at once.
     fn may_fail(&self) -> usize {
-        let there: Vec<_> = self.others.iter().filter(|n| n.is_connected).collect();
+        let connected: Vec<_> = self.others.iter().filter(|n| n.is_connected).collect();
         let lost = |set: u32, node: &Standing<'_>| {
-            let index = there.iter().position(|other| other.name == node.name);
+            let index = connected.iter().position(|other| other.name == node.name);
             index.is_some_and(|index| set >> index & 1 == 1)
         };
-        let goes_on = |count: usize| {
+        let can_commit_with = |count: usize| {
             let mut sets =
-                (0..1u32 << there.len()).filter(|set| set.count_ones() as usize == count);
-            sets.all(|set| self.goes_on(|node| !lost(set, node)))
+                (0..1u32 << connected.len()).filter(|set| set.count_ones() as usize == count);
+            sets.all(|set| self.can_commit_with(|node| !lost(set, node)))
         };
-        (1..=there.len())
-            .take_while(|count| goes_on(*count))
+        (1..=connected.len())
+            .take_while(|count| can_commit_with(*count))
             .count()
     }
 }
 
-/// The verdict while there is a Primary that serves.
+/// Returns the verdict for a resource whose Primary serves.
 fn served<'a>(
     config: &Config,
     primary: &str,
@@ -394,13 +403,13 @@ fn served<'a>(
     answers: &[Answer<'_>],
     reports: &[&'a Report],
 ) -> (Verdict, Cause) {
-    // A node knows of its hung disk before the Primary does.
+    // A node detects its own hung disk before the Primary notices the effect.
     for node in others
         .iter_mut()
         .filter(|n| disk_hangs(n.name, answers, reports))
     {
-        node.is_whole = false;
-        node.lacks = Some("waiting for its disk");
+        node.is_up_to_date = false;
+        node.fault = Some("waiting for its disk");
     }
     let of_primary = reports.iter().find(|report| report.node == primary);
     let of_follower = || {
@@ -422,42 +431,43 @@ fn served<'a>(
         drops: config.policy.drop_after_ms > 0,
         own_disk_hangs: disk_hangs(primary, answers, reports),
     };
-    // Of two alone one is dropped only by the word that it is off, which takes its vote, too.
+    // With only two voters, a node is dropped only after `confirm-stopped`, which also removes its
+    // vote.
     let mut voters = quorum.others.iter_mut().filter(|n| n.votes);
     if let (Some(only), None) = (voters.next(), voters.next()) {
         only.votes = !only.is_dropped;
     }
     let may_fail = quorum.may_fail();
-    let lacking = quorum
+    let faulty = quorum
         .others
         .iter()
-        .filter_map(|n| Some((n.name, n.lacks?)));
+        .filter_map(|n| Some((n.name, n.fault?)));
     let own = quorum
         .own_disk_hangs
         .then_some((primary, "waiting for its disk"));
-    let lacking: Vec<_> = own.into_iter().chain(lacking).collect();
+    let faulty: Vec<_> = own.into_iter().chain(faulty).collect();
     let fenced = quorum.others.iter().filter(|n| n.is_fenced);
     let fenced = fenced.map(|n| (n.name, "fenced"));
-    let faults: Vec<_> = lacking.iter().copied().chain(fenced).collect();
-    let there: Vec<_> = quorum.others.iter().filter(|n| n.is_connected).collect();
-    let needed = there
+    let faults: Vec<_> = faulty.iter().copied().chain(fenced).collect();
+    let connected: Vec<_> = quorum.others.iter().filter(|n| n.is_connected).collect();
+    let needed = connected
         .iter()
-        .filter(|node| !quorum.goes_on(|n| n.name != node.name));
+        .filter(|node| !quorum.can_commit_with(|n| n.name != node.name));
     let needed: Vec<_> = needed.map(|node| node.name).collect();
     let because = match faults.as_slice() {
         [] => String::new(),
         faults => format!(": {}", list(faults)),
     };
-    let text = if quorum.own_disk_hangs && !quorum.goes_on(|_| true) {
+    let text = if quorum.own_disk_hangs && !quorum.can_commit_with(|_| true) {
         format!("writes wait, because the other copies are not a majority{because}")
     } else if quorum.others.is_empty() {
         "it is the only node".to_owned()
-    } else if !needed.is_empty() && lacking.is_empty() {
+    } else if !needed.is_empty() && faulty.is_empty() {
         format!(
             "if {} fails, I/O stops: there is no majority without it{because}",
             needed.join(" or ")
         )
-    } else if !needed.is_empty() && needed.len() == there.len() {
+    } else if !needed.is_empty() && needed.len() == connected.len() {
         format!("if another node fails now, I/O stops{because}")
     } else if !needed.is_empty() {
         format!("if {} fails now, I/O stops{because}", needed.join(" or "))
@@ -480,14 +490,15 @@ fn served<'a>(
     let gaps = network_gaps(primary, &quorum.others, answers);
     let text = [text].into_iter().chain(gaps.iter().cloned());
     let text = text.collect::<Vec<_>>().join("; ");
-    let is_well = lacking.is_empty() && gaps.is_empty() && statuses.all(|s| s.health == Health::Ok);
+    let is_healthy =
+        faulty.is_empty() && gaps.is_empty() && statuses.all(|s| s.health == Health::Ok);
     let serves = if held {
         format!("{primary} serves, with writes held until replctl resume-io")
     } else {
         format!("{primary} serves")
     };
     let verdict = Verdict {
-        health: if is_well {
+        health: if is_healthy {
             Health::Ok
         } else {
             Health::Degraded
@@ -511,8 +522,8 @@ fn list(faults: &[(&str, &str)]) -> String {
 
 /// Network faults that the Primary cannot see, because its own connections are up.
 fn network_gaps(primary: &str, others: &[Standing<'_>], answers: &[Answer<'_>]) -> Vec<String> {
-    let well = others.iter().filter(|node| node.lacks.is_none());
-    let well: Vec<_> = well
+    let healthy = others.iter().filter(|node| node.fault.is_none());
+    let healthy: Vec<_> = healthy
         .filter_map(|node| answers.iter().find(|answer| answer.node == node.name))
         .collect();
     let misses = |answer: &Answer<'_>, other: &str| {
@@ -520,7 +531,7 @@ fn network_gaps(primary: &str, others: &[Standing<'_>], answers: &[Answer<'_>]) 
         peers.any(|peer| peer.name == other && peer.connection != Connection::Connected)
     };
     let mut gaps = Vec::new();
-    for (index, answer) in well.iter().enumerate() {
+    for (index, answer) in healthy.iter().enumerate() {
         let name = answer.node;
         if answer
             .said
@@ -530,7 +541,7 @@ fn network_gaps(primary: &str, others: &[Standing<'_>], answers: &[Answer<'_>]) 
                 "{name} is connected to {primary}, but does not answer new connections from here: run replctl check"
             ));
         }
-        for other in &well[index + 1..] {
+        for other in &healthy[index + 1..] {
             if misses(answer, other.node) && misses(other, name) {
                 gaps.push(format!(
                     "{name} and {} are not connected to each other, which can prevent a failover: run replctl check on {name}",
@@ -542,7 +553,7 @@ fn network_gaps(primary: &str, others: &[Standing<'_>], answers: &[Answer<'_>]) 
     gaps
 }
 
-/// Names as a sentence begins with them: `a is`, `a and b are`.
+/// Joins names into the subject of a sentence: `a is`, `a and b are`.
 fn are(names: &[&str]) -> String {
     match names {
         [one] => format!("{one} is"),

@@ -1,80 +1,79 @@
-//! Verifications in a status: the one that is under way, and what the last one came to.
+//! The part of a status that describes verifications.
 
 use serde::{Deserialize, Serialize};
 
-/// Verifications.
+/// The running verification, the last result, and the schedule.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct VerifyStatus {
-    /// The one that is under way.
+    /// The verification in progress.
     pub running: Option<VerifyRun>,
-    /// What the last one came to.
+    /// The result of the last verification.
     pub last: Option<VerifyResult>,
-    /// When all copies were last found sound and equal, or made so.
+    /// When a verification last ended with all copies intact and identical.
     pub last_clean: Option<String>,
-    /// When the next one begins by itself, on the Primary; null if none does.
+    /// When the Primary starts the next scheduled verification; null if none is scheduled.
     pub next: Option<String>,
 }
 
-/// A verification that is under way.
+/// A verification in progress.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct VerifyRun {
-    /// The node that runs it. Only that one knows how far it is.
+    /// The node that runs the verification. Only its status has the fields below.
     pub by: String,
-    /// What it has come to so far.
+    /// The counts so far.
     pub counts: Option<VerifyCounts>,
-    /// Bytes of the volumes that are left.
+    /// The bytes of the volumes that are still to be compared.
     pub left_bytes: Option<u64>,
-    /// How much of them is done.
+    /// The progress.
     pub percent: Option<f64>,
 }
 
-/// What a verification came to.
+/// The counts of a verification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct VerifyCounts {
-    /// What was found was to be mended.
+    /// Whether the verification repairs the damage that it finds.
     pub repair: bool,
     /// Bytes of the volumes that were compared.
     pub bytes: u64,
-    /// Bytes that went over the wire for it.
+    /// Bytes that were sent over the network.
     pub wire_bytes: u64,
-    /// Blocks of stores that were not what was recorded of them.
+    /// Blocks in a store that did not match their checksum.
     pub bad_blocks: u64,
-    /// Blocks of which nodes had recorded different things, or nothing.
+    /// Blocks whose checksums differed between nodes, or were missing.
     pub differing_blocks: u64,
-    /// Blocks of either kind that are as before.
+    /// Bad or differing blocks that were not repaired.
     pub left_blocks: u64,
 }
 
-/// What the last verification came to.
+/// The result of a verification.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct VerifyResult {
-    /// When it ended.
+    /// When the verification ended.
     pub ended: String,
-    /// The node that ran it.
+    /// The node that ran the verification.
     pub by: String,
-    /// It was not stopped, and its node did not fail.
+    /// Whether the verification ran to its end: it was not stopped, and its node did not fail.
     pub finished: bool,
-    /// All copies are sound and equal.
+    /// Whether all copies are now intact and identical.
     pub clean: bool,
-    /// Nodes that were not compared in whole.
+    /// The nodes that were not compared completely.
     pub missed: Vec<String>,
-    /// What it found.
+    /// The final counts.
     pub counts: VerifyCounts,
-    /// The first things that it found, on the node that ran it.
+    /// The first faulty blocks. Only the node that ran the verification has them.
     #[serde(default)]
     pub findings: Vec<VerifyFinding>,
 }
 
-/// Something that a verification found.
+/// A faulty copy of a block.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VerifyFinding {
-    /// Whose copy it is.
+    /// The node that holds the copy.
     pub node: String,
     /// The volume.
     pub volume: String,
-    /// The block of 4 KiB, counted from 0.
+    /// The number of the 4 KiB block, counted from 0.
     pub block: u64,
-    /// `bad`: the store does not give back what was written; `differs`: something else was recorded than on the nodes that are
-    /// right; `unknown`: nothing was recorded.
+    /// The word of a [`FindingKind`](super::FindingKind): `bad`, `differs` or `unknown`.
     pub kind: String,
 }

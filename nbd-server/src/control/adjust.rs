@@ -1,4 +1,4 @@
-//! A config file that was changed is taken up while the node runs, when an operator says so. A mistake in it changes nothing.
+//! Reloads the config file of a running node. An invalid file changes nothing.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use replicator::view::Membership;
 use tokio::sync::oneshot;
 
 use super::commands::deadline_in;
-use super::listen::{Moved, socket_files};
+use super::listen::{NewListeners, socket_files};
 use super::{Shared, peers};
 use crate::admin::{AdminError, ExitCode};
 use crate::config::{Adjustment, Config, NodeRole, Volume, size};
@@ -25,21 +25,21 @@ use crate::{program, running};
 /// How long the checks of a changed config may take. Clients wait 10 s for the answer.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// What came of a changed file.
+/// The outcome of a reload.
 #[derive(Default)]
 struct Adjusted {
-    /// What is new, and was taken up.
+    /// The changes that were applied.
     changed: Vec<String>,
-    /// What the next start of `repld` takes up.
+    /// The changes that need a restart of `repld`.
     restart: Vec<String>,
-    /// What is left to an operator, and what to type.
+    /// The steps that are left to the operator, with their commands.
     left: Vec<String>,
-    /// What could not be done, and why.
+    /// The changes that failed, with their reasons.
     failed: Vec<String>,
 }
 
 impl Adjusted {
-    /// What operators read, a line each.
+    /// Formats the outcome for the operator, one line for each change.
     fn text(&self, dry_run: bool) -> String {
         let changed = if dry_run { "would change" } else { "changed" };
         let all = [
@@ -67,7 +67,7 @@ fn refused(text: impl ToString) -> AdminError {
 }
 
 impl Shared {
-    /// Takes up what the file has by now, or only says what that would be.
+    /// Reloads the config file and returns the outcome as text. With `dry_run`, changes nothing.
     pub(super) async fn adjust(
         self: &Rc<Self>,
         dry_run: bool,
@@ -83,15 +83,15 @@ impl Shared {
         file: Config,
         volumes: Arc<Volumes>,
     ) -> Result<Vec<String>, AdminError> {
-        let (runs, node, view) = (self.config(), self.node(), self.data.snapshot().view);
+        let (active, node, view) = (self.config(), self.node(), self.data.snapshot().view);
         let check = move || {
             let pid = nix::unistd::getpid().as_raw();
-            let daemon = Daemon::new(pid, &runs, &node, &volumes, view.strange_stores);
+            let daemon = Daemon::new(pid, &active, &node, &volumes, view.strange_stores);
             startup::check_changes(&daemon, &file)?;
             let has_bytes = view.journal_bytes + LABEL_BLOCKS * BLOCK_BYTES_U64;
             let journal = startup::journal_size_advice(&file, &node, has_bytes);
             let journal = journal.filter(|_| view.journal_bytes > 0);
-            let known: Vec<_> = program::in_config(&runs).collect();
+            let known: Vec<_> = program::in_config(&active).collect();
             let new = program::in_config(&file).filter(|entry| !known.contains(entry));
             let faults = new.filter_map(|(_, path)| program::check(path).err());
             Ok::<_, String>(journal.into_iter().chain(faults).collect())
@@ -126,14 +126,14 @@ impl Shared {
         let left = self
             .check_next_start(file.clone(), Arc::clone(&volumes))
             .await?;
-        let runs = self.config();
+        let active = self.config();
         let wanted = file.volumes.clone();
         let Adjustment {
             config,
             changed,
             restart,
-        } = runs.adjusted(self.me, &volumes, file).map_err(refused)?;
-        self.refuse_for_the_old(&runs, &config)?;
+        } = active.adjusted(self.me, &volumes, file).map_err(refused)?;
+        self.check_old_peers(&active, &config)?;
         let identity = Identity::load(&config, &config.nodes[self.me]).map_err(refused)?;
         let mut adjusted = Adjusted {
             changed,
@@ -153,12 +153,14 @@ impl Shared {
         adjusted.changed.extend(closed);
         adjusted
             .left
-            .extend(self.who_can_write(&runs, &config, &volumes));
-        adjusted.left.extend(self.who_still_counts(&runs, &config));
-        self.refuse_to_close(&runs, identity.is_some() && !config.tls.insecure)?;
+            .extend(self.writable_client_warnings(&active, &config, &volumes));
+        adjusted
+            .left
+            .extend(self.removed_member_warnings(&active, &config));
+        self.check_clear_peers(&active, identity.is_some() && !config.tls.insecure)?;
         if !dry_run {
-            self.take_up(&runs, config, identity)?;
-            running::publish(&runs.nodes[self.me].name, bytes);
+            self.apply_config(&active, config, identity)?;
+            running::publish(&active.nodes[self.me].name, bytes);
             let text = adjusted.text(false).trim_end().replace('\n', "; ");
             tracing::info!("reloaded the config file: {text}");
         }
@@ -181,10 +183,16 @@ impl Shared {
         ))
     }
 
-    /// Clients of volumes that become read-only: what they were told when they came holds until they go.
-    fn who_can_write(&self, runs: &Config, config: &Config, volumes: &Volumes) -> Vec<String> {
+    /// Returns a warning for each volume that becomes read-only while it has clients. A client
+    /// keeps the write access that it negotiated until it disconnects.
+    fn writable_client_warnings(
+        &self,
+        active: &Config,
+        config: &Config,
+        volumes: &Volumes,
+    ) -> Vec<String> {
         let clients = self.data.snapshot().nbd_clients;
-        let changes = |name: &str| config.is_read_only(name) && !runs.is_read_only(name);
+        let changes = |name: &str| config.is_read_only(name) && !active.is_read_only(name);
         let changing = volumes.iter().filter(|(_, v)| changes(&v.name));
         let of = changing.map(|(id, v)| (v, clients[usize::from(id.0)]));
         of.filter(|(_, count)| *count > 0)
@@ -197,9 +205,11 @@ impl Shared {
             .collect()
     }
 
-    /// Nodes that the file has no more: where they are part of the majority, the resource waits for them as for one that is down, and nobody
-    /// could name them any more. With a new node in the file for each, those are to take their places.
-    fn who_still_counts(&self, runs: &Config, config: &Config) -> Vec<String> {
+    /// Returns a warning for each removed node that still counts towards the majority. The resource
+    /// treats such a node as down, and no command can name it any more.
+    ///
+    /// There is no warning if the file adds a node for each removed one: those are replacements.
+    fn removed_member_warnings(&self, active: &Config, config: &Config) -> Vec<String> {
         let view = self.data.snapshot().view;
         let full = view
             .peers
@@ -209,10 +219,10 @@ impl Shared {
         if config.peers_of(self.me).len() >= full.len() {
             return Vec::new();
         }
-        let peers = runs.peers_of(self.me).into_iter();
+        let peers = active.peers_of(self.me).into_iter();
         let gone = peers.filter(|n| config.nodes[*n].gone && full.contains(n));
         gone.map(|n| {
-            let name = &runs.nodes[n].name;
+            let name = &active.nodes[n].name;
             format!(
                 "{name} still counts as a node that is down: add it to the file again and run replctl adjust, then run replctl drop {name} on the Primary, then remove it from the file"
             )
@@ -220,24 +230,26 @@ impl Shared {
         .collect()
     }
 
-    /// The first version of the product knows nodes by their places in the file, so it has to have the same file.
-    fn refuse_for_the_old(&self, runs: &Config, config: &Config) -> Result<(), AdminError> {
-        let peers = runs.peers_of(self.me);
-        match peers.iter().find(|n| self.links[**n].has_no_numbers()) {
-            Some(old) if runs.digest() != config.digest() => Err(refused(format!(
+    /// Refuses to change the node list while an old peer is connected. That version identifies
+    /// nodes by their position in the file, so it needs the same list.
+    fn check_old_peers(&self, active: &Config, config: &Config) -> Result<(), AdminError> {
+        let peers = active.peers_of(self.me);
+        match peers.iter().find(|n| self.links[**n].lacks_node_list()) {
+            Some(old) if active.digest() != config.digest() => Err(refused(format!(
                 "{} runs an older version, which requires all nodes to start with the same config file: upgrade it first",
-                runs.nodes[*old].name
+                active.nodes[*old].name
             ))),
             _ => Ok(()),
         }
     }
 
-    /// Nobody loses a connection by a config that takes encrypted ones only.
-    fn refuse_to_close(&self, runs: &Config, closes: bool) -> Result<(), AdminError> {
+    /// Refuses to require TLS while a peer is connected in clear text, which would cut that peer
+    /// off.
+    fn check_clear_peers(&self, active: &Config, closes: bool) -> Result<(), AdminError> {
         let is_clear = |peer: &usize| self.links[*peer].is_encrypted() == Some(false);
-        match runs.peers_of(self.me).into_iter().find(is_clear) {
+        match active.peers_of(self.me).into_iter().find(is_clear) {
             Some(peer) if closes => {
-                let name = &runs.nodes[peer].name;
+                let name = &active.nodes[peer].name;
                 Err(refused(format!(
                     "the connection with {name} is not encrypted yet: give {name} this host's secret, and keep insecure = true under [tls] until `replctl status` shows all connections as encrypted"
                 )))
@@ -246,19 +258,19 @@ impl Shared {
         }
     }
 
-    fn take_up(
+    fn apply_config(
         self: &Rc<Self>,
-        runs: &Config,
+        active: &Config,
         config: Config,
         identity: Option<Identity>,
     ) -> Result<(), AdminError> {
         let replica = config.replica(self.me).map_err(refused)?;
-        let (before, now) = (&runs.nodes[self.me], &config.nodes[self.me]);
-        let moved = Moved::bind(before, now).map_err(refused)?;
+        let (before, now) = (&active.nodes[self.me], &config.nodes[self.me]);
+        let moved = NewListeners::bind(before, now).map_err(refused)?;
         let needed = socket_files(now);
         for file in socket_files(before) {
             if !needed.contains(&file) {
-                // What stays behind disturbs nobody.
+                // A leftover socket file is harmless.
                 let _ = std::fs::remove_file(file);
             }
         }
@@ -269,8 +281,8 @@ impl Shared {
         self.close_untrusted();
         self.listen(moved);
         for (peer, node) in config.nodes.iter().enumerate() {
-            match runs.nodes.get(peer) {
-                None => peers::seek(self, peer),
+            match active.nodes.get(peer) {
+                None => peers::maintain_connection(self, peer),
                 Some(before) if before.gone != node.gone => self.links[peer].reach(!node.gone),
                 Some(_) => {}
             }
@@ -282,12 +294,15 @@ impl Shared {
             disk_timeout_ms: config.policy.disk_timeout_ms,
         });
         self.adjusted.notify_one();
-        self.bump();
+        self.notify_watchers();
         Ok(())
     }
 
-    /// Volumes are the resource's: the Primary adds those that are new, and makes larger what is larger in the file. What would lose
-    /// something has a verb of its own. Without a time-out nothing is done, only said.
+    /// Adds and grows volumes to match the file. Only the Primary does so, because volumes belong
+    /// to the whole resource.
+    ///
+    /// Shrinking and removing destroy data, so they are left to their own verbs. Without a deadline
+    /// this is a dry run.
     async fn adjust_volumes(
         &self,
         wanted: &[Volume],

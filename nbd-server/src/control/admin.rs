@@ -1,4 +1,5 @@
-//! Serves admin connections: one request per line, answered from the snapshot or by the data thread.
+//! Serves admin connections: one request per line, answered from the snapshot or by the data
+//! thread.
 //!
 //! This file has the connection and its access rules. `dispatch` carries out a request, `resolve`
 //! translates it into the core's command, and `notices` has the texts that follow a success.
@@ -20,7 +21,7 @@ use super::Shared;
 use super::clients::ACCEPT_PAUSE;
 use super::listen::Slot;
 use super::runtime::{self, Socket, UnixListener};
-use super::waiting::Place;
+use super::waiting::Ticket;
 use crate::admin::service::ServiceRequest;
 use crate::admin::{
     AdminError, ExitCode, LineBuffer, ReportLine, Request, Response, Status, changes, read_request,
@@ -28,13 +29,13 @@ use crate::admin::{
 };
 use crate::handle::Stream;
 
-/// How long a connection may wait with its first request.
+/// How long a new connection may take to send its first request.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long with the next.
+/// How long a connection may be idle between requests.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long an answer may take to be read.
+/// How long a client may take to read an answer.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often watchers hear something when nothing changes.
+/// How often `watch` repeats the status while nothing changes.
 const TICK: Duration = Duration::from_secs(1);
 
 pub(super) async fn accept(shared: Rc<Shared>, listener: UnixListener) {
@@ -51,34 +52,34 @@ pub(super) async fn accept(shared: Rc<Shared>, listener: UnixListener) {
     }
 }
 
-/// Where a request comes from, which decides what it may ask.
+/// The source of a request, which determines the requests that are allowed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Origin {
     /// The admin socket of this host.
     Host,
-    /// The replication address. Whoever reaches that may look, and change nothing.
+    /// The replication address. Such a client may only read.
     Network,
     /// The replication address, from the host of a data node. It may also move the service.
     DataNode,
 }
 
 async fn connection(shared: Rc<Shared>, stream: Stream) {
-    let place = shared.admin_waiting.enter();
+    let ticket = shared.admin_waiting.enter();
     let admitted = admit(&stream);
     let socket = match Socket::new(stream) {
         Ok(socket) => socket,
         Err(error) => return tracing::warn!("refused an admin connection: {error}"),
     };
     let done = match admitted {
-        Ok(()) => requests(&shared, &socket, place, Origin::Host).await,
-        Err(refusal) => say(&socket, &Response::Error(refusal)).await,
+        Ok(()) => requests(&shared, &socket, ticket, Origin::Host).await,
+        Err(refusal) => send_line(&socket, &Response::Error(refusal)).await,
     };
     if let Err(error) = done {
         tracing::debug!("an admin connection ended: {error}");
     }
 }
 
-/// Whether whoever connected may ask at all.
+/// Admits only root and the daemon's own user, on the Unix socket.
 fn admit(stream: &Stream) -> Result<(), AdminError> {
     let Stream::Unix(stream) = stream else {
         return Err(AdminError::new(
@@ -98,7 +99,7 @@ fn admit(stream: &Stream) -> Result<(), AdminError> {
 pub(super) async fn requests(
     shared: &Rc<Shared>,
     socket: &Socket,
-    place: Place,
+    ticket: Ticket,
     origin: Origin,
 ) -> io::Result<()> {
     let slots = match origin {
@@ -107,15 +108,15 @@ pub(super) async fn requests(
     };
     let mut lines = LineBuffer::default();
     let mut timeout = FIRST_REQUEST_TIMEOUT;
-    // Who has not asked for anything yet has a place that others may take, then one of his own.
-    let (mut waiting, mut slot) = (Some(place), None::<Slot>);
+    // Until its first request the connection can be evicted. After that it holds a slot of its own.
+    let (mut waiting, mut slot) = (Some(ticket), None::<Slot>);
     loop {
         let read = tokio::time::timeout(timeout, next_line(socket, &mut lines));
         let read = match &waiting {
             None => read.await,
-            Some(place) => tokio::select! {
+            Some(ticket) => tokio::select! {
                 read = read => read,
-                () = place.lost() => return Ok(()),
+                () = ticket.evicted() => return Ok(()),
             },
         };
         let line = match read {
@@ -123,7 +124,7 @@ pub(super) async fn requests(
             Ok(Ok(None)) | Err(_) => return Ok(()),
             Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
                 let error = AdminError::new(ExitCode::Failed, error.to_string());
-                return say(socket, &Response::Error(error)).await;
+                return send_line(socket, &Response::Error(error)).await;
             }
             Ok(Err(error)) => return Err(error),
         };
@@ -133,20 +134,20 @@ pub(super) async fn requests(
         if slot.is_none() {
             let text = "too many admin connections; close some and try again";
             let error = AdminError::new(ExitCode::Failed, text);
-            return say(socket, &Response::Error(error)).await;
+            return send_line(socket, &Response::Error(error)).await;
         }
         let answer = match read_request(&line) {
             Err(error) => Response::Error(error),
-            Ok(request) if !origin.may_ask(&request) => Response::Error(shared.only_on_its_host()),
+            Ok(request) if !origin.is_allowed(&request) => Response::Error(shared.remote_refusal()),
             Ok(Request::Status) => {
-                say_status(shared, socket).await?;
+                send_status(shared, socket).await?;
                 continue;
             }
             Ok(Request::Watch) => return stream(shared, socket, false).await,
             Ok(Request::Events) => return stream(shared, socket, true).await,
             Ok(request) => shared.answer(request).await.unwrap_or_else(Response::Error),
         };
-        say(socket, &answer).await?;
+        send_line(socket, &answer).await?;
         if matches!(answer, Response::Error(_)) {
             return Ok(());
         }
@@ -169,36 +170,36 @@ async fn next_line(socket: &Socket, lines: &mut LineBuffer) -> io::Result<Option
     }
 }
 
-async fn say_status(shared: &Shared, socket: &Socket) -> io::Result<()> {
+async fn send_status(shared: &Shared, socket: &Socket) -> io::Result<()> {
     let status = &shared.report();
-    say(socket, &ReportLine { status }).await
+    send_line(socket, &ReportLine { status }).await
 }
 
-async fn say(socket: &Socket, response: &impl serde::Serialize) -> io::Result<()> {
+async fn send_line(socket: &Socket, response: &impl serde::Serialize) -> io::Result<()> {
     let line = to_line(response).ok_or(io::ErrorKind::InvalidData)?;
     tokio::time::timeout(WRITE_TIMEOUT, socket.write_all(line))
         .await
         .map_err(|_| io::ErrorKind::TimedOut)?
 }
 
-/// Statuses or events, until the other end hangs up, or says anything.
+/// Streams statuses or events, until the client disconnects or sends anything.
 async fn stream(shared: &Shared, socket: &Socket, events: bool) -> io::Result<()> {
     let mut changed = shared.changed.subscribe();
     let mut before: Option<Status> = None;
     let hung_up = socket.read(1);
     tokio::pin!(hung_up);
     loop {
-        // Whatever changes from here on wakes the wait below.
+        // Any change after this line wakes the wait below.
         changed.mark_unchanged();
         if events {
             let status = shared.status();
             let time = timestamp(SystemTime::now());
             for event in changes(before.as_ref(), &status, &time) {
-                say(socket, &Response::Event(event)).await?;
+                send_line(socket, &Response::Event(event)).await?;
             }
             before = Some(status);
         } else {
-            say_status(shared, socket).await?;
+            send_status(shared, socket).await?;
         }
         tokio::select! {
             read = &mut hung_up => return read.map(drop),
@@ -209,7 +210,7 @@ async fn stream(shared: &Shared, socket: &Socket, events: bool) -> io::Result<()
 }
 
 impl Origin {
-    fn may_ask(self, request: &Request) -> bool {
+    fn is_allowed(self, request: &Request) -> bool {
         match request {
             Request::Status | Request::Watch => true,
             Request::Service { request } => match request {
@@ -225,7 +226,7 @@ impl Origin {
 }
 
 impl Shared {
-    fn only_on_its_host(&self) -> AdminError {
+    fn remote_refusal(&self) -> AdminError {
         let text = format!(
             "only the status is available over the network: run this on the host of {}",
             self.node().name

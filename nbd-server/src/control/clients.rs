@@ -1,4 +1,5 @@
-//! NBD clients, from the connection to the choice of an export; then they are the data thread's.
+//! Accepts NBD clients and negotiates with them. Once a client has chosen an export, its socket
+//! goes to the data thread.
 
 use std::io;
 use std::rc::Rc;
@@ -10,7 +11,7 @@ use replicator::types::VolumeId;
 
 use super::runtime::{self, Socket, TcpListener, UnixListener};
 use super::trust::Party;
-use super::waiting::Place;
+use super::waiting::Ticket;
 use super::{NBD_CONNECTIONS_MAX, Shared};
 use crate::early_start::{EarlyStart, may_serve};
 use crate::handle::{Stream, ToData};
@@ -19,7 +20,7 @@ use crate::tls::{Handshake, explain_io};
 
 /// How long a client may take to choose an export.
 const NEGOTIATION_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long to wait when the system has no file descriptor left.
+/// The pause after a failed accept, which usually means that file descriptors have run out.
 pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 const READ_BYTES: usize = 4096;
@@ -27,18 +28,18 @@ const READ_BYTES: usize = 4096;
 pub(super) async fn accept_unix(shared: Rc<Shared>, listener: UnixListener) {
     loop {
         let accepted = listener.accept().await;
-        take(&shared, accepted).await;
+        admit_client(&shared, accepted).await;
     }
 }
 
 pub(super) async fn accept_tcp(shared: Rc<Shared>, listener: TcpListener) {
     loop {
         let accepted = listener.accept().await;
-        take(&shared, accepted).await;
+        admit_client(&shared, accepted).await;
     }
 }
 
-async fn take(shared: &Rc<Shared>, accepted: io::Result<Stream>) {
+async fn admit_client(shared: &Rc<Shared>, accepted: io::Result<Stream>) {
     let stream = match accepted {
         Ok(stream) => stream,
         Err(error) => {
@@ -52,19 +53,19 @@ async fn take(shared: &Rc<Shared>, accepted: io::Result<Stream>) {
         tracing::warn!("refused an NBD client: too many connections");
         return;
     }
-    let place = shared.nbd_waiting.enter();
-    runtime::spawn(negotiate(Rc::clone(shared), stream, place));
+    let ticket = shared.nbd_waiting.enter();
+    runtime::spawn(negotiate(Rc::clone(shared), stream, ticket));
 }
 
-async fn negotiate(shared: Rc<Shared>, stream: Stream, place: Place) {
+async fn negotiate(shared: Rc<Shared>, stream: Stream, ticket: Ticket) {
     let start = shared.early_start_of(&stream);
     let socket = match Socket::new(stream) {
         Ok(socket) => socket,
         Err(error) => return tracing::warn!("refused an NBD client: {error}"),
     };
     let chosen = tokio::select! {
-        chosen = tokio::time::timeout(NEGOTIATION_TIMEOUT, choose(&shared, &socket, start)) => chosen,
-        () = place.lost() => return,
+        chosen = tokio::time::timeout(NEGOTIATION_TIMEOUT, choose_export(&shared, &socket, start)) => chosen,
+        () = ticket.evicted() => return,
     };
     match chosen {
         Ok(Ok(Some((ExportIndex(index), terms, leftover)))) => {
@@ -74,7 +75,7 @@ async fn negotiate(shared: Rc<Shared>, stream: Stream, place: Place) {
             if let Err(why) = shared.admit(&socket, Party::Client) {
                 return tracing::warn!("refused an NBD client: {why}");
             }
-            // With an operation in flight it would be no socket to hand on.
+            // A socket with an operation in flight cannot be handed over.
             let Some((stream, tls)) = socket.into_parts() else {
                 return;
             };
@@ -96,18 +97,19 @@ async fn negotiate(shared: Rc<Shared>, stream: Stream, place: Place) {
     }
 }
 
-/// The export that a client chose, what else was agreed on, and the bytes that were read past its choice.
+/// The chosen export, the other negotiated options, and the bytes that were read past the
+/// negotiation.
 type Choice = (ExportIndex, Terms, Vec<u8>);
 
-/// What the client chose; `None` if it chose nothing.
-async fn choose(
+/// Runs the negotiation. Returns `None` if it ends without an export.
+async fn choose_export(
     shared: &Shared,
     socket: &Socket,
     start: Option<EarlyStart>,
 ) -> io::Result<Option<Choice>> {
-    // Nobody but this host reaches a Unix socket.
-    let of_host = socket.reached_at().is_none();
-    let identity = shared.identity().filter(|_| !of_host);
+    // A Unix socket is reachable only from this host, so it needs no TLS.
+    let is_local = socket.reached_at().is_none();
+    let identity = shared.identity().filter(|_| !is_local);
     let begin = match &identity {
         None => Session::new,
         Some(_) if shared.accepts_clear() => Session::offering_tls,
@@ -183,7 +185,7 @@ async fn choose(
 }
 
 impl Shared {
-    /// The volumes, once the data thread has told of them.
+    /// Returns the volumes, or `None` before the data thread's first snapshot.
     pub(super) fn volumes(&self) -> Option<Arc<Volumes>> {
         let snapshot = self.data.snapshot();
         (snapshot.at.0 != 0).then_some(snapshot.volumes)
@@ -203,7 +205,7 @@ impl Shared {
             let text = "this early start of the failover command was abandoned, and its writes were discarded; exit, and replctl auto-failover starts the command again";
             return Err(text.into());
         }
-        if view.serving && self.turns_away.get() {
+        if view.serving && self.refuses_clients.get() {
             return Err(format!(
                 "{} has no quorum for {}, and refuses clients until it reaches a majority of the nodes",
                 self.node().name,

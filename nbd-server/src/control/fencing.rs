@@ -1,10 +1,15 @@
-//! The configured fence-peer handler: a program with the environment and the exit codes of DRBD's, which makes sure that the other one
-//! of two nodes is off. I/O waits meanwhile, since there is no majority without it.
+//! Runs the fence-peer handler of a two-node cluster: a program that switches the other node off.
+//! It has the environment and the exit codes of DRBD's handlers. I/O waits meanwhile, because one
+//! node is no majority.
 //!
-//! It is called once for each loss: when a Primary's lease is over and the other node is not connected, and when a node that is to be
-//! promoted does not get a connection to the other one. Only if it says that the other node was switched off is that node's stop
-//! confirmed, by the same word that an operator gives with `replctl confirm-stopped`. Whatever else it says leaves things as they are,
-//! and the status tells it. If the other node was connected in the meantime, however shortly, what the handler says comes too late.
+//! The handler runs once for each loss of the peer:
+//!
+//! - when a Primary's lease has expired and the peer is not connected;
+//! - when a node that is being promoted cannot connect to the peer.
+//!
+//! Only the exit code for "switched off" has an effect, the same as `replctl confirm-stopped`. Any
+//! other result appears in the status and changes nothing. The result is ignored if the peer was
+//! connected in the meantime, however briefly.
 
 use std::cell::{Cell, RefCell};
 use std::os::unix::process::ExitStatusExt;
@@ -20,25 +25,26 @@ use replicator::view::{ConnectionState, DiskState, Membership, Role, Suspended, 
 use super::{Shared, programs};
 use crate::config::{Config, FencePeer};
 
-/// How often it is looked at whether somebody is lost.
+/// How often to check whether the peer is lost.
 const TICK: Duration = Duration::from_millis(200);
-/// A node that is to be promoted waits so many leases for the other one before it calls the handler.
+/// A node that is being promoted waits this many lease times for the peer before it runs the
+/// handler.
 const GRACE_LEASES: u32 = 2;
 
-/// What is known of the handler.
+/// The state of the fence-peer handler.
 #[derive(Debug, Default)]
 pub(super) struct Fencing {
-    /// It runs, because of this node.
+    /// The node for which the handler is running.
     running: Cell<Option<usize>>,
-    /// What it came to the last time, while that still counts.
-    said: RefCell<Option<String>>,
-    /// Promotions that are being tried.
+    /// The handler's last failure, until the peer reconnects or the handler runs again.
+    last_failure: RefCell<Option<String>>,
+    /// The number of promotions in progress.
     promotions: Cell<u32>,
-    /// How many were begun: each may call the handler once.
+    /// The number of promotions that have begun. Each may run the handler once.
     begun: Cell<u64>,
 }
 
-/// A promotion that is being tried, until it is dropped.
+/// A guard that marks a promotion as in progress.
 pub(super) struct Promotion<'a>(&'a Fencing);
 
 impl Drop for Promotion<'_> {
@@ -48,29 +54,29 @@ impl Drop for Promotion<'_> {
 }
 
 impl Fencing {
-    /// A promotion is tried now.
+    /// Marks a promotion as in progress until the guard is dropped.
     pub(super) fn promotion(&self) -> Promotion<'_> {
         self.promotions.set(self.promotions.get() + 1);
         self.begun.set(self.begun.get() + 1);
         Promotion(self)
     }
 
-    /// Whether the handler is awaited.
-    pub(super) fn runs(&self) -> bool {
+    /// Returns whether the handler is running.
+    pub(super) fn is_running(&self) -> bool {
         self.running.get().is_some()
     }
 
-    /// What to tell operators besides.
+    /// Returns the handler's state or last failure, as an addition to a status or an error.
     pub(super) fn note(&self, config: &Config) -> Option<String> {
         if let Some(peer) = self.running.get() {
             let name = &config.nodes[peer].name;
             return Some(format!("the fence-peer handler is running for {name}"));
         }
-        self.said.borrow().clone()
+        self.last_failure.borrow().clone()
     }
 }
 
-/// What an exit code of DRBD's fence-peer handlers says.
+/// Describes an exit code of DRBD's fence-peer handlers.
 fn meaning(code: i32) -> &'static str {
     match code {
         3 => "the peer's data is inconsistent",
@@ -82,21 +88,22 @@ fn meaning(code: i32) -> &'static str {
     }
 }
 
-/// The only code that says for certain that the peer does not run any more.
+/// The only exit code that guarantees that the peer no longer runs.
 const SWITCHED_OFF: i32 = 7;
 
-/// Calls the handler when it is needed.
+/// Runs the handler whenever the peer is lost.
 pub(super) async fn run(shared: Rc<Shared>) {
     let fencing = &shared.fencing;
     let mut changed = shared.changed.subscribe();
-    // How often the peer had been connected when it was called last: once for each loss.
+    // The peer's connection count at the handler's last run. It limits the runs to one for each
+    // loss.
     let mut called = None;
     let mut called_for = fencing.begun.get();
     let mut promoting_since = None;
     loop {
         changed.mark_unchanged();
         let config = shared.config();
-        // The config has made sure that there is one other node.
+        // The config permits a handler only with exactly one peer.
         let peers = config.peers_of(shared.me);
         let (Some(fence_peer), &[peer]) = (&config.fence_peer, peers.as_slice()) else {
             let _ = changed.changed().await;
@@ -105,12 +112,12 @@ pub(super) async fn run(shared: Rc<Shared>) {
         let view = shared.data.snapshot().view;
         let other = view.peers.first();
         let connection = other.map(|peer| peer.connection);
-        // Whoever does not count is not waited for.
+        // A peer that does not count towards the majority need not be fenced.
         let counts = other.is_some_and(|peer| peer.membership == Membership::Full);
         if connection == Some(ConnectionState::Connected) {
             called = None;
-            if fencing.said.take().is_some() {
-                shared.bump();
+            if fencing.last_failure.take().is_some() {
+                shared.notify_watchers();
             }
         }
         if fencing.promotions.get() == 0 || shared.links[peer].is_up() {
@@ -122,14 +129,14 @@ pub(super) async fn run(shared: Rc<Shared>) {
         let lost = counts
             && connection == Some(ConnectionState::Connecting)
             && !shared.links[peer].is_up();
-        let ups = shared.links[peer].ups();
-        let as_primary = is_without_lease(&view) && called != Some(ups);
+        let connection_count = shared.links[peer].connection_count();
+        let as_primary = has_lost_lease(&view) && called != Some(connection_count);
         let as_secondary = view.role == Role::Secondary
             && matches!(view.disk_state, DiskState::Consistent | DiskState::UpToDate)
             && promoting_since.is_some_and(|since: Instant| since.elapsed() >= grace)
             && called_for != fencing.begun.get();
         if lost && (as_primary || as_secondary) && !shared.stopping.get() {
-            called = Some(ups);
+            called = Some(connection_count);
             called_for = fencing.begun.get();
             call(&shared, fence_peer, peer, &view).await;
         }
@@ -140,27 +147,27 @@ pub(super) async fn run(shared: Rc<Shared>) {
     }
 }
 
-fn is_without_lease(view: &View) -> bool {
+fn has_lost_lease(view: &View) -> bool {
     view.role == Role::Primary && view.suspended == Suspended::Quorum
 }
 
-/// Runs the handler, and confirms the stop of the peer if that is what it says.
+/// Runs the handler, and confirms the peer's stop if the handler switched it off.
 async fn call(shared: &Shared, fence_peer: &FencePeer, peer: usize, view: &View) {
     let config = shared.config();
     let name = &config.nodes[peer].name;
     let handler = fence_peer.handler.display();
-    let ups = shared.links[peer].ups();
+    let connection_count = shared.links[peer].connection_count();
     tracing::warn!("lost the connection to {name}: running {handler} to fence it; I/O waits");
-    shared.fencing.said.replace(None);
+    shared.fencing.last_failure.replace(None);
     shared.fencing.running.set(Some(peer));
-    shared.bump();
+    shared.notify_watchers();
     let volumes = shared.data.snapshot().volumes;
     let command = command(&config, shared.me, peer, fence_peer, view, &volumes);
     let result = programs::run_to_end("fence-peer", command, fence_peer.timeout).await;
     shared.fencing.running.set(None);
-    let said = match result.map(|status| (status.code(), status)) {
+    let last_failure = match result.map(|status| (status.code(), status)) {
         Err(why) => Some(format!("the fence-peer handler failed: {why}")),
-        Ok((Some(code), _)) if shared.links[peer].ups() != ups => {
+        Ok((Some(code), _)) if shared.links[peer].connection_count() != connection_count => {
             tracing::warn!(
                 "{handler} exited with {code} for {name}; the result is ignored, because {name} has reconnected"
             );
@@ -186,16 +193,16 @@ async fn call(shared: &Shared, fence_peer: &FencePeer, peer: usize, view: &View)
             status.signal().unwrap_or(0)
         )),
     };
-    if let Some(said) = &said {
+    if let Some(last_failure) = &last_failure {
         tracing::warn!(
-            "{said}; once you are sure that {name} is off, run replctl confirm-stopped {name}"
+            "{last_failure}; once you are sure that {name} is off, run replctl confirm-stopped {name}"
         );
     }
-    shared.fencing.said.replace(said);
-    shared.bump();
+    shared.fencing.last_failure.replace(last_failure);
+    shared.notify_watchers();
 }
 
-/// The handler with DRBD's environment, and nothing else of ours.
+/// Builds the handler's command, with DRBD's environment variables.
 fn command(
     config: &Config,
     me: usize,

@@ -24,14 +24,14 @@ const START_PERIOD: Duration = Duration::from_secs(5);
 /// A file system is nearly full with less than a twentieth free, but never with this much.
 const ENOUGH_BYTES: u64 = 1 << 30;
 
-/// Starts the probes. Each has its own thread, so one hung disk does not hide other faults.
+/// Starts the periodic checks. They are separate, so that one hung disk does not hide other faults.
 pub(super) fn watch(shared: &Rc<Shared>) {
     let mut open = OpenFiles::default();
-    probe(shared, "data-files", DATA_PERIOD, move |s| open.look(s));
+    probe(shared, "data-files", DATA_PERIOD, move |s| open.check(s));
     let mut full = BTreeSet::new();
     probe(shared, "space", DATA_PERIOD, move |s| space(s, &mut full));
     let mut start = StartFiles::default();
-    probe(shared, "start-files", START_PERIOD, move |s| start.look(s));
+    probe(shared, "start-files", START_PERIOD, move |s| start.check(s));
 }
 
 /// Returns whether this process has the file open.
@@ -47,13 +47,13 @@ fn is_open(id: FileId) -> bool {
 struct OpenFiles {
     /// The file that was open under each path.
     known: BTreeMap<PathBuf, FileId>,
-    /// The faults of the previous look. Resizing or removing a volume changes its files before the
-    /// status shows that, so a fault counts only when two looks agree.
+    /// The faults from the previous check. Resizing or removing a volume changes its files before
+    /// the status shows that, so a fault counts only when two checks agree.
     suspected: Vec<String>,
 }
 
 impl OpenFiles {
-    fn look(&mut self, subject: &Subject) -> Vec<Finding> {
+    fn check(&mut self, subject: &Subject) -> Vec<Finding> {
         let node = &subject.node;
         let mut data = vec![
             (node.meta_path(), 1),
@@ -98,7 +98,8 @@ impl OpenFiles {
         vec![finding]
     }
 
-    /// What is wrong with a path. One that was never open is ignored: a witness has no journal.
+    /// Returns the fault of a path. A path that was never open is ignored: a witness has no
+    /// journal.
     fn fault(&mut self, path: &Path, bytes_min: u64) -> Option<String> {
         let known = self.known.get(path).copied();
         let what = match fs::metadata(path) {
@@ -122,8 +123,8 @@ impl OpenFiles {
     }
 }
 
-/// Looks at the file systems of `data_dir` and of the stores that are files. `full` holds those
-/// that were nearly full at the previous look.
+/// Checks the file systems of `data_dir` and of the stores that are files. `full` holds those that
+/// were nearly full at the previous check.
 fn space(subject: &Subject, full: &mut BTreeSet<u64>) -> Vec<Finding> {
     let (node, name) = (&subject.node, &subject.node.name);
     let stores = node.stores.iter().map(|store| &store.path);
@@ -154,8 +155,8 @@ fn space(subject: &Subject, full: &mut BTreeSet<u64>) -> Vec<Finding> {
     findings
 }
 
-/// The free bytes that end the finding, if the file system is nearly full. That is more than it
-/// takes to raise the finding, so that it does not flap.
+/// If the file system is nearly full, returns the free bytes at which the finding ends. That
+/// threshold is higher than the one that raises the finding, so that it does not flap.
 fn nearly_full(free_bytes: u64, total_bytes: u64, was_full: bool) -> Option<u64> {
     let raise = (total_bytes / 20).min(ENOUGH_BYTES);
     let clear = raise + raise / 4;
@@ -170,7 +171,7 @@ struct StartFiles {
 }
 
 impl StartFiles {
-    fn look(&mut self, subject: &Subject) -> Vec<Finding> {
+    fn check(&mut self, subject: &Subject) -> Vec<Finding> {
         let Subject {
             config,
             node,

@@ -1,8 +1,8 @@
 //! The current findings of this node, by source.
 //!
 //! A source replaces all its findings at once, and clears them with an empty list. There are three
-//! kinds of source: a task of the control thread ([`Shared::set_findings`]), a function that runs
-//! periodically on its own thread ([`probe`]), and another program (`Request::SetFindings`).
+//! kinds of source: a task of the control thread ([`Shared::set_findings`]), a periodic check that
+//! may block ([`probe`]), and another program (`Request::SetFindings`).
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -77,7 +77,7 @@ impl Shared {
     /// Replaces the findings of one part of `repld`. An empty list clears them.
     pub(super) fn set_findings(&self, source: &'static str, findings: Vec<Finding>) {
         if self.findings.set(Source::Daemon(source), findings, None) {
-            self.bump();
+            self.notify_watchers();
         }
     }
 
@@ -102,7 +102,7 @@ impl Shared {
         let expires = lifetime_ms.and_then(|ms| now.checked_add(Duration::from_millis(ms)));
         let findings = findings.iter().map(Finding::bounded).collect();
         if self.findings.set(source, findings, expires) {
-            self.bump();
+            self.notify_watchers();
         }
         Ok(())
     }

@@ -1,4 +1,5 @@
-//! Keeps what happens to this node and what operators have it do, for `replctl events --since`.
+//! Records status changes and operators' commands in the event history, for
+//! `replctl events --since`.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -11,18 +12,18 @@ use crate::admin::{
     AdminError, Event, EventKind, EventObject, Response, Status, changes, timestamp,
 };
 
-/// Things that nobody is told of are looked at this often.
+/// How often to poll for changes that send no notification.
 const TICK: Duration = Duration::from_secs(1);
 
-/// What moves too often to be kept for itself.
-const RESTLESS: [&str; 4] = [
+/// Keys that change too often. An event that has only these keys is not recorded.
+const VOLATILE_KEYS: [&str; 4] = [
     "health_reason",
     "notice",
     "connection_reason",
     "nbd_clients",
 ];
 
-/// Keeps the changes of this node's status.
+/// Records the changes of this node's status.
 pub(super) async fn run(shared: Rc<Shared>) {
     let Some(history) = &shared.history else {
         return;
@@ -33,18 +34,20 @@ pub(super) async fn run(shared: Rc<Shared>) {
         changed.mark_unchanged();
         let status = shared.status();
         let time = timestamp(SystemTime::now());
-        let lasts = |event: &Event| {
-            let restless = |key: &String| RESTLESS.contains(&key.as_str());
-            event.kind != EventKind::Change || !event.changes.keys().all(restless)
+        let is_worth_recording = |event: &Event| {
+            let is_volatile = |key: &String| VOLATILE_KEYS.contains(&key.as_str());
+            event.kind != EventKind::Change || !event.changes.keys().all(is_volatile)
         };
         let events = changes(before.as_ref(), &status, &time);
         events
             .into_iter()
-            .filter(lasts)
+            .filter(is_worth_recording)
             .for_each(|event| history.keep(event));
-        let found = before.as_ref().map(|before| findings(before, &status));
+        let found = before
+            .as_ref()
+            .map(|before| integrity_changes(before, &status));
         if let Some(found) = found.filter(|f| !f.is_empty()) {
-            history.keep(of_resource(&status.resource, found));
+            history.keep(resource_event(&status.resource, found));
         }
         before = Some(status);
         tokio::select! {
@@ -54,8 +57,9 @@ pub(super) async fn run(shared: Rc<Shared>) {
     }
 }
 
-/// Blocks that were found bad, mended or lost, and how a verification ended.
-fn findings(before: &Status, after: &Status) -> BTreeMap<String, Value> {
+/// Returns the changed counts of bad, repaired and lost blocks, and the result of a verification
+/// that has ended.
+fn integrity_changes(before: &Status, after: &Status) -> BTreeMap<String, Value> {
     let (was, is) = (&before.integrity, &after.integrity);
     let counts = [
         ("bad_blocks", was.bad_blocks, is.bad_blocks),
@@ -80,7 +84,7 @@ fn findings(before: &Status, after: &Status) -> BTreeMap<String, Value> {
     found
 }
 
-fn of_resource(resource: &str, changes: BTreeMap<String, Value>) -> Event {
+fn resource_event(resource: &str, changes: BTreeMap<String, Value>) -> Event {
     Event {
         time: timestamp(SystemTime::now()),
         kind: EventKind::Change,
@@ -91,8 +95,8 @@ fn of_resource(resource: &str, changes: BTreeMap<String, Value>) -> Event {
 }
 
 impl Shared {
-    /// Keeps what somebody had this node do, and what came of it. Whoever is refused the same again and again is kept once.
-    pub(super) fn keep_command(&self, command: String, result: &Result<Response, AdminError>) {
+    /// Records a command and its outcome. A refusal that repeats the previous one is not recorded.
+    pub(super) fn record_command(&self, command: String, result: &Result<Response, AdminError>) {
         let outcome = match result {
             Ok(_) => "done".to_owned(),
             Err(error) => error.message.clone(),
@@ -105,7 +109,7 @@ impl Shared {
         let changes = [("command", command), ("outcome", outcome)];
         let changes = changes.map(|(key, text)| (key.to_owned(), text.into()));
         if let Some(history) = &self.history {
-            history.keep(of_resource(&self.config().resource, changes.into()));
+            history.keep(resource_event(&self.config().resource, changes.into()));
         }
     }
 }

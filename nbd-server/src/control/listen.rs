@@ -1,4 +1,5 @@
-//! Sockets that listen, made before anything else starts so that what is wrong with them is found early.
+//! The listening sockets. They are bound first at startup, so that a wrong address is reported
+//! early.
 
 use std::cell::Cell;
 use std::io;
@@ -18,46 +19,46 @@ use super::runtime;
 use crate::config::{MetricsListen, Node, NodeRole};
 use crate::unix;
 
-/// The settings that say where sockets are.
+/// The names of the settings that determine socket paths, for error messages.
 const RUN_DIR: &str = "run_dir";
 const METRICS: &str = "listen under [metrics]";
 
-/// Why a socket can not be listened on.
+/// The reason why a socket cannot be bound.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ListenError {
-    /// No directory for it.
+    /// The socket's directory cannot be created.
     #[error("cannot create the directory {}: {source}; create it for this user, or correct the config", path.display())]
     Directory {
         /// The directory.
         path: PathBuf,
-        /// What the system said.
+        /// The system's error.
         source: io::Error,
     },
-    /// Somebody answers there.
+    /// Another process listens on this path.
     #[error("another program listens on {}; stop it, or give this node its own path in the config", .0.display())]
     Taken(PathBuf),
-    /// Something else is there.
+    /// The path exists and is not a socket.
     #[error("{} exists and is not a socket; remove it, or correct the config", .0.display())]
     NoSocket(PathBuf),
-    /// Anything else about a Unix socket.
+    /// Any other failure of a Unix socket.
     #[error(
         "cannot listen on {}: {source}; set {setting} to a location that this user can write to and that has free space", path.display()
     )]
     Unix {
-        /// Its path.
+        /// The path of the socket.
         path: PathBuf,
-        /// What in the config says that.
+        /// The setting that determines the path.
         setting: &'static str,
-        /// What the system said.
+        /// The system's error.
         source: io::Error,
     },
-    /// Anything about a TCP address.
+    /// Any failure of a TCP socket.
     #[error("cannot listen on {address}: {}", tcp_text(source))]
     Tcp {
         /// The address.
         address: SocketAddr,
-        /// What the system said.
+        /// The system's error.
         source: io::Error,
     },
 }
@@ -75,7 +76,7 @@ fn tcp_text(error: &io::Error) -> String {
     }
 }
 
-/// Everything that a node listens on.
+/// All listening sockets of a node.
 #[derive(Debug)]
 pub struct Listeners {
     admin: UnixListener,
@@ -92,7 +93,7 @@ enum MetricsListener {
     Unix(UnixListener),
 }
 
-/// The same, watched by the runtime.
+/// [`Listeners`], registered with the runtime.
 pub(super) struct WatchedListeners {
     pub(super) admin: runtime::UnixListener,
     pub(super) nbd_unix: Option<runtime::UnixListener>,
@@ -101,25 +102,26 @@ pub(super) struct WatchedListeners {
     pub(super) metrics: Option<WatchedMetrics>,
 }
 
-/// Where metrics are asked for.
+/// The metrics listener, registered with the runtime.
 pub(super) enum WatchedMetrics {
     Tcp(runtime::TcpListener),
     Unix(runtime::UnixListener),
 }
 
 impl Listeners {
-    /// Listens for operators, NBD clients and peers. Missing directories are made, stale sockets replaced.
+    /// Binds the sockets for operators, NBD clients, peers and metrics. Creates missing directories
+    /// and replaces stale socket files.
     ///
     /// # Errors
-    /// Which one can not be had, and why.
+    /// Returns the first socket that cannot be bound, with the cause.
     pub fn bind(node: &Node) -> Result<Self, ListenError> {
         make_private(&node.run_dir)?;
-        // Addresses first: a second daemon does not get as far as the sockets.
+        // Bind TCP first, so that a second daemon fails before it touches the socket files.
         let peers = tcp_listener(node.address)?;
         let nbd_tcp = nbd_tcp(node)?;
         let metrics = metrics(node)?;
         let admin = unix_listener(&node.admin_socket(), RUN_DIR)?;
-        leave_word(node);
+        link_run_dir(node);
         let data = node.role == NodeRole::Data;
         let nbd_unix = data.then(|| unix_listener(&node.nbd_socket(), RUN_DIR));
         Ok(Self {
@@ -183,10 +185,11 @@ fn watched(
     })
 }
 
-/// Says where these sockets are, for when the config has another `run_dir`. Nothing else depends on it.
-pub(super) fn leave_word(node: &Node) {
+/// Links `data_dir` to the current `run_dir`, so that `replctl` finds the sockets after the config
+/// has changed. A failure is only logged.
+pub(super) fn link_run_dir(node: &Node) {
     let link = node.run_link();
-    // That of the last start.
+    // Remove the link of the previous start.
     let _ = std::fs::remove_file(&link);
     if let Err(error) = std::os::unix::fs::symlink(&node.run_dir, &link) {
         tracing::warn!(
@@ -196,7 +199,7 @@ pub(super) fn leave_word(node: &Node) {
     }
 }
 
-/// The files of the sockets that a node listens on.
+/// Returns the paths of a node's Unix sockets.
 pub(super) fn socket_files(node: &Node) -> Vec<PathBuf> {
     let mut files = vec![node.admin_socket(), node.nbd_socket()];
     if let Some(MetricsListen::Unix(path)) = &node.metrics_listen {
@@ -205,33 +208,34 @@ pub(super) fn socket_files(node: &Node) -> Vec<PathBuf> {
     files
 }
 
-/// What a node that runs listens on besides, since its addresses were changed; `None` of what stays as it is.
+/// The listeners that replace the current ones after an address has changed. `None` keeps the
+/// current listener, and `Some(None)` closes it.
 #[derive(Default)]
-pub(super) struct Moved {
+pub(super) struct NewListeners {
     pub(super) peers: Option<runtime::TcpListener>,
     pub(super) nbd_tcp: Option<Option<runtime::TcpListener>>,
     pub(super) metrics: Option<Option<WatchedMetrics>>,
 }
 
-impl Moved {
-    /// Listens on what is new. What is not needed any more is still open.
+impl NewListeners {
+    /// Binds the addresses that differ between the two configs. The old listeners stay open.
     ///
     /// # Errors
-    /// Which one can not be had, and why.
-    pub(super) fn bind(runs: &Node, new: &Node) -> Result<Self, ListenError> {
+    /// Returns the first socket that cannot be bound, with the cause.
+    pub(super) fn bind(active: &Node, new: &Node) -> Result<Self, ListenError> {
         let mut moved = Self::default();
         let watched = |address| move |source| ListenError::Tcp { address, source };
-        if runs.address != new.address {
+        if active.address != new.address {
             let listener = tcp_listener(new.address)?;
             let listener = runtime::TcpListener::new(listener).map_err(watched(new.address))?;
             moved.peers = Some(listener);
         }
-        if runs.nbd_listen != new.nbd_listen {
+        if active.nbd_listen != new.nbd_listen {
             let listener = nbd_tcp(new)?.map(runtime::TcpListener::new).transpose();
             let address = new.nbd_listen.unwrap_or(new.address);
             moved.nbd_tcp = Some(listener.map_err(watched(address))?);
         }
-        if runs.metrics_listen != new.metrics_listen {
+        if active.metrics_listen != new.metrics_listen {
             let listener = metrics(new)?.map(MetricsListener::watched).transpose();
             moved.metrics = Some(listener.map_err(watched(new.address))?);
         }
@@ -257,7 +261,7 @@ pub(super) fn tcp_listener(address: SocketAddr) -> Result<TcpListener, ListenErr
     TcpListener::bind(address).map_err(|source| ListenError::Tcp { address, source })
 }
 
-/// A listening Unix socket that only this user can connect to, from its first moment on.
+/// Binds a Unix socket that only this user can connect to. It never has a wider mode.
 fn unix_listener(path: &Path, setting: &'static str) -> Result<UnixListener, ListenError> {
     remove_stale(path, setting)?;
     let make = || -> nix::Result<UnixListener> {
@@ -280,7 +284,8 @@ fn unix_listener(path: &Path, setting: &'static str) -> Result<UnixListener, Lis
     })
 }
 
-/// A listening Unix socket for whoever can reach its directory: a collector is rarely root.
+/// Binds a Unix socket for all users who can reach its directory. A metrics collector rarely runs
+/// as root.
 pub(super) fn open_to_all(path: &Path) -> Result<UnixListener, ListenError> {
     let parent = path.parent().unwrap_or(path);
     std::fs::DirBuilder::new()
@@ -292,7 +297,7 @@ pub(super) fn open_to_all(path: &Path) -> Result<UnixListener, ListenError> {
             source,
         })?;
     let listener = unix_listener(path, METRICS)?;
-    // Not by the mode at its binding, from which the umask is taken.
+    // Set the mode after binding, because `bind` applies the umask.
     let permissions = std::fs::Permissions::from_mode(0o666);
     std::fs::set_permissions(path, permissions).map_err(|source| ListenError::Unix {
         path: path.to_owned(),
@@ -327,14 +332,14 @@ fn remove_stale(path: &Path, setting: &'static str) -> Result<(), ListenError> {
     }
 }
 
-/// A bounded number of places.
+/// A counter that limits the number of connections.
 #[derive(Debug)]
 pub(super) struct Slots {
     taken: Rc<Cell<u32>>,
     max: u32,
 }
 
-/// One of the places, until it is dropped.
+/// One counted connection. Dropping it frees the slot.
 #[derive(Debug)]
 pub(super) struct Slot(Rc<Cell<u32>>);
 

@@ -1,7 +1,8 @@
-//! Metrics over HTTP: one page for whoever asks with GET, a refusal for everything else.
+//! Serves `/metrics` over HTTP, and refuses every other request.
 //!
-//! It answers from what the data thread publishes and counts, so it answers also when that hangs. A connection
-//! gets one answer; how many there are, how long they take and how much they say is bounded.
+//! The page is built from the snapshot and the counters, so it is available while the data thread
+//! hangs. Each connection gets one response. The number of connections, their duration and the size
+//! of a request are bounded.
 
 mod exposition;
 mod http;
@@ -17,17 +18,17 @@ use super::listen::{Slot, WatchedMetrics};
 use super::runtime::{self, Socket};
 use crate::handle::Stream;
 
-use http::{Asked, Refusal, Reply};
+use http::{Refusal, Reply, Request};
 
 /// The most connections at a time.
 pub(super) const CONNECTIONS_MAX: u32 = 8;
-/// How long a request may take to come.
+/// How long a client may take to send its request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the answer may take to be read.
+/// How long a client may take to read the response.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long somebody who was answered may go on talking.
+/// How long to discard further input after the response.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
-/// How much is read at a time.
+/// The size of one read.
 const READ_BYTES: usize = 2048;
 
 pub(super) async fn accept(shared: Rc<Shared>, listener: WatchedMetrics) {
@@ -39,7 +40,7 @@ pub(super) async fn accept(shared: Rc<Shared>, listener: WatchedMetrics) {
         match accepted {
             Ok(stream) => match shared.metrics_slots.take() {
                 Some(slot) => runtime::spawn(connection(Rc::clone(&shared), stream, slot)),
-                None => turn_away(stream),
+                None => refuse_connection(stream),
             },
             Err(error) => {
                 tracing::warn!("cannot accept a metrics connection: {error}");
@@ -49,10 +50,11 @@ pub(super) async fn accept(shared: Rc<Shared>, listener: WatchedMetrics) {
     }
 }
 
-/// Says that there are too many, as far as that is possible at once.
-fn turn_away(stream: Stream) {
+/// Answers "too many connections" if that is possible without waiting.
+fn refuse_connection(stream: Stream) {
     let bytes = Reply::refusal(Refusal::TooMany).into_bytes();
-    // It is not blocking, as it was accepted. Who does not hear it sees the end of the connection.
+    // The accepted socket is non-blocking. If the write fails, the client only sees the connection
+    // close.
     let _ = match stream {
         Stream::Unix(mut stream) => stream.write(&bytes),
         Stream::Tcp(mut stream) => stream.write(&bytes),
@@ -63,17 +65,17 @@ async fn connection(shared: Rc<Shared>, stream: Stream, _slot: Slot) {
     let done = async {
         let socket = Socket::new(stream)?;
         let reply = match tokio::time::timeout(REQUEST_TIMEOUT, request(&socket)).await {
-            Ok(Ok(Some(asked))) => page(&shared, asked),
+            Ok(Ok(Some(parsed))) => page(&shared, parsed),
             Ok(Ok(None)) => return Ok(()),
             Ok(Err(error)) => return Err(error),
-            // What was read for is still in flight, but that does not keep an answer from going out.
+            // The timed-out read is still in flight, but it does not block the write.
             Err(_) => Reply::refusal(Refusal::TooSlow),
         };
         tokio::time::timeout(WRITE_TIMEOUT, socket.write_all(reply.into_bytes()))
             .await
             .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
         socket.end_writing();
-        // A socket that is closed with something unread in it takes the answer back on the other side.
+        // Closing a socket with unread input resets the connection, which can discard the response.
         let rest = async { while socket.read(READ_BYTES).await.is_ok_and(|b| !b.is_empty()) {} };
         let _ = tokio::time::timeout(LINGER_TIMEOUT, rest).await;
         Ok(())
@@ -83,8 +85,8 @@ async fn connection(shared: Rc<Shared>, stream: Stream, _slot: Slot) {
     }
 }
 
-/// What is asked for; `None` if nothing is.
-async fn request(socket: &Socket) -> io::Result<Option<Asked>> {
+/// Reads a request. Returns `None` if the client disconnects first.
+async fn request(socket: &Socket) -> io::Result<Option<Request>> {
     let mut received = Vec::new();
     loop {
         let bytes = socket.read(READ_BYTES).await?;
@@ -92,15 +94,15 @@ async fn request(socket: &Socket) -> io::Result<Option<Asked>> {
             return Ok(None);
         }
         received.extend_from_slice(&bytes);
-        if let Some(asked) = http::parse(&received) {
-            return Ok(Some(asked));
+        if let Some(parsed) = http::parse(&received) {
+            return Ok(Some(parsed));
         }
     }
 }
 
-fn page(shared: &Shared, asked: Asked) -> Reply {
-    match asked {
-        Asked::Page { format, head } => {
+fn page(shared: &Shared, parsed: Request) -> Reply {
+    match parsed {
+        Request::Page { format, head } => {
             let snapshot = shared.data.snapshot();
             let status = shared.report_at(&snapshot);
             let scrape = exposition::Scrape {
@@ -120,6 +122,6 @@ fn page(shared: &Shared, asked: Asked) -> Reply {
                 Err(std::fmt::Error) => Reply::refusal(Refusal::Broken),
             }
         }
-        Asked::Refused(refusal) => Reply::refusal(refusal),
+        Request::Refused(refusal) => Reply::refusal(refusal),
     }
 }

@@ -1,39 +1,30 @@
-//! The control thread: what happens once per connection and not once per request.
+//! The control thread, which does the work that happens once per connection or command.
 //!
-//! It owns the listening sockets, answers operators, leads NBD clients and peers through their handshakes and then
-//! gives the socket to the data thread, through [`crate::handle`]. It answers from the snapshot that the data thread
-//! publishes, so it answers also when that thread or a disk hangs.
+//! It owns the listening sockets and answers operators. It runs the handshakes of NBD clients and
+//! peers, and then passes their sockets to the data thread through [`crate::handle`]. Status comes
+//! from the data thread's snapshot, so it is available even while that thread or a disk hangs.
 //!
-//! | module | what it knows |
+//! | module | purpose |
 //! |---|---|
-//! | [`runtime`] | the only one that knows which asynchronous runtime this is |
-//! | `listen` | sockets that listen: stale ones replaced, modes, limits |
-//! | `sockets` | socket files that were deleted while `repld` runs |
-//! | `trust` | which TCP connections may stay open |
-//! | `aliases` | the DNS names of this host, for its certificate |
-//! | `devices` | mounted devices that have lost their connection |
-//! | `admin` | operators |
-//! | `adjust` | a config file that was changed |
-//! | `trial` | whether the sockets of a changed config can be bound |
-//! | `readiness` | commands that wait for peers to connect |
-//! | `clients` | NBD clients, until they have chosen an export |
-//! | `peers` | other nodes, until the hellos are exchanged |
-//! | [`packets`] | whether large packets arrive there |
-//! | `metrics` | collectors of metrics |
-//! | `fencing` | the configured fence-peer handler |
-//! | `findings` | faults that lower the health, and the probes that look for them |
-//! | `health` | findings that follow from the snapshot and the clock |
-//! | `files` | findings about deleted files and full file systems |
-//! | `siblings` | the other Secondaries, as the Primary sees them |
-//! | `notify` | who is told when this node's health changes |
-//! | `programs` | how such programs are run |
-//! | `history` | events that are kept |
-//! | `holds` | which `resume-io` belongs to which `suspend-io` |
-//! | `stores` | loop devices on the stores, and renamed volumes |
-//! | `selffence` | clients and a watchdog, when a Primary's lease is over |
-//! | `service` | the state of the `[failover]` service, and planned moves |
-//! | `scrub` | dates of verifications, and when one is due |
-//! | `status` | from a snapshot to what operators read |
+//! | [`runtime`] | the asynchronous runtime and its sockets |
+//! | `listen`, `waiting` | listening sockets and connection limits |
+//! | `sockets` | restores deleted socket files |
+//! | `trust`, `aliases` | TLS: which connections may stay, and this host's names |
+//! | `clients` | NBD negotiation |
+//! | `peers`, [`packets`] | peer handshakes and the MTU probe |
+//! | `admin` | admin connections, and the translation of requests |
+//! | `commands`, `readiness` | sends commands once their peers are connected |
+//! | `adjust`, `trial` | reloads the config |
+//! | `holds` | matches `resume-io` with `suspend-io` |
+//! | `status`, `siblings` | builds the status |
+//! | `findings`, `worker` | collects findings and runs the periodic checks |
+//! | `health`, `files`, `host`, `stores`, `devices` | the checks |
+//! | `metrics`, `notify`, `history` | metrics, alerts and the event history |
+//! | `fencing` | the fence-peer handler |
+//! | `selffence` | disconnects clients and starves the watchdog without a lease |
+//! | `service` | the `[failover]` service and planned moves |
+//! | `scrub` | scheduled verifications |
+//! | `programs` | runs the programs of the config |
 
 mod adjust;
 mod admin;
@@ -83,10 +74,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nix::sys::signal::{SigSet, Signal};
-use nix::time::{ClockId, clock_gettime};
 use replicator::io::AdminCommand;
 use replicator::meta::volumes::VolumeRecord;
-use replicator::types::{NODES_MAX, NodeId, Time};
+use replicator::types::{NODES_MAX, NodeId};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, mpsc, watch};
 
@@ -95,60 +85,63 @@ use crate::config::{Config, Node, Volume};
 use crate::handle::{CommandSender, ControlEnd, DataHandle, Snapshot, ToControl};
 use crate::history::Writer;
 use crate::nbd::{Export, ExportTable, ExportTableError};
+use crate::reactor::engine::now as boottime;
 use crate::reactor::{CLIENTS_MAX, file};
 use crate::stores::Devices;
 use crate::tls::identity::Identity;
 
-use listen::{Moved, Slots};
+use listen::{NewListeners, Slots};
 use peers::Link;
 use runtime::Task;
 use status::StatusBuilder;
 use waiting::WaitingRoom;
 
-/// Open files without which a daemon does not start: disks, rings, and a few connections of each kind.
+/// The lowest limit on open files with which the daemon starts. It covers the disks, the rings and
+/// a few connections of each kind.
 pub const FILES_MIN: u64 = 256;
 
 /// The most NBD connections in transmission.
 pub const NBD_CONNECTIONS_MAX: u32 = CLIENTS_MAX as u32;
 /// The most NBD connections that have not chosen an export yet.
 pub const NBD_NEGOTIATING_MAX: u32 = 100;
-/// The most connections of operators.
+/// The most admin connections.
 pub const ADMIN_CONNECTIONS_MAX: u32 = 64;
-/// The most connections over the replication address that look at this node's status: of the seven other nodes' pages and operators.
+/// The most status connections at the replication address. They come from the web pages and
+/// operators of up to seven other nodes.
 pub const REMOTE_CONNECTIONS_MAX: u32 = 32;
 
-/// How long a clean stop may take before the daemon ends without it.
+/// How long the daemon waits for a clean stop before it exits anyway.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Why the control thread did not start, or ended otherwise than asked.
+/// The reason why the control thread did not start, or ended unexpectedly.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ControlError {
-    /// No runtime.
+    /// The runtime cannot be created.
     #[error(
         "the control thread cannot start: {0}; io_uring may be disabled, see kernel.io_uring_disabled"
     )]
     Runtime(std::io::Error),
-    /// No listening sockets.
+    /// The listening sockets cannot be registered with the runtime.
     #[error("the control thread cannot watch its sockets: {0}")]
     Listen(std::io::Error),
-    /// No signal handlers.
+    /// The signal handlers cannot be installed.
     #[error("cannot install signal handlers: {0}")]
     Signals(std::io::Error),
-    /// Volumes that NBD can not show.
+    /// The volumes are not valid NBD exports.
     #[error("cannot export the volumes: {0}")]
     Exports(#[from] ExportTableError),
-    /// No watchdog.
+    /// The watchdog device cannot be opened.
     #[error(
         "[watchdog] device = {path:?} cannot be opened: {source}; load its driver, for example softdog, or remove [watchdog]"
     )]
     Watchdog {
         /// The device.
         path: std::path::PathBuf,
-        /// Why not.
+        /// The system's error.
         source: std::io::Error,
     },
-    /// The data thread gave up.
+    /// The data thread failed.
     #[error("the data thread ended: {0}")]
     DataThread(String),
     /// The data thread did not stop in time.
@@ -159,11 +152,11 @@ pub enum ControlError {
     StopTimeout,
 }
 
-/// Runs the control thread on the calling thread, until a SIGTERM or SIGINT stopped the data thread cleanly or that
-/// ended by itself. `ready` is called once everything is served.
+/// Runs the control thread on the calling thread until the data thread ends. SIGTERM and SIGINT
+/// stop the data thread cleanly. `ready` is called once all sockets are served.
 ///
 /// # Errors
-/// Why it could not start, or what the data thread died of.
+/// Fails if the control thread cannot start, or if the data thread fails or does not stop in time.
 pub fn serve(
     config: Arc<Config>,
     me: usize,
@@ -222,7 +215,7 @@ pub fn serve(
             history: history.ok(),
             holds: holds::Holds::load(&config.nodes[me]),
             last_command: RefCell::default(),
-            turns_away: Cell::new(false),
+            refuses_clients: Cell::new(false),
             listening: RefCell::default(),
             admitted: trust::Admitted::default(),
             aliases: aliases::Aliases::default(),
@@ -230,7 +223,7 @@ pub fn serve(
         });
         let ended = run_tasks(&shared, listeners, from_data, ready).await;
         for path in listen::socket_files(&shared.node()) {
-            // What stays behind is replaced by the next start.
+            // The next start replaces any file that is left.
             let _ = std::fs::remove_file(path);
         }
         if ended.is_ok()
@@ -251,19 +244,19 @@ async fn run_tasks(
     let mut terminate = signal(SignalKind::terminate()).map_err(ControlError::Signals)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(ControlError::Signals)?;
     let mut hangup = signal(SignalKind::hangup()).map_err(ControlError::Signals)?;
-    // One that came during the start has waited until here.
+    // A SIGHUP that arrived during startup was blocked, and is delivered now.
     let waited = SigSet::from(Signal::SIGHUP).thread_unblock();
     waited.map_err(|errno| ControlError::Signals(errno.into()))?;
     let listeners = listeners.into_runtime().map_err(ControlError::Listen)?;
     sockets::serve(shared, listeners.admin, listeners.nbd_unix);
     runtime::spawn(trust::prune(Rc::clone(shared)));
-    shared.listen(Moved {
+    shared.listen(NewListeners {
         peers: Some(listeners.peers),
         nbd_tcp: Some(listeners.nbd_tcp),
         metrics: Some(listeners.metrics),
     });
     for peer in shared.config().peers_of(shared.me) {
-        peers::seek(shared, peer);
+        peers::maintain_connection(shared, peer);
     }
     findings::probe(shared, "devices", devices::PERIOD, devices::watcher());
     runtime::spawn(peers::compare(Rc::clone(shared)));
@@ -283,12 +276,13 @@ async fn run_tasks(
     loop {
         let asked = tokio::select! {
             message = from_data.recv() => {
-                if let Some(ended) = shared.take(message) {
+                if let Some(ended) = shared.handle_message(message) {
                     return ended.map_or(Ok(()), |reason| Err(ControlError::DataThread(reason)));
                 }
                 continue;
             }
-            // It would end this process, and systemd takes that for a clean end and starts nothing.
+            // By default SIGHUP would end the process. systemd counts that as a clean exit and does
+            // not restart it.
             _ = hangup.recv() => {
                 runtime::spawn(admin::adjust_by_signal(Rc::clone(shared)));
                 continue;
@@ -301,12 +295,12 @@ async fn run_tasks(
     }
 
     shared.stopping.set(true);
-    shared.bump();
+    shared.notify_watchers();
     // The data thread reports its end with a message, so the answer is not needed.
     drop(shared.commands.send(AdminCommand::Drain));
     let stopped = async {
         loop {
-            if let Some(ended) = shared.take(from_data.recv().await) {
+            if let Some(ended) = shared.handle_message(from_data.recv().await) {
                 return ended;
             }
         }
@@ -318,23 +312,23 @@ async fn run_tasks(
     }
 }
 
-/// What the tasks of the control thread share.
+/// The state that the control thread's tasks share.
 struct Shared {
-    /// What the node runs with, which [`Shared::adjust`] replaces.
+    /// The active config. [`Shared::adjust`] replaces it.
     config: RefCell<Arc<Config>>,
     /// This node's index.
     me: usize,
-    /// What connections over TCP are encrypted with; `None` if they are not.
+    /// The keys and certificates for TLS; `None` if TCP connections are not encrypted.
     identity: RefCell<Option<Identity>>,
     data: DataHandle,
     commands: CommandSender,
     exports: RefCell<ExportTable>,
-    /// One per node, this one included.
+    /// The connection state for each node number, including this node's.
     links: [Link; NODES_MAX],
     listening: RefCell<Listening>,
     admitted: trust::Admitted,
     aliases: aliases::Aliases,
-    /// What was wrong with the last connections that no peer could be made out of.
+    /// The recent reasons for refusing unidentified connections, so that each is logged once.
     refusals: RefCell<VecDeque<String>>,
     status: RefCell<StatusBuilder>,
     findings: findings::Findings,
@@ -342,9 +336,9 @@ struct Shared {
     /// The last status of the Primary that this node follows.
     primary_status: RefCell<Option<Box<Status>>>,
     service: service::Relay,
-    /// The config has changed.
+    /// Signalled after the config was reloaded.
     adjusted: Notify,
-    /// Counts up with everything that status watchers want to see.
+    /// Incremented after each change that status watchers must see.
     changed: watch::Sender<u64>,
     admin_slots: Slots,
     remote_slots: Slots,
@@ -353,32 +347,23 @@ struct Shared {
     nbd_waiting: WaitingRoom,
     stopping: Cell<bool>,
     fencing: fencing::Fencing,
-    /// Open from the start on, if there is to be one.
+    /// The watchdog, if one is configured. It is opened at startup.
     watchdog: RefCell<Option<selffence::Watchdog>>,
-    /// Where events are kept.
+    /// The writer of the event history; `None` if its thread could not be started.
     history: Option<Writer>,
     holds: holds::Holds,
-    /// What an operator or a program had this node do last, and what came of it.
+    /// The last recorded command and its outcome.
     last_command: RefCell<(String, String)>,
-    /// Clients are turned away, since the lease has been over for too long.
-    turns_away: Cell<bool>,
+    /// Whether clients are refused because the lease expired too long ago.
+    refuses_clients: Cell<bool>,
 }
 
-/// What takes connections at addresses that can be changed.
+/// The accept tasks whose addresses a reload can change.
 #[derive(Default)]
 struct Listening {
     peers: Option<Task>,
     nbd_tcp: Option<Task>,
     metrics: Option<Task>,
-}
-
-/// The time that a host and its guests agree on, also over their pauses.
-fn boottime() -> Time {
-    let now = clock_gettime(ClockId::CLOCK_BOOTTIME);
-    Time(now.map_or(0, |now| {
-        let seconds = u64::try_from(now.tv_sec()).unwrap_or(0);
-        seconds * 1_000_000_000 + u64::try_from(now.tv_nsec()).unwrap_or(0)
-    }))
 }
 
 impl Shared {
@@ -403,8 +388,8 @@ impl Shared {
         self.identity.borrow().is_none() || self.config.borrow().tls.insecure
     }
 
-    /// Takes connections at these addresses from here on, and no more at those that they replace.
-    fn listen(self: &Rc<Self>, moved: Moved) {
+    /// Starts accepting on the new listeners, and closes those that they replace.
+    fn listen(self: &Rc<Self>, moved: NewListeners) {
         let mut listening = self.listening.borrow_mut();
         let shared = || Rc::clone(self);
         if let Some(peers) = moved.peers {
@@ -419,9 +404,9 @@ impl Shared {
         }
     }
 
-    /// Keeps which devices the stores are on: an operator may have given this node another one. A disk that hangs must not stop this
-    /// thread.
-    fn remember_devices(&self) {
+    /// Records which devices hold the stores, because an operator may have replaced one. Uses its
+    /// own thread, because the disk may hang.
+    fn record_devices(&self) {
         let (node, volumes) = (self.node(), self.data.snapshot().volumes);
         let save = move || {
             let store = |v: &VolumeRecord| {
@@ -443,25 +428,26 @@ impl Shared {
         }
     }
 
-    /// Whether a volume's store gives ranges back without writing zeroes there.
+    /// Returns whether a volume's store can deallocate a range instead of writing zeroes.
     fn trims(&self, volume: &str) -> bool {
         let config = self.config();
         let volume = config.volumes.iter().find(|v| v.name == volume);
         volume.is_none_or(|v| file::gives_ranges_back(&config.nodes[self.me].store_path(v)))
     }
 
-    fn bump(&self) {
+    fn notify_watchers(&self) {
         self.changed
             .send_modify(|count| *count = count.wrapping_add(1));
     }
 
-    /// Handles a message of the data thread; `Some` if it ended, with the reason if it was not asked to.
-    fn take(&self, message: Option<ToControl>) -> Option<Option<String>> {
+    /// Handles a message from the data thread. Returns `Some` if that thread has ended, with the
+    /// error unless the stop was requested.
+    fn handle_message(&self, message: Option<ToControl>) -> Option<Option<String>> {
         match message {
             Some(ToControl::PeerDown { peer, given }) => {
                 let link = self.links.get(usize::from(peer.0));
-                // One may have taken its place meanwhile.
-                if let Some(link) = link.filter(|link| link.ups() == given) {
+                // Ignore the message if a newer connection has replaced the one that ended.
+                if let Some(link) = link.filter(|link| link.connection_count() == given) {
                     link.down();
                 }
             }
@@ -479,7 +465,7 @@ impl Shared {
             Some(ToControl::Ended { failed }) => return Some(failed),
             None => return Some(Some("it exited without a reason".to_owned())),
         }
-        self.bump();
+        self.notify_watchers();
         None
     }
 
@@ -491,7 +477,7 @@ impl Shared {
         self.report_at(&self.data.snapshot())
     }
 
-    /// The one judgement that status, metrics and notifications share.
+    /// Builds the report that status, metrics and notifications all use.
     fn report_at(&self, snapshot: &Snapshot) -> Report {
         let mut status = self.status.borrow_mut().build(self, snapshot);
         if let Some(primary) = &*self.primary_status.borrow() {

@@ -1,7 +1,8 @@
-//! Tells people that this node is no longer as it was, by the command under `[notify]`.
+//! Runs the `[notify]` command when this node's health changes.
 //!
-//! A change is told once it has lasted for as long as the config says. What comes while the command runs waits for it; of more than a
-//! few the oldest are left out, since the newest says how things are.
+//! A change is reported once it has lasted for the configured time. Changes that occur while the
+//! command runs are queued. If the queue is full the oldest is dropped, because the newest has the
+//! current state.
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
@@ -13,69 +14,69 @@ use tokio::sync::Notify as Wakener;
 use super::{Shared, programs, runtime};
 use crate::admin::{Health, Report, faults};
 
-/// Things that nobody is told of are looked at this often.
+/// How often to poll for changes that send no notification.
 const TICK: Duration = Duration::from_secs(1);
 /// The most changes that wait for the command.
 const WAITING_MAX: usize = 4;
 
-/// A change that is to be told.
+/// A change of health that is to be reported.
 #[derive(Debug)]
 struct Change {
-    /// `None` of a node that was not well when its `repld` started.
+    /// The previous health; `None` if the node has been unhealthy since `repld` started.
     before: Option<Health>,
     status: Report,
 }
 
-/// Which changes last.
+/// Filters out changes of health that do not last.
 #[derive(Debug, Default)]
 struct Watcher {
-    /// What people know; `None` until this node has been well, or they were told.
-    told: Option<Health>,
-    /// The codes of the findings that were reported with `told` and still exist.
-    told_codes: BTreeSet<String>,
-    /// Since when it is otherwise.
+    /// The last reported health; `None` until the node has been healthy or a report was made.
+    reported: Option<Health>,
+    /// The codes of the findings that were reported with `reported` and still exist.
+    reported_codes: BTreeSet<String>,
+    /// Since when the state differs from the reported one.
     since: Option<Instant>,
 }
 
-/// What becomes of a look.
+/// The decision about the current state.
 #[derive(Debug, PartialEq, Eq)]
-enum Look {
-    /// There is nothing to tell.
-    Known,
-    /// Not yet: it has to last for so long.
+enum Decision {
+    /// There is nothing to report.
+    Unchanged,
+    /// The change must last this much longer before it is reported.
     Wait(Duration),
-    /// It is to be told, with what people knew.
-    Tell(Option<Health>),
+    /// Report the change. The value is the previously reported health.
+    Deliver(Option<Health>),
 }
 
 impl Watcher {
     /// A new finding is a change even if the health stays: one fault must not hide the next.
-    fn look(
+    fn observe(
         &mut self,
         health: Health,
         codes: BTreeSet<String>,
         now: Instant,
         after: Duration,
-    ) -> Look {
-        self.told_codes.retain(|code| codes.contains(code));
-        if health == self.told.unwrap_or(Health::Ok) && codes == self.told_codes {
-            self.told = Some(health);
+    ) -> Decision {
+        self.reported_codes.retain(|code| codes.contains(code));
+        if health == self.reported.unwrap_or(Health::Ok) && codes == self.reported_codes {
+            self.reported = Some(health);
             self.since = None;
-            return Look::Known;
+            return Decision::Unchanged;
         }
         let lasted = now.saturating_duration_since(*self.since.get_or_insert(now));
         match after.checked_sub(lasted) {
-            Some(left) if !left.is_zero() => Look::Wait(left),
+            Some(left) if !left.is_zero() => Decision::Wait(left),
             _ => {
                 self.since = None;
-                self.told_codes = codes;
-                Look::Tell(self.told.replace(health))
+                self.reported_codes = codes;
+                Decision::Deliver(self.reported.replace(health))
             }
         }
     }
 }
 
-/// What waits for the command.
+/// The changes that wait for the command.
 #[derive(Default)]
 struct Queue {
     waiting: RefCell<VecDeque<Change>>,
@@ -94,36 +95,36 @@ impl Queue {
     }
 }
 
-/// Looks at this node's health for as long as it runs.
+/// Watches this node's health until the daemon stops.
 pub(super) async fn run(shared: Rc<Shared>) {
     let mut changed = shared.changed.subscribe();
     let mut watcher = Watcher::default();
     let queue = Rc::new(Queue::default());
-    runtime::spawn(tell(Rc::clone(&shared), Rc::clone(&queue)));
+    runtime::spawn(deliver(Rc::clone(&shared), Rc::clone(&queue)));
     loop {
         changed.mark_unchanged();
         let config = shared.config();
         let Some(notify) = &config.notify else {
-            // When there is one it is told how things are, as at a start.
+            // If a reload adds a command, it is notified as after a start.
             watcher = Watcher::default();
             shared.set_findings("notify", Vec::new());
             let _ = changed.changed().await;
             continue;
         };
-        // That it ends because somebody said so is no news.
+        // A requested stop needs no alert.
         if shared.stopping.get() {
             return;
         }
         let status = shared.report();
-        let pause = match watcher.look(status.health, codes(&status), Instant::now(), notify.after)
-        {
-            Look::Known => TICK,
-            Look::Wait(left) => left.min(TICK),
-            Look::Tell(before) => {
-                queue.push(Change { before, status });
-                TICK
-            }
-        };
+        let pause =
+            match watcher.observe(status.health, codes(&status), Instant::now(), notify.after) {
+                Decision::Unchanged => TICK,
+                Decision::Wait(left) => left.min(TICK),
+                Decision::Deliver(before) => {
+                    queue.push(Change { before, status });
+                    TICK
+                }
+            };
         tokio::select! {
             _ = changed.changed() => {}
             () = tokio::time::sleep(pause) => {}
@@ -140,8 +141,8 @@ fn codes(report: &Report) -> BTreeSet<String> {
     faults.map(|finding| finding.code.clone()).collect()
 }
 
-/// Runs the command for one change after the other.
-async fn tell(shared: Rc<Shared>, queue: Rc<Queue>) {
+/// Runs the command for each queued change, one at a time.
+async fn deliver(shared: Rc<Shared>, queue: Rc<Queue>) {
     loop {
         let next = queue.waiting.borrow_mut().pop_front();
         let Some(change) = next else {
@@ -176,7 +177,7 @@ async fn tell(shared: Rc<Shared>, queue: Rc<Queue>) {
     }
 }
 
-/// What the command finds in its environment, besides the config file.
+/// Returns the command's environment variables, except for `REPLICATOR_CONFIG`.
 fn environment(change: &Change) -> [(&'static str, String); 6] {
     let status = &change.status;
     let before = change.before.map_or("", Health::as_str);
@@ -193,7 +194,7 @@ fn environment(change: &Change) -> [(&'static str, String); 6] {
     ]
 }
 
-/// The same in one line, for who has only room for that.
+/// Describes the change in one line, which is the command's argument.
 fn sentence(change: &Change) -> String {
     let status = &change.status;
     let mut text = format!(
@@ -209,7 +210,7 @@ fn sentence(change: &Change) -> String {
     one_line(&text)
 }
 
-/// Paths may be in it, and no program can be given a NUL.
+/// Replaces control characters. The text may contain paths, and an argument cannot contain NUL.
 fn one_line(text: &str) -> String {
     text.replace(char::is_control, " ")
 }
@@ -219,53 +220,53 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_is_told_once_when_it_has_lasted() {
+    fn a_change_is_reported_once_it_has_lasted() {
         let (start, after) = (Instant::now(), Duration::from_secs(10));
         let mut watcher = Watcher::default();
         let mut at = |second, health| {
-            watcher.look(
+            watcher.observe(
                 health,
                 [].into(),
                 start + Duration::from_secs(second),
                 after,
             )
         };
-        let wait = |seconds| Look::Wait(Duration::from_secs(seconds));
-        // It starts, and is soon well.
+        let wait = |seconds| Decision::Wait(Duration::from_secs(seconds));
+        // The node starts and soon becomes healthy.
         assert_eq!(at(0, Health::Down), wait(10));
-        assert_eq!(at(5, Health::Ok), Look::Known);
-        // A flicker.
+        assert_eq!(at(5, Health::Ok), Decision::Unchanged);
+        // A short degradation is not reported.
         assert_eq!(at(20, Health::Degraded), wait(10));
-        assert_eq!(at(29, Health::Ok), Look::Known);
-        // What it comes to is told, from when it was no longer as people know it.
+        assert_eq!(at(29, Health::Ok), Decision::Unchanged);
+        // The delay counts from the first deviation, and the latest health is reported.
         assert_eq!(at(30, Health::Degraded), wait(10));
         assert_eq!(at(38, Health::Down), wait(2));
-        assert_eq!(at(40, Health::Down), Look::Tell(Some(Health::Ok)));
-        assert_eq!(at(99, Health::Down), Look::Known);
+        assert_eq!(at(40, Health::Down), Decision::Deliver(Some(Health::Ok)));
+        assert_eq!(at(99, Health::Down), Decision::Unchanged);
         assert_eq!(at(100, Health::Ok), wait(10));
-        assert_eq!(at(110, Health::Ok), Look::Tell(Some(Health::Down)));
+        assert_eq!(at(110, Health::Ok), Decision::Deliver(Some(Health::Down)));
     }
 
     #[test]
     fn a_new_finding_is_reported_while_the_node_is_already_degraded() {
         let (now, mut watcher) = (Instant::now(), Watcher::default());
-        let mut look = |codes: &[&str]| {
+        let mut observe = |codes: &[&str]| {
             let codes = codes.iter().map(|code| (*code).to_owned()).collect();
-            watcher.look(Health::Degraded, codes, now, Duration::ZERO)
+            watcher.observe(Health::Degraded, codes, now, Duration::ZERO)
         };
-        assert_eq!(look(&[]), Look::Tell(None));
-        assert_eq!(look(&["x"]), Look::Tell(Some(Health::Degraded)));
-        assert_eq!(look(&["x"]), Look::Known);
-        assert_eq!(look(&[]), Look::Known);
-        assert_eq!(look(&["x"]), Look::Tell(Some(Health::Degraded)));
+        assert_eq!(observe(&[]), Decision::Deliver(None));
+        assert_eq!(observe(&["x"]), Decision::Deliver(Some(Health::Degraded)));
+        assert_eq!(observe(&["x"]), Decision::Unchanged);
+        assert_eq!(observe(&[]), Decision::Unchanged);
+        assert_eq!(observe(&["x"]), Decision::Deliver(Some(Health::Degraded)));
     }
 
     #[test]
-    fn a_node_that_starts_unwell_is_told_of() {
+    fn a_node_that_starts_unhealthy_is_reported() {
         let (now, mut watcher) = (Instant::now(), Watcher::default());
-        let told = watcher.look(Health::Degraded, [].into(), now, Duration::ZERO);
-        assert_eq!(told, Look::Tell(None));
-        let told = watcher.look(Health::Ok, [].into(), now, Duration::ZERO);
-        assert_eq!(told, Look::Tell(Some(Health::Degraded)));
+        let reported = watcher.observe(Health::Degraded, [].into(), now, Duration::ZERO);
+        assert_eq!(reported, Decision::Deliver(None));
+        let reported = watcher.observe(Health::Ok, [].into(), now, Duration::ZERO);
+        assert_eq!(reported, Decision::Deliver(Some(Health::Degraded)));
     }
 }

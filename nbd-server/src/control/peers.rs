@@ -1,13 +1,14 @@
-//! Connections between nodes, until the hellos are exchanged; then they are the data thread's.
+//! Connects to peers and exchanges hellos with them. The socket then goes to the data thread.
 //!
-//! Of two nodes the one whose name comes first dials, the other accepts. A connection that comes
-//! in while an older one of the same peer stands takes its place: the peer knows better that the old one is dead.
+//! Of two nodes, the one whose name sorts first dials. A new connection from a peer replaces an
+//! existing one, because the peer would not dial if the old one still worked.
 //!
-//! A node that a peer should dial, and does not, asks it why: with a hello that refuses, which is answered and is no connection. Whoever
-//! asks for the status in that way is an operator's from there on ([`crate::admin::remote`]).
+//! A hello with its `refusal` field set is a *query*: it is answered, but starts no replication.
+//! Nodes use queries to diagnose connections (`queries`). After a status query, the connection
+//! carries the admin protocol ([`crate::admin::remote`]).
 
 mod greeting;
-mod questions;
+mod queries;
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -21,60 +22,61 @@ use replicator::wire::hello::{FEATURE_LEVEL, HELLO_BYTES, Hello, HelloError, WIR
 use replicator::wire::numbers::{NodeList, Numbers};
 use tokio::sync::Notify;
 
-pub(super) use self::questions::compare;
-use self::questions::{look_at_packets, wonder};
+pub(super) use self::queries::compare;
+use self::queries::{diagnose_absence, probe_mtu};
 use super::Shared;
 use super::admin::{self, Origin};
 use super::clients::ACCEPT_PAUSE;
 use super::packets::{self, SMALL_SEGMENT_BYTES};
 use super::runtime::{self, Socket, TcpListener};
 use super::trust::Party;
-use super::waiting::{Place, WaitingRoom};
+use super::waiting::{Ticket, WaitingRoom};
 use crate::admin::remote;
 use crate::config::Config;
 use crate::handle::{Stream, ToData};
 
-/// How long hellos may take, and how long connecting.
+/// The time-out for connecting and exchanging hellos.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// The first pause between two attempts.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 /// The longest pause.
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
-/// How often it is tried whether large packets arrive again.
+/// How often to probe whether large packets arrive again.
 const PACKETS_PAUSE: Duration = Duration::from_secs(10);
-/// What a hello says that asks only.
-const ASKS_CONFIG: &str = "it is only asked which config it has";
-const ASKS_LARGE: &str = "it is only tried whether large packets arrive";
-/// The most connections that have not said who they are.
-const STRANGERS_MAX: u32 = 32;
-/// So many reasons why a connection was refused are remembered, and not logged again.
+/// The refusal texts of the periodic queries.
+const CONFIG_QUERY: &str = "it is only asked which config it has";
+const MTU_QUERY: &str = "it is only tried whether large packets arrive";
+/// The most connections that have not identified themselves yet.
+const UNIDENTIFIED_MAX: u32 = 32;
+/// How many reasons for refused connections are remembered, so that they are not logged again.
 const REFUSALS_MAX: usize = 32;
 
-/// What is known of the connection to a node.
+/// The control thread's state of the connection to one peer.
 #[derive(Debug)]
 pub(super) struct Link {
-    /// Whether it is to be dialled and accepted.
+    /// Whether to dial and accept the peer.
     wanted: Cell<bool>,
-    /// Whether the data thread has a connection to it.
+    /// Whether the data thread has a connection to the peer.
     up: Cell<bool>,
-    /// How often there was one.
-    ups: Cell<u64>,
-    /// Whether it is encrypted.
+    /// The number of connections that were handed to the data thread.
+    connection_count: Cell<u64>,
+    /// Whether the current connection is encrypted.
     encrypted: Cell<bool>,
-    /// Why there is none, as last said.
+    /// The latest reason why there is no connection.
     reason: RefCell<Option<String>>,
-    /// Why there is to be none, if it was not an operator who wanted that.
-    alone_for: Cell<Option<DropReason>>,
-    /// Why the peer can not reach this node, by what it said when it tried another way.
-    heard: RefCell<Option<String>>,
-    /// So large packets, in bytes, did not arrive there: small ones are used.
+    /// The reason why the peer is StandAlone, unless an operator disconnected it.
+    standalone_for: Cell<Option<DropReason>>,
+    /// The error of the peer's last incoming connection, if this node is the one that dials.
+    incoming_error: RefCell<Option<String>>,
+    /// The size of the packets that did not reach the peer. While it is set, small segments are
+    /// used.
     lost_packets: Cell<Option<u32>>,
-    /// The digest of its config, as it said last.
+    /// The config digest from the peer's latest hello.
     digest: Cell<Option<[u8; 16]>>,
-    /// What its numbers of nodes are here; `None` if it does not say which node has which.
+    /// The translation of the peer's node numbers; `None` if its hello has no node list.
     numbers: Cell<Option<Numbers>>,
     /// Wakes the task that dials.
-    moved: Notify,
+    changed: Notify,
 }
 
 impl Default for Link {
@@ -82,15 +84,15 @@ impl Default for Link {
         Self {
             wanted: Cell::new(true),
             up: Cell::new(false),
-            ups: Cell::new(0),
+            connection_count: Cell::new(0),
             encrypted: Cell::new(false),
             reason: RefCell::default(),
-            alone_for: Cell::new(None),
-            heard: RefCell::default(),
+            standalone_for: Cell::new(None),
+            incoming_error: RefCell::default(),
             lost_packets: Cell::new(None),
             digest: Cell::new(None),
             numbers: Cell::new(None),
-            moved: Notify::new(),
+            changed: Notify::new(),
         }
     }
 }
@@ -104,7 +106,7 @@ impl Link {
         self.reason.borrow().clone()
     }
 
-    /// What is wrong with the network although there is a connection to `name`, and what to do.
+    /// Returns a warning about the peer `name`: lost large packets, or a different config.
     pub(super) fn notice(&self, name: &str, config: &Config) -> Option<String> {
         let differs = self.differs_from(config).then(|| {
             format!(
@@ -115,13 +117,13 @@ impl Link {
         bytes.map(|bytes| too_large(bytes, name)).or(differs)
     }
 
-    /// Whether there is a connection to it, and its config has other nodes, roles or addresses.
+    /// Returns whether the peer is connected and its config has other nodes, roles or addresses.
     fn differs_from(&self, config: &Config) -> bool {
         self.up.get() && self.digest.get() != Some(config.digest())
     }
 
-    /// Whether it is connected, and takes it that its numbers of nodes are this node's too.
-    pub(super) fn has_no_numbers(&self) -> bool {
+    /// Returns whether the peer is connected and too old to translate node numbers.
+    pub(super) fn lacks_node_list(&self) -> bool {
         self.up.get() && self.numbers.get().is_none()
     }
 
@@ -129,42 +131,42 @@ impl Link {
         self.up.get()
     }
 
-    /// Whether the connection is encrypted; `None` if there is none.
+    /// Returns whether the connection is encrypted, or `None` without a connection.
     pub(super) fn is_encrypted(&self) -> Option<bool> {
         self.up.get().then(|| self.encrypted.get())
     }
 
-    pub(super) fn ups(&self) -> u64 {
-        self.ups.get()
+    pub(super) fn connection_count(&self) -> u64 {
+        self.connection_count.get()
     }
 
     pub(super) fn down(&self) {
         self.up.set(false);
-        self.moved.notify_one();
+        self.changed.notify_one();
     }
 
     pub(super) fn reach(&self, wanted: bool) {
         self.wanted.set(wanted);
-        self.alone_for.set(None);
-        self.moved.notify_one();
+        self.standalone_for.set(None);
+        self.changed.notify_one();
     }
 
     pub(super) fn stand_alone(&self, why: DropReason) {
         self.reach(false);
-        self.alone_for
+        self.standalone_for
             .set((why != DropReason::Operator).then_some(why));
     }
 
-    /// Why it is not wanted, and what to do.
-    pub(super) fn why_alone(&self) -> String {
-        match self.alone_for.get() {
+    /// Returns the reason why the peer is StandAlone, with the remedy.
+    pub(super) fn standalone_reason(&self) -> String {
+        match self.standalone_for.get() {
             Some(why) => format!("{why}; after you have fixed that, run replctl connect"),
             None => "disconnected; run replctl connect".to_owned(),
         }
     }
 }
 
-/// That packets of so many bytes do not arrive, and what to do.
+/// Returns the warning that packets of this size do not arrive.
 fn too_large(bytes: u32, name: &str) -> String {
     format!(
         "packets of {bytes} bytes do not arrive at {name}, so smaller ones are used; run `replctl check` to find the right MTU"
@@ -196,7 +198,7 @@ impl PeerError {
 }
 
 impl Shared {
-    /// What this node says to `peer`; the names were checked with the config.
+    /// Builds a hello with this node's config. The config has already validated the names.
     fn hello(&self, from: &str, to: &str) -> Hello {
         let name = |text: &str| Name::from(text).unwrap_or_default();
         let config = self.config();
@@ -213,7 +215,8 @@ impl Shared {
         }
     }
 
-    /// What `peer` has to say to `to`: it has to know what the resource uses.
+    /// Builds the hello that a peer's must match. The peer must support the resource's feature
+    /// level.
     fn expected(&self, from: &str, to: &str) -> Hello {
         Hello {
             level: self.data.snapshot().view.level,
@@ -221,8 +224,9 @@ impl Shared {
         }
     }
 
-    /// Notes why there is no connection to a peer. It is logged and told to watchers when it changes.
-    fn note(&self, peer: usize, reason: Option<String>) {
+    /// Sets the reason why a peer is not connected. A new reason is logged and wakes status
+    /// watchers.
+    fn set_reason(&self, peer: usize, reason: Option<String>) {
         let (link, name) = (&self.links[peer], self.name_at(peer));
         if *link.reason.borrow() == reason {
             return;
@@ -231,11 +235,12 @@ impl Shared {
             tracing::warn!("no connection to {name}: {reason}");
         }
         link.reason.replace(reason);
-        self.bump();
+        self.notify_watchers();
     }
 
-    /// The same about a connection that is no peer's. Several may call in turn, each with a reason of its own.
-    fn note_stranger(&self, reason: String) {
+    /// Logs the refusal of an unidentified connection, unless the same reason was logged recently.
+    /// Several clients may retry in turn, each with its own reason.
+    fn log_refusal(&self, reason: String) {
         let mut refusals = self.refusals.borrow_mut();
         if refusals.contains(&reason) {
             return;
@@ -247,7 +252,8 @@ impl Shared {
         refusals.push_back(reason);
     }
 
-    /// Refuses connections on a node that has stepped aside: it would end each at once, and its peers would come again and again.
+    /// Refuses connections if this node has failed. The core would close each at once, and the
+    /// peers would keep reconnecting.
     fn refuse_if_failed(&self) -> Result<(), PeerError> {
         if !self.data.snapshot().view.failed {
             return Ok(());
@@ -262,14 +268,15 @@ impl Shared {
         self.config().nodes[peer].name.clone()
     }
 
-    /// Whether this node dials a peer, or awaits it.
+    /// Returns whether this node dials the peer. Otherwise the peer dials.
     fn dials(&self, peer: usize) -> bool {
         let config = self.config();
         config.nodes[self.me].name < config.nodes[peer].name
     }
 
-    /// A connected peer has said again what its config has. Its process is the same, so its numbers have not moved.
-    fn hear_again(&self, peer: usize, hello: &Hello) {
+    /// Updates a connected peer's digest and node numbers from a later hello. The peer's process is
+    /// the same, so its existing numbers are unchanged.
+    fn update_from_hello(&self, peer: usize, hello: &Hello) {
         let link = &self.links[peer];
         let new = self.config().node_list().translate(&hello.nodes);
         let known = link.numbers.get();
@@ -292,11 +299,11 @@ impl Shared {
             });
         }
         if differed {
-            self.bump();
+            self.notify_watchers();
         }
     }
 
-    /// The host of a peer says that the process has ended in which that was Primary.
+    /// Passes on the report from a peer's host that the peer's process of `epoch` has exited.
     fn term_ended(&self, peer: usize, epoch: u64) {
         let peer = NodeId(u8::try_from(peer).expect("at most 8 nodes"));
         let epoch = Epoch(epoch);
@@ -304,7 +311,7 @@ impl Shared {
         drop(self.commands.send(AdminCommand::TermEnded { peer, epoch }));
     }
 
-    /// Gives the connection on which a peer said this hello to the data thread.
+    /// Hands a peer's connection to the data thread. `hello` is the peer's hello.
     fn hand_over(&self, peer: usize, socket: Socket, hello: &Hello) -> Result<(), PeerError> {
         let id = u8::try_from(peer).map_err(|_| PeerError::NoDataThread)?;
         let config = self.config();
@@ -327,13 +334,15 @@ impl Shared {
         self.links[peer].digest.set(Some(hello.digest));
         self.links[peer].numbers.set(translated);
         self.links[peer].up.set(true);
-        self.links[peer].ups.set(self.links[peer].ups.get() + 1);
+        self.links[peer]
+            .connection_count
+            .set(self.links[peer].connection_count.get() + 1);
         let message = ToData::Peer {
             stream,
             tls,
             peer: NodeId(id),
             level: hello.level,
-            // Who says nothing of its nodes has the same.
+            // A peer without a node list uses the same numbers as this node.
             numbers: translated.unwrap_or_default(),
             leftover: Vec::new(),
         };
@@ -342,53 +351,53 @@ impl Shared {
             return Err(PeerError::NoDataThread);
         }
         tracing::info!("connected to {name}");
-        self.links[peer].heard.replace(None);
-        self.note(peer, None);
+        self.links[peer].incoming_error.replace(None);
+        self.set_reason(peer, None);
         Ok(())
     }
 }
 
-/// Sees to it from now on that there is a connection to a peer.
-pub(super) fn seek(shared: &Rc<Shared>, peer: usize) {
+/// Starts the task that maintains the connection to a peer.
+pub(super) fn maintain_connection(shared: &Rc<Shared>, peer: usize) {
     if shared.dials(peer) {
         runtime::spawn(dial(Rc::clone(shared), peer));
     } else {
-        runtime::spawn(wonder(Rc::clone(shared), peer));
+        runtime::spawn(diagnose_absence(Rc::clone(shared), peer));
     }
 }
 
-/// Keeps a connection to a peer whose name comes later.
+/// Dials a peer whose name sorts later, and redials whenever the connection ends.
 async fn dial(shared: Rc<Shared>, peer: usize) {
     let link = &shared.links[peer];
     let mut backoff = Backoff::new(peer);
     loop {
         while link.up.get() || !link.wanted.get() || shared.stopping.get() {
-            link.moved.notified().await;
+            link.changed.notified().await;
         }
         let began = Instant::now();
         match attempt(&shared, peer).await {
             Ok(()) => {
-                look_at_packets(&shared, peer).await;
+                probe_mtu(&shared, peer).await;
                 while link.up.get() {
                     tokio::select! {
-                        () = link.moved.notified() => {}
+                        () = link.changed.notified() => {}
                         () = tokio::time::sleep(PACKETS_PAUSE), if link.lost_packets.get().is_some() => {
-                            look_at_packets(&shared, peer).await;
+                            probe_mtu(&shared, peer).await;
                         }
                     }
                 }
-                // One that holds is not held against the next; one that breaks at once is.
+                // Reset the backoff only after a connection that lasted.
                 if began.elapsed() > 2 * BACKOFF_MAX {
                     backoff.reset();
                 }
             }
             Err(error) => {
                 let address = shared.config().nodes[peer].address;
-                let heard = link.heard.borrow().clone();
-                let heard = heard.map_or_else(String::new, |heard| {
-                    format!("; its incoming connection failed: {heard}")
+                let incoming_error = link.incoming_error.borrow().clone();
+                let incoming_error = incoming_error.map_or_else(String::new, |incoming_error| {
+                    format!("; its incoming connection failed: {incoming_error}")
                 });
-                shared.note(peer, Some(format!("{address}: {error}{heard}")));
+                shared.set_reason(peer, Some(format!("{address}: {error}{incoming_error}")));
             }
         }
         tokio::time::sleep(backoff.next()).await;
@@ -429,9 +438,9 @@ async fn read_hello(socket: &Socket) -> Result<[u8; HELLO_BYTES], PeerError> {
     bytes.try_into().map_err(|_| PeerError::HungUp)
 }
 
-/// Takes the connections of peers whose names come earlier.
+/// Accepts connections at the replication address.
 pub(super) async fn accept(shared: Rc<Shared>, listener: TcpListener) {
-    let strangers = WaitingRoom::new(STRANGERS_MAX, "connections to the replication address");
+    let unidentified = WaitingRoom::new(UNIDENTIFIED_MAX, "connections to the replication address");
     loop {
         let stream = match listener.accept().await {
             Ok(stream) => stream,
@@ -444,24 +453,29 @@ pub(super) async fn accept(shared: Rc<Shared>, listener: TcpListener) {
         if shared.stopping.get() {
             continue;
         }
-        runtime::spawn(welcome(Rc::clone(&shared), stream, strangers.enter()));
+        runtime::spawn(handle_incoming(
+            Rc::clone(&shared),
+            stream,
+            unidentified.enter(),
+        ));
     }
 }
 
-async fn welcome(shared: Rc<Shared>, stream: Stream, place: Place) {
-    let mut heard = None;
+async fn handle_incoming(shared: Rc<Shared>, stream: Stream, ticket: Ticket) {
+    let mut sender = None;
     let greeted = deadline(async {
         let socket = Socket::new(stream)?;
-        let hello = shared.listen_to(&socket).await;
-        let hello = hello.and_then(|hello| shared.believes(&socket, &hello).map(|()| hello));
+        let hello = shared.accept_hello(&socket).await;
+        let hello =
+            hello.and_then(|hello| shared.check_encryption(&socket, &hello).map(|()| hello));
         let answer = match hello {
-            // Also while this node wants no connections, and whatever else is in its config.
-            Ok(hello) if remote::is_question(&hello) => {
+            // A status query is answered even if this node is StandAlone or the configs differ.
+            Ok(hello) if remote::is_status_query(&hello) => {
                 let answer = shared.hello(&shared.node().name, &hello.from);
                 socket.write_all(answer.encode().to_vec()).await?;
                 return Ok((None, socket, hello));
             }
-            Ok(hello) => shared.judge(&hello, &mut heard),
+            Ok(hello) => shared.validate_hello(&hello, &mut sender),
             Err(error) => Err(error),
         };
         match answer {
@@ -471,7 +485,7 @@ async fn welcome(shared: Rc<Shared>, stream: Stream, place: Place) {
                 Ok((Some(peer), socket, theirs))
             }
             Err(error) => {
-                let to = heard.map_or_else(String::new, |peer| shared.name_at(peer));
+                let to = sender.map_or_else(String::new, |peer| shared.name_at(peer));
                 let mut refusal = shared
                     .hello(&shared.node().name, &to)
                     .refuse(&error.to_string());
@@ -485,20 +499,20 @@ async fn welcome(shared: Rc<Shared>, stream: Stream, place: Place) {
     });
     let done = tokio::select! {
         done = greeted => done,
-        () = place.lost() => return,
+        () = ticket.evicted() => return,
     };
     let done = match done {
         Ok((None, socket, hello)) => {
             if let Err(why) = shared.admit(&socket, Party::Watcher) {
-                return shared.note_stranger(why);
+                return shared.log_refusal(why);
             }
-            // `listen_to` has checked the name against the certificate, as it does for a peer.
+            // `accept_hello` has checked the name against the certificate, as it does for a peer.
             let origin = if shared.is_data_node(&hello.from) {
                 Origin::DataNode
             } else {
                 Origin::Network
             };
-            let done = admin::requests(&shared, &socket, place, origin).await;
+            let done = admin::requests(&shared, &socket, ticket, origin).await;
             if let Err(error) = done {
                 tracing::debug!("a status connection from another node ended: {error}");
             }
@@ -507,46 +521,54 @@ async fn welcome(shared: Rc<Shared>, stream: Stream, place: Place) {
         Ok((Some(peer), socket, hello)) => shared.hand_over(peer, socket, &hello),
         Err(error) => Err(error),
     };
-    match (done, heard) {
+    match (done, sender) {
         (Ok(()), _) => {}
         (Err(PeerError::Asked { from, why }), peer) => {
             if let Some(peer) = peer {
-                shared.links[peer].heard.replace(None);
+                shared.links[peer].incoming_error.replace(None);
             }
-            // Those come by themselves, again and again.
-            if [ASKS_LARGE, ASKS_CONFIG].contains(&why.as_str()) {
+            // These queries are automatic and frequent.
+            if [MTU_QUERY, CONFIG_QUERY].contains(&why.as_str()) {
                 tracing::debug!("query from {from}: {why}");
             } else {
                 tracing::info!("{from} says: {why}");
             }
         }
-        // Whoever is dialled from here has a reason of its own, and this explains it.
+        // The dial task owns the reason for this peer, and appends this error to it.
         (Err(error), Some(peer)) if !shared.links[peer].up.get() && shared.dials(peer) => {
-            shared.links[peer].heard.replace(Some(error.to_string()));
+            shared.links[peer]
+                .incoming_error
+                .replace(Some(error.to_string()));
         }
         (Err(error), Some(peer)) if !shared.links[peer].up.get() => {
-            shared.note(peer, Some(error.to_string()));
+            shared.set_reason(peer, Some(error.to_string()));
         }
-        (Err(error), _) => shared.note_stranger(error.to_string()),
+        (Err(error), _) => shared.log_refusal(error.to_string()),
     }
 }
 
 impl Shared {
-    /// Whose hello this is, if it fits. `heard` is set as soon as it is known who speaks.
-    fn judge(&self, hello: &Hello, heard: &mut Option<usize>) -> Result<(usize, Hello), PeerError> {
+    /// Validates an incoming hello, and returns the peer that sent it. Sets `sender` as soon as the
+    /// peer is identified, even if the hello is then refused.
+    fn validate_hello(
+        &self,
+        hello: &Hello,
+        sender: &mut Option<usize>,
+    ) -> Result<(usize, Hello), PeerError> {
         let config = self.config();
         let (from, me) = (hello.from.as_str(), &config.nodes[self.me].name);
         if hello.resource.as_str() == config.resource {
             let mut peers = config.peers_of(self.me).into_iter();
-            *heard = peers.find(|peer| config.nodes[*peer].name == from);
+            *sender = peers.find(|peer| config.nodes[*peer].name == from);
         }
-        // Resource, receiver and config come before the sender: they explain it.
+        // Check the resource, the receiver and the config first: a mismatch there explains an
+        // unknown sender.
         let plain = Hello {
             refusal: None,
             ..*hello
         };
         plain.check(&self.expected(from, me))?;
-        let Some(peer) = *heard else {
+        let Some(peer) = *sender else {
             let text = format!(
                 "the config of {me} has no other node \"{from}\"; use the same file on all nodes"
             );
@@ -565,7 +587,7 @@ impl Shared {
         }
         self.refuse_if_failed()?;
         if let Some(why) = hello.refusal {
-            self.hear_again(peer, hello);
+            self.update_from_hello(peer, hello);
             if let Some(epoch) = remote::ended_epoch(&why) {
                 self.term_ended(peer, epoch);
             }
@@ -576,7 +598,7 @@ impl Shared {
     }
 }
 
-/// Pauses that double up to a second and never are quite the same on two nodes.
+/// Exponential backoff up to [`BACKOFF_MAX`], with jitter so that nodes do not retry in step.
 struct Backoff {
     next: Duration,
     random: u64,
@@ -584,7 +606,7 @@ struct Backoff {
 
 impl Backoff {
     fn new(salt: usize) -> Self {
-        // Without randomness the pauses are merely alike.
+        // Without a random seed, the only loss is that nodes may retry in step.
         let random = getrandom::u64().unwrap_or(salt as u64) | 1;
         Self {
             next: BACKOFF_MIN,

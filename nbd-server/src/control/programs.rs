@@ -1,4 +1,4 @@
-//! Programs that the config names: run with an environment of their own, without input, and killed when their time is over.
+//! Runs the programs that the config names, with a clean environment, no input and a time-out.
 
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -11,10 +11,10 @@ use tokio::sync::oneshot;
 
 use crate::program;
 
-/// How often it is looked at whether one has ended.
+/// How often to check whether the program has exited.
 const POLL: Duration = Duration::from_millis(20);
 
-/// A program with nothing of this one's environment, in a group of its own.
+/// Builds a command that inherits no environment and runs in its own process group.
 pub(super) fn command(program: &Path) -> Command {
     let mut command = Command::new(program);
     command
@@ -45,7 +45,7 @@ pub(super) async fn run_to_end(
                 Some(2 | 126 | 127) => program::check(&path).map(|()| status),
                 _ => Ok(status),
             });
-        // Whoever asked may have gone.
+        // The caller may have stopped waiting.
         let _ = sender.send(ended);
     };
     let thread = std::thread::Builder::new().name(thread.into());
@@ -65,7 +65,7 @@ fn wait(mut child: Child, timeout: Duration) -> Result<ExitStatus, String> {
             Err(error) => return Err(format!("cannot wait for it: {error}")),
             Ok(None) if Instant::now() < deadline => std::thread::sleep(POLL),
             Ok(None) => {
-                // Not waited for yet, so the number is still its own, and that of its group.
+                // The child has not been reaped, so its process group id cannot have been reused.
                 let group = i32::try_from(child.id()).unwrap_or(i32::MAX);
                 let _ = killpg(Pid::from_raw(group), Signal::SIGKILL);
                 let _ = child.wait();

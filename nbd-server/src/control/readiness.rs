@@ -21,7 +21,8 @@ use crate::admin::{AdminError, ExitCode};
 const POLL: Duration = Duration::from_millis(20);
 /// The pause before a refused request is sent to the Primary again.
 const RETRY: Duration = Duration::from_millis(250);
-/// The longest wait for a state that the next message of a peer changes, or else nothing does.
+/// The longest wait for a state that either changes with a peer's next message or does not change
+/// at all.
 const BRIEF: Duration = Duration::from_secs(3);
 /// The least time that a delayed command gets for its own work, if its time-out was that long.
 const WORK_MIN: Duration = Duration::from_secs(1);
@@ -36,7 +37,7 @@ enum Delay {
 
 impl Shared {
     /// Waits until `command` can succeed or its deadline has passed. If that leaves it less than
-    /// [`WORK_MIN`], moves the deadline back.
+    /// [`WORK_MIN`], extends the deadline.
     ///
     /// The caller sends the command either way, so that the core names the reason for a refusal.
     pub(super) async fn await_peers(&self, command: &mut AdminCommand) {
@@ -59,8 +60,9 @@ impl Shared {
         }
     }
 
-    /// Invalidates this node. The Primary refuses while it needs this copy, which a Secondary cannot
-    /// see beforehand. The third node may be just reconnecting, so the request is repeated briefly.
+    /// Invalidates this node. The Primary refuses while it needs this copy, which a Secondary
+    /// cannot see beforehand. The third node may be just reconnecting, so the request is repeated
+    /// briefly.
     pub(super) async fn invalidate(&self, deadline: Time, insists: bool) -> Result<(), AdminError> {
         let mut first_refusal = None;
         loop {

@@ -1,9 +1,13 @@
-//! The asynchronous runtime of the control thread. Nothing outside this file knows that it is tokio-uring, a tokio
-//! current-thread runtime whose sockets read and write through a ring.
+//! The control thread's asynchronous runtime. Only this file depends on tokio-uring, a
+//! current-thread tokio runtime whose sockets use io_uring.
 //!
-//! Two traps decide how a [`Socket`] looks. A read that is dropped (by a deadline) stays in the kernel and swallows the
-//! next bytes; so a socket with an operation in flight is never handed on, and is shut down when it is dropped. And a
-//! connection whose accept was dropped is lost; so listening and connecting are tokio's own, which can be dropped.
+//! tokio-uring has two cancellation hazards:
+//!
+//! - A read that is dropped, for example by a time-out, stays in the kernel and consumes the next
+//!   bytes. So a [`Socket`] with an operation in flight is never handed over, and it is shut down
+//!   when dropped.
+//! - A dropped accept loses its connection. So listening and connecting use tokio's own sockets,
+//!   which are safe to cancel.
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -24,36 +28,36 @@ use crate::tls::identity::Presented;
 use crate::tls::records::RECORD_BYTES_MAX;
 use crate::tls::{Channel, Encryption, Handshake, RecordError};
 
-/// How long a connection is silent before the other host is asked whether it is there.
+/// The idle time before the first TCP keepalive probe.
 const KEEP_IDLE_SECONDS: u32 = 30;
-/// How long until it is asked again.
+/// The interval between keepalive probes.
 const KEEP_INTERVAL_SECONDS: u32 = 10;
-/// How often it is asked in vain before the connection ends.
+/// The number of unanswered keepalive probes that ends a connection.
 const KEEP_COUNT: u32 = 3;
 
-/// How long the other host may take to confirm what it was sent, or to make room for it, before the connection ends. As long as an idle
-/// one may be silent: where this is set the kernel goes by it there, too, and not by the count.
+/// TCP_USER_TIMEOUT: how long data may stay unacknowledged or unsent before the connection ends. It
+/// equals the total keepalive time, because the kernel then uses it in place of the probe count.
 const UNCONFIRMED_MS: u32 = (KEEP_IDLE_SECONDS + KEEP_COUNT * KEEP_INTERVAL_SECONDS) * 1000;
 
-/// Runs futures on the thread that made it.
+/// A runtime that runs futures on the thread that created it.
 pub struct Runtime(tokio_uring::Runtime);
 
 impl Runtime {
-    /// A runtime for this thread.
+    /// Creates a runtime for this thread.
     ///
     /// # Errors
-    /// If the kernel gives no ring.
+    /// Fails if the kernel refuses to create an io_uring.
     pub fn new() -> io::Result<Self> {
         tokio_uring::Runtime::new(&tokio_uring::builder()).map(Self)
     }
 
-    /// Runs `future`, and what it spawns, until it is done.
+    /// Runs `future` and the tasks that it spawns, until `future` completes.
     pub fn block_on<F: Future>(&self, future: F) -> F::Output {
         self.0.block_on(future)
     }
 }
 
-/// Runs a task beside the others, until the runtime ends.
+/// Spawns a task that runs until it completes or the runtime ends.
 pub fn spawn(task: impl Future<Output = ()> + 'static) {
     tokio_uring::spawn(task);
 }
@@ -65,10 +69,11 @@ pub(super) async fn unblocked<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await.ok()
 }
 
-/// A task that ends when this is dropped.
+/// A handle that cancels its task when it is dropped.
 pub struct Task(#[expect(dead_code, reason = "it is only dropped")] oneshot::Sender<()>);
 
-/// Runs a task beside the others for as long as what this returns is kept. It must only wait for what can be dropped.
+/// Spawns a task that is cancelled when the returned handle is dropped. The task must await only
+/// futures that are safe to cancel.
 pub fn spawn_owned(task: impl Future<Output = ()> + 'static) -> Task {
     let (owner, ended) = oneshot::channel();
     spawn(async move {
@@ -80,14 +85,14 @@ pub fn spawn_owned(task: impl Future<Output = ()> + 'static) -> Task {
     Task(owner)
 }
 
-/// Lets the kernel ask now and then whether the other host is still there. An idle client whose host died would count as attached for
-/// ever, and keep its volume from being made smaller and this node from being demoted.
+/// Enables TCP keepalive. Without it, an idle client whose host has died would stay attached for
+/// ever, and prevent demotion and shrinking.
 fn keep_alive(stream: &std::net::TcpStream) -> io::Result<()> {
     setsockopt(stream, sockopt::KeepAlive, &true)?;
     setsockopt(stream, sockopt::TcpKeepIdle, &KEEP_IDLE_SECONDS)?;
     setsockopt(stream, sockopt::TcpKeepInterval, &KEEP_INTERVAL_SECONDS)?;
     setsockopt(stream, sockopt::TcpKeepCount, &KEEP_COUNT)?;
-    // What was sent and not confirmed keeps the kernel from asking.
+    // The kernel sends no keepalive probes while data is unacknowledged.
     setsockopt(stream, sockopt::TcpUserTimeout, &UNCONFIRMED_MS)?;
     Ok(())
 }
@@ -95,10 +100,10 @@ fn keep_alive(stream: &std::net::TcpStream) -> io::Result<()> {
 /// A connected stream socket, encrypted or not.
 pub struct Socket {
     uring: UringStream,
-    /// The same socket again; `None` once it was handed on.
+    /// A second descriptor of the same socket; `None` once it was handed over.
     stream: Option<Stream>,
     in_flight: Cell<usize>,
-    /// Its encryption.
+    /// The TLS state, once the connection is encrypted.
     tls: RefCell<Option<Channel>>,
     /// The certificates of the other side, once the connection is encrypted.
     presented: RefCell<Option<Presented>>,
@@ -107,14 +112,14 @@ pub struct Socket {
 }
 
 impl Socket {
-    /// Takes a socket over.
+    /// Wraps a connected socket.
     ///
     /// # Errors
-    /// If it can not be duplicated, for want of file descriptors.
+    /// Fails if the socket cannot be configured, or if file descriptors have run out.
     pub fn new(stream: Stream) -> io::Result<Self> {
         let twin: OwnedFd = match &stream {
             Stream::Unix(stream) => {
-                // The ring waits by itself; a non-blocking socket would answer EAGAIN.
+                // io_uring does the waiting. On a non-blocking socket it would return EAGAIN.
                 stream.set_nonblocking(false)?;
                 stream.try_clone()?.into()
             }
@@ -126,7 +131,7 @@ impl Socket {
             }
         };
         Ok(Self {
-            // Reads and writes do not care which family it is.
+            // Reads and writes work the same for TCP, so one stream type serves both.
             uring: UringStream::from_std(UnixStream::from(twin)),
             stream: Some(stream),
             in_flight: Cell::new(0),
@@ -136,10 +141,11 @@ impl Socket {
         })
     }
 
-    /// Encrypts the connection from here on. The certificate of the other side.
+    /// Runs the TLS handshake, and returns the other side's certificate. All later I/O is
+    /// encrypted.
     ///
     /// # Errors
-    /// The system's; or a [`rustls::Error`] that says why the two do not come together.
+    /// Returns a socket error, or the [`rustls::Error`] of a failed handshake.
     pub async fn secure(
         &self,
         mut handshake: Handshake,
@@ -166,7 +172,7 @@ impl Socket {
         }
     }
 
-    /// Whether it is encrypted.
+    /// Returns whether the connection is encrypted.
     pub fn is_encrypted(&self) -> bool {
         self.tls.borrow().is_some()
     }
@@ -184,7 +190,7 @@ impl Socket {
         }
     }
 
-    /// The address at which the other side has reached this host.
+    /// Returns the local IP address of a TCP connection, or `None` for a Unix socket.
     pub fn reached_at(&self) -> Option<IpAddr> {
         match &self.stream {
             Some(Stream::Tcp(stream)) => Some(stream.local_addr().ok()?.ip().to_canonical()),
@@ -192,10 +198,11 @@ impl Socket {
         }
     }
 
-    /// Reads what is there, at most `max` bytes, waiting for the first. Empty at the end of the stream.
+    /// Waits for input and returns at most `max` bytes. The result is empty at the end of the
+    /// stream.
     ///
     /// # Errors
-    /// The system's, or the encryption's.
+    /// Returns a socket or TLS error.
     pub async fn read(&self, max: usize) -> io::Result<Vec<u8>> {
         if self.tls.borrow().is_none() {
             return self.read_bytes(max).await;
@@ -231,7 +238,7 @@ impl Socket {
     /// Reads exactly `count` bytes.
     ///
     /// # Errors
-    /// The system's; [`io::ErrorKind::UnexpectedEof`] if the stream ends before.
+    /// As [`Socket::read`], or [`io::ErrorKind::UnexpectedEof`] if the stream ends first.
     pub async fn read_exact(&self, count: usize) -> io::Result<Vec<u8>> {
         let mut all = Vec::with_capacity(count);
         while all.len() < count {
@@ -247,7 +254,7 @@ impl Socket {
     /// Writes all of `plain`.
     ///
     /// # Errors
-    /// The system's, or the encryption's.
+    /// Returns a socket or TLS error.
     pub async fn write_all(&self, plain: Vec<u8>) -> io::Result<()> {
         let sealed = self.tls.borrow_mut().as_mut().map(|tls| tls.seal(&plain));
         let bytes = sealed.transpose().map_err(io::Error::other)?;
@@ -261,10 +268,10 @@ impl Socket {
         Ok(())
     }
 
-    /// How large a full packet to the other host is, and how much it holds, in bytes; without TCP there are none.
+    /// Returns the size of a full packet and of its payload, or zeroes for a Unix socket.
     ///
     /// # Errors
-    /// The system's.
+    /// Fails if the socket options cannot be read.
     pub fn packet_bytes(&self) -> io::Result<(u32, usize)> {
         match &self.stream {
             Some(Stream::Tcp(stream)) => packet_bytes(stream),
@@ -272,7 +279,7 @@ impl Socket {
         }
     }
 
-    /// Lets the other side see the end of the stream, and goes on reading.
+    /// Shuts down the write side. Reading is still possible.
     pub fn end_writing(&self) {
         // Fails only if there is no connection left.
         let _ = match &self.stream {
@@ -282,7 +289,8 @@ impl Socket {
         };
     }
 
-    /// The socket itself and its encryption, for the data thread; `None` if an operation is in flight: then it is shut down.
+    /// Returns the socket and its TLS state, for the data thread. If an operation is in flight,
+    /// shuts the socket down and returns `None`.
     #[must_use]
     pub fn into_parts(mut self) -> Option<(Stream, Option<Encryption>)> {
         if self.in_flight.get() > 0 {
@@ -327,19 +335,19 @@ impl Drop for Socket {
 pub struct UnixListener(tokio::net::UnixListener);
 
 impl UnixListener {
-    /// Takes over a listening socket.
+    /// Registers a listening socket with the runtime.
     ///
     /// # Errors
-    /// The system's.
+    /// Fails if the socket cannot be made non-blocking or registered.
     pub fn new(listener: std::os::unix::net::UnixListener) -> io::Result<Self> {
         listener.set_nonblocking(true)?;
         tokio::net::UnixListener::from_std(listener).map(Self)
     }
 
-    /// The next connection.
+    /// Waits for the next connection.
     ///
     /// # Errors
-    /// The system's.
+    /// Returns the error of `accept`.
     pub async fn accept(&self) -> io::Result<Stream> {
         let (stream, _) = self.0.accept().await?;
         stream.into_std().map(Stream::Unix)
@@ -350,30 +358,30 @@ impl UnixListener {
 pub struct TcpListener(tokio::net::TcpListener);
 
 impl TcpListener {
-    /// Takes over a listening socket.
+    /// Registers a listening socket with the runtime.
     ///
     /// # Errors
-    /// The system's.
+    /// Fails if the socket cannot be made non-blocking or registered.
     pub fn new(listener: std::net::TcpListener) -> io::Result<Self> {
         listener.set_nonblocking(true)?;
         tokio::net::TcpListener::from_std(listener).map(Self)
     }
 
-    /// The next connection.
+    /// Waits for the next connection.
     ///
     /// # Errors
-    /// The system's.
+    /// Returns the error of `accept`.
     pub async fn accept(&self) -> io::Result<Stream> {
         let (stream, _) = self.0.accept().await?;
         stream.into_std().map(Stream::Tcp)
     }
 }
 
-/// Connects to a TCP address; with `segment_bytes` packets hold no more than that, in both directions.
+/// Connects to a TCP address. `segment_bytes` limits the segment size in both directions.
 ///
 /// # Errors
-/// The system's; [`io::ErrorKind::ConnectionRefused`] also if the socket met itself, as happens on loopback where
-/// nobody listens.
+/// Returns the socket's error. A socket that connects to itself, which can happen on loopback when
+/// nothing listens, fails with [`io::ErrorKind::ConnectionRefused`].
 pub async fn connect(address: SocketAddr, segment_bytes: Option<u32>) -> io::Result<Stream> {
     let socket = match address {
         SocketAddr::V4(_) => TcpSocket::new_v4()?,

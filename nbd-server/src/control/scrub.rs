@@ -1,7 +1,8 @@
-//! Verifications by the calendar: the core has no date, so this is where it is known when one ended, and when the next is due.
+//! Schedules verifications. The core has no wall clock, so their dates are kept here.
 //!
-//! What the last one came to is kept in `DATA_DIR/verify.json`, on every data node: who runs one tells the others how it ended. The
-//! Primary begins one when it is due. A file that is lost or damaged costs the dates, and nothing else.
+//! Every data node saves the last result in `DATA_DIR/verify.json`; the node that runs a
+//! verification sends the result to the others. The Primary starts the next one when it is due. If
+//! the file is lost or damaged, only the dates are lost.
 
 mod damage;
 
@@ -24,23 +25,25 @@ use crate::admin::{VerifyCounts, VerifyFinding, VerifyResult, VerifyRun, VerifyS
 use crate::atomic_file;
 use crate::config::{Config, NodeRole};
 
-/// How often it is looked at whether something is due.
+/// How often to check whether a verification is due.
 const TICK: Duration = Duration::from_secs(1);
-/// One that was refused is tried again after this.
+/// The pause before a refused verification is tried again.
 const RETRY: Duration = Duration::from_secs(60);
 
-/// For so long dates may be ahead of the clock, which is behind until a host that has just started is told the time.
+/// How long saved dates may lie in the future before they are corrected. After a boot, the clock
+/// can be behind until it is synchronized.
 const CLOCK_SETTLES: Duration = Duration::from_secs(86_400);
 
 /// The shortest time without a clean verification that is worth an alert.
 const OVERDUE_MIN: Duration = Duration::from_secs(14 * 86_400);
 
-/// What is kept over restarts.
+/// The contents of `verify.json`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-struct Kept {
-    /// When the last one came to its end, or else when this node began to count; in seconds.
+struct Saved {
+    /// The start of the current interval, in Unix seconds: the end of the last complete or skipped
+    /// verification, or else the node's first start.
     counts_from: u64,
-    /// When all copies were last known to be sound and equal.
+    /// When the last clean verification ended, in Unix seconds.
     clean_at: Option<u64>,
     last: Option<VerifyResult>,
     /// When this node first started, in seconds. Version 0.1 did not record it.
@@ -51,36 +54,37 @@ struct Kept {
     damaged: BTreeSet<String>,
 }
 
-/// When verifications ended, and what the last one came to.
+/// The verification schedule and the last result.
 #[derive(Debug)]
 pub(super) struct Dates {
     file: PathBuf,
     every: Option<Duration>,
-    kept: Kept,
-    /// Since when one of the dates is ahead of the clock.
+    saved: Saved,
+    /// Since when a saved date has been in the future.
     ahead_since: Option<Instant>,
-    /// How many ended that the data thread has told of.
-    seen: u64,
-    /// The same for `Kept::damaged`.
-    damage_seen: u64,
+    /// The data thread's count of ended verifications at the last update of `saved.last`.
+    ended_count: u64,
+    /// The same count at the last update of `saved.damaged`.
+    damage_ended_count: u64,
     /// The count of lost blocks when a verification last left nothing damaged.
     lost_repaired: u64,
     saver: Arc<Mutex<Saver>>,
 }
 
-/// What has still to be written down. There is one thread at a time that does it, so that what is newest is written last.
+/// The state that waits to be saved. At most one thread writes at a time, so the newest state is
+/// written last.
 #[derive(Debug, Default)]
 struct Saver {
-    next: Option<Kept>,
-    runs: bool,
+    next: Option<Saved>,
+    is_running: bool,
 }
 
 impl Saver {
-    /// What to write next; `None` if that was all, and the thread ends.
-    fn take(saver: &Mutex<Self>) -> Option<Kept> {
+    /// Takes the next state to write. After `None`, the calling thread must exit.
+    fn take(saver: &Mutex<Self>) -> Option<Saved> {
         let mut saver = saver.lock().unwrap_or_else(PoisonError::into_inner);
         let next = saver.next.take();
-        saver.runs = next.is_some();
+        saver.is_running = next.is_some();
         next
     }
 }
@@ -95,35 +99,35 @@ fn date(seconds: u64) -> String {
 }
 
 impl Dates {
-    /// What was kept of a node; a new one begins to count now.
+    /// Loads a node's saved dates. Without any, the first interval starts now.
     pub(super) fn load(config: &Config, me: usize) -> Self {
         let node = &config.nodes[me];
         let file = node.verify_file();
         let every = config.scrub.every.filter(|_| node.role == NodeRole::Data);
         let read = fs::read(&file);
-        let kept = match &read {
+        let saved = match &read {
             Ok(bytes) => serde_json::from_slice(bytes).ok(),
             Err(_) => None,
         };
-        if read.is_ok() && kept.is_none() {
+        if read.is_ok() && saved.is_none() {
             tracing::warn!(
                 "cannot read {}: the date of the last verification is lost; the next verification rewrites the file",
                 file.display()
             );
         }
-        let is_new = kept.is_none();
-        let mut kept = kept.unwrap_or_else(|| Kept {
+        let is_new = saved.is_none();
+        let mut saved = saved.unwrap_or_else(|| Saved {
             counts_from: now(),
-            ..Kept::default()
+            ..Saved::default()
         });
-        kept.began_at.get_or_insert(kept.counts_from);
+        saved.began_at.get_or_insert(saved.counts_from);
         let dates = Self {
             file,
             every,
-            kept,
+            saved,
             ahead_since: None,
-            seen: 0,
-            damage_seen: 0,
+            ended_count: 0,
+            damage_ended_count: 0,
             lost_repaired: 0,
             saver: Arc::default(),
         };
@@ -133,25 +137,25 @@ impl Dates {
         dates
     }
 
-    /// The config has changed.
+    /// Applies the interval of a reloaded config.
     pub(super) fn adjust(&mut self, config: &Config, me: usize) {
         let node = &config.nodes[me];
         self.every = config.scrub.every.filter(|_| node.role == NodeRole::Data);
     }
 
-    /// Writes it down. A disk that hangs must not stop the control thread.
+    /// Saves the dates from another thread, because the disk may hang.
     fn save(&self) {
         {
             let mut saver = self.saver.lock().unwrap_or_else(PoisonError::into_inner);
-            saver.next = Some(self.kept.clone());
-            if std::mem::replace(&mut saver.runs, true) {
+            saver.next = Some(self.saved.clone());
+            if std::mem::replace(&mut saver.is_running, true) {
                 return;
             }
         }
         let (file, saver) = (self.file.clone(), Arc::clone(&self.saver));
         let write = move || {
-            while let Some(kept) = Saver::take(&saver) {
-                let text = serde_json::to_string_pretty(&kept).map_err(Into::into);
+            while let Some(saved) = Saver::take(&saver) {
+                let text = serde_json::to_string_pretty(&saved).map_err(Into::into);
                 if let Err(error) =
                     text.and_then(|text| atomic_file::write(&file, &text, 0o644, true))
                 {
@@ -170,34 +174,34 @@ impl Dates {
                 "cannot save the date of the verification: cannot start a thread ({error})"
             );
             let mut saver = self.saver.lock().unwrap_or_else(PoisonError::into_inner);
-            saver.runs = false;
+            saver.is_running = false;
         }
     }
 
-    /// What was written down while the clock was ahead would keep the next one away for as long. `at` is the time on a clock that nobody
-    /// sets.
-    fn heed_the_clock(&mut self, at: Instant) {
+    /// Resets dates that stay in the future. They were saved while the clock was ahead, and would
+    /// delay the next verification by as much. `at` is the monotonic time.
+    fn reset_future_dates(&mut self, at: Instant) {
         let now = now();
-        let clean_at = self.kept.clean_at.map(|at| at.min(now));
-        let counts_from = self.kept.counts_from.min(now);
-        if (clean_at, counts_from) == (self.kept.clean_at, self.kept.counts_from) {
+        let clean_at = self.saved.clean_at.map(|at| at.min(now));
+        let counts_from = self.saved.counts_from.min(now);
+        if (clean_at, counts_from) == (self.saved.clean_at, self.saved.counts_from) {
             self.ahead_since = None;
             return;
         }
         let since = *self.ahead_since.get_or_insert(at);
         if at.saturating_duration_since(since) >= CLOCK_SETTLES {
-            (self.kept.clean_at, self.kept.counts_from) = (clean_at, counts_from);
+            (self.saved.clean_at, self.saved.counts_from) = (clean_at, counts_from);
             self.save();
         }
     }
 
-    /// Takes note of one that ended.
-    fn note(&mut self, config: &Config, volumes: &Volumes, view: &View) {
-        self.heed_the_clock(Instant::now());
-        if view.verify.ended == self.seen {
+    /// Records the result of a verification that has ended since the last call.
+    fn record_result(&mut self, config: &Config, volumes: &Volumes, view: &View) {
+        self.reset_future_dates(Instant::now());
+        if view.verify.ended == self.ended_count {
             return;
         }
-        self.seen = view.verify.ended;
+        self.ended_count = view.verify.ended;
         let Some((by, verified)) = view.verify.last else {
             return;
         };
@@ -207,19 +211,19 @@ impl Dates {
         let findings = view.verify.findings.iter().filter_map(|f| {
             Some(VerifyFinding {
                 node: name(usize::from(f.node.0))?,
-                // A volume's place in the table is not its place in the config file.
+                // A volume's slot in the table can differ from its position in the config file.
                 volume: volumes.get(f.volume)?.name.to_string(),
                 block: f.block,
                 kind: f.kind.to_string(),
             })
         });
         if verified.is_clean() {
-            self.kept.clean_at = Some(now());
+            self.saved.clean_at = Some(now());
         }
         if verified.finished {
-            self.kept.counts_from = now();
+            self.saved.counts_from = now();
         }
-        self.kept.last = Some(VerifyResult {
+        self.saved.last = Some(VerifyResult {
             ended,
             by: name(usize::from(by.0)).unwrap_or_default(),
             finished: verified.finished,
@@ -231,17 +235,18 @@ impl Dates {
         self.save();
     }
 
-    /// An operator ends one. If it was due, that was it: the next one comes when the next one is due.
+    /// Starts a new interval if a verification is due. Called when an operator stops a
+    /// verification.
     pub(super) fn skip(&mut self) {
         if self.next().is_some_and(|at| now() >= at) {
-            self.kept.counts_from = now();
+            self.saved.counts_from = now();
             self.save();
         }
     }
 
-    /// When all copies were last known to be sound and equal, in seconds.
+    /// Returns when the last clean verification ended, in Unix seconds.
     pub(super) fn clean_at(&self) -> Option<u64> {
-        self.kept.clean_at
+        self.saved.clean_at
     }
 
     /// When the next clean verification is overdue, in seconds: after two intervals, and after two
@@ -252,22 +257,22 @@ impl Dates {
             .unwrap_or_default()
             .saturating_mul(2)
             .max(OVERDUE_MIN);
-        let since = self.kept.clean_at.or(self.kept.began_at).unwrap_or(0);
+        let since = self.saved.clean_at.or(self.saved.began_at).unwrap_or(0);
         since.saturating_add(grace.as_secs())
     }
 
     fn next(&self) -> Option<u64> {
-        Some(self.kept.counts_from.saturating_add(self.every?.as_secs()))
+        Some(self.saved.counts_from.saturating_add(self.every?.as_secs()))
     }
 
-    /// What operators see.
+    /// Returns the `verify` part of the status.
     pub(super) fn status(
         &mut self,
         config: &Config,
         volumes: &Volumes,
         view: &View,
     ) -> VerifyStatus {
-        self.note(config, volumes, view);
+        self.record_result(config, volumes, view);
         let by = view
             .verify
             .by
@@ -282,8 +287,8 @@ impl Dates {
         });
         VerifyStatus {
             running,
-            last: self.kept.last.clone(),
-            last_clean: self.kept.clean_at.map(date),
+            last: self.saved.last.clone(),
+            last_clean: self.saved.clean_at.map(date),
             next: self.next().map(date),
         }
     }
@@ -300,7 +305,7 @@ fn counts(verified: &Verified) -> VerifyCounts {
     }
 }
 
-/// Begins what is due, and takes note of what ended.
+/// Starts verifications when they are due, and records their results.
 pub(super) async fn run(shared: Rc<Shared>) {
     if shared.node().role != NodeRole::Data {
         return;
@@ -313,8 +318,10 @@ pub(super) async fn run(shared: Rc<Shared>) {
         let view = &snapshot.view;
         let next = {
             let mut status = shared.status.borrow_mut();
-            status.look(&snapshot);
-            status.dates.note(&shared.config(), &snapshot.volumes, view);
+            status.sample_resyncs(&snapshot);
+            status
+                .dates
+                .record_result(&shared.config(), &snapshot.volumes, view);
             status.dates.next()
         };
         let is_due = next.is_some_and(|at| now() >= at) && Instant::now() >= not_before;

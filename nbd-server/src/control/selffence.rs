@@ -1,8 +1,9 @@
-//! What a node does about itself: a Primary whose lease is over disconnects its clients after a while, and a watchdog that is fed no
-//! more resets the host. Both only if the config says so.
+//! Self-fencing, which the config can enable. Some time after a Primary's lease has expired, it
+//! disconnects its clients, and it stops feeding the watchdog, which then resets the host.
 //!
-//! The data does not need it: without a lease nothing is answered. It is for what else runs on the host and hangs on the disk, or
-//! goes on with an address that others need.
+//! The data is safe without this, because no request is answered without a lease. It is for other
+//! programs on the host, which may hang on the device or keep an IP address that the next Primary
+//! needs.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write;
@@ -17,16 +18,16 @@ use super::{Shared, boottime};
 use crate::config;
 use crate::handle::Snapshot;
 
-/// How often it is looked.
+/// How often to check the lease.
 const TICK: Duration = Duration::from_millis(100);
 /// How often a watchdog is fed.
 pub(super) const FEED: Duration = Duration::from_secs(1);
-/// A data thread that did not move for so long is not well.
+/// A data thread that has published no snapshot for this long counts as hung.
 const HANGS_AFTER: Duration = Duration::from_secs(5);
-/// What tells a watchdog that it is closed on purpose.
+/// Writing this before closing the device disarms the watchdog.
 const MAGIC_CLOSE: &[u8] = b"V";
 
-/// A watchdog device that is open, and so will reset the host unless it is fed.
+/// An open watchdog device. It resets the host unless it is fed.
 #[derive(Debug)]
 pub(super) struct Watchdog {
     device: File,
@@ -47,9 +48,9 @@ impl Watchdog {
         })
     }
 
-    /// Feeds it if that is due, unless the node has been unwell for too long.
-    fn look(&mut self, unwell_for: Option<Duration>) {
-        let starving = unwell_for.is_some_and(|unwell| unwell >= self.after);
+    /// Feeds the watchdog if that is due, unless the node has been unable to serve for too long.
+    fn feed_if_due(&mut self, unhealthy_for: Option<Duration>) {
+        let starving = unhealthy_for.is_some_and(|unhealthy| unhealthy >= self.after);
         if starving != self.starving {
             self.starving = starving;
             if starving {
@@ -70,7 +71,7 @@ impl Watchdog {
         }
     }
 
-    /// Closes it so that it does nothing any more, unless it is to reset the host.
+    /// Disarms and closes the watchdog. If feeding has stopped, leaves it armed.
     pub(super) fn close(mut self) {
         if self.starving {
             tracing::error!("the watchdog stays armed, and will reset this host");
@@ -82,47 +83,49 @@ impl Watchdog {
     }
 }
 
-/// Whether a Primary's lease is over; also while the data thread does not get to say so.
-fn is_over(snapshot: &Snapshot, now: Time) -> bool {
+/// Returns whether this node is a Primary with an expired lease. This works even if the data thread
+/// hangs.
+fn has_lease_expired(snapshot: &Snapshot, now: Time) -> bool {
     snapshot.view.role == Role::Primary && now >= snapshot.view.lease_until
 }
 
-fn hangs(snapshot: &Snapshot, now: Time) -> bool {
+fn is_hung(snapshot: &Snapshot, now: Time) -> bool {
     let nanos = now.0.saturating_sub(snapshot.at.0);
     snapshot.at.0 != 0 && Duration::from_nanos(nanos) >= HANGS_AFTER
 }
 
-/// Watches this node.
+/// Watches the lease and the data thread, and applies the configured self-fencing.
 pub(super) async fn run(shared: Rc<Shared>) {
     let mut changed = shared.changed.subscribe();
-    let (mut over_since, mut unwell_since) = (None, None);
+    let (mut over_since, mut unhealthy_since) = (None, None);
     let mut dropped_at = Time(0);
     loop {
         let after_ms = shared.config().policy.disconnect_clients_after_ms;
         let after = (after_ms > 0).then(|| Duration::from_millis(after_ms.into()));
         if after.is_none() && shared.watchdog.borrow().is_none() {
-            // That may be changed.
-            shared.turns_away.set(false);
+            // Self-fencing is off, but a reload can enable it.
+            shared.refuses_clients.set(false);
             let _ = changed.changed().await;
             continue;
         }
         let (snapshot, now) = (shared.data.snapshot(), boottime());
-        let over = is_over(&snapshot, now);
+        let over = has_lease_expired(&snapshot, now);
         let since =
             |since: Option<Instant>, is: bool| is.then(|| since.unwrap_or_else(Instant::now));
         over_since = since(over_since, over);
-        unwell_since = since(unwell_since, over || hangs(&snapshot, now));
+        unhealthy_since = since(unhealthy_since, over || is_hung(&snapshot, now));
         if let Some(watchdog) = &mut *shared.watchdog.borrow_mut() {
-            watchdog.look(unwell_since.map(|since| since.elapsed()));
+            watchdog.feed_if_due(unhealthy_since.map(|since| since.elapsed()));
         }
         let late = over_since.filter(|since| after.is_some_and(|after| since.elapsed() >= after));
-        if late.is_some() != shared.turns_away.replace(late.is_some()) && late.is_some() {
+        if late.is_some() != shared.refuses_clients.replace(late.is_some()) && late.is_some() {
             tracing::warn!(
                 "no majority for {after_ms} ms: clients are disconnected, and refused until the quorum returns"
             );
         }
         let clients: u32 = snapshot.nbd_clients.iter().sum();
-        // One time for each thing that the data thread has said: it may hang.
+        // Send at most one command for each snapshot, so that they do not pile up if the data
+        // thread hangs.
         if late.is_some() && clients > 0 && snapshot.at > dropped_at {
             dropped_at = now;
             drop(shared.commands.drop_clients());

@@ -18,7 +18,7 @@ use crate::pacemaker;
 const REPORT_LIFETIME: Duration = Duration::from_secs(3);
 /// How long it may be absent before the node is degraded. systemd restarts it within a second.
 const RESTART_GRACE: Duration = Duration::from_secs(5);
-/// The same if it has never reported: an operator starts it after the first promotion.
+/// The grace period if it has never reported. An operator starts it after the first promotion.
 const FIRST_START_GRACE: Duration = Duration::from_secs(30);
 /// How often the absence is checked.
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
@@ -27,7 +27,7 @@ const RESERVATION: Duration = Duration::from_secs(10);
 /// How long a move lasts beyond the time that the service may take to stop.
 const MOVE_MARGIN: Duration = Duration::from_secs(120);
 
-/// The latest report and the latest move. The periodic check reads them from its own thread.
+/// The latest report and the latest move. The periodic check reads them from the worker thread.
 #[derive(Debug, Default, Clone)]
 pub(super) struct Relay(Arc<Mutex<State>>);
 
@@ -122,7 +122,7 @@ impl Shared {
                 begun.map_err(refused)?;
                 tracing::info!("the service moves to {}", what.to);
                 let done = Ok(Response::Done { notice: None });
-                self.keep_command(format!("move {}", what.to), &done);
+                self.record_command(format!("move {}", what.to), &done);
             }
             ServiceRequest::Cancel(what) => self.service.lock().cancel(&what),
         }
@@ -142,7 +142,8 @@ impl Shared {
         Ok(stop.unwrap_or_default() + MOVE_MARGIN)
     }
 
-    /// The last check before the service stops. The state may have changed since the command's own.
+    /// The last check before the service stops. The state may have changed since `replctl move`
+    /// checked it.
     fn check_begin(&self, what: &Move) -> Result<(), String> {
         let (status, to) = (self.status(), &what.to);
         if status.role != Role::Primary || status.epoch != what.epoch {

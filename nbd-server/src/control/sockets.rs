@@ -10,7 +10,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::listen::{self, ListenError, Moved};
+use super::listen::{self, ListenError, NewListeners};
 use super::runtime::{self, Task, UnixListener};
 use super::{Shared, admin, clients};
 use crate::admin::faults;
@@ -76,7 +76,7 @@ impl Directory {
     async fn restore(&mut self, shared: &Rc<Shared>) -> Result<(), ListenError> {
         for (kind, bound) in &mut self.sockets {
             let path = kind.path(&self.node);
-            let found = look(&path).await;
+            let found = read_file_id(&path).await;
             if found.is_some() && found == bound.as_ref().and_then(|bound| bound.file) {
                 continue;
             }
@@ -100,7 +100,7 @@ impl Directory {
 }
 
 /// Reads a file's identity on another thread, so that a hanging file system does not block status.
-async fn look(path: &Path) -> Option<FileId> {
+async fn read_file_id(path: &Path) -> Option<FileId> {
     let path = path.to_owned();
     runtime::unblocked(move || file_id(&path)).await.flatten()
 }
@@ -112,10 +112,10 @@ pub(super) fn serve(shared: &Rc<Shared>, admin: UnixListener, nbd: Option<UnixLi
     let sockets = listeners
         .filter_map(|(kind, listener)| Some((kind, Some(kind.accept(shared, &node, listener?)))))
         .collect();
-    runtime::spawn(keep(Rc::clone(shared), Directory { node, sockets }));
+    runtime::spawn(maintain(Rc::clone(shared), Directory { node, sockets }));
 }
 
-async fn keep(shared: Rc<Shared>, mut run_dir: Directory) {
+async fn maintain(shared: Rc<Shared>, mut run_dir: Directory) {
     // Spare sockets stay until `repld` ends, because programs may have remembered their paths.
     let mut spare: Option<Directory> = None;
     loop {
@@ -131,7 +131,7 @@ async fn keep(shared: Rc<Shared>, mut run_dir: Directory) {
                 if spare.restore(&shared).await.is_ok()
                     && linked.ok().as_ref() != Some(&spare.node.run_dir)
                 {
-                    listen::leave_word(&spare.node);
+                    listen::link_run_dir(&spare.node);
                 }
             }
         }
@@ -150,10 +150,10 @@ async fn restore_metrics(shared: &Rc<Shared>) -> Result<(), ListenError> {
     let Some(MetricsListen::Unix(path)) = &listen else {
         return Ok(());
     };
-    if look(path).await.is_none() && shared.node().metrics_listen == listen {
-        shared.listen(Moved {
+    if read_file_id(path).await.is_none() && shared.node().metrics_listen == listen {
+        shared.listen(NewListeners {
             metrics: Some(Some(listen::rebind_metrics(path)?)),
-            ..Moved::default()
+            ..NewListeners::default()
         });
         tracing::warn!(
             "a socket file was deleted: created {} again",

@@ -1,4 +1,4 @@
-//! From the data thread's snapshot to what operators read.
+//! Builds the [`Status`] from the data thread's snapshot and the control thread's state.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -20,29 +20,29 @@ use crate::admin::{
 use crate::config::NodeRole;
 use crate::handle::Snapshot;
 
-/// A data thread that did not move for so long hangs.
+/// A data thread that has published no snapshot for this long counts as hung.
 pub(crate) const HANGS_AFTER_MS: u64 = 5_000;
 
-/// Makes statuses; remembers how far behind each peer was when it fell behind.
+/// Builds statuses. It keeps each peer's largest lag and resync rate, to report progress.
 #[derive(Debug)]
 pub(super) struct StatusBuilder {
     behind_most: [u64; NODES_MAX],
-    paces: [Pace; NODES_MAX],
+    rates: [RateMeter; NODES_MAX],
     pub(super) dates: Dates,
 }
 
-/// How fast a resync goes: over the last ten to twenty seconds, or since it began.
+/// Measures the rate of a resync over the last ten to twenty seconds, or since its start.
 #[derive(Debug, Clone, Copy, Default)]
-struct Pace {
+struct RateMeter {
     earlier: Option<(Time, u64)>,
     later: Option<(Time, u64)>,
 }
 
-impl Pace {
+impl RateMeter {
     const SPAN_NS: u64 = 10_000_000_000;
 
-    /// Bytes per second, as of what is left at a time.
-    fn of(&mut self, at: Time, sync: Option<view::SyncView>) -> Option<u64> {
+    /// Adds a sample of the remaining bytes, and returns the rate in bytes per second.
+    fn sample(&mut self, at: Time, sync: Option<view::SyncView>) -> Option<u64> {
         let Some(sync) = sync else {
             *self = Self::default();
             return None;
@@ -63,7 +63,7 @@ impl Pace {
     }
 }
 
-/// The volumes with their ids: as they are, or as the config file has them while that is not known yet.
+/// Returns the volumes with their slots. Before the first snapshot they come from the config file.
 fn volumes(
     config: &Config,
     node: &Node,
@@ -89,15 +89,15 @@ impl StatusBuilder {
         Self {
             dates: Dates::load(config, me),
             behind_most: [0; NODES_MAX],
-            paces: [Pace::default(); NODES_MAX],
+            rates: [RateMeter::default(); NODES_MAX],
         }
     }
 
-    /// Looks how far resyncs are, so that their speed is known when somebody asks.
-    pub(super) fn look(&mut self, snapshot: &Snapshot) {
+    /// Samples the progress of resyncs, so that the first status request already has a rate.
+    pub(super) fn sample_resyncs(&mut self, snapshot: &Snapshot) {
         for peer in &snapshot.view.peers {
-            if let Some(pace) = self.paces.get_mut(usize::from(peer.node.0)) {
-                pace.of(snapshot.at, peer.sync);
+            if let Some(rate) = self.rates.get_mut(usize::from(peer.node.0)) {
+                rate.sample(snapshot.at, peer.sync);
             }
         }
     }
@@ -105,8 +105,8 @@ impl StatusBuilder {
     pub(super) fn build(&mut self, shared: &Shared, snapshot: &Snapshot) -> Status {
         let config = &*shared.config();
         let (node, view) = (&config.nodes[shared.me], &snapshot.view);
-        let seen = snapshot.at.0 != 0;
-        let last_progress_ms = seen.then(|| {
+        let has_snapshot = snapshot.at.0 != 0;
+        let last_progress_ms = has_snapshot.then(|| {
             let now = super::boottime().0;
             now.saturating_sub(snapshot.at.0) / 1_000_000
         });
@@ -126,7 +126,7 @@ impl StatusBuilder {
             Some(note) if health != Health::Ok => note,
             _ => health_reason,
         };
-        let known = |value: u64| seen.then_some(value);
+        let known = |value: u64| has_snapshot.then_some(value);
 
         let primary = view
             .primary
@@ -136,12 +136,12 @@ impl StatusBuilder {
             node: node.name.clone(),
             role: view.role,
             membership: view.membership.into(),
-            fenced: seen.then_some(view.fenced),
+            fenced: has_snapshot.then_some(view.fenced),
             epoch: view.epoch.0,
             primary: primary.map(|node| node.name.clone()),
-            quorum: seen.then_some(view.quorum),
+            quorum: has_snapshot.then_some(view.quorum),
             suspended: match view.suspended {
-                view::Suspended::Quorum if shared.fencing.runs() => Suspended::Fencing,
+                view::Suspended::Quorum if shared.fencing.is_running() => Suspended::Fencing,
                 other => other.into(),
             },
             health,
@@ -158,7 +158,11 @@ impl StatusBuilder {
                 .map(|(id, volume)| VolumeStatus {
                     id,
                     disk_state: view.disk_state,
-                    nbd_clients: snapshot.nbd_clients.get(id).copied().filter(|_| seen),
+                    nbd_clients: snapshot
+                        .nbd_clients
+                        .get(id)
+                        .copied()
+                        .filter(|_| has_snapshot),
                     read_only: Some(config.is_read_only(&volume.name)),
                     uri: config.nbd_uri(node, &volume),
                     name: volume.name,
@@ -172,15 +176,15 @@ impl StatusBuilder {
                 .collect(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             feature_level: Some(view.level),
-            memory_locked: seen.then_some(snapshot.memory_locked),
+            memory_locked: has_snapshot.then_some(snapshot.memory_locked),
             last_progress_ms,
-            lease_left_ms: seen.then(|| lease_left_ms(config, view)),
-            strange_stores: seen.then_some(view.strange_stores),
+            lease_left_ms: has_snapshot.then(|| lease_left_ms(config, view)),
+            strange_stores: has_snapshot.then_some(view.strange_stores),
             certificate_ends: shared.identity().and_then(|identity| {
                 let at = identity.expires()?.at.duration_since(UNIX_EPOCH);
                 Some(at.unwrap_or_default().as_secs())
             }),
-            resync_lacks_room: seen
+            resync_lacks_room: has_snapshot
                 .then(|| view.peers.iter().any(|p| p.sync.is_some_and(|s| s.full))),
             early: view.early.map(|early| EarlyStatus {
                 since_ms: early.since.0 / 1_000_000,
@@ -194,11 +198,11 @@ impl StatusBuilder {
                 memory: MemoryStatus {
                     size: known(snapshot.memory_bytes),
                     used: known(snapshot.memory_used_bytes),
-                    registered: seen.then_some(snapshot.buffers_registered),
+                    registered: has_snapshot.then_some(snapshot.buffers_registered),
                 },
-                requests: seen.then_some(view.requests),
-                requests_max: seen.then_some(view.requests_max),
-                nbd_connections: seen.then_some(snapshot.queues.nbd_connections.used),
+                requests: has_snapshot.then_some(view.requests),
+                requests_max: has_snapshot.then_some(view.requests_max),
+                nbd_connections: has_snapshot.then_some(snapshot.queues.nbd_connections.used),
                 nbd_connections_max: NBD_CONNECTIONS_MAX,
                 nbd_negotiating: Some(shared.nbd_waiting.taken()),
                 nbd_negotiating_max: NBD_NEGOTIATING_MAX,
@@ -212,7 +216,7 @@ impl StatusBuilder {
                 bad_blocks: known(view.integrity.bad_blocks),
                 repaired_blocks: known(view.integrity.repaired_blocks),
                 lost_blocks: known(view.integrity.lost_blocks),
-                sums_pages_lost: seen.then_some(view.integrity.sums_pages_lost),
+                sums_pages_lost: has_snapshot.then_some(view.integrity.sums_pages_lost),
             },
             verify: self.dates.status(config, &snapshot.volumes, view),
         }
@@ -238,9 +242,10 @@ impl StatusBuilder {
         };
         let reason = match connection {
             Connection::Connected => None,
-            Connection::StandAlone => {
-                Some(peer.apart.map_or_else(|| link.why_alone(), str::to_owned))
-            }
+            Connection::StandAlone => Some(
+                peer.apart
+                    .map_or_else(|| link.standalone_reason(), str::to_owned),
+            ),
             Connection::Connecting => link.reason(),
         };
         let most = &mut self.behind_most[index];
@@ -251,13 +256,13 @@ impl StatusBuilder {
         };
         let sync_percent = match peer.sync {
             Some(sync) => Some(percent(sync.left_bytes.max(1), sync.total_bytes)),
-            // What is on its way to a peer that keeps up is no lag.
+            // Records in flight to a peer that keeps up do not count as lag.
             None if peer.replication == Replication::Established => Some(100.0),
             None => peer.behind_bytes.map(|behind| percent(behind, *most)),
         };
-        let sync_bytes_per_second = self.paces[index].of(at, peer.sync);
+        let sync_bytes_per_second = self.rates[index].sample(at, peer.sync);
         let sync_seconds_left = match (sync_bytes_per_second, peer.sync) {
-            (Some(pace), Some(sync)) if pace > 0 => Some(sync.left_bytes.div_ceil(pace)),
+            (Some(rate), Some(sync)) if rate > 0 => Some(sync.left_bytes.div_ceil(rate)),
             _ => None,
         };
         PeerStatus {
@@ -277,7 +282,7 @@ impl StatusBuilder {
             sync_bytes_per_second,
             sync_seconds_left,
             connection_reason: reason,
-            // Nothing is exchanged with who is left alone, although there is a connection.
+            // A StandAlone peer may still have an open socket, but nothing is replicated on it.
             encrypted: link
                 .is_encrypted()
                 .filter(|_| connection != Connection::StandAlone),
@@ -285,7 +290,7 @@ impl StatusBuilder {
     }
 }
 
-/// The core's reason; of stores that are not this node's the driver knows more.
+/// Returns the core's health reason. For foreign stores, the daemon's own advice is more precise.
 fn reason(shared: &Shared, view: &view::View) -> String {
     let advice = shared.data.stores_advice.get();
     match advice.filter(|_| view.strange_stores) {
@@ -294,7 +299,7 @@ fn reason(shared: &Shared, view: &view::View) -> String {
     }
 }
 
-/// What is to be known of the resource, and of the network.
+/// Joins the core's notice with the warnings about certificates and peer connections.
 fn notice(shared: &Shared, view: &view::View) -> String {
     let config = shared.config();
     let peers = config.peers_of(shared.me).into_iter();
@@ -306,14 +311,16 @@ fn notice(shared: &Shared, view: &view::View) -> String {
     all.join("; ")
 }
 
-/// For how long there is a lease: this node's, or one that it has heard of. At most as long as one is.
+/// Returns the time left of this node's own lease, or of the lease that it has granted. An
+/// unlimited lease is reported as twice the lease time.
 fn lease_left_ms(config: &Config, view: &view::View) -> u64 {
     let until = view.lease_until.max(view.heard_lease_until);
     let left = until.since(super::boottime()) / 1_000_000;
     left.min(u64::from(config.policy.lease_ms) * 2)
 }
 
-/// How much of `most` is there when `behind` is missing, with one decimal; 100 only when nothing is.
+/// Returns the progress in percent, with one decimal, when `behind` of `most` bytes are left. It is
+/// 100 only if nothing is left.
 pub(super) fn percent(behind: u64, most: u64) -> f64 {
     if behind == 0 {
         return 100.0;

@@ -19,8 +19,8 @@ const PERIOD: Duration = Duration::from_secs(1);
 pub(super) fn watch(shared: &Rc<Shared>) {
     if shared.node().role == NodeRole::Data {
         let mut unverified = None;
-        let look = move |subject: &Subject| with_reminder(subject, &mut unverified);
-        findings::probe(shared, "loop devices", PERIOD, look);
+        let check = move |subject: &Subject| with_reminder(subject, &mut unverified);
+        findings::probe(shared, "loop devices", PERIOD, check);
     }
 }
 

@@ -1,4 +1,4 @@
-//! The control thread against a data thread that the test plays.
+//! Tests of the control thread. Each test plays the part of the data thread.
 
 mod fencing;
 mod findings;
@@ -157,7 +157,7 @@ impl Drop for Daemon {
     }
 }
 
-/// A config on ports that were free a moment ago.
+/// Returns a config whose ports were free a moment ago.
 fn config(dir: &TempDir, nodes: usize) -> Arc<Config> {
     let text = config_text(dir, nodes);
     Arc::new(Config::parse(Path::new("pbx.toml"), &text).unwrap())
@@ -185,7 +185,7 @@ fn config_text(dir: &TempDir, nodes: usize) -> String {
 }
 
 #[test]
-fn status_is_answered_before_the_data_thread_has_moved() {
+fn status_is_answered_before_the_first_snapshot() {
     let dir = TempDir::new().unwrap();
     let config = config(&dir, 3);
     let daemon = Daemon::start(&config, 1);
@@ -214,7 +214,7 @@ fn status_is_answered_before_the_data_thread_has_moved() {
     assert_eq!(status.health, Health::Ok);
     assert_eq!(status.primary.as_deref(), Some("c"));
 
-    // It hangs.
+    // The data thread hangs.
     daemon.publish(|snapshot| snapshot.at = Time(snapshot.at.0 - 60_000_000_000));
     let Response::Status(status) = daemon.call(&Request::Status) else {
         panic!()
@@ -243,7 +243,7 @@ fn status_names_the_disk_that_is_at_fault_and_the_remedy() {
         };
         (status.health, status.health_reason)
     };
-    // It serves, and a disk hangs: the others' disks do.
+    // A Primary with a hung disk continues on the other nodes' disks.
     let (health, reason) = told(|snapshot| {
         snapshot.view.serving = true;
         snapshot.view.health = Health::Ok;
@@ -254,10 +254,10 @@ fn status_names_the_disk_that_is_at_fault_and_the_remedy() {
         reason,
         "/dev/vg0/j: writing 4096 bytes at byte 0; check that device"
     );
-    // One that could only take over can not.
+    // A Secondary with a hung disk cannot take over.
     let (health, _) = told(|snapshot| snapshot.view.serving = false);
     assert_eq!(health, Health::Down);
-    // A read failed: whoever asked for it got an error.
+    // A read failed, and its client got an error.
     let (health, reason) = told(|snapshot| {
         snapshot.view.serving = true;
         snapshot.trouble.silence = None;
@@ -269,7 +269,7 @@ fn status_names_the_disk_that_is_at_fault_and_the_remedy() {
         reason,
         "/dev/vg0/s: reading failed; promote another node, mend or replace that device, then restart repld"
     );
-    // A write failed: the node has stepped aside.
+    // A write failed, and the node has stopped serving.
     let (health, reason) = told(|snapshot| {
         snapshot.view.serving = false;
         snapshot.view.disk_state = DiskState::Failed;
@@ -324,7 +324,7 @@ fn commands_are_forwarded_and_their_refusals_come_back() {
 }
 
 #[test]
-fn losing_the_quorum_by_disconnect_is_said() {
+fn a_disconnect_that_loses_the_quorum_has_a_notice() {
     let dir = TempDir::new().unwrap();
     let daemon = Daemon::start(&config(&dir, 3), 0);
     daemon.publish(|snapshot| {
@@ -356,7 +356,7 @@ fn losing_the_quorum_by_disconnect_is_said() {
 }
 
 #[test]
-fn nonsense_is_answered_and_ends_the_connection() {
+fn an_invalid_request_gets_an_error_and_ends_the_connection() {
     let dir = TempDir::new().unwrap();
     let daemon = Daemon::start(&config(&dir, 1), 0);
     let long = vec![b'x'; LINE_BYTES_MAX];
@@ -375,7 +375,7 @@ fn nonsense_is_answered_and_ends_the_connection() {
 }
 
 #[test]
-fn events_begin_with_what_is_there() {
+fn events_begin_with_the_current_state() {
     let dir = TempDir::new().unwrap();
     let daemon = Daemon::start(&config(&dir, 1), 0);
     let mut client = daemon.client();
@@ -413,13 +413,13 @@ fn a_second_daemon_does_not_take_the_sockets() {
     let error = Listeners::bind(&other).unwrap_err().to_string();
     assert!(error.contains("another program listens"), "{error}");
     drop(daemon);
-    // One that accepts nobody yet is there as well.
+    // A daemon that does not accept connections yet also owns its socket.
     let starting = crate::unix::tests::full(&other.admin_socket());
     let error = Listeners::bind(&other).unwrap_err().to_string();
     assert!(error.contains("another program listens"), "{error}");
     drop(starting);
 
-    // Stale ones are replaced, other things are not.
+    // A stale socket is replaced, but a regular file is not.
     let node = &config.nodes[0];
     drop(std::os::unix::net::UnixListener::bind(node.nbd_socket()).unwrap());
     drop(Listeners::bind(node).unwrap());
@@ -432,7 +432,7 @@ fn a_second_daemon_does_not_take_the_sockets() {
 /// The client's flags, GO for "db" without information requests, and the first bytes of a request.
 const GO: &[u8] = b"\0\0\0\x03IHAVEOPT\0\0\0\x07\0\0\0\x08\0\0\0\x02db\0\0\x25\x60\x95\x13early";
 
-/// Asks for an export, until it is told why there is none.
+/// Requests an export, and reads until the refusal contains `why`.
 fn is_refused(mut client: impl Read + Write, why: &str) {
     client.write_all(&GO[..GO.len() - 9]).unwrap();
     let mut seen = Vec::new();
@@ -496,7 +496,7 @@ fn clients_are_refused_or_handed_over_with_what_they_sent_early() {
         assert_eq!(volume.0, 0);
         assert_eq!(terms, Terms::default());
         assert_eq!(leftover, b"\x25\x60\x95\x13early");
-        // Nothing reads on it any more but the data thread.
+        // The control thread has left no read in flight that could take these bytes.
         match (stream, is_tcp) {
             (Stream::Unix(mut stream), false) => {
                 unix.write_all(b"more").unwrap();
@@ -504,10 +504,11 @@ fn clients_are_refused_or_handed_over_with_what_they_sent_early() {
             }
             (Stream::Tcp(mut stream), true) => {
                 assert!(stream.nodelay().unwrap());
-                // A host that dies is noticed, also where nobody writes.
+                // Keepalive detects a dead host even on an idle connection.
                 let kept = getsockopt(&stream, KeepAlive);
                 assert_eq!(kept, Ok(true));
-                // The kernel ends an idle connection after this time, whatever the count of probes is.
+                // The kernel ends an idle connection after this time, whatever the count of probes
+                // is.
                 let silent = getsockopt(&stream, TcpKeepIdle).unwrap();
                 let probes = getsockopt(&stream, TcpKeepCount).unwrap();
                 let between = getsockopt(&stream, TcpKeepInterval).unwrap();
@@ -523,7 +524,7 @@ fn clients_are_refused_or_handed_over_with_what_they_sent_early() {
 }
 
 #[test]
-fn two_nodes_meet_and_meet_again() {
+fn two_nodes_connect_and_reconnect() {
     let dir = TempDir::new().unwrap();
     let config = config(&dir, 2);
     let a = Daemon::start(&config, 0);
@@ -561,14 +562,14 @@ fn two_nodes_meet_and_meet_again() {
         })
         .unwrap();
     meet();
-    // That the first one is over is heard late, and says nothing of the second.
+    // A late report about the first connection must not affect the second.
     let first = ToControl::PeerDown {
         peer: NodeId(1),
         given: 1,
     };
     a.to_control.send(first).unwrap();
 
-    // Who disconnected says so to whoever dials.
+    // A disconnected node gives that as its reason to the peer that dials.
     b.to_control
         .send(ToControl::Reach {
             peer: NodeId(0),
@@ -599,7 +600,7 @@ fn two_nodes_meet_and_meet_again() {
         .unwrap();
     meet();
 
-    // What ended the connection for good is told until somebody connects again.
+    // The status keeps the reason for StandAlone until an operator connects again.
     let why = DropReason::Unrelated("they went on without each other");
     b.to_control
         .send(ToControl::StandAlone {
@@ -627,7 +628,7 @@ fn two_nodes_meet_and_meet_again() {
 }
 
 #[test]
-fn nodes_with_other_configs_do_not_meet() {
+fn nodes_with_different_configs_do_not_connect() {
     let dir = TempDir::new().unwrap();
     let config = config(&dir, 2);
     let mut other = Config::clone(&config);
@@ -638,7 +639,7 @@ fn nodes_with_other_configs_do_not_meet() {
     b.peer_reason(0, "the peer's config has different nodes");
     assert!(a.has_sent_nothing() && b.has_sent_nothing());
 
-    // A stranger is told what is wrong and changes nothing.
+    // A client that is not a node gets an explanation, and changes nothing.
     let mut stranger = TcpStream::connect(config.nodes[1].address).unwrap();
     stranger.write_all(&[b'x'; 512]).unwrap();
     let mut answer = Vec::new();
@@ -647,14 +648,14 @@ fn nodes_with_other_configs_do_not_meet() {
 }
 
 #[test]
-fn who_has_stepped_aside_takes_no_connections_and_says_why() {
+fn a_failed_node_refuses_connections_with_the_reason() {
     let dir = TempDir::new().unwrap();
     let config = config(&dir, 3);
-    // It awaits a, and would dial c.
+    // b accepts a, and dials c.
     let b = Daemon::start(&config, 1);
     b.publish(|snapshot| snapshot.view.failed = true);
     let others = [0, 2].map(|me| Daemon::start(&config, me));
-    // Places among the peers.
+    // The first argument is the index in the node's list of peers.
     others[0].peer_reason(0, "b has stopped replicating");
     others[1].peer_reason(1, "b has stopped replicating");
     b.peer_reason(1, "b has stopped replicating");
@@ -662,10 +663,10 @@ fn who_has_stepped_aside_takes_no_connections_and_says_why() {
 }
 
 #[test]
-fn a_node_that_nobody_dials_says_why() {
+fn a_node_that_is_not_dialled_reports_the_reason() {
     let dir = TempDir::new().unwrap();
     let config = config(&dir, 2);
-    // b has moved: a's config has the address that it had before.
+    // b has a new address, but a's config still has the old one.
     let mut moved = Config::clone(&config);
     let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     moved.nodes[1].address = free.local_addr().unwrap();
@@ -686,7 +687,7 @@ fn a_node_that_nobody_dials_says_why() {
 }
 
 #[test]
-fn who_only_asks_is_no_reason_for_anything() {
+fn a_query_does_not_change_the_connection_reason() {
     let dir = TempDir::new().unwrap();
     let config = config(&dir, 2);
     let b = Daemon::start(&config, 1);
@@ -754,7 +755,7 @@ fn clients_that_never_choose_are_bounded() {
     let held: Vec<_> = (0..super::NBD_NEGOTIATING_MAX)
         .map(|_| greeted().unwrap())
         .collect();
-    // One more, and the one that has waited longest goes; whoever speaks is never kept away.
+    // One more client evicts the oldest. A new client is never locked out.
     let more = greeted().unwrap();
     let ends = |stream: &UnixStream| matches!((&mut &*stream).read(&mut [0; 16]), Ok(0));
     assert!(ends(&held[0]));

@@ -72,7 +72,8 @@ pub(super) async fn prune(shared: Rc<Shared>) {
     }
 }
 
-/// The one rule for new and for existing connections.
+/// Decides whether a connection is trusted. The same rule applies to new and to existing
+/// connections.
 fn judge(
     config: &Config,
     identity: Option<&Identity>,

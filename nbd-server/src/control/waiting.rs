@@ -1,5 +1,6 @@
-//! Places for connections that have not said yet what they want. There are only so many; when all are taken, the one that has
-//! waited longest makes room. So whoever connects and says nothing, however often, keeps nobody away who speaks.
+//! Limits the connections that have not completed their handshake. When the limit is reached, the
+//! oldest is evicted. So idle connections, however many, cannot lock out a client that sends its
+//! request.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -8,34 +9,34 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
-/// How often at most it is logged that somebody had to go.
+/// The shortest interval between two log lines about evictions.
 const LOG_PAUSE: Duration = Duration::from_secs(10);
 
 type Waiting = Rc<RefCell<VecDeque<Rc<Notify>>>>;
 
-/// A bounded number of places.
+/// A bounded queue of connections that are in their handshake.
 #[derive(Debug)]
 pub(super) struct WaitingRoom {
     waiting: Waiting,
     max: usize,
-    /// Who waits here, for the log.
-    who: &'static str,
+    /// The kind of connection, for the log.
+    kind: &'static str,
     logged_at: Cell<Option<Instant>>,
 }
 
-/// One of the places, until it is dropped or lost.
+/// A connection's entry in a [`WaitingRoom`]. Dropping it removes the entry.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct Ticket {
     waiting: Waiting,
-    lost: Rc<Notify>,
+    evicted: Rc<Notify>,
 }
 
 impl WaitingRoom {
-    pub(super) fn new(max: u32, who: &'static str) -> Self {
+    pub(super) fn new(max: u32, kind: &'static str) -> Self {
         Self {
             waiting: Waiting::default(),
             max: usize::try_from(max).unwrap_or(usize::MAX),
-            who,
+            kind,
             logged_at: Cell::new(None),
         }
     }
@@ -44,8 +45,8 @@ impl WaitingRoom {
         u32::try_from(self.waiting.borrow().len()).unwrap_or(u32::MAX)
     }
 
-    /// A place at the end of the queue, if need be that of whoever is at its front.
-    pub(super) fn enter(&self) -> Place {
+    /// Adds an entry. If the room is full, evicts the oldest.
+    pub(super) fn enter(&self) -> Ticket {
         let mut waiting = self.waiting.borrow_mut();
         if waiting.len() >= self.max
             && let Some(oldest) = waiting.pop_front()
@@ -57,29 +58,29 @@ impl WaitingRoom {
                 tracing::warn!(
                     "{} {} are idle before their handshake: closing the oldest",
                     self.max,
-                    self.who
+                    self.kind
                 );
             }
         }
-        let lost = Rc::new(Notify::new());
-        waiting.push_back(Rc::clone(&lost));
-        Place {
+        let evicted = Rc::new(Notify::new());
+        waiting.push_back(Rc::clone(&evicted));
+        Ticket {
             waiting: Rc::clone(&self.waiting),
-            lost,
+            evicted,
         }
     }
 }
 
-impl Place {
-    /// Comes back when the place went to somebody else.
-    pub(super) async fn lost(&self) {
-        self.lost.notified().await;
+impl Ticket {
+    /// Completes when this entry has been evicted.
+    pub(super) async fn evicted(&self) {
+        self.evicted.notified().await;
     }
 }
 
-impl Drop for Place {
+impl Drop for Ticket {
     fn drop(&mut self) {
         let mut waiting = self.waiting.borrow_mut();
-        waiting.retain(|other| !Rc::ptr_eq(other, &self.lost));
+        waiting.retain(|other| !Rc::ptr_eq(other, &self.evicted));
     }
 }

@@ -354,7 +354,8 @@ impl Node {
         let promote = AdminCommand::Promote {
             deadline: deadline(),
         };
-        node.command(promote).expect("a single node can be promoted");
+        node.command(promote)
+            .expect("a single node can be promoted");
         node.hold();
         node
     }
@@ -486,7 +487,8 @@ impl Node {
 
     /// Stops the data thread and checks that it exits cleanly.
     pub(crate) fn stop(mut self) {
-        self.command(AdminCommand::Drain).expect("the stop succeeds");
+        self.command(AdminCommand::Drain)
+            .expect("the stop succeeds");
         let thread = self.thread.take().expect("stopped once");
         thread.join().expect("no panic").expect("no error");
     }

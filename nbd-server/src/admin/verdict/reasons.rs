@@ -114,8 +114,8 @@ fn is_connected(peer: &PeerStatus) -> bool {
     peer.connection == Connection::Connected
 }
 
-fn has_disks(status: &Status, is_meant: impl Fn(DiskState) -> bool) -> bool {
-    status.volumes.iter().all(|v| is_meant(v.disk_state))
+fn has_disks(status: &Status, is_expected: impl Fn(DiskState) -> bool) -> bool {
+    status.volumes.iter().all(|v| is_expected(v.disk_state))
 }
 
 /// Whether a node has sound data, and only lacks the connections for a quorum.

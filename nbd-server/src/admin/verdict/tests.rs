@@ -1,4 +1,4 @@
-//! Clusters as operators meet them, and what they are told of each.
+//! The verdict for each typical state of a cluster.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ use crate::admin::{
     Finding, IntegrityStatus, Limits, SeqStatus, Severity, VerifyStatus, VolumeStatus,
 };
 
-/// A cluster whose nodes all answer, `a` as Primary; a witness is called `w`.
+/// The statuses of a cluster. At first all nodes answer and `a` is Primary. A witness is named `w`.
 struct Scene {
     config: Config,
     statuses: Vec<Result<Status, String>>,
@@ -45,13 +45,13 @@ impl Scene {
         self.statuses[index].as_mut().unwrap()
     }
 
-    /// What `of` says of `peer`.
+    /// Returns the entry for `peer` in the status of `of`.
     fn peer(&mut self, of: &str, peer: &str) -> &mut PeerStatus {
         let mut peers = self.of(of).peers.iter_mut();
         peers.find(|p| p.name == peer).unwrap()
     }
 
-    /// A node is off, and those that are left have noticed.
+    /// Switches a node off, and updates the other nodes' statuses.
     fn kill(&mut self, name: &str) {
         let index = self.index(name);
         self.statuses[index] = Err("nobody listens there".to_owned());
@@ -67,7 +67,7 @@ impl Scene {
         }
     }
 
-    /// The Primary gives a node what it lacks.
+    /// Puts a node into a resync from the Primary.
     fn resync(&mut self, name: &str, membership: Membership) {
         let peer = self.peer("a", name);
         peer.replication = Replication::SyncSource;
@@ -79,7 +79,7 @@ impl Scene {
         status.volumes[0].disk_state = DiskState::Outdated;
     }
 
-    /// A node reports a reason of the core, and findings.
+    /// Sets a node's health, reason and findings.
     fn reports(&mut self, name: &str, health: Health, reason: &str, findings: Vec<Finding>) {
         let status = self.of(name);
         (status.health, status.health_reason) = (health, reason.into());
@@ -197,7 +197,7 @@ fn of_three_data_nodes_one_may_fail() {
 }
 
 #[test]
-fn a_node_in_a_resync_stands_in_for_none() {
+fn a_node_in_a_resync_adds_no_redundancy() {
     let mut scene = Scene::new("abc");
     scene.resync("c", Membership::Member);
     let text = "a serves; if b fails now, I/O stops: c is in a resync";
@@ -209,7 +209,7 @@ fn a_node_in_a_resync_stands_in_for_none() {
 }
 
 #[test]
-fn two_data_nodes_and_a_witness_do_without_any_one() {
+fn two_data_nodes_and_a_witness_tolerate_any_one_failure() {
     let mut scene = Scene::new("abw");
     scene.is(Health::Ok, 1, "a serves; any one of the others may fail");
     let config = scene.config.clone();
@@ -217,7 +217,7 @@ fn two_data_nodes_and_a_witness_do_without_any_one() {
     let text = "a serves; if b fails, I/O stops: there is no majority without it";
     scene.is(Health::Ok, 0, text);
     scene.config = config;
-    // It was dropped, came back, and is given what it lacks.
+    // b was dropped, has come back, and is being resynced.
     scene.resync("b", Membership::Dropped);
     let text = "a serves; no other node can take over now: b is in a resync";
     scene.is(Health::Degraded, 1, text);
@@ -231,7 +231,7 @@ fn two_data_nodes_alone_need_each_other() {
     let mut scene = Scene::new("ab");
     let text = "a serves; if b fails, I/O stops: there is no majority without it";
     scene.is(Health::Ok, 0, text);
-    // An operator has confirmed that the other one is off.
+    // An operator has confirmed that b is off.
     scene.kill("b");
     scene.peer("a", "b").membership = Some(Membership::Dropped);
     let text = "a serves; no other node can take over now: b is down";
@@ -369,7 +369,7 @@ fn a_node_that_an_operator_took_out_is_named_with_the_way_back() {
 }
 
 #[test]
-fn without_a_primary_nobody_serves_and_it_is_said_why() {
+fn without_a_primary_the_verdict_is_down_with_the_reason() {
     let mut scene = Scene::new("abc");
     scene.kill("a");
     scene.nobody(
@@ -400,14 +400,14 @@ fn a_primary_without_a_majority_does_not_serve() {
 }
 
 #[test]
-fn of_two_that_say_different_things_the_newer_one_is_right() {
+fn of_two_primaries_the_newer_epoch_counts() {
     let mut scene = Scene::new("abc");
-    // It was frozen, and has not yet heard of its successor.
+    // b was frozen as Primary, and has not noticed its successor yet.
     let old = scene.of("b");
     (old.role, old.epoch) = (Role::Primary, 2);
     old.primary = Some("b".into());
     scene.is(Health::Ok, 1, "a serves; any one of the others may fail");
-    // Each went on by force.
+    // After a forced promotion, the two are StandAlone.
     scene.peer("b", "a").connection = Connection::StandAlone;
     let verdict = scene.verdict();
     assert_eq!(verdict.health, Health::Degraded);
@@ -421,20 +421,20 @@ fn of_two_that_say_different_things_the_newer_one_is_right() {
 }
 
 #[test]
-fn a_primary_that_is_not_heard_from_here_serves_if_the_others_hear_it() {
+fn an_unreachable_primary_serves_if_the_others_are_connected_to_it() {
     let mut scene = Scene::new("abc");
     scene.statuses[0] = Err("no answer within 2 s".into());
     let from_here = "a cannot be reached from this host: no answer within 2 s";
     let text = format!("a serves; any one of the others may fail; {from_here}");
     scene.is(Health::Degraded, 1, &text);
-    // Nor is b, and c does not hear it either.
+    // b is down as well, also as seen from c.
     scene.kill("b");
     let text = format!("a serves; if another node fails now, I/O stops: b is down; {from_here}");
     scene.is(Health::Degraded, 0, &text);
 }
 
 #[test]
-fn what_keeps_others_from_taking_over_is_said() {
+fn fenced_nodes_and_held_writes_are_named() {
     let mut scene = Scene::new("abc");
     for name in ["b", "c"] {
         scene.peer("a", name).fenced = Some(true);

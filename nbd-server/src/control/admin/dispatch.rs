@@ -34,7 +34,7 @@ impl Shared {
         let command_line = request.command();
         let result = self.dispatch(request).await;
         if let Some(command_line) = command_line {
-            self.keep_command(command_line, &result);
+            self.record_command(command_line, &result);
         }
         result
     }
@@ -86,7 +86,7 @@ impl Shared {
             AdminCommand::Demote => self.demote(force).await?,
             AdminCommand::Invalidate { deadline, insists } => {
                 self.invalidate(deadline, insists).await?;
-                self.remember_devices();
+                self.record_devices();
             }
             AdminCommand::SuspendIo { deadline } => {
                 let mut notices = self.suspend_io(deadline).await?;

@@ -1,12 +1,11 @@
-//! From a status, a snapshot and what was counted to the text that collectors read.
+//! Encodes the status, the snapshot and the counters in the Prometheus text formats.
 //!
-//! `docs/reference/metrics.md` has every line of this for operators; a test holds the two against each other.
+//! `docs/reference/metrics.md` documents every metric, and a test compares the two.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use nix::time::{ClockId, clock_gettime};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, prometheus_text, text};
 use prometheus_client::registry::{Registry, Unit};
@@ -21,17 +20,17 @@ use super::page::{Label, Number, Page, one_of, seconds, words_of};
 use crate::admin::{Connection, DiskState, Health, Replication, Report, Role, Suspended};
 use crate::handle::{Snapshot, Usage};
 use crate::meters::{DiskFile, DiskKind, Meters, PeerMeters, RequestKind, Work};
+use crate::reactor::engine::now;
 
-/// What one page is made of.
+/// The inputs of one metrics page.
 #[derive(Debug)]
 pub(super) struct Scrape {
-    /// This node's index; the peers are the others in their order.
-    /// The numbers of the peers, in the order in which the status has them.
+    /// The node numbers of the peers, in the order of `status.peers`.
     pub(super) peers: Vec<usize>,
     pub(super) status: Report,
-    /// When all copies were last known to be sound and equal, in seconds.
+    /// When the last clean verification ended, in Unix seconds.
     pub(super) verify_clean_at: Option<u64>,
-    /// When the next such verification is overdue, in seconds.
+    /// When the next clean verification is overdue, in Unix seconds.
     pub(super) verify_overdue_at: u64,
     pub(super) snapshot: Snapshot,
     pub(super) meters: Arc<Meters>,
@@ -41,7 +40,7 @@ pub(super) struct Scrape {
     pub(super) metrics_connections: u32,
 }
 
-/// Writes it down.
+/// Returns the metrics page in the given format.
 pub(super) fn encode(scrape: Scrape, format: Format) -> Result<String, fmt::Error> {
     let labels = [
         ("resource", scrape.status.resource.clone()),
@@ -76,7 +75,7 @@ impl Collector for Scrape {
 impl Scrape {
     fn states(&self, page: &mut Page<'_>) -> fmt::Result {
         let status = &self.status;
-        let version = [([("version", status.version.as_str())], Number::Whole(1))];
+        let version = [([("version", status.version.as_str())], Number::Integer(1))];
         page.gauges(("build_info", None, "The version of repld"), version)?;
         let health = one_of!(Health, status.health);
         page.word(
@@ -395,7 +394,8 @@ impl Scrape {
         )
     }
 
-    /// All operations on files that there are: the file, the volume if it is a store, what is done, and how it went.
+    /// Returns the meters of each kind of disk operation, with their labels: file, volume (for a
+    /// store) and operation.
     fn disk_work(&self) -> Vec<([Label<'_>; 3], &Work)> {
         let mut all = Vec::new();
         let mut add = |file: (DiskFile, &'static str), volume, kinds: &[DiskKind]| {
@@ -672,10 +672,4 @@ impl Scrape {
             counted(|peer| peer.connections.get()),
         )
     }
-}
-
-/// The time of CLOCK_BOOTTIME, by which the data thread lives.
-fn now() -> Time {
-    let time = clock_gettime(ClockId::CLOCK_BOOTTIME).map(std::time::Duration::from);
-    Time(u64::try_from(time.unwrap_or_default().as_nanos()).unwrap_or(u64::MAX))
 }

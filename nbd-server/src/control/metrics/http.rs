@@ -1,15 +1,16 @@
-//! As much of HTTP as one page needs: a request's head in, an answer out. It knows no sockets.
+//! The minimal HTTP that one page needs: parses a request head and builds a response. It does no
+//! I/O.
 
 /// The longest head of a request.
 pub(super) const HEAD_BYTES_MAX: usize = 8192;
 const HEADERS_MAX: usize = 64;
 
-/// Ways to write metrics down.
+/// The text formats for metrics.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Format {
-    /// What every collector reads.
+    /// The default, which every collector reads.
     Prometheus,
-    /// For those who ask for it.
+    /// Used if the `Accept` header lists it.
     OpenMetrics,
 }
 
@@ -22,36 +23,36 @@ impl Format {
     }
 }
 
-/// What a request is for.
+/// The result of parsing a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Asked {
-    /// The page.
+pub(super) enum Request {
+    /// A request for the metrics page.
     Page {
-        /// Written how.
+        /// The format of the page.
         format: Format,
-        /// Only what would be said about it.
+        /// Whether the method is HEAD, which gets no body.
         head: bool,
     },
-    /// Something that is not there.
+    /// A request that gets an error.
     Refused(Refusal),
 }
 
-/// Why there is no page.
+/// The reason for an error response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Refusal {
-    /// Not HTTP.
+    /// The input is not HTTP.
     NoRequest,
-    /// Another page.
+    /// The path is not `/metrics`.
     NotFound,
-    /// Another method.
+    /// The method is neither GET nor HEAD.
     Method,
-    /// No request within the time.
+    /// The request did not arrive in time.
     TooSlow,
-    /// A head that goes on and on.
+    /// The request head is too long, or has too many headers.
     TooLong,
-    /// Too many others.
+    /// The connection limit is reached.
     TooMany,
-    /// The page can not be written.
+    /// Encoding the page failed.
     Broken,
 }
 
@@ -72,12 +73,12 @@ impl Refusal {
     }
 }
 
-/// Looks at what has been received; `None` if the head is not all there.
-pub(super) fn parse(received: &[u8]) -> Option<Asked> {
+/// Parses the bytes received so far. Returns `None` while the request head is incomplete.
+pub(super) fn parse(received: &[u8]) -> Option<Request> {
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut request = httparse::Request::new(&mut headers);
     let head = received.get(..HEAD_BYTES_MAX).unwrap_or(received);
-    let refused = |refusal| Some(Asked::Refused(refusal));
+    let refused = |refusal| Some(Request::Refused(refusal));
     match request.parse(head) {
         Ok(httparse::Status::Complete(_)) => {}
         Ok(httparse::Status::Partial) if received.len() >= HEAD_BYTES_MAX => {
@@ -107,10 +108,10 @@ pub(super) fn parse(received: &[u8]) -> Option<Asked> {
     } else {
         Format::Prometheus
     };
-    Some(Asked::Page { format, head })
+    Some(Request::Page { format, head })
 }
 
-/// The path in a request's target, which may be a whole URI, without the query.
+/// Returns the path of a request target, without the query. The target may be an absolute URI.
 fn path_of(target: &str) -> &str {
     let path = match target.strip_prefix("http://") {
         Some(rest) => rest.find('/').map_or("/", |at| &rest[at..]),
@@ -119,7 +120,7 @@ fn path_of(target: &str) -> &str {
     path.split('?').next().unwrap_or(path)
 }
 
-/// An answer. The connection ends with it.
+/// An HTTP response. The connection is closed after it.
 pub(super) struct Reply {
     status: &'static str,
     content_type: &'static str,
@@ -172,18 +173,18 @@ mod tests {
 
     use super::*;
 
-    const PAGE: Asked = Asked::Page {
+    const PAGE: Request = Request::Page {
         format: Format::Prometheus,
         head: false,
     };
 
     #[test]
     fn each_request_gets_its_answer() {
-        let open = Asked::Page {
+        let open = Request::Page {
             format: Format::OpenMetrics,
             head: false,
         };
-        let head = Asked::Page {
+        let head = Request::Page {
             format: Format::Prometheus,
             head: true,
         };
@@ -204,30 +205,30 @@ mod tests {
             ("HEAD /metrics HTTP/1.1\r\n\r\n", Some(head)),
             (
                 "GET / HTTP/1.1\r\n\r\n",
-                Some(Asked::Refused(Refusal::NotFound)),
+                Some(Request::Refused(Refusal::NotFound)),
             ),
             (
                 "GET http://x HTTP/1.1\r\n\r\n",
-                Some(Asked::Refused(Refusal::NotFound)),
+                Some(Request::Refused(Refusal::NotFound)),
             ),
             (
                 "GET /metrics/ HTTP/1.1\r\n\r\n",
-                Some(Asked::Refused(Refusal::NotFound)),
+                Some(Request::Refused(Refusal::NotFound)),
             ),
             (
                 "POST /metrics HTTP/1.1\r\n\r\n",
-                Some(Asked::Refused(Refusal::Method)),
+                Some(Request::Refused(Refusal::Method)),
             ),
             ("NBDMAGICIHAVEOPT", None),
-            ("\0\0\0\0", Some(Asked::Refused(Refusal::NoRequest))),
+            ("\0\0\0\0", Some(Request::Refused(Refusal::NoRequest))),
             (
                 "GET /metrics\r\n\r\n",
-                Some(Asked::Refused(Refusal::NoRequest)),
+                Some(Request::Refused(Refusal::NoRequest)),
             ),
             ("GET /metrics HTTP/1.1\r\n", None),
             ("", None),
-            (&many, Some(Asked::Refused(Refusal::TooLong))),
-            (&long, Some(Asked::Refused(Refusal::TooLong))),
+            (&many, Some(Request::Refused(Refusal::TooLong))),
+            (&long, Some(Request::Refused(Refusal::TooLong))),
         ] {
             assert_eq!(parse(request.as_bytes()), expected, "{request:?}");
         }
@@ -239,7 +240,7 @@ mod tests {
             let mut endless = bytes.clone();
             endless.resize(HEAD_BYTES_MAX, b'a');
             prop_assert!(parse(&endless).is_some());
-            // Any beginning is either not enough yet or answered; nothing of it breaks the parser.
+            // No prefix may make the parser panic.
             for end in 0..bytes.len() {
                 let _ = parse(&bytes[..end]);
             }

@@ -1,4 +1,4 @@
-//! Families of samples, as the encoder wants them.
+//! Helpers that write metric families to the encoder.
 
 use std::fmt;
 
@@ -9,37 +9,37 @@ use prometheus_client::registry::Unit;
 
 use crate::meters::{BUCKET_NANOS, Histogram};
 
-/// A name and a value.
+/// The name and the value of a label.
 pub(super) type Label<'a> = (&'static str, &'a str);
 
-/// A number, as exact as it is.
+/// The value of a sample. Integers are kept exact.
 #[derive(Clone, Copy)]
 pub(super) enum Number {
-    /// Of things, or a yes or no.
-    Whole(u64),
-    /// Of seconds.
+    /// A count, or a boolean as 0 or 1.
+    Integer(u64),
+    /// A duration in seconds.
     Real(f64),
 }
 
 impl From<u64> for Number {
     fn from(number: u64) -> Self {
-        Self::Whole(number)
+        Self::Integer(number)
     }
 }
 
 impl From<u32> for Number {
     fn from(number: u32) -> Self {
-        Self::Whole(number.into())
+        Self::Integer(number.into())
     }
 }
 
 impl From<bool> for Number {
     fn from(is: bool) -> Self {
-        Self::Whole(is.into())
+        Self::Integer(is.into())
     }
 }
 
-/// Where families go.
+/// The encoder of one metrics page.
 pub(super) struct Page<'a>(pub(super) DescriptorEncoder<'a>);
 
 impl Page<'_> {
@@ -54,9 +54,9 @@ impl Page<'_> {
             let mut sample = family.encode_family(&labels)?;
             let none = None::<&Exemplar<NoLabelSet, f64>>;
             match (kind, number) {
-                (MetricType::Counter, Number::Whole(n)) => sample.encode_counter(&n, none)?,
+                (MetricType::Counter, Number::Integer(n)) => sample.encode_counter(&n, none)?,
                 (MetricType::Counter, Number::Real(n)) => sample.encode_counter(&n, none)?,
-                (_, Number::Whole(n)) => sample.encode_gauge(&n)?,
+                (_, Number::Integer(n)) => sample.encode_gauge(&n)?,
                 (_, Number::Real(n)) => sample.encode_gauge(&n)?,
             }
         }
@@ -89,7 +89,7 @@ impl Page<'_> {
         self.numbers(MetricType::Counter, (name, unit, help), samples)
     }
 
-    /// One of a set of words holds.
+    /// Writes one gauge for each status word: 1 for the current word, 0 for the others.
     pub(super) fn word(
         &mut self,
         name: &str,
@@ -132,7 +132,7 @@ pub(super) fn seconds(nanos: u64) -> f64 {
     std::time::Duration::from_nanos(nanos).as_secs_f64()
 }
 
-/// The words of a set, with the one that holds.
+/// Pairs each word of a status type with whether it is the current one.
 macro_rules! one_of {
     ($kind:ty, $holds:expr) => {
         <$kind>::ALL
@@ -142,7 +142,7 @@ macro_rules! one_of {
     };
 }
 
-/// The same of several, each with a label that says whose.
+/// Like `one_of!` for several volumes or peers, with a label that names each.
 macro_rules! words_of {
     ($kind:ty, $things:expr, $label:literal, $field:ident, $key:literal) => {
         $things.iter().flat_map(|thing| {

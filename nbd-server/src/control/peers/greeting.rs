@@ -1,4 +1,4 @@
-//! The first words on a connection between nodes, and its encryption ([`crate::tls::agreement`]).
+//! The exchange of hellos between nodes, and the switch to TLS ([`crate::tls::agreement`]).
 
 use super::*;
 use crate::tls::agreement::after_answer;
@@ -6,7 +6,7 @@ use crate::tls::identity::Identity;
 use crate::tls::{Handshake, explain_io};
 
 impl Shared {
-    /// Says a hello to a node, encrypted if both can, and reads its answer.
+    /// Sends a hello and returns the answer. Uses TLS if both nodes support it.
     pub(super) async fn greet(
         &self,
         socket: &Socket,
@@ -29,8 +29,9 @@ impl Shared {
         }
     }
 
-    /// The first hello on a connection that came in, from whom it says if both can encrypt.
-    pub(super) async fn listen_to(&self, socket: &Socket) -> Result<Hello, PeerError> {
+    /// Reads the hello of an incoming connection. If both nodes support TLS, switches to it and
+    /// checks the sender's name against its certificate.
+    pub(super) async fn accept_hello(&self, socket: &Socket) -> Result<Hello, PeerError> {
         let hello = Hello::decode(&read_hello(socket).await?)?;
         let Some(identity) = self.identity() else {
             return Ok(hello);
@@ -58,20 +59,21 @@ impl Shared {
         )))
     }
 
-    /// Whether the connection to a peer that this node dials is in the clear, and would not be if the peer could.
+    /// Returns whether this node dials the peer and supports TLS, but the connection is in clear
+    /// text.
     pub(super) fn could_encrypt(&self, peer: usize) -> bool {
         let is_clear = self.links[peer].is_encrypted() == Some(false);
         is_clear && self.dials(peer) && self.identity().is_some()
     }
 
-    /// Whether what was said on a connection counts although it is not encrypted.
-    pub(super) fn believes(&self, socket: &Socket, hello: &Hello) -> Result<(), PeerError> {
+    /// Refuses a hello in clear text if this node requires TLS.
+    pub(super) fn check_encryption(&self, socket: &Socket, hello: &Hello) -> Result<(), PeerError> {
         if socket.is_encrypted() || self.accepts_clear() {
             return Ok(());
         }
         let (me, from) = (self.node().name, hello.from.to_string());
         if let Some(why) = hello.refusal {
-            // It is answered, and that is all.
+            // A query in clear text is answered, but has no effect.
             let why = why.to_string();
             return Err(PeerError::Asked { from, why });
         }
@@ -86,7 +88,7 @@ async fn exchange(socket: &Socket, hello: &Hello) -> Result<Hello, PeerError> {
     Ok(Hello::decode(&read_hello(socket).await?)?)
 }
 
-/// Encrypts a connection with a node. The certificate that it shows.
+/// Runs the TLS handshake with a node, and returns that node's certificate.
 async fn secure(
     socket: &Socket,
     handshake: Handshake,

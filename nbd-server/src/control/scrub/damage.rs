@@ -15,13 +15,13 @@ impl Dates {
         view: &View,
         diagnosis: &Diagnosis,
     ) -> Vec<Finding> {
-        let before = self.kept.damaged.clone();
+        let before = self.saved.damaged.clone();
         let ended = diagnosis.verifications_ended;
-        if ended != self.damage_seen
+        if ended != self.damage_ended_count
             && ended == view.verify.ended
             && let Some((_, verified)) = view.verify.last
         {
-            self.damage_seen = ended;
+            self.damage_ended_count = ended;
             let names = |nodes: u8| {
                 let listed = config.nodes.iter().enumerate();
                 let listed = listed.filter(move |(index, _)| nodes >> index & 1 == 1);
@@ -29,26 +29,26 @@ impl Dates {
             };
             if verified.finished {
                 let was_missed = |name: &String| names(verified.missed).any(|n| n == *name);
-                self.kept.damaged.retain(was_missed);
+                self.saved.damaged.retain(was_missed);
             }
             let is_compared = names(verified.missed).all(|name| name != status.node);
             if verified.finished && verified.left == 0 && is_compared {
                 self.lost_repaired = view.integrity.lost_blocks;
             }
             if !verified.is_clean() {
-                self.kept.damaged.extend(names(diagnosis.damaged_nodes));
+                self.saved.damaged.extend(names(diagnosis.damaged_nodes));
             }
         }
-        self.kept
+        self.saved
             .damaged
             .retain(|name| keeps_its_data(status, name));
-        if self.kept.damaged != before {
+        if self.saved.damaged != before {
             self.save();
         }
 
         let mut findings = Vec::new();
-        if !self.kept.damaged.is_empty() {
-            let names: Vec<_> = self.kept.damaged.iter().map(String::as_str).collect();
+        if !self.saved.damaged.is_empty() {
+            let names: Vec<_> = self.saved.damaged.iter().map(String::as_str).collect();
             findings.push(faults::damaged_blocks(&names));
         }
         if view.integrity.lost_blocks > self.lost_repaired {
@@ -58,12 +58,12 @@ impl Dates {
     }
 }
 
-/// False for a node that has left the resource, or whose stores are being filled anew.
+/// Returns `false` for a node that has left the resource, or whose stores are being refilled.
 fn keeps_its_data(status: &Status, name: &str) -> bool {
-    let kept = |state| state != DiskState::Inconsistent;
+    let saved = |state| state != DiskState::Inconsistent;
     if name == status.node {
-        return status.volumes.iter().all(|volume| kept(volume.disk_state));
+        return status.volumes.iter().all(|volume| saved(volume.disk_state));
     }
     let mut peers = status.peers.iter();
-    peers.any(|peer| peer.name == name && kept(peer.disk_state))
+    peers.any(|peer| peer.name == name && saved(peer.disk_state))
 }

@@ -22,7 +22,7 @@ fn config(dir: &TempDir) -> Config {
 fn findings_name_volumes_by_the_table_and_not_by_the_config_file() {
     let dir = TempDir::new().unwrap();
     let config = config(&dir);
-    // A volume that was added later has the last place.
+    // A volume that was added later has the last slot.
     let names = ["db", "aaa"].map(|name| VolumeRecord {
         name: Name::from(name).unwrap(),
         bytes: 64 << 20,
@@ -46,31 +46,31 @@ fn findings_name_volumes_by_the_table_and_not_by_the_config_file() {
 }
 
 #[test]
-fn one_that_was_due_and_that_an_operator_ended_is_due_again_when_the_next_one_is() {
+fn stopping_a_due_verification_starts_a_new_interval() {
     let dir = TempDir::new().unwrap();
     let mut dates = Dates::load(&config(&dir), 0);
     let day = 86_400;
     let began = now();
-    // One that nobody was waiting for does not move the date.
-    dates.kept.counts_from = began - day + 3600;
+    // Stopping a verification that was not due does not move the date.
+    dates.saved.counts_from = began - day + 3600;
     dates.skip();
     assert_eq!(dates.next(), Some(began + 3600));
-    dates.kept.counts_from = began - day - 5;
+    dates.saved.counts_from = began - day - 5;
     assert!(dates.next().unwrap() <= now());
     dates.skip();
     assert!(dates.next().unwrap() >= began + day);
 }
 
 #[test]
-fn a_clock_that_was_ahead_once_keeps_none_away() {
+fn dates_from_a_clock_that_was_ahead_do_not_block_verifications() {
     let dir = TempDir::new().unwrap();
     let config = config(&dir);
     let mut dates = Dates::load(&config, 0);
     let (day, ahead) = (86_400, now() + 1_000_000_000);
-    dates.kept.counts_from = ahead;
-    dates.kept.clean_at = Some(ahead);
-    dates.note(&config, &Volumes::default(), &View::default());
-    dates.heed_the_clock(Instant::now() + CLOCK_SETTLES);
+    dates.saved.counts_from = ahead;
+    dates.saved.clean_at = Some(ahead);
+    dates.record_result(&config, &Volumes::default(), &View::default());
+    dates.reset_future_dates(Instant::now() + CLOCK_SETTLES);
     assert!(dates.next().unwrap() <= now() + day);
     assert!(dates.clean_at().unwrap() <= now());
 }
@@ -80,12 +80,12 @@ fn a_clock_that_is_behind_until_it_is_set_costs_no_date() {
     let dir = TempDir::new().unwrap();
     let config = config(&dir);
     let mut dates = Dates::load(&config, 0);
-    // What was written down before the host lost its clock.
+    // These dates were saved before the host's clock was reset.
     let (counts_from, clean_at) = (now() + 1_000_000_000, now() + 900_000_000);
-    dates.kept.counts_from = counts_from;
-    dates.kept.clean_at = Some(clean_at);
-    dates.note(&config, &Volumes::default(), &View::default());
-    assert_eq!(dates.kept.counts_from, counts_from);
+    dates.saved.counts_from = counts_from;
+    dates.saved.clean_at = Some(clean_at);
+    dates.record_result(&config, &Volumes::default(), &View::default());
+    assert_eq!(dates.saved.counts_from, counts_from);
     assert_eq!(dates.clean_at(), Some(clean_at));
 }
 
@@ -96,13 +96,13 @@ fn of_several_dates_that_are_saved_at_once_the_newest_is_kept() {
     let mut dates = Dates::load(&config, 0);
     let newest = now();
     for back in (0..200).rev() {
-        dates.kept.counts_from = newest - back;
+        dates.saved.counts_from = newest - back;
         dates.save();
     }
     let bound = Instant::now() + Duration::from_secs(30);
-    while dates.saver.lock().unwrap().runs {
+    while dates.saver.lock().unwrap().is_running {
         assert!(Instant::now() < bound, "it is never written");
         std::thread::sleep(Duration::from_millis(5));
     }
-    assert_eq!(Dates::load(&config, 0).kept.counts_from, newest);
+    assert_eq!(Dates::load(&config, 0).saved.counts_from, newest);
 }

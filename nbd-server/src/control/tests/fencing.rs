@@ -1,11 +1,12 @@
-//! The fence-peer handler and self-fencing, against a data thread that the test plays.
+//! Tests of the fence-peer handler and of self-fencing.
 
 use super::*;
 use crate::admin::{Health as Verdict, Status, Suspended};
 use crate::config::{FencePeer, Watchdog};
 use replicator::view;
 
-/// A handler that writes its environment down, waits until it is let go (each time, or this time), and ends with a code.
+/// Creates a handler that saves its environment, waits for the file `go` (or `goN` on its Nth
+/// call), and exits with `code`.
 fn handler(dir: &TempDir, code: i32) -> FencePeer {
     let (handler, place) = (dir.path().join("handler"), dir.path().display().to_string());
     let script = format!(
@@ -28,7 +29,7 @@ fn with_handler(dir: &TempDir, code: i32) -> Arc<Config> {
     Arc::new(config)
 }
 
-/// A Primary whose peer is gone, and with it the lease.
+/// Publishes the state of a Primary that has lost its peer and its lease.
 fn lose(daemon: &Daemon) {
     daemon.publish(|snapshot| {
         snapshot.view.role = Role::Primary;
@@ -94,7 +95,7 @@ fn a_peer_that_the_handler_switched_off_is_confirmed_to_be_stopped() {
         !env.contains("CARGO"),
         "our own environment is there: {env}"
     );
-    // I/O waits for it, which is told; nothing is believed yet.
+    // The status shows that I/O waits for the handler, and no stop is confirmed yet.
     let status = status_of(&daemon);
     assert_eq!(status.suspended, Suspended::Fencing);
     assert!(status.health_reason.contains("handler is running for b"));
@@ -107,7 +108,7 @@ fn a_peer_that_the_handler_switched_off_is_confirmed_to_be_stopped() {
     until("it is over", || {
         (status_of(&daemon).suspended == Suspended::Quorum).then_some(())
     });
-    // Who does not count is not waited for, and nobody is asked about it.
+    // A peer that does not count towards the majority is not fenced.
     daemon.publish(|s| s.view.peers[0].connection = ConnectionState::Connected);
     daemon.publish(|snapshot| {
         snapshot.view.peers[0].connection = ConnectionState::Connecting;
@@ -118,7 +119,7 @@ fn a_peer_that_the_handler_switched_off_is_confirmed_to_be_stopped() {
 }
 
 #[test]
-fn whatever_else_a_handler_says_confirms_nothing_and_is_told() {
+fn any_other_exit_code_confirms_nothing_and_is_reported() {
     for (code, text) in [
         (0, "exited with 0 (not a known exit code"),
         (3, "exited with 3 (the peer's data is inconsistent)"),
@@ -139,7 +140,7 @@ fn whatever_else_a_handler_says_confirms_nothing_and_is_told() {
             (status.suspended, status.health),
             (Suspended::Quorum, Verdict::Down)
         );
-        // It is not called again for the same loss, and again for the next.
+        // The handler runs once for each loss.
         lose(&daemon);
         assert_eq!(calls(&dir), 1);
         daemon.publish(|s| s.view.peers[0].connection = ConnectionState::Connected);
@@ -153,7 +154,7 @@ fn whatever_else_a_handler_says_confirms_nothing_and_is_told() {
 }
 
 #[test]
-fn a_handler_that_can_not_be_run_or_does_not_end_is_told() {
+fn a_handler_that_cannot_run_or_times_out_is_reported() {
     let dir = TempDir::new().unwrap();
     let mut config = Config::clone(&with_handler(&dir, 7));
     config.fence_peer.as_mut().unwrap().timeout = Duration::from_millis(100);
@@ -181,13 +182,13 @@ fn a_handler_that_can_not_be_run_or_does_not_end_is_told() {
 }
 
 #[test]
-fn what_a_handler_says_after_the_peer_was_back_comes_too_late() {
+fn the_result_of_a_handler_is_ignored_after_the_peer_reconnected() {
     let dir = TempDir::new().unwrap();
     let config = with_handler(&dir, 7);
     let a = Daemon::start(&config, 0);
     lose(&a);
     until("the handler is called", || (calls(&dir) == 1).then_some(()));
-    // The peer is back, and gone again.
+    // The peer reconnects, and is lost again.
     let b = Daemon::start(&config, 1);
     assert!(matches!(a.next(), ToData::Peer { .. }));
     drop(b);
@@ -198,7 +199,7 @@ fn what_a_handler_says_after_the_peer_was_back_comes_too_late() {
         })
         .unwrap();
     std::fs::write(dir.path().join("go1"), "").unwrap();
-    // That was another loss than this one, for which it is called anew.
+    // The first result is for the earlier loss, so the handler runs again.
     until("it is called again", || (calls(&dir) == 2).then_some(()));
     assert!(a.commands.try_recv().is_err());
     while let Ok(message) = a.from_control.try_recv() {
@@ -283,7 +284,7 @@ fn clients_of_a_primary_without_a_majority_are_disconnected_after_a_while() {
             }
         }
     };
-    // While the lease runs nobody is dropped: a client comes in.
+    // While the lease is valid, a client is admitted.
     assert!(!opens().contains("has no quorum"));
     assert!(matches!(daemon.next(), ToData::Client { .. }));
 
@@ -295,7 +296,7 @@ fn clients_of_a_primary_without_a_majority_are_disconnected_after_a_while() {
     until("clients are turned away", || {
         opens().contains("has no quorum").then_some(())
     });
-    // It is back.
+    // The lease is renewed.
     daemon.publish(|snapshot| {
         snapshot.view.lease_until = until_ns(3600);
         snapshot.nbd_clients[0] = 0;
@@ -306,7 +307,7 @@ fn clients_of_a_primary_without_a_majority_are_disconnected_after_a_while() {
 }
 
 #[test]
-fn a_watchdog_is_fed_while_the_node_is_well_and_closed_with_v_only_then() {
+fn the_watchdog_is_fed_and_disarmed_only_while_the_node_is_healthy() {
     let dir = TempDir::new().unwrap();
     let device = dir.path().join("watchdog");
     std::fs::write(&device, "").unwrap();
@@ -324,14 +325,14 @@ fn a_watchdog_is_fed_while_the_node_is_well_and_closed_with_v_only_then() {
             snapshot.at = Time(u64::MAX / 2);
         });
     };
-    // A Secondary is well, and a stop disarms it.
+    // A Secondary feeds the watchdog, and a stop disarms it.
     let daemon = Daemon::start(&config, 0);
     well(&daemon);
     fed_more(fed_more(0));
     drop(daemon);
     assert_eq!(fed().last(), Some(&b'V'));
 
-    // A Primary without a lease is not, and what it leaves behind resets the host.
+    // A Primary without a lease stops feeding it, and a stop leaves it armed.
     let daemon = Daemon::start(&config, 0);
     well(&daemon);
     fed_more(fed().len());
@@ -346,7 +347,7 @@ fn a_watchdog_is_fed_while_the_node_is_well_and_closed_with_v_only_then() {
     assert_eq!(fed().len(), left);
     assert_ne!(fed().last(), Some(&b'V'));
 
-    // One that is not there is no reason to start without it.
+    // The daemon does not start if the configured watchdog is missing.
     let mut other = Config::clone(&config);
     other.watchdog.as_mut().unwrap().device = dir.path().join("nothing");
     let listeners = Listeners::bind(&other.nodes[0]).unwrap();

@@ -1,4 +1,4 @@
-//! Metrics, asked for over a socket.
+//! Tests of the metrics endpoint.
 
 use super::*;
 use crate::config::MetricsListen;
@@ -24,7 +24,7 @@ fn try_answer_of(mut stream: UnixStream) -> std::io::Result<String> {
 }
 
 #[test]
-fn metrics_are_answered_before_the_data_thread_has_moved_and_when_it_hangs() {
+fn metrics_are_served_before_the_first_snapshot_and_during_a_hang() {
     let dir = TempDir::new().unwrap();
     let socket = dir.path().join("made/metrics.sock");
     let mut config = Config::clone(&config(&dir, 3));
@@ -47,7 +47,7 @@ fn metrics_are_answered_before_the_data_thread_has_moved_and_when_it_hangs() {
         "{body}"
     );
 
-    // It published a minute ago and has not moved since.
+    // The data thread's last snapshot is a minute old.
     let write = daemon.meters.requests(0, RequestKind::Write);
     write.duration.observe(1_000_000);
     daemon.meters.peer(2).sent_bytes.add(4711);
@@ -83,7 +83,7 @@ fn metrics_are_answered_before_the_data_thread_has_moved_and_when_it_hangs() {
 }
 
 #[test]
-fn who_asks_for_metrics_in_a_wrong_way_is_told_so_and_bounded() {
+fn bad_metrics_requests_get_errors_and_are_bounded() {
     let dir = TempDir::new().unwrap();
     let socket = dir.path().join("metrics.sock");
     let mut config = Config::clone(&config(&dir, 1));
@@ -107,14 +107,15 @@ fn who_asks_for_metrics_in_a_wrong_way_is_told_so_and_bounded() {
     );
     assert!(page.ends_with("\n# EOF\n"), "{page}");
 
-    // Silent ones take all the places there are, and are cut off in the end.
+    // Idle clients take all slots, and eventually time out.
     let begun = std::time::Instant::now();
     let silent = loop {
         let silent: Vec<_> = (0..CONNECTIONS_MAX)
             .map(|_| UnixStream::connect(&socket).unwrap())
             .collect();
         let one_more = answer_of(UnixStream::connect(&socket).unwrap());
-        // They were accepted in this order. Whoever was answered before may have had a place for a moment longer.
+        // The connections were accepted in this order. An earlier client may have held its slot a
+        // moment longer.
         let waits = |stream: &UnixStream| {
             stream.set_nonblocking(true).unwrap();
             let waits = (&*stream).read(&mut [0]).is_err();
@@ -130,7 +131,7 @@ fn who_asks_for_metrics_in_a_wrong_way_is_told_so_and_bounded() {
         let answer = answer_of(stream);
         assert!(answer.starts_with("HTTP/1.1 408 "), "{answer}");
     }
-    // Their places are free again.
+    // The slots are free again.
     let begun = std::time::Instant::now();
     let page = loop {
         let mut stream = UnixStream::connect(&socket).unwrap();
@@ -155,7 +156,7 @@ fn metrics_come_over_loopback_too() {
     let _daemon = Daemon::start(&Arc::new(config.clone()), 0);
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(WAIT)).unwrap();
-    // In pieces, as a slow network brings it.
+    // The request arrives in pieces, as on a slow network.
     for piece in ["GET /met", "rics HTTP/1.1\r\nHo", "st: x\r\n\r", "\n"] {
         stream.write_all(piece.as_bytes()).unwrap();
     }

@@ -1,12 +1,12 @@
-//! The notify command, against a data thread that the test plays.
+//! Tests of the `[notify]` command.
 
 use std::path::PathBuf;
 
 use super::*;
 use crate::config::Notify;
 
-/// A command that writes down what it is told, a line each, and then waits until the file `go` is there.
-fn told(dir: &TempDir) -> (Notify, PathBuf) {
+/// Creates a command that logs each notification as a line, and then waits for the file `go`.
+fn logging_command(dir: &TempDir) -> (Notify, PathBuf) {
     let (command, place) = (dir.path().join("notify"), dir.path().display().to_string());
     let script = format!(
         "#!/bin/sh\necho \"$1|$REPLICATOR_RESOURCE|$REPLICATOR_NODE|$REPLICATOR_OLD_HEALTH|$REPLICATOR_HEALTH|$REPLICATOR_REASON|$REPLICATOR_CONFIG\" >> {place}/told\n\
@@ -22,7 +22,7 @@ fn told(dir: &TempDir) -> (Notify, PathBuf) {
     (notify, dir.path().join("told"))
 }
 
-fn turn(daemon: &Daemon, health: Health, reason: &str) {
+fn set_health(daemon: &Daemon, health: Health, reason: &str) {
     daemon.publish(|snapshot| {
         snapshot.view.role = Role::Secondary;
         snapshot.view.health = health;
@@ -30,7 +30,7 @@ fn turn(daemon: &Daemon, health: Health, reason: &str) {
     });
 }
 
-/// The lines of a file, once one of them has this in it.
+/// Waits until a line of the file contains `fragment`, and returns all lines.
 fn lines_with(file: &Path, fragment: &str) -> Vec<String> {
     let began = Instant::now();
     loop {
@@ -44,36 +44,36 @@ fn lines_with(file: &Path, fragment: &str) -> Vec<String> {
 }
 
 #[test]
-fn each_change_of_health_is_told_one_after_the_other() {
+fn changes_of_health_are_reported_in_order() {
     let dir = TempDir::new().unwrap();
     let mut config = Config::clone(&config(&dir, 2));
-    let (notify, told) = told(&dir);
+    let (notify, logging_command) = logging_command(&dir);
     config.notify = Some(notify);
     let daemon = Daemon::start(&Arc::new(config), 0);
-    // It is not well when it starts: the data thread has not moved.
-    let lines = lines_with(&told, "is down");
+    // The node starts as `down`, because the data thread has published no snapshot.
+    let lines = lines_with(&logging_command, "is down");
     assert!(lines[0].starts_with("pbx on a is down: "), "{lines:?}");
     assert!(lines[0].contains("|pbx|a||down|"), "{lines:?}");
     assert!(lines[0].ends_with("|pbx.toml"), "{lines:?}");
 
-    // The command hangs. Operators do not wait, and of what waits for it the newest is kept.
+    // While the command hangs, status requests are answered and the newest changes stay queued.
     for _ in 0..10 {
-        turn(&daemon, Health::Degraded, "b is behind");
-        health_is(&daemon, Health::Degraded);
-        turn(&daemon, Health::Ok, "");
-        health_is(&daemon, Health::Ok);
+        set_health(&daemon, Health::Degraded, "b is behind");
+        await_health(&daemon, Health::Degraded);
+        set_health(&daemon, Health::Ok, "");
+        await_health(&daemon, Health::Ok);
     }
-    assert_eq!(lines_with(&told, "is down").len(), 1);
+    assert_eq!(lines_with(&logging_command, "is down").len(), 1);
     std::fs::write(dir.path().join("go"), "").unwrap();
-    turn(&daemon, Health::Degraded, "the last\none");
-    let lines = lines_with(&told, "the last one");
+    set_health(&daemon, Health::Degraded, "the last\none");
+    let lines = lines_with(&logging_command, "the last one");
     assert!(lines.len() <= 7, "{lines:?}");
     let last = "pbx on a is degraded, was ok: the last one|pbx|a|ok|degraded|the last one|pbx.toml";
     assert_eq!(lines.last().map(String::as_str), Some(last));
 }
 
-/// Waits until that is seen by operators, and so by whoever watches the health.
-fn health_is(daemon: &Daemon, health: Health) {
+/// Waits until the status shows this health.
+fn await_health(daemon: &Daemon, health: Health) {
     let mut watch = daemon.client();
     watch.send(&Request::Watch).unwrap();
     let began = Instant::now();
@@ -83,20 +83,20 @@ fn health_is(daemon: &Daemon, health: Health) {
 }
 
 #[test]
-fn a_command_that_can_not_be_run_or_does_not_end_disturbs_nobody() {
+fn a_notify_command_that_cannot_run_or_hangs_blocks_nothing() {
     let dir = TempDir::new().unwrap();
     let mut config = Config::clone(&config(&dir, 1));
-    let (notify, told) = told(&dir);
+    let (notify, logging_command) = logging_command(&dir);
     config.notify = Some(Notify {
         timeout: Duration::from_millis(100),
         ..notify
     });
     let daemon = Daemon::start(&Arc::new(config), 0);
-    lines_with(&told, "is down");
-    // The first call never ends by itself, and is killed.
-    turn(&daemon, Health::Degraded, "next");
-    lines_with(&told, "next");
+    lines_with(&logging_command, "is down");
+    // The first call never exits, and is killed.
+    set_health(&daemon, Health::Degraded, "next");
+    lines_with(&logging_command, "next");
     std::fs::remove_file(dir.path().join("notify")).unwrap();
-    turn(&daemon, Health::Ok, "");
-    health_is(&daemon, Health::Ok);
+    set_health(&daemon, Health::Ok, "");
+    await_health(&daemon, Health::Ok);
 }

@@ -1,4 +1,4 @@
-//! What operators are told.
+//! Tests of the answers and notices that operators get.
 
 use replicator::view::{Membership, SyncView};
 use replicator::wire::frame::Verified;
@@ -9,25 +9,25 @@ fn refused(code: u8, message: &str) -> AdminError {
     AdminError::new(code.try_into().unwrap(), message)
 }
 
-/// Asks for something on a thread of its own.
-fn asking(daemon: &Daemon, request: Request) -> JoinHandle<Response> {
+/// Sends a request from another thread, so that the test can play the data thread.
+fn send_request(daemon: &Daemon, request: Request) -> JoinHandle<Response> {
     let mut client = daemon.client();
     std::thread::spawn(move || client.call(&request).unwrap())
 }
 
 fn disconnect(daemon: &Daemon, peer: &str) -> Option<String> {
     let peer = peer.to_owned();
-    let asking = asking(daemon, Request::Disconnect { peer });
+    let send_request = send_request(daemon, Request::Disconnect { peer });
     let (_, answer) = daemon.next_command();
     answer.send(Ok(())).unwrap();
-    match asking.join().unwrap() {
+    match send_request.join().unwrap() {
         Response::Done { notice } => notice,
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn a_disconnect_tells_of_a_lost_quorum_by_the_nodes_that_count() {
+fn the_quorum_notice_of_a_disconnect_counts_only_voters_and_members() {
     let dir = TempDir::new().unwrap();
     let daemon = Daemon::start(&config(&dir, 3), 0);
     let peer = |node, membership| PeerView {
@@ -36,7 +36,7 @@ fn a_disconnect_tells_of_a_lost_quorum_by_the_nodes_that_count() {
         membership,
         ..PeerView::default()
     };
-    // One is connected and does not count.
+    // c is connected, but does not count.
     daemon.publish(|snapshot| {
         snapshot.view.quorum = true;
         snapshot.view.membership = Membership::Full;
@@ -67,7 +67,7 @@ fn a_promotion_waits_for_a_disk_that_does_not_answer_for_a_moment() {
     let daemon = Daemon::start(&config(&dir, 1), 0);
     daemon.publish(|s| s.trouble.silence = Some("/dev/vg0/j: flushing".into()));
     let (timeout_ms, force) = (60_000, false);
-    let promote = || asking(&daemon, Request::Promote { timeout_ms, force });
+    let promote = || send_request(&daemon, Request::Promote { timeout_ms, force });
     let answers = |result: Result<(), AdminError>| {
         let (command, answer) = daemon.next_command();
         assert!(matches!(
@@ -81,7 +81,7 @@ fn a_promotion_waits_for_a_disk_that_does_not_answer_for_a_moment() {
     answers(Err(refused(17, "the disk is silent")));
     answers(Ok(()));
     assert_eq!(promoting.join().unwrap(), Response::Done { notice: None });
-    // Whatever else is wrong is said at once.
+    // Any other refusal is returned at once.
     let promoting = promote();
     answers(Err(refused(17, "the disk is silent")));
     answers(Err(refused(11, "b is Primary")));
@@ -110,7 +110,7 @@ fn a_promotion_that_a_silent_disk_held_up_names_another_primary_first() {
         timeout_ms: 0,
         force: false,
     };
-    let promoting = asking(&daemon, request);
+    let promoting = send_request(&daemon, request);
     let (_, answer) = daemon.next_command();
     answer.send(Err(refused(17, "the disk is silent"))).unwrap();
     let Response::Error(error) = promoting.join().unwrap() else {
@@ -134,8 +134,8 @@ fn a_verification_that_an_operator_ends_is_not_due_when_it_ends() {
         status.verify.next.unwrap()
     };
     assert!(next().starts_with("1970"), "{}", next());
-    // Nothing runs here: nothing was left out by it.
-    let stopping = asking(&daemon, Request::StopVerify);
+    // No verification runs, so stopping one does not move the date.
+    let stopping = send_request(&daemon, Request::StopVerify);
     let answer = |result| {
         let (command, answer) = daemon.next_command();
         assert_eq!(command, AdminCommand::StopVerify);
@@ -144,12 +144,12 @@ fn a_verification_that_an_operator_ends_is_not_due_when_it_ends() {
     answer(Err(refused(1, "none runs here")));
     stopping.join().unwrap();
     assert!(next().starts_with("1970"), "{}", next());
-    // What is due begins by itself as soon as it has ended, so by then it may not be due.
+    // A due verification would restart as soon as it is stopped, so the date must move first.
     daemon.publish(|s| {
         s.view.verify.by = Some(NodeId(0));
         s.view.verify.running = Some(Verified::default());
     });
-    let stopping = asking(&daemon, Request::StopVerify);
+    let stopping = send_request(&daemon, Request::StopVerify);
     let (_, answer) = daemon.next_command();
     assert!(!next().starts_with("1970"), "{}", next());
     answer.send(Ok(())).unwrap();
@@ -210,6 +210,6 @@ fn a_resync_shows_what_is_left_how_fast_it_goes_and_for_how_long() {
     assert_eq!(shown(1, 1000), (Some(0.0), None, None));
     assert_eq!(shown(3, 900), (Some(10.0), Some(50), Some(18)));
     assert_eq!(shown(11, 500), (Some(50.0), Some(50), Some(10)));
-    // What was long ago does not count any more.
+    // Old samples no longer affect the rate.
     assert_eq!(shown(21, 490), (Some(51.0), Some(1), Some(490)));
 }

@@ -1,4 +1,4 @@
-//! Who looks at this node's status from another one.
+//! Tests of status requests from other nodes.
 
 use std::net::{SocketAddr, TcpListener};
 
@@ -25,11 +25,11 @@ fn node_of(response: Response) -> String {
 }
 
 #[test]
-fn a_node_tells_others_its_status_and_nothing_else() {
+fn remote_clients_get_the_status_and_nothing_else() {
     let dir = TempDir::new().unwrap();
     let config = config(&dir, 3);
     let b = Daemon::start(&config, 1);
-    // Also while it wants no connection, and whoever asks has another config.
+    // The status is also available from a StandAlone node, and to a client with a different config.
     for peer in [0, 2] {
         let peer = NodeId(peer);
         let alone = ToControl::Reach {
@@ -75,7 +75,7 @@ fn a_node_tells_others_its_status_and_nothing_else() {
 }
 
 #[test]
-fn those_who_look_are_bounded_and_keep_nobody_away() {
+fn remote_status_connections_are_bounded_and_lock_nobody_out() {
     let dir = TempDir::new().unwrap();
     let config = config(&dir, 2);
     let b = Daemon::start(&config, 1);
@@ -95,7 +95,7 @@ fn those_who_look_are_bounded_and_keep_nobody_away() {
         panic!("there is no bound")
     };
     assert!(error.message.contains("too many"), "{}", error.message);
-    // Nobody who has said what it is, and then nothing, takes a place for good.
+    // Clients that send their hello and then stay idle do not hold a slot for ever.
     let silent: Vec<_> = (0..3 * REMOTE_CONNECTIONS_MAX)
         .map(|_| connect(&config, 0, 1).unwrap())
         .collect();
@@ -109,7 +109,7 @@ fn those_who_look_are_bounded_and_keep_nobody_away() {
     }
 }
 
-/// Listens at an address, once whoever had it before has let it go.
+/// Binds an address, waiting until its previous listener has closed.
 fn bound(address: SocketAddr) -> TcpListener {
     let began = Instant::now();
     loop {
@@ -121,7 +121,7 @@ fn bound(address: SocketAddr) -> TcpListener {
     }
 }
 
-/// Answers one connection with what a node says to a question.
+/// Answers the query of one connection with the hello that `answer` returns.
 fn answering(address: SocketAddr, answer: impl Fn(Hello) -> Hello + Send + 'static) {
     let listener = bound(address);
     std::thread::spawn(move || {
@@ -134,7 +134,7 @@ fn answering(address: SocketAddr, answer: impl Fn(Hello) -> Hello + Send + 'stat
 }
 
 #[test]
-fn it_is_said_why_another_node_can_not_be_asked() {
+fn a_failed_remote_query_names_its_cause() {
     let dir = TempDir::new().unwrap();
     let config = config(&dir, 2);
     let text = refusal(&config);
@@ -151,7 +151,7 @@ fn it_is_said_why_another_node_can_not_be_asked() {
         to: name(""),
         ..question
     };
-    // As the first release has it, which logs that as a stranger's only if the resource is not its own.
+    // Imitates an older version, which logs the query as a stranger's only if the resource differs.
     answering(config.nodes[1].address, move |question| {
         assert_ne!(question.resource.as_str(), "pbx");
         let why = question.refusal.unwrap();
@@ -182,7 +182,7 @@ fn it_is_said_why_another_node_can_not_be_asked() {
     let text = refusal(&config);
     assert!(text.contains("node of resource \"other\""), "{text}");
 
-    // It takes connections, and says nothing.
+    // This node accepts connections, but never answers.
     let hung = bound(config.nodes[1].address);
     let text = refusal(&config);
     assert!(text.contains("no answer within"), "{text}");
@@ -190,14 +190,14 @@ fn it_is_said_why_another_node_can_not_be_asked() {
 }
 
 #[test]
-fn word_that_a_process_has_ended_counts_only_from_the_host_of_that_node() {
+fn an_ended_term_is_accepted_only_from_the_host_of_that_node() {
     let dir = TempDir::new().unwrap();
     let config = config(&dir, 3);
     let b = Daemon::start(&config, 1);
     let tell = |config: &Config, from: usize| {
         crate::admin::remote::tell_end(config, &config.nodes[from], &config.nodes[1], 7)
     };
-    // Of another resource, and of a node that this one is not.
+    // Reports from another resource, or in the receiver's own name, are refused.
     let mut other = Config::clone(&config);
     other.resource = "other".into();
     let text = tell(&other, 0).unwrap_err().to_string();

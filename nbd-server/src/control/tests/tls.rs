@@ -1,25 +1,25 @@
-//! Connections between nodes that have a secret, or have none.
+//! Tests of connections between nodes with and without a secret.
 
 use super::*;
 use crate::admin::remote::{greet, tell_end};
 use crate::tls::Encryption;
 use crate::tls::secret::Secret;
 
-/// The config of a node, with more at its end.
+/// Returns the config of a node, with `more` appended to its text.
 fn with(text: &str, dir: &TempDir, file: &str, more: &str) -> Arc<Config> {
     Arc::new(Config::parse(&dir.path().join(file), &format!("{text}{more}")).unwrap())
 }
 
-/// Puts a secret beside a config.
+/// Writes a secret next to a config file.
 fn secret(dir: &TempDir, file: &str, secret: &Secret) {
     std::fs::write(dir.path().join(file), secret.text()).unwrap();
 }
 
-/// What the data thread was given for a peer.
+/// The socket and TLS state that the data thread received for a peer.
 struct End(std::net::TcpStream, Encryption);
 
 impl End {
-    fn say(&mut self, plain: &[u8]) {
+    fn send(&mut self, plain: &[u8]) {
         let bytes = match &mut self.1 {
             Encryption::Records(channel) => channel.seal(plain).unwrap(),
             Encryption::Kernel(..) => plain.to_vec(),
@@ -27,7 +27,7 @@ impl End {
         self.0.write_all(&bytes).unwrap();
     }
 
-    fn hear(&mut self) -> Vec<u8> {
+    fn receive(&mut self) -> Vec<u8> {
         self.0.set_read_timeout(Some(WAIT)).unwrap();
         let mut bytes = vec![0; 1000];
         let length = self.0.read(&mut bytes).unwrap();
@@ -42,7 +42,7 @@ impl End {
     }
 }
 
-/// The next connection that the data thread gets, if it is encrypted.
+/// Waits for the next peer connection, and returns it if it is encrypted.
 fn connection(daemon: &Daemon) -> Option<End> {
     loop {
         if let ToData::Peer { tls, stream, .. } = daemon.next() {
@@ -62,16 +62,16 @@ fn nodes_with_one_secret_talk_encrypted() {
     let config = with(&text, &dir, "pbx.toml", "");
     let (a, b) = (Daemon::start(&config, 0), Daemon::start(&config, 1));
     let (mut of_a, mut of_b) = (connection(&a).unwrap(), connection(&b).unwrap());
-    of_a.say(b"a word");
-    assert_eq!(of_b.hear(), b"a word");
-    of_b.say(b"another");
-    assert_eq!(of_a.hear(), b"another");
+    of_a.send(b"a word");
+    assert_eq!(of_b.receive(), b"a word");
+    of_b.send(b"another");
+    assert_eq!(of_a.receive(), b"another");
     let Response::Status(status) = a.call(&Request::Status) else {
         panic!()
     };
     assert_eq!(status.peers[0].encrypted, Some(true));
 
-    // So is what programs of one host ask of another one.
+    // Remote status requests are encrypted too.
     let mut remote = Client::connect_remote(&config, &config.nodes[0], &config.nodes[1]).unwrap();
     let Response::Status(status) = remote.call(&Request::Status).unwrap() else {
         panic!()
@@ -90,7 +90,7 @@ fn nodes_with_one_secret_talk_encrypted() {
 }
 
 #[test]
-fn who_has_another_secret_or_none_is_told_so() {
+fn a_wrong_or_missing_secret_is_reported() {
     let dir = TempDir::new().unwrap();
     let text = config_text(&dir, 2);
     let a = with(&text, &dir, "a.toml", "");
@@ -110,7 +110,7 @@ fn who_has_another_secret_or_none_is_told_so() {
     std::fs::rename(dir.path().join("a.secret"), dir.path().join("b.secret")).unwrap();
     let (a, b) = (Daemon::start(&a, 0), Daemon::start(&b, 1));
     a.peer_reason(0, "b accepts only encrypted connections");
-    // Nothing that anybody says in the clear counts.
+    // A report in clear text has no effect.
     let told = tell_end(&a.config, &a.config.nodes[0], &a.config.nodes[1], 7);
     drop(told);
     drop(a);
@@ -139,7 +139,7 @@ fn a_node_does_not_pass_for_another_one() {
         nodes: config.node_list(),
         refusal: None,
     };
-    // With the certificate of c.
+    // The hello claims to come from a, but the certificate is c's.
     let (_, answer) = greet(&config, c, to, &hello, WAIT).unwrap();
     let refusal = answer.refusal.expect("it is refused").to_string();
     assert!(refusal.contains("for another name"), "{refusal}");
@@ -178,7 +178,8 @@ fn a_cluster_goes_from_clear_to_encrypted_one_node_at_a_time() {
     };
     assert!(said(&b).starts_with("changed: the TLS secret or certificates"));
     assert_eq!(said(&b), "nothing has changed\n");
-    // In the clear until the other one has it too: who closes that would be alone.
+    // The connection stays in clear text until both have the secret. Requiring TLS earlier would
+    // isolate the node.
     std::fs::write(dir.path().join("b.toml"), &text).unwrap();
     let Response::Error(error) = adjust(&b) else {
         panic!()

@@ -1,18 +1,19 @@
-//! What peers ask each other beside their connection: a hello that refuses is answered, and is no connection.
+//! Queries to peers: short connections that compare configs, probe the MTU, or find out why a peer
+//! does not dial. A query is a hello with its `refusal` field set.
 
 use super::*;
 
-/// How long a peer that dials this node may be away before it is asked why.
+/// How long a peer that should dial this node may be absent before it is queried.
 const ASK_AFTER: Duration = Duration::from_secs(3);
-/// The longest pause until it is asked again. It may log each question.
+/// The longest pause between such queries. The peer may log each one.
 const ASK_PAUSE_MAX: Duration = Duration::from_secs(300);
-/// How often peers with another config are asked whether it has changed.
+/// How often to query a peer whose config differs.
 const COMPARE_PAUSE: Duration = Duration::from_secs(10);
-/// What the hello says.
-const ASKS_WHY: &str = "it is only asked why there is no connection";
+/// The refusal text of the query to an absent peer.
+const ABSENCE_QUERY: &str = "it is only asked why there is no connection";
 
-/// Asks peers what config they have by now, and tells them this node's: all when that has changed, and now and then those that have
-/// another one.
+/// Exchanges config digests and node lists with connected peers. All peers are queried after a
+/// reload. Those with a different config, or in clear text, are also queried periodically.
 pub(in crate::control) async fn compare(shared: Rc<Shared>) {
     loop {
         let adjusted = tokio::select! {
@@ -25,8 +26,8 @@ pub(in crate::control) async fn compare(shared: Rc<Shared>) {
             let due = adjusted || link.differs_from(&config) || shared.could_encrypt(peer);
             let due = due && link.up.get();
             if due
-                && !link.has_no_numbers()
-                && let Err(error) = ask(&shared, peer, ASKS_CONFIG, config.node_list()).await
+                && !link.lacks_node_list()
+                && let Err(error) = query(&shared, peer, CONFIG_QUERY, config.node_list()).await
             {
                 let name = shared.name_at(peer);
                 tracing::debug!("cannot compare the config with {name}: {error}");
@@ -35,25 +36,25 @@ pub(in crate::control) async fn compare(shared: Rc<Shared>) {
     }
 }
 
-/// Asks a peer something with a hello that is no connection; it answers what would keep it from one, if anything does.
-async fn ask(shared: &Shared, peer: usize, why: &str, nodes: NodeList) -> Result<(), PeerError> {
+/// Sends a query to a peer. Fails with the reason why a real connection would be refused.
+async fn query(shared: &Shared, peer: usize, why: &str, nodes: NodeList) -> Result<(), PeerError> {
     let config = shared.config();
     let (me, node) = (&config.nodes[shared.me], &config.nodes[peer]);
     let (answer, encrypted) = deadline(async {
         let socket = Socket::new(runtime::connect(node.address, None).await?)?;
-        let question = Hello {
+        let hello = Hello {
             nodes,
             ..shared.hello(&me.name, &node.name).refuse(why)
         };
-        let answer = shared.greet(&socket, &node.name, question).await?;
+        let answer = shared.greet(&socket, &node.name, hello).await?;
         Ok((answer, socket.is_encrypted()))
     })
     .await?;
     if encrypted && shared.could_encrypt(peer) {
-        // The peer has got the secret since: a connection that is encrypted takes the place of this one.
+        // The peer now has the secret, so replace the clear connection with an encrypted one.
         attempt(shared, peer).await?;
     }
-    // It may say no more than that it was asked something.
+    // A refusal that only echoes the query is the normal answer.
     let refusal = answer.refusal.filter(|text| !text.contains(why));
     let expected = shared.expected(&node.name, &me.name);
     let answer = Hello {
@@ -62,15 +63,16 @@ async fn ask(shared: &Shared, peer: usize, why: &str, nodes: NodeList) -> Result
         ..answer
     };
     answer.check(&expected)?;
-    shared.hear_again(peer, &answer);
+    shared.update_from_hello(peer, &answer);
     match refusal {
         Some(text) => Err(HelloError::Refused(text.to_string()).into()),
         None => Ok(()),
     }
 }
 
-/// Whether a peer answers a question that fills a packet, or one that is small; with the size of the packet.
-async fn answers(shared: &Shared, peer: usize, is_large: bool) -> (bool, u32) {
+/// Sends a query that fills a packet, or a small one. Returns whether the peer answered, and the
+/// size of a full packet.
+async fn send_probe(shared: &Shared, peer: usize, is_large: bool) -> (bool, u32) {
     let config = shared.config();
     let (me, node) = (&config.nodes[shared.me], &config.nodes[peer]);
     let bytes = Cell::new(0);
@@ -78,68 +80,69 @@ async fn answers(shared: &Shared, peer: usize, is_large: bool) -> (bool, u32) {
         let socket = Socket::new(runtime::connect(node.address, None).await?)?;
         let (packet, held) = socket.packet_bytes()?;
         bytes.set(packet);
-        let question = shared.hello(&me.name, &node.name).refuse(ASKS_LARGE);
-        let mut question = question.encode().to_vec();
+        let hello = shared.hello(&me.name, &node.name).refuse(MTU_QUERY);
+        let mut hello = hello.encode().to_vec();
         if is_large {
-            question.resize(held.max(HELLO_BYTES), 0);
+            hello.resize(held.max(HELLO_BYTES), 0);
         }
-        socket.write_all(question).await?;
+        socket.write_all(hello).await?;
         read_hello(&socket).await
     });
     (matches!(answer.await, Ok(Ok(_))), bytes.get())
 }
 
-/// Looks whether large packets arrive at a peer that there is a connection to. If they do not, that is replaced by one with small ones.
-pub(super) async fn look_at_packets(shared: &Shared, peer: usize) {
+/// Checks whether large packets reach a connected peer. If not, reconnects with small segments.
+pub(super) async fn probe_mtu(shared: &Shared, peer: usize) {
     let config = shared.config();
     let (link, node) = (&shared.links[peer], &config.nodes[peer]);
-    // Nothing is lost there, and packets have another size.
+    // Loopback loses no packets, and its MTU is not that of a real network.
     if node.address.ip().is_loopback() {
         return;
     }
     let known = link.lost_packets.get().is_some();
-    let (arrives, bytes) = answers(shared, peer, true).await;
+    let (arrives, bytes) = send_probe(shared, peer, true).await;
     if arrives && known {
         tracing::info!("large packets arrive at {} again", node.name);
         link.lost_packets.set(None);
-        shared.bump();
+        shared.notify_watchers();
     }
     if arrives || known || !link.up.get() {
         return;
     }
-    // That may have been by chance, or the peer answers nothing at all.
-    if answers(shared, peer, true).await.0 || !answers(shared, peer, false).await.0 {
+    // Rule out a chance loss, and a peer that answers nothing at all.
+    if send_probe(shared, peer, true).await.0 || !send_probe(shared, peer, false).await.0 {
         return;
     }
     link.lost_packets.set(Some(bytes));
     tracing::warn!("{}", too_large(bytes, &node.name));
-    shared.bump();
+    shared.notify_watchers();
     if let Err(error) = attempt(shared, peer).await {
         tracing::warn!("no connection to {} with small packets: {error}", node.name);
     }
 }
 
-/// Finds out why a peer whose name comes earlier does not dial this node.
-pub(super) async fn wonder(shared: Rc<Shared>, peer: usize) {
+/// Finds out why a peer whose name sorts earlier does not dial this node.
+pub(super) async fn diagnose_absence(shared: Rc<Shared>, peer: usize) {
     let link = &shared.links[peer];
     let mut pause = ASK_AFTER;
     loop {
         while link.up.get() || !link.wanted.get() || shared.stopping.get() {
-            link.moved.notified().await;
+            link.changed.notified().await;
             pause = ASK_AFTER;
         }
         tokio::select! {
-            () = link.moved.notified() => continue,
+            () = link.changed.notified() => continue,
             () = tokio::time::sleep(pause) => {}
         }
-        // A connection that came does not wake this task. On a node that has stepped aside nothing is to be found out.
+        // A new connection does not wake this task, so check again. On a failed node the reason is
+        // already known.
         if link.up.get() || !link.wanted.get() || shared.refuse_if_failed().is_err() {
             continue;
         }
-        // Without a list of nodes it is said where the configs differ.
-        let answer = ask(&shared, peer, ASKS_WHY, NodeList::default()).await;
+        // Without a node list, the peer reports any difference between the configs.
+        let answer = query(&shared, peer, ABSENCE_QUERY, NodeList::default()).await;
         if answer.is_ok() {
-            // Who has just started answers first, and dials then.
+            // A peer that has just started answers queries before it dials.
             tokio::time::sleep(2 * BACKOFF_MAX).await;
         }
         if link.up.get() || !link.wanted.get() {
@@ -153,7 +156,7 @@ pub(super) async fn wonder(shared: Rc<Shared>, peer: usize) {
             ),
             Err(error) => format!("{address}: {error}"),
         };
-        shared.note(peer, Some(text));
+        shared.set_reason(peer, Some(text));
         pause = ASK_PAUSE_MAX.min(2 * pause);
     }
 }
