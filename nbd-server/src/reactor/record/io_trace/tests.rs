@@ -72,8 +72,8 @@ impl Bench {
     fn run_with(&mut self, op: DiskOp<PoolBuffer>, shorten: impl Fn(u32) -> u32) {
         self.disks.start(&mut self.ring, Time(0), Ticket(1), op);
         let mut completions = Vec::new();
-        loop {
-            self.ring.enter(None).unwrap();
+        for _ in 0..100 {
+            self.ring.enter(Some(Duration::from_secs(1))).unwrap();
             self.ring.reap(&mut completions);
             for mut completion in completions.drain(..) {
                 completion.result = completion.result.map(&shorten);
@@ -88,6 +88,7 @@ impl Bench {
                 }
             }
         }
+        panic!("the operation does not complete");
     }
 
     fn entries(&self) -> Vec<Noted> {
