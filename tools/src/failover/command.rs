@@ -23,7 +23,8 @@ pub(super) struct Supervised {
 }
 
 impl Supervised {
-    /// Starts `program`; with `early_since_ms` as the client of that early phase.
+    /// Starts `program`. With `early_since_ms`, it runs as the client of the early phase that began
+    /// at that time.
     pub(super) fn start(
         program: &Path,
         environment: &[(&'static str, String)],
@@ -87,7 +88,7 @@ impl Supervised {
         let _ = self.socket.shutdown(Shutdown::Write);
     }
 
-    /// How the command ended, once none of its processes can run any more.
+    /// Returns how the command ended, once none of its processes can run any more.
     pub(super) fn ended(&self) -> Option<&str> {
         self.end.get().map(String::as_str)
     }

@@ -1,5 +1,8 @@
-//! Starting the service while the lease of a lost Primary runs out. It gets as far as it can on what this node has, and is told when that is
-//! all committed: only then it may speak to the outside. Should anything else come of it, it is stopped, and nothing of it is left.
+//! Early start: starts the service while the lease of a lost Primary expires.
+//!
+//! The service initializes from this node's data. It must not answer its own clients until it is
+//! notified that this data is committed. If the early phase ends in any other way, the service is
+//! stopped and its writes are discarded.
 
 use std::time::Duration;
 
@@ -7,20 +10,22 @@ use nbd_server::admin::{EarlyStatus, Status};
 
 use super::{Keeper, Moment, say};
 
-/// How long a service that was started in vain may take to stop.
+/// The time that the service gets to stop after a cancelled early start.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
-/// After that it is not started early for so long: a Primary that stutters would have it started again and again.
+/// The pause before another early start, after one has failed or was cancelled. Without it, a
+/// Primary with irregular heartbeats would cause constant restarts.
 const REST: Duration = Duration::from_secs(10);
 
-/// The node's early phase, if it is safe to use. `repld` 0.1 lets a start that was given up connect
-/// again, so beside that version the service starts after the promotion.
+/// Returns the node's early phase, if it is safe to use. `repld` 0.1 lets the service of a
+/// cancelled early start reconnect, so with that version the service starts after the promotion.
 pub(super) fn phase(status: &Status) -> Option<EarlyStatus> {
     status.early.filter(|_| !status.is_version_0_1())
 }
 
-/// What is known of a service that was started early.
+/// The state of an early start of the service.
 pub(super) struct Early {
-    /// It is one of the clients that came then. Until it is told, or has stopped.
+    /// The start time of the early phase that the service belongs to. Cleared when the service
+    /// receives `primary` or has stopped.
     since_ms: Option<u64>,
     not_before: Moment,
 }
@@ -33,12 +38,13 @@ impl Early {
         }
     }
 
-    /// Whether the service may not speak to the outside, and does not.
+    /// Whether the service was started early and is not yet allowed to answer its clients.
     pub(super) fn is_quiet(&self) -> bool {
         self.since_ms.is_some()
     }
 
-    /// It has ended by itself. `false` if it was not started early.
+    /// Records that the service exited unexpectedly. Returns whether it was still in its early
+    /// start.
     pub(super) fn has_ended(&mut self, now: Moment) -> bool {
         let was_quiet = self.since_ms.take().is_some();
         if was_quiet {
@@ -49,7 +55,7 @@ impl Early {
 }
 
 impl Keeper<'_> {
-    /// Starts the service, as far as this node lets clients use the volumes already.
+    /// Starts the service early, if the node is in an early phase and the config allows it.
     pub(super) fn start_early(&mut self, status: Option<EarlyStatus>, now: Moment) {
         let Some(status) = status.filter(|early| !early.committed) else {
             return;
@@ -71,7 +77,8 @@ impl Keeper<'_> {
         }
     }
 
-    /// Tells the service that was started early how it goes on.
+    /// Notifies a service that was started early once this node is Primary, or stops the service if
+    /// the early phase was cancelled.
     pub(super) fn follow_early(&mut self, status: Option<EarlyStatus>, now: Moment) {
         let Some(since_ms) = self.early.since_ms else {
             return;

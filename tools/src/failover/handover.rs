@@ -1,5 +1,5 @@
-//! This node's part in a planned move: the Primary gives up the service, the target asks for
-//! promotion at once, and all other nodes wait for the target.
+//! This node's part in a planned move: the Primary stops the service, the target requests promotion
+//! at once, and all other nodes wait for the target.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What a status says about promotion.
+//! Decides from a node's status whether the node should be promoted.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -8,34 +8,39 @@ use nbd_server::config::Config;
 
 use super::Moment;
 
-/// A data thread that has not moved for so long is no good Primary.
+/// A node whose data thread has made no progress for this long is not promoted.
 const SLOW_MS: u64 = 2_000;
 
-/// How a node stands.
+/// A node's position with regard to promotion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Standing {
-    /// `repld` does not say.
+    /// There is no recent status from `repld`.
     Silent,
-    /// It is Primary.
+    /// The node is Primary.
     Primary {
-        /// Until when it may serve.
+        /// The end of the node's lease.
         lease_until: Moment,
     },
-    /// It has the newest data, reaches a majority, and hears no Primary.
+    /// The node can be promoted: it is up to date, it reaches a majority, and the last lease has
+    /// expired.
     Fit {
-        /// How many others should be asked before it.
+        /// The number of nodes that should be promoted in preference to this one.
         place: u32,
     },
-    /// The same, but the lease of the last one is not over. Clients of this host are served meanwhile.
+    /// Like `Fit`, but the previous Primary's lease has not expired yet. The node already serves a
+    /// service that is started early.
     Early {
-        /// How many others should be asked before it.
+        /// The number of nodes that should be promoted in preference to this one.
         place: u32,
     },
-    /// Nothing is to be done.
+    /// The node is not Primary and should not be promoted now.
     Secondary,
 }
 
-/// What the status says that was asked for at a time. `former` was Primary last: why it is not any more is a reason to try others first.
+/// Returns the node's standing according to `status`, which was requested at time `at`.
+///
+/// `former` is the previous Primary. It is ranked last, because the problem that ended its term may
+/// persist.
 pub(super) fn judge(
     status: &Status,
     config: &Config,
@@ -44,7 +49,7 @@ pub(super) fn judge(
 ) -> Standing {
     let left = status.lease_left_ms;
     if status.role == Role::Primary {
-        // From when it was asked for: so it can only be later.
+        // Counting from the time of the request is safe: the real lease can only end later.
         let left = Duration::from_millis(left.unwrap_or(0));
         return Standing::Primary {
             lease_until: at.after(left),
@@ -56,7 +61,7 @@ pub(super) fn judge(
             .iter()
             .all(|v| v.disk_state == DiskState::UpToDate);
     let fit = whole
-        // The first promotion of a resource is an operator's.
+        // The first promotion of a resource is left to the operator.
         && status.epoch > 0
         && status.quorum == Some(true)
         && status.fenced == Some(false)
@@ -66,7 +71,7 @@ pub(super) fn judge(
     if !fit || !(over || early) {
         return Standing::Secondary;
     }
-    // By the length of the log, and by name among equals.
+    // Candidates are ranked by log length, then by name.
     let own = order(status.seq.durable, &status.node, former);
     let comes_first = |peer: &&PeerStatus| {
         let could = peer.connection == Connection::Connected
@@ -84,7 +89,7 @@ pub(super) fn judge(
     }
 }
 
-/// The least is promoted first.
+/// Returns a candidate's sort key. The candidate with the smallest key is promoted first.
 fn order<'a>(
     durable: Option<u64>,
     name: &'a str,

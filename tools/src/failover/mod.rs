@@ -1,25 +1,31 @@
-//! `replctl auto-failover`: keeps a service running where the resource is Primary, and sees to it that some node is, without a cluster
+//! `replctl auto-failover`: keeps one node Primary and runs a service there, without a cluster
 //! manager.
 //!
-//! One of these runs beside `repld` on every data node. It is a process of its own, so that it stops the service also when `repld` is
-//! killed or hangs. It decides nothing about data: `promote` does, with a majority. What it adds is when to ask for that, and that the
-//! service runs on one node at a time:
+//! One instance runs beside `repld` on every data node. It is a separate process, so that it can
+//! stop the service even if `repld` is killed or hangs. It makes no decisions about data: `promote`
+//! does that, with a majority. This module decides when to request a promotion, and ensures that
+//! the service runs on one node at a time:
 //!
-//! - **It starts the service** only on a Primary whose lease runs, as it heard from `repld` a moment ago.
-//! - **It stops it before the lease ends**: when the lease was not renewed for most of its length, when `repld` is gone or does not
-//!   answer, or when this node is not Primary any more. Until the lease's end (and `start_delay_ms` more) the service may stop
-//!   by itself, then it is killed. Nobody else can be promoted before a lease ends.
-//! - **It tells the others** once `repld` has ended, and the service too. Only then one of them can be promoted earlier.
-//! - **It asks for promotion** on a node that has the newest data and reaches a majority, when the last lease that it heard of is
-//!   over. The node with the longest log asks first, the others a lease later each.
+//! - **It starts the service** only if a recent status shows a Primary with a valid lease.
+//! - **It stops the service before the lease ends**: when most of the lease has passed without
+//!   renewal, when `repld` has exited or does not answer, or when this node is no longer Primary.
+//!   The service may shut down cleanly until shortly before the lease ends (plus `start_delay_ms`),
+//!   and is then killed. No other node can be promoted before the lease ends.
+//! - **It notifies the peers** once both `repld` and the service have exited. Only then can a peer
+//!   be promoted before the lease ends.
+//! - **It requests promotion** if this node is up to date, reaches a majority, and the last known
+//!   lease has expired. The node with the longest log goes first. Each further node waits one more
+//!   lease.
 //!
-//! With `early = true` the service is started before that, while the lease of a lost Primary runs out ([`early`]): it runs on two nodes then, and
-//! speaks to the outside on one.
+//! With `early = true` the service is started while the lease of a lost Primary is still running
+//! ([`early`]). The service may then run on two nodes, but answers its clients on only one.
 //!
-//! The service ends by itself, or can not be started: this node stops being Primary, and leaves it to the others for a while.
+//! If the service exits unexpectedly or cannot be started, this node is demoted and gives the other
+//! nodes priority for a while.
 //!
-//! [`news`] asks `repld` without ever holding anything else up, [`judge`] says what a status means, [`service`] starts and stops.
-//! [`track`] and [`reporter`] tell `repld` the state of the service, and [`handover`] follows a move.
+//! [`news`] polls `repld` without blocking the main loop, [`judge`] interprets the status, and
+//! [`service`] starts and stops the service. [`track`] and [`reporter`] report the state of the
+//! service to `repld`, and [`handover`] follows a planned move.
 
 mod command;
 mod descendants;
@@ -56,24 +62,26 @@ pub(crate) use supervisor::run_if_asked as run_supervisor_if_asked;
 use term::Term;
 use track::Track;
 
-/// How often everything is looked at, without news.
+/// The interval of the main loop when nothing wakes it earlier.
 const TICK: Duration = Duration::from_millis(25);
-/// The pause after a promotion, or a demotion, that failed.
+/// The minimum interval between two promotion requests, or two demotion requests.
 const RETRY: Duration = Duration::from_millis(500);
-/// How long the first answer of `repld` is waited for.
+/// How long to wait at startup for the first status from `repld`.
 const FIRST_NEWS: Duration = Duration::from_secs(1);
-/// How long a promotion is tried.
+/// The timeout of a promotion request.
 const PROMOTE_TIMEOUT_MS: u64 = 5_000;
-/// How long a node whose service failed leaves it to the others.
+/// How long a node gives the other nodes priority after its service has failed.
 const REST: Duration = Duration::from_secs(30);
-/// If none of them takes over for so many leases it does not rest any longer.
+/// The number of leases after which such a node requests promotion anyway, if no other node has
+/// taken over.
 const REST_LEASES: u32 = 5;
-/// A lease of which less than this share is left is as good as over: the service is told to stop.
+/// The service is asked to stop when less than `1 / STOP_SHARE` of the lease is left.
 const STOP_SHARE: u32 = 4;
-/// With less than this share left it is killed.
+/// The service is killed when less than `1 / KILL_SHARE` of the lease is left, plus the start
+/// delay.
 const KILL_SHARE: u32 = 8;
 
-/// The time, on a clock that goes on while the host sleeps.
+/// A point in time, on a clock that keeps running while the host is suspended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Moment(Duration);
 
@@ -92,7 +100,8 @@ impl Moment {
     }
 }
 
-/// Runs until it is told to end by SIGTERM or SIGINT, or its terminal is closed; then the service is stopped and the node demoted.
+/// Runs until SIGTERM or SIGINT arrives or the terminal is closed, then stops the service and
+/// demotes the node.
 pub(crate) fn run(config: &Config, node: &Node) -> Result<(), Failure> {
     let Some(failover) = &config.failover else {
         return Err(Failure::Usage(format!(
@@ -117,37 +126,38 @@ pub(crate) fn run(config: &Config, node: &Node) -> Result<(), Failure> {
     Ok(keeper.news.other_node()?)
 }
 
-/// What is known and under way.
+/// The state of the failover loop.
 struct Keeper<'a> {
     config: &'a Config,
     failover: &'a Failover,
     node: &'a Node,
     news: News,
     service: Service,
-    /// How long a lease is.
+    /// The length of the current lease.
     lease: Duration,
-    /// How long the next ones are to be.
+    /// The configured length of future leases.
     next_lease: Duration,
-    /// Until when the one was given that ran when that was changed.
+    /// The end of the lease that was running when the lease length last changed.
     given_until: Option<Moment>,
-    /// Until when this node may serve, as far as is known.
+    /// The last known end of this node's lease.
     lease_until: Option<Moment>,
-    /// The newest one in which it was Primary, until the others know that it is over.
+    /// This node's latest term as Primary. Kept until the peers are notified that it has ended.
     term: Option<Term>,
-    /// Who was Primary last, as far as was heard.
+    /// The name of the last known Primary.
     former: Option<String>,
-    /// Since when it is Primary.
+    /// The time at which this node was first seen to be Primary. `None` unless the latest status
+    /// shows that role.
     primary_since: Option<Moment>,
-    /// Since when it could be promoted.
+    /// The time since which this node has been eligible for promotion.
     fit_since: Option<Moment>,
-    /// The service is not started before this, and the others come first.
+    /// Until this time the service is not started, and other nodes have priority for promotion.
     not_before: Moment,
-    /// No promotion is asked for before this, in any case.
+    /// The earliest time for the next promotion request.
     retry_at: Moment,
     asked: Asked,
-    /// The service is to be stopped, and the node demoted then.
+    /// Whether the service is being stopped so that the node can be demoted.
     giving_up: bool,
-    /// No demotion is asked for before this.
+    /// The earliest time for the next demotion request.
     demote_at: Moment,
     early: Early,
     handover: Handover,
@@ -173,7 +183,8 @@ impl<'a> Keeper<'a> {
             node.name, config.resource
         ));
         let news = News::start(node)?;
-        // What runs from before is judged by what is known then.
+        // Wait for the first status, so that a service that is already running is not stopped for
+        // lack of one.
         let began = Moment::now();
         while news.newest(Moment::now()).is_none()
             && !news.is_of_other_node()
@@ -207,7 +218,7 @@ impl<'a> Keeper<'a> {
         })
     }
 
-    /// Does what is due; `true` once it has ended as it was told to.
+    /// Runs one iteration of the loop. Returns `true` once a requested shutdown is complete.
     fn is_done(&mut self, told_to_end: bool) -> bool {
         let now = Moment::now();
         let answer = self.news.newest(now);
@@ -257,7 +268,7 @@ impl<'a> Keeper<'a> {
             self.stop(now, holds);
         }
         if !holds && !quiet {
-            // A lease that ends leaves no time for what was meant to stop in peace.
+            // An expiring lease cuts short the timeout of a clean stop that is in progress.
             self.service.kill_at(self.end_of_service(now));
         }
         if self.service.is_stopped()
@@ -266,7 +277,7 @@ impl<'a> Keeper<'a> {
             term.tell_others(self.config, self.node, now);
         }
         if self.giving_up {
-            // What was said before a request was answered says nothing of what that did.
+            // A status from before the last request completed does not show that request's effect.
             let seen = self.asked.is_seen_at(asked_at.unwrap_or(now));
             return seen && self.demote(&standing, told_to_end, now);
         }
@@ -305,7 +316,7 @@ impl<'a> Keeper<'a> {
         }
     }
 
-    /// Tells `repld` the state of the service.
+    /// Reports the state of the service to `repld`.
     fn report(&mut self, status: Option<&Status>, now: Moment) {
         let served = status.filter(|status| status.primary.is_some() && !self.giving_up);
         let epoch = served.map(|status| status.epoch);
@@ -325,8 +336,11 @@ impl<'a> Keeper<'a> {
         self.reporter.offer(report);
     }
 
-    /// `replctl adjust` changes how long leases are. The one that was given before holds until its end: no node forgets the longest that it
-    /// was told of. `repld` counts anew, and may have none for a moment.
+    /// Follows a change of the lease length by `replctl adjust`.
+    ///
+    /// A lease that was granted before the change stays valid until its end, because every node
+    /// remembers the longest lease it has received. `repld` restarts its own count, and may briefly
+    /// report no lease.
     fn heed_length(&mut self, status: &Status) {
         let next = Duration::from_millis(status.limits.lease_ms.into());
         if next != self.next_lease {
@@ -334,22 +348,23 @@ impl<'a> Keeper<'a> {
             self.given_until = self.lease_until;
         }
         let left = Duration::from_millis(status.lease_left_ms.unwrap_or(0));
-        // A longer one counts once it is given: that little is left of the former is no sign that it is not renewed.
+        // A longer length applies only once such a lease is granted. Otherwise the remainder of the
+        // old, short lease would look like a missed renewal.
         if next < self.lease || left > self.lease {
             self.lease = next;
         }
     }
 
-    /// Takes note of what `repld` said.
+    /// Updates the lease and the role timestamps from the latest standing.
     fn note(&mut self, standing: &Standing, now: Moment) {
         match standing {
             Standing::Primary { lease_until } => {
                 self.lease_until = self.given_until.max(Some(*lease_until));
                 self.primary_since = self.primary_since.or(Some(now));
             }
-            // Whatever lease it had ends as it was going to.
+            // Without a status, the last known lease keeps its end time.
             Standing::Silent => self.primary_since = None,
-            // It is not Primary: others may be, now.
+            // This node is not Primary, so another node may already be.
             _ => (self.lease_until, self.given_until, self.primary_since) = (None, None, None),
         }
         if !matches!(standing, Standing::Fit { .. }) {
@@ -357,13 +372,14 @@ impl<'a> Keeper<'a> {
         }
     }
 
-    /// Whether the lease runs for long enough that the service can be left alone.
+    /// Whether this node is Primary with enough of its lease left to keep the service running.
     fn holds(&self, now: Moment) -> bool {
         let enough = |until: Moment| now < until.before(self.lease / STOP_SHARE);
         self.primary_since.is_some() && self.lease_until.is_some_and(enough)
     }
 
-    /// When the service has to have ended, so that no other node's can have started.
+    /// Returns the time at which the service must be killed so that it cannot overlap with the
+    /// service on another node.
     fn end_of_service(&self, now: Moment) -> Moment {
         let lease = self
             .lease_until
@@ -401,7 +417,8 @@ impl<'a> Keeper<'a> {
         self.service.stop(kill_at);
     }
 
-    /// Leaves the service to the others.
+    /// Begins to stop the service and demote this node, and gives other nodes priority for
+    /// [`REST`].
     fn give_up(&mut self, why: &str, now: Moment) {
         say(&format!(
             "{why}: demoting this node, and leaving the service to other nodes for {} s",
@@ -411,7 +428,8 @@ impl<'a> Keeper<'a> {
         self.not_before = now.after(REST);
     }
 
-    /// Demotes the node once the service is stopped; `true` if that was the end.
+    /// Demotes the node once the service has stopped. Returns `true` if that completes a requested
+    /// shutdown.
     fn demote(&mut self, standing: &Standing, told_to_end: bool, now: Moment) -> bool {
         if !self.service.is_stopped() {
             return false;
@@ -419,7 +437,8 @@ impl<'a> Keeper<'a> {
         if matches!(standing, Standing::Primary { .. }) {
             if now >= self.demote_at {
                 self.demote_at = now.after(RETRY);
-                // What the service left attached does not keep it.
+                // Use force, so that clients that the service left attached cannot block the
+                // demotion.
                 self.asked
                     .ask(self.node, Request::Demote { force: true }, &self.news);
             }

@@ -1,4 +1,5 @@
-//! What `repld` says, asked for on a thread of its own: one that hangs, or is frozen, holds nothing else up.
+//! Polls the status of `repld` and sends it requests. Both run on separate threads, so that a hung
+//! or frozen `repld` cannot block the main loop.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{JoinHandle, Thread, park_timeout, sleep};
@@ -12,27 +13,28 @@ use super::process::Process;
 use super::{Moment, say};
 use crate::Failure;
 
-/// How often it is asked, where nothing is expected.
+/// The normal interval between two status requests.
 const EVERY: Duration = Duration::from_millis(50);
-/// The pause before another connection.
+/// The pause before reconnecting.
 const ABSENT: Duration = Duration::from_millis(100);
-/// What was said longer ago is no news.
+/// A status older than this is ignored.
 const FRESH: Duration = Duration::from_secs(1);
 
-/// An answer.
+/// A status received from `repld`.
 #[derive(Debug, Clone)]
 pub(super) struct Answer {
-    /// When it was asked for.
+    /// The time at which the status was requested.
     pub(super) at: Moment,
     pub(super) status: Arc<Status>,
-    /// Who gave it, if that could be found out.
+    /// The `repld` process that answered, if it could be identified.
     pub(super) process: Option<Arc<Process>>,
 }
 
-/// The newest answer; `None` once there is no connection.
+/// The latest status, or `None` while there is no connection.
 type Newest = Arc<Mutex<Option<Answer>>>;
 
-/// When it is to be asked again: a lease that is waited for is over then.
+/// Returns the delay until the next status request. A node that waits for a lease to expire polls
+/// at the moment of expiry.
 fn pause(status: &Status) -> Duration {
     let left = status
         .lease_left_ms
@@ -41,17 +43,17 @@ fn pause(status: &Status) -> Duration {
     left.map_or(EVERY, |left| left.min(EVERY))
 }
 
-/// What `repld` said last.
+/// The status poller, which holds the latest status from `repld`.
 pub(super) struct News {
     newest: Newest,
-    /// Who asks.
+    /// The polling thread.
     thread: Thread,
-    /// Another node's `repld` answers: this node is not on this host.
+    /// The error that was received if the local `repld` belongs to a different node.
     other_node: Arc<Mutex<Option<ClientError>>>,
 }
 
 impl News {
-    /// Wakes the calling thread at each answer.
+    /// Starts polling. Each answer unparks the calling thread.
     pub(super) fn start(node: &Node) -> Result<Self, Failure> {
         let reader = std::thread::current();
         let newest = Newest::default();
@@ -78,7 +80,8 @@ impl News {
                                 }));
                                 park_timeout(pause);
                             }
-                            // It lives, and has no time for this: what it said before gets old.
+                            // `repld` is alive but too busy to answer. Keep the previous status
+                            // until it expires.
                             Ok(_) => break,
                             Err(error) => {
                                 put(None);
@@ -110,17 +113,17 @@ impl News {
         })
     }
 
-    /// Whether the `repld` on this host is another node's.
+    /// Whether the `repld` on this host belongs to a different node.
     pub(super) fn is_of_other_node(&self) -> bool {
         lock(&self.other_node).is_some()
     }
 
-    /// Which node that is.
+    /// Takes and returns the error that names the other node, if `repld` belongs to one.
     pub(super) fn other_node(&self) -> Result<(), ClientError> {
         lock(&self.other_node).take().map_or(Ok(()), Err)
     }
 
-    /// What was said last, if that is fresh.
+    /// Returns the latest status, unless it is older than [`FRESH`].
     pub(super) fn newest(&self, now: Moment) -> Option<Answer> {
         lock(&self.newest)
             .clone()
@@ -128,7 +131,7 @@ impl News {
     }
 }
 
-/// Has `repld` asked at once when something has changed there, or when it is gone.
+/// Wakes the polling thread whenever `repld` reports a change or closes the connection.
 fn wake_at_changes(node: &Node, asker: &Thread) {
     loop {
         if let Ok(mut client) = Client::connect_to(node)
@@ -147,11 +150,11 @@ fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A request that takes its time.
+/// A slow request to `repld` that runs in the background.
 #[derive(Default)]
 pub(super) struct Asked {
     open: Option<JoinHandle<Result<(), Failure>>>,
-    /// When the last one was found to be answered.
+    /// The time at which the last request was found to be complete.
     answered: Option<Moment>,
 }
 
@@ -160,7 +163,8 @@ impl Asked {
         self.open.is_some()
     }
 
-    /// Sends a request, and comes back at once. What it has done is in the news as soon as it is answered.
+    /// Sends a request without waiting for the response. The response triggers a status poll, so
+    /// the request's effect shows at once.
     pub(super) fn ask(&mut self, node: &Node, request: Request, news: &News) {
         let (node, news) = (node.clone(), news.thread.clone());
         let work = move || {
@@ -177,7 +181,7 @@ impl Asked {
         }
     }
 
-    /// Takes note of an answer.
+    /// Collects the result of the request if it has completed, and logs a failure.
     pub(super) fn look(&mut self) {
         let Some(thread) = self.open.take_if(|thread| thread.is_finished()) else {
             return;
@@ -188,7 +192,7 @@ impl Asked {
         }
     }
 
-    /// Whether what was asked for at that time shows what requests have done.
+    /// Whether a status that was requested at `time` reflects all requests sent so far.
     pub(super) fn is_seen_at(&self, time: Moment) -> bool {
         !self.is_open() && self.answered.is_none_or(|answered| time >= answered)
     }

@@ -1,4 +1,4 @@
-//! The service: a command under a supervisor, or a unit of systemd.
+//! Starts, monitors and stops the service: a command under a supervisor, or a systemd unit.
 
 use std::ffi::OsStr;
 use std::io::Read;
@@ -11,60 +11,64 @@ use nbd_server::config;
 use super::Moment;
 use super::command::Supervised;
 
-/// How often systemd is asked about a unit.
+/// The interval at which a unit's state is polled, or a failed stop is retried.
 const ASK: Duration = Duration::from_secs(1);
 
 /// The exit code of `systemctl stop` for a unit that does not exist.
 const NOT_LOADED: i32 = 5;
 
-/// What is started and stopped.
+/// The managed service and its state.
 pub(super) struct Service {
-    /// The program that speaks with systemd.
+    /// The `systemctl` program. Tests substitute a script.
     systemctl: &'static str,
     what: config::Service,
     environment: Vec<(&'static str, String)>,
     state: State,
-    /// When whatever is left of it is killed.
+    /// The time at which a stopping service is killed.
     kill_at: Option<Moment>,
-    /// A unit was, since it was told to stop.
+    /// Whether `systemctl kill` has been run since the unit was asked to stop.
     killed: bool,
     /// Why the unit may never have been started.
     doubt: Option<Doubt>,
 }
 
-/// `systemctl` exits with 1 both when a job fails and when it can not reach systemd, as during
-/// `daemon-reexec`. The next answer to `is-active` tells the two apart.
+/// The reason why a unit may not have started.
+///
+/// `systemctl` exits with 1 both when a job fails and when it cannot reach systemd, as during
+/// `daemon-reexec`. The next answer to `is-active` distinguishes the two cases.
 #[derive(Clone, Copy)]
 enum Doubt {
     /// `systemctl start` failed.
     StartFailed(ExitStatus),
-    /// systemd was not reachable at the start of the unit or of this process.
+    /// systemd was not reachable when the unit or this process started.
     Unreachable,
 }
 
 enum State {
     Stopped,
     Runs(Running),
-    /// It was told to stop.
+    /// The service was asked to stop and has not stopped yet.
     Stops(Running),
 }
 
 enum Running {
-    /// The program.
+    /// A command under a supervisor.
     Program(Supervised),
-    /// What systemd was told or asked last, while `systemctl` waits for its answer, and when it is asked again.
+    /// A systemd unit: the `systemctl` call in progress, if any, and the time of the next poll or
+    /// retry.
     Unit(Option<(Word, Child)>, Moment),
 }
 
-/// What systemd is told, or asked. It may take its time, or hang: nothing here waits for it.
+/// A `systemctl` operation. It may be slow or hang, so the main loop never waits for it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Word {
     Start,
-    /// Whether the unit is active.
+    /// Queries whether the unit is active.
     Ask,
-    /// It answers once the unit has stopped. That of a target has before what it is made of.
+    /// Stops the unit and completes once it has stopped. For a target, this completes before the
+    /// target's member units have stopped.
     Stop,
-    /// Which units are stopped with it.
+    /// Lists the units that stop together with this unit.
     Parts,
     StopParts,
     Kill,
@@ -96,7 +100,7 @@ impl Service {
         what: &config::Service,
         environment: &[(&'static str, String)],
     ) -> Self {
-        // A unit outlives whoever started it.
+        // A unit outlives the process that started it, so it may already be running.
         let active = match what {
             config::Service::Unit(unit) => ask_now(systemctl, unit),
             config::Service::Command(_) => Some(false),
@@ -116,7 +120,7 @@ impl Service {
         }
     }
 
-    /// It was started, and not told to stop.
+    /// Whether the service was started and has not been asked to stop.
     pub(super) fn is_wanted(&self) -> bool {
         matches!(self.state, State::Runs(_))
     }
@@ -160,14 +164,14 @@ impl Service {
         Ok(())
     }
 
-    /// Tells what was started early that this node is Primary.
+    /// Notifies a command that was started early that this node is now Primary.
     pub(super) fn tell(&mut self) {
         if let State::Runs(Running::Program(command)) = &self.state {
             command.tell_primary();
         }
     }
 
-    /// Tells it to stop; it is killed at a time if it has not by then.
+    /// Asks the service to stop. It is killed at `kill_at` if it is still running then.
     pub(super) fn stop(&mut self, kill_at: Moment) {
         let running = match std::mem::replace(&mut self.state, State::Stopped) {
             State::Stopped => return,
@@ -179,7 +183,7 @@ impl Service {
                 Running::Program(command)
             }
             (Running::Unit(former, _), config::Service::Unit(unit)) => {
-                // It waits for the unit to start, and need not any more.
+                // The previous `systemctl` call may still be waiting for the unit to start.
                 if let Some(former) = former {
                     leave(former);
                 }
@@ -193,14 +197,16 @@ impl Service {
         self.kill_at(kill_at);
     }
 
-    /// What was told to stop is killed at this time at the latest.
+    /// Sets the latest time at which a stopping service is killed. Never postpones an earlier
+    /// deadline.
     pub(super) fn kill_at(&mut self, at: Moment) {
         if matches!(self.state, State::Stops(_)) {
             self.kill_at = Some(self.kill_at.map_or(at, |before| before.min(at)));
         }
     }
 
-    /// Looks how it is; `Some` with what there is to say if it has ended without being told to.
+    /// Polls the service and advances its state. Returns a message if the service has ended without
+    /// being asked to stop.
     pub(super) fn look(&mut self, now: Moment) -> Option<String> {
         if self.kill_at.is_some_and(|at| now >= at) {
             self.kill();
@@ -258,7 +264,7 @@ impl Service {
                     _ => {
                         if now >= *ask_at {
                             *ask_at = now.after(ASK);
-                            // Not to be able to ask is no reason to stop it.
+                            // A failure to run `systemctl` is no reason to stop the service.
                             *word = say(self.systemctl, Word::Ask, &[unit]).ok();
                         }
                         None
@@ -295,7 +301,7 @@ impl Service {
                     Answer::Ended(Word::StopParts, status, _) if status.success() => {
                         self.state = State::Stopped;
                     }
-                    // As long as it is not known to be stopped, it is told to.
+                    // Repeat the stop request until the unit is known to have stopped.
                     _ if now >= *ask_at => {
                         *ask_at = now.after(ASK);
                         *word = say(self.systemctl, Word::Stop, &[unit]).ok();
@@ -311,7 +317,8 @@ impl Service {
         match (&mut self.state, &self.what) {
             (State::Stops(Running::Program(command)), _) => command.kill(),
             (State::Stops(Running::Unit(word, ask_at)), config::Service::Unit(unit)) => {
-                // Of a target there is nothing to kill: its units stop as fast as they do.
+                // Kill only once. A target has no processes to kill, and its member units stop at
+                // their own pace.
                 if std::mem::replace(&mut self.killed, true) {
                     return;
                 }
@@ -330,7 +337,7 @@ fn cannot_run(program: &Path, error: &std::io::Error) -> String {
     nbd_server::program::start_error(program, error)
 }
 
-/// Tells systemd something about units, or asks it.
+/// Spawns `systemctl` with the given operation on `units`, without waiting for it.
 fn say(systemctl: &str, word: Word, units: &[impl AsRef<OsStr>]) -> Result<(Word, Child), String> {
     let child = Command::new(systemctl)
         .args(word.args())
@@ -351,19 +358,19 @@ fn say(systemctl: &str, word: Word, units: &[impl AsRef<OsStr>]) -> Result<(Word
     Ok((word, child))
 }
 
-/// Nobody waits for an answer any more. What systemd was told it does all the same.
+/// Abandons a `systemctl` call. systemd still carries out a job that it has received.
 fn leave((_, mut systemctl): (Word, Child)) {
     let _ = systemctl.kill();
     let _ = systemctl.wait();
 }
 
-/// What became of the last word.
+/// The state of the last `systemctl` call.
 enum Answer {
-    /// There is none yet.
+    /// The call is still running.
     Waits,
-    /// There was no word.
+    /// No call was in progress, or its result could not be read.
     Nothing,
-    /// With what it said, where that is wanted.
+    /// The call has exited. The string is its output, which is captured only for [`Word::Parts`].
     Ended(Word, ExitStatus, String),
 }
 
@@ -377,7 +384,8 @@ fn answer(word: &mut Option<(Word, Child)>) -> Answer {
         Ok(Some(status)) => {
             let mut text = String::new();
             let read = systemctl.stdout.take();
-            // It has ended, and said all that it will. Without its words it is asked again.
+            // The process has exited, so this read does not block. If it fails, the caller retries
+            // the operation.
             let read = read.map_or(Ok(0), |mut stdout| stdout.read_to_string(&mut text));
             *word = None;
             read.map_or(Answer::Nothing, |_| Answer::Ended(said, status, text))
@@ -389,7 +397,8 @@ fn answer(word: &mut Option<(Word, Child)>) -> Answer {
     }
 }
 
-/// The answer of `systemctl is-active`; `None` if it was killed or could not ask systemd.
+/// Interprets the exit status of `systemctl is-active`. Returns `None` if it was killed or could
+/// not reach systemd.
 fn is_active(status: ExitStatus) -> Option<bool> {
     match status.code()? {
         0 => Some(true),

@@ -1,9 +1,9 @@
 //! The supervisor: a process between `replctl auto-failover` and one start of the failover command.
 //!
 //! The supervisor is a subreaper, so daemons that leave the command's process group or session stay
-//! its descendants. It kills all of them when the command exits, and when `auto-failover` closes the
-//! socket on its standard input or dies. For an early start it also holds the [`Claim`] by which
-//! `repld` recognises the command's connections.
+//! its descendants. It kills all of them when the command exits, and when `auto-failover` closes
+//! the socket on its standard input or dies. For an early start it also holds the [`Claim`] by
+//! which `repld` recognises the command's connections.
 //!
 //! The supervisor is `replctl` itself, started with [`PROGRAM`] in its environment.
 //! [`super::command`] is the other end of the socket.
@@ -33,9 +33,9 @@ pub(super) const NAME: &std::ffi::CStr = c"repl-supervisor";
 pub(super) const PROGRAM: &str = "REPLICATOR_SUPERVISOR_PROGRAM";
 /// The environment variable with `early.since_ms`, for an early start.
 pub(super) const EARLY_SINCE_MS: &str = "REPLICATOR_SUPERVISOR_EARLY_SINCE_MS";
-/// The order to write `primary` to the command.
+/// The control byte that makes the supervisor write `primary` to the command.
 pub(super) const PRIMARY: u8 = b'p';
-/// The order to send SIGTERM to the command's process group.
+/// The control byte that makes the supervisor send SIGTERM to the command's process group.
 pub(super) const STOP: u8 = b's';
 /// The first line of the report if the command runs; any other line is an error. The second line
 /// is the command's exit status, and follows when all its processes have been killed.
@@ -57,7 +57,7 @@ pub(crate) fn run_if_asked() -> Option<u8> {
             let _ = writeln!(socket, "{STARTED}");
             supervisor.watch(&mut socket);
             let _ = writeln!(socket, "{}", supervisor.kill_all());
-            // The claim stays while any process is left.
+            // Hold the claim until the last process has exited.
             while waitpid(None, None).is_ok() {}
             Some(0)
         }
@@ -98,7 +98,7 @@ impl Supervisor {
         })
     }
 
-    /// Carries out orders until the command exits or the socket is closed.
+    /// Handles control bytes until the command exits or the socket is closed.
     fn watch(&mut self, socket: &mut UnixStream) {
         while !self.reap_until_command() {
             let mut polled =
@@ -115,7 +115,8 @@ impl Supervisor {
                 return;
             };
             match bytes[count - 1] {
-                // If this process was delayed and finds both orders, `primary` is out of date.
+                // If both control bytes arrive in one read, only `STOP` counts: `primary` is out of
+                // date.
                 STOP => group::signal(&self.command, Signal::SIGTERM),
                 PRIMARY => self.tell_primary(),
                 _ => return,

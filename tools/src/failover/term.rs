@@ -1,4 +1,5 @@
-//! A time in which this node is Primary. When the process has ended that had it, the others need not wait for its lease.
+//! A term of this node as Primary. Once the `repld` process that held the term has exited, the
+//! peers need not wait for its lease to expire.
 
 use std::sync::Arc;
 
@@ -16,7 +17,8 @@ pub(super) struct Term {
 }
 
 impl Term {
-    /// The one that a Primary's answer is about. `None` if it is not known who answered.
+    /// Returns the term that a Primary's status describes, or `None` if the answering process could
+    /// not be identified.
     pub(super) fn of(answer: Answer, lease_until: Moment) -> Option<Self> {
         Some(Self {
             epoch: answer.status.epoch,
@@ -25,12 +27,12 @@ impl Term {
         })
     }
 
-    /// Whether nobody can answer in it any more.
+    /// Whether the `repld` process that held this term has exited.
     pub(super) fn has_ended(&self) -> bool {
         self.process.has_ended()
     }
 
-    /// Tells the other nodes so, if that is still of use to them.
+    /// Notifies the peers that the term has ended, unless its lease has already expired.
     pub(super) fn tell_others(&self, config: &Config, node: &Node, now: Moment) {
         if now >= self.lease_until {
             return;
@@ -46,7 +48,7 @@ impl Term {
                     ));
                 }
             };
-            // Without a thread it waits for the lease, as it would have.
+            // If the thread cannot be spawned, the peer just waits for the lease to expire.
             let _ = std::thread::Builder::new().name("term".into()).spawn(tell);
         }
     }

@@ -21,7 +21,7 @@ fn config() -> Config {
     Config::parse(Path::new("r.toml"), &text).expect("a config")
 }
 
-/// What node b says when it has lost a, the Primary, and sees c.
+/// Returns the status of node b after it has lost the Primary a but is still connected to c.
 fn lost() -> Status {
     serde_json::from_value(serde_json::json!({
         "resource": "r", "node": "b", "role": "Secondary", "membership": "member", "fenced": false, "epoch": 3, "primary": null,
@@ -45,7 +45,7 @@ fn judged(change: impl FnOnce(&mut Status)) -> Standing {
     judged_after("a", change)
 }
 
-/// The same after another node was Primary.
+/// Returns the standing for [`lost`] with `change` applied, when `former` was the last Primary.
 fn judged_after(former: &str, change: impl FnOnce(&mut Status)) -> Standing {
     let mut status = lost();
     change(&mut status);
@@ -60,7 +60,8 @@ fn the_longest_log_is_promoted_first_and_the_first_name_among_equals() {
     assert_eq!(judged(|s| s.peers[1].durable_seq = Some(10)), fit(1));
     assert_eq!(judged(|s| s.peers[1].durable_seq = None), fit(0));
     assert_eq!(judged(|s| s.node = "d".into()), fit(1));
-    // Who can not be promoted is not waited for; nor is the Primary that hangs, and is still connected.
+    // A node that cannot be promoted does not rank ahead. Neither does a hung Primary that is still
+    // connected.
     assert_eq!(
         judged(|s| {
             s.peers[1].durable_seq = Some(10);
@@ -83,7 +84,7 @@ fn who_was_primary_last_comes_last() {
         s.peers[0].connection = nbd_server::admin::Connection::Connected;
         s.peers[0].durable_seq = Some(9);
     };
-    // It was demoted, and has as much as the others.
+    // Node a was demoted, and its log is as long as those of the other nodes.
     assert_eq!(judged(back), Standing::Fit { place: 0 });
     assert_eq!(judged_after("c", back), Standing::Fit { place: 1 });
     assert_eq!(judged_after("b", back), Standing::Fit { place: 2 });
@@ -107,7 +108,7 @@ fn nobody_is_promoted_while_a_lease_may_run_or_without_the_newest_data() {
     for (number, change) in unfit.into_iter().enumerate() {
         assert_eq!(judged(change), Standing::Secondary, "{number}");
     }
-    // A Primary's lease is counted from when it was asked for.
+    // A Primary's lease is counted from the time of the status request.
     let standing = judged(|s| (s.role, s.lease_left_ms) = (Role::Primary, Some(700)));
     let lease_until = Moment(Duration::from_millis(5700));
     assert_eq!(standing, Standing::Primary { lease_until });
@@ -124,7 +125,7 @@ fn until(what: &str, mut is: impl FnMut() -> bool) {
     }
 }
 
-/// A `repld` that says what is there at that moment.
+/// Starts a mock `repld` that answers with the current value of `status`.
 fn say(config: &Config, status: &Arc<Mutex<Status>>) {
     let listener = UnixListener::bind(config.nodes[1].admin_socket()).expect("a socket");
     let status = Arc::clone(status);
@@ -152,7 +153,8 @@ fn a_lease_of_another_length_leaves_the_service_alone() {
     std::fs::write(&program, "#!/bin/sh\nexec sleep 600\n").expect("written");
     let mode = std::fs::Permissions::from_mode(0o755);
     std::fs::set_permissions(&program, mode).expect("a program");
-    // It was changed before this began, to a shorter and to a longer one; then again, and for a moment there is none.
+    // The lease length differs from the config at startup: shorter in one case, longer in the
+    // other. Then it changes again, and `repld` briefly reports no lease.
     for (before, now, left, next) in [
         (600_000, 60_000, 59_000, 600_000),
         (20_000, 60_000, 19_000, 1000),
@@ -299,7 +301,8 @@ mod service {
         );
     }
 
-    /// A unit as systemd would have it: what is started, and stopped, is a file.
+    /// Returns a factory for services that use a mock `systemctl`. The mock represents each active
+    /// unit by a file.
     fn unit(dir: &tempfile::TempDir) -> impl Fn() -> Service + use<> {
         let path = dir.path().join("systemctl");
         let script = "#!/bin/sh\ncd PLACE\necho \"$*\" >> said\n[ ! -e reexec ] || { echo \"$1\" >> missed; exit 1; }\n\
@@ -326,7 +329,7 @@ mod service {
         for part in ["srv-pbx.mount", "pbx.service", "extra.service"] {
             put(&format!("active-{part}"), "");
         }
-        // systemd answers for the target before the last of them has ended.
+        // systemd reports the target as stopped before its last member unit has stopped.
         put("slow-pbx.service", "");
         service.stop(Moment::now().after(Duration::from_secs(60)));
         until("the first of them is", || {
@@ -422,7 +425,7 @@ mod service {
         service.start().expect("it starts");
         until("it is active", || active.exists());
         until("nothing is wrong", || service.look(Moment::now()).is_none());
-        // Whoever comes later finds it as it is.
+        // A new instance detects that the unit is already running.
         assert!(make().is_wanted());
         service.stop(Moment::now().after(Duration::from_secs(60)));
         until("it is stopped", || {
@@ -431,7 +434,7 @@ mod service {
         });
         assert!(!active.exists());
 
-        // It goes by itself, or does not start.
+        // The unit becomes inactive without being asked to stop.
         service.start().expect("it starts");
         until("it is active", || active.exists());
         std::fs::remove_file(&active).expect("removed");
@@ -446,7 +449,7 @@ mod service {
             service.look(Moment::now());
             service.is_stopped()
         });
-        // systemd hangs when it is asked: nobody waits for that, least of all a stop.
+        // `systemctl is-active` hangs. That must not block anything, especially not a stop.
         let said = || std::fs::read_to_string(dir.path().join("said")).unwrap_or_default();
         let asked = |verb: &str| said().lines().filter(|l| l.starts_with(verb)).count();
         service.start().expect("it starts");
@@ -485,7 +488,7 @@ fn what_was_said_before_a_request_was_answered_shows_nothing_of_what_it_did() {
     let before = Moment::now();
     let mut asked = Asked::default();
     assert!(asked.is_seen_at(before), "nothing was asked");
-    // Nobody is there: it is answered all the same.
+    // No `repld` is listening, so the request completes with an error.
     let news = News::start(&config.nodes[0]).expect("a thread");
     asked.ask(&config.nodes[0], Request::Demote { force: true }, &news);
     assert!(!asked.is_seen_at(Moment::now()), "it is under way");

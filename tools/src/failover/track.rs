@@ -17,7 +17,7 @@ const STABLE_MIN: Duration = Duration::from_secs(5);
 const REPEAT_WINDOW: Duration = Duration::from_secs(1800);
 /// The most that the length of the failed run adds to [`STABLE_MIN`], after a single failure.
 const EXTRA_MAX_ONCE: Duration = Duration::from_secs(5);
-/// The same after a repetition.
+/// The most that the length of the failed run adds to [`STABLE_MIN`], after a repeated failure.
 const EXTRA_MAX_REPEATED: Duration = Duration::from_secs(300);
 
 #[derive(Default)]
@@ -26,7 +26,7 @@ pub(super) struct Track {
     term: Option<(u64, Moment)>,
     /// Since when the service is up on this node.
     up_since: Option<Moment>,
-    /// How the service failed, and how long a run clears that.
+    /// How the service failed, and how long it must run to clear the failure.
     failure: Option<(String, Duration)>,
     failed_at: Option<Moment>,
     failures: u64,
