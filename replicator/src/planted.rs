@@ -107,6 +107,12 @@ bugs! {
         TableForgotten,
         /// A volume grows without zeroing the new space, and without every peer having room.
         RoomAsItIs,
+        /// The range by which a shrunk volume grows again counts as unchanged, so a resync skips it.
+        RegrowthUnchanged,
+        /// A merge continues after a failed flush, instead of starting over (C2).
+        MergeNotRestarted,
+        /// A resync flushes the stage together with its table, instead of before it (C2).
+        OneFlushForStageAndTable,
     }
     4 {
         /// A follower accepts records and heartbeats from an epoch below its promise (N2).
@@ -145,6 +151,8 @@ bugs! {
         LeaseOfNewAlone,
         /// Voters promise an epoch to a fenced node (F1).
         FencedIsPromised,
+        /// The fence marks in a report keep the sender's node numbers (F1).
+        MarksNotRenumbered,
         /// The old config's rules end when a change is committed, before the committed floor is
         /// durable (M3).
         FloorNotKept,
@@ -186,6 +194,8 @@ bugs! {
         VerifyUnaligned,
         /// A verification compares only the recorded checksums, and reads no blocks.
         VerifyTrustsTable,
+        /// The missed nodes in a verification's result keep the sender's node numbers.
+        MissedNotRenumbered,
     }
     7 {
         /// A record commits only when every connected peer has it, even under `ack = "majority"`.

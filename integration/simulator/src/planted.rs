@@ -63,6 +63,8 @@ fn seeds(bug: Bug) -> u64 {
         | Bug::TableForgotten
         | Bug::RoomAsItIs
         | Bug::InconsistentFed
+        | Bug::MarksNotRenumbered
+        | Bug::OneFlushForStageAndTable
         | Bug::SameIncarnation => 200,
         // Only a fifth of all runs have early clients.
         Bug::EarlyWritesHidden | Bug::EarlyWritesOvertake => 200,
@@ -84,8 +86,10 @@ fn seeds(bug: Bug) -> u64 {
         | Bug::VerifyUnaligned
         | Bug::SumsNotAwaited
         | Bug::SummaryOutdated
+        | Bug::MissedNotRenumbered
+        | Bug::RegrowthUnchanged
         | Bug::FencedIsPromised => 400,
-        Bug::ResyncUncommitted => 700,
+        Bug::MergeNotRestarted | Bug::ResyncUncommitted => 700,
         Bug::EarlyLogUnchecked
         | Bug::RecordsUnchecked
         | Bug::ForgottenPromise

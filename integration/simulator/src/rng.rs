@@ -63,6 +63,8 @@ pub(crate) struct Streams {
     pub(crate) garbage: Rng,
     /// The requests of clients.
     pub(crate) clients: Rng,
+    /// The order of the nodes in each config.
+    pub(crate) numbers: Rng,
 }
 
 impl Streams {
@@ -76,6 +78,7 @@ impl Streams {
             identity: stream("identity"),
             garbage: stream("garbage"),
             clients: stream("clients"),
+            numbers: stream("numbers"),
         }
     }
 }

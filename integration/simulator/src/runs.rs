@@ -50,6 +50,7 @@ fn options(rng: &mut Rng) -> Options {
         loose_clocks: rng.chance(6),
         larger_journals: 0,
         sums_pages: usize::MAX,
+        shuffled_numbers: false,
     }
 }
 
@@ -62,7 +63,7 @@ pub(crate) fn run(seed: u64, trace: bool) -> Tally {
 }
 
 /// The number of variations that were added to the runs over time. `run_with` has them in order.
-const VARIATIONS: usize = 3;
+const VARIATIONS: usize = 4;
 
 /// Runs a seed with only the first `variations` variations, so that a seed from `regressions.txt`
 /// repeats the run that failed.
@@ -82,6 +83,7 @@ fn run_with(seed: u64, trace: bool, variations: usize) -> Tally {
     if variations >= 3 && sums.chance(40) {
         options.sums_pages = sums.index(3);
     }
+    options.shuffled_numbers = variations >= 4 && Rng::stream(seed, "shuffle").chance(70);
     let mut c = Cluster::new(seed, options);
     c.tracing = trace;
     c.trace(|| format!("{:?}", c.options));
@@ -115,7 +117,7 @@ fn run_with(seed: u64, trace: bool, variations: usize) -> Tally {
         rng.between(500, 3000)
     };
     let end = c.now + length * MS;
-    let faults = inject(&mut c, seed, rng.between(10, 250) * MS, end);
+    let faults = inject(&mut c, seed, variations, rng.between(10, 250) * MS, end);
     c.conclude();
     let unrecoverable = u64::from(c.is_unrecoverable());
     let mut rng = Rng::stream(seed, "after life");

@@ -293,6 +293,8 @@ impl<M: Memory> Disk<M> {
             return Ok(Next::Wait);
         }
         current.retry_at = None;
+        let flushes_late = is_apply
+            || planted!(OneFlushForStageAndTable) && matches!(current.job, Job::Save { .. });
         match current.step {
             Step::Begin(version) | Step::End(version) if !self.is_version_durable(version) => {
                 return Ok(Next::Wait);
@@ -302,7 +304,7 @@ impl<M: Memory> Disk<M> {
             Step::Flush => {
                 // An apply is replayed after a crash, so its stores can be flushed later, together
                 // with the checksums.
-                if !is_apply {
+                if !flushes_late {
                     current.in_flight = self.flush(env, &current.job);
                 }
                 current.step = Step::Pages;
@@ -331,7 +333,7 @@ impl<M: Memory> Disk<M> {
                 if !all_written && !early {
                     return Ok(Next::Wait);
                 }
-                if is_apply {
+                if flushes_late {
                     current.in_flight = self.flush(env, &current.job);
                 }
                 if self.pages.take_needs_flush() && !early {
@@ -606,7 +608,7 @@ fn handle_job_error<M: Memory>(
             }
             // Merging is idempotent, so it can start over. It has to, because a failed flush does
             // not reveal which writes were lost.
-            if current.step > Step::Work {
+            if current.step > Step::Work && !planted!(MergeNotRestarted) {
                 merge.start_over();
             }
             format!(

@@ -255,7 +255,11 @@ impl<M: Memory> Disk<M> {
             .collect();
         // If a volume was ever shrunk, a peer may still hold old data in the new range. Count the
         // range as changed, so that a resync zeroes it.
-        let since = if next.shrunk { at } else { Seq(0) };
+        let since = if next.shrunk && !planted!(RegrowthUnchanged) {
+            at
+        } else {
+            Seq(0)
+        };
         if self.superblock().summary.is_some() {
             self.pages_after = self.update_superblock(|sb| sb.summary = None);
         }

@@ -379,6 +379,8 @@ impl Frame {
     pub(crate) fn renumber(&mut self, numbers: &Numbers) {
         let own = |node: &mut Option<NodeId>| *node = node.and_then(|n| numbers.of(n));
         match self {
+            Self::Report(report) if planted!(MarksNotRenumbered) => own(&mut report.promised_to),
+            Self::Verify(_) if planted!(MissedNotRenumbered) => {}
             Self::Report(report) => {
                 own(&mut report.promised_to);
                 report.fences = report.fences.renumbered(numbers);

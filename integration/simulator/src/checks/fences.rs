@@ -1,7 +1,7 @@
 //! Checks fencing (F1). Once a fence is reported to an operator, the fenced node replies to no
 //! client and serves no new epoch, until an operator unfences it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use replicator::io::AdminCommand;
 
@@ -19,6 +19,10 @@ pub(crate) struct Fences {
     fenced: BTreeMap<usize, u64>,
     /// The number of unfence commands for each node.
     unfences: BTreeMap<usize, u64>,
+    /// The targets of all fence commands so far.
+    targets: BTreeSet<usize>,
+    /// Whether a failover was requested. The core chooses the node that a failover fences.
+    has_failover: bool,
 }
 
 impl Fences {
@@ -30,6 +34,7 @@ impl Fences {
         match command {
             AdminCommand::Fence { peer, .. } => {
                 let peer = usize::from(peer.0);
+                self.targets.insert(peer);
                 self.fencing.insert(id, (peer, self.unfences_of(peer)));
             }
             AdminCommand::Unfence { peer, .. } => {
@@ -38,6 +43,7 @@ impl Fences {
                 self.unfencing.insert(id, (node, peer));
                 self.fenced.remove(&peer);
             }
+            AdminCommand::Failover { .. } => self.has_failover = true,
             _ => {}
         }
     }
@@ -58,6 +64,23 @@ impl Fences {
     /// Drops the unfence commands of a crashed node, which never replies to them.
     pub(crate) fn on_crash(&mut self, node: usize) {
         self.unfencing.retain(|_, &mut (at, _)| at != node);
+    }
+
+    /// Checks that a node shows only those nodes as fenced that an operator has tried to fence.
+    pub(crate) fn check_view(&self, node: &Node) {
+        let peers = node
+            .view
+            .peers
+            .iter()
+            .filter(|p| p.fenced)
+            .map(|p| usize::from(p.node.0));
+        for fenced in peers.chain(node.view.fenced.then_some(node.index)) {
+            assert!(
+                self.has_failover || self.targets.contains(&fenced),
+                "F1: node {} shows node {fenced} as fenced, which no operator requested",
+                node.index
+            );
+        }
     }
 
     /// Checks that a node is not fenced when it does `action`. A fence does not bind a forced node.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use replicator::io::{DiskOp, SideFile};
 use replicator::memory::Buffer;
 use replicator::meta::superblock::Superblock;
-use replicator::store::sums::Table;
+use replicator::store::sums::{BlockSum, Table};
 use replicator::types::*;
 
 use super::log::LogChecker;
@@ -170,6 +170,40 @@ pub(crate) fn check_store_write(
             "P3: node {} writes contents to block {block} of volume {volume} that it had at no record from {from} to {through}",
             n.index
         );
+    }
+}
+
+/// Checks that the table of staged blocks lists no data that is still unflushed in the stage, when
+/// a flush of the checksums starts.
+///
+/// The two files reach stable media independently. If they were flushed together, a power cut could
+/// keep the table and lose the data, and the resync would not request those blocks again.
+pub(crate) fn check_stage_precedes_table(n: &Node, log: &LogChecker) {
+    let stage = &n.disks.stage;
+    if !n.resync.active || log.excuses(n) || stage.unflushed_before(u64::MAX).next().is_none() {
+        return;
+    }
+    let volumes = n.volumes();
+    let table = n.load_sums(Table::Image, &volumes);
+    let mut base = 0;
+    for (id, _) in volumes.iter() {
+        let end = base + volumes.blocks(id);
+        for at in stage
+            .unflushed_before(end)
+            .filter(|&at| at >= base && !stage.was_corrupted(at))
+        {
+            let block = at - base;
+            let sum = table.sum(id, block);
+            let is_listed =
+                |bytes: &Block| !bytes.is_zero() && sum == BlockSum::of(id, block, bytes);
+            assert!(
+                !stage.block(at).is_some_and(is_listed)
+                    || stage.durable_block(at).is_some_and(is_listed),
+                "C2: node {} flushes the table entry of staged block {block} of volume {id} before the block is durable",
+                n.index
+            );
+        }
+        base = end;
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use replicator::io::AdminCommand;
 use replicator::types::Seq;
 use replicator::view::{FindingKind, Membership};
+use replicator::wire::frame::{Frame, VerifyFrame};
 
 use super::blocks::is_bad;
 use super::log::LogChecker;
@@ -32,6 +33,8 @@ pub(crate) struct Verifications {
     /// The ids of the open verify commands.
     requested: BTreeSet<u64>,
     running: BTreeMap<usize, Running>,
+    /// The results sent to peers: the verifier, and a bit for the index of each node that it missed.
+    sent: BTreeSet<(usize, u8)>,
     /// The number of verifications that ran to their end.
     pub(crate) finished: u64,
     /// The number of verifications that found nothing wrong.
@@ -57,6 +60,27 @@ impl Verifications {
             checked: 0,
         };
         self.running.insert(node.index, running);
+    }
+
+    /// Records `frame` if it carries the result of a verification.
+    pub(crate) fn on_send(&mut self, sender: &Node, frame: &Frame) {
+        if let Frame::Verify(VerifyFrame::Verified(verified)) = frame {
+            self.sent
+                .insert((sender.index, sender.numbering.index_bits(verified.missed)));
+        }
+    }
+
+    /// Checks that a result received from a peer names the nodes that the peer has missed.
+    pub(crate) fn check_received_result(&self, node: &Node) {
+        if let Some((by, verified)) = node.view.verify.last
+            && by != node_id(node.index)
+        {
+            assert!(
+                self.sent.contains(&(usize::from(by.0), verified.missed)),
+                "P6: node {} shows {verified:?}, but {by:?} has missed other nodes",
+                node.index
+            );
+        }
     }
 
     /// Checks the new findings of a node's verification, and its result once it has ended.

@@ -184,7 +184,8 @@ fn durable_promise(node: &Node) -> u64 {
 /// Checks that the fence marks in a frame are durable on the sender.
 fn check_fence_marks(sender: &Node, sent: &FenceMarks) {
     let stored = sender.superblock().map(|s| s.fences);
-    for (name, (peer, mark)) in sender.config.nodes.iter().zip(sent.iter()) {
+    for (peer, mark) in sent.iter().take(sender.config.nodes.len()) {
+        let name = &sender.config.nodes[sender.numbering.index(peer)];
         let durable = stored.iter().flatten().filter(|m| m.is_of(name));
         let durable = durable.map(|m| m.mark).max().unwrap_or_default();
         assert!(

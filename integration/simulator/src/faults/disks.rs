@@ -74,6 +74,25 @@ pub(super) fn fail_resync_flush(c: &mut Cluster, rng: &mut Rng) -> bool {
     true
 }
 
+/// Fails the next flush of a store, the checksums or the stage for lack of space.
+pub(super) fn fail_flush(c: &mut Cluster, rng: &mut Rng) -> bool {
+    let node = rng.index(c.options.nodes);
+    let kind = rng.pick(&[STORE, SUMS, STAGE]);
+    if !c.up(node) {
+        return false;
+    }
+    c.nodes[node].io.next_flush[kind] = Some(DiskError::Os(ENOSPC));
+    true
+}
+
+/// Fails a flush in the next merge of each data node for lack of space, so the merge must restart.
+pub(super) fn fail_merge_flush(c: &mut Cluster, rng: &mut Rng) -> bool {
+    for node in &mut c.nodes[..c.options.nodes] {
+        node.io.merge_flush_failure = Some(rng.pick(&[STORE, STORE, SUMS]));
+    }
+    true
+}
+
 /// Corrupts one of the four superblock copies while the node is down. This must have no effect.
 pub(super) fn corrupt_superblock_copy(c: &mut Cluster, rng: &mut Rng) -> bool {
     let Some(node) = running(c, rng) else {

@@ -8,15 +8,17 @@ use crate::world::Cluster;
 
 /// Runs the cluster until time `end` and injects faults. Returns the count of each kind.
 ///
-/// `interval` scales the mean time between faults.
+/// `interval` scales the mean time between faults. Faults of a later variation than `variations` are
+/// left out.
 pub(crate) fn inject(
     c: &mut Cluster,
     seed: u64,
+    variations: usize,
     interval: u64,
     end: u64,
 ) -> BTreeMap<&'static str, u64> {
     let mut plan = Vec::new();
-    for fault in FAULTS {
+    for fault in FAULTS.iter().filter(|f| f.variation <= variations) {
         let mut rng = Rng::stream(seed, fault.name);
         if rng.chance(fault.percent) {
             plan.push((c.now + rng.below(2 * fault.mean * interval), fault, rng));

@@ -24,6 +24,8 @@ pub(crate) struct Fault {
     pub(super) percent: u64,
     /// The mean time between two injections, as a multiple of the run's interval.
     pub(super) mean: u64,
+    /// The variation of the runs that introduced this kind of fault.
+    pub(super) variation: usize,
     /// Injects the fault. Returns whether that counts as a fault, which it does not if there was no
     /// target or if the action is a recovery.
     pub(super) act: fn(&mut Cluster, &mut Rng) -> bool,
@@ -39,7 +41,14 @@ const fn fault(
         name,
         percent,
         mean,
+        variation: 0,
         act,
+    }
+}
+
+impl Fault {
+    const fn since(self, variation: usize) -> Self {
+        Self { variation, ..self }
     }
 }
 
@@ -79,6 +88,8 @@ pub(crate) const FAULTS: &[Fault] = &[
     fault("failing write", 30, 25, failing_write),
     fault("no room to stage", 60, 6, fill_stage),
     fault("no room when it is flushed", 40, 8, fail_resync_flush),
+    fault("no space for a flush", 15, 25, fail_flush).since(4),
+    fault("no space for a flush in a merge", 40, 10, fail_merge_flush).since(4),
     fault(
         "one copy of the superblock rots",
         30,
@@ -129,6 +140,13 @@ pub(crate) const FAULTS: &[Fault] = &[
     fault("failover", 20, 18, failover),
     fault("connect", 100, 14, connect),
     fault("change of volumes", 30, 8, change_volumes),
+    fault(
+        "absence while a volume regrows",
+        8,
+        2,
+        regrow_during_absence,
+    )
+    .since(4),
     fault("no room for larger volumes", 15, 12, |c, rng| {
         let node = node(c, rng);
         c.nodes[node].io.no_room = true;

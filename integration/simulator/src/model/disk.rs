@@ -168,6 +168,12 @@ impl Disk {
         Some(self.cells.get(index(block))?.as_ref()?.newest())
     }
 
+    /// Returns the contents that a block is certain to have after a power cut that drops all
+    /// unflushed writes, or `None` if it was never written.
+    pub(crate) fn durable_block(&self, block: u64) -> Option<&Block> {
+        Some(&self.cells.get(index(block))?.as_ref()?.durable)
+    }
+
     /// Copies blocks into `out`. Fails if one of them is unreadable.
     pub(crate) fn read(&self, block: u64, out: &mut [u8]) -> Result<(), DiskError> {
         let blocks = (out.len() / BLOCK_BYTES) as u64;

@@ -312,6 +312,9 @@ pub(crate) struct DiskQueue {
     pub(crate) stage_full: bool,
     /// Whether the next attempt to extend or create a store fails for lack of space.
     pub(crate) no_room: bool,
+    /// The kind of disk whose next flush during a merge fails for lack of space. This fault waits
+    /// for a merge across restarts and recoveries, because merges are rare and short.
+    pub(crate) merge_flush_failure: Option<usize>,
 }
 
 impl DiskQueue {
@@ -324,6 +327,7 @@ impl DiskQueue {
             hung_until: [0; KINDS],
             stage_full: false,
             no_room: false,
+            merge_flush_failure: None,
         }
     }
 
@@ -385,6 +389,15 @@ impl DiskQueue {
     pub(crate) fn hangs_until(&self, id: u64, now: u64) -> Option<u64> {
         let until = self.hung_until[self.flights.get(&id)?.kind()];
         (until > now).then_some(until)
+    }
+
+    /// Makes operation `id`, which completes during a merge, fail if it is the flush that
+    /// `merge_flush_failure` waits for.
+    pub(super) fn arm_merge_flush_failure(&mut self, id: u64) {
+        let is_due = |kind: &mut usize| self.flights.get(&id).is_some_and(|f| f.flushes(*kind));
+        if let Some(kind) = self.merge_flush_failure.take_if(is_due) {
+            self.next_flush[kind] = Some(DiskError::Os(ENOSPC));
+        }
     }
 
     /// Completes an operation, if it is still in flight.

@@ -15,5 +15,6 @@ pub(crate) mod image;
 pub(crate) mod memory;
 pub(crate) mod net;
 pub(crate) mod node;
+pub(crate) mod numbering;
 pub(crate) mod submit;
 pub(crate) mod summary;

@@ -21,6 +21,7 @@ use super::ids::volume_id;
 use super::image::blocks_in;
 use super::memory::SimMemory;
 use super::net::End;
+use super::numbering::Numbering;
 use super::summary::Summaries;
 use crate::rng::Rng;
 
@@ -77,7 +78,9 @@ pub(crate) struct ResyncProgress {
 pub(crate) struct Node {
     /// The node's index in the cluster.
     pub(crate) index: usize,
+    /// The config, with indices as node numbers. The core receives it through `numbering`.
     pub(crate) config: ReplicaConfig,
+    pub(crate) numbering: Numbering,
     /// The feature level that the node announces to its peers.
     pub(crate) level: u16,
     pub(crate) clock: Clock,
@@ -131,7 +134,12 @@ pub(crate) struct Node {
 
 impl Node {
     /// Returns a node that is not running yet.
-    pub(crate) fn new(config: ReplicaConfig, disks: Disks, first_volumes: Volumes) -> Self {
+    pub(crate) fn new(
+        config: ReplicaConfig,
+        numbering: Numbering,
+        disks: Disks,
+        first_volumes: Volumes,
+    ) -> Self {
         Self {
             index: usize::from(config.me.0),
             level: FEATURE_LEVEL,
@@ -162,6 +170,7 @@ impl Node {
             resync: ResyncProgress::default(),
             first_volumes,
             config,
+            numbering,
         }
     }
 
@@ -171,6 +180,11 @@ impl Node {
 
     pub(crate) fn is_witness(&self) -> bool {
         self.config.is_witness(self.config.me)
+    }
+
+    /// Returns the config as the core receives it.
+    pub(crate) fn core_config(&self) -> ReplicaConfig {
+        self.numbering.config_for_core(&self.config)
     }
 
     /// Resets the state that belongs to one process, before the node starts.
@@ -210,6 +224,9 @@ impl Node {
 
     /// Completes a disk operation, if it is still in flight.
     pub(crate) fn complete_io(&mut self, id: u64, rng: &mut Rng) -> Option<Completion> {
+        if self.resync.merging.is_some() {
+            self.io.arm_merge_flush_failure(id);
+        }
         let done = self.io.complete(id, &mut self.disks, rng)?;
         if done.result.is_err() {
             // The core must fetch an unreadable store block from a peer, and must repeat a merge

@@ -141,7 +141,12 @@ fn disks_of_a_replaced_incarnation_lead_to_the_advice_to_invalidate() {
 
 #[test]
 fn the_health_reason_names_the_missing_nodes() {
-    let mut c = serving(4, Options::default());
+    // The reason lists the nodes in the order of the config.
+    let options = Options {
+        shuffled_numbers: false,
+        ..Options::default()
+    };
+    let mut c = serving(4, options);
     c.crash(C, POWER);
     let told = "redundancy is lost: cat is not connected";
     assert!(

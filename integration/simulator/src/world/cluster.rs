@@ -24,6 +24,7 @@ use crate::model::events::{Event, EventQueue};
 use crate::model::memory::SimBuffer;
 use crate::model::net::Net;
 use crate::model::node::{Node, NodeEvent};
+use crate::model::numbering::Numbering;
 use crate::rng::Streams;
 
 /// The checkers whose state does not depend on a node's history.
@@ -139,9 +140,14 @@ impl Cluster {
         for node in 0..count {
             let config = cluster.options.config(node);
             let disks = cluster.format(&config, false);
+            let numbering = if cluster.options.shuffled_numbers {
+                Numbering::random(count, &mut cluster.rng.numbers)
+            } else {
+                Numbering::identity(count)
+            };
             cluster
                 .nodes
-                .push(Node::new(config, disks, volumes.clone()));
+                .push(Node::new(config, numbering, disks, volumes.clone()));
             cluster.reset_clock(node);
             cluster.restart(node);
         }

@@ -8,7 +8,7 @@ use replicator::types::{BLOCK_BYTES_U64, Ticket};
 use super::cluster::Cluster;
 use crate::checks::{limits, stores};
 use crate::model::disk::block_at;
-use crate::model::disk_queue::{Flight, META};
+use crate::model::disk_queue::{Flight, META, SUMS};
 use crate::model::events::Event;
 use crate::model::memory::SimBuffer;
 use crate::model::node::NodeEvent;
@@ -29,6 +29,9 @@ impl Cluster {
         if let Some((volume, block, data)) = flight.store_write() {
             self.checks.drains.check_store_write(n, volume, block);
             stores::check_store_write(n, volume, block, data, &self.history.log);
+        }
+        if flight.flushes(SUMS) {
+            stores::check_stage_precedes_table(n, &self.history.log);
         }
         self.hash.number(self.now);
         self.hash.number(flight.fingerprint());

@@ -102,7 +102,7 @@ impl Cluster {
             chunk.copy_from_slice(&self.rng.identity.next().to_le_bytes());
         }
         let now = self.local(node, self.now);
-        let config = self.nodes[node].config.clone();
+        let config = self.nodes[node].core_config();
         self.trace(|| {
             let s = &recovered.scanned;
             let tail = s.parts.entries.last().map(|e| e.id());
@@ -115,7 +115,7 @@ impl Cluster {
         if self.options.early {
             replica.allow_early_clients();
         }
-        self.nodes[node].view = replica.view();
+        self.nodes[node].view = self.nodes[node].numbering.view_from_core(replica.view());
         self.nodes[node].replica = Some(Box::new(replica));
         self.wake_by(node, self.now);
         for (conn, side) in std::mem::take(&mut self.nodes[node].half_open) {
@@ -127,17 +127,17 @@ impl Cluster {
     /// Runs recovery on a node's disks. Returns `None` if they are too damaged to start from.
     fn recover(&self, node: usize) -> Option<Recovered> {
         let (n, log) = (&self.nodes[node], &self.history.log);
-        let meta = &mut Reading(&n.disks.meta);
+        let (config, meta) = (n.core_config(), &mut Reading(&n.disks.meta));
         // The summary may be from a much earlier stop.
         let summary = n.summaries.saved.as_deref().map(|bytes| Summary {
             bytes,
             is_newest: true,
         });
         let result = if n.is_witness() {
-            recover_witness(meta, &n.config)
+            recover_witness(meta, &config)
         } else {
             let (journal, sums) = (&mut Reading(&n.disks.journal), &mut Reading(&n.disks.sums));
-            recover_with(summary, meta, journal, sums, &n.config)
+            recover_with(summary, meta, journal, sums, &config)
         };
         let mut recovered = match result {
             Ok(recovered) => recovered,

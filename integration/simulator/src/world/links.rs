@@ -77,6 +77,7 @@ impl Cluster {
         leases.on_send(sender, end, to, frame, self.now, log);
         votes::check_inconsistent_node_does_not_lead(sender, frame, log);
         self.checks.transfers.on_send(end, frame);
+        self.checks.verifications.on_send(sender, frame);
         match frame {
             Frame::Report(report)
                 if report.granted > Epoch(0)

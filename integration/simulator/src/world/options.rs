@@ -42,6 +42,8 @@ pub(crate) struct Options {
     pub(crate) larger_journals: u64,
     /// The number of checksum pages that stay in memory.
     pub(crate) sums_pages: usize,
+    /// Whether the config of each node lists the nodes in its own random order.
+    pub(crate) shuffled_numbers: bool,
 }
 
 impl Default for Options {
@@ -64,6 +66,7 @@ impl Default for Options {
             loose_clocks: false,
             larger_journals: 0,
             sums_pages: usize::MAX,
+            shuffled_numbers: true,
         }
     }
 }

@@ -3,12 +3,12 @@
 use replicator::io::*;
 use replicator::types::Time;
 use replicator::view::{Role, Suspended, View};
-use replicator::wire::numbers::Numbers;
+
 use replicator::{AckPolicy, Replica};
 
 use super::cluster::Cluster;
 use crate::checks::{limits, progress, votes};
-use crate::model::ids::node_id;
+
 use crate::model::memory::{SimBuffer, SimMemory};
 use crate::model::node::NodeEvent;
 
@@ -62,7 +62,8 @@ impl Cluster {
         while let Some(output) = replica.poll() {
             outputs.push(output);
         }
-        let (view, timeout) = (replica.view(), replica.poll_timeout());
+        let view = n.numbering.view_from_core(replica.view());
+        let timeout = replica.poll_timeout();
         // A late step of a turn may make work due for an earlier step, so a few spins are normal.
         let spins = timeout.is_some_and(|at| at <= now) && !had_events;
         n.spins = if spins { n.spins + 1 } else { 0 };
@@ -99,9 +100,10 @@ impl Cluster {
             NodeEvent::PeerUp(conn, side) => {
                 let c = &self.net.conns[conn];
                 let other = c.nodes[1 - side];
-                let (conn, peer) = (c.ids[side], node_id(other));
+                let numbering = &self.nodes[node].numbering;
+                let (conn, peer) = (c.ids[side], numbering.number(other));
                 let level = self.nodes[other].level;
-                let numbers = Numbers::default();
+                let numbers = numbering.translation_from(&self.nodes[other].numbering);
                 replica.handle(
                     now,
                     Input::PeerKnows {
@@ -126,10 +128,11 @@ impl Cluster {
             NodeEvent::Client(id) => self.submit_request(node, replica, now, id),
             NodeEvent::Admin(id, command) => {
                 self.trace(|| format!("{node} receives {command:?}"));
+                let command = self.nodes[node].numbering.command_for_core(command);
                 replica.handle(now, Input::Admin { id, command });
             }
             NodeEvent::Config => {
-                let config = Box::new(self.nodes[node].config.clone());
+                let config = Box::new(self.nodes[node].core_config());
                 let gone = Vec::new();
                 replica.handle(now, Input::Config { config, gone });
             }
@@ -193,7 +196,8 @@ impl Cluster {
                 stand_alone,
             } => self.drop_connection(node, conn, &reason, stand_alone),
             Output::Reach { peer, wanted } => {
-                self.nodes[node].wanted[usize::from(peer.0)] = wanted;
+                let n = &mut self.nodes[node];
+                n.wanted[n.numbering.index(peer)] = wanted;
             }
             Output::Reply { req, result } => self.reply(node, req.0, result),
             Output::DropClients => {
@@ -225,6 +229,8 @@ impl Cluster {
         if log.is_unrecoverable() {
             return;
         }
+        checks.fences.check_view(n);
+        checks.verifications.check_received_result(n);
         limits::check_queues(n);
         votes::check_config_commit_is_durable(n, log);
         let has_lease = history.leases.check_view(n, self.now, log);
