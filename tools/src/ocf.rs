@@ -1,8 +1,12 @@
-//! What the resource agent `ocf:replicator:volume` asks: one call for each action. It does the work, and answers with the exit code that OCF
-//! wants; on stdout come the promotion score, the reason, and that the node is fenced, which the shell around it hands to Pacemaker.
+//! The back end of the resource agent `ocf:replicator:volume`, called once per action.
 //!
-//! The resource is a node's part in the replication as Pacemaker sees it, not the daemon: `repld` runs by itself, so that it votes and
-//! follows also while Pacemaker does not want it. So it is the agent that knows whether the resource was started.
+//! Each call performs the action and exits with the OCF exit code. It prints the promotion score,
+//! the reason for a failure and whether the node is fenced. The agent's shell script passes these
+//! on to Pacemaker.
+//!
+//! The Pacemaker resource is the node's role in the replication, not the daemon. `repld` runs
+//! independently, so that it keeps voting and replicating while the resource is stopped. The agent
+//! therefore tracks whether the resource was started.
 
 use std::path::{Path, PathBuf};
 use std::thread::sleep;
@@ -18,55 +22,56 @@ use crate::cli::host_name;
 use crate::in_use::{self, Renamed};
 use crate::output::print;
 
-/// The exit codes of resource agents that are used here.
+/// The OCF exit codes that this agent uses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 enum Code {
     Success = 0,
     Generic = 1,
-    /// What is asked for can not be done with the arguments on this node.
+    /// The resource's parameters or config are not valid on this node.
     Arguments = 2,
-    /// Something that the agent needs is not on this node.
+    /// A file that the agent needs is missing on this node.
     NotInstalled = 5,
     NotRunning = 7,
     RunningPromoted = 8,
     FailedPromoted = 9,
 }
 
-/// What is published about how fit this node is for promotion.
+/// The promotion score that the agent publishes to Pacemaker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Score {
-    /// Nothing is known that would change it.
+    /// Leave the current score unchanged.
     Keep,
-    /// It must not be promoted.
+    /// The node must not be promoted.
     None,
     Is(u32),
 }
 
 impl Score {
-    /// Serves: whatever the others have, it stays.
+    /// A Primary with quorum. This is the highest score, so the role stays on this node.
     const SERVES: Self = Self::Is(10_100);
-    /// Is Primary and serves nobody, since it reaches no majority: any other that may be promoted is better.
+    /// A Primary without quorum, which cannot serve clients. Any node that can be promoted scores
+    /// higher.
     const SERVES_NOBODY: Self = Self::Is(5);
-    /// Has the newest data, and knows of all the others.
+    /// An up-to-date Secondary that is connected to all its peers.
     const BEST: Self = Self::Is(10_000);
-    /// Has the newest data, as far as a majority knows.
+    /// An up-to-date Secondary that has quorum but is not connected to all its peers.
     const GOOD: Self = Self::Is(1_000);
 }
 
-/// What an action came to.
+/// The result of an action.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Outcome {
     code: Code,
     score: Score,
     reason: Option<String>,
-    /// The node was fenced, and follows: the cluster is to give it its rights back.
+    /// Whether the node is running as a fenced follower, so that the cluster should unfence it.
     fenced: bool,
-    /// It counts as started, and `repld` does not answer yet.
+    /// Whether the resource counts as started although `repld` does not answer yet.
     starting: bool,
-    /// The admin socket that the config names.
+    /// The admin socket from the config. The agent passes it back in later calls.
     socket: Option<PathBuf>,
-    /// What is wrong with the config, where the work was done without it.
+    /// A problem to log that does not fail the action, such as an unusable config or bad health.
     warning: Option<String>,
 }
 
@@ -89,7 +94,8 @@ impl Outcome {
         outcome
     }
 
-    /// `repld` runs, and gives no answer yet: it reads its journal, or hangs. It follows as soon as it can.
+    /// Returns the outcome for a `repld` that runs but does not answer yet, because it is reading
+    /// its journal or hangs. It starts replicating as soon as it can.
     fn starting() -> Self {
         let mut outcome = Self::new(Code::Success, Score::None);
         outcome.starting = true;
@@ -121,7 +127,7 @@ impl Outcome {
     }
 }
 
-/// The actions that need to know something of `repld`.
+/// The OCF actions that the agent's shell script delegates to `replctl`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 enum Action {
     Start,
@@ -156,27 +162,30 @@ pub(crate) struct OcfArgs {
     socket: Option<PathBuf>,
 }
 
-/// What an action leaves for the agent itself and the operating system.
+/// The part of an action's timeout that is reserved for the shell script and the operating system.
 const MARGIN: Duration = Duration::from_millis(500);
 
 /// The pause between attempts.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// A promotion that can not succeed does not fail sooner, so that the cluster does not spin.
+/// The minimum time before a refused promotion is reported as failed, so that the cluster does not
+/// retry in a tight loop.
 const FAIL_PROMOTION_AFTER: Duration = Duration::from_secs(15);
 
-/// How long a start waits for a `repld` that is not there, or has a disk that failed. No node is promoted before the starts of all have ended.
+/// How long `start` waits for a `repld` that is not running or has a failed disk. The wait is short
+/// because Pacemaker promotes no node until all starts have finished.
 const COMES_UP_WITHIN: Duration = Duration::from_secs(10);
 
-/// How long an answer may take that only looks.
+/// The timeout of a status request.
 const LOOK: Duration = Duration::from_secs(5);
 
-/// The same where other nodes wait for the end of the action. `repld` answers within a second, also when its disks hang.
+/// The timeout of a status request in actions that other nodes wait for. `repld` answers within a
+/// second, even if its disks hang.
 const SHORT_LOOK: Duration = Duration::from_secs(2);
 
-/// Runs an action; what to exit with.
+/// Runs an action and returns the exit code.
 pub(crate) fn run(config: &Path, node: Option<String>, args: &OcfArgs) -> u8 {
-    // To say whether the config is right, it has to be read.
+    // `validate-all` must read the config, so it never falls back to the remembered socket.
     let looks = args.started && args.action != Action::ValidateAll;
     let known = args.socket.clone().filter(|_| looks);
     let name = node.clone().map_or_else(host_name, Ok).ok();
@@ -187,12 +196,12 @@ pub(crate) fn run(config: &Path, node: Option<String>, args: &OcfArgs) -> u8 {
         None => (configured(config, node), None),
     };
     let mut outcome = match (configured, known, args.action) {
-        // A mistake in the file is no reason to stop what runs, nor to say that it was stopped.
+        // An error in the config must not stop a running resource, or make it appear stopped.
         (Err((_, why)), Some(socket), action) => {
             fault = Some(why);
             Call::new(socket, args).act(action)
         }
-        // What has no config here does not run here either, and stopping it is done.
+        // Without a config the resource cannot be running on this node, so `stop` succeeds.
         (Err(_), None, Action::Stop) => Outcome::new(Code::Success, Score::None),
         (Err(_), None, Action::Notify) => Outcome::new(Code::Success, Score::Keep),
         (Err(_), None, Action::Monitor) if !args.started => {
@@ -200,7 +209,8 @@ pub(crate) fn run(config: &Path, node: Option<String>, args: &OcfArgs) -> u8 {
         }
         (Err((code, reason)), None, _) => Outcome::because(code, Score::Keep, reason),
         (Ok(node), _, action) => {
-            // What is printed is for when the config can not be read.
+            // The socket path is printed so that later calls can use it if the config becomes
+            // unreadable.
             let node = as_it_runs(&node);
             let socket = node.admin_socket();
             let mut call = Call::new(socket.clone(), args);
@@ -218,18 +228,19 @@ pub(crate) fn run(config: &Path, node: Option<String>, args: &OcfArgs) -> u8 {
             None => warning,
         });
     }
-    // Who does not read the answer still gets the code.
+    // If stdout cannot be written, the exit code still reports the result.
     print(&outcome.text()).ok();
     outcome.code as u8
 }
 
-/// The node as the running `repld` has it and the file's fault, if the file does not lead to it.
+/// If the config file no longer leads to the running `repld`, returns the node from the config that
+/// `repld` is using, and the problem with the file.
 fn earlier_config(path: &Path, name: &str) -> Option<(Node, String)> {
     let (config, fault) = in_use::choose(path, name, Renamed::Follow).ok()?;
     Some((config.node(name).ok()?.1.clone(), fault?))
 }
 
-/// The node that is meant, or what to answer if there is none.
+/// Loads the config and returns the selected node, or the exit code and reason for the failure.
 fn configured(path: &Path, node: Option<String>) -> Result<Node, (Code, String)> {
     if !path.exists() {
         let text = format!("there is no config file {} on this node", path.display());
@@ -242,17 +253,17 @@ fn configured(path: &Path, node: Option<String>) -> Result<Node, (Code, String)>
     Ok(node.clone())
 }
 
-/// Why `repld` gives no status.
+/// The reason why `repld` returned no status.
 enum Silent {
-    /// It does not run.
+    /// `repld` is not running.
     Dead,
-    /// It does not answer in time.
+    /// `repld` gave no valid answer in time.
     Hangs(String),
 }
 
 struct Call {
     socket: PathBuf,
-    /// Who has to answer there, where that is known.
+    /// The node that must answer on `socket`, if the config could be read.
     node: Option<Node>,
     deadline: Instant,
     began: Instant,
@@ -311,9 +322,10 @@ impl Call {
             Action::Monitor => self.monitor(),
             Action::Promote => self.promote(),
             Action::Demote => self.demote(),
-            // The others wait for this, and the next monitor finds out.
+            // Other nodes wait for this action, so skip the status request. The next `monitor`
+            // updates the score.
             Action::Notify if self.starting => Outcome::new(Code::Success, Score::Keep),
-            // What it says of the state is for the score only.
+            // `notify` always succeeds. The status is used only for the score.
             Action::Notify => Outcome::new(Code::Success, self.monitor().score),
             Action::ValidateAll => Outcome::new(Code::Success, Score::Keep),
             Action::ReloadAgent => match self.monitor() {
@@ -329,7 +341,7 @@ impl Call {
         match self.status() {
             Ok(status) => with_health(judge(&status, self.started), &status),
             Err(Silent::Dead) => Outcome::new(Code::NotRunning, Score::Keep),
-            // It may be Primary still, and serve nobody.
+            // The node may still be Primary without serving any client.
             Err(Silent::Hangs(why)) if self.promoted => {
                 Outcome::because(Code::FailedPromoted, Score::Keep, why)
             }
@@ -338,8 +350,11 @@ impl Call {
         }
     }
 
-    /// Waits for a `repld` that is not there yet, and not for one that is and gives no answer: reading its journal may take minutes, and
-    /// would keep the healthy nodes from being promoted. One that was promoted by hand is demoted.
+    /// Starts the resource, and demotes a node that was promoted manually.
+    ///
+    /// Waits for a `repld` that is not running yet, but not for one that runs and does not answer.
+    /// Reading the journal may take minutes, and waiting for that would delay the promotion of a
+    /// healthy node.
     fn start(&self) -> Outcome {
         let until = self.deadline.min(self.began + COMES_UP_WITHIN);
         loop {
@@ -367,9 +382,10 @@ impl Call {
         }
     }
 
-    /// Whatever is attached is dropped: what depends on it was stopped before.
+    /// Demotes the node by force, which disconnects any clients. Pacemaker has already stopped the
+    /// dependent resources.
     fn demoted(&self) -> Result<(), String> {
-        // It leaves time to look what came of it.
+        // Leave time to check the status afterwards.
         let within = self.left().saturating_sub(self.look.min(self.left() / 2));
         match self.ask(&Request::Demote { force: true }, within) {
             Ok(Response::Error(error)) => Err(error.message),
@@ -378,8 +394,11 @@ impl Call {
         }
     }
 
-    /// Ends a term; `repld` itself goes on voting and following. One that does not run, or hangs, is as good as stopped: it commits
-    /// nothing once another is promoted, and begins as a Secondary. One that is Primary still is not, and the cluster has to fence it.
+    /// Stops the resource by demoting the node. `repld` keeps voting and replicating.
+    ///
+    /// A `repld` that is not running or hangs counts as stopped: it can commit nothing once another
+    /// node is promoted, and it restarts as a Secondary. If the node is still Primary, the action
+    /// fails and the cluster has to fence the node.
     fn stop(&self) -> Outcome {
         let warning = match self.status() {
             Ok(status) if status.role == Role::Primary => match self.demoted() {
@@ -418,7 +437,8 @@ impl Call {
         }
     }
 
-    /// Tries as long as there is time: a dead Primary's lease has to be over, a live one may be about to be demoted.
+    /// Promotes the node, and retries until the timeout. A dead Primary's lease has to expire
+    /// first, and a live Primary may be about to be demoted.
     fn promote(&self) -> Outcome {
         let fail_at = self.deadline.min(self.began + FAIL_PROMOTION_AFTER);
         let why = loop {
@@ -432,7 +452,7 @@ impl Call {
                     return Outcome::because(Code::Generic, Score::Keep, why);
                 }
             }
-            // An attempt ends in time for the next look.
+            // End the attempt early enough to leave time for another status request.
             let left = self.left().saturating_sub(2 * MARGIN);
             let timeout_ms = u64::try_from(left.as_millis()).unwrap_or(0);
             let request = Request::Promote {
@@ -444,7 +464,7 @@ impl Call {
                 Ok(_) => continue,
                 Err(error) => (None, error.to_string()),
             };
-            // One more attempt would have no time to find out as much.
+            // Another attempt would have too little time to produce a meaningful error.
             if self.left() <= 3 * MARGIN || code == Some(ExitCode::Failed) {
                 break why;
             }
@@ -455,7 +475,7 @@ impl Call {
     }
 }
 
-/// What a status says of the resource.
+/// Derives the resource's exit code and score from a status.
 fn judge(status: &Status, started: bool) -> Outcome {
     let failed = status
         .volumes
@@ -491,7 +511,7 @@ fn with_health(mut outcome: Outcome, status: &Status) -> Outcome {
     outcome
 }
 
-/// How fit a node is for promotion, by its data.
+/// Returns the node's promotion score, based on its role, its data and its connections.
 fn score(status: &Status) -> Score {
     if status.fenced == Some(true) {
         return Score::None;

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::*;
 
-/// A status with what matters here.
+/// Returns a status with the given values in the fields that the agent reads.
 fn status(role: &str, quorum: bool, disk: &str, peer: &str, fenced: bool) -> Status {
     let value = json!({
         "resource": "pbx", "node": "a", "role": role, "membership": null, "fenced": fenced, "epoch": 3,
@@ -58,7 +58,7 @@ fn every_state_has_its_code() {
     let of =
         |role, disk, started| judge(&status(role, true, disk, "Connected", false), started).code;
     assert_eq!(of("Primary", "UpToDate", true), Code::RunningPromoted);
-    // Promoted by hand: the cluster has to know.
+    // A manual promotion must be reported to the cluster.
     assert_eq!(of("Primary", "UpToDate", false), Code::RunningPromoted);
     assert_eq!(of("Secondary", "UpToDate", true), Code::Success);
     assert_eq!(of("Secondary", "Outdated", true), Code::Success);
@@ -69,7 +69,7 @@ fn every_state_has_its_code() {
     assert_eq!(of("Secondary", "Failed", false), Code::NotRunning);
 }
 
-/// A host whose link came back was never down for Pacemaker, which would leave it fenced.
+/// Pacemaker never saw a host as down if only its link failed, so it would leave the host fenced.
 #[test]
 fn who_was_fenced_and_follows_says_so() {
     let of = |role, started, fenced| {
@@ -82,7 +82,7 @@ fn who_was_fenced_and_follows_says_so() {
     assert_eq!(of("Secondary", true, true), "score none\nfenced yes\n");
     assert_eq!(of("Secondary", true, false), "score 10000\n");
     assert_eq!(of("Secondary", false, true), "score none\n");
-    // It has yet to learn that it is over.
+    // A fenced Primary has not stepped down yet, so it must not ask to be unfenced.
     assert_eq!(of("Primary", true, true), "score none\n");
 }
 
@@ -129,16 +129,16 @@ fn a_mistake_in_the_config_does_not_keep_the_agent_from_looking() {
         };
         run(&file, None, &args)
     };
-    // Nobody listens there: the resource does not run, whatever the file says.
+    // Nothing listens on the socket, so the resource is not running, despite the broken config.
     assert_eq!(call(Action::Monitor, true, Some("admin.sock")), 7);
     assert_eq!(call(Action::Stop, true, Some("admin.sock")), 0);
     assert_eq!(call(Action::Monitor, true, None), 2);
     assert_eq!(call(Action::ValidateAll, true, Some("admin.sock")), 2);
-    // Only what was started is known to have been there.
+    // The remembered socket is used only for a resource that was started.
     assert_eq!(call(Action::Start, false, Some("admin.sock")), 2);
 }
 
-/// A config file, and the `run_dir` that it has.
+/// Writes a config file, and returns its path and its `run_dir`.
 fn config_in(dir: &Path) -> (PathBuf, PathBuf) {
     let (file, run_dir) = (dir.join("pbx.toml"), dir.join("new"));
     let text = format!(
@@ -183,7 +183,7 @@ fn the_shell_gets_one_line_each() {
     );
 }
 
-/// A call with an admin socket in a directory, where nothing listens yet.
+/// Returns a call that uses an admin socket in `dir`. Nothing listens on that socket yet.
 fn call(dir: &Path, action: Action, starting: bool) -> Call {
     let args = OcfArgs {
         action,
@@ -196,7 +196,8 @@ fn call(dir: &Path, action: Action, starting: bool) -> Call {
     Call::new(dir.join("admin.sock"), &args)
 }
 
-/// No node is promoted before the starts of all have ended: a `repld` that reads a long journal must not keep the others waiting.
+/// Pacemaker promotes no node until all starts have finished. A `repld` that reads a long journal
+/// must not delay the other nodes.
 #[test]
 fn a_start_does_not_wait_for_a_repld_that_gives_no_answer_yet() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -206,7 +207,7 @@ fn a_start_does_not_wait_for_a_repld_that_gives_no_answer_yet() {
     assert_eq!(outcome.text(), "score none\nstarting yes\n");
     assert_eq!(outcome.code, Code::Success);
     assert!(start.left() > COMES_UP_WITHIN, "it waited");
-    // It is no failure as long as that goes on; one that had answered before hangs.
+    // No answer is not a failure while `repld` is starting. If it has answered before, it is hung.
     let monitor = |starting| call(dir.path(), Action::Monitor, starting).monitor();
     assert_eq!(monitor(true), Outcome::starting());
     assert_eq!(monitor(false).code, Code::Generic);
@@ -215,7 +216,8 @@ fn a_start_does_not_wait_for_a_repld_that_gives_no_answer_yet() {
     assert!(notify.began.elapsed() < SHORT_LOOK, "it waited");
 }
 
-/// Every call leaves connections behind that nobody accepts while it reads its journal.
+/// While `repld` reads its journal it accepts no connections, so the agent's calls fill its listen
+/// queue.
 #[test]
 fn a_repld_whose_queue_is_full_keeps_no_action_waiting() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -244,7 +246,7 @@ fn a_repld_whose_queue_is_full_keeps_no_action_waiting() {
     }
 }
 
-/// Answers as a Primary that can not be demoted, once for each connection.
+/// Starts a mock Primary that refuses to be demoted. It answers one request per connection.
 fn stubborn(dir: &Path, connections: usize) -> std::thread::JoinHandle<()> {
     let listener = UnixListener::bind(dir.join("admin.sock")).expect("it listens");
     std::thread::spawn(move || {
@@ -288,7 +290,7 @@ fn a_stop_that_leaves_a_primary_is_none() {
     assert!(reason.contains("still Primary"), "{reason}");
     assert!(reason.contains("the disk hangs"), "{reason}");
     repld.join().expect("it was asked for all of it");
-    // Nobody listens any more: what does not run is stopped.
+    // Nothing listens any more, and a `repld` that is not running counts as stopped.
     let outcome = call(dir.path(), Action::Stop, false).act(Action::Stop);
     assert_eq!(outcome, Outcome::new(Code::Success, Score::None));
 }
