@@ -1,9 +1,9 @@
-//! A small cluster of real processes on loopback: configuration, `replctl create`, one `repld` per node,
-//! and what a test does to it: kill, freeze, thaw, ask, promote, wait for a condition.
+//! A small cluster of real processes on loopback, for the demo and for tests.
 //!
-//! It signals only processes that it started, by their id, and stops them all when it is dropped
-//! (unless [`Cluster::leave_running`] was called). Nothing in here sleeps and hopes: every wait is for a
-//! condition and has a bound.
+//! [`Cluster`] writes the config, runs `replctl create` and starts one `repld` per node. It can
+//! kill, freeze, thaw, query and promote nodes. It signals only processes that it started, by PID,
+//! and kills them all when it is dropped (unless [`Cluster::leave_running`] was called). Every wait
+//! is for a condition and has a timeout.
 
 use std::fmt::Write as _;
 use std::fs::File;
@@ -51,12 +51,13 @@ pub struct Cluster {
     nodes: Vec<Node>,
     interrupted: Arc<AtomicBool>,
     keep_running: bool,
-    /// Where the sockets are if `dir` is too long for a socket's path.
+    /// A directory with a short path for the sockets, if `dir` is too long for a socket path.
     _short_dir: Option<TempDir>,
 }
 
 impl Cluster {
-    /// Lays out directories and the config file in `dir`; starts nothing. `interrupted` ends every wait.
+    /// Chooses the nodes' directories and ports, and writes the config file in `dir`. Starts no
+    /// process. Setting `interrupted` aborts every wait.
     pub fn new(
         dir: &Path,
         programs: Programs,
@@ -119,7 +120,7 @@ impl Cluster {
         self.spec.witnesses.contains(&self.nodes[node].name)
     }
 
-    /// `replctl create`.
+    /// Runs `replctl create` for a node.
     pub fn create(&self, node: usize) -> Result<(), ClusterError> {
         self.expect_done(node, &["create"]).map(drop)
     }
@@ -140,7 +141,7 @@ impl Cluster {
         self.wait_answering(node)
     }
 
-    /// Starts a node and returns at once.
+    /// Starts a node without waiting for it to answer.
     pub fn spawn(&mut self, node: usize) -> Result<(), ClusterError> {
         let log_path = self.log_path(node);
         let log = File::options()
@@ -171,7 +172,8 @@ impl Cluster {
             .stdin(Stdio::null())
             .stdout(log)
             .stderr(log_too)
-            // Ctrl-C at the terminal is for us; we stop the nodes.
+            // A separate process group keeps Ctrl-C from reaching the node. This process stops it
+            // instead.
             .process_group(0)
             .spawn()
             .map_err(|source| io_error("start", &self.programs.repld, source))?;
@@ -192,7 +194,7 @@ impl Cluster {
         })
     }
 
-    /// An error if a node that was started has ended by itself.
+    /// Returns an error if the node was not started or has exited.
     pub fn ensure_running(&mut self, node: usize) -> Result<(), ClusterError> {
         let log_path = self.log_path(node);
         let node = &mut self.nodes[node];
@@ -215,7 +217,7 @@ impl Cluster {
         }
     }
 
-    /// SIGKILL; returns when the process is gone.
+    /// Kills a node with SIGKILL, and waits until the process has exited.
     pub fn kill(&mut self, node: usize) -> Result<(), ClusterError> {
         let name = self.nodes[node].name.clone();
         let Some(mut child) = self.nodes[node].child.take() else {
@@ -227,7 +229,8 @@ impl Cluster {
             .map_err(|source| io_error("kill", &self.programs.repld, source))
     }
 
-    /// SIGTERM; returns how the process ended. It is killed if it does not end in time.
+    /// Sends SIGTERM to a node and returns its exit status. Kills the node if it does not exit in
+    /// time.
     pub fn terminate(&mut self, node: usize) -> Result<ExitStatus, ClusterError> {
         self.signal(node, Signal::SIGTERM)?;
         self.wait_stopped(node)
@@ -255,7 +258,8 @@ impl Cluster {
         result
     }
 
-    /// SIGTERM to all that run, at once; then waits for each. An error if one did not end with exit 0.
+    /// Sends SIGTERM to all running nodes, then waits for each. Returns an error unless all exit
+    /// with code 0.
     pub fn terminate_all(&mut self) -> Result<(), ClusterError> {
         let running: Vec<usize> = (0..self.len()).filter(|n| self.pid(*n).is_some()).collect();
         for node in &running {
@@ -275,7 +279,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// SIGSTOP; returns when the process has stopped.
+    /// Freezes a node with SIGSTOP, and waits until the process has stopped.
     pub fn freeze(&mut self, node: usize) -> Result<(), ClusterError> {
         self.signal(node, Signal::SIGSTOP)?;
         let what = format!("{} is frozen", self.name(node));
@@ -289,7 +293,7 @@ impl Cluster {
         })
     }
 
-    /// SIGCONT.
+    /// Resumes a frozen node with SIGCONT.
     pub fn thaw(&mut self, node: usize) -> Result<(), ClusterError> {
         self.signal(node, Signal::SIGCONT)
     }
@@ -300,7 +304,7 @@ impl Cluster {
                 node: self.name(node).into(),
             });
         };
-        // The child has not been waited for, so the id is still its own.
+        // The child has not been reaped, so its PID cannot have been reused.
         kill(Pid::from_raw(pid as i32), signal)
             .map_err(|errno| io_error("signal", &self.programs.repld, errno.into()))
     }
@@ -310,7 +314,7 @@ impl Cluster {
         stat.rsplit(") ").next()?.chars().next()
     }
 
-    /// Runs `replctl VERB...` for a node and waits for its end; kills it after `bound`.
+    /// Runs `replctl VERB...` for a node and waits for it to exit. Kills the command after `bound`.
     pub fn ctl(
         &self,
         node: usize,
@@ -331,7 +335,7 @@ impl Cluster {
         Ok(finished)
     }
 
-    /// Runs `replctl VERB...`; anything but exit 0 is an error.
+    /// Runs `replctl VERB...` for a node. Returns an error unless the exit code is 0.
     pub fn expect_done(&self, node: usize, verb: &[&str]) -> Result<Finished, ClusterError> {
         let finished = self.ctl(node, verb, PATIENCE * 4)?;
         if finished.code == exit::DONE {
@@ -349,7 +353,7 @@ impl Cluster {
         }
     }
 
-    /// The node's own view.
+    /// Returns the status that a node reports.
     pub fn status(&self, node: usize) -> Result<Status, ClusterError> {
         let verb = ["status", "--json"];
         let finished = self.ctl(node, &verb, PATIENCE)?;
@@ -363,8 +367,8 @@ impl Cluster {
         })
     }
 
-    /// Promotes a node; tries again as long as the reason may pass (no quorum yet, the old Primary's
-    /// lease, data not fetched yet) and the bound has not.
+    /// Promotes a node. Retries until `bound` has passed while the failure may be temporary: no
+    /// quorum yet, the old Primary's lease, data not fetched yet, or `repld` not reachable.
     pub fn promote(&self, node: usize, bound: Duration) -> Result<(), ClusterError> {
         let deadline = Instant::now() + bound;
         loop {
@@ -387,7 +391,10 @@ impl Cluster {
         }
     }
 
-    /// Asks again and again until the answer is Ok; an inner Err says what was seen instead.
+    /// Polls `condition` until it returns `Ok(Ok(_))`, or until `bound` has passed.
+    ///
+    /// An inner `Err` describes the current state for the timeout message. An outer `Err` ends the
+    /// wait at once.
     pub fn wait<T>(
         &mut self,
         what: &str,
@@ -427,7 +434,7 @@ impl Cluster {
         self.wait(what, bound, |cluster| {
             let status = match cluster.status(node) {
                 Ok(status) => status,
-                // A busy machine may be late with one answer.
+                // On a busy machine a single status request may time out.
                 Err(error @ ClusterError::Command { .. }) => {
                     cluster.ensure_running(node)?;
                     return Ok(Err(error.to_string()));
@@ -454,7 +461,7 @@ impl Cluster {
         self.nodes.is_empty()
     }
 
-    /// The directory that everything is in.
+    /// The cluster's root directory.
     #[must_use]
     pub fn dir(&self) -> &Path {
         &self.dir
@@ -496,7 +503,7 @@ impl Cluster {
         self.nodes[node].run_dir.join("nbd.sock")
     }
 
-    /// A node's journal, metadata and stores.
+    /// The directory with a node's journal, metadata and stores.
     #[must_use]
     pub fn data_dir(&self, node: usize) -> &Path {
         &self.nodes[node].data_dir
@@ -508,13 +515,13 @@ impl Cluster {
         self.nodes[node].data_dir.join(format!("{volume}.img"))
     }
 
-    /// What a node's daemon printed.
+    /// The path of a node's log file.
     #[must_use]
     pub fn log_path(&self, node: usize) -> PathBuf {
         self.dir.join(format!("{}.log", self.nodes[node].name))
     }
 
-    /// Everything that a node's daemon printed.
+    /// Returns the contents of a node's log file.
     #[must_use]
     pub fn log(&self, node: usize) -> String {
         let bytes = std::fs::read(self.log_path(node)).unwrap_or_default();
@@ -536,7 +543,7 @@ impl Cluster {
         text
     }
 
-    /// The nodes go on when this value is dropped.
+    /// Keeps the nodes running when this value is dropped.
     pub fn leave_running(&mut self) {
         self.keep_running = true;
         if let Some(dir) = &mut self._short_dir {

@@ -1,4 +1,4 @@
-//! Opening an export so that another thread can end the connection.
+//! Opens NBD connections that another thread can close.
 
 use std::io;
 use std::net::Shutdown;
@@ -7,18 +7,19 @@ use std::path::Path;
 
 use nbd_server::nbd::client::{Client, ClientError, Options};
 
-/// Ends a connection from outside: whoever waits on it gets an error.
+/// A handle that closes a connection from another thread. A thread that is blocked on the
+/// connection gets an error.
 #[derive(Debug)]
 pub struct Hangup(UnixStream);
 
 impl Hangup {
-    /// Ends it. It may be over already.
+    /// Closes the connection. Does nothing if it is already closed.
     pub fn hang_up(&self) {
         let _ = self.0.shutdown(Shutdown::Both);
     }
 }
 
-/// Opens an export behind a Unix socket.
+/// Connects to an export on a Unix socket.
 pub fn open(socket: &Path, export: &str) -> Result<(Client, Hangup), ClientError> {
     let stream = UnixStream::connect(socket).map_err(ClientError::Connect)?;
     let other = stream.try_clone().map_err(ClientError::Connect)?;
@@ -26,7 +27,7 @@ pub fn open(socket: &Path, export: &str) -> Result<(Client, Hangup), ClientError
     Ok((client, Hangup(other)))
 }
 
-/// A broken connection, as the client reports it.
+/// Returns the client error for a lost connection, with `why` as its cause.
 pub(super) fn lost(why: &'static str) -> ClientError {
     ClientError::Lost(Some(io::Error::other(why)))
 }

@@ -1,4 +1,4 @@
-//! What can go wrong with a small cluster, and the exit codes that it is judged by.
+//! The errors of a demo cluster, and the exit codes of `replctl`.
 
 use std::io;
 use std::path::PathBuf;
@@ -7,15 +7,15 @@ use std::time::Duration;
 
 /// The exit codes of `replctl` that scripts rely on.
 pub mod exit {
-    /// Done.
+    /// The command succeeded.
     pub const DONE: i32 = 0;
-    /// Failed; the message says why.
+    /// The command failed for the reason in its message.
     pub const FAILED: i32 = 1;
     /// A usage or config error.
     pub const USAGE: i32 = 2;
-    /// `repld` of this node can not be reached.
+    /// The node's `repld` cannot be reached.
     pub const UNREACHABLE: i32 = 3;
-    /// A majority of voters can not be reached, or did not promise.
+    /// A majority of voters cannot be reached, or did not promise.
     pub const NO_QUORUM: i32 = 10;
     /// Another node is Primary.
     pub const OTHER_PRIMARY: i32 = 11;
@@ -25,42 +25,42 @@ pub mod exit {
     pub const NO_DATA: i32 = 17;
 }
 
-/// What went wrong with the cluster.
+/// An error from an operation on the cluster.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClusterError {
-    /// A file operation.
+    /// An operation on a file or process failed.
     #[error("cannot {what} {}: {source}", path.display())]
     Io {
         /// The operation.
         what: &'static str,
-        /// On what.
+        /// The path of the file or program.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
-    /// No place for the stores.
+    /// No directory that supports O_DIRECT was found for the stores.
     #[error("no directory supports O_DIRECT (tried {tried}); choose one with --dir")]
     NoDirectIo {
-        /// The directories, each with its error.
+        /// The directories that were tried, each with its error.
         tried: String,
     },
-    /// No loopback port.
+    /// No free loopback port was found.
     #[error("no free TCP port on 127.0.0.1 between 20000 and 32000: {source}")]
     NoPort {
         /// The last attempt's error.
         source: io::Error,
     },
-    /// The system's random numbers failed.
+    /// The system's random number generator failed.
     #[error("cannot get random numbers from the system")]
     NoRandomness,
     /// A program is missing.
     #[error("{} is missing: build it with `cargo build --release -p nbd-server -p tools`", path.display())]
     NoProgram {
-        /// Where it was looked for.
+        /// The expected path of the program.
         path: PathBuf,
     },
-    /// `replctl` ended with a code that was not expected.
+    /// `replctl` exited with an unexpected code.
     #[error("`replctl {verb}` on {node}: exit {code}: {message}")]
     Command {
         /// The verb with its arguments.
@@ -69,37 +69,37 @@ pub enum ClusterError {
         node: String,
         /// The exit code.
         code: i32,
-        /// What it said.
+        /// The command's error message.
         message: String,
     },
-    /// A daemon ended by itself.
+    /// A daemon exited unexpectedly, or with an error.
     #[error("repld of {node} exited unexpectedly: {status}; the end of its log:\n{log}")]
     Ended {
         /// The node.
         node: String,
-        /// How.
+        /// The daemon's exit status.
         status: ExitStatus,
         /// The last lines of its log.
         log: String,
     },
-    /// A bound passed.
+    /// A wait timed out.
     #[error("timed out waiting until {what} ({} s); last state: {last}", bound.as_secs())]
     TooLate {
-        /// What was waited for.
+        /// A description of the awaited condition.
         what: String,
-        /// How long.
+        /// The timeout.
         bound: Duration,
-        /// The state at the end.
+        /// The last observed state.
         last: String,
     },
-    /// `status --json` was not what the contract says.
+    /// The output of `status --json` could not be parsed.
     #[error("cannot parse `replctl status --json` of {node}: {source}: {text}")]
     Status {
         /// The node.
         node: String,
-        /// What is wrong with it.
+        /// The parse error.
         source: serde_json::Error,
-        /// What was printed.
+        /// The command's output.
         text: String,
     },
     /// The node is not running.
@@ -108,7 +108,7 @@ pub enum ClusterError {
         /// The node.
         node: String,
     },
-    /// Ctrl-C.
+    /// A signal such as Ctrl-C interrupted the operation.
     #[error("interrupted")]
     Interrupted,
 }

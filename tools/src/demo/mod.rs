@@ -1,18 +1,20 @@
-//! `replctl demo`: the main job, shown in a minute on one machine.
+//! `replctl demo`: demonstrates a failover on one machine, in about a minute.
 //!
-//! Three nodes on loopback serve a small PBX: database commits, recordings, a log, prompts. The Primary is
-//! killed in mid-load, another node takes over, and every byte that was acknowledged is read there and
-//! compared. Then the killed node comes back and catches up, and at the end the stores of all three are
-//! compared byte for byte. The modules are the toolbox of the tests with real processes as well.
+//! Three nodes on loopback serve a simulated PBX: database commits, recordings, a log and voice
+//! prompts. The Primary is killed under load and another node takes over. Every acknowledged byte
+//! is read back from the new Primary and checked. The killed node then restarts and catches up.
+//! Finally the stores of all three nodes are compared byte for byte.
 //!
-//! | module | what it knows |
+//! The tests with real processes use these modules too.
+//!
+//! | module | purpose |
 //! |---|---|
-//! | [`cluster`] | real nodes: create, start, kill, freeze, ask, promote |
-//! | [`workload`] | streams of requests like a PBX's |
-//! | [`oracle`] | which bytes are legal where |
-//! | [`verify`] | comparing what is read through a node |
-//! | [`stores`] | comparing the nodes' stores |
-//! | [`report`] | what is printed |
+//! | [`cluster`] | creates, starts, kills, freezes, queries and promotes real nodes |
+//! | [`workload`] | generates the requests of a PBX |
+//! | [`oracle`] | tracks the legal contents of every byte |
+//! | [`verify`] | checks the data that a node serves |
+//! | [`stores`] | compares the nodes' stores |
+//! | [`report`] | prints progress and results |
 
 pub mod cluster;
 pub mod connection;
@@ -56,45 +58,46 @@ pub struct DemoArgs {
     pub json: bool,
 }
 
-/// Why the demo could not be finished.
+/// An error that prevented the demo from finishing.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DemoError {
-    /// The cluster did not do what it was told.
+    /// A cluster operation failed.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
-    /// An export could not be used.
+    /// An NBD connection failed.
     #[error(transparent)]
     Connection(#[from] ClientError),
     /// Data could not be read back.
     #[error(transparent)]
     Verify(#[from] VerifyError),
-    /// A stream of requests ended while the Primary was well.
+    /// A stream of requests ended unexpectedly.
     #[error("a client failed while {phase}: {end:?}")]
     LetDown {
-        /// What was going on.
+        /// The phase of the demo in which the stream ended.
         phase: &'static str,
         /// How the stream ended.
         end: End,
     },
-    /// Signals can not be handled.
+    /// The signal handlers could not be installed.
     #[error("cannot handle signals: {0}")]
     Signals(std::io::Error),
-    /// The path of this program is unknown, so its neighbours are too.
+    /// The path of this program is unknown, so `repld` and `replctl` cannot be found beside it.
     #[error("cannot find the path of this program: {0}")]
     Whereabouts(std::io::Error),
 }
 
-/// The load before the kill; the kill comes at a random moment of its last second.
+/// The minimum duration of the load before the kill. A random delay of up to a second is added.
 const LOAD_BEFORE_KILL: Duration = Duration::from_secs(3);
-/// The load on the new Primary before the killed node is started again, and after it caught up.
+/// The duration of the load on the new Primary, both before the killed node restarts and after it
+/// has caught up.
 const LOAD_AFTER_FAILOVER: Duration = Duration::from_secs(1);
-/// For everything that takes a second or two on a good day.
+/// The timeout for steps that normally take a second or two.
 const BOUND: Duration = Duration::from_secs(60);
 
 const MIB: u64 = 1 << 20;
 
-/// Runs the demo and prints what it saw. It fails unless nothing was lost and all stores are equal.
+/// Runs the demo and prints its report. Fails if data was lost or the stores differ.
 pub fn run(args: DemoArgs) -> Result<(), Failure> {
     let report = try_run(&args).map_err(|error| Failure::Failed(error.to_string()))?;
     if args.json {
@@ -141,15 +144,17 @@ fn try_run(args: &DemoArgs) -> Result<Report, DemoError> {
     result.map(|()| demo.report)
 }
 
-/// Turns Ctrl-C, SIGTERM and the end of the terminal into a flag that every wait looks at.
+/// Returns a flag that is set on Ctrl-C, on SIGTERM, or when the terminal is closed. Pass it to
+/// [`Cluster::new`] so that these signals abort every wait.
 ///
 /// # Errors
-/// The signals can not be handled.
+///
+/// Fails if the signal handlers cannot be installed.
 pub fn watch_signals() -> Result<Arc<AtomicBool>, DemoError> {
     signals::told_to_end().map_err(DemoError::Signals)
 }
 
-/// The run and what it found so far.
+/// The state and the results so far of a demo run.
 struct Demo {
     progress: Progress,
     report: Report,
@@ -210,7 +215,7 @@ impl Demo {
         self.stop_and_compare(cluster, second)
     }
 
-    /// Lets the load run for a while; says once a second how it goes.
+    /// Lets the load run for `time`, and prints progress once a second.
     fn watch(
         &self,
         cluster: &mut Cluster,
@@ -301,7 +306,8 @@ impl Demo {
         Ok(())
     }
 
-    /// Starts the killed node; waits until it has what had been committed before, and is UpToDate.
+    /// Restarts the killed node. Waits until it is UpToDate and has every record that was committed
+    /// before the restart.
     fn bring_back(
         &mut self,
         cluster: &mut Cluster,
@@ -347,7 +353,7 @@ impl Demo {
         Ok(())
     }
 
-    /// Starts everything again, for the user to play with.
+    /// Restarts the cluster for `--keep`, so that the user can experiment with it.
     fn keep(&self, cluster: &mut Cluster) -> Result<Kept, DemoError> {
         cluster.start_all()?;
         cluster.promote(0, BOUND)?;
@@ -376,7 +382,7 @@ impl Demo {
     }
 }
 
-/// Demotes the Primary, waits until every node has everything, and stops all nodes.
+/// Demotes the Primary, waits until every data node has all committed records, and stops all nodes.
 pub fn stop_cleanly(cluster: &mut Cluster, primary: usize) -> Result<(), ClusterError> {
     let all = cluster.len();
     cluster.wait(
@@ -416,7 +422,7 @@ pub fn stop_cleanly(cluster: &mut Cluster, primary: usize) -> Result<(), Cluster
     cluster.terminate_all()
 }
 
-/// The streams of a small PBX, without its prompts.
+/// Returns the write streams of a small PBX. [`prompts`] creates the read stream.
 fn pbx(volumes: &[Arc<Volume>]) -> Vec<Stream> {
     let (db, recordings) = (&volumes[0], &volumes[1]);
     let paced = |depth, burst, ms| Pace {

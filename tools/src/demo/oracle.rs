@@ -1,33 +1,37 @@
-//! What a volume may hold: a model of every byte that was ever written to it.
+//! A model of the contents that each byte of a volume may legally have.
 //!
-//! Each write has a [`Stamp`]; the stamp and a byte's place in the volume decide the byte, so nothing
-//! that was written has to be kept. The oracle keeps, for every range of a volume, the set of contents
-//! that are legal there. Usually that is one. It is more while writes are in flight, after a connection
-//! broke with writes unanswered (each of them may have happened or not, block by block), and where
-//! two writes of the same range overlapped in time (either may be the last).
+//! Each write has a [`Stamp`]. A byte's value is computed from the stamp and the byte's offset, so
+//! the written data need not be stored. For every range of a volume, the oracle keeps the set of
+//! legal contents. The set usually has one element. It has more in three cases:
 //!
-//! The rule: a content leaves the set when a write that was *issued after* that content's own answer
-//! (or after its connection was given up) is *acknowledged*. So an acknowledged write that is not
-//! readable later, or an overwritten one that is readable again, is a [`Loss`].
+//! - Writes are in flight.
+//! - A connection broke with unanswered writes. Each block of such a write may or may not have been
+//!   written.
+//! - Two writes to the same range overlapped in time. Either may have been applied last.
+//!
+//! A write's content leaves the set when a later write is *acknowledged*. "Later" means *issued
+//! after* the first write was answered or abandoned. So it is a [`Loss`] if an acknowledged write
+//! cannot be read back, or if overwritten data reappears.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 
-/// The unit that the device writes as a whole: inside it an unanswered write happened or did not.
+/// The device's atomic write unit. Within one block, an unanswered write is applied completely or
+/// not at all.
 pub const BLOCK_BYTES: u64 = 4096;
 
-/// The name of one write: the bytes follow from it.
+/// Identifies one write, and determines its data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Stamp {
-    /// The stream of writes that it belongs to.
+    /// The stream that the write belongs to.
     pub stream: u32,
-    /// Its number within the stream.
+    /// The write's number within the stream.
     pub counter: u64,
 }
 
 impl Stamp {
-    /// Writes the bytes that this write puts at `offset..offset + out.len()` of its volume.
+    /// Fills `out` with this write's data for the volume range `offset..offset + out.len()`.
     pub fn fill(self, offset: u64, out: &mut [u8]) {
         let key = mix(self.counter ^ (u64::from(self.stream) << 40));
         let (mut index, skip) = (offset / 8, (offset % 8) as usize);
@@ -44,7 +48,7 @@ impl Stamp {
         tail.copy_from_slice(&word(key, index + 1)[..tail.len()]);
     }
 
-    /// Whether `data`, read at `offset`, is what this write put there.
+    /// Whether `data`, read at `offset`, equals this write's data.
     #[must_use]
     pub fn matches(self, offset: u64, data: &[u8]) -> bool {
         let mut expected = [0; BLOCK_BYTES as usize];
@@ -57,7 +61,7 @@ impl Stamp {
     }
 }
 
-/// What a range holds.
+/// The content of a range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Content {
     /// Zeroes: never written, trimmed, or written as zeroes.
@@ -84,35 +88,35 @@ impl fmt::Display for Content {
     }
 }
 
-/// Names a write between [`Oracle::begin`] and its answer.
+/// Identifies a write from [`Oracle::begin`] until it is acknowledged or abandoned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WriteId(u64);
 
-/// A point in the oracle's own time.
+/// A point in the oracle's logical time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Instant(u64);
 
-/// A range that does not hold what it has to.
+/// A range that holds none of its legal contents.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Loss {
-    /// First byte.
+    /// The offset of the range's first byte.
     pub offset: u64,
-    /// Bytes.
+    /// The length of the range in bytes.
     pub length: u64,
-    /// What would have been right.
+    /// The contents that would have been correct.
     pub legal: Vec<Content>,
-    /// What is there, as far as it can be told.
+    /// The actual content, as far as it can be identified.
     pub found: Found,
 }
 
-/// What was found instead.
+/// The actual content of a lost range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Found {
-    /// Nothing but zeroes.
+    /// The range holds only zeroes.
     Zeroes,
-    /// What was there before the newest acknowledged write: stale data.
+    /// The range holds stale data: the content from before the newest acknowledged write.
     Stale(Content),
-    /// Bytes that nobody wrote there lately; the first eight of them.
+    /// The range holds unrecognised data, which begins with these eight bytes.
     Other([u8; 8]),
 }
 
@@ -134,9 +138,9 @@ impl fmt::Display for Loss {
 struct Candidate {
     content: Content,
     issued: u64,
-    /// When its answer came, or its connection was given up. None: in flight.
+    /// The time at which the write was answered or abandoned. `None` while it is in flight.
     resolved: Option<u64>,
-    /// It was acknowledged, so it certainly happened.
+    /// Whether the write is known to have taken effect, because it was acknowledged or read back.
     certain: bool,
 }
 
@@ -144,21 +148,21 @@ struct Candidate {
 struct Extent {
     end: u64,
     candidates: Vec<Candidate>,
-    /// What the last acknowledged write replaced: only to name stale data.
+    /// The content that the last acknowledged write replaced. Used only to identify stale data.
     replaced: Option<Content>,
 }
 
-/// The model of one volume. Starts as zeroes.
+/// The model of one volume, which initially contains only zeroes.
 #[derive(Clone, Debug)]
 pub struct Oracle {
     size: u64,
     now: u64,
-    /// Touched ranges by first byte; what no extent covers is zeroes.
+    /// The ranges that have been written, by start offset. All other ranges contain zeroes.
     extents: BTreeMap<u64, Extent>,
 }
 
 impl Oracle {
-    /// A volume of `size` zero bytes.
+    /// Creates the model of a zeroed volume of `size` bytes.
     #[must_use]
     pub fn new(size: u64) -> Self {
         Self {
@@ -174,7 +178,7 @@ impl Oracle {
         self.size
     }
 
-    /// A write is about to be sent.
+    /// Records a write that is about to be sent.
     pub fn begin(&mut self, range: Range<u64>, content: Content) -> WriteId {
         assert!(
             range.start < range.end && range.end <= self.size,
@@ -193,17 +197,17 @@ impl Oracle {
         WriteId(self.now)
     }
 
-    /// The write's positive answer arrived: it has to be readable from now on.
+    /// Records that a write was acknowledged. Its data must be readable from now on.
     pub fn acknowledge(&mut self, range: Range<u64>, id: WriteId) {
         self.resolve(range, id, true);
     }
 
-    /// The write failed, or its answer will never come: it may have happened or not.
+    /// Abandons a write that failed or will get no reply. It may or may not have taken effect.
     pub fn give_up(&mut self, range: Range<u64>, id: WriteId) {
         self.resolve(range, id, false);
     }
 
-    /// Gives up every write that is still in flight.
+    /// Abandons every write that is still in flight.
     pub fn give_up_all(&mut self) {
         self.now += 1;
         let now = self.now;
@@ -214,20 +218,21 @@ impl Oracle {
         }
     }
 
-    /// The time to hand to [`Self::check_since`] when a read is about to be sent.
+    /// Returns the current logical time. Call this before sending a read, and pass the result to
+    /// [`Self::check_since`].
     #[must_use]
     pub fn now(&self) -> Instant {
         Instant(self.now)
     }
 
-    /// Checks data that was read while no write was in flight, and takes it as the truth from now on:
-    /// where several contents were legal, the one that was read has to stay.
+    /// Checks data that was read while no write was in flight, and returns the losses. Where
+    /// several contents were legal, only the content that was read remains legal.
     pub fn settle(&mut self, offset: u64, data: &[u8]) -> Vec<Loss> {
         self.settle_if(offset, data, |_| true)
     }
 
-    /// Checks data of a read that was sent at `since` while writes may have been in flight. Ranges that
-    /// a write touched meanwhile are left out; returns the losses and the number of bytes checked.
+    /// Checks the data of a read that was sent at `since`, while writes may have been in flight.
+    /// Skips ranges with a concurrent write. Returns the losses and the number of bytes checked.
     pub fn check_since(&mut self, since: Instant, offset: u64, data: &[u8]) -> (Vec<Loss>, u64) {
         let mut checked = data.len() as u64;
         let end = offset + checked;
@@ -248,7 +253,7 @@ impl Oracle {
         (losses, checked)
     }
 
-    /// How many ranges have more than one legal content.
+    /// Returns the number of ranges that have more than one legal content.
     #[must_use]
     pub fn undecided(&self) -> usize {
         self.extents
@@ -261,7 +266,7 @@ impl Oracle {
         self.now += 1;
         let now = self.now;
         for (_, extent) in self.extents.range_mut(range) {
-            // A write given up and then settled by a read may be gone already.
+            // A read may already have ruled out an abandoned write and removed its candidate.
             let Some(own) = extent.candidates.iter_mut().find(|c| c.issued == id.0) else {
                 continue;
             };
@@ -300,7 +305,7 @@ impl Oracle {
             if !wanted(extent) {
                 continue;
             }
-            // Only an undecided range may differ from block to block.
+            // Only a range with several candidates may hold a different content in each block.
             let step = if extent.candidates.len() > 1 {
                 BLOCK_BYTES
             } else {
@@ -359,7 +364,7 @@ impl Oracle {
             .map(|(start, extent)| (*start, extent))
     }
 
-    /// Makes extents that begin and end exactly with `range` and leave no gap in it.
+    /// Splits and adds extents so that they cover exactly `range`, without gaps.
     fn cover(&mut self, range: &Range<u64>) {
         self.split(range.start);
         self.split(range.end);
@@ -435,7 +440,7 @@ fn check_gap(offset: u64, data: &[u8], losses: &mut Vec<Loss>) {
     }
 }
 
-/// Whether all of `data` is zero; compares whole pages, so that it is fast without optimisation too.
+/// Whether all of `data` is zero. Compares large chunks, so it is fast even in unoptimized builds.
 #[must_use]
 pub fn is_zero(data: &[u8]) -> bool {
     static ZEROES: [u8; 65536] = [0; 65536];

@@ -1,4 +1,5 @@
-//! Where a small cluster can live: a directory that can do O_DIRECT, and free loopback ports.
+//! Finds resources for a small cluster: a directory that supports O_DIRECT, and free loopback
+//! ports.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write};
@@ -18,7 +19,7 @@ struct Page([u8; 4096]);
 
 static PAGE: Page = Page([0; 4096]);
 
-/// Whether files in `dir` can be written with O_DIRECT; the error says why not.
+/// Checks that files in `dir` can be written with O_DIRECT.
 pub fn probe_direct_io(dir: &Path) -> io::Result<()> {
     let path = dir.join(format!(".direct-io-probe-{}", std::process::id()));
     let result = OpenOptions::new()
@@ -27,13 +28,13 @@ pub fn probe_direct_io(dir: &Path) -> io::Result<()> {
         .custom_flags(OFlag::O_DIRECT.bits())
         .open(&path)
         .and_then(|mut file| file.write_all(&PAGE.0));
-    // The probe's own error is the one that matters.
+    // Report the result of the probe, not of the cleanup.
     let _ = std::fs::remove_file(&path);
     result
 }
 
-/// Makes a fresh directory whose files can do O_DIRECT: in `wanted`, or else in the first of the usual
-/// places that can.
+/// Creates a temporary directory that supports O_DIRECT. It is placed in `wanted` if given, and
+/// otherwise in the first suitable default location.
 pub fn scratch_dir(wanted: Option<&Path>) -> Result<TempDir, ClusterError> {
     let candidates: Vec<PathBuf> = match wanted {
         Some(dir) => vec![dir.to_owned()],
@@ -64,7 +65,7 @@ fn usual_places() -> Vec<PathBuf> {
     }
     places.push(PathBuf::from("/var/tmp"));
     places.push(PathBuf::from("/tmp"));
-    // Beside the binaries: the build directory is on a disk more often than the others.
+    // The build directory is more likely than the temporary directories to be on a real disk.
     if let Ok(exe) = std::env::current_exe()
         && let Some(dir) = exe.parent()
     {
@@ -76,17 +77,18 @@ fn usual_places() -> Vec<PathBuf> {
     places
 }
 
-/// A loopback TCP port that nobody listens on, reserved among the programs that use this function for as
-/// long as the value lives.
+/// A free loopback TCP port. No other caller of [`Port::reserve`], in any process, gets the same
+/// port while this value exists.
 #[derive(Debug)]
 pub struct Port {
     number: u16,
-    /// An abstract Unix socket: gone with the process, seen by every user of this network namespace.
+    /// An abstract Unix socket that acts as a lock. It is visible in the whole network namespace,
+    /// and is released when the process exits.
     _reservation: UnixListener,
 }
 
 impl Port {
-    /// Takes a free port below the range that outgoing connections use.
+    /// Reserves a free port below the ephemeral port range.
     pub fn reserve() -> Result<Self, ClusterError> {
         const FIRST: u64 = 20_000;
         const COUNT: u64 = 12_000;

@@ -1,25 +1,26 @@
-//! Runs a command to its end, with a bound, without ever blocking on its pipes.
+//! Runs a command to completion with a timeout, and collects its output without blocking on full
+//! pipes.
 
 use std::io::{self, Read};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// How a command ended.
+/// The result of a command that has exited.
 #[derive(Clone, Debug)]
 pub struct Finished {
-    /// Its exit code; -1 if a signal ended it, which is also what happens at the bound.
+    /// The exit code, or -1 if a signal ended the command, as it does on a timeout.
     pub code: i32,
-    /// What it printed.
+    /// The command's standard output.
     pub stdout: String,
-    /// What it complained about.
+    /// The command's standard error.
     pub stderr: String,
-    /// How long it ran.
+    /// The command's run time.
     pub took: Duration,
 }
 
 impl Finished {
-    /// The complaint, on one line.
+    /// Returns the error message on one line: standard error, or standard output if that is empty.
     #[must_use]
     pub fn message(&self) -> String {
         let text = if self.stderr.trim().is_empty() {
@@ -36,7 +37,7 @@ impl Finished {
     }
 }
 
-/// Runs a command; kills it when the bound passes or `interrupted` is set.
+/// Runs a command to completion. Kills it after `bound`, or when `interrupted` is set.
 pub fn finish(
     command: &mut Command,
     bound: Duration,
@@ -84,7 +85,7 @@ pub fn finish(
 fn collect(pipe: Option<impl Read>) -> String {
     let mut bytes = Vec::new();
     if let Some(mut pipe) = pipe {
-        // What came before an error is still worth showing.
+        // Output that was read before an error is still worth showing.
         let _ = pipe.read_to_end(&mut bytes);
     }
     String::from_utf8_lossy(&bytes).into_owned()

@@ -1,4 +1,4 @@
-//! What the demo tells: lines while it runs, a summary or one JSON object at the end.
+//! The demo's output: progress lines while it runs, and a summary or one JSON object at the end.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::oracle::Loss;
 
-/// Lines on stderr, each with the time since the start.
+/// Prints progress lines to stderr, each with the time since the start.
 #[derive(Clone, Copy, Debug)]
 pub struct Progress {
     start: Instant,
@@ -35,38 +35,38 @@ impl Progress {
     }
 }
 
-/// What the demo saw.
+/// The results of a demo run.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Report {
-    /// Everything held.
+    /// Whether all checks passed.
     pub ok: bool,
-    /// Writes that were acknowledged, over the whole run.
+    /// The number of writes that were acknowledged in the whole run.
     pub acknowledged_writes: u64,
-    /// Their bytes.
+    /// The total size of the acknowledged writes in bytes.
     pub acknowledged_bytes: u64,
-    /// Those acknowledged before the Primary was killed.
+    /// The number of writes that were acknowledged before the Primary was killed.
     pub acknowledged_before_kill: u64,
-    /// Requests that the kill left unanswered.
+    /// The number of requests that the kill left unanswered.
     pub unanswered_at_kill: u64,
-    /// Ranges that did not hold what had been acknowledged.
+    /// The number of ranges that did not hold the acknowledged data.
     pub lost: u64,
-    /// Bytes that were read and compared, through NBD and in the stores.
+    /// The number of bytes that were read and checked, through NBD and in the stores.
     pub verified_bytes: u64,
-    /// From SIGKILL to the first read and the first durable write served by the new Primary.
+    /// The time from SIGKILL until the new Primary had served one durable write and one read.
     pub failover_ms: f64,
-    /// From the start of the killed node to its being up to date again.
+    /// The time from the restart of the killed node until it was up to date again.
     pub catch_up_ms: f64,
-    /// The stores of all nodes are equal, byte for byte, and as written.
+    /// Whether the stores of all nodes are byte for byte equal and match the oracle.
     pub stores_identical: bool,
-    /// The killed node and the one that took over.
+    /// The node that was killed.
     pub killed: String,
     /// The node that took over.
     pub promoted: String,
-    /// How long it all took.
+    /// The duration of the whole run.
     pub seconds: f64,
-    /// The first few findings, in words.
+    /// Descriptions of the first few problems that were found.
     pub findings: Vec<String>,
-    /// The cluster that goes on, with `--keep`.
+    /// The cluster that was left running, with `--keep`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kept: Option<Kept>,
 }
@@ -74,27 +74,27 @@ pub struct Report {
 /// A cluster that was left running.
 #[derive(Clone, Debug, Serialize)]
 pub struct Kept {
-    /// Its config file.
+    /// The path of the config file.
     pub config: String,
-    /// The operator's command.
+    /// The path of `replctl`.
     pub replctl: String,
-    /// The Primary.
+    /// The name of the Primary.
     pub primary: String,
-    /// The other nodes.
+    /// The names of the other nodes.
     pub secondaries: Vec<String>,
-    /// Its exports.
+    /// The URIs of the Primary's exports.
     pub uris: Vec<String>,
-    /// The daemons.
+    /// The PIDs of the daemons.
     pub pids: Vec<u32>,
-    /// Everything is in here.
+    /// The cluster's root directory.
     pub dir: String,
 }
 
-/// Findings that are listed in words.
+/// The maximum number of findings that the report lists.
 const FINDINGS_MAX: usize = 8;
 
 impl Report {
-    /// Notes what was wrong, each range once; keeps the first few in words.
+    /// Counts each lost range once, and adds the first few to the findings.
     pub fn note_losses(&mut self, losses: &[(String, Loss)]) {
         let mut seen = BTreeSet::new();
         for (volume, loss) in losses {
@@ -105,14 +105,14 @@ impl Report {
         }
     }
 
-    /// Notes a finding.
+    /// Adds a finding, unless the list is full.
     pub fn note(&mut self, finding: String) {
         if self.findings.len() < FINDINGS_MAX {
             self.findings.push(finding);
         }
     }
 
-    /// Draws the conclusion.
+    /// Records the duration of the run, and sets `ok` from the results.
     pub fn conclude(&mut self, seconds: f64) {
         self.seconds = seconds;
         self.ok = self.lost == 0 && self.stores_identical && self.findings.is_empty();

@@ -1,4 +1,4 @@
-//! The shape of a small cluster, and its config file.
+//! Describes a small cluster, and generates its config file.
 
 use std::fmt::Write as _;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -6,17 +6,17 @@ use std::path::{Path, PathBuf};
 
 use super::error::ClusterError;
 
-/// The two programs.
+/// The paths of `repld` and `replctl`.
 #[derive(Clone, Debug)]
 pub struct Programs {
-    /// The daemon.
+    /// The path of the daemon.
     pub repld: PathBuf,
-    /// The operator's command.
+    /// The path of the command-line tool.
     pub replctl: PathBuf,
 }
 
 impl Programs {
-    /// The programs in a directory; an error if one is missing.
+    /// Returns the programs in `dir`, or an error if one is missing.
     pub fn in_dir(dir: &Path) -> Result<Self, ClusterError> {
         let programs = Self {
             repld: dir.join("repld"),
@@ -31,37 +31,38 @@ impl Programs {
     }
 }
 
-/// The shape of a cluster.
+/// The nodes, volumes and settings of a cluster.
 #[derive(Clone, Debug)]
 pub struct Spec {
     /// The nodes' names.
     pub nodes: Vec<String>,
-    /// Those of them that are witnesses.
+    /// The names of the nodes that are witnesses.
     pub witnesses: Vec<String>,
-    /// The volumes: name and bytes.
+    /// The name and size in bytes of each volume.
     pub volumes: Vec<(String, u64)>,
-    /// Bytes of each node's journal.
+    /// The size of each node's journal in bytes.
     pub journal_bytes: u64,
-    /// `policy.on_no_quorum`, where it is not the default.
+    /// The value of `policy.on_no_quorum`, or `None` for the default.
     pub on_no_quorum: Option<String>,
-    /// `policy.ack`, where it is not the default.
+    /// The value of `policy.ack`, or `None` for the default.
     pub ack: Option<String>,
-    /// `policy.disk_timeout_ms`; `None` for the lease.
+    /// The value of `policy.disk_timeout_ms`, or `None` for the default.
     pub disk_timeout_ms: Option<u32>,
-    /// More lines of `[policy]`.
+    /// Additional lines for the `[policy]` table.
     pub policy: String,
-    /// More sections of the config file.
+    /// Additional text for the end of the config file.
     pub more: String,
-    /// Where the nodes are, in their order; empty for ports on loopback.
+    /// The network of each node, in the order of `nodes`. If empty, all nodes use loopback.
     pub hosts: Vec<Host>,
 }
 
-/// A network of its own for a node.
+/// A separate network environment for one node.
 #[derive(Clone, Debug)]
 pub struct Host {
-    /// The node's address in it.
+    /// The node's address in that network.
     pub address: Ipv4Addr,
-    /// The command, without the program, that runs a program there and becomes it.
+    /// The command prefix that executes a program in that network. It must `exec` the program, so
+    /// that the PID stays the same.
     pub enter: Vec<String>,
 }
 
@@ -74,7 +75,8 @@ impl Default for Spec {
             journal_bytes: 256 << 20,
             on_no_quorum: None,
             ack: None,
-            // Three nodes on one disk, which others use as well: that it is slow says nothing about theirs.
+            // All nodes share one disk with other programs. If it is slow, no other node has a
+            // faster disk to take over with.
             disk_timeout_ms: Some(30_000),
             policy: String::new(),
             more: String::new(),
@@ -83,7 +85,7 @@ impl Default for Spec {
     }
 }
 
-/// Where one node is.
+/// The address and directories of one node.
 pub(super) struct Place<'a> {
     pub(super) name: &'a str,
     pub(super) address: SocketAddr,
@@ -92,7 +94,7 @@ pub(super) struct Place<'a> {
 }
 
 impl Spec {
-    /// The config file.
+    /// Returns the text of the config file.
     pub(super) fn config_text<'a>(&self, nodes: impl Iterator<Item = Place<'a>>) -> String {
         let mut text = String::from("resource = \"pbx\"\n");
         for node in nodes {

@@ -1,4 +1,4 @@
-//! What `replctl status --json` prints, as its readers outside see it.
+//! The output of `replctl status --json`, as an external program would parse it.
 
 use nbd_server::admin::{Connection, DiskState, Role, Suspended};
 use serde::Deserialize;
@@ -10,19 +10,19 @@ pub struct Status {
     pub resource: String,
     /// The node that answered.
     pub node: String,
-    /// Primary, Secondary, Unknown or Witness.
+    /// The node's role: Primary, Secondary, Unknown or Witness.
     pub role: String,
-    /// 0 before the first promotion.
+    /// The current epoch, or 0 before the first promotion.
     pub epoch: u64,
-    /// The Primary's name, as far as it is known.
+    /// The Primary's name, if known.
     pub primary: Option<String>,
-    /// Whether a majority is there; null where unknown.
+    /// Whether the node reaches a majority, or `None` if unknown.
     pub quorum: Option<bool>,
-    /// no, quorum, fencing or user.
+    /// The reason why I/O is suspended: `no`, `quorum`, `fencing` or `user`.
     pub suspended: String,
-    /// ok, degraded or down.
+    /// The overall health: `ok`, `degraded` or `down`.
     pub health: String,
-    /// Why it is not ok.
+    /// The reason why the health is not `ok`.
     pub health_reason: String,
     /// Positions in the log.
     pub seq: Positions,
@@ -30,37 +30,37 @@ pub struct Status {
     pub volumes: Vec<Volume>,
     /// The other nodes.
     pub peers: Vec<Peer>,
-    /// Clients that are served before this node is Primary.
+    /// The early phase, in which the node serves clients before it is Primary.
     #[serde(default)]
     pub early: Option<Early>,
-    /// What is bounded; more than the contract promises.
+    /// The usage of bounded resources. These fields are not part of the stable contract.
     #[serde(default)]
     pub limits: Limits,
 }
 
-/// Clients that came before their node was Primary.
+/// The state of the early phase, in which a node serves clients before it is Primary.
 #[derive(Clone, Copy, Debug, Deserialize)]
 pub struct Early {
-    /// Whether the promotion has taken over what they wrote.
+    /// Whether the promotion has committed the early clients' writes.
     pub committed: bool,
 }
 
-/// What is bounded, as far as tests look at it.
+/// The usage of those bounded resources that tests inspect.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 pub struct Limits {
-    /// The journal's ring.
+    /// The usage of the journal's ring buffer.
     #[serde(default)]
     pub journal: Ring,
 }
 
-/// The journal's ring.
+/// The usage of the journal's ring buffer.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 pub struct Ring {
-    /// Bytes of records that are not applied durably.
+    /// The size in bytes of the records that are not yet durably applied.
     pub used: Option<u64>,
 }
 
-/// Positions in the log; null where unknown.
+/// Positions in the log. Each is `None` if unknown.
 #[derive(Clone, Copy, Debug, Deserialize)]
 pub struct Positions {
     /// The last record that the Primary admitted.
@@ -73,56 +73,56 @@ pub struct Positions {
     pub applied: Option<u64>,
 }
 
-/// One volume as the answering node has it.
+/// The state of one volume on the answering node.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Volume {
-    /// Its name, which is its export's name too.
+    /// The name of the volume and of its export.
     pub name: String,
-    /// Bytes.
+    /// The size in bytes.
     pub size: u64,
-    /// DRBD's disk states.
+    /// The disk state, in DRBD's terms.
     pub disk_state: String,
-    /// NBD connections in transmission.
+    /// The number of NBD connections in the transmission phase.
     pub nbd_clients: Option<u64>,
-    /// Where a client finds it.
+    /// The NBD URI of the export.
     pub uri: Option<String>,
 }
 
-/// One peer as the answering node sees it.
+/// The state of one peer, as reported by the answering node.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Peer {
-    /// Its name.
+    /// The peer's name.
     pub name: String,
-    /// Primary, Secondary, Unknown or Witness.
+    /// The peer's role: Primary, Secondary, Unknown or Witness.
     pub role: Option<String>,
-    /// DRBD's connection states.
+    /// The connection state, in DRBD's terms.
     pub connection: Option<String>,
-    /// Whether that is encrypted.
+    /// Whether the connection is encrypted.
     #[serde(default)]
     pub encrypted: Option<bool>,
-    /// DRBD's replication states.
+    /// The replication state, in DRBD's terms.
     pub replication: Option<String>,
-    /// DRBD's disk states.
+    /// The peer's disk state, in DRBD's terms.
     pub disk_state: Option<String>,
-    /// member, dropped, joining or out.
+    /// The peer's membership: `member`, `dropped`, `joining` or `out`.
     #[serde(default)]
     pub membership: Option<String>,
-    /// The last record that it has durably.
+    /// The last record that is on the peer's stable media.
     pub durable_seq: Option<u64>,
-    /// How much it misses.
+    /// The number of bytes by which the peer is behind.
     pub behind_bytes: Option<u64>,
-    /// How much of a resync is done.
+    /// The progress of a resync in percent.
     pub sync_percent: Option<f64>,
 }
 
 impl Status {
-    /// The peer of that name.
+    /// Returns the peer with the given name.
     #[must_use]
     pub fn peer(&self, name: &str) -> Option<&Peer> {
         self.peers.iter().find(|peer| peer.name == name)
     }
 
-    /// The volume of that name.
+    /// Returns the volume with the given name.
     #[must_use]
     pub fn volume(&self, name: &str) -> Option<&Volume> {
         self.volumes.iter().find(|volume| volume.name == name)
@@ -134,7 +134,7 @@ impl Status {
         self.limits.journal.used
     }
 
-    /// Whether it serves and nothing holds its writes back.
+    /// Whether the node is Primary and its I/O is not suspended.
     #[must_use]
     pub fn serves(&self) -> bool {
         self.role == Role::Primary.as_str() && self.suspended == Suspended::No.as_str()
@@ -142,7 +142,7 @@ impl Status {
 }
 
 impl Peer {
-    /// Whether it is connected and UpToDate.
+    /// Whether the peer is connected and UpToDate.
     #[must_use]
     pub fn up_to_date(&self) -> bool {
         self.connection.as_deref() == Some(Connection::Connected.as_str())

@@ -1,4 +1,4 @@
-//! Compares the stores of all nodes with each other and with what was written.
+//! Compares the stores of all nodes with each other and with the oracle.
 
 use std::fs::File;
 use std::io::Read;
@@ -7,8 +7,11 @@ use std::sync::Arc;
 use super::cluster::{Cluster, ClusterError};
 use super::workload::{Tally, Volume};
 
-/// Reads every volume's store on every node, which must be stopped cleanly. The differences between
-/// nodes come back in words; what differs from the model goes to the tally, and is counted here too.
+/// Compares every volume's store across all data nodes and with the oracle. The nodes must have
+/// been stopped cleanly.
+///
+/// Returns descriptions of the differences. Differences from the oracle are also recorded in
+/// `tally`.
 pub fn compare(
     cluster: &Cluster,
     volumes: &[Arc<Volume>],

@@ -1,4 +1,4 @@
-//! Reads whole volumes and compares them with the model.
+//! Reads whole volumes over NBD and compares them with the oracle.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,8 +10,10 @@ use nbd_server::nbd::client::{ClientError, ClientRequest};
 use super::connection;
 use super::workload::{Tally, Volume};
 
-/// Reads every byte of the volumes through the exports behind `socket` and compares. To be called with no
-/// write in flight. What was wrong is in the tally; returns the number of wrong ranges.
+/// Reads every byte of the volumes through `socket` and compares it with the oracle. No write may
+/// be in flight.
+///
+/// Records the losses in `tally`, and returns the number of wrong ranges.
 pub fn verify(socket: &Path, volumes: &[Arc<Volume>], tally: &Tally) -> Result<usize, VerifyError> {
     const CHUNK: u64 = 1 << 20;
     const DEPTH: usize = 4;
@@ -52,7 +54,7 @@ pub fn verify(socket: &Path, volumes: &[Arc<Volume>], tally: &Tally) -> Result<u
     Ok(wrong)
 }
 
-/// Why a verification could not be done.
+/// An error that prevented a verification from completing.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum VerifyError {
@@ -62,11 +64,11 @@ pub enum VerifyError {
     /// A read failed.
     #[error("reading {volume} at {offset}: {error}")]
     Read {
-        /// The volume.
+        /// The volume's name.
         volume: String,
-        /// Where.
+        /// The offset of the read.
         offset: u64,
-        /// NBD's error.
+        /// The NBD error code.
         error: NbdError,
     },
 }

@@ -1,9 +1,8 @@
-//! The work of a small PBX, and its record of what was acknowledged.
+//! Simulates the I/O of a small PBX, and records which writes were acknowledged.
 //!
-//! Each [`Stream`] is one thing that the PBX does, on an NBD connection of its own: database commits,
-//! recordings that grow, a log that grows by odd numbers of bytes, prompts that are read. A stream
-//! outlives its connection: after a failover it goes on with the next one, where its first unanswered
-//! append was.
+//! Each [`Stream`] is one activity with its own NBD connection: database commits, growing
+//! recordings, a log with unaligned appends, or reads of voice prompts. A stream outlives its
+//! connection. After a failover it resumes on a new connection, at its first unanswered append.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -19,16 +18,16 @@ use nbd_server::nbd::{Cookie, NbdError};
 use super::connection::{self, Hangup, lost};
 use super::oracle::{self, Content, Loss, Oracle, Stamp, WriteId, mix};
 
-/// A volume and the model of what it holds.
+/// A volume and the oracle that models its contents.
 #[derive(Debug)]
 pub struct Volume {
-    /// Its name and its export's name.
+    /// The name of the volume and of its export.
     pub name: String,
     oracle: Mutex<Oracle>,
 }
 
 impl Volume {
-    /// A volume of zeroes.
+    /// Creates a volume that contains only zeroes.
     #[must_use]
     pub fn new(name: &str, size: u64) -> Arc<Self> {
         Arc::new(Self {
@@ -37,56 +36,57 @@ impl Volume {
         })
     }
 
-    /// The model.
+    /// Locks and returns the volume's oracle.
     pub fn oracle(&self) -> MutexGuard<'_, Oracle> {
         lock(&self.oracle)
     }
 }
 
-/// What a stream does.
+/// The kind of requests that a stream sends.
 #[derive(Clone, Copy, Debug)]
 pub enum Job {
-    /// Overwrites random pages; every write carries FUA. The database.
+    /// Overwrites random pages with FUA writes, like a database.
     Commit {
-        /// Bytes of a page.
+        /// The page size in bytes.
         page: u64,
     },
-    /// Appends, and begins again where the region ends. Recordings and logs.
+    /// Appends data, like a recording or a log. Wraps around at the end of the region.
     Append {
-        /// The smallest write.
+        /// The minimum write size in bytes.
         least: u64,
-        /// The largest write.
+        /// The maximum write size in bytes.
         most: u64,
-        /// A FLUSH after this many writes.
+        /// Controls how often a FLUSH is sent: whenever the stream's counter is a multiple of this
+        /// value.
         flush_every: u64,
     },
-    /// Reads at random and compares. Prompts.
+    /// Reads random ranges and checks them against the oracle, like playback of voice prompts.
     Read {
-        /// The smallest read.
+        /// The minimum read size in bytes.
         least: u64,
-        /// The largest read.
+        /// The maximum read size in bytes.
         most: u64,
     },
     /// Writes, trims and zeroes ranges of any offset and length.
     Scribble {
-        /// The largest range.
+        /// The maximum length of a range in bytes.
         most: u64,
     },
 }
 
-/// How hard a stream works.
+/// The limits on a stream's request rate.
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
-    /// Requests in flight at most.
+    /// The maximum number of requests in flight.
     pub depth: usize,
-    /// This many requests...
+    /// The maximum number of requests per interval.
     pub burst: u32,
-    /// ...in this time at most; zero means as fast as they are answered.
+    /// The length of the interval. Zero disables the rate limit.
     pub every: Duration,
 }
 
 impl Pace {
-    /// As fast as the answers come.
+    /// Returns a pace that is limited only by `depth`.
     #[must_use]
     pub fn unbounded(depth: usize) -> Self {
         Self {
@@ -106,32 +106,32 @@ pub struct Stream {
     job: Job,
     pace: Pace,
     counter: u64,
-    /// Where the next append goes.
+    /// The offset of the next append.
     position: u64,
 }
 
-/// How a stream's turn on a connection ended.
+/// The reason why a stream stopped using its connection.
 #[derive(Debug)]
 pub enum End {
-    /// It was told to stop, and everything was answered.
+    /// The stream was asked to stop, and all its requests were answered.
     Stopped,
-    /// The connection broke; this many requests were unanswered.
+    /// The connection was lost.
     Lost {
-        /// Why.
+        /// The connection error.
         error: ClientError,
-        /// How many.
+        /// The number of requests that were left unanswered.
         unanswered: usize,
     },
     /// The server answered with an error number.
     Failed {
-        /// NBD's error.
+        /// The NBD error code.
         error: NbdError,
     },
-    /// A read returned something else than it had to.
+    /// A read returned wrong data.
     Wrong,
 }
 
-/// What all streams share: counters, findings, the wish to stop.
+/// The state that all streams share: counters, detected losses and the stop flag.
 #[derive(Debug, Default)]
 pub struct Tally {
     stop: AtomicBool,
@@ -143,32 +143,32 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// Acknowledged writes.
+    /// The number of acknowledged writes.
     pub fn writes(&self) -> u64 {
         self.writes.load(Ordering::Relaxed)
     }
 
-    /// Bytes of acknowledged writes.
+    /// The total size of the acknowledged writes in bytes.
     pub fn write_bytes(&self) -> u64 {
         self.write_bytes.load(Ordering::Relaxed)
     }
 
-    /// Answered reads.
+    /// The number of completed reads.
     pub fn reads(&self) -> u64 {
         self.reads.load(Ordering::Relaxed)
     }
 
-    /// Bytes that were read and compared.
+    /// The number of bytes that were read and checked.
     pub fn read_bytes(&self) -> u64 {
         self.read_bytes.load(Ordering::Relaxed)
     }
 
-    /// What was wrong, with the volume's name.
+    /// Returns the losses found so far, each with its volume's name.
     pub fn losses(&self) -> Vec<(String, Loss)> {
         lock(&self.losses).clone()
     }
 
-    /// Notes bytes that were compared outside a stream, and what was wrong with them.
+    /// Records that `bytes` bytes of a volume were checked, and the losses that were found.
     pub fn note_checked(&self, volume: &str, bytes: u64, losses: Vec<Loss>) {
         self.read_bytes.fetch_add(bytes, Ordering::Relaxed);
         lock(&self.losses).extend(losses.into_iter().map(|loss| (volume.to_owned(), loss)));
@@ -189,13 +189,13 @@ enum Pending {
 }
 
 impl Stream {
-    /// How many requests it has in flight at most.
+    /// The maximum number of requests that the stream has in flight.
     #[must_use]
     pub fn depth(&self) -> usize {
         self.pace.depth
     }
 
-    /// A stream with an id of its own that works in `region` of a volume.
+    /// Creates a stream that works in `region` of a volume. `id` must be unique among the streams.
     #[must_use]
     pub fn new(id: u32, volume: &Arc<Volume>, region: Range<u64>, job: Job, pace: Pace) -> Self {
         let position = region.start;
@@ -233,7 +233,7 @@ impl Stream {
         connection.disconnect().map(drop)
     }
 
-    /// Makes one request of its kind and waits for the answer.
+    /// Sends one request of the stream's job on a new connection, and waits for the reply.
     pub fn write_once(&mut self, socket: &Path, tally: &Tally) -> Result<(), ClientError> {
         let (mut connection, _) = connection::open(socket, &self.volume.name)?;
         let mut pending = BTreeMap::new();
@@ -284,7 +284,7 @@ impl Stream {
                 left_in_burst -= 1;
                 if left_in_burst == 0 {
                     left_in_burst = self.pace.burst;
-                    // What could not be done in time is not made up for.
+                    // A stream that has fallen behind does not catch up on missed bursts.
                     due = due.max(Instant::now() - self.pace.every) + self.pace.every;
                 }
             }
@@ -414,7 +414,7 @@ impl Stream {
                 Ok(())
             }
             Err(error) => {
-                // A part of it may have been sent.
+                // Part of the request may have been sent, so the write may still take effect.
                 self.volume.oracle().give_up(range, id);
                 Err(error)
             }
@@ -456,7 +456,8 @@ impl Stream {
         }
     }
 
-    /// The answers will not come: these writes may have happened or not, and appends are done again.
+    /// Abandons requests that will get no reply. Their writes may or may not have taken effect, so
+    /// appends resume at the first abandoned write.
     fn give_up(&mut self, pending: BTreeMap<Cookie, Pending>) {
         let mut first: Option<(WriteId, u64)> = None;
         for request in pending.into_values() {
@@ -478,7 +479,7 @@ impl Stream {
     }
 }
 
-/// Streams at work, each on its own connection and thread.
+/// A set of running streams, each with its own connection and thread.
 #[derive(Debug)]
 pub struct Running {
     threads: Vec<JoinHandle<(Stream, End)>>,
@@ -487,7 +488,7 @@ pub struct Running {
 }
 
 impl Running {
-    /// Connects every stream to the exports behind `socket` and sets them to work.
+    /// Connects every stream to its export on `socket`, and starts it.
     pub fn start(
         streams: Vec<Stream>,
         socket: &Path,
@@ -518,20 +519,21 @@ impl Running {
         })
     }
 
-    /// Whether a stream has ended, which none should unless told to.
+    /// Whether any stream has ended. A stream ends before it is asked to stop only on a failure.
     #[must_use]
     pub fn any_ended(&self) -> bool {
         self.threads.iter().any(JoinHandle::is_finished)
     }
 
-    /// Lets the streams finish what is in flight; hangs up on those that are not done within `bound`.
+    /// Stops the streams once their requests in flight are answered. Disconnects streams that have
+    /// not finished within `bound`.
     pub fn stop(self, bound: Duration) -> (Vec<Stream>, Vec<End>) {
         self.tally.stop.store(true, Ordering::Relaxed);
         self.collect(bound)
     }
 
-    /// Waits for the streams to notice that their server is gone; hangs up on those that have not within
-    /// `bound`.
+    /// Waits for the streams to end, for example after their server was killed. Disconnects streams
+    /// that have not ended within `bound`.
     pub fn collect(self, bound: Duration) -> (Vec<Stream>, Vec<End>) {
         let deadline = Instant::now() + bound;
         while !self.threads.iter().all(JoinHandle::is_finished) && Instant::now() < deadline {
@@ -540,7 +542,7 @@ impl Running {
         self.hang_up()
     }
 
-    /// Closes every connection as it is and waits for the streams.
+    /// Closes every connection immediately, and waits for the streams to end.
     pub fn hang_up(self) -> (Vec<Stream>, Vec<End>) {
         for hangup in &self.hangups {
             hangup.hang_up();

@@ -1,4 +1,4 @@
-//! The oracle accepts what a correct device may do, and nothing else.
+//! Checks that the oracle accepts every behaviour of a correct device, and no other.
 
 use super::*;
 
@@ -8,7 +8,7 @@ fn stamp(counter: u64) -> Content {
     Content::Written(Stamp { stream: 1, counter })
 }
 
-/// A device in memory that does what it is told, and the oracle beside it.
+/// An in-memory device and the oracle that models it.
 struct Pair {
     device: Vec<u8>,
     oracle: Oracle,
@@ -93,7 +93,7 @@ fn acknowledged_writes_are_found_and_a_planted_lost_write_is_detected() {
         pair.write(start..start + 100 + i * 7, stamp(i));
     }
     assert_eq!(pair.losses(), []);
-    // Write 100 is acknowledged, and the device forgets it.
+    // Write 100 is acknowledged but never reaches the device.
     let id = pair.oracle.begin(5000..5300, stamp(100));
     pair.oracle.acknowledge(5000..5300, id);
     let losses = pair.losses();
@@ -168,7 +168,7 @@ fn writes_that_overlap_in_time_may_end_in_any_order() {
         pair.put(0..8192, stamp(last));
         assert_eq!(pair.losses(), []);
     }
-    // But neither may be missing.
+    // The range must hold one of the two writes, not the old zeroes.
     let mut pair = Pair::new();
     let first = pair.oracle.begin(0..8192, stamp(1));
     let second = pair.oracle.begin(0..8192, stamp(2));
@@ -203,11 +203,11 @@ fn a_read_among_writes_checks_what_was_still() {
     pair.write(0..4096, stamp(1));
     pair.write(4096..8192, stamp(2));
     let since = pair.oracle.now();
-    // A write of the second block begins after the read was sent, and it sees the old bytes.
+    // The second block is overwritten after the read was sent, and the read returns the old bytes.
     let data = pair.device[..8192].to_vec();
     pair.write(4096..8192, stamp(3));
     assert_eq!(pair.oracle.check_since(since, 0, &data), (vec![], 4096));
-    // The first block was still: stale bytes there are found.
+    // No write touched the first block during the read, so wrong bytes there are detected.
     let mut data = data;
     data[0] ^= 1;
     let (losses, checked) = pair.oracle.check_since(since, 0, &data);
@@ -232,7 +232,8 @@ fn random_histories_of_a_correct_device_pass_and_one_forgotten_write_shows() {
             let range = start..start + (1 + next(64)) * 512;
             let id = pair.oracle.begin(range.clone(), stamp(i));
             flying.push((range, id, i));
-            // Answer in random order; the device applies at the answer, or gives the write up.
+            // Complete writes in random order. Each is either applied and acknowledged, or
+            // abandoned.
             while flying.len() as u64 > next(4) {
                 let (range, id, counter) = flying.swap_remove(next(flying.len() as u64) as usize);
                 let sectors = range.start as usize / 512..range.end as usize / 512;
@@ -258,7 +259,8 @@ fn random_histories_of_a_correct_device_pass_and_one_forgotten_write_shows() {
             continue;
         }
         visible += 1;
-        // Where it overlapped in time with another write, that one's bytes are legal too.
+        // The loss can go undetected if a concurrent write covered the range, because that write's
+        // bytes are also legal.
         detected += u32::from(!losses.is_empty());
     }
     assert!(
