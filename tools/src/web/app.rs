@@ -65,7 +65,8 @@ impl App {
         now
     }
 
-    /// The client's session. A browser can hold several, for example from HTTP and from HTTPS.
+    /// Returns the client's session. A browser can hold several session cookies, for example one
+    /// from HTTP and one from HTTPS.
     pub(super) fn session(&self, client: &Client, cause: Cause) -> Option<Session> {
         let (mut sessions, now) = (lock(&self.sessions), self.now());
         let mut cookies = client.cookies(&self.cookie);
@@ -79,8 +80,9 @@ impl App {
         }
     }
 
-    /// Viewing without a login requires a name that can only be this host's. Otherwise another site
-    /// could point its own name at this address and read the page (DNS rebinding).
+    /// Whether the client may view the page. Viewing without a login requires a host name that can
+    /// only belong to this host. Otherwise another site could point its own name at this address
+    /// and read the page (DNS rebinding).
     pub(super) fn may_view(&self, session: Option<&Session>, client: &Client) -> bool {
         session.is_some() || (self.read == WebRead::Anyone && self.is_own_name(client.host_name()))
     }

@@ -1,4 +1,4 @@
-//! What is known of every node, and whether anybody looks at it.
+//! Holds the latest state of every node, and tracks whether a browser is showing the page.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,19 +15,19 @@ const VIEW_LASTS: Duration = Duration::from_secs(15);
 /// How long the first request waits for the nodes' answers.
 const FIRST_ANSWERS: Duration = Duration::from_millis(1500);
 
-/// What is known of a node; of what was not asked yet, nothing.
+/// The latest poll results for one node. A field is `None` until its first result arrives.
 #[derive(Debug, Clone, Default)]
 pub(super) struct NodeInfo {
-    /// What its `repld` says, or why it says nothing.
+    /// The status report from the node's `repld`, or the reason why the request failed.
     pub(super) disk: Option<Result<Arc<Report>, String>>,
-    /// What its host says of itself, or why it says nothing.
+    /// The report from the node's web server, or the reason why the request failed.
     pub(super) host: Option<Result<Arc<Facts>, String>>,
 }
 
-/// What is known of every node, in the order of the config.
+/// The latest state of every node, in config order.
 pub(super) struct Board {
     pub(super) config: Config,
-    /// The node of this host.
+    /// The index of this host's node in the config.
     pub(super) me: usize,
     infos: watch::Sender<Vec<NodeInfo>>,
     viewed: watch::Sender<Viewed>,
@@ -84,7 +84,7 @@ impl Board {
             .await;
     }
 
-    /// Takes note of something about a node.
+    /// Applies `change` to the stored state of `node`.
     pub(super) fn note(&self, node: usize, change: impl FnOnce(&mut NodeInfo)) {
         self.infos.send_modify(|infos| change(&mut infos[node]));
     }

@@ -25,7 +25,8 @@ pub(super) struct Client {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Address {
     pub(super) ip: IpAddr,
-    /// `ip` comes from a header. A proxy that does not set the header passes on the client's own.
+    /// Whether `ip` comes from a header. If the proxy does not set that header, the client can
+    /// forge it.
     pub(super) is_forwarded: bool,
 }
 
@@ -76,7 +77,8 @@ impl Client {
         text(&self.headers, "origin")
     }
 
-    /// The user followed a link on another site, so the browser withheld the cookies.
+    /// Whether the user followed a link on another site, in which case the browser withheld the
+    /// cookies.
     pub(super) fn is_from_foreign_link(&self) -> bool {
         text(&self.headers, "sec-fetch-site") == Some("cross-site")
     }
@@ -124,7 +126,8 @@ impl Client {
     }
 }
 
-/// Browsers do not let an HTTP page replace a `Secure` cookie, so the two need different names.
+/// The suffix of cookie names under HTTPS. Browsers do not let an HTTP page replace a `Secure`
+/// cookie, so HTTP and HTTPS cookies need different names.
 const HTTPS_SUFFIX: &str = "-s";
 
 fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {

@@ -1,4 +1,4 @@
-//! Runs a command of the config within bounds: of time, of what it says, and of what it leaves behind.
+//! Runs a configured command with a timeout and an output limit, and kills its leftover processes.
 
 use std::io::Read;
 use std::os::unix::process::CommandExt;
@@ -10,23 +10,24 @@ use nix::sys::signal::Signal;
 
 use crate::group::{has_ended, signal};
 
-/// The most output that is kept, enough for about 100,000 phones.
+/// The maximum output that is kept, enough for about 100,000 phones.
 pub(super) const OUTPUT_BYTES_MAX: u64 = 16 << 20;
-/// How often it is looked whether it has ended.
+/// The interval between checks for the command's exit.
 const LOOK: Duration = Duration::from_millis(5);
 
-/// What a command said, and its exit code.
+/// The exit code and output of a command.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Said {
     pub(super) code: i32,
     pub(super) stdout: String,
     pub(super) stderr: String,
-    /// `stdout` holds all the output, so it can be counted.
+    /// Whether `stdout` holds the complete output, so that its rows can be counted.
     pub(super) is_complete: bool,
 }
 
 impl Said {
-    /// The end of what it complained of, or its exit code.
+    /// Returns an error message: the last non-empty line of stderr, or failing that of stdout, or
+    /// failing that the exit code.
     pub(super) fn complaint(&self) -> String {
         let last = |text: &'_ str| {
             let mut lines = text.lines().map(str::trim);
@@ -40,7 +41,7 @@ impl Said {
     }
 }
 
-/// A text of so many characters at most.
+/// Truncates `text` to `most` characters, and appends `...` if it was longer.
 pub(super) fn shortened(text: &str, most: usize) -> String {
     match text.char_indices().nth(most) {
         None => text.to_owned(),
@@ -48,17 +49,19 @@ pub(super) fn shortened(text: &str, most: usize) -> String {
     }
 }
 
-/// A line for the shell.
+/// Builds a command that runs `line` in `/bin/sh`.
 pub(super) fn shell(line: &str) -> Command {
     let mut command = Command::new("/bin/sh");
     command.args(["-c", line]);
     command
 }
 
-/// Runs a command, and waits for it for so long. What it leaves running is killed.
+/// Runs a command and waits up to `timeout` for it to exit. Then kills any processes that remain in
+/// its process group.
 ///
 /// # Errors
-/// Why there is nothing to be had from it.
+///
+/// The command could not be started, timed out, or was killed by a signal.
 pub(super) fn run(mut command: Command, timeout: Duration) -> Result<Said, String> {
     let program = command.get_program().to_string_lossy().into_owned();
     command
@@ -73,13 +76,13 @@ pub(super) fn run(mut command: Command, timeout: Duration) -> Result<Said, Strin
         std::thread::sleep(LOOK);
     }
     let in_time = has_ended(&child);
-    // Before its number can become another's.
+    // Kill the group before reaping the child, because its pid can be reused after that.
     signal(&child, Signal::SIGKILL);
     let status = child.wait().map_err(|error| error.to_string())?;
     if !in_time {
         return Err(format!("timed out after {} s", timeout.as_secs()));
     }
-    // Whoever left the group may still hold the pipes.
+    // A process that left the group may still hold the pipes open, so the wait is bounded.
     let text = |pipe: Receiver<(Vec<u8>, bool)>| {
         let (bytes, is_complete) = pipe
             .recv_timeout(Duration::from_secs(1))
@@ -96,7 +99,8 @@ pub(super) fn run(mut command: Command, timeout: Duration) -> Result<Said, Strin
     })
 }
 
-/// Reads a pipe to its end. Sends the start of the output, and whether that is all of it.
+/// Reads a pipe to its end in a new thread. The receiver gets up to `OUTPUT_BYTES_MAX` bytes, and
+/// whether they are the complete output.
 fn read(pipe: Option<impl Read + Send + 'static>) -> Receiver<(Vec<u8>, bool)> {
     let (sender, receiver) = channel();
     std::thread::spawn(move || {
@@ -127,7 +131,7 @@ mod tests {
         let began = Instant::now();
         let late = run(shell("sleep 600"), Duration::from_millis(50));
         assert_eq!(late, Err("timed out after 0 s".to_owned()));
-        // What it leaves running neither lives on nor is waited for.
+        // A background process of the command is killed, and `run` does not wait for it.
         let left = run(shell("sleep 600 & echo $!"), second).unwrap();
         let pid = left.stdout.trim();
         assert!(!pid.is_empty());

@@ -1,4 +1,4 @@
-//! Asks the `repld` of every node for its status, while somebody looks.
+//! Polls the `repld` of every node for its status while a browser shows the page.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,12 +10,12 @@ use nbd_server::config::Config;
 
 use super::board::Board;
 
-/// How often each is asked.
+/// The pause between status requests to a node.
 const EVERY: Duration = Duration::from_millis(500);
-/// After how long without an answer one is shown as silent.
+/// The timeout of a status request, after which the node is shown as not answering.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Asks one node, for ever.
+/// Polls one node's status while a browser shows the page. Never returns.
 pub(super) async fn follow(board: Arc<Board>, node: usize) {
     let mut connection = None;
     loop {
@@ -43,7 +43,7 @@ pub(super) async fn follow(board: Arc<Board>, node: usize) {
     }
 }
 
-/// Asks on the connection that there is, or on a new one where that has ended.
+/// Requests the status on the existing connection, or on a new connection if that fails.
 fn ask(
     config: &Config,
     me: usize,
@@ -58,7 +58,8 @@ fn ask(
     status(connect(config, me, node)?)
 }
 
-/// The socket of this host's own `repld`, and the replication address of the others.
+/// Connects to the local `repld` through its admin socket, or to a remote `repld` at its
+/// replication address.
 fn connect(config: &Config, me: usize, node: usize) -> Result<Client, ClientError> {
     let (from, to) = (&config.nodes[me], &config.nodes[node]);
     if node == me {

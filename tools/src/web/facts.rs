@@ -1,34 +1,36 @@
-//! What a host says of itself, which no disk knows: its services, the phones that are registered there, what happened.
+//! The report that each web server provides about its host: services, attached volumes, registered
+//! phones and recent events.
 
 use serde::{Deserialize, Serialize};
 
 use crate::attach::Attached;
 
-/// What a host says of itself.
+/// A web server's report about its host.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Facts {
     pub(super) services: Vec<Service>,
-    /// Where volumes are attached.
+    /// The volumes that are attached on this host.
     pub(super) attached: Vec<Attached>,
-    /// `None` where the config names no command for them.
+    /// The registered phones. `None` if the config has no `phones` command, or if the command has
+    /// not returned yet.
     pub(super) phones: Option<Result<Table, String>>,
-    /// The newest first.
+    /// Recent events, newest first.
     pub(super) history: Vec<Line>,
-    /// Why there is no history to be read.
+    /// The error, if the history could not be read.
     pub(super) no_history: Option<String>,
 }
 
-/// A service.
+/// The status of one configured service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Service {
     pub(super) name: String,
     pub(super) state: State,
-    /// The state in the words of whoever runs it.
+    /// The state as text, from systemd or from the status command.
     pub(super) detail: String,
-    /// For how long it has been so, in seconds.
+    /// The time since the last state change, in seconds.
     pub(super) seconds: Option<u64>,
-    /// What can be done with it.
+    /// The actions that the page offers for the service.
     pub(super) actions: Vec<Action>,
 }
 
@@ -38,13 +40,13 @@ pub(super) struct Service {
 pub(super) enum State {
     Runs,
     Stopped,
-    /// On its way to one of these.
+    /// The service is starting or stopping.
     Changes,
     Failed,
     Unknown,
 }
 
-/// What can be done with a service.
+/// An action that a user can run on a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Action {
@@ -69,36 +71,36 @@ impl Action {
     }
 }
 
-/// A table that a command has printed.
+/// A table parsed from a command's output.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct Table {
     pub(super) columns: Vec<String>,
     pub(super) rows: Vec<Vec<String>>,
-    /// Rows that were left out.
+    /// The number of rows that were omitted to limit the size.
     pub(super) more: usize,
 }
 
-/// Something that happened.
+/// One entry in a host's history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Line {
-    /// In UTC, as events have it.
+    /// The event's timestamp, in RFC 3339 format and UTC.
     pub(super) time: String,
     pub(super) weight: Weight,
     pub(super) text: String,
 }
 
-/// How much something matters.
+/// The severity of a history entry, in ascending order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Weight {
-    /// Good to know.
+    /// The entry is informational.
     Note,
-    /// It is well again.
+    /// A problem has cleared.
     Good,
-    /// Another node serves.
+    /// A node became Primary.
     Move,
-    /// Redundancy was lost.
+    /// Redundancy was lost, or I/O is suspended.
     Warn,
-    /// Something could not serve.
+    /// The resource, a volume or a block became unavailable.
     Bad,
 }

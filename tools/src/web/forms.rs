@@ -19,7 +19,8 @@ use super::sessions::{Cause, IDLE, Session};
 use super::trust::{RANDOM_CHARS, is_equal, random};
 use super::{hosts, view};
 
-/// Percent-encoding triples a password; the rest is for the other fields.
+/// The maximum size of a form. Percent-encoding can triple the length of a password, and the rest
+/// is for the other fields.
 const FORM_BYTES_MAX: usize = 4 * PASSWORD_BYTES_MAX;
 /// How long one request waits for a command. Proxies give up after 30 to 60 s.
 const RESULT_WAIT: Duration = Duration::from_secs(15);
@@ -59,7 +60,7 @@ impl Form {
     }
 }
 
-/// The login form, with a cookie that repeats its token.
+/// Returns the login form, and sets a cookie that holds the same token as the form.
 pub(super) fn login_form(
     app: &App,
     client: &Client,

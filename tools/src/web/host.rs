@@ -1,5 +1,7 @@
-//! This host: what it tells of itself, and what it is told to do. Whoever asks, here or on another host, is given what was found a moment
-//! ago, so that many who ask cost no more than one.
+//! Collects this host's report, and starts and stops its services.
+//!
+//! Results are cached briefly, so many local and remote requests cost no more than a single
+//! request.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
@@ -14,18 +16,18 @@ use super::services::Services;
 use super::timeline;
 use crate::attach::{self, Attached};
 
-/// For how long the states of services are news.
+/// How long service states and attached volumes are cached.
 const SERVICES_AGE: Duration = Duration::from_secs(1);
-/// For how long the phones are news.
+/// How long the phone list is cached.
 const PHONES_AGE: Duration = Duration::from_secs(5);
 /// An answer this old dates from an earlier visit to the page, and is no longer shown.
 const EXPIRED: Duration = Duration::from_secs(30);
-/// How long an answer is waited for that takes its time.
+/// How long a request waits for a cached value to be refreshed.
 const PATIENCE: Duration = Duration::from_millis(500);
 /// How far back the history goes.
 const HISTORY: Duration = Duration::from_secs(7 * 86_400);
 
-/// This host.
+/// The services of this host, and the cached parts of its report.
 pub(super) struct Host {
     node: Node,
     services: Arc<Services>,
@@ -33,19 +35,19 @@ pub(super) struct Host {
     phones: Arc<Newest<Option<Result<Table, String>>>>,
     attached: Arc<Newest<Vec<Attached>>>,
     history: Arc<Newest<Timeline>>,
-    /// Held while something is started or stopped: one thing at a time.
+    /// Held during a start or stop, so that only one runs at a time.
     acting: tokio::sync::Mutex<()>,
 }
 
-/// What the history has, and how its file was then.
+/// The cached history, with the stamp that the events file had when it was read.
 type Timeline = (Option<Stamp>, Result<Vec<Line>, String>);
-/// How a file was when it was read.
+/// A file's modification time and length.
 type Stamp = (SystemTime, u64);
 
-/// The newest answer to a question that may take its time.
+/// Caches the latest result of a query that may be slow.
 struct Newest<T> {
     answer: Mutex<Option<(Instant, T)>>,
-    /// Held by the one who asks.
+    /// Held during a refresh, so that only one runs at a time.
     asking: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -61,7 +63,9 @@ impl<T: Clone + Send + 'static> Newest<T> {
         self.answer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The newest answer. One that is older than `age` is asked for anew, and waited for a moment; what takes longer is there next time.
+    /// Returns the cached value. If it is older than `age`, first starts a refresh with `ask` and
+    /// waits up to `PATIENCE`. A slower refresh continues in the background, and a later call
+    /// returns its result.
     async fn get(
         self: &Arc<Self>,
         age: Duration,
@@ -99,7 +103,7 @@ impl Host {
         }
     }
 
-    /// What this host says of itself.
+    /// Returns the report about this host.
     pub(super) async fn facts(&self) -> Facts {
         let services = Arc::clone(&self.services);
         let states = self.states.get(SERVICES_AGE, move |_| services.states());
@@ -128,7 +132,8 @@ impl Host {
         }
     }
 
-    /// Starts or stops a service for somebody, which is in the history then with what came of it.
+    /// Starts or stops a service on behalf of the user `by`, and records the command and its
+    /// outcome in the history.
     pub(super) async fn act(&self, service: &str, action: Action, by: &str) -> Result<(), String> {
         let Some(found) = self.services.find(service).cloned() else {
             return Err(format!(
@@ -149,7 +154,7 @@ impl Host {
         done
     }
 
-    /// Writes down who did what.
+    /// Logs a user's command and its outcome, and appends both to the node's events file.
     fn keep(&self, by: &str, command: String, done: &Result<(), String>) {
         let outcome = done.as_ref().err().map_or("done", String::as_str);
         let (node, resource) = (&self.node.name, &self.node.resource);
@@ -173,7 +178,7 @@ impl Host {
     }
 }
 
-/// The story of the last days. It is read only where the file is not as it was.
+/// Returns the timeline of the last seven days. Reuses `last` if the events file is unchanged.
 fn read_history(node: &Node, last: Option<Timeline>) -> Timeline {
     let stamp = || {
         let file = std::fs::metadata(node.events_file()).ok()?;

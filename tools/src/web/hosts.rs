@@ -1,4 +1,5 @@
-//! What only a host itself knows is asked of the page that runs there, over HTTP, under seals ([`super::trust`]).
+//! Requests between the web servers of a cluster: fetch a host's report, or start or stop one of
+//! its services. The requests use HTTP and are authenticated by [`super::trust`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,18 +20,18 @@ use super::host::Host;
 use super::tls::{ChannelBinding, Stream, connect};
 use super::trust::{Sealed, Trust, random};
 
-/// How often each host is asked.
+/// The pause between report requests to a host.
 const EVERY: Duration = Duration::from_secs(1);
-/// How long an answer may take that needs no work.
+/// The timeout for connecting, for fetching a nonce, and for fetching a report.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// How long a service may take to start or to stop, and the way there and back.
+/// The timeout for a service action on another host, including the network round trip.
 const ACT_PATIENCE: Duration = Duration::from_secs(220);
-/// The longest answer.
+/// The maximum size of a response body.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
-/// The longest question.
+/// The maximum size of a request body.
 pub(super) const QUESTION_BYTES_MAX: usize = 16 << 10;
 
-/// Where nonces are to be had, and where questions go.
+/// The URL path that issues nonces. The request itself then goes to [`ASK_PATH`].
 pub(super) const NONCE_PATH: &str = "/node/nonce";
 pub(super) const ASK_PATH: &str = "/node/ask";
 
@@ -41,13 +42,13 @@ const SEAL: &str = "replicator-seal";
 
 const UNEXPECTED: &str = "unexpected reply from its web server";
 
-/// What hosts ask each other.
+/// A request from one web server to another.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Question {
-    /// What it says of itself.
+    /// Requests the host's report.
     Facts,
-    /// To start or stop a service for somebody.
+    /// Starts or stops a service on behalf of the user `by`.
     Act {
         service: String,
         action: Action,
@@ -55,7 +56,7 @@ pub(super) enum Question {
     },
 }
 
-/// What they answer.
+/// The response to a [`Question`].
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Answer {
@@ -63,7 +64,7 @@ pub(super) enum Answer {
     Acted(Result<(), String>),
 }
 
-/// Asks the host of one node for what it says of itself, for ever, while somebody looks.
+/// Polls the report of one node's host while a browser shows the page. Never returns.
 pub(super) async fn follow(board: Arc<Board>, host: Arc<Host>, trust: Arc<Trust>, node: usize) {
     loop {
         board.is_wanted().await;
@@ -88,7 +89,7 @@ pub(super) async fn follow(board: Arc<Board>, host: Arc<Host>, trust: Arc<Trust>
     }
 }
 
-/// Has the host of a node start or stop a service.
+/// Asks the web server of `node` to start or stop a service, and returns the outcome.
 pub(super) async fn act(
     trust: &Trust,
     me: &Node,
@@ -114,7 +115,7 @@ pub(super) async fn act(
     }
 }
 
-/// Asks another node's page.
+/// Sends an authenticated request to the web server of `node`, and verifies the response.
 async fn ask(trust: &Trust, me: &Node, node: &Node, question: &Question) -> Result<Answer, String> {
     let Some(address) = node.web_address() else {
         return Err(format!(
@@ -143,7 +144,7 @@ async fn ask(trust: &Trust, me: &Node, node: &Node, question: &Question) -> Resu
         let (sender, connection) = handshake(TokioIo::new(stream))
             .await
             .map_err(|_| absent())?;
-        // It ends with the sender.
+        // The connection task ends when `sender` is dropped.
         tokio::spawn(connection);
         Ok::<_, String>((sender, channel))
     };
@@ -238,7 +239,8 @@ fn header<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
         .unwrap_or("")
 }
 
-/// Answers another node: the body and its seal. `None` to whoever is no node.
+/// Handles a request from another node, and returns the response body and its seal header. Returns
+/// `None` if the request is malformed or fails authentication.
 pub(super) async fn answer(
     trust: &Trust,
     host: &Host,

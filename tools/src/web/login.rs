@@ -29,7 +29,7 @@ pub(super) enum Refused {
     Busy,
 }
 
-/// The users of the config.
+/// Checks logins against the users in the config.
 pub(super) struct Logins {
     /// Names with their password hashes.
     passwords: Vec<(String, String)>,
@@ -69,7 +69,8 @@ impl Logins {
         // Guesses that were ahead in the queue may have started a delay.
         self.admit(from, guess)?;
         let (logins, name) = (Arc::clone(self), name.to_owned());
-        // The thread records the result before it ends its turn, even if the client has hung up.
+        // The thread records the result before it releases the permit, even if the client has
+        // disconnected.
         let checked = tokio::task::spawn_blocking(move || {
             let _turn = turn;
             logins.verify(&name, &password, from, guess)
@@ -96,7 +97,7 @@ impl Logins {
         guess: Guess,
     ) -> Result<String, Refused> {
         let (user, ip) = (self.user(name), from.ip);
-        // An unknown name takes as long as a known one.
+        // Check a hash even for an unknown name, so that timing does not reveal which names exist.
         let hash = user.or(self.passwords.first()).map(|(_, hash)| hash);
         let is_right = hash.is_some_and(|hash| is_password(hash, password));
         match user {
@@ -115,7 +116,8 @@ impl Logins {
         Err(Refused::Wrong)
     }
 
-    /// Finds a user. Phone keyboards capitalise the name and append a blank.
+    /// Finds a user, ignoring case and surrounding spaces. Phone keyboards capitalise the name and
+    /// append a space.
     fn user(&self, name: &str) -> Option<&(String, String)> {
         let (name, users) = (name.trim(), || self.passwords.iter());
         let exact = users().find(|(known, _)| known == name);
@@ -123,8 +125,8 @@ impl Logins {
     }
 }
 
-/// Accepts the password as typed, without pasted blanks around it, and in either Unicode form:
-/// keyboards send `ü` as one code point or as two.
+/// Whether `password` matches `hash`. The password is tried as typed, without surrounding spaces
+/// from pasting, and in both Unicode normal forms: keyboards send `ü` as one code point or as two.
 fn is_password(hash: &str, password: &str) -> bool {
     let Ok(hash) = PasswordHash::new(hash) else {
         return false;

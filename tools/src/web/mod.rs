@@ -1,15 +1,17 @@
-//! `replctl web`: a page from which the disk, its hosts and what runs on them are seen and run.
+//! `replctl web`: a web page that shows the replicated disk, its hosts and their services, and lets
+//! users start and stop those services.
 //!
-//! It is a process of its own beside `repld`, on every node, and each of them serves the page for all: a fault of it does not touch the
-//! disk. It keeps no state but who has logged in.
+//! The web server runs on every node, and each instance shows the whole cluster. It is a separate
+//! process from `repld`, so a fault in it does not affect the disk. Logins are its only state.
 //!
-//! - **The disk**: the `repld` of every node is asked for its status ([`disks`]).
-//! - **The hosts**: services, phones and the history of a host are known to the page that runs there ([`host`]); the others ask it
-//!   ([`hosts`]), and know each other by what their config files have in common ([`trust`]).
-//! - **The page** is made here, whole or in parts ([`view`]); its script puts new parts in the place of old ones, and knows nothing of
-//!   what they say.
+//! - **Disk status:** [`disks`] polls the `repld` of every node.
+//! - **Host reports:** each web server collects the services, phones and history of its own host
+//!   ([`host`]). The other web servers request that report ([`hosts`]), and authenticate with a key
+//!   derived from the shared config ([`trust`]).
+//! - **HTML:** [`view`] renders the full page or its parts. The page's script replaces changed
+//!   parts without interpreting them.
 //!
-//! Nobody is asked for anything while nobody looks.
+//! Nothing is polled unless a browser is showing the page.
 
 mod app;
 mod board;
@@ -48,7 +50,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::Failure;
 pub(crate) use password::hash_password;
 
-/// Serves the page until it is told to end. Where the config has none it ends at once, and that is fine: the unit is the same everywhere.
+/// Serves the page until SIGTERM or SIGINT. Returns `Ok` at once if the config has no `[web]`
+/// section, so that the same systemd unit works on every host.
 pub(crate) fn run(config: &Config, node: &Node) -> Result<(), Failure> {
     let (Some(web), Some(address)) = (&config.web, node.web_listen) else {
         eprintln!(
@@ -119,7 +122,7 @@ async fn listen(node: &Node, address: SocketAddr) -> Result<Vec<TcpListener>, Fa
     Ok(listeners)
 }
 
-/// Begins to follow all nodes.
+/// Starts the tasks that poll all nodes, and returns the server's shared state.
 fn start(config: &Config, node: &Node, web: &Web) -> Result<Arc<app::App>, getrandom::Error> {
     let me = config
         .nodes

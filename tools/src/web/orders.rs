@@ -13,7 +13,7 @@ use super::facts::Action;
 
 /// A command is refused if the page that sent it last updated longer ago than this.
 pub(super) const FRESH: Duration = Duration::from_secs(10);
-/// Commands whose results are kept.
+/// The number of recent commands whose results are kept.
 const ORDERS_MAX: usize = 256;
 
 /// One click on a button of a service.
@@ -40,7 +40,7 @@ impl Orders {
         found.map(|(_, outcome)| outcome.clone())
     }
 
-    /// Starts a command. It keeps running if the browser hangs up.
+    /// Starts a command, which keeps running if the browser disconnects.
     pub(super) fn start(
         &mut self,
         order: Order,

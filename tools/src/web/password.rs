@@ -1,4 +1,4 @@
-//! The line of the config with which somebody can log in.
+//! Generates a user's entry for `[web.passwords]` in the config.
 
 use std::io::{BufRead, IsTerminal, Read};
 
@@ -8,7 +8,7 @@ use super::login::{PASSWORD_BYTES_MAX, hash};
 use crate::Failure;
 use crate::output::print;
 
-/// Prints the line; the password is one of stdin.
+/// Reads a password from standard input, and prints the config line for the user `name`.
 pub(crate) fn hash_password(name: &str) -> Result<(), Failure> {
     let known = |b: u8| b.is_ascii_alphanumeric() || b"._-".contains(&b);
     if !name.starts_with(|c: char| c.is_ascii_alphanumeric()) || !name.bytes().all(known) {
@@ -30,11 +30,11 @@ pub(crate) fn hash_password(name: &str) -> Result<(), Failure> {
         return Err(Failure::Usage(text));
     }
     let hash = hash(password).map_err(Failure::Failed)?;
-    // A name with a dot would be a table.
+    // Quote the name, because TOML would parse an unquoted name with a dot as a table.
     print(&format!("\"{name}\" = \"{hash}\"\n")).map(drop)
 }
 
-/// A line; on a terminal it is asked for, and not shown.
+/// Reads one line from standard input. On a terminal, prompts for it and turns echo off.
 fn read(name: &str) -> std::io::Result<String> {
     let stdin = std::io::stdin();
     let shown = stdin.is_terminal().then(|| tcgetattr(&stdin)).transpose()?;

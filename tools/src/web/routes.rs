@@ -33,7 +33,8 @@ pub(super) const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 const STYLE: &str = include_str!("style.css");
 const SCRIPT: &str = include_str!("script.js");
 
-/// The page loads and runs only this program's files, and no other site can embed it.
+/// The security headers of every response. The page may load and run only this server's files, and
+/// no other site may embed it.
 const HEADERS: [(HeaderName, &str); 6] = [
     (
         header::CONTENT_SECURITY_POLICY,

@@ -1,4 +1,4 @@
-//! Connections to the page, within bounds: how many there are, how long they last, how slow they may be.
+//! Accepts HTTP connections, and limits their number, their lifetime and how long they may stall.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -17,22 +17,24 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::tls::{Acceptor, ChannelBinding, Stream};
 
-/// The most connections.
+/// The maximum number of connections per listener.
 const CONNECTIONS_MAX: usize = 256;
-/// The most of them that one address has. A browser makes six. This host has no bound of its own: a proxy may run here.
+/// The maximum number of connections from one address. A browser opens six. Loopback addresses are
+/// exempt, because a proxy may run on this host.
 const CONNECTIONS_OF_ONE_MAX: usize = 48;
 /// How long the head of a request may take, and how long a connection may be idle.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
-/// The longest head of a request. Browsers also send the cookies of every other application on
+/// The maximum size of a request head. Browsers also send the cookies of every other application on
 /// the host, up to this size.
 const HEAD_BYTES_MAX: usize = 256 << 10;
-/// The most header lines. Some proxies send each cookie on its own line.
+/// The maximum number of header lines. Some proxies send each cookie on its own line.
 const HEADERS_MAX: usize = 256;
-/// How long a client may leave what it was sent without an answer.
+/// How long sent data may stay unacknowledged before the connection is closed (`TCP_USER_TIMEOUT`).
 const SILENCE_MS_MAX: u32 = 20_000;
 /// How long a connection accepts new requests.
 const LIFE: Duration = Duration::from_secs(600);
-/// How long its last request may take. The longest is a restart that another node requested.
+/// How long a request may continue after `LIFE` has passed. The slowest request is a service
+/// restart for another node.
 const LAST_REQUEST: Duration = Duration::from_secs(240);
 
 /// The other end of a connection.
@@ -72,7 +74,7 @@ impl Connections {
     }
 }
 
-/// A connection that counts.
+/// A guard that counts one connection towards the limits until it is dropped.
 struct Counted(Arc<Connections>, IpAddr);
 
 impl Drop for Counted {
@@ -87,7 +89,7 @@ impl Drop for Counted {
     }
 }
 
-/// Serves for ever.
+/// Accepts and serves connections. Never returns.
 pub(super) async fn serve(listener: TcpListener, router: Router, acceptor: Option<Acceptor>) {
     let connections = Arc::new(Connections::default());
     loop {
@@ -99,7 +101,7 @@ pub(super) async fn serve(listener: TcpListener, router: Router, acceptor: Optio
                 continue;
             }
         };
-        // Whoever finds no place is hung up on.
+        // A connection that exceeds a limit is closed at once.
         let Some(counted) = connections.enter(from.ip().to_canonical()) else {
             continue;
         };
@@ -117,7 +119,8 @@ async fn connection(
     router: Router,
     acceptor: Option<Acceptor>,
 ) {
-    // Without them a client that is gone has its place for longer, and that is all.
+    // Errors are ignored. Without these options, the server is only slower to reply and to drop a
+    // dead client.
     let _ = setsockopt(&stream, sockopt::TcpUserTimeout, &SILENCE_MS_MAX);
     let _ = stream.set_nodelay(true);
     let ip = from.ip().to_canonical();

@@ -1,4 +1,4 @@
-//! The services and phones of this host: asked for, started and stopped as the config says.
+//! Queries, starts and stops this host's services, and lists its phones, as the config specifies.
 
 use std::process::Command;
 use std::time::Duration;
@@ -9,9 +9,9 @@ use nix::time::{ClockId, clock_gettime};
 use super::command::{OUTPUT_BYTES_MAX, Said, run, shell, shortened};
 use super::facts::{Action, Service, State, Table};
 
-/// How long a question may take.
+/// The timeout of a status query or of the `phones` command.
 const ASK_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a start or a stop is waited for. systemd gives a unit 90 s.
+/// The timeout of a start or stop command. systemd gives a unit 90 s.
 const ACT_TIMEOUT: Duration = Duration::from_secs(100);
 
 const ROWS_MAX: usize = 1000;
@@ -20,14 +20,14 @@ const TABLE_BYTES_MAX: usize = 256 << 10;
 const COLUMNS_MAX: usize = 12;
 const CELL_CHARS_MAX: usize = 200;
 
-/// What is asked of systemd, in the order in which it does not answer.
+/// The unit properties to request from systemd, which may print them in a different order.
 const PROPERTIES: &str = "--property=LoadState,ActiveState,SubState,StateChangeTimestampMonotonic";
 
-/// What the config names to be asked, started and stopped on this host.
+/// The configured services and `phones` command of this host.
 pub(super) struct Services {
     services: Vec<WebService>,
     phones: Option<String>,
-    /// What commands find in their environment.
+    /// The environment variables that are set for the configured commands.
     environment: [(&'static str, String); 3],
 }
 
@@ -45,7 +45,7 @@ impl Services {
         }
     }
 
-    /// A line for the shell.
+    /// Builds a shell command for `line`, with the `REPLICATOR_*` environment variables set.
     fn shell(&self, line: &str) -> Command {
         let mut command = shell(line);
         command.envs(self.environment.iter().map(|(key, value)| (key, value)));
@@ -56,7 +56,7 @@ impl Services {
         self.services.iter().find(|service| service.name == name)
     }
 
-    /// The states of all services, in the order of the config.
+    /// Returns the states of all services, in config order.
     pub(super) fn states(&self) -> Vec<Service> {
         let units: Vec<&str> = self.services.iter().filter_map(unit).collect();
         let mut told = if units.is_empty() {
@@ -86,10 +86,11 @@ impl Services {
         self.services.iter().map(state).collect()
     }
 
-    /// Starts or stops a service, and waits for it.
+    /// Starts, stops or restarts a service, and waits for the result.
     ///
     /// # Errors
-    /// Why that did not work.
+    ///
+    /// The command failed, timed out, or is not configured.
     pub(super) fn act(&self, service: &WebService, action: Action) -> Result<(), String> {
         let done = |command| match run(command, ACT_TIMEOUT)? {
             Said { code: 0, .. } => Ok(()),
@@ -118,7 +119,7 @@ impl Services {
         Ok(())
     }
 
-    /// Which phones are registered; `None` where the config has no command that knows.
+    /// Returns the registered phones, or `None` if the config has no `phones` command.
     pub(super) fn phones(&self) -> Option<Result<Table, String>> {
         let said = run(self.shell(self.phones.as_ref()?), ASK_TIMEOUT);
         Some(said.and_then(|said| match said.code {
@@ -139,7 +140,7 @@ fn unit(service: &WebService) -> Option<&str> {
     }
 }
 
-/// The time since the start of the host, as systemd counts it.
+/// Returns the microseconds since boot, on the monotonic clock that systemd uses.
 fn now_us() -> u64 {
     let now = clock_gettime(ClockId::CLOCK_MONOTONIC).map(Duration::from);
     u64::try_from(now.unwrap_or_default().as_micros()).unwrap_or(u64::MAX)
@@ -155,7 +156,8 @@ fn unknown(name: &str, detail: String) -> Service {
     }
 }
 
-/// A block of lines KEY=VALUE for each unit, in their order.
+/// Runs `systemctl show`, and returns one block of `KEY=VALUE` lines per unit, in the order of
+/// `units`.
 fn ask_systemd(units: &[&str]) -> Result<Vec<String>, String> {
     let mut systemctl = Command::new("systemctl");
     systemctl.args(["show", PROPERTIES, "--"]).args(units);
@@ -199,7 +201,7 @@ fn by_command(name: &str, said: Result<Said, String>, starts: bool, stops: bool)
         Ok(said) => {
             let state = match said.code {
                 0 => State::Runs,
-                // As programs for services answer by convention.
+                // By the LSB convention for init scripts, these codes mean "not running".
                 1..=3 => State::Stopped,
                 _ => State::Failed,
             };
@@ -224,7 +226,8 @@ fn by_command(name: &str, said: Result<Said, String>, starts: bool, stops: bool)
     }
 }
 
-/// What makes sense in a state.
+/// Returns the actions to offer in `state`. `starts` and `stops` indicate whether the service has a
+/// start command and a stop command.
 fn actions(state: State, starts: bool, stops: bool) -> Vec<Action> {
     let wanted = match state {
         State::Runs => [Action::Restart, Action::Stop].as_slice(),
@@ -241,7 +244,7 @@ fn actions(state: State, starts: bool, stops: bool) -> Vec<Action> {
     wanted.iter().copied().filter(can).collect()
 }
 
-/// Columns with tabs between them, the first line has their names.
+/// Parses tab-separated text whose first line holds the column names.
 fn table(text: &str) -> Table {
     let text = text.trim_start_matches('\u{feff}');
     let mut lines = records(text).into_iter();
@@ -265,8 +268,9 @@ fn table(text: &str) -> Table {
     }
 }
 
-/// The non-empty lines of a table. A phone can fold a SIP header over several lines; a
-/// continuation starts with white space, and is joined to its row if the columns then fit.
+/// Returns the non-empty lines of a table. A phone can fold a SIP header over several lines. A
+/// continuation line starts with white space, and is joined to its row unless that would give the
+/// row too many columns.
 fn records(text: &str) -> Vec<String> {
     let mut records: Vec<String> = Vec::new();
     let (mut header_tabs, mut row_tabs) = (0, 0);

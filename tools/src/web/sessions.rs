@@ -4,9 +4,10 @@ use std::time::{Duration, Instant};
 
 use super::trust::{is_equal, random, sign};
 
-/// The longest life of a session.
+/// The maximum lifetime of a session.
 pub(super) const LIFETIME: Duration = Duration::from_secs(12 * 3600);
-/// Without user input for this long a session becomes view-only. Without any request it ends.
+/// A session becomes view-only after this long without user input, and ends after this long without
+/// any request.
 pub(super) const IDLE: Duration = Duration::from_secs(30 * 60);
 /// The least recently used session ends when a login would exceed this number.
 const SESSIONS_MAX: usize = 64;
@@ -18,7 +19,7 @@ pub(super) struct Session {
     /// Signs this session's tokens.
     key: String,
     pub(super) name: String,
-    /// The site on which the user logged in, as the browser named it.
+    /// The `Origin` header of the login request.
     pub(super) origin: Option<String>,
     began: Instant,
     last_request: Instant,
@@ -31,8 +32,8 @@ impl Session {
         self.last_request.saturating_duration_since(self.last_input) < IDLE
     }
 
-    /// A token for the forms of a page. Other sites cannot make one, and it records when it was
-    /// issued, so a command that was held up on its way can be refused.
+    /// Returns a token for the page's forms. Other sites cannot forge it. It records when it was
+    /// issued, so that a command that was delayed in transit can be refused.
     pub(super) fn token(&self) -> String {
         let issued_us = (self.last_request - self.began).as_micros().to_string();
         format!("{issued_us}.{}", sign(self.key.as_bytes(), &issued_us))

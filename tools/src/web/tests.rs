@@ -1,4 +1,4 @@
-//! The page as a browser, another site, and another host see it.
+//! Tests of the web server from the viewpoint of a browser, another site and another host.
 
 mod browser;
 mod commands;
@@ -26,7 +26,8 @@ use super::*;
 const PASSWORD: &str = "right";
 const ADDRESS: &str = "127.0.0.1:9784";
 
-/// A config of two nodes that do not run, with one service, a file that is there while it runs.
+/// Returns a config with two nodes, whose `repld` is not running, and one service. The service
+/// counts as running while the file `runs` exists in `dir`.
 pub(super) fn config(dir: &Path, port: u16, password: &str, read: &str) -> Config {
     let hash = login::hash(password).unwrap();
     let dir = dir.display();
@@ -45,7 +46,7 @@ pub(super) fn config(dir: &Path, port: u16, password: &str, read: &str) -> Confi
     Config::parse(Path::new("pbx.toml"), &text).unwrap()
 }
 
-/// A host with its page, and a service that runs.
+/// A test fixture with one web server and one running service.
 struct Scene {
     dir: TempDir,
     config: Config,
@@ -121,7 +122,8 @@ async fn viewing_needs_a_login_unless_the_config_allows_anyone() {
 #[tokio::test]
 async fn hosts_ask_each_other_and_nobody_else_can() {
     let scene = Scene::new("login");
-    // Its page has whichever port is free, and the config is made for that: as one that listens on a network.
+    // Bind a free port first. Then configure node b with that port and a non-loopback address, so
+    // that it uses TLS.
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     let mut config = scene.config.clone();
@@ -157,7 +159,7 @@ async fn hosts_ask_each_other_and_nobody_else_can() {
     let again = stop(web(&config)).await.unwrap_err();
     assert!(again.contains("runs"), "{again}");
 
-    // What is known of a host is asked for in the same way.
+    // A host's report is fetched through the same authenticated requests.
     let board = Arc::new(board::Board::new(config.clone(), 0));
     let host = Arc::new(host::Host::new(&config, a));
     tokio::spawn(hosts::follow(Arc::clone(&board), host, web(&config), 1));

@@ -10,18 +10,20 @@ use std::time::{Duration, Instant};
 
 use super::client::Address;
 
-/// Failures that cause no delay.
+/// The number of failures that cause no delay.
 const FREE_FAILURES: u32 = 3;
 const DELAY_MAX: Duration = Duration::from_secs(60);
 /// A source is forgotten this long after its last failure.
 const MEMORY: Duration = Duration::from_secs(600);
 const SOURCES_MAX: usize = 1024;
-/// Wrong credentials that are remembered per source.
+/// The number of wrong credentials that are remembered per source.
 const GUESSES_MAX: usize = 16;
-/// Unfamiliar forwarded addresses that are counted separately. Behind a proxy that does not set
-/// the header a client can invent addresses, so all further ones share one count.
+/// The number of unfamiliar forwarded addresses that are counted separately. Behind a proxy that
+/// does not set the header, a client can invent addresses, so all further addresses share one
+/// count.
 const FORWARDED_MAX: usize = 4;
-/// Addresses with a successful login that are remembered.
+/// The number of familiar addresses that are remembered. An address is familiar once a login from
+/// it has succeeded.
 const FAMILIAR_MAX: usize = 256;
 
 /// A keyed hash of a name and a password.
@@ -69,7 +71,7 @@ struct Record {
     /// Failures of each recent guess, the most recent last.
     guesses: VecDeque<(Guess, Failures)>,
     last: Instant,
-    /// A refusal since the last failure has been logged.
+    /// Whether a refusal has been logged since the last failure.
     is_reported: bool,
 }
 
@@ -77,7 +79,8 @@ struct Record {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Delayed {
     pub(super) left: Duration,
-    /// The first refusal in this delay. Logging only the first keeps a flood out of the log.
+    /// Whether this is the first refusal in this delay. Only the first is logged, to avoid flooding
+    /// the log.
     pub(super) is_first: bool,
 }
 
@@ -128,7 +131,8 @@ impl Throttle {
         let mut failures = match known.and_then(|index| record.guesses.remove(index)) {
             Some((_, failures)) => failures,
             None => {
-                // A device that keeps retrying keeps the record alive, but not old typing errors.
+                // A device that keeps retrying keeps the record alive, but old typing errors must
+                // still expire.
                 if now.saturating_duration_since(record.distinct.last) >= MEMORY {
                     record.distinct = Failures::none(now);
                 }
@@ -144,7 +148,8 @@ impl Throttle {
         (record.last, record.is_reported) = (now, false);
     }
 
-    /// Notes a successful login. The count stays: a guesser may share the user's address.
+    /// Records a successful login. The failure count is kept, because an attacker may share the
+    /// user's address.
     pub(super) fn succeeded(&mut self, from: Address) {
         let ip = network(from.ip);
         if let Some(record) = self.records.remove(&Source::Forwarded(ip)) {

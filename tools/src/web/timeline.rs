@@ -1,4 +1,5 @@
-//! The events of a node as a short timeline: what an operator wants to know in the morning, a line each. What was over at once is left out.
+//! Condenses a node's events into a short timeline for operators, with one line per notable change.
+//! States that lasted only briefly are omitted.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -11,32 +12,36 @@ use serde_json::Value;
 use super::command::shortened;
 use super::facts::{Line, Weight};
 
-/// What was so for less than this is no news: much changes and changes back while nodes find each other.
+/// States that last less than this are omitted. Many states change and change back while nodes
+/// connect.
 const BRIEF: Duration = Duration::from_secs(2);
-/// The most lines.
+/// The maximum number of lines in a timeline.
 pub(super) const LINES_MAX: usize = 200;
 const TEXT_CHARS_MAX: usize = 400;
 
-/// What had been so before.
+/// The state accumulated from the events processed so far.
 #[derive(Default)]
 struct Past {
     is_primary: bool,
-    /// The resource was never promoted: nobody misses it.
+    /// Whether the resource has never been promoted. A new resource without a Primary is not an
+    /// outage.
     is_new: bool,
-    /// What there is to say about a thing, and whether that is well. Of things that were always well nothing is said.
+    /// The latest state of each tracked subject, such as the health or a volume. A subject that has
+    /// always been healthy produces no line.
     troubles: BTreeMap<String, Trouble>,
 }
 
-/// The newest that was said about a thing, and where.
+/// The latest state of one tracked subject.
 struct Trouble {
     weight: Weight,
     since: Option<SystemTime>,
-    /// Its place among the lines, and what had been said before it.
+    /// The index of the line that reports this state, if any. If the state turns out to be brief,
+    /// the line is removed and `before` counts as the previous state.
     line: Option<usize>,
     before: Weight,
 }
 
-/// What there is to say, the newest first.
+/// Builds the timeline for `events`, newest line first.
 pub(super) fn timeline(events: &[Event]) -> Vec<Line> {
     let (mut past, mut lines) = (Past::default(), Vec::new());
     for event in events {
@@ -130,7 +135,7 @@ impl Past {
                 }
                 if let Some(primary) = event.changes.get("primary") {
                     let (weight, words) = match primary.as_str() {
-                        // The one that does says so itself.
+                        // No line is needed, because the new Primary reports its own promotion.
                         Some(_) => (Weight::Good, String::new()),
                         None => (Weight::Bad, "no node is Primary".to_owned()),
                     };
@@ -148,7 +153,8 @@ impl Past {
                 let Some(state) = text("disk_state") else {
                     return;
                 };
-                // That a copy is behind its health says, for all volumes at once.
+                // Other states are skipped. The node's health already reports an outdated copy,
+                // once for all volumes.
                 let weight = match DiskState::from_word(state) {
                     Some(DiskState::UpToDate) => Weight::Good,
                     Some(DiskState::Failed | DiskState::Diskless) => Weight::Bad,
@@ -173,7 +179,8 @@ impl Past {
         }
     }
 
-    /// Says how a thing is, if that is news, and takes back what was so for a moment only.
+    /// Records a new state of `thing`, and adds a line unless it was healthy and still is. Removes
+    /// the previous state's line if that state lasted less than `BRIEF`.
     fn trouble(
         &mut self,
         event: &Event,
@@ -199,7 +206,8 @@ impl Past {
             }
             _ => last.weight,
         };
-        // That something is as bad as before, for another reason, is news; that it is well is not.
+        // A repeated problem gets a line, because its reason may differ. A repeated healthy state
+        // does not.
         let is_news = (weight != before || weight != Weight::Good) && !words.is_empty();
         let line = is_news.then(|| {
             let (time, text) = (event.time.clone(), shortened(&words, TEXT_CHARS_MAX));

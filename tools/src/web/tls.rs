@@ -1,5 +1,7 @@
-//! The page on a network is encrypted. Hosts that ask each other do not look at certificates: what they seal has something in it that only the
-//! two ends of this one connection know.
+//! TLS for a web server that listens on a network.
+//!
+//! Web servers do not verify each other's certificates. Instead, each seal covers a channel
+//! binding: a secret that only the two ends of that TLS connection share.
 
 use std::io;
 use std::net::IpAddr;
@@ -19,20 +21,21 @@ use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-/// What is sealed besides, so that a seal is for one connection.
+/// The TLS exporter label from which the channel binding is derived.
 const LABEL: &[u8] = b"EXPORTER-replicator-page";
-/// How every connection begins that is to be encrypted. No word of HTTP does.
+/// The first byte of a TLS handshake. No HTTP request starts with this byte.
 const HANDSHAKE: u8 = 0x16;
 
 /// A connection, encrypted or not.
 pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-/// What only the two ends of an encrypted connection know (RFC 9266); nothing where it is not encrypted.
+/// A secret that only the two ends of a TLS connection share (RFC 9266). Empty for an unencrypted
+/// connection.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct ChannelBinding(pub(super) Vec<u8>);
 
-/// How connections to a page that listens on a network are taken.
+/// Accepts TLS and plain connections for a web server that listens on a network.
 #[derive(Clone)]
 pub(super) struct Acceptor {
     config: Arc<ServerConfig>,
@@ -40,7 +43,8 @@ pub(super) struct Acceptor {
 }
 
 impl Acceptor {
-    /// `None` where the page is for its own host alone.
+    /// Creates the acceptor for `node`. Returns `None` if the node's web server does not use TLS,
+    /// as when it listens on loopback only.
     pub(super) fn of(config: &Config, node: &Node) -> Result<Option<Self>, IdentityError> {
         if !node.web_is_encrypted() {
             return Ok(None);
@@ -60,7 +64,9 @@ impl Acceptor {
         }))
     }
 
-    /// Takes a connection. One in clear text is told to use HTTPS, unless it comes from this host, as a proxy's does.
+    /// Accepts a connection, and returns its stream, its channel binding and the router to serve it
+    /// with. Plain HTTP is redirected to HTTPS, unless it comes from loopback (as from a local
+    /// proxy) or the config sets `insecure`.
     pub(super) async fn accept(
         &self,
         stream: TcpStream,
@@ -101,7 +107,8 @@ async fn redirect(request: Request) -> impl IntoResponse {
     )
 }
 
-/// Connects to the page of another host.
+/// Performs the TLS handshake with another host's web server, and returns the stream and its
+/// channel binding.
 pub(super) async fn connect(
     stream: TcpStream,
     to: IpAddr,

@@ -1,5 +1,8 @@
-//! How hosts know each other: whoever has the same config file can seal what he says with a key that is made of its passwords' hashes. A
-//! seal is for one question, since it has a nonce of either side in it.
+//! Authenticates requests and responses between web servers.
+//!
+//! Each message carries a seal: an HMAC whose key is derived from the password hashes in the
+//! config. Anyone who has the config file can therefore create seals. A seal covers a nonce from
+//! each side, so it is valid for one request only.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
@@ -11,30 +14,31 @@ use sha2::Sha256;
 
 use super::tls::ChannelBinding;
 
-/// For how long a nonce can be answered.
+/// How long a nonce stays valid.
 const FRESH: Duration = Duration::from_secs(10);
-/// Seals that are remembered, so that none counts twice. Only nodes can make them.
+/// The number of used nonces that are remembered to reject replays. Only authenticated requests add
+/// entries.
 const SEEN_MAX: usize = 4096;
 
-/// What is sealed.
+/// The fields of a message that its seal covers.
 pub(super) struct Sealed<'a> {
     /// `ask` or `answer`.
     pub(super) kind: &'a str,
     pub(super) from: &'a str,
     pub(super) to: &'a str,
-    /// The nonce of the one that is asked.
+    /// The nonce issued by the server that receives the request.
     pub(super) theirs: &'a str,
-    /// The nonce of the one that asks.
+    /// The nonce chosen by the sender of the request.
     pub(super) ours: &'a str,
     pub(super) body: &'a [u8],
-    /// What only the two ends of an encrypted connection know.
+    /// The channel binding, which ties the seal to one TLS connection.
     pub(super) channel: &'a ChannelBinding,
 }
 
-/// What this host knows others by.
+/// The keys and replay state with which this web server authenticates other nodes.
 pub(super) struct Trust {
     key: [u8; 32],
-    /// For nonces, which only this process has to know again.
+    /// The random key that signs nonces. Only this process verifies them.
     own_key: [u8; 32],
     began: Instant,
     seen: Mutex<VecDeque<String>>,
@@ -56,7 +60,8 @@ impl Trust {
         })
     }
 
-    /// A nonce that can be answered once, and soon. None of them is remembered, so that whoever asks for many costs nothing.
+    /// Issues a nonce that is valid for one request within `FRESH`. Nonces are signed instead of
+    /// stored, so a client that requests many uses no memory.
     pub(super) fn nonce(&self) -> Result<String, getrandom::Error> {
         let at = self.began.elapsed().as_millis();
         let text = format!("{at}.{}", random()?);
@@ -67,7 +72,7 @@ impl Trust {
         sign(&self.own_key, text)
     }
 
-    /// A short public name for `text` that differs between clusters.
+    /// Returns a short public identifier for `text` that differs between clusters.
     pub(super) fn label(&self, text: &str) -> String {
         hex(&mac(&self.key, &[b"label", text.as_bytes()])[..4])
     }
@@ -88,12 +93,13 @@ impl Trust {
         hex(&mac(&self.key, &parts))
     }
 
-    /// Whether an answer is sealed by a node.
+    /// Whether a response carries a valid seal.
     pub(super) fn is_answer(&self, what: &Sealed<'_>, seal: &str) -> bool {
         is_equal(&self.seal(what), seal)
     }
 
-    /// Whether a question is sealed by a node, and is asked for the first time.
+    /// Whether a request carries a valid seal and a fresh, unused nonce. If so, marks the nonce as
+    /// used.
     pub(super) fn is_question(&self, what: &Sealed<'_>, seal: &str) -> bool {
         if !self.is_fresh(what.theirs) || !is_equal(&self.seal(what), seal) {
             return false;
@@ -115,9 +121,9 @@ pub(super) fn sign(key: &[u8], text: &str) -> String {
     hex(&mac(key, &[text.as_bytes()]))
 }
 
-/// The HMAC of parts, each with its length before it.
+/// Returns the HMAC of `parts`, each prefixed with its length.
 fn mac(key: &[u8], parts: &[&[u8]]) -> [u8; 32] {
-    // A key of any length will do.
+    // HMAC accepts keys of any length.
     let Ok(mut mac) = Hmac::<Sha256>::new_from_slice(key) else {
         unreachable!("an HMAC takes every key")
     };
@@ -128,7 +134,7 @@ fn mac(key: &[u8], parts: &[&[u8]]) -> [u8; 32] {
     mac.finalize().into_bytes().into()
 }
 
-/// Whether two texts are the same, in a time that does not tell how far they are.
+/// Compares two strings in constant time, so that timing does not reveal where they differ.
 pub(super) fn is_equal(a: &str, b: &str) -> bool {
     let differs = |(a, b): (u8, u8)| a ^ b;
     a.len() == b.len()
@@ -142,7 +148,7 @@ pub(super) fn is_equal(a: &str, b: &str) -> bool {
 /// The length of a result of [`random`].
 pub(super) const RANDOM_CHARS: usize = 64;
 
-/// A number that nobody guesses.
+/// Returns 256 cryptographically random bits, in hexadecimal.
 pub(super) fn random() -> Result<String, getrandom::Error> {
     let mut bytes = [0; RANDOM_CHARS / 2];
     getrandom::fill(&mut bytes)?;
@@ -200,7 +206,8 @@ mod tests {
             },
             &seal
         ));
-        // Somebody between the two has a connection with either.
+        // A man in the middle has a separate connection to each side, so the channel bindings
+        // differ.
         let elsewhere = Sealed {
             channel: &ChannelBinding(vec![2]),
             ..question
@@ -209,7 +216,8 @@ mod tests {
         assert!(!b.is_question(&question, ""));
         assert!(b.is_question(&question, &seal));
         assert!(!b.is_question(&question, &seal), "again");
-        // A question is no answer, and a nonce of another process is none of this one.
+        // A request's seal is not valid for a response, and a nonce from another process is
+        // rejected.
         assert!(!a.is_answer(
             &Sealed {
                 kind: "answer",

@@ -1,5 +1,7 @@
-//! The page as HTML. Whatever users, phones or hosts named is text in it: maud escapes all that it is given, and `bdi` keeps each name's
-//! direction to itself.
+//! Renders the page as HTML.
+//!
+//! Names from users, phones and hosts always appear as plain text. maud escapes them, and `bdi`
+//! elements keep a name's text direction from affecting its surroundings.
 
 mod disk;
 mod history;
@@ -15,7 +17,8 @@ use nbd_server::admin::{Role, Status};
 use super::board::{Board, NodeInfo};
 use super::sessions::{IDLE, Session};
 
-/// A part of the page, which is replaced when it changes, by its id.
+/// A section of the page, as its element id and its markup. The script replaces the section when it
+/// changes.
 pub(super) type Part = (&'static str, Markup);
 
 /// Present if the user may start and stop services.
@@ -25,12 +28,12 @@ pub(super) struct Controls<'a> {
     pub(super) token: &'a str,
 }
 
-/// A node's own status.
+/// Returns the status that a node reported, if it answered.
 fn status(info: &NodeInfo) -> Option<&Status> {
     Some(info.disk.as_ref()?.as_ref().ok()?)
 }
 
-/// The status of the Primary. Of two that say so the one with the newer epoch is right.
+/// Returns the Primary's status. If several nodes claim to be Primary, the newest epoch wins.
 fn primary(infos: &[NodeInfo]) -> Option<&Status> {
     let such = infos
         .iter()
@@ -39,12 +42,12 @@ fn primary(infos: &[NodeInfo]) -> Option<&Status> {
     such.max_by_key(|status| status.epoch)
 }
 
-/// A name that somebody chose.
+/// Renders user-supplied text, with its text direction isolated.
 fn name(text: &str) -> Markup {
     html! { bdi { (text) } }
 }
 
-/// A time in UTC; the script makes it one of the reader's clock.
+/// Renders a UTC timestamp. The script converts it to the browser's time zone.
 fn time(text: &str) -> Markup {
     let plain = text.replace('T', " ");
     let plain = plain
@@ -55,7 +58,7 @@ fn time(text: &str) -> Markup {
     html! { time datetime=(text) { (plain) " UTC" } }
 }
 
-/// Everything that changes.
+/// Renders all sections of the page that receive live updates.
 pub(super) fn parts(
     board: &Board,
     infos: &[NodeInfo],
@@ -148,7 +151,7 @@ pub(super) fn page(
     frame(&board.config.resource, "page", &head, &body)
 }
 
-/// The login form, with the reason why it is shown again.
+/// Renders the login form. `note` explains why the form is being shown.
 pub(super) fn login(board: &Board, token: &str, note: Option<&str>) -> Markup {
     let body = html! {
         main {

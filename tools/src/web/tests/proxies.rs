@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// A bare `proxy_pass` replaces `Host` with the server's own address and adds no header.
+/// Returns a browser behind a bare nginx `proxy_pass`, which replaces `Host` with the server's own
+/// address and adds no header.
 fn behind_nginx(scene: &Scene) -> Browser {
     Browser::new(scene).with("origin", "http://pbx.example")
 }

@@ -1,4 +1,4 @@
-//! The disk: volumes, who is attached, how the copies follow, and verifications.
+//! Renders the disk section: volumes, attached clients, replication state and verifications.
 
 use maud::{Markup, html};
 use nbd_server::admin::{Connection, DiskState, PeerStatus, Replication, Status, VerifyStatus};
@@ -10,7 +10,7 @@ use crate::web::board::{Board, NodeInfo};
 
 pub(super) fn part(board: &Board, infos: &[NodeInfo]) -> Markup {
     let seen = primary(infos);
-    // Without a Primary any node knows the volumes; a witness has none.
+    // Without a Primary, take the volumes from any data node. A witness has none.
     let told = seen.or_else(|| {
         infos
             .iter()
@@ -70,7 +70,7 @@ fn volumes(told: &Status, is_primary: bool, board: &Board, infos: &[NodeInfo]) -
     }
 }
 
-/// The states of a volume's copies, and which nodes have them.
+/// Renders the disk states of a volume's copies, each with the nodes that are in that state.
 fn copies(volume: &str, infos: &[NodeInfo]) -> Markup {
     let copy = |own: &'_ Status| {
         own.volumes
@@ -103,7 +103,7 @@ fn copies(volume: &str, infos: &[NodeInfo]) -> Markup {
     }
 }
 
-/// How the other nodes follow the Primary.
+/// Renders the replication state of each of the Primary's peers.
 fn replication(primary: &Status) -> Markup {
     html! {
         ul.links {
@@ -152,7 +152,7 @@ fn bar(what: &str, percent: f64) -> Markup {
 }
 
 fn verification(told: &VerifyStatus, infos: &[NodeInfo]) -> Markup {
-    // Only the node that runs one knows how far it is.
+    // Only the node that runs a verification reports its progress.
     let running = infos
         .iter()
         .filter_map(status)

@@ -1,4 +1,4 @@
-//! What happened on all hosts, the newest first.
+//! Renders the merged history of all hosts, newest first.
 
 use std::time::{Duration, SystemTime};
 
@@ -9,22 +9,22 @@ use super::{name, time};
 use crate::web::board::{Board, NodeInfo};
 use crate::web::facts::{Line, Weight};
 
-/// Lines that are shown at once; the others are a click away.
+/// The number of lines that are visible at first. Older lines are in a collapsed list.
 const LINES_SHOWN: usize = 20;
 const LINES_MAX: usize = 300;
-/// What several nodes say within this time is one thing.
+/// Identical lines from different nodes within this interval are merged into one entry.
 const TOGETHER: Duration = Duration::from_secs(5);
-/// For how long what happened is news.
+/// The period that the summary of recent events covers.
 const NEWS: Duration = Duration::from_secs(86_400);
 
-/// Something that happened, and the nodes that say so.
+/// A history entry, with the nodes that reported it.
 struct Told<'a> {
     line: &'a Line,
     at: Option<SystemTime>,
     nodes: Vec<&'a str>,
 }
 
-/// What all hosts tell, the newest first.
+/// Merges the histories of all hosts, newest first.
 fn told<'a>(board: &'a Board, infos: &'a [NodeInfo]) -> Vec<Told<'a>> {
     let nodes = board.config.nodes.iter().zip(infos);
     let lines = nodes.filter_map(|(node, info)| {
@@ -62,7 +62,7 @@ fn told<'a>(board: &'a Board, infos: &'a [NodeInfo]) -> Vec<Told<'a>> {
     all
 }
 
-/// How much happened in the last day.
+/// Renders the number of faults and promotions in the last 24 hours.
 pub(super) fn news(board: &Board, infos: &[NodeInfo]) -> Markup {
     let since = timestamp(
         SystemTime::now()
@@ -106,7 +106,7 @@ pub(super) fn part(board: &Board, infos: &[NodeInfo]) -> Markup {
         .zip(infos)
         .filter_map(|(node, info)| match info.host.as_ref()? {
             Ok(facts) => Some((&node.name, facts.no_history.as_deref()?)),
-            // Why, its card says.
+            // The node's card shows the detailed reason.
             Err(_) => Some((&node.name, "its web server is not reachable")),
         });
     html! {

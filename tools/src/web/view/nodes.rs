@@ -1,4 +1,4 @@
-//! A card for each node: what it is, how it is, what to do, and what runs on its host.
+//! Renders a card for each node, with its role, its health, any advice, and its host's services.
 
 use maud::{Markup, html};
 use nbd_server::admin::{Connection, DiskState, Health, Role, Status};
@@ -70,7 +70,7 @@ fn health(info: &NodeInfo) -> &'static str {
     }
 }
 
-/// What a node says of its copy, and what there is to do.
+/// Renders a node's health reason, its notice, and the state of its volumes.
 fn disk(status: &Status) -> Markup {
     let volumes = &status.volumes;
     let all = volumes.first().map(|first| first.disk_state);
@@ -126,11 +126,12 @@ fn services(
     }
 }
 
-/// A service; who may change it opens it first, so that nothing is stopped by a slip of the hand.
+/// Renders one service. The user must expand the row to reach its buttons, so that a stray click
+/// cannot stop the service.
 fn row(node: &Node, service: &Service, is_primary: bool, controls: Option<Controls<'_>>) -> Markup {
     let class = match service.state {
         State::Runs => "good",
-        // Where the disk is not, most services wait for their turn.
+        // Most services run only on the Primary, so a stopped service is normal elsewhere.
         State::Stopped if !is_primary => "quiet",
         State::Stopped | State::Changes => "warn",
         State::Failed => "bad",
@@ -161,7 +162,8 @@ fn row(node: &Node, service: &Service, is_primary: bool, controls: Option<Contro
     }
 }
 
-/// For how long something has been so. It is no clock: it changes once a minute at most.
+/// Formats how long a state has lasted. The text is coarse, so that it changes at most once a
+/// minute.
 fn age(seconds: u64) -> String {
     match seconds {
         0..60 => "for less than a minute".to_owned(),

@@ -1,4 +1,4 @@
-//! The phones that are registered, and which server knows them.
+//! Renders the registered phones, each with the server that reports it.
 
 use maud::{Markup, html};
 

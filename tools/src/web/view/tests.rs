@@ -1,4 +1,4 @@
-//! What users named is text, and the page says the same whatever a name looks like.
+//! Tests of the rendered HTML, including the escaping of user-supplied names.
 
 use std::sync::Arc;
 
@@ -41,7 +41,7 @@ fn facts(text: &str) -> Facts {
     }
 }
 
-/// The whole page, with this text wherever somebody chose it.
+/// Renders the full page with `text` in every user-supplied field.
 fn shown(text: &str) -> String {
     let dir = tempfile::tempdir().unwrap();
     let mut config = config(dir.path(), 9784, "x", "anyone");
@@ -82,7 +82,7 @@ fn what_somebody_named_is_text() {
             plain.matches("plain").count(),
             "{nasty}"
         );
-        // Marks of direction end where the name does.
+        // Direction control characters in a name do not affect the text after it.
         assert!(page.contains(&format!("<bdi>{escaped}</bdi>")), "{page}");
     }
     let long = "x".repeat(100_000);

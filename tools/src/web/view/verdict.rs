@@ -1,4 +1,5 @@
-//! The first thing that one sees: which host serves, whether another one may fail now, and whether there is news of the last day.
+//! Renders the summary at the top of the page: which node serves, whether the cluster can tolerate
+//! another failure, and the events of the last day.
 
 use maud::{Markup, html};
 use nbd_server::admin::{Answer, Health, verdict_of_reports};
@@ -33,7 +34,7 @@ pub(super) fn part(board: &Board, infos: &[NodeInfo]) -> Markup {
         Health::Degraded => "warn",
         Health::Down => "bad",
     };
-    // The text begins with what the heading says.
+    // The verdict starts with the same words as the heading, so strip them from it.
     let serves = found.serves.as_ref().map_or_else(
         || "nobody serves".to_owned(),
         |node| format!("{node} serves"),
@@ -53,7 +54,8 @@ pub(super) fn part(board: &Board, infos: &[NodeInfo]) -> Markup {
     }
 }
 
-/// What is left of a text, as a sentence.
+/// Turns the remainder of a text into a sentence: strips leading punctuation and capitalises the
+/// first letter.
 fn sentence(text: &str) -> String {
     let text = text.trim_start_matches([';', ':', ',', ' ']);
     let mut chars = text.chars();
