@@ -56,7 +56,7 @@ impl Browser {
         browser
     }
 
-    /// The same browser on another host.
+    /// Returns a copy of this browser that connects from another host.
     pub(super) fn remote(&self) -> Self {
         let (ip, is_local) = (Ipv4Addr::new(192, 0, 2, 1).into(), false);
         Self {
