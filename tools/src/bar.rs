@@ -1,4 +1,4 @@
-//! Progress bars for verbs that take their time: on a terminal, on stderr; elsewhere nothing is shown.
+//! Progress bars for slow verbs. They are drawn on stderr, and only if it is a terminal.
 
 use std::io::IsTerminal;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use nbd_server::admin::client::Client;
 use nbd_server::admin::{Request, Response, Status};
 use nbd_server::config::Node;
 
-/// A bar over so many bytes; one that shows nothing where stderr is no terminal.
+/// Returns a progress bar for `total` bytes, which is hidden if stderr is not a terminal.
 pub(crate) fn bytes(total: u64, what: &str) -> ProgressBar {
     let bar = ProgressBar::with_draw_target(Some(total), target());
     let style = ProgressStyle::with_template(
@@ -32,11 +32,11 @@ fn target() -> ProgressDrawTarget {
     }
 }
 
-/// Says what is waited for, and for how long already, until it is dropped. For what has no parts that could be counted.
+/// A spinner with the elapsed time, for a wait without measurable progress. Dropping it clears it.
 pub(crate) struct Waiting(ProgressBar);
 
 impl Waiting {
-    /// How often it moves.
+    /// The interval between redraws.
     const TICK: Duration = Duration::from_millis(200);
 
     pub(crate) fn start(what: &str, timeout_ms: u64) -> Self {
@@ -59,27 +59,28 @@ impl Drop for Waiting {
     }
 }
 
-/// How far a node is that is given what it lacks, as a peer of the node that is asked, or as that node itself: bytes that
-/// are left, and in all.
+/// Returns the remaining and total bytes of the resync of node `name`.
+///
+/// `status` comes from that node itself, or from one of its peers.
 fn progress(status: &Status, name: &str) -> Option<(u64, u64)> {
     let own = status.node == name;
     let mut peers = status.peers.iter().filter(|p| own || p.name == name);
     peers.find_map(|p| {
         let left = p.sync_left_bytes?;
-        // The total is what the percent is of.
+        // The status has no total, so derive it from the percentage.
         let percent = p.sync_percent.unwrap_or(0.0).clamp(0.0, 99.9);
         Some((left, ((left as f64) / (1.0 - percent / 100.0)) as u64))
     })
 }
 
-/// Shows how far a node is, until it is dropped.
+/// Shows the progress of a node's resync until it is dropped.
 pub(crate) struct Watcher {
     ends: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Watcher {
-    /// Watches a node at this one's `repld`; where stderr is no terminal it does nothing.
+    /// Polls the `repld` of `node` for the resync of node `name`. Does nothing without a terminal.
     pub(crate) fn start(node: &Node, name: &str) -> Self {
         let ends = Arc::new(AtomicBool::new(false));
         let thread = std::io::stderr().is_terminal().then(|| {
@@ -94,7 +95,7 @@ impl Drop for Watcher {
     fn drop(&mut self) {
         self.ends.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
-            // It looks several times a second.
+            // The thread checks the flag several times a second.
             let _ = thread.join();
         }
     }

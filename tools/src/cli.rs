@@ -1,4 +1,4 @@
-//! The command line of `replctl`, and what each verb does.
+//! Parses the command line of `replctl`, and dispatches to the verbs.
 
 mod adjust;
 mod all;
@@ -54,7 +54,7 @@ Exit codes:
   12  in use: an NBD client is attached
   17  no access to up-to-date data";
 
-/// Runs a command line, prints what went wrong, and says what to exit with.
+/// Runs `replctl` with these arguments, prints any error, and returns the exit code.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
     if let Some(code) = crate::failover::run_supervisor_if_asked() {
         return code;
@@ -88,12 +88,12 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
     }
 }
 
-/// The whole command line, for completions and man pages.
+/// Returns the full command definition, for completions and man pages.
 pub fn command() -> clap::Command {
     help::complete(Cli::command())
 }
 
-/// What clap says, without its usage and in one line; the hint is for a line without a verb.
+/// Returns clap's error as one line without the usage text, or `hint` if the verb is missing.
 pub(crate) fn usage_text(error: &clap::Error, hint: &str) -> String {
     if error.kind() == clap::error::ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
         return hint.to_owned();
@@ -105,7 +105,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
     match cli.verb {
         Verb::Demo(args) => return demo::run(args),
         Verb::Attach(args) => {
-            // With a socket of its own it needs no config.
+            // The config is optional here, because `--socket` replaces it.
             if let Ok(config) = Config::load(&cli.config) {
                 let name = cli.node.clone().map_or_else(host_name, Ok)?;
                 if let Ok((_, node)) = config.node(&name) {
@@ -340,7 +340,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The name that a node has if nothing else is said.
+/// Returns the host name, which is the default node name.
 pub(crate) fn host_name() -> Result<String, Failure> {
     let name = nix::unistd::gethostname().map_err(|errno| {
         Failure::Usage(format!(
@@ -350,7 +350,7 @@ pub(crate) fn host_name() -> Result<String, Failure> {
     Ok(name.to_string_lossy().into_owned())
 }
 
-/// A size as in the config file.
+/// Parses a size in the config file's notation.
 fn size_of(text: &str) -> Result<u64, Failure> {
     nbd_server::config::size::parse(text).map_err(|why| Failure::Usage(why.to_string()))
 }

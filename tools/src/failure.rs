@@ -1,4 +1,4 @@
-//! Why a verb failed: one line for stderr, and the exit code.
+//! The error type of all verbs, with its message and exit code.
 
 use nbd_server::admin::client::ClientError;
 use nbd_server::admin::{AdminError, ExitCode};
@@ -6,48 +6,48 @@ use nbd_server::config::ConfigError;
 
 use crate::create::CreateError;
 
-/// Why a verb failed.
+/// The reason why a verb failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Failure {
-    /// The command line makes no sense.
+    /// The command line is invalid.
     #[error("{0}; see replctl --help")]
     Usage(String),
-    /// The config is refused.
+    /// The config file cannot be read or is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// A peer that the config does not have.
+    /// The config has no peer of the given name.
     #[error("there is no peer {name:?}; the peers of {node} are {known}")]
     NoSuchPeer {
         /// The name that was given.
         name: String,
-        /// The node.
+        /// The node on which the command ran.
         node: String,
-        /// Its peers.
+        /// The names of that node's peers, separated by commas.
         known: String,
     },
     /// `repld` did not answer.
     #[error(transparent)]
     Daemon(#[from] ClientError),
-    /// `repld` refused.
+    /// `repld` rejected the request.
     #[error(transparent)]
     Refused(#[from] AdminError),
-    /// `repld` answered something else than was asked for.
+    /// The response of `repld` does not match the request.
     #[error("unexpected answer from repld; use the same version of replctl and repld")]
     UnexpectedAnswer,
     /// `create` failed.
     #[error(transparent)]
     Create(#[from] CreateError),
-    /// The answer could not be written.
+    /// Writing to stdout failed.
     #[error("cannot write to stdout: {0}")]
     Output(std::io::Error),
-    /// Anything else that failed, in one sentence.
+    /// Any other failure, with its message.
     #[error("{0}")]
     Failed(String),
 }
 
 impl Failure {
-    /// What to exit with.
+    /// Returns the exit code of `replctl` for this failure.
     pub fn exit_code(&self) -> ExitCode {
         match self {
             Self::Usage(_) | Self::Config(_) | Self::NoSuchPeer { .. } => ExitCode::Usage,
@@ -59,7 +59,7 @@ impl Failure {
         }
     }
 
-    /// The text as one line, whatever went into it.
+    /// Returns the message as a single line, with each run of whitespace collapsed.
     pub fn line(&self) -> String {
         self.to_string()
             .split_whitespace()

@@ -1,4 +1,4 @@
-//! Programs with process groups of their own, which a program that was started has with all that it starts.
+//! Controls a child process that leads its own process group.
 
 use std::process::Child;
 
@@ -6,15 +6,17 @@ use nix::sys::signal::{Signal, killpg};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::Pid;
 
-/// Signals a program and what it has started. It was not waited for, so the numbers are still its own.
+/// Sends a signal to the child's process group.
+///
+/// The child must not have been reaped, because its id could then belong to another process.
 pub(crate) fn signal(child: &Child, signal: Signal) {
     if let Ok(group) = i32::try_from(child.id()) {
-        // If there is nobody left, that is what was wanted.
+        // An error means that the group has already exited.
         let _ = killpg(Pid::from_raw(group), signal);
     }
 }
 
-/// Whether a program has ended. It is not waited for by this, so its numbers stay its own.
+/// Returns whether the child has exited. Does not reap it, so its id cannot be reused yet.
 pub(crate) fn has_ended(child: &Child) -> bool {
     let Ok(pid) = i32::try_from(child.id()) else {
         return true;

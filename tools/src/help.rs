@@ -13,7 +13,7 @@ pub(crate) const MANUAL_DIR: &str = "/usr/share/doc/replicator/docs";
 
 /// The examples and cross-references of one verb.
 pub(crate) struct VerbHelp {
-    /// The verb; `certs new` for one below another.
+    /// The verb, or a path such as `certs new` for a nested verb.
     pub(crate) verb: &'static str,
     /// Pairs of a purpose and a command line.
     pub(crate) examples: &'static [(&'static str, &'static str)],

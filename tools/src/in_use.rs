@@ -8,7 +8,7 @@ use nbd_server::admin::client::as_it_runs;
 use nbd_server::config::{Config, ConfigError};
 use nbd_server::running;
 
-/// What to do if the file names another resource than the daemon that was started with it.
+/// The config to use if the file now names another resource than the running daemon does.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Renamed {
     /// Use the daemon: the command only reads, or is bound to the file rather than to the name.
@@ -17,8 +17,8 @@ pub(crate) enum Renamed {
     Refuse,
 }
 
-/// The file's config if it leads to the daemon of `node`. Otherwise the config that the daemon
-/// uses, with what is wrong with the file.
+/// Returns the file's config if it leads to the daemon of `node`. Otherwise returns the daemon's
+/// config, and a description of the file's fault.
 pub(crate) fn choose(
     file: &Path,
     node: &str,
@@ -49,7 +49,7 @@ pub(crate) fn choose(
     Ok((runs, Some(fault)))
 }
 
-/// As [`choose`], with the warning on stderr.
+/// Like [`choose`], but prints the file's fault as a warning on stderr.
 pub(crate) fn load(file: &Path, node: &str, renamed: Renamed) -> Result<Config, ConfigError> {
     let (config, fault) = choose(file, node, renamed)?;
     if let Some(fault) = fault {

@@ -1,4 +1,4 @@
-//! Which volumes a node has: those that its superblock tells of, or those of the config file while there is none.
+//! Reads a node's identity and volumes from its superblock, without `repld`.
 
 use std::path::PathBuf;
 
@@ -7,18 +7,18 @@ use nbd_server::lock::{self, User};
 use nbd_server::startup::{configured_volumes, superblock};
 use replicator::meta::volumes::Volumes;
 
-/// The volumes as the node knows them; `None` if it is not created, or can not be read.
+/// Returns the volumes in the superblock, or `None` if it is missing or unreadable.
 pub(crate) fn by_node(node: &Node) -> Option<Volumes> {
     superblock(node).map(|superblock| superblock.volumes)
 }
 
-/// As which node, and of which resource, what is in its place was created.
+/// Returns the node and resource names in the superblock that is in `node`'s data directory.
 pub(crate) fn created_as(node: &Node) -> Option<(String, String)> {
     let found = superblock(node)?;
     Some((found.node.to_string(), found.resource.to_string()))
 }
 
-/// Files and devices of a node that an earlier `repld` wrote to, and that have not answered it yet, with its process id.
+/// Returns the backing files on which an exited `repld` still has writes in flight, with its pid.
 pub(crate) fn unanswered(config: &Config, node: &Node) -> Vec<(PathBuf, i32)> {
     let stores = volumes(config, node);
     let stores = stores.iter().map(|(_, v)| Volume::named(&v.name, v.bytes));
@@ -34,7 +34,7 @@ pub(crate) fn unanswered(config: &Config, node: &Node) -> Vec<(PathBuf, i32)> {
     files.into_iter().filter_map(ended).collect()
 }
 
-/// The volumes of a node.
+/// Returns the volumes in the superblock, or those of the config if there is no superblock.
 pub(crate) fn volumes(config: &Config, node: &Node) -> Volumes {
     by_node(node).unwrap_or_else(|| configured_volumes(config))
 }

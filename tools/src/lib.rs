@@ -1,4 +1,4 @@
-//! What `replctl` and `repl-fence` are made of.
+//! The implementation of `replctl` and `repl-fence`.
 
 mod attach;
 mod bar;

@@ -1,10 +1,10 @@
-//! Writes to stdout; a reader that went away is no failure. On a terminal lines are no wider than it usually is.
+//! Writes to stdout, and wraps lines for terminals. A closed pipe is not an error.
 
 use std::io::{self, IsTerminal, Write};
 
 use crate::Failure;
 
-/// Whether there is still somebody who reads.
+/// Whether stdout still has a reader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reader {
     There,
@@ -21,10 +21,10 @@ pub(crate) fn print(text: &str) -> Result<Reader, Failure> {
     }
 }
 
-/// Columns that every terminal has.
+/// The width to which lines are wrapped.
 const COLUMNS: usize = 80;
 
-/// A text as it is shown: folded on a terminal, and else with a line for each thing, as scripts want it.
+/// Wraps `text` if stdout is a terminal. Scripts get one unwrapped line per item.
 pub(crate) fn readable(text: String) -> String {
     if io::stdout().is_terminal() {
         fold(&text)
@@ -33,14 +33,14 @@ pub(crate) fn readable(text: String) -> String {
     }
 }
 
-/// Breaks lines that are too wide between words, and goes on below the line's last column.
+/// Wraps long lines between words. Continuation lines are indented to the last table column.
 pub(crate) fn fold(text: &str) -> String {
     let mut out = String::new();
     for line in text.lines() {
         let (mut at, below) = (0, last_column(line));
         for word in line.split_inclusive(' ') {
             let wide = width(word.trim_end());
-            // A long word that does not fit there either gets a line of its own.
+            // A word that is too long for that indentation gets a smaller one.
             let next = if below + wide > COLUMNS { 4 } else { below };
             if wide > 0 && at > next && at + wide > COLUMNS {
                 out.truncate(out.trim_end().len());
@@ -56,13 +56,13 @@ pub(crate) fn fold(text: &str) -> String {
     out
 }
 
-/// Where the last column of a line begins: columns are two spaces apart, or more.
+/// Returns the offset of a line's last table column. Two or more spaces separate columns.
 fn last_column(line: &str) -> usize {
     let start = line.rfind("  ").map_or(0, |spaces| spaces + 2);
     width(&line[..start])
 }
 
-/// The columns that a text takes, without its colours.
+/// Returns the display width of `text`, not counting colour escape sequences.
 fn width(text: &str) -> usize {
     let coloured = text.split('\x1b').enumerate();
     let parts = coloured.map(|(index, part)| match part.split_once('m') {
@@ -72,7 +72,7 @@ fn width(text: &str) -> usize {
     parts.map(|part| part.chars().count()).sum()
 }
 
-/// A value as JSON: an indented text, or one line.
+/// Formats a value as JSON: indented if `pretty`, otherwise on one line.
 pub(crate) fn to_json<T: serde::Serialize>(value: &T, pretty: bool) -> Result<String, Failure> {
     if pretty {
         serde_json::to_string_pretty(value)

@@ -1,4 +1,4 @@
-//! Signals that end a command which has something to put in order first.
+//! Termination signals, for commands that have to clean up before they exit.
 
 use std::io;
 use std::sync::Arc;
@@ -7,7 +7,9 @@ use std::sync::atomic::AtomicBool;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::flag::register;
 
-/// A flag that SIGTERM, SIGINT and the end of the terminal set. Who started this with `nohup` wants it to outlive the terminal.
+/// Returns a flag that SIGTERM, SIGINT and SIGHUP set.
+///
+/// An ignored SIGHUP stays ignored, so a command started with `nohup` outlives its terminal.
 pub(crate) fn told_to_end() -> io::Result<Arc<AtomicBool>> {
     let told = Arc::new(AtomicBool::new(false));
     for signal in [SIGTERM, SIGINT] {
@@ -20,7 +22,7 @@ pub(crate) fn told_to_end() -> io::Result<Arc<AtomicBool>> {
     Ok(told)
 }
 
-/// Whether a process ignores a signal, by its /proc/PID/status.
+/// Returns whether a process ignores `signal`, given the text of its `/proc/PID/status`.
 fn ignores(status: &str, signal: i32) -> bool {
     let mask = status
         .lines()

@@ -1,4 +1,4 @@
-//! `replctl status` for people.
+//! Formats the output of `replctl status` as text.
 
 use nbd_server::admin::{
     Connection, DiskState, Health, IntegrityStatus, Membership, PeerStatus, Role, Status, VerifyRun,
@@ -51,7 +51,7 @@ fn paint(cell: &Cell, width: usize, colour: bool) -> String {
     }
 }
 
-/// A table with an empty line before it; nothing if there is only the line of its headings.
+/// Formats a table, preceded by an empty line. Returns nothing if the table has only its headings.
 fn aligned(rows: &[Vec<Cell>], colour: bool) -> String {
     let [headings, _, ..] = rows else {
         return String::new();
@@ -94,7 +94,7 @@ fn role(role: Role) -> Cell {
     )
 }
 
-/// The status as a compact table.
+/// Formats one node's status as a summary with tables of volumes and peers.
 pub(crate) fn table(status: &Status, colour: bool) -> String {
     let mut out = format!(
         "{} on {}: {}, {}",
@@ -209,7 +209,7 @@ pub(crate) fn table(status: &Status, colour: bool) -> String {
         out.extend(resync(&what, peer));
         let outside = match peer.membership {
             None | Some(Membership::Member) => None,
-            // Why it stands alone says what is to be done first.
+            // The reason for StandAlone, printed below, has the advice that applies first.
             _ if peer.connection == Connection::StandAlone => None,
             Some(Membership::Dropped) => {
                 Some("dropped: it rejoins the quorum automatically when it has caught up")
@@ -241,7 +241,7 @@ pub(crate) fn table(status: &Status, colour: bool) -> String {
     out
 }
 
-/// A bar that is full to so many percent.
+/// Draws a progress bar that is `percent` full.
 fn bar(percent: f64) -> String {
     const CELLS: usize = 24;
     let filled = (1..=CELLS)
@@ -250,7 +250,7 @@ fn bar(percent: f64) -> String {
     format!("[{}{}]", "#".repeat(filled), ".".repeat(CELLS - filled))
 }
 
-/// A line about the verification that this node runs, with a bar.
+/// Formats the progress of a verification, if this node runs it.
 fn verification(run: &VerifyRun) -> Option<String> {
     let (percent, left) = (run.percent?, run.left_bytes?);
     Some(format!(
@@ -260,7 +260,7 @@ fn verification(run: &VerifyRun) -> Option<String> {
     ))
 }
 
-/// A line about a resync with this peer, with a bar.
+/// Formats the progress of a resync with this peer, if one is running.
 fn resync(what: &str, peer: &PeerStatus) -> Option<String> {
     let left = peer.sync_left_bytes?;
     let percent = peer.sync_percent.unwrap_or(0.0);
@@ -277,7 +277,7 @@ fn resync(what: &str, peer: &PeerStatus) -> Option<String> {
     ))
 }
 
-/// Whether the connections that there are are encrypted.
+/// Summarizes which peer connections are encrypted. Returns `None` without connections.
 fn encryption(peers: &[PeerStatus]) -> Option<String> {
     let such = |encrypted| {
         let peers = peers.iter().filter(move |p| p.encrypted == Some(encrypted));
@@ -290,7 +290,7 @@ fn encryption(peers: &[PeerStatus]) -> Option<String> {
     }
 }
 
-/// What was found of the blocks at rest, if there is anything to say.
+/// Lists the counts of bad blocks, lost blocks and lost checksums that are not zero.
 fn integrity(found: &IntegrityStatus) -> Vec<String> {
     let mut facts = Vec::new();
     let count = |count: Option<u64>| count.unwrap_or(0);
@@ -326,7 +326,7 @@ fn unknown<T: ToString>(value: Option<T>) -> String {
     value.map_or_else(|| "?".to_owned(), |value| value.to_string())
 }
 
-/// Bytes as people read them; one decimal at most.
+/// Formats a size with a binary unit and at most one decimal.
 pub(crate) fn bytes(count: u64) -> String {
     size::text(count)
 }

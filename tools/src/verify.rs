@@ -1,4 +1,4 @@
-//! `replctl verify`: begins a verification, shows how far it is, and says what it came to.
+//! `replctl verify`: starts a verification, shows its progress, and prints the result.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use nbd_server::config::{Node, size};
 use crate::output::print;
 use crate::{Failure, bar};
 
-/// How often it is looked at.
+/// The interval between status requests.
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// How long a node that is behind gets to catch up before the refusal is passed on.
@@ -22,16 +22,16 @@ const CATCH_UP: Duration = Duration::from_secs(10);
 /// How long the daemon's data thread may stand still before the command gives up.
 const STALL_MS: u64 = 30_000;
 
-/// What to do.
+/// The options of `replctl verify`.
 pub(crate) struct Wanted {
     pub(crate) repair: bool,
     pub(crate) bytes_per_second: u64,
     pub(crate) json: bool,
-    /// Nothing is to be done on a node that is not Primary.
+    /// Whether to succeed without verifying if this node is not Primary.
     pub(crate) if_primary: bool,
 }
 
-/// Begins one and waits for its end.
+/// Starts a verification and waits for it to end. Fails unless the result is clean.
 pub(crate) fn verify(node: &Node, wanted: &Wanted) -> Result<(), Failure> {
     let first = status(&mut Client::connect_to(node)?)?;
     if wanted.if_primary && first.role != Role::Primary {
@@ -45,7 +45,8 @@ pub(crate) fn verify(node: &Node, wanted: &Wanted) -> Result<(), Failure> {
     let (result, unfit) = loop {
         let status = status(&mut client)?;
         let unfit = unfit_peers(&status);
-        // The answer to the request comes after the status shows the run, so no run means it ended.
+        // The status shows the run before the request is answered, so no run means that it has
+        // ended.
         match status.verify.running.filter(|run| run.counts.is_some()) {
             Some(run) => show(&bar, &run),
             None => break (status.verify.last, unfit),
@@ -103,7 +104,7 @@ fn begin(node: &Node, wanted: &Wanted) -> Result<Client, Failure> {
     }
 }
 
-/// One sentence for each data node that counts but cannot be compared now.
+/// Returns one sentence for each data node that should be compared but cannot be at present.
 fn unfit_peers(status: &Status) -> Vec<String> {
     let peers = status.peers.iter();
     let peers = peers.filter(|p| p.role != Role::Witness && p.membership != Some(Membership::Out));
@@ -128,7 +129,7 @@ fn status(client: &mut Client) -> Result<Status, Failure> {
     }
 }
 
-/// Shows how far it is.
+/// Updates the progress bar.
 fn show(bar: &ProgressBar, run: &VerifyRun) {
     let (Some(left), Some(counts)) = (run.left_bytes, run.counts) else {
         return;
@@ -139,11 +140,11 @@ fn show(bar: &ProgressBar, run: &VerifyRun) {
     bar.set_position(counts.bytes);
 }
 
-/// What a status says of verifications.
+/// Returns the phrases for `replctl status` about the running and the last verification.
 pub(crate) fn facts(verify: &VerifyStatus) -> Vec<String> {
     let mut facts = Vec::new();
     if let Some(run) = &verify.running {
-        // How far it is has a line of its own, with a bar.
+        // The progress bar is on a separate line.
         facts.push(format!("{} is verifying", run.by));
     }
     match (&verify.last, &verify.last_clean) {
@@ -158,11 +159,11 @@ pub(crate) fn facts(verify: &VerifyStatus) -> Vec<String> {
     facts
 }
 
-/// What it came to, for people.
+/// Formats the result as text.
 fn told(result: &VerifyResult, repair: bool) -> String {
     let counts = &result.counts;
     let share = match counts.bytes {
-        // What counts is what all nodes compared: with one away that is nothing.
+        // `bytes` counts only data that all nodes compared, so it is 0 if a node was absent.
         0 => String::new(),
         bytes => format!(
             " ({:.4} %)",
@@ -215,7 +216,7 @@ fn told(result: &VerifyResult, repair: bool) -> String {
     out
 }
 
-/// What is not as it should be, and what to do.
+/// Explains why the result is not clean, and gives the next step.
 fn why(result: &VerifyResult, repair: bool) -> String {
     if !result.finished {
         return "the verification was stopped before it finished: run it again".to_owned();

@@ -1,4 +1,4 @@
-//! What `replctl` says and exits with, where no `repld` runs.
+//! Tests of the messages and exit codes of `replctl` that need no running `repld`.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
@@ -14,7 +14,8 @@ fn replctl(args: &[&str]) -> Output {
         .expect("replctl starts")
 }
 
-/// Exits with `code`, says one line that contains `fragments`, and nothing on stdout.
+/// Asserts that `replctl` exits with `code`, and prints only one line, on stderr, with all
+/// `fragments`.
 #[track_caller]
 fn refused(args: &[&str], code: i32, fragments: &[&str]) {
     let output = replctl(args);
@@ -209,14 +210,14 @@ fn create_is_silent_and_refuses_to_do_it_twice() {
     assert_eq!(output.status.code(), Some(0));
 }
 
-/// Addresses that only this run has.
+/// Returns a loopback address that is unique to this test process.
 fn address(port: u16) -> String {
     let id = std::process::id();
     let (a, b, c) = (100 + (id >> 16), id >> 8 & 255, id & 255);
     format!("127.{a}.{b}.{c}:{port}")
 }
 
-/// What writes a config of two nodes on this host, as arguments.
+/// Returns the arguments of `replctl init` for two nodes on this host.
 fn init(dir: &Path, port: u16) -> Vec<String> {
     let dir = dir.display();
     vec![
@@ -236,7 +237,7 @@ fn init_writes_a_config_with_which_a_node_is_created() {
     let dir = TempDir::new().unwrap();
     let file = dir.path().join("made/r.toml");
 
-    // Nothing is written for a host that could not run it.
+    // `init` writes nothing if this host could not run the config.
     let _busy = std::net::TcpListener::bind(address(7003)).unwrap();
     let args = init(dir.path(), 7003);
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
@@ -246,7 +247,7 @@ fn init_writes_a_config_with_which_a_node_is_created() {
 
     let args = init(dir.path(), 7001);
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
-    // What a store holds is no fault of the config.
+    // An existing store causes only a warning, because the config itself is valid.
     std::fs::create_dir(dir.path().join("a")).unwrap();
     std::fs::write(dir.path().join("a/db.img"), "an image").unwrap();
     let output = replctl(&args);
@@ -349,7 +350,7 @@ fn explain_warns_of_a_forced_promotion_and_leads_to_the_procedure() {
 fn check_ends_what_needs_a_hand_with_a_code_that_explain_knows() {
     let dir = TempDir::new().unwrap();
     let config = write_config(dir.path());
-    // Nobody listens on ports that were free just now.
+    // Use ports that were just free, so that no peer answers.
     let free = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
     let ports = free.map(|listener| listener.local_addr().unwrap().port().to_string());
     let text = std::fs::read_to_string(&config).unwrap();
@@ -372,7 +373,7 @@ fn check_ends_what_needs_a_hand_with_a_code_that_explain_knows() {
     let explained = replctl(&[&["--config", &config, "explain"], &codes[..]].concat());
     assert_eq!(explained.status.code(), Some(0));
     let text = String::from_utf8(explained.stdout).unwrap();
-    // With the resource's name.
+    // The advice contains the resource's name.
     assert!(text.contains("systemctl enable --now repld@r\n"), "{text}");
 }
 

@@ -1,11 +1,12 @@
-//! What the shell programs in `pbx` and `ocf` make of their settings and of the clock. That needs neither a phone system nor a cluster.
+//! Tests of how the shell scripts in `pbx` and `ocf` handle their settings and clock changes. The
+//! tests need neither a phone system nor a cluster.
 
 use std::path::Path;
 use std::process::{Command, Output};
 
 use tempfile::TempDir;
 
-/// Runs a script where these programs are, with a directory of its own.
+/// Runs a bash script in the crate's directory, with `dir` as `$1`.
 fn bash(script: &str, dir: &Path) -> Output {
     let mut bash = Command::new("bash");
     bash.args(["-c", script, "-"]).arg(dir);
@@ -14,7 +15,7 @@ fn bash(script: &str, dir: &Path) -> Output {
     bash.output().expect("bash runs")
 }
 
-/// What is taken from a file of settings, or what is said of it.
+/// Loads a settings file with these contents. Returns the values, or the error message.
 fn settings(saved: &[u8]) -> Result<String, String> {
     let dir = TempDir::new().expect("a directory");
     std::fs::write(dir.path().join("pbx.env"), saved).expect("written");
@@ -71,7 +72,7 @@ fn a_setting_that_would_fail_at_a_failover_is_named_at_once() {
     }
 }
 
-/// Whoever gives up what an interrupted setup has made is told of all of it at once.
+/// After an interrupted setup, one error message names every volume that has to be wiped.
 #[test]
 fn a_phone_system_is_set_up_on_two_blank_volumes_or_on_none() {
     let dir = TempDir::new().expect("a directory");
@@ -96,7 +97,7 @@ fn a_phone_system_is_set_up_on_two_blank_volumes_or_on_none() {
 #[test]
 fn a_clock_that_is_set_while_the_phone_system_starts_does_not_end_it() {
     let dir = TempDir::new().expect("a directory");
-    // Bash counts $SECONDS by the clock.
+    // Bash derives `$SECONDS` from the wall clock, so changing it simulates a clock step.
     let script = r#"
         exec {never}<> <(:)
         eval "$(sed -n '/^now()/p; /^soon()/,/^}/p' pbx/serve)"

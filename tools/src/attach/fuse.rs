@@ -1,4 +1,4 @@
-//! nbdfuse and a loop device, for hosts whose kernel has no NBD client.
+//! Attaches a volume with nbdfuse and a loop device, for kernels that have no NBD client.
 
 use std::fs::{self, File};
 use std::os::unix::ffi::OsStrExt;
@@ -18,21 +18,21 @@ use super::state::State;
 use super::{Gone, PAUSE, Wanted, bytes, is_usable, run, user};
 use crate::Failure;
 
-/// How long nbdfuse may take to end once it is unmounted.
+/// How long nbdfuse may take to exit after it is unmounted.
 const END_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn failed(what: &str, path: &Path, error: &std::io::Error) -> Failure {
     Failure::Failed(format!("{}: {what}: {error}", path.display()))
 }
 
-/// Whether all of it is there.
+/// Returns whether nbdfuse runs, the link leads to its loop device, and that device is usable.
 pub(super) fn holds(state: &State) -> bool {
     let device = state.device();
     let target = fs::read_link(device).ok();
     process(state).is_some() && target.is_some() && target == laid(state) && is_usable(device)
 }
 
-/// Whether something else is where the link goes.
+/// Returns whether `device` exists and is not a link to a loop device.
 pub(super) fn is_foreign(device: &Path) -> bool {
     let is_loop = |target: PathBuf| target.to_string_lossy().starts_with("/dev/loop");
     match fs::symlink_metadata(device) {
@@ -41,7 +41,7 @@ pub(super) fn is_foreign(device: &Path) -> bool {
     }
 }
 
-/// Attaches it; it is usable then.
+/// Starts nbdfuse, sets up the loop device and creates the link. On success the device is usable.
 pub(super) fn attach(state: &State, wanted: &Wanted<'_>, deadline: Instant) -> Result<(), Failure> {
     let (mount, pid) = (state.mount(), state.pid());
     fs::create_dir_all(&mount).map_err(|error| failed("cannot be created", &mount, &error))?;
@@ -52,7 +52,7 @@ pub(super) fn attach(state: &State, wanted: &Wanted<'_>, deadline: Instant) -> R
         .map_err(|error| failed("cannot be created", &log, &error))?;
     let uri = nbd_server::nbd::client::Uri::unix(wanted.volume, wanted.socket).to_string();
     let volume = state.volume();
-    // It outlives this command, and the session that it is given in.
+    // `setsid` lets nbdfuse outlive this command and the login session.
     let mut child = Command::new("setsid")
         .args(["nbdfuse".as_ref(), "-P".as_ref(), pid.as_os_str()])
         .args(wanted.read_only.then_some("-r"))
@@ -62,7 +62,7 @@ pub(super) fn attach(state: &State, wanted: &Wanted<'_>, deadline: Instant) -> R
         .stderr(again)
         .spawn()
         .map_err(|error| Failure::Failed(format!("cannot run nbdfuse: {error}")))?;
-    // It writes its number down when the file is there; until then it is ours to end.
+    // nbdfuse writes its pid file after mounting. Until then only `child` can stop the process.
     await_mount(&mut child, state, deadline)?;
     let size = wanted.block_size.to_string();
     let made = run(
@@ -118,7 +118,9 @@ fn await_mount(child: &mut Child, state: &State, deadline: Instant) -> Result<()
     }
 }
 
-/// nbdfuse's process, if it lives. Another one may have its number by now, also another nbdfuse.
+/// Returns the pid of nbdfuse if it still runs.
+///
+/// The pid may have been reused, even by another nbdfuse, so the command line is compared too.
 fn process(state: &State) -> Option<i32> {
     let pid = fs::read_to_string(state.pid()).ok()?;
     let pid = pid.trim().parse::<i32>().ok().filter(|pid| *pid > 1)?;
@@ -128,24 +130,25 @@ fn process(state: &State) -> Option<i32> {
     words.split(|byte| *byte == 0).any(is_it).then_some(pid)
 }
 
-/// What the kernel says of the loop device.
+/// Reads a sysfs attribute of the recorded loop device.
 fn about(state: &State, what: &str) -> Option<String> {
     let device = fs::read_to_string(state.loop_device()).ok()?;
     let name = Path::new(device.trim()).file_name()?;
     fs::read_to_string(Path::new("/sys/block").join(name).join(what)).ok()
 }
 
-/// Writes down which one of all loop devices that ever were it is: its name is another one's later.
+/// Records the loop device's `diskseq`. The kernel reuses device names, but never this number.
 fn number(state: &State) {
     if let Some(number) = about(state, "diskseq") {
         let _ = fs::write(state.sequence(), number);
     }
 }
 
-/// The loop device that was laid over nbdfuse's file, while it is there: that may be longer than nbdfuse is.
+/// Returns the recorded loop device if it is still backed by nbdfuse's file. The loop device can
+/// outlive nbdfuse.
 pub(super) fn laid(state: &State) -> Option<PathBuf> {
     let backing = about(state, "loop/backing_file")?;
-    // When nbdfuse is gone the file has no path any more.
+    // After nbdfuse has exited, the backing file has lost its path, and only `diskseq` matches.
     let number = fs::read_to_string(state.sequence()).ok();
     let is_it = backing.starts_with(state.volume().to_str()?)
         || number.is_some_and(|number| about(state, "diskseq") == Some(number));
@@ -153,15 +156,17 @@ pub(super) fn laid(state: &State) -> Option<PathBuf> {
     is_it.then(|| PathBuf::from(device.trim()))
 }
 
-/// Takes away whatever there is of it. By force also what is in use: that gets errors from now on, and the loop device goes with its
-/// last user.
+/// Removes the loop device, mount, nbdfuse process and link, as far as they exist.
+///
+/// With `force`, a loop device that is in use does not stop the removal. Its users get I/O errors,
+/// and the kernel removes the device when the last user closes it.
 pub(super) fn detach(state: &State, by_force: bool) -> Result<Gone, Failure> {
     let device = state.device();
     if let Some(laid) = laid(state) {
         number(state);
         run("losetup", &["-d".as_ref(), laid.as_os_str()])?;
     }
-    // One that is in use goes when its last user does: that is none that is gone.
+    // `losetup -d` succeeds on a device that is in use, but only defers the removal.
     let left = laid(state);
     if let Some(left) = &left
         && !by_force
@@ -190,12 +195,12 @@ pub(super) fn detach(state: &State, by_force: bool) -> Result<Gone, Failure> {
     if let Some(left) = left
         && user(&left).is_some()
     {
-        // For a second the kernel still believes what it has of nbdfuse's file.
+        // The kernel caches nbdfuse's file for about a second. Wait until reads fail.
         let deadline = Instant::now() + END_TIMEOUT;
         while probe::ask(&left, bytes(&left)) != Answer::Errors && Instant::now() < deadline {
             sleep(PAUSE);
         }
-        // Whoever is to unmount what is mounted from it looks for it by this name.
+        // Keep the link: the operator or cluster manager finds the mount by this name.
         return Ok(Gone::ButForUsers);
     }
     let kept = fs::read_to_string(state.loop_device()).ok();
@@ -206,7 +211,7 @@ pub(super) fn detach(state: &State, by_force: bool) -> Result<Gone, Failure> {
     Ok(Gone::Wholly)
 }
 
-/// Ends nbdfuse, if it does not by itself.
+/// Stops nbdfuse with SIGTERM, or with SIGKILL after [`END_TIMEOUT`].
 fn end(state: &State) {
     let deadline = Instant::now() + END_TIMEOUT;
     if let Some(pid) = process(state) {
@@ -221,7 +226,7 @@ fn end(state: &State) {
     }
 }
 
-/// The places and types of what is mounted.
+/// Returns the mount point and file system type of each line of `mountinfo`.
 fn mounted(mounts: &str) -> impl Iterator<Item = (PathBuf, &str)> {
     mounts.lines().filter_map(|line| {
         let (place, kind) = line.split_once(" - ")?;
@@ -229,10 +234,10 @@ fn mounted(mounts: &str) -> impl Iterator<Item = (PathBuf, &str)> {
     })
 }
 
-/// Where the FUSE file system of a file is mounted; `None` if the file is of another one.
+/// Returns the mount point of the file system that holds `file`, if that file system is FUSE.
 pub(super) fn mount_of(mounts: &str, file: &Path) -> Option<PathBuf> {
     let around = mounted(mounts).filter(|(place, _)| file.starts_with(place));
-    // What was mounted last hides the others.
+    // The innermost mount wins. Of several on one mount point, the last one hides the others.
     let (place, kind) = around.max_by_key(|(place, _)| place.as_os_str().len())?;
     kind.starts_with("fuse").then_some(place)
 }

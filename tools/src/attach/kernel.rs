@@ -1,4 +1,4 @@
-//! The kernel's NBD client: `/dev/nbdN`, by nbd-client.
+//! Attaches a volume as `/dev/nbdN`, with the kernel's NBD client and `nbd-client`.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -13,27 +13,33 @@ use super::state::State;
 use super::{Gone, PAUSE, Wanted, bytes, is_usable, run, user};
 use crate::Failure;
 
-/// Whether a device is one of the kernel's client, by its name.
+/// Returns whether the path has the form `/dev/nbdN`.
 pub(super) fn is_nbd(device: &Path) -> bool {
     let digits = |name: &str| !name.is_empty() && name.bytes().all(|b| b.is_ascii_digit());
     let name = device.file_name().and_then(OsStr::to_str).unwrap_or("");
     device.parent() == Some(Path::new("/dev")) && name.strip_prefix("nbd").is_some_and(digits)
 }
 
-/// Whether it is attached to something. Not every `nbd-client -c` tells that from a device that somebody has open.
+/// Returns whether the device is attached to any server.
+///
+/// Some versions of `nbd-client -c` cannot distinguish an attached device from one that is only
+/// open.
 pub(super) fn holds(device: &Path) -> bool {
     by(device).is_some()
 }
 
-/// The process that attached it, which may have ended since; `None` if it is not attached.
+/// Returns the pid of the process that attached the device, or `None` if it is not attached. The
+/// process may have exited since.
 pub(super) fn by(device: &Path) -> Option<String> {
     let name = device.file_name()?.to_str()?;
     let pid = fs::read_to_string(format!("/sys/block/{name}/pid")).ok()?;
     Some(pid.trim().to_owned())
 }
 
-/// The program that serves it itself, as qemu-nbd does, if one does: that is none of this node's. What nbd-client attaches the kernel
-/// keeps up, and the process's number may be another one's by now. Who serves it has it open.
+/// Returns the name of a program that serves the device itself, such as qemu-nbd.
+///
+/// Such a device does not belong to this node. `nbd-client` exits after attaching and its pid may
+/// be reused, so only a process that has the device open counts.
 pub(super) fn server(device: &Path) -> Option<String> {
     let process = Path::new("/proc").join(by(device)?);
     if !has_open(&process, device) {
@@ -43,7 +49,8 @@ pub(super) fn server(device: &Path) -> Option<String> {
     Some(name.trim().to_owned()).filter(|name| name != "nbd-client")
 }
 
-/// Whether a process has a device open, which may be mounted elsewhere for it.
+/// Returns whether a process has the device open. Only file names are compared, because the process
+/// may see `/dev` at another path.
 fn has_open(process: &Path, device: &Path) -> bool {
     let mut files = fs::read_dir(process.join("fd"))
         .into_iter()
@@ -54,7 +61,7 @@ fn has_open(process: &Path, device: &Path) -> bool {
     })
 }
 
-/// A process that has a device open.
+/// Returns the name and pid of a process that has the device open.
 fn opener(device: &Path) -> Option<String> {
     let mut processes = fs::read_dir("/proc")
         .ok()?
@@ -69,7 +76,7 @@ fn opener(device: &Path) -> Option<String> {
     ))
 }
 
-/// Runs nbd-client on a device, which some of its versions call `/dev/nbd0` and some `nbd0`.
+/// Runs `nbd-client` on a device. Some versions expect `/dev/nbd0`, others `nbd0`.
 fn client(args: &[&OsStr], device: &Path) -> Result<String, Failure> {
     let with = |name: &OsStr| run("nbd-client", &[args, &[name]].concat());
     match (with(device.as_os_str()), device.file_name()) {
@@ -80,11 +87,11 @@ fn client(args: &[&OsStr], device: &Path) -> Result<String, Failure> {
     }
 }
 
-/// Attaches it; it is usable then.
+/// Attaches the device, and waits until it is usable.
 pub(super) fn attach(state: &State, wanted: &Wanted<'_>, deadline: Instant) -> Result<(), Failure> {
     let device = wanted.device;
     let size = wanted.block_size.to_string();
-    // One connection and no time-out: only so does the kernel wait for as long as there is no majority.
+    // The kernel waits out a loss of quorum only with a single connection and no time-out.
     let mut args = vec![
         "-unix".as_ref(),
         wanted.socket.as_os_str(),
@@ -97,7 +104,7 @@ pub(super) fn attach(state: &State, wanted: &Wanted<'_>, deadline: Instant) -> R
         args.push("-readonly".as_ref());
     }
     client(&args, device).map_err(|failure| match opener(device) {
-        // That is all that nbd-client says of it.
+        // `nbd-client` does not report the cause.
         Some(opener) if failure.to_string().contains("Failed to setup device") => {
             Failure::Failed(format!(
                 "{} cannot be attached while {opener} has it open: stop that process first",
@@ -118,8 +125,10 @@ pub(super) fn attach(state: &State, wanted: &Wanted<'_>, deadline: Instant) -> R
     state.keep_by(&by(device).unwrap_or_default())
 }
 
-/// Takes it away, whether there is a server or not. The kernel keeps a device until the last who uses it is gone; by force it is enough that
-/// they get errors from now on.
+/// Detaches the device, even if the server has stopped.
+///
+/// The kernel keeps a device until its last user closes it. With `force` that still counts as
+/// success, provided that reads fail.
 pub(super) fn detach(device: &Path, by_force: bool) -> Result<Gone, Failure> {
     if !device.exists() || !holds(device) {
         return Ok(Gone::Wholly);

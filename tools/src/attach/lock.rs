@@ -1,5 +1,7 @@
-//! One at a time attaches a device, or takes it away. The lock is a name that a socket has: it goes with the process that holds it, and
-//! leaves no file behind.
+//! Serializes `attach` and `detach` for one device or volume.
+//!
+//! The lock is an abstract Unix socket address. The kernel releases it when the process exits, and
+//! it leaves no file behind.
 
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener};
@@ -9,15 +11,15 @@ use std::time::Instant;
 
 use super::PAUSE;
 
-/// What nobody else has while this is there.
+/// An exclusive lock, released when it is dropped.
 #[derive(Debug)]
 pub(super) struct Lock(#[expect(dead_code, reason = "it is held")] Option<UnixListener>);
 
 impl Lock {
-    /// Waits for the lock on a device; `None` if somebody has it still at that time.
+    /// Waits for the lock on `device`. Returns `None` if another process still holds it at `until`.
     pub(super) fn take(device: &Path, until: Instant) -> Option<Self> {
         let name = format!("replctl-attach:{}", device.display());
-        // A name that is too long for a socket is nobody else's either.
+        // No process can lock a name that is too long for a socket address, so continue unlocked.
         let Ok(address) = SocketAddr::from_abstract_name(name) else {
             return Some(Self(None));
         };

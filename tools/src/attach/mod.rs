@@ -1,11 +1,13 @@
-//! `replctl attach` and `detach`: a volume's export as a block device, for a file system on top.
+//! `replctl attach` and `detach`: present a volume's NBD export as a block device.
 //!
-//! There are two ways to one. The kernel's client makes `/dev/nbdN` of an export. Where the kernel has none, nbdfuse makes a file of
-//! it, a loop device is laid over that, and the device is a link to the loop device. Each way knows how to attach, how to tell whether
-//! that holds, and how to take it away again, also half of it, and also when the server is gone. What was attached is kept in a
-//! directory under `/run`, so that detaching needs no config, no server, and nobody who remembers.
+//! There are two methods. The kernel's NBD client provides `/dev/nbdN` ([`kernel`]). Without that
+//! client, nbdfuse provides a file, a loop device uses the file, and the requested path links to
+//! the loop device ([`fuse`]). Each method can also remove a partly attached device, even after the
+//! server has stopped.
 //!
-//! The resource agent `ocf:replicator:nbd` is these two verbs and `attach --check`.
+//! Each attached device has a record under `/run` ([`state`]), so `detach` needs neither the config
+//! nor the server. The resource agent `ocf:replicator:nbd` consists of these two verbs and
+//! `attach --check`.
 
 mod fuse;
 mod kernel;
@@ -84,7 +86,7 @@ pub(crate) struct DetachArgs {
     timeout: u64,
 }
 
-/// Who makes a device of an export.
+/// The NBD client that provides the block device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Way {
     /// The kernel's client if DEVICE is /dev/nbdN, otherwise nbdfuse
@@ -96,7 +98,7 @@ enum Way {
 }
 
 impl Way {
-    /// The way for a device.
+    /// Resolves `Auto` from the name of the device.
     fn of(self, device: &Path) -> Self {
         let is_nbd = kernel::is_nbd(device);
         match self {
@@ -106,7 +108,7 @@ impl Way {
         }
     }
 
-    /// Whether a device is attached so.
+    /// Returns whether the device is attached with this method.
     fn holds(self, state: &State) -> bool {
         match self {
             Self::Kernel => kernel::holds(state.device()),
@@ -115,12 +117,12 @@ impl Way {
     }
 }
 
-/// How far a device is gone.
+/// The outcome of a successful detach.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Gone {
-    /// It can be attached again.
+    /// The device is gone, and can be attached again.
     Wholly,
-    /// Some still use it, and get errors; until they end the kernel keeps it.
+    /// The device still has users, which get I/O errors. The kernel keeps it until they close it.
     ButForUsers,
 }
 
@@ -132,7 +134,7 @@ fn block_size(text: &str) -> Result<u32, String> {
     }
 }
 
-/// What is to be attached where.
+/// The requested attachment: a volume, its server's socket, and the device.
 struct Wanted<'a> {
     volume: &'a str,
     socket: &'a Path,
@@ -142,14 +144,14 @@ struct Wanted<'a> {
 }
 
 impl Wanted<'_> {
-    /// A name for the volume, whatever its device is called.
+    /// Returns a name that identifies the volume on this host, whichever device is requested.
     fn place(&self) -> PathBuf {
         let socket = std::fs::canonicalize(self.socket).unwrap_or_else(|_| self.socket.to_owned());
         PathBuf::from(format!("{}:{}", socket.display(), self.volume))
     }
 }
 
-/// `replctl attach`.
+/// Runs `replctl attach`. Retries until the time-out, and cleans up after each failed attempt.
 pub(crate) fn attach(
     config: &Path,
     node: Option<String>,
@@ -195,7 +197,7 @@ pub(crate) fn attach(
                     "another replctl is attaching or detaching {what}: try again"
                 ))
             };
-            // Another attempt would take away what this one makes, or not see it.
+            // A concurrent command could remove this attempt's device, or attach the volume twice.
             let Some(_device) = Lock::take(&device, deadline) else {
                 return Err(busy(&device.display().to_string()));
             };
@@ -211,7 +213,7 @@ pub(crate) fn attach(
                     device.display()
                 )));
             }
-            // nbdfuse is gone, and somebody still uses the loop device.
+            // nbdfuse has exited, but its loop device is still in use.
             if fuse::laid(&state).is_some()
                 && let Some(user) = user(&device)
             {
@@ -221,7 +223,7 @@ pub(crate) fn attach(
                     lost(&device)
                 }));
             }
-            // What a former attempt, or a server that is gone, left behind.
+            // Remove the remains of an earlier attempt, or of a device that lost its server.
             clear(&state, state.way(), false)?;
             let clients = server::clients(&wanted);
             if let Some(other) = others::find(&wanted, clients) {
@@ -242,7 +244,7 @@ pub(crate) fn attach(
                 return Ok(());
             };
             clear(&state, way, false)?;
-            // The programs that attach leave out what the server says, or garble it.
+            // nbd-client and nbdfuse omit or garble the server's error message.
             server::refusal(&wanted).unwrap_or(failure)
         };
         if Instant::now() + PAUSE >= deadline {
@@ -252,7 +254,7 @@ pub(crate) fn attach(
     }
 }
 
-/// Says that somebody else may write to the volume, as who restores a backup does.
+/// Warns if other clients, such as a backup being restored, may write to the volume.
 fn warn(wanted: &Wanted<'_>, clients: Option<u32>) {
     if clients > Some(0) {
         eprintln!(
@@ -264,7 +266,7 @@ fn warn(wanted: &Wanted<'_>, clients: Option<u32>) {
     }
 }
 
-/// What is said of a device that was detached by force.
+/// Returns the message for a device that was detached by force but is still in use.
 fn taken_away(device: &Path, user: Option<String>) -> String {
     format!(
         "{} was detached by force, but is still held by {}: stop or unmount that first",
@@ -273,7 +275,7 @@ fn taken_away(device: &Path, user: Option<String>) -> String {
     )
 }
 
-/// What is said of a device that has lost its server.
+/// Returns the message for a device that has lost its server.
 fn lost(device: &Path) -> String {
     let shown = device.display();
     format!(
@@ -282,7 +284,10 @@ fn lost(device: &Path) -> String {
     )
 }
 
-/// Whether what a device is attached to is what is wanted there, and still serves it.
+/// Checks that an attached device matches the request and is still connected.
+///
+/// `check_only` is `--check`. It also accepts a device that `replctl` did not attach, and a server
+/// that fails reads for all clients.
 fn judge(state: &State, wanted: &Wanted<'_>, only_asks: bool) -> Result<(), Failure> {
     let device = wanted.device;
     let shown = device.display();
@@ -316,7 +321,7 @@ fn judge(state: &State, wanted: &Wanted<'_>, only_asks: bool) -> Result<(), Fail
     Err(Failure::Failed(why))
 }
 
-/// `replctl detach`: succeeds also if nothing is attached.
+/// Runs `replctl detach`. Succeeds if nothing is attached.
 pub(crate) fn detach(args: &DetachArgs) -> Result<(), Failure> {
     let device = absolute(&args.device)?;
     let state = State::of(&device);
@@ -337,7 +342,7 @@ pub(crate) fn detach(args: &DetachArgs) -> Result<(), Failure> {
         eprintln!("replctl: {text}");
         return Ok(());
     }
-    // Whoever attaches it for long does not keep it from being taken away.
+    // A slow `attach` must not block the detach, so continue without the lock after a while.
     let _lock = Lock::take(&device, Instant::now() + timeout / 2);
     if !state.exists() && !way.holds(&state) {
         let attached: Vec<_> = State::all().filter(State::holds).collect();
@@ -361,7 +366,7 @@ pub(crate) fn detach(args: &DetachArgs) -> Result<(), Failure> {
     }
 }
 
-/// The warning for a `detach` that has nothing to do, which may be due to a typing mistake.
+/// Returns the warning for a `detach` with nothing to do, which may be due to a typing mistake.
 fn not_attached(device: &Path, attached: &[State]) -> String {
     let names = attached.iter().map(|s| s.device().display().to_string());
     let others = match names.collect::<Vec<_>>().join(", ") {
@@ -372,7 +377,7 @@ fn not_attached(device: &Path, attached: &[State]) -> String {
     format!("warning: {device} is not attached, so nothing was detached{others}")
 }
 
-/// Takes away whatever there is of an attached device; by force also from those who use it.
+/// Removes a fully or partly attached device and its record. With `force`, also if it is in use.
 fn clear(state: &State, way: Way, by_force: bool) -> Result<(), Failure> {
     let gone = match way {
         Way::Kernel => kernel::detach(state.device(), by_force)?,
@@ -385,7 +390,7 @@ fn clear(state: &State, way: Way, by_force: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The NBD socket of the node's `repld`.
+/// Returns the NBD socket of the node's `repld`, after checking that the node has the volume.
 fn socket_of(config: &Path, node: Option<String>, volume: &str) -> Result<PathBuf, Failure> {
     let name = node.map_or_else(host_name, Ok)?;
     let config = crate::in_use::load(config, &name, crate::in_use::Renamed::Refuse)?;
@@ -406,13 +411,13 @@ fn socket_of(config: &Path, node: Option<String>, volume: &str) -> Result<PathBu
     Ok(as_it_runs(node).nbd_socket())
 }
 
-/// Whether a device is named without a directory.
+/// Returns whether the path has no directory part.
 fn is_bare(device: &Path) -> bool {
     device.parent() == Some(Path::new(""))
 }
 
-/// The full path of a device. `nbd0` means `/dev/nbd0`, as it does for nbd-client, unless a link of
-/// that name is attached in the current directory.
+/// Returns the full path of a device. `nbd0` means `/dev/nbd0`, as it does for nbd-client, unless a
+/// link of that name is attached in the current directory.
 fn absolute(device: &Path) -> Result<PathBuf, Failure> {
     let here = std::path::absolute(device);
     let in_dev = Path::new("/dev").join(device);
@@ -428,18 +433,18 @@ fn absolute(device: &Path) -> Result<PathBuf, Failure> {
     })
 }
 
-/// A volume of which a device was made here.
+/// A volume that is attached on this host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Attached {
-    /// Its name.
+    /// The name of the volume.
     pub(crate) volume: String,
-    /// The device.
+    /// The path of the device.
     pub(crate) device: String,
-    /// Where the file system on it is mounted.
+    /// The mount points of the file system on the device.
     pub(crate) mounted: Vec<String>,
 }
 
-/// The volumes of a node that are attached on this host.
+/// Returns the volumes of a node that are attached on this host.
 pub(crate) fn attached(node: &Node) -> Vec<Attached> {
     let socket = as_it_runs(node).nbd_socket();
     let attached = State::all().filter_map(|state| {
@@ -454,7 +459,7 @@ pub(crate) fn attached(node: &Node) -> Vec<Attached> {
     attached.collect()
 }
 
-/// Where the file system on a block device is mounted.
+/// Returns the mount points of the file system on a block device.
 fn mounted_at(device: &Path) -> Vec<String> {
     let number = block(device).and_then(|block| std::fs::read_to_string(block.join("dev")).ok());
     let mounts = lossy::read("/proc/self/mountinfo").unwrap_or_default();
@@ -467,7 +472,7 @@ fn mounted_at(device: &Path) -> Vec<String> {
     mounts.lines().filter_map(place).collect()
 }
 
-/// What the kernel says of a block device.
+/// Returns the sysfs directory of a block device.
 fn block(device: &Path) -> Option<PathBuf> {
     let target = std::fs::canonicalize(device).ok()?;
     Some(Path::new("/sys/class/block").join(target.file_name()?))
@@ -478,7 +483,7 @@ fn is_read_only(device: &Path) -> bool {
     ro.is_some_and(|ro| ro.trim() != "0")
 }
 
-/// Who uses a block device, as far as can be seen without touching it.
+/// Describes a user of a block device, such as a mount. Does no I/O on the device, which may hang.
 fn user(device: &Path) -> Option<String> {
     if let Some(place) = mounted_at(device).first() {
         return Some(format!("the file system at {place}"));
@@ -488,7 +493,8 @@ fn user(device: &Path) -> Option<String> {
     if let Some(holder) = holders.find_map(Result::ok) {
         return Some(holder.file_name().to_string_lossy().into_owned());
     }
-    // Nobody else can have it for himself then.
+    // An exclusive open fails if the kernel has claimed the device for a user that is not visible
+    // here.
     let alone = OFlag::O_EXCL | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
     let opened = File::options()
         .read(true)
@@ -499,7 +505,7 @@ fn user(device: &Path) -> Option<String> {
     opened.is_err_and(is_taken).then(|| taken.to_owned())
 }
 
-/// Who uses what is attached at a device. Where the link leads may be another one's loop device by now.
+/// Describes a user of the recorded device. Ignores a loop device whose number was reused.
 fn user_of(state: &State) -> Option<String> {
     if state.loop_device().exists() && fuse::laid(state).is_none() {
         return None;
@@ -507,7 +513,7 @@ fn user_of(state: &State) -> Option<String> {
     user(state.device())
 }
 
-/// How large a block device is, without opening it.
+/// Returns the size of a block device without opening it, or 0 if the size is unknown.
 fn bytes(device: &Path) -> u64 {
     const SECTOR_BYTES: u64 = 512;
     let sectors = || {
@@ -524,7 +530,7 @@ fn bytes(device: &Path) -> u64 {
     sectors().unwrap_or(0) * SECTOR_BYTES
 }
 
-/// Runs a program to its end; what it said if it failed.
+/// Runs a program and returns its stdout. On failure, the error contains the program's output.
 fn run(program: &str, args: &[&std::ffi::OsStr]) -> Result<String, Failure> {
     let output = Command::new(program)
         .args(args)
@@ -545,7 +551,7 @@ fn run(program: &str, args: &[&std::ffi::OsStr]) -> Result<String, Failure> {
     )))
 }
 
-/// Whether there is something to be read from a device.
+/// Returns whether the device can be opened and has a size.
 fn is_usable(device: &Path) -> bool {
     let end = File::open(device).and_then(|mut file| file.seek(SeekFrom::End(0)));
     end.is_ok_and(|bytes| bytes > 0)

@@ -1,8 +1,10 @@
-//! Where else on this host a volume is attached. Two devices of one volume are two caches over one file system: each writes what the other
-//! does not know of.
+//! Finds another device on this host that is attached to the same volume.
 //!
-//! What `replctl` attached is written down. What others did is not, and the kernel does not say what a device is connected to. But
-//! the server knows whether anybody is; only then the devices of this host are read, and compared with the volume.
+//! Two devices of one volume have separate caches, so their writes would corrupt the file system.
+//!
+//! Devices that `replctl` attached have a record. Other devices have none, and the kernel does not
+//! report their server. So if the volume may have clients, this module reads those devices and
+//! compares their contents with the volume.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,15 +17,15 @@ use super::server::{self, Link};
 use super::state::State;
 use super::{Wanted, fuse, kernel, user};
 
-/// What is compared, in pieces: where file systems, partition tables and LVM say who they are.
+/// The number of chunks compared. They cover the identifiers that file systems, partition tables
+/// and LVM keep at the start of a device.
 const PIECES: u64 = 4;
 
-/// A device of the same volume.
+/// Another device of the same volume.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Other {
-    /// The device.
     device: PathBuf,
-    /// What ends it.
+    /// The command that detaches the device.
     remedy: String,
 }
 
@@ -42,7 +44,8 @@ impl std::fmt::Display for Other {
     }
 }
 
-/// Another device of the volume that is to be attached.
+/// Returns another device of the requested volume. `clients` is the volume's connection count, if
+/// known.
 pub(super) fn find(wanted: &Wanted<'_>, clients: Option<u32>) -> Option<Other> {
     let others: Vec<State> = State::all()
         .filter(|state| state.device() != wanted.device && state.holds())
@@ -84,16 +87,16 @@ pub(super) fn find(wanted: &Wanted<'_>, clients: Option<u32>) -> Option<Other> {
     Some(Other { device, remedy })
 }
 
-/// A device that `replctl` did not attach, and that may be of any server.
+/// A device that `replctl` did not attach. Its server is unknown.
 #[derive(Debug)]
 struct Stranger {
     device: PathBuf,
-    /// Where it is read, past the cache.
+    /// The path from which the data can be read without the device's cache.
     read: PathBuf,
     remedy: String,
 }
 
-/// All that can be written to.
+/// Returns all writable devices that may be NBD exports.
 fn strangers() -> impl Iterator<Item = Stranger> {
     let blocks = fs::read_dir("/sys/block").into_iter().flatten().flatten();
     let mounts = lossy::read("/proc/self/mountinfo").unwrap_or_default();
@@ -110,7 +113,7 @@ fn strangers() -> impl Iterator<Item = Stranger> {
                 device,
             });
         }
-        // nbdfuse, or the like, and a loop device.
+        // A loop device on a FUSE file, which may come from nbdfuse.
         let file = lossy::read(block.path().join("loop/backing_file")).ok()?;
         let file = PathBuf::from(file.trim_end());
         let mount = fuse::mount_of(&mounts, &file)?;
@@ -126,7 +129,8 @@ fn strangers() -> impl Iterator<Item = Stranger> {
     })
 }
 
-/// Whether a device shows what the volume has. Where nothing tells them apart, the size does.
+/// Returns whether a device has the same contents as the volume. If the compared chunks are all
+/// zeroes or unreadable, the size decides.
 fn is_same(stranger: &Stranger, volume_bytes: u64, pieces: &[Option<Vec<u8>>]) -> bool {
     let bytes = super::bytes(&stranger.device);
     if probe::ask(&stranger.read, bytes) == Answer::Errors {
@@ -138,7 +142,7 @@ fn is_same(stranger: &Stranger, volume_bytes: u64, pieces: &[Option<Vec<u8>>]) -
         let Some(read) = probe::piece(&stranger.read, number) else {
             continue;
         };
-        // The end may be elsewhere, after a resize.
+        // The sizes may differ after a resize.
         let both = piece.len().min(read.len());
         if piece[..both] != read[..both] {
             return false;

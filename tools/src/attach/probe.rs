@@ -1,5 +1,7 @@
-//! Whether a device gets answers: reads that no cache answers, each by a process of its own. One that waits for a device can not be ended,
-//! and nobody is to wait for it.
+//! Tests whether a device answers reads.
+//!
+//! The reads bypass the cache. Each runs in its own `dd` process, because a process that is blocked
+//! on a device cannot be killed, and `replctl` must not hang with it.
 
 use std::io::Read;
 use std::os::fd::OwnedFd;
@@ -15,26 +17,28 @@ use super::PAUSE;
 /// How long a device may take to answer.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// What is read at one place: a block of any of these devices, and the superblocks of file systems.
+/// The size of one read. It is a multiple of every block size, and covers a file system's
+/// superblock.
 pub(super) const BYTES: usize = 32 << 10;
 
-/// At how many places.
+/// The number of offsets that one probe reads.
 const PLACES: u64 = 3;
 
-/// What came of reads at several places.
+/// The result of a probe.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Answer {
-    /// Data.
+    /// At least one read returned data.
     Data,
-    /// Errors only.
+    /// At least one read failed, and none returned data.
     Errors,
-    /// Nothing in time: its I/O may be suspended.
+    /// No read finished in time. The device's I/O may be suspended.
     Nothing,
 }
 
-/// Reads from a device, or from the file that it is laid over.
+/// Probes a device of `bytes` bytes, or the backing file of a loop device.
 pub(super) fn ask(path: &Path, bytes: u64) -> Answer {
-    // Whoever reads holds this name: where an earlier read still waits, there is no use in another one.
+    // Each `dd` inherits this socket. While an earlier read hangs, the bind fails, so blocked
+    // processes do not pile up.
     let name = format!("replctl-probe:{}", path.display());
     let held = SocketAddr::from_abstract_name(name)
         .and_then(|name| UnixListener::bind_addr(&name))
@@ -63,7 +67,7 @@ pub(super) fn ask(path: &Path, bytes: u64) -> Answer {
             _ => true,
         });
         if data || Instant::now() >= deadline {
-            // One that waits for its device ends when that answers.
+            // A process that is blocked on the device exits only when its read finishes.
             reads.iter_mut().for_each(|read| drop(read.kill()));
         }
         if data {
@@ -76,12 +80,12 @@ pub(super) fn ask(path: &Path, bytes: u64) -> Answer {
     }
     match errors {
         0 => Answer::Nothing,
-        // What was on its way when the connection broke waits for ever, what is new gets errors.
+        // After a connection breaks, reads in flight can hang forever, while new reads fail.
         _ => Answer::Errors,
     }
 }
 
-/// One such piece of a device; `None` if it can not be read in time.
+/// Reads chunk `number` of a device. Returns `None` if the read fails or times out.
 pub(super) fn piece(path: &Path, number: u64) -> Option<Vec<u8>> {
     let mut dd = read(path, number);
     let mut child = dd
@@ -90,7 +94,7 @@ pub(super) fn piece(path: &Path, number: u64) -> Option<Vec<u8>> {
         .spawn()
         .ok()?;
     let deadline = Instant::now() + PATIENCE;
-    // A pipe holds this much: the read ends without anybody to empty it.
+    // A chunk fits in the pipe's buffer, so `dd` can exit before its output is read.
     let status = loop {
         match child.try_wait() {
             Ok(Some(status)) => break status,

@@ -30,7 +30,7 @@ fn is_in_path(program: &str) -> bool {
     std::env::split_paths(&path).any(|dir| is_in(&dir, program))
 }
 
-/// Says how to get a program that is not in `PATH`.
+/// Returns a message that explains how to get a program that is not in `PATH`.
 pub(super) fn missing(program: &str) -> String {
     let mut text = format!("{program} is not found");
     if let Some((_, debian, rhel)) = PACKAGES.iter().find(|(name, ..)| *name == program) {
@@ -47,7 +47,7 @@ pub(super) fn missing(program: &str) -> String {
     text
 }
 
-/// Refuses unless this host can both attach and detach a device in the given way.
+/// Refuses unless this host can both attach and detach a device with the given method.
 pub(super) fn require(way: Way, device: &Path) -> Result<(), Failure> {
     let programs: &[&str] = match way {
         Way::Kernel => &["nbd-client", "dd"],
@@ -68,7 +68,7 @@ pub(super) fn require(way: Way, device: &Path) -> Result<(), Failure> {
     )))
 }
 
-/// Loads the kernel module of a way if necessary. Returns the problem if it is still missing.
+/// Loads the method's kernel module if necessary. Returns the problem if it is still missing.
 fn missing_module(way: Way, device: &Path) -> Option<String> {
     let (module, advice) = match way {
         Way::Kernel => ("nbd", "name a link such as /dev/pbx to use nbdfuse"),

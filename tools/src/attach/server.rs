@@ -1,4 +1,4 @@
-//! What the server says of an attached device: its own word on who is connected, and what it serves.
+//! Queries the server of an attached device for its clients and its data.
 
 use std::time::Duration;
 
@@ -11,21 +11,21 @@ use super::state::State;
 use super::{Wanted, bytes};
 use crate::Failure;
 
-/// How long it may take to answer.
+/// How long the server may take to answer.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// What an attached device has of its server.
+/// The state of an attached device's connection to its server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Link {
-    /// Answers, or it waits for some, as long as there is no majority.
+    /// Reads succeed, or wait until a majority is back.
     Whole,
-    /// The errors that the server has for everybody.
+    /// The device is connected, but the server fails reads for all clients.
     Errors,
-    /// Nothing any more, whatever is left in caches: the server ended, was restarted, or is no longer Primary.
+    /// The server stopped, restarted or is no longer Primary. Only cached data can still be read.
     Lost,
 }
 
-/// Looks at it.
+/// Probes the device, and asks the server if the probe alone is not conclusive.
 pub(super) fn link(state: &State, wanted: &Wanted<'_>) -> Link {
     // A deleted socket file does not end the connections that were made through it.
     let runs = || listens(wanted.socket) || is_bound(wanted.socket);
@@ -38,7 +38,8 @@ pub(super) fn link(state: &State, wanted: &Wanted<'_>) -> Link {
     }
 }
 
-/// How many connections a volume has. `None` where that is not known: no `repld` serves this socket, or it does not answer.
+/// Returns the number of NBD connections to the volume. Returns `None` if no `repld` serves the
+/// socket, or it does not answer.
 pub(super) fn clients(wanted: &Wanted<'_>) -> Option<u32> {
     let admin = wanted.socket.with_file_name("admin.sock");
     let mut client = admin::client::Client::connect(&admin).ok()?;
@@ -46,12 +47,12 @@ pub(super) fn clients(wanted: &Wanted<'_>) -> Option<u32> {
     let Ok(admin::Response::Status(status)) = client.next(Some(PATIENCE)) else {
         return None;
     };
-    // The export without a name is the volume where there is only one.
+    // An empty export name selects the only volume.
     let named = |v: &&admin::VolumeStatus| wanted.volume.is_empty() || v.name == wanted.volume;
     status.volumes.iter().find(named)?.nbd_clients
 }
 
-/// A connection to the export, for a look at it.
+/// Opens an NBD connection to the volume, with a short time-out.
 pub(super) fn open(wanted: &Wanted<'_>) -> Result<Client, ClientError> {
     let options = Options {
         idle_timeout: Some(PATIENCE),
@@ -60,7 +61,8 @@ pub(super) fn open(wanted: &Wanted<'_>) -> Result<Client, ClientError> {
     Client::connect_with(&Uri::unix(wanted.volume, wanted.socket), &options)
 }
 
-/// Why the server lets no client have the volume; `None` if it does, or does not say.
+/// Returns the reason why the server rejects clients of the volume. Returns `None` if it accepts
+/// them or gives no reason.
 pub(super) fn refusal(wanted: &Wanted<'_>) -> Option<Failure> {
     let why = match open(wanted).err()? {
         ClientError::Policy { text } | ClientError::Refused { text, .. } => text,
@@ -76,7 +78,8 @@ pub(super) fn refusal(wanted: &Wanted<'_>) -> Option<Failure> {
     )))
 }
 
-/// Whether it answers reads with errors itself, as without a majority where `on_no_quorum` is "io-error".
+/// Returns whether the server itself fails reads, as with `on_no_quorum = "io-error"` and no
+/// quorum.
 fn fails(wanted: &Wanted<'_>) -> bool {
     let read = open(wanted).and_then(|mut client| {
         let block = &mut [0; 4096];
@@ -85,7 +88,7 @@ fn fails(wanted: &Wanted<'_>) -> bool {
     matches!(read, Err(ClientError::Io(_)))
 }
 
-/// A piece of the volume; `None` if it can not be read in time.
+/// Reads chunk `number` of the volume. Returns `None` if the read fails or times out.
 pub(super) fn piece(client: &mut Client, number: u64) -> Option<Vec<u8>> {
     let at = number * probe::BYTES as u64;
     let left = client.size().saturating_sub(at);

@@ -1,5 +1,7 @@
-//! What is kept of an attached device: a directory under `/run`, with what it is attached to. nbdfuse's file and process are there
-//! too. A restart of the host empties it, and takes the devices with it.
+//! The record of an attached device: a directory under `/run` that names the volume and socket.
+//!
+//! The directory also holds nbdfuse's mount point, pid file and log. A reboot removes both the
+//! records and the devices.
 
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;
@@ -10,10 +12,10 @@ use nbd_server::attached::{ROOT, SINCE_FILE, device_of, now_ms};
 use super::{Wanted, Way, kernel};
 use crate::Failure;
 
-/// What is said of a device that was taken away by force; of an attached one it is two lines.
+/// The contents of the file `what` after a forced detach. For an attached device it has two lines.
 const TAKEN_AWAY: &str = "taken away\n";
 
-/// A device, and its directory.
+/// A device and the directory of its record. Neither has to exist.
 #[derive(Debug)]
 pub(super) struct State {
     device: PathBuf,
@@ -21,7 +23,7 @@ pub(super) struct State {
 }
 
 impl State {
-    /// That of a device, by its name.
+    /// Returns the state of a device. The directory's name is the escaped path of the device.
     pub(super) fn of(device: &Path) -> Self {
         let mut name = String::new();
         for c in device.to_string_lossy().trim_start_matches('/').chars() {
@@ -37,24 +39,23 @@ impl State {
         }
     }
 
-    /// All that there are.
+    /// Returns every device that has a record on this host.
     pub(super) fn all() -> impl Iterator<Item = Self> {
         let dirs = fs::read_dir(ROOT).into_iter().flatten().flatten();
         dirs.filter_map(|dir| Some(Self::of(&device_of(dir.file_name().to_str()?))))
     }
 
-    /// The name of its directory.
+    /// Returns the name of the record's directory.
     #[cfg(test)]
     pub(super) fn name(&self) -> &str {
         self.dir.file_name().and_then(|name| name.to_str()).unwrap()
     }
 
-    /// The device.
     pub(super) fn device(&self) -> &Path {
         &self.device
     }
 
-    /// How it is attached, or would be if nothing was said.
+    /// Returns the method that attached the device, or the default method for its name.
     pub(super) fn way(&self) -> Way {
         if self.mount().exists() {
             return Way::Fuse;
@@ -62,14 +63,14 @@ impl State {
         Way::Auto.of(&self.device)
     }
 
-    /// How what is attached is written down.
+    /// Returns the contents of the file `what`: the volume and the socket, one per line.
     pub(super) fn text(wanted: &Wanted<'_>) -> String {
         format!("{}\n{}\n", wanted.volume, wanted.socket.display())
     }
 
-    /// What is attached, if that is known.
+    /// Returns the recorded volume and socket. Returns `None` if the record is missing or stale.
     pub(super) fn what(&self) -> Option<String> {
-        // Somebody else may have attached something there since.
+        // Another program may have attached the device since the record was written.
         if self.way() == Way::Kernel
             && let (Some(by), Ok(kept)) = (kernel::by(&self.device), fs::read_to_string(self.pid()))
             && by != kept
@@ -79,14 +80,14 @@ impl State {
         fs::read_to_string(self.dir.join("what")).ok()
     }
 
-    /// Whether that is a volume, however its socket is called.
+    /// Returns whether the record names the requested volume. Links in socket paths are resolved.
     pub(super) fn is_of(&self, wanted: &Wanted<'_>) -> bool {
         let real = |socket: &Path| fs::canonicalize(socket).unwrap_or_else(|_| socket.to_owned());
         self.what().is_some_and(|what| {
             what.trim_end()
                 .split_once('\n')
                 .is_some_and(|(volume, socket)| {
-                    // The export without a name is the volume where there is only one.
+                    // An empty export name selects the only volume.
                     let is_any = volume.is_empty() || wanted.volume.is_empty();
                     (is_any || volume == wanted.volume)
                         && real(Path::new(socket)) == real(wanted.socket)
@@ -94,32 +95,32 @@ impl State {
         })
     }
 
-    /// Writes down what is going to be attached.
+    /// Records the volume and socket. Call this before attaching.
     pub(super) fn keep(&self, wanted: &Wanted<'_>) -> Result<(), Failure> {
         self.write("what", &Self::text(wanted))
     }
 
-    /// Records that the device is connected now, so a `repld` that starts later knows it is dead.
+    /// Records when the device connected. A `repld` that starts later can then report it as dead.
     pub(super) fn keep_time(&self) -> Result<(), Failure> {
         self.write(SINCE_FILE, &now_ms().to_string())
     }
 
-    /// Whether there is a record of the device, even an incomplete one.
+    /// Returns whether the device has a record, even an incomplete one.
     pub(super) fn exists(&self) -> bool {
         self.dir.exists()
     }
 
-    /// Writes down that it was taken away by force, while the kernel keeps it for those who use it.
+    /// Records that the device was detached by force, but is still in use.
     pub(super) fn keep_taken_away(&self) -> Result<(), Failure> {
         self.write("what", TAKEN_AWAY)
     }
 
-    /// Writes down which process attached a device of the kernel's client.
+    /// Records the pid of the process that attached a kernel NBD device.
     pub(super) fn keep_by(&self, process: &str) -> Result<(), Failure> {
         self.write("pid", process)
     }
 
-    /// Whether it was.
+    /// Returns whether the device was detached by force while it was in use.
     pub(super) fn is_taken_away(&self) -> bool {
         self.what().is_some_and(|what| what == TAKEN_AWAY)
     }
@@ -138,28 +139,28 @@ impl State {
             })
     }
 
-    /// Nothing is attached any more.
+    /// Removes the record.
     pub(super) fn forget(&self) {
         for name in ["what", "pid", "loop", "seq", "log", SINCE_FILE] {
             let _ = fs::remove_file(self.dir.join(name));
         }
-        // What is left keeps the directory, and is looked at by the next attempt.
+        // A directory that is still in use stays, and the next `attach` or `detach` cleans it up.
         let _ = fs::remove_dir(self.mount());
         let _ = fs::remove_dir(&self.dir);
         let _ = fs::remove_dir(ROOT);
     }
 
-    /// Where nbdfuse is mounted.
+    /// Returns nbdfuse's mount point.
     pub(super) fn mount(&self) -> PathBuf {
         self.dir.join("fuse")
     }
 
-    /// nbdfuse's file.
+    /// Returns the file as which nbdfuse presents the volume.
     pub(super) fn volume(&self) -> PathBuf {
         self.mount().join("volume")
     }
 
-    /// Where the volume is read, and not from the cache of a device.
+    /// Returns the path at which direct reads reach the server, not a cache.
     pub(super) fn past_cache(&self) -> PathBuf {
         match self.way() {
             Way::Kernel => self.device.clone(),
@@ -167,27 +168,28 @@ impl State {
         }
     }
 
-    /// Whether it is attached.
+    /// Returns whether the device is attached.
     pub(super) fn holds(&self) -> bool {
         self.way().holds(self)
     }
 
-    /// nbdfuse's process; of a device of the kernel's client, the one that attached it.
+    /// Returns the file with the pid of nbdfuse, or of the process that attached a kernel NBD
+    /// device.
     pub(super) fn pid(&self) -> PathBuf {
         self.dir.join("pid")
     }
 
-    /// The loop device.
+    /// Returns the file with the path of the loop device.
     pub(super) fn loop_device(&self) -> PathBuf {
         self.dir.join("loop")
     }
 
-    /// Its number among all that loop devices ever were.
+    /// Returns the file with the `diskseq` of the loop device.
     pub(super) fn sequence(&self) -> PathBuf {
         self.dir.join("seq")
     }
 
-    /// What nbdfuse says.
+    /// Returns the file with nbdfuse's output.
     pub(super) fn log(&self) -> PathBuf {
         self.dir.join("log")
     }

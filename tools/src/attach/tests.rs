@@ -62,7 +62,7 @@ fn who_does_not_answer_is_not_taken_for_one_who_answers_with_errors() {
     let dir = tempfile::tempdir().expect("a directory");
     let absent = dir.path().join("absent");
     assert_eq!(probe::ask(&absent, 0), Answer::Errors);
-    // Nobody writes to it: whoever opens it waits.
+    // Opening a FIFO without a writer blocks, like a read from a suspended device.
     let silent = dir.path().join("silent");
     nix::unistd::mkfifo(&silent, nix::sys::stat::Mode::S_IRWXU).expect("a pipe");
     assert_eq!(probe::ask(&silent, 0), Answer::Nothing);

@@ -1,4 +1,4 @@
-//! What a bar shows is what status says, of the node in question.
+//! Tests that the progress bar takes the right node's numbers from a status.
 
 use nbd_server::admin::Status;
 

@@ -1,4 +1,4 @@
-//! Certificates as files: for NBD clients, and for the nodes of who wants them.
+//! Writes certificate files: for NBD clients, and for nodes that use files instead of the secret.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -18,7 +18,7 @@ use crate::Failure;
 use crate::output::print;
 use nbd_server::shell::quoted;
 
-/// From a while ago, since clocks differ, to the last day.
+/// Returns a validity of `days` from now. The start is backdated to allow for clock skew.
 fn validity(days: u32) -> Validity {
     let now = SystemTime::now();
     Validity {
@@ -87,7 +87,7 @@ pub(super) fn client(
     print(&calls(config, node, name, &dir, validity)).map(drop)
 }
 
-/// How clients are called with a directory of certificates.
+/// Returns example command lines for clients that use the certificates in `dir`.
 fn calls(config: &Config, node: &Node, name: &str, dir: &Path, validity: Validity) -> String {
     let listen = node.nbd_listen.map(|listen| match listen.ip() {
         ip if ip.is_unspecified() => SocketAddr::new(node.address.ip(), listen.port()),
@@ -174,7 +174,7 @@ pub(super) fn nodes(
     let (names, shared_addresses) = shared_names(config, names)?;
     let beside = config.file.parent().unwrap_or(Path::new("/")).join("tls");
     let dir = std::path::absolute(dir.unwrap_or(beside)).map_err(failed)?;
-    // The same authority again where there is one: then the others go on believing it.
+    // Reuse an existing authority, so that hosts with old certificates accept the new ones.
     let ca_key = dir.join("ca-key.pem");
     let authority = match std::fs::read_to_string(&ca_key) {
         Ok(pem) => Authority::from_key_pem(&pem).map_err(|error| {
@@ -223,7 +223,7 @@ pub(super) fn nodes(
             "  ssh {ip} mkdir -p {place} && scp -p {ca} {certificate} {key} {host}:{place}/\n"
         );
     }
-    // What the config has for a node's name is no part of a path.
+    // The config expands `%n` to the node's name, so a literal `%` must be escaped.
     let place = dir.display().to_string().replace('%', "%%");
     let toml = |file: &str| serde_json::Value::from(format!("{place}/{file}")).to_string();
     print(&format!(

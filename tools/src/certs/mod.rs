@@ -1,4 +1,4 @@
-//! `replctl certs`: the secret with which connections are encrypted, and certificates for those who want files.
+//! `replctl certs`: manages the secret that encrypts connections, and issues certificate files.
 
 mod files;
 mod secret;
@@ -33,9 +33,11 @@ enum Verb {
     ///
     /// A running repld loads it at once.
     Join {
-        /// The secret that replctl certs new printed; - reads it from stdin [default: prompt for it]
+        /// The secret that replctl certs new printed; - reads it from stdin [default: prompt for
+        /// it]
         secret: Option<String>,
-        /// Overwrite a different secret; this host can then no longer reach hosts that have only the old one
+        /// Overwrite a different secret; this host can then no longer reach hosts that have only
+        /// the old one
         #[arg(long)]
         force: bool,
     },
@@ -84,8 +86,10 @@ enum Verb {
     },
 }
 
-/// Does what is asked for. `adjust` has this node's `repld` take up what is new; `answers` says whether that of another node believes a
-/// host with this config.
+/// Runs `replctl certs`.
+///
+/// `adjust` makes this node's `repld` reload its files. `answers` returns whether another node's
+/// `repld` accepts a connection that is made with the given config.
 pub(crate) fn certs(
     config: &Config,
     node: &Node,

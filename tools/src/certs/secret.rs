@@ -1,4 +1,4 @@
-//! The file with the secret: made, brought, and replaced in two steps.
+//! Creates, installs and replaces the cluster's secret. A replacement takes two steps.
 
 use std::fs::File;
 use std::io::{self, BufRead, IsTerminal, Read, Write};
@@ -13,14 +13,14 @@ use nix::sys::memfd::{MFdFlags, memfd_create};
 use crate::Failure;
 use crate::output::print;
 
-/// More than any secret that somebody pastes.
+/// The limit on input from stdin, well above the length of a secret.
 const LINE_BYTES_MAX: u64 = 4096;
 
-/// The secret of a host that is set up.
+/// The secret that a host will use.
 pub(crate) enum Given {
-    /// It is there.
+    /// The secret file already contains the secret.
     There(Secret),
-    /// It is to be written.
+    /// The caller still has to write the secret file.
     New(Secret),
 }
 
@@ -31,7 +31,7 @@ impl Given {
     }
 }
 
-/// The secret that a host is to have: the one that was typed, or else the one that it has, or else a new one.
+/// Chooses the host's secret: `typed` if given, otherwise the existing one, otherwise a new one.
 pub(crate) fn given(config: &Config, node: &Node, typed: Option<&str>) -> Result<Given, Failure> {
     let there = secrets(config, node).map_err(failed)?.unwrap_or_default();
     let file = config.secret_file(&node.name);
@@ -68,7 +68,8 @@ pub(super) fn new(
             format!("Wrote {file}.")
         }
     };
-    // Also if it is there: this may have been interrupted before. The others need the secret whatever comes of it.
+    // Reload even if the secret exists, because an earlier run may have been interrupted. Print the
+    // secret even if the reload fails, because the other hosts need it.
     let taken_up = adjust();
     print(&format!(
         "{begin} On every other host, run as root:\n\n\
@@ -81,12 +82,12 @@ pub(super) fn new(
     taken_up
 }
 
-/// What is to be typed on the other hosts.
+/// Returns the command that installs the secret on another host.
 fn join_command(config: &Config, secret: &Secret) -> String {
     format!("{} certs join {}", replctl(config), secret.text())
 }
 
-/// How a cluster that talks in the clear goes on once every host has a secret.
+/// Returns the steps that turn off unencrypted connections, or nothing if they are already off.
 fn clear_text(config: &Config) -> String {
     if !config.tls.insecure {
         return String::new();
@@ -110,13 +111,13 @@ pub(super) fn join(
 ) -> Result<(), Failure> {
     let secret = read(typed)?;
     let file = config.secret_file(&node.name);
-    // One that can not be read is no reason to keep it, for who says so.
+    // `--force` also replaces a secret file that cannot be read.
     let there = match secrets(config, node) {
         Err(_) if force || !file.exists() => Vec::new(),
         there => there.map_err(failed)?.unwrap_or_default(),
     };
     if there.contains(&secret) {
-        // Whoever types it again may have been interrupted before repld took it up.
+        // An earlier run may have been interrupted before `repld` reloaded the secret.
         adjust()?;
         return print(&format!(
             "{} already contains this secret.\n",
@@ -177,7 +178,7 @@ pub(super) fn roll(
             new
         }
     };
-    // Also if it is there: this may have been interrupted before.
+    // Reload even if nothing was written, because an earlier run may have been interrupted.
     adjust()?;
     print(&format!(
         "This host now accepts both the old and the new secret. On every other host, in any \
@@ -202,7 +203,7 @@ pub(super) fn finish(
     let newest = match there.as_slice() {
         [] => return Err(Failure::Failed("there is no secret".to_owned())),
         [_] => {
-            // This may have been interrupted before.
+            // An earlier run may have been interrupted before the reload.
             adjust()?;
             let text = "This host has only one secret: there is nothing to finish.\n";
             return print(text).map(drop);
@@ -211,7 +212,7 @@ pub(super) fn finish(
     };
     let others = config.nodes.iter().filter(|other| other.name != node.name);
     let (later, _secret) = with_only(config, &newest).map_err(failed)?;
-    // Only an answer to the new secret alone proves that a host has it.
+    // Only a connection made with the new secret alone proves that the other host has it.
     let unproven: Vec<&Node> = others.filter(|other| !answers(&later, other)).collect();
     let names: Vec<_> = unproven.iter().map(|other| other.name.as_str()).collect();
     let (names, replctl, secret) = (names.join(" and "), replctl(config), newest.text());
@@ -247,8 +248,10 @@ pub(super) fn finish(
     print(&text).map(drop)
 }
 
-/// The config as it is for a host that has this secret only, and the secret's file, which has no name: whoever interrupts a look at the
-/// other hosts has changed nothing.
+/// Returns a copy of the config that uses only `secret`, and the memory file that holds the secret.
+///
+/// The caller must keep the file open. Nothing is written to disk, so an interruption changes
+/// nothing.
 fn with_only(config: &Config, secret: &Secret) -> io::Result<(Config, File)> {
     let mut file = File::from(memfd_create("secret", MFdFlags::MFD_CLOEXEC)?);
     file.write_all(secret.text().as_bytes())?;
@@ -257,7 +260,7 @@ fn with_only(config: &Config, secret: &Secret) -> io::Result<(Config, File)> {
     Ok((config, file))
 }
 
-/// Writes the secrets of the resource, the newest last.
+/// Writes the secret file atomically. `secrets` has the newest secret last.
 pub(crate) fn write(
     config: &Config,
     node: &Node,
@@ -282,7 +285,7 @@ pub(crate) fn write(
     })
 }
 
-/// The secret that somebody typed, on the command line or where that is not seen by others.
+/// Parses the secret from the argument, or from stdin, where other users cannot see it.
 fn read(typed: Option<&str>) -> Result<Secret, Failure> {
     match typed {
         Some("-") | None => {
@@ -292,7 +295,8 @@ fn read(typed: Option<&str>) -> Result<Secret, Failure> {
             }
             let mut saved = Vec::new();
             let mut input = io::stdin().lock().take(LINE_BYTES_MAX);
-            // The file itself can be given too, however it was saved: its first line says what it is.
+            // Also accept a whole secret file, in any supported encoding. Its first line is a
+            // comment.
             while input
                 .read_until(b'\n', &mut saved)
                 .map_err(|error| Failure::Failed(format!("cannot read the secret: {error}")))?

@@ -1,4 +1,4 @@
-//! What this host has, and what is to be done next.
+//! `replctl certs` without a subcommand: shows this host's TLS setup and the next step.
 
 use std::time::SystemTime;
 
@@ -61,7 +61,7 @@ pub(super) fn text(config: &Config, node: &Node, now: SystemTime) -> Result<Stri
             ),
         );
     }
-    // Where it is compared with another host's.
+    // The operator compares the fingerprints between hosts.
     for fingerprint in identity.fingerprints() {
         line(
             "fingerprint",

@@ -133,7 +133,7 @@ fn a_secret_is_made_brought_and_replaced() {
     )
     .expect("the other host");
     assert_eq!(b.secrets(), both);
-    // The other host has not got it, which it shows by not believing who has only that.
+    // The other host lacks the new secret, so it accepts only a config that still has both.
     let lacks = |config: &Config, _: &Node| {
         let shown = secrets(config, &config.nodes[0]).expect("secrets");
         shown.expect("some").len() == 2
@@ -197,7 +197,7 @@ fn the_former_secret_stays_while_other_hosts_are_asked_for_the_new_one() {
     let node = &config.nodes[0];
     secret::new(&config, node, &nothing).expect("a new one");
     secret::roll(&config, node, None, &nothing).expect("it begins");
-    // Whoever interrupts it there has changed nothing.
+    // An interruption at this point must leave both secrets in place.
     let asked = |_: &Config, _: &Node| {
         assert_eq!(host.secrets().len(), 2);
         true
@@ -261,7 +261,7 @@ fn certificates_for_nodes_are_those_that_the_config_takes() {
         "{text}"
     );
 
-    // Renewed by the same authority.
+    // A renewal keeps the authority.
     make(20);
     let after = load(0);
     assert!(after.equals(&load(0)) && !after.equals(&before[0]));

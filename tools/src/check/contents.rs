@@ -1,4 +1,4 @@
-//! Whether journal and stores hold what this node wrote there: after a reboot a device can have another one's name.
+//! Checks that the journal and stores hold this node's data. Device names can change at a reboot.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -11,7 +11,7 @@ use super::{Finding, fine, wrong};
 use crate::dump::Disk;
 use crate::explain::Code;
 
-/// Looks as `repld` does when it starts. What keeps a file from being read is told elsewhere.
+/// Runs the same checks as `repld` at its start. Other checks report files that cannot be read.
 pub(super) fn look(config: &Config, node: &Node) -> Vec<Finding> {
     let replica = config.node(&node.name).ok();
     let replica = replica.and_then(|(me, _)| config.replica(me).ok());

@@ -1,4 +1,4 @@
-//! What the kernel and the limits of this process allow.
+//! Checks io_uring, the available memory and this process's resource limits.
 
 use nbd_server::config::Config;
 use nbd_server::control::FILES_MIN;
@@ -12,7 +12,7 @@ use super::{Finding, fine, warning, wrong};
 use crate::explain::Code;
 use crate::status::bytes;
 
-/// Open files that a busy `repld` may need: its connections, disks and some to spare.
+/// The number of open files that a busy `repld` may need for connections and disks, with a margin.
 const FILES_WANTED: u64 = 2048;
 
 /// An allowance for the program itself, its threads and its connections.
@@ -44,7 +44,7 @@ fn ring() -> Finding {
     }
 }
 
-/// The most memory that `repld` uses with a data path of `pool_bytes` and volumes of these sizes.
+/// Returns the peak memory use of `repld` with a data path of `pool_bytes` and these volume sizes.
 fn peak_bytes(pool_bytes: u64, volumes: impl Iterator<Item = u64> + Clone) -> u64 {
     pool_bytes + PROCESS_BYTES + sums::peak_memory_bytes(volumes)
 }
@@ -54,7 +54,7 @@ fn memory(config: &Config, running: bool) -> Vec<Finding> {
     let needed = peak_bytes(pool, config.volumes.iter().map(|volume| volume.size_bytes));
     let text = bytes(needed);
     let mut findings = Vec::new();
-    // A running node has its memory already, and `start` checks a changed setting.
+    // A running node already has its memory. The module `start` checks a changed setting.
     let fits = (!running).then(|| startup::check_memory(config, nix::unistd::getpid().as_raw()));
     if let Some(Err(text)) = fits {
         findings.push(wrong("memory", Code::LittleMemory, text));

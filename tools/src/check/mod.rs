@@ -1,5 +1,8 @@
-//! `replctl check`: everything that could keep this node from starting or its peers from meeting it, looked at before
-//! anything is formatted. It leaves nothing behind: what it tries out it takes away again.
+//! `replctl check`: finds problems that would keep this node from starting or from reaching its
+//! peers.
+//!
+//! The checks also work before the node is formatted. They remove every probe file that they
+//! create.
 
 mod contents;
 mod host;
@@ -23,28 +26,28 @@ use crate::output::{print, readable};
 
 pub(crate) use places::free_bytes;
 
-/// How something is.
+/// The result of one check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
-    /// As it has to be.
+    /// The check passed.
     Fine,
-    /// It works, and could be better.
+    /// The node can run, but the operator should look at the finding.
     Warning,
-    /// It keeps the node from its work.
+    /// The node cannot work until the problem is fixed.
     Wrong,
 }
 
-/// One thing that was looked at.
+/// One line of the output.
 #[derive(Clone, Debug)]
 struct Finding {
     verdict: Verdict,
     what: &'static str,
     text: String,
-    /// Where there is more about it; `None` where all is well.
+    /// The code for `replctl explain`; `None` if the check passed.
     code: Option<Code>,
 }
 
-/// What is wrong with something, and its code.
+/// The code and description of a problem.
 type Trouble = (Code, String);
 
 impl fmt::Display for Finding {
@@ -89,11 +92,11 @@ fn wrong(what: &'static str, code: Code, text: impl Into<String>) -> Finding {
     }
 }
 
-/// Looks at everything, and prints a line about each; fails if something is wrong.
+/// Runs all checks and prints one line for each. Returns an error if any check failed.
 pub(crate) fn check(config: &Config, node: &Node) -> Result<(), Failure> {
     let report = match running::report(config, node) {
         Ok(report) => report,
-        // Most other checks ask `repld` too, and each would wait for its time-out.
+        // Most other checks query `repld` too, and each would wait for its time-out.
         Err(silent) => {
             print(&readable(format!("{silent}\n")))?;
             return Err(Failure::Failed(silent.text));
@@ -132,7 +135,7 @@ pub(crate) fn check(config: &Config, node: &Node) -> Result<(), Failure> {
         .iter()
         .map(|finding| format!("{finding}\n"))
         .collect();
-    // Elsewhere each line is a finding.
+    // Only a terminal gets the hint: scripts expect every line to be a finding.
     if std::io::stdout().is_terminal() {
         let mut codes = Vec::new();
         for code in findings.iter().filter_map(|f| f.code) {
@@ -153,11 +156,13 @@ pub(crate) fn check(config: &Config, node: &Node) -> Result<(), Failure> {
     }
 }
 
-/// What another config would mend.
+/// The checks whose failures a different config can fix.
 const OF_THE_CONFIG: [&str; 5] = ["data_dir", "space", "run_dir", "memory", "address"];
 
-/// Looks at this host for a config that is not written yet. Fails with all that the config has wrong; returns what is to be done on the
-/// host, or could be better.
+/// Checks this host against a config that is not written yet.
+///
+/// Fails with all problems that the config causes. Otherwise returns the host's problems and all
+/// warnings.
 pub(crate) fn before_writing(config: &Config, node: &Node) -> Result<Vec<String>, Failure> {
     let findings = this_host(config, node, is_running(&node.data_dir));
     let (of_config, of_host): (Vec<_>, Vec<_>) = findings
@@ -181,7 +186,7 @@ fn texts(findings: &[Finding], verdict: Verdict) -> Vec<String> {
     such.map(|finding| finding.text.clone()).collect()
 }
 
-/// Everything that can be seen without asking another host, and does not need the secret.
+/// Runs the checks that need neither another host nor the secret.
 fn this_host(config: &Config, node: &Node, running: bool) -> Vec<Finding> {
     let mut findings = places::look(config, node, running);
     if keeps_data(node) && !running {
@@ -197,7 +202,7 @@ fn this_host(config: &Config, node: &Node, running: bool) -> Vec<Finding> {
     findings
 }
 
-/// Any user could delete or replace the node's files in a directory that is open to all.
+/// Warns of a world-writable data directory, in which any user could replace the node's files.
 fn open_data_dir(node: &Node) -> Option<Finding> {
     let mode = node.data_dir.metadata().ok()?.permissions().mode();
     let dir = node.data_dir.display().to_string();
@@ -206,12 +211,12 @@ fn open_data_dir(node: &Node) -> Option<Finding> {
     (mode & 0o002 != 0).then(|| warning("data_dir", Code::BadDirectory, text))
 }
 
-/// Whether the lock on the data directory is held: `repld` runs.
+/// Returns whether a `repld` holds the lock on the data directory.
 fn is_running(data_dir: &Path) -> bool {
     crate::dump::is_running(data_dir)
 }
 
-/// Whether a node keeps data.
+/// Returns whether the node is a data node, not a witness.
 fn keeps_data(node: &Node) -> bool {
     node.role == NodeRole::Data
 }

@@ -1,8 +1,11 @@
-//! The other nodes: whether something answers at their addresses, and whether it is them.
+//! Checks that the right node answers at each peer's address.
 //!
-//! This asks with a hello that refuses: a node answers it with who it is and what its config comes to, and takes it for no
-//! connection, so that one that stands is not disturbed. The second time the question fills a packet: where the network carries smaller
-//! ones than this host's interface makes, only that one gets no answer.
+//! The probe is a hello that carries a refusal. The peer replies with its identity and config
+//! digest, but does not treat the probe as a connection, so an established connection is not
+//! disturbed.
+//!
+//! A second probe is padded to a full packet. If only that probe gets no reply, the network's MTU
+//! is smaller than the MTU of this host's interface.
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};
@@ -28,10 +31,10 @@ use crate::explain::Code;
 use crate::known;
 use crate::status::bytes;
 
-/// How long a peer may take to be reached, and to answer.
+/// How long a peer may take to accept the connection, and to answer.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The sizes of packets that networks carry, headers included: Ethernet, what is left of it in a tunnel, the least that IPv6 allows.
+/// Common MTUs in bytes: Ethernet, Ethernet in a tunnel, and the minimum for IPv6.
 const USUAL_PACKETS: [u32; 3] = [1500, 1400, 1280];
 
 pub(super) fn look(config: &Config, node: &Node, running: bool) -> Vec<Finding> {
@@ -72,7 +75,7 @@ pub(super) fn look(config: &Config, node: &Node, running: bool) -> Vec<Finding> 
     findings
 }
 
-/// The addresses that this node listens on, while it does not yet.
+/// Checks the addresses on which this node will listen. Call this only while `repld` is stopped.
 pub(super) fn own_addresses(node: &Node) -> Vec<Finding> {
     let addresses = [
         Some(("address", node.address)),
@@ -86,7 +89,7 @@ pub(super) fn own_addresses(node: &Node) -> Vec<Finding> {
     addresses.map(|(key, address)| own(key, address)).collect()
 }
 
-/// An address of this node: it must be this host's, and free.
+/// Checks that an address belongs to this host and is free.
 fn own(key: &'static str, address: SocketAddr) -> Finding {
     match take(address) {
         Ok(_) => fine(
@@ -112,7 +115,8 @@ fn own(key: &'static str, address: SocketAddr) -> Finding {
     }
 }
 
-/// Takes an address that nobody listens on, and does not listen either: a `repld` that starts at this moment can.
+/// Binds to an address without listening, so that a `repld` starting meanwhile can still bind to
+/// it.
 fn take(address: SocketAddr) -> io::Result<OwnedFd> {
     let fd = tcp_socket(address)?;
     setsockopt(&fd, sockopt::ReuseAddr, &true)?;
@@ -128,7 +132,7 @@ fn tcp_socket(address: SocketAddr) -> nix::Result<OwnedFd> {
     socket(family, SockType::Stream, SockFlag::SOCK_CLOEXEC, None)
 }
 
-/// The peers that this node's `repld` is connected to.
+/// Returns the peers to which this node's `repld` is connected.
 fn connections(node: &Node) -> Vec<String> {
     let Ok(status) = status_of(node) else {
         return Vec::new();
@@ -140,7 +144,7 @@ fn connections(node: &Node) -> Vec<String> {
     connected.map(|peer| peer.name).collect()
 }
 
-/// Whether it is the right node that answers there; if so, what is wrong with the way to it.
+/// Probes a peer. `Err` is a failure, such as a wrong node; `Ok(Some(_))` is a warning.
 fn ask(config: &Config, node: &Node, other: &Node) -> Result<Option<Trouble>, Trouble> {
     let hello = |from: &str, to: &str| {
         let name = |text: &str| Name::from(text).unwrap_or_default();
@@ -163,7 +167,7 @@ fn ask(config: &Config, node: &Node, other: &Node) -> Result<Option<Trouble>, Tr
         GreetError::Refused(why) => (Code::Refused, why),
     })?;
     let refused = |error: HelloError| (Code::Refused, error.to_string());
-    // It refuses what only looks, and may know more.
+    // The peer always refuses a probe. Only a refusal for another reason is a finding.
     let refusal = answer.refusal.filter(|text| !text.contains(ONLY_LOOKS));
     let answer = Hello {
         to: question.from,
@@ -172,7 +176,8 @@ fn ask(config: &Config, node: &Node, other: &Node) -> Result<Option<Trouble>, Tr
         ..answer
     };
     answer
-        // An older version is no fault here: whether the resource needs more says the node that refuses it.
+        // Accept any feature level here. If the resource needs a higher one, the peer's refusal
+        // reports that.
         .check(&Hello {
             level: 0,
             ..hello(&other.name, &node.name)
@@ -185,15 +190,17 @@ fn ask(config: &Config, node: &Node, other: &Node) -> Result<Option<Trouble>, Tr
     if let Some(text) = other_volumes(config, node, other) {
         return Err((Code::OtherVolumes, text));
     }
-    // Before the status is asked for, which needs large packets.
+    // Test the MTU first: the status request of the next check needs large packets.
     if let Some(text) = lost_packets(other.address, &question.encode()) {
         return Ok(Some((Code::LostPackets, text)));
     }
     Ok(disagreement(config, node, other))
 }
 
-/// Says that two nodes were created with different volumes, for which the first promotion is refused. From then on the resource has them,
-/// whatever is in a file.
+/// Reports that the two nodes were created with different volumes, which blocks the first
+/// promotion.
+///
+/// After that promotion the log defines the volumes, and the config files no longer do.
 fn other_volumes(config: &Config, node: &Node, other: &Node) -> Option<String> {
     if !(keeps_data(node) && keeps_data(other)) {
         return None;
@@ -250,12 +257,12 @@ fn disagreement(config: &Config, node: &Node, other: &Node) -> Option<Trouble> {
     })
 }
 
-/// What a hello says that is to be no connection.
+/// The refusal text that marks a hello as a probe.
 const ONLY_LOOKS: &str = "replctl check only looks";
 
-/// Whether packets are lost that are as large as this host makes them, where small ones arrive.
+/// Returns a message if full-size packets are lost on the way to `address`.
 fn lost_packets(address: SocketAddr, question: &[u8]) -> Option<String> {
-    // A full packet with the question in front; its size if there is no answer.
+    // Sends the probe, padded to a full packet. Returns the packet size if no reply arrives.
     let lost = |mut stream: TcpStream, timeout| {
         let (packet, held) = packet_bytes(&stream).ok()?;
         let mut padded = question.to_vec();
@@ -285,12 +292,12 @@ fn lost_packets(address: SocketAddr, question: &[u8]) -> Option<String> {
     ))
 }
 
-/// Connects so that packets are no larger than this, headers included.
+/// Connects with packets of at most `packet_bytes`, headers included.
 fn connect_with(address: SocketAddr, packet_bytes: u32) -> nix::Result<TcpStream> {
     let header_bytes = if address.is_ipv4() { 40 } else { 60 };
     let fd = tcp_socket(address)?;
     setsockopt(&fd, sockopt::TcpMaxSeg, &(packet_bytes - header_bytes))?;
-    // It bounds connecting as well.
+    // The send time-out also limits `connect`.
     setsockopt(
         &fd,
         sockopt::SendTimeout,
@@ -310,7 +317,7 @@ mod tests {
     fn an_address_that_is_looked_at_is_free_for_whoever_starts_meanwhile() {
         for host in ["127.0.0.1:0", "[::1]:0"] {
             let Ok(free) = TcpListener::bind(host) else {
-                // A host without IPv6.
+                // This host has no IPv6.
                 continue;
             };
             let address = free.local_addr().expect("an address");

@@ -1,4 +1,4 @@
-//! Directories, files and devices of this node.
+//! Checks this node's directories and backing files.
 
 use std::fs::File;
 use std::io;
@@ -87,7 +87,7 @@ pub(super) fn look(config: &Config, node: &Node, running: bool) -> Vec<Finding> 
                 .map_err(|e| e.to_string())
         });
         findings.extend(place.map(|r| finding("journal", &journal, r)));
-        // A node has the volumes that the resource has, whatever the file lists by now.
+        // A created node uses the volumes in its superblock, even if the config file differs.
         let volume = |(_, v): (_, &VolumeRecord)| Volume::named(&v.name, v.bytes);
         let volumes = if created {
             known::volumes(config, node).iter().map(volume).collect()
@@ -131,13 +131,13 @@ fn sparse_stores(config: &Config, node: &Node, created: bool) -> Vec<Finding> {
         .collect()
 }
 
-/// Whether a file is on the file system of `data_dir`.
+/// Returns whether a file is on the file system of `data_dir`.
 fn is_beside_meta(node: &Node, path: &Path) -> bool {
     let id = |path: &Path| space::file_system(path).map(|(id, _)| id);
     id(path) == id(&node.meta_path())
 }
 
-/// A file that cannot be read. Nothing is known about its contents, so it is not called damaged.
+/// Reports a file that cannot be read. Its contents are unknown, so it is not reported as damaged.
 fn unreadable(path: &Path, error: &io::Error) -> Trouble {
     let remedy = match error.kind() {
         io::ErrorKind::PermissionDenied => {
@@ -153,7 +153,7 @@ fn unreadable(path: &Path, error: &io::Error) -> Trouble {
     (Code::Unreadable, text)
 }
 
-/// Volumes that the file has otherwise than the node.
+/// Warns of volumes that differ between the config file and the superblock.
 fn volumes_of_the_file(config: &Config, node: &Node) -> Vec<Finding> {
     let Some(known) = known::by_node(node) else {
         return Vec::new();
@@ -202,7 +202,7 @@ fn volumes_of_the_file(config: &Config, node: &Node) -> Vec<Finding> {
     findings
 }
 
-/// The table of checksums, and the room for a resync.
+/// Checks the checksum file and the stage.
 fn beside_the_stores(config: &Config, node: &Node, created: bool) -> Vec<Finding> {
     let known = known::volumes(config, node);
     let volumes = || known.sizes();
@@ -233,7 +233,7 @@ fn finding(what: &'static str, path: &Path, result: Result<String, Trouble>) -> 
     }
 }
 
-/// The nearest directory above a path, or it itself, that is there.
+/// Returns `dir` if it exists, otherwise its nearest existing ancestor.
 fn nearest(dir: &Path) -> PathBuf {
     let there = dir
         .ancestors()
@@ -241,13 +241,13 @@ fn nearest(dir: &Path) -> PathBuf {
     there.unwrap_or(Path::new("/")).to_owned()
 }
 
-/// The room that there is for a directory, which need not be there yet.
+/// Returns the free space on the file system of a directory, which need not exist yet.
 pub(crate) fn free_bytes(dir: &Path) -> Option<u64> {
     let stat = statvfs(&nearest(dir)).ok()?;
     Some(stat.blocks_available() * stat.fragment_size())
 }
 
-/// A sentence about why nothing can be made in a directory, with the name of the setting that chose it.
+/// Explains why no file can be created in `dir`. `setting` is the config key of the directory.
 fn refused(setting: &str, dir: &Path, error: &io::Error) -> String {
     let errno = Errno::from_raw(error.raw_os_error().unwrap_or(0));
     let (why, remedy) = match errno {
@@ -318,7 +318,7 @@ fn data_dir(config: &Config, node: &Node, created: bool) -> Vec<Finding> {
     let volumes = || config.volumes.iter().map(|volume| volume.size_bytes);
     let checksums: u64 = sums::used(volumes()).map(|(_, bytes)| bytes).sum();
     let needed = journal + META_BYTES + checksums;
-    // A resync brings all volumes at most, and keeps them beside the stores until it has them all.
+    // In the worst case a resync stages a full copy of all volumes beside the stores.
     let most = needed.saturating_add(stores);
     let (free_text, all) = (bytes(free), most.saturating_add(volumes().sum()));
     findings.push(if free < needed {
@@ -368,7 +368,7 @@ fn run_dir(node: &Node) -> Finding {
     let base = nearest(dir);
     let probe = base.join(format!(".check{}", std::process::id()));
     let made = UnixListener::bind(&probe).map(drop);
-    // The probe's own error is the one that matters.
+    // A failed removal does not matter: only the result of the bind is reported.
     let _ = std::fs::remove_file(&probe);
     match made {
         Ok(()) => {
@@ -390,16 +390,16 @@ fn run_dir(node: &Node) -> Finding {
     }
 }
 
-/// What can be done about a file that is there before its node is created.
+/// The advice for a file that exists before its node is created.
 const REPLACED: &str = "if its contents may be destroyed, add --wipe to replctl create";
 const SEED: &str = "to keep its contents, run replctl create --adopt (the first node of a new \
                     resource) or replctl create --seed (a node that joins one). To destroy them \
                     instead, run replctl create --wipe";
-/// What to do about a node that has lost one of its files.
+/// The advice for a node that has lost one of its files.
 const ANEW: &str = "If the other nodes have the data (replctl status --all), replctl create --wipe \
                     --seed discards this node's journal and keeps its stores";
 
-/// What is to be opened by `repld`, or formatted. `None` if there is nothing to look at yet.
+/// Checks one backing file. Returns `None` if neither the file nor the node is created yet.
 fn place(
     path: &Path,
     created: bool,
@@ -508,13 +508,13 @@ fn open(
     Ok(format!("{}, supports O_DIRECT", bytes(file.bytes())))
 }
 
-/// Reads the metadata file, to tell an unreadable file from a damaged one.
+/// Reads the metadata file, to distinguish an unreadable file from a damaged one.
 fn read_through(meta: &Path) -> io::Result<u64> {
     let mut file = io::Read::take(File::open(meta)?, META_BYTES);
     io::copy(&mut file, &mut io::sink())
 }
 
-/// Whether the metadata is there, whole, and this node's.
+/// Checks that the superblock is readable and intact, and belongs to this node.
 fn superblock(config: &Config, node: &Node) -> Finding {
     let path = node.meta_path();
     let again = "run replctl dump for details";

@@ -10,7 +10,7 @@ use crate::explain::Code;
 
 const WHAT: &str = "status";
 
-/// The report of `repld` if it runs, or the line that says why it does not answer.
+/// Returns the report of `repld`, or `None` if it is not running. `Err` means that it hangs.
 pub(super) fn report(config: &Config, node: &Node) -> Result<Option<Report>, Finding> {
     let name = &node.name;
     let pid = nbd_server::running::find(&config.file, name).map(|daemon| daemon.pid);
@@ -36,7 +36,7 @@ fn is_stopped(pid: i32) -> bool {
     status.is_ok_and(|status| status.lines().any(|line| line.starts_with("State:\tT")))
 }
 
-/// `earlier` are the lines that `check` already has.
+/// Returns the findings of the running `repld`. `earlier` are the findings of the other checks.
 pub(super) fn look(config: &Config, node: &Node, earlier: &[Finding]) -> Vec<Finding> {
     let mut lines = ask(config, node);
     // Scripts rely on the exit code: a fault that `check` rates as a warning stays one.
@@ -51,7 +51,7 @@ pub(super) fn look(config: &Config, node: &Node, earlier: &[Finding]) -> Vec<Fin
     lines
 }
 
-/// If `repld` does not answer, returns only the faults that follow from that.
+/// Queries `repld`. Without an answer, returns only the faults that follow from its absence.
 fn ask(config: &Config, node: &Node) -> Vec<Finding> {
     let dead = |device: &UsedDevice| {
         let text = device.finding(config, node, None).to_string();
@@ -67,7 +67,7 @@ fn ask(config: &Config, node: &Node) -> Vec<Finding> {
     }
 }
 
-/// One line for each finding, and one for the rest of `health_reason`.
+/// Returns one line for each finding of the report, and one for the rest of `health_reason`.
 fn lines(config: &Config, report: &Report) -> Vec<Finding> {
     if report.health == Health::Ok && report.findings.is_empty() {
         return vec![fine(WHAT, "repld runs, and reports no fault")];

@@ -1,5 +1,6 @@
-//! What the config names besides the disks: a fence-peer handler, a watchdog, the service of a failover. Nothing of it is run, and the
-//! watchdog is not opened, which would arm it.
+//! Checks the programs and the watchdog that the config names.
+//!
+//! No program is run. The watchdog is not opened, because that would arm it.
 
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
@@ -49,7 +50,7 @@ pub(super) fn look(config: &Config, running: bool) -> Vec<Finding> {
     findings
 }
 
-/// Whether there is a program that can be run.
+/// Checks that a program exists and is executable.
 fn program(what: &'static str, path: &Path, key: &str) -> Finding {
     match nbd_server::program::check(path) {
         Ok(()) => fine(what, format!("{} can be run", path.display())),

@@ -13,7 +13,7 @@ use super::{Finding, fine, keeps_data, warning, wrong};
 use crate::explain::Code;
 use crate::known;
 
-/// The running daemon of the node, also if it was started with another file than this draft.
+/// Returns the node's running daemon, even if it was started with another config file.
 pub(super) fn daemon(config: &Config, node: &Node) -> Option<Running> {
     running::find(&config.file, &node.name).or_else(|| {
         let pid = Client::connect_to(node).ok()?.process().ok()?;
@@ -21,7 +21,7 @@ pub(super) fn daemon(config: &Config, node: &Node) -> Option<Running> {
     })
 }
 
-/// Compares the config with what the node was created with, and with the running daemon.
+/// Compares the config with the node's superblock and with the running daemon.
 pub(super) fn look(config: &Config, node: &Node, running: Option<&Running>) -> Vec<Finding> {
     let superblock = startup::superblock(node);
     let created_as = || {
@@ -40,8 +40,8 @@ pub(super) fn look(config: &Config, node: &Node, running: Option<&Running>) -> V
     advice.into_iter().chain(pending).collect()
 }
 
-/// Settings that were changed in the file, and that `repld` has not loaded. Volumes are left out:
-/// `resize` and `add-volume` change them before the file does.
+/// Warns of changed settings that `repld` has not loaded. Volumes are left out, because `resize`
+/// and `add-volume` change them before the file is edited.
 fn not_adjusted(file: &Config, node: &Node, runs: &Config) -> Option<Finding> {
     let parts = [
         ("[[node]]", file.digest() != runs.digest()),
@@ -65,7 +65,8 @@ fn not_adjusted(file: &Config, node: &Node, runs: &Config) -> Option<Finding> {
     })
 }
 
-/// The config with the journal size that the start uses: the one that the node was created with.
+/// Returns the config with the journal size from the superblock, which is the size that `repld`
+/// uses.
 pub(super) fn as_created(config: &Config, node: &Node) -> Config {
     let mut config = config.clone();
     if let Some(superblock) = startup::superblock(node).filter(|s| s.journal_bytes > 0) {
@@ -74,7 +75,7 @@ pub(super) fn as_created(config: &Config, node: &Node) -> Config {
     config
 }
 
-/// The checks of `replctl adjust`.
+/// Runs the checks that `replctl adjust` would run on this config.
 fn changes(config: &Config, node: &Node, running: &Running) -> Result<(), String> {
     let runs = &running.config;
     let (_, old) = runs.node(&node.name).map_err(|error| error.to_string())?;
@@ -104,8 +105,7 @@ pub(super) fn sandbox(config: &Config, node: &Node) -> Vec<Finding> {
     };
     let conflicts = sandbox.conflicts(config, node);
     let mut findings: Vec<_> = conflicts.into_iter().map(conflict).collect();
-    // The script is only searched for the names of mail programs, so this is no more than a
-    // warning.
+    // Only a warning: the check merely searches the script for the names of mail programs.
     let notify = config.notify.as_ref();
     let mail = notify.and_then(|notify| sandbox.mail_conflict(&notify.command));
     findings.extend(mail.map(|text| warning("unit", Code::Sandbox, text)));

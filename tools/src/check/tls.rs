@@ -1,4 +1,4 @@
-//! With what connections over TCP are encrypted.
+//! Checks the secret or the certificates that encrypt TCP connections.
 
 use std::os::unix::fs::PermissionsExt;
 use std::time::SystemTime;

@@ -24,7 +24,7 @@ pub(super) fn adjust(
 ) -> Result<(), Failure> {
     let bytes = Config::read(file)?;
     Config::from_bytes(file, &bytes)?;
-    // The daemon explains what is wrong with a file that no longer leads to it.
+    // If the file no longer leads to the daemon, reach it anyway, so that it can report the fault.
     let (config, _) = in_use::choose(file, name, Renamed::Follow)?;
     let (_, node) = config.node(name)?;
     let mut client = Client::connect_to(node)?;
@@ -41,7 +41,8 @@ pub(super) fn adjust(
     let refuse = |text: String| Err(AdminError::new(ExitCode::Usage, text).into());
     let adjust = format!("replctl --config {own} --node {name} adjust");
     if !dry_run {
-        // Nothing was asked yet, and the advice must not be about another resource's file.
+        // The first request verifies the daemon's identity. The advice below must not name the
+        // config file of another resource.
         client.call(&Request::Status)?;
         return refuse(format!(
             "repld reads {own}, not {new}, so nothing is changed. Add --dry-run to see what {new} \
@@ -52,7 +53,7 @@ pub(super) fn adjust(
     match client.call(&Request::PreviewConfig { text })? {
         Response::Done { notice } => print(&readable(notice.unwrap_or_default())).map(drop),
         Response::Error(error) if error.code == ExitCode::Usage => Err(error.into()),
-        // An older repld does not know the request.
+        // An older `repld` does not support the request.
         Response::Error(error) => refuse(format!(
             "repld cannot preview {new} ({error}). Copy it to {own}, then run: {adjust} --dry-run"
         )),

@@ -1,4 +1,5 @@
-//! `replctl status --all`: asks all nodes at once, each over its replication address, and shows what they say as one.
+//! `replctl status --all`: queries all nodes in parallel at their replication addresses, and
+//! combines the answers.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
@@ -16,15 +17,15 @@ use super::ask::{Coded, Screen, steady};
 use crate::output::{Reader, print, readable};
 use crate::{Failure, explain, status};
 
-/// How long a node that is watched may be silent: it says something each second.
+/// How long a watched node may be silent. It normally sends a status every second.
 const SILENCE: Duration = Duration::from_secs(3);
-/// How long until a node that did not answer is asked again.
+/// The delay before an unreachable node is queried again.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// What a node said, or why it was not heard.
+/// A node's report, or the reason why there is none.
 type Said = Result<Report, String>;
 
-/// All nodes as JSON.
+/// The JSON output.
 #[derive(Serialize)]
 struct All<'a> {
     resource: &'a str,
@@ -35,12 +36,12 @@ struct All<'a> {
 #[derive(Serialize)]
 struct One<'a> {
     node: &'a str,
-    /// Why it was not heard; null if it was.
+    /// The reason why the node did not answer; null if it did.
     error: Option<&'a str>,
     status: Option<Coded<'a>>,
 }
 
-/// Prints what all nodes say, or that again at every change. `node` is the one that this runs on.
+/// Prints the status of all nodes; with `watch`, again at every change. `node` is the local node.
 pub(super) fn show_all(
     config: &Config,
     node: &Node,
@@ -66,7 +67,7 @@ pub(super) fn show_all(
         for (index, new) in heard.try_iter() {
             said[index] = Some(new);
         }
-        // Each has said something, or failed to, within a few seconds.
+        // Wait for a first answer or error from every node, which takes a few seconds at most.
         let Some(said) = said.iter().cloned().collect::<Option<Vec<Said>>>() else {
             continue;
         };
@@ -88,7 +89,7 @@ pub(super) fn show_all(
     Ok(())
 }
 
-/// Asks every node for its status, all at the same time.
+/// Queries every node for its status, in parallel.
 fn ask_all(config: &Config, node: &Node) -> Vec<Said> {
     std::thread::scope(|scope| {
         let ask = |to| scope.spawn(move || ask(config, node, to));
@@ -119,12 +120,14 @@ fn connect(config: &Config, node: &Node, to: &Node) -> Result<Client, ClientErro
         if to.name != node.name {
             return Err(error);
         }
-        // This host's address may be gone with its network, and its repld older than this program.
+        // Fall back to the admin socket: the local address may be down, or `repld` may be too old
+        // for remote queries.
         Client::connect_to(node).map_err(|_| error)
     })
 }
 
-/// Tells what a node says for as long as somebody listens.
+/// Forwards each status of one node to `sender`, reconnecting as needed, until the receiver is
+/// dropped.
 fn follow(config: &Config, node: &Node, index: usize, heard: &Sender<(usize, Said)>) {
     let to = &config.nodes[index];
     loop {
@@ -156,7 +159,7 @@ fn follow(config: &Config, node: &Node, index: usize, heard: &Sender<(usize, Sai
     }
 }
 
-/// If not even one node answers there is nothing to show.
+/// Fails if no node answered.
 fn refuse_silence(config: &Config, said: &[Said]) -> Result<(), Failure> {
     let errors: Option<Vec<_>> = said.iter().map(|s| s.as_ref().err().cloned()).collect();
     let Some(errors) = errors else {

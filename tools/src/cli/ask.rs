@@ -1,4 +1,4 @@
-//! What verbs ask of this node's `repld`, and what they print of its answers.
+//! Sends the verbs' requests to this node's `repld`, and prints the responses.
 
 use std::io::IsTerminal;
 use std::time::{Duration, Instant, SystemTime};
@@ -14,8 +14,10 @@ use crate::bar::{Waiting, Watcher};
 use crate::output::{Reader, print, readable, to_json};
 use crate::{Failure, explain, status};
 
-/// For what does not ask `repld`, and would take what is another node's for this one's: its NBD socket, its directories. Without an
-/// answer there is nothing to compare.
+/// Fails if the `repld` at this node's admin socket belongs to another node.
+///
+/// This protects verbs that use the node's NBD socket or directories without a request to `repld`.
+/// If no daemon answers, the check passes.
 pub(super) fn refuse_other_node(node: &Node) -> Result<(), Failure> {
     let asked = Client::connect_to(node).and_then(|mut client| {
         client.send(&Request::Status)?;
@@ -27,12 +29,12 @@ pub(super) fn refuse_other_node(node: &Node) -> Result<(), Failure> {
     }
 }
 
-/// Sends a command; what it has to say besides goes to stderr.
+/// Sends a command, and prints the response's notice, if any, on stderr.
 pub(super) fn send(node: &Node, request: &Request) -> Result<(), Failure> {
     send_under((), node, request)
 }
 
-/// Sends a command that may take its time, under a bar that shows so until there is an answer.
+/// Like [`send`] for a slow command. `bar` is shown until the response arrives.
 pub(super) fn send_under<B>(bar: B, node: &Node, request: &Request) -> Result<(), Failure> {
     let explained = delay::explain(node);
     let answer = Client::connect_to(node)
@@ -51,7 +53,7 @@ pub(super) fn send_under<B>(bar: B, node: &Node, request: &Request) -> Result<()
     }
 }
 
-/// Has a node take up its config file, and prints what came of it.
+/// Makes a node reload its config file, and prints the result.
 pub(super) fn adjust(node: &Node, dry_run: bool, timeout_ms: u64) -> Result<(), Failure> {
     let request = Request::Adjust {
         dry_run,
@@ -68,7 +70,7 @@ pub(super) fn adjust(node: &Node, dry_run: bool, timeout_ms: u64) -> Result<(), 
     }
 }
 
-/// Has a node take up its files if it runs; else its next start does.
+/// Makes a running node reload its files. A stopped node reads them at its next start.
 pub(super) fn adjust_if_running(node: &Node) -> Result<(), Failure> {
     match Client::connect_to(node) {
         Ok(_) => adjust(node, false, 30_000),
@@ -77,16 +79,16 @@ pub(super) fn adjust_if_running(node: &Node) -> Result<(), Failure> {
     }
 }
 
-/// How long a status is waited for where one that does not come is no reason to stop.
+/// The time-out for a status request whose answer is optional.
 const SHORT: Duration = Duration::from_secs(1);
 
 /// How long a watched `repld` may be silent. It normally sends a status every second.
 const WATCH_SILENCE: Duration = Duration::from_secs(5);
 
-/// How often it is looked whether a node is UpToDate.
+/// The interval at which `invalidate` checks whether the node is UpToDate.
 const LOOK: Duration = Duration::from_millis(200);
 
-/// Gives a node's data up, and waits until it has all of it again.
+/// Invalidates the node's data. Without `force`, then waits until the node is UpToDate again.
 pub(super) fn invalidate(node: &Node, force: bool, timeout_ms: u64) -> Result<(), Failure> {
     let began = Instant::now();
     let bar = Waiting::start("invalidate", timeout_ms);
@@ -126,7 +128,10 @@ pub(super) fn invalidate(node: &Node, force: bool, timeout_ms: u64) -> Result<()
     }
 }
 
-/// The status of the node that is meant. Who names none wants to see the one that runs here, whatever the host is called.
+/// Connects to the node and returns its status.
+///
+/// Without `--node` (`named` is false), accepts the local node of this resource even if its name
+/// differs from the host name.
 fn first_status(node: &Node, named: bool) -> Result<(Client, Box<Status>), Failure> {
     let mut client = Client::connect_to(node)?;
     let answer = match client.call(&Request::Status) {
@@ -153,7 +158,7 @@ fn first_status(node: &Node, named: bool) -> Result<(Client, Box<Status>), Failu
     }
 }
 
-/// The status as JSON, with the codes of what needs a hand.
+/// The JSON form of a status, with the `replctl explain` codes of its problems.
 #[derive(Serialize)]
 pub(super) struct Coded<'a> {
     #[serde(flatten)]
@@ -168,7 +173,7 @@ impl<'a> Coded<'a> {
     }
 }
 
-/// Where a status is shown, and how.
+/// The output format of a status.
 pub(super) struct Screen {
     terminal: bool,
     pub(super) colour: bool,
@@ -186,12 +191,12 @@ impl Screen {
         }
     }
 
-    /// As JSON, indented or as one line.
+    /// Formats a value as JSON: on one line if `line`, otherwise indented.
     pub(super) fn json<T: Serialize>(&self, value: &T, line: bool) -> Result<String, Failure> {
         Ok(to_json(value, !line)? + "\n")
     }
 
-    /// Shows it in place of what was shown before, or behind that where it is no terminal.
+    /// Prints an update. Text on a terminal replaces the previous screen; other output is appended.
     pub(super) fn again(&self, text: &str) -> Result<Reader, Failure> {
         match (self.json, self.terminal) {
             (true, _) => print(text),
@@ -201,18 +206,17 @@ impl Screen {
     }
 }
 
-/// A status without what moves although nothing has changed.
+/// Returns the status without the values that change with time alone, for comparing two statuses.
 pub(super) fn steady(status: &Status) -> Status {
     Status {
-        // That the data thread moves is no change; that it stands still is.
+        // Round to seconds, so that only a stall of the data thread counts as a change.
         last_progress_ms: status.last_progress_ms.map(|ms| ms / 1000),
-        // Nor is it one that time passes.
         lease_left_ms: None,
         ..status.clone()
     }
 }
 
-/// Prints the status, or every new one. `named` is whether the node was given by its name.
+/// Prints the status; with `watch`, again at every change. `named` is whether `--node` was given.
 pub(super) fn show_status(
     config: &Config,
     node: &Node,
@@ -285,7 +289,7 @@ fn show(event: &Event, json: bool) -> Result<Reader, Failure> {
     print(&(line + "\n"))
 }
 
-/// What happened to a node, whether it runs or not.
+/// Prints past events from the node's history file. `repld` need not be running.
 pub(super) fn show_history(node: &Node, since: SystemTime, json: bool) -> Result<(), Failure> {
     let events = history::read_since(node, since).map_err(|error| {
         let (path, name) = (node.events_file(), &node.name);

@@ -1,4 +1,4 @@
-//! Words on stdin that confirm what can not be undone: the name of what it is about, as one line.
+//! Confirmations of irreversible commands. The user gives the affected name as one line on stdin.
 
 use std::io::{BufRead, IsTerminal, Read};
 
@@ -9,10 +9,10 @@ use replicator::meta::config::majority;
 use crate::Failure;
 use crate::create::Contents;
 
-/// More than any resource's name.
+/// The limit on the input line, well above the length of any name.
 const LINE_BYTES_MAX: u64 = 256;
 
-/// Reads the resource's name from stdin; anything else is no confirmation.
+/// Confirms a forced promotion with the resource's name.
 pub(super) fn force(resource: &str, node: &str) -> Result<(), Failure> {
     let what = format!(
         "This can lose acknowledged writes: {node} continues alone, without any writes that only \
@@ -28,7 +28,7 @@ pub(super) fn force(resource: &str, node: &str) -> Result<(), Failure> {
     )))
 }
 
-/// Reads the resource's name from stdin; anything else is no confirmation.
+/// Confirms an invalidation with the resource's name.
 pub(super) fn invalidate(resource: &str, node: &str) -> Result<(), Failure> {
     let what = format!(
         "This discards all data on {node}, and copies it again from the Primary.\nType the name \
@@ -43,7 +43,7 @@ pub(super) fn invalidate(resource: &str, node: &str) -> Result<(), Failure> {
     )))
 }
 
-/// Reads a node's name from stdin; anything else is no confirmation.
+/// Confirms the replacement of a node with that node's name.
 pub(super) fn replace(peer: &str) -> Result<(), Failure> {
     let what = format!(
         "This gives up the data on the former disks of {peer}, and copies the volumes to it from \
@@ -58,7 +58,7 @@ pub(super) fn replace(peer: &str) -> Result<(), Failure> {
     )))
 }
 
-/// Reads a node's name from stdin; anything else is no confirmation.
+/// Confirms that a node is powered off with that node's name.
 pub(super) fn stopped(peer: &str) -> Result<(), Failure> {
     let what = format!(
         "If {peer} is still running, what clients write to it is lost. Make sure that it is \
@@ -72,7 +72,7 @@ pub(super) fn stopped(peer: &str) -> Result<(), Failure> {
     )))
 }
 
-/// Reads a volume's name from stdin; anything else is no confirmation.
+/// Confirms a loss of data with the volume's name. `what` describes the loss.
 pub(super) fn volume(volume: &str, what: &str) -> Result<(), Failure> {
     let question = format!("{volume} {what}.\nType the name of the volume to continue: ");
     if confirmed(&question, volume)? {
@@ -84,7 +84,8 @@ pub(super) fn volume(volume: &str, what: &str) -> Result<(), Failure> {
     )))
 }
 
-/// Lists what `create --wipe` destroys, and asks for the node's name. Only for terminals.
+/// Lists the files that `create --wipe` destroys, and prompts for the node's name. Call this only
+/// on a terminal.
 pub(super) fn wipe(config: &Config, node: &Node, contents: Contents) -> Result<(), Failure> {
     let mut lost = vec![node.meta_path()];
     if node.role == NodeRole::Data {
@@ -106,12 +107,13 @@ pub(super) fn wipe(config: &Config, node: &Node, contents: Contents) -> Result<(
     )))
 }
 
-/// Whether somebody sits there who can be asked.
+/// Returns whether stdin and stderr are terminals, so that the user can be prompted.
 pub(super) fn is_asked() -> bool {
     std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
 }
 
-/// Asks for the name of a peer without which this node has no quorum. For people only: scripts are not held up.
+/// Prompts for the peer's name if the disconnect loses the quorum. Call this only on a terminal, so
+/// that scripts are not blocked.
 pub(super) fn disconnect(status: &Status, peer: &str) -> Result<(), Failure> {
     if !costs_quorum(status, peer) {
         return Ok(());
@@ -128,12 +130,14 @@ pub(super) fn disconnect(status: &Status, peer: &str) -> Result<(), Failure> {
     )))
 }
 
-/// Whether a node that has a quorum has none without this peer. It takes a majority of all that count, and of the data nodes
-/// among them; before the first promotion nobody knows who counts, and all do.
+/// Returns whether this node has a quorum now, and would lose it without `peer`.
+///
+/// A quorum needs a majority of all members, and a majority of the data nodes among them. Before
+/// the first promotion there is no membership, and every node counts.
 fn costs_quorum(status: &Status, peer: &str) -> bool {
     let all = status.membership.is_none();
     let counts = |membership| all || membership == Some(Membership::Member);
-    // This node is one of those that it reaches.
+    // This node always reaches itself.
     let own = (status.role, counts(status.membership), true);
     let peers = status.peers.iter().map(|p| {
         let reached = p.connection == Connection::Connected && p.name != peer;
@@ -150,7 +154,7 @@ fn costs_quorum(status: &Status, peer: &str) -> bool {
     status.quorum == Some(true) && (lacks(|_| true) || lacks(|role| role != Role::Witness))
 }
 
-/// Whether the next line on stdin is this name.
+/// Returns whether the next line on stdin is `name`. Prints the prompt `what` only on a terminal.
 fn confirmed(what: &str, name: &str) -> Result<bool, Failure> {
     if std::io::stdin().is_terminal() {
         eprint!("{what}");

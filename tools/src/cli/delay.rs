@@ -1,4 +1,4 @@
-//! Tells a person at a terminal what a slow command is waiting for.
+//! Shows on a terminal why a slow command is still waiting.
 
 use std::io::IsTerminal;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};

@@ -1,4 +1,4 @@
-//! Verbs that other programs have for what `replctl`, or another program, does under another name.
+//! Suggests the right command when the user types a verb of another tool, such as `drbdadm`.
 
 use std::ffi::OsString;
 
@@ -9,7 +9,7 @@ use nbd_server::config::Config;
 use super::{Cli, host_name};
 use nbd_server::shell::quoted;
 
-/// Words, and the verb that does it.
+/// Verbs of other tools, each group with the equivalent `replctl` verb.
 const VERBS: &[(&[&str], &str)] = &[
     (&["primary", "master", "activate", "takeover"], "promote"),
     (
@@ -45,7 +45,7 @@ const VERBS: &[(&[&str], &str)] = &[
     (&["tls", "cert", "keygen", "secret"], "certs"),
 ];
 
-/// Words, and the command that does it; `RESOURCE` is the resource's name.
+/// Verbs whose equivalent is another program. `RESOURCE` stands for the resource's name.
 const PROGRAMS: &[(&[&str], &str)] = &[
     (&["up", "start"], "systemctl start repld@RESOURCE"),
     (&["down", "stop"], "systemctl stop repld@RESOURCE"),
@@ -54,7 +54,7 @@ const PROGRAMS: &[(&[&str], &str)] = &[
     (&["failover"], "repl-fence failover"),
 ];
 
-/// What to say of a verb that there is not, if it is known what is meant by it.
+/// Returns an error message with the suggested command, if the unknown verb has an equivalent.
 pub(super) fn meant(args: &[OsString], error: &clap::Error) -> Option<String> {
     let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand) else {
         return None;
@@ -74,7 +74,8 @@ pub(super) fn meant(args: &[OsString], error: &clap::Error) -> Option<String> {
     Some(format!("there is no verb {word}; run {command}"))
 }
 
-/// The command line with the right verb, and with what followed the wrong one if that verb takes it.
+/// Returns the command line with `verb` substituted. Keeps the arguments in `after` if `verb`
+/// accepts them.
 fn ours(before: &[OsString], verb: &str, after: &[OsString]) -> String {
     let line = |after: &[OsString]| [before, &[verb.into()], after].concat();
     let mut lines = [after, &[]].into_iter().map(line);
@@ -88,7 +89,7 @@ fn ours(before: &[OsString], verb: &str, after: &[OsString]) -> String {
     shown(&line(&wants.collect::<Vec<_>>()))
 }
 
-/// A command line to be typed, by the program's usual name.
+/// Formats arguments as a shell command that begins with `replctl`.
 fn shown(args: &[OsString]) -> String {
     let rest = args
         .iter()
@@ -101,18 +102,19 @@ fn shown(args: &[OsString]) -> String {
         .join(" ")
 }
 
-/// What is no option.
+/// Returns the arguments that are not options.
 fn plain(after: &[OsString]) -> impl Iterator<Item = String> {
     let texts = after.iter().map(|arg| arg.to_string_lossy().into_owned());
     texts.filter(|text| !text.starts_with('-'))
 }
 
-/// The command line as if it had a verb that there is.
+/// Parses the global options, by appending a valid verb.
 fn parsed(before: &[OsString]) -> Option<Cli> {
     Cli::try_parse_from([before, &["status".into()]].concat()).ok()
 }
 
-/// The resource that is named, or else that of the config file: units are called after the file.
+/// Returns the resource named on the command line. The default is the config file's stem, which
+/// also names the systemd units.
 fn resource(before: &[OsString], after: &[OsString]) -> String {
     let of_file = || {
         let cli = parsed(before)?;
@@ -122,7 +124,7 @@ fn resource(before: &[OsString], after: &[OsString]) -> String {
     quoted(&named.or_else(of_file).unwrap_or_else(|| "pbx".to_owned()))
 }
 
-/// A backup is copied to the export; what is not typed, and is not in the config, is left to be filled in.
+/// Suggests the `nbdcopy` command that restores a backup. Unknown values become placeholders.
 fn restore(before: &[OsString], after: &[OsString]) -> String {
     let mut words = plain(after);
     let image = words

@@ -65,7 +65,7 @@ pub(super) fn add_volume(
     })
 }
 
-/// Lets writes continue. With `expect_hold` it fails on a node that holds nothing.
+/// Lets writes continue. With `expect_hold`, fails if the node was not holding writes.
 pub(super) fn resume_io(node: &Node, expect_hold: bool) -> Result<(), Failure> {
     let is_held = || status_of(node).is_ok_and(|status| status.suspended == Suspended::User);
     let lacks_hold = expect_hold && !is_held();

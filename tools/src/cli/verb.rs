@@ -1,4 +1,4 @@
-//! The verbs of `replctl` and their flags, with the help that each of them has.
+//! The verbs and options of `replctl`. Their doc comments are the `--help` texts.
 
 use std::time::SystemTime;
 
@@ -36,7 +36,8 @@ pub(super) enum Verb {
     /// a device that is not blank is refused unless --wipe is given. Missing directories are
     /// created, except below a mount point where nothing is mounted.
     Create {
-        /// Destroy the existing node's data, or the contents of the devices; asks first on a terminal
+        /// Destroy the existing node's data, or the contents of the devices; asks first on a
+        /// terminal
         #[arg(long)]
         wipe: bool,
         /// Keep the existing stores as a starting point, so that the resync copies only the
@@ -60,7 +61,8 @@ pub(super) enum Verb {
         /// system. Use it only if no better disk is left.
         #[arg(long, requires = "adopt")]
         allow_stale: bool,
-        /// Create files below a mount point of /etc/fstab or a mount unit although nothing is mounted there
+        /// Create files below a mount point of /etc/fstab or a mount unit although nothing is
+        /// mounted there
         #[arg(long)]
         allow_unmounted: bool,
     },
@@ -169,7 +171,8 @@ pub(super) enum Verb {
         /// Repair bad blocks from a good copy
         #[arg(long)]
         repair: bool,
-        /// Read at most this much per second, such as 50MiB [default: as fast as the client load allows]
+        /// Read at most this much per second, such as 50MiB [default: as fast as the client load
+        /// allows]
         #[arg(long, value_name = "SIZE", value_parser = rate)]
         rate: Option<u64>,
         /// Print the result as JSON
@@ -250,7 +253,8 @@ pub(super) enum Verb {
     /// --force, or if the Primary changes meanwhile, run replctl replace on the Primary to admit
     /// the node.
     Invalidate {
-        /// Discard the data although no Primary is connected; this may be the only copy of some writes
+        /// Discard the data although no Primary is connected; this may be the only copy of some
+        /// writes
         #[arg(long)]
         force: bool,
         /// Stop waiting after this many seconds
@@ -417,7 +421,7 @@ pub(super) struct PromoteArgs {
     pub(super) force: bool,
 }
 
-/// A time that is given as how long ago it was, or in UTC.
+/// Parses a point in time, given as an age such as `12h` or as a UTC timestamp.
 fn ago(text: &str) -> Result<SystemTime, String> {
     if let Ok(ago) = humantime::parse_duration(text.trim()) {
         return SystemTime::now()
@@ -430,7 +434,7 @@ fn ago(text: &str) -> Result<SystemTime, String> {
     })
 }
 
-/// A speed, in bytes a second.
+/// Parses a rate in bytes per second.
 fn rate(text: &str) -> Result<u64, String> {
     nbd_server::config::size::parse(text).map_err(|error| error.to_string())
 }

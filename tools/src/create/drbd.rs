@@ -47,7 +47,7 @@ fn refuse(path: &Path, flags: Option<u32>) -> Result<(), CreateError> {
     Err(CreateError::StaleDrbd { path, state })
 }
 
-/// The flags of DRBD's internal metadata; `None` if the disk has none.
+/// Returns the flags of DRBD's internal metadata, or `None` if the disk has no such metadata.
 #[expect(clippy::big_endian_bytes, reason = "DRBD's metadata is big-endian")]
 fn flags(mut disk: &File) -> io::Result<Option<u32>> {
     let blocks = disk.seek(SeekFrom::End(0))? / BLOCK_BYTES_U64;
@@ -82,7 +82,7 @@ mod tests {
     #[test]
     fn a_disk_that_drbd_marked_stale_is_refused_in_each_format() {
         for magic in [0x8374_026b, 0x8374_026c, 0x8374_026d] {
-            // A clean stop, and a crashed Primary.
+            // The flags after a clean stop, and those of a crashed Primary.
             for good in [0x91, 0x53] {
                 assert_eq!(judged(magic, 15_000, good), None);
             }

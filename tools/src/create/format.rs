@@ -1,4 +1,4 @@
-//! What a fresh node's disks say. The bytes are the core's: this is the one place where `create` asks it for them.
+//! Builds the initial metadata and journal label of a node, with the core's encoders.
 
 use nbd_server::config::{Config, Node};
 use replicator::meta::config::Name;
@@ -8,15 +8,15 @@ use replicator::types::{HistoryId, Incarnation, ResourceUuid};
 
 use super::{Contents, CreateError};
 
-/// What goes onto the disks of a fresh node.
+/// The initial on-disk structures of a data node.
 pub(super) struct NodeFormat {
-    /// The whole of DATA_DIR/meta.
+    /// The contents of `DATA_DIR/meta`.
     pub(super) meta: Vec<u8>,
     /// The first block of the journal.
     pub(super) journal_label: Vec<u8>,
 }
 
-/// The bytes for `node`, with an incarnation of its own.
+/// Encodes the metadata and journal label of `node`, with a new random incarnation.
 pub(super) fn node_format(
     config: &Config,
     node: &Node,
@@ -47,21 +47,21 @@ pub(super) fn node_format(
     })
 }
 
-/// The bytes of DATA_DIR/meta for a witness, which has nothing else.
+/// Encodes `DATA_DIR/meta` for a witness, which has no journal or stores.
 pub(super) fn witness_format(config: &Config, node: &Node) -> Result<Vec<u8>, CreateError> {
     let incarnation = Incarnation(random()?);
     let (resource, node) = (name(&config.resource)?, name(&node.name)?);
     Ok(format_witness(resource, node, incarnation))
 }
 
-/// What nothing else has.
+/// Returns a random identifier.
 fn random() -> Result<u128, CreateError> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes).map_err(CreateError::Random)?;
     Ok(u128::from_le_bytes(bytes))
 }
 
-/// The config allows no longer names than the core.
+/// Converts a name for the metadata. The config parser already enforces the same length limit.
 fn name(name: &str) -> Result<Name, CreateError> {
     Name::from(name).map_err(|_| CreateError::LongName(name.to_owned()))
 }

@@ -1,5 +1,8 @@
-//! Stores that are the first image of a resource, and stay as they are. They are not read whole: the service waits for that. So of most blocks it
-//! is known only that the other nodes lack them. Places all over a store are read, by which the node knows it again after each start.
+//! `create --adopt`: uses existing stores, unchanged, as the initial data of a resource.
+//!
+//! Reading the stores in full would prolong the service's downtime. So most blocks get no checksum,
+//! and are only marked as changed, which makes a resync send them. Samples from all over each store
+//! do get checksums. The node uses those samples to recognize its store at every start.
 
 use std::fs::File;
 use std::io;
@@ -15,11 +18,11 @@ use super::{CreateError, failed, seed};
 
 const GROUP_BYTES: u64 = GROUP_BLOCKS * BLOCK_BYTES_U64;
 
-/// Places of a store that are read besides its end, and how many groups of each (1 MiB).
+/// The number of evenly spaced samples per store. One more sample covers the end of the store.
 const PLACES: u64 = 32;
 const PLACE_GROUPS: u64 = 16;
 
-/// Writes to the file of checksums, which is new, what is known of the stores.
+/// Writes the changed groups and the samples' checksums to the new, empty checksum file.
 pub(super) fn record(stores: &[(&Path, u64)], sums: &Path) -> Result<(), CreateError> {
     let mut table = SumTable::new(Table::Stores, stores.iter().map(|(_, bytes)| *bytes));
     for (volume, (path, bytes)) in (0u16..).zip(stores) {
@@ -32,7 +35,7 @@ pub(super) fn record(stores: &[(&Path, u64)], sums: &Path) -> Result<(), CreateE
     seed::write(&mut table, sums)
 }
 
-/// Whatever is no hole was changed by the record that stands for the image.
+/// Marks every group that is not a hole as changed by [`IMAGE`], with unknown checksums.
 fn mark_data(file: &File, volume: VolumeId, bytes: u64, table: &mut SumTable) -> io::Result<()> {
     let mut at = 0;
     while at < bytes {
@@ -73,8 +76,9 @@ fn sum_places(file: &File, volume: VolumeId, table: &mut SumTable) -> io::Result
     Ok(())
 }
 
-/// How much of a device belongs to whoever uses it, and whether DRBD's metadata follow. (Internal ones are in the last 4 KiB, with the size of the
-/// data in sectors at their beginning.)
+/// Returns the size of the data on a device, and whether DRBD's internal metadata follows the data.
+///
+/// DRBD's superblock is in the last 4 KiB. Its first field is the data size in sectors.
 #[expect(clippy::big_endian_bytes, reason = "DRBD's metadata are so")]
 pub(super) fn data_bytes(device: &File, bytes: u64) -> io::Result<(u64, bool)> {
     const MAGIC_AT: usize = 60;
@@ -114,7 +118,7 @@ mod tests {
             data_bytes(&file, 8 << 20).unwrap(),
             (15_000 * 512 / 4096 * 4096, true)
         );
-        // Such a number in a file system's last block says nothing.
+        // The magic number alone is not enough: the recorded size must fit the device.
         file.write_all_at(&u64::MAX.to_be_bytes(), at).unwrap();
         assert_eq!(data_bytes(&file, 8 << 20).unwrap(), (8 << 20, false));
     }

@@ -1,7 +1,9 @@
-//! `replctl create`: formats a node's journal, metadata and stores, and makes the files beside the stores.
+//! `replctl create`: formats a node's journal, metadata, stores, checksum file and stage.
 //!
-//! Everything is looked at before anything is written. The metadata is written last and removed first, so a node is
-//! either created in full or not created: `repld` starts only where there is metadata.
+//! All checks run before the first write. `repld` starts only if the metadata exists, so the old
+//! metadata is removed first and the new metadata is written last. A failure in between rolls back
+//! the new files. Only `data_dir`, `run_dir` and the lock file remain, because another process may
+//! be waiting for that lock.
 
 mod drbd;
 mod format;
@@ -29,71 +31,71 @@ pub(crate) use drbd::refuse_stale;
 pub(crate) use owners::refuse_foreign;
 use place::Place;
 
-/// Why a node was not created.
+/// The reason why a node was not created.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CreateError {
     /// A volume or the journal does not fit its device.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// Somebody uses the directory.
+    /// The data directory could not be locked, usually because `repld` is running.
     #[error(transparent)]
     Lock(#[from] LockError),
-    /// A place that is below a mount point without its file system.
+    /// A path is below a mount point on which nothing is mounted.
     #[error(
         "{}: {why}; mount it first, or add --allow-unmounted to create the node on the parent \
          file system", place.display()
     )]
     Unmounted {
-        /// The place.
+        /// The path of the file or directory.
         place: PathBuf,
-        /// The mount point.
+        /// The mount point that lacks its file system.
         why: Unmounted,
     },
-    /// The data of another node.
+    /// The data directory belongs to another node.
     #[error(
         "{} belongs to node {found}, not to {meant}: run this command on the host of {meant}, or \
          correct --node. To discard the data of that node instead, remove the file first", path.display()
     )]
     OtherNode {
-        /// Its metadata.
+        /// The other node's metadata file.
         path: PathBuf,
-        /// Whose it is, and of which resource.
+        /// The node and resource that the metadata names.
         found: String,
-        /// The node that was to be created, and its resource.
+        /// The requested node and its resource.
         meant: String,
     },
-    /// There is a node, or what is left of one.
+    /// A file of an existing node, or of an interrupted `create`, is in the way.
     #[error(
         "{} exists: this node was created before, or a create was interrupted. To use the node, start repld. \
          To destroy all its data and start empty, run replctl create --wipe", .0.display()
     )]
     Exists(PathBuf),
-    /// The same, where what the stores hold is kept.
+    /// Like [`Self::Exists`], for `--seed` and `--adopt`, which keep the stores.
     #[error(
         "{} is in the way: this node was created before, or a create was interrupted. To discard its journal, with \
          any writes that the stores lack, and keep what the stores hold, run replctl create {option} --wipe", path.display()
     )]
     BesideStores {
-        /// What is there.
+        /// The file that is in the way.
         path: PathBuf,
-        /// How it was to be created.
+        /// The option that was given: `--seed` or `--adopt`.
         option: &'static str,
     },
-    /// A device with something on it.
+    /// A device is not blank.
     #[error(
         "{} is not blank: its first or last MiB contains data. Choose another device. To destroy \
          everything on it instead, add --wipe to replctl create", .0.display()
     )]
     NotBlank(PathBuf),
-    /// A store that holds data.
+    /// A store already holds data.
     #[error(
         "{} is not blank: it may hold files. To keep them, run replctl create --adopt (the first node of a new \
          resource) or replctl create --seed (a node that joins one). To destroy everything on it instead, run \
          replctl create --wipe", .0.display()
     )]
     StoreHasData(PathBuf),
-    /// A store or journal of another resource.
+    /// A store or journal belongs to another resource.
     #[error(
         "{} is {owner}: name another file or device in the config. If that resource is no longer used and its data \
          may be destroyed, remove {} first", path.display(), meta.display()
@@ -101,12 +103,12 @@ pub enum CreateError {
     OtherResource {
         /// The file or device.
         path: PathBuf,
-        /// Its use, and the resource.
+        /// The role of the file, and the resource that uses it.
         owner: String,
         /// The metadata of that resource's node.
         meta: PathBuf,
     },
-    /// A DRBD disk that does not have the current data.
+    /// DRBD marked the disk as Inconsistent or Outdated.
     #[error(
         "DRBD's metadata marks {} as {state}. Adopting it would copy that data to every node. Run create --adopt \
          on the host that was DRBD's last Primary, or let DRBD resync this disk first. If no better disk is left, \
@@ -118,32 +120,32 @@ pub enum CreateError {
         /// DRBD's disk state, and its meaning.
         state: &'static str,
     },
-    /// A file or device that somebody uses.
+    /// A file or device is in use.
     #[error(transparent)]
     InUse(#[from] ClaimError),
-    /// A device that is not there.
+    /// A device does not exist.
     #[error("there is no device {}; create it, or correct the path in the config or the link to it", .0.display())]
     NoDevice(PathBuf),
-    /// Neither file nor block device.
+    /// A path is neither a regular file nor a block device.
     #[error("{} is neither a regular file nor a block device; name another path", .0.display())]
     WrongType(PathBuf),
-    /// A device where a file belongs.
+    /// A path is a device, but must be a regular file.
     #[error("{} is a device, but must be a regular file; remove it", .0.display())]
     NoFile(PathBuf),
-    /// A seed that is larger than its volume.
+    /// A seed is larger than its volume.
     #[error(
         "{} has {}, but its volume has only {}: a seed cannot be larger than its volume; correct \
          the size in the config, or use the right image", path.display(), size::texts(*bytes, *volume).0, size::texts(*bytes, *volume).1
     )]
     SeedTooLarge {
-        /// The seed.
+        /// The path of the seed.
         path: PathBuf,
-        /// Its size.
+        /// The size of the seed in bytes.
         bytes: u64,
-        /// The volume's.
+        /// The size of the volume in bytes.
         volume: u64,
     },
-    /// An image and a volume of different sizes.
+    /// The data on an adopted device differs in size from the volume.
     #[error(
         "{} has {} of data{after}: set size = \"{}\" for its volume in the config file of every \
          node", path.display(),
@@ -152,62 +154,62 @@ pub enum CreateError {
     ImageSize {
         /// The device.
         path: PathBuf,
-        /// Bytes that belong to the image.
+        /// The size of the data in bytes.
         data: u64,
-        /// What comes after them.
+        /// A phrase for the message if DRBD's metadata follows the data; otherwise empty.
         after: &'static str,
     },
-    /// No image.
+    /// `--adopt` was given, but none of the stores exists.
     #[error("there is nothing to adopt: {} does not exist; set `store` of its volume to the disk or \
          image", .0.display())]
     NoImage(PathBuf),
-    /// A witness has no stores.
+    /// `--seed` or `--adopt` was given for a witness, which has no stores.
     #[error("a witness has no data: create it without {0}")]
     NoStores(&'static str),
-    /// Two paths that lead to one thing.
+    /// Two paths lead to the same file or device.
     #[error("{} and {} are the same file or device; set a separate path for each in the config", .0.display(), .1.display())]
     SamePlace(PathBuf, PathBuf),
-    /// No room.
+    /// A file does not fit on its file system.
     #[error("no room for {} of {}: {source}; free some space, or reduce its size in the config", path.display(), size::text(*bytes))]
     NoSpace {
-        /// What there is no room for.
+        /// The file that does not fit.
         path: PathBuf,
-        /// How large it is.
+        /// The size of the file in bytes.
         bytes: u64,
-        /// What the system said.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The system refused something.
+    /// A system call failed.
     #[error("cannot {what} {}: {source}", path.display())]
     Io {
-        /// What was tried.
+        /// The failed operation, as a verb.
         what: &'static str,
-        /// On what.
+        /// The file, device or directory of the operation.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         source: io::Error,
     },
-    /// No randomness.
+    /// The system's random number generator failed.
     #[error("cannot get random numbers from the system: {0}")]
     Random(getrandom::Error),
-    /// A name that does not fit the metadata.
+    /// A name is too long for the metadata.
     #[error("{0:?} is too long; names have at most 63 bytes")]
     LongName(String),
 }
 
-/// What becomes of what the stores hold.
+/// How [`create`] treats the existing contents of the stores.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Contents {
-    /// They read as zeroes afterwards.
+    /// The stores are emptied, and read as zeroes.
     Zeroed,
-    /// It stays, and a resync brings what differs in the resource.
+    /// The contents are kept as a seed. A resync later copies only the blocks that differ.
     Seed,
-    /// It stays, and is the first image of the resource.
+    /// The contents are kept, and become the initial data of a new resource.
     Image,
 }
 
 impl Contents {
-    /// How one asks for it.
+    /// Returns the command-line option that selects this variant.
     fn option(self) -> &'static str {
         match self {
             Self::Zeroed => "--wipe",
@@ -217,12 +219,12 @@ impl Contents {
     }
 }
 
-/// Says what is waited for.
+/// Prints the reason for a wait to stderr.
 fn tell(text: &str) {
     eprintln!("replctl: {text}");
 }
 
-/// Adds to a system error what was tried and on what.
+/// Returns a function that adds the operation and the path to an I/O error.
 fn failed<'p>(what: &'static str, path: &'p Path) -> impl FnOnce(io::Error) -> CreateError + 'p {
     move |source| CreateError::Io {
         what,
@@ -231,11 +233,12 @@ fn failed<'p>(what: &'static str, path: &'p Path) -> impl FnOnce(io::Error) -> C
     }
 }
 
-/// Refuses places below a mount point of this host on which nothing is mounted: what is made there is on the wrong disk, and hidden as
-/// soon as the right one is mounted.
+/// Refuses a node with a path below a mount point on which nothing is mounted.
+///
+/// Files created there would be on the wrong disk, and hidden as soon as the right one is mounted.
 ///
 /// # Errors
-/// [`CreateError::Unmounted`] with the first of them.
+/// [`CreateError::Unmounted`] with the first such path.
 pub fn refuse_unmounted(config: &Config, node: &Node) -> Result<(), CreateError> {
     match mounts::unmounted(config, node) {
         None => Ok(()),
@@ -243,7 +246,9 @@ pub fn refuse_unmounted(config: &Config, node: &Node) -> Result<(), CreateError>
     }
 }
 
-/// Refuses what another node has left: with one `data_dir` for all nodes a wrong name is enough to destroy its data.
+/// Refuses a data directory that belongs to another node.
+///
+/// All nodes often use the same `data_dir` path, so a wrong `--node` could otherwise destroy data.
 fn refuse_other_node(config: &Config, node: &Node) -> Result<(), CreateError> {
     let Some((found_node, found_resource)) = known::created_as(node) else {
         return Ok(());
@@ -258,10 +263,12 @@ fn refuse_other_node(config: &Config, node: &Node) -> Result<(), CreateError> {
     })
 }
 
-/// Formats `node`. With `wipe` also what exists is replaced, but for contents of the stores that are to stay.
+/// Formats `node`. With `wipe`, replaces an existing node, except for stores that `contents` keeps.
 ///
 /// # Errors
-/// Nothing was changed if it is about something that exists, is in use or does not fit.
+/// If a file exists, is in use or does not fit, the error comes before any data is changed. After a
+/// later error the new files are removed and kept stores have their old length. Data that `wipe`
+/// has destroyed by then is not restored.
 pub fn create(
     config: &Config,
     node: &Node,
@@ -269,7 +276,7 @@ pub fn create(
     contents: Contents,
 ) -> Result<(), CreateError> {
     let keeps = contents != Contents::Zeroed;
-    // Before the lock is looked at: to stop that node would be the wrong thing to do.
+    // These checks precede the lock, whose error message would advise stopping the other node.
     refuse_other_node(config, node)?;
     refuse_foreign(config, node)?;
     make_dir(&node.data_dir)?;
@@ -347,9 +354,9 @@ pub fn create(
     check_space(config, node, replaced.chain([&stage]))?;
     let format = format::node_format(config, node, contents)?;
 
-    // From here on there is no node until the metadata is back.
+    // From here until the new metadata is written, `repld` cannot start.
     remove_meta(&meta, node)?;
-    // When its copies were last found sound was about others.
+    // The last verification result and the checksum summary describe the old data.
     let _ = std::fs::remove_file(node.verify_file());
     let _ = std::fs::remove_file(node.data_dir.join(sums::SUMMARY_FILE));
     let mut made = Made::default();
@@ -372,7 +379,7 @@ pub fn create(
     journal.make_journal(config.journal.size_bytes, &format.journal_label, &mut made)?;
     write_meta(&meta, &format.meta, &mut made)?;
     made.keep();
-    // By these names the node knows its disks again while there is nothing on them.
+    // The node recognizes blank stores by the persistent names of their devices.
     let stores = config.volumes.iter();
     let devices = Devices::of(stores.map(|v| (v.name.clone(), node.store_path(v))));
     devices
@@ -381,7 +388,8 @@ pub fn create(
 }
 
 /// Refuses a node whose journal and checksums do not fit, before the old node is destroyed.
-/// `replaced` are the other places that will be emptied.
+///
+/// `replaced` are the other files that will be emptied. Their space counts as free.
 fn check_space<'p>(
     config: &Config,
     node: &Node,

@@ -42,8 +42,8 @@ pub(crate) fn refuse_foreign(config: &Config, node: &Node) -> Result<(), CreateE
     Ok(())
 }
 
-/// Nodes that may exist on this host, and whether their config is known. Without a config only
-/// their `data_dir` is meaningful.
+/// Returns the nodes that may exist on this host, each with whether its config was found. For a
+/// node without a config, only `data_dir` is meaningful.
 fn candidates(config: &Config, node: &Node, places: &[PathBuf]) -> Vec<(Node, bool)> {
     let files = [&config.file, Path::new(DEFAULT_FILE)]
         .map(siblings)
@@ -77,7 +77,7 @@ fn siblings(path: &Path) -> Vec<PathBuf> {
     entries.take(ENTRIES_MAX).map(|e| e.path()).collect()
 }
 
-/// The use that `owner` makes of a file or device.
+/// Describes how `owner` uses a file or device, or returns `None` if it does not.
 fn role_of(owner: &Node, is_configured: bool, path: &Path) -> Option<String> {
     let is_at = |own: PathBuf| mounts::real(&own) == mounts::real(path);
     let store = |name: &str| match is_configured {

@@ -1,4 +1,4 @@
-//! Where a journal or a store is: a regular file that is made, or a block device that is there.
+//! Inspects and formats one backing file: a regular file or a block device.
 
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, Seek, SeekFrom, Write};
@@ -15,15 +15,15 @@ use nix::libc;
 use super::{CreateError, Made, failed, image, sync_parent, tell};
 
 const BLOCK_BYTES: usize = 4096;
-/// How much is written at once.
+/// The size of one write of zeroes.
 const CHUNK_BYTES: usize = 4 << 20;
 
-/// Where a journal or a store goes.
+/// The regular file or block device for a journal, store, checksum file or stage.
 #[derive(Debug)]
 pub(super) enum Place {
-    /// A regular file, not there or to be replaced.
+    /// A regular file, which may not exist yet.
     File(PathBuf),
-    /// A block device that nobody else uses.
+    /// A block device that this process has claimed exclusively.
     Device {
         path: PathBuf,
         file: File,
@@ -32,7 +32,8 @@ pub(super) enum Place {
 }
 
 impl Place {
-    /// Looks at a path; without `wipe` nothing may be there.
+    /// Inspects a path, and claims it if it is a device. Without `wipe`, a file must not exist and
+    /// a device must be blank.
     pub(super) fn inspect(path: &Path, wipe: bool) -> Result<Self, CreateError> {
         let found = inspect(path).map_err(failed("inspect", path))?;
         match found.kind() {
@@ -68,7 +69,7 @@ impl Place {
         })
     }
 
-    /// The same, of what can not be a device.
+    /// Like [`Self::inspect`], but refuses a device.
     pub(super) fn inspect_file(path: &Path, wipe: bool) -> Result<Self, CreateError> {
         match Self::inspect(path, wipe)? {
             Self::Device { path, .. } => Err(CreateError::NoFile(path)),
@@ -82,7 +83,7 @@ impl Place {
         }
     }
 
-    /// Whether there is something.
+    /// Returns whether the file or device exists.
     pub(super) fn is_there(&self) -> bool {
         match self {
             Self::File(path) => path.exists(),
@@ -90,16 +91,16 @@ impl Place {
         }
     }
 
-    /// Waits until nothing is written to a file any more that a process which has ended began, and refuses one that somebody uses.
+    /// Waits for writes that an exited process still has in flight. Refuses a file that is in use.
     pub(super) fn await_quiet(&self) -> Result<(), CreateError> {
         match self {
             Self::File(path) => Ok(lock::await_quiet(path, &tell)?),
-            // It was claimed when it was looked at.
+            // `inspect` has already claimed the device.
             Self::Device { .. } => Ok(()),
         }
     }
 
-    /// Whether what is there can be a seed of a volume of this size.
+    /// Refuses a seed file that is larger than its volume of `volume` bytes.
     pub(super) fn check_seed(&self, volume: u64) -> Result<(), CreateError> {
         match self {
             Self::File(path) => match std::fs::metadata(path) {
@@ -114,7 +115,8 @@ impl Place {
         }
     }
 
-    /// Whether what is there can be the first image of a volume of this size: nothing of it may be cut off.
+    /// Refuses an image that a volume of `volume` bytes would truncate. On a device, the data must
+    /// have exactly that size.
     pub(super) fn check_image(&self, volume: u64) -> Result<(), CreateError> {
         let Self::Device { path, file, bytes } = self else {
             return self.check_seed(volume);
@@ -134,7 +136,7 @@ impl Place {
         })
     }
 
-    /// Keeps a store that is there, and makes it as long as its volume.
+    /// Keeps an existing store, extends a file to `bytes`, and flushes the store.
     pub(super) fn keep_store(&self, bytes: u64, made: &mut Made) -> Result<(), CreateError> {
         match self {
             Self::File(path) => OpenOptions::new()
@@ -146,14 +148,14 @@ impl Place {
                     file.sync_all()
                 })
                 .map_err(|error| no_space(error, "extend", path, bytes)),
-            // What is recorded of its blocks must not be durable before they are.
+            // The blocks must be durable before their checksums are.
             Self::Device { file, path, .. } => file
                 .sync_all()
                 .map_err(|error| no_space(error, "sync", path, bytes)),
         }
     }
 
-    /// The size of a device.
+    /// Returns the size of a device, or `None` for a regular file.
     pub(super) fn device_bytes(&self) -> Option<u64> {
         match self {
             Self::File(_) => None,
@@ -161,7 +163,7 @@ impl Place {
         }
     }
 
-    /// Whether both are one file or device under two names.
+    /// Returns whether both paths lead to the same file or device.
     pub(super) fn is_same(&self, other: &Self) -> bool {
         match (inspect(self.path()), inspect(other.path())) {
             (Ok(this), Ok(other)) if this.is_same(&other) => true,
@@ -169,7 +171,8 @@ impl Place {
         }
     }
 
-    /// Makes a store that reads as zeroes: a sparse file of that size, or a device with as many zeroes at its start.
+    /// Creates a store that reads as zeroes: a sparse file, or a device whose first `bytes` are
+    /// zeroed.
     pub(super) fn make_store(&self, bytes: u64, made: &mut Made) -> Result<(), CreateError> {
         match self {
             Self::File(path) => {
@@ -186,7 +189,8 @@ impl Place {
         }
     }
 
-    /// Makes a file that reads as zeroes and has its room reserved where it is used, so that no write there fails for want of it.
+    /// Creates a file that reads as zeroes, and preallocates the `used` ranges (offset, length).
+    /// Writes to those ranges cannot fail for lack of space.
     pub(super) fn make_reserved(
         &self,
         bytes: u64,
@@ -202,7 +206,10 @@ impl Place {
         sync_parent(path)
     }
 
-    /// Makes a journal: its label, then zeroes that were written, so that overwriting them needs no metadata update.
+    /// Creates a journal: the label, followed by zeroes.
+    ///
+    /// The zeroes are really written, so that overwriting them needs no file system metadata
+    /// update.
     pub(super) fn make_journal(
         &self,
         bytes: u64,
@@ -214,7 +221,7 @@ impl Place {
         let file = match self {
             Self::File(path) => {
                 opened = match make_file(path, libc::O_DIRECT, made) {
-                    // A file system without O_DIRECT.
+                    // The file system does not support `O_DIRECT`.
                     Err(CreateError::Io { source, .. })
                         if source.raw_os_error() == Some(libc::EINVAL) =>
                     {
@@ -245,7 +252,7 @@ impl Place {
     }
 }
 
-/// A new, empty file; the old one is removed, and missing directories are made.
+/// Creates an empty file and any missing directories. An existing file is removed first.
 fn make_file(path: &Path, flags: i32, made: &mut Made) -> Result<File, CreateError> {
     if let Some(parent) = path.parent() {
         let mut builder = DirBuilder::new();
@@ -296,7 +303,7 @@ fn preallocate(file: &File, (offset, bytes): (u64, u64)) -> io::Result<()> {
     }
 }
 
-/// Writes zeroes over the first `bytes` of a device, or lets it do that by itself.
+/// Zeroes the first `bytes` of a device, with `FALLOC_FL_ZERO_RANGE` if the device supports it.
 fn zero_device(file: &File, path: &Path, bytes: u64) -> Result<(), CreateError> {
     let length = i64::try_from(bytes).map_err(|_| failed("write", path)(Errno::EFBIG.into()))?;
     let flags = FallocateFlags::FALLOC_FL_ZERO_RANGE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
@@ -321,7 +328,7 @@ fn write_zeroes(mut file: &File, bytes: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Bytes that begin at a multiple of 4 KiB, as O_DIRECT wants it.
+/// A buffer that is aligned to 4 KiB, as `O_DIRECT` requires.
 struct Aligned {
     memory: Vec<u8>,
     start: usize,

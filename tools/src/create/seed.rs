@@ -1,4 +1,6 @@
-//! The checksums of stores that are there already: what a node that is made of a seed tells a Primary that it has.
+//! `create --seed`: computes the checksums of existing stores.
+//!
+//! The resync uses these checksums to copy only the blocks that differ from the Primary's.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -13,10 +15,10 @@ use replicator::types::{BLOCK_BYTES, BLOCK_BYTES_U64, VolumeId};
 use super::{CreateError, failed};
 use crate::bar;
 
-/// How much is read at once.
+/// The size of one read.
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// Reads the stores, and writes what they hold to the file of checksums, which is new.
+/// Reads the stores in full, and writes their checksums to the new, empty checksum file.
 pub(super) fn sum(stores: &[(&Path, u64)], sums: &Path) -> Result<(), CreateError> {
     let mut table = SumTable::new(Table::Stores, stores.iter().map(|(_, bytes)| *bytes));
     let bar = bar::bytes(
@@ -32,7 +34,7 @@ pub(super) fn sum(stores: &[(&Path, u64)], sums: &Path) -> Result<(), CreateErro
     write(&mut table, sums)
 }
 
-/// Writes a table to the file of checksums, which is new.
+/// Writes the changed pages of `table` to the new checksum file, and flushes the file.
 pub(super) fn write(table: &mut SumTable, sums: &Path) -> Result<(), CreateError> {
     let file = OpenOptions::new()
         .write(true)
@@ -56,7 +58,7 @@ fn sum_store(
     let mut chunk = vec![0; CHUNK_BYTES];
     let mut at = 0;
     while at < bytes {
-        // Where there are holes they are not read.
+        // Skip holes: a new table already has the checksum of zeroes for every block.
         let data = next(file, at, Whence::SeekData)?.min(bytes) / BLOCK_BYTES_U64 * BLOCK_BYTES_U64;
         bar.inc(data.saturating_sub(at));
         at = data.max(at);
@@ -73,13 +75,13 @@ fn sum_store(
     Ok(())
 }
 
-/// Where the next data at or after this place is, or the next hole; the end of everything if there is none.
+/// Returns the offset of the next data or hole at or after `at`, or `u64::MAX` if there is none.
 pub(super) fn next(file: &File, at: u64, what: Whence) -> io::Result<u64> {
     let from = i64::try_from(at).map_err(|_| io::Error::from(Errno::EOVERFLOW))?;
     match lseek(file, from, what) {
         Ok(place) => Ok(u64::try_from(place).unwrap_or(at)),
         Err(Errno::ENXIO) => Ok(u64::MAX),
-        // A file system or a device without holes.
+        // A file system or device that cannot report holes counts as all data.
         Err(_) if matches!(what, Whence::SeekData) => Ok(at),
         Err(_) => Ok(u64::MAX),
     }

@@ -1,4 +1,4 @@
-//! What `create` makes, and what it does not touch.
+//! Tests of the files that `create` makes, and of those that it must leave unchanged.
 
 use std::fs;
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
@@ -77,7 +77,7 @@ fn an_existing_node_is_left_alone_unless_wiped() {
         "{error}"
     );
     assert_eq!(fs::read(node.meta_path()).unwrap(), meta);
-    // What an interrupted create leaves is not taken either.
+    // The files of an interrupted `create` are not overwritten either.
     fs::remove_file(node.meta_path()).unwrap();
     let error = create(&config, node, false, Contents::Zeroed).unwrap_err();
     assert!(error.to_string().contains("journal") && error.to_string().contains("--wipe"));
@@ -148,7 +148,7 @@ fn what_an_interrupted_create_left_beside_the_stores_is_not_taken() {
             node.stage_path(),
         ] {
             if gone != beside {
-                // Gone already in the second round.
+                // The file may not exist.
                 let _ = fs::remove_file(gone);
             }
         }
@@ -192,7 +192,7 @@ fn a_store_that_a_link_puts_on_another_disk_is_made_there() {
     fs::create_dir_all(store.parent().unwrap()).unwrap();
     fs::create_dir(&disk).unwrap();
     std::os::unix::fs::symlink(disk.join("image"), &store).unwrap();
-    // Once there is nothing behind the link, and once a file.
+    // The link's target is missing in the first round, and exists in the second.
     for wipe in [false, true] {
         create(&config, node, wipe, Contents::Zeroed).unwrap();
         assert!(fs::symlink_metadata(&store).unwrap().is_symlink());
@@ -259,7 +259,7 @@ fn a_seed_is_kept_and_known_block_by_block() {
     let node = &config.nodes[0];
     let store = node.store_path(&config.volumes[0]);
     fs::create_dir_all(store.parent().unwrap()).unwrap();
-    // Shorter than the volume, with a hole, zeroes, and two blocks of data.
+    // The seed is shorter than the volume. It has a hole, zeroes, and two blocks of data.
     let file = fs::File::create(&store).unwrap();
     file.set_len(3 << 20).unwrap();
     file.write_all_at(&[7; 8192], 1 << 20).unwrap();
@@ -281,7 +281,7 @@ fn a_seed_is_kept_and_known_block_by_block() {
         };
         assert_eq!(table.sum(VolumeId(0), block), sum, "block {block}");
     }
-    // Again only when it is said twice, and what is there is kept.
+    // A second `create --seed` needs `--wipe`, and still keeps the store.
     let again = create(&config, node, false, Contents::Seed);
     assert!(matches!(again, Err(CreateError::BesideStores { .. })));
     create(&config, node, true, Contents::Seed).unwrap();
@@ -313,7 +313,7 @@ fn the_data_of_another_node_is_not_wiped_by_a_wrong_name() {
     let node = &config.nodes[0];
     create(&config, node, false, Contents::Zeroed).unwrap();
     let meta = fs::read(node.meta_path()).unwrap();
-    // The same directories on every node, as in the README.
+    // All nodes use the same directories, as in the README.
     let mut other = config.clone();
     other.nodes[0].name = "y".into();
     let mut another = config.clone();
@@ -445,7 +445,7 @@ fn a_failed_create_leaves_a_seed_as_long_as_it_was() {
     let dir = TempDir::new().unwrap();
     let config = config(dir.path(), "");
     let node = &config.nodes[0];
-    // A directory in this place makes the last step fail.
+    // A directory of this name makes the write of the metadata fail.
     fs::create_dir_all(node.data_dir.join("meta.new")).unwrap();
     let store = node.store_path(&config.volumes[0]);
     fs::write(&store, "image").unwrap();

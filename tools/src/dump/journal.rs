@@ -1,4 +1,5 @@
-//! The journal: its label, the log as `repld` would read it, where that ends and why, and what lies behind.
+//! Dumps the journal: its label, the log as `repld` would read it, the reason why the log ends, and
+//! any batches past the end.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -16,17 +17,17 @@ use super::meta::id;
 use super::{Disk, Out, reading};
 use crate::Failure;
 
-/// The ring of a journal, on a disk.
+/// A buffered reader of the journal's ring of blocks.
 struct Ring<'a> {
     disk: &'a mut Disk,
     blocks: u64,
-    /// A part of the ring in memory, without the wrap: its first block and its bytes.
+    /// The buffered blocks: the index of the first, and their bytes. The range never wraps around.
     part: (u64, Vec<u8>),
-    /// Where the disk did not give all blocks at once: there it is asked for one at a time.
+    /// A range in which a large read failed. Its blocks are read one at a time.
     singly: Range<u64>,
 }
 
-/// Blocks read at once.
+/// The number of blocks in one read.
 const PART_BLOCKS: u64 = 1024;
 
 impl Ring<'_> {
@@ -34,7 +35,7 @@ impl Ring<'_> {
         (1 + position % self.blocks) * BLOCK_BYTES_U64
     }
 
-    /// One block; `Err` with the reason if it can not be read.
+    /// Returns the block at a log position, or the reason why it cannot be read.
     fn block(&mut self, position: u64) -> Result<&[u8], String> {
         let at = position % self.blocks;
         let (from, bytes) = &self.part;
@@ -66,7 +67,7 @@ impl Ring<'_> {
         result
     }
 
-    /// The batch that begins at a place, whole, and what is wrong with it.
+    /// Reads the batch at a log position. Returns its header, its bytes, and its fault, if any.
     fn batch(&mut self, position: u64) -> Result<(Header, Vec<u8>, Option<BatchFault>), String> {
         let mut bytes = self.block(position)?.to_vec();
         let header = batch::read_header(&bytes).map_err(|fault| fault.to_string())?;
@@ -202,7 +203,7 @@ pub(super) fn dump(
     behind_the_end(&mut ring, superblock, end, tail.seq.0, &names, out)
 }
 
-/// Why the log begins where it does: usually what was before is overwritten.
+/// Explains why the log has no older batches. Usually the ring has overwritten them.
 fn before_the_log(
     ring: &mut Ring<'_>,
     position: u64,
@@ -219,7 +220,8 @@ fn before_the_log(
         Ok((_, _, None)) => "another batch is in its place".into(),
         Err(text) => text,
     };
-    // What was in flight past the end may have taken it, nothing else, before the ring has come round.
+    // Only writes up to `in_flight` blocks past the end can have overwritten the older batch. If
+    // they cannot reach it, it is damaged.
     let in_flight = INFLIGHT_BLOCKS_MAX + u64::from(BATCH_BLOCKS_MAX);
     if end + in_flight <= before + ring.blocks {
         let path = ring.disk.path.display().to_string();
@@ -237,7 +239,8 @@ fn before_the_log(
     })
 }
 
-/// Batches of this log behind its end: nothing can be read from there on by itself, but they tell what was there.
+/// Lists this log's batches that lie past its end, and unreadable blocks. Recovery ignores such
+/// batches, but they show which records existed.
 fn behind_the_end(
     ring: &mut Ring<'_>,
     superblock: &Superblock,
@@ -299,7 +302,7 @@ fn behind_the_end(
     Ok(())
 }
 
-/// Every batch that is there, in the order of the file, when nothing says where the log begins.
+/// Lists all batches in file order. Without metadata, the start of the log is unknown.
 fn without_metadata(ring: &mut Ring<'_>, out: &mut Out) -> Result<(), Failure> {
     out.line(Line::Note {
         text: "without metadata the start of the log is unknown: listing all batches in file order"

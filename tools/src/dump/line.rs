@@ -1,35 +1,35 @@
-//! What is shown: a line for people, or an object with the key `what`.
+//! The output of `dump`. Each item is printed as text, or as a JSON object tagged with `what`.
 
 use std::fmt;
 
 use nbd_server::config::size;
 use serde::Serialize;
 
-/// One thing that was found.
+/// One item of the output.
 #[derive(Clone, Debug, Serialize)]
 #[serde(tag = "what", rename_all = "kebab-case")]
 pub(super) enum Line {
-    /// A file that is read.
+    /// The heading for a file.
     File {
-        /// Metadata, journal, checksums or store.
+        /// One of `metadata`, `journal`, `checksums` and `store`.
         kind: &'static str,
         path: String,
         bytes: u64,
     },
-    /// A copy of the superblock.
+    /// The state of one copy of the superblock.
     Copy {
         copy: usize,
         offset: u64,
         version: Option<u64>,
         state: String,
     },
-    /// The superblock that is used.
+    /// The contents of the chosen superblock.
     Superblock(Box<Superblock>),
     /// The journal's label.
     Label { state: String },
     /// A batch of the log.
     Batch(Batch),
-    /// Where the log ends.
+    /// The end of the log, and the reason for it.
     End {
         offset: u64,
         after: String,
@@ -37,17 +37,17 @@ pub(super) enum Line {
         found: &'static str,
         meaning: &'static str,
     },
-    /// What the table of checksums knows of a volume.
+    /// The state of one volume's checksums.
     Checksums(Checksums),
-    /// A volume's store, compared with its checksums.
+    /// The result of comparing a store with its checksums.
     Verified(Verified),
-    /// Something that is remarkable, and no damage.
+    /// A remark that does not indicate damage.
     Note { text: String },
-    /// Something that is not as it was written.
+    /// Damaged or unreadable data.
     Damage(Damage),
 }
 
-/// The superblock that is used.
+/// The contents of the chosen superblock.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Superblock {
     pub(super) version: u64,
@@ -63,7 +63,7 @@ pub(super) struct Superblock {
     pub(super) applied: String,
     pub(super) applied_offset: Option<u64>,
     pub(super) damaged_until: Option<String>,
-    /// Those of the nodes in the config that are promised nothing.
+    /// The names of the fenced nodes, to which this node promises no epoch.
     pub(super) fenced: Vec<String>,
     pub(super) resync: Option<Resync>,
     pub(super) lease_ms: u32,
@@ -73,13 +73,13 @@ pub(super) struct Superblock {
     pub(super) epochs: Vec<String>,
 }
 
-/// A resync that is under way.
+/// An unfinished resync.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Resync {
-    /// The last record that is in what it has brought.
+    /// The last record that the staged data includes.
     pub(super) staged: String,
     pub(super) committed: u64,
-    /// It is whole, and being laid over the stores.
+    /// Whether the stage is complete and is being merged into the stores.
     pub(super) merging: bool,
 }
 
@@ -106,7 +106,7 @@ pub(super) struct Standing {
     pub(super) stopped: bool,
 }
 
-/// A batch.
+/// A batch of the log.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Batch {
     pub(super) offset: u64,
@@ -115,12 +115,12 @@ pub(super) struct Batch {
     pub(super) first: u64,
     pub(super) last: u64,
     pub(super) committed: u64,
-    /// Whether the stores have it.
+    /// Whether the batch has been applied to the stores.
     pub(super) applied: bool,
     pub(super) records: Vec<Record>,
 }
 
-/// A record.
+/// One record of a batch.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Record {
     pub(super) kind: &'static str,
@@ -129,16 +129,16 @@ pub(super) struct Record {
     pub(super) bytes: u64,
 }
 
-/// What the table of checksums knows of a volume.
+/// The state of one volume's checksums.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Checksums {
-    /// Of the stores, or of what a resync has brought.
+    /// The checksum table: `stores`, or `staged` for the data of a resync.
     pub(super) table: &'static str,
     pub(super) volume: String,
     pub(super) pages: usize,
-    /// Written, and readable.
+    /// The number of pages that were written and are readable.
     pub(super) whole: u32,
-    /// One of the two places of which is damaged.
+    /// The number of pages of which one of the two copies is damaged.
     pub(super) torn: u32,
     pub(super) lost: u32,
     pub(super) groups: u64,
@@ -147,21 +147,21 @@ pub(super) struct Checksums {
     pub(super) newest: u64,
 }
 
-/// A volume's store, compared with its checksums.
+/// The result of comparing a store with its checksums.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Verified {
     pub(super) volume: String,
     pub(super) blocks: u64,
     pub(super) same: u64,
-    /// The journal or a resync has newer contents of these.
+    /// The number of blocks with newer contents in the journal or the stage.
     pub(super) skipped: u64,
-    /// Nothing is known of these.
+    /// The number of blocks without a checksum.
     pub(super) unknown: u64,
     pub(super) differ: u64,
     pub(super) unreadable: u64,
 }
 
-/// Something that is not as it was written.
+/// The location and description of damaged or unreadable data.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Damage {
     pub(super) path: String,

@@ -1,4 +1,4 @@
-//! The metadata file: each copy of the superblock, and what they agree on.
+//! Dumps the metadata file: the state of each superblock copy, and the chosen superblock.
 
 use replicator::meta::config::ConfigAt;
 use replicator::meta::superblock::{
@@ -11,7 +11,7 @@ use super::line::{self, Damage, Line};
 use super::{Disk, Out, reading};
 use crate::Failure;
 
-/// Shows the copies; returns the superblock to read the journal by, if there is any.
+/// Prints the copies. Returns the chosen superblock, or the newest intact copy if no two agree.
 pub(super) fn dump(disk: &mut Disk, out: &mut Out) -> Result<Option<Superblock>, Failure> {
     let path = disk.path.display().to_string();
     out.line(Line::File {
@@ -94,7 +94,7 @@ pub(super) fn dump(disk: &mut Disk, out: &mut Out) -> Result<Option<Superblock>,
     Ok(superblock)
 }
 
-/// What is wrong with the block in the place of a copy.
+/// Describes why `block` is not a valid copy number `copy` of the superblock.
 fn fault(copy: usize, block: &[u8]) -> String {
     if block.iter().all(|&b| b == 0) {
         return "all zeroes: it was never written, or wiped".into();
@@ -107,7 +107,7 @@ fn fault(copy: usize, block: &[u8]) -> String {
     }
 }
 
-/// How records are named.
+/// Formats a record id.
 pub(super) fn id(id: RecordId) -> String {
     if id == RecordId::NONE {
         "nothing".into()

@@ -1,5 +1,7 @@
-//! `replctl dump`: what is on a node's disks, read by the same code that `repld` starts with, for the day when it does not
-//! start. Writes nothing. Damage ends nothing: it is named with the file and the byte where it is, and reading goes on.
+//! `replctl dump`: prints a node's on-disk state, for diagnosing a `repld` that does not start.
+//!
+//! It uses the same decoders as `repld`, and writes nothing. Damage is reported with file and
+//! offset, and the dump continues.
 
 mod journal;
 mod line;
@@ -21,7 +23,7 @@ use crate::Failure;
 use crate::known;
 use crate::output::{Reader, print};
 
-/// What of the disks is shown, and how.
+/// The options of `replctl dump`: the parts to print, and the format.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Wanted {
     pub(crate) meta: bool,
@@ -32,7 +34,7 @@ pub(crate) struct Wanted {
     pub(crate) json: bool,
 }
 
-/// Shows what is on the disks of `node`; fails with a sentence about the first damage if there is any.
+/// Prints the on-disk state of `node`. If there is damage, fails with a message about the first.
 pub(crate) fn dump(config: &Config, node: &Node, wanted: Wanted) -> Result<(), Failure> {
     if is_running(&node.data_dir) {
         eprintln!(
@@ -54,7 +56,7 @@ pub(crate) fn dump(config: &Config, node: &Node, wanted: Wanted) -> Result<(), F
         Ok(mut disk) => meta::dump(&mut disk, &mut shown)?,
         Err(error) if wanted.meta => return Err(error),
         Err(error) => {
-            // The journal can be read without; it is just not known where the log begins.
+            // The journal can still be listed without metadata, in file order.
             eprintln!("replctl: {}", error.line());
             None
         }
@@ -88,7 +90,7 @@ pub(crate) fn dump(config: &Config, node: &Node, wanted: Wanted) -> Result<(), F
     }
 }
 
-/// Whether the lock on the data directory is held. It is not made if it is not there.
+/// Returns whether a process holds the data directory's lock. Does not create the lock file.
 pub(crate) fn is_running(data_dir: &Path) -> bool {
     OpenOptions::new()
         .read(true)
@@ -97,14 +99,14 @@ pub(crate) fn is_running(data_dir: &Path) -> bool {
         .is_ok_and(|file| Flock::lock(file, FlockArg::LockSharedNonblock).is_err())
 }
 
-/// Where lines go, and what they said of damage.
+/// Prints the output, and counts the damage that it reports.
 pub(crate) struct Out {
     json: bool,
-    /// Nobody wants to see this part; its damage counts.
+    /// Whether output is suppressed. Damage is still counted.
     silent: bool,
-    /// Nobody reads any more.
+    /// Whether the reader has closed stdout.
     gone: bool,
-    /// How much, and the first.
+    /// The number of damage reports, and the first of them.
     damage: Option<(usize, Damage)>,
 }
 
@@ -137,7 +139,7 @@ impl Out {
     }
 }
 
-/// A file or device that is read and left as it is.
+/// A file or device that is open read-only.
 pub(crate) struct Disk {
     path: PathBuf,
     file: File,
@@ -174,7 +176,7 @@ impl BlockRead for Disk {
     }
 }
 
-/// What went wrong with a read, for people.
+/// Describes a read error.
 fn reading(error: DiskError) -> String {
     match error {
         DiskError::Short | DiskError::Volume(_) => "unexpected end of file".to_owned(),

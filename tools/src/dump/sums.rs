@@ -1,4 +1,4 @@
-//! The table of checksums, and whether the stores are what it says.
+//! Dumps the checksum tables, and compares the stores with them.
 
 use std::ops::Range;
 
@@ -14,27 +14,28 @@ use super::line::{self, Damage, Line};
 use super::{Disk, Out, reading};
 use crate::Failure;
 
-/// Blocks read at once.
+/// The number of blocks in one read.
 const CHUNK_BLOCKS: u64 = 256;
 
-/// Ranges of blocks of a volume that are shown one by one; of those that differ there may be very many.
+/// The maximum number of damaged block ranges that are printed for one volume.
 const RANGES_MAX: usize = 100;
 
-/// A volume, as the table has it.
+/// One volume of the checksum tables.
 struct Volume {
     id: VolumeId,
     name: String,
     bytes: u64,
 }
 
-/// Both tables of a node.
+/// The checksum tables of a node's stores and of its stage.
 pub(super) struct Tables {
     volumes: Vec<Volume>,
     stores: SumTable,
     staged: SumTable,
 }
 
-/// Shows in what state the tables are; the sizes of the volumes are the superblock's, or else the config's.
+/// Loads both tables and prints their state. Volume sizes come from the superblock, or from the
+/// config if there is none.
 pub(super) fn dump(
     disk: &mut Disk,
     config: &Config,
@@ -87,7 +88,7 @@ pub(super) fn dump(
             .is_none_or(|r| !sizes.take(r.sizes.len()).eq(r.sizes))
     };
     if superblock.is_some_and(of_others) {
-        // What an earlier one left means nothing.
+        // No resync is running for these volume sizes, so the staged table is stale.
         let sizes = volumes.iter().map(|v| v.bytes);
         staged = SumTable::new(Table::Staged, sizes);
     } else if pages.iter().any(|page| page.found != Found::default()) {
@@ -133,7 +134,8 @@ fn show(
                  {}): its blocks cannot be checked until they are rewritten",
                 volume.name, page.slots[1]
             );
-            // What is staged can be had again: a crash may leave such a page there.
+            // A crash can leave a lost page in the staged table. That is not damage, because the
+            // resync fetches the data again.
             out.line(match table {
                 "stores" => Line::Damage(Damage {
                     path: path.to_owned(),
@@ -149,7 +151,7 @@ fn show(
     Ok(())
 }
 
-/// The blocks that records of the journal change, which may or may not be in the stores.
+/// Returns the blocks that unapplied records change. The stores may have either version of them.
 fn unapplied(
     superblock: &Superblock,
     journal: &mut Disk,
@@ -163,7 +165,8 @@ fn unapplied(
     Ok(Unapplied::of(&scanned.parts.descriptors))
 }
 
-/// Reads the stores and compares each block with its sum, but for those that the journal or a resync has newer.
+/// Compares each block of the stores with its checksum. Skips blocks with newer contents in the
+/// journal or the stage.
 pub(super) fn verify(
     tables: &Tables,
     node: &Node,
@@ -245,7 +248,7 @@ fn verify_volume(
     out.line(Line::Verified(counts))
 }
 
-/// What is wrong with a store, in ranges.
+/// Merges a store's adjacent faulty blocks into ranges, and prints them.
 struct Faults {
     path: String,
     last: Option<(Range<u64>, String)>,

@@ -1,8 +1,11 @@
-//! `fence_repl`: the same as a fence agent for Pacemaker (FenceAgentAPI). Options come as `key=value` lines on stdin, so that no
-//! argument is needed, not even for the metadata; people may give them on the command line.
+//! `fence_repl`: `repl-fence` as a fence agent for Pacemaker (FenceAgentAPI).
 //!
-//! It is a fabric agent, like `fence_scsi`: *off* takes from a node what it could do to the data, *on* gives it back. It does not
-//! stop the node, so there is no *reboot*; a node that only hangs may keep a virtual IP until Pacemaker takes it away.
+//! Pacemaker passes all options, including the action, as `key=value` lines on stdin. An operator
+//! can give them on the command line instead.
+//!
+//! This is a fabric agent, like `fence_scsi`: *off* revokes a node's ability to write, and *on*
+//! restores it. The agent does not stop the host, so it has no *reboot*. A hung node may keep a
+//! virtual IP until Pacemaker removes it.
 
 use std::ffi::OsString;
 use std::io::{IsTerminal, Read};
@@ -15,21 +18,21 @@ use crate::Failure;
 use crate::cli::host_name;
 use crate::in_use::{self, Renamed};
 
-/// What it is called by.
+/// The program name that selects the agent mode.
 pub(super) const NAME: &str = "fence_repl";
 
 const DONE: u8 = 0;
 const FAILED: u8 = 1;
-/// The answer of *status* for a node that is fenced.
+/// The exit code of *status* for a fenced node.
 const OFF: u8 = 2;
 
-/// How long *off* and *on* try where nothing is said, in seconds.
+/// The default time-out of *off* and *on*, in seconds.
 const TIMEOUT_S_DEFAULT: u64 = 30;
 
-/// More than any options are long.
+/// The limit on the options read from stdin.
 const STDIN_BYTES_MAX: u64 = 64 << 10;
 
-/// The actions that the metadata name.
+/// The actions that the agent's metadata lists.
 const ACTIONS: [&str; 8] = [
     "off",
     "on",
@@ -41,7 +44,8 @@ const ACTIONS: [&str; 8] = [
     "metadata",
 ];
 
-/// An action by the name that this agent has for it: the library of the fence agents takes any case, and older names.
+/// Normalizes an action's name. Like the fence-agents library, accepts any case and the older
+/// names.
 fn action(word: &str) -> String {
     let word = word.to_ascii_lowercase();
     match word.as_str() {
@@ -52,7 +56,7 @@ fn action(word: &str) -> String {
     }
 }
 
-/// What was asked for.
+/// The options of one call of the agent.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Options {
     pub(super) action: String,
@@ -77,7 +81,8 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Takes one of them; whatever is not known is for others.
+    /// Sets one option. Unknown keys are ignored, because Pacemaker passes options meant for other
+    /// agents.
     pub(super) fn set(&mut self, key: &str, value: &str) -> Result<(), Failure> {
         let text = || Some(value.to_owned()).filter(|v| !v.is_empty());
         match key {
@@ -97,7 +102,7 @@ impl Options {
         Ok(())
     }
 
-    /// The lines that Pacemaker writes.
+    /// Parses the `key=value` lines that Pacemaker writes to stdin.
     pub(super) fn read(&mut self, text: &str) -> Result<(), Failure> {
         for line in text.lines().map(str::trim) {
             if let Some((key, value)) = line.split_once('=').filter(|_| !line.starts_with('#')) {
@@ -107,12 +112,12 @@ impl Options {
         Ok(())
     }
 
-    /// The command line of people: `-o off -n pbx-a`, `--action=off --plug pbx-a`.
+    /// Parses command-line options, such as `-o off -n pbx-a` or `--action=off --plug pbx-a`.
     pub(super) fn parse(&mut self, args: &[String]) -> Result<(), Failure> {
         let mut args = args.iter();
         while let Some(arg) = args.next() {
             let (key, value) = match (arg.split_once('='), arg.get(..2)) {
-                // -ooff, -o=off
+                // The value is attached to a short option, as in `-ooff` or `-o=off`.
                 (_, Some(key @ ("-o" | "-n"))) if arg.len() > 2 => {
                     (key, Some(arg[2..].trim_start_matches('=').to_owned()))
                 }
@@ -129,11 +134,11 @@ impl Options {
                     self.action = "help".into();
                     continue;
                 }
-                // Who forgets the option does not mean "off".
+                // Ignoring a bare action would run the default action, which fences the node.
                 word if ACTIONS.contains(&action(word).as_str()) => {
                     return Err(Failure::Usage(format!("write --action={word}")));
                 }
-                // What all agents are given, and this one has no use for.
+                // Ignore the standard agent options that this agent does not use.
                 _ => continue,
             };
             let value = value.or_else(|| args.next().cloned()).unwrap_or_default();
@@ -185,7 +190,7 @@ fn act(options: &Options) -> Result<u8, Failure> {
     let (_, node) = config.node(&local)?;
     match options.action.as_str() {
         "validate-all" => return Ok(DONE),
-        // A device that can not be asked is not there.
+        // The fence device counts as failed if the local `repld` does not answer.
         "monitor" => return status(node).map(|_| DONE),
         "list" | "list-status" => {
             return list(&config, node, options.action == "list-status").map(|()| DONE);
@@ -209,7 +214,7 @@ fn act(options: &Options) -> Result<u8, Failure> {
     }
 }
 
-/// Whether a node is fenced, as far as that is certain.
+/// Returns whether `target` is fenced. Fails if that is uncertain, as it is without a quorum.
 fn is_off(status: &Status, target: &str) -> Result<bool, Failure> {
     if status.quorum != Some(true) {
         return Err(Failure::Failed(format!(
@@ -253,5 +258,5 @@ Options come as key=value lines on stdin, or as arguments:
   --power-timeout=SECS    how long off and on try
 ";
 
-/// What Pacemaker and its shells need to know.
+/// The agent's description for Pacemaker, `crm` and `pcs`.
 const METADATA: &str = include_str!("agent.xml");

@@ -1,7 +1,8 @@
-//! `repl-fence`: makes sure that a node commits nothing more, and lets it go again.
+//! `repl-fence`: prevents a node from committing writes, and lifts that fence again.
 //!
-//! It decides nothing: `repld` of the node that it talks to does, with a majority of the voters (protocol F1). It says yes when
-//! that did, and else what could not be verified. Under the name `fence_repl` it speaks the FenceAgentAPI, for Pacemaker.
+//! The decision is made by the local `repld` with a majority of the voters (protocol rule F1). The
+//! program succeeds only if `repld` confirms the fence, and otherwise reports the step that could
+//! not be verified. Under the name `fence_repl` it implements Pacemaker's FenceAgentAPI.
 
 mod agent;
 mod help;
@@ -21,14 +22,14 @@ use crate::in_use::{self, Renamed};
 use crate::output::{fold, print};
 use crate::{Failure, output};
 
-/// Verified.
+/// The exit code for a verified result.
 const VERIFIED: u8 = 0;
-/// Not verified; the message says what.
+/// The exit code for a result that could not be verified.
 const NOT_VERIFIED: u8 = 1;
-/// The command line or the config makes no sense.
+/// The exit code for an invalid command line or config.
 const USAGE: u8 = 2;
 
-/// How long the new Primary's name may take to be known here, once it serves.
+/// How long this node's status may take to show the new Primary after a failover.
 const NEWS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Fence a node of a replicated disk, so that it cannot commit writes or be promoted
@@ -122,7 +123,7 @@ enum Verb {
     },
 }
 
-/// Runs a command line, and says what to exit with.
+/// Runs `repl-fence` with these arguments, and returns the exit code.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
     let args: Vec<OsString> = args.into_iter().collect();
     let name = args
@@ -165,7 +166,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
     }
 }
 
-/// The whole command line, for completions and man pages.
+/// Returns the full command definition, for completions and man pages.
 pub fn command() -> clap::Command {
     help::complete(Cli::command())
 }
@@ -193,7 +194,8 @@ fn run(cli: Cli) -> Result<(), Failure> {
             if confirmed_off {
                 let peer = peer_of(&config, node, &target)?;
                 let told = send(node, &Request::ConfirmStopped { peer });
-                // Who does not count already was said to be off before, or dropped: that is no reason not to fence it.
+                // A node that was already confirmed off, or dropped, is no longer a member. The
+                // confirmation fails then, but the node can still be fenced.
                 if let Err(refused) = told
                     && counts(node, &target)?
                 {
@@ -214,12 +216,12 @@ fn run(cli: Cli) -> Result<(), Failure> {
         }
         Verb::Status { json } => show_status(node, json),
         Verb::Failover { timeout } => failover(node, timeout),
-        // Its answers are codes of its own.
+        // `main` handles this verb, because it has its own exit codes.
         Verb::FencePeer { .. } => Ok(()),
     }
 }
 
-/// Whether a peer is a member, as far as this node knows.
+/// Returns whether a peer is a member. An unknown membership counts as a member.
 fn counts(node: &Node, peer: &str) -> Result<bool, Failure> {
     let status = status(node)?;
     let peer = status.peers.iter().find(|p| p.name == peer);
@@ -242,7 +244,7 @@ fn named<'a>(config: &'a Config, node: &Node, name: &str) -> Result<&'a Node, Fa
     })
 }
 
-/// Another node than the one that is asked.
+/// Returns the name of `target`, after checking that it is a node of the config other than `node`.
 fn peer_of(config: &Config, node: &Node, target: &str) -> Result<String, Failure> {
     let peer = named(config, node, target)?.name.clone();
     if peer == node.name {
@@ -274,7 +276,7 @@ fn send(node: &Node, request: &Request) -> Result<(), Failure> {
     }
 }
 
-/// What a node's `repld` knows.
+/// Returns the status of the node's `repld`.
 fn status(node: &Node) -> Result<Box<Status>, Failure> {
     match Client::connect_to(node)?.call(&Request::Status)? {
         Response::Status(status) => Ok(status),
@@ -283,7 +285,7 @@ fn status(node: &Node) -> Result<Box<Status>, Failure> {
     }
 }
 
-/// Who is fenced: this node first, then its peers.
+/// Returns the name and fence state of every node, this node first. `None` means unknown.
 fn fenced(status: &Status) -> impl Iterator<Item = (&str, Option<bool>)> {
     let own = std::iter::once((status.node.as_str(), status.fenced));
     own.chain(status.peers.iter().map(|p| (p.name.as_str(), p.fenced)))
@@ -349,7 +351,7 @@ fn failover(node: &Node, timeout: u64) -> Result<(), Failure> {
             Err(_) => failure,
         });
     }
-    // It serves; the name of it comes with its next word.
+    // The new Primary already serves, but this node's status shows it only after its next message.
     let deadline = Instant::now() + NEWS_TIMEOUT;
     let after = loop {
         let after = status(node)?;
@@ -375,7 +377,7 @@ fn failover(node: &Node, timeout: u64) -> Result<(), Failure> {
     ))
 }
 
-/// Who is fenced, and was not before.
+/// Returns the nodes that are fenced in `after` but not in `before`.
 fn fenced_since<'a>(before: &Status, after: &'a Status) -> impl Iterator<Item = &'a str> {
     let anew = fenced(after).filter(|(name, now)| {
         let was = fenced(before).find(|(n, _)| n == name);
@@ -384,7 +386,7 @@ fn fenced_since<'a>(before: &Status, after: &'a Status) -> impl Iterator<Item = 
     anew.map(|(name, _)| name)
 }
 
-/// Why a failover failed, and whom it has fenced all the same.
+/// Adds to the error of a failed failover the node that it has already fenced, if any.
 fn half_done(failure: Failure, before: &Status, after: &Status) -> Failure {
     match fenced_since(before, after).next() {
         None => failure,

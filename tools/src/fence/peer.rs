@@ -1,9 +1,11 @@
-//! `repl-fence fence-peer`: the fence as a handler of DRBD's kind, for sites whose scripts call one. The peer comes in DRBD's
-//! environment, the answer is one of DRBD's exit codes, 3 to 7.
+//! `repl-fence fence-peer`: a DRBD-style fence-peer handler, for sites whose scripts call one.
 //!
-//! DRBD takes an exit code at its word. So each is given only for what was verified, also 5, which in DRBD is a guess: "not reached"
-//! here means that a majority refuses the peer all the same, and that its lease is over. What is not verified is 1, which is no code
-//! of such a handler: whoever called it stays suspended.
+//! DRBD's environment variables name the peer, and the result is one of DRBD's exit codes.
+//!
+//! Callers trust the exit code, so each is returned only for a verified state. That includes 5,
+//! "peer unreachable", which is a guess in DRBD. Here it means that a majority has fenced the peer
+//! and the peer's lease has expired. An unverified result exits with 1, which is not a handler
+//! code, so the caller stays suspended.
 
 use std::path::{Path, PathBuf};
 use std::thread::sleep;
@@ -16,22 +18,23 @@ use super::{fence, status};
 use crate::Failure;
 use crate::in_use::{self, Renamed};
 
-/// After three leases a connection that is silent is given up; one more to hear of it.
+/// The wait, in leases, for a hung peer to show as disconnected. `repld` closes a silent connection
+/// after three leases; the fourth is a margin.
 const SILENCE_LEASES: u32 = 4;
-/// The pause between looks.
+/// The interval between status requests.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// What a handler of DRBD's kind answers.
+/// The exit codes of a DRBD fence-peer handler.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub(super) enum Answer {
-    /// Its data is no point in time: nobody can promote it.
+    /// The peer's data is inconsistent, so it cannot be promoted.
     Inconsistent = 3,
-    /// It is fenced, and knows it.
+    /// The peer is fenced and connected.
     Outdated = 4,
-    /// It is fenced by a majority, and was not reached itself.
+    /// The peer is unreachable, and a majority has fenced it.
     NotReached = 5,
-    /// It is Primary and lives: this node is the one to give way.
+    /// The peer is a live Primary, so this node must not be promoted.
     IsPrimary = 6,
 }
 
@@ -46,14 +49,14 @@ impl Answer {
     }
 }
 
-/// What DRBD's environment says of the peer: how it is called, or which number it has.
+/// The peer as DRBD's environment identifies it: by name or by node number.
 #[derive(Debug, PartialEq, Eq)]
 enum PeerName {
     Is(String),
     Number(usize),
 }
 
-/// The environment of a handler.
+/// Looks up the environment variables that DRBD passes to a handler.
 struct Called<'a>(&'a dyn Fn(&str) -> Option<String>);
 
 impl Called<'_> {
@@ -61,7 +64,8 @@ impl Called<'_> {
         (self.0)("DRBD_RESOURCE").filter(|name| !name.is_empty())
     }
 
-    /// By DRBD 9 the peer has a number, which has a name; before, only a name.
+    /// Returns the peer. DRBD 9 passes a node number, with a variable for its name; older versions
+    /// pass only a name.
     fn peer(&self) -> Result<PeerName, Failure> {
         if let Some(number) = (self.0)("DRBD_PEER_NODE_ID") {
             if let Some(name) = (self.0)(&format!("DRBD_NODE_ID_{number}")) {
@@ -84,7 +88,8 @@ impl Called<'_> {
     }
 }
 
-/// The config file: that of the resource, unless another one was named.
+/// Returns the config file of `DRBD_RESOURCE` if it exists and `named` is the default; otherwise
+/// `named`.
 fn config_file(named: &Path, called: &Called<'_>) -> PathBuf {
     let own = called
         .resource()
@@ -140,7 +145,7 @@ fn peer<'a>(status: &'a Status, name: &str) -> Option<&'a PeerStatus> {
 }
 
 fn make_sure(config: &Config, node: &Node, target: &str, timeout: u64) -> Result<Answer, Failure> {
-    // What hangs stays connected for a while: only who is still connected after that lives.
+    // A hung peer stays connected for a while. Only a peer that outlasts that time counts as alive.
     let began = Instant::now();
     loop {
         let status = status(node)?;
@@ -163,7 +168,7 @@ fn make_sure(config: &Config, node: &Node, target: &str, timeout: u64) -> Result
     })
 }
 
-/// What a peer is that answers, and need not or must not be fenced.
+/// Returns the exit code for a connected peer that must not, or need not, be fenced.
 fn without_fence(peer: &PeerStatus) -> Option<Answer> {
     if peer.connection != Connection::Connected {
         return None;

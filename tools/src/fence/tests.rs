@@ -31,7 +31,7 @@ fn the_agent_takes_the_same_from_people() {
     assert_eq!(parsed.timeout, 7);
 }
 
-/// As the library of the fence agents has it.
+/// The fence-agents library accepts the same spellings.
 #[test]
 fn actions_are_known_in_any_case_and_by_their_older_names() {
     for (written, meant) in [
@@ -53,7 +53,7 @@ fn actions_are_known_in_any_case_and_by_their_older_names() {
     assert_eq!(options("action=").action, "", "no action is none");
 }
 
-/// Else it would be the default, and the node be fenced.
+/// Otherwise the default action would run, and fence the node.
 #[test]
 fn an_action_without_its_option_is_refused() {
     let args = ["status", "-n", "pbx-a"].map(String::from);

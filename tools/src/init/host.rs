@@ -1,4 +1,4 @@
-//! What this host is called, and the addresses that it has.
+//! The name and IP addresses of this host.
 
 use std::net::IpAddr;
 
@@ -7,11 +7,11 @@ use nix::ifaddrs::getifaddrs;
 use crate::Failure;
 use crate::cli::host_name;
 
-/// This host, as the other ones see it.
+/// This host, as other hosts address it.
 #[derive(Debug)]
 pub(super) struct Host {
     pub(super) name: String,
-    /// Those that other hosts can reach.
+    /// The addresses that other hosts can reach: neither loopback nor link-local.
     pub(super) addresses: Vec<IpAddr>,
 }
 
@@ -33,7 +33,7 @@ impl Host {
         })
     }
 
-    /// The addresses as a list for people.
+    /// Formats the addresses for a message.
     pub(super) fn list(&self) -> String {
         match self.addresses.as_slice() {
             [] => "none".to_owned(),
@@ -46,7 +46,7 @@ impl Host {
     }
 }
 
-/// Whether an address means something only together with an interface.
+/// Returns whether `ip` is an IPv6 link-local address, which is valid only with an interface.
 pub(super) fn is_link_local(ip: IpAddr) -> bool {
     matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local())
 }

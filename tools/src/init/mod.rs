@@ -1,7 +1,8 @@
-//! `replctl init`: writes the config of a new resource, and says what is to be typed from there to a mounted volume.
+//! `replctl init`: writes the config of a new resource, and prints the steps up to a mounted
+//! volume.
 //!
-//! Nothing is written that this host could not run: what was typed is made a config, read by the parser that all programs
-//! have, and looked at as `replctl check` does.
+//! The config is written only if this host can run it. The arguments become a config text, which
+//! goes through the normal parser and the checks of `replctl check`.
 
 mod host;
 mod others;
@@ -27,7 +28,7 @@ use host::Host;
 use plan::Plan;
 use questions::Questions;
 
-/// The resource if none is named: that of the config file that every program reads by itself.
+/// The default resource name. It matches the default config file.
 const RESOURCE: &str = "pbx";
 
 /// What the config is made of, as it was typed.
@@ -35,7 +36,8 @@ const RESOURCE: &str = "pbx";
 pub(crate) struct InitArgs {
     /// Name of the resource [default: pbx]
     resource: Option<String>,
-    /// A data host: the name that hostname prints there, and its replication address; repeat for each host
+    /// A data host: the name that hostname prints there, and its replication address; repeat for
+    /// each host
     #[arg(long, value_name = "NAME=ADDRESS")]
     node: Vec<String>,
     /// A host that votes but stores no data
@@ -44,7 +46,8 @@ pub(crate) struct InitArgs {
     /// A volume: its size, or a block device with the same path on every host
     #[arg(long, value_name = "NAME=SIZE|DEVICE")]
     volume: Vec<String>,
-    /// Size of the journal, or a block device with the same path on every host [default: 1GiB, less for small volumes]
+    /// Size of the journal, or a block device with the same path on every host [default: 1GiB, less
+    /// for small volumes]
     #[arg(long, value_name = "SIZE|DEVICE")]
     journal: Option<String>,
     /// Directory for the journal, metadata and store files [default: /var/lib/replicator/RESOURCE]
@@ -64,11 +67,11 @@ pub(crate) struct InitArgs {
     force: bool,
 }
 
-/// Writes the config. What is missing is asked for, where somebody sits there who can be `asked`.
+/// Runs `replctl init`. If `is_interactive`, prompts for missing arguments.
 pub(crate) fn init(file: &Path, mut args: InitArgs, asked: bool) -> Result<(), Failure> {
     let resource = args.resource.as_deref().unwrap_or(RESOURCE);
     let file = match file == Path::new(DEFAULT_FILE) {
-        // Where repld@RESOURCE looks for it.
+        // The unit `repld@RESOURCE` reads this file.
         true => file.with_file_name(format!("{resource}.toml")),
         false => std::path::absolute(file).map_err(|error| not_written(file, &error))?,
     };
@@ -89,7 +92,7 @@ pub(crate) fn init(file: &Path, mut args: InitArgs, asked: bool) -> Result<(), F
     let plan = Plan::new(&args, &host)?;
     let text = plan.text();
     let config = Config::parse(&file, &text).map_err(|error| match error {
-        // There is no such line yet.
+        // Omit the file name and line number, because the file does not exist yet.
         ConfigError::Refused { refusal, .. } => Failure::Usage(refusal.to_string()),
         other => other.into(),
     })?;
@@ -102,13 +105,14 @@ pub(crate) fn init(file: &Path, mut args: InitArgs, asked: bool) -> Result<(), F
                 .to_owned(),
         ));
     }
-    // Nodes that share a host need none.
+    // Nodes on one host connect over loopback, which needs no secret.
     let secret = if plan.on_one_host() && args.secret.is_none() {
         None
     } else {
         Some(certs::given(&config, node, args.secret.as_deref())?)
     };
-    // First what is wrong here: with another resource on these hosts, that is who answers at the other ones.
+    // Check this host first. If another resource uses the port, it also answers on the other hosts,
+    // and the next check would report the wrong cause.
     let warnings = check::before_writing(&config, node)?;
     if let (Some(Given::New(_)), None) = (&secret, &args.secret) {
         others::refuse_second_secret(&config, node)?;
@@ -131,7 +135,7 @@ pub(crate) fn init(file: &Path, mut args: InitArgs, asked: bool) -> Result<(), F
         Some(unit) => (Some(args.command()), start::start(&config, node, &unit)),
         None => (None, Ok(())),
     };
-    // Also where it does not start: the config is written, and the other hosts need the same secret.
+    // Print the steps even if the start failed: the other hosts need the same config and secret.
     print(&steps::text(
         &config,
         node,
@@ -143,7 +147,7 @@ pub(crate) fn init(file: &Path, mut args: InitArgs, asked: bool) -> Result<(), F
 }
 
 impl InitArgs {
-    /// The command line that says the same.
+    /// Returns the equivalent command line.
     fn command(&self) -> String {
         let mut words = vec!["replctl init".to_owned()];
         words.extend(self.resource.clone());
@@ -196,7 +200,7 @@ fn not_written(file: &Path, error: &io::Error) -> Failure {
     Failure::Failed(format!("cannot write {}: {error}{remedy}", file.display()))
 }
 
-/// Writes the file, and over another one only with `force`.
+/// Writes the config file. Overwrites an existing file only with `force`.
 fn write(file: &Path, text: &str, force: bool) -> Result<(), Failure> {
     atomic_file::write(file, text, 0o644, force).map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => exists(file),

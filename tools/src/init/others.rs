@@ -1,4 +1,4 @@
-//! The other hosts of the resource.
+//! Detects whether another host of the resource is already set up.
 
 use std::net::TcpStream;
 use std::time::Duration;
@@ -7,10 +7,11 @@ use nbd_server::config::{Config, Node};
 
 use crate::Failure;
 
-/// How long a host may take to say that it is there.
+/// How long another host may take to accept a connection.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Refuses to make a secret where another host has one already: two hosts with different ones can not talk.
+/// Refuses to create a secret if another node already listens. Hosts with different secrets cannot
+/// connect.
 pub(super) fn refuse_second_secret(config: &Config, me: &Node) -> Result<(), Failure> {
     let others = config.nodes.iter().filter(|node| node.name != me.name);
     let set_up = std::thread::scope(|scope| {

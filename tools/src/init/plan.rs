@@ -1,4 +1,4 @@
-//! What was typed, as the config that it comes to. Names and sizes are left to the config's parser.
+//! Turns the arguments of `init` into a config text. The config parser validates names and sizes.
 
 use std::fs::File;
 use std::io::{Seek, SeekFrom};
@@ -12,12 +12,12 @@ use super::host::{Host, is_link_local};
 use super::{InitArgs, RESOURCE};
 use crate::Failure;
 
-/// The port of the peers' connections where none is typed.
+/// The default replication port.
 const PORT: u16 = 7789;
-/// The journal where none is typed and the volumes are no smaller.
+/// The default journal size. Smaller volumes get a smaller journal.
 const JOURNAL_BYTES: u64 = 1 << 30;
 
-/// A config to be.
+/// The values of a config file that is not written yet.
 #[derive(Debug)]
 pub(super) struct Plan {
     resource: String,
@@ -36,7 +36,7 @@ pub(super) struct Node {
     witness: bool,
 }
 
-/// Where bytes go: to a file of this size, or to a device that has it.
+/// The size of a volume or journal, and its block device if it does not use a file.
 #[derive(Debug)]
 pub(super) struct Room {
     bytes: u64,
@@ -76,7 +76,7 @@ impl Plan {
                 device: None,
             },
         };
-        // Nodes that share a host can not share a directory.
+        // Nodes on one host need separate directories.
         let own = if on_one_host(&nodes) { "/%n" } else { "" };
         let dir = |given: &Option<std::path::PathBuf>, usual: &str| match given {
             Some(dir) => dir.display().to_string(),
@@ -93,17 +93,17 @@ impl Plan {
         })
     }
 
-    /// The node that this host is.
+    /// Returns the name of this host's node.
     pub(super) fn me(&self) -> &str {
         &self.me
     }
 
-    /// Whether all nodes are on this host, to try something.
+    /// Returns whether all nodes are on this host, as in a trial setup.
     pub(super) fn on_one_host(&self) -> bool {
         on_one_host(&self.nodes)
     }
 
-    /// The config file.
+    /// Returns the text of the config file.
     pub(super) fn text(&self) -> String {
         let mut text = format!(
             "# Resource {}. Keep this file identical on every host.\n# Run replctl check after a \
@@ -149,7 +149,7 @@ impl Plan {
     }
 }
 
-/// A text in quotes; what JSON escapes is escaped in the same way in TOML.
+/// Quotes a string for TOML. JSON's escape sequences are also valid in TOML.
 fn toml(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
@@ -162,7 +162,7 @@ fn usage<T>(text: String) -> Result<T, Failure> {
     Err(Failure::Usage(text))
 }
 
-/// Says which part is missing, by the whole command with what is known.
+/// Returns an error that names the missing argument, with a full command line to fill in.
 fn too_little(resource: &str, args: &InitArgs, host: &Host) -> Failure {
     let lacks = match args.node.len() + args.witness.len() {
         0 => "no hosts are given",
@@ -198,7 +198,7 @@ fn too_little(resource: &str, args: &InitArgs, host: &Host) -> Failure {
     Failure::Usage(format!("{lacks}; run {}", whole.command()))
 }
 
-/// `NAME=ADDRESS`, with or without a port.
+/// Parses `NAME=ADDRESS`, with or without a port.
 pub(super) fn node(text: &str) -> Result<Node, Failure> {
     let Some((name, address)) = text.split_once('=') else {
         return match socket_address(text) {
@@ -240,7 +240,7 @@ fn socket_address(text: &str) -> Result<SocketAddr, String> {
             ),
         });
     };
-    // Without brackets the port would be a part of the address.
+    // Without brackets the port would be parsed as part of the IPv6 address.
     if let (None, Ok(IpAddr::V6(_)), Some(ip)) = (bare, ip, text.strip_suffix(&format!(":{PORT}")))
     {
         return Err(format!(
@@ -256,7 +256,7 @@ fn socket_address(text: &str) -> Result<SocketAddr, String> {
     Ok(address)
 }
 
-/// `NAME=SIZE` or `NAME=DEVICE`.
+/// Parses `NAME=SIZE` or `NAME=DEVICE`.
 pub(super) fn volume(text: &str) -> Result<(String, Room), Failure> {
     match text.split_once('=') {
         Some((name, value)) => Ok((name.to_owned(), room(text, value)?)),
@@ -269,7 +269,7 @@ pub(super) fn volume(text: &str) -> Result<(String, Room), Failure> {
     }
 }
 
-/// A size or a device; `place` is what errors name.
+/// Parses a size or the path of a block device. Error messages begin with `argument`.
 fn room(place: &str, text: &str) -> Result<Room, Failure> {
     if !text.starts_with('/') {
         let bytes = size::parse(text).or_else(|why| usage(format!("{place}: {why}")))?;
@@ -303,7 +303,7 @@ fn room(place: &str, text: &str) -> Result<Room, Failure> {
     })
 }
 
-/// Refuses addresses at which the nodes would not meet, or would be lost together.
+/// Refuses nodes that could not reach each other, or that share a host and would fail together.
 fn apart(nodes: &[Node]) -> Result<(), Failure> {
     if on_one_host(nodes) {
         return Ok(());
@@ -327,7 +327,7 @@ fn apart(nodes: &[Node]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The node that this host is: by its name, as all programs find it, and by its address.
+/// Returns this host's node. Both the host name, which all programs use, and an address must match.
 fn this_node<'n>(nodes: &'n [Node], host: &Host) -> Result<&'n Node, Failure> {
     if on_one_host(nodes) {
         return Ok(&nodes[0]);

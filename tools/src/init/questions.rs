@@ -1,4 +1,4 @@
-//! The questions of `replctl init`, for who types it without arguments.
+//! Prompts for the arguments of `replctl init` that are missing.
 
 use std::io::{BufRead, Write};
 use std::path::{Path, PathBuf};
@@ -12,14 +12,14 @@ use crate::{Failure, check};
 /// The largest volume that is proposed.
 const VOLUME_BYTES: u64 = 32 << 30;
 
-/// Somebody who can be asked.
+/// The terminal on which `init` prompts.
 pub(super) struct Questions<I, O> {
     pub(super) input: I,
     pub(super) output: O,
 }
 
 impl<I: BufRead, O: Write> Questions<I, O> {
-    /// Asks for the hosts and the volume if they are not given.
+    /// Prompts for the hosts and the volume, unless they are given.
     pub(super) fn ask(&mut self, args: &mut InitArgs, host: &Host) -> Result<(), Failure> {
         let node = |text: &str| plan::node(text).map(drop);
         if args.node.is_empty() {
@@ -50,7 +50,7 @@ impl<I: BufRead, O: Write> Questions<I, O> {
         Ok(())
     }
 
-    /// Asks until the answer is a good one; an empty line is the usual one.
+    /// Prompts until `validate` accepts the answer. An empty line selects `usual`.
     fn until(
         &mut self,
         what: &str,
@@ -83,7 +83,8 @@ impl<I: BufRead, O: Write> Questions<I, O> {
     }
 }
 
-/// The largest usual size that still leaves room for a resync of all of it.
+/// Returns the volume size to propose: a power of two, from 1 GiB, that leaves room for a full
+/// resync.
 fn usual_volume(dir: &Path) -> u64 {
     let room = check::free_bytes(dir).unwrap_or(u64::MAX) / 5 * 2;
     let sizes = std::iter::successors(Some(VOLUME_BYTES), |bytes| Some(bytes / 2));

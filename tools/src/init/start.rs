@@ -1,4 +1,4 @@
-//! This host's node is formatted and started, now and at each boot.
+//! `init --start`: formats this host's node, and enables and starts its systemd unit.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -9,7 +9,7 @@ use nbd_server::shell;
 use crate::Failure;
 use crate::create::{self, Contents};
 
-/// The unit that runs a node with this config; `None` where no unit looks for it.
+/// Returns the systemd unit for this config, or `None` if the file is outside the units' directory.
 pub(super) fn unit(config: &Config) -> Option<String> {
     let has_units = config.file.parent() == Path::new(DEFAULT_FILE).parent();
     let stem = config.file.file_stem().filter(|_| has_units)?;

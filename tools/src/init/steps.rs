@@ -1,4 +1,4 @@
-//! What is left to be typed once the config is written, with all names filled in.
+//! The commands that remain after `init`, with all names filled in.
 
 use std::path::Path;
 
@@ -7,8 +7,10 @@ use nbd_server::config::{Config, DEFAULT_FILE, Node, NodeRole};
 use super::start;
 use nbd_server::shell::quoted;
 
-/// The commands from the config file to mounted volumes. `local` is whether all nodes are on this host. Where this one was started already, the
-/// others are with the same command, `again`; `started` is whether that went well here.
+/// Returns the commands that lead from the config file to mounted volumes.
+///
+/// `local` is whether all nodes are on this host. After `--start`, `again` is the command to repeat
+/// on the other hosts, and `started` is whether the start succeeded here.
 pub(super) fn text(
     config: &Config,
     me: &Node,
@@ -77,7 +79,7 @@ pub(super) fn text(
         step("On every host:", begin(me).into());
     }
 
-    // A witness has nothing to serve.
+    // A witness cannot be promoted.
     let data = |node: &&Node| node.role == NodeRole::Data;
     let first = config.nodes.iter().find(data).unwrap_or(me);
     let first = if data(&me) { me } else { first };

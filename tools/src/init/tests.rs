@@ -1,4 +1,4 @@
-//! What is typed becomes a config that the parser takes, or a message that says what to type; what is left is said with all names.
+//! Tests of the config, the error messages and the next steps that `init` produces.
 
 use std::path::Path;
 

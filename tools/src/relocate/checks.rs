@@ -14,7 +14,7 @@ fn refuse<T>(code: ExitCode, text: impl Into<String>) -> Result<T, Failure> {
     Err(AdminError::new(code, text).into())
 }
 
-/// The command runs on a data node, and names one.
+/// Checks that both this node and the target are data nodes.
 pub(super) fn names(config: &Config, here: &Node, to: &str) -> Result<(), Failure> {
     let data = config.nodes.iter().filter(|n| n.role == NodeRole::Data);
     let data: Vec<_> = data.map(|node| node.name.as_str()).collect();
@@ -31,7 +31,7 @@ pub(super) fn names(config: &Config, here: &Node, to: &str) -> Result<(), Failur
     refuse(ExitCode::Usage, format!("{problem} {}", data.join(", ")))
 }
 
-/// Pacemaker would undo a move that it did not make.
+/// Refuses the move if Pacemaker manages the resource, because Pacemaker would undo it.
 pub(super) fn manager(
     config: &Config,
     here: &Node,
@@ -50,7 +50,9 @@ pub(super) fn manager(
     refuse(ExitCode::Failed, text)
 }
 
-/// Without `[failover]` only the operator can stop and start the users of the volumes.
+/// Refuses the move with the manual steps, unless the target is already Primary.
+///
+/// Without `[failover]`, only the operator can stop and start the users of the volumes.
 pub(super) fn without_failover(survey: &Survey, to: &str) -> Result<(), Failure> {
     let mut known = survey.answering().map(|n| n.status.primary.as_deref());
     let primary = survey.primary().map(Seen::name);
@@ -72,7 +74,8 @@ pub(super) fn without_failover(survey: &Survey, to: &str) -> Result<(), Failure>
     refuse(ExitCode::Failed, text)
 }
 
-/// The target can take over, and every node that could race it takes part. Returns the target.
+/// Checks that the target can take over, and that every node that could race it can take part in
+/// the move. Returns the target.
 pub(super) fn cluster<'a>(
     config: &Config,
     survey: &'a Survey,
@@ -134,7 +137,7 @@ fn runs_auto_failover(config: &Config, node: &Seen) -> Result<(), Failure> {
     refuse(ExitCode::Failed, text)
 }
 
-/// Checks the target's own view.
+/// Checks the target's own status for reasons why it cannot be promoted.
 fn can_be_primary(status: &Status) -> Result<(), Failure> {
     let name = &status.node;
     let mut states = status.volumes.iter().map(|volume| volume.disk_state);
@@ -156,7 +159,7 @@ fn can_be_primary(status: &Status) -> Result<(), Failure> {
     refuse(code, text)
 }
 
-/// Checks the Primary's view.
+/// Checks the Primary's status for reasons why it cannot hand over to `to`.
 fn can_hand_over(primary: &Status, to: &str) -> Result<(), Failure> {
     let name = &primary.node;
     if primary.suspended == Suspended::User {

@@ -82,7 +82,7 @@ fn first_survey(nodes: &Nodes<'_>) -> Survey {
     }
 }
 
-/// Steps 2 and 3.
+/// Announces the move and tells the Primary to begin (steps 2 and 3 in the module's description).
 fn hand_over(
     nodes: &Nodes<'_>,
     survey: &Survey,
@@ -121,7 +121,7 @@ fn hand_over(
     }
 }
 
-/// The step that the move waits for, or `None` once the service runs on the target.
+/// Returns the step that the move waits for, or `None` once the service runs on the target.
 fn next_step(survey: &Survey, planned: &Move, failures: u64) -> Result<Option<String>, Failure> {
     let to = planned.to.as_str();
     let target = survey.get(to);
@@ -156,7 +156,7 @@ fn next_step(survey: &Survey, planned: &Move, failures: u64) -> Result<Option<St
     Ok(Some(format!("{name} to stop the service")))
 }
 
-/// Adds to a refusal that it had no effect.
+/// Prefixes an error with the assurance that nothing was stopped.
 fn unchanged(failure: Failure) -> Failure {
     let text = format!("nothing was stopped: {failure}");
     AdminError::new(failure.exit_code(), text).into()

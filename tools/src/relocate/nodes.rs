@@ -1,4 +1,4 @@
-//! Talks to the data nodes over their replication addresses.
+//! Sends requests to the data nodes at their replication addresses.
 
 use nbd_server::admin::client::{Client, ClientError};
 use nbd_server::admin::service::{ServiceReport, ServiceRequest, ServiceView};
@@ -19,7 +19,7 @@ impl Seen {
         &self.status.node
     }
 
-    /// The report of the node's `replctl auto-failover`, if that runs.
+    /// Returns the report of the node's `replctl auto-failover`, if that is running.
     pub(super) fn report(&self) -> Option<&ServiceReport> {
         self.service.as_ref()?.report.as_ref()
     }
@@ -29,7 +29,7 @@ impl Seen {
 pub(super) struct Survey(pub(super) Vec<(String, Result<Seen, Failure>)>);
 
 impl Survey {
-    /// The answer of a data node of the config.
+    /// Returns the answer of node `name`, which must be a data node of the config.
     pub(super) fn get(&self, name: &str) -> Result<&Seen, &Failure> {
         let found = self.0.iter().find(|(node, _)| node == name);
         found.expect("the name was checked").1.as_ref()
@@ -39,7 +39,8 @@ impl Survey {
         self.0.iter().filter_map(|(_, seen)| seen.as_ref().ok())
     }
 
-    /// The Primary of the newest epoch. A node that was cut off may still report an older one.
+    /// Returns the Primary of the newest epoch. A node that was cut off may still report an older
+    /// one.
     pub(super) fn primary(&self) -> Option<&Seen> {
         let primaries = self.answering().filter(|n| n.status.role == Role::Primary);
         primaries.max_by_key(|node| node.status.epoch)
@@ -53,7 +54,7 @@ pub(super) struct Nodes<'a> {
 }
 
 impl Nodes<'_> {
-    /// Asks all data nodes in parallel, because a dead one costs two seconds.
+    /// Queries all data nodes in parallel, because each dead node takes two seconds to time out.
     pub(super) fn survey(&self) -> Survey {
         let nodes = self.config.nodes.iter();
         let nodes = nodes.filter(|node| node.role == NodeRole::Data);
@@ -97,7 +98,7 @@ fn call(client: &mut Client, node: &Node, request: ServiceRequest) -> Result<Ser
     }
 }
 
-/// An error on an open connection does not name the node by itself.
+/// Adds the node's name, which an error on an open connection lacks.
 fn named(node: &Node, error: &ClientError) -> Failure {
     Failure::Failed(format!("{}: {error}", node.name))
 }

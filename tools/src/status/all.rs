@@ -1,4 +1,4 @@
-//! `replctl status --all` for people: a line for each node, and what is to be said of some.
+//! Formats the output of `replctl status --all`: a row for each node, followed by remarks.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use super::{
     verification,
 };
 
-/// What all nodes of a resource said, the verdict over them first.
+/// Formats the answers of all nodes, beginning with the verdict on the cluster.
 pub(crate) fn all(
     resource: &str,
     verdict: &Verdict,
@@ -43,12 +43,12 @@ pub(crate) fn all(
             Ok(status) => about(status, answers),
             Err(why) => silent(answer.node, why, answers),
         };
-        // What is wrong with all of them is said once.
+        // Print a remark only once, even if several nodes or the verdict have it.
         let is_reason = |text: &String| answer.said.is_ok_and(|s| s.health_reason == *text);
         let in_verdict = |text: &String| is_reason(text) && verdict.text.contains(text);
         let about = about.into_iter().filter(|text| !in_verdict(text));
         for text in about.filter(|text| said.insert(text.clone())) {
-            // Who could not be asked is named in the reason.
+            // The error for an unreachable node already begins with its name.
             let begins = text.strip_prefix(answer.node);
             let named = begins.is_some_and(|rest| rest.starts_with(' '));
             let about = if named {
@@ -63,7 +63,7 @@ pub(crate) fn all(
     out
 }
 
-/// The line of a node; of one that does not answer with what others know.
+/// Returns a node's row. For a node that did not answer, the row uses its peers' view.
 fn node(answer: &Answer<'_>, answers: &[Answer<'_>]) -> Vec<Cell> {
     let known = || views(answer.node, answers).map(|(_, peer)| peer);
     let behind = known().find_map(|peer| peer.behind_bytes.filter(|_| knows(peer)));
@@ -98,7 +98,7 @@ fn node(answer: &Answer<'_>, answers: &[Answer<'_>]) -> Vec<Cell> {
     ]
 }
 
-/// What the others say of a node, the Primary first.
+/// Returns the other nodes' views of node `name`, the Primary's first.
 fn views<'a>(
     name: &str,
     answers: &[Answer<'a>],
@@ -113,17 +113,17 @@ fn views<'a>(
     views.into_iter()
 }
 
-/// Whether a node has heard enough of its peer to know how that is.
+/// Returns whether the peer is connected. Only then is its reported state current.
 fn knows(peer: &PeerStatus) -> bool {
     peer.connection == Connection::Connected
 }
 
-/// What is to be said of a node that answered.
+/// Returns the remarks about a node that answered.
 fn about(status: &Status, answers: &[Answer<'_>]) -> Vec<String> {
     let texts = [status.health_reason.clone(), status.notice.clone()];
     let fenced = (status.fenced == Some(true)).then(|| "FENCED".to_owned());
     let texts = texts.into_iter().chain(fenced);
-    // Of a node that is down that is no news.
+    // A missing connection to a node that is down needs no remark.
     let answers_here = |name: &str| answers.iter().any(|a| a.node == name && a.said.is_ok());
     let cut_off = status.peers.iter().filter(|peer| !knows(peer));
     let cut_off = cut_off.filter(|peer| answers_here(&peer.name));
@@ -138,7 +138,7 @@ fn about(status: &Status, answers: &[Answer<'_>]) -> Vec<String> {
         .collect()
 }
 
-/// Why a node was not heard, and what the others say of it.
+/// Returns the remarks about a node that did not answer: the error, and its peers' views.
 fn silent(name: &str, why: &str, answers: &[Answer<'_>]) -> Vec<String> {
     let say = |(node, peer): (&str, &PeerStatus)| {
         let reason = peer.connection_reason.as_deref();
@@ -149,11 +149,11 @@ fn silent(name: &str, why: &str, answers: &[Answer<'_>]) -> Vec<String> {
     [why.to_owned()].into_iter().chain(others).collect()
 }
 
-/// The volumes, and on which nodes clients are attached to them.
+/// Returns the table of volumes, with the number of clients on each node.
 fn volumes(answers: &[Answer<'_>]) -> Vec<Vec<Cell>> {
     let statuses = || answers.iter().filter_map(|answer| answer.said.ok());
     let mut rows = vec![["VOLUME", "SIZE", "CLIENTS"].map(plain).to_vec()];
-    // The Primary knows the newest sizes.
+    // Prefer the Primary, which has the newest sizes.
     let mut with = statuses().filter(|status| !status.volumes.is_empty());
     let first = with.clone().find(|status| status.role == Role::Primary);
     for volume in first
@@ -181,7 +181,7 @@ fn volumes(answers: &[Answer<'_>]) -> Vec<Vec<Cell>> {
     rows
 }
 
-/// Resyncs and a verification that are under way, each with a bar.
+/// Formats a progress bar for each running resync and verification.
 fn progress(answers: &[Answer<'_>]) -> String {
     let mut out = String::new();
     let mut shown = BTreeSet::new();
@@ -192,7 +192,7 @@ fn progress(answers: &[Answer<'_>]) -> String {
                 Replication::SyncTarget => (peer_name, node),
                 _ => (node, peer_name),
             };
-            // Both ends tell of it.
+            // Both source and target report the same resync.
             if peer.sync_left_bytes.is_some() && shown.insert((from, to)) {
                 out.extend(resync(&format!("{to}: resync from {from}"), peer));
             }

@@ -1,4 +1,4 @@
-//! The table is readable, and plain where nobody sees colours.
+//! Tests of the text that `replctl status` prints.
 
 use nbd_server::admin::*;
 

@@ -2,7 +2,7 @@ use serde_json::json;
 
 use super::*;
 
-/// What a node says that reaches some of its peers.
+/// Returns the status of a node with these peers: name, role and connection state.
 fn status(membership: Option<&str>, peers: &[(&str, &str, &str)]) -> Status {
     let peer = |(name, role, connection): &(&str, &str, &str)| {
         json!({"name": name, "role": role, "connection": connection, "replication": "Off", "disk_state": "UpToDate",
@@ -31,7 +31,7 @@ fn it_is_known_before_which_peer_costs_the_quorum() {
         assert!(costs(&[b, gone], "b"));
         assert!(!costs(&[b, gone], "c"), "it is not reached anyway");
         assert!(costs(&[b], "b"));
-        // Of the data nodes it takes a majority as well.
+        // A quorum also needs a majority of the data nodes.
         assert!(costs(&[b, witness], "b"));
         assert!(!costs(&[b, witness], "w"));
     }
