@@ -6,7 +6,7 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 [ -n "${ATTACH_NAMESPACE:-}" ] || [ "$(id -u)" != 0 ] || ATTACH_NAMESPACE=1 exec unshare --mount -- "$here/attach.sh" "$@"
 # shellcheck source-path=SCRIPTDIR source=lib.sh
 . "$here/lib.sh"
-need nbdfuse fusermount3 losetup mkfs.ext4 findmnt
+need nbdfuse fusermount3 losetup mkfs.ext4 findmnt pgrep
 need_root
 [ -e /dev/fuse ] || skip "no /dev/fuse"
 scratch
@@ -41,6 +41,78 @@ PATH=$T/path "$bin/replctl" attach --socket "$T/pbx-a/run/nbd.sock" data "$T/dis
 says "fusermount3 is not found: install the package fuse3"
 [ ! -e "$(kept disk)" ] || die "the refused attach left something behind"
 say "attach refuses to make a device that detach could not remove"
+
+# From here to the next "say", attach fails at each of its later steps.
+link=$T/links/new/disk
+record=$(kept links-new-disk)
+# nothing_left WHEN: no record, mount, nbdfuse, link or directory of the failed attach remains
+nothing_left() {
+    [ ! -e "$record" ] || die "$1: the record is left: $(ls "$record")"
+    ! grep -qF "$record" /proc/self/mountinfo || die "$1: the mount is left"
+    ! pgrep -f "nbdfuse -P $record/" > /dev/null || die "$1: nbdfuse still runs"
+    [ ! -d "$T/links" ] || die "$1: the link or its directory is left"
+}
+# wrap PROGRAM SCRIPT: attach runs this script instead of the program, which is in $real
+wrap() {
+    printf '#!/bin/bash\nreal=%s\n%s\n' "$(command -v "$1")" "$2" > "$T/wrapped/$1"
+    chmod +x "$T/wrapped/$1"
+}
+# Each loop device is recorded with its sequence number, because others reuse its name.
+logged_losetup='[ "$1" = --show ] || exec "$real" "$@"
+loop=$("$real" "$@") || exit
+echo "${loop#/dev/} $(cat "/sys/block/${loop#/dev/}/diskseq")" >> '"$T/loops"'
+echo "$loop"'
+loops_are_gone() {
+    local name number
+    while read -r name number; do
+        [ -e "/sys/block/$name/loop" ] || continue
+        [ "$(cat "/sys/block/$name/diskseq")" != "$number" ] || return 1
+    done < "$T/loops"
+}
+try_attach() { PATH=$T/wrapped:$PATH ctl pbx-a attach --timeout "$1" data "$link" > "$T/said" 2>&1; }
+mkdir "$T/wrapped"
+: > "$T/loops"
+at_end "ctl pbx-a detach --force --timeout 2 $link"
+
+wrap nbdfuse 'echo "no fuse today"; exit 1'
+try_attach 1 && die "attached without nbdfuse"
+nothing_left "nbdfuse fails"
+
+# The time-out cuts the second attempt short, which must not hide the cause of the first failure.
+wrap nbdfuse "mkdir $T/tried 2> /dev/null || exec sleep 60"'; exec "$real" "$@"'
+wrap losetup 'echo "no free loop device"; exit 1'
+try_attach 3 && die "attached without a loop device"
+says "no free loop device"
+nothing_left "losetup fails"
+rm "$T/wrapped/nbdfuse"
+
+# The link cannot be made, while another process has the new loop device open, as udev does.
+wrap losetup "$logged_losetup"'
+exec 3< "$loop"
+sleep 60 > /dev/null 2>&1 &
+echo $! >> '"$T/openers"
+touch "$T/links"
+try_attach 1 && die "attached below a file"
+xargs -r kill < "$T/openers"
+nothing_left "the loop device is busy"
+wait_for 10 "the busy loop device is gone" loops_are_gone
+rm "$T/links"
+
+# /run has room for one more file each time, so each file of the record fails once.
+wrap losetup "$logged_losetup"
+mount -n -t tmpfs none /run || die "mount"
+for ((inodes = 3; ; inodes++)); do
+    [ $inodes -lt 30 ] || die "attach never succeeds: $(cat "$T/said")"
+    mount -n -o remount,nr_inodes=$inodes /run || die "remount"
+    try_attach 1 && break
+    nothing_left "/run has $inodes inodes"
+    wait_for 2 "with $inodes inodes in /run, the loop device is gone" loops_are_gone
+done
+[ $inodes -ge 10 ] || die "attach needs only $inodes inodes"
+does 0 pbx-a attach --check data "$link"
+does 0 pbx-a detach "$link"
+umount -n /run
+say "a failed attach leaves no record, mount, process, loop device or link"
 
 does 0 pbx-a attach data "$T/disk"
 does 0 pbx-a detach "$T/dsik"

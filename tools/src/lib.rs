@@ -20,6 +20,7 @@ mod known;
 mod ocf;
 mod output;
 mod relocate;
+mod rollback;
 mod signals;
 mod status;
 mod verify;

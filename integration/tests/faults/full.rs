@@ -135,16 +135,20 @@ pub(crate) fn a_full_data_dir_is_reported_before_a_write_fails() {
 }
 
 /// A tmpfs of a fixed size. Dropping it unmounts the file system.
-struct SmallDisk(TempDir);
+pub(crate) struct SmallDisk(TempDir);
 
 impl SmallDisk {
-    fn new(bytes: &str) -> Self {
+    pub(crate) fn new(bytes: &str) -> Self {
         let disk = Self(tempfile::tempdir().expect("a mount point"));
         disk.mount(&format!("size={bytes}"));
         disk
     }
 
-    fn mount(&self, options: &str) {
+    pub(crate) fn path(&self) -> &std::path::Path {
+        self.0.path()
+    }
+
+    pub(crate) fn mount(&self, options: &str) {
         let mut command = Command::new("mount");
         command.args(["-t", "tmpfs", "-o", options, "none"]);
         let done = command.arg(self.0.path()).status();

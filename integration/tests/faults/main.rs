@@ -9,6 +9,7 @@
 
 mod devices;
 mod disks;
+mod failed_tools;
 mod full;
 mod links;
 mod loops;
@@ -64,6 +65,7 @@ fn main() {
         stage::a_stage_that_hangs_stops_nobody,
     );
     let on_devices = cases!(Device:
+        failed_tools::create_leaves_a_journal_device_blank_and_an_adopted_device_unchanged,
         devices::a_restart_waits_for_the_writes_of_the_killed_process,
         devices::a_running_node_holds_its_device_exclusively,
         loops::a_writable_loop_device_on_a_store_is_reported_and_stops_a_start,
@@ -75,6 +77,11 @@ fn main() {
         links::a_network_that_drops_large_packets_is_tolerated_and_reported,
     );
     let on_mounts = cases!(Mount:
+        failed_tools::create_leaves_nothing_whichever_file_cannot_be_made,
+        failed_tools::create_leaves_nothing_whichever_file_cannot_grow,
+        failed_tools::init_leaves_no_secret_without_its_config,
+        failed_tools::certs_client_writes_all_files_or_none,
+        failed_tools::certs_nodes_renews_all_certificates_or_none,
         full::a_node_with_a_full_disk_stops_serving_until_there_is_space,
         full::a_refused_resize_leaves_every_disk_as_free_as_before,
         full::a_full_data_dir_is_reported_before_a_write_fails,

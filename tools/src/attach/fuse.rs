@@ -76,7 +76,11 @@ pub(super) fn attach(state: &State, wanted: &Wanted<'_>, deadline: Instant) -> R
         ],
     )?;
     let kept = state.loop_device();
-    fs::write(&kept, &made).map_err(|error| failed("cannot be written", &kept, &error))?;
+    if let Err(error) = fs::write(&kept, &made) {
+        // `detach` finds a loop device only through this file.
+        let _ = run("losetup", &["-d".as_ref(), made.as_ref()]);
+        return Err(failed("cannot be written", &kept, &error));
+    }
     number(state);
     if let Some(dir) = wanted.device.parent() {
         fs::create_dir_all(dir).map_err(|error| failed("cannot be created", dir, &error))?;

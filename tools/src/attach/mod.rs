@@ -37,6 +37,7 @@ use serde::{Deserialize, Serialize};
 use crate::Failure;
 use crate::cli::host_name;
 use crate::known;
+use crate::rollback::Rollback;
 use lock::Lock;
 use server::Link;
 use state::State;
@@ -190,8 +191,9 @@ pub(crate) fn attach(
         programs::require(way, &device)?;
     }
     let deadline = Instant::now() + Duration::from_secs(args.timeout);
+    let mut cause = None;
     loop {
-        let failure = {
+        let refusal = {
             let busy = |what: &str| {
                 Failure::Failed(format!(
                     "another replctl is attaching or detaching {what}: try again"
@@ -232,23 +234,31 @@ pub(crate) fn attach(
                     wanted.volume
                 )));
             }
+            let mut rollback = Rollback::default();
+            rollback.track_missing_parents(&device);
             let tried = state.keep(&wanted).and_then(|()| match way {
                 Way::Kernel => kernel::attach(&state, &wanted, deadline),
                 _ => fuse::attach(&state, &wanted, deadline),
             });
             let Err(failure) = tried.and_then(|()| state.keep_time()) else {
+                rollback.commit();
                 warn(&wanted, clients);
                 if is_bare(&args.device) && !kernel::is_nbd(&device) {
                     eprintln!("replctl: the device is the link {}", device.display());
                 }
                 return Ok(());
             };
-            clear(&state, way, false)?;
+            // An attempt that the deadline cut short would hide the cause of the earlier ones.
+            if cause.is_none() || Instant::now() < deadline {
+                cause = Some(failure);
+            }
+            // udev may have the new loop device open, which must not keep nbdfuse running.
+            clear(&state, way, way == Way::Fuse)?;
             // nbd-client and nbdfuse omit or garble the server's error message.
-            server::refusal(&wanted).unwrap_or(failure)
+            server::refusal(&wanted)
         };
         if Instant::now() + PAUSE >= deadline {
-            return Err(failure);
+            return Err(refusal.or(cause).expect("an attempt has failed"));
         }
         sleep(PAUSE);
     }

@@ -5,7 +5,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use nbd_server::atomic_file;
 use nbd_server::config::{Config, Node, is_name};
 use nbd_server::tls::authority::{Authority, Validity, new_key};
 use nbd_server::tls::files::date;
@@ -16,6 +15,7 @@ use tokio_rustls::rustls::pki_types::DnsName;
 use super::secret::failed;
 use crate::Failure;
 use crate::output::print;
+use crate::rollback::Rollback;
 use nbd_server::shell::quoted;
 
 /// Returns a validity of `days` from now. The start is backdated to allow for clock skew.
@@ -27,14 +27,22 @@ fn validity(days: u32) -> Validity {
     }
 }
 
-fn write(file: &Path, text: &str, mode: u32, over: bool) -> Result<(), Failure> {
-    atomic_file::write(file, text, mode, over).map_err(|error| match error.kind() {
-        io::ErrorKind::AlreadyExists => Failure::Failed(format!(
-            "{} already exists and was not changed: choose another directory with --dir DIR",
-            file.display()
-        )),
-        _ => Failure::Failed(format!("cannot write {}: {error}", file.display())),
-    })
+fn write(
+    rollback: &mut Rollback,
+    file: &Path,
+    text: &str,
+    mode: u32,
+    over: bool,
+) -> Result<(), Failure> {
+    rollback
+        .write_file(file, text, mode, over)
+        .map_err(|error| match error.kind() {
+            io::ErrorKind::AlreadyExists => Failure::Failed(format!(
+                "{} already exists and was not changed: choose another directory with --dir DIR",
+                file.display()
+            )),
+            _ => Failure::Failed(format!("cannot write {}: {error}", file.display())),
+        })
 }
 
 pub(super) fn client(
@@ -71,19 +79,15 @@ pub(super) fn client(
     let (key, validity) = (new_key().map_err(failed)?, validity(days));
     let certificate = newest.client(name, &key, validity).map_err(failed)?;
     let believed: String = authorities.iter().map(Authority::pem).collect();
-    write(
-        &dir.join("client-key.pem"),
-        &key.serialize_pem(),
-        0o600,
-        false,
-    )?;
-    write(
-        &dir.join("client-cert.pem"),
-        &certificate.pem(),
-        0o644,
-        false,
-    )?;
-    write(&dir.join("ca-cert.pem"), &believed, 0o644, false)?;
+    let mut rollback = Rollback::default();
+    for (file, text, mode) in [
+        ("client-key.pem", key.serialize_pem(), 0o600),
+        ("client-cert.pem", certificate.pem(), 0o644),
+        ("ca-cert.pem", believed, 0o644),
+    ] {
+        write(&mut rollback, &dir.join(file), &text, mode, false)?;
+    }
+    rollback.commit();
     print(&calls(config, node, name, &dir, validity)).map(drop)
 }
 
@@ -176,6 +180,7 @@ pub(super) fn nodes(
     let dir = std::path::absolute(dir.unwrap_or(beside)).map_err(failed)?;
     // Reuse an existing authority, so that hosts with old certificates accept the new ones.
     let ca_key = dir.join("ca-key.pem");
+    let mut rollback = Rollback::default();
     let authority = match std::fs::read_to_string(&ca_key) {
         Ok(pem) => Authority::from_key_pem(&pem).map_err(|error| {
             Failure::Failed(format!(
@@ -185,12 +190,18 @@ pub(super) fn nodes(
         })?,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let key = new_key().map_err(failed)?;
-            write(&ca_key, &key.serialize_pem(), 0o600, false)?;
+            write(&mut rollback, &ca_key, &key.serialize_pem(), 0o600, false)?;
             Authority::with_key(key).map_err(failed)?
         }
         Err(error) => return Err(Failure::Failed(format!("{}: {error}", ca_key.display()))),
     };
-    write(&dir.join("ca.pem"), authority.pem(), 0o644, true)?;
+    write(
+        &mut rollback,
+        &dir.join("ca.pem"),
+        authority.pem(),
+        0o644,
+        true,
+    )?;
     let validity = validity(days);
     let mut copies = String::new();
     for node in &config.nodes {
@@ -208,8 +219,20 @@ pub(super) fn nodes(
             format!("{}-key.pem", node.name),
             format!("{}.pem", node.name),
         ];
-        write(&dir.join(&files[0]), &key.serialize_pem(), 0o600, true)?;
-        write(&dir.join(&files[1]), &certificate.pem(), 0o644, true)?;
+        write(
+            &mut rollback,
+            &dir.join(&files[0]),
+            &key.serialize_pem(),
+            0o600,
+            true,
+        )?;
+        write(
+            &mut rollback,
+            &dir.join(&files[1]),
+            &certificate.pem(),
+            0o644,
+            true,
+        )?;
         let ip = node.address.ip();
         let host = if ip.is_ipv6() {
             format!("[{ip}]")
@@ -223,6 +246,7 @@ pub(super) fn nodes(
             "  ssh {ip} mkdir -p {place} && scp -p {ca} {certificate} {key} {host}:{place}/\n"
         );
     }
+    rollback.commit();
     // The config expands `%n` to the node's name, so a literal `%` must be escaped.
     let place = dir.display().to_string().replace('%', "%%");
     let toml = |file: &str| serde_json::Value::from(format!("{place}/{file}")).to_string();

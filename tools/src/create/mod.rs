@@ -27,6 +27,7 @@ use replicator::meta::superblock::META_BYTES;
 use replicator::store::sums;
 
 use crate::known;
+use crate::rollback::Rollback;
 pub(crate) use drbd::refuse_stale;
 pub(crate) use owners::refuse_foreign;
 use place::Place;
@@ -300,9 +301,9 @@ pub fn create(
     if node.role == NodeRole::Witness {
         let bytes = format::witness_format(config, node)?;
         remove_meta(&meta, node)?;
-        let mut made = Made::default();
-        write_meta(&meta, &bytes, &mut made)?;
-        made.keep();
+        let mut rollback = Rollback::default();
+        write_meta(&meta, &bytes, &mut rollback)?;
+        rollback.commit();
         return Ok(());
     }
     let journal = Place::inspect(&node.journal_path(), wipe).map_err(in_the_way)?;
@@ -359,32 +360,37 @@ pub fn create(
     // The last verification result and the checksum summary describe the old data.
     let _ = std::fs::remove_file(node.verify_file());
     let _ = std::fs::remove_file(node.data_dir.join(sums::SUMMARY_FILE));
-    let mut made = Made::default();
+    let mut rollback = Rollback::default();
     for (store, bytes) in &stores {
         if keeps && store.is_there() {
-            store.keep_store(*bytes, &mut made)?;
+            store.keep_store(*bytes, &mut rollback)?;
         } else {
-            store.make_store(*bytes, &mut made)?;
+            store.make_store(*bytes, &mut rollback)?;
         }
     }
     let (bytes, used) = (sums::file_bytes(volumes()), sums::used(volumes()));
-    sums.make_reserved(bytes, used, &mut made)?;
+    sums.make_reserved(bytes, used, &mut rollback)?;
     let kept: Vec<_> = stores.iter().map(|(s, bytes)| (s.path(), *bytes)).collect();
     match contents {
         Contents::Zeroed => {}
         Contents::Seed => seed::sum(&kept, sums.path())?,
         Contents::Image => image::record(&kept, sums.path())?,
     }
-    stage.make_store(volumes().sum(), &mut made)?;
-    journal.make_journal(config.journal.size_bytes, &format.journal_label, &mut made)?;
-    write_meta(&meta, &format.meta, &mut made)?;
-    made.keep();
+    stage.make_store(volumes().sum(), &mut rollback)?;
+    journal.make_journal(
+        config.journal.size_bytes,
+        &format.journal_label,
+        &mut rollback,
+    )?;
+    write_meta(&meta, &format.meta, &mut rollback)?;
     // The node recognizes blank stores by the persistent names of their devices.
     let stores = config.volumes.iter();
     let devices = Devices::of(stores.map(|v| (v.name.clone(), node.store_path(v))));
     devices
         .save(node)
-        .map_err(failed("write to", &node.data_dir))
+        .map_err(failed("write to", &node.data_dir))?;
+    rollback.commit();
+    Ok(())
 }
 
 /// Refuses a node whose journal and checksums do not fit, before the old node is destroyed.
@@ -439,39 +445,6 @@ fn remove_meta(meta: &Path, node: &Node) -> Result<(), CreateError> {
     }
 }
 
-/// Files that were made; they are removed again unless all goes well.
-#[derive(Debug, Default)]
-struct Made {
-    files: Vec<PathBuf>,
-    /// Kept stores that were extended, with their former length in bytes.
-    extended: Vec<(PathBuf, u64)>,
-}
-
-impl Made {
-    fn file(&mut self, path: &Path) {
-        self.files.push(path.to_owned());
-    }
-
-    fn keep(mut self) {
-        self.files.clear();
-        self.extended.clear();
-    }
-}
-
-impl Drop for Made {
-    fn drop(&mut self) {
-        for (path, bytes) in self.extended.drain(..) {
-            let file = OpenOptions::new().write(true).open(path);
-            // The first failure is the one that is reported.
-            let _ = file.and_then(|file| file.set_len(bytes));
-        }
-        for path in self.files.drain(..) {
-            // The first failure is what is reported.
-            let _ = std::fs::remove_file(path);
-        }
-    }
-}
-
 fn make_dir(dir: &Path) -> Result<(), CreateError> {
     DirBuilder::new()
         .recursive(true)
@@ -490,10 +463,10 @@ fn sync_parent(path: &Path) -> Result<(), CreateError> {
     path.parent().map_or(Ok(()), sync_dir)
 }
 
-fn write_meta(path: &Path, bytes: &[u8], made: &mut Made) -> Result<(), CreateError> {
+fn write_meta(path: &Path, bytes: &[u8], rollback: &mut Rollback) -> Result<(), CreateError> {
     let new = path.with_extension("new");
-    made.file(&new);
-    made.file(path);
+    rollback.track_file(&new);
+    rollback.track_file(path);
     OpenOptions::new()
         .write(true)
         .create(true)

@@ -12,7 +12,8 @@ use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::libc;
 
-use super::{CreateError, Made, failed, image, sync_parent, tell};
+use super::{CreateError, failed, image, sync_parent, tell};
+use crate::rollback::Rollback;
 
 const BLOCK_BYTES: usize = 4096;
 /// The size of one write of zeroes.
@@ -137,13 +138,18 @@ impl Place {
     }
 
     /// Keeps an existing store, extends a file to `bytes`, and flushes the store.
-    pub(super) fn keep_store(&self, bytes: u64, made: &mut Made) -> Result<(), CreateError> {
+    pub(super) fn keep_store(
+        &self,
+        bytes: u64,
+        rollback: &mut Rollback,
+    ) -> Result<(), CreateError> {
         match self {
             Self::File(path) => OpenOptions::new()
                 .write(true)
                 .open(path)
                 .and_then(|file| {
-                    made.extended.push((path.clone(), file.metadata()?.len()));
+                    let (kept, old_bytes) = (file.try_clone()?, file.metadata()?.len());
+                    rollback.on_failure(move || kept.set_len(old_bytes));
                     file.set_len(bytes)?;
                     file.sync_all()
                 })
@@ -173,10 +179,14 @@ impl Place {
 
     /// Creates a store that reads as zeroes: a sparse file, or a device whose first `bytes` are
     /// zeroed.
-    pub(super) fn make_store(&self, bytes: u64, made: &mut Made) -> Result<(), CreateError> {
+    pub(super) fn make_store(
+        &self,
+        bytes: u64,
+        rollback: &mut Rollback,
+    ) -> Result<(), CreateError> {
         match self {
             Self::File(path) => {
-                let file = make_file(path, 0, made)?;
+                let file = make_file(path, 0, rollback)?;
                 file.set_len(bytes)
                     .and_then(|()| file.sync_all())
                     .map_err(|error| no_space(error, "create", path, bytes))?;
@@ -195,10 +205,10 @@ impl Place {
         &self,
         bytes: u64,
         mut used: impl Iterator<Item = (u64, u64)>,
-        made: &mut Made,
+        rollback: &mut Rollback,
     ) -> Result<(), CreateError> {
         let path = self.path();
-        let file = make_file(path, 0, made)?;
+        let file = make_file(path, 0, rollback)?;
         file.set_len(bytes)
             .and_then(|()| used.try_for_each(|range| preallocate(&file, range)))
             .and_then(|()| file.sync_all())
@@ -214,18 +224,18 @@ impl Place {
         &self,
         bytes: u64,
         label: &[u8],
-        made: &mut Made,
+        rollback: &mut Rollback,
     ) -> Result<(), CreateError> {
         let path = self.path();
         let opened;
         let file = match self {
             Self::File(path) => {
-                opened = match make_file(path, libc::O_DIRECT, made) {
+                opened = match make_file(path, libc::O_DIRECT, rollback) {
                     // The file system does not support `O_DIRECT`.
                     Err(CreateError::Io { source, .. })
                         if source.raw_os_error() == Some(libc::EINVAL) =>
                     {
-                        make_file(path, 0, made)?
+                        make_file(path, 0, rollback)?
                     }
                     other => other?,
                 };
@@ -236,6 +246,12 @@ impl Place {
             }
             Self::Device { path, file, .. } => {
                 zero_device(file, path, bytes)?;
+                // A device that keeps its label is not blank, so a retry would refuse it.
+                let device = file.try_clone().map_err(failed("open", path))?;
+                rollback.on_failure(move || {
+                    device.write_all_at(&[0; BLOCK_BYTES], 0)?;
+                    device.sync_all()
+                });
                 file
             }
         };
@@ -253,7 +269,8 @@ impl Place {
 }
 
 /// Creates an empty file and any missing directories. An existing file is removed first.
-fn make_file(path: &Path, flags: i32, made: &mut Made) -> Result<File, CreateError> {
+fn make_file(path: &Path, flags: i32, rollback: &mut Rollback) -> Result<File, CreateError> {
+    rollback.track_missing_parents(path);
     if let Some(parent) = path.parent() {
         let mut builder = DirBuilder::new();
         builder.recursive(true).mode(0o700);
@@ -265,7 +282,7 @@ fn make_file(path: &Path, flags: i32, made: &mut Made) -> Result<File, CreateErr
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             return Err(failed("remove", path)(error));
         }
-        _ => made.file(path),
+        _ => rollback.track_file(path),
     }
     OpenOptions::new()
         .read(true)

@@ -112,7 +112,7 @@ fn a_running_node_is_never_wiped() {
 }
 
 #[test]
-fn what_fails_half_way_leaves_nothing() {
+fn a_store_path_below_a_file_is_refused_before_anything_is_created() {
     let dir = TempDir::new().unwrap();
     let store = format!(
         "[[volume]]\nname = \"ok\"\nsize = 4096\n[[volume]]\nname = \"z\"\nsize = 4096\n\
@@ -121,7 +121,7 @@ fn what_fails_half_way_leaves_nothing() {
     );
     let config = config(dir.path(), &store);
     let node = &config.nodes[0];
-    // A file where a directory would have to be.
+    // The last store needs a directory of this name.
     fs::create_dir_all(&node.data_dir).unwrap();
     fs::write(node.data_dir.join("meta.new"), "x").unwrap();
     let error = create(&config, node, false, Contents::Zeroed).unwrap_err();

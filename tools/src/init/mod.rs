@@ -21,6 +21,7 @@ use nbd_server::config::{Config, ConfigError, DEFAULT_FILE};
 
 use crate::certs::Given;
 use crate::output::print;
+use crate::rollback::Rollback;
 use crate::{Failure, certs, check};
 use nbd_server::shell::quoted;
 
@@ -117,11 +118,16 @@ pub(crate) fn init(file: &Path, mut args: InitArgs, asked: bool) -> Result<(), F
     if let (Some(Given::New(_)), None) = (&secret, &args.secret) {
         others::refuse_second_secret(&config, node)?;
     }
+    // A secret without its config would make a retry refuse the secret of another host.
+    let mut rollback = Rollback::default();
+    rollback.track_missing_parents(&file);
     if let Some(Given::New(secret)) = &secret {
         certs::write(&config, node, std::slice::from_ref(secret), false)?;
+        rollback.track_file(&config.secret_file(&node.name));
     }
     args.secret = secret.map(|secret| secret.secret().text());
     write(&file, &text, args.force)?;
+    rollback.commit();
     for warning in warnings {
         eprintln!("replctl: {warning}");
     }

@@ -1,0 +1,98 @@
+//! Undoes the file changes of a command that fails after it has begun to write.
+
+use std::fs;
+use std::io;
+use std::path::Path;
+
+use nbd_server::atomic_file;
+
+/// The steps that undo a command's changes. Dropping it runs them, the newest first.
+///
+/// Call [`Self::commit`] when the command has succeeded. A killed process is not rolled back.
+#[derive(Default)]
+pub(crate) struct Rollback {
+    steps: Vec<Box<dyn FnOnce() -> io::Result<()>>>,
+}
+
+impl Rollback {
+    /// Adds an undo step.
+    pub(crate) fn on_failure(&mut self, undo: impl FnOnce() -> io::Result<()> + 'static) {
+        self.steps.push(Box::new(undo));
+    }
+
+    /// Removes the file at `path` on failure.
+    pub(crate) fn track_file(&mut self, path: &Path) {
+        let path = path.to_owned();
+        self.on_failure(move || fs::remove_file(path));
+    }
+
+    /// Removes, on failure, the directories above `path` that do not exist yet.
+    ///
+    /// Call this before creating them. A directory that is not empty by then stays.
+    pub(crate) fn track_missing_parents(&mut self, path: &Path) {
+        let parents = path.ancestors().skip(1);
+        let missing: Vec<_> = parents.take_while(|dir| is_missing(dir)).collect();
+        for dir in missing.into_iter().rev().map(Path::to_owned) {
+            self.on_failure(move || fs::remove_dir(dir));
+        }
+    }
+
+    /// Writes a file with [`atomic_file::write`], and restores the previous state on failure.
+    pub(crate) fn write_file(
+        &mut self,
+        path: &Path,
+        text: &str,
+        mode: u32,
+        overwrite: bool,
+    ) -> io::Result<()> {
+        let is_new = is_missing(path);
+        self.track_missing_parents(path);
+        if overwrite && path.is_file() {
+            self.back_up(path)?;
+        }
+        atomic_file::write(path, text, mode, overwrite)?;
+        if is_new {
+            self.track_file(path);
+        }
+        Ok(())
+    }
+
+    /// Keeps a file under a temporary name beside it, so that restoring it needs no free space.
+    fn back_up(&mut self, path: &Path) -> io::Result<()> {
+        let target = path.canonicalize()?;
+        let dir = target.parent().unwrap_or(Path::new("/"));
+        let names = tempfile::Builder::new();
+        let backup = match names.make_in(dir, |name| fs::hard_link(&target, name)) {
+            Ok(link) => link.into_temp_path(),
+            // Some file systems, such as FAT, have no hard links.
+            Err(_) => {
+                let copy = names.tempfile_in(dir)?;
+                fs::copy(&target, copy.path())?;
+                copy.as_file().sync_all()?;
+                copy.into_temp_path()
+            }
+        };
+        // Dropping `backup` removes its name. That is needed even after the rename, which does
+        // nothing if the file was never replaced and both names are links to it.
+        self.on_failure(move || fs::rename(&backup, target));
+        Ok(())
+    }
+
+    /// Keeps all changes.
+    pub(crate) fn commit(mut self) {
+        self.steps.clear();
+    }
+}
+
+impl Drop for Rollback {
+    fn drop(&mut self) {
+        while let Some(undo) = self.steps.pop() {
+            // The command reports the error that caused the rollback, not a later one.
+            let _ = undo();
+        }
+    }
+}
+
+fn is_missing(path: &Path) -> bool {
+    fs::symlink_metadata(path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+}
