@@ -2,12 +2,12 @@
 
 mod adjust;
 mod all;
-mod ask;
 mod confirm;
 mod delay;
-mod guess;
 mod help;
+mod requests;
 mod storage;
+mod suggest;
 mod verb;
 
 use std::ffi::OsString;
@@ -26,7 +26,7 @@ use crate::{
     Failure, attach, certs, check, create, demo, dump, explain, failover, init, ocf, verify, web,
 };
 
-use ask::{invalidate, send, send_under, show_events, show_history, show_status};
+use requests::{invalidate, send, send_with_bar, show_events, show_history, show_status};
 use verb::{PromoteArgs, Verb};
 
 /// Set up, operate and diagnose a replicated disk
@@ -64,7 +64,8 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
         Ok(cli) => cli,
         Err(error) if error.use_stderr() => {
             let hint = "no verb is given; run replctl VERB, for example replctl status";
-            let text = guess::meant(&args, &error).unwrap_or_else(|| usage_text(&error, hint));
+            let text =
+                suggest::suggestion(&args, &error).unwrap_or_else(|| usage_text(&error, hint));
             let failure = Failure::Usage(text);
             eprintln!("replctl: {}", failure.line());
             return failure.exit_code().into();
@@ -109,7 +110,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
             if let Ok(config) = Config::load(&cli.config) {
                 let name = cli.node.clone().map_or_else(host_name, Ok)?;
                 if let Ok((_, node)) = config.node(&name) {
-                    ask::refuse_other_node(node)?;
+                    requests::refuse_other_node(node)?;
                 }
             }
             return attach::attach(&cli.config, cli.node, &args);
@@ -118,7 +119,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Verb::Explain { code } => {
             return explain::explain(&code, Config::load(&cli.config).ok().as_ref());
         }
-        Verb::Init(args) => return init::init(&cli.config, args, confirm::is_asked()),
+        Verb::Init(args) => return init::init(&cli.config, args, confirm::is_interactive()),
         Verb::Web {
             hash_password: Some(name),
         } => return web::hash_password(&name),
@@ -146,7 +147,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
     let (_, node) = config.node(&name)?;
     match cli.verb {
         Verb::Check => {
-            ask::refuse_other_node(node)?;
+            requests::refuse_other_node(node)?;
             return check::check(&config, node);
         }
         Verb::Certs(args) => {
@@ -156,12 +157,12 @@ fn run(cli: Cli) -> Result<(), Failure> {
                 &config,
                 node,
                 args,
-                &|| ask::adjust_if_running(node),
+                &|| requests::adjust_if_running(node),
                 &answers,
             );
         }
         Verb::Move(args) => {
-            ask::refuse_other_node(node)?;
+            requests::refuse_other_node(node)?;
             return crate::relocate::run(&config, node, &args);
         }
         Verb::AutoFailover => return failover::run(&config, node),
@@ -184,7 +185,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
             if adopt && !allow_stale && (wipe || !node.meta_path().exists()) {
                 create::refuse_stale(&config, node)?;
             }
-            if wipe && confirm::is_asked() {
+            if wipe && confirm::is_interactive() {
                 confirm::wipe(&config, node, contents)?;
             }
             create::create(&config, node, wipe, contents)?;
@@ -207,7 +208,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
                 confirm::force(&config.resource, &node.name)?;
             }
             let bar = Waiting::start("promote", timeout * 1000);
-            return send_under(
+            return send_with_bar(
                 bar,
                 node,
                 &Request::Promote {
@@ -220,12 +221,12 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Verb::SuspendIo { timeout } => {
             let timeout_ms = timeout * 1000;
             let bar = Waiting::start("suspend-io", timeout_ms);
-            return send_under(bar, node, &Request::SuspendIo { timeout_ms });
+            return send_with_bar(bar, node, &Request::SuspendIo { timeout_ms });
         }
         Verb::Upgrade { timeout } => {
             let timeout_ms = timeout * 1000;
             let bar = Waiting::start("upgrade", timeout_ms);
-            return send_under(bar, node, &Request::Upgrade { timeout_ms });
+            return send_with_bar(bar, node, &Request::Upgrade { timeout_ms });
         }
         Verb::ResumeIo { expect_hold } => return storage::resume_io(node, expect_hold),
         Verb::Verify { stop: true, .. } => return send(node, &Request::StopVerify),
@@ -236,13 +237,13 @@ fn run(cli: Cli) -> Result<(), Failure> {
             if_primary,
             ..
         } => {
-            let wanted = verify::Wanted {
+            let options = verify::Options {
                 repair,
                 bytes_per_second: rate.unwrap_or(0),
                 json,
                 if_primary,
             };
-            return verify::verify(node, &wanted);
+            return verify::verify(node, &options);
         }
         Verb::Connect { peer } => {
             let peer = known_peer(&config, node, peer)?;
@@ -250,7 +251,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         }
         Verb::Disconnect { peer } => {
             let peer = known_peer(&config, node, peer)?;
-            if confirm::is_asked() {
+            if confirm::is_interactive() {
                 confirm::disconnect(&status_of(node)?, &peer)?;
             }
             return send(node, &Request::Disconnect { peer });
@@ -259,20 +260,20 @@ fn run(cli: Cli) -> Result<(), Failure> {
             let peer = known_peer(&config, node, peer)?;
             let timeout_ms = timeout * 1000;
             let bar = Waiting::start("drop", timeout_ms);
-            return send_under(bar, node, &Request::Drop { peer, timeout_ms });
+            return send_with_bar(bar, node, &Request::Drop { peer, timeout_ms });
         }
         Verb::Return { peer, timeout } => {
             let peer = known_peer(&config, node, peer)?;
             let timeout_ms = timeout * 1000;
             let bar = Watcher::start(node, &peer);
-            return send_under(bar, node, &Request::Return { peer, timeout_ms });
+            return send_with_bar(bar, node, &Request::Return { peer, timeout_ms });
         }
         Verb::Replace { peer, timeout } => {
             let peer = known_peer(&config, node, peer)?;
             confirm::replace(&peer)?;
             let timeout_ms = timeout * 1000;
             let bar = Watcher::start(node, &peer);
-            return send_under(bar, node, &Request::Replace { peer, timeout_ms });
+            return send_with_bar(bar, node, &Request::Replace { peer, timeout_ms });
         }
         Verb::ConfirmStopped { peer } => {
             let peer = known_peer(&config, node, peer)?;
@@ -296,7 +297,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
                 force,
                 timeout_ms,
             };
-            let resize = || send_under(Waiting::start("resize", timeout_ms), node, &request);
+            let resize = || send_with_bar(Waiting::start("resize", timeout_ms), node, &request);
             return storage::growing(node, resize);
         }
         Verb::AddVolume { volume, timeout } => {
@@ -306,7 +307,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
             confirm::volume(&volume, "is removed from all nodes, with its data")?;
             let timeout_ms = timeout * 1000;
             let bar = Waiting::start("remove-volume", timeout_ms);
-            return send_under(bar, node, &Request::RemoveVolume { volume, timeout_ms });
+            return send_with_bar(bar, node, &Request::RemoveVolume { volume, timeout_ms });
         }
         Verb::Dump {
             journal,
@@ -315,14 +316,14 @@ fn run(cli: Cli) -> Result<(), Failure> {
             verify,
             json,
         } => {
-            let wanted = dump::Wanted {
+            let options = dump::Options {
                 meta: !journal && !sums,
                 journal: !meta && !sums,
                 sums: !meta && !journal,
                 verify,
                 json,
             };
-            return dump::dump(&config, node, wanted);
+            return dump::dump(&config, node, options);
         }
         Verb::Events {
             since: Some(since),

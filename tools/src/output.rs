@@ -7,16 +7,16 @@ use crate::Failure;
 /// Whether stdout still has a reader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reader {
-    There,
-    Gone,
+    Open,
+    Closed,
 }
 
 /// Writes `text` and flushes it.
 pub(crate) fn print(text: &str) -> Result<Reader, Failure> {
     let mut out = io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
-        Ok(()) => Ok(Reader::There),
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(Reader::Gone),
+        Ok(()) => Ok(Reader::Open),
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(Reader::Closed),
         Err(error) => Err(Failure::Output(error)),
     }
 }
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_that_is_too_wide_goes_on_below_its_last_column() {
+    fn a_long_line_continues_below_its_last_column() {
         let words = "word ".repeat(20);
         let text = format!("FAIL  address   {words}\nshort\n");
         let folded = fold(&text);

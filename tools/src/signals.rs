@@ -10,16 +10,16 @@ use signal_hook::flag::register;
 /// Returns a flag that SIGTERM, SIGINT and SIGHUP set.
 ///
 /// An ignored SIGHUP stays ignored, so a command started with `nohup` outlives its terminal.
-pub(crate) fn told_to_end() -> io::Result<Arc<AtomicBool>> {
-    let told = Arc::new(AtomicBool::new(false));
+pub(crate) fn termination_flag() -> io::Result<Arc<AtomicBool>> {
+    let flag = Arc::new(AtomicBool::new(false));
     for signal in [SIGTERM, SIGINT] {
-        register(signal, Arc::clone(&told))?;
+        register(signal, Arc::clone(&flag))?;
     }
     let status = std::fs::read_to_string("/proc/self/status")?;
     if !ignores(&status, SIGHUP) {
-        register(SIGHUP, Arc::clone(&told))?;
+        register(SIGHUP, Arc::clone(&flag))?;
     }
-    Ok(told)
+    Ok(flag)
 }
 
 /// Returns whether a process ignores `signal`, given the text of its `/proc/PID/status`.

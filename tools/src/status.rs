@@ -264,14 +264,14 @@ fn verification(run: &VerifyRun) -> Option<String> {
 fn resync(what: &str, peer: &PeerStatus) -> Option<String> {
     let left = peer.sync_left_bytes?;
     let percent = peer.sync_percent.unwrap_or(0.0);
-    let pace = peer
+    let rate = peer
         .sync_bytes_per_second
-        .map_or_else(String::new, |pace| format!(", {} per second", bytes(pace)));
+        .map_or_else(String::new, |rate| format!(", {} per second", bytes(rate)));
     let time = peer.sync_seconds_left.map_or_else(String::new, |s| {
         format!(", {}:{:02}:{:02} to go", s / 3600, s / 60 % 60, s % 60)
     });
     Some(format!(
-        "  {what} {} {percent:.1}%, {} left{pace}{time}\n",
+        "  {what} {} {percent:.1}%, {} left{rate}{time}\n",
         bar(percent),
         bytes(left)
     ))

@@ -23,7 +23,7 @@ const CATCH_UP: Duration = Duration::from_secs(10);
 const STALL_MS: u64 = 30_000;
 
 /// The options of `replctl verify`.
-pub(crate) struct Wanted {
+pub(crate) struct Options {
     pub(crate) repair: bool,
     pub(crate) bytes_per_second: u64,
     pub(crate) json: bool,
@@ -32,12 +32,12 @@ pub(crate) struct Wanted {
 }
 
 /// Starts a verification and waits for it to end. Fails unless the result is clean.
-pub(crate) fn verify(node: &Node, wanted: &Wanted) -> Result<(), Failure> {
+pub(crate) fn verify(node: &Node, options: &Options) -> Result<(), Failure> {
     let first = status(&mut Client::connect_to(node)?)?;
-    if wanted.if_primary && first.role != Role::Primary {
+    if options.if_primary && first.role != Role::Primary {
         return Ok(());
     }
-    let mut client = begin(node, wanted)?;
+    let mut client = begin(node, options)?;
     for reason in unfit_peers(&first) {
         eprintln!("replctl: {reason}; verify waits 10 s for it after the other nodes are compared");
     }
@@ -62,17 +62,17 @@ pub(crate) fn verify(node: &Node, wanted: &Wanted) -> Result<(), Failure> {
     };
     bar.finish_and_clear();
     let result = result.ok_or(Failure::UnexpectedAnswer)?;
-    if wanted.json {
+    if options.json {
         let text = serde_json::to_string_pretty(&result)
             .map_err(|error| Failure::Failed(format!("cannot write JSON: {error}")))?;
         print(&(text + "\n"))?;
     } else {
-        print(&told(&result, wanted.repair))?;
+        print(&format_result(&result, options.repair))?;
     }
     if result.clean {
         return Ok(());
     }
-    let mut reasons = vec![why(&result, wanted.repair)];
+    let mut reasons = vec![failure_reason(&result, options.repair)];
     if !result.missed.is_empty() {
         reasons.extend(unfit);
     }
@@ -80,10 +80,10 @@ pub(crate) fn verify(node: &Node, wanted: &Wanted) -> Result<(), Failure> {
 }
 
 /// Starts a verification. A node that has just started may need a moment to catch up first.
-fn begin(node: &Node, wanted: &Wanted) -> Result<Client, Failure> {
+fn begin(node: &Node, options: &Options) -> Result<Client, Failure> {
     let request = Request::Verify {
-        repair: wanted.repair,
-        bytes_per_second: wanted.bytes_per_second,
+        repair: options.repair,
+        bytes_per_second: options.bytes_per_second,
     };
     let began = Instant::now();
     loop {
@@ -160,7 +160,7 @@ pub(crate) fn facts(verify: &VerifyStatus) -> Vec<String> {
 }
 
 /// Formats the result as text.
-fn told(result: &VerifyResult, repair: bool) -> String {
+fn format_result(result: &VerifyResult, repair: bool) -> String {
     let counts = &result.counts;
     let share = match counts.bytes {
         // `bytes` counts only data that all nodes compared, so it is 0 if a node was absent.
@@ -217,7 +217,7 @@ fn told(result: &VerifyResult, repair: bool) -> String {
 }
 
 /// Explains why the result is not clean, and gives the next step.
-fn why(result: &VerifyResult, repair: bool) -> String {
+fn failure_reason(result: &VerifyResult, repair: bool) -> String {
     if !result.finished {
         return "the verification was stopped before it finished: run it again".to_owned();
     }
@@ -248,7 +248,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_share_is_told_of_what_was_compared_only() {
+    fn the_wire_percentage_is_omitted_if_nothing_was_compared() {
         let mut result = VerifyResult {
             ended: String::new(),
             by: String::new(),
@@ -259,13 +259,13 @@ mod tests {
             findings: Vec::new(),
         };
         result.counts.wire_bytes = 1000;
-        let text = told(&result, false);
+        let text = format_result(&result, false);
         assert!(
             text.contains("compared 0 B, 1000 bytes over the wire"),
             "{text}"
         );
         result.counts.bytes = 100_000;
-        let text = told(&result, false);
+        let text = format_result(&result, false);
         assert!(
             text.contains("1000 bytes (1.0000 %) over the wire"),
             "{text}"

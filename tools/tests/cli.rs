@@ -79,16 +79,16 @@ fn auto_failover_outlives_the_terminal_under_nohup() {
     for (trap, outlives) in [("trap '' HUP", true), ("trap - HUP", false)] {
         let script = format!("{trap}; exec \"$@\"");
         let program = env!("CARGO_BIN_EXE_replctl");
-        let mut keeper = Command::new("sh")
+        let mut child = Command::new("sh")
             .args(["-c", &script, "-", program, "--config", &config])
             .args(["--node", "a", "auto-failover"])
             .stderr(Stdio::piped())
             .spawn()
             .expect("it starts");
-        let said = BufReader::new(keeper.stderr.take().unwrap());
-        let begins = said.lines().map_while(Result::ok).next();
-        let process = std::fs::read_to_string(format!("/proc/{}/status", keeper.id()));
-        keeper.kill().and_then(|()| keeper.wait()).expect("it ends");
+        let stderr = BufReader::new(child.stderr.take().unwrap());
+        let begins = stderr.lines().map_while(Result::ok).next();
+        let process = std::fs::read_to_string(format!("/proc/{}/status", child.id()));
+        child.kill().and_then(|()| child.wait()).expect("it ends");
         assert!(begins.is_some_and(|line| line.contains("watching node")));
         let process = process.unwrap();
         let ignored = process.lines().find_map(|l| l.strip_prefix("SigIgn:"));
@@ -137,7 +137,7 @@ fn usage_errors_exit_with_2() {
 }
 
 #[test]
-fn without_repld_they_exit_with_3() {
+fn verbs_exit_with_3_without_repld() {
     let dir = TempDir::new().unwrap();
     let config = write_config(dir.path());
     for verb in [
@@ -166,7 +166,7 @@ fn without_repld_they_exit_with_3() {
 }
 
 #[test]
-fn a_forced_promotion_wants_the_name_of_the_resource() {
+fn a_forced_promotion_requires_the_name_of_the_resource() {
     let dir = TempDir::new().unwrap();
     let config = write_config(dir.path());
     let args = ["--config", &config, "--node", "a", "promote", "--force"];
@@ -280,7 +280,7 @@ fn init_writes_a_config_with_which_a_node_is_created() {
 }
 
 #[test]
-fn init_refuses_what_the_config_would() {
+fn init_applies_the_rules_of_the_config_parser() {
     let dir = TempDir::new().unwrap();
     let args = init(dir.path(), 7001);
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
@@ -347,7 +347,7 @@ fn explain_warns_of_a_forced_promotion_and_leads_to_the_procedure() {
 }
 
 #[test]
-fn check_ends_what_needs_a_hand_with_a_code_that_explain_knows() {
+fn every_problem_of_check_has_a_code_for_explain() {
     let dir = TempDir::new().unwrap();
     let config = write_config(dir.path());
     // Use ports that were just free, so that no peer answers.
@@ -447,32 +447,35 @@ fn the_secret_of_another_host_can_be_given_as_its_file_however_that_was_saved() 
         stdin.write_all(&saved).expect("it is read");
         drop(stdin);
         let output = child.wait_with_output().expect("it ends");
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{said}");
-        assert_eq!(std::fs::read_to_string(&secret).expect("it is there"), text);
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{stderr}");
+        assert_eq!(
+            std::fs::read_to_string(&secret).expect("the secret exists"),
+            text
+        );
     }
 }
 
 #[test]
-fn auto_failover_ends_as_it_should_also_when_its_terminal_is_closed() {
+fn auto_failover_exits_cleanly_on_hup_int_and_term() {
     let dir = TempDir::new().unwrap();
     let config = write_config(dir.path());
     let mut text = std::fs::read_to_string(&config).expect("readable");
     text.push_str("[failover]\ncommand = \"/bin/true\"\n");
     std::fs::write(&config, text).expect("written");
     for signal in ["HUP", "INT", "TERM"] {
-        let mut keeper = Command::new(env!("CARGO_BIN_EXE_replctl"))
+        let mut child = Command::new(env!("CARGO_BIN_EXE_replctl"))
             .args(["--config", &config, "--node", "a", "auto-failover"])
             .stderr(Stdio::piped())
             .spawn()
             .expect("it runs");
-        let mut said = BufReader::new(keeper.stderr.take().expect("a pipe"));
+        let mut stderr = BufReader::new(child.stderr.take().expect("a pipe"));
         let mut line = String::new();
-        said.read_line(&mut line).expect("a line");
+        stderr.read_line(&mut line).expect("a line");
         assert!(line.contains("watching node a of resource r"), "{line}");
         let mut kill = Command::new("kill");
-        kill.args(["-s", signal, &keeper.id().to_string()]);
+        kill.args(["-s", signal, &child.id().to_string()]);
         assert!(kill.status().expect("kill runs").success());
-        assert_eq!(keeper.wait().expect("it ends").code(), Some(0), "{signal}");
+        assert_eq!(child.wait().expect("it ends").code(), Some(0), "{signal}");
     }
 }

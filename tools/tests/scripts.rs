@@ -51,7 +51,7 @@ fn settings_are_the_same_however_they_were_typed_and_saved() {
         assert_eq!(settings(&saved), clean, "{text}");
     }
     let more = format!("{CLEAN}WHEN_HERE=\"/opt/a #1/here\" # it moves\nDATA=/srv/b\u{fc}ro 2\n");
-    let taken = settings(more.as_bytes()).expect("they are taken");
+    let taken = settings(more.as_bytes()).expect("the settings are valid");
     assert!(
         taken.ends_with("|/opt/a #1/here|/srv/b\u{fc}ro 2"),
         "{taken}"
@@ -67,8 +67,11 @@ fn a_setting_that_would_fail_at_a_failover_is_named_at_once() {
         ("DATA=\u{201c}/srv/pbx\u{201d}", "DATA"),
         ("ADRESS=192.168.1.100/24", "ADRESS"),
     ] {
-        let said = settings(format!("{CLEAN}{line}\n").as_bytes()).expect_err(line);
-        assert!(said.contains("pbx.env") && said.contains(name), "{said}");
+        let stderr = settings(format!("{CLEAN}{line}\n").as_bytes()).expect_err(line);
+        assert!(
+            stderr.contains("pbx.env") && stderr.contains(name),
+            "{stderr}"
+        );
     }
 }
 
@@ -86,11 +89,11 @@ fn a_phone_system_is_set_up_on_two_blank_volumes_or_on_none() {
             ),
             dir.path(),
         );
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(1), "{said}");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(1), "{stderr}");
         assert!(output.stdout.is_empty(), "a file system was made");
-        let advised = ["nbd0", "nbd1"].map(|d| said.contains(&format!("wipefs --all /dev/{d}")));
-        assert_eq!(advised, named, "{said}");
+        let advised = ["nbd0", "nbd1"].map(|d| stderr.contains(&format!("wipefs --all /dev/{d}")));
+        assert_eq!(advised, named, "{stderr}");
     }
 }
 
@@ -108,8 +111,8 @@ fn a_clock_that_is_set_while_the_phone_system_starts_does_not_end_it() {
         soon PostgreSQL serves
         exit 0"#;
     let output = bash(script, dir.path());
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{said}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{stderr}");
 }
 
 #[test]
@@ -130,6 +133,6 @@ fn a_primary_that_is_cut_off_asks_to_be_fenced_also_when_the_clock_is_set_back()
         done
         exit 1"#;
     let output = bash(script, dir.path());
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{said}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{stderr}");
 }

@@ -15,7 +15,7 @@ use nix::unistd::Pid;
 
 use super::probe::{self, Answer};
 use super::state::State;
-use super::{Gone, PAUSE, Wanted, bytes, is_usable, run, user};
+use super::{AttachRequest, Detached, PAUSE, bytes, is_usable, run, user};
 use crate::Failure;
 
 /// How long nbdfuse may take to exit after it is unmounted.
@@ -26,10 +26,13 @@ fn failed(what: &str, path: &Path, error: &std::io::Error) -> Failure {
 }
 
 /// Returns whether nbdfuse runs, the link leads to its loop device, and that device is usable.
-pub(super) fn holds(state: &State) -> bool {
+pub(super) fn is_attached(state: &State) -> bool {
     let device = state.device();
     let target = fs::read_link(device).ok();
-    process(state).is_some() && target.is_some() && target == laid(state) && is_usable(device)
+    process(state).is_some()
+        && target.is_some()
+        && target == live_loop_device(state)
+        && is_usable(device)
 }
 
 /// Returns whether `device` exists and is not a link to a loop device.
@@ -42,7 +45,11 @@ pub(super) fn is_foreign(device: &Path) -> bool {
 }
 
 /// Starts nbdfuse, sets up the loop device and creates the link. On success the device is usable.
-pub(super) fn attach(state: &State, wanted: &Wanted<'_>, deadline: Instant) -> Result<(), Failure> {
+pub(super) fn attach(
+    state: &State,
+    request: &AttachRequest<'_>,
+    deadline: Instant,
+) -> Result<(), Failure> {
     let (mount, pid) = (state.mount(), state.pid());
     fs::create_dir_all(&mount).map_err(|error| failed("cannot be created", &mount, &error))?;
     let log = state.log();
@@ -50,12 +57,12 @@ pub(super) fn attach(state: &State, wanted: &Wanted<'_>, deadline: Instant) -> R
     let again = output
         .try_clone()
         .map_err(|error| failed("cannot be created", &log, &error))?;
-    let uri = nbd_server::nbd::client::Uri::unix(wanted.volume, wanted.socket).to_string();
+    let uri = nbd_server::nbd::client::Uri::unix(request.volume, request.socket).to_string();
     let volume = state.volume();
     // `setsid` lets nbdfuse outlive this command and the login session.
     let mut child = Command::new("setsid")
         .args(["nbdfuse".as_ref(), "-P".as_ref(), pid.as_os_str()])
-        .args(wanted.read_only.then_some("-r"))
+        .args(request.read_only.then_some("-r"))
         .args([volume.as_os_str(), uri.as_ref()])
         .stdin(Stdio::null())
         .stdout(output)
@@ -64,7 +71,7 @@ pub(super) fn attach(state: &State, wanted: &Wanted<'_>, deadline: Instant) -> R
         .map_err(|error| Failure::Failed(format!("cannot run nbdfuse: {error}")))?;
     // nbdfuse writes its pid file after mounting. Until then only `child` can stop the process.
     await_mount(&mut child, state, deadline)?;
-    let size = wanted.block_size.to_string();
+    let size = request.block_size.to_string();
     let made = run(
         "losetup",
         &[
@@ -81,24 +88,24 @@ pub(super) fn attach(state: &State, wanted: &Wanted<'_>, deadline: Instant) -> R
         let _ = run("losetup", &["-d".as_ref(), made.as_ref()]);
         return Err(failed("cannot be written", &kept, &error));
     }
-    number(state);
-    if let Some(dir) = wanted.device.parent() {
+    record_diskseq(state);
+    if let Some(dir) = request.device.parent() {
         fs::create_dir_all(dir).map_err(|error| failed("cannot be created", dir, &error))?;
     }
-    let _ = fs::remove_file(wanted.device);
-    symlink(&made, wanted.device)
-        .map_err(|error| failed("cannot be created", wanted.device, &error))?;
-    if holds(state) {
+    let _ = fs::remove_file(request.device);
+    symlink(&made, request.device)
+        .map_err(|error| failed("cannot be created", request.device, &error))?;
+    if is_attached(state) {
         return Ok(());
     }
     Err(Failure::Failed(format!(
         "{} was attached, but disappeared at once: {}",
-        wanted.device.display(),
-        said(state)
+        request.device.display(),
+        read_log(state)
     )))
 }
 
-fn said(state: &State) -> String {
+fn read_log(state: &State) -> String {
     fs::read_to_string(state.log()).unwrap_or_default()
 }
 
@@ -115,7 +122,7 @@ fn await_mount(child: &mut Child, state: &State, deadline: Instant) -> Result<()
         let _ = child.kill();
         let _ = child.wait();
         let why = match ended {
-            Some(_) => said(state),
+            Some(_) => read_log(state),
             None => "repld did not answer in time".to_owned(),
         };
         return Err(Failure::Failed(format!("nbdfuse failed: {}", why.trim())));
@@ -130,50 +137,50 @@ fn process(state: &State) -> Option<i32> {
     let pid = pid.trim().parse::<i32>().ok().filter(|pid| *pid > 1)?;
     let words = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
     let volume = state.volume();
-    let is_it = |word: &[u8]| word == volume.as_os_str().as_bytes();
-    words.split(|byte| *byte == 0).any(is_it).then_some(pid)
+    let is_match = |word: &[u8]| word == volume.as_os_str().as_bytes();
+    words.split(|byte| *byte == 0).any(is_match).then_some(pid)
 }
 
 /// Reads a sysfs attribute of the recorded loop device.
-fn about(state: &State, what: &str) -> Option<String> {
+fn loop_attribute(state: &State, what: &str) -> Option<String> {
     let device = fs::read_to_string(state.loop_device()).ok()?;
     let name = Path::new(device.trim()).file_name()?;
     fs::read_to_string(Path::new("/sys/block").join(name).join(what)).ok()
 }
 
 /// Records the loop device's `diskseq`. The kernel reuses device names, but never this number.
-fn number(state: &State) {
-    if let Some(number) = about(state, "diskseq") {
+fn record_diskseq(state: &State) {
+    if let Some(number) = loop_attribute(state, "diskseq") {
         let _ = fs::write(state.sequence(), number);
     }
 }
 
 /// Returns the recorded loop device if it is still backed by nbdfuse's file. The loop device can
 /// outlive nbdfuse.
-pub(super) fn laid(state: &State) -> Option<PathBuf> {
-    let backing = about(state, "loop/backing_file")?;
+pub(super) fn live_loop_device(state: &State) -> Option<PathBuf> {
+    let backing = loop_attribute(state, "loop/backing_file")?;
     // After nbdfuse has exited, the backing file has lost its path, and only `diskseq` matches.
     let number = fs::read_to_string(state.sequence()).ok();
-    let is_it = backing.starts_with(state.volume().to_str()?)
-        || number.is_some_and(|number| about(state, "diskseq") == Some(number));
+    let is_match = backing.starts_with(state.volume().to_str()?)
+        || number.is_some_and(|number| loop_attribute(state, "diskseq") == Some(number));
     let device = fs::read_to_string(state.loop_device()).ok()?;
-    is_it.then(|| PathBuf::from(device.trim()))
+    is_match.then(|| PathBuf::from(device.trim()))
 }
 
 /// Removes the loop device, mount, nbdfuse process and link, as far as they exist.
 ///
 /// With `force`, a loop device that is in use does not stop the removal. Its users get I/O errors,
 /// and the kernel removes the device when the last user closes it.
-pub(super) fn detach(state: &State, by_force: bool) -> Result<Gone, Failure> {
+pub(super) fn detach(state: &State, force: bool) -> Result<Detached, Failure> {
     let device = state.device();
-    if let Some(laid) = laid(state) {
-        number(state);
-        run("losetup", &["-d".as_ref(), laid.as_os_str()])?;
+    if let Some(loop_device) = live_loop_device(state) {
+        record_diskseq(state);
+        run("losetup", &["-d".as_ref(), loop_device.as_os_str()])?;
     }
     // `losetup -d` succeeds on a device that is in use, but only defers the removal.
-    let left = laid(state);
+    let left = live_loop_device(state);
     if let Some(left) = &left
-        && !by_force
+        && !force
     {
         return Err(Failure::Failed(format!(
             "{} ({}) is still in use",
@@ -183,7 +190,7 @@ pub(super) fn detach(state: &State, by_force: bool) -> Result<Gone, Failure> {
     }
     let mount = state.mount();
     let mounts = lossy::read("/proc/self/mountinfo").unwrap_or_default();
-    if mounted(&mounts).any(|(place, _)| place == mount) {
+    if mounted(&mounts).any(|(mount_point, _)| mount_point == mount) {
         let unmount = |lazy: &[&str]| {
             let mut args: Vec<&std::ffi::OsStr> = vec!["-u".as_ref()];
             args.extend(
@@ -195,28 +202,29 @@ pub(super) fn detach(state: &State, by_force: bool) -> Result<Gone, Failure> {
         };
         unmount(&[]).or_else(|_| unmount(&["-z"]))?;
     }
-    end(state);
+    stop_nbdfuse(state);
     if let Some(left) = left
         && user(&left).is_some()
     {
         // The kernel caches nbdfuse's file for about a second. Wait until reads fail.
         let deadline = Instant::now() + END_TIMEOUT;
-        while probe::ask(&left, bytes(&left)) != Answer::Errors && Instant::now() < deadline {
+        while probe::test_reads(&left, bytes(&left)) != Answer::Errors && Instant::now() < deadline
+        {
             sleep(PAUSE);
         }
         // Keep the link: the operator or cluster manager finds the mount by this name.
-        return Ok(Gone::ButForUsers);
+        return Ok(Detached::StillInUse);
     }
     let kept = fs::read_to_string(state.loop_device()).ok();
     let target = fs::read_link(device).ok();
     if target.is_some() && target == kept.map(|kept| PathBuf::from(kept.trim())) {
         let _ = fs::remove_file(device);
     }
-    Ok(Gone::Wholly)
+    Ok(Detached::Completely)
 }
 
 /// Stops nbdfuse with SIGTERM, or with SIGKILL after [`END_TIMEOUT`].
-fn end(state: &State) {
+fn stop_nbdfuse(state: &State) {
     let deadline = Instant::now() + END_TIMEOUT;
     if let Some(pid) = process(state) {
         let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
@@ -233,15 +241,19 @@ fn end(state: &State) {
 /// Returns the mount point and file system type of each line of `mountinfo`.
 fn mounted(mounts: &str) -> impl Iterator<Item = (PathBuf, &str)> {
     mounts.lines().filter_map(|line| {
-        let (place, kind) = line.split_once(" - ")?;
-        Some((unescape(place.split(' ').nth(4)?), kind.split(' ').next()?))
+        let (mount_point, kind) = line.split_once(" - ")?;
+        Some((
+            unescape(mount_point.split(' ').nth(4)?),
+            kind.split(' ').next()?,
+        ))
     })
 }
 
 /// Returns the mount point of the file system that holds `file`, if that file system is FUSE.
 pub(super) fn mount_of(mounts: &str, file: &Path) -> Option<PathBuf> {
-    let around = mounted(mounts).filter(|(place, _)| file.starts_with(place));
+    let around = mounted(mounts).filter(|(mount_point, _)| file.starts_with(mount_point));
     // The innermost mount wins. Of several on one mount point, the last one hides the others.
-    let (place, kind) = around.max_by_key(|(place, _)| place.as_os_str().len())?;
-    kind.starts_with("fuse").then_some(place)
+    let (mount_point, kind) =
+        around.max_by_key(|(mount_point, _)| mount_point.as_os_str().len())?;
+    kind.starts_with("fuse").then_some(mount_point)
 }

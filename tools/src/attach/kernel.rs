@@ -10,7 +10,7 @@ use nbd_server::lossy;
 
 use super::probe::{self, Answer};
 use super::state::State;
-use super::{Gone, PAUSE, Wanted, bytes, is_usable, run, user};
+use super::{AttachRequest, Detached, PAUSE, bytes, is_usable, run, user};
 use crate::Failure;
 
 /// Returns whether the path has the form `/dev/nbdN`.
@@ -24,13 +24,13 @@ pub(super) fn is_nbd(device: &Path) -> bool {
 ///
 /// Some versions of `nbd-client -c` cannot distinguish an attached device from one that is only
 /// open.
-pub(super) fn holds(device: &Path) -> bool {
-    by(device).is_some()
+pub(super) fn is_attached(device: &Path) -> bool {
+    attaching_pid(device).is_some()
 }
 
 /// Returns the pid of the process that attached the device, or `None` if it is not attached. The
 /// process may have exited since.
-pub(super) fn by(device: &Path) -> Option<String> {
+pub(super) fn attaching_pid(device: &Path) -> Option<String> {
     let name = device.file_name()?.to_str()?;
     let pid = fs::read_to_string(format!("/sys/block/{name}/pid")).ok()?;
     Some(pid.trim().to_owned())
@@ -41,7 +41,7 @@ pub(super) fn by(device: &Path) -> Option<String> {
 /// Such a device does not belong to this node. `nbd-client` exits after attaching and its pid may
 /// be reused, so only a process that has the device open counts.
 pub(super) fn server(device: &Path) -> Option<String> {
-    let process = Path::new("/proc").join(by(device)?);
+    let process = Path::new("/proc").join(attaching_pid(device)?);
     if !has_open(&process, device) {
         return None;
     }
@@ -88,19 +88,23 @@ fn client(args: &[&OsStr], device: &Path) -> Result<String, Failure> {
 }
 
 /// Attaches the device, and waits until it is usable.
-pub(super) fn attach(state: &State, wanted: &Wanted<'_>, deadline: Instant) -> Result<(), Failure> {
-    let device = wanted.device;
-    let size = wanted.block_size.to_string();
+pub(super) fn attach(
+    state: &State,
+    request: &AttachRequest<'_>,
+    deadline: Instant,
+) -> Result<(), Failure> {
+    let device = request.device;
+    let size = request.block_size.to_string();
     // The kernel waits out a loss of quorum only with a single connection and no time-out.
     let mut args = vec![
         "-unix".as_ref(),
-        wanted.socket.as_os_str(),
+        request.socket.as_os_str(),
         "-N".as_ref(),
-        wanted.volume.as_ref(),
+        request.volume.as_ref(),
         "-b".as_ref(),
         size.as_ref(),
     ];
-    if wanted.read_only {
+    if request.read_only {
         args.push("-readonly".as_ref());
     }
     client(&args, device).map_err(|failure| match opener(device) {
@@ -113,7 +117,7 @@ pub(super) fn attach(state: &State, wanted: &Wanted<'_>, deadline: Instant) -> R
         }
         _ => failure,
     })?;
-    while !(holds(device) && is_usable(device)) {
+    while !(is_attached(device) && is_usable(device)) {
         if Instant::now() >= deadline {
             return Err(Failure::Failed(format!(
                 "{} is attached, but did not become usable in time; see dmesg",
@@ -122,23 +126,23 @@ pub(super) fn attach(state: &State, wanted: &Wanted<'_>, deadline: Instant) -> R
         }
         sleep(PAUSE);
     }
-    state.keep_by(&by(device).unwrap_or_default())
+    state.record_pid(&attaching_pid(device).unwrap_or_default())
 }
 
 /// Detaches the device, even if the server has stopped.
 ///
 /// The kernel keeps a device until its last user closes it. With `force` that still counts as
 /// success, provided that reads fail.
-pub(super) fn detach(device: &Path, by_force: bool) -> Result<Gone, Failure> {
-    if !device.exists() || !holds(device) {
-        return Ok(Gone::Wholly);
+pub(super) fn detach(device: &Path, force: bool) -> Result<Detached, Failure> {
+    if !device.exists() || !is_attached(device) {
+        return Ok(Detached::Completely);
     }
     client(&["-d".as_ref()], device)?;
-    if !holds(device) {
-        return Ok(Gone::Wholly);
+    if !is_attached(device) {
+        return Ok(Detached::Completely);
     }
-    if by_force && probe::ask(device, bytes(device)) == Answer::Errors {
-        return Ok(Gone::ButForUsers);
+    if force && probe::test_reads(device, bytes(device)) == Answer::Errors {
+        return Ok(Detached::StillInUse);
     }
     let user = user(device).map_or(String::new(), |user| format!(", in use by {user}"));
     Err(Failure::Failed(format!(

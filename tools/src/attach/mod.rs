@@ -36,7 +36,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Failure;
 use crate::cli::host_name;
-use crate::known;
+use crate::on_disk;
 use crate::rollback::Rollback;
 use lock::Lock;
 use server::Link;
@@ -53,8 +53,8 @@ pub(crate) struct AttachArgs {
     /// /dev/nbdN (or nbdN), or for nbdfuse the path of the link to create
     device: PathBuf,
     /// The NBD client to use
-    #[arg(long, value_enum, default_value_t = Way::Auto)]
-    client: Way,
+    #[arg(long, value_enum, default_value_t = Method::Auto)]
+    client: Method,
     /// Block size of the device; use 512 for a file system that was made on 512-byte sectors
     #[arg(long, value_name = "BYTES", default_value_t = 4096, value_parser = block_size)]
     block_size: u32,
@@ -89,7 +89,7 @@ pub(crate) struct DetachArgs {
 
 /// The NBD client that provides the block device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Way {
+enum Method {
     /// The kernel's client if DEVICE is /dev/nbdN, otherwise nbdfuse
     Auto,
     /// The kernel's client
@@ -98,7 +98,7 @@ enum Way {
     Fuse,
 }
 
-impl Way {
+impl Method {
     /// Resolves `Auto` from the name of the device.
     fn of(self, device: &Path) -> Self {
         let is_nbd = kernel::is_nbd(device);
@@ -110,21 +110,21 @@ impl Way {
     }
 
     /// Returns whether the device is attached with this method.
-    fn holds(self, state: &State) -> bool {
+    fn is_attached(self, state: &State) -> bool {
         match self {
-            Self::Kernel => kernel::holds(state.device()),
-            _ => fuse::holds(state),
+            Self::Kernel => kernel::is_attached(state.device()),
+            _ => fuse::is_attached(state),
         }
     }
 }
 
 /// The outcome of a successful detach.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Gone {
+enum Detached {
     /// The device is gone, and can be attached again.
-    Wholly,
+    Completely,
     /// The device still has users, which get I/O errors. The kernel keeps it until they close it.
-    ButForUsers,
+    StillInUse,
 }
 
 fn block_size(text: &str) -> Result<u32, String> {
@@ -136,7 +136,7 @@ fn block_size(text: &str) -> Result<u32, String> {
 }
 
 /// The requested attachment: a volume, its server's socket, and the device.
-struct Wanted<'a> {
+struct AttachRequest<'a> {
     volume: &'a str,
     socket: &'a Path,
     device: &'a Path,
@@ -144,9 +144,9 @@ struct Wanted<'a> {
     read_only: bool,
 }
 
-impl Wanted<'_> {
+impl AttachRequest<'_> {
     /// Returns a name that identifies the volume on this host, whichever device is requested.
-    fn place(&self) -> PathBuf {
+    fn lock_name(&self) -> PathBuf {
         let socket = std::fs::canonicalize(self.socket).unwrap_or_else(|_| self.socket.to_owned());
         PathBuf::from(format!("{}:{}", socket.display(), self.volume))
     }
@@ -159,8 +159,8 @@ pub(crate) fn attach(
     args: &AttachArgs,
 ) -> Result<(), Failure> {
     let device = absolute(&args.device)?;
-    let way = args.client.of(&device);
-    if way == Way::Kernel && !kernel::is_nbd(&device) {
+    let method = args.client.of(&device);
+    if method == Method::Kernel && !kernel::is_nbd(&device) {
         return Err(Failure::Usage(format!(
             "{} is not a kernel NBD device: use a name such as /dev/nbd0, or --client fuse",
             device.display()
@@ -170,7 +170,7 @@ pub(crate) fn attach(
         Some(socket) => socket.clone(),
         None => socket_of(config, node, &args.volume)?,
     };
-    let wanted = Wanted {
+    let request = AttachRequest {
         volume: &args.volume,
         socket: &socket,
         device: &device,
@@ -179,16 +179,16 @@ pub(crate) fn attach(
     };
     let state = State::of(&device);
     if args.check {
-        if way.holds(&state) {
-            return judge(&state, &wanted, true);
+        if method.is_attached(&state) {
+            return check_attached(&state, &request, true);
         }
         return Err(Failure::Failed(format!(
             "{} is not attached",
             device.display()
         )));
     }
-    if !way.holds(&state) {
-        programs::require(way, &device)?;
+    if !method.is_attached(&state) {
+        programs::require(method, &device)?;
     }
     let deadline = Instant::now() + Duration::from_secs(args.timeout);
     let mut cause = None;
@@ -203,46 +203,46 @@ pub(crate) fn attach(
             let Some(_device) = Lock::take(&device, deadline) else {
                 return Err(busy(&device.display().to_string()));
             };
-            let Some(_volume) = Lock::take(&wanted.place(), deadline) else {
-                return Err(busy(wanted.volume));
+            let Some(_volume) = Lock::take(&request.lock_name(), deadline) else {
+                return Err(busy(request.volume));
             };
-            if way.holds(&state) {
-                return judge(&state, &wanted, false);
+            if method.is_attached(&state) {
+                return check_attached(&state, &request, false);
             }
-            if way == Way::Fuse && fuse::is_foreign(&device) {
+            if method == Method::Fuse && fuse::is_foreign(&device) {
                 return Err(Failure::Failed(format!(
                     "{} exists and is not a link to a loop device: choose another name",
                     device.display()
                 )));
             }
             // nbdfuse has exited, but its loop device is still in use.
-            if fuse::laid(&state).is_some()
+            if fuse::live_loop_device(&state).is_some()
                 && let Some(user) = user(&device)
             {
-                return Err(Failure::Failed(if state.is_taken_away() {
-                    taken_away(&device, Some(user))
+                return Err(Failure::Failed(if state.is_force_detached() {
+                    force_detached_message(&device, Some(user))
                 } else {
-                    lost(&device)
+                    lost_server_message(&device)
                 }));
             }
             // Remove the remains of an earlier attempt, or of a device that lost its server.
-            clear(&state, state.way(), false)?;
-            let clients = server::clients(&wanted);
-            if let Some(other) = others::find(&wanted, clients) {
+            remove_device(&state, state.method(), false)?;
+            let clients = server::clients(&request);
+            if let Some(other) = others::find(&request, clients) {
                 return Err(Failure::Failed(format!(
                     "{} is already attached on this host, as {other}",
-                    wanted.volume
+                    request.volume
                 )));
             }
             let mut rollback = Rollback::default();
             rollback.track_missing_parents(&device);
-            let tried = state.keep(&wanted).and_then(|()| match way {
-                Way::Kernel => kernel::attach(&state, &wanted, deadline),
-                _ => fuse::attach(&state, &wanted, deadline),
+            let tried = state.record(&request).and_then(|()| match method {
+                Method::Kernel => kernel::attach(&state, &request, deadline),
+                _ => fuse::attach(&state, &request, deadline),
             });
-            let Err(failure) = tried.and_then(|()| state.keep_time()) else {
+            let Err(failure) = tried.and_then(|()| state.record_time()) else {
                 rollback.commit();
-                warn(&wanted, clients);
+                warn_of_other_clients(&request, clients);
                 if is_bare(&args.device) && !kernel::is_nbd(&device) {
                     eprintln!("replctl: the device is the link {}", device.display());
                 }
@@ -253,9 +253,9 @@ pub(crate) fn attach(
                 cause = Some(failure);
             }
             // udev may have the new loop device open, which must not keep nbdfuse running.
-            clear(&state, way, way == Way::Fuse)?;
+            remove_device(&state, method, method == Method::Fuse)?;
             // nbd-client and nbdfuse omit or garble the server's error message.
-            server::refusal(&wanted)
+            server::refusal(&request)
         };
         if Instant::now() + PAUSE >= deadline {
             return Err(refusal.or(cause).expect("an attempt has failed"));
@@ -265,19 +265,19 @@ pub(crate) fn attach(
 }
 
 /// Warns if other clients, such as a backup being restored, may write to the volume.
-fn warn(wanted: &Wanted<'_>, clients: Option<u32>) {
+fn warn_of_other_clients(request: &AttachRequest<'_>, clients: Option<u32>) {
     if clients > Some(0) {
         eprintln!(
             "replctl: other clients are connected to {}: their writes would damage a file system \
              mounted from {}; detach the volume before you restore a backup",
-            wanted.volume,
-            wanted.device.display()
+            request.volume,
+            request.device.display()
         );
     }
 }
 
 /// Returns the message for a device that was detached by force but is still in use.
-fn taken_away(device: &Path, user: Option<String>) -> String {
+fn force_detached_message(device: &Path, user: Option<String>) -> String {
     format!(
         "{} was detached by force, but is still held by {}: stop or unmount that first",
         device.display(),
@@ -286,7 +286,7 @@ fn taken_away(device: &Path, user: Option<String>) -> String {
 }
 
 /// Returns the message for a device that has lost its server.
-fn lost(device: &Path) -> String {
+fn lost_server_message(device: &Path) -> String {
     let shown = device.display();
     format!(
         "{shown} is attached, but its server has stopped or restarted, so reads fail. Stop or \
@@ -298,13 +298,17 @@ fn lost(device: &Path) -> String {
 ///
 /// `check_only` is `--check`. It also accepts a device that `replctl` did not attach, and a server
 /// that fails reads for all clients.
-fn judge(state: &State, wanted: &Wanted<'_>, only_asks: bool) -> Result<(), Failure> {
-    let device = wanted.device;
+fn check_attached(
+    state: &State,
+    request: &AttachRequest<'_>,
+    check_only: bool,
+) -> Result<(), Failure> {
+    let device = request.device;
     let shown = device.display();
     let served = kernel::server(device);
-    let why = match state.what() {
-        Some(_) if state.is_taken_away() => taken_away(device, user(device)),
-        Some(what) if !state.is_of(wanted) => format!(
+    let why = match state.recorded() {
+        Some(_) if state.is_force_detached() => force_detached_message(device, user(device)),
+        Some(what) if !state.is_of(request) => format!(
             "{shown} is attached to something else, {}: run replctl detach {shown} first",
             what.trim().replace('\n', " at ")
         ),
@@ -312,18 +316,18 @@ fn judge(state: &State, wanted: &Wanted<'_>, only_asks: bool) -> Result<(), Fail
             "{shown} is already attached by {}: choose another device",
             served.unwrap_or_default()
         ),
-        None if !only_asks => format!(
+        None if !check_only => format!(
             "{shown} is already attached, but not by replctl: use it as it is, or run replctl \
              detach {shown} first"
         ),
-        _ if wanted.read_only && !is_read_only(device) => {
+        _ if request.read_only && !is_read_only(device) => {
             format!("{shown} is already attached read-write: run replctl detach {shown} first")
         }
-        _ => match server::link(state, wanted) {
-            Link::Lost => lost(device),
-            Link::Errors if !only_asks => format!(
+        _ => match server::link(state, request) {
+            Link::Lost => lost_server_message(device),
+            Link::Errors if !check_only => format!(
                 "{shown} is attached, but reads from {} fail for all clients: see replctl status",
-                wanted.volume
+                request.volume
             ),
             _ => return Ok(()),
         },
@@ -335,11 +339,11 @@ fn judge(state: &State, wanted: &Wanted<'_>, only_asks: bool) -> Result<(), Fail
 pub(crate) fn detach(args: &DetachArgs) -> Result<(), Failure> {
     let device = absolute(&args.device)?;
     let state = State::of(&device);
-    let way = state.way();
+    let method = state.method();
     let timeout = Duration::from_secs(args.timeout);
     let deadline = Instant::now() + timeout;
-    if way == Way::Kernel
-        && state.what().is_none()
+    if method == Method::Kernel
+        && state.recorded().is_none()
         && let Some(server) = kernel::server(&device)
     {
         let text = format!(
@@ -354,19 +358,23 @@ pub(crate) fn detach(args: &DetachArgs) -> Result<(), Failure> {
     }
     // A slow `attach` must not block the detach, so continue without the lock after a while.
     let _lock = Lock::take(&device, Instant::now() + timeout / 2);
-    if !state.exists() && !way.holds(&state) {
-        let attached: Vec<_> = State::all().filter(State::holds).collect();
+    if !state.exists() && !method.is_attached(&state) {
+        let attached: Vec<_> = State::all().filter(State::is_attached).collect();
         eprintln!("replctl: {}", not_attached(&device, &attached));
         return Ok(());
     }
     loop {
-        let used = if args.force { None } else { user_of(&state) };
+        let used = if args.force {
+            None
+        } else {
+            recorded_device_user(&state)
+        };
         let tried = match used {
             Some(user) => Err(Failure::Failed(format!(
                 "{} is in use by {user}: stop or unmount that first",
                 device.display()
             ))),
-            None => clear(&state, way, args.force),
+            None => remove_device(&state, method, args.force),
         };
         let Err(failure) = tried else { return Ok(()) };
         if Instant::now() + PAUSE >= deadline {
@@ -388,15 +396,15 @@ fn not_attached(device: &Path, attached: &[State]) -> String {
 }
 
 /// Removes a fully or partly attached device and its record. With `force`, also if it is in use.
-fn clear(state: &State, way: Way, by_force: bool) -> Result<(), Failure> {
-    let gone = match way {
-        Way::Kernel => kernel::detach(state.device(), by_force)?,
-        _ => fuse::detach(state, by_force)?,
+fn remove_device(state: &State, method: Method, force: bool) -> Result<(), Failure> {
+    let detached = match method {
+        Method::Kernel => kernel::detach(state.device(), force)?,
+        _ => fuse::detach(state, force)?,
     };
-    if gone == Gone::ButForUsers {
-        return state.keep_taken_away();
+    if detached == Detached::StillInUse {
+        return state.record_forced_detach();
     }
-    state.forget();
+    state.remove();
     Ok(())
 }
 
@@ -410,7 +418,7 @@ fn socket_of(config: &Path, node: Option<String>, volume: &str) -> Result<PathBu
             "{name} is a witness: it has no volumes"
         )));
     }
-    let volumes = known::volumes(&config, node);
+    let volumes = on_disk::volumes(&config, node);
     if volumes.find(volume).is_none() {
         let known: Vec<_> = volumes.iter().map(|(_, v)| v.name.to_string()).collect();
         return Err(Failure::Usage(format!(
@@ -458,9 +466,9 @@ pub(crate) struct Attached {
 pub(crate) fn attached(node: &Node) -> Vec<Attached> {
     let socket = as_it_runs(node).nbd_socket();
     let attached = State::all().filter_map(|state| {
-        let what = state.what()?;
+        let what = state.recorded()?;
         let (volume, server) = what.trim_end().split_once('\n')?;
-        (Path::new(server) == socket && state.holds()).then(|| Attached {
+        (Path::new(server) == socket && state.is_attached()).then(|| Attached {
             volume: volume.to_owned(),
             device: state.device().display().to_string(),
             mounted: mounted_at(state.device()),
@@ -473,13 +481,15 @@ pub(crate) fn attached(node: &Node) -> Vec<Attached> {
 fn mounted_at(device: &Path) -> Vec<String> {
     let number = block(device).and_then(|block| std::fs::read_to_string(block.join("dev")).ok());
     let mounts = lossy::read("/proc/self/mountinfo").unwrap_or_default();
-    let place = |line: &str| match line.split(' ').collect::<Vec<_>>()[..] {
-        [_, _, dev, _, place, ..] if number.as_ref().is_some_and(|number| dev == number.trim()) => {
-            Some(unescape(place).display().to_string())
+    let mount_point = |line: &str| match line.split(' ').collect::<Vec<_>>()[..] {
+        [_, _, dev, _, mount_point, ..]
+            if number.as_ref().is_some_and(|number| dev == number.trim()) =>
+        {
+            Some(unescape(mount_point).display().to_string())
         }
         _ => None,
     };
-    mounts.lines().filter_map(place).collect()
+    mounts.lines().filter_map(mount_point).collect()
 }
 
 /// Returns the sysfs directory of a block device.
@@ -495,8 +505,8 @@ fn is_read_only(device: &Path) -> bool {
 
 /// Describes a user of a block device, such as a mount. Does no I/O on the device, which may hang.
 fn user(device: &Path) -> Option<String> {
-    if let Some(place) = mounted_at(device).first() {
-        return Some(format!("the file system at {place}"));
+    if let Some(mount_point) = mounted_at(device).first() {
+        return Some(format!("the file system at {mount_point}"));
     }
     let block = block(device)?;
     let mut holders = std::fs::read_dir(block.join("holders")).ok()?;
@@ -505,10 +515,10 @@ fn user(device: &Path) -> Option<String> {
     }
     // An exclusive open fails if the kernel has claimed the device for a user that is not visible
     // here.
-    let alone = OFlag::O_EXCL | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
+    let exclusive = OFlag::O_EXCL | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
     let opened = File::options()
         .read(true)
-        .custom_flags(alone.bits())
+        .custom_flags(exclusive.bits())
         .open(device);
     let is_taken = |error: std::io::Error| error.kind() == ErrorKind::ResourceBusy;
     let taken = "a mount in a container, a mounted partition, swap, LVM, RAID or a file system of several disks";
@@ -516,8 +526,8 @@ fn user(device: &Path) -> Option<String> {
 }
 
 /// Describes a user of the recorded device. Ignores a loop device whose number was reused.
-fn user_of(state: &State) -> Option<String> {
-    if state.loop_device().exists() && fuse::laid(state).is_none() {
+fn recorded_device_user(state: &State) -> Option<String> {
+    if state.loop_device().exists() && fuse::live_loop_device(state).is_none() {
         return None;
     }
     user(state.device())
@@ -554,9 +564,9 @@ fn run(program: &str, args: &[&std::ffi::OsStr]) -> Result<String, Failure> {
     if output.status.success() {
         return Ok(text(&output.stdout));
     }
-    let said = [text(&output.stdout), text(&output.stderr)].concat();
+    let printed = [text(&output.stdout), text(&output.stderr)].concat();
     Err(Failure::Failed(format!(
-        "{program} failed ({}): {said}",
+        "{program} failed ({}): {printed}",
         output.status
     )))
 }

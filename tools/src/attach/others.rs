@@ -15,11 +15,11 @@ use nbd_server::shell::quoted;
 use super::probe::{self, Answer};
 use super::server::{self, Link};
 use super::state::State;
-use super::{Wanted, fuse, kernel, user};
+use super::{AttachRequest, fuse, kernel, user};
 
 /// The number of chunks compared. They cover the identifiers that file systems, partition tables
 /// and LVM keep at the start of a device.
-const PIECES: u64 = 4;
+const CHUNKS: u64 = 4;
 
 /// Another device of the same volume.
 #[derive(Debug, PartialEq, Eq)]
@@ -46,13 +46,13 @@ impl std::fmt::Display for Other {
 
 /// Returns another device of the requested volume. `clients` is the volume's connection count, if
 /// known.
-pub(super) fn find(wanted: &Wanted<'_>, clients: Option<u32>) -> Option<Other> {
+pub(super) fn find(request: &AttachRequest<'_>, clients: Option<u32>) -> Option<Other> {
     let others: Vec<State> = State::all()
-        .filter(|state| state.device() != wanted.device && state.holds())
+        .filter(|state| state.device() != request.device && state.is_attached())
         .collect();
     let recorded = others
         .iter()
-        .find(|state| state.is_of(wanted) && server::link(state, wanted) != Link::Lost);
+        .find(|state| state.is_of(request) && server::link(state, request) != Link::Lost);
     if let Some(state) = recorded {
         let device = state.device();
         return Some(Other {
@@ -65,31 +65,31 @@ pub(super) fn find(wanted: &Wanted<'_>, clients: Option<u32>) -> Option<Other> {
     }
     let known: Vec<PathBuf> = others
         .iter()
-        .filter(|state| state.what().is_some())
+        .filter(|state| state.recorded().is_some())
         .filter_map(|state| fs::canonicalize(state.device()).ok())
         .collect();
-    let mut strangers: Vec<_> = strangers()
-        .filter(|stranger| stranger.device != wanted.device && !known.contains(&stranger.device))
+    let mut foreign_devices: Vec<_> = foreign_devices()
+        .filter(|foreign| foreign.device != request.device && !known.contains(&foreign.device))
         .collect();
-    if strangers.is_empty() {
+    if foreign_devices.is_empty() {
         return None;
     }
-    let mut volume = server::open(wanted).ok()?;
-    let pieces: Vec<_> = (0..PIECES)
-        .map(|number| server::piece(&mut volume, number))
+    let mut volume = server::open(request).ok()?;
+    let chunks: Vec<_> = (0..CHUNKS)
+        .map(|number| server::read_chunk(&mut volume, number))
         .collect();
     let bytes = volume.size();
     let _ = volume.disconnect();
-    let same = strangers
+    let same = foreign_devices
         .iter()
-        .position(|stranger| is_same(stranger, bytes, &pieces))?;
-    let Stranger { device, remedy, .. } = strangers.swap_remove(same);
+        .position(|foreign| is_same(foreign, bytes, &chunks))?;
+    let ForeignDevice { device, remedy, .. } = foreign_devices.swap_remove(same);
     Some(Other { device, remedy })
 }
 
 /// A device that `replctl` did not attach. Its server is unknown.
 #[derive(Debug)]
-struct Stranger {
+struct ForeignDevice {
     device: PathBuf,
     /// The path from which the data can be read without the device's cache.
     read: PathBuf,
@@ -97,7 +97,7 @@ struct Stranger {
 }
 
 /// Returns all writable devices that may be NBD exports.
-fn strangers() -> impl Iterator<Item = Stranger> {
+fn foreign_devices() -> impl Iterator<Item = ForeignDevice> {
     let blocks = fs::read_dir("/sys/block").into_iter().flatten().flatten();
     let mounts = lossy::read("/proc/self/mountinfo").unwrap_or_default();
     blocks.filter_map(move |block| {
@@ -107,7 +107,7 @@ fn strangers() -> impl Iterator<Item = Stranger> {
             return None;
         }
         if kernel::is_nbd(&device) {
-            return kernel::holds(&device).then(|| Stranger {
+            return kernel::is_attached(&device).then(|| ForeignDevice {
                 read: device.clone(),
                 remedy: format!("replctl detach {}", device.display()),
                 device,
@@ -117,7 +117,7 @@ fn strangers() -> impl Iterator<Item = Stranger> {
         let file = lossy::read(block.path().join("loop/backing_file")).ok()?;
         let file = PathBuf::from(file.trim_end());
         let mount = fuse::mount_of(&mounts, &file)?;
-        Some(Stranger {
+        Some(ForeignDevice {
             remedy: format!(
                 "losetup -d {} && fusermount3 -u {}",
                 device.display(),
@@ -131,23 +131,23 @@ fn strangers() -> impl Iterator<Item = Stranger> {
 
 /// Returns whether a device has the same contents as the volume. If the compared chunks are all
 /// zeroes or unreadable, the size decides.
-fn is_same(stranger: &Stranger, volume_bytes: u64, pieces: &[Option<Vec<u8>>]) -> bool {
-    let bytes = super::bytes(&stranger.device);
-    if probe::ask(&stranger.read, bytes) == Answer::Errors {
+fn is_same(foreign: &ForeignDevice, volume_bytes: u64, chunks: &[Option<Vec<u8>>]) -> bool {
+    let bytes = super::bytes(&foreign.device);
+    if probe::test_reads(&foreign.read, bytes) == Answer::Errors {
         return false;
     }
-    let mut says_who = false;
-    for (number, piece) in (0..).zip(pieces) {
-        let Some(piece) = piece else { continue };
-        let Some(read) = probe::piece(&stranger.read, number) else {
+    let mut has_data = false;
+    for (number, chunk) in (0..).zip(chunks) {
+        let Some(chunk) = chunk else { continue };
+        let Some(read) = probe::read_chunk(&foreign.read, number) else {
             continue;
         };
         // The sizes may differ after a resize.
-        let both = piece.len().min(read.len());
-        if piece[..both] != read[..both] {
+        let both = chunk.len().min(read.len());
+        if chunk[..both] != read[..both] {
             return false;
         }
-        says_who |= piece.iter().any(|byte| *byte != 0);
+        has_data |= chunk.iter().any(|byte| *byte != 0);
     }
-    bytes == volume_bytes || says_who
+    bytes == volume_bytes || has_data
 }

@@ -15,14 +15,14 @@ use std::time::{Duration, Instant};
 use super::PAUSE;
 
 /// How long a device may take to answer.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The size of one read. It is a multiple of every block size, and covers a file system's
 /// superblock.
 pub(super) const BYTES: usize = 32 << 10;
 
 /// The number of offsets that one probe reads.
-const PLACES: u64 = 3;
+const OFFSETS: u64 = 3;
 
 /// The result of a probe.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -32,11 +32,11 @@ pub(super) enum Answer {
     /// At least one read failed, and none returned data.
     Errors,
     /// No read finished in time. The device's I/O may be suspended.
-    Nothing,
+    TimedOut,
 }
 
 /// Probes a device of `bytes` bytes, or the backing file of a loop device.
-pub(super) fn ask(path: &Path, bytes: u64) -> Answer {
+pub(super) fn test_reads(path: &Path, bytes: u64) -> Answer {
     // Each `dd` inherits this socket. While an earlier read hangs, the bind fails, so blocked
     // processes do not pile up.
     let name = format!("replctl-probe:{}", path.display());
@@ -44,17 +44,17 @@ pub(super) fn ask(path: &Path, bytes: u64) -> Answer {
         .and_then(|name| UnixListener::bind_addr(&name))
         .map(OwnedFd::from);
     let Ok(held) = held else {
-        return Answer::Nothing;
+        return Answer::TimedOut;
     };
     let blocks = bytes / BYTES as u64;
-    let mut reads: Vec<Child> = (0..PLACES)
-        .filter_map(|place| {
+    let mut reads: Vec<Child> = (0..OFFSETS)
+        .filter_map(|index| {
             let input = held.try_clone().map_or_else(|_| Stdio::null(), Stdio::from);
-            let mut dd = read(path, blocks * place / PLACES);
+            let mut dd = read(path, blocks * index / OFFSETS);
             dd.stdin(input).stdout(Stdio::null()).spawn().ok()
         })
         .collect();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let mut errors = 0;
     while !reads.is_empty() {
         let mut data = false;
@@ -79,21 +79,21 @@ pub(super) fn ask(path: &Path, bytes: u64) -> Answer {
         sleep(PAUSE / 20);
     }
     match errors {
-        0 => Answer::Nothing,
+        0 => Answer::TimedOut,
         // After a connection breaks, reads in flight can hang forever, while new reads fail.
         _ => Answer::Errors,
     }
 }
 
 /// Reads chunk `number` of a device. Returns `None` if the read fails or times out.
-pub(super) fn piece(path: &Path, number: u64) -> Option<Vec<u8>> {
+pub(super) fn read_chunk(path: &Path, number: u64) -> Option<Vec<u8>> {
     let mut dd = read(path, number);
     let mut child = dd
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .spawn()
         .ok()?;
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     // A chunk fits in the pipe's buffer, so `dd` can exit before its output is read.
     let status = loop {
         match child.try_wait() {

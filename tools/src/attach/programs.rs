@@ -5,7 +5,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use super::{Way, run};
+use super::{Method, run};
 use crate::Failure;
 
 /// Each program with its package on Debian and on RHEL.
@@ -48,15 +48,15 @@ pub(super) fn missing(program: &str) -> String {
 }
 
 /// Refuses unless this host can both attach and detach a device with the given method.
-pub(super) fn require(way: Way, device: &Path) -> Result<(), Failure> {
-    let programs: &[&str] = match way {
-        Way::Kernel => &["nbd-client", "dd"],
+pub(super) fn require(method: Method, device: &Path) -> Result<(), Failure> {
+    let programs: &[&str] = match method {
+        Method::Kernel => &["nbd-client", "dd"],
         _ => &["nbdfuse", "fusermount3", "losetup", "setsid", "dd"],
     };
     let absent = programs.iter().filter(|program| !is_in_path(program));
     let mut problems: Vec<_> = absent.map(|program| missing(program)).collect();
     if problems.is_empty() {
-        problems.extend(missing_module(way, device));
+        problems.extend(missing_module(method, device));
     }
     if problems.is_empty() {
         return Ok(());
@@ -69,14 +69,14 @@ pub(super) fn require(way: Way, device: &Path) -> Result<(), Failure> {
 }
 
 /// Loads the method's kernel module if necessary. Returns the problem if it is still missing.
-fn missing_module(way: Way, device: &Path) -> Option<String> {
-    let (module, advice) = match way {
-        Way::Kernel => ("nbd", "name a link such as /dev/pbx to use nbdfuse"),
+fn missing_module(method: Method, device: &Path) -> Option<String> {
+    let (module, advice) = match method {
+        Method::Kernel => ("nbd", "name a link such as /dev/pbx to use nbdfuse"),
         _ => ("fuse", "name /dev/nbd0 to use the kernel's NBD client"),
     };
-    let is_loaded = || match way {
+    let is_loaded = || match method {
         // The module creates further devices on demand.
-        Way::Kernel => device.exists() || Path::new("/sys/module/nbd").exists(),
+        Method::Kernel => device.exists() || Path::new("/sys/module/nbd").exists(),
         _ => Path::new("/dev/fuse").exists(),
     };
     if is_loaded() {

@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 
 use nbd_server::attached::{ROOT, SINCE_FILE, device_of, now_ms};
 
-use super::{Wanted, Way, kernel};
+use super::{AttachRequest, Method, kernel};
 use crate::Failure;
 
 /// The contents of the file `what` after a forced detach. For an attached device it has two lines.
-const TAKEN_AWAY: &str = "taken away\n";
+const FORCE_DETACHED: &str = "taken away\n";
 
 /// A device and the directory of its record. Neither has to exist.
 #[derive(Debug)]
@@ -56,24 +56,27 @@ impl State {
     }
 
     /// Returns the method that attached the device, or the default method for its name.
-    pub(super) fn way(&self) -> Way {
+    pub(super) fn method(&self) -> Method {
         if self.mount().exists() {
-            return Way::Fuse;
+            return Method::Fuse;
         }
-        Way::Auto.of(&self.device)
+        Method::Auto.of(&self.device)
     }
 
     /// Returns the contents of the file `what`: the volume and the socket, one per line.
-    pub(super) fn text(wanted: &Wanted<'_>) -> String {
-        format!("{}\n{}\n", wanted.volume, wanted.socket.display())
+    pub(super) fn text(request: &AttachRequest<'_>) -> String {
+        format!("{}\n{}\n", request.volume, request.socket.display())
     }
 
     /// Returns the recorded volume and socket. Returns `None` if the record is missing or stale.
-    pub(super) fn what(&self) -> Option<String> {
+    pub(super) fn recorded(&self) -> Option<String> {
         // Another program may have attached the device since the record was written.
-        if self.way() == Way::Kernel
-            && let (Some(by), Ok(kept)) = (kernel::by(&self.device), fs::read_to_string(self.pid()))
-            && by != kept
+        if self.method() == Method::Kernel
+            && let (Some(attaching_pid), Ok(kept)) = (
+                kernel::attaching_pid(&self.device),
+                fs::read_to_string(self.pid()),
+            )
+            && attaching_pid != kept
         {
             return None;
         }
@@ -81,27 +84,27 @@ impl State {
     }
 
     /// Returns whether the record names the requested volume. Links in socket paths are resolved.
-    pub(super) fn is_of(&self, wanted: &Wanted<'_>) -> bool {
+    pub(super) fn is_of(&self, request: &AttachRequest<'_>) -> bool {
         let real = |socket: &Path| fs::canonicalize(socket).unwrap_or_else(|_| socket.to_owned());
-        self.what().is_some_and(|what| {
+        self.recorded().is_some_and(|what| {
             what.trim_end()
                 .split_once('\n')
                 .is_some_and(|(volume, socket)| {
                     // An empty export name selects the only volume.
-                    let is_any = volume.is_empty() || wanted.volume.is_empty();
-                    (is_any || volume == wanted.volume)
-                        && real(Path::new(socket)) == real(wanted.socket)
+                    let is_any = volume.is_empty() || request.volume.is_empty();
+                    (is_any || volume == request.volume)
+                        && real(Path::new(socket)) == real(request.socket)
                 })
         })
     }
 
     /// Records the volume and socket. Call this before attaching.
-    pub(super) fn keep(&self, wanted: &Wanted<'_>) -> Result<(), Failure> {
-        self.write("what", &Self::text(wanted))
+    pub(super) fn record(&self, request: &AttachRequest<'_>) -> Result<(), Failure> {
+        self.write("what", &Self::text(request))
     }
 
     /// Records when the device connected. A `repld` that starts later can then report it as dead.
-    pub(super) fn keep_time(&self) -> Result<(), Failure> {
+    pub(super) fn record_time(&self) -> Result<(), Failure> {
         self.write(SINCE_FILE, &now_ms().to_string())
     }
 
@@ -111,18 +114,18 @@ impl State {
     }
 
     /// Records that the device was detached by force, but is still in use.
-    pub(super) fn keep_taken_away(&self) -> Result<(), Failure> {
-        self.write("what", TAKEN_AWAY)
+    pub(super) fn record_forced_detach(&self) -> Result<(), Failure> {
+        self.write("what", FORCE_DETACHED)
     }
 
     /// Records the pid of the process that attached a kernel NBD device.
-    pub(super) fn keep_by(&self, process: &str) -> Result<(), Failure> {
+    pub(super) fn record_pid(&self, process: &str) -> Result<(), Failure> {
         self.write("pid", process)
     }
 
     /// Returns whether the device was detached by force while it was in use.
-    pub(super) fn is_taken_away(&self) -> bool {
-        self.what().is_some_and(|what| what == TAKEN_AWAY)
+    pub(super) fn is_force_detached(&self) -> bool {
+        self.recorded().is_some_and(|what| what == FORCE_DETACHED)
     }
 
     fn write(&self, name: &str, text: &str) -> Result<(), Failure> {
@@ -140,7 +143,7 @@ impl State {
     }
 
     /// Removes the record.
-    pub(super) fn forget(&self) {
+    pub(super) fn remove(&self) {
         for name in ["what", "pid", "loop", "seq", "log", SINCE_FILE] {
             let _ = fs::remove_file(self.dir.join(name));
         }
@@ -161,16 +164,16 @@ impl State {
     }
 
     /// Returns the path at which direct reads reach the server, not a cache.
-    pub(super) fn past_cache(&self) -> PathBuf {
-        match self.way() {
-            Way::Kernel => self.device.clone(),
+    pub(super) fn uncached_path(&self) -> PathBuf {
+        match self.method() {
+            Method::Kernel => self.device.clone(),
             _ => self.volume(),
         }
     }
 
     /// Returns whether the device is attached.
-    pub(super) fn holds(&self) -> bool {
-        self.way().holds(self)
+    pub(super) fn is_attached(&self) -> bool {
+        self.method().is_attached(self)
     }
 
     /// Returns the file with the pid of nbdfuse, or of the process that attached a kernel NBD

@@ -1,14 +1,14 @@
 use super::probe::Answer;
 use super::*;
 
-fn way(device: &str) -> Way {
-    Way::Auto.of(Path::new(device))
+fn method(device: &str) -> Method {
+    Method::Auto.of(Path::new(device))
 }
 
 #[test]
-fn only_what_the_kernels_client_serves_is_attached_with_it_unless_said() {
-    assert_eq!(way("/dev/nbd0"), Way::Kernel);
-    assert_eq!(way("/dev/nbd15"), Way::Kernel);
+fn only_nbd_device_names_select_the_kernel_client_by_default() {
+    assert_eq!(method("/dev/nbd0"), Method::Kernel);
+    assert_eq!(method("/dev/nbd15"), Method::Kernel);
     for device in [
         "/dev/nbd",
         "/dev/nbd0p1",
@@ -16,9 +16,9 @@ fn only_what_the_kernels_client_serves_is_attached_with_it_unless_said() {
         "/run/x/nbd0",
         "/dev/mapper/nbd0",
     ] {
-        assert_eq!(way(device), Way::Fuse, "{device}");
+        assert_eq!(method(device), Method::Fuse, "{device}");
     }
-    assert_eq!(Way::Fuse.of(Path::new("/dev/nbd0")), Way::Fuse);
+    assert_eq!(Method::Fuse.of(Path::new("/dev/nbd0")), Method::Fuse);
 }
 
 #[test]
@@ -32,7 +32,7 @@ fn devices_with_different_names_share_no_state() {
 }
 
 #[test]
-fn a_directory_tells_its_device() {
+fn the_record_directory_name_encodes_the_device() {
     for name in ["/dev/nbd0", "/dev/a-b", "/dev/a/b", "/dev/a%2db", "/a%25"] {
         let state = State::of(Path::new(name));
         assert_eq!(
@@ -43,7 +43,7 @@ fn a_directory_tells_its_device() {
 }
 
 #[test]
-fn a_file_is_of_the_file_system_that_is_mounted_around_it() {
+fn a_file_belongs_to_the_innermost_mount() {
     let mounts = "\
         21 1 0:20 / / rw - ext4 /dev/sda1 rw\n\
         46 21 0:41 / /run/a/fuse rw,nosuid shared:9 - fuse /dev/fuse rw\n\
@@ -58,19 +58,19 @@ fn a_file_is_of_the_file_system_that_is_mounted_around_it() {
 }
 
 #[test]
-fn who_does_not_answer_is_not_taken_for_one_who_answers_with_errors() {
+fn a_probe_distinguishes_a_hang_from_read_errors() {
     let dir = tempfile::tempdir().expect("a directory");
     let absent = dir.path().join("absent");
-    assert_eq!(probe::ask(&absent, 0), Answer::Errors);
+    assert_eq!(probe::test_reads(&absent, 0), Answer::Errors);
     // Opening a FIFO without a writer blocks, like a read from a suspended device.
     let silent = dir.path().join("silent");
     nix::unistd::mkfifo(&silent, nix::sys::stat::Mode::S_IRWXU).expect("a pipe");
-    assert_eq!(probe::ask(&silent, 0), Answer::Nothing);
-    assert_eq!(probe::piece(&silent, 0), None);
+    assert_eq!(probe::test_reads(&silent, 0), Answer::TimedOut);
+    assert_eq!(probe::read_chunk(&silent, 0), None);
 }
 
 #[test]
-fn one_at_a_time_has_a_device() {
+fn the_lock_on_a_device_is_exclusive() {
     let device = Path::new("/run/no-such-directory/locked");
     let held = Lock::take(device, Instant::now());
     assert!(held.is_some());
@@ -81,13 +81,13 @@ fn one_at_a_time_has_a_device() {
 }
 
 #[test]
-fn detaching_what_is_not_attached_is_done() {
+fn detach_succeeds_if_nothing_is_attached() {
     let args = DetachArgs {
         device: PathBuf::from("/run/no-such-directory/no-such-device"),
         force: false,
         timeout: 0,
     };
-    detach(&args).expect("nothing is to be done");
+    detach(&args).expect("detach succeeds");
 }
 
 #[test]

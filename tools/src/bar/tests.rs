@@ -22,7 +22,7 @@ fn status(node: &str, peers: &[(&str, Option<u64>, Option<f64>)]) -> Status {
 }
 
 #[test]
-fn of_the_peer_that_is_given_something() {
+fn the_source_reports_the_progress_of_the_named_peer() {
     let others = [
         ("pbx-b", Some(7), Some(0.0)),
         ("pbx-c", Some(300), Some(40.0)),
@@ -35,7 +35,7 @@ fn of_the_peer_that_is_given_something() {
 }
 
 #[test]
-fn of_this_node_whoever_gives_it() {
+fn the_target_reports_its_progress_from_any_source() {
     let from = [
         ("pbx-a", None, Some(100.0)),
         ("pbx-b", Some(30), Some(70.0)),
@@ -45,7 +45,7 @@ fn of_this_node_whoever_gives_it() {
 }
 
 #[test]
-fn nothing_where_nothing_is_brought_and_something_left_to_the_end() {
+fn progress_is_absent_without_a_resync_and_finite_at_100_percent() {
     let idle = [("pbx-c", None, Some(100.0))];
     assert_eq!(progress(&status("pbx-a", &idle), "pbx-c"), None);
     let last = [("pbx-c", Some(1), Some(100.0))];

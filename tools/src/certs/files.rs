@@ -32,10 +32,10 @@ fn write(
     file: &Path,
     text: &str,
     mode: u32,
-    over: bool,
+    overwrite: bool,
 ) -> Result<(), Failure> {
     rollback
-        .write_file(file, text, mode, over)
+        .write_file(file, text, mode, overwrite)
         .map_err(|error| match error.kind() {
             io::ErrorKind::AlreadyExists => Failure::Failed(format!(
                 "{} already exists and was not changed: choose another directory with --dir DIR",
@@ -78,21 +78,27 @@ pub(super) fn client(
     let dir = std::path::absolute(&dir).map_err(failed)?;
     let (key, validity) = (new_key().map_err(failed)?, validity(days));
     let certificate = newest.client(name, &key, validity).map_err(failed)?;
-    let believed: String = authorities.iter().map(Authority::pem).collect();
+    let trusted: String = authorities.iter().map(Authority::pem).collect();
     let mut rollback = Rollback::default();
     for (file, text, mode) in [
         ("client-key.pem", key.serialize_pem(), 0o600),
         ("client-cert.pem", certificate.pem(), 0o644),
-        ("ca-cert.pem", believed, 0o644),
+        ("ca-cert.pem", trusted, 0o644),
     ] {
         write(&mut rollback, &dir.join(file), &text, mode, false)?;
     }
     rollback.commit();
-    print(&calls(config, node, name, &dir, validity)).map(drop)
+    print(&example_commands(config, node, name, &dir, validity)).map(drop)
 }
 
 /// Returns example command lines for clients that use the certificates in `dir`.
-fn calls(config: &Config, node: &Node, name: &str, dir: &Path, validity: Validity) -> String {
+fn example_commands(
+    config: &Config,
+    node: &Node,
+    name: &str,
+    dir: &Path,
+    validity: Validity,
+) -> String {
     let listen = node.nbd_listen.map(|listen| match listen.ip() {
         ip if ip.is_unspecified() => SocketAddr::new(node.address.ip(), listen.port()),
         _ => listen,
@@ -241,15 +247,15 @@ pub(super) fn nodes(
         };
         let [key, certificate] = files.map(|file| quoted(&dir.join(file).display().to_string()));
         let ca = quoted(&dir.join("ca.pem").display().to_string());
-        let place = quoted(&dir.display().to_string());
+        let dir_text = quoted(&dir.display().to_string());
         copies += &format!(
-            "  ssh {ip} mkdir -p {place} && scp -p {ca} {certificate} {key} {host}:{place}/\n"
+            "  ssh {ip} mkdir -p {dir_text} && scp -p {ca} {certificate} {key} {host}:{dir_text}/\n"
         );
     }
     rollback.commit();
     // The config expands `%n` to the node's name, so a literal `%` must be escaped.
-    let place = dir.display().to_string().replace('%', "%%");
-    let toml = |file: &str| serde_json::Value::from(format!("{place}/{file}")).to_string();
+    let dir_text = dir.display().to_string().replace('%', "%%");
+    let toml = |file: &str| serde_json::Value::from(format!("{dir_text}/{file}")).to_string();
     print(&format!(
         "{} contains certificates for all nodes, valid until {}. Copy them to the hosts:\n\n\
          {copies}\n\

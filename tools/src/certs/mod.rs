@@ -13,7 +13,7 @@ use nbd_server::config::{Config, Node};
 
 use crate::Failure;
 
-pub(crate) use secret::{Given, given, write};
+pub(crate) use secret::{HostSecret, choose_secret, write};
 
 /// What is to be done; nothing shows what there is.
 #[derive(Debug, clap::Args)]

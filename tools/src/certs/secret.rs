@@ -17,29 +17,33 @@ use crate::output::print;
 const LINE_BYTES_MAX: u64 = 4096;
 
 /// The secret that a host will use.
-pub(crate) enum Given {
+pub(crate) enum HostSecret {
     /// The secret file already contains the secret.
-    There(Secret),
+    Existing(Secret),
     /// The caller still has to write the secret file.
     New(Secret),
 }
 
-impl Given {
+impl HostSecret {
     pub(crate) fn secret(&self) -> &Secret {
-        let (Self::There(secret) | Self::New(secret)) = self;
+        let (Self::Existing(secret) | Self::New(secret)) = self;
         secret
     }
 }
 
 /// Chooses the host's secret: `typed` if given, otherwise the existing one, otherwise a new one.
-pub(crate) fn given(config: &Config, node: &Node, typed: Option<&str>) -> Result<Given, Failure> {
-    let there = secrets(config, node).map_err(failed)?.unwrap_or_default();
+pub(crate) fn choose_secret(
+    config: &Config,
+    node: &Node,
+    typed: Option<&str>,
+) -> Result<HostSecret, Failure> {
+    let existing = secrets(config, node).map_err(failed)?.unwrap_or_default();
     let file = config.secret_file(&node.name);
-    match (typed, there.last()) {
+    match (typed, existing.last()) {
         (Some(typed), Some(_)) => {
             let secret = parse(typed)?;
-            if there.contains(&secret) {
-                return Ok(Given::There(secret));
+            if existing.contains(&secret) {
+                return Ok(HostSecret::Existing(secret));
             }
             Err(Failure::Failed(format!(
                 "{} contains a different secret: remove the file if no node uses that secret, or \
@@ -47,9 +51,9 @@ pub(crate) fn given(config: &Config, node: &Node, typed: Option<&str>) -> Result
                 file.display()
             )))
         }
-        (Some(typed), None) => parse(typed).map(Given::New),
-        (None, Some(newest)) => Ok(Given::There(newest.clone())),
-        (None, None) => generate().map(Given::New),
+        (Some(typed), None) => parse(typed).map(HostSecret::New),
+        (None, Some(newest)) => Ok(HostSecret::Existing(newest.clone())),
+        (None, None) => generate().map(HostSecret::New),
     }
 }
 
@@ -58,28 +62,28 @@ pub(super) fn new(
     node: &Node,
     adjust: &dyn Fn() -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let given = given(config, node, None)?;
+    let chosen = choose_secret(config, node, None)?;
     let file = config.secret_file(&node.name);
     let file = file.display();
-    let begin = match &given {
-        Given::There(_) => format!("{file} already exists and was not changed."),
-        Given::New(secret) => {
+    let begin = match &chosen {
+        HostSecret::Existing(_) => format!("{file} already exists and was not changed."),
+        HostSecret::New(secret) => {
             write(config, node, std::slice::from_ref(secret), false)?;
             format!("Wrote {file}.")
         }
     };
     // Reload even if the secret exists, because an earlier run may have been interrupted. Print the
     // secret even if the reload fails, because the other hosts need it.
-    let taken_up = adjust();
+    let reloaded = adjust();
     print(&format!(
         "{begin} On every other host, run as root:\n\n\
          \x20 {}\n\n\
          Keep the secret safe: anyone who has it can read and change all data.\n\
          {}",
-        join_command(config, given.secret()),
+        join_command(config, chosen.secret()),
         clear_text(config)
     ))?;
-    taken_up
+    reloaded
 }
 
 /// Returns the command that installs the secret on another host.
@@ -112,11 +116,11 @@ pub(super) fn join(
     let secret = read(typed)?;
     let file = config.secret_file(&node.name);
     // `--force` also replaces a secret file that cannot be read.
-    let there = match secrets(config, node) {
+    let existing = match secrets(config, node) {
         Err(_) if force || !file.exists() => Vec::new(),
-        there => there.map_err(failed)?.unwrap_or_default(),
+        existing => existing.map_err(failed)?.unwrap_or_default(),
     };
-    if there.contains(&secret) {
+    if existing.contains(&secret) {
         // An earlier run may have been interrupted before `repld` reloaded the secret.
         adjust()?;
         return print(&format!(
@@ -125,7 +129,7 @@ pub(super) fn join(
         ))
         .map(drop);
     }
-    if !there.is_empty() && !force {
+    if !existing.is_empty() && !force {
         return Err(Failure::Failed(format!(
             "{} contains a different secret. To change the secret of a running cluster, run \
              `{replctl} certs roll SECRET`. To overwrite it, which disconnects this node from \
@@ -151,8 +155,8 @@ pub(super) fn roll(
     adjust: &dyn Fn() -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let replctl = replctl(config);
-    let mut there = secrets(config, node).map_err(failed)?.unwrap_or_default();
-    if there.is_empty() {
+    let mut existing = secrets(config, node).map_err(failed)?.unwrap_or_default();
+    if existing.is_empty() {
         return Err(Failure::Failed(format!(
             "there is no secret to replace; run `{replctl} certs` for the next step"
         )));
@@ -161,9 +165,9 @@ pub(super) fn roll(
         Some(typed) => Some(read(Some(typed))?),
         None => None,
     };
-    let is_begun = there.len() > 1;
-    let newest = match (wanted, there.last()) {
-        (Some(wanted), _) if there.contains(&wanted) => wanted,
+    let is_begun = existing.len() > 1;
+    let newest = match (wanted, existing.last()) {
+        (Some(wanted), _) if existing.contains(&wanted) => wanted,
         (None, Some(newest)) if is_begun => newest.clone(),
         (Some(_), _) if is_begun => {
             return Err(Failure::Failed(format!(
@@ -173,8 +177,8 @@ pub(super) fn roll(
         }
         (wanted, _) => {
             let new = wanted.map_or_else(generate, Ok)?;
-            there.push(new.clone());
-            write(config, node, &there, true)?;
+            existing.push(new.clone());
+            write(config, node, &existing, true)?;
             new
         }
     };
@@ -199,8 +203,8 @@ pub(super) fn finish(
     adjust: &dyn Fn() -> Result<(), Failure>,
     answers: &dyn Fn(&Config, &Node) -> bool,
 ) -> Result<(), Failure> {
-    let there = secrets(config, node).map_err(failed)?.unwrap_or_default();
-    let newest = match there.as_slice() {
+    let existing = secrets(config, node).map_err(failed)?.unwrap_or_default();
+    let newest = match existing.as_slice() {
         [] => return Err(Failure::Failed("there is no secret".to_owned())),
         [_] => {
             // An earlier run may have been interrupted before the reload.
@@ -265,7 +269,7 @@ pub(crate) fn write(
     config: &Config,
     node: &Node,
     secrets: &[Secret],
-    over: bool,
+    overwrite: bool,
 ) -> Result<(), Failure> {
     let file = config.secret_file(&node.name);
     let mut text = format!(
@@ -276,7 +280,7 @@ pub(crate) fn write(
     for secret in secrets {
         text += &format!("{}\n", secret.text());
     }
-    atomic_file::write(&file, &text, 0o600, over).map_err(|error| {
+    atomic_file::write(&file, &text, 0o600, overwrite).map_err(|error| {
         let remedy = match error.kind() {
             io::ErrorKind::PermissionDenied => "; run this as root",
             _ => "",

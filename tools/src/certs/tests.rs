@@ -44,29 +44,30 @@ impl Host {
     }
 }
 
-fn nothing() -> Result<(), Failure> {
+fn no_reload() -> Result<(), Failure> {
     Ok(())
 }
 
 fn refused(result: Result<(), Failure>, words: &[&str]) {
-    let error = result.expect_err("it is refused").to_string();
+    let error = result.expect_err("the command is refused").to_string();
     for word in words {
         assert!(error.contains(word), "{word:?} is not in {error}");
     }
 }
 
 #[test]
-fn a_secret_is_made_brought_and_replaced() {
+fn a_secret_is_created_installed_and_replaced() {
     let (a, b) = (Host::new(), Host::new());
     assert!(a.show("").contains("certs new"));
-    secret::new(&a.config(""), &a.config("").nodes[0], &nothing).expect("a new one");
+    secret::new(&a.config(""), &a.config("").nodes[0], &no_reload).expect("a secret is created");
     let mode = fs::metadata(a.path("pbx.secret"))
         .expect("the file")
         .permissions()
         .mode();
     assert_eq!(mode & 0o777, 0o600);
     let first = a.secrets();
-    secret::new(&a.config(""), &a.config("").nodes[0], &nothing).expect("it stays");
+    secret::new(&a.config(""), &a.config("").nodes[0], &no_reload)
+        .expect("the existing secret is kept");
     assert_eq!(a.secrets(), first);
 
     let text = first[0].text();
@@ -76,7 +77,7 @@ fn a_secret_is_made_brought_and_replaced() {
             &b.config("").nodes[0],
             Some(&text[1..]),
             false,
-            &nothing,
+            &no_reload,
         ),
         &["the secret is not valid", "copy all of it"],
     );
@@ -85,43 +86,43 @@ fn a_secret_is_made_brought_and_replaced() {
         &b.config("").nodes[0],
         Some(&text.to_lowercase()),
         false,
-        &nothing,
+        &no_reload,
     )
-    .expect("it is taken");
+    .expect("the secret is installed");
     secret::join(
         &b.config(""),
         &b.config("").nodes[0],
         Some(&text),
         false,
-        &nothing,
+        &no_reload,
     )
-    .expect("it is there");
+    .expect("the secret exists");
     assert_eq!(b.secrets(), first);
-    let stranger = Secret::generate().expect("random").text();
+    let other_secret = Secret::generate().expect("random").text();
     refused(
         secret::join(
             &b.config(""),
             &b.config("").nodes[0],
-            Some(&stranger),
+            Some(&other_secret),
             false,
-            &nothing,
+            &no_reload,
         ),
         &["a different secret", "certs roll", "--force"],
     );
 
-    secret::roll(&a.config(""), &a.config("").nodes[0], None, &nothing).expect("it begins");
+    secret::roll(&a.config(""), &a.config("").nodes[0], None, &no_reload).expect("the roll begins");
     let both = a.secrets();
     assert!(both.len() == 2 && both[0] == first[0]);
     assert!(a.show("").contains("is being replaced"));
-    secret::roll(&a.config(""), &a.config("").nodes[0], None, &nothing)
-        .expect("it says the same again");
+    secret::roll(&a.config(""), &a.config("").nodes[0], None, &no_reload)
+        .expect("a repeated roll succeeds");
     assert_eq!(a.secrets(), both);
     refused(
         secret::roll(
             &a.config(""),
             &a.config("").nodes[0],
-            Some(&stranger),
-            &nothing,
+            Some(&other_secret),
+            &no_reload,
         ),
         &["in progress", "--finish"],
     );
@@ -129,7 +130,7 @@ fn a_secret_is_made_brought_and_replaced() {
         &b.config(""),
         &b.config("").nodes[0],
         Some(&both[1].text()),
-        &nothing,
+        &no_reload,
     )
     .expect("the other host");
     assert_eq!(b.secrets(), both);
@@ -141,7 +142,7 @@ fn a_secret_is_made_brought_and_replaced() {
     let config = a.config("");
     let node = &config.nodes[0];
     refused(
-        secret::finish(&config, node, false, &nothing, &lacks),
+        secret::finish(&config, node, false, &no_reload, &lacks),
         &[
             "b does not have the new secret",
             "certs roll ",
@@ -153,41 +154,41 @@ fn a_secret_is_made_brought_and_replaced() {
         let config = host.config("");
         let node = &config.nodes[0];
         for _ in 0..2 {
-            secret::finish(&config, node, false, &nothing, &|_, _| true)
-                .expect("it ends, or nothing is left");
+            secret::finish(&config, node, false, &no_reload, &|_, _| true)
+                .expect("finish can be repeated");
             assert_eq!(host.secrets(), both[1..]);
         }
     }
 }
 
 #[test]
-fn what_repld_did_not_take_up_it_does_when_the_same_is_typed_again() {
+fn repeating_a_command_retries_a_failed_reload() {
     let host = Host::new();
     let config = host.config("");
     let node = &config.nodes[0];
-    let taken_up = Cell::new(0);
+    let reloaded = Cell::new(0);
     let fails = || Err(Failure::Failed("repld did not answer".to_owned()));
     let works = || {
-        taken_up.set(taken_up.get() + 1);
+        reloaded.set(reloaded.get() + 1);
         Ok(())
     };
     let new = |adjust| secret::new(&config, node, adjust);
     refused(new(&fails), &["did not answer"]);
-    new(&works).expect("it is there, and taken up");
-    assert_eq!(taken_up.replace(0), 1);
+    new(&works).expect("the retry reloads the secret");
+    assert_eq!(reloaded.replace(0), 1);
     let text = Secret::generate().expect("random").text();
     let join = |adjust| secret::join(&config, node, Some(&text), true, adjust);
     refused(join(&fails), &["did not answer"]);
-    join(&works).expect("it is there, and taken up");
-    assert_eq!(taken_up.get(), 1);
+    join(&works).expect("the retry reloads the secret");
+    assert_eq!(reloaded.get(), 1);
     let roll = |adjust| secret::roll(&config, node, None, adjust);
     refused(roll(&fails), &["did not answer"]);
-    roll(&works).expect("it is there, and taken up");
-    assert_eq!(taken_up.get(), 2);
+    roll(&works).expect("the retry reloads the secret");
+    assert_eq!(reloaded.get(), 2);
     let finish = |adjust| secret::finish(&config, node, false, adjust, &|_, _| true);
     refused(finish(&fails), &["did not answer"]);
-    finish(&works).expect("it is there, and taken up");
-    assert_eq!(taken_up.get(), 3);
+    finish(&works).expect("the retry reloads the secret");
+    assert_eq!(reloaded.get(), 3);
 }
 
 #[test]
@@ -195,26 +196,27 @@ fn the_former_secret_stays_while_other_hosts_are_asked_for_the_new_one() {
     let host = Host::new();
     let config = host.config("");
     let node = &config.nodes[0];
-    secret::new(&config, node, &nothing).expect("a new one");
-    secret::roll(&config, node, None, &nothing).expect("it begins");
+    secret::new(&config, node, &no_reload).expect("a secret is created");
+    secret::roll(&config, node, None, &no_reload).expect("the roll begins");
     // An interruption at this point must leave both secrets in place.
     let asked = |_: &Config, _: &Node| {
         assert_eq!(host.secrets().len(), 2);
         true
     };
-    secret::finish(&config, node, false, &nothing, &asked).expect("it ends");
+    secret::finish(&config, node, false, &no_reload, &asked).expect("the roll finishes");
     assert_eq!(host.secrets().len(), 1);
 }
 
 #[test]
-fn what_is_there_is_shown_with_what_comes_next() {
+fn the_overview_shows_the_state_and_the_next_step() {
     let host = Host::new();
     let clear = host.show("insecure = true");
     assert!(
         clear.contains("not encrypted") && clear.contains("certs new"),
         "{clear}"
     );
-    secret::new(&host.config(""), &host.config("").nodes[0], &nothing).expect("a new one");
+    secret::new(&host.config(""), &host.config("").nodes[0], &no_reload)
+        .expect("a secret is created");
     let text = host.show("");
     assert!(
         text.contains("never expires") && text.contains("next: nothing"),
@@ -222,7 +224,7 @@ fn what_is_there_is_shown_with_what_comes_next() {
     );
     let config = host.config("");
     let identity = Identity::load(&config, &config.nodes[0])
-        .expect("it loads")
+        .expect("the identity loads")
         .expect("one");
     assert!(text.contains(&identity.fingerprints()[0]), "{text}");
     assert!(!text.contains(&host.secrets()[0].text()), "{text}");
@@ -231,19 +233,20 @@ fn what_is_there_is_shown_with_what_comes_next() {
 }
 
 #[test]
-fn certificates_for_nodes_are_those_that_the_config_takes() {
+fn node_certificates_load_and_are_renewed_by_the_same_authority() {
     let host = Host::new();
     let dir = host.path("tls %1");
     let make =
         |days| files::nodes(&host.config(""), Some(dir.clone()), days, &[]).expect("certificates");
     make(365);
-    let place = dir.display().to_string().replace('%', "%%");
-    let tls =
-        format!("ca = \"{place}/ca.pem\"\ncert = \"{place}/%n.pem\"\nkey = \"{place}/%n-key.pem\"");
+    let dir_text = dir.display().to_string().replace('%', "%%");
+    let tls = format!(
+        "ca = \"{dir_text}/ca.pem\"\ncert = \"{dir_text}/%n.pem\"\nkey = \"{dir_text}/%n-key.pem\""
+    );
     let config = host.config(&tls);
     let load = |node: usize| {
         Identity::load(&config, &config.nodes[node])
-            .expect("it loads")
+            .expect("the identity loads")
             .expect("one")
     };
     let before = [load(0), load(1)];
@@ -285,7 +288,7 @@ fn a_clients_files_have_the_names_that_clients_look_for() {
     let node = &config.nodes[0];
     let make = |name: &str| files::client(&config, node, name, Some(host.path("backup")), 10);
     refused(make("backup"), &["certs new"]);
-    secret::new(&config, node, &nothing).expect("a new one");
+    secret::new(&config, node, &no_reload).expect("a secret is created");
     refused(make("../x"), &["not a valid client name"]);
     make("backup").expect("files");
     for name in ["ca-cert.pem", "client-cert.pem", "client-key.pem"] {
@@ -302,13 +305,13 @@ fn the_former_secret_stays_while_a_host_is_off_unless_forced() {
     let host = Host::new();
     let config = host.config("");
     let node = &config.nodes[0];
-    secret::new(&config, node, &nothing).expect("a new one");
-    secret::roll(&config, node, None, &nothing).expect("it begins");
-    let finish = |force| secret::finish(&config, node, force, &nothing, &|_, _| false);
+    secret::new(&config, node, &no_reload).expect("a secret is created");
+    secret::roll(&config, node, None, &no_reload).expect("the roll begins");
+    let finish = |force| secret::finish(&config, node, force, &no_reload, &|_, _| false);
     let words = ["b does not answer", "lock b out", "--force"];
     refused(finish(false), &words);
     assert_eq!(host.secrets().len(), 2);
-    finish(true).expect("it is forced");
+    finish(true).expect("a forced finish succeeds");
     assert_eq!(host.secrets().len(), 1);
 }
 

@@ -7,12 +7,12 @@ use nbd_server::config::{Config, Node, Volume};
 use nbd_server::stores;
 use replicator::recover::{RecoverError, recover};
 
-use super::{Finding, fine, wrong};
+use super::{Finding, fail, pass};
 use crate::dump::Disk;
 use crate::explain::Code;
 
 /// Runs the same checks as `repld` at its start. Other checks report files that cannot be read.
-pub(super) fn look(config: &Config, node: &Node) -> Vec<Finding> {
+pub(super) fn check(config: &Config, node: &Node) -> Vec<Finding> {
     let replica = config.node(&node.name).ok();
     let replica = replica.and_then(|(me, _)| config.replica(me).ok());
     let open = |path: &Path| Disk::open(path).ok();
@@ -30,7 +30,7 @@ pub(super) fn look(config: &Config, node: &Node) -> Vec<Finding> {
         Ok(recovered) => recovered,
         Err(error @ RecoverError::Label(_)) => {
             let text = format!("{path}: {}{error}", stores::about_journal(config, node));
-            return vec![wrong("journal", Code::WrongJournal, text)];
+            return vec![fail("journal", Code::WrongJournal, text)];
         }
         Err(_) => return Vec::new(),
     };
@@ -49,8 +49,8 @@ pub(super) fn look(config: &Config, node: &Node) -> Vec<Finding> {
         open(&at.path).filter(|store| store.bytes() >= bytes)
     });
     if findings.strange.any() {
-        vec![wrong("store", Code::WrongStore, findings.advice)]
+        vec![fail("store", Code::WrongStore, findings.advice)]
     } else {
-        vec![fine("store", "the stores match this node's metadata")]
+        vec![pass("store", "the stores match this node's metadata")]
     }
 }

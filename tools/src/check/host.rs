@@ -8,7 +8,7 @@ use nbd_server::startup;
 use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit};
 use replicator::store::sums;
 
-use super::{Finding, fine, warning, wrong};
+use super::{Finding, fail, pass, warning};
 use crate::explain::Code;
 use crate::status::bytes;
 
@@ -18,7 +18,7 @@ const FILES_WANTED: u64 = 2048;
 /// An allowance for the program itself, its threads and its connections.
 const PROCESS_BYTES: u64 = 32 << 20;
 
-pub(super) fn look(config: &Config, running: bool) -> Vec<Finding> {
+pub(super) fn check(config: &Config, running: bool) -> Vec<Finding> {
     let mut findings = vec![ring()];
     findings.extend(memory(config, running));
     findings.push(files());
@@ -31,16 +31,16 @@ fn ring() -> Finding {
         .map(|text| text.trim().to_owned())
         .unwrap_or_default();
     match Ring::<u32>::new(OPERATIONS_MAX) {
-        Ok(ring) if ring.defers_work() => fine("io_uring", "all required features are available"),
-        Ok(_) => fine("io_uring", "available; Linux 6.1 or later would be faster"),
-        Err(error) if matches!(disabled.as_str(), "1" | "2") => wrong(
+        Ok(ring) if ring.defers_work() => pass("io_uring", "all required features are available"),
+        Ok(_) => pass("io_uring", "available; Linux 6.1 or later would be faster"),
+        Err(error) if matches!(disabled.as_str(), "1" | "2") => fail(
             "io_uring",
             Code::NoIoUring,
             format!(
                 "kernel.io_uring_disabled is {disabled}: run sysctl kernel.io_uring_disabled=0 ({error})"
             ),
         ),
-        Err(error) => wrong("io_uring", Code::NoIoUring, error.to_string()),
+        Err(error) => fail("io_uring", Code::NoIoUring, error.to_string()),
     }
 }
 
@@ -57,10 +57,10 @@ fn memory(config: &Config, running: bool) -> Vec<Finding> {
     // A running node already has its memory. The module `start` checks a changed setting.
     let fits = (!running).then(|| startup::check_memory(config, nix::unistd::getpid().as_raw()));
     if let Some(Err(text)) = fits {
-        findings.push(wrong("memory", Code::LittleMemory, text));
+        findings.push(fail("memory", Code::LittleMemory, text));
     } else if let Some(available) = available_bytes().filter(|_| !running) {
         findings.push(if available < needed {
-            wrong(
+            fail(
                 "memory",
                 Code::LittleMemory,
                 format!(
@@ -69,7 +69,7 @@ fn memory(config: &Config, running: bool) -> Vec<Finding> {
                 ),
             )
         } else {
-            fine("memory", format!("repld needs up to {text}, and {} is available", bytes(available)))
+            pass("memory", format!("repld needs up to {text}, and {} is available", bytes(available)))
         });
     }
     let (soft, hard) = getrlimit(Resource::RLIMIT_MEMLOCK).unwrap_or((0, 0));
@@ -80,7 +80,7 @@ fn memory(config: &Config, running: bool) -> Vec<Finding> {
     };
     let text = bytes(pool);
     findings.push(if most >= pool || nix::unistd::geteuid().is_root() {
-        fine("memlock", "the data path's memory can be locked")
+        pass("memlock", "the data path's memory can be locked")
     } else {
         warning(
             "memlock",
@@ -101,7 +101,7 @@ fn files() -> Finding {
     let remedy = "set LimitNOFILE=65536 in the unit, or raise ulimit -n";
     if hard < FILES_MIN {
         let text = format!("RLIMIT_NOFILE is {hard} here, but repld needs {FILES_MIN}; {remedy}");
-        wrong("nofile", Code::FewFiles, text)
+        fail("nofile", Code::FewFiles, text)
     } else if hard < FILES_WANTED {
         let text = format!(
             "RLIMIT_NOFILE is {hard} here: repld may refuse connections when there are many; \
@@ -109,7 +109,7 @@ fn files() -> Finding {
         );
         warning("nofile", Code::FewFiles, text)
     } else {
-        fine("nofile", format!("{hard} open files are allowed"))
+        pass("nofile", format!("{hard} open files are allowed"))
     }
 }
 

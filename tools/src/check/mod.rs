@@ -4,10 +4,10 @@
 //! The checks also work before the node is formatted. They remove every probe file that they
 //! create.
 
+mod backing_files;
 mod contents;
 mod host;
 mod peers;
-mod places;
 mod running;
 mod services;
 mod start;
@@ -24,17 +24,17 @@ use crate::Failure;
 use crate::explain::{self, Code};
 use crate::output::{print, readable};
 
-pub(crate) use places::free_bytes;
+pub(crate) use backing_files::free_bytes;
 
 /// The result of one check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
     /// The check passed.
-    Fine,
+    Pass,
     /// The node can run, but the operator should look at the finding.
     Warning,
     /// The node cannot work until the problem is fixed.
-    Wrong,
+    Fail,
 }
 
 /// One line of the output.
@@ -48,14 +48,14 @@ struct Finding {
 }
 
 /// The code and description of a problem.
-type Trouble = (Code, String);
+type Problem = (Code, String);
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let verdict = match self.verdict {
-            Verdict::Fine => "ok",
+            Verdict::Pass => "ok",
             Verdict::Warning => "WARN",
-            Verdict::Wrong => "FAIL",
+            Verdict::Fail => "FAIL",
         };
         write!(f, "{verdict:<5} {:<9} {}", self.what, self.text)?;
         match self.code {
@@ -65,9 +65,9 @@ impl fmt::Display for Finding {
     }
 }
 
-fn fine(what: &'static str, text: impl Into<String>) -> Finding {
+fn pass(what: &'static str, text: impl Into<String>) -> Finding {
     Finding {
-        verdict: Verdict::Fine,
+        verdict: Verdict::Pass,
         what,
         text: text.into(),
         code: None,
@@ -83,9 +83,9 @@ fn warning(what: &'static str, code: Code, text: impl Into<String>) -> Finding {
     }
 }
 
-fn wrong(what: &'static str, code: Code, text: impl Into<String>) -> Finding {
+fn fail(what: &'static str, code: Code, text: impl Into<String>) -> Finding {
     Finding {
-        verdict: Verdict::Wrong,
+        verdict: Verdict::Fail,
         what,
         text: text.into(),
         code: Some(code),
@@ -108,7 +108,7 @@ pub(crate) fn check(config: &Config, node: &Node) -> Result<(), Failure> {
     let count = |number: usize, noun: &str| {
         format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
     };
-    let mut findings = vec![fine(
+    let mut findings = vec![pass(
         "config",
         format!(
             "{}: resource {}, {}, {}; this is {}",
@@ -119,17 +119,21 @@ pub(crate) fn check(config: &Config, node: &Node) -> Result<(), Failure> {
             node.name
         ),
     )];
-    findings.extend(tls::look(config, node));
+    findings.extend(tls::check(config, node));
     // A test write to a hung disk would never return.
     if !report
         .as_ref()
         .is_some_and(|report| report.has(Code::DiskHangs))
     {
-        findings.extend(start::look(config, node, daemon.as_ref()));
-        findings.extend(this_host(&start::as_created(config, node), node, running));
+        findings.extend(start::check(config, node, daemon.as_ref()));
+        findings.extend(check_this_host(
+            &start::as_created(config, node),
+            node,
+            running,
+        ));
     }
-    findings.extend(running::look(config, node, &findings));
-    findings.extend(peers::look(config, node, running));
+    findings.extend(running::check(config, node, &findings));
+    findings.extend(peers::check(config, node, running));
 
     let mut text: String = findings
         .iter()
@@ -146,7 +150,7 @@ pub(crate) fn check(config: &Config, node: &Node) -> Result<(), Failure> {
         text.push_str(&explain::hint(&codes));
     }
     print(&readable(text))?;
-    match texts(&findings, Verdict::Wrong).as_slice() {
+    match texts(&findings, Verdict::Fail).as_slice() {
         [] => Ok(()),
         [only] => Err(Failure::Failed(only.clone())),
         [first, more @ ..] => Err(Failure::Failed(format!(
@@ -157,24 +161,24 @@ pub(crate) fn check(config: &Config, node: &Node) -> Result<(), Failure> {
 }
 
 /// The checks whose failures a different config can fix.
-const OF_THE_CONFIG: [&str; 5] = ["data_dir", "space", "run_dir", "memory", "address"];
+const CONFIG_CHECKS: [&str; 5] = ["data_dir", "space", "run_dir", "memory", "address"];
 
 /// Checks this host against a config that is not written yet.
 ///
 /// Fails with all problems that the config causes. Otherwise returns the host's problems and all
 /// warnings.
 pub(crate) fn before_writing(config: &Config, node: &Node) -> Result<Vec<String>, Failure> {
-    let findings = this_host(config, node, is_running(&node.data_dir));
+    let findings = check_this_host(config, node, is_running(&node.data_dir));
     let (of_config, of_host): (Vec<_>, Vec<_>) = findings
         .into_iter()
-        .partition(|finding| OF_THE_CONFIG.contains(&finding.what));
-    let wrong = texts(&of_config, Verdict::Wrong);
-    if !wrong.is_empty() {
-        let wrong = wrong.join("; also, ");
-        return Err(Failure::Failed(format!("nothing was written: {wrong}")));
+        .partition(|finding| CONFIG_CHECKS.contains(&finding.what));
+    let failures = texts(&of_config, Verdict::Fail);
+    if !failures.is_empty() {
+        let failures = failures.join("; also, ");
+        return Err(Failure::Failed(format!("nothing was written: {failures}")));
     }
     let rest = [
-        texts(&of_host, Verdict::Wrong),
+        texts(&of_host, Verdict::Fail),
         texts(&of_host, Verdict::Warning),
         texts(&of_config, Verdict::Warning),
     ];
@@ -187,14 +191,14 @@ fn texts(findings: &[Finding], verdict: Verdict) -> Vec<String> {
 }
 
 /// Runs the checks that need neither another host nor the secret.
-fn this_host(config: &Config, node: &Node, running: bool) -> Vec<Finding> {
-    let mut findings = places::look(config, node, running);
-    if keeps_data(node) && !running {
-        findings.extend(contents::look(config, node));
+fn check_this_host(config: &Config, node: &Node, running: bool) -> Vec<Finding> {
+    let mut findings = backing_files::check(config, node, running);
+    if is_data_node(node) && !running {
+        findings.extend(contents::check(config, node));
     }
     findings.extend(open_data_dir(node));
-    findings.extend(host::look(config, running));
-    findings.extend(services::look(config, running));
+    findings.extend(host::check(config, running));
+    findings.extend(services::check(config, running));
     findings.extend(start::sandbox(config, node));
     if !running {
         findings.extend(peers::own_addresses(node));
@@ -217,6 +221,6 @@ fn is_running(data_dir: &Path) -> bool {
 }
 
 /// Returns whether the node is a data node, not a witness.
-fn keeps_data(node: &Node) -> bool {
+fn is_data_node(node: &Node) -> bool {
     node.role == NodeRole::Data
 }

@@ -26,9 +26,9 @@ use replicator::meta::config::Name;
 use replicator::wire::hello::{FEATURE_LEVEL, Hello, HelloError, WIRE_VERSION};
 use replicator::wire::numbers::NodeList;
 
-use super::{Finding, Trouble, fine, keeps_data, warning, wrong};
+use super::{Finding, Problem, fail, is_data_node, pass, warning};
 use crate::explain::Code;
-use crate::known;
+use crate::on_disk;
 use crate::status::bytes;
 
 /// How long a peer may take to accept the connection, and to answer.
@@ -37,9 +37,9 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// Common MTUs in bytes: Ethernet, Ethernet in a tunnel, and the minimum for IPv6.
 const USUAL_PACKETS: [u32; 3] = [1500, 1400, 1280];
 
-pub(super) fn look(config: &Config, node: &Node, running: bool) -> Vec<Finding> {
+pub(super) fn check(config: &Config, node: &Node, running: bool) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let stands = if running {
+    let connected_peers = if running {
         connections(node)
     } else {
         Vec::new()
@@ -47,11 +47,11 @@ pub(super) fn look(config: &Config, node: &Node, running: bool) -> Vec<Finding> 
     std::thread::scope(|scope| {
         let others = config.nodes.iter().filter(|other| other.name != node.name);
         let asked: Vec<_> = others
-            .map(|other| (other, scope.spawn(move || ask(config, node, other))))
+            .map(|other| (other, scope.spawn(move || probe_peer(config, node, other))))
             .collect();
         for (other, answer) in asked {
             let about = |text: String| format!("{} ({}): {text}", other.name, other.address);
-            let connected = stands.contains(&other.name);
+            let connected = connected_peers.contains(&other.name);
             findings.push(
                 match answer
                     .join()
@@ -63,11 +63,11 @@ pub(super) fn look(config: &Config, node: &Node, running: bool) -> Vec<Finding> 
                             "answers, but this node is not connected to it; see replctl status";
                         warning("peer", Code::NotConnected, about(text.into()))
                     }
-                    Ok(None) => fine(
+                    Ok(None) => pass(
                         "peer",
                         about("answers, with the same nodes and addresses".into()),
                     ),
-                    Err((code, text)) => wrong("peer", code, about(text)),
+                    Err((code, text)) => fail("peer", code, about(text)),
                 },
             );
         }
@@ -91,8 +91,8 @@ pub(super) fn own_addresses(node: &Node) -> Vec<Finding> {
 
 /// Checks that an address belongs to this host and is free.
 fn own(key: &'static str, address: SocketAddr) -> Finding {
-    match take(address) {
-        Ok(_) => fine(
+    match bind_only(address) {
+        Ok(_) => pass(
             "address",
             format!("{key} {address} belongs to this host and is free"),
         ),
@@ -106,7 +106,7 @@ fn own(key: &'static str, address: SocketAddr) -> Finding {
                 }
                 _ => error.to_string(),
             };
-            wrong(
+            fail(
                 "address",
                 Code::BadAddress,
                 format!("{key} {address}: {text}"),
@@ -117,7 +117,7 @@ fn own(key: &'static str, address: SocketAddr) -> Finding {
 
 /// Binds to an address without listening, so that a `repld` starting meanwhile can still bind to
 /// it.
-fn take(address: SocketAddr) -> io::Result<OwnedFd> {
+fn bind_only(address: SocketAddr) -> io::Result<OwnedFd> {
     let fd = tcp_socket(address)?;
     setsockopt(&fd, sockopt::ReuseAddr, &true)?;
     bind(fd.as_raw_fd(), &SockaddrStorage::from(address))?;
@@ -145,7 +145,7 @@ fn connections(node: &Node) -> Vec<String> {
 }
 
 /// Probes a peer. `Err` is a failure, such as a wrong node; `Ok(Some(_))` is a warning.
-fn ask(config: &Config, node: &Node, other: &Node) -> Result<Option<Trouble>, Trouble> {
+fn probe_peer(config: &Config, node: &Node, other: &Node) -> Result<Option<Problem>, Problem> {
     let hello = |from: &str, to: &str| {
         let name = |text: &str| Name::from(text).unwrap_or_default();
         Hello {
@@ -160,17 +160,17 @@ fn ask(config: &Config, node: &Node, other: &Node) -> Result<Option<Trouble>, Tr
             refusal: None,
         }
     };
-    let question = hello(&node.name, &other.name).refuse(ONLY_LOOKS);
-    let small = greet(config, node, other, &question, TIMEOUT);
+    let probe = hello(&node.name, &other.name).refuse(PROBE_REFUSAL);
+    let small = greet(config, node, other, &probe, TIMEOUT);
     let (_, answer) = small.map_err(|error| match error {
         GreetError::Socket(error) => (Code::Unreachable, unreachable(&error, other, TIMEOUT)),
         GreetError::Refused(why) => (Code::Refused, why),
     })?;
     let refused = |error: HelloError| (Code::Refused, error.to_string());
     // The peer always refuses a probe. Only a refusal for another reason is a finding.
-    let refusal = answer.refusal.filter(|text| !text.contains(ONLY_LOOKS));
+    let refusal = answer.refusal.filter(|text| !text.contains(PROBE_REFUSAL));
     let answer = Hello {
-        to: question.from,
+        to: probe.from,
         nodes: NodeList::default(),
         refusal: None,
         ..answer
@@ -191,7 +191,7 @@ fn ask(config: &Config, node: &Node, other: &Node) -> Result<Option<Trouble>, Tr
         return Err((Code::OtherVolumes, text));
     }
     // Test the MTU first: the status request of the next check needs large packets.
-    if let Some(text) = lost_packets(other.address, &question.encode()) {
+    if let Some(text) = lost_packets(other.address, &probe.encode()) {
         return Ok(Some((Code::LostPackets, text)));
     }
     Ok(disagreement(config, node, other))
@@ -202,7 +202,7 @@ fn ask(config: &Config, node: &Node, other: &Node) -> Result<Option<Trouble>, Tr
 ///
 /// After that promotion the log defines the volumes, and the config files no longer do.
 fn other_volumes(config: &Config, node: &Node, other: &Node) -> Option<String> {
-    if !(keeps_data(node) && keeps_data(other)) {
+    if !(is_data_node(node) && is_data_node(other)) {
         return None;
     }
     let mut client = Client::connect_remote(config, node, other).ok()?;
@@ -219,7 +219,7 @@ fn other_volumes(config: &Config, node: &Node, other: &Node) -> Option<String> {
         volumes.sort_unstable();
         volumes.join(", ")
     };
-    let own = known::volumes(config, node);
+    let own = on_disk::volumes(config, node);
     let own = text(&mut own.iter().map(|(_, v)| (v.name.as_str(), v.bytes)));
     let theirs = text(&mut status.volumes.iter().map(|v| (v.name.as_str(), v.size)));
     (own != theirs).then(|| {
@@ -232,7 +232,7 @@ fn other_volumes(config: &Config, node: &Node, other: &Node) -> Option<String> {
 }
 
 /// Compares the peer's status with this host's data directory and config.
-fn disagreement(config: &Config, node: &Node, other: &Node) -> Option<Trouble> {
+fn disagreement(config: &Config, node: &Node, other: &Node) -> Option<Problem> {
     let mut client = Client::connect_remote(config, node, other).ok()?;
     let Ok(Response::Status(status)) = client.call(&Request::Status) else {
         return None;
@@ -258,15 +258,15 @@ fn disagreement(config: &Config, node: &Node, other: &Node) -> Option<Trouble> {
 }
 
 /// The refusal text that marks a hello as a probe.
-const ONLY_LOOKS: &str = "replctl check only looks";
+const PROBE_REFUSAL: &str = "replctl check only looks";
 
 /// Returns a message if full-size packets are lost on the way to `address`.
-fn lost_packets(address: SocketAddr, question: &[u8]) -> Option<String> {
+fn lost_packets(address: SocketAddr, probe: &[u8]) -> Option<String> {
     // Sends the probe, padded to a full packet. Returns the packet size if no reply arrives.
     let lost = |mut stream: TcpStream, timeout| {
         let (packet, held) = packet_bytes(&stream).ok()?;
-        let mut padded = question.to_vec();
-        padded.resize(question.len().max(held), 0);
+        let mut padded = probe.to_vec();
+        padded.resize(probe.len().max(held), 0);
         let error = exchange(&mut stream, &padded, timeout).err()?;
         let silent = [io::ErrorKind::TimedOut, io::ErrorKind::WouldBlock];
         silent.contains(&error.kind()).then_some(packet)
@@ -314,7 +314,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_that_is_looked_at_is_free_for_whoever_starts_meanwhile() {
+    fn checking_an_address_does_not_block_a_starting_daemon() {
         for host in ["127.0.0.1:0", "[::1]:0"] {
             let Ok(free) = TcpListener::bind(host) else {
                 // This host has no IPv6.
@@ -322,10 +322,10 @@ mod tests {
             };
             let address = free.local_addr().expect("an address");
             drop(free);
-            let looked_at = take(address).expect("it is free");
-            let listens = TcpListener::bind(address).expect("it is free still");
-            drop(looked_at);
-            assert!(take(address).is_err(), "somebody listens");
+            let bound = bind_only(address).expect("it is free");
+            let listens = TcpListener::bind(address).expect("the check does not block a listener");
+            drop(bound);
+            assert!(bind_only(address).is_err(), "the address has a listener");
             drop(listens);
         }
     }

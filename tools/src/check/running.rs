@@ -5,7 +5,7 @@ use nbd_server::admin::{Health, Report, Severity};
 use nbd_server::attached::{UsedDevice, used_devices};
 use nbd_server::config::{Config, Node};
 
-use super::{Finding, Verdict, fine, wrong};
+use super::{Finding, Verdict, fail, pass};
 use crate::explain::Code;
 
 const WHAT: &str = "status";
@@ -16,7 +16,7 @@ pub(super) fn report(config: &Config, node: &Node) -> Result<Option<Report>, Fin
     let pid = nbd_server::running::find(&config.file, name).map(|daemon| daemon.pid);
     if let Some(pid) = pid.filter(|pid| is_stopped(*pid)) {
         let text = format!("repld on {name} is stopped by a signal: run kill -CONT {pid}");
-        return Err(wrong(WHAT, Code::NoAnswer, text));
+        return Err(fail(WHAT, Code::NoAnswer, text));
     }
     match report_of(node) {
         Err(ClientError::Late(waited)) => {
@@ -25,7 +25,7 @@ pub(super) fn report(config: &Config, node: &Node) -> Result<Option<Report>, Fin
                 waited.as_secs(),
                 config.resource
             );
-            Err(wrong(WHAT, Code::NoAnswer, text))
+            Err(fail(WHAT, Code::NoAnswer, text))
         }
         answer => Ok(answer.ok()),
     }
@@ -37,7 +37,7 @@ fn is_stopped(pid: i32) -> bool {
 }
 
 /// Returns the findings of the running `repld`. `earlier` are the findings of the other checks.
-pub(super) fn look(config: &Config, node: &Node, earlier: &[Finding]) -> Vec<Finding> {
+pub(super) fn check(config: &Config, node: &Node, earlier: &[Finding]) -> Vec<Finding> {
     let mut lines = ask(config, node);
     // Scripts rely on the exit code: a fault that `check` rates as a warning stays one.
     for line in lines.iter_mut().filter(|line| line.code.is_some()) {
@@ -55,13 +55,13 @@ pub(super) fn look(config: &Config, node: &Node, earlier: &[Finding]) -> Vec<Fin
 fn ask(config: &Config, node: &Node) -> Vec<Finding> {
     let dead = |device: &UsedDevice| {
         let text = device.finding(config, node, None).to_string();
-        wrong(WHAT, Code::DeadMount, text)
+        fail(WHAT, Code::DeadMount, text)
     };
     match report_of(node) {
         Ok(report) => lines(config, &report),
         Err(ClientError::Absent { .. }) => used_devices(node).iter().map(dead).collect(),
         Err(error @ ClientError::SocketGone(_)) => {
-            vec![wrong(WHAT, Code::SocketLost, error.to_string())]
+            vec![fail(WHAT, Code::SocketLost, error.to_string())]
         }
         Err(_) => Vec::new(),
     }
@@ -70,7 +70,7 @@ fn ask(config: &Config, node: &Node) -> Vec<Finding> {
 /// Returns one line for each finding of the report, and one for the rest of `health_reason`.
 fn lines(config: &Config, report: &Report) -> Vec<Finding> {
     if report.health == Health::Ok && report.findings.is_empty() {
-        return vec![fine(WHAT, "repld runs, and reports no fault")];
+        return vec![pass(WHAT, "repld runs, and reports no fault")];
     }
     let mut rest = format!("{}; ", report.health_reason);
     let mut lines = Vec::new();
@@ -79,7 +79,7 @@ fn lines(config: &Config, report: &Report) -> Vec<Finding> {
         lines.push(Finding {
             verdict: match finding.severity {
                 Severity::Notice => Verdict::Warning,
-                _ => Verdict::Wrong,
+                _ => Verdict::Fail,
             },
             what: WHAT,
             text: finding.to_string(),

@@ -9,9 +9,9 @@ use nbd_server::running::{self, Running};
 use nbd_server::sandbox::Sandbox;
 use nbd_server::startup::{self, Daemon};
 
-use super::{Finding, fine, keeps_data, warning, wrong};
+use super::{Finding, fail, is_data_node, pass, warning};
 use crate::explain::Code;
-use crate::known;
+use crate::on_disk;
 
 /// Returns the node's running daemon, even if it was started with another config file.
 pub(super) fn daemon(config: &Config, node: &Node) -> Option<Running> {
@@ -22,16 +22,16 @@ pub(super) fn daemon(config: &Config, node: &Node) -> Option<Running> {
 }
 
 /// Compares the config with the node's superblock and with the running daemon.
-pub(super) fn look(config: &Config, node: &Node, running: Option<&Running>) -> Vec<Finding> {
+pub(super) fn check(config: &Config, node: &Node, running: Option<&Running>) -> Vec<Finding> {
     let superblock = startup::superblock(node);
     let created_as = || {
         startup::check_role(config, node)?;
-        let superblock = superblock.as_ref().filter(|_| keeps_data(node));
+        let superblock = superblock.as_ref().filter(|_| is_data_node(node));
         superblock.map_or(Ok(()), |found| startup::check_unused_volumes(config, found))
     };
     let changes = running.map_or(Ok(()), |running| changes(config, node, running));
     if let Err(text) = changes.and_then(|()| created_as()) {
-        return vec![wrong("config", Code::NoRestart, text)];
+        return vec![fail("config", Code::NoRestart, text)];
     }
     let advice =
         superblock.and_then(|s| startup::journal_size_advice(config, node, s.journal_bytes));
@@ -83,7 +83,7 @@ fn changes(config: &Config, node: &Node, running: &Running) -> Result<(), String
         return Ok(());
     }
     let old = as_it_runs(old);
-    let volumes = known::volumes(runs, &old);
+    let volumes = on_disk::volumes(runs, &old);
     let strange_stores = status_of(&old).is_ok_and(|status| status.strange_stores == Some(true));
     let daemon = Daemon::new(running.pid, runs, &old, &volumes, strange_stores);
     startup::check_changes(&daemon, config)
@@ -98,7 +98,7 @@ pub(super) fn sandbox(config: &Config, node: &Node) -> Vec<Finding> {
     let has_systemd = Path::new("/run/systemd/system").exists();
     let conflict = |text| {
         if has_systemd {
-            wrong("unit", Code::Sandbox, text)
+            fail("unit", Code::Sandbox, text)
         } else {
             warning("unit", Code::Sandbox, text)
         }
@@ -111,7 +111,7 @@ pub(super) fn sandbox(config: &Config, node: &Node) -> Vec<Finding> {
     findings.extend(mail.map(|text| warning("unit", Code::Sandbox, text)));
     if findings.is_empty() {
         let text = format!("{} may use every path of the config", sandbox.name());
-        findings.push(fine("unit", text));
+        findings.push(pass("unit", text));
     }
     findings
 }

@@ -6,10 +6,10 @@ use std::time::SystemTime;
 use nbd_server::config::{Config, Node};
 use nbd_server::tls::identity::{Identity, IdentityError};
 
-use super::{Finding, fine, warning, wrong};
+use super::{Finding, fail, pass, warning};
 use crate::explain::Code;
 
-pub(super) fn look(config: &Config, node: &Node) -> Vec<Finding> {
+pub(super) fn check(config: &Config, node: &Node) -> Vec<Finding> {
     let mut findings = Vec::new();
     let identity = match Identity::load(config, node) {
         Ok(identity) => identity,
@@ -18,7 +18,7 @@ pub(super) fn look(config: &Config, node: &Node) -> Vec<Finding> {
                 IdentityError::Missing { .. } => Code::NoSecret,
                 _ => Code::BadCertificate,
             };
-            return vec![wrong("tls", code, error.to_string())];
+            return vec![fail("tls", code, error.to_string())];
         }
     };
     if let Some(identity) = &identity {
@@ -27,7 +27,7 @@ pub(super) fn look(config: &Config, node: &Node) -> Vec<Finding> {
             "connections are encrypted; the fingerprint is {fingerprints}, and must be the same \
              on every host"
         );
-        findings.push(fine("tls", text));
+        findings.push(pass("tls", text));
         if let Some(text) = identity
             .expires()
             .and_then(|end| end.warning(SystemTime::now()))

@@ -10,7 +10,7 @@ use nbd_server::mounts::real;
 use nbd_server::running;
 use nbd_server::shell::quoted;
 
-use super::{ask, storage};
+use super::{requests, storage};
 use crate::Failure;
 use crate::in_use::{self, Renamed};
 use crate::output::{print, readable};
@@ -35,7 +35,7 @@ pub(super) fn adjust(
     let own = client.process().ok().and_then(running::config_file);
     let Some(own) = own.filter(|own| is_other(own.as_path())) else {
         drop(client);
-        return storage::growing(node, || ask::adjust(node, dry_run, timeout_ms));
+        return storage::growing(node, || requests::adjust(node, dry_run, timeout_ms));
     };
     let [new, own] = [file, &own].map(|path| quoted(&path.display().to_string()));
     let refuse = |text: String| Err(AdminError::new(ExitCode::Usage, text).into());

@@ -13,7 +13,7 @@ use nbd_server::admin::{
 use nbd_server::config::{Config, Node};
 use serde::Serialize;
 
-use super::ask::{Coded, Screen, steady};
+use super::requests::{Screen, StatusWithCodes, without_clock_values};
 use crate::output::{Reader, print, readable};
 use crate::{Failure, explain, status};
 
@@ -23,22 +23,22 @@ const SILENCE: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// A node's report, or the reason why there is none.
-type Said = Result<Report, String>;
+type Reply = Result<Report, String>;
 
 /// The JSON output.
 #[derive(Serialize)]
-struct All<'a> {
+struct ClusterJson<'a> {
     resource: &'a str,
     verdict: &'a Verdict,
-    nodes: Vec<One<'a>>,
+    nodes: Vec<NodeJson<'a>>,
 }
 
 #[derive(Serialize)]
-struct One<'a> {
+struct NodeJson<'a> {
     node: &'a str,
     /// The reason why the node did not answer; null if it did.
     error: Option<&'a str>,
-    status: Option<Coded<'a>>,
+    status: Option<StatusWithCodes<'a>>,
 }
 
 /// Prints the status of all nodes; with `watch`, again at every change. `node` is the local node.
@@ -50,39 +50,39 @@ pub(super) fn show_all(
 ) -> Result<(), Failure> {
     let screen = Screen::new(json);
     if !watch {
-        let said = ask_all(config, node);
-        refuse_silence(config, &said)?;
-        return print(&text(config, &said, &screen, false)?).map(drop);
+        let replies = ask_all(config, node);
+        require_an_answer(config, &replies)?;
+        return print(&text(config, &replies, &screen, false)?).map(drop);
     }
-    let (sender, heard) = channel();
+    let (sender, receiver) = channel();
     let shared = Arc::new((config.clone(), node.clone()));
     for index in 0..config.nodes.len() {
         let (shared, sender) = (Arc::clone(&shared), sender.clone());
         std::thread::spawn(move || follow(&shared.0, &shared.1, index, &sender));
     }
-    let mut said = vec![None; config.nodes.len()];
+    let mut replies = vec![None; config.nodes.len()];
     let mut last = None;
-    while let Ok((index, new)) = heard.recv() {
-        said[index] = Some(new);
-        for (index, new) in heard.try_iter() {
-            said[index] = Some(new);
+    while let Ok((index, new)) = receiver.recv() {
+        replies[index] = Some(new);
+        for (index, new) in receiver.try_iter() {
+            replies[index] = Some(new);
         }
         // Wait for a first answer or error from every node, which takes a few seconds at most.
-        let Some(said) = said.iter().cloned().collect::<Option<Vec<Said>>>() else {
+        let Some(replies) = replies.iter().cloned().collect::<Option<Vec<Reply>>>() else {
             continue;
         };
-        let shown: Vec<_> = said
+        let shown: Vec<_> = replies
             .iter()
-            .map(|s| s.as_deref().map(steady).map_err(Clone::clone))
+            .map(|s| s.as_deref().map(without_clock_values).map_err(Clone::clone))
             .collect();
         if last.as_ref() == Some(&shown) {
             continue;
         }
         if last.is_none() {
-            refuse_silence(config, &said)?;
+            require_an_answer(config, &replies)?;
         }
         last = Some(shown);
-        if screen.again(&text(config, &said, &screen, true)?)? == Reader::Gone {
+        if screen.redraw(&text(config, &replies, &screen, true)?)? == Reader::Closed {
             break;
         }
     }
@@ -90,24 +90,24 @@ pub(super) fn show_all(
 }
 
 /// Queries every node for its status, in parallel.
-fn ask_all(config: &Config, node: &Node) -> Vec<Said> {
+fn ask_all(config: &Config, node: &Node) -> Vec<Reply> {
     std::thread::scope(|scope| {
         let ask = |to| scope.spawn(move || ask(config, node, to));
         let asked: Vec<_> = config.nodes.iter().map(ask).collect();
         let joined = asked.into_iter().map(|asked| asked.join());
         joined
-            .map(|said| said.unwrap_or_else(|_| Err("the query failed".to_owned())))
+            .map(|reply| reply.unwrap_or_else(|_| Err("the query failed".to_owned())))
             .collect()
     })
 }
 
-fn ask(config: &Config, node: &Node, to: &Node) -> Said {
+fn ask(config: &Config, node: &Node, to: &Node) -> Reply {
     let mut client = connect(config, node, to).map_err(|error| error.to_string())?;
     let answer = client.call(&Request::Status);
     status_of(&client, answer.map_err(|error| error.to_string())?)
 }
 
-fn status_of(client: &Client, answer: Response) -> Said {
+fn status_of(client: &Client, answer: Response) -> Reply {
     match answer {
         Response::Status(status) => Ok(client.report(*status)),
         Response::Error(error) => Err(error.message),
@@ -128,7 +128,7 @@ fn connect(config: &Config, node: &Node, to: &Node) -> Result<Client, ClientErro
 
 /// Forwards each status of one node to `sender`, reconnecting as needed, until the receiver is
 /// dropped.
-fn follow(config: &Config, node: &Node, index: usize, heard: &Sender<(usize, Said)>) {
+fn follow(config: &Config, node: &Node, index: usize, sender: &Sender<(usize, Reply)>) {
     let to = &config.nodes[index];
     loop {
         let connected = connect(config, node, to).and_then(|mut client| {
@@ -142,7 +142,7 @@ fn follow(config: &Config, node: &Node, index: usize, heard: &Sender<(usize, Sai
                     .map_err(|error| error.to_string());
                 match answer.and_then(|answer| status_of(&client, answer)) {
                     Ok(status) => {
-                        if heard.send((index, Ok(status))).is_err() {
+                        if sender.send((index, Ok(status))).is_err() {
                             return;
                         }
                     }
@@ -152,7 +152,7 @@ fn follow(config: &Config, node: &Node, index: usize, heard: &Sender<(usize, Sai
             Err(error @ ClientError::Older { .. }) => (error.to_string(), OLDER_PAUSE),
             Err(error) => (error.to_string(), PAUSE),
         };
-        if heard.send((index, Err(error))).is_err() {
+        if sender.send((index, Err(error))).is_err() {
             return;
         }
         std::thread::sleep(pause);
@@ -160,8 +160,8 @@ fn follow(config: &Config, node: &Node, index: usize, heard: &Sender<(usize, Sai
 }
 
 /// Fails if no node answered.
-fn refuse_silence(config: &Config, said: &[Said]) -> Result<(), Failure> {
-    let errors: Option<Vec<_>> = said.iter().map(|s| s.as_ref().err().cloned()).collect();
+fn require_an_answer(config: &Config, replies: &[Reply]) -> Result<(), Failure> {
+    let errors: Option<Vec<_>> = replies.iter().map(|s| s.as_ref().err().cloned()).collect();
     let Some(errors) = errors else {
         return Ok(());
     };
@@ -173,24 +173,33 @@ fn refuse_silence(config: &Config, said: &[Said]) -> Result<(), Failure> {
     Err(AdminError::new(ExitCode::Unreachable, text).into())
 }
 
-fn text(config: &Config, said: &[Said], screen: &Screen, line: bool) -> Result<String, Failure> {
-    let answers = config.nodes.iter().zip(said).map(|(node, said)| Answer {
-        node: &node.name,
-        said: said.as_deref().map_err(String::as_str),
-    });
+fn text(
+    config: &Config,
+    replies: &[Reply],
+    screen: &Screen,
+    line: bool,
+) -> Result<String, Failure> {
+    let answers = config
+        .nodes
+        .iter()
+        .zip(replies)
+        .map(|(node, reply)| Answer {
+            node: &node.name,
+            said: reply.as_deref().map_err(String::as_str),
+        });
     let answers: Vec<_> = answers.collect();
-    let verdict = verdict_of_reports(config, &answers, &Vec::from_iter(said.iter().flatten()));
+    let verdict = verdict_of_reports(config, &answers, &Vec::from_iter(replies.iter().flatten()));
     let codes = |status| nbd_server::admin::Report::codes(status, config);
     if screen.json {
-        let nodes = answers.iter().zip(said).map(|(answer, said)| One {
+        let nodes = answers.iter().zip(replies).map(|(answer, reply)| NodeJson {
             node: answer.node,
             error: answer.said.err(),
-            status: said
+            status: reply
                 .as_ref()
                 .ok()
-                .map(|status| Coded::new(status, &codes(status))),
+                .map(|status| StatusWithCodes::new(status, &codes(status))),
         });
-        let all = All {
+        let all = ClusterJson {
             resource: &config.resource,
             verdict: &verdict,
             nodes: nodes.collect(),
@@ -198,7 +207,7 @@ fn text(config: &Config, said: &[Said], screen: &Screen, line: bool) -> Result<S
         return screen.json(&all, line);
     }
     let mut all = Vec::new();
-    for code in said.iter().flatten().flat_map(codes) {
+    for code in replies.iter().flatten().flat_map(codes) {
         if !all.contains(&code) {
             all.push(code);
         }

@@ -108,7 +108,7 @@ pub(super) fn wipe(config: &Config, node: &Node, contents: Contents) -> Result<(
 }
 
 /// Returns whether stdin and stderr are terminals, so that the user can be prompted.
-pub(super) fn is_asked() -> bool {
+pub(super) fn is_interactive() -> bool {
     std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
 }
 

@@ -6,7 +6,7 @@ use nbd_server::config::{Config, Node, NodeRole, Volume};
 use nbd_server::mounts;
 use nbd_server::stores::space;
 
-use super::ask::{send, send_under};
+use super::requests::{send, send_with_bar};
 use crate::Failure;
 use crate::bar::Waiting;
 
@@ -51,7 +51,7 @@ pub(super) fn add_volume(
 ) -> Result<(), Failure> {
     let listed = config.volumes.iter().find(|v| v.name == volume);
     let request = Request::AddVolume { volume, timeout_ms };
-    let add = || send_under(Waiting::start("add-volume", timeout_ms), node, &request);
+    let add = || send_with_bar(Waiting::start("add-volume", timeout_ms), node, &request);
     growing(node, add).map_err(|failure| {
         let store = listed.map(|volume| node.store_path(volume));
         let unmounted = store.and_then(|s| mounts::unmounted_above(&s, &node.sums_path()));

@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[expect(clippy::big_endian_bytes, reason = "DRBD's metadata is big-endian")]
-    fn judged(magic: u32, sectors: u64, mdf: u32) -> Option<String> {
+    fn refusal(magic: u32, sectors: u64, mdf: u32) -> Option<String> {
         let disk = tempfile::tempfile().unwrap();
         disk.set_len((8 << 20) + 512).unwrap();
         let at = (8 << 20) - 4096;
@@ -84,7 +84,7 @@ mod tests {
         for magic in [0x8374_026b, 0x8374_026c, 0x8374_026d] {
             // The flags after a clean stop, and those of a crashed Primary.
             for good in [0x91, 0x53] {
-                assert_eq!(judged(magic, 15_000, good), None);
+                assert_eq!(refusal(magic, 15_000, good), None);
             }
             for (sectors, mdf, state) in [
                 (15_000, 0x81, "Outdated"),
@@ -92,13 +92,13 @@ mod tests {
                 (15_000, 0x90, "Inconsistent"),
                 (0, 0x80, "Inconsistent"),
             ] {
-                let text = judged(magic, sectors, mdf).unwrap();
+                let text = refusal(magic, sectors, mdf).unwrap();
                 assert!(
                     text.contains(state) && text.contains("--allow-stale"),
                     "{text}"
                 );
             }
         }
-        assert_eq!(judged(0, 0, 0), None, "a disk without DRBD");
+        assert_eq!(refusal(0, 0, 0), None, "a disk without DRBD");
     }
 }

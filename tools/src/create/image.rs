@@ -19,8 +19,8 @@ use super::{CreateError, failed, seed};
 const GROUP_BYTES: u64 = GROUP_BLOCKS * BLOCK_BYTES_U64;
 
 /// The number of evenly spaced samples per store. One more sample covers the end of the store.
-const PLACES: u64 = 32;
-const PLACE_GROUPS: u64 = 16;
+const SAMPLES: u64 = 32;
+const SAMPLE_GROUPS: u64 = 16;
 
 /// Writes the changed groups and the samples' checksums to the new, empty checksum file.
 pub(super) fn record(stores: &[(&Path, u64)], sums: &Path) -> Result<(), CreateError> {
@@ -29,7 +29,7 @@ pub(super) fn record(stores: &[(&Path, u64)], sums: &Path) -> Result<(), CreateE
         let file = File::open(path).map_err(failed("open", path))?;
         let volume = VolumeId(volume);
         mark_data(&file, volume, *bytes, &mut table)
-            .and_then(|()| sum_places(&file, volume, &mut table))
+            .and_then(|()| checksum_samples(&file, volume, &mut table))
             .map_err(failed("read", path))?;
     }
     seed::write(&mut table, sums)
@@ -39,8 +39,8 @@ pub(super) fn record(stores: &[(&Path, u64)], sums: &Path) -> Result<(), CreateE
 fn mark_data(file: &File, volume: VolumeId, bytes: u64, table: &mut SumTable) -> io::Result<()> {
     let mut at = 0;
     while at < bytes {
-        let from = seed::next(file, at, Whence::SeekData)?.min(bytes);
-        let to = seed::next(file, from, Whence::SeekHole)?.min(bytes);
+        let from = seed::seek_next(file, at, Whence::SeekData)?.min(bytes);
+        let to = seed::seek_next(file, from, Whence::SeekHole)?.min(bytes);
         for group in from / GROUP_BYTES..to.div_ceil(GROUP_BYTES) {
             table.forget(volume, group);
             table.set_changed(volume, group, IMAGE.seq);
@@ -50,12 +50,12 @@ fn mark_data(file: &File, volume: VolumeId, bytes: u64, table: &mut SumTable) ->
     Ok(())
 }
 
-fn sum_places(file: &File, volume: VolumeId, table: &mut SumTable) -> io::Result<()> {
+fn checksum_samples(file: &File, volume: VolumeId, table: &mut SumTable) -> io::Result<()> {
     let groups = table.groups(volume);
-    let step = (groups / PLACES).max(1);
-    let last = groups.saturating_sub(PLACE_GROUPS);
-    let places = (0..PLACES).map(|n| n * step).chain([last]);
-    let read = places.flat_map(|from| from..groups.min(from + PLACE_GROUPS));
+    let step = (groups / SAMPLES).max(1);
+    let last = groups.saturating_sub(SAMPLE_GROUPS);
+    let starts = (0..SAMPLES).map(|n| n * step).chain([last]);
+    let read = starts.flat_map(|from| from..groups.min(from + SAMPLE_GROUPS));
     let mut chunk = vec![0; GROUP_BYTES as usize];
     for group in read.filter(|g| *g < groups) {
         if table.changed(volume, group) != IMAGE.seq {
@@ -103,7 +103,7 @@ mod tests {
 
     #[expect(clippy::big_endian_bytes, reason = "DRBD's metadata are so")]
     #[test]
-    fn the_metadata_of_drbd_are_no_data() {
+    fn drbd_metadata_is_not_counted_as_data() {
         let file = tempfile::tempfile().unwrap();
         file.set_len((8 << 20) + 512).unwrap();
         assert_eq!(

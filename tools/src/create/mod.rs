@@ -5,11 +5,11 @@
 //! the new files. Only `data_dir`, `run_dir` and the lock file remain, because another process may
 //! be waiting for that lock.
 
+mod backing_file;
 mod drbd;
 mod format;
 mod image;
 mod owners;
-mod place;
 mod seed;
 #[cfg(test)]
 mod tests;
@@ -26,11 +26,11 @@ use nbd_server::stores::{Devices, space};
 use replicator::meta::superblock::META_BYTES;
 use replicator::store::sums;
 
-use crate::known;
+use crate::on_disk;
 use crate::rollback::Rollback;
+use backing_file::BackingFile;
 pub(crate) use drbd::refuse_stale;
 pub(crate) use owners::refuse_foreign;
-use place::Place;
 
 /// The reason why a node was not created.
 #[derive(Debug, thiserror::Error)]
@@ -221,7 +221,7 @@ impl Contents {
 }
 
 /// Prints the reason for a wait to stderr.
-fn tell(text: &str) {
+fn report_wait(text: &str) {
     eprintln!("replctl: {text}");
 }
 
@@ -251,7 +251,7 @@ pub fn refuse_unmounted(config: &Config, node: &Node) -> Result<(), CreateError>
 ///
 /// All nodes often use the same `data_dir` path, so a wrong `--node` could otherwise destroy data.
 fn refuse_other_node(config: &Config, node: &Node) -> Result<(), CreateError> {
-    let Some((found_node, found_resource)) = known::created_as(node) else {
+    let Some((found_node, found_resource)) = on_disk::created_as(node) else {
         return Ok(());
     };
     if found_node == node.name && found_resource == config.resource {
@@ -282,7 +282,7 @@ pub fn create(
     refuse_foreign(config, node)?;
     make_dir(&node.data_dir)?;
     make_dir(&node.run_dir)?;
-    let _lock = DataDirLock::take(&node.data_dir, &tell)?;
+    let _lock = DataDirLock::take(&node.data_dir, &report_wait)?;
 
     let meta = node.meta_path();
     let in_the_way = |error| match error {
@@ -306,13 +306,13 @@ pub fn create(
         rollback.commit();
         return Ok(());
     }
-    let journal = Place::inspect(&node.journal_path(), wipe).map_err(in_the_way)?;
+    let journal = BackingFile::inspect(&node.journal_path(), wipe).map_err(in_the_way)?;
     if let Some(bytes) = journal.device_bytes() {
         config.check_journal(journal.path(), bytes)?;
     }
-    let mut stores: Vec<(Place, u64)> = Vec::new();
+    let mut stores: Vec<(BackingFile, u64)> = Vec::new();
     for volume in &config.volumes {
-        let store = Place::inspect(&node.store_path(volume), wipe || keeps);
+        let store = BackingFile::inspect(&node.store_path(volume), wipe || keeps);
         let store = store.map_err(|error| match error {
             CreateError::Exists(path) | CreateError::NotBlank(path) => {
                 CreateError::StoreHasData(path)
@@ -331,25 +331,30 @@ pub fn create(
     }
     if contents == Contents::Image
         && let Some((store, _)) = stores.first()
-        && !stores.iter().any(|(store, _)| store.is_there())
+        && !stores.iter().any(|(store, _)| store.exists())
     {
         return Err(CreateError::NoImage(store.path().to_owned()));
     }
-    let sums = Place::inspect_file(&node.sums_path(), wipe).map_err(in_the_way)?;
-    let stage = Place::inspect_file(&node.stage_path(), wipe).map_err(in_the_way)?;
-    let places: Vec<&Place> = [&journal, &sums, &stage]
+    let sums = BackingFile::inspect_file(&node.sums_path(), wipe).map_err(in_the_way)?;
+    let stage = BackingFile::inspect_file(&node.stage_path(), wipe).map_err(in_the_way)?;
+    let backing_files: Vec<&BackingFile> = [&journal, &sums, &stage]
         .into_iter()
         .chain(stores.iter().map(|(store, _)| store))
         .collect();
-    for (index, place) in places.iter().enumerate() {
-        if let Some(other) = places[..index].iter().find(|other| other.is_same(place)) {
+    for (index, file) in backing_files.iter().enumerate() {
+        if let Some(other) = backing_files[..index]
+            .iter()
+            .find(|other| other.is_same(file))
+        {
             return Err(CreateError::SamePlace(
                 other.path().to_owned(),
-                place.path().to_owned(),
+                file.path().to_owned(),
             ));
         }
     }
-    places.iter().try_for_each(|place| place.await_quiet())?;
+    backing_files
+        .iter()
+        .try_for_each(|file| file.await_quiet())?;
     let volumes = || config.volumes.iter().map(|volume| volume.size_bytes);
     let replaced = stores.iter().filter(|_| !keeps).map(|(store, _)| store);
     check_space(config, node, replaced.chain([&stage]))?;
@@ -362,7 +367,7 @@ pub fn create(
     let _ = std::fs::remove_file(node.data_dir.join(sums::SUMMARY_FILE));
     let mut rollback = Rollback::default();
     for (store, bytes) in &stores {
-        if keeps && store.is_there() {
+        if keeps && store.exists() {
             store.keep_store(*bytes, &mut rollback)?;
         } else {
             store.make_store(*bytes, &mut rollback)?;
@@ -399,7 +404,7 @@ pub fn create(
 fn check_space<'p>(
     config: &Config,
     node: &Node,
-    replaced: impl Iterator<Item = &'p Place> + Clone,
+    replaced: impl Iterator<Item = &'p BackingFile> + Clone,
 ) -> Result<(), CreateError> {
     let sizes = config.volumes.iter().map(|volume| volume.size_bytes);
     let files = [
@@ -414,7 +419,10 @@ fn check_space<'p>(
         // An old file may be larger than its replacement.
         let shrink =
             |(path, bytes): &(PathBuf, u64)| space::allocated_bytes(path).saturating_sub(*bytes);
-        let emptied = replaced.clone().map(Place::path).filter(|p| is_here(p));
+        let emptied = replaced
+            .clone()
+            .map(BackingFile::path)
+            .filter(|p| is_here(p));
         let freed: u64 = emptied
             .map(space::allocated_bytes)
             .chain(here.clone().map(shrink))

@@ -10,7 +10,7 @@ use nbd_server::mounts;
 use nbd_server::stores::Devices;
 
 use super::CreateError;
-use crate::known;
+use crate::on_disk;
 
 /// The most entries of one directory that are examined.
 const ENTRIES_MAX: usize = 256;
@@ -21,15 +21,15 @@ pub(crate) fn refuse_foreign(config: &Config, node: &Node) -> Result<(), CreateE
         return Ok(());
     }
     let stores = config.volumes.iter().map(|v| node.store_path(v));
-    let places: Vec<_> = stores.chain([node.journal_path()]).collect();
-    for (other, is_configured) in candidates(config, node, &places) {
-        let Some((_, resource)) = known::created_as(&other) else {
+    let paths: Vec<_> = stores.chain([node.journal_path()]).collect();
+    for (other, is_configured) in candidates(config, node, &paths) {
+        let Some((_, resource)) = on_disk::created_as(&other) else {
             continue;
         };
         if resource == config.resource || other.data_dir == node.data_dir {
             continue;
         }
-        for path in places.iter().filter(|path| path.exists()) {
+        for path in paths.iter().filter(|path| path.exists()) {
             if let Some(role) = role_of(&other, is_configured, path) {
                 return Err(CreateError::OtherResource {
                     path: path.clone(),
@@ -44,7 +44,7 @@ pub(crate) fn refuse_foreign(config: &Config, node: &Node) -> Result<(), CreateE
 
 /// Returns the nodes that may exist on this host, each with whether its config was found. For a
 /// node without a config, only `data_dir` is meaningful.
-fn candidates(config: &Config, node: &Node, places: &[PathBuf]) -> Vec<(Node, bool)> {
+fn candidates(config: &Config, node: &Node, paths: &[PathBuf]) -> Vec<(Node, bool)> {
     let files = [&config.file, Path::new(DEFAULT_FILE)]
         .map(siblings)
         .concat();
@@ -55,11 +55,11 @@ fn candidates(config: &Config, node: &Node, places: &[PathBuf]) -> Vec<(Node, bo
     });
     let configs = files.filter_map(|file| Config::load(file).ok());
     // Nodes often share one `data_dir` path; only one of them was created on this host.
-    let is_here = |n: &Node| known::created_as(n).is_some_and(|(name, _)| name == n.name);
+    let is_here = |n: &Node| on_disk::created_as(n).is_some_and(|(name, _)| name == n.name);
     let configured = configs.flat_map(|c| c.nodes).filter(is_here);
-    let around = places
+    let around = paths
         .iter()
-        .filter_map(|place| mounts::real(place).parent().map(Path::to_owned));
+        .filter_map(|path| mounts::real(path).parent().map(Path::to_owned));
     let dirs = siblings(&node.data_dir).into_iter().chain(around);
     let dirs = dirs.filter(|dir| dir.join("meta").is_file());
     let unconfigured = dirs.map(|data_dir| {
@@ -91,7 +91,7 @@ fn role_of(owner: &Node, is_configured: bool, path: &Path) -> Option<String> {
     if owner.role == NodeRole::Data && is_at(journal) {
         return Some("the journal".to_owned());
     }
-    let (volumes, devices) = (known::by_node(owner)?, Devices::load(owner));
+    let (volumes, devices) = (on_disk::superblock_volumes(owner)?, Devices::load(owner));
     let on_device = devices.volume_at(path);
     let (_, volume) = volumes
         .iter()

@@ -59,7 +59,8 @@ fn sum_store(
     let mut at = 0;
     while at < bytes {
         // Skip holes: a new table already has the checksum of zeroes for every block.
-        let data = next(file, at, Whence::SeekData)?.min(bytes) / BLOCK_BYTES_U64 * BLOCK_BYTES_U64;
+        let data =
+            seek_next(file, at, Whence::SeekData)?.min(bytes) / BLOCK_BYTES_U64 * BLOCK_BYTES_U64;
         bar.inc(data.saturating_sub(at));
         at = data.max(at);
         let length = usize::try_from(bytes - at).map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES));
@@ -76,13 +77,13 @@ fn sum_store(
 }
 
 /// Returns the offset of the next data or hole at or after `at`, or `u64::MAX` if there is none.
-pub(super) fn next(file: &File, at: u64, what: Whence) -> io::Result<u64> {
+pub(super) fn seek_next(file: &File, at: u64, whence: Whence) -> io::Result<u64> {
     let from = i64::try_from(at).map_err(|_| io::Error::from(Errno::EOVERFLOW))?;
-    match lseek(file, from, what) {
-        Ok(place) => Ok(u64::try_from(place).unwrap_or(at)),
+    match lseek(file, from, whence) {
+        Ok(offset) => Ok(u64::try_from(offset).unwrap_or(at)),
         Err(Errno::ENXIO) => Ok(u64::MAX),
         // A file system or device that cannot report holes counts as all data.
-        Err(_) if matches!(what, Whence::SeekData) => Ok(at),
+        Err(_) if matches!(whence, Whence::SeekData) => Ok(at),
         Err(_) => Ok(u64::MAX),
     }
 }

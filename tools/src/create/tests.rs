@@ -8,7 +8,7 @@ use nbd_server::config::Config;
 use nbd_server::lock::DataDirLock;
 use tempfile::TempDir;
 
-use super::tell;
+use super::report_wait;
 use super::{Contents, CreateError, create};
 use replicator::io::DiskError;
 use replicator::recover::BlockRead;
@@ -25,7 +25,7 @@ fn config(dir: &Path, volume: &str) -> Config {
 }
 
 #[test]
-fn a_fresh_node_is_whole_and_reads_as_zeroes() {
+fn a_new_node_has_all_its_files_and_reads_as_zeroes() {
     let dir = TempDir::new().unwrap();
     let config = config(dir.path(), "");
     let node = &config.nodes[0];
@@ -53,7 +53,10 @@ fn a_fresh_node_is_whole_and_reads_as_zeroes() {
         STRIPE_BYTES,
         "19 pages of 56 groups of 64 KiB: one stripe"
     );
-    assert!(sums.blocks() * 512 >= sums.len(), "its room is reserved");
+    assert!(
+        sums.blocks() * 512 >= sums.len(),
+        "the checksum file must be preallocated"
+    );
     let stage = fs::metadata(node.stage_path()).unwrap();
     assert_eq!((stage.len(), stage.blocks()), (64 << 20, 0));
     assert!(fs::metadata(node.meta_path()).unwrap().len() > 0);
@@ -104,7 +107,7 @@ fn a_running_node_is_never_wiped() {
     let config = config(dir.path(), "");
     let node = &config.nodes[0];
     create(&config, node, false, Contents::Zeroed).unwrap();
-    let lock = DataDirLock::take(&node.data_dir, &tell).unwrap();
+    let lock = DataDirLock::take(&node.data_dir, &report_wait).unwrap();
     let error = create(&config, node, true, Contents::Zeroed).unwrap_err();
     assert!(matches!(error, CreateError::Lock(_)), "{error}");
     drop(lock);
@@ -134,7 +137,7 @@ fn a_store_path_below_a_file_is_refused_before_anything_is_created() {
 }
 
 #[test]
-fn what_an_interrupted_create_left_beside_the_stores_is_not_taken() {
+fn a_leftover_checksum_file_or_stage_needs_wipe() {
     let dir = TempDir::new().unwrap();
     let config = config(dir.path(), "");
     let node = &config.nodes[0];
@@ -162,7 +165,7 @@ fn what_an_interrupted_create_left_beside_the_stores_is_not_taken() {
 }
 
 #[test]
-fn files_beside_the_stores_are_neither_devices_nor_another_file() {
+fn the_checksum_file_and_stage_must_be_distinct_regular_files() {
     let dir = TempDir::new().unwrap();
     let config = config(dir.path(), "");
     let node = &config.nodes[0];
@@ -178,7 +181,7 @@ fn files_beside_the_stores_are_neither_devices_nor_another_file() {
     assert!(matches!(error, CreateError::WrongType(_)), "{error}");
     assert!(
         node.meta_path().exists(),
-        "what was refused changed nothing"
+        "a refused create must change nothing"
     );
 }
 
@@ -201,7 +204,7 @@ fn a_store_that_a_link_puts_on_another_disk_is_made_there() {
 }
 
 #[test]
-fn a_link_to_a_device_that_is_not_there_makes_no_file_in_memory() {
+fn a_link_to_a_missing_device_creates_no_file_in_dev() {
     let dir = TempDir::new().unwrap();
     let config = config(dir.path(), "");
     let node = &config.nodes[0];
@@ -216,14 +219,14 @@ fn a_link_to_a_device_that_is_not_there_makes_no_file_in_memory() {
                 matches!(&made, Err(CreateError::NoDevice(path)) if path.starts_with(device)),
                 "{made:?}"
             );
-            assert!(left.is_err(), "nothing was made there");
+            assert!(left.is_err(), "no directory may be created in /dev");
         }
         fs::remove_file(link).unwrap();
     }
 }
 
 #[test]
-fn places_that_are_no_place() {
+fn a_store_must_be_a_file_or_an_existing_block_device() {
     let dir = TempDir::new().unwrap();
     for (path, fragment) in [
         ("/dev/no-such-device", "there is no device"),
@@ -249,7 +252,7 @@ impl BlockRead for Reading {
 }
 
 #[test]
-fn a_seed_is_kept_and_known_block_by_block() {
+fn a_seed_is_kept_and_every_block_gets_a_checksum() {
     use replicator::recover::read_superblock;
     use replicator::store::sums::{BlockSum, SumTable, Table};
     use replicator::types::{Seq, VolumeId};
@@ -335,7 +338,7 @@ fn the_data_of_another_node_is_not_wiped_by_a_wrong_name() {
 }
 
 #[test]
-fn an_image_is_kept_and_everything_in_it_is_to_be_given_to_others() {
+fn an_adopted_image_is_kept_and_its_data_is_marked_for_resync() {
     use replicator::store::sums::{BlockSum, SumTable, Table};
     use replicator::types::{Seq, VolumeId};
 
@@ -383,8 +386,8 @@ fn a_store_with_files_is_offered_for_adoption_before_wiping() {
     fs::write(node.store_path(&config.volumes[0]), "files").unwrap();
     let error = create(&config, node, false, Contents::Zeroed).unwrap_err();
     let text = error.to_string();
-    let places = ["--adopt", "--seed", "destroy", "--wipe"].map(|word| text.find(word).unwrap());
-    assert!(places.is_sorted(), "{text}");
+    let positions = ["--adopt", "--seed", "destroy", "--wipe"].map(|word| text.find(word).unwrap());
+    assert!(positions.is_sorted(), "{text}");
 }
 
 #[test]

@@ -151,7 +151,7 @@ fn try_run(args: &DemoArgs) -> Result<Report, DemoError> {
 ///
 /// Fails if the signal handlers cannot be installed.
 pub fn watch_signals() -> Result<Arc<AtomicBool>, DemoError> {
-    signals::told_to_end().map_err(DemoError::Signals)
+    signals::termination_flag().map_err(DemoError::Signals)
 }
 
 /// The state and the results so far of a demo run.

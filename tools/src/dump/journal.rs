@@ -14,7 +14,7 @@ use replicator::types::{BLOCK_BYTES, BLOCK_BYTES_U64};
 
 use super::line::{self, Damage, Line};
 use super::meta::id;
-use super::{Disk, Out, reading};
+use super::{Disk, Out, describe_read_error};
 use crate::Failure;
 
 /// A buffered reader of the journal's ring of blocks.
@@ -39,8 +39,8 @@ impl Ring<'_> {
     fn block(&mut self, position: u64) -> Result<&[u8], String> {
         let at = position % self.blocks;
         let (from, bytes) = &self.part;
-        let there = at >= *from && (at - from) * BLOCK_BYTES_U64 < bytes.len() as u64;
-        if !there {
+        let is_buffered = at >= *from && (at - from) * BLOCK_BYTES_U64 < bytes.len() as u64;
+        if !is_buffered {
             let count = PART_BLOCKS.min(self.blocks - at);
             if !self.singly.contains(&at) && self.fill(at, count).is_err() {
                 self.singly = at..at + count;
@@ -59,7 +59,10 @@ impl Ring<'_> {
         let mut bytes = std::mem::take(&mut self.part.1);
         bytes.resize(length, 0);
         let offset = self.offset(at);
-        let result = self.disk.read(offset, &mut bytes).map_err(reading);
+        let result = self
+            .disk
+            .read(offset, &mut bytes)
+            .map_err(describe_read_error);
         self.part = match result {
             Ok(()) => (at, bytes),
             Err(_) => (0, Vec::new()),
@@ -99,7 +102,7 @@ pub(super) fn dump(
         })
     };
     let mut block = [0; BLOCK_BYTES];
-    let label = disk.read(0, &mut block).map_err(reading);
+    let label = disk.read(0, &mut block).map_err(describe_read_error);
     let label = label.and_then(|()| match superblock {
         Some(superblock) => label::check(superblock, &block).map_err(|error| error.to_string()),
         None => Ok(()),
@@ -136,7 +139,7 @@ pub(super) fn dump(
         singly: 0..0,
     };
     let Some((superblock, scanned)) = scanned else {
-        return without_metadata(&mut ring, out);
+        return list_in_file_order(&mut ring, out);
     };
     let names: Vec<String> = superblock
         .volumes
@@ -149,7 +152,7 @@ pub(super) fn dump(
             .entries
             .last()
             .map_or(parts.start.position, |e| e.end());
-        before_the_log(
+        explain_log_start(
             &mut ring,
             parts.start.position,
             parts.start.blocks,
@@ -169,7 +172,7 @@ pub(super) fn dump(
             }
             Err(text) => out.line(damage(ring.offset(entry.position), text))?,
         }
-        if out.gone {
+        if out.is_closed {
             return Ok(());
         }
     }
@@ -179,7 +182,7 @@ pub(super) fn dump(
         .map_or(parts.start.position, |e| e.end());
     let tail = parts.entries.last().map_or(parts.start.id, |e| e.id());
     let offset = ring.offset(end);
-    let (found, meaning) = (seen(scanned.seen), decided(scanned.end.decision));
+    let (found, meaning) = (seen(scanned.seen), describe_decision(scanned.end.decision));
     if scanned.end.decision == Decision::Damaged {
         let why = match ring.batch(end) {
             Ok((_, _, Some(fault))) => fault.to_string(),
@@ -200,11 +203,11 @@ pub(super) fn dump(
         found,
         meaning,
     })?;
-    behind_the_end(&mut ring, superblock, end, tail.seq.0, &names, out)
+    list_past_the_end(&mut ring, superblock, end, tail.seq.0, &names, out)
 }
 
 /// Explains why the log has no older batches. Usually the ring has overwritten them.
-fn before_the_log(
+fn explain_log_start(
     ring: &mut Ring<'_>,
     position: u64,
     blocks: u32,
@@ -241,7 +244,7 @@ fn before_the_log(
 
 /// Lists this log's batches that lie past its end, and unreadable blocks. Recovery ignores such
 /// batches, but they show which records existed.
-fn behind_the_end(
+fn list_past_the_end(
     ring: &mut Ring<'_>,
     superblock: &Superblock,
     end: u64,
@@ -303,14 +306,14 @@ fn behind_the_end(
 }
 
 /// Lists all batches in file order. Without metadata, the start of the log is unknown.
-fn without_metadata(ring: &mut Ring<'_>, out: &mut Out) -> Result<(), Failure> {
+fn list_in_file_order(ring: &mut Ring<'_>, out: &mut Out) -> Result<(), Failure> {
     out.line(Line::Note {
         text: "without metadata the start of the log is unknown: listing all batches in file order"
             .into(),
     })?;
     let mut position = 0;
     let mut unreadable = None;
-    while position < ring.blocks && !out.gone {
+    while position < ring.blocks && !out.is_closed {
         match ring.batch(position) {
             Ok((header, bytes, fault)) => {
                 let offset = ring.offset(position);
@@ -398,7 +401,7 @@ fn seen(seen: Seen) -> &'static str {
     }
 }
 
-fn decided(decision: Decision) -> &'static str {
+fn describe_decision(decision: Decision) -> &'static str {
     match decision {
         Decision::Accept => "the log continues",
         Decision::End => "nothing was lost",

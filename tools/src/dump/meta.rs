@@ -8,7 +8,7 @@ use replicator::recover::BlockRead;
 use replicator::types::{BLOCK_BYTES, BLOCK_BYTES_U64, RecordId};
 
 use super::line::{self, Damage, Line};
-use super::{Disk, Out, reading};
+use super::{Disk, Out, describe_read_error};
 use crate::Failure;
 
 /// Prints the copies. Returns the chosen superblock, or the newest intact copy if no two agree.
@@ -31,7 +31,7 @@ pub(super) fn dump(disk: &mut Disk, out: &mut Out) -> Result<Option<Superblock>,
     let mut unreadable: [Option<String>; COPIES] = Default::default();
     for (copy, block) in blocks.iter_mut().enumerate() {
         if let Err(error) = disk.read(copy_offset(copy), block) {
-            unreadable[copy] = Some(format!("cannot be read: {}", reading(error)));
+            unreadable[copy] = Some(format!("cannot be read: {}", describe_read_error(error)));
             block.fill(0xff);
         }
     }

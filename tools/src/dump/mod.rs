@@ -20,12 +20,12 @@ use replicator::recover::BlockRead;
 
 use self::line::{Damage, Line};
 use crate::Failure;
-use crate::known;
+use crate::on_disk;
 use crate::output::{Reader, print};
 
 /// The options of `replctl dump`: the parts to print, and the format.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Wanted {
+pub(crate) struct Options {
     pub(crate) meta: bool,
     pub(crate) journal: bool,
     pub(crate) sums: bool,
@@ -35,26 +35,26 @@ pub(crate) struct Wanted {
 }
 
 /// Prints the on-disk state of `node`. If there is damage, fails with a message about the first.
-pub(crate) fn dump(config: &Config, node: &Node, wanted: Wanted) -> Result<(), Failure> {
+pub(crate) fn dump(config: &Config, node: &Node, options: Options) -> Result<(), Failure> {
     if is_running(&node.data_dir) {
         eprintln!(
             "replctl: repld of {} is running: writes in progress may look like damage",
             node.name
         );
     }
-    for (path, pid) in known::unanswered(config, node) {
+    for (path, pid) in on_disk::writes_in_flight(config, node) {
         eprintln!(
             "replctl: process {pid} has exited, but its writes to {} are still in progress and \
              may look like damage",
             path.display()
         );
     }
-    let mut out = Out::new(wanted.json);
-    let mut shown = Out::new(wanted.json);
-    shown.silent = !wanted.meta;
+    let mut out = Out::new(options.json);
+    let mut shown = Out::new(options.json);
+    shown.silent = !options.meta;
     let superblock = match Disk::open(&node.meta_path()) {
         Ok(mut disk) => meta::dump(&mut disk, &mut shown)?,
-        Err(error) if wanted.meta => return Err(error),
+        Err(error) if options.meta => return Err(error),
         Err(error) => {
             // The journal can still be listed without metadata, in file order.
             eprintln!("replctl: {}", error.line());
@@ -62,14 +62,14 @@ pub(crate) fn dump(config: &Config, node: &Node, wanted: Wanted) -> Result<(), F
         }
     };
     out.damage = shown.damage;
-    if wanted.journal && node.role == NodeRole::Data && !shown.gone {
+    if options.journal && node.role == NodeRole::Data && !shown.is_closed {
         let mut disk = Disk::open(&node.journal_path())?;
         journal::dump(&mut disk, superblock.as_ref(), &mut out)?;
     }
-    if wanted.sums && node.role == NodeRole::Data && !shown.gone && !out.gone {
+    if options.sums && node.role == NodeRole::Data && !shown.is_closed && !out.is_closed {
         let mut disk = Disk::open(&node.sums_path())?;
         let tables = sums::dump(&mut disk, config, superblock.as_ref(), &mut out)?;
-        if wanted.verify {
+        if options.verify {
             let superblock = superblock.as_ref().ok_or_else(|| {
                 Failure::Failed(
                     "the stores are not checked: without metadata it is unknown which records \
@@ -105,7 +105,7 @@ pub(crate) struct Out {
     /// Whether output is suppressed. Damage is still counted.
     silent: bool,
     /// Whether the reader has closed stdout.
-    gone: bool,
+    is_closed: bool,
     /// The number of damage reports, and the first of them.
     damage: Option<(usize, Damage)>,
 }
@@ -115,7 +115,7 @@ impl Out {
         Self {
             json,
             silent: false,
-            gone: false,
+            is_closed: false,
             damage: None,
         }
     }
@@ -125,7 +125,7 @@ impl Out {
             let (count, _) = self.damage.get_or_insert_with(|| (0, damage.clone()));
             *count += 1;
         }
-        if self.silent || self.gone {
+        if self.silent || self.is_closed {
             return Ok(());
         }
         let text = if self.json {
@@ -134,7 +134,7 @@ impl Out {
         } else {
             line.to_string()
         };
-        self.gone |= print(&(text + "\n"))? == Reader::Gone;
+        self.is_closed |= print(&(text + "\n"))? == Reader::Closed;
         Ok(())
     }
 }
@@ -177,7 +177,7 @@ impl BlockRead for Disk {
 }
 
 /// Describes a read error.
-fn reading(error: DiskError) -> String {
+fn describe_read_error(error: DiskError) -> String {
     match error {
         DiskError::Short | DiskError::Volume(_) => "unexpected end of file".to_owned(),
         DiskError::Os(number) => io::Error::from_raw_os_error(number).to_string(),

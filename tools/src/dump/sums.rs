@@ -11,7 +11,7 @@ use replicator::store::sums::{BlockSum, Found, PageRead, SumTable, Table, file_b
 use replicator::types::{BLOCK_BYTES, BLOCK_BYTES_U64, Seq, VolumeId};
 
 use super::line::{self, Damage, Line};
-use super::{Disk, Out, reading};
+use super::{Disk, Out, describe_read_error};
 use crate::Failure;
 
 /// The number of blocks in one read.
@@ -82,12 +82,12 @@ pub(super) fn dump(
     show("stores", &volumes, &stores, &pages, &path, out)?;
     let resync = superblock.and_then(|s| s.resync);
     let (mut staged, pages) = load(resync.map_or(Table::Staged, |r| r.table()));
-    let of_others = |s: &Superblock| {
+    let is_stage_stale = |s: &Superblock| {
         let sizes = s.volumes.sizes().chain(std::iter::repeat(0));
         s.resync
             .is_none_or(|r| !sizes.take(r.sizes.len()).eq(r.sizes))
     };
-    if superblock.is_some_and(of_others) {
+    if superblock.is_some_and(is_stage_stale) {
         // No resync is running for these volume sizes, so the staged table is stale.
         let sizes = volumes.iter().map(|v| v.bytes);
         staged = SumTable::new(Table::Staged, sizes);
@@ -179,7 +179,7 @@ pub(super) fn verify(
         let path = node.store_path(&config::Volume::named(&volume.name, volume.bytes));
         let mut store = Disk::open(&path)?;
         verify_volume(tables, volume, &unapplied, &mut store, out)?;
-        if out.gone {
+        if out.is_closed {
             return Ok(());
         }
     }
@@ -223,7 +223,7 @@ fn verify_volume(
             let read = if whole {
                 Ok(())
             } else {
-                store.read(offset, bytes).map_err(reading)
+                store.read(offset, bytes).map_err(describe_read_error)
             };
             match read {
                 Err(text) => {
@@ -240,7 +240,7 @@ fn verify_volume(
                 }
             }
         }
-        if out.gone {
+        if out.is_closed {
             return Ok(());
         }
     }

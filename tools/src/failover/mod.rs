@@ -116,7 +116,7 @@ pub(crate) fn run(config: &Config, node: &Node) -> Result<(), Failure> {
             node.name
         )));
     }
-    let ended = signals::told_to_end()
+    let ended = signals::termination_flag()
         .map_err(|error| Failure::Failed(format!("cannot install signal handlers: {error}")))?;
     let node = as_it_runs(node);
     let mut keeper = Keeper::new(config, &node, failover)?;

@@ -80,7 +80,7 @@ impl Supervisor {
         prctl::set_name(NAME)?;
         prctl::set_child_subreaper(true)?;
         // Only auto-failover decides when the service ends, so these signals have no effect here.
-        signals::told_to_end()?;
+        signals::termination_flag()?;
         let (exits, writer) = UnixStream::pair()?;
         exits.set_nonblocking(true)?;
         signal_hook::low_level::pipe::register(signal_hook::consts::SIGCHLD, writer)?;

@@ -13,7 +13,7 @@ use std::io::{IsTerminal, Read};
 use nbd_server::admin::Status;
 use nbd_server::config::{Config, DEFAULT_FILE, Node};
 
-use super::{fence, fenced, named, say, status, unfence};
+use super::{fence, fenced, named, print_text, status, unfence};
 use crate::Failure;
 use crate::cli::host_name;
 use crate::in_use::{self, Renamed};
@@ -178,8 +178,8 @@ fn run(args: &[String]) -> Result<u8, Failure> {
 
 fn act(options: &Options) -> Result<u8, Failure> {
     match options.action.as_str() {
-        "metadata" => return say(METADATA).map(|()| DONE),
-        "help" => return say(HELP).map(|()| DONE),
+        "metadata" => return print_text(METADATA).map(|()| DONE),
+        "help" => return print_text(HELP).map(|()| DONE),
         _ => {}
     }
     let local = options.local_node.clone().map_or_else(host_name, Ok)?;
@@ -244,7 +244,7 @@ fn list(config: &Config, node: &Node, with_status: bool) -> Result<(), Failure> 
         });
         text += &format!("{name},{}\n", state.unwrap_or_default());
     }
-    say(&text)
+    print_text(&text)
 }
 
 const HELP: &str = "\

@@ -30,7 +30,7 @@ const NOT_VERIFIED: u8 = 1;
 const USAGE: u8 = 2;
 
 /// How long this node's status may take to show the new Primary after a failover.
-const NEWS_TIMEOUT: Duration = Duration::from_secs(3);
+const NEW_PRIMARY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Fence a node of a replicated disk, so that it cannot commit writes or be promoted
 ///
@@ -193,24 +193,24 @@ fn run(cli: Cli) -> Result<(), Failure> {
         } => {
             if confirmed_off {
                 let peer = peer_of(&config, node, &target)?;
-                let told = send(node, &Request::ConfirmStopped { peer });
+                let confirmation = send(node, &Request::ConfirmStopped { peer });
                 // A node that was already confirmed off, or dropped, is no longer a member. The
                 // confirmation fails then, but the node can still be fenced.
-                if let Err(refused) = told
-                    && counts(node, &target)?
+                if let Err(refused) = confirmation
+                    && is_member(node, &target)?
                 {
                     return Err(refused);
                 }
             }
             fence(&config, node, &target, timeout)?;
-            say(&format!(
+            print_text(&format!(
                 "{target} is fenced: it cannot commit writes or be promoted until you run \
                  repl-fence unfence {target}\n"
             ))
         }
         Verb::Unfence { target, timeout } => {
             unfence(&config, node, &target, timeout)?;
-            say(&format!(
+            print_text(&format!(
                 "{target} is not fenced: it may be promoted again\n"
             ))
         }
@@ -222,13 +222,13 @@ fn run(cli: Cli) -> Result<(), Failure> {
 }
 
 /// Returns whether a peer is a member. An unknown membership counts as a member.
-fn counts(node: &Node, peer: &str) -> Result<bool, Failure> {
+fn is_member(node: &Node, peer: &str) -> Result<bool, Failure> {
     let status = status(node)?;
     let peer = status.peers.iter().find(|p| p.name == peer);
     Ok(peer.is_none_or(|p| matches!(p.membership, None | Some(Membership::Member))))
 }
 
-fn say(text: &str) -> Result<(), Failure> {
+fn print_text(text: &str) -> Result<(), Failure> {
     print(text).map(drop)
 }
 
@@ -302,7 +302,7 @@ fn show_status(node: &Node, json: bool) -> Result<(), Failure> {
             "node": status.node, "primary": status.primary, "epoch": status.epoch,
             "quorum": status.quorum, "fenced": nodes,
         });
-        say(&(output::to_json(&value, true)? + "\n"))?;
+        print_text(&(output::to_json(&value, true)? + "\n"))?;
     } else {
         let width = fenced(&status).map(|(name, _)| name.len()).max();
         let width = width.unwrap_or(0).max(4);
@@ -331,7 +331,7 @@ fn show_status(node: &Node, json: bool) -> Result<(), Failure> {
             };
             text += &format!("{name:width$}  {role:10}  {fenced:8}  {connection}\n");
         }
-        say(&text)?;
+        print_text(&text)?;
     }
     if sure {
         return Ok(());
@@ -347,28 +347,30 @@ fn failover(node: &Node, timeout: u64) -> Result<(), Failure> {
     let timeout_ms = timeout * 1000;
     if let Err(failure) = send(node, &Request::Failover { timeout_ms }) {
         return Err(match status(node) {
-            Ok(after) => half_done(failure, &before, &after),
+            Ok(after) => with_fenced_node(failure, &before, &after),
             Err(_) => failure,
         });
     }
     // The new Primary already serves, but this node's status shows it only after its next message.
-    let deadline = Instant::now() + NEWS_TIMEOUT;
+    let deadline = Instant::now() + NEW_PRIMARY_TIMEOUT;
     let after = loop {
         let after = status(node)?;
-        let news = after.primary.is_some() && after.epoch > before.epoch;
-        if news || Instant::now() >= deadline {
+        let has_new_primary = after.primary.is_some() && after.epoch > before.epoch;
+        if has_new_primary || Instant::now() >= deadline {
             break after;
         }
         std::thread::sleep(Duration::from_millis(20));
     };
-    let anew = fenced_since(&before, &after);
-    let mut said: Vec<String> = anew.map(|name| format!("{name} is fenced")).collect();
-    said.push(match &after.primary {
+    let newly_fenced = fenced_since(&before, &after);
+    let mut phrases: Vec<String> = newly_fenced
+        .map(|name| format!("{name} is fenced"))
+        .collect();
+    phrases.push(match &after.primary {
         Some(primary) => format!("{primary} is Primary of epoch {}", after.epoch),
         None => "another node was promoted, but is no longer reachable from here".to_owned(),
     });
     let done = after.primary.is_some();
-    say(&(said.join("; ") + "\n"))?;
+    print_text(&(phrases.join("; ") + "\n"))?;
     if done {
         return Ok(());
     }
@@ -379,15 +381,15 @@ fn failover(node: &Node, timeout: u64) -> Result<(), Failure> {
 
 /// Returns the nodes that are fenced in `after` but not in `before`.
 fn fenced_since<'a>(before: &Status, after: &'a Status) -> impl Iterator<Item = &'a str> {
-    let anew = fenced(after).filter(|(name, now)| {
+    let newly_fenced = fenced(after).filter(|(name, now)| {
         let was = fenced(before).find(|(n, _)| n == name);
         *now == Some(true) && was.is_none_or(|(_, was)| was != Some(true))
     });
-    anew.map(|(name, _)| name)
+    newly_fenced.map(|(name, _)| name)
 }
 
 /// Adds to the error of a failed failover the node that it has already fenced, if any.
-fn half_done(failure: Failure, before: &Status, after: &Status) -> Failure {
+fn with_fenced_node(failure: Failure, before: &Status, after: &Status) -> Failure {
     match fenced_since(before, after).next() {
         None => failure,
         Some(name) => Failure::Failed(format!(

@@ -57,9 +57,9 @@ enum PeerName {
 }
 
 /// Looks up the environment variables that DRBD passes to a handler.
-struct Called<'a>(&'a dyn Fn(&str) -> Option<String>);
+struct HandlerEnv<'a>(&'a dyn Fn(&str) -> Option<String>);
 
-impl Called<'_> {
+impl HandlerEnv<'_> {
     fn resource(&self) -> Option<String> {
         (self.0)("DRBD_RESOURCE").filter(|name| !name.is_empty())
     }
@@ -90,8 +90,8 @@ impl Called<'_> {
 
 /// Returns the config file of `DRBD_RESOURCE` if it exists and `named` is the default; otherwise
 /// `named`.
-fn config_file(named: &Path, called: &Called<'_>) -> PathBuf {
-    let own = called
+fn config_file(named: &Path, env: &HandlerEnv<'_>) -> PathBuf {
+    let own = env
         .resource()
         .map(|resource| PathBuf::from(format!("/etc/replicator/{resource}.toml")));
     match own {
@@ -107,15 +107,15 @@ pub(super) fn run(
     timeout: u64,
     environment: &dyn Fn(&str) -> Option<String>,
 ) -> Result<Answer, Failure> {
-    let called = Called(environment);
+    let env = HandlerEnv(environment);
     let me = (environment("DRBD_MY_NODE_ID"))
         .and_then(|number| environment(&format!("DRBD_NODE_ID_{number}")));
     let name = match node.or(me) {
         Some(name) => name,
         None => crate::cli::host_name()?,
     };
-    let config = in_use::load(&config_file(config, &called), &name, Renamed::Follow)?;
-    if let Some(resource) = called.resource().filter(|name| *name != config.resource) {
+    let config = in_use::load(&config_file(config, &env), &name, Renamed::Follow)?;
+    if let Some(resource) = env.resource().filter(|name| *name != config.resource) {
         return Err(Failure::Usage(format!(
             "DRBD_RESOURCE is {resource}, but the config is for {}: select the right file with \
              --config",
@@ -123,7 +123,7 @@ pub(super) fn run(
         )));
     }
     let (_, node) = config.node(&name)?;
-    let target = match called.peer()? {
+    let target = match env.peer()? {
         PeerName::Is(name) => name,
         PeerName::Number(number) => match config.nodes.get(number) {
             Some(node) => node.name.clone(),
@@ -135,7 +135,7 @@ pub(super) fn run(
             }
         },
     };
-    let answer = make_sure(&config, node, &target, timeout)?;
+    let answer = fence_peer(&config, node, &target, timeout)?;
     eprintln!("repl-fence: {target}: {}", answer.text());
     Ok(answer)
 }
@@ -144,7 +144,7 @@ fn peer<'a>(status: &'a Status, name: &str) -> Option<&'a PeerStatus> {
     status.peers.iter().find(|peer| peer.name == name)
 }
 
-fn make_sure(config: &Config, node: &Node, target: &str, timeout: u64) -> Result<Answer, Failure> {
+fn fence_peer(config: &Config, node: &Node, target: &str, timeout: u64) -> Result<Answer, Failure> {
     // A hung peer stays connected for a while. Only a peer that outlasts that time counts as alive.
     let began = Instant::now();
     loop {
@@ -189,7 +189,7 @@ mod tests {
             let found = lines.iter().find(|(k, _)| *k == key);
             found.map(|(_, value)| (*value).to_owned())
         };
-        Called(&environment)
+        HandlerEnv(&environment)
             .peer()
             .map_err(|error| error.to_string())
     }

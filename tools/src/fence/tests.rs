@@ -8,7 +8,7 @@ fn options(lines: &str) -> Options {
 }
 
 #[test]
-fn the_agent_reads_what_pacemaker_writes() {
+fn the_agent_parses_options_from_stdin() {
     let read = options(
         "# by hand\naction=reboot\nnodename=node3\nport=pbx-c\nverbose=1\nno equals sign\naction=off\nconfig=/etc/x.toml\n",
     );
@@ -22,7 +22,7 @@ fn the_agent_reads_what_pacemaker_writes() {
 }
 
 #[test]
-fn the_agent_takes_the_same_from_people() {
+fn the_agent_parses_options_from_the_command_line() {
     let mut parsed = Options::default();
     let args = ["-o", "status", "--plug=pbx-a", "-v", "--power-timeout", "7"];
     parsed.parse(&args.map(String::from)).expect("options");
@@ -50,7 +50,11 @@ fn actions_are_known_in_any_case_and_by_their_older_names() {
         assert_eq!(parsed.action, meant);
         assert_eq!(parsed.port.as_deref(), Some("pbx-a"));
     }
-    assert_eq!(options("action=").action, "", "no action is none");
+    assert_eq!(
+        options("action=").action,
+        "",
+        "an empty action does not become the default"
+    );
 }
 
 /// Otherwise the default action would run, and fence the node.
@@ -62,7 +66,7 @@ fn an_action_without_its_option_is_refused() {
 }
 
 #[test]
-fn the_agents_metadata_offer_no_reboot() {
+fn the_agent_metadata_offers_no_reboot() {
     let metadata = include_str!("agent.xml");
     assert!(!metadata.contains("name=\"reboot\""));
     assert!(metadata.contains(&format!("default=\"{DEFAULT_FILE}\"")));
@@ -83,14 +87,14 @@ fn the_agents_metadata_offer_no_reboot() {
 }
 
 #[test]
-fn a_failover_that_fails_half_way_says_whom_it_has_fenced() {
+fn a_failed_failover_names_the_node_it_has_fenced() {
     let before = crate::status::example();
     let failed = || Failure::Failed("no majority".to_owned());
-    let unchanged = half_done(failed(), &before, &before).to_string();
+    let unchanged = with_fenced_node(failed(), &before, &before).to_string();
     assert_eq!(unchanged, "no majority");
     let mut after = before.clone();
     after.peers[1].fenced = Some(true);
-    let text = half_done(failed(), &before, &after).to_string();
+    let text = with_fenced_node(failed(), &before, &after).to_string();
     let name = &after.peers[1].name;
     assert!(
         text.starts_with("no majority. ") && text.contains(&format!("unfence {name}")),

@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use nbd_server::atomic_file;
 use nbd_server::config::{Config, ConfigError, DEFAULT_FILE};
 
-use crate::certs::Given;
+use crate::certs::HostSecret;
 use crate::output::print;
 use crate::rollback::Rollback;
 use crate::{Failure, certs, check};
@@ -69,7 +69,7 @@ pub(crate) struct InitArgs {
 }
 
 /// Runs `replctl init`. If `is_interactive`, prompts for missing arguments.
-pub(crate) fn init(file: &Path, mut args: InitArgs, asked: bool) -> Result<(), Failure> {
+pub(crate) fn init(file: &Path, mut args: InitArgs, is_interactive: bool) -> Result<(), Failure> {
     let resource = args.resource.as_deref().unwrap_or(RESOURCE);
     let file = match file == Path::new(DEFAULT_FILE) {
         // The unit `repld@RESOURCE` reads this file.
@@ -80,7 +80,7 @@ pub(crate) fn init(file: &Path, mut args: InitArgs, asked: bool) -> Result<(), F
         return Err(exists(&file));
     }
     let host = Host::this()?;
-    if asked && (args.node.is_empty() || args.volume.is_empty()) {
+    if is_interactive && (args.node.is_empty() || args.volume.is_empty()) {
         let (input, output) = (io::stdin().lock(), io::stderr());
         Questions { input, output }.ask(&mut args, &host)?;
         let config = format!("--config {}", quoted(&file.display().to_string()));
@@ -110,18 +110,18 @@ pub(crate) fn init(file: &Path, mut args: InitArgs, asked: bool) -> Result<(), F
     let secret = if plan.on_one_host() && args.secret.is_none() {
         None
     } else {
-        Some(certs::given(&config, node, args.secret.as_deref())?)
+        Some(certs::choose_secret(&config, node, args.secret.as_deref())?)
     };
     // Check this host first. If another resource uses the port, it also answers on the other hosts,
     // and the next check would report the wrong cause.
     let warnings = check::before_writing(&config, node)?;
-    if let (Some(Given::New(_)), None) = (&secret, &args.secret) {
+    if let (Some(HostSecret::New(_)), None) = (&secret, &args.secret) {
         others::refuse_second_secret(&config, node)?;
     }
     // A secret without its config would make a retry refuse the secret of another host.
     let mut rollback = Rollback::default();
     rollback.track_missing_parents(&file);
-    if let Some(Given::New(secret)) = &secret {
+    if let Some(HostSecret::New(secret)) = &secret {
         certs::write(&config, node, std::slice::from_ref(secret), false)?;
         rollback.track_file(&config.secret_file(&node.name));
     }

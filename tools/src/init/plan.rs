@@ -22,8 +22,8 @@ const JOURNAL_BYTES: u64 = 1 << 30;
 pub(super) struct Plan {
     resource: String,
     nodes: Vec<Node>,
-    volumes: Vec<(String, Room)>,
-    journal: Room,
+    volumes: Vec<(String, Storage)>,
+    journal: Storage,
     data_dir: String,
     run_dir: String,
     me: String,
@@ -38,7 +38,7 @@ pub(super) struct Node {
 
 /// The size of a volume or journal, and its block device if it does not use a file.
 #[derive(Debug)]
-pub(super) struct Room {
+pub(super) struct Storage {
     bytes: u64,
     device: Option<String>,
 }
@@ -61,17 +61,17 @@ impl Plan {
             .map(|v| volume(v))
             .collect::<Result<_, _>>()?;
         if nodes.len() < 2 || volumes.is_empty() {
-            return Err(too_little(resource, args, host));
+            return Err(missing_arguments(resource, args, host));
         }
-        apart(&nodes)?;
+        check_addresses(&nodes)?;
         let me = this_node(&nodes, host)?.name.clone();
         let all: u64 = volumes
             .iter()
-            .map(|(_, room)| room.bytes)
+            .map(|(_, storage)| storage.bytes)
             .fold(0, u64::saturating_add);
         let journal = match &args.journal {
-            Some(text) => room("--journal", text)?,
-            None => Room {
+            Some(text) => storage("--journal", text)?,
+            None => Storage {
                 bytes: all.clamp(JOURNAL_BYTES_MIN, JOURNAL_BYTES),
                 device: None,
             },
@@ -128,12 +128,12 @@ impl Plan {
                 text += "role     = \"witness\"                 # votes, but stores no data\n";
             }
         }
-        let room = |room: &Room, key: &str| {
-            let device = room.device.as_ref();
+        let storage = |storage: &Storage, key: &str| {
+            let device = storage.device.as_ref();
             let device = device.map(|device| format!("{key} = {}\n", toml(device)));
             format!(
                 "size = {}\n{}",
-                toml(&size::format(room.bytes)),
+                toml(&size::format(storage.bytes)),
                 device.unwrap_or_default()
             )
         };
@@ -141,10 +141,10 @@ impl Plan {
             text += &format!(
                 "\n[[volume]]\nname = {}\n{}",
                 toml(name),
-                room(volume, "store")
+                storage(volume, "store")
             );
         }
-        text += &format!("\n[journal]\n{}", room(&self.journal, "device"));
+        text += &format!("\n[journal]\n{}", storage(&self.journal, "device"));
         text
     }
 }
@@ -163,7 +163,7 @@ fn usage<T>(text: String) -> Result<T, Failure> {
 }
 
 /// Returns an error that names the missing argument, with a full command line to fill in.
-fn too_little(resource: &str, args: &InitArgs, host: &Host) -> Failure {
+fn missing_arguments(resource: &str, args: &InitArgs, host: &Host) -> Failure {
     let lacks = match args.node.len() + args.witness.len() {
         0 => "no hosts are given",
         1 => "replication needs at least two hosts",
@@ -180,7 +180,7 @@ fn too_little(resource: &str, args: &InitArgs, host: &Host) -> Failure {
     while nodes.len() + args.witness.len() < 3 {
         nodes.push("NAME=ADDRESS".to_owned());
     }
-    let whole = InitArgs {
+    let complete = InitArgs {
         resource: Some(resource.to_owned()),
         node: nodes,
         witness: args.witness.clone(),
@@ -195,7 +195,7 @@ fn too_little(resource: &str, args: &InitArgs, host: &Host) -> Failure {
         start: args.start,
         force: args.force,
     };
-    Failure::Usage(format!("{lacks}; run {}", whole.command()))
+    Failure::Usage(format!("{lacks}; run {}", complete.command()))
 }
 
 /// Parses `NAME=ADDRESS`, with or without a port.
@@ -257,9 +257,9 @@ fn socket_address(text: &str) -> Result<SocketAddr, String> {
 }
 
 /// Parses `NAME=SIZE` or `NAME=DEVICE`.
-pub(super) fn volume(text: &str) -> Result<(String, Room), Failure> {
+pub(super) fn volume(text: &str) -> Result<(String, Storage), Failure> {
     match text.split_once('=') {
-        Some((name, value)) => Ok((name.to_owned(), room(text, value)?)),
+        Some((name, value)) => Ok((name.to_owned(), storage(text, value)?)),
         None if size::parse(text).is_ok() || text.starts_with('/') => {
             usage(format!("{text} has no name; use data={text}"))
         }
@@ -270,15 +270,15 @@ pub(super) fn volume(text: &str) -> Result<(String, Room), Failure> {
 }
 
 /// Parses a size or the path of a block device. Error messages begin with `argument`.
-fn room(place: &str, text: &str) -> Result<Room, Failure> {
+fn storage(argument: &str, text: &str) -> Result<Storage, Failure> {
     if !text.starts_with('/') {
-        let bytes = size::parse(text).or_else(|why| usage(format!("{place}: {why}")))?;
-        return Ok(Room {
+        let bytes = size::parse(text).or_else(|why| usage(format!("{argument}: {why}")))?;
+        return Ok(Storage {
             bytes,
             device: None,
         });
     }
-    let refused = |why: String| Failure::Failed(format!("{place}: {why}"));
+    let refused = |why: String| Failure::Failed(format!("{argument}: {why}"));
     let path = Path::new(text);
     match std::fs::metadata(path) {
         Ok(found) if found.file_type().is_block_device() => {}
@@ -297,14 +297,14 @@ fn room(place: &str, text: &str) -> Result<Room, Failure> {
     let bytes = File::open(path)
         .and_then(|mut device| device.seek(SeekFrom::End(0)))
         .map_err(|error| refused(format!("cannot read the size of {text}: {error}")))?;
-    Ok(Room {
+    Ok(Storage {
         bytes: bytes / BLOCK_BYTES * BLOCK_BYTES,
         device: Some(text.to_owned()),
     })
 }
 
 /// Refuses nodes that could not reach each other, or that share a host and would fail together.
-fn apart(nodes: &[Node]) -> Result<(), Failure> {
+fn check_addresses(nodes: &[Node]) -> Result<(), Failure> {
     if on_one_host(nodes) {
         return Ok(());
     }

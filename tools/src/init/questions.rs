@@ -26,11 +26,12 @@ impl<I: BufRead, O: Write> Questions<I, O> {
             let here = |address: &str| format!("{}={address}", host.name);
             let what = format!("This host is {}. Its address for replication", host.name);
             let usual = host.addresses.first().map(ToString::to_string);
-            let address = self.until(&what, usual.as_deref(), |text| node(&here(text)))?;
+            let address =
+                self.prompt_until_valid(&what, usual.as_deref(), |text| node(&here(text)))?;
             args.node.push(here(&address));
             args.node
-                .push(self.until("Second host, NAME=ADDRESS", None, node)?);
-            let third = self.until(
+                .push(self.prompt_until_valid("Second host, NAME=ADDRESS", None, node)?);
+            let third = self.prompt_until_valid(
                 "Third host (needed to survive a host failure), NAME=ADDRESS or none",
                 Some("none"),
                 |text| {
@@ -44,18 +45,19 @@ impl<I: BufRead, O: Write> Questions<I, O> {
             let dir = args.data_dir.as_ref().unwrap_or(&usual);
             let usual = format!("data={}", size::format(usual_volume(dir)));
             let what = "Volume, NAME=SIZE or NAME=DEVICE";
-            let volume = self.until(what, Some(&usual), |text| plan::volume(text).map(drop))?;
+            let volume =
+                self.prompt_until_valid(what, Some(&usual), |text| plan::volume(text).map(drop))?;
             args.volume.push(volume);
         }
         Ok(())
     }
 
     /// Prompts until `validate` accepts the answer. An empty line selects `usual`.
-    fn until(
+    fn prompt_until_valid(
         &mut self,
         what: &str,
         usual: Option<&str>,
-        look: impl Fn(&str) -> Result<(), Failure>,
+        validate: impl Fn(&str) -> Result<(), Failure>,
     ) -> Result<String, Failure> {
         let failed = |error| Failure::Failed(format!("cannot prompt: {error}"));
         loop {
@@ -74,7 +76,7 @@ impl<I: BufRead, O: Write> Questions<I, O> {
                 ("", None) => continue,
                 (answer, _) => answer,
             };
-            match look(answer) {
+            match validate(answer) {
                 Ok(()) => return Ok(answer.to_owned()),
                 Err(Failure::Usage(why)) => writeln!(self.output, "  {why}").map_err(failed)?,
                 Err(other) => writeln!(self.output, "  {other}").map_err(failed)?,

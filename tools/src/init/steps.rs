@@ -90,14 +90,14 @@ pub(super) fn text(
     ];
     for (index, volume) in config.volumes.iter().enumerate() {
         let (name, device) = (&volume.name, format!("/dev/nbd{index}"));
-        let place = match config.volumes.len() {
+        let mount_point = match config.volumes.len() {
             1 => format!("/srv/{}", config.resource),
             _ => format!("/srv/{}/{name}", config.resource),
         };
         commands.extend([
             format!("replctl{options} attach {name} {device}"),
             format!("mkfs.ext4 {device}"),
-            format!("mkdir -p {place} && mount -o _netdev {device} {place}"),
+            format!("mkdir -p {mount_point} && mount -o _netdev {device} {mount_point}"),
         ]);
     }
     let heading = match (local, first.name == me.name) {

@@ -44,7 +44,7 @@ fn refused(args: &InitArgs, host: &Host, words: &[&str]) {
 }
 
 #[test]
-fn what_is_typed_is_in_the_config() {
+fn the_arguments_appear_in_the_config() {
     let (config, plan) = config(&three(&["data=32GiB", "db=8g"]));
     assert_eq!((config.resource.as_str(), plan.me()), ("pbx", "pbx-a"));
     let addresses: Vec<_> = config.nodes.iter().map(|n| n.address.to_string()).collect();
@@ -62,7 +62,7 @@ fn what_is_typed_is_in_the_config() {
 }
 
 #[test]
-fn a_witness_and_ipv6_and_small_volumes() {
+fn witnesses_ipv6_addresses_and_small_volumes_are_accepted() {
     let mut typed = args(&["pbx-a=fd00::1", "pbx-b=[fd00::2]:7790"], &["data=64MiB"]);
     typed.witness = vec!["w=fd00::3".to_owned()];
     let (config, _) = config(&typed);
@@ -73,7 +73,7 @@ fn a_witness_and_ipv6_and_small_volumes() {
 }
 
 #[test]
-fn what_is_typed_wrongly_gets_the_cause_and_what_to_type() {
+fn an_invalid_argument_is_refused_with_a_correction() {
     let a = host("pbx-a");
     for (second, words) in [
         ("pbx-b", &["pbx-b has no address", "pbx-b=10.0.0.1"][..]),
@@ -113,14 +113,14 @@ fn what_is_typed_wrongly_gets_the_cause_and_what_to_type() {
 }
 
 #[test]
-fn what_is_missing_is_named_with_what_is_known() {
+fn missing_arguments_are_reported_with_a_command_to_complete() {
     let a = host("pbx-a");
-    let whole = "replctl init pbx --node pbx-a=10.0.0.1 --node NAME=ADDRESS --node NAME=ADDRESS --volume data=32GiB";
-    refused(&args(&[], &[]), &a, &["no hosts are given", whole]);
+    let complete = "replctl init pbx --node pbx-a=10.0.0.1 --node NAME=ADDRESS --node NAME=ADDRESS --volume data=32GiB";
+    refused(&args(&[], &[]), &a, &["no hosts are given", complete]);
     refused(
         &args(&["pbx-a=10.0.0.1"], &[]),
         &a,
-        &["at least two hosts", whole],
+        &["at least two hosts", complete],
     );
     refused(
         &three(&[]),
@@ -197,7 +197,7 @@ If something does not start:
 }
 
 #[test]
-fn a_question_is_asked_until_its_answer_is_good() {
+fn a_prompt_repeats_until_the_answer_is_valid() {
     let answers = "\npbx-b\npbx-b=10.0.0.2\n\ndata=5GB\ndata=5GiB\n";
     let ask = |answers: &str| {
         let mut args = InitArgs::default();

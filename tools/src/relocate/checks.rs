@@ -7,7 +7,7 @@ use nbd_server::admin::{
 use nbd_server::config::{Config, Node, NodeRole};
 use nbd_server::pacemaker;
 
-use super::nodes::{Seen, Survey};
+use super::nodes::{NodeAnswer, Survey};
 use crate::Failure;
 
 fn refuse<T>(code: ExitCode, text: impl Into<String>) -> Result<T, Failure> {
@@ -55,7 +55,7 @@ pub(super) fn manager(
 /// Without `[failover]`, only the operator can stop and start the users of the volumes.
 pub(super) fn without_failover(survey: &Survey, to: &str) -> Result<(), Failure> {
     let mut known = survey.answering().map(|n| n.status.primary.as_deref());
-    let primary = survey.primary().map(Seen::name);
+    let primary = survey.primary().map(NodeAnswer::name);
     let first = match primary.or_else(|| known.find_map(|name| name)) {
         Some(name) if name == to => {
             eprintln!("replctl: {to} is already the Primary");
@@ -80,7 +80,7 @@ pub(super) fn cluster<'a>(
     config: &Config,
     survey: &'a Survey,
     to: &str,
-) -> Result<&'a Seen, Failure> {
+) -> Result<&'a NodeAnswer, Failure> {
     let target = survey.get(to).or_else(|why| unreachable(to, why))?;
     if target.status.epoch == 0 {
         let text = format!("the cluster has never had a Primary; on {to} run replctl promote");
@@ -123,7 +123,7 @@ fn too_old<T>(name: &str) -> Result<T, Failure> {
     refuse(ExitCode::Failed, text)
 }
 
-fn runs_auto_failover(config: &Config, node: &Seen) -> Result<(), Failure> {
+fn runs_auto_failover(config: &Config, node: &NodeAnswer) -> Result<(), Failure> {
     let (name, resource) = (node.name(), &config.resource);
     if node.service.is_none() {
         return too_old(name);
@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     /// A Primary and two Secondaries, all healthy. The first Secondary is the target.
-    fn healthy() -> Vec<Seen> {
+    fn healthy() -> Vec<NodeAnswer> {
         let mut status = crate::status::example();
         status.peers.truncate(2);
         let names = [&status.node, &status.peers[0].name, &status.peers[1].name].map(String::clone);
@@ -203,7 +203,7 @@ mod tests {
         let mut service = ServiceView::default();
         service.report = Some(ServiceReport::default());
         let roles = [Role::Primary, Role::Secondary, Role::Secondary];
-        let seen = |(node, role)| Seen {
+        let answer = |(node, role)| NodeAnswer {
             status: Status {
                 node,
                 role,
@@ -211,15 +211,15 @@ mod tests {
             },
             service: Some(service.clone()),
         };
-        names.into_iter().zip(roles).map(seen).collect()
+        names.into_iter().zip(roles).map(answer).collect()
     }
 
-    fn check(nodes: Vec<Seen>) -> Result<(), Failure> {
+    fn check(nodes: Vec<NodeAnswer>) -> Result<(), Failure> {
         let text = "resource = \"r\"\njournal = { size = \"16MiB\" }\nvolume = [{ name = \"db\", size = \"8GiB\" }]\n\
             [[node]]\nname = \"a\"\naddress = \"127.0.0.1:7001\"\ndata_dir = \"/d\"\nrun_dir = \"/r\"\n";
         let config = Config::parse("r.toml".as_ref(), text).unwrap();
         let to = nodes[1].name().to_owned();
-        let named = |node: Seen| (node.name().to_owned(), Ok(node));
+        let named = |node: NodeAnswer| (node.name().to_owned(), Ok(node));
         let survey = Survey(nodes.into_iter().map(named).collect());
         cluster(&config, &survey, &to).map(drop)
     }
@@ -227,7 +227,7 @@ mod tests {
     #[test]
     fn a_move_that_cannot_succeed_is_refused_with_its_cause() {
         check(healthy()).unwrap();
-        type Change = fn(&mut [Seen]);
+        type Change = fn(&mut [NodeAnswer]);
         let cases: [(Change, u8, &str); 11] = [
             (|n| n[1].status.fenced = Some(true), 10, "unfence"),
             (|n| n[1].status.quorum = Some(false), 10, "no majority"),

@@ -17,7 +17,7 @@ use nbd_server::admin::service::{Move, Phase, ServiceRequest};
 use nbd_server::config::{Config, Node};
 
 use crate::Failure;
-use nodes::{Nodes, Seen, Survey};
+use nodes::{NodeAnswer, Nodes, Survey};
 
 /// The pause between two surveys of the nodes.
 const POLL: Duration = Duration::from_millis(100);
@@ -54,7 +54,7 @@ pub(crate) fn run(config: &Config, here: &Node, args: &MoveArgs) -> Result<(), F
     {
         for node in survey.answering() {
             // A move that cannot be cancelled expires.
-            let _ = nodes.tell(node.name(), ServiceRequest::Cancel(planned.clone()));
+            let _ = nodes.send(node.name(), ServiceRequest::Cancel(planned.clone()));
         }
         return Err(failure);
     }
@@ -89,13 +89,13 @@ fn hand_over(
     planned: &Move,
     wait: &Wait,
 ) -> Result<(), Failure> {
-    let source = survey.primary().map(Seen::name);
+    let source = survey.primary().map(NodeAnswer::name);
     // The Primary comes first, so it decides between two moves that start together.
-    let others = survey.answering().map(Seen::name);
+    let others = survey.answering().map(NodeAnswer::name);
     let others = others.filter(|name| Some(*name) != source);
     for name in source.into_iter().chain(others) {
         let prepare = ServiceRequest::Prepare(planned.clone());
-        nodes.tell(name, prepare).map_err(unchanged)?;
+        nodes.send(name, prepare).map_err(unchanged)?;
     }
     let Some(source) = source else {
         return Ok(());
@@ -108,12 +108,12 @@ fn hand_over(
             let text = "the Primary has just changed; try again";
             return Err(unchanged(Failure::Failed(text.to_owned())));
         }
-        let lacks = |node: &&Seen| {
+        let lacks = |node: &&NodeAnswer| {
             let report = node.report();
             report.is_some_and(|report| report.accepted.as_ref() != Some(planned))
         };
         let Some(slow) = survey.answering().find(lacks) else {
-            return nodes.tell(source, ServiceRequest::Begin(planned.clone()));
+            return nodes.send(source, ServiceRequest::Begin(planned.clone()));
         };
         let step = format!("auto-failover on {} to accept the move", slow.name());
         wait.check(step)
@@ -125,7 +125,7 @@ fn hand_over(
 fn next_step(survey: &Survey, planned: &Move, failures: u64) -> Result<Option<String>, Failure> {
     let to = planned.to.as_str();
     let target = survey.get(to);
-    let report = target.ok().and_then(Seen::report);
+    let report = target.ok().and_then(NodeAnswer::report);
     if let Some(report) = report.filter(|report| report.failures > failures) {
         let how = report.failure.as_deref().unwrap_or("see its log");
         return Err(Failure::Failed(format!(

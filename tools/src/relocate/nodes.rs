@@ -8,13 +8,13 @@ use nbd_server::config::{Config, Node, NodeRole};
 use crate::Failure;
 
 /// The answer of one node.
-pub(super) struct Seen {
+pub(super) struct NodeAnswer {
     pub(super) status: Status,
     /// `None` if the node is too old to take part in a move.
     pub(super) service: Option<ServiceView>,
 }
 
-impl Seen {
+impl NodeAnswer {
     pub(super) fn name(&self) -> &str {
         &self.status.node
     }
@@ -26,22 +26,22 @@ impl Seen {
 }
 
 /// The answers of all data nodes, by name.
-pub(super) struct Survey(pub(super) Vec<(String, Result<Seen, Failure>)>);
+pub(super) struct Survey(pub(super) Vec<(String, Result<NodeAnswer, Failure>)>);
 
 impl Survey {
     /// Returns the answer of node `name`, which must be a data node of the config.
-    pub(super) fn get(&self, name: &str) -> Result<&Seen, &Failure> {
+    pub(super) fn get(&self, name: &str) -> Result<&NodeAnswer, &Failure> {
         let found = self.0.iter().find(|(node, _)| node == name);
         found.expect("the name was checked").1.as_ref()
     }
 
-    pub(super) fn answering(&self) -> impl Iterator<Item = &Seen> {
-        self.0.iter().filter_map(|(_, seen)| seen.as_ref().ok())
+    pub(super) fn answering(&self) -> impl Iterator<Item = &NodeAnswer> {
+        self.0.iter().filter_map(|(_, answer)| answer.as_ref().ok())
     }
 
     /// Returns the Primary of the newest epoch. A node that was cut off may still report an older
     /// one.
-    pub(super) fn primary(&self) -> Option<&Seen> {
+    pub(super) fn primary(&self) -> Option<&NodeAnswer> {
         let primaries = self.answering().filter(|n| n.status.role == Role::Primary);
         primaries.max_by_key(|node| node.status.epoch)
     }
@@ -69,7 +69,7 @@ impl Nodes<'_> {
         })
     }
 
-    fn ask(&self, node: &Node) -> Result<Seen, Failure> {
+    fn ask(&self, node: &Node) -> Result<NodeAnswer, Failure> {
         let mut client = Client::connect_remote(self.config, self.here, node)?;
         let status = match client.call(&Request::Status).map_err(|e| named(node, &e))? {
             Response::Status(status) => *status,
@@ -79,10 +79,10 @@ impl Nodes<'_> {
         let service = (!status.is_version_0_1())
             .then(|| call(&mut client, node, ServiceRequest::Show))
             .transpose()?;
-        Ok(Seen { status, service })
+        Ok(NodeAnswer { status, service })
     }
 
-    pub(super) fn tell(&self, name: &str, request: ServiceRequest) -> Result<(), Failure> {
+    pub(super) fn send(&self, name: &str, request: ServiceRequest) -> Result<(), Failure> {
         let (_, node) = self.config.node(name)?;
         let mut client = Client::connect_remote(self.config, self.here, node)?;
         call(&mut client, node, request).map(drop)

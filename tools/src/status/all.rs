@@ -39,24 +39,24 @@ pub(crate) fn all(
 
     let mut said = BTreeSet::new();
     for answer in answers {
-        let about = match answer.said {
-            Ok(status) => about(status, answers),
-            Err(why) => silent(answer.node, why, answers),
+        let remarks = match answer.said {
+            Ok(status) => remarks(status, answers),
+            Err(why) => unreachable_remarks(answer.node, why, answers),
         };
         // Print a remark only once, even if several nodes or the verdict have it.
         let is_reason = |text: &String| answer.said.is_ok_and(|s| s.health_reason == *text);
         let in_verdict = |text: &String| is_reason(text) && verdict.text.contains(text);
-        let about = about.into_iter().filter(|text| !in_verdict(text));
-        for text in about.filter(|text| said.insert(text.clone())) {
+        let remarks = remarks.into_iter().filter(|text| !in_verdict(text));
+        for text in remarks.filter(|text| said.insert(text.clone())) {
             // The error for an unreachable node already begins with its name.
             let begins = text.strip_prefix(answer.node);
             let named = begins.is_some_and(|rest| rest.starts_with(' '));
-            let about = if named {
+            let remarks = if named {
                 String::new()
             } else {
                 format!("{}: ", answer.node)
             };
-            out.push_str(&format!("  {about}{text}\n"));
+            out.push_str(&format!("  {remarks}{text}\n"));
         }
     }
     out.push_str(&progress(answers));
@@ -66,9 +66,9 @@ pub(crate) fn all(
 /// Returns a node's row. For a node that did not answer, the row uses its peers' view.
 fn node(answer: &Answer<'_>, answers: &[Answer<'_>]) -> Vec<Cell> {
     let known = || views(answer.node, answers).map(|(_, peer)| peer);
-    let behind = known().find_map(|peer| peer.behind_bytes.filter(|_| knows(peer)));
+    let behind = known().find_map(|peer| peer.behind_bytes.filter(|_| is_connected(peer)));
     let Ok(status) = answer.said else {
-        let peer = known().find(|peer| knows(peer));
+        let peer = known().find(|peer| is_connected(peer));
         return vec![
             plain(answer.node),
             peer.map_or_else(|| plain("?"), |peer| role(peer.role)),
@@ -114,18 +114,18 @@ fn views<'a>(
 }
 
 /// Returns whether the peer is connected. Only then is its reported state current.
-fn knows(peer: &PeerStatus) -> bool {
+fn is_connected(peer: &PeerStatus) -> bool {
     peer.connection == Connection::Connected
 }
 
 /// Returns the remarks about a node that answered.
-fn about(status: &Status, answers: &[Answer<'_>]) -> Vec<String> {
+fn remarks(status: &Status, answers: &[Answer<'_>]) -> Vec<String> {
     let texts = [status.health_reason.clone(), status.notice.clone()];
     let fenced = (status.fenced == Some(true)).then(|| "FENCED".to_owned());
     let texts = texts.into_iter().chain(fenced);
     // A missing connection to a node that is down needs no remark.
     let answers_here = |name: &str| answers.iter().any(|a| a.node == name && a.said.is_ok());
-    let cut_off = status.peers.iter().filter(|peer| !knows(peer));
+    let cut_off = status.peers.iter().filter(|peer| !is_connected(peer));
     let cut_off = cut_off.filter(|peer| answers_here(&peer.name));
     let cut_off = cut_off.filter_map(|peer| {
         let reason = peer.connection_reason.as_ref()?;
@@ -139,7 +139,7 @@ fn about(status: &Status, answers: &[Answer<'_>]) -> Vec<String> {
 }
 
 /// Returns the remarks about a node that did not answer: the error, and its peers' views.
-fn silent(name: &str, why: &str, answers: &[Answer<'_>]) -> Vec<String> {
+fn unreachable_remarks(name: &str, why: &str, answers: &[Answer<'_>]) -> Vec<String> {
     let say = |(node, peer): (&str, &PeerStatus)| {
         let reason = peer.connection_reason.as_deref();
         let reason = reason.map_or_else(String::new, |reason| format!(" ({reason})"));

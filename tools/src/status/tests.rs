@@ -27,7 +27,7 @@ pub(crate) fn example() -> Status {
 }
 
 #[test]
-fn a_degraded_primary() {
+fn the_table_of_a_degraded_primary_shows_the_absent_peer() {
     let expected = "\
 pbx on pbx-a: Primary, degraded (pbx-c can not be reached)
   primary pbx-a, epoch 3; quorum
@@ -47,7 +47,7 @@ pbx on pbx-a: Primary, degraded (pbx-c can not be reached)
 }
 
 #[test]
-fn whoever_moves_to_encryption_sees_when_it_is_done() {
+fn the_status_names_unencrypted_connections() {
     let mut status = example();
     let mut shows = |encrypted: [Option<bool>; 2], text: &str| {
         status.peers[0].encrypted = encrypted[0];
@@ -120,7 +120,7 @@ pbx is degraded: pbx-a serves
 }
 
 #[test]
-fn a_resync_has_a_bar_with_what_is_left_how_fast_it_goes_and_for_how_long() {
+fn a_resync_shows_its_progress_rate_and_remaining_time() {
     let mut status = example();
     let peer = &mut status.peers[0];
     peer.replication = Replication::SyncSource;
@@ -136,8 +136,8 @@ fn a_resync_has_a_bar_with_what_is_left_how_fast_it_goes_and_for_how_long() {
     let peer = &mut status.peers[0];
     peer.sync_bytes_per_second = Some(1 << 20);
     peer.sync_seconds_left = Some(3 * 1024);
-    let whole = format!("{bar}, 1 MiB per second, 0:51:12 to go");
-    assert_eq!(line(&status), Some(whole));
+    let full_line = format!("{bar}, 1 MiB per second, 0:51:12 to go");
+    assert_eq!(line(&status), Some(full_line));
     status.peers[0].sync_left_bytes = None;
     assert_eq!(line(&status), None, "once it is over");
 }
@@ -173,7 +173,7 @@ fn a_verification_has_a_bar_on_the_node_that_runs_it() {
 }
 
 #[test]
-fn what_hurts_is_said_loudly() {
+fn serious_faults_are_printed_in_capitals() {
     let mut status = example();
     status.quorum = Some(false);
     status.suspended = Suspended::Quorum;
@@ -213,7 +213,7 @@ fn bytes_are_readable() {
 }
 
 #[test]
-fn what_is_to_be_known_of_a_healthy_node_has_a_line() {
+fn a_notice_gets_its_own_line() {
     let mut status = example();
     assert!(!table(&status, false).contains("replctl promote"));
     status.notice = "nobody serves: run replctl promote".into();

@@ -18,7 +18,7 @@ fn status(membership: Option<&str>, peers: &[(&str, &str, &str)]) -> Status {
 }
 
 #[test]
-fn it_is_known_before_which_peer_costs_the_quorum() {
+fn the_loss_of_quorum_by_a_disconnect_is_predicted() {
     let (b, c) = (
         ("b", "Secondary", "Connected"),
         ("c", "Secondary", "Connected"),
@@ -37,9 +37,15 @@ fn it_is_known_before_which_peer_costs_the_quorum() {
     }
     let mut without = status(Some("member"), &[b, gone]);
     without.quorum = Some(false);
-    assert!(!costs_quorum(&without, "b"), "there is none to lose");
+    assert!(
+        !costs_quorum(&without, "b"),
+        "the node has no quorum to lose"
+    );
     let mut dropped = status(Some("member"), &[b, gone]);
     dropped.peers[1].membership = Some(Membership::Dropped);
-    assert!(costs_quorum(&dropped, "b"), "one of two");
+    assert!(
+        costs_quorum(&dropped, "b"),
+        "one of two members is no majority"
+    );
     assert!(!costs_quorum(&dropped, "c"));
 }

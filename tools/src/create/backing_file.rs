@@ -12,7 +12,7 @@ use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::libc;
 
-use super::{CreateError, failed, image, sync_parent, tell};
+use super::{CreateError, failed, image, report_wait, sync_parent};
 use crate::rollback::Rollback;
 
 const BLOCK_BYTES: usize = 4096;
@@ -21,7 +21,7 @@ const CHUNK_BYTES: usize = 4 << 20;
 
 /// The regular file or block device for a journal, store, checksum file or stage.
 #[derive(Debug)]
-pub(super) enum Place {
+pub(super) enum BackingFile {
     /// A regular file, which may not exist yet.
     File(PathBuf),
     /// A block device that this process has claimed exclusively.
@@ -32,7 +32,7 @@ pub(super) enum Place {
     },
 }
 
-impl Place {
+impl BackingFile {
     /// Inspects a path, and claims it if it is a device. Without `wipe`, a file must not exist and
     /// a device must be blank.
     pub(super) fn inspect(path: &Path, wipe: bool) -> Result<Self, CreateError> {
@@ -49,7 +49,7 @@ impl Place {
         }
         let mut options = OpenOptions::new();
         options.read(true).write(true);
-        let claimed = lock::claim(path, &options, 0, &tell);
+        let claimed = lock::claim(path, &options, 0, &report_wait);
         let file = claimed.map_err(|error| match error {
             ClaimError::Open { source, .. } => {
                 match Errno::from_raw(source.raw_os_error().unwrap_or(0)) {
@@ -85,7 +85,7 @@ impl Place {
     }
 
     /// Returns whether the file or device exists.
-    pub(super) fn is_there(&self) -> bool {
+    pub(super) fn exists(&self) -> bool {
         match self {
             Self::File(path) => path.exists(),
             Self::Device { .. } => true,
@@ -95,7 +95,7 @@ impl Place {
     /// Waits for writes that an exited process still has in flight. Refuses a file that is in use.
     pub(super) fn await_quiet(&self) -> Result<(), CreateError> {
         match self {
-            Self::File(path) => Ok(lock::await_quiet(path, &tell)?),
+            Self::File(path) => Ok(lock::await_quiet(path, &report_wait)?),
             // `inspect` has already claimed the device.
             Self::Device { .. } => Ok(()),
         }

@@ -8,7 +8,7 @@ use nbd_server::startup::{configured_volumes, superblock};
 use replicator::meta::volumes::Volumes;
 
 /// Returns the volumes in the superblock, or `None` if it is missing or unreadable.
-pub(crate) fn by_node(node: &Node) -> Option<Volumes> {
+pub(crate) fn superblock_volumes(node: &Node) -> Option<Volumes> {
     superblock(node).map(|superblock| superblock.volumes)
 }
 
@@ -19,7 +19,7 @@ pub(crate) fn created_as(node: &Node) -> Option<(String, String)> {
 }
 
 /// Returns the backing files on which an exited `repld` still has writes in flight, with its pid.
-pub(crate) fn unanswered(config: &Config, node: &Node) -> Vec<(PathBuf, i32)> {
+pub(crate) fn writes_in_flight(config: &Config, node: &Node) -> Vec<(PathBuf, i32)> {
     let stores = volumes(config, node);
     let stores = stores.iter().map(|(_, v)| Volume::named(&v.name, v.bytes));
     let mut files = vec![node.meta_path()];
@@ -36,5 +36,5 @@ pub(crate) fn unanswered(config: &Config, node: &Node) -> Vec<(PathBuf, i32)> {
 
 /// Returns the volumes in the superblock, or those of the config if there is no superblock.
 pub(crate) fn volumes(config: &Config, node: &Node) -> Volumes {
-    by_node(node).unwrap_or_else(|| configured_volumes(config))
+    superblock_volumes(node).unwrap_or_else(|| configured_volumes(config))
 }

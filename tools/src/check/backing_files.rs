@@ -18,15 +18,15 @@ use replicator::meta::volumes::VolumeRecord;
 use replicator::recover::read_superblock;
 use replicator::store::sums;
 
-use super::{Finding, Trouble, fine, keeps_data, warning, wrong};
+use super::{Finding, Problem, fail, is_data_node, pass, warning};
 use crate::create::{self, CreateError};
 use crate::demo::probe_direct_io;
 use crate::dump::Disk;
 use crate::explain::Code;
-use crate::known;
+use crate::on_disk;
 use crate::status::bytes;
 
-pub(super) fn look(config: &Config, node: &Node, running: bool) -> Vec<Finding> {
+pub(super) fn check(config: &Config, node: &Node, running: bool) -> Vec<Finding> {
     let mut findings = Vec::new();
     let created = match node.meta_path().try_exists() {
         Ok(created) => created,
@@ -43,12 +43,12 @@ pub(super) fn look(config: &Config, node: &Node, running: bool) -> Vec<Finding> 
     };
     findings.extend(data_dir(config, node, created));
     findings.push(run_dir(node));
-    if keeps_data(node) {
-        findings.extend(volumes_of_the_file(config, node));
+    if is_data_node(node) {
+        findings.extend(check_configured_volumes(config, node));
         findings.extend(sparse_stores(config, node, created));
     }
     if running {
-        findings.push(fine("node", "repld is running, and checks its own disks"));
+        findings.push(pass("node", "repld is running, and checks its own disks"));
         let waits = |(path, pid): (PathBuf, i32)| {
             let path = path.display();
             warning(
@@ -60,37 +60,41 @@ pub(super) fn look(config: &Config, node: &Node, running: bool) -> Vec<Finding> 
                 ),
             )
         };
-        findings.extend(known::unanswered(config, node).into_iter().map(waits));
+        findings.extend(
+            on_disk::writes_in_flight(config, node)
+                .into_iter()
+                .map(waits),
+        );
         return findings;
     }
     if created {
         findings.push(superblock(config, node));
     } else {
         findings.push(match mounts::unmounted(config, node) {
-            Some((place, why)) => wrong(
+            Some((file, why)) => fail(
                 "node",
                 Code::NotMounted,
-                format!("{} is missing: {why}; mount it", place.display()),
+                format!("{} is missing: {why}; mount it", file.display()),
             ),
-            None => fine("node", "not created yet: run replctl create"),
+            None => pass("node", "not created yet: run replctl create"),
         });
     }
     if !created && let Err(error) = create::refuse_foreign(config, node) {
-        findings.push(wrong("store", Code::InUse, error.to_string()));
+        findings.push(fail("store", Code::InUse, error.to_string()));
         return findings;
     }
-    if keeps_data(node) {
+    if is_data_node(node) {
         let journal = node.journal_path();
-        let place = place(&journal, created, REPLACED, |bytes| {
+        let result = check_file(&journal, created, WIPE_ADVICE, |bytes| {
             config
                 .check_journal(&journal, bytes)
                 .map_err(|e| e.to_string())
         });
-        findings.extend(place.map(|r| finding("journal", &journal, r)));
+        findings.extend(result.map(|r| finding("journal", &journal, r)));
         // A created node uses the volumes in its superblock, even if the config file differs.
         let volume = |(_, v): (_, &VolumeRecord)| Volume::named(&v.name, v.bytes);
         let volumes = if created {
-            known::volumes(config, node).iter().map(volume).collect()
+            on_disk::volumes(config, node).iter().map(volume).collect()
         } else {
             config.volumes.clone()
         };
@@ -103,17 +107,17 @@ pub(super) fn look(config: &Config, node: &Node, running: bool) -> Vec<Finding> 
                     volume.name,
                     config.file.display()
                 );
-                findings.push(wrong("store", Code::StaleConfig, text));
+                findings.push(fail("store", Code::StaleConfig, text));
                 continue;
             }
-            let place = self::place(&store, created, SEED, |bytes| {
+            let result = check_file(&store, created, KEEP_ADVICE, |bytes| {
                 config
                     .check_store(&volume, &store, bytes)
                     .map_err(|e| e.to_string())
             });
-            findings.extend(place.map(|r| finding("store", &store, r)));
+            findings.extend(result.map(|r| finding("store", &store, r)));
         }
-        findings.extend(beside_the_stores(config, node, created));
+        findings.extend(check_sums_and_stage(config, node, created));
     }
     findings
 }
@@ -121,7 +125,7 @@ pub(super) fn look(config: &Config, node: &Node, running: bool) -> Vec<Finding> 
 /// Warns of file systems that cannot hold their stores once these are full. Before the node is
 /// created, [`data_dir`] covers the file system of that directory.
 fn sparse_stores(config: &Config, node: &Node, created: bool) -> Vec<Finding> {
-    let volumes = known::volumes(config, node);
+    let volumes = on_disk::volumes(config, node);
     let store = |v: &VolumeRecord| (node.store_path(&Volume::named(&v.name, v.bytes)), v.bytes);
     let stores = volumes.iter().map(|(_, v)| store(v));
     let stores = stores.filter(|(path, _)| created || !is_beside_meta(node, path));
@@ -138,7 +142,7 @@ fn is_beside_meta(node: &Node, path: &Path) -> bool {
 }
 
 /// Reports a file that cannot be read. Its contents are unknown, so it is not reported as damaged.
-fn unreadable(path: &Path, error: &io::Error) -> Trouble {
+fn unreadable(path: &Path, error: &io::Error) -> Problem {
     let remedy = match error.kind() {
         io::ErrorKind::PermissionDenied => {
             "run replctl check as root or as the user of repld, or correct the file's owner and mode"
@@ -154,8 +158,8 @@ fn unreadable(path: &Path, error: &io::Error) -> Trouble {
 }
 
 /// Warns of volumes that differ between the config file and the superblock.
-fn volumes_of_the_file(config: &Config, node: &Node) -> Vec<Finding> {
-    let Some(known) = known::by_node(node) else {
+fn check_configured_volumes(config: &Config, node: &Node) -> Vec<Finding> {
+    let Some(known) = on_disk::superblock_volumes(node) else {
         return Vec::new();
     };
     let file = config.file.display();
@@ -203,38 +207,38 @@ fn volumes_of_the_file(config: &Config, node: &Node) -> Vec<Finding> {
 }
 
 /// Checks the checksum file and the stage.
-fn beside_the_stores(config: &Config, node: &Node, created: bool) -> Vec<Finding> {
-    let known = known::volumes(config, node);
+fn check_sums_and_stage(config: &Config, node: &Node, created: bool) -> Vec<Finding> {
+    let known = on_disk::volumes(config, node);
     let volumes = || known.sizes();
     let files = [
         ("sums", node.sums_path(), sums::file_bytes(volumes())),
         ("stage", node.stage_path(), volumes().sum()),
     ];
-    let look = |(what, path, needed): (_, PathBuf, u64)| {
+    let check = |(what, path, needed): (_, PathBuf, u64)| {
         let long_enough = |found| {
             if found >= needed {
                 return Ok(());
             }
             Err(format!(
-                "{} has {found} bytes, but the volumes need {needed}: it is truncated. {ANEW}",
+                "{} has {found} bytes, but the volumes need {needed}: it is truncated. {RECREATE_ADVICE}",
                 path.display()
             ))
         };
-        let place = place(&path, created, REPLACED, long_enough);
-        place.map(|result| finding(what, &path, result))
+        let result = check_file(&path, created, WIPE_ADVICE, long_enough);
+        result.map(|r| finding(what, &path, r))
     };
-    files.into_iter().filter_map(look).collect()
+    files.into_iter().filter_map(check).collect()
 }
 
-fn finding(what: &'static str, path: &Path, result: Result<String, Trouble>) -> Finding {
+fn finding(what: &'static str, path: &Path, result: Result<String, Problem>) -> Finding {
     match result {
-        Ok(text) => fine(what, format!("{}: {text}", path.display())),
-        Err((code, text)) => wrong(what, code, text),
+        Ok(text) => pass(what, format!("{}: {text}", path.display())),
+        Err((code, text)) => fail(what, code, text),
     }
 }
 
 /// Returns `dir` if it exists, otherwise its nearest existing ancestor.
-fn nearest(dir: &Path) -> PathBuf {
+fn nearest_existing(dir: &Path) -> PathBuf {
     let there = dir
         .ancestors()
         .find(|dir| std::fs::symlink_metadata(dir).is_ok());
@@ -243,7 +247,7 @@ fn nearest(dir: &Path) -> PathBuf {
 
 /// Returns the free space on the file system of a directory, which need not exist yet.
 pub(crate) fn free_bytes(dir: &Path) -> Option<u64> {
-    let stat = statvfs(&nearest(dir)).ok()?;
+    let stat = statvfs(&nearest_existing(dir)).ok()?;
     Some(stat.blocks_available() * stat.fragment_size())
 }
 
@@ -278,17 +282,17 @@ fn refused(setting: &str, dir: &Path, error: &io::Error) -> String {
 
 fn data_dir(config: &Config, node: &Node, created: bool) -> Vec<Finding> {
     let dir = &node.data_dir;
-    let base = nearest(dir);
+    let base = nearest_existing(dir);
     if let Err(error) = probe_direct_io(&base) {
         let text = refused("data_dir", dir, &error);
-        return vec![wrong("data_dir", Code::BadDirectory, text)];
+        return vec![fail("data_dir", Code::BadDirectory, text)];
     }
     let made = if base == *dir {
         ""
     } else {
         ", will be created"
     };
-    let mut findings = vec![fine(
+    let mut findings = vec![pass(
         "data_dir",
         format!("{}: writable, with O_DIRECT{made}", dir.display()),
     )];
@@ -304,7 +308,7 @@ fn data_dir(config: &Config, node: &Node, created: bool) -> Vec<Finding> {
             ),
         ));
     }
-    let Some(free) = free_bytes(&base).filter(|_| !created && keeps_data(node)) else {
+    let Some(free) = free_bytes(&base).filter(|_| !created && is_data_node(node)) else {
         return findings;
     };
     let on_it = |path: &Path| !mounts::is_for_devices(path) && is_beside_meta(node, path);
@@ -322,7 +326,7 @@ fn data_dir(config: &Config, node: &Node, created: bool) -> Vec<Finding> {
     let most = needed.saturating_add(stores);
     let (free_text, all) = (bytes(free), most.saturating_add(volumes().sum()));
     findings.push(if free < needed {
-        wrong(
+        fail(
             "space",
             Code::LittleSpace,
             format!(
@@ -355,7 +359,7 @@ fn data_dir(config: &Config, node: &Node, created: bool) -> Vec<Finding> {
             ),
         )
     } else {
-        fine(
+        pass(
             "space",
             format!("{free_text} free, {} needed at most", bytes(all)),
         )
@@ -365,7 +369,7 @@ fn data_dir(config: &Config, node: &Node, created: bool) -> Vec<Finding> {
 
 fn run_dir(node: &Node) -> Finding {
     let dir = &node.run_dir;
-    let base = nearest(dir);
+    let base = nearest_existing(dir);
     let probe = base.join(format!(".check{}", std::process::id()));
     let made = UnixListener::bind(&probe).map(drop);
     // A failed removal does not matter: only the result of the bind is reported.
@@ -377,12 +381,12 @@ fn run_dir(node: &Node) -> Finding {
             } else {
                 ", will be created"
             };
-            fine(
+            pass(
                 "run_dir",
                 format!("{}: sockets can be created{made}", dir.display()),
             )
         }
-        Err(error) => wrong(
+        Err(error) => fail(
             "run_dir",
             Code::BadDirectory,
             refused("run_dir", dir, &error),
@@ -391,21 +395,21 @@ fn run_dir(node: &Node) -> Finding {
 }
 
 /// The advice for a file that exists before its node is created.
-const REPLACED: &str = "if its contents may be destroyed, add --wipe to replctl create";
-const SEED: &str = "to keep its contents, run replctl create --adopt (the first node of a new \
+const WIPE_ADVICE: &str = "if its contents may be destroyed, add --wipe to replctl create";
+const KEEP_ADVICE: &str = "to keep its contents, run replctl create --adopt (the first node of a new \
                     resource) or replctl create --seed (a node that joins one). To destroy them \
                     instead, run replctl create --wipe";
 /// The advice for a node that has lost one of its files.
-const ANEW: &str = "If the other nodes have the data (replctl status --all), replctl create --wipe \
+const RECREATE_ADVICE: &str = "If the other nodes have the data (replctl status --all), replctl create --wipe \
                     --seed discards this node's journal and keeps its stores";
 
 /// Checks one backing file. Returns `None` if neither the file nor the node is created yet.
-fn place(
+fn check_file(
     path: &Path,
     created: bool,
     remedy: &str,
     fits: impl Fn(u64) -> Result<(), String>,
-) -> Option<Result<String, Trouble>> {
+) -> Option<Result<String, Problem>> {
     let found = match inspect(path) {
         Ok(found) => found,
         Err(error) if error.kind() == io::ErrorKind::NotADirectory => {
@@ -423,7 +427,7 @@ fn place(
         Kind::Missing => {
             let text = format!(
                 "{shown} is missing, but this node was created with it; mount its disk, correct the \
-                 config, or restore it. {ANEW}"
+                 config, or restore it. {RECREATE_ADVICE}"
             );
             Err((Code::BadFile, text))
         }
@@ -445,7 +449,7 @@ fn open(
     created: bool,
     remedy: &str,
     fits: impl Fn(u64) -> Result<(), String>,
-) -> Result<String, Trouble> {
+) -> Result<String, Problem> {
     let shown = path.display();
     if let Some(found) = found.writable_loop() {
         let text = format!("{found}: run {}", found.remedy());
@@ -536,12 +540,12 @@ fn superblock(config: &Config, node: &Node) -> Finding {
                 return finding("node", &path, Err(unreadable(&path, &error)));
             }
             let text = format!("{}: {text}; {again}", path.display());
-            return wrong("node", Code::DamagedMeta, text);
+            return fail("node", Code::DamagedMeta, text);
         }
     };
     let (resource, name) = (superblock.resource.as_str(), superblock.node.as_str());
     if resource != config.resource || name != node.name {
-        return wrong(
+        return fail(
             "node",
             Code::WrongNode,
             format!(
@@ -553,7 +557,7 @@ fn superblock(config: &Config, node: &Node) -> Finding {
             ),
         );
     }
-    fine(
+    pass(
         "node",
         format!(
             "created; its superblock is intact, version {}",

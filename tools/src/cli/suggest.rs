@@ -55,7 +55,7 @@ const PROGRAMS: &[(&[&str], &str)] = &[
 ];
 
 /// Returns an error message with the suggested command, if the unknown verb has an equivalent.
-pub(super) fn meant(args: &[OsString], error: &clap::Error) -> Option<String> {
+pub(super) fn suggestion(args: &[OsString], error: &clap::Error) -> Option<String> {
     let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand) else {
         return None;
     };
@@ -63,7 +63,7 @@ pub(super) fn meant(args: &[OsString], error: &clap::Error) -> Option<String> {
     let (before, after) = (&args[..at], &args[at + 1..]);
     let of = |words: &[&str]| words.contains(&word.as_str());
     let command = if let Some((_, verb)) = VERBS.iter().find(|(words, _)| of(words)) {
-        ours(before, verb, after)
+        with_verb(before, verb, after)
     } else if let Some((_, command)) = PROGRAMS.iter().find(|(words, _)| of(words)) {
         command.replace("RESOURCE", &resource(before, after))
     } else if word == "restore" {
@@ -76,21 +76,21 @@ pub(super) fn meant(args: &[OsString], error: &clap::Error) -> Option<String> {
 
 /// Returns the command line with `verb` substituted. Keeps the arguments in `after` if `verb`
 /// accepts them.
-fn ours(before: &[OsString], verb: &str, after: &[OsString]) -> String {
+fn with_verb(before: &[OsString], verb: &str, after: &[OsString]) -> String {
     let line = |after: &[OsString]| [before, &[verb.into()], after].concat();
     let mut lines = [after, &[]].into_iter().map(line);
     if let Some(args) = lines.find(|args| Cli::try_parse_from(args).is_ok()) {
-        return shown(&args);
+        return command_line(&args);
     }
     let command = Cli::command();
     let wants = command.find_subcommand(verb).into_iter();
     let wants = wants.flat_map(|verb| verb.get_positionals());
     let wants = wants.map(|arg| arg.get_id().as_str().to_uppercase().into());
-    shown(&line(&wants.collect::<Vec<_>>()))
+    command_line(&line(&wants.collect::<Vec<_>>()))
 }
 
 /// Formats arguments as a shell command that begins with `replctl`.
-fn shown(args: &[OsString]) -> String {
+fn command_line(args: &[OsString]) -> String {
     let rest = args
         .iter()
         .skip(1)
@@ -103,7 +103,7 @@ fn shown(args: &[OsString]) -> String {
 }
 
 /// Returns the arguments that are not options.
-fn plain(after: &[OsString]) -> impl Iterator<Item = String> {
+fn positionals(after: &[OsString]) -> impl Iterator<Item = String> {
     let texts = after.iter().map(|arg| arg.to_string_lossy().into_owned());
     texts.filter(|text| !text.starts_with('-'))
 }
@@ -120,13 +120,13 @@ fn resource(before: &[OsString], after: &[OsString]) -> String {
         let cli = parsed(before)?;
         Some(cli.config.file_stem()?.to_string_lossy().into_owned())
     };
-    let named = plain(after).next().filter(|name| name != "all");
+    let named = positionals(after).next().filter(|name| name != "all");
     quoted(&named.or_else(of_file).unwrap_or_else(|| "pbx".to_owned()))
 }
 
 /// Suggests the `nbdcopy` command that restores a backup. Unknown values become placeholders.
 fn restore(before: &[OsString], after: &[OsString]) -> String {
-    let mut words = plain(after);
+    let mut words = positionals(after);
     let image = words
         .next()
         .map_or("IMAGE".to_owned(), |image| quoted(&image));

@@ -21,7 +21,7 @@ use crate::{Failure, explain, status};
 pub(super) fn refuse_other_node(node: &Node) -> Result<(), Failure> {
     let asked = Client::connect_to(node).and_then(|mut client| {
         client.send(&Request::Status)?;
-        client.next(Some(SHORT))
+        client.next(Some(OPTIONAL_STATUS_TIMEOUT))
     });
     match asked {
         Err(error @ ClientError::OtherNode { .. }) => Err(error.into()),
@@ -31,11 +31,11 @@ pub(super) fn refuse_other_node(node: &Node) -> Result<(), Failure> {
 
 /// Sends a command, and prints the response's notice, if any, on stderr.
 pub(super) fn send(node: &Node, request: &Request) -> Result<(), Failure> {
-    send_under((), node, request)
+    send_with_bar((), node, request)
 }
 
 /// Like [`send`] for a slow command. `bar` is shown until the response arrives.
-pub(super) fn send_under<B>(bar: B, node: &Node, request: &Request) -> Result<(), Failure> {
+pub(super) fn send_with_bar<B>(bar: B, node: &Node, request: &Request) -> Result<(), Failure> {
     let explained = delay::explain(node);
     let answer = Client::connect_to(node)
         .map_err(Failure::from)
@@ -80,19 +80,19 @@ pub(super) fn adjust_if_running(node: &Node) -> Result<(), Failure> {
 }
 
 /// The time-out for a status request whose answer is optional.
-const SHORT: Duration = Duration::from_secs(1);
+const OPTIONAL_STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a watched `repld` may be silent. It normally sends a status every second.
 const WATCH_SILENCE: Duration = Duration::from_secs(5);
 
 /// The interval at which `invalidate` checks whether the node is UpToDate.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Invalidates the node's data. Without `force`, then waits until the node is UpToDate again.
 pub(super) fn invalidate(node: &Node, force: bool, timeout_ms: u64) -> Result<(), Failure> {
     let began = Instant::now();
     let bar = Waiting::start("invalidate", timeout_ms);
-    send_under(bar, node, &Request::Invalidate { timeout_ms, force })?;
+    send_with_bar(bar, node, &Request::Invalidate { timeout_ms, force })?;
     if force {
         eprintln!(
             "replctl: {} has discarded its data. A Primary that was connected admits it again \
@@ -124,7 +124,7 @@ pub(super) fn invalidate(node: &Node, force: bool, timeout_ms: u64) -> Result<()
                 node.name, node.name
             )));
         }
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -160,13 +160,13 @@ fn first_status(node: &Node, named: bool) -> Result<(Client, Box<Status>), Failu
 
 /// The JSON form of a status, with the `replctl explain` codes of its problems.
 #[derive(Serialize)]
-pub(super) struct Coded<'a> {
+pub(super) struct StatusWithCodes<'a> {
     #[serde(flatten)]
     status: &'a Report,
     codes: Vec<&'static str>,
 }
 
-impl<'a> Coded<'a> {
+impl<'a> StatusWithCodes<'a> {
     pub(super) fn new(status: &'a Report, codes: &[explain::Code]) -> Self {
         let codes = codes.iter().map(|code| code.name()).collect();
         Self { status, codes }
@@ -197,7 +197,7 @@ impl Screen {
     }
 
     /// Prints an update. Text on a terminal replaces the previous screen; other output is appended.
-    pub(super) fn again(&self, text: &str) -> Result<Reader, Failure> {
+    pub(super) fn redraw(&self, text: &str) -> Result<Reader, Failure> {
         match (self.json, self.terminal) {
             (true, _) => print(text),
             (false, true) => print(&format!("\x1b[H\x1b[2J{text}")),
@@ -207,7 +207,7 @@ impl Screen {
 }
 
 /// Returns the status without the values that change with time alone, for comparing two statuses.
-pub(super) fn steady(status: &Status) -> Status {
+pub(super) fn without_clock_values(status: &Status) -> Status {
     Status {
         // Round to seconds, so that only a stall of the data thread counts as a change.
         last_progress_ms: status.last_progress_ms.map(|ms| ms / 1000),
@@ -228,7 +228,7 @@ pub(super) fn show_status(
     let text = |status: &Report| {
         let codes = status.codes(config);
         if json {
-            return screen.json(&Coded::new(status, &codes), watch);
+            return screen.json(&StatusWithCodes::new(status, &codes), watch);
         }
         let table = status::table(status, screen.colour);
         Ok::<_, Failure>(readable(table + &explain::hint(&codes)))
@@ -253,12 +253,12 @@ pub(super) fn show_status(
             Response::Error(error) => return Err(error.into()),
             _ => return Err(Failure::UnexpectedAnswer),
         };
-        let shown = steady(&status);
+        let shown = without_clock_values(&status);
         if last.as_ref() == Some(&shown) {
             continue;
         }
         last = Some(shown);
-        if screen.again(&text(&client.report(*status))?)? == Reader::Gone {
+        if screen.redraw(&text(&client.report(*status))?)? == Reader::Closed {
             return Ok(());
         }
     }
@@ -274,7 +274,7 @@ pub(super) fn show_events(node: &Node, json: bool) -> Result<(), Failure> {
             Response::Error(error) => return Err(error.into()),
             _ => return Err(Failure::UnexpectedAnswer),
         };
-        if show(&event, json)? == Reader::Gone {
+        if show(&event, json)? == Reader::Closed {
             return Ok(());
         }
     }
@@ -299,7 +299,7 @@ pub(super) fn show_history(node: &Node, since: SystemTime, json: bool) -> Result
         ))
     })?;
     for event in events {
-        if show(&event, json)? == Reader::Gone {
+        if show(&event, json)? == Reader::Closed {
             break;
         }
     }
