@@ -179,7 +179,7 @@ pub(crate) fn create_leaves_a_journal_device_blank_and_an_adopted_device_unchang
         let file = File::options().write(true).open(&path);
         let extended = file.and_then(|file| file.set_len(bytes));
         extended.expect("the image is extended");
-        Device::under(&path)
+        Device::replace_file(&path)
     };
     let _journal = device("data/journal", "", 16 << 20);
     let store = device("db.img", "calls", 1 << 20);

@@ -15,7 +15,7 @@ use crate::Failure;
 
 pub(crate) use secret::{HostSecret, choose_secret, write};
 
-/// What is to be done; nothing shows what there is.
+/// The arguments of `replctl certs`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct CertsArgs {
     #[command(subcommand)]

@@ -32,7 +32,7 @@ use questions::Questions;
 /// The default resource name. It matches the default config file.
 const RESOURCE: &str = "pbx";
 
-/// What the config is made of, as it was typed.
+/// The arguments of `replctl init`.
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct InitArgs {
     /// Name of the resource [default: pbx]
