@@ -1,4 +1,5 @@
-//! What every part works with: what the operator decided, the time, the memory, and the list of what the driver is to do.
+//! The environment that every part of the core uses: the config, the time, the memory, and the
+//! queue of outputs for the driver.
 
 mod tickets;
 
@@ -23,9 +24,9 @@ pub(crate) struct Env<M: Memory> {
     token: u64,
     out: VecDeque<Output<M::Buffer>>,
     tickets: Tickets,
-    /// Nodes that were in the config when the process started, and are not any more.
+    /// Nodes that were removed from the config since the process started.
     gone: Vec<NodeId>,
-    /// The stores are not this node's: they are left as they are.
+    /// Set while a store is foreign. Any operation that would change a store then panics.
     leaves_stores_alone: bool,
 }
 
@@ -54,26 +55,45 @@ impl<M: Memory> Env<M> {
         &self.config
     }
 
-    /// The operator has changed it.
-    pub(crate) fn config_is(&mut self, config: ReplicaConfig, gone: Vec<NodeId>) {
+    /// Applies a changed config file.
+    pub(crate) fn set_config(&mut self, config: ReplicaConfig, gone: Vec<NodeId>) {
         self.config = config;
         self.gone = gone;
     }
 
-    /// The nodes of the config.
+    /// The nodes that the config currently has.
     pub(crate) fn nodes(&self) -> impl Iterator<Item = NodeId> {
         let all = (0..).map(NodeId).take(self.config.nodes.len());
         all.filter(|n| !self.gone.contains(n))
     }
 
-    /// This node.
     pub(crate) fn me(&self) -> NodeId {
         self.config.me
     }
 
-    /// The name of a node of the config.
     pub(crate) fn name(&self, node: NodeId) -> Name {
         self.config.nodes[usize::from(node.0)]
+    }
+
+    /// A node's name, or its number if the config has no such node. For nodes that a command names.
+    pub(crate) fn name_or_number(&self, node: NodeId) -> String {
+        let name = self.config.nodes.get(usize::from(node.0));
+        name.map_or_else(|| node.to_string(), ToString::to_string)
+    }
+
+    /// The names of `nodes`, separated by commas.
+    pub(crate) fn names(&self, nodes: impl Iterator<Item = NodeId>) -> String {
+        let names: Vec<_> = nodes.map(|node| self.name(node)).collect();
+        if names.is_empty() {
+            "nobody".into()
+        } else {
+            names.join(", ")
+        }
+    }
+
+    /// Whether this node is a witness.
+    pub(crate) fn is_witness(&self) -> bool {
+        self.config.is_witness(self.config.me)
     }
 
     /// The node with this name.
@@ -85,8 +105,8 @@ impl<M: Memory> Env<M> {
         self.now
     }
 
-    /// The driver has read the clock.
-    pub(crate) fn time_is(&mut self, now: Time) {
+    /// Sets the time to the driver's latest reading. The time never decreases.
+    pub(crate) fn advance_time(&mut self, now: Time) {
         self.now = self.now.max(now);
     }
 
@@ -111,18 +131,18 @@ impl<M: Memory> Env<M> {
         u128::from(self.random()) << 64 | u128::from(self.random()) | 1
     }
 
-    /// A name for a question, which its answer repeats.
+    /// Returns a new token, which matches an answer to its request.
     pub(crate) fn next_token(&mut self) -> u64 {
         self.token += 1;
         self.token
     }
 
-    /// Has the driver do something.
+    /// Queues an output for the driver.
     pub(crate) fn put(&mut self, output: Output<M::Buffer>) {
         self.out.push_back(output);
     }
 
-    /// The next thing for the driver to do.
+    /// Removes the oldest output from the queue.
     pub(crate) fn take(&mut self) -> Option<Output<M::Buffer>> {
         self.out.pop_front()
     }
@@ -132,7 +152,7 @@ impl<M: Memory> Env<M> {
         self.put(Output::AdminReply { id, result });
     }
 
-    /// From here on nothing may change the stores, or again.
+    /// Forbids or allows changes to the stores (C6).
     pub(crate) fn leave_stores_alone(&mut self, leave: bool) {
         self.leaves_stores_alone = leave;
     }
@@ -147,8 +167,8 @@ impl<M: Memory> Env<M> {
         self.put(Output::Disk { ticket, op });
     }
 
-    /// What a disk operation that has ended was for.
-    pub(crate) fn ended(&mut self, ticket: Ticket) -> For {
+    /// Releases the ticket of a finished disk operation, and returns the operation's purpose.
+    pub(crate) fn complete(&mut self, ticket: Ticket) -> For {
         self.tickets.take(ticket)
     }
 

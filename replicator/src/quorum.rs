@@ -1,5 +1,5 @@
-//! Who decides together: what makes a quorum, and what it agrees on, by what nodes say of themselves (protocol P2 to P4, P6, F1 to F3).
-//! Nothing here has a state.
+//! Pure functions that evaluate the nodes' reports: whether they form a quorum, and which config
+//! and log are the newest (T2 to T4, T6, F1 to F3).
 
 use std::cmp::Reverse;
 
@@ -7,22 +7,22 @@ use crate::meta::config::{ClusterConfig, ConfigAt, Standing, majority};
 use crate::types::*;
 use crate::wire::frame::Report;
 
-/// A node, and what it says of itself.
-pub(crate) type Said = (NodeId, Report);
+/// A node and its report.
+pub(crate) type NodeReport = (NodeId, Report);
 
-/// Whether a node has all that it promised and acknowledged, so that its word counts.
+/// Whether a node still has everything that it promised and acknowledged, so that its vote counts.
 fn is_sound(report: &Report) -> bool {
     !report.fresh && !report.damaged
 }
 
-/// The config to go by: the newest that any of them has.
-pub(crate) fn newest_config(nodes: &[Said]) -> Option<&ConfigAt> {
+/// The newest config in any of the reports.
+pub(crate) fn newest_config(nodes: &[NodeReport]) -> Option<&ConfigAt> {
     let configs = nodes.iter().filter_map(|(_, r)| r.config.as_ref());
     configs.max_by_key(|c| c.at)
 }
 
-/// An epoch above all that were seen.
-pub(crate) fn epoch_above(nodes: &[Said], seen: Epoch) -> Epoch {
+/// An epoch above `seen` and above every epoch in the reports.
+pub(crate) fn epoch_above(nodes: &[NodeReport], seen: Epoch) -> Epoch {
     let epochs = nodes.iter().flat_map(|(_, r)| {
         let config = r.config.as_ref().map_or(Epoch(0), |c| c.at.epoch);
         [r.promised, r.tail.epoch, config]
@@ -30,23 +30,26 @@ pub(crate) fn epoch_above(nodes: &[Said], seen: Epoch) -> Epoch {
     Epoch(epochs.fold(seen, Epoch::max).0 + 1)
 }
 
-/// The node with the newest log among those that count by a config; of equals the first.
+/// The node with the newest log among those that count in `config`. The first one wins a tie.
 pub(crate) fn newest_log<'a>(
     config: &ClusterConfig,
-    nodes: impl IntoIterator<Item = &'a Said>,
-) -> Option<&'a Said> {
+    nodes: impl IntoIterator<Item = &'a NodeReport>,
+) -> Option<&'a NodeReport> {
     let counts = |r: &Report| config.standing(r.incarnation).is_some_and(Standing::counts);
     let nodes = nodes.into_iter().filter(|(_, r)| is_sound(r) && counts(r));
     nodes.min_by_key(|(_, r)| Reverse(r.tail))
 }
 
-/// Whether nodes make a quorum by a config: a majority of the voters, and so many members that the others can commit nothing without
-/// them. Else what is lacking. `committed` is the last config that is known to be committed; `confirmed` says that a confirmed stop stands for a vote.
+/// Checks that `nodes` are a quorum under `config`: a majority of the voters, and enough members
+/// that the others cannot commit without them. The error describes the shortfall.
+///
+/// `committed` is the last config that is known to be committed. `confirmed` means that a confirmed
+/// stop stands in for one vote.
 pub(crate) fn quorum(
     config: &ConfigAt,
     committed: Option<&ConfigAt>,
     confirmed: bool,
-    nodes: &[Said],
+    nodes: &[NodeReport],
 ) -> Result<(), String> {
     let ConfigAt { at, config } = config;
     let count = |counts: fn(&ClusterConfig, Incarnation) -> bool| {
@@ -66,10 +69,12 @@ pub(crate) fn quorum(
             config.members()
         ));
     }
-    // Of two data nodes alone either may have gone on by the other's confirmed stop (F3), and know nothing of a change that was
-    // pending: both are needed, or the change itself has one of them for stopped. Nothing could be committed without them (M3).
+    // With two data nodes, either one may have continued alone after a confirmed stop (F3), and may
+    // have missed a pending change. So both must answer, unless the change itself lists one as
+    // stopped. The change could not have committed otherwise (M3).
     let is_committed = nodes.iter().any(|(_, r)| r.committed >= at.seq);
-    let before = committed.filter(|c| c.at < *at && !is_committed && are_two_alone(&c.config));
+    let before =
+        committed.filter(|c| c.at < *at && !is_committed && has_two_data_nodes_only(&c.config));
     let may_not_know = |n: &&Standing| {
         let answers = |r: &Report| r.incarnation == n.incarnation && !r.damaged;
         let now = config.standing(n.incarnation);
@@ -84,28 +89,29 @@ pub(crate) fn quorum(
     }
 }
 
-/// Those that promised the newest epoch that any of them promised, unless the node owns it.
-pub(crate) fn promised_to_others(node: NodeId, mut nodes: Vec<Said>) -> Vec<Said> {
+/// Keeps the nodes that promised the newest epoch among them, unless they promised it to `node`.
+pub(crate) fn promised_to_others(node: NodeId, mut nodes: Vec<NodeReport>) -> Vec<NodeReport> {
     let newest = nodes.iter().map(|(_, r)| r.promised).max();
     let others = |r: &Report| r.promised_to.is_some_and(|to| to != node);
     nodes.retain(|(_, r)| Some(r.promised) == newest && others(r));
     nodes
 }
 
-/// Whether two data nodes are all there is.
-fn are_two_alone(config: &ClusterConfig) -> bool {
+/// Whether the config consists of exactly two data nodes.
+fn has_two_data_nodes_only(config: &ClusterConfig) -> bool {
     let counting = || config.nodes.iter().filter(|n| n.counts());
     counting().count() == 2 && counting().all(|n| n.voter && n.member)
 }
 
-/// The other one of two data nodes that are all there is.
+/// The other node, if the config consists of exactly two data nodes and `own` is one of them.
 pub(crate) fn other_of_two(config: &ClusterConfig, own: Incarnation) -> Option<&Standing> {
     let mut counting = config.nodes.iter().filter(|n| n.counts());
     let other = counting.find(|n| n.incarnation != own);
-    other.filter(|_| are_two_alone(config) && config.is_member(own))
+    other.filter(|_| has_two_data_nodes_only(config) && config.is_member(own))
 }
 
-/// A config without a node whose stop is confirmed. It names the vote that this stood for (protocol F0).
+/// Removes a node whose stop is confirmed. Its entry records that the confirmation stood in for its
+/// vote (F0).
 pub(crate) fn without_stopped(config: &ClusterConfig, node: &Standing) -> Option<ClusterConfig> {
     config.with(Standing {
         voter: false,
@@ -115,13 +121,13 @@ pub(crate) fn without_stopped(config: &ClusterConfig, node: &Standing) -> Option
     })
 }
 
-/// The member that a new Primary's epoch record leaves out, since there would be no majority otherwise (protocol P6). `may_drop` is the
-/// policy.
-pub(crate) fn left_out<'a>(
+/// The member that a new Primary's epoch record drops, because there would be no majority otherwise
+/// (T6). `may_drop` is false if the policy forbids automatic drops.
+pub(crate) fn member_to_drop<'a>(
     config: &'a ClusterConfig,
     committed: Option<&ConfigAt>,
     may_drop: bool,
-    grants: &[Said],
+    grants: &[NodeReport],
 ) -> Option<&'a Standing> {
     let granted = |n: &&Standing| {
         let mut sound = grants.iter().filter(|(_, r)| is_sound(r));
@@ -133,8 +139,9 @@ pub(crate) fn left_out<'a>(
     if members == 1 || alive < majority(members - 1) {
         return None;
     }
-    // Whose addition is pending goes before others. No witness can be told of it before that node has it (M4), so where a witness's
-    // vote is needed there is no waiting for one that is away; and as nobody relied on it yet, that is no matter of the policy.
+    // A member whose addition is still pending is dropped first. A witness receives that config
+    // only after the new member has it (M4), so waiting would block the witness's vote. The policy
+    // does not apply, because no commit has relied on that member yet.
     let mut missing = config.nodes.iter().filter(|n| n.member && !granted(n));
     let is_added = |n: &&Standing| committed.is_some_and(|c| !c.config.is_member(n.incarnation));
     let added = missing.clone().find(is_added);

@@ -143,7 +143,7 @@ enum Action {
 /// One action of the resource agent ocf:replicator:volume.
 #[derive(Debug, Args)]
 pub(crate) struct OcfArgs {
-    /// What to do
+    /// The OCF action to run
     action: Action,
     /// How long it may take
     #[arg(long, value_name = "MS", default_value_t = 20_000)]
@@ -151,10 +151,10 @@ pub(crate) struct OcfArgs {
     /// The resource was started
     #[arg(long)]
     started: bool,
-    /// It was promoted
+    /// The resource was promoted on this node
     #[arg(long)]
     promoted: bool,
-    /// It was started while repld gave no answer yet, and has not answered since
+    /// The resource was started before repld answered, and repld has not answered since
     #[arg(long)]
     starting: bool,
     /// The admin socket that was printed when the config could be read, for when it can not

@@ -1,8 +1,8 @@
-//! Disk operations in flight: which ticket is for what.
+//! Maps the ticket of each disk operation in flight to its purpose.
 
 use crate::types::Ticket;
 
-/// What a disk operation in flight is for.
+/// The purpose of a disk operation.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum For {
     Journal {
@@ -12,34 +12,36 @@ pub(crate) enum For {
     Load {
         slot: usize,
     },
-    /// Of the job that is being done to the stores.
+    /// An operation of the current disk job.
     Job,
-    /// A page of a table of checksums.
+    /// The write of a checksum page.
     Page {
         index: usize,
     },
-    /// One that is read back.
+    /// The read of an evicted checksum page.
     PageRead {
         index: usize,
     },
-    /// Some blocks of a checked read, from its first one on.
+    /// Part of a checked store read. `first` and `end` are block indexes within that read.
     Read {
         read: usize,
         first: u32,
         end: u32,
     },
-    /// Something that a resync brought.
+    /// A write of resync data.
     Stage {
         serial: u64,
     },
-    /// Room for volumes that are to come.
+    /// Extends or shortens the backing files for a volume change.
     Room,
 }
 
-/// Room for so many operations is made at the start: more than are in flight in practice, so that the table does not grow under load.
+/// The initial capacity. It exceeds the number of operations in flight in practice, so the table
+/// does not grow under load.
 const ROOM: usize = 1024;
 
-/// Disk operations in flight, by ticket. Each place counts how often it was taken, so that no ticket is there twice.
+/// The disk operations in flight. A ticket consists of a slot and the slot's use count, so a second
+/// completion of the same ticket is detected.
 #[derive(Debug)]
 pub(crate) struct Tickets {
     places: Vec<(u32, Option<For>)>,

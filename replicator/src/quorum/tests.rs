@@ -29,8 +29,8 @@ fn config(at: RecordId, members: usize, witnesses: usize) -> ConfigAt {
     }
 }
 
-/// What node `n` says, as incarnation `n`, with a log that ends there.
-fn said(n: u8, tail: RecordId, config: &ConfigAt) -> Said {
+/// The report of node `n`, with incarnation `n` and a log that ends at `tail`.
+fn report_of(n: u8, tail: RecordId, config: &ConfigAt) -> NodeReport {
     let report = Report {
         token: 0,
         granted: Epoch(0),
@@ -59,8 +59,11 @@ fn said(n: u8, tail: RecordId, config: &ConfigAt) -> Said {
     (NodeId(n), report)
 }
 
-fn all(nodes: &[u8], config: &ConfigAt) -> Vec<Said> {
-    nodes.iter().map(|&n| said(n, id(1, 5), config)).collect()
+fn all(nodes: &[u8], config: &ConfigAt) -> Vec<NodeReport> {
+    nodes
+        .iter()
+        .map(|&n| report_of(n, id(1, 5), config))
+        .collect()
 }
 
 #[test]
@@ -74,7 +77,7 @@ fn a_quorum_has_a_majority_of_the_voters_and_meets_every_majority_of_the_members
         (3, 0, &[2], false),
         (4, 0, &[1, 2], false),
         (4, 0, &[1, 2, 3], true),
-        // Three of five votes, and the other two data nodes could commit without the one that is here.
+        // Three of five votes, but the two missing data nodes could commit without the present one.
         (3, 2, &[1, 4, 5], false),
         (3, 2, &[1, 2, 4], true),
     ];
@@ -86,7 +89,7 @@ fn a_quorum_has_a_majority_of_the_voters_and_meets_every_majority_of_the_members
 }
 
 #[test]
-fn who_lacks_what_it_promised_or_is_another_incarnation_does_not_count() {
+fn a_damaged_node_or_another_incarnation_does_not_count() {
     let config = config(id(1, 1), 3, 0);
     let spoils: [fn(&mut Report); 3] = [
         |r| r.fresh = true,
@@ -118,7 +121,8 @@ fn a_pending_change_of_two_nodes_alone_needs_both_or_a_confirmed_stop_in_it() {
     let mut change = config(id(1, 4), 2, 0);
     change.config.nodes[1].member = false;
     change.config.nodes[1].voter = false;
-    let judge = |change: &ConfigAt, there: &[Said]| quorum(change, Some(&before), false, there);
+    let judge =
+        |change: &ConfigAt, there: &[NodeReport]| quorum(change, Some(&before), false, there);
     let lack = judge(&change, &all(&[1], &change)).unwrap_err();
     assert!(lack.contains("start b"), "{lack}");
     assert_eq!(judge(&change, &all(&[1, 2], &change)), Ok(()));
@@ -133,9 +137,9 @@ fn a_pending_change_of_two_nodes_alone_needs_both_or_a_confirmed_stop_in_it() {
 fn the_newest_config_and_log_count_by_epoch_first_and_the_next_epoch_is_above_all() {
     let (older, newer) = (config(id(1, 9), 3, 0), config(id(2, 3), 3, 0));
     let nodes = [
-        said(1, id(1, 20), &older),
-        said(2, id(2, 4), &newer),
-        said(3, id(2, 4), &older),
+        report_of(1, id(1, 20), &older),
+        report_of(2, id(2, 4), &newer),
+        report_of(3, id(2, 4), &older),
     ];
     assert_eq!(newest_config(&nodes), Some(&newer));
     let newest = newest_log(&newer.config, &nodes).map(|n| n.0);
@@ -148,7 +152,10 @@ fn the_newest_config_and_log_count_by_epoch_first_and_the_next_epoch_is_above_al
 #[test]
 fn only_the_newest_promise_counts_and_none_to_the_node_itself() {
     let config = config(id(1, 1), 3, 0);
-    let nodes = vec![said(1, id(2, 4), &config), said(2, id(1, 4), &config)];
+    let nodes = vec![
+        report_of(1, id(2, 4), &config),
+        report_of(2, id(1, 4), &config),
+    ];
     let promised = promised_to_others(NodeId(0), nodes.clone());
     assert_eq!(promised, nodes[..1]);
     assert!(promised_to_others(NodeId(1), nodes).is_empty());
@@ -159,14 +166,14 @@ fn one_member_is_left_out_where_the_others_have_a_majority_only_without_it() {
     let two = config(id(1, 1), 2, 1);
     let out = |may_drop, there: &[u8]| {
         let grants = all(there, &two);
-        left_out(&two.config, Some(&two), may_drop, &grants).map(|n| n.incarnation)
+        member_to_drop(&two.config, Some(&two), may_drop, &grants).map(|n| n.incarnation)
     };
     assert_eq!(out(true, &[1, 3]), Some(Incarnation(2)));
     assert_eq!(out(false, &[1, 3]), None);
     assert_eq!(out(true, &[1, 2]), None);
-    // Who was about to be added goes whatever the policy says, where a witness's vote is needed.
+    // If a witness's vote is needed, a pending member is dropped regardless of the policy.
     let before = config(id(1, 1), 1, 1);
     let grants = all(&[1, 3], &two);
-    let added = left_out(&two.config, Some(&before), false, &grants);
+    let added = member_to_drop(&two.config, Some(&before), false, &grants);
     assert_eq!(added.map(|n| n.incarnation), Some(Incarnation(2)));
 }

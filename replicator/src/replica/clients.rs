@@ -1,284 +1,264 @@
-//! Requests of clients: what is known of each, and in which order they wait.
+//! Client requests, from their arrival to their answer.
+//!
+//! `admission` gives writes their place in the log, `batch` packs them, and `reads` assembles the
+//! newest committed contents of blocks. `early` serves clients before a promotion, and `hold`
+//! pauses writes for a backup. Answers are released only while the lease is valid.
 
-mod early;
-mod hold;
+mod admission;
+mod batch;
+pub(super) mod early;
+pub(super) mod hold;
 mod reads;
-mod requests;
+mod request;
 
 use std::collections::VecDeque;
-use std::ops::Range;
 
-pub(super) use self::early::SILENT_SHARE;
-
-use self::early::{Early, KEPT};
-use self::hold::Hold;
-use super::reads::BlockBuffer;
-use crate::io::{Answer, HEADER_BLOCKS};
-use crate::journal::batch::Draft;
-use crate::memory::Buffer;
+use self::batch::OpenBatch;
+use self::early::{BUFFERED, EarlyStart};
+use self::request::{Payload, Read, Requests, Span, Work, Write};
+use crate::disk::Disk;
+use crate::env::Env;
+use crate::io::*;
+use crate::memory::{Buffer, Memory};
+use crate::replica::common::peers::Peers;
+use crate::replica::common::repairs::Repairs;
+use crate::replica::common::resync_throttle::ResyncThrottle;
+use crate::replica::common::role::RoleView;
+use crate::replica::common::store_reads::StoreReads;
 use crate::types::*;
 
-/// A request being worked on.
+/// No further requests are accepted while less client memory than this is free, in blocks. The
+/// driver must leave this much free when it allocates payloads, or it could never submit them.
+pub const CLIENT_BLOCKS_MIN: u32 = 128;
+
+/// The parts of the node that client requests use.
+pub(crate) struct Context<'a, M: Memory> {
+    pub(crate) env: &'a mut Env<M>,
+    pub(crate) disk: &'a mut Disk<M>,
+    pub(crate) reads: &'a mut StoreReads<M::Buffer>,
+    pub(crate) repairs: &'a mut dyn Repairs<M>,
+    /// Passed on to `repairs`.
+    pub(crate) peers: &'a mut Peers,
+    pub(crate) throttle: &'a mut ResyncThrottle,
+    pub(crate) role: RoleView,
+    pub(crate) has_lease: bool,
+    /// Whether an operator holds writes.
+    pub(crate) is_held: bool,
+}
+
+/// The number of bytes of a volume that clients may access: its size in the stores, or in the log
+/// if that is smaller.
+pub(crate) fn accessible_bytes<M: Memory>(disk: &Disk<M>, volume: VolumeId) -> u64 {
+    disk.volumes()
+        .bytes(volume)
+        .min(disk.log().volumes().bytes(volume))
+}
+
+/// All client requests of this node. The queues hold slots of `requests`.
 #[derive(Debug)]
-enum Work<B> {
-    Free,
-    Read(Read<B>),
-    /// It has no place in the log yet.
-    Write(Write<B>),
-    /// All that is left is to answer it.
-    Answer,
-}
-
-/// A range of bytes of a volume.
-#[derive(Clone, Copy, Debug)]
-struct Span {
-    volume: VolumeId,
-    offset: u64,
-    length: u64,
-}
-
-#[derive(Debug)]
-struct Read<B> {
-    span: Span,
-    /// What was brought together so far.
-    blocks: Option<BlockBuffer<B>>,
-}
-
-#[derive(Debug)]
-struct Write<B> {
-    span: Span,
-    what: What<B>,
-    edges: [Option<Edge<B>>; 2],
-}
-
-#[derive(Debug)]
-enum What<B> {
-    Data(B),
-    Zeroes { may_deallocate: bool },
-}
-
-/// A block that a write covers in part: the rest of it stays as it was.
-#[derive(Debug)]
-struct Edge<B> {
-    block: u64,
-    before: Option<BlockBuffer<B>>,
-    reading: bool,
-    /// The record that made it so, if the store lacks that.
-    of: Option<Seq>,
-}
-
-impl Span {
-    /// The blocks that it touches.
-    fn blocks(self) -> Range<u64> {
-        self.offset / BLOCK_BYTES_U64..(self.offset + self.length).div_ceil(BLOCK_BYTES_U64)
-    }
-
-    fn block_count(self) -> u32 {
-        let blocks = self.blocks();
-        u32::try_from(blocks.end - blocks.start).expect("at most 2^14 + 1 blocks")
-    }
-
-    /// Where it begins in its first block.
-    fn start(self) -> usize {
-        usize::try_from(self.offset % BLOCK_BYTES_U64).expect("below 4096")
-    }
-
-    /// Which bytes of a block it covers.
-    fn covered(self, block: u64) -> Range<usize> {
-        let begin = block * BLOCK_BYTES_U64;
-        let end = (self.offset + self.length).min(begin + BLOCK_BYTES_U64);
-        let place = |at| usize::try_from(at - begin).expect("in a block");
-        place(self.offset.max(begin))..place(end)
-    }
-
-    fn covers_whole(self, block: u64) -> bool {
-        self.covered(block) == (0..BLOCK_BYTES)
-    }
-}
-
-impl<B: Buffer> Write<B> {
-    fn new(span: Span, what: What<B>) -> Self {
-        let edge = |block| Edge {
-            block,
-            before: None,
-            reading: false,
-            of: None,
-        };
-        let (first, last) = (span.blocks().start, span.blocks().end - 1);
-        let head = Some(first).filter(|block| !span.covers_whole(*block));
-        let tail = Some(last).filter(|block| *block != first && !span.covers_whole(*block));
-        Self {
-            span,
-            what,
-            edges: [head.map(edge), tail.map(edge)],
-        }
-    }
-}
-
-#[derive(Debug)]
-struct Op<B> {
-    req: ReqId,
-    generation: u32,
-    work: Work<B>,
-}
-
-/// All client requests of this node.
-#[derive(Debug)]
-pub(super) struct Clients<B> {
-    ops: Vec<Op<B>>,
-    free: Vec<u32>,
+pub(crate) struct Clients<B> {
+    requests: Requests<B>,
     /// Writes that have no place in the log yet, in order of arrival.
     parked: VecDeque<u32>,
-    /// So many of them, the first ones, wait for the old contents of a block, or for one before them that does and is about the same
-    /// block. The others wait for their turn.
-    widening: usize,
-    /// Waiting for a commit, for memory, for a batch to come back from the journal, or for a peer's copy.
-    reads: Vec<u32>,
-    /// Admitted, by their last record.
+    /// The number of writes at the front of `parked` that wait for the old contents of a block, or
+    /// for an earlier write to the same block. Later writes to other blocks may pass them.
+    awaiting_edges: usize,
+    /// Reads that wait for a commit, memory, a journal read or a repair.
+    waiting_reads: Vec<u32>,
+    /// Admitted writes, each with its last record.
     uncommitted: VecDeque<(Seq, u32)>,
-    /// Finished; told as soon as the lease allows.
-    ready: VecDeque<(u32, Answer<B>)>,
-    /// The batch of small writes that is being made in this turn.
-    open: Option<B>,
-    draft: Draft,
-    expected_blocks: u32,
-    turn_blocks: u32,
-    /// Whether they may come before this node is Primary.
-    allows_early: bool,
-    early: Early,
-    /// What was written early: answered, and nowhere else.
-    kept: VecDeque<Write<B>>,
-    hold: Hold,
+    /// Finished requests, which are answered as soon as the lease allows.
+    finished: VecDeque<(u32, Answer<B>)>,
+    batch: OpenBatch<B>,
+    early: EarlyStart<B>,
 }
 
 impl<B: Buffer> Clients<B> {
-    pub(super) fn new(requests_max: u32) -> Self {
+    pub(crate) fn new(requests_max: u32) -> Self {
         let n = requests_max as usize;
         Self {
-            ops: (0..n)
-                .map(|_| Op {
-                    req: ReqId(0),
-                    generation: 0,
-                    work: Work::Free,
-                })
-                .collect(),
-            free: (0..requests_max).rev().collect(),
+            requests: Requests::new(requests_max),
             parked: VecDeque::with_capacity(n),
-            widening: 0,
-            reads: Vec::with_capacity(n),
+            awaiting_edges: 0,
+            waiting_reads: Vec::with_capacity(n),
             uncommitted: VecDeque::with_capacity(n),
-            ready: VecDeque::with_capacity(n),
-            open: None,
-            draft: Draft::default(),
-            expected_blocks: 8,
-            turn_blocks: 0,
-            allows_early: false,
-            early: Early::default(),
-            kept: VecDeque::new(),
-            hold: Hold::default(),
+            finished: VecDeque::with_capacity(n),
+            batch: OpenBatch::new(),
+            early: EarlyStart::new(),
         }
     }
 
-    /// Whether a write that waits for old contents is about one of these blocks. Who comes later and would overtake it could be
-    /// answered, and lose a part of a block to it then: it can be of a client that is gone, so that nobody knows of it any more.
-    fn is_widening(&self, span: Span) -> bool {
-        let blocks = span.blocks();
-        let mut waiting = self.parked.iter().take(self.widening);
-        waiting.any(|&index| match &self.ops[index as usize].work {
-            Work::Write(Write { span: other, .. }) => {
-                let others = other.blocks();
-                other.volume == span.volume
-                    && others.start < blocks.end
-                    && blocks.start < others.end
-            }
-            _ => false,
-        })
+    /// The number of unanswered requests.
+    pub(crate) fn in_progress(&self) -> u32 {
+        self.requests.in_use()
     }
 
-    /// Whether no write waits for its turn.
-    fn is_next(&self) -> bool {
-        self.parked.len() == self.widening
+    /// The newest record that has a sequence number, including those of the open batch.
+    pub(crate) fn last_admitted<M: Memory<Buffer = B>>(&self, disk: &Disk<M>) -> Seq {
+        self.batch.last_seq(disk)
     }
 
-    pub(super) fn free(&self) -> u32 {
-        u32::try_from(self.free.len()).expect("at most 2^32 requests")
-    }
-
-    /// Whether an operator holds writes.
-    pub(super) fn holds_writes(&self) -> bool {
-        matches!(self.hold, Hold::Waiting(_) | Hold::On)
-    }
-
-    pub(super) fn allows_early(&self) -> bool {
-        self.allows_early
-    }
-
-    pub(super) fn in_work(&self) -> u32 {
-        u32::try_from(self.ops.len() - self.free.len()).expect("at most 2^32 requests")
-    }
-
-    fn read_of(&mut self, index: u32) -> Option<&mut Read<B>> {
-        match &mut self.ops[index as usize].work {
-            Work::Read(read) => Some(read),
-            _ => None,
-        }
-    }
-
-    fn parked_write(&mut self, index: u32) -> &mut Write<B> {
-        match &mut self.ops[index as usize].work {
-            Work::Write(write) => write,
-            _ => unreachable!("only writes are parked"),
-        }
-    }
-
-    /// How often this place was given to a request.
-    fn generation(&self, index: u32) -> u32 {
-        self.ops[index as usize].generation
-    }
-
-    /// The store was read for a write that covers a block in part.
-    pub(super) fn edge_was_read(
+    /// Accepts a request from the driver.
+    pub(crate) fn submit<M: Memory<Buffer = B>>(
         &mut self,
-        index: u32,
-        generation: u32,
-        which: usize,
-        before: BlockBuffer<B>,
+        cx: &mut Context<'_, M>,
+        req: ReqId,
+        op: ClientOp<'_, B>,
     ) {
-        let op = &mut self.ops[index as usize];
-        if op.generation == generation
-            && let Work::Write(write) = &mut op.work
-            && let Some(edge) = &mut write.edges[which]
-        {
-            (edge.before, edge.reading) = (Some(before), false);
+        if self.early.is_serving() {
+            self.early.pin_log(cx.disk);
+        } else if !cx.role.is_leader() || cx.role.is_demoting() {
+            // The request crossed the end of the term, and its connection is being closed. If it
+            // were kept, a later term would apply it after newer writes of the same client.
+            return;
         }
-    }
-
-    fn take(&mut self, req: ReqId, work: Work<B>) -> u32 {
-        let index = self.free.pop().expect("the driver keeps to the capacity");
-        let op = &mut self.ops[index as usize];
-        (op.req, op.work) = (req, work);
-        index
-    }
-
-    fn release(&mut self, index: u32) -> ReqId {
-        let op = &mut self.ops[index as usize];
-        op.work = Work::Free;
-        op.generation = op.generation.wrapping_add(1);
-        self.free.push(index);
-        op.req
-    }
-
-    /// Forgets all requests: their connections are being closed.
-    fn forget(&mut self) {
-        for index in 0..self.ops.len() {
-            if !matches!(self.ops[index].work, Work::Free) {
-                self.release(u32::try_from(index).expect("at most 2^32 requests"));
+        let span = Span::of(&op);
+        // The driver closes the exports before a volume shrinks, so this check is a safeguard.
+        if span.offset + span.length > accessible_bytes(cx.disk, span.volume) {
+            return reject(cx.env, req);
+        }
+        cx.throttle.on_request(req, cx.env.now());
+        match op {
+            ClientOp::Read { .. } => {
+                assert!(span.length > 0 && span.length <= u64::from(READ_BYTES_MAX));
+                let slot = self
+                    .requests
+                    .insert(req, Work::Read(Read { span, blocks: None }));
+                if !self.try_read(cx, slot) {
+                    self.waiting_reads.push(slot);
+                }
+            }
+            ClientOp::Write { data, .. } => {
+                assert!(span.length > 0 && span.length <= u64::from(WRITE_BYTES_MAX));
+                match data {
+                    WriteData::Owned(buffer) => {
+                        assert_eq!(buffer.blocks(), HEADER_BLOCKS + span.block_count());
+                        self.park(cx, req, Write::new(span, Payload::Data(buffer)));
+                    }
+                    WriteData::Borrowed(bytes) => self.write_borrowed(cx, req, span, bytes),
+                }
+            }
+            ClientOp::Zero { may_deallocate, .. } => {
+                assert!(span.length > 0 && span.length <= ZERO_BYTES_MAX);
+                self.park(
+                    cx,
+                    req,
+                    Write::new(span, Payload::Zeroes { may_deallocate }),
+                );
+            }
+            ClientOp::Flush => {
+                let slot = self.requests.insert(req, Work::Answer);
+                self.finish(cx, slot, Answer::Done);
             }
         }
-        self.parked.clear();
-        self.widening = 0;
-        self.reads.clear();
-        self.uncommitted.clear();
-        self.ready.clear();
     }
+
+    /// Whether [`Self::finish_writes`] would finish any write.
+    pub(crate) fn has_writes_through(&self, seq: Seq) -> bool {
+        self.uncommitted
+            .front()
+            .is_some_and(|(last, _)| *last <= seq)
+    }
+
+    /// Finishes the writes whose records are at or before `seq`.
+    pub(crate) fn finish_writes<M: Memory<Buffer = B>>(
+        &mut self,
+        cx: &mut Context<'_, M>,
+        seq: Seq,
+    ) {
+        while let Some((_, slot)) = self.uncommitted.pop_front_if(|(last, _)| *last <= seq) {
+            self.finish(cx, slot, Answer::Done);
+        }
+    }
+
+    fn finish<M: Memory<Buffer = B>>(
+        &mut self,
+        cx: &mut Context<'_, M>,
+        slot: u32,
+        answer: Answer<B>,
+    ) {
+        self.finished.push_back((slot, answer));
+        self.release_answers(cx);
+    }
+
+    /// Answers the finished requests, if the lease is valid at this moment (L1).
+    pub(crate) fn release_answers<M: Memory<Buffer = B>>(&mut self, cx: &mut Context<'_, M>) {
+        let may_answer = cx.role.is_established() && (cx.has_lease || planted!(AnswerPastLease));
+        if !may_answer && !self.early.is_serving() {
+            return;
+        }
+        while let Some((slot, answer)) = self.finished.pop_front() {
+            let req = self.requests.remove(slot);
+            if req != BUFFERED {
+                cx.throttle.on_reply(req, cx.env.now());
+                cx.env.put(Output::Reply {
+                    req,
+                    result: Ok(answer),
+                });
+            }
+        }
+    }
+
+    fn fail<M: Memory<Buffer = B>>(&mut self, env: &mut Env<M>, slot: u32) {
+        let req = self.requests.remove(slot);
+        if req == BUFFERED {
+            // The write was already acknowledged, so the client must see the whole disk fail.
+            env.warn(
+                "a write that was acknowledged early failed: disconnecting the clients".into(),
+            );
+            self.disconnect_all(env);
+        } else {
+            reject(env, req);
+        }
+    }
+
+    /// Answers every request with an I/O error, for `on_no_quorum = "io-error"`.
+    pub(crate) fn fail_all<M: Memory<Buffer = B>>(&mut self, env: &mut Env<M>) {
+        for slot in self.requests.slots() {
+            if self.requests.is_used(slot) {
+                self.fail(env, slot);
+            }
+        }
+        self.forget_requests();
+    }
+
+    /// Closes all client connections without answering their requests.
+    pub(crate) fn disconnect_all<M: Memory<Buffer = B>>(&mut self, env: &mut Env<M>) {
+        self.forget_requests();
+        self.early.reset();
+        env.put(Output::DropClients);
+    }
+
+    fn forget_requests(&mut self) {
+        self.requests.clear();
+        self.parked.clear();
+        self.awaiting_edges = 0;
+        self.waiting_reads.clear();
+        self.uncommitted.clear();
+        self.finished.clear();
+    }
+
+    /// Appends the open batch to the log. A control record must be preceded by this call, because
+    /// the batch's records already have their numbers.
+    pub(crate) fn close_batch<M: Memory<Buffer = B>>(&mut self, disk: &mut Disk<M>) {
+        self.batch.close(disk);
+    }
+
+    /// Closes the batch at the end of a turn.
+    pub(crate) fn end_batch<M: Memory<Buffer = B>>(&mut self, disk: &mut Disk<M>) {
+        self.batch.end_turn(disk);
+    }
+
+    /// Discards the open batch, which no disk or peer has seen, and disconnects the clients.
+    pub(crate) fn on_term_ended<M: Memory<Buffer = B>>(&mut self, env: &mut Env<M>) {
+        self.batch.discard();
+        self.disconnect_all(env);
+    }
+}
+
+fn reject<M: Memory>(env: &mut Env<M>, req: ReqId) {
+    env.put(Output::Reply {
+        req,
+        result: Err(ClientError::Io),
+    });
 }

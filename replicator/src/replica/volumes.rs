@@ -1,200 +1,226 @@
-//! Changes of the table of volumes: a volume grows, is made smaller, comes or goes, while the others serve.
+//! Changes the volume table while the other volumes keep serving: resize, add and remove (V1 to
+//! V4).
 //!
-//! Two steps. First the Primary asks all data nodes that count, itself too, to *make room* for the new table: stores and the files
-//! beside them get as long as they have to be, and read as zeroes where nothing was. All have to say yes, or nothing
-//! happens; room that is not needed in the end is given back. Then a record with the whole new table is appended. It is
-//! committed like any other, and each node comes to it in its own time and in the one order: records behind it are about the new
-//! volumes, and when the stores come to it, they are made to fit, the superblock says so in the same write that moves the applied
-//! floor past it, and clients see it. A node that was away makes room then, and waits if it can not.
+//! A change has two steps:
+//!
+//! 1. The Primary asks all members, including itself, to *make room*: to extend the stores and
+//!    their side files. If any member fails, nothing changes and the room is released.
+//! 2. The Primary appends a record with the whole new table. Later records refer to the new
+//!    volumes. Each node adopts the table when its stores reach that record. A node that was away
+//!    makes room then, and waits if it cannot.
 
 mod change;
-pub(super) mod state;
 
-use self::state::Preparation;
-use super::Replica;
-use crate::disk::HasRoom;
-use crate::io::*;
+use self::change::Change;
+use crate::disk::{Disk, HasRoom};
+use crate::env::Env;
+use crate::io::DiskError;
+use crate::journal::log::TableAt;
 use crate::memory::Memory;
 use crate::meta::volumes::Volumes;
+use crate::replica::common::condition::{Condition, Conditions};
+use crate::replica::common::peers::Peers;
+use crate::replica::common::role::RoleView;
 use crate::types::*;
 use crate::wire::frame::Frame;
 
-impl<M: Memory> Replica<M> {
-    /// The volumes, as they are in this node's stores.
-    #[must_use]
-    pub fn volumes(&self) -> &Volumes {
-        self.disk.volumes()
-    }
+/// The parts of the node that volume changes use.
+pub(crate) struct Context<'a, M: Memory> {
+    pub(crate) env: &'a mut Env<M>,
+    pub(crate) disk: &'a mut Disk<M>,
+    pub(crate) peers: &'a mut Peers,
+    pub(crate) role: RoleView,
+    pub(crate) conditions: Conditions,
+}
 
-    /// Bytes of a volume that requests of clients can be about.
-    #[must_use]
-    pub fn limit(&self, volume: VolumeId) -> u64 {
-        let tail = self.disk.log().volumes().bytes(volume);
-        self.volumes().bytes(volume).min(tail)
-    }
-
-    /// What a volume is called.
-    pub(super) fn volume_name(&self, volume: VolumeId) -> crate::meta::config::Name {
-        let volume = self.volumes().get(volume);
-        volume.map(|v| v.name).unwrap_or_default()
-    }
-
-    /// Room that was made for a change that did not come is none.
-    pub(super) fn forget_room(&mut self, wanted: &Volumes) {
-        if self.resync.is_none() {
+impl<M: Memory> Context<'_, M> {
+    /// Forgets the room that was made for any table other than `wanted`. A resync keeps its room.
+    fn forget_room_except(&mut self, wanted: &Volumes) {
+        if !self.conditions.has(Condition::Resyncing) {
             self.disk.forget_room(wanted);
         }
     }
 
-    /// The Primary asks for room, or says that it needs none for more than there is.
-    pub(super) fn got_prepare(&mut self, conn: ConnId, token: u64, volumes: Volumes) {
-        if self.is_witness() || !self.role.follows(conn) {
+    /// Forgets all room beyond the current volumes, so that it can be released.
+    pub(crate) fn forget_spare_room(&mut self) {
+        let current = self.disk.volumes().clone();
+        self.forget_room_except(&current);
+    }
+}
+
+/// The Primary's request to make room, which this node has not answered yet.
+#[derive(Debug)]
+struct RoomRequest {
+    conn: ConnId,
+    token: u64,
+    volumes: Volumes,
+}
+
+/// This node's part in volume changes.
+#[derive(Debug, Default)]
+pub(crate) struct VolumeChanges {
+    /// On the Primary: the change that an operator waits for.
+    change: Option<Change>,
+    /// On a Secondary.
+    request: Option<RoomRequest>,
+    /// Why the stores cannot get the volumes that the log or a resync requires. Logged once.
+    shortage: Option<DiskError>,
+    /// Whether the stores have had every table in the log at some time in this term (V3).
+    has_opened_exports: bool,
+}
+
+/// Whether changing to `target` shrinks or removes a volume.
+pub(crate) fn removes_blocks<M: Memory>(disk: &Disk<M>, target: &Volumes) -> bool {
+    !target.covers(disk.volumes())
+}
+
+impl VolumeChanges {
+    /// Whether this Primary must keep its exports closed. They close for a change that removes
+    /// blocks (V4). A new Primary also waits for every table in its log, because its predecessor
+    /// may have shown that table to clients (V3).
+    pub(crate) fn closes_exports<M: Memory>(&self, disk: &Disk<M>) -> bool {
+        let mut unapplied = disk.log().unapplied_volumes().iter();
+        self.change
+            .as_ref()
+            .is_some_and(|c| removes_blocks(disk, c.target()))
+            || unapplied.any(|t| !self.has_opened_exports || removes_blocks(disk, &t.volumes))
+    }
+
+    /// Handles the Primary's request to make room for `volumes`. A request for the current volumes
+    /// releases spare room.
+    pub(crate) fn on_room_request<M: Memory>(
+        &mut self,
+        cx: &mut Context<'_, M>,
+        conn: ConnId,
+        token: u64,
+        volumes: Volumes,
+    ) {
+        if cx.env.is_witness() || !cx.role.follows(conn) {
             return;
         }
-        // What failed before is tried at once: somebody may have done something about it.
-        self.disk.retry_room();
-        self.forget_room(&volumes);
-        self.volume_changes.preparation = Some(Preparation {
+        // The operator may have freed space since the last failure.
+        cx.disk.retry_room();
+        cx.forget_room_except(&volumes);
+        self.request = Some(RoomRequest {
             conn,
             token,
             volumes,
         });
     }
 
-    /// Whether a change takes something away.
-    fn takes_away(&self, target: &Volumes) -> bool {
-        !target.covers(self.volumes())
-    }
-
-    /// Whether clients have to wait for a table that this node's stores do not have yet. In the term that makes volumes larger they
-    /// need not; a new Primary may have promised it to them under the old one.
-    #[must_use]
-    pub fn exports_wait(&self) -> bool {
-        let Some(leader) = self.role.term() else {
-            return false;
-        };
-        let mut wanted = self.volume_changes.change.iter();
-        let mut pending = self.disk.log().unapplied_volumes().iter();
-        wanted.any(|c| self.takes_away(&c.target))
-            || pending.any(|t| !leader.is_opened() || self.takes_away(&t.volumes))
-    }
-
-    /// Gives back the room of a change that was refused or abandoned.
-    fn release_spare_room(&mut self) {
-        // A former Primary may have asked this node for room, and failed before it said more.
-        if self.disk.keeps_spare_room()
-            && self.serving()
-            && !self.volumes_change()
-            && self.disk.log().unapplied_volumes().is_empty()
+    /// Answers the Primary's request once the result is known, and notes when the exports have
+    /// opened.
+    pub(crate) fn poll<M: Memory>(&mut self, cx: &mut Context<'_, M>) {
+        self.request
+            .take_if(|request| !cx.role.follows(request.conn));
+        if let Some(RoomRequest {
+            conn,
+            token,
+            volumes,
+        }) = &self.request
         {
-            let own = self.volumes().clone();
-            self.forget_room(&own);
-        }
-        if self.resync.is_none() {
-            self.disk.release_spare_room(&mut self.env);
-        }
-    }
-
-    pub(super) fn pump_volumes(&mut self) {
-        self.release_spare_room();
-        let asked = self.volume_changes.preparation.take();
-        if let Some(asked) = asked.filter(|a| self.role.follows(a.conn)) {
-            let result = match self.has_room_for_next(&asked.volumes) {
+            let result = match make_room_after_log(cx.env, cx.disk, volumes) {
                 HasRoom::NotYet => None,
                 HasRoom::Yes => Some(Ok(())),
                 HasRoom::No(error) => Some(Err(error)),
             };
-            match (result, asked.token) {
-                (None, _) => self.volume_changes.preparation = Some(asked),
-                (Some(result), token) => self.send(asked.conn, Frame::Prepared { token, result }),
+            if let Some(result) = result {
+                cx.peers.send(
+                    cx.env,
+                    *conn,
+                    Frame::Prepared {
+                        token: *token,
+                        result,
+                    },
+                );
+                self.request = None;
             }
         }
-        if self.serving()
-            && self.disk.log().unapplied_volumes().is_empty()
-            && let Some(leader) = self.role.term_mut()
+        self.has_opened_exports |=
+            cx.role.is_established() && cx.disk.log().unapplied_volumes().is_empty();
+    }
+
+    /// Releases the room of a change that was refused or abandoned.
+    pub(crate) fn release_unused_room<M: Memory>(&self, cx: &mut Context<'_, M>) {
+        // A former Primary may have asked this node for room, and failed before it made the change.
+        if cx.disk.keeps_spare_room()
+            && cx.role.is_established()
+            && !self.is_changing()
+            && cx.disk.log().unapplied_volumes().is_empty()
         {
-            leader.open();
+            cx.forget_spare_room();
         }
-        self.pump_change();
-        self.release_spare_room();
+        if !cx.conditions.has(Condition::Resyncing) {
+            cx.disk.release_spare_room(cx.env);
+        }
     }
 
-    /// The same for a table that is to come behind all that this node's log has: until the stores have come to those, a place that is
-    /// given to another volume still belongs to the former one.
-    fn has_room_for_next(&mut self, volumes: &Volumes) -> HasRoom {
-        if self.disk.log().unapplied_volumes().is_empty() {
-            return self.disk.has_room_for(&mut self.env, volumes);
-        }
-        // With that it is tried again at once what may have failed before.
-        self.disk.apply_now();
-        let failed = self.disk.room_failure(self.env.now());
-        failed.map_or(HasRoom::NotYet, HasRoom::No)
-    }
-
-    /// The stores come to a record that changes the volumes: they are made to fit, as soon as there is room.
-    pub(super) fn at_volumes(&mut self) {
-        let Some(next) = self.disk.log().unapplied_volumes().first().cloned() else {
-            return;
-        };
-        match self.disk.has_room_for(&mut self.env, &next.volumes) {
-            HasRoom::Yes if self.disk.is_room_idle() => {
-                if self.takes_away(&next.volumes) {
-                    self.disk.fit_stores(Vec::new(), false);
+    /// Called when applying has reached a volume record. Returns its table once the stores have
+    /// room for it.
+    pub(crate) fn prepare_next_table<M: Memory>(
+        &mut self,
+        env: &mut Env<M>,
+        disk: &mut Disk<M>,
+    ) -> Option<TableAt> {
+        let next = disk.log().unapplied_volumes().first()?.clone();
+        match disk.has_room_for(env, &next.volumes) {
+            HasRoom::Yes if disk.is_room_idle() => {
+                if removes_blocks(disk, &next.volumes) {
+                    disk.fit_stores(Vec::new(), false);
                 }
-                self.take_volumes(&next.volumes, next.at);
-                self.disk.apply_volumes();
+                return Some(next);
             }
             HasRoom::Yes | HasRoom::NotYet => {}
-            HasRoom::No(error) => self.complain_of_room(&next.volumes, error),
+            HasRoom::No(error) => self.report_shortage(env, disk, &next.volumes, error),
         }
+        None
     }
 
-    /// Stores, files and sums are those of another table from now on; record `at` made it so.
-    pub(super) fn take_volumes(&mut self, next: &Volumes, at: Seq) {
-        if self.takes_away(next) {
-            self.forget_repairs();
-            self.serve_nothing_more();
-        }
-        self.disk.take_volumes(next, at);
-        self.volume_changes.room_complaint = None;
+    /// Whether the stores need volumes for which there is no space.
+    pub(crate) fn lacks_room(&self) -> bool {
+        self.shortage.is_some()
     }
 
-    /// Whether there are volumes that this node's stores should have and can not.
-    pub(super) fn lacks_room(&self) -> bool {
-        self.volume_changes.room_complaint.is_some()
+    pub(crate) fn clear_shortage(&mut self) {
+        self.shortage = None;
     }
 
-    /// Stores were made to fit, or could not be.
-    pub(super) fn stores_fit(&mut self, result: Result<(), DiskError>) {
-        if let Err(error) = result {
-            self.env.warn(format!(
-                "cannot release the space of shrunk or removed volumes: {error}"
-            ));
-        }
-    }
-
-    /// Whoever wants something of a node whose merge can not go on.
-    pub(super) fn why_merge_waits(&self) -> AdminError {
-        AdminError::Failed(
-            "this node has no space for the stores of a resync: see the repld log".into(),
-        )
-    }
-
-    pub(super) fn complain_of_room(&mut self, volumes: &Volumes, error: DiskError) {
-        if self.volume_changes.room_complaint == Some(error) {
+    pub(crate) fn report_shortage<M: Memory>(
+        &mut self,
+        env: &mut Env<M>,
+        disk: &Disk<M>,
+        needed: &Volumes,
+        error: DiskError,
+    ) {
+        if self.shortage.replace(error) == Some(error) {
             return;
         }
-        self.volume_changes.room_complaint = Some(error);
-        let own = self.volumes();
-        let more: Vec<_> = volumes
+        let grown = needed
             .iter()
-            .filter(|(id, v)| own.common_bytes(volumes, *id) < v.bytes)
+            .filter(|(id, v)| disk.volumes().common_bytes(needed, *id) < v.bytes);
+        let grown: Vec<_> = grown
             .map(|(_, v)| format!("{} with {} bytes", v.name, v.bytes))
             .collect();
-        self.env.error(format!(
+        env.error(format!(
             "there is no space for volume {}: {error}; this node's stores are not updated until \
              there is; retrying every few seconds",
-            more.join(", ")
+            grown.join(", ")
         ));
     }
+}
+
+/// Makes room for a table that will follow all tables in the log. It waits until those are applied,
+/// because until then a reused slot still belongs to its former volume (V1).
+fn make_room_after_log<M: Memory>(
+    env: &mut Env<M>,
+    disk: &mut Disk<M>,
+    volumes: &Volumes,
+) -> HasRoom {
+    if disk.log().unapplied_volumes().is_empty() {
+        return disk.has_room_for(env, volumes);
+    }
+    // Applying also retries at once if making room has failed before.
+    disk.apply_now();
+    disk.room_failure(env.now())
+        .map_or(HasRoom::NotYet, HasRoom::No)
 }

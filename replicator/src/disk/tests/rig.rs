@@ -351,7 +351,7 @@ impl Rig {
         let Some(Output::Disk { ticket, .. }) = self.env.take() else {
             panic!("no disk operation was issued");
         };
-        assert!(matches!(self.env.ended(ticket), For::Room));
+        assert!(matches!(self.env.complete(ticket), For::Room));
         let full = DiskError::Os(28);
         self.disk.on_room_op_done(&mut self.env, Err(full));
         let asked = self.disk.has_room_for(&mut self.env, &larger);
@@ -362,7 +362,7 @@ impl Rig {
     pub(super) fn run(&mut self, turns: u64) {
         for _ in 0..turns {
             let now = self.env.now().after(20_000_000);
-            self.env.time_is(now);
+            self.env.advance_time(now);
             for _ in 0..self.rng.below(4) {
                 let stuck = |op: &DiskOp<Bytes>| self.hangs && op.changes_stores();
                 let free = self.in_flight.iter().enumerate();
@@ -411,7 +411,7 @@ impl Rig {
     }
 
     fn complete(&mut self, ticket: Ticket, result: Result<(), DiskError>) {
-        match self.env.ended(ticket) {
+        match self.env.complete(ticket) {
             For::Journal { group } => self.disk.on_journal_written(group, Ok(())).unwrap(),
             For::Metadata => self
                 .disk

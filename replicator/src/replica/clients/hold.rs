@@ -1,154 +1,189 @@
-//! Writes held for an operator, who copies the stores meanwhile: what was admitted is committed, applied and flushed, here
-//! and on the peers that keep up, and nothing is admitted until the operator says so. Reads go on. A hold is this Primary's
-//! own and lives in memory only: it ends with the term, whatever ends that, and the operator is told when he asks to resume.
+//! Holds writes while an operator copies the stores (`suspend-io`).
+//!
+//! The Primary admits no new writes, and waits until the admitted ones are committed, applied and
+//! flushed. Reads continue. A hold exists in memory only and ends with the term; `resume-io` then
+//! reports that it was lost.
 
-use crate::io::*;
+use crate::disk::Disk;
+use crate::env::Env;
+use crate::io::{AdminError, AdminResult};
 use crate::memory::Memory;
-use crate::replica::Replica;
+use crate::replica::common::condition::Conditions;
+use crate::replica::common::peers::Peers;
+use crate::replica::common::role::RoleView;
 use crate::types::*;
 
-/// While peers are waited for they are asked this often how far they are.
-const ASK_NS: u64 = 20_000_000;
+/// How often the peers are asked how far they have applied.
+const POLL_NS: u64 = 20_000_000;
+const TASK: &str = "run suspend-io and resume-io";
 
-/// What is done on the Primary alone.
-const WHERE: &str = "run suspend-io and resume-io";
+/// The facts that decide whether the stores are ready to be copied.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Progress {
+    pub(crate) has_lease: bool,
+    /// Whether every admitted write is committed.
+    pub(crate) is_committed: bool,
+    /// Whether a bad block is being repaired.
+    pub(crate) is_repairing: bool,
+}
 
-/// Whether an operator holds writes.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) enum Hold {
+pub(crate) enum Hold {
     #[default]
     Off,
-    /// The operator waits for the stores to be the images.
-    Waiting(Waiting),
-    /// They are.
+    /// Writes are held, and the operator waits for the stores to catch up.
+    Draining {
+        operator: AdminId,
+        deadline: Time,
+        poll_at: Time,
+    },
+    /// Writes are held, and the stores equal the acknowledged image.
     On,
-    /// It ended otherwise than by the operator's word, who has not heard of that yet.
+    /// The term ended during the hold, and the operator has not been told yet.
     Lost,
 }
 
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Waiting {
-    id: AdminId,
-    deadline: Time,
-    ask_at: Time,
-}
-
-impl<M: Memory> Replica<M> {
-    /// Returns the answer, unless the stores have to be brought up to date first.
-    pub(in crate::replica) fn suspend_io(
-        &mut self,
-        id: AdminId,
-        deadline: Time,
-    ) -> Option<AdminResult> {
-        let busy = match self.clients.hold {
-            Hold::On => return Some(Ok(())),
-            Hold::Waiting(_) => Some("another suspend-io is in progress; wait until it ends"),
-            _ if self.volumes_change() => {
-                Some("a volume change is in progress; wait until it ends")
-            }
-            _ => None,
-        };
-        let refused = busy.map(|text| AdminError::Failed(text.into()));
-        if let Some(error) = refused.or_else(|| self.not_primary(WHERE)) {
-            return Some(Err(error));
-        }
-        self.env
-            .info("suspend-io: holding writes and bringing the stores up to date".into());
-        self.clients.hold = Hold::Waiting(Waiting {
-            id,
-            deadline,
-            ask_at: self.env.now(),
-        });
-        self.disk.apply_now();
-        None
+impl Hold {
+    pub(crate) fn holds_writes(&self) -> bool {
+        matches!(self, Self::Draining { .. } | Self::On)
     }
 
-    pub(in crate::replica) fn resume_io(&mut self) -> AdminResult {
-        if self.clients.holds_writes() {
-            let early = "resume-io was run before the stores were up to date";
-            self.end_hold(Err(AdminError::Failed(early.into())));
-            self.env.info("resume-io: writes continue".into());
+    pub(crate) fn is_draining(&self) -> bool {
+        matches!(self, Self::Draining { .. })
+    }
+
+    /// Checks whether `suspend-io` must start a hold. Returns `Ok(false)` if the stores are ready
+    /// already.
+    pub(crate) fn check_start<M: Memory>(
+        &self,
+        env: &Env<M>,
+        role: RoleView,
+        conditions: Conditions,
+        is_changing_volumes: bool,
+    ) -> Result<bool, AdminError> {
+        let text = match self {
+            Self::On => return Ok(false),
+            Self::Draining { .. } => "another suspend-io is in progress; wait until it ends",
+            _ if is_changing_volumes => "a volume change is in progress; wait until it ends",
+            _ => return role.require_primary(env, conditions, TASK).map(|()| true),
+        };
+        Err(AdminError::Failed(text.into()))
+    }
+
+    pub(crate) fn start<M: Memory>(
+        &mut self,
+        env: &mut Env<M>,
+        disk: &mut Disk<M>,
+        operator: AdminId,
+        deadline: Time,
+    ) {
+        env.info("suspend-io: holding writes and bringing the stores up to date".into());
+        *self = Self::Draining {
+            operator,
+            deadline,
+            poll_at: env.now(),
+        };
+        disk.apply_now();
+    }
+
+    pub(crate) fn resume<M: Memory>(
+        &mut self,
+        env: &mut Env<M>,
+        role: RoleView,
+        conditions: Conditions,
+    ) -> AdminResult {
+        if self.holds_writes() {
+            let text = "resume-io was run before the stores were up to date";
+            self.end(env, AdminError::Failed(text.into()));
+            env.info("resume-io: writes continue".into());
             return Ok(());
         }
-        if matches!(std::mem::take(&mut self.clients.hold), Hold::Lost) {
-            let text = "the hold ended early because this node stopped being Primary; discard \
-                 the copy of the stores and start again";
+        if matches!(std::mem::take(self), Self::Lost) {
+            let text = "the hold ended early because this node stopped being Primary; discard the \
+                        copy of the stores and start again";
             return Err(AdminError::Failed(text.into()));
         }
-        self.not_primary(WHERE).map_or(Ok(()), Err)
+        role.require_primary(env, conditions, TASK)
     }
 
-    /// Until the stores are the images.
-    pub(in crate::replica) fn is_draining_for_hold(&self) -> bool {
-        matches!(self.clients.hold, Hold::Waiting(_))
-    }
-
-    pub(in crate::replica) fn pump_hold(&mut self) {
-        let Hold::Waiting(waiting) = self.clients.hold else {
-            return;
+    /// Completes or fails a draining hold. Returns whether a heartbeat should ask the peers for
+    /// their progress.
+    pub(crate) fn poll<M: Memory>(
+        &mut self,
+        env: &mut Env<M>,
+        disk: &Disk<M>,
+        peers: &Peers,
+        progress: Progress,
+    ) -> bool {
+        let Self::Draining {
+            operator,
+            deadline,
+            poll_at,
+        } = *self
+        else {
+            return false;
         };
-        let committed =
-            self.serving() && self.lease_runs() && self.disk.committed() == self.admitted();
-        let rests = self.disk.is_settled() && self.disk.is_room_idle();
-        let drained = committed && self.disk.all_applied() && rests;
-        let late = self.env.now() >= waiting.deadline;
-        // What is copied shall hold no block that is known to be bad.
-        let best = self.peers_have_applied() && self.reads.patches.is_empty();
-        let done = drained && (late || best);
-        if done || (committed && planted!(HoldBeforeApplied)) {
-            self.env.info(format!(
+        let is_committed = progress.has_lease && progress.is_committed;
+        let is_drained =
+            is_committed && disk.all_applied() && disk.is_settled() && disk.is_room_idle();
+        // Repairs and peers are waited for only until the deadline. A peer that lags is not waited
+        // for at all, since its copy is older anyway.
+        let mut current_peers = peers.iter().filter(|p| p.keeps_up());
+        let is_ideal =
+            !progress.is_repairing && current_peers.all(|p| p.applied() >= disk.committed());
+        let is_late = env.now() >= deadline;
+        if is_drained && (is_late || is_ideal) || is_committed && planted!(HoldBeforeApplied) {
+            env.info(format!(
                 "the stores are up to date through record {} and will not change until resume-io",
-                self.disk.committed()
+                disk.committed()
             ));
-            self.clients.hold = Hold::On;
-            self.env.answer(waiting.id, Ok(()));
-        } else if late {
-            let error = if self.lease_runs() {
+            *self = Self::On;
+            env.answer(operator, Ok(()));
+        } else if is_late {
+            let error = if progress.has_lease {
                 let text = "timed out bringing the stores up to date, so writes continue: a disk \
-                     is slow; try a longer --timeout";
+                            is slow; try a longer --timeout";
                 AdminError::Failed(text.into())
             } else {
-                let text = "a majority of the nodes cannot be reached, so pending writes cannot \
-                     be committed; writes are not held";
+                let text = "a majority of the nodes cannot be reached, so pending writes cannot be \
+                            committed; writes are not held";
                 AdminError::NoQuorum(text.into())
             };
-            self.env.warn(format!("suspend-io failed: {error}"));
-            self.end_hold(Err(error));
-        } else if self.env.now() >= waiting.ask_at {
-            let ask_at = self.env.now().after(ASK_NS);
-            self.clients.hold = Hold::Waiting(Waiting { ask_at, ..waiting });
-            self.repeat_heartbeat();
+            env.warn(format!("suspend-io failed: {error}"));
+            self.end(env, error);
+        } else if env.now() >= poll_at {
+            *self = Self::Draining {
+                operator,
+                deadline,
+                poll_at: env.now().after(POLL_NS),
+            };
+            return true;
         }
+        false
     }
 
-    /// Whether the stores of every peer that keeps up have what is committed. One that is behind is not waited for: it has
-    /// an older point in time anyway.
-    fn peers_have_applied(&self) -> bool {
-        let mut peers = self.peers.iter().filter(|p| p.keeps_up());
-        peers.all(|p| p.applied() >= self.disk.committed())
-    }
-
-    pub(in crate::replica) fn hold_timeout(&self) -> Option<Time> {
-        match self.clients.hold {
-            Hold::Waiting(waiting) => Some(waiting.deadline.min(waiting.ask_at)),
-            _ => None,
-        }
-    }
-
-    /// The term is over, and with it the hold.
-    pub(in crate::replica) fn hold_lost(&mut self) {
-        if self.clients.holds_writes() {
-            self.env
-                .warn("the hold has ended: this node is no longer Primary".into());
+    pub(crate) fn on_term_ended<M: Memory>(&mut self, env: &mut Env<M>) {
+        if self.holds_writes() {
+            env.warn("the hold has ended: this node is no longer Primary".into());
             let text = "this node stopped being Primary: writes are not held";
-            self.end_hold(Err(AdminError::Failed(text.into())));
-            self.clients.hold = Hold::Lost;
+            self.end(env, AdminError::Failed(text.into()));
+            *self = Self::Lost;
         }
     }
 
-    fn end_hold(&mut self, result: AdminResult) {
-        if let Hold::Waiting(waiting) = std::mem::take(&mut self.clients.hold) {
-            self.env.answer(waiting.id, result);
+    /// Releases the writes. An operator who still waits gets `error`.
+    fn end<M: Memory>(&mut self, env: &mut Env<M>, error: AdminError) {
+        if let Self::Draining { operator, .. } = std::mem::take(self) {
+            env.answer(operator, Err(error));
+        }
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        match *self {
+            Self::Draining {
+                deadline, poll_at, ..
+            } => Some(deadline.min(poll_at)),
+            _ => None,
         }
     }
 }

@@ -1,48 +1,62 @@
-//! What clients read, and what the rest of a block holds that a write covers in part: the newest is in the log, in a peer's copy, or in the
-//! store. Nobody is shown what is not committed.
+//! Assembles the newest contents of blocks, for reads and for writes that cover a block in part.
+//! They come from the log, from a repair, or from the store, in that order. A read never returns
+//! uncommitted data (P5).
 
-use super::*;
-use crate::disk::LoadFor;
-use crate::memory::{Memory, Purpose};
-use crate::replica::patches::Need;
-use crate::replica::peers::state::Peer;
-use crate::replica::reads::Reader;
-use crate::replica::{CLIENT_BLOCKS_MIN, Replica};
+use std::ops::Range;
+
+use super::request::{Edge, Work};
+use super::{CLIENT_BLOCKS_MIN, Clients, Context};
+use crate::disk::{Disk, LoadFor};
+use crate::io::Answer;
+use crate::memory::{Buffer, Memory, Purpose};
+use crate::replica::common::peer::Peer;
+use crate::replica::common::repairs::{Demand, repair_io};
+use crate::replica::common::store_reads::{BlockBuffer, Reader, RequestKey};
 use crate::store::extents::Source;
 use crate::store::sums::BlockSum;
+use crate::types::*;
 use crate::view::{Holds, Unapplied};
 
-/// How far blocks were brought together.
+/// The result of one attempt to assemble blocks.
 enum Gathered<B> {
-    All(BlockBuffer<B>),
-    /// The store is read for the rest.
+    Complete(BlockBuffer<B>),
+    /// A store read for the missing blocks has started.
     Reading,
-    /// A commit, memory, a batch or a peer's copy has to come first.
-    Waits(Option<BlockBuffer<B>>),
-    /// Nobody has a good copy of one of them.
+    /// Memory, a journal read or a repair is needed first. Holds the blocks assembled so far.
+    Waiting(Option<BlockBuffer<B>>),
+    /// One block has no good copy on any node.
     Lost,
 }
 
-/// Whether the old contents are known of the blocks that a write covers in part; of several what is worst.
+/// The state of a write's edges. The maximum of two states is their combined state.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Edges {
     Known,
     Waiting,
-    /// Nobody has them.
+    /// The old contents have no good copy on any node.
     Lost,
 }
 
-impl<M: Memory> Replica<M> {
-    /// For which parts of a range of blocks the store does not have the last word, in order. It never waits: what is not
-    /// committed yet may hold anything, and so may a block whose checksum is not that of zeroes, whatever the store shows.
-    ///
-    /// A driver that maps holes asks here first and then the store. What is not listed is in the store by then, with
-    /// everything that was admitted before, so a hole that the store shows later reads as zeroes, or did meanwhile. (The
-    /// other way round a write could leave this list for the store unseen.) The map is a read: it goes to a client
-    /// only behind the answer to a [`ClientOp::Flush`](crate::io::ClientOp::Flush) that was asked for after the store was looked at, since
-    /// the lease has to run then.
-    pub fn unapplied(
+/// Whether every record about these blocks is committed.
+fn is_committed<M: Memory>(cx: &Context<'_, M>, volume: VolumeId, range: &Range<u64>) -> bool {
+    let mut at = range.start;
+    while let Some(extent) = cx.disk.overlay().first_overlap(volume, at, range.end) {
+        let lacks = |p: &Peer| p.is_connected() && p.acked() < extent.seq;
+        if extent.seq > cx.disk.committed() && !planted!(UncommittedRead)
+            || planted!(ReadsWaitForAll) && cx.peers.iter().any(lacks)
+        {
+            return false;
+        }
+        at = extent.end();
+    }
+    true
+}
+
+impl<B: Buffer> Clients<B> {
+    /// Implements `Replica::unapplied`.
+    pub(crate) fn unapplied<M: Memory<Buffer = B>>(
         &self,
+        disk: &Disk<M>,
         volume: VolumeId,
         blocks: Range<u64>,
     ) -> impl Iterator<Item = Unapplied> {
@@ -51,19 +65,18 @@ impl<M: Memory> Replica<M> {
             if start >= end || planted!(MapForgetsUnapplied) {
                 return None;
             }
-            let extent = self.disk.overlay().first_overlap(volume, start, end);
+            let extent = disk.overlay().first_overlap(volume, start, end);
             let applied_to = extent.map_or(end, |e| e.start.clamp(start, end));
-            let (first, blocks, holds) = if self.clients.early.serves() || self.admits_kept() {
-                // What is kept is neither in the log nor in the store.
+            let (first, blocks, holds) = if self.early.is_serving() || self.early.is_committing() {
+                // Buffered early writes are in neither the log nor the store.
                 (start, end - start, Holds::Anything)
-            } else if let Some((first, blocks)) =
-                self.disk.sums().first_data(volume, start..applied_to)
+            } else if let Some((first, blocks)) = disk.sums().first_data(volume, start..applied_to)
             {
                 (first, blocks, Holds::Anything)
             } else {
                 let part = extent?.within(start, end);
                 let holds = match part.source {
-                    Source::Zero { may_deallocate } if part.seq <= self.disk.committed() => {
+                    Source::Zero { may_deallocate } if part.seq <= disk.committed() => {
                         Holds::Zeroes { may_deallocate }
                     }
                     Source::Zero { .. } | Source::Batch { .. } => Holds::Anything,
@@ -79,154 +92,175 @@ impl<M: Memory> Replica<M> {
         })
     }
 
-    /// Looks again at reads that waited.
-    pub(in crate::replica) fn pump_reads(&mut self) {
+    pub(crate) fn retry_reads<M: Memory<Buffer = B>>(&mut self, cx: &mut Context<'_, M>) {
         let mut at = 0;
-        while let Some(&index) = self.clients.reads.get(at) {
-            if self.try_read(index) {
-                self.clients.reads.swap_remove(at);
+        while let Some(&slot) = self.waiting_reads.get(at) {
+            if self.try_read(cx, slot) {
+                self.waiting_reads.swap_remove(at);
             } else {
                 at += 1;
             }
         }
     }
 
-    /// Goes on with a read. `false` if it has to be looked at again.
-    pub(super) fn try_read(&mut self, index: u32) -> bool {
-        let Work::Read(read) = &self.clients.ops[index as usize].work else {
+    /// Advances a read. Returns `false` if it must be retried.
+    pub(super) fn try_read<M: Memory<Buffer = B>>(
+        &mut self,
+        cx: &mut Context<'_, M>,
+        slot: u32,
+    ) -> bool {
+        let Some(read) = self.requests.read_mut(slot) else {
             return true;
         };
         let (volume, range) = (read.span.volume, read.span.blocks());
-        let shows = || self.serving() && !self.admits_kept() && self.is_committed(volume, &range);
-        if !self.clients.early.serves() && !shows() {
+        let may_read = self.early.is_serving()
+            || cx.role.is_established()
+                && !self.early.is_committing()
+                && is_committed(cx, volume, &range);
+        if !may_read {
             return false;
         }
-        let before = self.clients.read_of(index).and_then(|r| r.blocks.take());
-        let generation = self.clients.generation(index);
-        let reader = Reader::Client { index, generation };
-        match self.gather(volume, range, before, reader) {
-            Gathered::All(blocks) => self.answer_read(index, blocks),
+        let partial = read.blocks.take();
+        match self.gather(
+            cx,
+            volume,
+            range,
+            partial,
+            Reader::Client(self.requests.key(slot)),
+        ) {
+            Gathered::Complete(blocks) => self.answer_read(cx, slot, blocks),
             Gathered::Reading => {}
-            Gathered::Waits(blocks) => {
-                if let Some(read) = self.clients.read_of(index) {
+            Gathered::Waiting(blocks) => {
+                if let Some(read) = self.requests.read_mut(slot) {
                     read.blocks = blocks;
                 }
                 return false;
             }
-            Gathered::Lost => self.fail_op(index),
+            Gathered::Lost => self.fail(cx.env, slot),
         }
         true
     }
 
-    fn answer_read(&mut self, index: u32, blocks: BlockBuffer<M::Buffer>) {
-        let Some(read) = self.clients.read_of(index) else {
+    fn answer_read<M: Memory<Buffer = B>>(
+        &mut self,
+        cx: &mut Context<'_, M>,
+        slot: u32,
+        blocks: BlockBuffer<B>,
+    ) {
+        let Some(span) = self.requests.read_mut(slot).map(|read| read.span) else {
             return;
         };
-        let span = read.span;
-        let (volume, begin) = (blocks.volume(), blocks.range().start * BLOCK_BYTES_U64);
+        let offset = blocks.range().start * BLOCK_BYTES_U64;
         let mut buffer = blocks.into_buffer();
-        if self.clients.early.serves() {
-            self.clients.lay_over(volume, begin, buffer.bytes_mut());
+        if self.early.is_serving() {
+            self.early.overlay(span.volume, offset, buffer.bytes_mut());
         }
-        let answer = Answer::Data {
-            buffer,
-            start: span.start(),
-            length: usize::try_from(span.length).expect("1 MiB at most"),
-        };
-        self.finish(index, answer);
+        let length = usize::try_from(span.length).expect("1 MiB at most");
+        self.finish(
+            cx,
+            slot,
+            Answer::Data {
+                buffer,
+                start: span.start_in_block(),
+                length,
+            },
+        );
     }
 
-    /// The store was read for a client.
-    pub(in crate::replica) fn client_has_read(
+    /// Handles a finished store read for a client's read.
+    pub(crate) fn on_read<M: Memory<Buffer = B>>(
         &mut self,
-        index: u32,
-        generation: u32,
-        blocks: BlockBuffer<M::Buffer>,
+        cx: &mut Context<'_, M>,
+        key: RequestKey,
+        blocks: BlockBuffer<B>,
     ) {
-        let is_here = self.clients.generation(index) == generation;
-        let Some(read) = self.clients.read_of(index).filter(|_| is_here) else {
+        let Some(Work::Read(read)) = self.requests.get_mut(key) else {
             if planted!(LeakedRead) {
                 std::mem::forget(blocks);
             }
             return;
         };
         if blocks.is_full() {
-            self.answer_read(index, blocks);
+            self.answer_read(cx, key.slot, blocks);
         } else {
             read.blocks = Some(blocks);
-            self.clients.reads.push(index);
+            self.waiting_reads.push(key.slot);
         }
     }
 
-    /// Whether nothing newer is about these blocks than what is committed.
-    fn is_committed(&self, volume: VolumeId, range: &Range<u64>) -> bool {
-        let mut at = range.start;
-        while let Some(extent) = self.disk.overlay().first_overlap(volume, at, range.end) {
-            let lacks = |p: &Peer| p.is_connected() && p.acked() < extent.seq;
-            if extent.seq > self.disk.committed() && !planted!(UncommittedRead)
-                || planted!(ReadsWaitForAll) && self.peers.iter().any(lacks)
-            {
-                return false;
-            }
-            at = extent.end();
+    /// Handles a finished store read for an edge of a write.
+    pub(crate) fn on_edge_read(&mut self, key: RequestKey, which: usize, old: BlockBuffer<B>) {
+        if let Some(Work::Write(write)) = self.requests.get_mut(key)
+            && let Some(edge) = &mut write.edges[which]
+        {
+            (edge.old, edge.is_reading) = (Some(old), false);
         }
-        true
     }
 
-    /// Brings the newest contents of blocks together, for a client's read or a block that a write covers in part.
-    fn gather(
-        &mut self,
+    fn gather<M: Memory<Buffer = B>>(
+        &self,
+        cx: &mut Context<'_, M>,
         volume: VolumeId,
         range: Range<u64>,
-        before: Option<BlockBuffer<M::Buffer>>,
+        partial: Option<BlockBuffer<B>>,
         reader: Reader,
-    ) -> Gathered<M::Buffer> {
+    ) -> Gathered<B> {
         let purpose = match reader {
-            Reader::Edge { .. } => Purpose::Edge,
+            Reader::Edge(..) => Purpose::Edge,
             _ => Purpose::Client,
         };
-        let blocks = before.or_else(|| {
+        let blocks = partial.or_else(|| {
             let count = u32::try_from(range.end - range.start).expect("at most 257 blocks");
-            // Some is left, or requests that have their memory could not be handed in (`capacity`), and those alone give some back.
-            let free = self.env.memory().free_blocks(purpose);
-            let enough = purpose != Purpose::Client || free >= count + CLIENT_BLOCKS_MIN;
-            let buffer = enough.then(|| self.env.alloc(purpose, count)).flatten()?;
-            let generation = self.disk.generation();
-            Some(BlockBuffer::new(volume, range.start, buffer, generation))
+            // Reads must leave the reserve free. Otherwise the driver could not submit the writes
+            // that already hold memory, and only those would release it.
+            let free = cx.env.memory().free_blocks(purpose);
+            let is_enough = purpose != Purpose::Client || free >= count + CLIENT_BLOCKS_MIN;
+            let buffer = is_enough.then(|| cx.env.alloc(purpose, count)).flatten()?;
+            Some(BlockBuffer::new(
+                volume,
+                range.start,
+                buffer,
+                cx.disk.generation(),
+            ))
         });
         let Some(mut blocks) = blocks else {
-            return Gathered::Waits(None);
+            return Gathered::Waiting(None);
         };
-        let missing = self.take_newest(&mut blocks);
-        if let Some(entry) = missing {
-            self.disk.load(&mut self.env, entry, LoadFor::Read);
+        let evicted = self.fill_from_log(cx.disk, &mut blocks);
+        if let Some(entry) = evicted {
+            cx.disk.load(cx.env, entry, LoadFor::Read);
         }
-        let patched = self.patch(&mut blocks, Need::Contents);
-        if !patched.lost.is_empty() {
+        let filled = cx.repairs.fill(repair_io!(cx), &mut blocks, Demand::Client);
+        if !filled.lost.is_empty() {
             Gathered::Lost
-        } else if missing.is_some() || patched.waits {
-            // What is in memory was taken: while memory is short it may be gone when the rest has come.
-            Gathered::Waits(Some(blocks).filter(|b| !b.is_blank()))
+        } else if evicted.is_some() || filled.is_pending {
+            // Keep the blocks that were copied: under memory pressure their batches may be evicted
+            // before the rest arrives.
+            Gathered::Waiting(Some(blocks).filter(|b| !b.is_untouched()))
         } else if blocks.is_full() {
-            Gathered::All(blocks)
+            Gathered::Complete(blocks)
         } else {
-            let (env, disk) = (&mut self.env, &mut self.disk);
-            self.reads.start(env, disk, reader, blocks);
+            cx.reads.start(cx.env, cx.disk, reader, blocks);
             Gathered::Reading
         }
     }
 
-    /// Fills in what the log has of blocks that the store lacks. Returns a batch that has to be brought back into memory for that.
-    fn take_newest(&self, blocks: &mut BlockBuffer<M::Buffer>) -> Option<u64> {
-        let (volume, range, mut missing) = (blocks.volume(), blocks.range(), None);
+    /// Copies the blocks that unapplied records hold. Returns a log entry that must first be read
+    /// back from the journal, if there is one.
+    fn fill_from_log<M: Memory<Buffer = B>>(
+        &self,
+        disk: &Disk<M>,
+        blocks: &mut BlockBuffer<B>,
+    ) -> Option<u64> {
+        let (volume, range, mut evicted) = (blocks.volume(), blocks.range(), None);
         let mut at = range.start;
-        while let Some(extent) = self.disk.overlay().first_overlap(volume, at, range.end) {
+        while let Some(extent) = disk.overlay().first_overlap(volume, at, range.end) {
             at = extent.end();
             let part = extent.within(range.start, range.end);
             let batch = match part.source {
-                Source::Batch { entry, .. } => match self.disk.log().entry(entry) {
+                Source::Batch { entry, .. } => match disk.log().entry(entry) {
                     Some(entry) => entry.buffer.as_ref(),
-                    None => self.clients.open.as_ref(),
+                    None => self.batch.buffer(),
                 },
                 Source::Zero { .. } => None,
             };
@@ -237,78 +271,82 @@ impl<M: Memory> Replica<M> {
                 match (part.source, batch) {
                     (Source::Zero { .. }, _) => blocks.put(block, None),
                     (Source::Batch { block: first, .. }, Some(batch)) => {
-                        let place = usize::try_from(block - part.start).expect("in a batch");
-                        let from = (first as usize + place) * BLOCK_BYTES;
+                        let index = usize::try_from(block - part.start).expect("inside a batch");
+                        let from = (first as usize + index) * BLOCK_BYTES;
                         blocks.put(block, Some(&batch.bytes()[from..from + BLOCK_BYTES]));
                     }
-                    (Source::Batch { entry, .. }, None) => missing = missing.or(Some(entry)),
+                    (Source::Batch { entry, .. }, None) => evicted = evicted.or(Some(entry)),
                 }
             }
         }
-        missing
+        evicted
     }
 
-    /// Whether the old contents of the blocks are known that a write covers in part; asks for them if not.
-    pub(super) fn edges(&mut self, index: u32) -> Edges {
-        let write = self.clients.parked_write(index);
-        let span = write.span;
-        if self.clients.is_widening(span) {
+    /// Checks whether the old contents of a parked write's edges are known, and fetches them if
+    /// not.
+    pub(super) fn resolve_edges<M: Memory<Buffer = B>>(
+        &mut self,
+        cx: &mut Context<'_, M>,
+        slot: u32,
+    ) -> Edges {
+        let span = self.requests.parked_write(slot).span;
+        if self.is_blocked_by_edge(span) {
             return Edges::Waiting;
         }
-        let mut edges = std::mem::take(&mut self.clients.parked_write(index).edges);
+        let mut edges = std::mem::take(&mut self.requests.parked_write(slot).edges);
         let mut state = Edges::Known;
         for (which, edge) in edges.iter_mut().enumerate() {
             let Some(edge) = edge else { continue };
-            state = state.max(self.edge(index, which, span.volume, edge));
+            let reader = Reader::Edge(self.requests.key(slot), which);
+            state = state.max(self.resolve_edge(cx, span.volume, edge, reader));
         }
-        self.clients.parked_write(index).edges = edges;
+        self.requests.parked_write(slot).edges = edges;
         state
     }
 
-    fn edge(
-        &mut self,
-        index: u32,
-        which: usize,
+    fn resolve_edge<M: Memory<Buffer = B>>(
+        &self,
+        cx: &mut Context<'_, M>,
         volume: VolumeId,
-        edge: &mut Edge<M::Buffer>,
+        edge: &mut Edge<B>,
+        reader: Reader,
     ) -> Edges {
-        if edge.reading {
+        if edge.is_reading {
             return Edges::Waiting;
         }
         let range = edge.block..edge.block + 1;
-        let newest = self.disk.overlay();
-        let newest = newest.first_overlap(volume, range.start, range.end);
+        let newest = cx
+            .disk
+            .overlay()
+            .first_overlap(volume, range.start, range.end);
         let newest = newest.map(|extent| extent.seq);
-        // It waits for room, and that comes with an apply: were it found anew after each, it could wait for ever.
-        let is_newest = |before: &BlockBuffer<M::Buffer>| match newest {
-            Some(_) => edge.of == newest,
-            // It was read from the store, or the store has it by now; nothing may have replaced it there meanwhile.
-            None if self.reads.patches.concern(volume, range.clone()) => false,
-            None if before.generation() == self.disk.generation() => true,
-            None => match self.disk.sums().sum_for_sure(volume, edge.block) {
+        // Old contents are reused while they are provably current. A write may wait for room, which
+        // only an apply frees; if every apply forced a new read, it could wait forever.
+        let is_current = |old: &BlockBuffer<B>| match newest {
+            Some(_) => edge.source == newest,
+            None if cx.repairs.overlaps(volume, range.clone()) => false,
+            None if old.generation() == cx.disk.generation() => true,
+            None => match cx.disk.sums().sum_for_sure(volume, edge.block) {
                 BlockSum::UNKNOWN => false,
-                sum => sum.admits(volume, edge.block, before.bytes(edge.block)),
+                sum => sum.admits(volume, edge.block, old.bytes(edge.block)),
             },
         };
-        let known = edge.before.as_ref().filter(|b| b.is_full());
-        if known.is_some_and(is_newest) {
+        if edge
+            .old
+            .as_ref()
+            .is_some_and(|old| old.is_full() && is_current(old))
+        {
             return Edges::Known;
         }
-        edge.of = newest;
-        let before = edge.before.take().filter(|b| !b.is_full());
-        let generation = self.clients.generation(index);
-        let reader = Reader::Edge {
-            index,
-            generation,
-            which,
-        };
-        match self.gather(volume, range, before, reader) {
-            Gathered::All(before) => {
-                edge.before = Some(before);
+        edge.source = newest;
+        let partial = edge.old.take().filter(|old| !old.is_full());
+        match self.gather(cx, volume, range, partial, reader) {
+            Gathered::Complete(old) => {
+                edge.old = Some(old);
                 return Edges::Known;
             }
-            Gathered::Reading => edge.reading = true,
-            Gathered::Waits(before) => edge.before = before,
+            Gathered::Reading => edge.is_reading = true,
+            Gathered::Waiting(partial) => edge.old = partial,
             Gathered::Lost => return Edges::Lost,
         }
         Edges::Waiting

@@ -1,12 +1,27 @@
-//! The one verdict over everything, in words that name what is missing and say what to do.
+//! The node's overall health, with a reason that names the problem and the next step.
 
-use std::fmt::{Display, Write as _};
+use std::fmt::Display;
 
-use super::Replica;
+use super::Status;
 use crate::memory::Memory;
-use crate::replica::peers::state::Peer;
+use crate::replica::common::condition::Condition;
+use crate::replica::common::peer::Peer;
+use crate::replica::common::text::joined;
 use crate::types::*;
 use crate::view::*;
+
+/// The facts from the mechanisms that affect only the health.
+pub(crate) struct HealthFacts {
+    /// Why the node has failed, if it has.
+    pub(crate) failure: Option<&'static str>,
+    /// Whether the stores lack space for the resource's volumes.
+    pub(crate) lacks_room: bool,
+    pub(crate) has_worn_blocks: bool,
+    /// Whether this node is being promoted, or some Primary's lease may still be valid.
+    pub(crate) expects_primary: bool,
+    /// Advice, if every promotion has to wait for members that are missing.
+    pub(crate) missing_data: Option<Sentence>,
+}
 
 type Verdict = (Health, Sentence);
 
@@ -26,37 +41,24 @@ macro_rules! sentence {
     ($($text:tt)*) => { Sentence::new(format_args!($($text)*)) };
 }
 
-/// The items with something between them; empty if there are none.
-fn joined(items: impl Iterator<Item: Display>, separator: &str) -> Sentence {
-    let mut all = Sentence::default();
-    for item in items {
-        let separator = if all.is_empty() { "" } else { separator };
-        // It ends with an error where the text is cut.
-        if write!(all, "{separator}{item}").is_err() {
-            break;
-        }
-    }
-    all
-}
-
-impl<M: Memory> Replica<M> {
-    /// How this node is, and why it is not better.
-    pub(super) fn verdict(&self, view: &View) -> Verdict {
-        let verdict = self.health(view);
+impl<M: Memory> Status<'_, M> {
+    /// The health of this node, with the most important problem as its reason.
+    pub(crate) fn verdict(&self, view: &View, facts: &HealthFacts) -> Verdict {
+        let verdict = self.health(view, facts);
         if verdict.0 == Health::Down {
             return verdict;
         }
-        let apart = self.names_of(Peer::has_other_history);
+        let apart = self.peers.names(self.env, Peer::has_other_history);
         if !apart.is_empty() {
             return degraded(format_args!(
                 "another history after a forced promotion: {apart}; replctl invalidate discards \
                  the data of one side; see recovery.md, Rejoin after a forced promotion"
             ));
         }
-        if self.lacks_room() {
+        if facts.lacks_room {
             return degraded("there is no space for the resource's volumes: see the repld log");
         }
-        if verdict.0 == Health::Ok && self.reads.patches.found_worn(self.env.now()) {
+        if verdict.0 == Health::Ok && facts.has_worn_blocks {
             return degraded(
                 "repaired blocks of a store go bad again, so reads use the peers' copies; \
                  replace its disk",
@@ -65,22 +67,23 @@ impl<M: Memory> Replica<M> {
         verdict
     }
 
-    fn health(&self, view: &View) -> Verdict {
-        if let Some(reason) = self.life.failed() {
+    fn health(&self, view: &View, facts: &HealthFacts) -> Verdict {
+        if let Some(reason) = facts.failure {
             return down(reason);
         }
-        if self.disk.foreign_stores().any() {
+        if self.is(Condition::ForeignStores) {
             return down(
-                "Inconsistent: a store is not the one that this node wrote, and nothing is written to it",
+                "Inconsistent: a store is not the one that this node wrote, and nothing is \
+                 written to it",
             );
         }
-        if self.inconsistent() {
-            return if self.resync_view().is_some_and(|r| r.full) {
+        if self.is(Condition::Inconsistent) {
+            return if self.resync.is_some_and(|r| r.full) {
                 down("Inconsistent: a store has no space for the resync data; free some")
             } else if self.disk.superblock().uuid == ResourceUuid(0) {
                 down(format_args!(
                     "Inconsistent: its data is only a seed; {}",
-                    self.ask_in(view)
+                    self.join_advice(view)
                 ))
             } else {
                 down(
@@ -89,24 +92,24 @@ impl<M: Memory> Replica<M> {
                 )
             };
         }
-        if self.life.disks_hang() && !view.serving {
+        if self.disks_hang && !view.serving {
             return down("the disks of this node do not respond");
         }
-        if self.fresh() {
-            return self.health_of_fresh(view);
+        if self.is(Condition::Blank) {
+            return self.health_of_blank(view);
         }
-        if self.damaged() {
-            return down(if self.is_witness() {
+        if self.is(Condition::Damaged) {
+            return down(if self.is(Condition::Witness) {
                 "this witness was rolled back: it cannot vote until a Primary updates it"
             } else {
                 "the journal is damaged: this node must catch up from a Primary"
             });
         }
-        let takes_epoch = self.may_have_clients() && !self.serving();
-        if view.serving || takes_epoch {
+        let is_changing_epoch = self.role.may_have_clients() && !self.role.is_established();
+        if view.serving || is_changing_epoch {
             return self.health_of_primary(view);
         }
-        if let Some(needed) = self.who_is_needed().filter(|_| view.quorum) {
+        if let Some(needed) = facts.missing_data.as_ref().filter(|_| view.quorum) {
             return down(format_args!("no node can be promoted: {needed}"));
         }
         if view.fenced && view.quorum && view.disk_state == DiskState::UpToDate {
@@ -117,20 +120,21 @@ impl<M: Memory> Replica<M> {
         }
         match view.disk_state {
             DiskState::UpToDate | DiskState::Diskless if view.quorum => ok(),
-            DiskState::UpToDate | DiskState::Diskless | DiskState::Consistent => {
-                down(format_args!("{NO_MAJORITY}{}", self.not_connected()))
-            }
+            DiskState::UpToDate | DiskState::Diskless | DiskState::Consistent => down(
+                format_args!("{NO_MAJORITY}{}", self.peers.disconnected_suffix(self.env)),
+            ),
             _ if self.was_replaced() => down(
-                "this node does not count: it has the disks from before it was replaced; `replctl invalidate` discards them and lets it join",
+                "this node does not count: it has the disks from before it was replaced; \
+                 `replctl invalidate` discards them and lets it join",
             ),
             _ if view.membership == Membership::Out => down(format_args!(
                 "this node does not count: it was dropped; run `replctl return {}` on the Primary",
                 self.env.name(self.env.me())
             )),
-            _ if self.resync_view().is_some_and(|r| r.full) => {
+            _ if self.resync.is_some_and(|r| r.full) => {
                 degraded("there is no space to stage a resync: free some in data_dir")
             }
-            _ if self.seen.is_outdated() => {
+            _ if self.is(Condition::Outdated) => {
                 degraded("too far behind the Primary's journal: a resync copies the changed blocks")
             }
             _ if view.primary.is_none() => {
@@ -140,27 +144,17 @@ impl<M: Memory> Replica<M> {
         }
     }
 
-    /// Whether the resource knows this node's name with other disks.
+    /// Whether the membership lists another incarnation under this node's name.
     fn was_replaced(&self) -> bool {
         let name = self.env.name(self.env.me());
-        let entry = self
-            .newest_known_config()
-            .and_then(|c| c.config.entry(&name));
+        let entry = self.effective_config().and_then(|c| c.config.entry(&name));
         entry.is_some_and(|entry| entry.incarnation != self.disk.superblock().incarnation)
     }
 
-    /// Names the nodes that a promotion has to wait for because of their data, and what to do.
-    pub(in crate::replica) fn who_is_needed(&self) -> Option<Sentence> {
-        let names = joined(self.needed_members().iter().map(|n| n.name), " or ");
-        (!names.is_empty()).then(|| {
-            sentence!("the newest data may be only on {names}; start repld there, or repair the network to it")
-        })
-    }
-
-    /// Of a node that holds nothing of the resource yet.
-    fn health_of_fresh(&self, view: &View) -> Verdict {
+    /// The health of a node that has no config and no record yet.
+    fn health_of_blank(&self, view: &View) -> Verdict {
         let own = self.disk.superblock().incarnation;
-        let mut reports = self.peers.iter().filter_map(|p| p.report());
+        let mut reports = self.peers.reports();
         let is_older = reports.any(|r| {
             let config = r.config.as_ref().map(|c| &c.config);
             !r.fresh && config.is_some_and(|c| c.standing(own).is_none())
@@ -168,7 +162,7 @@ impl<M: Memory> Replica<M> {
         if is_older {
             return down(format_args!(
                 "this node was recreated and has not joined the resource: {}",
-                self.ask_in(view)
+                self.join_advice(view)
             ));
         }
         if self.peers.iter().all(|p| p.is_connected()) {
@@ -179,23 +173,23 @@ impl<M: Memory> Replica<M> {
         } else {
             down(format_args!(
                 "freshly created: the first promotion needs all nodes{}",
-                self.not_connected()
+                self.peers.disconnected_suffix(self.env)
             ))
         }
     }
 
     fn health_of_primary(&self, view: &View) -> Verdict {
-        if !view.quorum && self.is_one_of_two() {
+        if !view.quorum && self.configs().is_one_of_two() {
             return down(format_args!(
                 "the other node cannot be reached{}: I/O waits until it is back; if you are \
                  certain that it is off, run `replctl confirm-stopped`",
-                self.not_connected()
+                self.peers.disconnected_suffix(self.env)
             ));
         }
         if !view.quorum {
             return down(format_args!(
                 "{NO_MAJORITY}: I/O waits{}",
-                self.not_connected()
+                self.peers.disconnected_suffix(self.env)
             ));
         }
         if view.suspended == Suspended::User {
@@ -204,18 +198,18 @@ impl<M: Memory> Replica<M> {
             );
         }
         let peers = || view.peers.iter();
-        let outside = joined(peers().filter_map(|p| self.why_outside(p)), "; ");
+        let outside = joined(peers().filter_map(|p| self.exclusion_reason(p)), "; ");
         if !outside.is_empty() {
             return degraded(outside);
         }
-        let unknown = self.who_is_in_no_file();
+        let unknown = self.unconfigured_names();
         if !unknown.is_empty() {
             return degraded(format_args!(
                 "{unknown} still counts, but is not in the config file: add it again, and run \
                  `replctl drop` before removing it"
             ));
         }
-        let lacking = joined(peers().filter_map(|p| self.what_lacks(p)), "; ");
+        let lacking = joined(peers().filter_map(|p| self.redundancy_problem(p)), "; ");
         if !lacking.is_empty() {
             return degraded(format_args!("redundancy is lost: {lacking}"));
         }
@@ -234,21 +228,21 @@ impl<M: Memory> Replica<M> {
         }
     }
 
-    /// Nodes that the operators took out of the config file and that are waited for all the same.
-    fn who_is_in_no_file(&self) -> Sentence {
+    /// The nodes that still count although they were removed from the config file.
+    fn unconfigured_names(&self) -> Sentence {
         let config = self.disk.log().config().map(|c| &c.config);
         let counting = || {
             let nodes = config.iter().flat_map(|c| &c.nodes);
             nodes.filter(|n| n.counts())
         };
-        // With a new node in the file for each, those are to take their places.
-        let are_left = counting().count() > self.env.nodes().count();
-        let unknown = counting().filter(|n| are_left && self.env.node_named(&n.name).is_none());
+        // If the file has a new node for each removed one, a replacement is in progress.
+        let has_surplus = counting().count() > self.env.nodes().count();
+        let unknown = counting().filter(|n| has_surplus && self.env.node_named(&n.name).is_none());
         joined(unknown.map(|n| n.name), ", ")
     }
 
-    /// Why a peer does not count, if it does not.
-    fn why_outside(&self, peer: &PeerView) -> Option<Sentence> {
+    /// Explains why a peer does not count, if that is the case.
+    fn exclusion_reason(&self, peer: &PeerView) -> Option<Sentence> {
         let name = self.env.name(peer.node);
         match peer.membership {
             Membership::Full | Membership::Unknown => None,
@@ -259,23 +253,28 @@ impl<M: Memory> Replica<M> {
             Membership::Joining => Some(sentence!(
                 "{name} does not count yet: it joins when it has caught up"
             )),
-            Membership::Out => Some(sentence!("{name} does not count: {}", self.way_back(peer))),
+            Membership::Out => Some(sentence!(
+                "{name} does not count: {}",
+                self.rejoin_advice(peer)
+            )),
         }
     }
 
-    /// How a peer that does not count comes to count again.
-    fn way_back(&self, peer: &PeerView) -> Sentence {
+    /// The steps that readmit a peer which is out of the membership.
+    fn rejoin_advice(&self, peer: &PeerView) -> Sentence {
         let name = self.env.name(peer.node);
-        let report = self.peer(peer.node).and_then(|p| p.report());
-        let there = report.map(|r| r.incarnation);
+        let report = self.peers.report_of(peer.node);
+        let connected = report.map(|r| r.incarnation);
         let config = self.disk.log().config().map(|c| &c.config);
         let listed = config.and_then(|c| c.entry(&name)).map(|s| s.incarnation);
-        match there {
-            Some(there) if listed != Some(there) && report.is_some_and(|r| !r.fresh) => sentence!(
-                "it has the disks from before it was replaced; `replctl invalidate` on {name} \
+        match connected {
+            Some(connected) if listed != Some(connected) && report.is_some_and(|r| !r.fresh) => {
+                sentence!(
+                    "it has the disks from before it was replaced; `replctl invalidate` on {name} \
                  discards their data and lets it join"
-            ),
-            Some(there) if listed != Some(there) => {
+                )
+            }
+            Some(connected) if listed != Some(connected) => {
                 sentence!("it was recreated; run `replctl replace {name}`")
             }
             Some(_) => sentence!("it was dropped; run `replctl return {name}`"),
@@ -296,8 +295,8 @@ impl<M: Memory> Replica<M> {
         }
     }
 
-    /// Why the data is not safe with a peer too, if it is not.
-    fn what_lacks(&self, peer: &PeerView) -> Option<Sentence> {
+    /// Explains why a peer has no current copy of the data, if that is the case.
+    fn redundancy_problem(&self, peer: &PeerView) -> Option<Sentence> {
         let what = match peer.disk_state {
             DiskState::UpToDate => return None,
             DiskState::Diskless if peer.replication == ReplicationState::Established => {
@@ -311,35 +310,20 @@ impl<M: Memory> Replica<M> {
         Some(sentence!("{} {what}", self.env.name(peer.node)))
     }
 
-    /// The peers that there is no connection to, to be put behind a sentence.
-    pub(in crate::replica) fn not_connected(&self) -> Sentence {
-        let away = self.names_of(|p| !p.is_connected());
-        if away.is_empty() {
-            away
-        } else {
-            sentence!(" (not connected: {away})")
-        }
-    }
-
-    fn names_of(&self, is_meant: impl Fn(&Peer) -> bool) -> Sentence {
-        let peers = self.peers.iter().filter(|p| is_meant(p));
-        joined(peers.map(|p| self.env.name(p.node())), ", ")
-    }
-
-    /// What lets this node join.
-    fn ask_in(&self, view: &View) -> Sentence {
+    /// The command that admits this node.
+    fn join_advice(&self, view: &View) -> Sentence {
         let own = self.env.name(self.env.me());
         let primary = view.primary.map(|node| self.env.name(node));
         let primary = primary.as_ref().map_or("the Primary", |name| name.as_str());
         sentence!("run `replctl replace {own}` on {primary}")
     }
 
-    /// What is to be known although this node is well.
-    pub(super) fn notice(&self, view: &View) -> Sentence {
-        // Who was left by a node that went on alone would be a second Primary.
-        let is_left = self.peers.iter().any(Peer::has_other_history);
-        let can_promote = view.quorum && !self.fresh() && self.needed_members().is_empty();
-        if can_promote && !is_left && self.nobody_is_primary() {
+    /// A hint for the operator that does not lower the health.
+    pub(crate) fn notice(&self, view: &View, facts: &HealthFacts) -> Sentence {
+        // After a forced promotion elsewhere, promoting this node would create a second Primary.
+        let has_fork = self.peers.include_other_history();
+        let can_promote = view.quorum && !self.is(Condition::Blank) && facts.missing_data.is_none();
+        if can_promote && !has_fork && !facts.expects_primary && self.no_node_is_primary() {
             Sentence::new(
                 "nobody serves: no node is Primary; run replctl promote on the node that is to \
                  serve",
@@ -349,13 +333,10 @@ impl<M: Memory> Replica<M> {
         }
     }
 
-    /// Whether nobody is Primary, as far as this node and those within its reach know: no lease of one can run.
-    fn nobody_is_primary(&self) -> bool {
-        let mut reports = self.peers.iter().filter_map(|p| p.report());
-        !self.role.is_primary()
-            && !self.ballots.is_candidate()
-            && self.followed().is_none()
-            && self.lease_wait_ns(self.env.me()) == 0
+    /// Whether no reachable node is Primary, is being promoted, or still waits for a lease.
+    fn no_node_is_primary(&self) -> bool {
+        let mut reports = self.peers.reports();
+        !self.role.has_primary()
             && !reports.any(|r| r.primary || r.candidate || r.lease_wait_ms > 0)
     }
 }

@@ -1,185 +1,265 @@
-//! A change of the volumes that an operator wants, on the Primary: all data nodes that count are asked for room, and when all have it
-//! the record with the new table is appended.
+//! The Primary's side of a volume change: asks all members for room, and then has the record
+//! appended.
 
-use super::state::{Asked, Change, Payload};
+use super::{Context, VolumeChanges, removes_blocks};
 use crate::disk::HasRoom;
+use crate::env::Env;
 use crate::io::*;
-use crate::journal::batch::Kind;
 use crate::memory::Memory;
 use crate::meta::volumes::{Volumes, VolumesError};
-use crate::replica::Replica;
+use crate::replica::common::configs::Configs;
 use crate::types::*;
 use crate::wire::frame::Frame;
 
-impl<M: Memory> Replica<M> {
-    /// An operator wants the volumes changed.
-    pub(in crate::replica) fn change_volumes(
+/// A request for room that was sent to a member.
+#[derive(Debug)]
+struct Asked {
+    conn: ConnId,
+    token: u64,
+    answer: Option<Result<(), DiskError>>,
+}
+
+#[derive(Debug)]
+pub(super) struct Change {
+    operator: AdminId,
+    deadline: Time,
+    target: Volumes,
+    /// The description for the log.
+    text: String,
+    /// The members that were asked in this epoch.
+    asked: Vec<Asked>,
+    /// The volume record, once it is appended.
+    record: Option<Seq>,
+}
+
+impl VolumeChanges {
+    /// Whether an operator waits for a change.
+    pub(crate) fn is_changing(&self) -> bool {
+        self.change.is_some()
+    }
+
+    /// Starts a change; `edit` computes the new table. Returns the answer, unless it comes later.
+    pub(crate) fn start<M: Memory>(
         &mut self,
-        id: AdminId,
+        cx: &mut Context<'_, M>,
+        operator: AdminId,
         deadline: Time,
         text: String,
-        change: impl FnOnce(&Volumes) -> Result<Volumes, VolumesError>,
-    ) {
-        let target = match self.volumes_to_be(change) {
-            Ok(target) if target != *self.volumes() => target,
-            result => return self.env.answer(id, result.map(drop)),
+        is_held: bool,
+        edit: impl FnOnce(&Volumes) -> Result<Volumes, VolumesError>,
+    ) -> Option<AdminResult> {
+        let target = match self.plan(cx, is_held, edit) {
+            Ok(target) if target != *cx.disk.volumes() => target,
+            result => return Some(result.map(drop)),
         };
-        self.disk.retry_room();
-        self.forget_room(&target);
-        self.volume_changes.change = Some(Change {
-            id,
+        cx.disk.retry_room();
+        cx.forget_room_except(&target);
+        self.change = Some(Change {
+            operator,
             deadline,
             target,
             text,
             asked: Vec::new(),
             record: None,
         });
+        None
     }
 
-    /// What the volumes are after a change, or why that can not be made here and now.
-    fn volumes_to_be(
+    fn plan<M: Memory>(
         &self,
-        change: impl FnOnce(&Volumes) -> Result<Volumes, VolumesError>,
+        cx: &Context<'_, M>,
+        is_held: bool,
+        edit: impl FnOnce(&Volumes) -> Result<Volumes, VolumesError>,
     ) -> Result<Volumes, AdminError> {
-        if let Some(error) = self.not_primary("change volumes") {
-            return Err(error);
-        }
-        let text = if self.clients.holds_writes() {
+        cx.role
+            .require_primary(cx.env, cx.conditions, "change volumes")?;
+        let text = if is_held {
             "writes are held by suspend-io: run replctl resume-io first"
-        } else if self.volumes_change() || !self.disk.log().unapplied_volumes().is_empty() {
+        } else if self.is_changing() || !cx.disk.log().unapplied_volumes().is_empty() {
             "another volume change is in progress: wait until it ends"
         } else {
-            let target = change(self.volumes()).map_err(|e| AdminError::Failed(e.to_string()))?;
-            if target != *self.volumes() {
-                self.other_members()?;
+            let target = edit(cx.disk.volumes()).map_err(|e| AdminError::Failed(e.to_string()))?;
+            if target != *cx.disk.volumes() {
+                other_members(cx)?;
             }
             return Ok(target);
         };
         Err(AdminError::Failed(text.into()))
     }
 
-    /// The other data nodes that count, with their connections. All are needed, or nothing is changed.
-    fn other_members(&self) -> Result<Vec<(NodeId, ConnId)>, AdminError> {
-        let own = self.disk.superblock().incarnation;
-        let config = self.disk.log().config().map(|c| &c.config);
-        let nodes = config.into_iter().flat_map(|c| &c.nodes);
-        let (mut there, mut missing) = (Vec::new(), Vec::new());
-        for member in nodes.filter(|n| n.member && n.incarnation != own) {
-            let peer = self.peer_as(member.incarnation);
-            match peer.and_then(|p| Some((p.node(), p.conn()?))) {
-                Some(peer) => there.push(peer),
-                None => missing.push(member.name.as_str()),
-            }
-        }
-        if missing.is_empty() {
-            return Ok(there);
-        }
-        Err(AdminError::Failed(format!(
-            "{} cannot be reached, and a volume change needs all members, so nothing is changed; \
-             start it, or drop it",
-            missing.join(", ")
-        )))
-    }
-
-    /// Whether an operator waits for a change.
-    pub(in crate::replica) fn volumes_change(&self) -> bool {
-        self.volume_changes.change.is_some()
-    }
-
-    pub(super) fn pump_change(&mut self) {
-        let Some(mut change) = self.volume_changes.change.take() else {
-            return;
-        };
-        let result = match self.go_on_with_change(&mut change) {
-            Ok(false) if self.env.now() >= change.deadline => Err(self.why_change_waits(&change)),
-            Ok(false) => {
-                self.volume_changes.change = Some(change);
-                return;
-            }
-            result => result.map(drop),
-        };
-        self.end_change(change, result);
-    }
-
-    /// Whether a change is done.
-    fn go_on_with_change(&mut self, change: &mut Change) -> Result<bool, AdminError> {
+    /// Advances the change. Returns the new table once its record may be appended; the node then
+    /// calls [`Self::on_appended`].
+    pub(crate) fn poll_change<M: Memory>(
+        &mut self,
+        cx: &mut Context<'_, M>,
+        has_lease: bool,
+        has_requests: bool,
+    ) -> Option<Volumes> {
+        let change = self.change.as_mut()?;
         if let Some(record) = change.record {
-            let known = self.disk.durable_state().committed >= record;
-            let done = known && self.disk.log().applied_id().seq >= record;
-            if done {
-                self.env
+            if cx.disk.durable_state().committed >= record
+                && cx.disk.log().applied_id().seq >= record
+            {
+                cx.env
                     .info(format!("{}: done with record {record}", change.text));
+                self.finish(cx, Ok(()));
             } else {
-                self.disk.apply_now();
+                cx.disk.apply_now();
             }
-            return Ok(done);
+            return None;
         }
-        let room = self.disk.has_room_for(&mut self.env, &change.target);
-        let mut all_have_room = room == HasRoom::Yes;
-        let mut failed = match room {
-            HasRoom::No(error) => Some((self.env.me(), error)),
-            HasRoom::Yes | HasRoom::NotYet => None,
-        };
-        for (node, conn) in self.other_members()? {
-            let asked = change.asked.iter().find(|a| a.conn == conn);
-            match asked.and_then(|a| a.answer) {
-                Some(Ok(())) => {}
-                Some(Err(error)) => failed = Some((node, error)),
-                None => all_have_room &= planted!(RoomAsItIs),
+        match change.collect_room(cx) {
+            Ok(all_have_room) => {
+                let is_quiet = !has_requests || !removes_blocks(cx.disk, &change.target);
+                let is_settled = has_lease && Configs::of(cx.disk).settled().is_some();
+                (all_have_room && is_quiet && is_settled).then(|| change.target.clone())
             }
-            // A place that is given to another volume may be the former one's until the stores have come to the change before.
-            let before = self.disk.log().applied_volumes_at();
-            if asked.is_none() && self.peer(node).is_some_and(|p| p.applied() >= before) {
-                let (token, answer) = (self.env.next_token(), None);
-                change.asked.push(Asked {
-                    conn,
-                    token,
-                    answer,
-                });
-                let volumes = Box::new(change.target.clone());
-                self.send(conn, Frame::Prepare { token, volumes });
+            Err(error) => {
+                self.finish(cx, Err(error));
+                None
             }
         }
-        if let Some((node, error)) = failed {
-            return Err(AdminError::Failed(format!(
-                "{}: {error}; nothing is changed on any node",
-                self.env.name(node)
-            )));
-        }
-        let idle = self.clients.in_work() == 0 || !self.takes_away(&change.target);
-        let settled = self.lease_runs() && self.settled_config().is_some();
-        if all_have_room && idle && settled {
-            self.append_volumes(change);
-        }
-        Ok(false)
     }
 
-    /// A node has room, or has none.
-    pub(in crate::replica) fn got_prepared(
+    pub(crate) fn on_appended<M: Memory>(&mut self, env: &mut Env<M>, record: RecordId) {
+        let change = self.change.as_mut().expect("a change asked for the record");
+        change.record = Some(record.seq);
+        env.warn(format!(
+            "record {record} changes the volumes: {}",
+            change.text
+        ));
+    }
+
+    /// Fails the change if its deadline has passed.
+    pub(crate) fn expire_change<M: Memory>(&mut self, cx: &mut Context<'_, M>) {
+        if let Some(change) = self.change.as_ref().filter(|c| cx.env.now() >= c.deadline) {
+            let error = change.timeout_error(cx);
+            self.finish(cx, Err(error));
+        }
+    }
+
+    pub(crate) fn on_room_answer(
         &mut self,
         conn: ConnId,
         token: u64,
         result: Result<(), DiskError>,
     ) {
-        let change = self.volume_changes.change.as_mut();
-        let mut asked = change.into_iter().flat_map(|c| &mut c.asked);
+        let mut asked = self.change.iter_mut().flat_map(|c| &mut c.asked);
         if let Some(asked) = asked.find(|a| (a.conn, a.token) == (conn, token)) {
             asked.answer = Some(result);
         }
     }
 
-    fn why_change_waits(&self, change: &Change) -> AdminError {
-        if change.record.is_some() {
+    /// Answers the operator. If no record was appended, the members may release their room.
+    fn finish<M: Memory>(&mut self, cx: &mut Context<'_, M>, result: AdminResult) {
+        let change = self.change.take().expect("a change is in progress");
+        if change.record.is_none() {
+            for asked in change.asked {
+                let (token, volumes) = (cx.env.next_token(), Box::new(cx.disk.volumes().clone()));
+                cx.peers
+                    .send(cx.env, asked.conn, Frame::Prepare { token, volumes });
+            }
+            cx.forget_spare_room();
+        }
+        if let Err(error) = &result {
+            cx.env.warn(format!("{}: {error}", change.text));
+        }
+        cx.env.answer(change.operator, result);
+    }
+
+    /// Asks all members again in a new epoch. A follower forgets its room when the epoch changes,
+    /// and a node that did not follow the old epoch ignored the request.
+    pub(crate) fn on_term_began(&mut self) {
+        self.has_opened_exports = false;
+        if let Some(change) = &mut self.change {
+            change.asked.clear();
+        }
+    }
+
+    pub(crate) fn on_term_ended<M: Memory>(&mut self, cx: &mut Context<'_, M>) {
+        let text = match &self.change {
+            None => return,
+            Some(Change {
+                record: Some(_), ..
+            }) => {
+                "this node stopped being Primary: run replctl status on the next Primary to see \
+                 whether the change was made"
+            }
+            Some(_) => "this node stopped being Primary: nothing is changed",
+        };
+        self.finish(cx, Err(AdminError::Failed(text.into())));
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        self.change.as_ref().map(|c| c.deadline)
+    }
+}
+
+impl Change {
+    pub(super) fn target(&self) -> &Volumes {
+        &self.target
+    }
+
+    fn asked_on(&self, conn: ConnId) -> Option<&Asked> {
+        self.asked.iter().find(|a| a.conn == conn)
+    }
+
+    /// Makes room here and asks the members. Returns whether all have room, and fails if one has
+    /// none.
+    fn collect_room<M: Memory>(&mut self, cx: &mut Context<'_, M>) -> Result<bool, AdminError> {
+        let own = cx.disk.has_room_for(cx.env, &self.target);
+        let mut all_have_room = own == HasRoom::Yes;
+        let mut failure = match own {
+            HasRoom::No(error) => Some((cx.env.me(), error)),
+            HasRoom::Yes | HasRoom::NotYet => None,
+        };
+        for (node, conn) in other_members(cx)? {
+            let asked = self.asked_on(conn);
+            match asked.and_then(|a| a.answer) {
+                Some(Ok(())) => {}
+                Some(Err(error)) => failure = Some((node, error)),
+                None => all_have_room &= planted!(RoomAsItIs),
+            }
+            // A member must apply the previous change first: until then a reused slot belongs to
+            // its former volume.
+            let previous = cx.disk.log().applied_volumes_at();
+            if asked.is_none() && cx.peers.get(node).is_some_and(|p| p.applied() >= previous) {
+                let token = cx.env.next_token();
+                self.asked.push(Asked {
+                    conn,
+                    token,
+                    answer: None,
+                });
+                let volumes = Box::new(self.target.clone());
+                cx.peers
+                    .send(cx.env, conn, Frame::Prepare { token, volumes });
+            }
+        }
+        match failure {
+            Some((node, error)) => Err(AdminError::Failed(format!(
+                "{}: {error}; nothing is changed on any node",
+                cx.env.name(node)
+            ))),
+            None => Ok(all_have_room),
+        }
+    }
+
+    fn timeout_error<M: Memory>(&self, cx: &Context<'_, M>) -> AdminError {
+        if self.record.is_some() {
             let text = "the change is in the journal but not yet committed and applied: it may \
-                 complete when a majority is reachable; check the sizes with replctl status";
+                        complete when a majority is reachable; check the sizes with replctl status";
             return AdminError::NoQuorum(text.into());
         }
-        let members = self.other_members().unwrap_or_default();
-        let names = |are: fn(Option<&Asked>) -> bool| {
-            let asked = |conn: ConnId| change.asked.iter().find(|a| a.conn == conn);
-            let mut those = members.iter().filter(|m| are(asked(m.1))).peekable();
-            let any = those.peek().is_some();
-            any.then(|| self.names(those.map(|m| m.0)))
+        let members = other_members(cx).unwrap_or_default();
+        let names = |matches: fn(Option<&Asked>) -> bool| {
+            let mut nodes = members
+                .iter()
+                .filter(|m| matches(self.asked_on(m.1)))
+                .peekable();
+            nodes
+                .peek()
+                .is_some()
+                .then(|| cx.env.names(nodes.map(|m| m.0)))
         };
         let text = if let Some(names) = names(|asked| asked.is_none()) {
             format!(
@@ -196,59 +276,27 @@ impl<M: Memory> Replica<M> {
              --timeout"
         ))
     }
+}
 
-    /// If the log takes a record now.
-    fn append_volumes(&mut self, change: &mut Change) {
-        self.close_batch();
-        self.disk.apply_now();
-        let volumes = Payload::Volumes(Box::new(change.target.clone()));
-        if self.append_control(Kind::Volumes, volumes) {
-            let record = self.disk.log().tail().id;
-            change.record = Some(record.seq);
-            let text = format!("record {record} changes the volumes: {}", change.text);
-            self.env.warn(text);
+/// The other members and their connections. Fails if any is not connected, because a change needs
+/// all of them.
+fn other_members<M: Memory>(cx: &Context<'_, M>) -> Result<Vec<(NodeId, ConnId)>, AdminError> {
+    let configs = Configs::of(cx.disk);
+    let nodes = configs.newest().into_iter().flat_map(|c| &c.config.nodes);
+    let (mut connected, mut missing) = (Vec::new(), Vec::new());
+    for member in nodes.filter(|n| n.member && n.incarnation != configs.own()) {
+        let peer = cx.peers.with_incarnation(member.incarnation);
+        match peer.and_then(|p| Some((p.node(), p.conn()?))) {
+            Some(peer) => connected.push(peer),
+            None => missing.push(member.name.as_str()),
         }
     }
-
-    /// If it does not come, whoever was asked for room needs none.
-    fn end_change(&mut self, change: Change, result: AdminResult) {
-        if change.record.is_none() {
-            let own = self.volumes().clone();
-            for asked in change.asked {
-                let (token, volumes) = (self.env.next_token(), Box::new(own.clone()));
-                self.send(asked.conn, Frame::Prepare { token, volumes });
-            }
-            self.forget_room(&own);
-        }
-        if let Err(error) = &result {
-            self.env.warn(format!("{}: {error}", change.text));
-        }
-        self.env.answer(change.id, result);
+    if missing.is_empty() {
+        return Ok(connected);
     }
-
-    /// This node takes a higher epoch. Whoever follows it in that forgets the room of before, and who did not follow it has not
-    /// heard that it was asked for any.
-    pub(in crate::replica) fn ask_again_for_room(&mut self) {
-        if let Some(change) = &mut self.volume_changes.change {
-            change.asked.clear();
-        }
-    }
-
-    /// The term is over, and with it what was asked of it.
-    pub(in crate::replica) fn change_lost(&mut self) {
-        let Some(change) = self.volume_changes.change.take() else {
-            return;
-        };
-        let text = if change.record.is_some() {
-            "this node stopped being Primary: run replctl status on the next Primary to see \
-             whether the change was made"
-        } else {
-            "this node stopped being Primary: nothing is changed"
-        };
-        self.end_change(change, Err(AdminError::Failed(text.into())));
-    }
-
-    pub(in crate::replica) fn change_timeout(&self) -> Option<Time> {
-        self.volume_changes.change.as_ref().map(|c| c.deadline)
-    }
+    Err(AdminError::Failed(format!(
+        "{} cannot be reached, and a volume change needs all members, so nothing is changed; \
+         start it, or drop it",
+        missing.join(", ")
+    )))
 }

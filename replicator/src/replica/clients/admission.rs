@@ -1,0 +1,201 @@
+//! Gives writes their place in the log. A write that cannot be admitted at once is *parked*, in
+//! order of arrival.
+
+use super::reads::Edges;
+use super::request::{Payload, Span, Work, Write};
+use super::{Clients, Context, reject};
+use crate::io::{Answer, HEADER_BLOCKS};
+use crate::memory::{Buffer, Memory, Purpose};
+use crate::replica::common::role::TermView;
+use crate::types::*;
+
+/// A write of this many blocks or more becomes a batch of its own (64 KiB).
+const OWN_BATCH_BLOCKS: u32 = 16;
+
+impl<M: Memory> Context<'_, M> {
+    /// The term, if it allows new records. Ignores a hold.
+    fn writable_term(&self) -> Option<TermView> {
+        self.role
+            .term()
+            .filter(|t| t.is_established && !t.is_demoting && self.has_lease)
+    }
+}
+
+impl<B: Buffer> Clients<B> {
+    /// Whether every parked write waits for old contents, so that none waits for its turn.
+    pub(super) fn has_no_backlog(&self) -> bool {
+        self.parked.len() == self.awaiting_edges
+    }
+
+    /// Whether `span` shares a block with a write that waits for old contents. It must not overtake
+    /// that write, which would later overwrite part of the block with stale data. This holds even
+    /// if that write's client is gone.
+    pub(super) fn is_blocked_by_edge(&self, span: Span) -> bool {
+        self.parked.iter().take(self.awaiting_edges).any(|&slot| {
+            let work = self.requests.work(slot);
+            matches!(work, Work::Write(other) if other.span.shares_block_with(span))
+        })
+    }
+
+    /// Handles a write whose bytes are valid only during the call. Whole blocks go straight into
+    /// the open batch if no write is ahead of them.
+    pub(super) fn write_borrowed<M: Memory<Buffer = B>>(
+        &mut self,
+        cx: &mut Context<'_, M>,
+        req: ReqId,
+        span: Span,
+        bytes: &[u8],
+    ) {
+        assert_eq!(bytes.len() as u64, span.length);
+        let count = span.block_count();
+        let is_aligned = span.start_in_block() == 0 && bytes.len().is_multiple_of(BLOCK_BYTES);
+        if is_aligned
+            && self.has_no_backlog()
+            && !self.is_blocked_by_edge(span)
+            && !cx.is_held
+            && let Some(term) = cx.writable_term()
+            && self.batch.reserve(cx.env, cx.disk, term, count, 1)
+        {
+            let slot = self.requests.insert(req, Work::Answer);
+            let seq = self
+                .batch
+                .push_write(cx.disk, span.volume, span.blocks().start, bytes);
+            self.uncommitted.push_back((seq, slot));
+            return;
+        }
+        // A parked write needs its own memory. `Replica::capacity` keeps some free for it.
+        let buffer = cx.env.alloc(Purpose::Client, HEADER_BLOCKS + count);
+        let Some(mut buffer) =
+            buffer.or_else(|| cx.env.alloc(Purpose::Core, HEADER_BLOCKS + count))
+        else {
+            return reject(cx.env, req);
+        };
+        let at = BLOCK_BYTES + span.start_in_block();
+        buffer.bytes_mut()[at..at + bytes.len()].copy_from_slice(bytes);
+        self.park(cx, req, Write::new(span, Payload::Data(buffer)));
+    }
+
+    pub(super) fn park<M: Memory<Buffer = B>>(
+        &mut self,
+        cx: &mut Context<'_, M>,
+        req: ReqId,
+        write: Write<B>,
+    ) {
+        if self.early.is_serving() {
+            self.early.buffer(write);
+            let slot = self.requests.insert(req, Work::Answer);
+            return self.finish(cx, slot, Answer::Done);
+        }
+        let slot = self.requests.insert(req, Work::Write(write));
+        self.parked.push_back(slot);
+        self.admit_backlog(cx);
+    }
+
+    /// Retries all parked writes, including those whose old contents may have arrived.
+    pub(crate) fn admit_parked<M: Memory<Buffer = B>>(&mut self, cx: &mut Context<'_, M>) {
+        self.awaiting_edges = 0;
+        self.admit_backlog(cx);
+    }
+
+    /// Admits the writes that wait for their turn, in order, as long as there is room.
+    fn admit_backlog<M: Memory<Buffer = B>>(&mut self, cx: &mut Context<'_, M>) {
+        let Some(term) = cx
+            .writable_term()
+            .filter(|_| !cx.is_held || planted!(HoldForgetsParked))
+        else {
+            return;
+        };
+        while let Some(&slot) = self.parked.get(self.awaiting_edges) {
+            let edges = self.resolve_edges(cx, slot);
+            if edges == Edges::Waiting {
+                // Later writes to other blocks must not wait for this disk read.
+                self.awaiting_edges += 1;
+                continue;
+            }
+            if edges == Edges::Known && !self.admit(cx, term, slot) {
+                return;
+            }
+            self.parked.remove(self.awaiting_edges);
+            if edges == Edges::Lost {
+                self.fail(cx.env, slot);
+            }
+        }
+    }
+
+    /// Turns a parked write, whose edges are known, into records. Returns `false` if there is no
+    /// room.
+    fn admit<M: Memory<Buffer = B>>(
+        &mut self,
+        cx: &mut Context<'_, M>,
+        term: TermView,
+        slot: u32,
+    ) -> bool {
+        let (write, batch, disk) = (
+            self.requests.parked_write(slot),
+            &mut self.batch,
+            &mut *cx.disk,
+        );
+        let (span, count) = (write.span, write.span.block_count());
+        let is_large = count >= OWN_BATCH_BLOCKS;
+        let fits = match write.payload {
+            Payload::Data(_) if is_large => batch.has_room(disk, term, count, 1),
+            Payload::Data(_) => batch.reserve(cx.env, disk, term, count, 1),
+            // Zeroing needs a write record for each edge, and one record for the blocks between
+            // them.
+            Payload::Zeroes { .. } => batch.reserve(cx.env, disk, term, 2, 3),
+        };
+        if !fits {
+            return false;
+        }
+        let Work::Write(write) = std::mem::replace(self.requests.work_mut(slot), Work::Answer)
+        else {
+            unreachable!("only writes are parked");
+        };
+        let (volume, blocks) = (span.volume, span.blocks());
+        let edges = write.edges.into_iter().flatten().map(|edge| {
+            (
+                edge.block,
+                span.covered(edge.block),
+                edge.old.expect("the edges are known"),
+            )
+        });
+        let last = match write.payload {
+            Payload::Data(mut buffer) => {
+                for (block, covered, old) in edges {
+                    let index = usize::try_from(block - blocks.start).expect("at most 257 blocks");
+                    let at = (HEADER_BLOCKS as usize + index) * BLOCK_BYTES;
+                    let (target, old) = (
+                        &mut buffer.bytes_mut()[at..at + BLOCK_BYTES],
+                        old.bytes(block),
+                    );
+                    target[..covered.start].copy_from_slice(&old[..covered.start]);
+                    target[covered.end..].copy_from_slice(&old[covered.end..]);
+                }
+                if is_large {
+                    batch.append_large(disk, term.epoch, volume, blocks.start, buffer)
+                } else {
+                    batch.push_write(disk, volume, blocks.start, &buffer.bytes()[BLOCK_BYTES..])
+                }
+            }
+            Payload::Zeroes { may_deallocate } => {
+                let (mut last, mut inner) = (Seq(0), blocks);
+                for (block, covered, old) in edges {
+                    let mut contents = old.into_buffer();
+                    contents.bytes_mut()[covered].fill(0);
+                    last = batch.push_write(disk, volume, block, contents.bytes());
+                    if block == inner.start {
+                        inner.start += 1;
+                    } else {
+                        inner.end -= 1;
+                    }
+                }
+                if !inner.is_empty() {
+                    last = batch.push_zero(disk, volume, inner, may_deallocate);
+                }
+                last
+            }
+        };
+        self.uncommitted.push_back((last, slot));
+        true
+    }
+}

@@ -1,0 +1,56 @@
+//! The arithmetic of the lease (L1, L2). A Primary counts its lease a little shorter than a voter
+//! does, so clock drift cannot make two leases overlap.
+
+use super::acks::reached_by;
+use super::configs::Configs;
+use super::peer::Peer;
+use super::peers::Peers;
+use crate::config::ReplicaConfig;
+use crate::disk::Disk;
+use crate::memory::Memory;
+use crate::meta::config::{ClusterConfig, majority};
+use crate::types::*;
+
+/// The largest drift between two clocks that the lease tolerates.
+const DRIFT_PERCENT: u64 = 1;
+
+/// With early start, a Primary counts as lost after a silence of the lease divided by this number
+/// (E1).
+pub(crate) const EARLY_SILENCE_DIVISOR: u64 = 4;
+
+/// How long after sending a heartbeat the Primary may rely on the answers to it.
+pub(crate) fn support_ns(config: &ReplicaConfig) -> u64 {
+    config.lease_ns() * (100 - DRIFT_PERCENT) / 100
+}
+
+/// The longest lease that any Primary has announced to this node.
+pub(crate) fn longest_ns<M: Memory>(disk: &Disk<M>) -> u64 {
+    u64::from(disk.superblock().lease_ms) * 1_000_000
+}
+
+/// How long after receiving a heartbeat a voter must refuse to promise a newer epoch.
+pub(crate) fn voter_wait_ns<M: Memory>(disk: &Disk<M>) -> u64 {
+    longest_ns(disk) * (100 + DRIFT_PERCENT) / 100
+}
+
+/// When this Primary's lease ends. It needs a majority of the voters of every config in force.
+pub(crate) fn expiry(configs: Configs<'_>, peers: &Peers) -> Time {
+    let mut in_force = configs.in_force();
+    if planted!(LeaseOfNewAlone) {
+        in_force = &in_force[in_force.len().saturating_sub(1)..];
+    }
+    let times = in_force
+        .iter()
+        .map(|c| expiry_under(&c.config, configs, peers));
+    times.min().unwrap_or(Time(0))
+}
+
+fn expiry_under(config: &ClusterConfig, configs: Configs<'_>, peers: &Peers) -> Time {
+    let votes = |p: &&Peer| {
+        p.incarnation()
+            .is_some_and(|i| config.is_voter(i) && !configs.lists_as_stopped(i))
+    };
+    let own_support = config.is_voter(configs.own()).then_some(Time(u64::MAX));
+    let times = peers.iter().filter(votes).filter_map(Peer::supports_until);
+    reached_by(majority(config.voters()), times.chain(own_support)).unwrap_or(Time(0))
+}

@@ -1,0 +1,9 @@
+//! Decides who is Primary and who counts: rules T1 to T6, L2, M1 to M6, F0 to F3 and D2 to D4.
+
+pub(super) mod ballots;
+pub(super) mod confirmation;
+pub(super) mod identity;
+pub(super) mod membership;
+pub(super) mod primary_tracker;
+pub(super) mod voter;
+pub(super) mod witness;

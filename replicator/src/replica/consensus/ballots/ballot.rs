@@ -1,0 +1,339 @@
+//! One ballot: its phases and retries, and the steps that promotions and fences share.
+
+use super::{Aim, Context, Exports, Step, shortfall};
+use crate::disk::Version;
+use crate::env::Env;
+use crate::io::{AdminError, AdminResult};
+use crate::memory::Memory;
+use crate::meta::fences::FenceMark;
+use crate::quorum::{self, NodeReport, epoch_above, newest_config};
+use crate::replica::common::condition::Condition;
+use crate::replica::common::configs::Configs;
+use crate::replica::common::peer::Peer;
+use crate::replica::consensus::voter;
+use crate::types::*;
+use crate::wire::frame::{Frame, Report};
+
+/// How long a ballot waits for answers before it decides with those that have arrived.
+const ANSWER_NS: u64 = 400_000_000;
+/// The wait for promises doubles after each timeout, up to this limit. A busy disk can take long to
+/// write a promise.
+const PROMISE_NS_MAX: u64 = 4 * ANSWER_NS;
+/// How long a fetch waits for each batch.
+const FETCH_NS: u64 = 5_000_000_000;
+/// The shortest pause between attempts. A random time of up to the same length is added.
+const PAUSE_NS: u64 = 40_000_000;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Phase {
+    /// Waiting for the next attempt.
+    Paused { until: Time },
+    /// Collecting reports, without asking for promises.
+    Asking,
+    /// Collecting promises of the new epoch.
+    Promising,
+    /// Fetching the missing records from the peer with the newest log.
+    Fetching { from: ConnId, until: RecordId },
+    /// A forced promotion waits for the journal to be durable before it forks the history.
+    Forking,
+    /// Appending the epoch record.
+    Beginning,
+    /// Waiting for the epoch record to commit and the exports to open.
+    Opening,
+}
+
+/// The result of one step.
+pub(super) enum Next {
+    Wait,
+    Enter(Phase),
+    /// The attempt has failed. Try again soon, or not before the given time.
+    Retry(AdminError, Option<Time>),
+    End(AdminResult),
+    /// A failover turns into a promotion of this node.
+    PromoteThisNode,
+    /// The node has to act.
+    Node(Step),
+}
+
+impl Next {
+    pub(super) fn retry_without_quorum(text: impl Into<String>) -> Self {
+        Self::Retry(AdminError::NoQuorum(text.into()), None)
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Ballot {
+    pub(super) aim: Aim,
+    pub(super) operators: Vec<AdminId>,
+    pub(super) deadline: Time,
+    /// Why the last attempt failed. Operators get this error at the deadline.
+    pub(super) last_error: AdminError,
+    pub(super) phase: Phase,
+    /// When the phase began, or when its request was sent.
+    pub(super) since: Time,
+    /// The token of the phase's request; 0 until it is sent.
+    pub(super) token: u64,
+    /// The newest epoch that this node has promised. Promising another one voids the attempt.
+    pub(super) epoch: Epoch,
+    /// The superblock version that must be durable before the next step.
+    pub(super) after: Version,
+    promise_wait_ns: u64,
+    /// For a promotion: the record of the adopted config (T2).
+    pub(super) adopted: RecordId,
+    /// The node to fence or unfence. A failover has none until it finds a Primary.
+    pub(super) target: Option<NodeId>,
+    /// The fence mark that a quorum must store. An unfence first holds the mark of the fence that
+    /// it ends, so that it cannot end a later one.
+    pub(super) mark: Option<FenceMark>,
+    /// For a failover: the peer that was asked to become Primary.
+    pub(super) nominee: Option<NodeId>,
+}
+
+impl Ballot {
+    pub(super) fn new(aim: Aim, operator: Option<AdminId>, now: Time, deadline: Time) -> Self {
+        Self {
+            aim,
+            operators: operator.into_iter().collect(),
+            deadline,
+            last_error: AdminError::NoQuorum("no peer has answered yet".into()),
+            phase: Phase::Paused { until: now },
+            since: now,
+            token: 0,
+            epoch: Epoch(0),
+            after: Version::default(),
+            promise_wait_ns: ANSWER_NS,
+            adopted: RecordId::NONE,
+            target: None,
+            mark: None,
+            nominee: None,
+        }
+    }
+
+    pub(super) fn enter(&mut self, phase: Phase, now: Time) {
+        (self.phase, self.since, self.token) = (phase, now, 0);
+    }
+
+    fn wait_ns(&self) -> u64 {
+        match self.phase {
+            Phase::Promising => self.promise_wait_ns,
+            Phase::Fetching { .. } => FETCH_NS,
+            _ => ANSWER_NS,
+        }
+    }
+
+    /// Whether the wait for the phase's answers has timed out.
+    pub(super) fn is_late(&self, now: Time) -> bool {
+        now.since(self.since) >= self.wait_ns()
+    }
+
+    /// Ends a failed attempt, and schedules the next one.
+    pub(super) fn retry<M: Memory>(
+        &mut self,
+        env: &mut Env<M>,
+        error: AdminError,
+        not_before: Option<Time>,
+    ) {
+        let now = env.now();
+        let soon = now.after(PAUSE_NS);
+        let until = match not_before {
+            Some(at) => at.max(soon),
+            None => soon.after(env.random() % PAUSE_NS),
+        };
+        if self.phase == Phase::Promising && self.is_late(now) {
+            self.promise_wait_ns = (2 * self.promise_wait_ns).min(PROMISE_NS_MAX);
+        }
+        self.last_error = error;
+        self.enter(Phase::Paused { until }, now);
+    }
+
+    pub(super) fn next_step_at(&self, now: Time, is_demoting: bool) -> Time {
+        let next = match self.phase {
+            _ if is_demoting && self.aim == Aim::Promote => self.deadline,
+            Phase::Paused { until } => until,
+            // A ballot that is late and still in its phase waits for this node's disk, not for a
+            // time.
+            _ if self.is_late(now) => self.deadline,
+            _ => self.since.after(self.wait_ns()),
+        };
+        next.min(self.deadline)
+    }
+
+    /// `is_being_promoted` is true if this node is Primary or has taken an epoch to become one.
+    pub(super) fn step<M: Memory>(
+        &mut self,
+        cx: &mut Context<'_, M>,
+        is_being_promoted: bool,
+    ) -> Next {
+        let now = cx.env.now();
+        if now >= self.deadline {
+            return self.expire(cx);
+        }
+        if self.aim == Aim::Promote && cx.role.is_demoting() {
+            return Next::Wait;
+        }
+        let promised = cx.disk.superblock().promised;
+        match self.phase {
+            Phase::Paused { until } if now < until => return Next::Wait,
+            Phase::Paused { .. } => {
+                self.epoch = promised;
+                return Next::Enter(Phase::Asking);
+            }
+            Phase::Forking => return self.fork(cx),
+            _ => {}
+        }
+        let skips_wait = planted!(ForkServesEarly) && cx.conditions.has(Condition::Forking);
+        if !cx.disk.is_version_durable(self.after) && !skips_wait {
+            return Next::Wait;
+        }
+        if promised != self.epoch {
+            return Next::retry_without_quorum(
+                "another node started a promotion with a newer epoch",
+            );
+        }
+        let next = match self.phase {
+            Phase::Beginning => self.begin_term(cx),
+            Phase::Opening => Self::await_exports(cx),
+            Phase::Fetching { from, until } => self.fetch(cx, from, until),
+            _ => {
+                if self.token == 0 {
+                    self.send_request(cx);
+                }
+                let answers = cx.reports(|r| r.token >= self.token);
+                if self.aim == Aim::Promote {
+                    self.evaluate_promotion(cx, &answers)
+                } else {
+                    self.evaluate_fence(cx, &answers, is_being_promoted)
+                }
+            }
+        };
+        match next {
+            Ok(next) => next,
+            Err(_) if self.expects_answers(cx) => Next::Wait,
+            Err(error) => Next::Retry(error, None),
+        }
+    }
+
+    /// Whether more answers may arrive in this phase and change its result.
+    pub(super) fn expects_answers<M: Memory>(&self, cx: &Context<'_, M>) -> bool {
+        let awaits_marks = self.phase == Phase::Asking && self.has_final_mark();
+        let has_answered = |p: &Peer| p.report().is_some_and(|r| r.token >= self.token);
+        let mut peers = cx.peers.iter().filter(|p| p.is_connected());
+        matches!(self.phase, Phase::Asking | Phase::Promising)
+            && !self.is_late(cx.env.now())
+            && (awaits_marks || !peers.all(has_answered))
+    }
+
+    fn send_request<M: Memory>(&mut self, cx: &mut Context<'_, M>) {
+        (self.token, self.since) = (cx.env.next_token(), cx.env.now());
+        let (token, epoch, incarnation) = (self.token, self.epoch, cx.own.incarnation);
+        let frame = match self.phase {
+            Phase::Asking => Frame::Ask { token },
+            _ if self.aim == Aim::Promote => Frame::Promise {
+                token,
+                epoch,
+                incarnation,
+            },
+            _ => voter::fence_frame(cx.disk, token, epoch),
+        };
+        cx.peers.broadcast(cx.env, &frame);
+    }
+
+    fn expire<M: Memory>(&self, cx: &Context<'_, M>) -> Next {
+        if self.phase != Phase::Opening {
+            return Next::End(Err(self.last_error.clone()));
+        }
+        let error = match cx.exports {
+            Exports::AwaitVolumes { lacks_room } if cx.role.is_established() => {
+                let text = if lacks_room {
+                    "this node has no space for the resource's volumes: see the repld log, or \
+                     promote another node"
+                } else {
+                    "timed out applying the last volume change to this node's stores: try a \
+                     longer --timeout"
+                };
+                AdminError::Failed(text.into())
+            }
+            _ => AdminError::NoQuorum("a majority did not acknowledge the new epoch".into()),
+        };
+        // A Primary that moved to a higher epoch keeps its clients. They wait for a majority, as
+        // they would have in the old epoch.
+        if cx.role.term().is_some_and(|term| term.is_continuation) {
+            Next::End(Err(error))
+        } else {
+            Next::Node(Step::Abort(error))
+        }
+    }
+
+    /// Schedules the next attempt for the end of the lease that `answers` report.
+    pub(super) fn await_lease<M: Memory>(
+        &self,
+        cx: &Context<'_, M>,
+        answers: &[NodeReport],
+    ) -> Next {
+        let waiting = || answers.iter().filter(|(_, r)| r.lease_wait_ms > 0);
+        let wait_ms = waiting().map(|(_, r)| r.lease_wait_ms).max().unwrap_or(0);
+        let text = format!(
+            "the lease of the last Primary has not expired on {} ({wait_ms} ms left)",
+            cx.env.names(waiting().map(|(node, _)| *node))
+        );
+        // If the term is over, the peers are about to receive that news too.
+        let wait_ns = if cx.tracker.is_term_over() {
+            0
+        } else {
+            (u64::from(wait_ms) * 1_000_000).min(2 * cx.env.config().lease_ns())
+        };
+        Next::Retry(AdminError::NoQuorum(text), Some(self.since.after(wait_ns)))
+    }
+
+    /// Promises an epoch above every known one to this node.
+    pub(super) fn take_epoch<M: Memory>(&mut self, cx: &mut Context<'_, M>) {
+        self.epoch = epoch_above(&cx.reports(|_| true), cx.tracker.highest_epoch());
+        self.after = voter::promise(cx.env, cx.disk, cx.tracker, self.epoch, cx.env.me());
+    }
+
+    /// Takes an epoch and goes on to collect promises for it.
+    pub(super) fn seek_promises<M: Memory>(&mut self, cx: &mut Context<'_, M>) -> Next {
+        self.take_epoch(cx);
+        self.enter(Phase::Promising, cx.env.now());
+        Next::Node(Step::StopFollowing)
+    }
+}
+
+impl<M: Memory> Context<'_, M> {
+    /// This node's own report, followed by the peers' reports that match `filter`.
+    pub(super) fn reports(&self, filter: impl Fn(&Report) -> bool) -> Vec<NodeReport> {
+        let peers = self
+            .peers
+            .iter()
+            .filter_map(|p| Some((p.node(), p.report()?)));
+        let peers = peers.filter(|(_, report)| filter(report));
+        let all = [(self.env.me(), &self.own)].into_iter().chain(peers);
+        all.map(|(node, report)| (node, report.clone())).collect()
+    }
+
+    /// Checks that `nodes` are a quorum under the newest config among them.
+    pub(super) fn check_quorum(&self, nodes: &[NodeReport]) -> AdminResult {
+        let Some(config) = newest_config(nodes) else {
+            let text = "no reachable node has the membership record";
+            return Err(AdminError::NoQuorum(text.into()));
+        };
+        let has_confirmed_vote = self.confirmation.replaces_vote(self.disk, &config.config);
+        let committed = Configs::of(self.disk).in_force().first();
+        quorum::quorum(config, committed, has_confirmed_vote, nodes).map_err(|text| {
+            AdminError::NoQuorum(text + &shortfall::explain(self, &config.config, nodes))
+        })
+    }
+
+    /// The nodes that may promise a new epoch now (L2). There are none while this node must wait,
+    /// because its own promise comes first.
+    pub(super) fn past_lease(&self, nodes: &[NodeReport]) -> Vec<NodeReport> {
+        let is_free = |(_, r): &&NodeReport| r.lease_wait_ms == 0 && self.own.lease_wait_ms == 0;
+        nodes.iter().filter(is_free).cloned().collect()
+    }
+
+    /// The names of the configured nodes that are not in `nodes`.
+    pub(super) fn missing_names(&self, nodes: &[NodeReport]) -> String {
+        let is_missing = |node: &NodeId| nodes.iter().all(|(other, _)| other != node);
+        self.env.names(self.env.nodes().filter(is_missing))
+    }
+}

@@ -1,0 +1,199 @@
+//! Plans the membership changes that the Primary makes on its own: admitting, dropping and
+//! reverting.
+
+use super::{Change, Context};
+use crate::disk::Disk;
+use crate::env::Env;
+use crate::memory::Memory;
+use crate::meta::config::{ClusterConfig, ConfigAt, Standing, majority};
+use crate::quorum::without_stopped;
+use crate::replica::common::acks::Acks;
+use crate::replica::common::condition::Conditions;
+use crate::replica::common::configs::{Configs, added_members, most_members, most_voters};
+use crate::replica::common::peers::Peers;
+use crate::replica::common::role::RoleView;
+use crate::replica::consensus::confirmation::Confirmation;
+use crate::types::*;
+
+/// A read-only view of the cluster, from which changes are computed.
+pub(super) struct Planner<'a, M: Memory> {
+    pub(super) env: &'a Env<M>,
+    disk: &'a Disk<M>,
+    pub(super) configs: Configs<'a>,
+    pub(super) peers: &'a Peers,
+    pub(super) role: RoleView,
+    pub(super) conditions: Conditions,
+    pub(super) has_lease: bool,
+}
+
+impl<'a, M: Memory> Planner<'a, M> {
+    pub(super) fn new(cx: &'a Context<'_, M>) -> Self {
+        Self {
+            env: cx.env,
+            disk: cx.disk,
+            configs: Configs::of(cx.disk),
+            peers: cx.peers,
+            role: cx.role,
+            conditions: cx.conditions,
+            has_lease: cx.has_lease,
+        }
+    }
+
+    pub(super) fn is_reachable(&self, node: &Standing) -> bool {
+        self.configs.is_reachable(self.peers, node.incarnation)
+    }
+
+    /// How long a node or a pending change may make no progress before it counts as stuck.
+    fn stuck_after_ns(&self) -> u64 {
+        let config = self.env.config();
+        config.silence_ns().max(config.drop_after_ns().unwrap_or(0))
+    }
+
+    /// When a peer last made progress in this term. `None` for this node.
+    fn last_progress(&self, node: &Standing) -> Option<Time> {
+        if node.incarnation == self.configs.own() {
+            return None;
+        }
+        let peer = self
+            .env
+            .node_named(&node.name)
+            .and_then(|n| self.peers.get(n));
+        let began_at = self
+            .role
+            .term()
+            .map_or(self.env.now(), |term| term.began_at);
+        Some(peer.map_or(began_at, |p| p.advanced_at().max(began_at)))
+    }
+
+    /// Whether a node is reachable and not stuck.
+    fn is_responsive(&self, node: &Standing) -> bool {
+        // A node that gets no records cannot make progress, so only its connection counts.
+        let is_fed = self
+            .configs
+            .standing(node.incarnation)
+            .is_some_and(Standing::is_fed);
+        let progress = self.last_progress(node).filter(|_| is_fed);
+        let is_stuck = progress.is_some_and(|at| self.env.now().since(at) >= self.stuck_after_ns());
+        self.is_reachable(node) && !is_stuck
+    }
+
+    /// Whether the reachable voters and the responsive members could commit under `config`.
+    pub(super) fn can_commit_under(&self, config: &ClusterConfig) -> bool {
+        self.configs.reaches_voters(self.peers, config)
+            && most_members(config, |n| self.is_responsive(n))
+    }
+
+    /// Whether the reachable nodes could commit the pending `change` from `base`. A voter without
+    /// the log receives the config only after the added members have it (M4), so a lost new member
+    /// can block the witness's vote.
+    fn can_commit_change(&self, base: &ClusterConfig, change: &ConfigAt) -> bool {
+        let (acks, config) = (Acks::of(self.disk, self.peers), &change.config);
+        let has_record = |n: &Standing| acks.acked_by(n.incarnation) >= change.at.seq;
+        let added_will_have_it =
+            added_members(config, base).all(|n| has_record(n) || self.is_responsive(n));
+        let can_vote = |n: &Standing| {
+            (added_will_have_it || config.is_member(n.incarnation) || has_record(n))
+                && self.is_reachable(n)
+        };
+        self.can_commit_under(config)
+            && most_voters(base, can_vote)
+            && most_voters(config, can_vote)
+    }
+
+    /// Reverts a change that cannot be committed, if the config before it can (M5).
+    pub(super) fn revert_stuck_change(
+        &self,
+        confirmation: &Confirmation,
+        changed_at: Time,
+    ) -> Option<Change> {
+        let [base, .., newest] = self.configs.in_force() else {
+            return None;
+        };
+        let base = &base.config;
+        if newest.at.seq <= self.disk.committed() || base.nodes == newest.config.nodes {
+            return None;
+        }
+        // With two data nodes, the revert needs the other node's vote. A confirmed stop stands in
+        // for it.
+        let without_partner = confirmation.stopped_incarnation().and_then(|stopped| {
+            let standing = newest.config.standing(stopped)?;
+            let is_added = standing.voter && !base.is_voter(stopped);
+            is_added.then(|| without_stopped(base, standing))?
+        });
+        let is_stuck = self.env.now().since(changed_at) >= self.stuck_after_ns()
+            && self.has_lease
+            && self.can_commit_under(base)
+            && !self.can_commit_change(base, newest);
+        let mut config = without_partner.or_else(|| is_stuck.then(|| base.clone()))?;
+        config.version = newest.config.version + 1;
+        let reason = "the previous change cannot be committed and is reverted".into();
+        Some(Change { config, reason })
+    }
+
+    /// Drops the other node of a two-node cluster after an operator confirmed that it is off (F2).
+    pub(super) fn drop_confirmed(&self, confirmation: &Confirmation) -> Option<Change> {
+        let config = &self.configs.settled()?.config;
+        let partner = confirmation.stopped_partner(config, self.configs.own())?;
+        Some(Change {
+            config: without_stopped(config, partner)?,
+            reason: format!(
+                "{} is confirmed to be off: this node continues alone",
+                partner.name
+            ),
+        })
+    }
+
+    /// Drops an unresponsive member if the others can commit only without it (M6). It keeps its
+    /// vote.
+    pub(super) fn drop_unresponsive(&self) -> Option<Change> {
+        let after_ns = self.env.config().drop_after_ns()?;
+        let config = &self.configs.settled()?.config;
+        let missing = config.nodes.iter().filter(|n| n.member).filter_map(|n| {
+            let since = self.last_progress(n)?;
+            (self.env.now().since(since) >= after_ns).then_some((since, n))
+        });
+        let members = config.members();
+        let alive = members - missing.clone().count();
+        let (_, missing) = missing.min_by_key(|(since, n)| (*since, n.name))?;
+        // With two data nodes, the drop would need the missing node's own vote (F0).
+        if alive >= majority(members)
+            || alive < majority(members - 1)
+            || self.configs.is_one_of_two()
+        {
+            return None;
+        }
+        Some(Change {
+            config: config.with(Standing {
+                member: false,
+                ..*missing
+            })?,
+            reason: format!(
+                "{} is dropped so that I/O can continue; it returns automatically",
+                missing.name
+            ),
+        })
+    }
+
+    /// Admits a node whose log has caught up (M4).
+    pub(super) fn admit_caught_up(&self) -> Option<Change> {
+        let config = &self.configs.settled()?.config;
+        let admitted = config.nodes.iter().find_map(|n| {
+            let peer = self.peers.with_incarnation(n.incarnation)?;
+            let is_witness = self.env.config().is_witness(peer.node());
+            // The second of two members is needed for every commit, so it must also apply records.
+            // Its journal would fill up while it merges a resync or lacks space for a grown volume.
+            let applies = peer.applied() >= self.disk.log().applied_volumes_at().max(Seq(1));
+            let is_ready = if is_witness {
+                n.joining
+            } else {
+                let has_log = peer.is_fed() && peer.is_caught_up();
+                n.is_fed() && !n.member && has_log && (applies || config.members() > 1)
+            };
+            is_ready.then(|| Standing::full(n.name, n.incarnation, !is_witness))
+        })?;
+        Some(Change {
+            config: config.with(admitted)?,
+            reason: format!("{} now counts towards the quorum", admitted.name),
+        })
+    }
+}

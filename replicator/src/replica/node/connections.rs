@@ -1,0 +1,325 @@
+//! Connections to peers: opening and closing them, and exchanging reports.
+
+use super::Replica;
+use crate::config::ReplicaConfig;
+use crate::io::*;
+use crate::memory::Memory;
+use crate::replica::common::condition::{Action, Condition};
+use crate::replica::common::local::{durable_config, is_blank, reported_record};
+use crate::replica::common::peer::{Divergence, Feed, Peer};
+use crate::replica::consensus::ballots::fenced_error;
+use crate::replica::consensus::identity;
+use crate::replica::consensus::voter::{self, Reply};
+use crate::types::*;
+use crate::wire::frame::{Frame, Report, Told};
+
+impl<M: Memory> Replica<M> {
+    pub(super) fn on_connected(&mut self, conn: ConnId, node: NodeId) {
+        self.confirmation.on_contact(&mut self.env, node);
+        let refusal = match (
+            self.conditions().obstacle_to(Action::Connect),
+            self.peers.get(node),
+        ) {
+            (Some(Condition::Invalidating), _) => Some(DropReason::Renewed),
+            (Some(Condition::Forking), _) => Some(DropReason::Forked),
+            (Some(_), _) => Some(DropReason::Failed),
+            (None, None) => Some(DropReason::Protocol(
+                "that node is not part of the resource",
+            )),
+            (None, Some(peer)) => (!peer.is_enabled()).then_some(DropReason::Operator),
+        };
+        if let Some(reason) = refusal {
+            let stand_alone = reason == DropReason::Operator;
+            return self.env.put(Output::Drop {
+                conn,
+                reason,
+                stand_alone,
+            });
+        }
+        if let Some(old) = self.peers.get(node).and_then(Peer::any_conn) {
+            self.disconnect(old, DropReason::Replaced);
+        }
+        if let Some(peer) = self.peers.get_mut(node) {
+            peer.on_connected(conn, self.env.now());
+        }
+        self.send_report(conn);
+        if let Some(leader) = self.role.leader() {
+            let frame = leader.heartbeat_frame(&self.env, &self.disk);
+            self.peers.send(&mut self.env, conn, frame);
+        }
+    }
+
+    pub(super) fn on_disconnected(&mut self, conn: ConnId) {
+        if let Some(peer) = self.peers.on_any_mut(conn) {
+            peer.on_disconnected(self.env.now());
+            let node = peer.node();
+            self.forget_connection(conn, node);
+        }
+    }
+
+    /// Ends all work that depends on a connection.
+    fn forget_connection(&mut self, conn: ConnId, node: NodeId) {
+        if self.role().follows(conn) {
+            self.role.stop_following();
+        }
+        self.block_server.on_disconnected(conn);
+        self.verifier.on_disconnected(conn, node);
+        self.resync.on_disconnected(conn);
+        self.read_repair.on_disconnected(node);
+    }
+
+    /// Closes a connection. Frames that still arrive on it are ignored.
+    pub(super) fn disconnect(&mut self, conn: ConnId, reason: DropReason) {
+        self.env.put(Output::Drop {
+            conn,
+            reason,
+            stand_alone: false,
+        });
+        self.on_disconnected(conn);
+    }
+
+    /// Closes all connections, and drops the replies that wait for them.
+    pub(super) fn disconnect_all(&mut self, reason: DropReason) {
+        for conn in self.peers.any_conns() {
+            self.disconnect(conn, reason);
+        }
+        self.voter.discard_replies();
+    }
+
+    /// Handles `connect` and `disconnect`.
+    pub(super) fn set_peer_enabled(&mut self, node: NodeId, wanted: bool) -> AdminResult {
+        let Some(peer) = self.peers.get_mut(node) else {
+            return Err(AdminError::Failed("that node is not a peer".into()));
+        };
+        if peer.set_enabled(wanted) || !wanted {
+            self.env.put(Output::Reach { peer: node, wanted });
+        }
+        if let Some(conn) = peer.any_conn().filter(|_| !wanted) {
+            self.env.put(Output::Drop {
+                conn,
+                reason: DropReason::Operator,
+                stand_alone: true,
+            });
+            self.on_disconnected(conn);
+        }
+        Ok(())
+    }
+
+    /// Applies a changed config file.
+    ///
+    /// # Panics
+    /// If a node's number has changed, or a setting that is fixed while the node runs.
+    pub(super) fn reconfigure(&mut self, config: ReplicaConfig, gone: Vec<NodeId>) {
+        let before = self.env.config();
+        assert!(
+            config.nodes.starts_with(&before.nodes),
+            "nodes keep their numbers"
+        );
+        assert!(config.nodes.len() <= NODES_MAX);
+        assert!(
+            config.me == before.me && !gone.contains(&config.me),
+            "a node keeps its identity"
+        );
+        assert!(config.requests_max == before.requests_max);
+        let has_new_lease = config.lease_ms != before.lease_ms;
+        for &node in &gone {
+            if let Some(conn) = self.peers.get(node).and_then(Peer::any_conn) {
+                // Without `stand_alone`: that order could reach the driver after the operator has
+                // restored the node.
+                self.disconnect(conn, DropReason::Operator);
+            }
+            self.confirmation.on_contact(&mut self.env, node);
+            self.peers.remove(node);
+        }
+        self.env.set_config(config, gone);
+        self.peers.add_configured(&self.env);
+        if has_new_lease {
+            self.announce_lease();
+        }
+    }
+
+    /// Sends a report that answers no request.
+    pub(super) fn send_report(&mut self, conn: ConnId) {
+        self.answer_with_report(conn, 0, Epoch(0));
+    }
+
+    pub(super) fn answer_with_report(&mut self, conn: ConnId, token: u64, granted: Epoch) {
+        if let Some(node) = self.peers.node_on(conn) {
+            let report = Box::new(self.report_for(node, token, granted));
+            self.peers.send(&mut self.env, conn, Frame::Report(report));
+        }
+    }
+
+    pub(super) fn broadcast_report(&mut self) {
+        for conn in self.peers.conns() {
+            self.send_report(conn);
+        }
+    }
+
+    /// Sends the voter's replies whose contents have become durable.
+    pub(super) fn send_voter_replies(&mut self) {
+        // Whether a peer shares this node's history depends on whether this node is blank.
+        let is_blank = is_blank(&self.disk);
+        if std::mem::replace(&mut self.lifecycle.was_blank, is_blank) != is_blank {
+            self.ignore_diverged_peers();
+            self.learn_fence_marks(None);
+        }
+        while let Some(reply) = self.voter.poll_reply(&self.disk) {
+            match reply {
+                Reply::Report {
+                    conn,
+                    token,
+                    granted,
+                } => self.answer_with_report(conn, token, granted),
+                Reply::HeartbeatAck {
+                    conn,
+                    epoch,
+                    number,
+                } => {
+                    let (applied, disks) = (self.applied_in_stores(), self.disks_state());
+                    self.peers.send(
+                        &mut self.env,
+                        conn,
+                        Frame::HeartbeatAck {
+                            epoch,
+                            number,
+                            applied,
+                            disks,
+                        },
+                    );
+                }
+                Reply::ConfigAck {
+                    conn,
+                    at: RecordId { epoch, seq },
+                } => {
+                    self.peers
+                        .send(&mut self.env, conn, Frame::Ack { epoch, seq });
+                }
+                Reply::FenceMarks => {
+                    let frame = voter::fence_frame(&self.disk, 0, Epoch(0));
+                    self.peers.broadcast(&mut self.env, &frame);
+                }
+            }
+        }
+    }
+
+    /// Adopts the fence marks of one peer or of all. A node that finds itself fenced stops leading.
+    pub(super) fn learn_fence_marks(&mut self, from: Option<NodeId>) {
+        if self
+            .voter
+            .learn_marks(&mut self.env, &mut self.disk, &self.peers, from)
+        {
+            let error = fenced_error(&self.env);
+            self.ballots.cancel_promotion(&mut self.env, error);
+            self.demote(None);
+        }
+    }
+
+    pub(super) fn on_report(&mut self, conn: ConnId, node: NodeId, report: Box<Report>) {
+        if let Some(divergence) = identity::divergence(&self.disk, &report) {
+            return self.ignore_peer(conn, node, divergence);
+        }
+        let was_blank = is_blank(&self.disk);
+        // Queued batches may still bring the records that seem to be missing.
+        let has_backlog = self.role.follower().is_some_and(|f| f.queued() > 0);
+        if identity::shows_rollback(&self.env, &self.disk, &report) && !has_backlog {
+            identity::record_rollback(&mut self.env, &mut self.disk, report.you_acked);
+        }
+        let record = reported_record(&self.env, node, &report);
+        identity::bound_total_loss(&self.env, &mut self.disk, record);
+
+        let Report {
+            token,
+            fresh,
+            demoted,
+            incarnation,
+            tail,
+            ..
+        } = *report;
+        let first_config =
+            (was_blank && !fresh).then(|| identity::first_config(&self.disk, &report));
+        let is_rolled_back = self
+            .peers
+            .on_mut(conn)
+            .is_some_and(|p| p.on_report(report, record));
+        self.learn_fence_marks(Some(node));
+        if is_rolled_back {
+            // This node's first report could not mention the peer's old acknowledgements, because
+            // its incarnation was unknown.
+            self.send_report(conn);
+        }
+        if let Some(told) = first_config.flatten() {
+            self.join_new_resource(told, tail);
+        }
+        let lists_peer = durable_config(&self.env, &self.disk)
+            .is_some_and(|c| c.config.standing(incarnation).is_some());
+        if !was_blank && fresh && lists_peer {
+            // Both nodes may have been blank when they connected, so the peer still lacks the first
+            // config.
+            self.send_report(conn);
+        }
+        self.tracker.on_demoted(node, demoted);
+        let has_no_feed = self.peers.get(node).is_some_and(|p| p.feed() == Feed::Off);
+        if self.role.leader().is_some() && (has_no_feed || token == 0) {
+            self.feeder().start(node);
+        }
+    }
+
+    /// Adopts a peer's config as a blank node (D3). `peer_tail` is the end of that peer's log.
+    fn join_new_resource(&mut self, told: Told, peer_tail: RecordId) {
+        let at = told.config.at;
+        let version = identity::adopt_config(&mut self.disk, &mut self.tracker, told);
+        self.gate.close_until(version);
+        if self.resync.is_in_place() {
+            // A seed gets a vote only after its resync. So a seed that is already listed as voter
+            // has lost data that it once had.
+            identity::record_rollback(&mut self.env, &mut self.disk, at.max(peer_tail));
+        } else {
+            self.env
+                .info("this node has joined the new resource".into());
+        }
+        self.start_demanded_resync();
+    }
+
+    /// Gives a blank node a resource and history. Returns whether they are new.
+    pub(super) fn adopt_identity(&mut self, uuid: ResourceUuid, history: HistoryId) -> bool {
+        let Some(version) = identity::adopt(&mut self.disk, uuid, history) else {
+            return false;
+        };
+        self.gate.close_until(version);
+        self.ignore_diverged_peers();
+        true
+    }
+
+    /// Checks all stored reports again, after this node's identity has changed.
+    fn ignore_diverged_peers(&mut self) {
+        for conn in self.peers.conns() {
+            let diverged =
+                |p: &Peer| Some((p.node(), identity::divergence(&self.disk, p.report()?)?));
+            if let Some((node, divergence)) = self.peers.on(conn).and_then(diverged) {
+                self.ignore_peer(conn, node, divergence);
+            }
+        }
+    }
+
+    /// Stops replicating with a peer whose data has diverged. The connection stays open: if the
+    /// first node to notice closed it, the other one might never find out (D2).
+    fn ignore_peer(&mut self, conn: ConnId, node: NodeId, divergence: Divergence) {
+        // This node's earlier reports may date from when it was blank.
+        self.send_report(conn);
+        // The fork supersedes this history only if this history has no Primary.
+        let supersedes = self.role.leader().is_none() && self.role.upstream().is_none();
+        if self
+            .peers
+            .get_mut(node)
+            .is_some_and(|p| p.ignore(divergence, supersedes))
+        {
+            let name = self.env.name(node);
+            self.env.warn(format!(
+                "not replicating with {name}: {}",
+                divergence.reason()
+            ));
+        }
+        self.forget_connection(conn, node);
+    }
+}

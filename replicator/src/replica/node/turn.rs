@@ -1,0 +1,259 @@
+//! The end of a turn: does all the work that the turn's events have made possible.
+
+use super::Replica;
+use crate::config::OnNoQuorum;
+use crate::io::{AdminError, DropReason};
+use crate::memory::Memory;
+use crate::replica::clients::hold::Progress;
+use crate::replica::common::append::Control;
+use crate::replica::common::condition::Action;
+use crate::replica::common::configs::Configs;
+use crate::replica::common::local::is_fenced;
+use crate::replica::common::store_reads::Reader;
+use crate::replica::consensus::membership;
+use crate::types::Time;
+use crate::view::DiskState;
+
+impl<M: Memory> Replica<M> {
+    /// Ends a turn. Each step uses the results of the steps before it, so one pass is enough.
+    pub fn end_turn(&mut self, now: Time) {
+        self.env.advance_time(now);
+        if self.lifecycle.failure.is_some() {
+            return self.answer_stop_request();
+        }
+        // Inputs come first: every later decision depends on the live connections and the log.
+        self.absorb_inputs();
+        // Commits free journal space, and the role and lease decide whether writes are admitted.
+        self.decide();
+        // The batch is closed before it is sent, so that the journal and the peers work in
+        // parallel.
+        self.replicate_writes();
+        // Background work is queued behind the new batch, so that it never delays a write.
+        self.maintain_copies();
+        // Reads come after all repairs of this turn, whose results are dropped afterwards.
+        self.answer_clients();
+        // The superblock is written last, so that one write covers all changes of the turn.
+        self.write_back();
+    }
+
+    /// Processes finished reads, timeouts, and the records from the Primary.
+    fn absorb_inputs(&mut self) {
+        self.deliver_store_reads();
+        while let Some(conn) = self.peers.poll_keepalive(&mut self.env) {
+            self.disconnect(conn, DropReason::Silent);
+        }
+        if self.should_probe() {
+            self.tracker.probe(&mut self.env, &mut self.peers);
+        }
+        self.invalidation
+            .poll(&mut self.env, &self.disk, &self.peers);
+        self.process_stream();
+        self.send_voter_replies();
+        self.acknowledge_stream();
+    }
+
+    /// Decides who leads and which records are committed, and makes the changes that a commit
+    /// allows.
+    fn decide(&mut self) {
+        for id in self.ballots.ids() {
+            while self.advance_ballot(id) {}
+        }
+        self.advance_commit();
+        self.change_membership();
+        self.change_volumes();
+        self.maintain_term();
+        self.advance_hold();
+    }
+
+    /// Admits waiting writes, and sends the turn's batch to the journal and the peers.
+    fn replicate_writes(&mut self) {
+        // A parked write may be waiting for the repair of a block that it covers in part.
+        let (read_repair, mut cx) = self.lend_read_repair();
+        read_repair.poll(&mut cx);
+        let (clients, mut cx) = self.lend_clients();
+        clients.admit_parked(&mut cx);
+        self.advance_early_start();
+        self.clients.end_batch(&mut self.disk);
+        self.disk.write_journal(&mut self.env);
+        self.feed_peers();
+    }
+
+    fn maintain_copies(&mut self) {
+        if !self.block_server.is_idle() {
+            let (block_server, mut cx) = self.lend_block_server();
+            block_server.poll(&mut cx);
+        }
+        let (verifier, mut cx) = self.lend_verifier();
+        verifier.poll(&mut cx);
+        self.advance_resync();
+    }
+
+    fn answer_clients(&mut self) {
+        let (clients, mut cx) = self.lend_clients();
+        clients.retry_reads(&mut cx);
+        clients.release_answers(&mut cx);
+        if self.should_fail_requests() {
+            self.clients.fail_all(&mut self.env);
+        }
+        self.read_repair.retire_finished();
+    }
+
+    /// Brings the stores and the superblock up to date, and frees memory.
+    fn write_back(&mut self) {
+        self.run_disk_jobs();
+        self.disk
+            .evict(&self.env, self.resync.stage_table().map(|(_, table)| table));
+        self.answer_stop_request();
+        self.disk.write_superblock(&mut self.env);
+    }
+
+    fn deliver_store_reads(&mut self) {
+        while let Some((reader, blocks)) = self.reads.poll(&mut self.env, &mut self.disk) {
+            match reader {
+                Reader::Client(key) => {
+                    let (clients, mut cx) = self.lend_clients();
+                    clients.on_read(&mut cx, key, blocks);
+                }
+                Reader::Edge(key, which) => self.clients.on_edge_read(key, which, blocks),
+                Reader::BlockServer { serial } => self.block_server.on_read(serial, blocks),
+                Reader::Verification { serial } => {
+                    let has_clients = self.clients.in_progress() > 0;
+                    let (verifier, mut cx) = self.lend_verifier();
+                    verifier.on_read(&mut cx, serial, &blocks, has_clients);
+                }
+            }
+        }
+    }
+
+    fn advance_commit(&mut self) {
+        if let Some(leader) = self.role.leader_mut()
+            && let Some(seq) = leader.advance_commit(&mut self.env, &mut self.disk, &self.peers)
+            && self.clients.has_writes_through(seq)
+        {
+            let (clients, mut cx) = self.lend_clients();
+            clients.finish_writes(&mut cx, seq);
+        }
+    }
+
+    fn change_membership(&mut self) {
+        membership::persist_committed_configs(&mut self.disk);
+        self.confirmation.expire_if_used(Configs::of(&self.disk));
+        // Requests time out in any role, also while a term is starting or ending.
+        if self.membership.deadline().is_some() {
+            let (membership, mut cx) = self.lend_membership();
+            membership.answer_finished(&mut cx);
+        }
+        let level = Configs::of(&self.disk).level();
+        let too_old = |this: &Self| {
+            this.peers
+                .iter()
+                .filter(|p| p.level() < level)
+                .find_map(|p| p.conn())
+        };
+        while let Some(conn) = too_old(self) {
+            self.disconnect(conn, DropReason::TooOld);
+        }
+        if !self.role().can_administer(self.conditions()) {
+            return;
+        }
+        self.feeder().adapt_to_membership();
+        let (membership, cx) = self.lend_membership();
+        let Some(change) = membership.next_change(&cx) else {
+            return;
+        };
+        self.clients.close_batch(&mut self.disk);
+        membership::mark_leavers_behind(&self.disk, &mut self.peers, &change.config);
+        if let Some(at) = self.append_control(Control::Membership(&change.config)) {
+            self.membership.on_appended(&mut self.env, at, &change);
+        }
+    }
+
+    fn change_volumes(&mut self) {
+        let has_lease = self.volume_changes.is_changing() && self.has_lease();
+        let has_requests = self.clients.in_progress() > 0;
+        let (volumes, mut cx) = self.lend_volumes();
+        volumes.release_unused_room(&mut cx);
+        volumes.poll(&mut cx);
+        if let Some(table) = volumes.poll_change(&mut cx, has_lease, has_requests) {
+            self.disk.apply_now();
+            if let Some(at) = self.append_control(Control::Volumes(&table)) {
+                self.volume_changes.on_appended(&mut self.env, at);
+            }
+        }
+        let (volumes, mut cx) = self.lend_volumes();
+        volumes.expire_change(&mut cx);
+        volumes.release_unused_room(&mut cx);
+    }
+
+    fn advance_hold(&mut self) {
+        if !self.hold.is_draining() {
+            return;
+        }
+        let progress = Progress {
+            has_lease: self.has_lease(),
+            is_committed: self.role().is_established()
+                && self.disk.committed() == self.clients.last_admitted(&self.disk),
+            is_repairing: !self.read_repair.is_idle(),
+        };
+        if self
+            .hold
+            .poll(&mut self.env, &self.disk, &self.peers, progress)
+            && let Some(leader) = self.role.leader_mut()
+        {
+            leader.repeat_heartbeat(&mut self.env, &self.disk, &mut self.peers);
+        }
+    }
+
+    fn advance_early_start(&mut self) {
+        if !self.clients.is_early_start_enabled() {
+            return;
+        }
+        let (me, now) = (self.env.me(), self.env.now());
+        let is_eligible = self
+            .early_window()
+            .is_some_and(|window| window.contains(now))
+            && self.tracker.primary().is_some_and(|primary| primary != me)
+            && self.conditions().allow(Action::ServeEarly)
+            && !is_fenced(&self.disk, me)
+            && self.disk.log().unapplied_volumes().is_empty()
+            && (self.status().disk_state() == DiskState::UpToDate || planted!(EarlyLogUnchecked));
+        let silent = self.role.upstream().map(|upstream| upstream.node);
+        let has_reports = is_eligible && self.tracker.has_current_reports(&self.peers, silent);
+        let (clients, mut cx) = self.lend_clients();
+        clients.poll_early(&mut cx, is_eligible, has_reports);
+    }
+
+    pub(super) fn advance_resync(&mut self) {
+        while self.resync.is_active() && self.with_resync(|resync, cx| resync.poll(cx)) {}
+    }
+
+    /// Whether `on_no_quorum = "io-error"` applies. It waits one heartbeat interval, because
+    /// answers may still be in flight at the start of a term or after this node was frozen.
+    fn should_fail_requests(&self) -> bool {
+        let config = self.env.config();
+        config.on_no_quorum == OnNoQuorum::IoError
+            && self.role().may_have_clients()
+            && !self.has_lease()
+            && self.role.leader().is_some_and(|l| {
+                self.env.now().since(l.lease_changed_at()) >= config.heartbeat_ns()
+            })
+    }
+
+    /// Answers a request to stop, once the stores are the image or the node has failed.
+    fn answer_stop_request(&mut self) {
+        let Some(id) = self.lifecycle.stop_request else {
+            return;
+        };
+        let is_applied = self.disk.all_applied()
+            || self.disk.foreign_stores().any()
+            || planted!(DrainBeforeApplied);
+        let is_idle = self.disk.is_settled() || self.disk.merge_lacks_room();
+        let result = match self.lifecycle.failure {
+            Some(reason) => Err(AdminError::Failed(reason.into())),
+            None if self.role.leader().is_none() && is_applied && is_idle => Ok(()),
+            None => return,
+        };
+        self.lifecycle.stop_request = None;
+        self.env.answer(id, result);
+    }
+}

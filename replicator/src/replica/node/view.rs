@@ -1,0 +1,146 @@
+//! Assembles the snapshots that the driver publishes.
+
+use super::Replica;
+use crate::memory::Memory;
+use crate::replica::common::configs::Configs;
+use crate::replica::common::local::{is_fenced, journal_floor};
+use crate::replica::consensus::ballots::missing_data_advice;
+use crate::replica::status::HealthFacts;
+use crate::types::*;
+use crate::view::*;
+
+impl<M: Memory> Replica<M> {
+    /// A snapshot of the node's state.
+    #[must_use]
+    pub fn view(&self) -> View {
+        let (status, role, now, me) = (self.status(), self.role(), self.env.now(), self.env.me());
+        let (configs, repairs) = (Configs::of(&self.disk), self.read_repair.counts());
+        // A Primary that moves to a higher epoch is still shown as Primary, because its clients
+        // stay attached.
+        let is_primary = role.may_have_clients();
+        let lease_wait_ns = self.lease_wait_ns(me);
+        let queued = self.role.follower().map_or(0, |follower| follower.queued());
+        let mut view = View {
+            role: if self.env.is_witness() {
+                Role::Witness
+            } else if is_primary {
+                Role::Primary
+            } else {
+                Role::Secondary
+            },
+            epoch: self.tracker.primary_epoch(),
+            primary: is_primary
+                .then_some(me)
+                .or(role.live_upstream().map(|u| u.node)),
+            quorum: status.has_quorum(),
+            suspended: if is_primary && self.hold.holds_writes() {
+                Suspended::User
+            } else if is_primary && !status.has_lease {
+                Suspended::Quorum
+            } else {
+                Suspended::No
+            },
+            health: Health::Ok,
+            health_reason: Sentence::default(),
+            notice: Sentence::default(),
+            serving: role.is_established()
+                && !role.is_demoting()
+                && !self.exports_wait()
+                && !self.clients.is_committing_early_writes(),
+            early: self.clients.early_view(),
+            admitted: self.clients.last_admitted(&self.disk),
+            durable: self.disk.log().durable_id().seq,
+            committed: self.disk.committed(),
+            applied: self.applied_in_stores(),
+            unapplied_ns: self
+                .disk
+                .unapplied_since()
+                .map_or(0, |since| now.since(since)),
+            journal_floor: journal_floor(&self.disk),
+            disk_state: status.disk_state(),
+            failed: self.lifecycle.failure.is_some(),
+            disks_hang: self.lifecycle.disks_hang,
+            strange_stores: self.disk.foreign_stores().any(),
+            membership: status.membership(),
+            fenced: is_fenced(&self.disk, me),
+            level: configs.level(),
+            changing: role.is_established() && configs.settled().is_none(),
+            journal_bytes: self.disk.log().ring_bytes(),
+            journal_used_bytes: self.disk.log().used_bytes(),
+            incoming: u32::try_from(queued).expect("at most INCOMING_MAX"),
+            lease_until: if is_primary {
+                self.lease_expiry()
+            } else {
+                Time(0)
+            },
+            heard_lease_until: if lease_wait_ns > 0 && !is_primary {
+                now.after(lease_wait_ns)
+            } else {
+                Time(0)
+            },
+            requests: self.clients.in_progress(),
+            requests_max: self.env.config().requests_max,
+            integrity: Integrity {
+                bad_blocks: repairs.found,
+                repaired_blocks: repairs.repaired,
+                lost_blocks: repairs.lost,
+                sums_pages_lost: self.lifecycle.sums_pages_lost,
+            },
+            verify: self.verifier.view(&self.env),
+            peers: self
+                .peers
+                .iter()
+                .map(|peer| status.peer_view(peer))
+                .collect(),
+        };
+        let facts = HealthFacts {
+            failure: self.lifecycle.failure,
+            lacks_room: self.volume_changes.lacks_room(),
+            has_worn_blocks: self.read_repair.has_worn_blocks(now),
+            expects_primary: self.ballots.is_candidate() || lease_wait_ns > 0,
+            missing_data: missing_data_advice(configs, &self.peers, role),
+        };
+        (view.health, view.health_reason) = status.verdict(&view, &facts);
+        view.notice = status.notice(&view, &facts);
+        view
+    }
+
+    /// How far each follower has acknowledged the log. `None` unless this node is Primary.
+    #[must_use]
+    pub fn acknowledged(&self) -> Option<Acknowledged> {
+        self.role().is_established().then(|| {
+            let mut by = [None; NODES_MAX];
+            for peer in self
+                .peers
+                .iter()
+                .filter(|peer| peer.is_fed() && !peer.is_staging())
+            {
+                by[usize::from(peer.node().0)] = Some(peer.acked());
+            }
+            let admitted = self.clients.last_admitted(&self.disk);
+            Acknowledged {
+                epoch: self.tracker.primary_epoch(),
+                admitted,
+                by,
+            }
+        })
+    }
+
+    /// The facts for the node's health that [`View`] does not have.
+    #[must_use]
+    pub fn diagnosis(&self) -> Diagnosis {
+        let entries = self
+            .disk
+            .log()
+            .config()
+            .into_iter()
+            .flat_map(|c| &c.config.nodes);
+        let unlisted = entries.filter(|n| n.counts() && self.env.node_named(&n.name).is_none());
+        let (verifications_ended, damaged) = self.verifier.damage();
+        Diagnosis {
+            unlisted: unlisted.copied().collect(),
+            verifications_ended,
+            damaged_nodes: damaged.bits(),
+        }
+    }
+}
