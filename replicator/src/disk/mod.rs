@@ -224,4 +224,4 @@ impl<M: Memory> Disk<M> {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -1,6 +1,6 @@
 //! Tests of [`Disk`] without a cluster: jobs, journal and superblock, with power cuts at any point.
 
-mod rig;
+pub(crate) mod rig;
 
 use self::rig::{Rig, Rng, fill};
 use super::*;

@@ -20,47 +20,67 @@ use crate::store::sums::{BlockSum, GROUP_BLOCKS, Table};
 const VOLUME: VolumeId = VolumeId(0);
 
 /// Returns the non-zero byte with which record `seq` fills `block`.
-pub(super) fn fill(seq: u64, block: u64) -> u8 {
+pub(crate) fn fill(seq: u64, block: u64) -> u8 {
     u8::try_from((seq * 37 + block * 11) % 251 + 1).unwrap()
 }
 
 /// A small deterministic random number generator (SplitMix64).
-pub(super) struct Rng(u64);
+pub(crate) struct Rng(u64);
 
 impl Rng {
-    pub(super) fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         Self(seed ^ 0x5eed)
     }
 
-    pub(super) fn below(&mut self, end: u64) -> u64 {
+    pub(crate) fn below(&mut self, end: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         crate::checksum::mix(self.0) % end
     }
 }
 
-/// A buffer that a simulated disk read can fill while other handles to it exist.
+/// Memory that several handles share, and the number of disk reads into it.
 #[derive(Debug)]
-pub(super) struct Bytes {
-    arena: Rc<RefCell<Vec<u8>>>,
+struct Arena {
+    bytes: Vec<u8>,
+    reads: u64,
+}
+
+/// A handle's private copy of its bytes. After a disk read, a newer copy is linked to it.
+#[derive(Debug)]
+struct Snapshot {
+    bytes: Vec<u8>,
+    reads: u64,
+    newer: OnceCell<Box<Snapshot>>,
+}
+
+/// A buffer that a disk read can fill while several handles to it exist, without unsafe code.
+#[derive(Debug)]
+pub(crate) struct Bytes {
+    arena: Rc<RefCell<Arena>>,
     first: usize,
     blocks: usize,
-    /// This handle's private copy of the bytes, made on first access.
-    seen: OnceCell<Vec<u8>>,
+    snapshot: OnceCell<Box<Snapshot>>,
 }
 
 impl Bytes {
-    fn new(bytes: Vec<u8>) -> Self {
+    pub(crate) fn new(bytes: Vec<u8>) -> Self {
         Self {
             first: 0,
             blocks: bytes.len() / BLOCK_BYTES,
-            arena: Rc::new(RefCell::new(bytes)),
-            seen: OnceCell::new(),
+            arena: Rc::new(RefCell::new(Arena { bytes, reads: 0 })),
+            snapshot: OnceCell::new(),
         }
     }
 
+    fn range(&self) -> std::ops::Range<usize> {
+        self.first * BLOCK_BYTES..(self.first + self.blocks) * BLOCK_BYTES
+    }
+
+    /// Fills the buffer as a disk read does, so that all handles see the bytes.
     fn put(&self, bytes: &[u8]) {
-        let from = self.first * BLOCK_BYTES;
-        self.arena.borrow_mut()[from..from + bytes.len()].copy_from_slice(bytes);
+        let mut arena = self.arena.borrow_mut();
+        arena.bytes[self.range()].copy_from_slice(bytes);
+        arena.reads += 1;
     }
 }
 
@@ -72,39 +92,53 @@ impl Clone for Bytes {
 
 impl Buffer for Bytes {
     fn bytes(&self) -> &[u8] {
-        self.seen.get_or_init(|| {
-            let from = self.first * BLOCK_BYTES;
-            self.arena.borrow()[from..from + self.blocks * BLOCK_BYTES].to_vec()
-        })
+        let (arena, mut cell) = (self.arena.borrow(), &self.snapshot);
+        loop {
+            let snapshot = cell.get_or_init(|| {
+                Box::new(Snapshot {
+                    bytes: arena.bytes[self.range()].to_vec(),
+                    reads: arena.reads,
+                    newer: OnceCell::new(),
+                })
+            });
+            if snapshot.reads == arena.reads {
+                return &snapshot.bytes[..self.blocks * BLOCK_BYTES];
+            }
+            cell = &snapshot.newer;
+        }
     }
 
     fn bytes_mut(&mut self) -> &mut [u8] {
-        self.bytes();
-        self.seen.get_mut().unwrap()
+        let (bytes, reads) = (self.bytes().to_vec(), self.arena.borrow().reads);
+        let newer = OnceCell::new();
+        self.snapshot = OnceCell::from(Box::new(Snapshot {
+            bytes,
+            reads,
+            newer,
+        }));
+        &mut self.snapshot.get_mut().unwrap().bytes
     }
 
     fn slice(&self, first: u32, blocks: u32) -> Self {
-        if let Some(seen) = self.seen.get() {
-            self.put(seen);
+        if self.snapshot.get().is_some() {
+            let current = self.bytes();
+            self.arena.borrow_mut().bytes[self.range()].copy_from_slice(current);
         }
         Self {
             arena: Rc::clone(&self.arena),
             first: self.first + first as usize,
             blocks: blocks as usize,
-            seen: OnceCell::new(),
+            snapshot: OnceCell::new(),
         }
     }
 
     fn shrink(&mut self, blocks: u32) {
         self.blocks = blocks as usize;
-        if let Some(seen) = self.seen.get_mut() {
-            seen.truncate(self.blocks * BLOCK_BYTES);
-        }
     }
 }
 
 #[derive(Debug)]
-pub(super) struct Heap;
+pub(crate) struct Heap;
 
 impl Memory for Heap {
     type Buffer = Bytes;
@@ -193,15 +227,15 @@ fn joined(parts: &Parts<Bytes>) -> Vec<u8> {
 }
 
 /// A repair copy of a block, with its checksum and last-changed record.
-pub(super) struct Copy {
+pub(crate) struct Copy {
     bytes: Vec<u8>,
     sum: BlockSum,
     changed: Seq,
 }
 
-pub(super) struct Rig {
-    pub(super) disk: Disk<Heap>,
-    env: Env<Heap>,
+pub(crate) struct Rig {
+    pub(crate) disk: Disk<Heap>,
+    pub(crate) env: Env<Heap>,
     files: Files,
     /// The pending operations, each with the number of the newest write at its start.
     in_flight: Vec<(u64, Ticket, DiskOp<Bytes>)>,
@@ -209,13 +243,19 @@ pub(super) struct Rig {
     /// The blocks that each record writes, with their fill bytes.
     records: BTreeMap<Seq, Vec<(u64, u8)>>,
     /// Whether operations that change the store never complete.
-    pub(super) hangs: bool,
+    pub(crate) hangs: bool,
     /// Whether store writes fail for lack of space.
-    pub(super) is_full: bool,
-    pub(super) logged: Vec<String>,
-    pub(super) ended: Vec<Ended<Bytes>>,
+    pub(crate) is_full: bool,
+    pub(crate) logged: Vec<String>,
+    /// The outputs that are neither disk operations nor log lines.
+    pub(crate) outputs: Vec<Output<Bytes>>,
+    /// Completions that belong to a mechanism of the replica.
+    pub(crate) completions: Vec<(For, Result<(), DiskError>)>,
+    /// Whether the owner of the stage completes its writes. Otherwise the rig does.
+    pub(crate) has_resync: bool,
+    pub(crate) ended: Vec<Ended<Bytes>>,
     /// The serial and the checksum table of the current resync.
-    pub(super) staged: Option<(u64, SumTable)>,
+    pub(crate) staged: Option<(u64, SumTable)>,
 }
 
 fn config() -> ReplicaConfig {
@@ -253,7 +293,7 @@ fn open(files: &Files) -> (Disk<Heap>, Env<Heap>, Option<SumTable>) {
 }
 
 impl Rig {
-    pub(super) fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         let mut files = Files::default();
         let mut block = vec![0; BLOCK_BYTES];
         for copy in 0..COPIES {
@@ -274,13 +314,16 @@ impl Rig {
             hangs: false,
             is_full: false,
             logged: Vec::new(),
+            outputs: Vec::new(),
+            completions: Vec::new(),
+            has_resync: false,
             ended: Vec::new(),
             staged: None,
         }
     }
 
     /// Appends one batch of records, each given as (kind, first block, number of blocks).
-    pub(super) fn append(&mut self, records: &[(Kind, u64, u64)]) {
+    pub(crate) fn append(&mut self, records: &[(Kind, u64, u64)]) {
         let tail = self.disk.log().tail();
         let mut draft = Draft::default();
         let mut payload = Vec::new();
@@ -312,16 +355,16 @@ impl Rig {
         self.disk.append(&header, Bytes::new(bytes));
     }
 
-    pub(super) fn durable(&self) -> Seq {
+    pub(crate) fn durable(&self) -> Seq {
         self.disk.log().durable_id().seq
     }
 
-    pub(super) fn commit(&mut self, seq: Seq) {
+    pub(crate) fn commit(&mut self, seq: Seq) {
         self.disk.commit_to(seq);
     }
 
     /// Cuts the log after record `seq`, and waits until the superblock records the cut.
-    pub(super) fn cut(&mut self, seq: Seq) {
+    pub(crate) fn cut(&mut self, seq: Seq) {
         self.settle();
         let version = self.disk.cut_after(seq);
         self.records.retain(|s, _| *s <= seq);
@@ -331,7 +374,7 @@ impl Rig {
     }
 
     /// Writes a block directly to the store, as an in-place resync does.
-    pub(super) fn write_in_place(&mut self, block: u64) {
+    pub(crate) fn write_in_place(&mut self, block: u64) {
         let op = DiskOp::StoreWrite {
             volume: VolumeId(0),
             offset: block * BLOCK_BYTES_U64,
@@ -341,7 +384,7 @@ impl Rig {
     }
 
     /// Requests room for a larger volume, and fails the request for lack of space.
-    pub(super) fn fail_room_request(&mut self) {
+    pub(crate) fn fail_room_request(&mut self) {
         let mut larger = self.disk.volumes().clone();
         let (id, volume) = larger.iter().next().map(|(id, v)| (id, *v)).unwrap();
         larger = larger.resized(&volume.name, volume.bytes * 2).unwrap();
@@ -359,7 +402,7 @@ impl Rig {
     }
 
     /// Runs `turns` turns. Each completes a few random operations.
-    pub(super) fn run(&mut self, turns: u64) {
+    pub(crate) fn run(&mut self, turns: u64) {
         for _ in 0..turns {
             let now = self.env.now().after(20_000_000);
             self.env.advance_time(now);
@@ -399,7 +442,7 @@ impl Rig {
                         self.in_flight.push((self.files.writes, ticket, op));
                     }
                     Output::Log(line) => self.logged.push(line.text),
-                    _ => {}
+                    other => self.outputs.push(other),
                 }
             }
             let due = self.disk.timeout(now);
@@ -424,8 +467,8 @@ impl Rig {
             }
             For::Page { index } => self.disk.on_page_written(index, Ok(())).unwrap(),
             For::Job => self.disk.on_job_op_done(result).unwrap(),
-            For::Stage { .. } => self.disk.on_stage_written(&mut self.env),
-            other => panic!("unexpected {other:?}"),
+            For::Stage { .. } if !self.has_resync => self.disk.on_stage_written(&mut self.env),
+            other => self.completions.push((other, result)),
         }
     }
 
@@ -444,6 +487,12 @@ impl Rig {
                 let first = offset / BLOCK_BYTES_U64;
                 let blocks = first..first + u64::from(buffer.blocks());
                 let bytes: Vec<u8> = blocks.flat_map(|b| files.read(File::Journal, b)).collect();
+                buffer.put(&bytes);
+            }
+            DiskOp::StoreRead { offset, buffer, .. } => {
+                let first = offset / BLOCK_BYTES_U64;
+                let blocks = first..first + u64::from(buffer.blocks());
+                let bytes: Vec<u8> = blocks.flat_map(|b| files.read(File::Store, b)).collect();
                 buffer.put(&bytes);
             }
             DiskOp::SideRead {
@@ -484,7 +533,7 @@ impl Rig {
     }
 
     /// Cuts the power and restarts the node. A random part of the non-durable writes survives.
-    pub(super) fn cut_power(&mut self) {
+    pub(crate) fn cut_power(&mut self) {
         let durable = self.durable();
         for (started, _, op) in std::mem::take(&mut self.in_flight) {
             let reads = matches!(op, DiskOp::JournalRead { .. });
@@ -513,7 +562,7 @@ impl Rig {
     }
 
     /// Runs until all committed records are applied and no operation is in flight.
-    pub(super) fn settle(&mut self) {
+    pub(crate) fn settle(&mut self) {
         for _ in 0..20_000 {
             self.run(1);
             let is_idle = self.disk.is_settled() && self.disk.all_applied();
@@ -528,7 +577,7 @@ impl Rig {
     }
 
     /// Returns the fill byte of a block in the store.
-    pub(super) fn stored(&self, block: u64) -> u8 {
+    pub(crate) fn stored(&self, block: u64) -> u8 {
         let bytes = self.files.read(File::Store, block);
         assert!(
             bytes.iter().all(|b| *b == bytes[0]),
@@ -538,7 +587,7 @@ impl Rig {
     }
 
     /// Asserts that the store equals the replay of all applied records, and matches its checksums.
-    pub(super) fn check(&self) {
+    pub(crate) fn check(&self) {
         let applied = self.disk.log().applied_id().seq;
         let mut expected = BTreeMap::new();
         for (_, writes) in self.records.range(..=applied) {
@@ -554,7 +603,7 @@ impl Rig {
     }
 
     /// Stages one block, as a resync does.
-    pub(super) fn stage(&mut self, block: u64, bytes: &[u8]) {
+    pub(crate) fn stage(&mut self, block: u64, bytes: &[u8]) {
         let mut table = SumTable::new(Table::Staged, self.disk.volumes().sizes());
         let sum = BlockSum::of(VOLUME, block, bytes);
         table.write(VOLUME, block, 1, Seq(5), |_| sum);
@@ -563,7 +612,7 @@ impl Rig {
         self.files.write(File::Side(true), offset, bytes);
     }
 
-    pub(super) fn copy_of(&self, block: u64) -> Copy {
+    pub(crate) fn copy_of(&self, block: u64) -> Copy {
         Copy {
             bytes: self.files.read(File::Store, block),
             sum: self.disk.sums().sum(VOLUME, block),
@@ -571,13 +620,13 @@ impl Rig {
         }
     }
 
-    pub(super) fn damage(&mut self, block: u64) {
+    pub(crate) fn damage(&mut self, block: u64) {
         let offset = block * BLOCK_BYTES_U64;
         self.files.write(File::Store, offset, &[0xee; BLOCK_BYTES]);
         self.files.keep(|_| true);
     }
 
-    pub(super) fn repair(&mut self, block: u64, copy: Copy) {
+    pub(crate) fn repair(&mut self, block: u64, copy: Copy) {
         self.disk.submit_repair(Repair {
             volume: VOLUME,
             block,

@@ -1,10 +1,9 @@
 //! A witness as a whole node, driven frame by frame.
 
-use std::rc::Rc;
-
 use super::*;
+use crate::disk::tests::rig::{Bytes, Heap};
 use crate::journal::testing::{HISTORY, UUID, config};
-use crate::memory::{Buffer, Purpose};
+use crate::memory::Buffer;
 use crate::meta::config::ConfigAt;
 use crate::meta::config::Name;
 use crate::meta::label::format_witness;
@@ -20,49 +19,6 @@ const WITNESS: NodeId = NodeId(2);
 const PRIMARY: NodeId = NodeId(0);
 const CONN: ConnId = ConnId(7);
 
-#[derive(Clone, Debug)]
-struct Blocks(Rc<Vec<u8>>);
-
-impl Buffer for Blocks {
-    fn bytes(&self) -> &[u8] {
-        &self.0
-    }
-
-    fn bytes_mut(&mut self) -> &mut [u8] {
-        Rc::make_mut(&mut self.0).as_mut_slice()
-    }
-
-    fn slice(&self, first: u32, blocks: u32) -> Self {
-        let (first, blocks) = (first as usize, blocks as usize);
-        Self(Rc::new(
-            self.0[first * BLOCK_BYTES..(first + blocks) * BLOCK_BYTES].to_vec(),
-        ))
-    }
-
-    fn shrink(&mut self, blocks: u32) {
-        Rc::make_mut(&mut self.0).truncate(blocks as usize * BLOCK_BYTES);
-    }
-}
-
-#[derive(Debug)]
-struct Heap;
-
-impl Memory for Heap {
-    type Buffer = Blocks;
-
-    fn alloc(&mut self, _: Purpose, blocks: u32) -> Option<Blocks> {
-        Some(Blocks(Rc::new(vec![0; blocks as usize * BLOCK_BYTES])))
-    }
-
-    fn free_blocks(&self, _: Purpose) -> u32 {
-        1 << 20
-    }
-
-    fn total_blocks(&self, _: Purpose) -> u32 {
-        1 << 20
-    }
-}
-
 struct Meta(Vec<u8>);
 
 impl BlockRead for Meta {
@@ -77,7 +33,7 @@ impl BlockRead for Meta {
 struct Bench {
     replica: Replica<Heap>,
     meta: Meta,
-    writes: Vec<(Ticket, u64, Blocks)>,
+    writes: Vec<(Ticket, u64, Bytes)>,
     sent: Vec<Frame>,
     dropped: Vec<DropReason>,
     now: Time,
@@ -138,7 +94,7 @@ impl Bench {
         self.sent.clear();
     }
 
-    fn turn(&mut self, input: Input<'_, Blocks>) {
+    fn turn(&mut self, input: Input<'_, Bytes>) {
         self.now = self.now.after(1000);
         self.replica.handle(self.now, input);
         self.replica.end_turn(self.now);
@@ -294,7 +250,7 @@ fn frames_that_are_not_for_this_witness_are_refused() {
             epoch: Epoch(4),
             committed: Seq(0),
         },
-        batch: Some(Blocks(Rc::new(vec![0; BLOCK_BYTES]))),
+        batch: Some(Bytes::new(vec![0; BLOCK_BYTES])),
     });
     assert!(
         matches!(
