@@ -27,6 +27,19 @@ printf '%s\n' ADDRESS=10.9.9.9/32 INTERFACE=lo DOMAIN=pbx.example "DATA=$T/data"
 export PATH=$T/bin:$PATH REPLICATOR_CONFIG=$T/pbx.toml
 cd "$T" || die "no directory"
 
+say "a ping of rtpengine that times out does not corrupt the next read"
+read_answer=$(sed -n 's/.*ping.* && \(read -rt\) [0-9.]* \(.*\)/\1 "$timeout" \2/p' pbx/serve)
+[ -n "$read_answer" ] || die "serve has no ping of rtpengine"
+for ((round = 0; round < 1000; round++)); do
+    exec {rtpengine}<<< 'pbx d6:result4:ponge'
+    # shellcheck disable=SC2034 # used by the command from serve
+    printf -v timeout '0.%06d' $((1 + round % 40))
+    eval "$read_answer"
+    exec {rtpengine}<&-
+    IFS=. read -r uptime _ < /proc/uptime
+    [[ $uptime =~ ^[0-9]+$ ]] || die "the uptime was read as '$uptime'"
+done
+
 for code in 4 8; do
     mock blkid "exit $code"
     pbx/setup > setup.log 2>&1 && die "setup formatted a device for which blkid exited with $code"
