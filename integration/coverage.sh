@@ -1,14 +1,18 @@
 #!/bin/bash
-# Which lines of the core the unit tests, the simulator's tests and some hundred random lives reach, by file, and each line that they do not,
-# by function.
+# Reports which lines of the core are covered by the unit tests, the scenarios and some random runs.
+# Prints the coverage of each file, and the uncovered lines of each function.
 #
-#   integration/coverage.sh [SEEDS]     300 unless told
-#   integration/coverage.sh --report    runs nothing: what the last run reached, again
+#   integration/coverage.sh [SEEDS]     the default is 300 seeds
+#   integration/coverage.sh --report    runs nothing, and prints the last report again
 #
-# What is worth a scenario is a coincidence that nothing has reached: memory or the ring is full in the midst of something, a log changes while it
-# is fetched, a disk fails in the one operation that is meant. The rest has its reasons: bugs that are planted and off here (`planted!`); what the
-# compiler evaluates; refusals, which are a sentence for an operator; frames that no version of this program sends, which the decoders' unit
-# tests and the fuzzer have; and guards, `let ... else { return }` where the caller has looked at the same.
+# An uncovered coincidence deserves a scenario: memory or the journal fills up during an operation,
+# a log changes while it is fetched, or one particular disk operation fails. Other lines are
+# expected to be uncovered:
+#
+# - planted bugs (`planted!`), which are off here, and code that runs at compile time
+# - refusals that only produce a message for an operator
+# - frames that no version sends; the decoders' unit tests and the fuzzers cover them
+# - guards (`let ... else { return }`) that repeat a check of their caller
 #
 # It takes minutes, so it is run by hand. Everything it makes, its tool included, is in target/coverage. The toolchain has no llvm-tools, so the
 # profiles are read by `cov` of the crate llvm_profparser; what an instrumented program writes is of the format of rustc's LLVM. A line counts as
@@ -66,10 +70,10 @@ END
 
     units=$(build replicator test --lib --no-run)
     scenarios=$(build simulator test --lib --no-run)
-    lives=$(build simulator build --bin sim)
+    simulator=$(build simulator build --bin sim)
     run units "$units" -q
     SWEEP=all run scenarios "$scenarios" -q
-    run lives "$lives" --seeds "$seeds" --from 1
+    run random "$simulator" --seeds "$seeds" --from 1
 }
 
 [ "${1-}" = --report ] || measure "${1:-300}"

@@ -2,7 +2,8 @@
 //! drops packets silently, like a broken switch.
 //!
 //! The test must run in a private network namespace, with the right to create more.
-//! [`Network::rerun_in_namespaces`] reruns a test in such a namespace, as root or in a user namespace.
+//! [`Network::rerun_in_namespaces`] reruns a test in such a namespace, as root or in a user
+//! namespace.
 
 use std::net::Ipv4Addr;
 use std::process::{Child, Command, Stdio};

@@ -1,8 +1,8 @@
 //! Inspects a backing file: the journal, a store, the checksum file or the stage.
 //!
-//! `replctl create`, `replctl check` and `repld` all get their facts from [`inspect`], so they agree
-//! on the meaning of "missing", "blank" and "in use". Each caller decides what a fact means for its
-//! own task. Nothing in this module creates, changes or claims a file.
+//! `replctl create`, `replctl check` and `repld` all get their facts from [`inspect`], so they
+//! agree on the meaning of "missing", "blank" and "in use". Each caller decides what a fact means
+//! for its own task. Nothing in this module creates, changes or claims a file.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};

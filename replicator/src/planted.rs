@@ -107,7 +107,8 @@ bugs! {
         TableForgotten,
         /// A volume grows without zeroing the new space, and without every peer having room.
         RoomAsItIs,
-        /// The range by which a shrunk volume grows again counts as unchanged, so a resync skips it.
+        /// The range by which a shrunk volume grows again counts as unchanged, so a resync skips
+        /// it.
         RegrowthUnchanged,
         /// A merge continues after a failed flush, instead of starting over (C2).
         MergeNotRestarted,

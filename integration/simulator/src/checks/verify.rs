@@ -33,7 +33,8 @@ pub(crate) struct Verifications {
     /// The ids of the open verify commands.
     requested: BTreeSet<u64>,
     running: BTreeMap<usize, Running>,
-    /// The results sent to peers: the verifier, and a bit for the index of each node that it missed.
+    /// The results sent to peers: the verifier, and a bit for the index of each node that it
+    /// missed.
     sent: BTreeSet<(usize, u8)>,
     /// The number of verifications that ran to their end.
     pub(crate) finished: u64,

@@ -8,8 +8,8 @@ use crate::world::Cluster;
 
 /// Runs the cluster until time `end` and injects faults. Returns the count of each kind.
 ///
-/// `interval` scales the mean time between faults. Faults of a later variation than `variations` are
-/// left out.
+/// `interval` scales the mean time between faults. Faults of a later variation than `variations`
+/// are left out.
 pub(crate) fn inject(
     c: &mut Cluster,
     seed: u64,
