@@ -22,6 +22,14 @@ fn tests(dir: &Path, names: &mut BTreeSet<String>) {
                 Some(name.to_owned())
             });
             names.extend(named);
+            if path.ends_with("faults/main.rs") {
+                // The fault tests have no attribute. This file lists each as `module::name,`.
+                let listed = text.lines().filter_map(|line| {
+                    let (_, name) = line.strip_suffix(',')?.split_once("::")?;
+                    Some(name.to_owned())
+                });
+                names.extend(listed);
+            }
         }
     }
 }
