@@ -320,7 +320,7 @@ pub enum AdminCommand {
     ResumeIo,
     /// Prepares for a stop: drops the clients, demotes a Primary, applies the committed records and
     /// makes the floors durable. Completes when a stop would lose nothing and the stores equal the
-    /// images.
+    /// images. Fails if the stores have no space for the rest of a resync.
     Drain,
 }
 

@@ -441,6 +441,22 @@ fn a_merge_waits_for_space_in_the_stores() {
 }
 
 #[test]
+fn a_drain_fails_while_a_merge_lacks_space() {
+    let mut c = past_the_journal(5, Options::default());
+    c.nodes[C].io.slow[STORE] = 10;
+    c.restart(C);
+    assert!(c.run_until(10 * SECOND, is_merging));
+    c.nodes[C].io.next_fate[STORE] = Some(Fate::Fails(DiskError::Os(ENOSPC)));
+    let full = |c: &Cluster| has_logged(c, C, "a store has no space for the resync data (");
+    assert!(c.run_until(5 * SECOND, full));
+    assert!(c.command(C, AdminCommand::Drain).is_err());
+    assert!(has_logged(&c, C, "do not copy the stores"));
+    c.crash(C, POWER);
+    c.restart_and_catch_up(A, C);
+    c.conclude();
+}
+
+#[test]
 fn a_resync_completes_after_a_flush_without_space() {
     for seed in 0..6 {
         let mut c = past_the_journal(seed, Options::default());

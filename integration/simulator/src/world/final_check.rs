@@ -352,8 +352,11 @@ impl Cluster {
         for node in 0..self.nodes.len() {
             if self.up(node) && !self.is_forked(node) {
                 let drained = self.command(node, AdminCommand::Drain);
+                // A merge that lacks space retries only every few seconds.
+                let is_full =
+                    matches!(&drained, Err(AdminError::Failed(why)) if why.contains("no space"));
                 assert!(
-                    drained == Ok(()) || self.nodes[node].damage.severe,
+                    drained == Ok(()) || self.nodes[node].damage.severe || is_full,
                     "node {node}: {drained:?}"
                 );
                 equal.retain(|&n| n != node || drained.is_ok());

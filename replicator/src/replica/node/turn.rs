@@ -10,6 +10,7 @@ use crate::replica::common::condition::Action;
 use crate::replica::common::configs::Configs;
 use crate::replica::common::local::is_fenced;
 use crate::replica::common::store_reads::Reader;
+use crate::replica::common::text;
 use crate::replica::consensus::membership;
 use crate::types::Time;
 use crate::view::DiskState;
@@ -239,7 +240,7 @@ impl<M: Memory> Replica<M> {
             })
     }
 
-    /// Answers a request to stop, once the stores are the image or the node has failed.
+    /// Answers a request to stop, once the stores equal the images or cannot be completed.
     fn answer_stop_request(&mut self) {
         let Some(id) = self.lifecycle.stop_request else {
             return;
@@ -247,10 +248,17 @@ impl<M: Memory> Replica<M> {
         let is_applied = self.disk.all_applied()
             || self.disk.foreign_stores().any()
             || planted!(DrainBeforeApplied);
-        let is_idle = self.disk.is_settled() || self.disk.merge_lacks_room();
         let result = match self.lifecycle.failure {
             Some(reason) => Err(AdminError::Failed(reason.into())),
-            None if self.role.leader().is_none() && is_applied && is_idle => Ok(()),
+            None if self.role.leader().is_some() || !is_applied => return,
+            None if self.disk.is_settled() => Ok(()),
+            // The stop must not wait for space. The merge continues after the next start.
+            None if self.disk.merge_lacks_room() => {
+                let warning = "stopping with a resync only partly applied: do not copy the \
+                               stores; free some space and start repld to complete it";
+                self.env.warn(warning.into());
+                Err(text::merge_lacks_room())
+            }
             None => return,
         };
         self.lifecycle.stop_request = None;
