@@ -635,3 +635,25 @@ fn handle_job_error<M: Memory>(
     }
     Ok(Next::Wait)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::tests::rig::Rig;
+    use crate::store::sums::BlockSum;
+
+    #[test]
+    fn a_repair_job_flushes_every_store_that_it_wrote() {
+        let mut rig = Rig::new(1);
+        let repairs = [(0, true), (1, false), (2, true)].map(|(volume, done)| Repair {
+            volume: VolumeId(volume),
+            block: 5,
+            copy: None,
+            sum: BlockSum::of(VolumeId(volume), 5, &[0; BLOCK_BYTES]),
+            changed: Seq(0),
+            done,
+        });
+        let flushes = rig.disk.flush(&mut rig.env, &Job::Repair(repairs.into()));
+        assert_eq!(flushes, 2);
+    }
+}

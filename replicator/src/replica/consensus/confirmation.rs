@@ -111,3 +111,29 @@ impl Confirmation {
             && self.announced == self.stopped.map(|(node, _)| (node, *at))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::tests::rig::Rig;
+    use crate::replica::testing::first_config;
+
+    #[test]
+    fn a_confirmation_replaces_a_vote_only_under_the_announced_config() {
+        let mut two = first_config();
+        two.config.nodes.truncate(2);
+        let mut disk = Rig::new(1).disk;
+        disk.adopt_config(two.clone());
+        let partner = NodeId(1);
+        let mut confirmation = Confirmation {
+            stopped: Some((partner, Incarnation(2))),
+            announced: None,
+        };
+        assert!(!confirmation.replaces_vote(&disk, &two.config));
+        // The partner announced a pending change, so it may have continued alone.
+        confirmation.on_announcement(partner, RecordId::NONE);
+        assert!(!confirmation.replaces_vote(&disk, &two.config));
+        confirmation.on_announcement(partner, two.at);
+        assert!(confirmation.replaces_vote(&disk, &two.config));
+    }
+}
