@@ -122,6 +122,27 @@ impl<T: Field> Place<Option<T>> for Unless<T> {
     }
 }
 
+/// An optional value at the end of a frame's body, which is present if the body is long enough. The
+/// function gives its offset from the fields that are written before it.
+pub(crate) struct Trailing(pub(crate) fn(&[u8]) -> Option<usize>);
+
+impl<T: Field> Place<Option<T>> for Trailing {
+    fn put(&self, value: &Option<T>, out: &mut [u8]) {
+        if let Some(value) = value {
+            let at = self.0(out).expect("the earlier fields are written");
+            out[at..][..T::BYTES].fill(0);
+            at.put(value, out);
+        }
+    }
+
+    fn get(&self, bytes: &[u8]) -> Option<Option<T>> {
+        match bytes.get(self.0(bytes)?..) {
+            Some(rest) if rest.len() >= T::BYTES => T::read(rest).map(Some),
+            _ => Some(None),
+        }
+    }
+}
+
 /// A value that is stored as another type: the offset, the conversion for encoding, and the
 /// conversion for decoding.
 pub(crate) struct As<T, F>(
@@ -249,12 +270,12 @@ impl<T: Field> Field for Box<T> {
 ///
 /// Two optional suffixes may follow:
 ///
-/// - `then groups` names a trailing list, which adds to the size.
+/// - `then groups` names the trailing lists and options, which add to the size.
 /// - `if is_valid` names a method that validates the decoded struct.
 macro_rules! layout {
     (
         $type:ident: $bytes:literal { $($field:ident: $place:expr),+ $(,)? }
-        $(then $tail:ident)? $(if $is_valid:ident)?
+        $(then $($tail:ident),+)? $(if $is_valid:ident)?
     ) => {
         impl $crate::layout::Field for $type {
             const BYTES: usize = $bytes;
@@ -274,7 +295,7 @@ macro_rules! layout {
             }
 
             $(fn bytes(&self) -> usize {
-                Self::BYTES + $crate::layout::items_bytes(&self.$tail)
+                Self::BYTES $(+ $crate::layout::items_bytes(self.$tail.as_slice()))+
             })?
         }
     };

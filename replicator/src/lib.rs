@@ -26,6 +26,7 @@
 //! |---|---|
 //! | [`replica`] | the state machine, its contract, and the rules of the protocol |
 //! | [`io`], [`view`] | the inputs and outputs, and the status snapshot |
+//! | [`write_lease`], [`reservation`] | the types for write leases, and for the reservation of a restart |
 //! | [`status`] | the status words that operators see |
 //! | [`memory`], [`types`] | buffer handles, and the basic newtypes |
 //! | [`journal`] | the batch format, the in-memory log, and the scan of the ring at startup |
@@ -53,11 +54,13 @@ pub mod meta;
 mod quorum;
 pub mod recover;
 pub mod replica;
+pub mod reservation;
 pub mod status;
 pub mod store;
 pub mod types;
 pub mod view;
 pub mod wire;
+pub mod write_lease;
 
 #[cfg(feature = "planted")]
 pub use planted::{Bug, plant};

@@ -79,6 +79,33 @@ bugs! {
         /// After a promotion, the overlay is rebuilt in the wrong order, so older data hides newer
         /// data.
         OverlayBackwards,
+        /// A claim is served although its lease has ended or a higher number was granted (W3).
+        LowerLeaseServed,
+        /// Write leases outlast a forced promotion, and the history of a claim is not compared
+        /// (W3).
+        OtherHistoryServed,
+        /// A write without a claim leaves the lease of a disconnected owner alone (W5).
+        PlainWriteKeepsLease,
+        /// A fence leaves the fenced node's write leases alone (W6).
+        FenceKeepsLease,
+        /// A superseded connection stays open, and its requests are served (W4).
+        OldWriterStays,
+        /// A superseded connection is closed, but its parked writes are admitted later (W4).
+        ParkedWriteSurvives,
+        /// A write lease can be taken as soon as its owner is disconnected (W2).
+        HeldLeaseTaken,
+        /// A write lease is reported and served before its record is committed (W2, W3).
+        LeaseBeforeCommit,
+        /// A node keeps its own table of write leases when a resync replaces its log (W1).
+        LeasesNotResynced,
+        /// The superblock keeps the table of write leases that the node was created with (W1).
+        LeasesForgotten,
+        /// The lease record of an early start follows the buffered writes (W8).
+        EarlyLeaseBehindWrites,
+        /// The lease of an early start is active from its first record on (W8).
+        EarlyLeaseActiveAtOnce,
+        /// A write lease outlasts the shrinking or removal of its volume (W7).
+        ShrinkKeepsLease,
     }
     3 {
         /// Durable records are applied even if they are not committed (N5).
@@ -157,6 +184,22 @@ bugs! {
         /// The old config's rules end when a change is committed, before the committed floor is
         /// durable (M3).
         FloorNotKept,
+        /// A voter stores a reservation, and promises epochs to other nodes anyway (R3).
+        ReservationIgnored,
+        /// A voter that restarts forgets the reservation (R2).
+        ReservationNotDurable,
+        /// A demotion, or the end of the holder's process, ends the reservation too (R3).
+        ReservationEndsWithTerm,
+        /// A reservation counts as granted without the voters' answers (R1).
+        ReservationByMinority,
+        /// A voter promises an epoch at once after a release (R5).
+        ReleaseWithoutWait,
+        /// A late release ends a newer reservation (R5).
+        LateReleaseAccepted,
+        /// A fence of the holder leaves its reservation alone (R4).
+        ReservationOutlastsFence,
+        /// The voters change while a reservation lasts (R6).
+        VotersChangeWhileReserved,
     }
     5 {
         /// The lease is checked when a request arrives, not when its reply is released (L1).

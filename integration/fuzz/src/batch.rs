@@ -1,8 +1,9 @@
 //! Fuzzes the batch format, which the journal and the wire share.
 
 use replicator::journal::batch::{
-    BATCH_BLOCKS_MAX, Descriptor, Draft, Header, Kind, Place, config_of, crc_of, descriptors,
-    read_header, verify, volumes_of, write_config, write_volumes,
+    BATCH_BLOCKS_MAX, Descriptor, Draft, Header, Kind, Place, WRITE_LEASES_BLOCK, config_of,
+    crc_of, descriptors, read_header, verify, volumes_of, write_config, write_leases_of,
+    write_volumes, write_write_leases,
 };
 use replicator::types::*;
 
@@ -81,6 +82,11 @@ pub fn check(input: &[u8]) {
         bytes[BLOCK_BYTES..].copy_from_slice(&payload);
         assert_eq!(volumes_of(&bytes, &made), Some(volumes));
     }
+    if let Some(leases) = write_leases_of(&bytes, &made) {
+        write_write_leases(&leases, &mut payload);
+        bytes[BLOCK_BYTES..].copy_from_slice(&payload);
+        assert_eq!(write_leases_of(&bytes, &made), Some(leases));
+    }
 }
 
 /// Returns batches with every kind of record.
@@ -96,18 +102,21 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let (mut config, mut volumes) = ([0; BLOCK_BYTES], [0; BLOCK_BYTES]);
     write_config(&crate::membership(), &mut config);
     write_volumes(&crate::volumes(), &mut volumes);
+    let mut leases = [0; BLOCK_BYTES];
+    write_write_leases(&crate::write_leases(), &mut leases);
     let several = [
         record(Kind::Write, 8, 1, 1),
         zero(true),
         record(Kind::Write, 3, 2, 2),
         zero(false),
     ];
-    let batches: [(&[Descriptor], &[u8]); 5] = [
+    let batches: [(&[Descriptor], &[u8]); 6] = [
         (&several, b"data"),
         (&[record(Kind::Epoch, 0, 1, 1)], &config),
         (&[record(Kind::Membership, 0, 1, 1)], &config),
         (&[record(Kind::Demote, 0, 0, 0)], &[]),
         (&[record(Kind::Volumes, 0, 1, 1)], &volumes),
+        (&[record(Kind::Volumes, WRITE_LEASES_BLOCK, 1, 1)], &leases),
     ];
     let place = Place {
         uuid: ResourceUuid(1),

@@ -2,10 +2,11 @@
 
 use replicator::journal::log::TableAt;
 use replicator::meta::config::ConfigAt;
+use replicator::meta::fences::FenceMarks;
 use replicator::types::*;
 use replicator::wire::frame::{
-    BODY_BYTES_MAX, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, Frame, FrameHeader, ResyncFrom, Told,
-    encode,
+    BODY_BYTES_MAX, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, Fence, Frame, FrameHeader,
+    ReservationNote, ReservationStep, ResyncFrom, Told, encode,
 };
 
 const KIND_AT: usize = 4;
@@ -97,7 +98,21 @@ pub fn seeds() -> Vec<Vec<u8>> {
             at: Seq(1),
             volumes: crate::volumes(),
         },
+        write_leases: Some(crate::write_leases()),
     };
+    let reserve = Fence {
+        token: 0,
+        epoch: Epoch(0),
+        incarnation: Incarnation(1),
+        marks: FenceMarks::default(),
+        reservation: Some(ReservationNote::new(
+            ReservationStep::Request,
+            Epoch(1),
+            1,
+            30_000,
+        )),
+    };
+    seeds.push(encoded(&Frame::Fence(Box::new(reserve)), 0));
     seeds.push(encoded(&Frame::Config(Box::new(told.clone())), 0));
     seeds.push(encoded(&Frame::Invite(Box::new(told)), 0));
     seeds.push(encoded(&Frame::ResyncFrom(Box::new(from)), 0));

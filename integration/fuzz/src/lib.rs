@@ -21,8 +21,10 @@ pub mod uri;
 use std::path::Path;
 
 use replicator::meta::config::{ClusterConfig, Name, Standing};
+use replicator::meta::fences::FenceMark;
 use replicator::meta::volumes::{VolumeRecord, Volumes};
-use replicator::types::{BLOCK_BYTES, Incarnation};
+use replicator::meta::write_leases::WriteLeases;
+use replicator::types::{BLOCK_BYTES, HistoryId, Incarnation, VolumeId};
 
 /// Defines the fuzz target for a module.
 #[macro_export]
@@ -119,4 +121,11 @@ fn volumes() -> Volumes {
     [volume("db", 1000), volume("log", 20)]
         .into_iter()
         .collect()
+}
+
+/// Returns a table in which the node "a" has the write lease of the first volume.
+fn write_leases() -> WriteLeases {
+    let mut leases = WriteLeases::default();
+    leases.grant(VolumeId(0), HistoryId(1), ("a", FenceMark::default()), 7);
+    leases
 }

@@ -4,6 +4,7 @@ use replicator::journal::log::Tail;
 use replicator::journal::scan::ring_blocks;
 use replicator::meta::config::ConfigAt;
 use replicator::meta::label::{FormatParams, JOURNAL_BYTES_MIN, format_node};
+use replicator::meta::reservation::StoredReservation;
 use replicator::meta::superblock::{COPIES, Fork, Resync, Superblock, choose};
 use replicator::types::*;
 
@@ -98,6 +99,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
             at: id(3),
         }),
         resync: Some(Resync::INCONSISTENT),
+        write_leases: crate::write_leases(),
+        reservation: Some(StoredReservation::new("a", 30_000)),
         ..new.clone()
     };
     let encoded = |superblock: &Superblock| {

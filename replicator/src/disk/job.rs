@@ -6,6 +6,7 @@ use crate::io::{DiskError, SideFile};
 use crate::journal::log::{TableAt, Tail};
 use crate::meta::config::ConfigAt;
 use crate::meta::superblock;
+use crate::meta::write_leases::WriteLeases;
 use crate::store::sums::BlockSum;
 use crate::types::*;
 use crate::wire::frame::EpochHistory;
@@ -34,6 +35,7 @@ pub(crate) struct Restart {
     pub(crate) config: ConfigAt,
     pub(crate) epochs: EpochHistory,
     pub(crate) volumes: TableAt,
+    pub(crate) write_leases: WriteLeases,
     pub(crate) sums_written: u64,
 }
 

@@ -39,9 +39,13 @@ impl<M: Memory> Disk<M> {
             .collect();
         let config = batch::config_of(buffer.bytes(), header);
         let volumes = batch::volumes_of(buffer.bytes(), header);
+        let leases = batch::write_leases_of(buffer.bytes(), header);
         self.log.append(header, records.into_iter(), config, buffer);
         if let Some(volumes) = volumes {
             self.log.note_volumes(volumes);
+        }
+        if let Some(leases) = leases {
+            self.log.note_write_leases(leases);
         }
     }
 
@@ -80,6 +84,7 @@ impl<M: Memory> Disk<M> {
     pub(crate) fn restart_log(&mut self, start: Tail, restart: Restart) {
         let (epochs, config, volumes) = (restart.epochs, restart.config, restart.volumes);
         self.log.restart(start, epochs, config, volumes);
+        self.log.restart_write_leases(restart.write_leases);
         self.reset_log_state();
         self.commit_to(start.id.seq);
     }

@@ -179,6 +179,9 @@ impl<M: Memory> Disk<M> {
             wanted.volumes = log.applied_volumes().clone();
             wanted.volumes_at = log.applied_volumes_at();
         }
+        if !planted!(LeasesForgotten) {
+            wanted.write_leases = *log.applied_write_leases();
+        }
         if let Some(restart) = self.current.as_ref().and_then(Current::restart) {
             // A resync is complete. This one write switches the image, the log's start and the
             // log's tail.
@@ -189,6 +192,7 @@ impl<M: Memory> Disk<M> {
             wanted.epochs = restart.epochs.clone();
             wanted.volumes = restart.volumes.volumes.clone();
             wanted.volumes_at = restart.volumes.at;
+            wanted.write_leases = restart.write_leases;
             wanted.sums_written = restart.sums_written;
         }
         wanted.applied = floor;

@@ -18,6 +18,7 @@ use crate::checksum::{Seal, SealError};
 use crate::layout::{Field, Place as _, write_items};
 use crate::meta::config::ClusterConfig;
 use crate::meta::volumes::Volumes;
+use crate::meta::write_leases::WriteLeases;
 use crate::types::*;
 
 /// The version of the journal format.
@@ -34,6 +35,10 @@ pub const BATCH_BLOCKS_MAX: u32 = 1 + PAYLOAD_BLOCKS_MAX as u32;
 
 /// The most blocks that one zero record covers (64 MiB).
 pub const ZERO_BLOCKS_MAX: u32 = 1 << 14;
+
+/// The [`Descriptor::block`] of a [`Kind::Volumes`] record that carries the write leases. The
+/// volume table has the block 0.
+pub const WRITE_LEASES_BLOCK: u64 = 1;
 
 const SEAL: Seal = Seal {
     magic: 0x4843_5441_424c_5052, // "RPLBATCH"
@@ -63,7 +68,8 @@ pub enum Kind {
     Membership,
     /// Ends an epoch cleanly.
     Demote,
-    /// Changes the volumes; its payload block holds the new volume table.
+    /// Replaces a table about the volumes; its payload block holds the new volume table, or the new
+    /// write leases ([`Descriptor::is_write_leases`]).
     Volumes,
 }
 
@@ -348,6 +354,18 @@ impl Descriptor {
         self.block.checked_add(u64::from(self.blocks)).is_some()
     }
 
+    /// Returns whether the record carries the table of write leases.
+    #[must_use]
+    pub fn is_write_leases(&self) -> bool {
+        self.kind == Kind::Volumes && self.block == WRITE_LEASES_BLOCK
+    }
+
+    /// Returns whether the record carries the volume table.
+    #[must_use]
+    pub fn is_volume_table(&self) -> bool {
+        self.kind == Kind::Volumes && !self.is_write_leases()
+    }
+
     /// Returns the number of the record's payload blocks.
     #[must_use]
     pub fn payload_blocks(&self) -> u32 {
@@ -468,10 +486,26 @@ pub fn config_of(bytes: &[u8], header: &Header) -> Option<ClusterConfig> {
 #[must_use]
 pub fn volumes_of(bytes: &[u8], header: &Header) -> Option<Volumes> {
     let record = descriptors(bytes, header).next()??;
-    if record.kind != Kind::Volumes {
+    if !record.is_volume_table() {
         return None;
     }
     BLOCK_BYTES.get(bytes)
+}
+
+/// Returns the write leases in a verified batch, if the batch holds a lease record.
+#[must_use]
+pub fn write_leases_of(bytes: &[u8], header: &Header) -> Option<WriteLeases> {
+    let record = descriptors(bytes, header).next()??;
+    if !record.is_write_leases() {
+        return None;
+    }
+    BLOCK_BYTES.get(bytes)
+}
+
+/// Fills the payload block of a lease record.
+pub fn write_write_leases(leases: &WriteLeases, block: &mut [u8]) {
+    block.fill(0);
+    leases.write(block);
 }
 
 /// Fills the payload block of a record that changes the volumes.

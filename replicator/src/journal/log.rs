@@ -14,6 +14,7 @@ use crate::journal::batch::{Descriptor, Header};
 use crate::meta::config::{ClusterConfig, ConfigAt};
 use crate::meta::label::{JOURNAL_BYTES_MIN, LABEL_BLOCKS};
 use crate::meta::volumes::Volumes;
+use crate::meta::write_leases::{WriteLeases, WriteLeasesAt};
 use crate::types::*;
 use crate::wire::frame::EpochHistory;
 
@@ -133,6 +134,8 @@ pub struct LogParts {
     pub configs: Vec<ConfigAt>,
     /// The volume tables, starting with the one at the applied floor.
     pub tables: Vec<TableAt>,
+    /// The tables of write leases, starting with the one at the applied floor.
+    pub leases: Vec<WriteLeasesAt>,
 }
 
 /// A volume table, and the record that introduced it.
@@ -165,6 +168,8 @@ pub struct Log<B> {
     configs: Vec<ConfigAt>,
     /// The volume tables, starting with the one at the applied floor.
     tables: Vec<TableAt>,
+    /// The tables of write leases, starting with the one at the applied floor.
+    leases: Vec<WriteLeasesAt>,
     /// The record id of a config that arrived without its record (protocol D3).
     adopted: Option<RecordId>,
 }
@@ -209,6 +214,7 @@ impl<B: Clone> Log<B> {
             epochs: parts.epochs,
             configs: parts.configs,
             tables: parts.tables,
+            leases: parts.leases,
             adopted,
         }
     }
@@ -476,6 +482,9 @@ impl<B: Clone> Log<B> {
         while self.tables.len() > 1 && self.tables.last().is_some_and(|t| t.at > seq) {
             self.tables.pop();
         }
+        while self.leases.len() > 1 && self.leases.last().is_some_and(|t| t.at > seq) {
+            self.leases.pop();
+        }
         // Keep the first config: it is the one at the applied floor, or a fresh node received it
         // without its record.
         while self.configs.len() > 1 && self.configs.last().is_some_and(|c| c.at.seq > seq) {
@@ -500,6 +509,11 @@ impl<B: Clone> Log<B> {
         self.epochs = epochs;
         self.configs = vec![config];
         self.tables = vec![volumes];
+    }
+
+    /// Sets the write leases at the start of a log that was just restarted.
+    pub(crate) fn restart_write_leases(&mut self, leases: WriteLeases) {
+        self.leases = vec![WriteLeasesAt::as_of(self.start.id.seq, leases)];
     }
 
     /// Discards all records, epochs and configs. The empty log continues in the ring where the old
@@ -529,6 +543,7 @@ impl<B: Clone> Log<B> {
         self.applied = self.base;
         self.durable = self.base;
         self.adopted = None;
+        self.leases = vec![WriteLeasesAt::default()];
     }
 
     /// Marks all entries before `number` as applied, and drops their buffers.
@@ -552,6 +567,8 @@ impl<B: Clone> Log<B> {
         while self.tables.get(1).is_some_and(|t| t.at <= floor) {
             self.tables.remove(0);
         }
+        let passed = self.leases.partition_point(|t| t.at <= floor);
+        self.leases.drain(..passed.saturating_sub(1));
     }
 
     /// Splits the ring range `position..position + blocks` at the ring's end. Yields one or two

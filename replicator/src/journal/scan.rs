@@ -15,6 +15,7 @@ use crate::journal::log::{
 use crate::meta::config::ConfigAt;
 use crate::meta::label::LABEL_BLOCKS;
 use crate::meta::superblock::Superblock;
+use crate::meta::write_leases::WriteLeasesAt;
 use crate::types::*;
 
 /// The contents of the position where the next batch would begin.
@@ -127,6 +128,10 @@ impl Scanned {
                     at: superblock.volumes_at,
                     volumes: superblock.volumes.clone(),
                 }],
+                leases: vec![WriteLeasesAt::as_of(
+                    superblock.applied.id.seq,
+                    superblock.write_leases,
+                )],
             },
             committed: superblock.committed,
             damaged_until: superblock.damaged_until,
@@ -402,6 +407,10 @@ fn scan_with_limit<R: BlockRead>(
                 at: header.last(),
                 volumes,
             });
+        }
+        if let Some(leases) = batch::write_leases_of(bytes, &header) {
+            let at = header.last();
+            parts.leases.push(WriteLeasesAt { at, leases });
         }
         // The config of a forced promotion is stored in the superblock, not in a record (protocol
         // D2).

@@ -22,6 +22,11 @@ impl FenceMark {
         self.0 % 2 == 1
     }
 
+    /// The low 16 bits of the counter.
+    pub(crate) fn low_bits(self) -> u16 {
+        self.0 as u16
+    }
+
     /// Returns the mark for a new fence: the next odd value above this one.
     #[must_use]
     pub fn fenced_anew(self) -> Self {

@@ -3,5 +3,7 @@
 pub mod config;
 pub mod fences;
 pub mod label;
+pub mod reservation;
 pub mod superblock;
 pub mod volumes;
+pub mod write_leases;

@@ -19,7 +19,9 @@ use crate::journal::log::Tail;
 use crate::layout::{Field, Flag, Flagged, List, Place, Unless};
 use crate::meta::config::{ClusterConfig, ConfigAt, ConfigParts, Name, Standing};
 use crate::meta::fences::StoredMarks;
+use crate::meta::reservation::StoredReservation;
 use crate::meta::volumes::{VOLUME_BYTES_MAX, Volumes, VolumesAt};
+use crate::meta::write_leases::WriteLeases;
 use crate::store::sums::{Regions, SummaryAt, Table};
 use crate::types::*;
 use crate::wire::frame::EpochHistory;
@@ -178,6 +180,10 @@ pub struct Superblock {
     pub summary: Option<SummaryAt>,
     /// The fence marks (protocol F1).
     pub fences: StoredMarks,
+    /// The write leases at the applied floor (protocol W1).
+    pub write_leases: WriteLeases,
+    /// The reservation that this node keeps (protocol R2).
+    pub reservation: Option<StoredReservation>,
 }
 
 /// Why the metadata is unusable.
@@ -248,6 +254,8 @@ layout!(Superblock: 4096 {
     uncut_since: 3384,
     replaced: 3392,
     summary: Unless(3394, |summary: &SummaryAt| summary.superblock == 0),
+    write_leases: 3658,
+    reservation: Unless(3854, |stored: &StoredReservation| stored.duration_ms == 0),
     fences: 3864,
     volumes_at: 3960,
 } if is_valid);

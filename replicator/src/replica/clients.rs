@@ -2,7 +2,8 @@
 //!
 //! `admission` gives writes their place in the log, `batch` packs them, and `reads` assembles the
 //! newest committed contents of blocks. `early` serves clients before a promotion, and `hold`
-//! pauses writes for a backup. Answers are released only while the lease is valid.
+//! pauses writes for a backup. `write_leases` decides which host may reconnect, and `writers`
+//! applies that to the requests. Answers are released only while the Primary's lease is valid.
 
 mod admission;
 mod batch;
@@ -10,12 +11,16 @@ pub(super) mod early;
 pub(super) mod hold;
 mod reads;
 mod request;
+pub(super) mod write_leases;
+mod writers;
 
 use std::collections::VecDeque;
 
 use self::batch::OpenBatch;
 use self::early::{BUFFERED, EarlyStart};
+pub(crate) use self::request::Origin;
 use self::request::{Payload, Read, Requests, Span, Work, Write};
+use self::write_leases::Leases;
 use crate::disk::Disk;
 use crate::env::Env;
 use crate::io::*;
@@ -71,6 +76,7 @@ pub(crate) struct Clients<B> {
     finished: VecDeque<(u32, Answer<B>)>,
     batch: OpenBatch<B>,
     early: EarlyStart<B>,
+    leases: Leases,
 }
 
 impl<B: Buffer> Clients<B> {
@@ -85,6 +91,7 @@ impl<B: Buffer> Clients<B> {
             finished: VecDeque::with_capacity(n),
             batch: OpenBatch::new(),
             early: EarlyStart::new(),
+            leases: Leases::new(n),
         }
     }
 
@@ -102,6 +109,7 @@ impl<B: Buffer> Clients<B> {
     pub(crate) fn submit<M: Memory<Buffer = B>>(
         &mut self,
         cx: &mut Context<'_, M>,
+        origin: Origin,
         req: ReqId,
         op: ClientOp<'_, B>,
     ) {
@@ -118,6 +126,9 @@ impl<B: Buffer> Clients<B> {
             return reject(cx.env, req);
         }
         cx.throttle.on_request(req, cx.env.now());
+        if matches!(op, ClientOp::Write { .. } | ClientOp::Zero { .. }) {
+            self.check_origin(cx, origin, span.volume);
+        }
         match op {
             ClientOp::Read { .. } => {
                 assert!(span.length > 0 && span.length <= u64::from(READ_BYTES_MAX));
@@ -133,9 +144,9 @@ impl<B: Buffer> Clients<B> {
                 match data {
                     WriteData::Owned(buffer) => {
                         assert_eq!(buffer.blocks(), HEADER_BLOCKS + span.block_count());
-                        self.park(cx, req, Write::new(span, Payload::Data(buffer)));
+                        self.park(cx, req, Write::new(origin, span, Payload::Data(buffer)));
                     }
-                    WriteData::Borrowed(bytes) => self.write_borrowed(cx, req, span, bytes),
+                    WriteData::Borrowed(bytes) => self.write_borrowed(cx, origin, req, span, bytes),
                 }
             }
             ClientOp::Zero { may_deallocate, .. } => {
@@ -143,7 +154,7 @@ impl<B: Buffer> Clients<B> {
                 self.park(
                     cx,
                     req,
-                    Write::new(span, Payload::Zeroes { may_deallocate }),
+                    Write::new(origin, span, Payload::Zeroes { may_deallocate }),
                 );
             }
             ClientOp::Flush => {
@@ -226,6 +237,7 @@ impl<B: Buffer> Clients<B> {
     pub(crate) fn disconnect_all<M: Memory<Buffer = B>>(&mut self, env: &mut Env<M>) {
         self.forget_requests();
         self.early.reset();
+        self.leases.on_clients_dropped(env);
         env.put(Output::DropClients);
     }
 

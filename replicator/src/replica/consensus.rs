@@ -5,5 +5,6 @@ pub(super) mod confirmation;
 pub(super) mod identity;
 pub(super) mod membership;
 pub(super) mod primary_tracker;
+pub(super) mod reservation;
 pub(super) mod voter;
 pub(super) mod witness;

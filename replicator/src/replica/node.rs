@@ -6,6 +6,7 @@
 //! | `start` | builds the node from its recovered disks |
 //! | `turn`, `timers` | the steps of a turn, and when the next one is due |
 //! | `frames`, `commands`, `completions` | dispatch each input to its mechanism |
+//! | `write_leases`, `reservation` | the calls for write leases and reservations |
 //! | `lend` | the context that each mechanism gets |
 //! | `facts` | conditions, role and lease, computed from the state |
 //! | `terms`, `following`, `connections` | events that concern several mechanisms |
@@ -18,6 +19,7 @@ mod facts;
 mod following;
 mod frames;
 mod lend;
+mod reservation;
 mod role;
 mod start;
 mod terms;
@@ -26,12 +28,13 @@ mod turn;
 mod view;
 #[cfg(test)]
 mod witness_tests;
+mod write_leases;
 
 use std::ops::Range;
 
 use self::role::Role;
 use super::clients::hold::Hold;
-use super::clients::{self, CLIENT_BLOCKS_MIN, Clients};
+use super::clients::{self, CLIENT_BLOCKS_MIN, Clients, Origin};
 use super::common::append::AppendGate;
 use super::common::condition::Action;
 use super::common::fault::Fault;
@@ -42,6 +45,7 @@ use super::consensus::ballots::Ballots;
 use super::consensus::confirmation::Confirmation;
 use super::consensus::membership::Membership;
 use super::consensus::primary_tracker::PrimaryTracker;
+use super::consensus::reservation::Reservations;
 use super::consensus::voter::Voter;
 use super::copies::block_server::BlockServer;
 use super::copies::invalidate::Invalidation;
@@ -100,6 +104,7 @@ pub struct Replica<M: Memory> {
     tracker: PrimaryTracker,
     confirmation: Confirmation,
     membership: Membership,
+    reservations: Reservations,
 
     clients: Clients<M::Buffer>,
     hold: Hold,
@@ -137,7 +142,7 @@ impl<M: Memory> Replica<M> {
         match input {
             Input::Client { req, op } => {
                 let (clients, mut cx) = self.lend_clients();
-                clients.submit(&mut cx, req, op);
+                clients.submit(&mut cx, Origin::Plain, req, op);
             }
             Input::PeerKnows {
                 peer,
@@ -288,6 +293,7 @@ impl<M: Memory> Replica<M> {
             "{what}{detail}: this node stops serving and replicating until repld is restarted"
         ));
         self.ballots.cancel_all(&mut self.env, what);
+        self.reservations.cancel(&mut self.env, what);
         self.invalidation
             .finish(&mut self.env, Err(AdminError::Failed(what.into())));
         let (verifier, mut cx) = self.lend_verifier();

@@ -10,7 +10,7 @@
 use arrayvec::ArrayVec;
 
 use crate::io::disk::DiskError;
-use crate::layout::{Flag, Flagged, List};
+use crate::layout::{Flag, Flagged, List, Trailing};
 use crate::memory::ALLOC_BLOCKS_MAX;
 use crate::meta::config::{ConfigAt, ConfigParts};
 use crate::meta::fences::FenceMarks;
@@ -20,6 +20,7 @@ use crate::wire::numbers::Numbers;
 
 pub use codec::{FrameHeader, encode};
 pub use compare::{Compare, Compared};
+pub use reservation::{ReservationNote, ReservationStep};
 pub use resync::{ASKED_BLOCKS_MAX, ASKED_GROUPS_MAX, Blocks, Changed, ResyncFrom};
 pub use verify::{
     BAD_NAMED_MAX, CHECKED_BLOCKS_MAX, CheckAsk, Checked, Mend, Verified, VerifyFrame,
@@ -158,9 +159,17 @@ pub struct Fence {
     pub incarnation: Incarnation,
     /// The sender's fence marks.
     pub marks: FenceMarks,
+    /// A message about a reservation. Sent only to nodes of feature level 2 or higher.
+    pub reservation: Option<ReservationNote>,
 }
 
-layout!(Fence: 96 { token: 0, epoch: 8, incarnation: 16, marks: 32 });
+layout!(Fence: 96 {
+    token: 0,
+    epoch: 8,
+    incarnation: 16,
+    marks: 32,
+    reservation: Trailing(|_| Some(96)),
+} then reservation);
 
 /// The state of a node's disks, as reported to the Primary.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -420,6 +429,7 @@ pub enum FrameError {
 
 mod codec;
 mod compare;
+mod reservation;
 mod resync;
 #[cfg(test)]
 mod tests;

@@ -17,7 +17,9 @@ pub const WIRE_VERSION: u16 = 3;
 /// The hello carries the level in bytes that the first release ignores. A newer frame is sent only
 /// to nodes that support its level. A newer record is created only once the resource has its level
 /// ([`ClusterConfig::level`](crate::meta::config::ClusterConfig)).
-pub const FEATURE_LEVEL: u16 = 1;
+///
+/// Level 2 adds write leases and reservations.
+pub const FEATURE_LEVEL: u16 = 2;
 
 /// The size of a hello in bytes.
 pub const HELLO_BYTES: usize = 512;

@@ -1,8 +1,10 @@
-//! The state of the resource that the log's records define: volumes, epochs and membership.
+//! The state of the resource that the log's records define: volumes, write leases, epochs and
+//! membership.
 
 use super::{Log, TableAt};
 use crate::meta::config::{ClusterConfig, ConfigAt};
 use crate::meta::volumes::Volumes;
+use crate::meta::write_leases::{WriteLeases, WriteLeasesAt};
 use crate::types::*;
 use crate::wire::frame::EpochHistory;
 
@@ -53,6 +55,30 @@ impl<B: Clone> Log<B> {
     #[must_use]
     pub fn unapplied_volumes(&self) -> &[TableAt] {
         &self.tables[1..]
+    }
+
+    /// Registers the write leases that the last appended record introduces.
+    pub(crate) fn note_write_leases(&mut self, leases: WriteLeases) {
+        let at = self.tail().id.seq;
+        self.leases.push(WriteLeasesAt { at, leases });
+    }
+
+    /// Returns the write leases at the end of the log.
+    pub(crate) fn write_leases(&self) -> &WriteLeasesAt {
+        self.leases
+            .last()
+            .expect("the first table is never removed")
+    }
+
+    /// Returns the write leases as of record `seq`, or `None` if that table is no longer kept.
+    pub(crate) fn write_leases_at(&self, seq: Seq) -> Option<&WriteLeases> {
+        let table = self.leases.iter().rev().find(|t| t.at <= seq)?;
+        Some(&table.leases)
+    }
+
+    /// The write leases at the applied floor.
+    pub(crate) fn applied_write_leases(&self) -> &WriteLeases {
+        &self.leases[0].leases
     }
 
     /// The epoch history.

@@ -17,6 +17,7 @@ fn empty(ring_blocks: u64, descriptors_max: usize) -> Log<u64> {
         epochs: EpochHistory::new(),
         configs: Vec::new(),
         tables: vec![TableAt::default()],
+        leases: vec![WriteLeasesAt::default()],
     };
     Log::new(parts, descriptors_max)
 }

@@ -4,6 +4,7 @@ use super::*;
 use crate::journal::batch::BATCH_BLOCKS_MAX;
 use crate::journal::testing::{config, superblock};
 use crate::meta::fences::{FenceMark, StoredMark};
+use crate::meta::write_leases;
 use crate::wire::frame::EPOCH_HISTORY_MAX;
 
 type Copies = [[u8; BLOCK_BYTES]; COPIES];
@@ -94,6 +95,22 @@ fn encoding_round_trips() {
         }
     }
     assert!(!full().fresh() && superblock().fresh());
+}
+
+#[test]
+fn write_leases_and_the_reservation_use_bytes_that_were_zero() {
+    let superblock = Superblock {
+        write_leases: write_leases::tests::example(),
+        reservation: Some(StoredReservation::new("b", 30_000)),
+        ..full()
+    };
+    let (with, without) = (copies_of(&superblock)[0], copies_of(&full())[0]);
+    assert_eq!(with[16..3658], without[16..3658]);
+    assert_eq!(with[3862..], without[3862..]);
+    assert!(without[3658..3864].iter().all(|b| *b == 0));
+    assert_eq!((with[3658], with[3853]), (1, 0x0a));
+    assert_eq!(with[3854..3862], [0xf9, 0xef, 0xbe, 0x71, 0x30, 0x75, 0, 0]);
+    assert_eq!(Superblock::decode(0, &with), Ok(Some(superblock)));
 }
 
 #[test]
@@ -473,6 +490,8 @@ prop_compose! {
                 bytes => bytes,
             },
             volumes_at: ids[0].seq,
+            write_leases: if configured { write_leases::tests::example() } else { WriteLeases::default() },
+            reservation: configured.then(|| StoredReservation::new("b", small[0] % 120_000 + 1)),
             volumes: (1..)
                 .zip(volumes)
                 .map(|(n, blocks)| match blocks {

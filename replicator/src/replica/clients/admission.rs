@@ -2,7 +2,7 @@
 //! order of arrival.
 
 use super::reads::Edges;
-use super::request::{Payload, Span, Work, Write};
+use super::request::{Origin, Payload, Span, Work, Write};
 use super::{Clients, Context, reject};
 use crate::io::{Answer, HEADER_BLOCKS};
 use crate::memory::{Buffer, Memory, Purpose};
@@ -42,6 +42,7 @@ impl<B: Buffer> Clients<B> {
     pub(super) fn write_borrowed<M: Memory<Buffer = B>>(
         &mut self,
         cx: &mut Context<'_, M>,
+        origin: Origin,
         req: ReqId,
         span: Span,
         bytes: &[u8],
@@ -54,6 +55,7 @@ impl<B: Buffer> Clients<B> {
             && !self.is_blocked_by_edge(span)
             && !cx.is_held
             && let Some(term) = cx.writable_term()
+            && self.append_leases(cx)
             && self.batch.reserve(cx.env, cx.disk, term, count, 1)
         {
             let slot = self.requests.insert(req, Work::Answer);
@@ -72,7 +74,7 @@ impl<B: Buffer> Clients<B> {
         };
         let at = BLOCK_BYTES + span.start_in_block();
         buffer.bytes_mut()[at..at + bytes.len()].copy_from_slice(bytes);
-        self.park(cx, req, Write::new(span, Payload::Data(buffer)));
+        self.park(cx, req, Write::new(origin, span, Payload::Data(buffer)));
     }
 
     pub(super) fn park<M: Memory<Buffer = B>>(
@@ -130,6 +132,12 @@ impl<B: Buffer> Clients<B> {
         term: TermView,
         slot: u32,
     ) -> bool {
+        let write = self.requests.parked_write(slot);
+        let (origin, volume) = (write.origin, write.span.volume);
+        self.check_origin(cx, origin, volume);
+        if !self.append_leases(cx) {
+            return false;
+        }
         let (write, batch, disk) = (
             self.requests.parked_write(slot),
             &mut self.batch,
@@ -151,7 +159,7 @@ impl<B: Buffer> Clients<B> {
         else {
             unreachable!("only writes are parked");
         };
-        let (volume, blocks) = (span.volume, span.blocks());
+        let blocks = span.blocks();
         let edges = write.edges.into_iter().flatten().map(|edge| {
             (
                 edge.block,

@@ -8,7 +8,7 @@
 
 use std::collections::VecDeque;
 
-use super::request::{Payload, Write};
+use super::request::{Origin, Payload, Write};
 use super::{Clients, Context};
 use crate::disk::Disk;
 use crate::env::Env;
@@ -113,7 +113,8 @@ impl<B: Buffer> EarlyStart<B> {
     }
 
     pub(super) fn buffer(&mut self, write: Write<B>) {
-        self.buffered.push_back(write);
+        let origin = Origin::Buffered;
+        self.buffered.push_back(Write { origin, ..write });
     }
 
     pub(super) fn reset(&mut self) {
@@ -153,6 +154,15 @@ impl<B: Buffer> Clients<B> {
 
     pub(crate) fn is_early_start_enabled(&self) -> bool {
         self.early.is_enabled
+    }
+
+    pub(crate) fn is_serving_early(&self) -> bool {
+        self.early.is_serving()
+    }
+
+    /// Whether a write that an early phase has answered has no place in the log yet.
+    pub(super) fn has_unadmitted_early_writes(&self) -> bool {
+        self.early.is_committing() && !(self.early.buffered.is_empty() && self.parked.is_empty())
     }
 
     /// Whether uncommitted early writes keep other clients waiting.
@@ -229,7 +239,9 @@ impl<B: Buffer> Clients<B> {
         env: &mut Env<M>,
         disk: &mut Disk<M>,
         tail: RecordId,
+        is_continuation: bool,
     ) {
+        self.leases.on_term_began(is_continuation);
         if self.early.has_shown_other_log(tail) {
             self.cancel_early(
                 env,
@@ -259,10 +271,14 @@ impl<B: Buffer> Clients<B> {
         {
             self.park(cx, BUFFERED, write);
         }
-        if self.early.is_committing()
-            && self.early.buffered.is_empty()
-            && !self.requests.contains(BUFFERED)
-        {
+        if !self.early.is_committing() || self.has_unadmitted_early_writes() {
+            return;
+        }
+        self.leases.activate_provisional(cx.disk);
+        if self.append_leases(cx) {
+            self.leases.on_early_writes_appended();
+        }
+        if !self.requests.contains(BUFFERED) && self.leases.is_settled(cx.disk) {
             (self.early.phase, self.early.buffered) = (Phase::Committed, VecDeque::new());
             cx.env
                 .info("early writes are committed: their clients are now served normally".into());

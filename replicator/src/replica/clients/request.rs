@@ -5,6 +5,7 @@ use std::ops::Range;
 use crate::io::ClientOp;
 use crate::replica::common::store_reads::{BlockBuffer, RequestKey};
 use crate::types::*;
+use crate::write_lease::WriterId;
 
 /// A range of bytes in a volume.
 #[derive(Clone, Copy, Debug)]
@@ -97,8 +98,19 @@ pub(super) struct Edge<B> {
     pub(super) source: Option<Seq>,
 }
 
+/// The sender of a request, as far as write leases are concerned.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Origin {
+    /// A client without a claim.
+    Plain,
+    Writer(WriterId),
+    /// An early phase has answered the write, so it no longer depends on any connection.
+    Buffered,
+}
+
 #[derive(Debug)]
 pub(super) struct Write<B> {
+    pub(super) origin: Origin,
     pub(super) span: Span,
     pub(super) payload: Payload<B>,
     /// The first and the last block, if they are covered in part.
@@ -106,7 +118,7 @@ pub(super) struct Write<B> {
 }
 
 impl<B> Write<B> {
-    pub(super) fn new(span: Span, payload: Payload<B>) -> Self {
+    pub(super) fn new(origin: Origin, span: Span, payload: Payload<B>) -> Self {
         let edge = |block| {
             let is_partial = span.covered(block) != (0..BLOCK_BYTES);
             is_partial.then_some(Edge {
@@ -119,6 +131,7 @@ impl<B> Write<B> {
         let (first, last) = (span.blocks().start, span.blocks().end - 1);
         let edges = [edge(first), edge(last).filter(|_| last != first)];
         Self {
+            origin,
             span,
             payload,
             edges,

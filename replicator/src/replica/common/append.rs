@@ -7,6 +7,7 @@ use crate::journal::batch::{self, Draft, Header, Kind, Place};
 use crate::memory::{Buffer, Memory, Purpose};
 use crate::meta::config::ClusterConfig;
 use crate::meta::volumes::Volumes;
+use crate::meta::write_leases::WriteLeases;
 use crate::types::*;
 
 /// A record that is not about blocks.
@@ -15,6 +16,7 @@ pub(crate) enum Control<'a> {
     Epoch(&'a ClusterConfig),
     Membership(&'a ClusterConfig),
     Volumes(&'a Volumes),
+    WriteLeases(&'a WriteLeases),
     Demote,
 }
 
@@ -51,7 +53,7 @@ pub(crate) fn append_control<M: Memory>(
     let (kind, blocks) = match record {
         Control::Epoch(_) => (Kind::Epoch, 1),
         Control::Membership(_) => (Kind::Membership, 1),
-        Control::Volumes(_) => (Kind::Volumes, 1),
+        Control::Volumes(_) | Control::WriteLeases(_) => (Kind::Volumes, 1),
         Control::Demote => (Kind::Demote, 0),
     };
     if !disk.log().has_room(1 + blocks, 1, 0) {
@@ -59,15 +61,20 @@ pub(crate) fn append_control<M: Memory>(
     }
     let mut buffer = env.alloc(Purpose::Core, 1 + blocks)?;
     let payload = &mut buffer.bytes_mut()[BLOCK_BYTES..];
+    let mut block = 0;
     match record {
         Control::Epoch(config) | Control::Membership(config) => {
             batch::write_config(config, payload)
         }
         Control::Volumes(volumes) => batch::write_volumes(volumes, payload),
+        Control::WriteLeases(leases) => {
+            block = batch::WRITE_LEASES_BLOCK;
+            batch::write_write_leases(leases, payload);
+        }
         Control::Demote => {}
     }
     let mut draft = Draft::default();
-    draft.push(kind, VolumeId(0), 0, blocks, payload);
+    draft.push(kind, VolumeId(0), block, blocks, payload);
     append_draft(disk, epoch, &draft, buffer);
     Some(disk.log().tail().id)
 }
@@ -83,6 +90,9 @@ pub(crate) fn records_are_valid(header: &Header, bytes: &[u8], volumes: &Volumes
             record.block + u64::from(record.blocks) <= volumes.blocks(record.volume)
         }
         Kind::Epoch | Kind::Membership => batch::config_of(bytes, header).is_some(),
+        Kind::Volumes if record.is_write_leases() => {
+            batch::write_leases_of(bytes, header).is_some()
+        }
         Kind::Volumes => batch::volumes_of(bytes, header).is_some(),
         Kind::Demote => true,
     })

@@ -18,9 +18,19 @@ const DRIFT_PERCENT: u64 = 1;
 /// (E1).
 pub(crate) const EARLY_SILENCE_DIVISOR: u64 = 4;
 
+/// A time span as the node that relies on it counts it.
+pub(crate) fn shortened_ns(span_ns: u64) -> u64 {
+    span_ns * (100 - DRIFT_PERCENT) / 100
+}
+
+/// A time span as the voter that guarantees it counts it.
+pub(crate) fn lengthened_ns(span_ns: u64) -> u64 {
+    span_ns * (100 + DRIFT_PERCENT) / 100
+}
+
 /// How long after sending a heartbeat the Primary may rely on the answers to it.
 pub(crate) fn support_ns(config: &ReplicaConfig) -> u64 {
-    config.lease_ns() * (100 - DRIFT_PERCENT) / 100
+    shortened_ns(config.lease_ns())
 }
 
 /// The longest lease that any Primary has announced to this node.
@@ -30,7 +40,7 @@ pub(crate) fn longest_ns<M: Memory>(disk: &Disk<M>) -> u64 {
 
 /// How long after receiving a heartbeat a voter must refuse to promise a newer epoch.
 pub(crate) fn voter_wait_ns<M: Memory>(disk: &Disk<M>) -> u64 {
-    longest_ns(disk) * (100 + DRIFT_PERCENT) / 100
+    lengthened_ns(longest_ns(disk))
 }
 
 /// When this Primary's lease ends. It needs a majority of the voters of every config in force.

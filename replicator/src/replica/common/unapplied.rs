@@ -10,7 +10,6 @@ use arrayvec::ArrayVec;
 use super::peer::Peer;
 use super::role::RoleView;
 use crate::disk::{Disk, extent_of};
-use crate::journal::batch::Kind;
 use crate::journal::log::TableAt;
 use crate::memory::Memory;
 use crate::store::extents::{Extent, Source};
@@ -107,7 +106,7 @@ pub(crate) fn locate<M: Memory>(
     let mut tables = log.unapplied_volumes().iter();
     let mut table = log.applied_volumes();
     for (number, seq, record) in log.unapplied_records(end) {
-        if record.kind == Kind::Volumes
+        if record.is_volume_table()
             && let Some(TableAt { volumes, .. }) = tables.next()
         {
             // Blocks past the common end read as zeroes, although the store may still hold old data

@@ -45,6 +45,8 @@ pub(crate) struct Context<'a, M: Memory> {
     /// This node's own report. Its vote counts like a peer's.
     pub(crate) own: Report,
     pub(crate) exports: Exports,
+    /// The other node whose reservation this node must wait for (R3).
+    pub(crate) reserved_by: Option<NodeId>,
 }
 
 /// Whether a new Primary can open its exports. A promotion is answered only then.
@@ -55,8 +57,9 @@ pub(crate) enum Exports {
     AwaitVolumes {
         lacks_room: bool,
     },
-    /// The writes of an early start are not committed yet (E3).
-    AwaitEarlyWrites,
+    /// The writes of an early start (E3), or the end of void write leases (W6), are not committed
+    /// yet.
+    AwaitRecords,
 }
 
 /// The purpose of a ballot.

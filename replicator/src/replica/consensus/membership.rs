@@ -50,7 +50,7 @@ pub(crate) enum Command {
     Return(NodeId),
     /// Admit a node with new disks in place of its former incarnation.
     Replace(NodeId),
-    /// Raise the resource to this version's feature level.
+    /// Raise the resource to the highest feature level that all its nodes support.
     RaiseLevel,
 }
 
@@ -60,8 +60,8 @@ enum Goal {
     Out,
     /// This incarnation of the node counts.
     In(Incarnation),
-    /// The resource has this version's feature level.
-    Level,
+    /// The resource has this feature level.
+    Level(u16),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -13,7 +13,7 @@ use crate::replica::common::local::{is_blank, is_fenced};
 use crate::replica::common::peer::Peer;
 use crate::replica::common::peers::Peers;
 use crate::types::*;
-use crate::wire::frame::{Fence, Frame, Report};
+use crate::wire::frame::{Fence, Frame, Report, ReservationNote};
 
 /// A frame that is sent once the superblock has its contents.
 #[derive(Clone, Copy, Debug)]
@@ -131,9 +131,26 @@ pub(crate) fn fence_frame<M: Memory>(disk: &Disk<M>, token: u64, epoch: Epoch) -
     Frame::Fence(Box::new(Fence {
         token,
         epoch,
+        ..durable_marks(disk)
+    }))
+}
+
+/// The frame with a message about a reservation.
+pub(crate) fn reservation_frame<M: Memory>(disk: &Disk<M>, note: ReservationNote) -> Frame {
+    Frame::Fence(Box::new(Fence {
+        reservation: Some(note),
+        ..durable_marks(disk)
+    }))
+}
+
+fn durable_marks<M: Memory>(disk: &Disk<M>) -> Fence {
+    Fence {
+        token: 0,
+        epoch: Epoch(0),
         incarnation: disk.superblock().incarnation,
         marks: disk.durable_state().fences,
-    }))
+        reservation: None,
+    }
 }
 
 /// Whether the sender of `report` shares this node's history, so that its fence marks apply here.

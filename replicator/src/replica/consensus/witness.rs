@@ -10,7 +10,7 @@ use crate::memory::Memory;
 use crate::replica::common::fault::Fault;
 use crate::replica::common::local::{durable_record, is_blank};
 use crate::types::*;
-use crate::wire::frame::{Frame, Told, VerifyFrame};
+use crate::wire::frame::{Frame, ReservationStep, Told, VerifyFrame};
 
 /// Whether a witness may send this frame. A witness votes, fences and gives empty answers. It gets
 /// no data and no checksums, and it cannot change a data node's blocks by acting as Primary.
@@ -22,11 +22,13 @@ pub(crate) fn may_send(frame: &Frame) -> bool {
         | Frame::HeartbeatAck { .. }
         | Frame::Refused { .. }
         | Frame::Ping
-        | Frame::Fence(_)
         | Frame::Lead { .. }
         | Frame::Fetched { .. }
         | Frame::Renewed { .. }
         | Frame::Prepared { .. } => true,
+        Frame::Fence(fence) => fence
+            .reservation
+            .is_none_or(|note| note.step == ReservationStep::Stored),
         Frame::Blocks(blocks) => blocks.sums.is_empty(),
         Frame::Changed(changed) => changed.groups.is_empty(),
         Frame::Verify(VerifyFrame::Checked(checked)) => checked.blocks == 0,

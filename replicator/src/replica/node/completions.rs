@@ -221,6 +221,7 @@ impl<M: Memory> Replica<M> {
         };
         self.lifecycle.isolated_until = version;
         self.tracker.forget_primary();
+        self.reservations.forget(&mut self.disk);
         self.confirmation.forget_announcement();
         self.read_repair.cancel_all(&mut self.disk);
         self.with_resync(|resync, cx| resync.start_from_seed(cx, version));

@@ -41,6 +41,7 @@ impl<M: Memory> Replica<M> {
         }
         if let Some(peer) = self.peers.get_mut(node) {
             peer.on_connected(conn, self.env.now());
+            self.reservations.on_connected(&self.env, conn, peer);
         }
         self.send_report(conn);
         if let Some(leader) = self.role.leader() {

@@ -59,19 +59,30 @@ impl<M: Memory> Replica<M> {
         self.env.now() < self.lease_expiry()
     }
 
-    /// How long this node must still refuse to promise a newer epoch to `asker` (L2).
+    /// How long this node must still refuse to promise a newer epoch to `asker` (L2, R3).
     pub(super) fn lease_wait_ns(&self, asker: NodeId) -> u64 {
         let (now, wait_ns) = (self.env.now(), lease::voter_wait_ns(&self.disk));
         // A Primary need not wait for its own lease, and no node waits for one that is confirmed to
         // be off.
         let is_exempt = |primary| primary == asker || self.confirmation.covers(primary);
-        match self.role.leader() {
+        let left_ns = match self.role.leader() {
             _ if planted!(NoLeaseWait) => 0,
             Some(_) if asker == self.env.me() => 0,
             Some(leader) => leader.lease_valid_at().after(wait_ns).since(now),
             None if self.tracker.primary().is_some_and(is_exempt) => 0,
             None => self.tracker.lease_left_ns(now, wait_ns),
-        }
+        };
+        left_ns.max(self.reservation_wait_ns(asker))
+    }
+
+    /// Whether this node is Primary and its exports are open.
+    pub(super) fn is_serving(&self) -> bool {
+        let role = self.role();
+        role.is_established()
+            && !role.is_demoting()
+            && !self.exports_wait()
+            && !self.clients.is_committing_early_writes()
+            && self.clients.leases().has_opened()
     }
 
     /// This node's report for `node`. It asserts only facts that are durable (S2).

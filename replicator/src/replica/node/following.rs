@@ -33,6 +33,8 @@ impl<M: Memory> Replica<M> {
             self.step_down();
         }
         self.ballots.on_other_primary();
+        self.reservations
+            .on_primary(&self.env, &mut self.disk, node);
         if epoch > promised {
             voter::promise(&self.env, &mut self.disk, &mut self.tracker, epoch, node);
         }

@@ -400,6 +400,9 @@ impl<M: Memory> Replica<M> {
             }
         }
         self.learn_fence_marks(Some(node));
+        if let Some(note) = fence.reservation {
+            return self.on_reservation_note(conn, node, note);
+        }
         let Fence {
             token,
             epoch,

@@ -8,6 +8,7 @@ use crate::memory::Memory;
 use crate::replica::clients::{self, Clients};
 use crate::replica::consensus::ballots::{self, Ballots, Exports};
 use crate::replica::consensus::membership::{self, Membership};
+use crate::replica::consensus::reservation::{self, Reservations};
 use crate::replica::copies::block_server::{self, BlockServer};
 use crate::replica::copies::invalidate::{self, Invalidation};
 use crate::replica::copies::read_repair::{self, ReadRepair};
@@ -39,8 +40,8 @@ impl<M: Memory> Replica<M> {
             Exports::AwaitVolumes {
                 lacks_room: self.volume_changes.lacks_room(),
             }
-        } else if self.clients.is_committing_early_writes() {
-            Exports::AwaitEarlyWrites
+        } else if self.clients.is_committing_early_writes() || !self.clients.leases().has_opened() {
+            Exports::AwaitRecords
         } else {
             Exports::Ready
         };
@@ -49,6 +50,8 @@ impl<M: Memory> Replica<M> {
             conditions: self.conditions(),
             own: self.report_for(self.env.me(), 0, Epoch(0)),
             exports,
+            reserved_by: (self.reservations.holder(&self.env))
+                .filter(|_| self.reservation_wait_ns(self.env.me()) > 0),
             env: &mut self.env,
             disk: &mut self.disk,
             peers: &mut self.peers,
@@ -71,6 +74,17 @@ impl<M: Memory> Replica<M> {
             confirmation: &self.confirmation,
         };
         (&mut self.membership, cx)
+    }
+
+    pub(super) fn lend_reservations(&mut self) -> (&mut Reservations, reservation::Context<'_, M>) {
+        let cx = reservation::Context {
+            role: self.role(),
+            conditions: self.conditions(),
+            env: &mut self.env,
+            disk: &mut self.disk,
+            peers: &mut self.peers,
+        };
+        (&mut self.reservations, cx)
     }
 
     pub(super) fn lend_volumes(&mut self) -> (&mut VolumeChanges, volumes::Context<'_, M>) {

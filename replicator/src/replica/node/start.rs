@@ -75,6 +75,7 @@ impl<M: Memory> Replica<M> {
         let mut peers = Peers::default();
         peers.add_configured(&env);
         let requests_max = env.config().requests_max;
+        let reservations = Reservations::recover(&env, &disk);
         Self {
             env,
             disk,
@@ -94,6 +95,7 @@ impl<M: Memory> Replica<M> {
             tracker,
             confirmation: Confirmation::default(),
             membership: Membership::default(),
+            reservations,
             clients: Clients::new(requests_max),
             hold: Hold::default(),
             volume_changes: VolumeChanges::default(),

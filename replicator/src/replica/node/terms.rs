@@ -28,6 +28,7 @@ impl<M: Memory> Replica<M> {
             }
             Step::Forked(version) => {
                 self.abandon_resync();
+                self.reservations.forget(&mut self.disk);
                 self.lifecycle.isolated_until = version;
             }
             Step::BeginTerm(epoch, config) => return self.begin_term(epoch, &config),
@@ -78,8 +79,14 @@ impl<M: Memory> Replica<M> {
         if !before.is_established() {
             self.disk.rebuild_overlay();
         }
-        self.clients
-            .on_term_began(&mut self.env, &mut self.disk, tail);
+        self.clients.on_term_began(
+            &mut self.env,
+            &mut self.disk,
+            tail,
+            before.may_have_clients(),
+        );
+        self.reservations
+            .on_primary(&self.env, &mut self.disk, self.env.me());
         self.volume_changes.on_term_began();
         // Staged data would be older than the records of this term.
         self.abandon_resync();

@@ -22,6 +22,10 @@ enum Timer {
     VolumeChange,
     /// A hold polls the peers or times out.
     Hold,
+    /// The timeout of a change of the write leases.
+    WriteLeases,
+    /// The end of a reservation, or the timeout of a request for one.
+    Reservation,
     /// An early phase may start, or must end.
     EarlyStart,
     /// A resync repeats a request or looks for space again.
@@ -39,7 +43,7 @@ enum Timer {
 }
 
 impl Timer {
-    const ALL: [Self; 14] = [
+    const ALL: [Self; 16] = [
         Self::Keepalive,
         Self::Probe,
         Self::Leader,
@@ -47,6 +51,8 @@ impl Timer {
         Self::Membership,
         Self::VolumeChange,
         Self::Hold,
+        Self::WriteLeases,
+        Self::Reservation,
         Self::EarlyStart,
         Self::Resync,
         Self::BlockServer,
@@ -83,6 +89,8 @@ impl<M: Memory> Replica<M> {
             Timer::Membership => self.membership.deadline(),
             Timer::VolumeChange => self.volume_changes.deadline(),
             Timer::Hold => self.hold.deadline(),
+            Timer::WriteLeases => self.clients.leases().deadline(),
+            Timer::Reservation => self.reservations.deadline(),
             Timer::EarlyStart => self.early_window()?.next_edge(now),
             Timer::Resync => self.resync.deadline(now, self.invalidation.is_discarding()),
             Timer::BlockServer => self.block_server.deadline(),

@@ -4,6 +4,7 @@ use super::Replica;
 use crate::config::OnNoQuorum;
 use crate::io::{AdminError, DropReason};
 use crate::memory::Memory;
+use crate::meta::config::ConfigAt;
 use crate::replica::clients::hold::Progress;
 use crate::replica::common::append::Control;
 use crate::replica::common::condition::Action;
@@ -56,10 +57,12 @@ impl<M: Memory> Replica<M> {
     /// Decides who leads and which records are committed, and makes the changes that a commit
     /// allows.
     fn decide(&mut self) {
+        self.advance_reservation();
         for id in self.ballots.ids() {
             while self.advance_ballot(id) {}
         }
         self.advance_commit();
+        self.advance_write_leases();
         self.change_membership();
         self.change_volumes();
         self.maintain_term();
@@ -136,6 +139,13 @@ impl<M: Memory> Replica<M> {
         }
     }
 
+    fn advance_write_leases(&mut self) {
+        if self.role.leader().is_some() {
+            let (clients, mut cx) = self.lend_clients();
+            clients.poll_leases(&mut cx);
+        }
+    }
+
     fn change_membership(&mut self) {
         membership::persist_committed_configs(&mut self.disk);
         self.confirmation.expire_if_used(Configs::of(&self.disk));
@@ -162,6 +172,10 @@ impl<M: Memory> Replica<M> {
         let Some(change) = membership.next_change(&cx) else {
             return;
         };
+        let is_allowed = |c: &ConfigAt| self.reservations.allows_change(&c.config, &change.config);
+        if !self.disk.log().config().is_none_or(is_allowed) {
+            return;
+        }
         self.clients.close_batch(&mut self.disk);
         membership::mark_leavers_behind(&self.disk, &mut self.peers, &change.config);
         if let Some(at) = self.append_control(Control::Membership(&change.config)) {
@@ -177,7 +191,10 @@ impl<M: Memory> Replica<M> {
         volumes.poll(&mut cx);
         if let Some(table) = volumes.poll_change(&mut cx, has_lease, has_requests) {
             self.disk.apply_now();
-            if let Some(at) = self.append_control(Control::Volumes(&table)) {
+            let (clients, mut cx) = self.lend_clients();
+            if clients.end_leases_for(&mut cx, &table)
+                && let Some(at) = self.append_control(Control::Volumes(&table))
+            {
                 self.volume_changes.on_appended(&mut self.env, at);
             }
         }
@@ -216,6 +233,7 @@ impl<M: Memory> Replica<M> {
             && self.tracker.primary().is_some_and(|primary| primary != me)
             && self.conditions().allow(Action::ServeEarly)
             && !is_fenced(&self.disk, me)
+            && self.reservation_wait_ns(me) == 0
             && self.disk.log().unapplied_volumes().is_empty()
             && (self.status().disk_state() == DiskState::UpToDate || planted!(EarlyLogUnchecked));
         let silent = self.role.upstream().map(|upstream| upstream.node);

@@ -43,10 +43,7 @@ impl<M: Memory> Replica<M> {
             health: Health::Ok,
             health_reason: Sentence::default(),
             notice: Sentence::default(),
-            serving: role.is_established()
-                && !role.is_demoting()
-                && !self.exports_wait()
-                && !self.clients.is_committing_early_writes(),
+            serving: self.is_serving(),
             early: self.clients.early_view(),
             admitted: self.clients.last_admitted(&self.disk),
             durable: self.disk.log().durable_id().seq,

@@ -405,6 +405,10 @@ impl<M: Memory> Feeder<'_, M> {
             config,
             epochs: log.epochs_until(start.id.seq),
             volumes: applied_table(self.disk),
+            write_leases: log
+                .write_leases_at(start.id.seq)
+                .copied()
+                .filter(|leases| !leases.is_empty()),
         };
         if let Some(peer) = self.peers.on_mut(conn) {
             peer.start_staging(next, start);
@@ -420,13 +424,15 @@ impl<M: Memory> Feeder<'_, M> {
         // stream.
         let latest = committed_end.min(log.next_volumes_number().unwrap_or(committed_end));
         let earliest = self.forked_at().max(log.applied_volumes_at()).max(Seq(1));
-        // A stream can start only where the log still has the config and the epoch.
+        // A stream can start only where the log still has the config, the epoch and the write
+        // leases.
         let with_config = |next: u64| {
             let start = log.tail_before(next).id;
             let epoch = log.epochs_until(start.seq).last().map(|e| e.epoch);
             let config = log
                 .config_at(start.seq)
                 .filter(|_| epoch == Some(start.epoch))?;
+            log.write_leases_at(start.seq)?;
             Some((next, config.clone()))
         };
         let continued = self.entry_after(common).filter(|_| common >= earliest);

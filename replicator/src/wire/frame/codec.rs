@@ -3,6 +3,7 @@
 use super::*;
 use crate::io::VolumeTrouble;
 use crate::layout::{As, Field, Place};
+use crate::meta::write_leases::WriteLeases;
 use crate::store::sums::BlockSum;
 
 pub(super) const MAGIC: u32 = 0x4d_46_50_52; // "RPFM"
@@ -140,7 +141,7 @@ frames! {
 const _: () = {
     let epochs_bytes = EPOCH_HISTORY_MAX * RecordId::BYTES;
     assert!(Report::BYTES + epochs_bytes <= BODY_BYTES_MAX);
-    assert!(ResyncFrom::BYTES + epochs_bytes <= BODY_BYTES_MAX);
+    assert!(ResyncFrom::BYTES + epochs_bytes + WriteLeases::BYTES <= BODY_BYTES_MAX);
     assert!(Changed::BYTES + ASKED_GROUPS_MAX * Seq::BYTES <= BODY_BYTES_MAX);
     assert!(Compared::BYTES + ASKED_BLOCKS_MAX * BlockSum::BYTES <= BODY_BYTES_MAX);
     assert!(Checked::BYTES + CHECKED_BLOCKS_MAX * BlockSum::BYTES <= BODY_BYTES_MAX);

@@ -5,8 +5,9 @@ use arrayvec::ArrayVec;
 use super::{EpochHistory, is_ascending};
 use crate::journal::batch::BATCH_BLOCKS_MAX;
 use crate::journal::log::TableAt;
-use crate::layout::List;
+use crate::layout::{List, Trailing};
 use crate::meta::config::{ConfigAt, ConfigParts};
+use crate::meta::write_leases::WriteLeases;
 use crate::store::sums::BlockSum;
 use crate::types::*;
 
@@ -69,6 +70,8 @@ pub struct ResyncFrom {
     pub epochs: EpochHistory,
     /// The volumes at that record.
     pub volumes: TableAt,
+    /// The write leases at that record, or `None` if none was ever granted.
+    pub write_leases: Option<WriteLeases>,
 }
 
 layout!(ResyncFrom: 1952 {
@@ -80,7 +83,11 @@ layout!(ResyncFrom: 1952 {
     checksum: 52,
     volumes: 784,
     epochs: List { length_at: 56, items_at: 1952 },
-} then epochs if is_valid);
+    write_leases: Trailing(|body| {
+        let epochs = u16::read(body.get(56..)?)?;
+        Some(1952 + usize::from(epochs) * RecordId::BYTES)
+    }),
+} then epochs, write_leases if is_valid);
 
 layout!(TableAt: 1168 { at: 0, volumes: 8 });
 

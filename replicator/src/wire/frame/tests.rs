@@ -113,6 +113,7 @@ fn every_kind() -> Vec<(Frame, u32)> {
                 epoch,
                 incarnation: Incarnation(1 << 99),
                 marks: marks(0x82),
+                reservation: None,
             })),
             0,
         ),
@@ -487,6 +488,51 @@ fn from() -> ResyncFrom {
             at: Seq(88),
             volumes: volumes(),
         },
+        write_leases: None,
+    }
+}
+
+#[test]
+fn write_leases_follow_the_epochs_of_a_resync_from_frame() {
+    let leases = crate::meta::write_leases::tests::example();
+    let frame = Frame::ResyncFrom(Box::new(ResyncFrom {
+        write_leases: Some(leases),
+        ..from()
+    }));
+    let (bytes, without) = (
+        encoded(&frame, 0),
+        encoded(&Frame::ResyncFrom(Box::new(from())), 0),
+    );
+    let (common, added) = bytes.split_at(without.len());
+    assert_eq!(common[FRAME_HEADER_BYTES..], without[FRAME_HEADER_BYTES..]);
+    assert_eq!((added.len(), added[0], added[195]), (196, 1, 0x0a));
+    assert_eq!(decoded(&bytes), Ok((frame, 0)));
+}
+
+#[test]
+fn a_reservation_note_matches_the_golden_bytes() {
+    let frame = |step, duration_ms| {
+        Frame::Fence(Box::new(Fence {
+            token: 0,
+            epoch: Epoch(0),
+            incarnation: Incarnation(1),
+            marks: marks(0),
+            reservation: Some(ReservationNote::new(step, Epoch(5), 6, duration_ms)),
+        }))
+    };
+    for (step, duration_ms, end) in [
+        (ReservationStep::Request, 30_000, [0x30, 0x75, 0, 0, 1]),
+        (ReservationStep::Stored, 0, [0, 0, 0, 0, 2]),
+        (ReservationStep::Release, 0, [0, 0, 0, 0, 3]),
+    ] {
+        let bytes = encoded(&frame(step, duration_ms), 0);
+        let golden = [&5u64.to_le_bytes()[..], &6u64.to_le_bytes(), &end, &[0; 3]];
+        assert_eq!(bytes[FRAME_HEADER_BYTES + 96..], golden.concat());
+        assert_eq!(decoded(&bytes), Ok((frame(step, duration_ms), 0)));
+    }
+    for duration_ms in [0, 120_001] {
+        let bytes = encoded(&frame(ReservationStep::Request, duration_ms), 0);
+        assert_eq!(decoded(&bytes), Err(FrameError::Field));
     }
 }
 

@@ -272,10 +272,16 @@ impl Ballot {
     ) -> Next {
         let waiting = || answers.iter().filter(|(_, r)| r.lease_wait_ms > 0);
         let wait_ms = waiting().map(|(_, r)| r.lease_wait_ms).max().unwrap_or(0);
-        let text = format!(
-            "the lease of the last Primary has not expired on {} ({wait_ms} ms left)",
-            cx.env.names(waiting().map(|(node, _)| *node))
-        );
+        let text = match cx.reserved_by.map(|node| cx.env.name(node)) {
+            Some(name) => format!(
+                "{name} is restarting repld, and its service may still run ({wait_ms} ms of its \
+                 reservation are left): wait, or fence it"
+            ),
+            None => format!(
+                "the lease of the last Primary has not expired on {} ({wait_ms} ms left)",
+                cx.env.names(waiting().map(|(node, _)| *node))
+            ),
+        };
         // If the term is over, the peers are about to receive that news too.
         let wait_ns = if cx.tracker.is_term_over() {
             0

@@ -19,6 +19,7 @@ use crate::replica::common::fault::Fault;
 use crate::replica::common::peer::Peer;
 use crate::types::*;
 use crate::wire::frame::{Frame, Report};
+use crate::wire::hello::FEATURE_LEVEL;
 
 /// The longest time for which a failover asks a peer to try a promotion.
 pub(crate) const NOMINATION_MS_MAX: u32 = 86_400_000;
@@ -231,7 +232,7 @@ impl Ballot {
         let grants = self.grants(cx);
         let config = if cx.conditions.has(Condition::Blank) {
             check_first_promotion(cx, &grants)?;
-            first_config(cx.env, &grants)
+            first_config(cx, &grants)
         } else {
             let (log, at) = (cx.disk.log(), self.adopted);
             let Some(adopted) = log.config_at(at.seq).filter(|_| log.contains(at)) else {
@@ -380,7 +381,10 @@ fn check_no_commit_beyond<M: Memory>(cx: &Context<'_, M>, end: Seq) -> AdminResu
     }
 }
 
-fn first_config<M: Memory>(env: &Env<M>, grants: &[NodeReport]) -> ClusterConfig {
+/// The config of a new resource. It has this version's feature level if all its nodes support that.
+fn first_config<M: Memory>(cx: &Context<'_, M>, grants: &[NodeReport]) -> ClusterConfig {
+    let env = &*cx.env;
+    let is_current = cx.peers.iter().all(|peer| peer.level() >= FEATURE_LEVEL);
     let standing = |(node, report): &NodeReport| {
         Standing::full(
             env.name(*node),
@@ -392,7 +396,7 @@ fn first_config<M: Memory>(env: &Env<M>, grants: &[NodeReport]) -> ClusterConfig
     nodes.sort_by_key(|n| n.name);
     ClusterConfig {
         version: 1,
-        level: 0,
+        level: if is_current { FEATURE_LEVEL } else { 0 },
         nodes,
     }
 }

@@ -86,18 +86,24 @@ impl<M: Memory> Planner<'_, M> {
     pub(super) fn goal_of_upgrade(&self) -> Result<Goal, AdminError> {
         self.role
             .require_primary(self.env, self.conditions, "run upgrade")?;
-        self.check_levels()?;
-        Ok(Goal::Level)
+        let mut lower = (self.configs.level() + 1..FEATURE_LEVEL).rev();
+        match self.check_levels(FEATURE_LEVEL) {
+            Ok(()) => Ok(Goal::Level(FEATURE_LEVEL)),
+            Err(error) => lower
+                .find(|level| self.check_levels(*level).is_ok())
+                .map(Goal::Level)
+                .ok_or(error),
+        }
     }
 
-    /// Checks that every listed node is connected and supports this version's feature level.
-    fn check_levels(&self) -> AdminResult {
+    /// Checks that every listed node is connected and supports `level`.
+    fn check_levels(&self, level: u16) -> AdminResult {
         let supports = |incarnation| {
             incarnation == self.configs.own()
                 || self
                     .peers
                     .with_incarnation(incarnation)
-                    .is_some_and(|p| p.level() >= FEATURE_LEVEL)
+                    .is_some_and(|p| p.level() >= level)
         };
         let nodes = self
             .configs
@@ -202,13 +208,12 @@ impl<M: Memory> Planner<'_, M> {
         let name = self.env.name(node);
         let entry = config.entry(&name);
         let (standing, reason) = match (goal, entry.filter(|e| e.is_fed())) {
-            (Goal::Level, _) => {
-                let is_ready = config.level < FEATURE_LEVEL && self.check_levels().is_ok();
+            (Goal::Level(level), _) => {
+                let is_ready = config.level < level && self.check_levels(level).is_ok();
                 return Ok(is_ready.then(|| Change {
-                    config: config.at_level(FEATURE_LEVEL),
+                    config: config.at_level(level),
                     reason: format!(
-                        "the resource has feature level {FEATURE_LEVEL}; older versions are now \
-                         refused"
+                        "the resource has feature level {level}; older versions are now refused"
                     ),
                 }));
             }
@@ -262,7 +267,7 @@ impl<M: Memory> Planner<'_, M> {
         };
         let entry = config.entry(&self.env.name(request.node));
         match request.goal {
-            Goal::Level => config.level >= FEATURE_LEVEL,
+            Goal::Level(level) => config.level >= level,
             Goal::Out => !entry.is_some_and(Standing::is_fed),
             Goal::In(incarnation) => entry.is_some_and(|e| {
                 let has_data = !self.env.config().is_witness(request.node);

@@ -183,6 +183,11 @@ impl Transfer {
             config: self.config.clone().expect("the stream began with a config"),
             epochs: self.epochs.clone(),
             volumes: self.volumes.clone(),
+            write_leases: if planted!(LeasesNotResynced) {
+                *cx.disk.log().applied_write_leases()
+            } else {
+                self.write_leases
+            },
             sums_written: cx.disk.sums().written_within(&kept, self.at.id.seq),
         });
         let moved = moved_slots(current, next).fold(0, |bits, (id, _)| bits | 1 << id.0);

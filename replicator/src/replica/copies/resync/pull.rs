@@ -90,6 +90,7 @@ impl Transfer {
         };
         self.through = self.through.max(from.at.seq);
         (self.config, self.volumes, self.epochs) = (Some(from.config), from.volumes, from.epochs);
+        self.write_leases = from.write_leases.unwrap_or_default();
         (self.stream, self.phase) = (Some(conn), Phase::Running);
         (self.scan, self.saved_at) = ((VolumeId(0), 0), cx.env.now());
         self.total_bytes = self.total_bytes.max(self.left_bytes());

@@ -396,6 +396,9 @@ impl Transfer {
         if let Some(config) = batch::config_of(buffer.bytes(), header) {
             self.config = Some(ConfigAt { at: id, config });
         }
+        if let Some(leases) = batch::write_leases_of(buffer.bytes(), header) {
+            self.write_leases = leases;
+        }
         if self.writes_in_flight == 0 {
             self.report_progress(cx);
         }

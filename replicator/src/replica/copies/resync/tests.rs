@@ -141,6 +141,7 @@ impl Fixture {
 
     fn start_stream(&mut self, token: u64) {
         let from = ResyncFrom {
+            write_leases: None,
             token,
             at: END,
             blocks: 2,

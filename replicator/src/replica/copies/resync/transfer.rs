@@ -8,6 +8,7 @@ use crate::journal::log::{TableAt, Tail};
 use crate::meta::config::ConfigAt;
 use crate::meta::superblock;
 use crate::meta::volumes::Volumes;
+use crate::meta::write_leases::WriteLeases;
 use crate::store::sums::{BlockSum, GROUP_BLOCKS, SumTable, Table};
 use crate::types::*;
 use crate::wire::frame::{ASKED_BLOCKS_MAX, EpochHistory};
@@ -97,6 +98,8 @@ pub(super) struct Transfer {
     pub(super) config: Option<ConfigAt>,
     pub(super) epochs: EpochHistory,
     pub(super) volumes: TableAt,
+    /// The write leases at `at`, once the stream has started.
+    pub(super) write_leases: WriteLeases,
 
     /// A source has listed the changes of all groups before this one since the process started.
     /// Later groups are not known, because a crash may have left newer blocks in the stage than its
@@ -160,6 +163,7 @@ impl Transfer {
             config: None,
             epochs: EpochHistory::new(),
             volumes,
+            write_leases: WriteLeases::default(),
             listed_until: (VolumeId(0), 0),
             scan: (VolumeId(0), 0),
             listed: None,

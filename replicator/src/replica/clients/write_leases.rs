@@ -1,0 +1,480 @@
+//! Write leases (W1 to W9): who may take one, whose claim is served, and when a lease ends.
+//!
+//! Every change first goes into a pending copy of the table. No write is admitted while there is
+//! one, so its record precedes all writes that depend on the change. In an early phase the copy
+//! stays pending until the term begins. `writers` connects this state with the requests.
+
+use std::collections::VecDeque;
+
+use crate::disk::Disk;
+use crate::env::Env;
+use crate::io::{AdminError, AdminResult};
+use crate::memory::Memory;
+use crate::meta::fences::FenceMarks;
+use crate::meta::write_leases::{LeaseState, WriteLease, WriteLeases};
+use crate::replica::common::configs::Configs;
+use crate::replica::common::local::volume_name;
+use crate::types::*;
+use crate::write_lease::*;
+
+/// A disconnected owner keeps other hosts out for this many leases of the Primary (W2).
+const ABSENCE_LEASES: u64 = 3;
+
+/// How far this node can serve a claim.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Service {
+    /// The node knows of no working Primary.
+    None,
+    /// The node is in an early phase.
+    Early,
+    /// The node's history has a Primary, but this node does not serve.
+    Elsewhere,
+    /// The node is Primary with open exports and a valid lease, in a term that began at this time.
+    Primary(Time),
+}
+
+/// The state of one volume that is not in the log.
+#[derive(Clone, Copy, Debug, Default)]
+struct Usage {
+    /// The owner's connection. A volume has at most one (W4).
+    writer: Option<WriterId>,
+    /// When the owner last took the lease or lost its connection.
+    seen_at: Time,
+    /// The lease that the running early phase has granted.
+    provisional: Option<Claim>,
+    /// Whether a write was answered under `provisional`.
+    has_early_writes: bool,
+    /// The last provisional lease whose phase was cancelled.
+    discarded: Option<Claim>,
+}
+
+/// An operator who waits for a change to be committed.
+#[derive(Debug)]
+struct Waiter {
+    operator: AdminId,
+    deadline: Time,
+    /// `None` until the change has a record.
+    record: Option<Seq>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Leases {
+    usage: [Usage; VOLUMES_MAX],
+    /// The table for the next record.
+    pending: Option<WriteLeases>,
+    waiters: Vec<Waiter>,
+    events: VecDeque<WriterEvent>,
+    last_writer: u64,
+    /// Whether a writer was closed whose parked writes may not be dropped yet.
+    has_closed_writer: bool,
+    /// The fence marks at the last search for void leases. `None` if a search is due anyway.
+    checked_marks: Option<FenceMarks>,
+    /// Whether this Primary has committed the end of the void leases that it inherited.
+    has_opened: bool,
+}
+
+fn owner_of<M: Memory>(env: &Env<M>, lease: WriteLease) -> Option<NodeId> {
+    env.nodes().find(|node| lease.is_owned_by(&env.name(*node)))
+}
+
+fn committed_table<M: Memory>(disk: &Disk<M>) -> &WriteLeases {
+    let log = disk.log();
+    // The last table at or before the applied floor is committed too.
+    let floor = disk.committed().max(log.applied_id().seq);
+    log.write_leases_at(floor)
+        .expect("the log keeps the table at the applied floor")
+}
+
+impl Leases {
+    pub(super) fn new(requests_max: usize) -> Self {
+        Self {
+            usage: [Usage::default(); VOLUMES_MAX],
+            pending: None,
+            waiters: Vec::new(),
+            events: VecDeque::with_capacity(requests_max + VOLUMES_MAX),
+            last_writer: 0,
+            has_closed_writer: false,
+            checked_marks: None,
+            has_opened: false,
+        }
+    }
+
+    fn usage(&self, volume: VolumeId) -> Usage {
+        let usage = self.usage.get(usize::from(volume.0));
+        usage.copied().unwrap_or_default()
+    }
+
+    /// The table with all changes, committed or not.
+    fn newest<'a, M: Memory>(&'a self, disk: &'a Disk<M>) -> &'a WriteLeases {
+        self.pending
+            .as_ref()
+            .unwrap_or(&disk.log().write_leases().leases)
+    }
+
+    fn edit<M: Memory>(&mut self, disk: &Disk<M>) -> &mut WriteLeases {
+        self.pending
+            .get_or_insert_with(|| disk.log().write_leases().leases)
+    }
+
+    /// The table that must be appended before the next write.
+    pub(super) fn pending(&self) -> Option<&WriteLeases> {
+        self.pending.as_ref()
+    }
+
+    pub(super) fn on_appended(&mut self, record: Seq) {
+        self.pending = None;
+        for waiter in &mut self.waiters {
+            waiter.record.get_or_insert(record);
+        }
+    }
+
+    /// Whether every change is committed.
+    pub(super) fn is_settled<M: Memory>(&self, disk: &Disk<M>) -> bool {
+        self.pending.is_none() && disk.log().write_leases().at <= disk.committed()
+    }
+
+    /// Whether a Primary may open its exports, as far as write leases are concerned (W6).
+    pub(crate) fn has_opened(&self) -> bool {
+        self.has_opened
+    }
+
+    /// Grants this node the lease of a volume (W2). The caller then calls [`Self::await_commit`].
+    pub(super) fn take<M: Memory>(
+        &mut self,
+        env: &mut Env<M>,
+        disk: &Disk<M>,
+        service: Service,
+        volume: VolumeId,
+        take_over: bool,
+    ) -> Result<Claim, TakeRefusal> {
+        let (me, now) = (env.me(), env.now());
+        let serves_since = match service {
+            Service::Primary(since) => since,
+            Service::Early => now,
+            Service::None | Service::Elsewhere => return Err(TakeRefusal::NotServing),
+        };
+        if Configs::of(disk).level() < WRITE_LEASE_LEVEL {
+            return Err(TakeRefusal::Level);
+        }
+        if super::accessible_bytes(disk, volume) == 0 {
+            return Err(TakeRefusal::NoVolume);
+        }
+        self.end_void(env, disk);
+        let (mut table, usage) = (*self.newest(disk), self.usage(volume));
+        let former = table.get(volume);
+        let (owner, is_connected) = (owner_of(env, former), usage.writer.is_some());
+        // The owner may have been connected to the last Primary until this term began.
+        let absent_since = usage.seen_at.max(serves_since);
+        let free_at = absent_since.after(ABSENCE_LEASES * env.config().lease_ns());
+        let is_in_use = is_connected || now < free_at && !planted!(HeldLeaseTaken);
+        if former.is_live() && owner != Some(me) && is_in_use && !take_over {
+            return Err(TakeRefusal::Held {
+                owner,
+                is_connected,
+                free_at,
+            });
+        }
+        let (history, name) = (disk.superblock().history, env.name(me));
+        let claim = table
+            .grant(volume, history, (&name, disk.fences().of(me)), env.random())
+            .ok_or(TakeRefusal::Exhausted)?;
+        let is_early = service == Service::Early;
+        if is_early && !planted!(EarlyLeaseActiveAtOnce) {
+            table.set_state(volume, LeaseState::Provisional);
+        }
+        self.end(env, disk, volume, "the volume is attached anew");
+        self.pending = Some(table);
+        let usage = &mut self.usage[usize::from(volume.0)];
+        usage.seen_at = now;
+        (usage.provisional, usage.has_early_writes) = (is_early.then_some(claim), false);
+        env.info(format!(
+            "this node takes write lease {} of volume {}",
+            claim.number,
+            volume_name(disk, volume)
+        ));
+        Ok(claim)
+    }
+
+    /// Ends the lease of `claim`, if it still lasts. The caller then calls [`Self::await_commit`].
+    pub(super) fn release<M: Memory>(&mut self, env: &mut Env<M>, disk: &Disk<M>, claim: Claim) {
+        if claim.history == disk.superblock().history
+            && let Some(volume) = self.newest(disk).volume_of(claim)
+        {
+            self.end(env, disk, volume, "its owner released it");
+        }
+    }
+
+    /// Whether the running early phase has granted `claim`.
+    pub(super) fn is_provisional(&self, claim: Claim) -> bool {
+        self.usage.iter().any(|u| u.provisional == Some(claim))
+    }
+
+    /// Answers `operator` once all changes so far are committed.
+    pub(super) fn await_commit<M: Memory>(
+        &mut self,
+        disk: &Disk<M>,
+        operator: AdminId,
+        deadline: Time,
+    ) {
+        let is_appended = self.pending.is_none();
+        self.waiters.push(Waiter {
+            operator,
+            deadline,
+            record: is_appended.then(|| disk.log().write_leases().at),
+        });
+    }
+
+    /// Ends a volume's lease, if it has one, and closes the owner's connection.
+    pub(super) fn end<M: Memory>(
+        &mut self,
+        env: &mut Env<M>,
+        disk: &Disk<M>,
+        volume: VolumeId,
+        reason: &str,
+    ) {
+        let lease = self.newest(disk).get(volume);
+        if !lease.is_live() {
+            return;
+        }
+        self.edit(disk).set_state(volume, LeaseState::Ended);
+        self.evict(env.now(), volume);
+        env.info(format!(
+            "write lease {} of volume {} ends: {reason}",
+            lease.number,
+            volume_name(disk, volume)
+        ));
+    }
+
+    /// Ends the leases that a fence, a forced promotion or a cancelled early phase has made void
+    /// (W6).
+    fn end_void<M: Memory>(&mut self, env: &mut Env<M>, disk: &Disk<M>) {
+        let (table, history) = (*self.newest(disk), disk.superblock().history);
+        for (volume, lease) in table.iter() {
+            let is_fenced = |owner| lease.is_fenced_by(disk.fences().of(owner));
+            let reason = if !table.is_of(history) && !planted!(OtherHistoryServed) {
+                "a node was promoted by force"
+            } else if owner_of(env, lease).is_some_and(is_fenced) && !planted!(FenceKeepsLease) {
+                "its owner was fenced"
+            } else if lease.state == LeaseState::Provisional
+                && self.usage(volume).provisional != Some(lease.claim(history))
+            {
+                "its early start was not completed"
+            } else {
+                continue;
+            };
+            self.end(env, disk, volume, reason);
+        }
+        self.checked_marks = Some(*disk.fences());
+    }
+
+    /// Ends the lease of a disconnected owner, because a client without a claim writes (W5).
+    pub(super) fn on_plain_write<M: Memory>(
+        &mut self,
+        env: &mut Env<M>,
+        disk: &Disk<M>,
+        volume: VolumeId,
+    ) {
+        if self.newest(disk).get(volume).is_live()
+            && self.usage(volume).writer.is_none()
+            && !planted!(PlainWriteKeepsLease)
+        {
+            let reason = "another client writes while its owner is disconnected";
+            self.end(env, disk, volume, reason);
+        }
+    }
+
+    /// Notes that the owner's write is answered from memory.
+    pub(super) fn on_early_write(&mut self, volume: VolumeId) {
+        self.usage[usize::from(volume.0)].has_early_writes = true;
+    }
+
+    /// Decides whether a connection with `claim` may use a volume (W3).
+    pub(crate) fn check<M: Memory>(
+        &self,
+        disk: &Disk<M>,
+        service: Service,
+        volume: VolumeId,
+        claim: Claim,
+    ) -> Result<(), ClaimRefusal> {
+        if claim.history != disk.superblock().history && !planted!(OtherHistoryServed) {
+            // A node without a Primary may be the one that a forced promotion left behind.
+            return Err(match service {
+                Service::Primary(_) | Service::Elsewhere => ClaimRefusal::OtherHistory,
+                Service::None | Service::Early => ClaimRefusal::NotServing,
+            });
+        }
+        let (usage, committed) = (self.usage(volume), committed_table(disk));
+        let lasts = self.newest(disk).get(volume).backs(claim);
+        if usage.provisional == Some(claim) {
+            return match service {
+                _ if !lasts => Err(ClaimRefusal::Ended),
+                Service::Early if !usage.has_early_writes => Ok(()),
+                _ => Err(ClaimRefusal::Undecided),
+            };
+        }
+        let is_primary = matches!(service, Service::Primary(_));
+        // A Secondary's stores may lag behind a change of the slots, so all slots are searched.
+        let is_over = claim.number <= committed.highest() && committed.volume_of(claim).is_none();
+        if is_over && is_primary && planted!(LowerLeaseServed) {
+            return Ok(());
+        }
+        if is_over || usage.discarded == Some(claim) {
+            return Err(ClaimRefusal::Ended);
+        }
+        if !is_primary {
+            return Err(ClaimRefusal::NotServing);
+        }
+        let lease = committed.get(volume);
+        let is_granted = lease.backs(claim) && lease.state == LeaseState::Active;
+        match (is_granted || lasts && planted!(LeaseBeforeCommit), lasts) {
+            (true, true) => Ok(()),
+            // A Primary with a valid lease knows every committed record.
+            (false, false) => Err(ClaimRefusal::Ended),
+            _ => Err(ClaimRefusal::Undecided),
+        }
+    }
+
+    /// Makes a connection, whose claim was checked, the volume's only writer (W4).
+    pub(super) fn open(&mut self, now: Time, volume: VolumeId) -> WriterId {
+        self.evict(now, volume);
+        self.last_writer += 1;
+        let writer = WriterId(self.last_writer);
+        self.usage[usize::from(volume.0)].writer = Some(writer);
+        writer
+    }
+
+    /// Notes that a writer's connection has ended.
+    pub(super) fn close(&mut self, now: Time, writer: WriterId) {
+        if let Some(usage) = self.usage.iter_mut().find(|u| u.writer == Some(writer)) {
+            (usage.writer, usage.seen_at) = (None, now);
+            self.has_closed_writer = true;
+        }
+    }
+
+    /// Closes the connection of a volume's writer, if it has one.
+    fn evict(&mut self, now: Time, volume: VolumeId) {
+        if let Some(writer) = self.usage(volume).writer {
+            self.close(now, writer);
+            if !planted!(OldWriterStays) {
+                self.events.push_back(WriterEvent::Close(writer));
+            }
+        }
+    }
+
+    /// Whether `writer` may use `volume`, or for `None` any volume.
+    pub(super) fn is_open(&self, writer: WriterId, volume: Option<VolumeId>) -> bool {
+        let is_open = match volume {
+            Some(volume) => self.usage(volume).writer == Some(writer),
+            None => self.usage.iter().any(|u| u.writer == Some(writer)),
+        };
+        is_open || planted!(OldWriterStays)
+    }
+
+    /// Returns whether a writer was closed since the last call.
+    pub(super) fn take_has_closed_writer(&mut self) -> bool {
+        std::mem::take(&mut self.has_closed_writer)
+    }
+
+    pub(super) fn on_request_dropped(&mut self, req: ReqId) {
+        self.events.push_back(WriterEvent::Dropped(req));
+    }
+
+    pub(super) fn next_event(&mut self) -> Option<WriterEvent> {
+        self.events.pop_front()
+    }
+
+    /// Makes the leases of the early phase active. All its writes must have their place in the log
+    /// (W8).
+    pub(super) fn activate_provisional<M: Memory>(&mut self, disk: &Disk<M>) {
+        for (volume, lease) in self.newest(disk).iter() {
+            let is_own = self
+                .usage(volume)
+                .provisional
+                .is_some_and(|c| lease.backs(c));
+            if is_own && lease.state == LeaseState::Provisional {
+                self.edit(disk).set_state(volume, LeaseState::Active);
+            }
+        }
+    }
+
+    /// Leaves the fate of the early phase's leases to the log, which has all of its writes.
+    pub(super) fn on_early_writes_appended(&mut self) {
+        self.usage.iter_mut().for_each(|u| u.provisional = None);
+    }
+
+    pub(super) fn on_term_began(&mut self, is_continuation: bool) {
+        self.has_opened &= is_continuation;
+        self.checked_marks = None;
+    }
+
+    /// Ends the void leases in a turn of a Primary, if anything has changed that can make one void.
+    pub(super) fn review<M: Memory>(&mut self, env: &mut Env<M>, disk: &Disk<M>) {
+        if self.checked_marks.as_ref() != Some(disk.fences()) {
+            self.end_void(env, disk);
+        }
+        self.has_opened = self.has_opened || self.is_settled(disk);
+    }
+
+    /// Answers the operators whose change is committed or late.
+    pub(super) fn answer_waiters<M: Memory>(&mut self, env: &mut Env<M>, disk: &Disk<M>) {
+        self.waiters.retain(|waiter| {
+            let is_committed = |record| record <= disk.committed() || planted!(LeaseBeforeCommit);
+            let result: AdminResult = if waiter.record.is_some_and(is_committed) {
+                Ok(())
+            } else if env.now() >= waiter.deadline {
+                let text = "timed out waiting for a majority to commit the write lease: check the \
+                            other nodes with replctl status, and try again";
+                Err(AdminError::NoQuorum(text.into()))
+            } else {
+                return true;
+            };
+            env.answer(waiter.operator, result);
+            false
+        });
+    }
+
+    /// Forgets all writers, and all changes without a record. No write depends on those.
+    pub(super) fn on_clients_dropped<M: Memory>(&mut self, env: &mut Env<M>) {
+        for usage in &mut self.usage {
+            if usage.writer.take().is_some() {
+                usage.seen_at = env.now();
+            }
+            usage.discarded = usage.provisional.take().or(usage.discarded);
+        }
+        (self.pending, self.checked_marks) = (None, None);
+        self.events.clear();
+        for Waiter { operator, .. } in self.waiters.drain(..) {
+            let text = "this node stopped serving before the write lease was committed: try again \
+                        on the Primary";
+            env.answer(operator, Err(AdminError::Failed(text.into())));
+        }
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        self.waiters.iter().map(|w| w.deadline).min()
+    }
+
+    pub(crate) fn view<M: Memory>(
+        &self,
+        env: &Env<M>,
+        disk: &Disk<M>,
+    ) -> [Option<LeaseView>; VOLUMES_MAX] {
+        let (committed, history) = (committed_table(disk), disk.superblock().history);
+        let mut views = [None; VOLUMES_MAX];
+        for ((volume, usage), view) in (0..).map(VolumeId).zip(&self.usage).zip(&mut views) {
+            let table = match usage.provisional {
+                Some(_) => self.newest(disk),
+                None => committed,
+            };
+            let lease = table.get(volume);
+            *view = (lease.is_live() && table.is_of(history)).then(|| LeaseView {
+                claim: lease.claim(history),
+                owner: owner_of(env, lease),
+                is_connected: usage.writer.is_some(),
+                is_provisional: lease.state == LeaseState::Provisional
+                    || usage.provisional.is_some(),
+            });
+        }
+        views
+    }
+}

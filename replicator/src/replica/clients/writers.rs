@@ -1,0 +1,198 @@
+//! Applies the write leases to the requests: keeps a lease record ahead of the writes that depend
+//! on it, and drops the parked writes of closed connections (W4, W5).
+
+use super::request::{Origin, Work};
+use super::write_leases::{Leases, Service};
+use super::{Clients, Context};
+use crate::io::{AdminError, ClientOp};
+use crate::memory::{Buffer, Memory};
+use crate::meta::volumes::Volumes;
+use crate::replica::common::append::{Control, append_control};
+use crate::types::*;
+use crate::write_lease::*;
+
+impl<B: Buffer> Clients<B> {
+    pub(crate) fn leases(&self) -> &Leases {
+        &self.leases
+    }
+
+    /// Implements `Replica::take_write_lease`.
+    pub(crate) fn take_lease<M: Memory<Buffer = B>>(
+        &mut self,
+        cx: &mut Context<'_, M>,
+        service: Service,
+        (operator, deadline): (AdminId, Time),
+        volume: VolumeId,
+        take_over: bool,
+    ) -> Result<Claim, TakeRefusal> {
+        if service == Service::Early {
+            // The pending table continues this log, and no other.
+            self.early.pin_log(cx.disk);
+        }
+        let result = self
+            .leases
+            .take(cx.env, cx.disk, service, volume, take_over);
+        self.drop_writes_of_closed_writers();
+        match result {
+            Ok(_) if service == Service::Early => cx.env.answer(operator, Ok(())),
+            Ok(_) => self.leases.await_commit(cx.disk, operator, deadline),
+            Err(_) => {}
+        }
+        result
+    }
+
+    /// Implements `Replica::release_write_lease`.
+    pub(crate) fn release_lease<M: Memory<Buffer = B>>(
+        &mut self,
+        cx: &mut Context<'_, M>,
+        service: Service,
+        (operator, deadline): (AdminId, Time),
+        claim: Claim,
+    ) {
+        if cx.role.is_established() && !cx.role.is_demoting() {
+            self.leases.release(cx.env, cx.disk, claim);
+            self.leases.await_commit(cx.disk, operator, deadline);
+        } else if self.leases.is_provisional(claim) {
+            self.leases.release(cx.env, cx.disk, claim);
+            cx.env.answer(operator, Ok(()));
+        } else {
+            // Only a Primary compares the volume, so any volume will do.
+            let result = match self.leases.check(cx.disk, service, VolumeId(0), claim) {
+                Err(refusal) if refusal.is_final() => Ok(()),
+                _ => Err(AdminError::Failed(
+                    "this node is not Primary, so the write lease stays until the volume is \
+                     attached again"
+                        .into(),
+                )),
+            };
+            cx.env.answer(operator, result);
+        }
+        self.drop_writes_of_closed_writers();
+    }
+
+    /// Opens a writer whose claim was checked.
+    pub(crate) fn open_writer(&mut self, now: Time, volume: VolumeId) -> WriterId {
+        let writer = self.leases.open(now, volume);
+        self.drop_writes_of_closed_writers();
+        writer
+    }
+
+    pub(crate) fn close_writer(&mut self, now: Time, writer: WriterId) {
+        self.leases.close(now, writer);
+        self.drop_writes_of_closed_writers();
+    }
+
+    /// Implements `Replica::submit_as`.
+    pub(crate) fn submit_as<M: Memory<Buffer = B>>(
+        &mut self,
+        cx: &mut Context<'_, M>,
+        writer: WriterId,
+        req: ReqId,
+        op: ClientOp<'_, B>,
+    ) -> bool {
+        let volume = match op {
+            ClientOp::Read { volume, .. }
+            | ClientOp::Write { volume, .. }
+            | ClientOp::Zero { volume, .. } => Some(volume),
+            ClientOp::Flush => None,
+        };
+        let is_open = self.leases.is_open(writer, volume);
+        if is_open {
+            self.submit(cx, Origin::Writer(writer), req, op);
+        }
+        is_open
+    }
+
+    pub(crate) fn next_writer_event(&mut self) -> Option<WriterEvent> {
+        self.leases.next_event()
+    }
+
+    /// Ends void leases, appends the pending table, and answers the operators.
+    pub(crate) fn poll_leases<M: Memory<Buffer = B>>(&mut self, cx: &mut Context<'_, M>) {
+        if cx.role.is_established() && !cx.role.is_demoting() {
+            self.leases.review(cx.env, cx.disk);
+            self.drop_writes_of_closed_writers();
+            self.append_leases(cx);
+        }
+        self.leases.answer_waiters(cx.env, cx.disk);
+    }
+
+    /// Ends the leases of the volumes that `next` shrinks or removes (W7). Returns whether the
+    /// volumes record may follow now.
+    pub(crate) fn end_leases_for<M: Memory<Buffer = B>>(
+        &mut self,
+        cx: &mut Context<'_, M>,
+        next: &Volumes,
+    ) -> bool {
+        let current = cx.disk.log().volumes();
+        for (volume, record) in current.iter() {
+            if current.common_bytes(next, volume) < record.bytes && !planted!(ShrinkKeepsLease) {
+                let reason = "the volume is shrunk or removed";
+                self.leases.end(cx.env, cx.disk, volume, reason);
+            }
+        }
+        self.drop_writes_of_closed_writers();
+        self.append_leases(cx)
+    }
+
+    /// Applies W5 to a write that arrives, or that is about to be admitted. A parked write is
+    /// checked both times, because the owner may come or go in between.
+    pub(super) fn check_origin<M: Memory<Buffer = B>>(
+        &mut self,
+        cx: &mut Context<'_, M>,
+        origin: Origin,
+        volume: VolumeId,
+    ) {
+        match origin {
+            Origin::Plain => self.leases.on_plain_write(cx.env, cx.disk, volume),
+            Origin::Writer(_) if self.early.is_serving() => self.leases.on_early_write(volume),
+            Origin::Writer(_) | Origin::Buffered => {}
+        }
+    }
+
+    /// Appends the pending table, if there is one. Returns whether writes may be admitted.
+    pub(super) fn append_leases<M: Memory<Buffer = B>>(&mut self, cx: &mut Context<'_, M>) -> bool {
+        let Some(table) = self.leases.pending() else {
+            return true;
+        };
+        if planted!(EarlyLeaseBehindWrites) && self.has_unadmitted_early_writes() {
+            return true;
+        }
+        // The record waits for room like a write, so that it leaves the reserve for a change of
+        // Primary alone.
+        let term = cx
+            .role
+            .term()
+            .filter(|t| t.is_established && !t.is_demoting);
+        let Some(term) = term.filter(|term| self.batch.has_room(cx.disk, *term, 1, 1)) else {
+            return false;
+        };
+        self.batch.close(cx.disk);
+        let record = append_control(cx.env, cx.disk, term.epoch, Control::WriteLeases(table));
+        record
+            .inspect(|at| self.leases.on_appended(at.seq))
+            .is_some()
+    }
+
+    fn drop_writes_of_closed_writers(&mut self) {
+        if !self.leases.take_has_closed_writer() || planted!(ParkedWriteSurvives) {
+            return;
+        }
+        let (requests, leases) = (&mut self.requests, &mut self.leases);
+        self.parked.retain(|&slot| {
+            let Work::Write(write) = requests.work(slot) else {
+                unreachable!("only writes are parked");
+            };
+            let is_closed = matches!(write.origin, Origin::Writer(w) if !leases.is_open(w, None));
+            if is_closed {
+                leases.on_request_dropped(requests.remove(slot));
+            }
+            !is_closed
+        });
+        // The next attempt finds out again which writes wait for old contents.
+        self.awaiting_edges = 0;
+    }
+}
+
+#[cfg(test)]
+mod tests;

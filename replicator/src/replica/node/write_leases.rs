@@ -1,0 +1,125 @@
+//! The driver's calls for write leases. Each call that takes the time is an event of the current
+//! turn.
+
+use super::Replica;
+use crate::io::ClientOp;
+use crate::memory::Memory;
+use crate::replica::clients::write_leases::Service;
+use crate::replica::common::local::is_blank;
+use crate::types::*;
+use crate::write_lease::*;
+
+impl<M: Memory> Replica<M> {
+    /// Takes the write lease of a volume for this node, on behalf of a local client (W2). The
+    /// former owner's connection is closed.
+    ///
+    /// The claim is valid once the [`AdminReply`](crate::io::Output::AdminReply) for `id` reports
+    /// success. In an early phase that reply comes at once, and the caller must have checked that
+    /// the client belongs to the early start (E5).
+    ///
+    /// # Errors
+    /// If the lease cannot be taken. No reply follows then.
+    pub fn take_write_lease(
+        &mut self,
+        now: Time,
+        id: AdminId,
+        volume: VolumeId,
+        take_over: bool,
+        deadline: Time,
+    ) -> Result<Claim, TakeRefusal> {
+        self.env.advance_time(now);
+        // Without a majority the record waits, like a write.
+        let service = match self.role().term() {
+            Some(term) if self.is_serving() => Service::Primary(term.began_at),
+            _ => self.service(),
+        };
+        let (clients, mut cx) = self.lend_clients();
+        clients.take_lease(&mut cx, service, (id, deadline), volume, take_over)
+    }
+
+    /// Ends the lease of `claim`. The [`AdminReply`](crate::io::Output::AdminReply) for `id`
+    /// reports success once the end is committed, also if the lease was over already.
+    pub fn release_write_lease(&mut self, now: Time, id: AdminId, claim: Claim, deadline: Time) {
+        self.env.advance_time(now);
+        let service = self.service();
+        let (clients, mut cx) = self.lend_clients();
+        clients.release_lease(&mut cx, service, (id, deadline), claim);
+    }
+
+    /// Checks a claim like [`Self::open_writer`], without any effect.
+    ///
+    /// # Errors
+    /// If the claim would be refused.
+    pub fn check_claim(&self, volume: VolumeId, claim: Claim) -> Result<(), ClaimRefusal> {
+        self.clients
+            .leases()
+            .check(&self.disk, self.service(), volume, claim)
+    }
+
+    /// Accepts a connection with a claim, and closes the volume's previous one (W3, W4).
+    ///
+    /// The driver must call this before it tells the client that the negotiation has succeeded.
+    /// Otherwise a connection that the client has abandoned, with old writes in it, could supersede
+    /// a newer one.
+    ///
+    /// # Errors
+    /// If the claim is refused.
+    pub fn open_writer(
+        &mut self,
+        now: Time,
+        volume: VolumeId,
+        claim: Claim,
+    ) -> Result<WriterId, ClaimRefusal> {
+        self.env.advance_time(now);
+        self.check_claim(volume, claim)?;
+        Ok(self.clients.open_writer(self.env.now(), volume))
+    }
+
+    /// Reports that a writer's connection has ended. Its writes that have no place in the log are
+    /// dropped. Does nothing if the writer is closed already.
+    pub fn close_writer(&mut self, now: Time, writer: WriterId) {
+        self.env.advance_time(now);
+        self.clients.close_writer(self.env.now(), writer);
+    }
+
+    /// Submits a request of a writer, under the same conditions as
+    /// [`Input::Client`](crate::io::Input::Client). Returns `false` if the writer is closed: the
+    /// request is then ignored, and gets neither a reply nor an event.
+    #[must_use]
+    pub fn submit_as(
+        &mut self,
+        now: Time,
+        writer: WriterId,
+        req: ReqId,
+        op: ClientOp<'_, M::Buffer>,
+    ) -> bool {
+        self.env.advance_time(now);
+        let (clients, mut cx) = self.lend_clients();
+        clients.submit_as(&mut cx, writer, req, op)
+    }
+
+    /// Returns the next order about a writer. The driver takes all of them after
+    /// [`Self::end_turn`], before it calls [`Self::poll`].
+    ///
+    /// A closed writer's reads and admitted writes still get replies, which the driver discards.
+    /// [`DropClients`](crate::io::Output::DropClients) closes all writers without any event.
+    pub fn poll_writers(&mut self) -> Option<WriterEvent> {
+        self.clients.next_writer_event()
+    }
+
+    /// The lease of each volume, by slot: the committed one, or that of this node's early phase.
+    #[must_use]
+    pub fn write_leases(&self) -> [Option<LeaseView>; VOLUMES_MAX] {
+        self.clients.leases().view(&self.env, &self.disk)
+    }
+
+    fn service(&self) -> Service {
+        let role = self.role();
+        match role.term() {
+            _ if self.clients.is_serving_early() => Service::Early,
+            Some(term) if self.has_lease() && self.is_serving() => Service::Primary(term.began_at),
+            None if role.live_upstream().is_some() && !is_blank(&self.disk) => Service::Elsewhere,
+            _ => Service::None,
+        }
+    }
+}
