@@ -1,8 +1,9 @@
 //! Finds block devices that are in use but have lost their connection to `repld`.
 //!
-//! A device does not reconnect after `repld` was restarted or dropped its clients, and its file
-//! system then returns I/O errors. This module reads the records of `replctl attach`, `/sys` and
-//! `/proc`. It never opens a device, so it cannot block on one.
+//! A device without a holder does not reconnect after `repld` was restarted or dropped its clients,
+//! and its file system then returns I/O errors. The same holds for a device that its holder has
+//! failed. This module reads the records of `replctl attach`, `/sys` and `/proc`. It never opens a
+//! device, so it cannot block on one.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -21,6 +22,12 @@ pub const ROOT: &str = "/run/replicator-attached";
 
 /// The file in a record that holds the time of the attachment, as returned by [`now_ms`].
 pub const SINCE_FILE: &str = "since";
+
+/// The file that a record has while a holder reconnects the device.
+pub const HOLDER_FILE: &str = "holder";
+
+/// The file that a record has once the holder has failed the device for good.
+pub const FAILED_FILE: &str = "failed";
 
 /// Returns the milliseconds since the host booted. Setting the clock does not affect the value.
 #[must_use]
@@ -50,12 +57,41 @@ pub struct UsedDevice {
     mounts: Vec<PathBuf>,
     /// The `replctl attach` options that recreate the device.
     options: String,
+    holder: Holder,
+}
+
+/// The state of the process that reconnects a device.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Holder {
+    Absent,
+    Reconnects,
+    HasFailedDevice,
+}
+
+impl Holder {
+    fn of(record: &Path) -> Self {
+        if record.join(FAILED_FILE).exists() {
+            Self::HasFailedDevice
+        } else if record.join(HOLDER_FILE).exists() {
+            Self::Reconnects
+        } else {
+            Self::Absent
+        }
+    }
 }
 
 /// Returns the devices that `replctl attach` created for the node's volumes and that are in use.
 #[must_use]
 pub fn used_devices(node: &Node) -> Vec<UsedDevice> {
     used_devices_under(Path::new("/"), node)
+}
+
+/// Returns the node's devices that are in use and would fail if `repld` restarted.
+#[must_use]
+pub fn devices_without_holder(node: &Node) -> Vec<PathBuf> {
+    let devices = used_devices(node).into_iter();
+    let exposed = devices.filter(|device| device.holder == Holder::Absent);
+    exposed.map(|device| device.path).collect()
 }
 
 fn used_devices_under(root: &Path, node: &Node) -> Vec<UsedDevice> {
@@ -113,14 +149,19 @@ impl UsedDevice {
             since_ms: read_trimmed(&record.join(SINCE_FILE)).and_then(|ms| ms.parse().ok()),
             mounts,
             options,
+            holder: Holder::of(record),
         })
     }
 
     /// Whether the device has no connection to the `repld` that started at `started_ms`.
     ///
     /// The client count is not enough, because another client such as a backup may be connected to
-    /// the volume. So a device that is older than `repld` also counts as dead.
+    /// the volume. So a device that is older than `repld` also counts as dead. A device with a
+    /// holder is dead only if the holder has failed it: until then it waits, or uses another node.
     pub(crate) fn is_dead(&self, status: &Status, started_ms: u64) -> bool {
+        if self.holder != Holder::Absent {
+            return self.holder == Holder::HasFailedDevice;
+        }
         // An empty export name refers to the only volume.
         let mut volumes = status.volumes.iter();
         let volume = volumes.find(|v| self.volume.is_empty() || v.name == self.volume);

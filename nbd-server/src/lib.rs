@@ -21,6 +21,7 @@ pub mod nbd;
 pub mod pacemaker;
 pub mod program;
 pub mod reactor;
+pub mod restart;
 pub mod running;
 pub mod sandbox;
 pub mod shell;

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
 
+use super::extension::{Extension, Reply};
 use super::finding::Extras;
 use super::{Finding, LineBuffer, LineError, Report, Request, Response, Status, remote, to_line};
 use crate::config::{Config, Node};
@@ -263,7 +264,7 @@ impl Client {
         self.write(request)
     }
 
-    fn write(&mut self, request: &Request) -> Result<(), ClientError> {
+    fn write(&mut self, request: &impl serde::Serialize) -> Result<(), ClientError> {
         let line = to_line(request).ok_or(LineError::TooLong)?;
         // A daemon that refuses a connection closes it at once, but its error can still be read.
         match self.stream.write_all(&line) {
@@ -294,15 +295,20 @@ impl Client {
     }
 
     fn read(&mut self, timeout: Option<Duration>) -> Result<Response, ClientError> {
+        let line = self.read_line(timeout)?;
+        let response = serde_json::from_slice(&line)?;
+        if matches!(response, Response::Status(_)) {
+            self.extras = Extras::in_line(&line)?;
+        }
+        Ok(response)
+    }
+
+    fn read_line(&mut self, timeout: Option<Duration>) -> Result<Vec<u8>, ClientError> {
         let deadline = timeout.map(|timeout| (timeout, Instant::now() + timeout));
         let mut buffer = [0; 4096];
         loop {
             if let Some(line) = self.lines.next_line()? {
-                let response = serde_json::from_slice(&line)?;
-                if matches!(response, Response::Status(_)) {
-                    self.extras = Extras::in_line(&line)?;
-                }
-                return Ok(response);
+                return Ok(line);
             }
             if let Some((timeout, deadline)) = deadline {
                 let left = deadline.saturating_duration_since(Instant::now());
@@ -357,6 +363,25 @@ impl Client {
         self.next(Some(
             self.timeout.unwrap_or_else(|| answer_timeout(request)),
         ))
+    }
+
+    /// Sends a request that may take the time `work`, and returns its answer. Returns `None` if
+    /// this `repld` is too old for the request.
+    pub(crate) fn call_extension(
+        &mut self,
+        request: &Extension,
+        work: Duration,
+    ) -> Result<Option<Reply>, ClientError> {
+        if let Response::Error(error) = self.call(&Request::Status)? {
+            return Ok(Some(Reply::Error(error)));
+        }
+        if self.extras.started_ms.is_none() {
+            return Ok(None);
+        }
+        self.write(request)?;
+        let work = work.min(Duration::from_secs(1 << 30));
+        let line = self.read_line(Some(work + self.timeout.unwrap_or(ANSWER_TIMEOUT)))?;
+        Ok(Some(serde_json::from_slice(&line)?))
     }
 }
 

@@ -9,7 +9,7 @@ use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Code, Health, Status};
+use super::{Code, Health, RestartStatus, Status, WriteLeaseStatus};
 
 /// The most findings in a report. With the limits below, a report always fits into one line.
 const FINDINGS_MAX: usize = 12;
@@ -146,6 +146,16 @@ pub struct Report {
     /// Nodes that were removed from the config file without `replctl drop`.
     #[serde(default)]
     pub unlisted_nodes: Vec<UnlistedNode>,
+    /// The write leases that are in force, sorted by volume.
+    #[serde(default)]
+    pub write_leases: Vec<WriteLeaseStatus>,
+    /// The reservation for a restart of this node or another one; null if there is none.
+    #[serde(default)]
+    pub restart: Option<RestartStatus>,
+    /// When this program started, in milliseconds since the host booted. A restart in place changes
+    /// it. Null from a version without write leases.
+    #[serde(default)]
+    pub started_ms: Option<u64>,
 }
 
 impl Report {
@@ -209,6 +219,9 @@ pub(crate) struct ReportLine<'a> {
 pub(super) struct Extras {
     findings: Vec<Finding>,
     unlisted_nodes: Vec<UnlistedNode>,
+    write_leases: Vec<WriteLeaseStatus>,
+    restart: Option<RestartStatus>,
+    pub(super) started_ms: Option<u64>,
 }
 
 impl Extras {
@@ -228,6 +241,9 @@ impl Extras {
             status,
             findings: self.findings,
             unlisted_nodes: self.unlisted_nodes,
+            write_leases: self.write_leases,
+            restart: self.restart,
+            started_ms: self.started_ms,
         }
     }
 }

@@ -11,7 +11,9 @@
 mod catalogue;
 pub mod client;
 mod event;
+pub(crate) mod extension;
 mod finding;
+pub mod lease;
 mod line;
 pub mod remote;
 pub mod service;
@@ -33,7 +35,7 @@ pub use replicator::status::{
 };
 pub use status::{
     EarlyStatus, IntegrityStatus, JournalStatus, Limits, MemoryStatus, PeerStatus, SeqStatus,
-    Status, VolumeStatus,
+    RestartStatus, Status, VolumeStatus, WriteLeaseStatus,
 };
 pub use verdict::{Answer, Verdict, verdict, verdict_of_reports};
 pub use verify::{VerifyCounts, VerifyFinding, VerifyResult, VerifyRun, VerifyStatus};

@@ -97,6 +97,30 @@ pub struct EarlyStatus {
     pub committed: bool,
 }
 
+/// A volume's write lease.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct WriteLeaseStatus {
+    /// The volume's name.
+    pub volume: String,
+    /// The lease's number.
+    pub number: u32,
+    /// The node whose host took the lease; null if that node is not in the config file.
+    pub owner: Option<String>,
+    /// Whether the owner is connected; null on a node that serves no clients.
+    pub connected: Option<bool>,
+}
+
+/// A reservation for a restart, which keeps this node from voting for any other node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RestartStatus {
+    /// The node that restarts.
+    pub node: String,
+    /// The time until the reservation runs out, in milliseconds.
+    pub left_ms: u64,
+}
+
 /// The counts of damaged blocks in the stores since the start; null if unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct IntegrityStatus {

@@ -46,6 +46,18 @@ fn a_device_is_dead_without_clients_or_if_it_is_older_than_repld() {
 }
 
 #[test]
+fn a_device_with_a_holder_is_dead_only_once_the_holder_has_failed_it() {
+    let (host, mut status) = (Host::new(), example());
+    status.volumes[0].name = "db".into();
+    status.volumes[0].nbd_clients = Some(0);
+    host.write("run/replicator-attached/dev-nbd0/holder", "");
+    assert!(!host.used()[0].is_dead(&status, 6000));
+    status.volumes[0].nbd_clients = Some(1);
+    host.write("run/replicator-attached/dev-nbd0/failed", "");
+    assert!(host.used()[0].is_dead(&status, 4000));
+}
+
+#[test]
 fn only_the_nodes_own_devices_in_use_are_listed() {
     for (file, text) in [
         ("proc/self/mountinfo", ""),

@@ -5,6 +5,7 @@
 //! runs them on a socket and keeps any number of requests in flight.
 
 mod blocking;
+pub mod claim;
 mod handshake;
 mod pipeline;
 mod uri;

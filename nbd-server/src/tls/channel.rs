@@ -283,6 +283,12 @@ impl<S: io::Read + io::Write> Stream<S> {
         &self.socket
     }
 
+    /// Returns the socket and, if it is encrypted, the channel. The channel may hold decrypted bytes
+    /// that have not been read yet.
+    pub fn into_parts(self) -> (S, Option<Channel>) {
+        (self.socket, self.channel)
+    }
+
     /// Converts the socket to another type, and keeps the encryption state.
     pub fn map<T>(self, to: impl FnOnce(S) -> T) -> Stream<T> {
         Stream {

@@ -1,0 +1,63 @@
+//! The admin requests of feature level 2, and their answers.
+//!
+//! They use the same socket and the same line format as a [`Request`](super::Request). They are
+//! separate types because that enum is released and exhaustive. [`lease`](super::lease) and
+//! [`crate::restart`] have the functions that send them.
+
+use serde::{Deserialize, Serialize};
+
+use super::lease::Lease;
+use super::{AdminError, ExitCode};
+use crate::restart::Restarted;
+
+/// A request, in the form in which it travels over the socket.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "verb", rename_all = "kebab-case", deny_unknown_fields)]
+pub(crate) enum Extension {
+    /// Takes a volume's write lease for this node; answers when that is committed.
+    TakeLease {
+        volume: String,
+        take_over: bool,
+        timeout_ms: u64,
+    },
+    /// Ends the lease that an export name claims; answers when that is committed.
+    ReleaseLease { export: String, timeout_ms: u64 },
+    /// Replaces the program in place; answers just before the old program stops serving.
+    Restart { reservation_ms: u32, force: bool },
+    /// Answers when the restart that started this program is complete.
+    AwaitRestart,
+}
+
+impl Extension {
+    const VERBS: [&str; 4] = ["take-lease", "release-lease", "restart", "await-restart"];
+
+    /// Parses a request line. Returns `None` if the line has none of these verbs.
+    pub(crate) fn read(line: &[u8]) -> Option<Result<Self, AdminError>> {
+        #[derive(Deserialize)]
+        struct Verb {
+            verb: String,
+        }
+        let Verb { verb } = serde_json::from_slice(line).ok()?;
+        Self::VERBS.contains(&verb.as_str()).then(|| {
+            serde_json::from_slice(line).map_err(|error| {
+                let text = format!(
+                    "cannot read the request; use the same version of replctl and repld: {error}"
+                );
+                AdminError::new(ExitCode::Failed, text)
+            })
+        })
+    }
+}
+
+/// The answer to an [`Extension`]. An error has the same form as in a
+/// [`Response`](super::Response).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Reply {
+    Lease(Lease),
+    /// The resource's feature level has no write leases.
+    NoLeases {},
+    Done {},
+    Restarted(Restarted),
+    Error(AdminError),
+}

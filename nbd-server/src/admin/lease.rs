@@ -1,0 +1,94 @@
+//! Takes and releases write leases through the admin socket.
+//!
+//! A lease gives one host the right to write a volume. Its owner presents it as the export name of
+//! each NBD connection: see [`crate::nbd::client::claim`].
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::AdminError;
+use super::client::{Client, ClientError};
+use super::extension::{Extension, Reply};
+
+/// A write lease that was granted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Lease {
+    /// The lease's number. Each later lease has a higher one.
+    pub number: u32,
+    /// The export name that claims the lease: the volume's name, `@`, and opaque text.
+    pub export: String,
+    /// The early phase in which the lease was taken, as `early.since_ms` of the status. Such a
+    /// lease is provisional until that phase is committed.
+    #[serde(default)]
+    pub early_since_ms: Option<u64>,
+}
+
+/// The reason why a lease was not taken or released.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum LeaseError {
+    /// The resource is below feature level 2, or `repld` is an older version.
+    #[error(
+        "this resource has no write leases yet: install this version on all hosts, and run replctl \
+         upgrade"
+    )]
+    Unsupported,
+    /// `repld` refused. The code is [`InUse`](super::ExitCode::InUse) if another host has the
+    /// volume. `repld` closes the connection after a refusal.
+    #[error(transparent)]
+    Refused(AdminError),
+    /// `repld` did not answer.
+    #[error(transparent)]
+    Client(#[from] ClientError),
+}
+
+/// Takes the write lease of a volume for the node that `admin` is connected to, and waits at most
+/// `timeout` until that is committed. An empty `volume` selects the only one. `take_over` ends the
+/// lease of another host even if that host still uses it.
+///
+/// # Errors
+/// See [`LeaseError`].
+pub fn take(
+    admin: &mut Client,
+    volume: &str,
+    take_over: bool,
+    timeout: Duration,
+) -> Result<Lease, LeaseError> {
+    let request = Extension::TakeLease {
+        volume: volume.to_owned(),
+        take_over,
+        timeout_ms: millis(timeout),
+    };
+    match call(admin, &request, timeout)? {
+        Reply::Lease(lease) => Ok(lease),
+        _ => Err(ClientError::Closed.into()),
+    }
+}
+
+/// Ends the lease that `export` claims, and waits at most `timeout` until that is committed.
+/// Succeeds if the lease is over already; a later lease is not affected. `admin` must be connected
+/// to the Primary, from its own host or from that of another data node.
+///
+/// # Errors
+/// See [`LeaseError`].
+pub fn release(admin: &mut Client, export: &str, timeout: Duration) -> Result<(), LeaseError> {
+    let request = Extension::ReleaseLease {
+        export: export.to_owned(),
+        timeout_ms: millis(timeout),
+    };
+    call(admin, &request, timeout).map(drop)
+}
+
+fn call(admin: &mut Client, request: &Extension, timeout: Duration) -> Result<Reply, LeaseError> {
+    match admin.call_extension(request, timeout)? {
+        None | Some(Reply::NoLeases {}) => Err(LeaseError::Unsupported),
+        Some(Reply::Error(error)) => Err(LeaseError::Refused(error)),
+        Some(reply) => Ok(reply),
+    }
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
