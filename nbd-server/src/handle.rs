@@ -6,6 +6,7 @@
 //! that status requests are answered even while it hangs. It never waits for the control thread: it
 //! only tries the snapshot's lock.
 
+mod calls;
 mod commands;
 
 use std::io;
@@ -24,6 +25,8 @@ use replicator::view::View;
 use replicator::wire::numbers::Numbers;
 use tokio::sync::{mpsc, oneshot};
 
+pub use self::calls::CallReceiver;
+pub(crate) use self::calls::{Call, CallSender, Granted, Grants, Opening};
 pub use self::commands::{AnswerReceiver, AnswerSender, CommandReceiver, CommandSender, Queued};
 #[allow(deprecated)]
 pub use crate::compat::commands::{DataCommand, DataError};
@@ -284,6 +287,8 @@ pub struct ControlEnd {
     pub data: DataHandle,
     /// Sends commands.
     pub commands: CommandSender,
+    /// Sends calls about write leases and reservations.
+    pub(crate) calls: CallSender,
     /// Receives the data thread's messages.
     pub from_data: mpsc::UnboundedReceiver<ToControl>,
 }
@@ -296,6 +301,8 @@ pub struct DataEnd {
     pub control: ControlHandle,
     /// Receives commands.
     pub commands: CommandReceiver,
+    /// Receives calls about write leases and reservations.
+    pub calls: CallReceiver,
 }
 
 /// Creates the channels between a control thread and a data thread.
@@ -309,6 +316,7 @@ pub fn connect() -> io::Result<(ControlEnd, DataEnd)> {
     let (to_data, from_control) = std::sync::mpsc::channel();
     let (to_control, from_data) = mpsc::unbounded_channel();
     let (commands, command_queue) = CommandSender::new(Arc::clone(&bell));
+    let (calls, call_queue) = CallSender::new(Arc::clone(&bell));
     let data = DataHandle {
         sender: to_data,
         bell,
@@ -325,11 +333,13 @@ pub fn connect() -> io::Result<(ControlEnd, DataEnd)> {
             sender: to_control,
         },
         commands: command_queue,
+        calls: call_queue,
     };
     Ok((
         ControlEnd {
             data,
             commands,
+            calls,
             from_data,
         },
         data_end,

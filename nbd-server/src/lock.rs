@@ -12,6 +12,7 @@
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -40,7 +41,13 @@ pub type Tell<'a> = &'a dyn Fn(&str);
 /// The lock on a data directory, held until it is dropped.
 #[derive(Debug)]
 pub struct DataDirLock {
-    _file: File,
+    file: File,
+}
+
+impl AsFd for DataDirLock {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.file.as_fd()
+    }
 }
 
 /// The reason why the lock on a data directory could not be taken.
@@ -70,6 +77,11 @@ pub enum LockError {
 }
 
 impl DataDirLock {
+    /// Wraps the lock that the previous program of this process left open.
+    pub(crate) fn inherited(fd: OwnedFd) -> Self {
+        Self { file: fd.into() }
+    }
+
     /// Takes the lock on `data_dir`, which must exist. If the holder was killed but is still
     /// blocked on a disk, this waits until that process is gone.
     ///
@@ -93,7 +105,7 @@ impl DataDirLock {
         let mut backoff = Backoff::new(data_dir, report);
         loop {
             match file.try_lock() {
-                Ok(()) => return Ok(Self { _file: file }),
+                Ok(()) => return Ok(Self { file }),
                 Err(TryLockError::Error(error)) => return Err(failed(error)),
                 Err(TryLockError::WouldBlock) => {}
             }

@@ -20,6 +20,7 @@ use nbd_server::reactor::file::{BlockingReader, DirectFile};
 use nbd_server::reactor::pool::Pool;
 use nbd_server::reactor::record::Recorder;
 use nbd_server::reactor::{self, Ground, ReactorParams, flusher};
+use nbd_server::restart::{self, Handover, Process};
 use nbd_server::shell::quoted;
 use nbd_server::tls::identity::Identity;
 use nbd_server::{running, startup, stores};
@@ -64,7 +65,12 @@ fn main() -> ExitCode {
     // SIGHUP requests a config reload, but its default action would kill a node that is still
     // starting. Blocking it keeps it pending until the control thread handles it.
     let hangup = SigSet::from(Signal::SIGHUP).thread_block();
-    let args = match Args::try_parse() {
+    let mut words: Vec<_> = std::env::args_os().collect();
+    let is_standby = words.get(1).is_some_and(|w| w == restart::STANDBY_FLAG);
+    if is_standby {
+        words.remove(1);
+    }
+    let args = match Args::try_parse_from(words) {
         Ok(args) => args,
         Err(error) if error.use_stderr() => {
             eprintln!("repld: {}; see repld --help", usage_text(&error));
@@ -72,6 +78,9 @@ fn main() -> ExitCode {
         }
         Err(help) => help.exit(),
     };
+    if is_standby {
+        return exit_code(stand_by(&args));
+    }
     // A blocked stderr must not stall the data path, so this writer drops lines instead.
     let (writer, guard) = tracing_appender::non_blocking(std::io::stderr());
     let log = Arc::new(Mutex::new(Some(guard)));
@@ -101,6 +110,10 @@ fn main() -> ExitCode {
     }
     let result = hangup.map_err(Failure::failed).and_then(|()| run(&args));
     close_log(&log);
+    exit_code(result)
+}
+
+fn exit_code(result: Result<(), Failure>) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
@@ -123,7 +136,8 @@ fn one_line(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-fn run(args: &Args) -> Result<(), Failure> {
+/// Returns the bytes of the config file, the config, and the name of this node.
+fn load(args: &Args) -> Result<(Vec<u8>, Config, String), Failure> {
     let config_bytes = Config::read(&args.config).map_err(Failure::usage)?;
     let config = Config::from_bytes(&args.config, &config_bytes).map_err(Failure::usage)?;
     let host = || nix::unistd::gethostname().map(|n| n.to_string_lossy().into_owned());
@@ -131,6 +145,34 @@ fn run(args: &Args) -> Result<(), Failure> {
         Some(name) => name.clone(),
         None => host().map_err(Failure::usage)?,
     };
+    Ok((config_bytes, config, name))
+}
+
+/// Tests this program and holds its memory, for the `repld` that is about to execute it.
+fn stand_by(args: &Args) -> Result<(), Failure> {
+    let (_, config, name) = load(args)?;
+    let (_, node) = config.node(&name).map_err(Failure::usage)?;
+    raise_limits()?;
+    restart::stand_by(&config, node).map_err(Failure::failed)
+}
+
+fn run(args: &Args) -> Result<(), Failure> {
+    let (mut process, mut lock) = Process::begin().map_err(Failure::failed)?;
+    while let (Some(handover), Some(lock)) = (run_node(args, process, &mut lock)?, &lock) {
+        // This returns only if the new program cannot be executed.
+        process = handover.execute(lock);
+    }
+    Ok(())
+}
+
+/// Runs the node until it stops. Returns the handover if it has stopped for a restart in place.
+/// Takes the lock on `data_dir`, unless the process holds it from before a restart.
+fn run_node(
+    args: &Args,
+    process: Process,
+    lock: &mut Option<DataDirLock>,
+) -> Result<Option<Handover>, Failure> {
+    let (config_bytes, config, name) = load(args)?;
     let (me, node) = config.node(&name).map_err(Failure::usage)?;
     let identity = Identity::load(&config, node).map_err(Failure::usage)?;
     let meta = node.meta_path();
@@ -163,7 +205,9 @@ fn run(args: &Args) -> Result<(), Failure> {
         )));
     }
     let warn_line = |text: &str| tracing::warn!("{text}");
-    let _lock = DataDirLock::take(&node.data_dir, &warn_line).map_err(Failure::failed)?;
+    if lock.is_none() {
+        *lock = Some(DataDirLock::take(&node.data_dir, &warn_line).map_err(Failure::failed)?);
+    }
     running::publish(&name, &config_bytes);
     // A killed predecessor may still have writes in flight to a disk that hangs.
     for path in [&meta, &node.journal_path()] {
@@ -190,7 +234,8 @@ fn run(args: &Args) -> Result<(), Failure> {
     };
     let replica_config = config.replica(me).map_err(Failure::usage)?;
     let (advice, core_config) = (Arc::clone(&control_end.data.stores_advice), config.clone());
-    let data = reactor::start(params, data_end.commands, move |ground| {
+    let queues = (data_end.commands, data_end.calls);
+    let data = reactor::start_with(params, queues, process.standby(), move |ground| {
         let node = &core_config.nodes[me];
         open_core(ground, replica_config, &core_config, node, &advice)
     })
@@ -200,7 +245,8 @@ fn run(args: &Args) -> Result<(), Failure> {
         // Errors are ignored, because `repld` also runs without systemd.
         let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
     };
-    let result = control::serve(
+    let result = control::serve_process(
+        Some(process),
         Arc::new(config.clone()),
         me,
         identity,
@@ -208,10 +254,13 @@ fn run(args: &Args) -> Result<(), Failure> {
         control_end,
         ready,
     );
-    let _ = sd_notify::notify(&[sd_notify::NotifyState::Stopping]);
-    result.map_err(Failure::failed)?;
+    // systemd must not notice a restart in place, or it would stop the units that are bound to this.
+    if !matches!(result, Ok(Some(_))) {
+        let _ = sd_notify::notify(&[sd_notify::NotifyState::Stopping]);
+    }
+    let handover = result.map_err(Failure::failed)?;
     match data.join() {
-        Ok(result) => result.map_err(Failure::failed),
+        Ok(result) => result.map(|()| handover).map_err(Failure::failed),
         Err(_) => Err(Failure::failed("the data thread panicked")),
     }
 }

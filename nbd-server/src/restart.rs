@@ -7,14 +7,20 @@
 //! |---|---|
 //! | `client` | [`request`] asks `repld` for a restart, and waits for its end |
 //! | `file` | `RUN_DIR/restart` tells other programs that a restart is in progress |
+//! | `standby` | tests the new program and secures its memory, before the old one stops |
+//! | `process` | executes the new program |
+//!
+//! The order of the steps is in `control/restart.rs`.
 
 mod client;
 mod file;
+mod process;
+mod standby;
 
 pub use client::{Options, RestartError, Restarted, request};
+pub(crate) use file::remove;
 pub use file::{Restart, current};
-
-/// The default length of a reservation, in milliseconds.
-pub const RESERVATION_MS_DEFAULT: u32 = 30_000;
-/// The longest reservation, in milliseconds.
-pub const RESERVATION_MS_MAX: u32 = 120_000;
+pub use process::{Handover, Process};
+pub use replicator::reservation::{RESERVATION_MS_DEFAULT, RESERVATION_MS_MAX};
+pub(crate) use standby::Readiness;
+pub use standby::{STANDBY_FLAG, Standby, stand_by};

@@ -129,11 +129,31 @@ fn number_after(table: &str, key: &str) -> Option<u64> {
 
 /// The lowest `memory.max` of a process's control group and its parents.
 fn cgroup_limit_bytes(pid: i32) -> Option<u64> {
+    lowest_of_cgroups(pid, |_, limit| limit)
+}
+
+/// How much more memory the control groups of a process can get by dropping their page cache.
+pub(crate) fn cgroup_room_bytes(pid: i32) -> Option<u64> {
+    lowest_of_cgroups(pid, |dir, limit| {
+        let read = |name| lossy::read(dir.join(name)).unwrap_or_default();
+        let (used, stat) = (
+            number_after(&read("memory.current"), ""),
+            read("memory.stat"),
+        );
+        let cached = ["active_file ", "inactive_file "].map(|key| number_after(&stat, key));
+        let room = limit.saturating_add(cached.into_iter().flatten().sum());
+        room.saturating_sub(used.unwrap_or(0))
+    })
+}
+
+/// Applies `value` to the directory and `memory.max` of each limited control group of a process.
+fn lowest_of_cgroups(pid: i32, value: impl Fn(&Path, u64) -> u64) -> Option<u64> {
     let groups = lossy::read(format!("/proc/{pid}/cgroup")).ok()?;
     let group = groups.lines().find_map(|line| line.strip_prefix("0::/"))?;
     let limit = |group: &Path| {
-        let file = Path::new("/sys/fs/cgroup").join(group).join("memory.max");
-        lossy::read(file).ok()?.trim().parse().ok()
+        let dir = Path::new("/sys/fs/cgroup").join(group);
+        let limit = lossy::read(dir.join("memory.max")).ok()?;
+        Some(value(&dir, limit.trim().parse().ok()?))
     };
     Path::new(group).ancestors().filter_map(limit).min()
 }

@@ -34,8 +34,8 @@ pub use replicator::status::{
     ReplicationState as Replication, Role, Suspended,
 };
 pub use status::{
-    EarlyStatus, IntegrityStatus, JournalStatus, Limits, MemoryStatus, PeerStatus, SeqStatus,
-    RestartStatus, Status, VolumeStatus, WriteLeaseStatus,
+    EarlyStatus, IntegrityStatus, JournalStatus, Limits, MemoryStatus, PeerStatus, RestartStatus,
+    SeqStatus, Status, VolumeStatus, WriteLeaseStatus,
 };
 pub use verdict::{Answer, Verdict, verdict, verdict_of_reports};
 pub use verify::{VerifyCounts, VerifyFinding, VerifyResult, VerifyRun, VerifyStatus};

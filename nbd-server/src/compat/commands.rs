@@ -297,6 +297,7 @@ pub fn run(
     let forwarder = thread::Builder::new().spawn(forward);
     forwarder.map_err(ControlError::Runtime)?;
     let end = ControlEnd {
+        calls: handle::CallSender::new(Arc::clone(&data.bell)).0,
         data,
         commands,
         from_data,

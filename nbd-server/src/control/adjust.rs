@@ -78,7 +78,7 @@ impl Shared {
     }
 
     /// Refuses a config with which the next start would fail. Returns what else is left to do.
-    async fn check_next_start(
+    pub(super) async fn check_next_start(
         &self,
         file: Config,
         volumes: Arc<Volumes>,

@@ -22,6 +22,7 @@ use super::clients::ACCEPT_PAUSE;
 use super::listen::Slot;
 use super::runtime::{self, Socket, UnixListener};
 use super::waiting::Ticket;
+use crate::admin::extension::{Extension, Reply};
 use crate::admin::service::ServiceRequest;
 use crate::admin::{
     AdminError, ExitCode, LineBuffer, ReportLine, Request, Response, Status, changes, read_request,
@@ -136,6 +137,12 @@ pub(super) async fn requests(
             let error = AdminError::new(ExitCode::Failed, text);
             return send_line(socket, &Response::Error(error)).await;
         }
+        if let Some(request) = Extension::read(&line) {
+            if extension(shared, socket, origin, request).await? {
+                continue;
+            }
+            return Ok(());
+        }
         let answer = match read_request(&line) {
             Err(error) => Response::Error(error),
             Ok(request) if !origin.is_allowed(&request) => Response::Error(shared.remote_refusal()),
@@ -152,6 +159,32 @@ pub(super) async fn requests(
             return Ok(());
         }
     }
+}
+
+/// Answers a request of feature level 2. Returns whether it succeeded.
+async fn extension(
+    shared: &Shared,
+    socket: &Socket,
+    origin: Origin,
+    request: Result<Extension, AdminError>,
+) -> io::Result<bool> {
+    let is_restart = matches!(request, Ok(Extension::Restart { .. }));
+    let result = match (request, origin) {
+        (Err(error), _) => Err(error),
+        // A device that has followed the Primary is detached on another host.
+        (Ok(request), Origin::Host)
+        | (Ok(request @ Extension::ReleaseLease { .. }), Origin::DataNode) => {
+            let start = socket.stream().and_then(|s| shared.early_start_of(s));
+            shared.answer_extension(request, start).await
+        }
+        _ => Err(shared.remote_refusal()),
+    };
+    let is_done = result.is_ok();
+    let sent = send_line(socket, &result.unwrap_or_else(Reply::Error)).await;
+    if is_restart && is_done {
+        shared.restarts.begin_if_prepared();
+    }
+    sent.map(|()| is_done)
 }
 
 async fn next_line(socket: &Socket, lines: &mut LineBuffer) -> io::Result<Option<Vec<u8>>> {

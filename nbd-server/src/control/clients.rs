@@ -9,12 +9,13 @@ use std::time::Duration;
 use replicator::meta::volumes::Volumes;
 use replicator::types::VolumeId;
 
+use super::leases::OpenedWriter;
 use super::runtime::{self, Socket, TcpListener, UnixListener};
 use super::trust::Party;
 use super::waiting::Ticket;
 use super::{NBD_CONNECTIONS_MAX, Shared};
 use crate::early_start::{EarlyStart, may_serve};
-use crate::handle::{Stream, ToData};
+use crate::handle::{Call, Stream, ToData};
 use crate::nbd::{Export, ExportIndex, Limits, NegotiationEvent, Session, Terms};
 use crate::tls::{Handshake, explain_io};
 
@@ -68,7 +69,7 @@ async fn negotiate(shared: Rc<Shared>, stream: Stream, ticket: Ticket) {
         () = ticket.evicted() => return,
     };
     match chosen {
-        Ok(Ok(Some((ExportIndex(index), terms, leftover)))) => {
+        Ok(Ok(Some((ExportIndex(index), terms, leftover, writer)))) => {
             let Ok(volume) = u16::try_from(index) else {
                 return;
             };
@@ -79,6 +80,15 @@ async fn negotiate(shared: Rc<Shared>, stream: Stream, ticket: Ticket) {
             let Some((stream, tls)) = socket.into_parts() else {
                 return;
             };
+            if let Some(writer) = writer {
+                return shared.calls.send(Call::Attach {
+                    opening: writer.opening,
+                    stream,
+                    tls: tls.map(Box::new),
+                    terms,
+                    leftover,
+                });
+            }
             let volume = VolumeId(volume);
             EarlyStart::hand_over(start, &stream);
             if !shared.data.send(ToData::Client {
@@ -97,9 +107,9 @@ async fn negotiate(shared: Rc<Shared>, stream: Stream, ticket: Ticket) {
     }
 }
 
-/// The chosen export, the other negotiated options, and the bytes that were read past the
-/// negotiation.
-type Choice = (ExportIndex, Terms, Vec<u8>);
+/// The chosen export, the other negotiated options, the bytes that were read past the negotiation,
+/// and the writer if the client has claimed the write lease.
+type Choice = (ExportIndex, Terms, Vec<u8>, Option<OpenedWriter>);
 
 /// Runs the negotiation. Returns `None` if it ends without an export.
 async fn choose_export(
@@ -118,12 +128,18 @@ async fn choose_export(
     let mut session = begin(Limits::default());
     let mut input = Vec::new();
     loop {
+        // Trust comes first, because judging a claim closes the lease's earlier connection.
+        let verdict = match (shared.trusts(socket, &Party::Client), session.claim_query()) {
+            (Err(why), _) => Err(format!("this client is refused: {why}")),
+            (Ok(()), None) => shared.serving(start).map(|()| None),
+            (Ok(()), Some(query)) => {
+                let verdict = shared.judge_claim(query, is_local).await;
+                verdict.map_err(|refusal| refusal.to_message())
+            }
+        };
         let event = {
             let mut exports = shared.exports.borrow_mut();
-            exports.set_serving(shared.serving(start));
-            if let Err(why) = shared.trusts(socket, &Party::Client) {
-                exports.set_serving(Err(format!("this client is refused: {why}")));
-            }
+            exports.set_serving(verdict.as_ref().map(drop).map_err(String::clone));
             if shared.stopping.get() {
                 exports.stop();
             }
@@ -156,7 +172,12 @@ async fn choose_export(
                 input.extend_from_slice(&bytes);
             }
             NegotiationEvent::Transmission { export } => {
-                return Ok(Some((export, session.terms(), input)));
+                return Ok(Some((
+                    export,
+                    session.terms(),
+                    input,
+                    verdict.ok().flatten(),
+                )));
             }
             NegotiationEvent::Close(reason) => {
                 tracing::debug!("an NBD client's negotiation ended: {reason}");
@@ -192,14 +213,14 @@ impl Shared {
     }
 
     /// The early start of the failover command that a connection belongs to, if there is one.
-    fn early_start_of(&self, stream: &Stream) -> Option<EarlyStart> {
+    pub(super) fn early_start_of(&self, stream: &Stream) -> Option<EarlyStart> {
         let config = self.config();
         config.failover.as_ref().filter(|failover| failover.early)?;
         EarlyStart::of(stream, &config.nodes[self.me].run_dir)
     }
 
     /// Whether a client may open exports, or the reason why not.
-    fn serving(&self, start: Option<EarlyStart>) -> Result<(), String> {
+    pub(super) fn serving(&self, start: Option<EarlyStart>) -> Result<(), String> {
         let view = self.data.snapshot().view;
         if start.is_some_and(|start| !start.is_current(&view)) {
             let text = "this early start of the failover command was abandoned, and its writes were discarded; exit, and replctl auto-failover starts the command again";

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use replicator::io::AdminCommand;
 use replicator::types::Time;
+use tokio::sync::oneshot;
 
 use super::{Shared, boottime};
 use crate::admin::{AdminError, ExitCode};
@@ -12,7 +13,7 @@ use crate::handle::AnswerReceiver;
 /// The longest time-out of a command: one day. Longer ones are reduced to it.
 const TIMEOUT_MS_MAX: u64 = 86_400_000;
 /// How long the data thread may take to answer, counted from the command's deadline if it has one.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(8);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a demotion may take. It first applies all pending records.
 const DEMOTE_TIMEOUT: Duration = Duration::from_secs(110);
 /// The pause before a promotion is retried while a disk hangs.
@@ -57,7 +58,7 @@ pub(super) fn deadline_mut(command: &mut AdminCommand) -> Option<&mut Time> {
     }
 }
 
-fn stopping() -> AdminError {
+pub(super) fn stopping() -> AdminError {
     AdminError::new(ExitCode::Failed, "repld is stopping; start it again")
 }
 
@@ -110,15 +111,22 @@ impl Shared {
         Ok(())
     }
 
-    async fn await_answer(
+    pub(super) async fn await_answer(
         &self,
         answer: AnswerReceiver,
         timeout: Duration,
     ) -> Result<(), AdminError> {
+        let result = self.await_data_thread(answer, timeout).await?;
+        result.map_err(|error| AdminError::new(error.code, self.advise_move(error.message)))
+    }
+
+    pub(super) async fn await_data_thread<T>(
+        &self,
+        answer: oneshot::Receiver<T>,
+        timeout: Duration,
+    ) -> Result<T, AdminError> {
         match tokio::time::timeout(timeout, answer).await {
-            Ok(Ok(result)) => {
-                result.map_err(|error| AdminError::new(error.code, self.advise_move(error.message)))
-            }
+            Ok(Ok(value)) => Ok(value),
             Ok(Err(_)) => Err(stopping()),
             Err(_) => {
                 let text = "the data thread does not answer, possibly because a disk hangs; run replctl status";

@@ -8,9 +8,7 @@ use std::time::{Duration, SystemTime};
 use serde_json::Value;
 
 use super::Shared;
-use crate::admin::{
-    AdminError, Event, EventKind, EventObject, Response, Status, changes, timestamp,
-};
+use crate::admin::{AdminError, Event, EventKind, EventObject, Status, changes, timestamp};
 
 /// How often to poll for changes that send no notification.
 const TICK: Duration = Duration::from_secs(1);
@@ -96,7 +94,7 @@ fn resource_event(resource: &str, changes: BTreeMap<String, Value>) -> Event {
 
 impl Shared {
     /// Records a command and its outcome. A refusal that repeats the previous one is not recorded.
-    pub(super) fn record_command(&self, command: String, result: &Result<Response, AdminError>) {
+    pub(super) fn record_command<T>(&self, command: String, result: &Result<T, AdminError>) {
         let outcome = match result {
             Ok(_) => "done".to_owned(),
             Err(error) => error.message.clone(),

@@ -11,6 +11,8 @@
 //! | `sockets` | restores deleted socket files |
 //! | `trust`, `aliases` | TLS: which connections may stay, and this host's names |
 //! | `clients` | NBD negotiation |
+//! | `leases` | write leases, and the claims of NBD clients |
+//! | `restart` | the restart in place |
 //! | `peers`, [`packets`] | peer handshakes and the MTU probe |
 //! | `admin` | admin connections, and the translation of requests |
 //! | `commands`, `readiness` | sends commands once their peers are connected |
@@ -39,6 +41,7 @@ mod health;
 mod history;
 mod holds;
 mod host;
+mod leases;
 mod listen;
 mod metrics;
 mod notify;
@@ -46,6 +49,7 @@ pub mod packets;
 mod peers;
 mod programs;
 mod readiness;
+mod restart;
 pub mod runtime;
 mod scrub;
 mod selffence;
@@ -82,11 +86,13 @@ use tokio::sync::{Notify, mpsc, watch};
 
 use crate::admin::{Report, Status};
 use crate::config::{Config, Node, Volume};
-use crate::handle::{CommandSender, ControlEnd, DataHandle, Snapshot, ToControl};
+use crate::handle::{CallSender, CommandSender, ControlEnd, DataHandle, Snapshot, ToControl};
 use crate::history::Writer;
 use crate::nbd::{Export, ExportTable, ExportTableError};
 use crate::reactor::engine::now as boottime;
+use crate::reactor::exec::FatalSignals;
 use crate::reactor::{CLIENTS_MAX, file};
+use crate::restart::{Handover, Process};
 use crate::stores::Devices;
 use crate::tls::identity::Identity;
 
@@ -165,9 +171,27 @@ pub fn serve(
     end: ControlEnd,
     ready: impl FnOnce(),
 ) -> Result<(), ControlError> {
+    serve_process(None, config, me, identity, listeners, end, ready).map(drop)
+}
+
+/// Like [`serve`]. With a `process`, the node can also stop for a restart in place. The caller must
+/// then wait for the data thread, and execute the returned handover.
+///
+/// # Errors
+/// As [`serve`].
+pub fn serve_process(
+    process: Option<Process>,
+    config: Arc<Config>,
+    me: usize,
+    identity: Option<Identity>,
+    listeners: Listeners,
+    end: ControlEnd,
+    ready: impl FnOnce(),
+) -> Result<Option<Handover>, ControlError> {
     let ControlEnd {
         data,
         commands,
+        calls,
         from_data,
     } = end;
     let exports = config.volumes.iter().map(|volume| Export {
@@ -176,7 +200,8 @@ pub fn serve(
         trims: true,
         read_only: volume.read_only,
     });
-    let exports = ExportTable::new(exports.collect(), "repld is starting; try again")?;
+    let mut exports = ExportTable::new(exports.collect(), "repld is starting; try again")?;
+    exports.take_claims();
     let open = |watchdog: &crate::config::Watchdog| {
         selffence::Watchdog::open(watchdog).map_err(|source| ControlError::Watchdog {
             path: watchdog.device.clone(),
@@ -194,6 +219,9 @@ pub fn serve(
             identity: RefCell::new(identity),
             data,
             commands,
+            calls,
+            leases: leases::Leases::default(),
+            restarts: restart::Restarts::new(process.as_ref()),
             exports: RefCell::new(exports),
             links: Default::default(),
             refusals: RefCell::default(),
@@ -221,6 +249,7 @@ pub fn serve(
             aliases: aliases::Aliases::default(),
             config: RefCell::new(config),
         });
+        restart::resume(&shared, process);
         let ended = run_tasks(&shared, listeners, from_data, ready).await;
         for path in listen::socket_files(&shared.node()) {
             // The next start replaces any file that is left.
@@ -240,7 +269,7 @@ async fn run_tasks(
     listeners: Listeners,
     mut from_data: mpsc::UnboundedReceiver<ToControl>,
     ready: impl FnOnce(),
-) -> Result<(), ControlError> {
+) -> Result<Option<Handover>, ControlError> {
     let mut terminate = signal(SignalKind::terminate()).map_err(ControlError::Signals)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(ControlError::Signals)?;
     let mut hangup = signal(SignalKind::hangup()).map_err(ControlError::Signals)?;
@@ -273,26 +302,35 @@ async fn run_tasks(
     host::watch(shared);
     ready();
 
-    loop {
-        let asked = tokio::select! {
+    let mut signalled = async || {
+        tokio::select! {
+            _ = terminate.recv() => "SIGTERM",
+            _ = interrupt.recv() => "SIGINT",
+        }
+    };
+    let stop = |signal| {
+        tracing::info!("stopping: {signal}");
+        shared.end_restart();
+    };
+    let restarts = loop {
+        tokio::select! {
             message = from_data.recv() => {
                 if let Some(ended) = shared.handle_message(message) {
-                    return ended.map_or(Ok(()), |reason| Err(ControlError::DataThread(reason)));
+                    return ended.map_or(Ok(None), |reason| Err(ControlError::DataThread(reason)));
                 }
-                continue;
             }
             // By default SIGHUP would end the process. systemd counts that as a clean exit and does
             // not restart it.
             _ = hangup.recv() => {
                 runtime::spawn(admin::adjust_by_signal(Rc::clone(shared)));
-                continue;
             }
-            _ = terminate.recv() => "SIGTERM",
-            _ = interrupt.recv() => "SIGINT",
-        };
-        tracing::info!("stopping: {asked}");
-        break;
-    }
+            signal = signalled() => {
+                stop(signal);
+                break false;
+            }
+            () = shared.restarts.due.notified() => break true,
+        }
+    };
 
     shared.stopping.set(true);
     shared.notify_watchers();
@@ -300,13 +338,26 @@ async fn run_tasks(
     drop(shared.commands.send(AdminCommand::Drain));
     let stopped = async {
         loop {
-            if let Some(ended) = shared.handle_message(from_data.recv().await) {
-                return ended;
+            tokio::select! {
+                message = from_data.recv() => {
+                    if let Some(ended) = shared.handle_message(message) {
+                        return ended;
+                    }
+                }
+                signal = signalled(), if restarts => stop(signal),
             }
         }
     };
     match tokio::time::timeout(STOP_TIMEOUT, stopped).await {
-        Ok(None) => Ok(()),
+        Ok(None) if restarts => {
+            // A signal that was handled before this line still turns the restart into a stop.
+            let signals = FatalSignals::new();
+            if let Ok(signal) = tokio::time::timeout(Duration::from_millis(1), signalled()).await {
+                stop(signal);
+            }
+            Ok(shared.finish_for_restart(signals))
+        }
+        Ok(None) => Ok(None),
         Ok(Some(reason)) => Err(ControlError::DataThread(reason)),
         Err(_) => Err(ControlError::StopTimeout),
     }
@@ -322,6 +373,9 @@ struct Shared {
     identity: RefCell<Option<Identity>>,
     data: DataHandle,
     commands: CommandSender,
+    calls: CallSender,
+    leases: leases::Leases,
+    restarts: restart::Restarts,
     exports: RefCell<ExportTable>,
     /// The connection state for each node number, including this node's.
     links: [Link; NODES_MAX],
@@ -483,6 +537,12 @@ impl Shared {
         if let Some(primary) = &*self.primary_status.borrow() {
             siblings::complete(&mut status, primary);
         }
-        self.add_findings(status, snapshot)
+        let grants = self.data.meters.grants();
+        Report {
+            write_leases: self.lease_statuses(snapshot, &grants),
+            restart: self.restart_status(&grants),
+            started_ms: Some(self.restarts.started_ms),
+            ..self.add_findings(status, snapshot)
+        }
     }
 }

@@ -112,6 +112,11 @@ pub struct Socket {
 }
 
 impl Socket {
+    /// Returns the underlying socket, for queries about the other side.
+    pub(super) fn stream(&self) -> Option<&Stream> {
+        self.stream.as_ref()
+    }
+
     /// Wraps a connected socket.
     ///
     /// # Errors

@@ -71,6 +71,14 @@ impl Watchdog {
         }
     }
 
+    /// Closes the device without disarming it, for a restart. The next program opens it again.
+    pub(super) fn leave_armed(mut self) {
+        if !self.starving {
+            self.fed_at = None;
+            self.feed_if_due(None);
+        }
+    }
+
     /// Disarms and closes the watchdog. If feeding has stopped, leaves it armed.
     pub(super) fn close(mut self) {
         if self.starving {
@@ -128,6 +136,7 @@ pub(super) async fn run(shared: Rc<Shared>) {
         // thread hangs.
         if late.is_some() && clients > 0 && snapshot.at > dropped_at {
             dropped_at = now;
+            shared.self_fence_claims();
             drop(shared.commands.drop_clients());
         }
         tokio::time::sleep(TICK).await;

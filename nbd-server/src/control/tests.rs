@@ -61,7 +61,12 @@ struct Daemon {
 impl Daemon {
     fn start(config: &Arc<Config>, me: usize) -> Self {
         let listeners = Listeners::bind(&config.nodes[me]).unwrap();
-        let (end, DataEnd { control, commands }) = handle::connect().unwrap();
+        let (
+            end,
+            DataEnd {
+                control, commands, ..
+            },
+        ) = handle::connect().unwrap();
         let volumes = config.volumes.iter().map(|v| VolumeRecord {
             name: Name::from(&v.name).unwrap(),
             bytes: v.size_bytes,

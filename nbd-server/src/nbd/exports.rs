@@ -8,6 +8,18 @@ use super::protocol::STRING_BYTES_MAX;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ExportIndex(pub usize);
 
+/// Separates a volume's name from the claim of its write lease in an export name.
+pub(crate) const CLAIM_SEPARATOR: char = '@';
+
+/// An option whose export name claims a write lease.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ClaimQuery {
+    /// The export name, with the claim.
+    pub(crate) export: String,
+    /// Whether the option opens the export. Any other option must have no side effects.
+    pub(crate) opens: bool,
+}
+
 /// A volume as NBD clients see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Export {
@@ -30,6 +42,7 @@ pub struct ExportTable {
     exports: Vec<Export>,
     serving: Result<(), String>,
     stopping: bool,
+    takes_claims: bool,
 }
 
 /// An error in building an [`ExportTable`].
@@ -79,6 +92,7 @@ impl ExportTable {
             exports,
             serving: Err(reason.into()),
             stopping: false,
+            takes_claims: false,
         })
     }
 
@@ -94,6 +108,18 @@ impl ExportTable {
     /// affected.
     pub fn set_serving(&mut self, serving: Result<(), String>) {
         self.serving = serving;
+    }
+
+    /// Allows export names with a claim. The owner of each session must then judge them: see
+    /// [`Session::claim_query`](super::Session::claim_query).
+    pub(crate) fn take_claims(&mut self) {
+        self.takes_claims = true;
+    }
+
+    /// Returns the volume's name if `name` has a claim and claims are allowed.
+    pub(super) fn claimed_volume<'a>(&self, name: &'a str) -> Option<&'a str> {
+        let parts = name.split_once(CLAIM_SEPARATOR);
+        parts.filter(|_| self.takes_claims).map(|parts| parts.0)
     }
 
     /// Marks the server as shutting down. Options are then refused with `ERR_SHUTDOWN`, except
@@ -120,6 +146,7 @@ impl ExportTable {
 
     /// Looks up an export by name. The empty name matches if there is exactly one export.
     pub fn find(&self, name: &str) -> Option<(ExportIndex, &Export)> {
+        let name = self.claimed_volume(name).unwrap_or(name);
         let mut exports = self.exports();
         if name.is_empty() {
             let only = exports.next();

@@ -10,7 +10,7 @@ use thiserror::Error;
 use zerocopy::byteorder::big_endian::{U16, U32};
 use zerocopy::{FromBytes, Immutable, IntoBytes};
 
-use super::exports::{Export, ExportIndex, ExportTable};
+use super::exports::{ClaimQuery, Export, ExportIndex, ExportTable};
 use super::protocol::{
     BLOCK_BYTES_MIN, BLOCK_BYTES_PREFERRED, EXPORT_NAME_ZEROES_BYTES, FLAG_FIXED_NEWSTYLE,
     FLAG_NO_ZEROES, GREETING_MAGIC, InfoType, OPTION_MAGIC, OPTION_REPLY_MAGIC, OptionCode,
@@ -138,6 +138,8 @@ pub(super) struct Negotiation {
     options: u32,
     state: State,
     buffer: Vec<u8>,
+    /// The claim in the buffered option, which the next step answers.
+    pub(super) claim_query: Option<ClaimQuery>,
 }
 
 /// The parsed data of an INFO or GO option.
@@ -167,6 +169,7 @@ impl Negotiation {
             options: 0,
             state: State::ClientFlags,
             buffer: Vec::new(),
+            claim_query: None,
         }
     }
 
@@ -225,6 +228,12 @@ impl Negotiation {
                 if !self.fill(rest, received.len) {
                     return Ok(Some(Outcome::NeedInput));
                 }
+                if self.claim_query.take().is_none() {
+                    self.claim_query = self.claim_in(received.option, exports);
+                    if self.claim_query.is_some() {
+                        return Ok(Some(Outcome::Answered));
+                    }
+                }
                 let data = std::mem::take(&mut self.buffer);
                 self.state = State::Header;
                 self.answer(received, &data, exports, output).map(Some)
@@ -240,6 +249,21 @@ impl Negotiation {
                 self.answer(received, &[], exports, output).map(Some)
             }
         }
+    }
+
+    /// Returns the claim in the buffered option, if it has one.
+    fn claim_in(&self, option: OptionCode, exports: &ExportTable) -> Option<ClaimQuery> {
+        let (name, opens) = match option {
+            OptionCode::ExportName => {
+                (valid_name(&self.buffer)?, self.headers != Headers::Extended)
+            }
+            OptionCode::Go => (Query::parse(&self.buffer).ok()?.name, true),
+            _ => (valid_name(split_string(&self.buffer)?.0)?, false),
+        };
+        exports.claimed_volume(name).map(|_| ClaimQuery {
+            export: name.to_owned(),
+            opens,
+        })
     }
 
     /// Moves input to the buffer until it holds `wanted` bytes. Returns whether it does.

@@ -9,7 +9,7 @@
 //! It then moves the session to the thread that serves requests, together with any input that
 //! `negotiate` did not consume. That input goes first to [`next_request`](Session::next_request).
 
-use super::exports::{ExportIndex, ExportTable};
+use super::exports::{ClaimQuery, ExportIndex, ExportTable};
 use super::negotiation::{CloseReason, Negotiation, NegotiationEvent, Outcome, Tls};
 use super::transmission::{FatalReason, Transmission, TransmissionEvent};
 
@@ -193,6 +193,15 @@ impl Session {
             }
         };
         (taken, event)
+    }
+
+    /// Returns the claim that the next call of [`negotiate`](Self::negotiate) answers. The caller
+    /// must first judge it, and put the verdict into [`ExportTable::set_serving`].
+    pub(crate) fn claim_query(&self) -> Option<&ClaimQuery> {
+        match &self.phase {
+            Phase::Negotiation(negotiation, _) => negotiation.claim_query.as_ref(),
+            Phase::Transmission(..) | Phase::Closed(_) => None,
+        }
     }
 
     /// Consumes client input during transmission. Returns the number of bytes consumed and the next

@@ -48,6 +48,11 @@ impl<E: Clone + From<io::AdminError>> PendingCommands<E> {
         self.answers.push((answer, result.map_err(E::from)));
     }
 
+    /// Forgets a command that the core will not answer.
+    pub(crate) fn cancel(&mut self, id: AdminId) {
+        self.open.retain(|(open, _)| *open != id);
+    }
+
     /// Queues the answer to a command that never reached the core.
     pub fn answer(&mut self, answer: Answer<E>, result: Result<(), E>) {
         self.answers.push((answer, result));

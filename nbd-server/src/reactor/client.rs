@@ -17,8 +17,9 @@ mod zeroes;
 use std::collections::VecDeque;
 
 use nix::errno::Errno;
-use replicator::io::{Answer, ClientError, ClientOp, Input, READ_BYTES_MAX};
+use replicator::io::{Answer, ClientError, ClientOp, READ_BYTES_MAX};
 use replicator::types::VolumeId;
+use replicator::write_lease::WriterId;
 
 use self::pieces::{LargeRead, LargeWrite};
 use self::status::Status;
@@ -75,6 +76,10 @@ pub enum CloseReason {
 pub struct Client {
     link: Link,
     volume: VolumeId,
+    /// The core's name for this connection, if it has claimed the volume's write lease.
+    writer: Option<WriterId>,
+    /// Whether the core has closed `writer`. No further request of this connection may run.
+    is_superseded: bool,
     session: Session,
     intake: Intake,
     jobs: Slab<Job>,
@@ -152,6 +157,8 @@ impl Client {
         Self {
             link,
             volume,
+            writer: None,
+            is_superseded: false,
             session,
             intake: Intake::Requests,
             jobs: Slab::new(JOBS_MAX),
@@ -167,6 +174,26 @@ impl Client {
             dirty: false,
             counted: true,
         }
+    }
+
+    /// Makes the connection submit its requests as `writer`.
+    pub(super) fn with_writer(self, writer: Option<WriterId>) -> Self {
+        Self { writer, ..self }
+    }
+
+    pub(super) fn writer(&self) -> Option<WriterId> {
+        self.writer
+    }
+
+    /// Closes the connection because the core has closed its writer. The requests in its buffers
+    /// and in its socket are never read.
+    pub(super) fn supersede(&mut self, reads: &mut ReadBudget) {
+        self.is_superseded |= self.over.is_none();
+        self.close(reads, CloseReason::Dropped);
+    }
+
+    pub(super) fn is_superseded(&self) -> bool {
+        self.is_superseded
     }
 
     /// Returns the volume that the client is attached to.
@@ -298,7 +325,9 @@ impl Client {
                     Err(Progress::Waits)
                 }
             };
-            if let Err(progress) = step {
+            if self.is_superseded {
+                self.supersede(&mut engine.reads);
+            } else if let Err(progress) = step {
                 self.flush(engine, key);
                 // Discard the blocked requests of a client that has hung up. If they ran later,
                 // they could overwrite newer data that it wrote on a new connection.
@@ -434,7 +463,7 @@ impl Client {
         }
         self.reading += u32::from(blocks > 0);
         self.held += blocks;
-        engine.input(Input::Client { req, op });
+        self.is_superseded |= !engine.submit(self.writer, req, op);
         Ok(())
     }
 

@@ -11,6 +11,7 @@ use replicator::meta::volumes::Volumes;
 use replicator::replica::{CLIENT_BLOCKS_MIN, Capacity, UNAPPLIED_MAX};
 use replicator::types::*;
 use replicator::view::{Acknowledged, Diagnosis, View};
+use replicator::write_lease::WriterId;
 
 use super::CLIENTS_MAX;
 use super::holes::{Cover, Mapper};
@@ -59,6 +60,10 @@ pub trait Core {
     }
     /// Reports whether the last result of [`Core::summarize`] was saved durably.
     fn summary_kept(&mut self, _is_kept: bool) {}
+    /// Returns the replica, for its write leases and reservations. A test double has none.
+    fn replica(&mut self) -> Option<&mut Replica<Pool>> {
+        None
+    }
     /// Returns a node's name for log messages.
     fn name_of(&self, node: NodeId) -> String {
         format!("node {node}")
@@ -107,6 +112,9 @@ impl Core for Replica<Pool> {
     }
     fn summary_kept(&mut self, is_kept: bool) {
         Self::summary_kept(self, is_kept);
+    }
+    fn replica(&mut self) -> Option<&mut Self> {
+        Some(self)
     }
     fn name_of(&self, node: NodeId) -> String {
         Self::name_of(self, node)
@@ -262,23 +270,49 @@ impl<C: Core> Engine<C> {
     /// metrics.
     pub fn input(&mut self, input: Input<'_, PoolBuffer>) {
         if let Input::Client { req, op } = &input {
-            self.recorder.note(|| Event::Asked {
-                req: *req,
-                op,
-                admitted: self.core.view().admitted,
-            });
-            let (kind, bytes) = match op {
-                ClientOp::Read { length, .. } => (RequestKind::Read, u64::from(*length)),
-                ClientOp::Write { length, .. } => (RequestKind::Write, u64::from(*length)),
-                ClientOp::Zero { length, .. } => (RequestKind::Zero, *length),
-                ClientOp::Flush => (RequestKind::Flush, 0),
-            };
-            let work = u32::try_from(req.0).ok();
-            if let Some(work) = work.and_then(|key| self.asked.get_mut(key)) {
-                (work.kind, work.bytes) = (kind, bytes);
-            }
+            self.note_request(*req, op);
         }
         self.core.handle(self.now, input);
+    }
+
+    /// Passes an admitted request to the core, as `writer` if its connection has a claim. Returns
+    /// `false`, and frees the request, if the core has closed that writer.
+    #[must_use]
+    pub(super) fn submit(
+        &mut self,
+        writer: Option<WriterId>,
+        req: ReqId,
+        op: ClientOp<'_, PoolBuffer>,
+    ) -> bool {
+        self.note_request(req, &op);
+        let Some(writer) = writer else {
+            self.core.handle(self.now, Input::Client { req, op });
+            return true;
+        };
+        let replica = self.core.replica();
+        let is_accepted = replica.is_some_and(|r| r.submit_as(self.now, writer, req, op));
+        if !is_accepted && let Some(work) = self.answered(req) {
+            self.reads.give_back(work.asked.blocks);
+        }
+        is_accepted
+    }
+
+    fn note_request(&mut self, req: ReqId, op: &ClientOp<'_, PoolBuffer>) {
+        self.recorder.note(|| Event::Asked {
+            req,
+            op,
+            admitted: self.core.view().admitted,
+        });
+        let (kind, bytes) = match op {
+            ClientOp::Read { length, .. } => (RequestKind::Read, u64::from(*length)),
+            ClientOp::Write { length, .. } => (RequestKind::Write, u64::from(*length)),
+            ClientOp::Zero { length, .. } => (RequestKind::Zero, *length),
+            ClientOp::Flush => (RequestKind::Flush, 0),
+        };
+        let work = u32::try_from(req.0).ok();
+        if let Some(work) = work.and_then(|key| self.asked.get_mut(key)) {
+            (work.kind, work.bytes) = (kind, bytes);
+        }
     }
 
     /// Returns whether a connection that holds `held` blocks of read data may read `blocks` more.

@@ -17,6 +17,7 @@
 //! | [`publish`], [`admin`] | snapshots for, and commands from, the control thread |
 //! | [`acks`], [`queues`] | peer latency and queue depths |
 //! | [`flusher`] | protection from memory reclaim deadlocks |
+//! | `exec` | descriptors and signals across a restart in place |
 //! | [`record`] | the I/O trace for power-cut tests |
 //!
 //! All setup that can fail happens in [`prepare`], on the thread that then runs the returned
@@ -28,6 +29,7 @@ pub mod backing_files;
 pub mod client;
 pub mod disk;
 pub mod engine;
+pub(crate) mod exec;
 pub mod file;
 pub mod flusher;
 pub mod holes;
@@ -69,7 +71,8 @@ use self::server::{Parts, Server};
 pub use crate::compat::commands::spawn;
 #[allow(deprecated)]
 pub use crate::compat::places;
-use crate::handle::{CommandReceiver, ControlHandle};
+use crate::handle::{CallReceiver, CommandReceiver, ControlHandle};
+use crate::restart::Standby;
 
 /// The maximum number of NBD connections in the transmission phase.
 pub const CLIENTS_MAX: usize = 64;
@@ -198,6 +201,14 @@ pub fn prepare<C: Core>(
     params: ReactorParams,
     make_core: impl FnOnce(Ground<'_>) -> Result<C, String>,
 ) -> Result<Server<C>, ReactorError> {
+    prepare_with(params, None, make_core)
+}
+
+fn prepare_with<C: Core>(
+    params: ReactorParams,
+    standby: Option<Arc<Standby>>,
+    make_core: impl FnOnce(Ground<'_>) -> Result<C, String>,
+) -> Result<Server<C>, ReactorError> {
     let ring = Ring::new(OPERATIONS_MAX)?;
     if ring.defers_work() {
         tracing::info!("io_uring uses SINGLE_ISSUER and DEFER_TASKRUN");
@@ -237,7 +248,11 @@ pub fn prepare<C: Core>(
         bytes: data_path_bytes(memory_bytes),
         error,
     };
-    let pool = Pool::new(&sizes(memory_bytes)).map_err(no_memory)?;
+    let make_room = || standby.iter().for_each(|standby| standby.free_piece());
+    let pool = Pool::with_source(&sizes(memory_bytes), &make_room).map_err(no_memory)?;
+    if let Some(standby) = standby {
+        standby.free_rest();
+    }
     let used_up = || no_memory(io::ErrorKind::OutOfMemory.into());
     let core = make_core(Ground {
         meta: BlockingReader::new(&meta, &pool).ok_or_else(used_up)?,
@@ -311,13 +326,27 @@ pub fn start<C: Core + 'static>(
     commands: CommandReceiver,
     make_core: impl FnOnce(Ground<'_>) -> Result<C, String> + Send + 'static,
 ) -> Result<JoinHandle<Result<(), RingError>>, ReactorError> {
+    start_with(params, (commands, CallReceiver::default()), None, make_core)
+}
+
+/// Like [`start`], for a data thread that also takes calls about write leases. After a restart in
+/// place, it takes its memory from `standby`.
+///
+/// # Errors
+/// See [`prepare`].
+pub fn start_with<C: Core + 'static>(
+    params: ReactorParams,
+    (commands, calls): (CommandReceiver, CallReceiver),
+    standby: Option<Arc<Standby>>,
+    make_core: impl FnOnce(Ground<'_>) -> Result<C, String> + Send + 'static,
+) -> Result<JoinHandle<Result<(), RingError>>, ReactorError> {
     let (ready, is_ready) = mpsc::channel();
     let thread = thread::Builder::new().name("data".to_owned());
-    let handle = thread.spawn(move || match prepare(params, make_core) {
+    let handle = thread.spawn(move || match prepare_with(params, standby, make_core) {
         Ok(server) => {
             // The send cannot fail: the caller is blocked on the receiver.
             let _ = ready.send(Ok(()));
-            server.with_commands(commands).run()
+            server.with_commands(commands).with_calls(calls).run()
         }
         Err(error) => {
             let _ = ready.send(Err(error));

@@ -30,6 +30,9 @@ const SHARES: usize = 6;
 /// The index of the reactor's own share, which holds the buffers of connections.
 const CONNECTIONS: usize = 5;
 
+/// The amount of memory that [`Pool::with_source`] faults in at a time.
+pub(crate) const PIECE_BYTES: usize = 4 << 20;
+
 /// Debug builds fill freed blocks with this byte.
 const POISON: u8 = 0xdb;
 
@@ -90,6 +93,11 @@ impl Pool {
     /// # Errors
     /// Fails if the memory cannot be mapped.
     pub fn new(sizes: &PoolSizes) -> io::Result<Self> {
+        Self::with_source(sizes, &|| ())
+    }
+
+    /// Like [`Pool::new`], and calls `make_room` before it faults in each [`PIECE_BYTES`].
+    pub(crate) fn with_source(sizes: &PoolSizes, make_room: &dyn Fn()) -> io::Result<Self> {
         let counts = [
             sizes.client_blocks,
             sizes.edge_blocks,
@@ -126,6 +134,9 @@ impl Pool {
         let _ = unsafe { madvise(map, map_bytes.get(), MmapAdvise::MADV_DONTFORK) };
         let base = map.cast::<u8>();
         for block in 0..total as usize {
+            if block.is_multiple_of(PIECE_BYTES / BLOCK_BYTES) {
+                make_room();
+            }
             // SAFETY: the offset is within the mapping.
             let at = unsafe { base.add(block * BLOCK_BYTES) };
             // SAFETY: the mapping is readable and writable, and no other code has its address yet.

@@ -7,6 +7,7 @@
 
 mod hung_disks;
 mod messages;
+mod writers;
 
 use std::collections::VecDeque;
 use std::os::fd::{AsFd, OwnedFd};
@@ -20,6 +21,7 @@ use replicator::meta::superblock::VolumeRecord;
 use replicator::meta::volumes::Volumes;
 use replicator::types::*;
 
+use self::writers::Writers;
 use super::acks::Acknowledgements;
 use super::admin::PendingCommands;
 use super::client::{Client, CloseReason};
@@ -39,7 +41,7 @@ use super::summary::SummaryFile;
 use super::tag::Tag;
 use super::{CLIENTS_MAX, PEERS_MAX};
 use crate::admin::{AdminError, ExitCode};
-use crate::handle::{CommandReceiver, ControlHandle, ToControl, ToData};
+use crate::handle::{CallReceiver, CommandReceiver, ControlHandle, ToControl, ToData};
 use crate::nbd::{ExportIndex, Limits, Session, Terms};
 
 /// How long a stop waits for the core to apply the committed records. Giving up loses nothing,
@@ -99,6 +101,7 @@ pub struct Server<C> {
     bell: Rc<OwnedFd>,
     command_queue: CommandReceiver,
     commands: PendingCommands,
+    writers: Writers,
     publisher: Publisher,
     acks: Acknowledgements,
     /// The time at which the current wait for completions began.
@@ -178,6 +181,7 @@ impl<C: Core> Server<C> {
             bell,
             command_queue: std::sync::mpsc::channel().1,
             commands: PendingCommands::default(),
+            writers: Writers::new(),
             acks: Acknowledgements::default(),
             idle_since: None,
             completions: Vec::with_capacity(super::OPERATIONS_MAX as usize),
@@ -192,6 +196,13 @@ impl<C: Core> Server<C> {
     #[must_use]
     pub fn with_commands(mut self, queue: CommandReceiver) -> Self {
         self.command_queue = queue;
+        self
+    }
+
+    /// Sets the queue of calls about write leases and reservations. A new server has none.
+    #[must_use]
+    pub fn with_calls(mut self, queue: CallReceiver) -> Self {
+        self.writers.calls = queue;
         self
     }
 
@@ -261,6 +272,7 @@ impl<C: Core> Server<C> {
     fn has_work(&mut self) -> bool {
         !self.runnable.is_empty()
             || self.disks.has_ended()
+            || self.writers.has_ended()
             || self.peers.find(is_unreported).is_some()
             || (!self.parked.is_empty() && self.engine.supply().has_grown_since(&self.parked_with))
     }
@@ -277,12 +289,15 @@ impl<C: Core> Server<C> {
         while let Some((ticket, result)) = self.disks.pop_ended() {
             self.engine.input(Input::DiskDone { ticket, result });
         }
+        self.close_ended_writers();
         self.run_connections();
+        self.close_ended_writers();
         self.sweep_peers();
         self.watch_disks();
         let now = self.engine.now;
         self.summary.renew(now, &mut self.engine.core);
         self.engine.core.end_turn(now);
+        self.handle_writer_events();
         while let Some(output) = self.engine.core.poll() {
             self.perform(output);
         }
@@ -429,7 +444,13 @@ impl<C: Core> Server<C> {
         let Some(reason) = client.over() else { return };
         if client.counted {
             let volume = name_of(&self.volumes, client.volume());
+            let reason: &dyn std::fmt::Display = if client.is_superseded() {
+                &"its write lease has ended, or has a newer connection"
+            } else {
+                reason
+            };
             tracing::info!("an NBD client of volume {volume} disconnected: {reason}");
+            self.writers.end(client.writer());
             client.counted = false;
             self.nbd_clients[usize::from(client.volume().0)] -= 1;
         }
@@ -549,6 +570,7 @@ impl<C: Core> Server<C> {
     }
 
     fn drop_clients(&mut self) {
+        self.writers.end_opened();
         for (_, client) in self.clients.iter_mut() {
             client.close(&mut self.engine.reads, CloseReason::Dropped);
         }
@@ -591,6 +613,7 @@ impl<C: Core> Server<C> {
         if !self.publisher.turn_ended(now, self.commands.are_answered()) {
             return;
         }
+        self.publish_grants();
         let about_to_wait = !self.has_work();
         let view = self.engine.core.view();
         self.engine

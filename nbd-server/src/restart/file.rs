@@ -91,6 +91,13 @@ pub fn current(run_dir: &Path) -> Option<Restart> {
     (now_ms() < restart.until_ms && restart.boot == boot_id()).then_some(restart)
 }
 
+/// Removes the file, if it exists.
+pub(crate) fn remove(run_dir: &Path) -> io::Result<()> {
+    let path = run_dir.join(NAME);
+    // On a read-only file system, removing a missing file fails with another error.
+    fs::remove_file(&path).or_else(|error| if path.exists() { Err(error) } else { Ok(()) })
+}
+
 fn boot_id() -> String {
     let id = lossy::read("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     id.trim().to_owned()

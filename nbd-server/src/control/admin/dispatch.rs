@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use replicator::io::AdminCommand;
 
+use crate::admin::extension::{Extension, Reply};
 use crate::admin::{AdminError, Request, Response};
 use crate::control::Shared;
+use crate::early_start::EarlyStart;
 
 /// The time-out for adding or growing volumes after SIGHUP, which carries no time-out itself.
 const ADJUST_TIMEOUT_MS: u64 = 30_000;
@@ -30,10 +32,49 @@ pub(in crate::control) async fn adjust_by_signal(shared: Rc<Shared>) {
 
 impl Shared {
     /// Carries out a request. If it is meant to change something, records it with its outcome.
-    pub(super) async fn answer(self: &Rc<Self>, request: Request) -> Result<Response, AdminError> {
+    pub(in crate::control) async fn answer(
+        self: &Rc<Self>,
+        request: Request,
+    ) -> Result<Response, AdminError> {
         let command_line = request.command();
         let result = self.dispatch(request).await;
         if let Some(command_line) = command_line {
+            self.record_command(command_line, &result);
+        }
+        result
+    }
+
+    /// Like [`Self::answer`], for a client that belongs to the early start `start`.
+    pub(super) async fn answer_extension(
+        &self,
+        request: Extension,
+        start: Option<EarlyStart>,
+    ) -> Result<Reply, AdminError> {
+        let option = |is_set, name| if is_set { name } else { "" };
+        let (command_line, result) = match request {
+            Extension::TakeLease {
+                volume,
+                take_over,
+                timeout_ms,
+            } => (
+                format!("attach {volume}{}", option(take_over, " --take-over")),
+                self.take_lease((&volume, take_over), start, timeout_ms)
+                    .await,
+            ),
+            Extension::ReleaseLease { export, timeout_ms } => (
+                format!("detach {}", export.split('@').next().unwrap_or_default()),
+                self.release_lease(&export, timeout_ms).await,
+            ),
+            Extension::Restart {
+                reservation_ms,
+                force,
+            } => (
+                format!("restart{}", option(force, " --force")),
+                self.prepare_restart(reservation_ms, force).await,
+            ),
+            Extension::AwaitRestart => return self.await_restart().await,
+        };
+        if !matches!(result, Ok(Reply::NoLeases {})) {
             self.record_command(command_line, &result);
         }
         result

@@ -195,7 +195,9 @@ fn start_tls(
     // The refusal's text is not authenticated, so it must not decide whether the error is final.
     let mut reply = OptionReplyHeader::new_zeroed();
     stream.read_exact(reply.as_mut_bytes())?;
-    if reply.magic != OPTION_REPLY_MAGIC || reply.reply != ReplyCode::Ack.to_wire() || reply.len != 0
+    if reply.magic != OPTION_REPLY_MAGIC
+        || reply.reply != ReplyCode::Ack.to_wire()
+        || reply.len != 0
     {
         return Err(OpenError::NotNow(format!(
             "{} did not start TLS: it is stopping, or its config has no TLS",

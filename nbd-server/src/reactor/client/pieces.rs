@@ -1,6 +1,6 @@
 //! Submits reads and writes to the core, split into pieces where necessary.
 
-use replicator::io::{ClientOp, HEADER_BLOCKS, Input, READ_BYTES_MAX, WRITE_BYTES_MAX, WriteData};
+use replicator::io::{ClientOp, HEADER_BLOCKS, READ_BYTES_MAX, WRITE_BYTES_MAX, WriteData};
 use replicator::memory::{Buffer, Memory, Purpose};
 use replicator::replica::CLIENT_BLOCKS_MIN;
 use replicator::types::{BLOCK_BYTES, BLOCK_BYTES_U64};
@@ -113,7 +113,7 @@ impl Client {
             length,
             data: WriteData::Borrowed(payload),
         };
-        engine.input(Input::Client { req, op });
+        self.is_superseded |= !engine.submit(self.writer, req, op);
         if let Some(job) = self.jobs.get_mut(job) {
             job.waiting += 1;
         }
@@ -186,7 +186,7 @@ impl Client {
             length,
             data: WriteData::Owned(piece.buffer),
         };
-        engine.input(Input::Client { req, op });
+        self.is_superseded |= !engine.submit(self.writer, req, op);
         Ok(())
     }
 

@@ -5,6 +5,7 @@ use super::*;
 use crate::early_start::{EarlyStart, may_serve};
 use crate::handle::{AnswerSender, Queued};
 use replicator::wire::numbers::Numbers;
+use replicator::write_lease::WriterId;
 
 impl<C: Core> Server<C> {
     /// Handles all messages and commands that the control thread has sent.
@@ -13,6 +14,7 @@ impl<C: Core> Server<C> {
             // Taking the command first ensures that every message sent before it is handled first.
             let command = self.command_queue.try_recv();
             let is_connected = self.handle_messages();
+            self.take_calls();
             match command {
                 Ok((entry, answer)) => self.run_command(entry, answer),
                 Err(_) if !is_connected && self.stop.is_none() => {
@@ -39,7 +41,7 @@ impl<C: Core> Server<C> {
                     let view = self.engine.core.view();
                     let serving = may_serve(&view, EarlyStart::take_over(&stream));
                     let link = Link::new(stream, tls, &leftover, &self.pool);
-                    self.add_client(link, (volume, terms), serving);
+                    self.add_client(link, (volume, terms), serving, None);
                 }
                 Ok(ToData::Peer {
                     stream,
@@ -82,17 +84,19 @@ impl<C: Core> Server<C> {
         }
     }
 
-    fn add_client(
+    /// Starts to serve a connection. Returns `false` if it is refused.
+    pub(super) fn add_client(
         &mut self,
         link: std::io::Result<Link>,
         (volume, terms): (VolumeId, Terms),
         serving: bool,
-    ) {
+        writer: Option<WriterId>,
+    ) -> bool {
         let serving = serving && self.stop.is_none();
         let known = self.engine.core.volumes().get(volume);
         let (Some(&VolumeRecord { bytes, .. }), true) = (known, serving) else {
             tracing::info!("refused an NBD client: this node is not serving");
-            return;
+            return false;
         };
         let link = match link {
             Ok(link) if !self.clients.is_full() => link,
@@ -101,20 +105,20 @@ impl<C: Core> Server<C> {
                     "refused an NBD client: the limit of {CLIENTS_MAX} clients is \
                      reached"
                 );
-                return;
+                return false;
             }
             Err(error) => {
                 tracing::warn!("refused an NBD client: {error}");
-                return;
+                return false;
             }
         };
         let Some(replies) = Replies::new(&self.pool, terms.headers) else {
             tracing::warn!("refused an NBD client: no memory for its connection");
-            return;
+            return false;
         };
         let export = ExportIndex(usize::from(volume.0));
         let session = Session::transmitting_on(export, bytes, terms, Limits::default());
-        let client = Client::new(link, volume, session, replies);
+        let client = Client::new(link, volume, session, replies).with_writer(writer);
         if let Some(key) = self.clients.insert(client) {
             let name = super::name_of(&self.volumes, volume);
             tracing::info!("an NBD client of volume {name} is attached");
@@ -124,6 +128,7 @@ impl<C: Core> Server<C> {
             }
             self.wake_client(key);
         }
+        true
     }
 
     fn add_peer(

@@ -1,0 +1,377 @@
+//! The control thread's two halves of a restart in place (see [`crate::restart`]).
+//!
+//! The old program starts the standby, gets the reservation, writes `RUN_DIR/restart`, and drains.
+//! A failure before the drain changes nothing. The new program finds the file, promotes itself,
+//! removes the file, and releases the reservation. So does any `repld` that starts while the file
+//! is valid, for example after the new program has crashed.
+
+use std::cell::{Cell, RefCell};
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::time::Duration;
+
+use replicator::reservation::ReservationView;
+use replicator::types::Time;
+use replicator::view::{Role, Suspended};
+use replicator::write_lease::WRITE_LEASE_LEVEL;
+use tokio::sync::{Notify, oneshot, watch};
+
+use super::commands::{ANSWER_TIMEOUT, deadline_in, stopping, time_until};
+use super::{Shared, runtime};
+use crate::admin::extension::Reply;
+use crate::admin::{AdminError, ExitCode, Request, RestartStatus};
+use crate::attached::{devices_without_holder, now_ms};
+use crate::config::Config;
+use crate::handle::{Call, Grants};
+use crate::reactor::exec::FatalSignals;
+use crate::restart::{
+    self, Handover, Process, RESERVATION_MS_MAX, Readiness, Restart, Restarted, Standby,
+};
+
+/// The shortest reservation. A restart needs about a second.
+const RESERVATION_MS_MIN: u32 = 1000;
+/// How long the voters may take to grant a reservation.
+const RESERVE_TIMEOUT_MS: u64 = 10_000;
+/// The pause between checks for a state that the data thread is about to publish.
+const POLL: Duration = Duration::from_millis(2);
+
+/// The state of the restart that started this program, and of the one that will end it.
+#[derive(Debug)]
+pub(super) struct Restarts {
+    /// When this program started, on the clock of [`now_ms`].
+    pub(super) started_ms: u64,
+    /// The program to execute; `None` if the caller of the control thread cannot do that.
+    program: Option<PathBuf>,
+    /// Whether a restart is being prepared, or is not complete yet.
+    is_busy: Cell<bool>,
+    /// The contents of `RUN_DIR/restart`, while that file exists.
+    announced: RefCell<Option<Restart>>,
+    /// The new program, once nothing but a signal can stop the restart.
+    prepared: RefCell<Option<(Standby, Readiness)>>,
+    /// Signalled when the node is to drain for the restart.
+    pub(super) due: Notify,
+    /// The result of the restart that started this program; `None` until it is known.
+    outcome: watch::Sender<Option<Result<Restarted, AdminError>>>,
+}
+
+impl Restarts {
+    pub(super) fn new(process: Option<&Process>) -> Self {
+        Self {
+            started_ms: now_ms(),
+            program: process.map(|process| process.program.clone()),
+            is_busy: Cell::new(true),
+            announced: RefCell::default(),
+            prepared: RefCell::default(),
+            due: Notify::new(),
+            outcome: watch::Sender::new(None),
+        }
+    }
+
+    /// Lets a prepared restart begin. Call this after its request has been answered.
+    pub(super) fn begin_if_prepared(&self) {
+        if self.prepared.borrow().is_some() {
+            self.due.notify_one();
+        }
+    }
+}
+
+fn failed(text: impl Into<String>) -> AdminError {
+    AdminError::new(ExitCode::Failed, text)
+}
+
+/// Continues the restart that `RUN_DIR/restart` announces, if there is one.
+pub(super) fn resume(shared: &Rc<Shared>, process: Option<Process>) {
+    let restart = restart::current(&shared.node().run_dir);
+    shared.restarts.announced.replace(restart.clone());
+    let shared = Rc::clone(shared);
+    runtime::spawn(async move {
+        while shared.volumes().is_none() {
+            tokio::time::sleep(POLL).await;
+        }
+        runtime::spawn(watch_reservation(Rc::clone(&shared)));
+        let failure = process.as_ref().and_then(|p| p.failure.as_deref());
+        let outcome = match &restart {
+            Some(restart) => shared.complete_restart(restart, failure).await,
+            None => Err(failed(
+                "repld has started as a Secondary, because its reservation ran out or the node was \
+                 fenced; run replctl status --all",
+            )),
+        };
+        // An expired reservation is released too: the voters count it from their own start.
+        shared.end_restart();
+        match &outcome {
+            Ok(restarted) => tracing::info!("restarted after {} ms", restarted.pause_ms),
+            Err(error) if restart.is_some() => tracing::error!("{error}"),
+            Err(_) => {}
+        }
+        shared.restarts.outcome.send_replace(Some(outcome));
+        // The standby keeps the program's pages in memory until here.
+        drop(process);
+    });
+}
+
+/// Removes the file when a fence has overridden the reservation.
+async fn watch_reservation(shared: Rc<Shared>) {
+    let mut changed = shared.changed.subscribe();
+    loop {
+        let is_reserved = (shared.restarts.announced.borrow().as_ref()).is_some_and(|r| r.reserved);
+        if is_reserved && shared.own_reservation().is_none() {
+            tracing::warn!("the reservation for the restart has ended");
+            shared.withdraw_announcement();
+        }
+        if changed.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+impl Shared {
+    /// Prepares a restart. After a success, the caller must call [`Restarts::begin_if_prepared`].
+    pub(super) async fn prepare_restart(
+        &self,
+        reservation_ms: u32,
+        force: bool,
+    ) -> Result<Reply, AdminError> {
+        if !(RESERVATION_MS_MIN..=RESERVATION_MS_MAX).contains(&reservation_ms) {
+            let (least, most) = (RESERVATION_MS_MIN / 1000, RESERVATION_MS_MAX / 1000);
+            let text = format!("a reservation lasts from {least} to {most} s");
+            return Err(AdminError::new(ExitCode::Usage, text));
+        }
+        self.await_first_snapshot().await;
+        if self.restarts.is_busy.replace(true) {
+            return Err(failed("repld is starting or restarting; try again"));
+        }
+        match self.try_to_prepare(reservation_ms, force).await {
+            Ok((standby, readiness)) => {
+                tracing::info!("restarting in place as version {}", readiness.version);
+                self.restarts.prepared.replace(Some((standby, readiness)));
+                Ok(Reply::Done {})
+            }
+            Err(error) => {
+                self.end_restart();
+                let text = format!("{}; repld was not restarted", error.message);
+                Err(AdminError::new(error.code, text))
+            }
+        }
+    }
+
+    async fn try_to_prepare(
+        &self,
+        reservation_ms: u32,
+        force: bool,
+    ) -> Result<(Standby, Readiness), AdminError> {
+        self.check_restart(force)?;
+        if !force {
+            self.check_devices().await?;
+        }
+        let successor = self.start_standby().await?;
+        let is_primary = self.check_restart(force)?;
+        let until_ms = if is_primary {
+            self.reserve(reservation_ms).await?.0 / 1_000_000
+        } else {
+            now_ms() + u64::from(reservation_ms)
+        };
+        // Nothing is awaited between this check and the announcement.
+        if self.check_restart(force)? != is_primary {
+            return Err(failed("the role of this node has just changed; try again"));
+        }
+        let (epoch, run_dir) = (self.data.snapshot().view.epoch, self.node().run_dir);
+        let (pid, lease_ms) = (std::process::id(), self.config().policy.lease_ms);
+        let restart = Restart::new(until_ms, is_primary, epoch.0, pid.cast_signed(), lease_ms);
+        restart
+            .write(&run_dir)
+            .map_err(|error| failed(format!("cannot write to {}: {error}", run_dir.display())))?;
+        self.restarts.announced.replace(Some(restart));
+        Ok(successor)
+    }
+
+    /// Refuses a restart that would harm clients or could not end. Returns whether this node is
+    /// Primary.
+    fn check_restart(&self, force: bool) -> Result<bool, AdminError> {
+        let snapshot = self.data.snapshot();
+        let (view, is_primary) = (&snapshot.view, snapshot.view.role == Role::Primary);
+        if self.stopping.get() {
+            return Err(stopping());
+        }
+        if let Some(silence) = &snapshot.trouble.silence {
+            return Err(failed(format!("{silence}; check that device first")));
+        }
+        if is_primary && view.level < WRITE_LEASE_LEVEL {
+            return Err(failed(format!(
+                "a Primary can restart in place only at feature level {WRITE_LEASE_LEVEL}: install \
+                 this version on all hosts, and run replctl upgrade"
+            )));
+        }
+        if view.suspended == Suspended::User {
+            return Err(failed(
+                "writes are held for a copy of the stores; wait for it, or run replctl resume-io",
+            ));
+        }
+        let leases = self.data.meters.grants().leases;
+        for (id, volume) in snapshot.volumes.iter().filter(|_| !force) {
+            let slot = usize::from(id.0);
+            let owner = leases[slot].is_some_and(|l| l.is_connected && !l.is_provisional);
+            if snapshot.nbd_clients[slot] > u32::from(owner) {
+                let text = format!(
+                    "in use: an NBD client of {} cannot reconnect; detach it, or add --force to \
+                     disconnect it",
+                    volume.name
+                );
+                return Err(AdminError::new(ExitCode::InUse, text));
+            }
+        }
+        Ok(is_primary)
+    }
+
+    /// Refuses if a device has a write lease but no holder, as with nbdfuse.
+    async fn check_devices(&self) -> Result<(), AdminError> {
+        if self.data.snapshot().nbd_clients.iter().all(|n| *n == 0) {
+            return Ok(());
+        }
+        let node = self.node();
+        let devices = runtime::unblocked(move || devices_without_holder(&node)).await;
+        devices.iter().flatten().next().map_or(Ok(()), |device| {
+            let text = format!(
+                "in use: {} cannot reconnect; detach it, or add --force to make it fail",
+                device.display()
+            );
+            Err(AdminError::new(ExitCode::InUse, text))
+        })
+    }
+
+    /// Checks the config file, and starts the new program as the standby.
+    async fn start_standby(&self) -> Result<(Standby, Readiness), AdminError> {
+        let program = self.restarts.program.clone();
+        let program = program.ok_or_else(|| failed("this program cannot restart in place"))?;
+        let (file, node) = (self.config().file.clone(), self.node());
+        // The file may have settings that only the new program knows. That program checks it too.
+        if let (Ok(config), Some(volumes)) = (Config::load(&file), self.volumes()) {
+            self.check_next_start(config, volumes).await?;
+        }
+        let name = node.name.clone();
+        let started = runtime::unblocked(move || Standby::start(&program, &file, &name)).await;
+        let (standby, readiness) = started.ok_or_else(stopping)?.map_err(failed)?;
+        let level = self.data.snapshot().view.level;
+        if readiness.feature_level < level {
+            return Err(failed(format!(
+                "the installed repld {} does not support feature level {level}; install a later \
+                 version",
+                readiness.version
+            )));
+        }
+        if readiness.run_dir != node.run_dir {
+            return Err(failed(
+                "run_dir has changed, so clients would not find the new sockets; restore it, or \
+                 restart repld with systemctl",
+            ));
+        }
+        Ok((standby, readiness))
+    }
+
+    /// Gets a reservation, and returns its end.
+    async fn reserve(&self, duration_ms: u32) -> Result<Time, AdminError> {
+        let (deadline, (answer, answered)) = (deadline_in(RESERVE_TIMEOUT_MS), oneshot::channel());
+        self.calls.send(Call::Reserve {
+            duration_ms,
+            deadline,
+            answer,
+        });
+        let timeout = time_until(deadline) + ANSWER_TIMEOUT;
+        self.await_answer(answered, timeout).await?;
+        let granted = self.own_reservation().and_then(|own| own.granted_until);
+        granted.ok_or_else(|| failed("the reservation ended at once; run replctl status --all"))
+    }
+
+    fn own_reservation(&self) -> Option<ReservationView> {
+        let is_me = |node: replicator::types::NodeId| usize::from(node.0) == self.me;
+        let reservation = self.data.meters.grants().reservation;
+        reservation.filter(|r| r.holder.is_some_and(is_me) && !r.is_ending)
+    }
+
+    /// Removes `RUN_DIR/restart`. Returns whether the file is gone.
+    fn withdraw_announcement(&self) -> bool {
+        self.restarts.announced.take();
+        let run_dir = self.node().run_dir;
+        let removed = restart::remove(&run_dir).inspect_err(|error| {
+            let run_dir = run_dir.display();
+            tracing::error!("cannot remove the file `restart` in {run_dir}: {error}");
+        });
+        removed.is_ok()
+    }
+
+    /// Completes or cancels a restart.
+    pub(super) fn end_restart(&self) {
+        self.restarts.prepared.take();
+        self.restarts.is_busy.set(false);
+        // Readers rely on the reservation for as long as the file exists.
+        if self.withdraw_announcement() {
+            self.calls.send(Call::EndReservation);
+        }
+    }
+
+    /// Returns the last step of the prepared restart, after the data thread has ended.
+    pub(super) fn finish_for_restart(&self, signals: FatalSignals) -> Option<Handover> {
+        let (standby, readiness) = self.restarts.prepared.take()?;
+        // The service keeps running, so a new program that hangs must still reset the host.
+        let is_reserved = (self.restarts.announced.borrow().as_ref()).is_some_and(|r| r.reserved);
+        let device = self.config().watchdog.as_ref().map(|w| w.device.clone());
+        if is_reserved
+            && device == readiness.watchdog
+            && let Some(watchdog) = self.watchdog.take()
+        {
+            watchdog.leave_armed();
+        }
+        Some(Handover {
+            program: self.restarts.program.clone()?,
+            standby,
+            _signals: signals,
+        })
+    }
+
+    async fn complete_restart(
+        self: &Rc<Self>,
+        restart: &Restart,
+        failure: Option<&str>,
+    ) -> Result<Restarted, AdminError> {
+        if restart.reserved {
+            let promote = Request::Promote {
+                timeout_ms: restart.until_ms.saturating_sub(now_ms()),
+                force: false,
+            };
+            self.answer(promote).await.map_err(|error| {
+                let text = format!("repld has restarted, but is not Primary again: {error}");
+                AdminError::new(error.code, text)
+            })?;
+        }
+        if let Some(failure) = failure {
+            return Err(failed(format!("{failure}; the old program runs again")));
+        }
+        Ok(Restarted {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            is_primary: restart.reserved,
+            pause_ms: now_ms().saturating_sub(restart.since_ms),
+        })
+    }
+
+    /// Returns the result of the restart that started this program. Never returns in a program that
+    /// is about to be replaced.
+    pub(super) async fn await_restart(&self) -> Result<Reply, AdminError> {
+        if self.stopping.get() || self.restarts.prepared.borrow().is_some() {
+            std::future::pending::<()>().await;
+        }
+        let mut outcome = self.restarts.outcome.subscribe();
+        let known = outcome.wait_for(Option::is_some).await.ok();
+        let outcome = known.and_then(|outcome| outcome.clone());
+        outcome.ok_or_else(stopping)?.map(Reply::Restarted)
+    }
+
+    /// Returns the reservation for the status.
+    pub(super) fn restart_status(&self, grants: &Grants) -> Option<RestartStatus> {
+        let reservation = grants.reservation.filter(|r| !r.is_ending)?;
+        let left_ms = u64::try_from(time_until(reservation.until).as_millis()).ok();
+        Some(RestartStatus {
+            node: self.name_of(reservation.holder?),
+            left_ms: left_ms.filter(|ms| *ms > 0)?,
+        })
+    }
+}
