@@ -1,7 +1,8 @@
 //! Formats the output of `replctl status` as text.
 
 use nbd_server::admin::{
-    Connection, DiskState, Health, IntegrityStatus, Membership, PeerStatus, Role, Status, VerifyRun,
+    Connection, DiskState, Health, IntegrityStatus, Membership, PeerStatus, Report, Role,
+    VerifyRun, WriteLeaseStatus,
 };
 use nbd_server::config::size;
 
@@ -95,7 +96,7 @@ fn role(role: Role) -> Cell {
 }
 
 /// Formats one node's status as a summary with tables of volumes and peers.
-pub(crate) fn table(status: &Status, colour: bool) -> String {
+pub(crate) fn table(status: &Report, colour: bool) -> String {
     let mut out = format!(
         "{} on {}: {}, {}",
         status.resource,
@@ -128,6 +129,10 @@ pub(crate) fn table(status: &Status, colour: bool) -> String {
     }
     if status.fenced == Some(true) {
         facts.push("FENCED".to_owned());
+    }
+    if let Some(restart) = &status.restart {
+        let (node, left_s) = (&restart.node, restart.left_ms.div_ceil(1000));
+        facts.push(format!("reserved for a restart of {node}, {left_s} s left"));
     }
     out.push_str(&format!("  {}\n", facts.join("; ")));
 
@@ -232,6 +237,7 @@ pub(crate) fn table(status: &Status, colour: bool) -> String {
             out.push_str(&format!("  {}: {reason}\n", peer.name));
         }
     }
+    out.extend(status.write_leases.iter().map(write_lease));
     if status.volumes.iter().any(|v| v.nbd_clients > Some(0)) {
         out.push_str(
             "  clients: detach a volume before you restore a backup to it, or cached writes will \
@@ -239,6 +245,17 @@ pub(crate) fn table(status: &Status, colour: bool) -> String {
         );
     }
     out
+}
+
+fn write_lease(lease: &WriteLeaseStatus) -> String {
+    let owner = lease.owner.as_deref().unwrap_or("a removed node");
+    let state = match lease.connected {
+        Some(true) => ", connected",
+        Some(false) => ", not connected",
+        None => "",
+    };
+    let (volume, number) = (&lease.volume, lease.number);
+    format!("  {volume}: write lease {number} of {owner}{state}\n")
 }
 
 /// Draws a progress bar that is `percent` full.

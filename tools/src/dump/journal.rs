@@ -362,6 +362,7 @@ fn shown(
             Kind::Epoch => ("epoch", false),
             Kind::Membership => ("membership", false),
             Kind::Demote => ("demote", false),
+            Kind::Volumes if record.is_write_leases() => ("write-leases", false),
             Kind::Volumes => ("volumes", false),
         };
         let volume = usize::from(record.volume.0);

@@ -65,12 +65,33 @@ pub(super) struct Superblock {
     pub(super) damaged_until: Option<String>,
     /// The names of the fenced nodes, to which this node promises no epoch.
     pub(super) fenced: Vec<String>,
+    /// The write leases that had not ended at the last applied record.
+    pub(super) write_leases: Vec<WriteLease>,
+    pub(super) reservation: Option<Reservation>,
     pub(super) resync: Option<Resync>,
     pub(super) lease_ms: u32,
     pub(super) journal_bytes: u64,
     pub(super) volumes: Vec<Volume>,
     pub(super) config: Option<Config>,
     pub(super) epochs: Vec<String>,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub(super) struct WriteLease {
+    pub(super) volume: String,
+    pub(super) number: u32,
+    /// `None` if the owner is no longer a node of the resource.
+    pub(super) owner: Option<String>,
+    /// Whether the lease belongs to an early start that is not committed yet.
+    pub(super) provisional: bool,
+}
+
+/// The reservation for a restart that this node has granted.
+#[derive(Clone, Debug, Serialize)]
+pub(super) struct Reservation {
+    /// `None` if that node is no longer part of the resource.
+    pub(super) node: Option<String>,
+    pub(super) duration_ms: u32,
 }
 
 /// An unfinished resync.
@@ -214,6 +235,20 @@ impl fmt::Display for Superblock {
         }
         if !self.fenced.is_empty() {
             writeln!(f, "  fenced       {}", self.fenced.join(", "))?;
+        }
+        let known = |name: &Option<String>| name.clone().unwrap_or("a removed node".into());
+        for lease in &self.write_leases {
+            let (number, volume, owner) = (lease.number, &lease.volume, known(&lease.owner));
+            let state = if lease.provisional {
+                ", provisional"
+            } else {
+                ""
+            };
+            writeln!(f, "  write lease  {number} on {volume}, of {owner}{state}")?;
+        }
+        if let Some(Reservation { node, duration_ms }) = &self.reservation {
+            let node = known(node);
+            writeln!(f, "  reservation  {duration_ms} ms for a restart of {node}")?;
         }
         if let Some(resync) = &self.resync {
             let state = if resync.merging {

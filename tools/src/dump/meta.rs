@@ -4,6 +4,7 @@ use replicator::meta::config::ConfigAt;
 use replicator::meta::superblock::{
     COPIES, META_BYTES, MetaError, Superblock, choose, copy_offset,
 };
+use replicator::meta::write_leases::LeaseState;
 use replicator::recover::BlockRead;
 use replicator::types::{BLOCK_BYTES, BLOCK_BYTES_U64, RecordId};
 
@@ -144,6 +145,20 @@ fn shown(superblock: &Superblock) -> line::Superblock {
         name: volume.name.to_string(),
         bytes: volume.bytes,
     });
+    let name_of = |is_named: &dyn Fn(&str) -> bool| {
+        let mut nodes = superblock.config.iter().flat_map(|c| &c.config.nodes);
+        let node = nodes.find(|node| is_named(&node.name))?;
+        Some(node.name.to_string())
+    };
+    let write_leases = superblock.volumes.iter().filter_map(|(id, volume)| {
+        let lease = superblock.write_leases.get(id);
+        lease.is_live().then(|| line::WriteLease {
+            volume: volume.name.to_string(),
+            number: lease.number.0,
+            owner: name_of(&|name| lease.is_owned_by(name)),
+            provisional: lease.state == LeaseState::Provisional,
+        })
+    });
     line::Superblock {
         version: superblock.version,
         resource: superblock.resource.to_string(),
@@ -162,6 +177,11 @@ fn shown(superblock: &Superblock) -> line::Superblock {
             .filter(|&until| until != RecordId::NONE)
             .map(id),
         fenced,
+        write_leases: write_leases.collect(),
+        reservation: superblock.reservation.map(|stored| line::Reservation {
+            node: name_of(&|name| stored.is_of(name)),
+            duration_ms: stored.duration_ms,
+        }),
         resync: superblock.resync.map(|resync| line::Resync {
             staged: id(resync.staged),
             committed: resync.committed.0,

@@ -2,7 +2,11 @@
 
 use nbd_server::admin::*;
 
-use super::{all, bytes, table};
+use super::{all, bytes};
+
+fn table(status: &Status, colour: bool) -> String {
+    super::table(&status.clone().into(), colour)
+}
 
 pub(crate) fn example() -> Status {
     serde_json::from_str(
