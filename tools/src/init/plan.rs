@@ -14,6 +14,9 @@ use crate::Failure;
 
 /// The default replication port.
 const PORT: u16 = 7789;
+/// The distance from the replication port to the NBD port. It gives the default port NBD's own,
+/// 10809, and gives resources with different replication ports different NBD ports.
+const NBD_PORT_OFFSET: u16 = 10809 - PORT;
 /// The default journal size. Smaller volumes get a smaller journal.
 const JOURNAL_BYTES: u64 = 1 << 30;
 
@@ -126,6 +129,12 @@ impl Plan {
             );
             if node.witness {
                 text += "role     = \"witness\"                 # votes, but stores no data\n";
+            } else if !self.on_one_host() {
+                // On loopback there is no TLS, so every local user could reach the volumes.
+                text += &format!(
+                    "nbd_listen = {}     # for devices that follow the Primary here\n",
+                    toml(&nbd_address(node.address).to_string())
+                );
             }
         }
         let storage = |storage: &Storage, key: &str| {
@@ -147,6 +156,13 @@ impl Plan {
         text += &format!("\n[journal]\n{}", storage(&self.journal, "device"));
         text
     }
+}
+
+/// Returns the `nbd_listen` of a node with this replication address.
+fn nbd_address(mut address: SocketAddr) -> SocketAddr {
+    let above = address.port().checked_add(NBD_PORT_OFFSET);
+    address.set_port(above.unwrap_or_else(|| address.port() - NBD_PORT_OFFSET));
+    address
 }
 
 /// Quotes a string for TOML. JSON's escape sequences are also valid in TOML.

@@ -44,6 +44,20 @@ fn refused(args: &InitArgs, host: &Host, words: &[&str]) {
 }
 
 #[test]
+fn data_nodes_on_a_network_serve_nbd_over_tcp() {
+    let listens = |args: &InitArgs| -> Vec<_> {
+        let nodes = config(args).0.nodes.into_iter();
+        nodes.map(|n| n.nbd_listen.map(|a| a.to_string())).collect()
+    };
+    let mut network = args(&["pbx-a=10.0.0.1", "pbx-b=10.0.0.2:65000"], &["data=1g"]);
+    network.witness.push("pbx-c=10.0.0.3".to_owned());
+    let expected = [Some("10.0.0.1:10809"), Some("10.0.0.2:61980"), None];
+    assert_eq!(listens(&network), expected.map(|a| a.map(str::to_owned)));
+    let trial = args(&["a=127.0.0.1:7789", "b=127.0.0.1:7790"], &["data=1g"]);
+    assert_eq!(listens(&trial), [None, None]);
+}
+
+#[test]
 fn the_arguments_appear_in_the_config() {
     let (config, plan) = config(&three(&["data=32GiB", "db=8g"]));
     assert_eq!((config.resource.as_str(), plan.me()), ("pbx", "pbx-a"));
