@@ -116,6 +116,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
             return attach::attach(&cli.config, cli.node, &args);
         }
         Verb::Detach(args) => return attach::detach(&args),
+        Verb::Hold(args) => return attach::hold(&args),
         Verb::Explain { code } => {
             return explain::explain(&code, Config::load(&cli.config).ok().as_ref());
         }
@@ -336,6 +337,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         | Verb::Demo(_)
         | Verb::Attach(_)
         | Verb::Detach(_)
+        | Verb::Hold(_)
         | Verb::Ocf(_) => {}
     }
     Ok(())

@@ -45,9 +45,12 @@ pub(super) fn is_foreign(device: &Path) -> bool {
 }
 
 /// Starts nbdfuse, sets up the loop device and creates the link. On success the device is usable.
+///
+/// `leased` is the export name with the write lease, if there is one.
 pub(super) fn attach(
     state: &State,
     request: &AttachRequest<'_>,
+    leased: Option<&str>,
     deadline: Instant,
 ) -> Result<(), Failure> {
     let (mount, pid) = (state.mount(), state.pid());
@@ -57,12 +60,15 @@ pub(super) fn attach(
     let again = output
         .try_clone()
         .map_err(|error| failed("cannot be created", &log, &error))?;
-    let uri = nbd_server::nbd::client::Uri::unix(request.volume, request.socket).to_string();
+    let export = leased.unwrap_or(request.volume);
+    let uri = nbd_server::nbd::client::Uri::unix(export, request.socket).to_string();
     let volume = state.volume();
     // `setsid` lets nbdfuse outlive this command and the login session.
     let mut child = Command::new("setsid")
         .args(["nbdfuse".as_ref(), "-P".as_ref(), pid.as_os_str()])
         .args(request.read_only.then_some("-r"))
+        // Each connection with a lease closes the earlier ones.
+        .args(leased.map(|_| "--connections=1"))
         .args([volume.as_os_str(), uri.as_ref()])
         .stdin(Stdio::null())
         .stdout(output)

@@ -1,17 +1,71 @@
-//! Attaches a volume as `/dev/nbdN`, with the kernel's NBD client and `nbd-client`.
+//! Attaches a volume as `/dev/nbdN`, with the kernel's NBD client.
+//!
+//! The [`holder`](super::holder) connects a device that has a write lease. `nbd-client` connects
+//! all others, and they never reconnect.
 
 use std::ffi::OsStr;
 use std::fs;
-use std::path::Path;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::Instant;
 
 use nbd_server::lossy;
 
+use super::holder::control;
+use super::netlink::Nbd;
 use super::probe::{self, Answer};
-use super::state::State;
+use super::state::{Mark, State};
 use super::{AttachRequest, Detached, PAUSE, bytes, is_usable, run, user};
 use crate::Failure;
+
+/// The beginning of the identifier of each device that a holder has connected.
+pub(super) const IDENTIFIER_PREFIX: &str = "replicator:";
+/// The kernel's default for `queue/io_timeout`.
+const IO_TIMEOUT_MS_DEFAULT: u32 = 30_000;
+/// The `queue/io_timeout` of a device with a holder. The kernel sends a request of a lost
+/// connection again only when this timer fires, which is up to 1.3 s later than set. On a live
+/// connection the timer only logs the request.
+const IO_TIMEOUT_MS: u32 = 500;
+
+fn attribute(device: &Path, name: &str) -> PathBuf {
+    let block = device.file_name().unwrap_or_default();
+    Path::new("/sys/block").join(block).join(name)
+}
+
+/// Returns the identifier that the device was connected with, if any.
+pub(super) fn identifier(device: &Path) -> Option<String> {
+    let text = fs::read_to_string(attribute(device, "backend")).ok()?;
+    Some(text.trim_end().to_owned()).filter(|text| !text.is_empty())
+}
+
+/// Opens the netlink interface for a device.
+pub(super) fn netlink(device: &Path, identifier: Option<String>) -> io::Result<Nbd> {
+    let name = device.file_name().and_then(OsStr::to_str).unwrap_or("");
+    let index = name.strip_prefix("nbd").and_then(|n| n.parse().ok());
+    Nbd::open(index.ok_or(ErrorKind::InvalidInput)?, identifier)
+}
+
+/// Shortens or restores the time after which the kernel sends lost requests again.
+pub(super) fn resend_soon(device: &Path, soon: bool) -> io::Result<()> {
+    let ms = if soon {
+        IO_TIMEOUT_MS
+    } else {
+        IO_TIMEOUT_MS_DEFAULT
+    };
+    fs::write(attribute(device, "queue/io_timeout"), ms.to_string())
+}
+
+/// Explains why the kernel has refused to connect a device.
+pub(super) fn refusal(device: &Path, error: &io::Error) -> String {
+    match (error.kind(), opener(device)) {
+        (ErrorKind::ResourceBusy, Some(opener)) => {
+            format!("{opener} has it open: stop that process first")
+        }
+        (ErrorKind::PermissionDenied, _) => format!("{error}; run replctl attach as root"),
+        _ => format!("the kernel refuses it: {error}; see dmesg"),
+    }
+}
 
 /// Returns whether the path has the form `/dev/nbdN`.
 pub(super) fn is_nbd(device: &Path) -> bool {
@@ -31,8 +85,7 @@ pub(super) fn is_attached(device: &Path) -> bool {
 /// Returns the pid of the process that attached the device, or `None` if it is not attached. The
 /// process may have exited since.
 pub(super) fn attaching_pid(device: &Path) -> Option<String> {
-    let name = device.file_name()?.to_str()?;
-    let pid = fs::read_to_string(format!("/sys/block/{name}/pid")).ok()?;
+    let pid = fs::read_to_string(attribute(device, "pid")).ok()?;
     Some(pid.trim().to_owned())
 }
 
@@ -88,11 +141,39 @@ fn client(args: &[&OsStr], device: &Path) -> Result<String, Failure> {
 }
 
 /// Attaches the device, and waits until it is usable.
+///
+/// `leased` is the export name with the write lease, if there is one.
 pub(super) fn attach(
     state: &State,
     request: &AttachRequest<'_>,
+    leased: Option<&str>,
     deadline: Instant,
 ) -> Result<(), Failure> {
+    let device = request.device;
+    let lack = match leased.map(|_| netlink(device, None)) {
+        Some(Ok(_)) => {
+            state.set(Mark::Held)?;
+            control::start(state)?;
+            control::await_device(state, deadline)?;
+            return await_usable(device, deadline);
+        }
+        Some(Err(error)) => Some(error),
+        None => None,
+    };
+    connect_once(request, leased.unwrap_or(request.volume))?;
+    await_usable(device, deadline)?;
+    if let Some(error) = lack {
+        eprintln!(
+            "replctl: warning: {} fails when repld restarts, because the kernel has no NBD over \
+             netlink here ({error}); in a container, attach in the host's network namespace",
+            device.display()
+        );
+    }
+    state.record_pid(&attaching_pid(device).unwrap_or_default())
+}
+
+/// Connects the device with `nbd-client`.
+fn connect_once(request: &AttachRequest<'_>, export: &str) -> Result<(), Failure> {
     let device = request.device;
     let size = request.block_size.to_string();
     // The kernel waits out a loss of quorum only with a single connection and no time-out.
@@ -100,7 +181,7 @@ pub(super) fn attach(
         "-unix".as_ref(),
         request.socket.as_os_str(),
         "-N".as_ref(),
-        request.volume.as_ref(),
+        export.as_ref(),
         "-b".as_ref(),
         size.as_ref(),
     ];
@@ -117,6 +198,10 @@ pub(super) fn attach(
         }
         _ => failure,
     })?;
+    Ok(())
+}
+
+fn await_usable(device: &Path, deadline: Instant) -> Result<(), Failure> {
     while !(is_attached(device) && is_usable(device)) {
         if Instant::now() >= deadline {
             return Err(Failure::Failed(format!(
@@ -126,7 +211,7 @@ pub(super) fn attach(
         }
         sleep(PAUSE);
     }
-    state.record_pid(&attaching_pid(device).unwrap_or_default())
+    Ok(())
 }
 
 /// Detaches the device, even if the server has stopped.
@@ -137,7 +222,16 @@ pub(super) fn detach(device: &Path, force: bool) -> Result<Detached, Failure> {
     if !device.exists() || !is_attached(device) {
         return Ok(Detached::Completely);
     }
-    client(&["-d".as_ref()], device)?;
+    if identifier(device).is_some_and(|text| text.starts_with(IDENTIFIER_PREFIX)) {
+        let disconnected = netlink(device, None).and_then(|nbd| nbd.disconnect());
+        disconnected.map_err(|error| {
+            let (why, device) = (refusal(device, &error), device.display());
+            Failure::Failed(format!("{device} cannot be detached: {why}"))
+        })?;
+        let _ = resend_soon(device, false);
+    } else {
+        client(&["-d".as_ref()], device)?;
+    }
     if !is_attached(device) {
         return Ok(Detached::Completely);
     }

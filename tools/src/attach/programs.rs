@@ -9,7 +9,7 @@ use super::{Method, run};
 use crate::Failure;
 
 /// Each program with its package on Debian and on RHEL.
-const PACKAGES: [(&str, &str, &str); 7] = [
+const PACKAGES: [(&str, &str, &str); 9] = [
     ("nbd-client", "nbd-client", "nbd"),
     ("nbdfuse", "libnbd-bin", "nbdfuse"),
     ("fusermount3", "fuse3", "fuse3"),
@@ -17,6 +17,8 @@ const PACKAGES: [(&str, &str, &str); 7] = [
     ("setsid", "util-linux", "util-linux"),
     ("dd", "coreutils", "coreutils"),
     ("modprobe", "kmod", "kmod"),
+    ("resize2fs", "e2fsprogs", "e2fsprogs"),
+    ("xfs_growfs", "xfsprogs", "xfsprogs"),
 ];
 
 fn is_in(dir: &Path, program: &str) -> bool {
@@ -24,7 +26,7 @@ fn is_in(dir: &Path, program: &str) -> bool {
     file.is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
 }
 
-fn is_in_path(program: &str) -> bool {
+pub(super) fn is_in_path(program: &str) -> bool {
     // The C library searches these directories if there is no PATH.
     let path = std::env::var_os("PATH").unwrap_or_else(|| "/bin:/usr/bin".into());
     std::env::split_paths(&path).any(|dir| is_in(&dir, program))

@@ -1,11 +1,13 @@
 //! Queries the server of an attached device for its clients and its data.
 
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nbd_server::admin;
 use nbd_server::nbd::client::{Client, ClientError, Options, Uri};
 use nbd_server::unix::{is_bound, listens};
 
+use super::holder::control;
 use super::probe::{self, Answer};
 use super::state::State;
 use super::{AttachRequest, bytes};
@@ -21,35 +23,73 @@ pub(super) enum Link {
     Connected,
     /// The device is connected, but the server fails reads for all clients.
     Errors,
+    /// The device has no connection, and its I/O waits for a new one.
+    Waiting,
     /// The server stopped, restarted or is no longer Primary. Only cached data can still be read.
     Lost,
 }
 
 /// Probes the device, and asks the server if the probe alone is not conclusive.
 pub(super) fn link(state: &State, request: &AttachRequest<'_>) -> Link {
-    // A deleted socket file does not end the connections that were made through it.
-    let runs = || listens(request.socket) || is_bound(request.socket);
+    if state.failure().is_some() {
+        return Link::Lost;
+    }
+    // A probe of a waiting device would hang, and keep the device open.
+    if control::report(state).is_some_and(|report| !report.connected) {
+        return Link::Waiting;
+    }
     match probe::test_reads(&state.uncached_path(), bytes(state.device())) {
         Answer::Data => Link::Connected,
-        Answer::Errors if fails_reads(request) => Link::Errors,
+        Answer::Errors if state.failure().is_none() && fails_reads(request) => Link::Errors,
         Answer::Errors => Link::Lost,
-        Answer::TimedOut if !runs() || clients(request) == Some(0) => Link::Lost,
-        Answer::TimedOut => Link::Connected,
+        Answer::TimedOut => match control::report(state) {
+            Some(report) if !report.connected => Link::Waiting,
+            Some(report) if report.remote => Link::Connected,
+            _ if !has_no_clients(request.socket, request.volume) => Link::Connected,
+            _ if state.is_held() => Link::Waiting,
+            _ => Link::Lost,
+        },
     }
+}
+
+/// Returns the admin socket of the `repld` that has this NBD socket.
+pub(super) fn admin_socket(socket: &Path) -> PathBuf {
+    socket.with_file_name("admin.sock")
+}
+
+/// Returns the status of the `repld` that has this NBD socket, or `None` if it does not answer.
+fn status(socket: &Path) -> Option<Box<admin::Status>> {
+    let mut client = admin::client::Client::connect(&admin_socket(socket)).ok()?;
+    client.send(&admin::Request::Status).ok()?;
+    match client.next(Some(TIMEOUT)) {
+        Ok(admin::Response::Status(status)) => Some(status),
+        _ => None,
+    }
+}
+
+/// Returns whether the `repld` that has this NBD socket answers as Primary.
+pub(super) fn is_primary(socket: &Path) -> bool {
+    status(socket).is_some_and(|status| status.role == admin::Role::Primary)
+}
+
+/// Returns whether the `repld` that has this NBD socket is a Primary in a reserved restart.
+pub(super) fn is_restarting(socket: &Path) -> bool {
+    let restart = socket.parent().and_then(nbd_server::restart::current);
+    restart.is_some_and(|restart| restart.reserved)
+}
+
+/// Returns whether the server has stopped, or reports no connection to the volume.
+pub(super) fn has_no_clients(socket: &Path, volume: &str) -> bool {
+    // A deleted socket file does not end the connections that were made through it.
+    !(listens(socket) || is_bound(socket)) || clients(socket, volume) == Some(0)
 }
 
 /// Returns the number of NBD connections to the volume. Returns `None` if no `repld` serves the
 /// socket, or it does not answer.
-pub(super) fn clients(request: &AttachRequest<'_>) -> Option<u32> {
-    let admin = request.socket.with_file_name("admin.sock");
-    let mut client = admin::client::Client::connect(&admin).ok()?;
-    client.send(&admin::Request::Status).ok()?;
-    let Ok(admin::Response::Status(status)) = client.next(Some(TIMEOUT)) else {
-        return None;
-    };
+pub(super) fn clients(socket: &Path, volume: &str) -> Option<u32> {
     // An empty export name selects the only volume.
-    let named = |v: &&admin::VolumeStatus| request.volume.is_empty() || v.name == request.volume;
-    status.volumes.iter().find(named)?.nbd_clients
+    let named = |v: &&admin::VolumeStatus| volume.is_empty() || v.name == volume;
+    status(socket)?.volumes.iter().find(named)?.nbd_clients
 }
 
 /// Opens an NBD connection to the volume, with a short time-out.

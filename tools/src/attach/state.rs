@@ -1,19 +1,46 @@
 //! The record of an attached device: a directory under `/run` that names the volume and socket.
 //!
-//! The directory also holds nbdfuse's mount point, pid file and log. A reboot removes both the
-//! records and the devices.
+//! The directory also holds the write lease, the holder's files, and nbdfuse's mount point, pid
+//! file and log. A reboot removes both the records and the devices.
 
 use std::fs;
+use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use nbd_server::attached::{ROOT, SINCE_FILE, device_of, now_ms};
+use nbd_server::attached::{FAILED_FILE, HOLDER_FILE, ROOT, SINCE_FILE, device_of, now_ms};
 
 use super::{AttachRequest, Method, kernel};
 use crate::Failure;
 
 /// The contents of the file `what` after a forced detach. For an attached device it has two lines.
 const FORCE_DETACHED: &str = "taken away\n";
+
+/// An empty file in the record.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Mark {
+    /// The device needs a holder.
+    Held,
+    /// The holder has seen that the device's early start was committed.
+    Committed,
+    /// A forced detach was put off. The device fails unless `repld` completes its restart.
+    FailAfterRestart,
+}
+
+impl Mark {
+    fn file(self) -> &'static str {
+        match self {
+            Self::Held => HOLDER_FILE,
+            Self::Committed => "committed",
+            Self::FailAfterRestart => "fail-after-restart",
+        }
+    }
+}
+
+/// Resolves the links in a socket's path, if it exists.
+pub(super) fn real(socket: &Path) -> PathBuf {
+    fs::canonicalize(socket).unwrap_or_else(|_| socket.to_owned())
+}
 
 /// A device and the directory of its record. Neither has to exist.
 #[derive(Debug)]
@@ -85,7 +112,6 @@ impl State {
 
     /// Returns whether the record names the requested volume. Links in socket paths are resolved.
     pub(super) fn is_of(&self, request: &AttachRequest<'_>) -> bool {
-        let real = |socket: &Path| fs::canonicalize(socket).unwrap_or_else(|_| socket.to_owned());
         self.recorded().is_some_and(|what| {
             what.trim_end()
                 .split_once('\n')
@@ -128,6 +154,44 @@ impl State {
         self.recorded().is_some_and(|what| what == FORCE_DETACHED)
     }
 
+    pub(super) fn has(&self, mark: Mark) -> bool {
+        self.dir.join(mark.file()).exists()
+    }
+
+    pub(super) fn set(&self, mark: Mark) -> Result<(), Failure> {
+        self.write(mark.file(), "")
+    }
+
+    pub(super) fn clear(&self, mark: Mark) {
+        let _ = fs::remove_file(self.dir.join(mark.file()));
+    }
+
+    /// Returns whether a holder is to keep the device connected. None may be running.
+    pub(super) fn is_held(&self) -> bool {
+        self.has(Mark::Held) && self.failure().is_none()
+    }
+
+    /// Records why the device must never reconnect. The first reason stays.
+    pub(super) fn record_failure(&self, why: &str) {
+        let file = self.dir.join(FAILED_FILE);
+        // If `/run` is full, removing the mark has the same effect on the next holder.
+        if !file.exists() && self.replace(&file, why).is_err() {
+            self.clear(Mark::Held);
+        }
+    }
+
+    /// Returns the reason why the device must never reconnect, if there is one.
+    pub(super) fn failure(&self) -> Option<String> {
+        fs::read_to_string(self.dir.join(FAILED_FILE)).ok()
+    }
+
+    /// Replaces a file of the record, so that no reader sees a part of it.
+    pub(super) fn replace(&self, file: &Path, text: &str) -> io::Result<()> {
+        let mut new = tempfile::NamedTempFile::new_in(&self.dir)?;
+        io::Write::write_all(&mut new, text.as_bytes())?;
+        new.persist(file).map(drop).map_err(|error| error.error)
+    }
+
     fn write(&self, name: &str, text: &str) -> Result<(), Failure> {
         let made = fs::DirBuilder::new()
             .recursive(true)
@@ -144,8 +208,12 @@ impl State {
 
     /// Removes the record.
     pub(super) fn remove(&self) {
-        for name in ["what", "pid", "loop", "seq", "log", SINCE_FILE] {
-            let _ = fs::remove_file(self.dir.join(name));
+        // Without this mark no holder starts, whichever other files are left.
+        self.clear(Mark::Held);
+        for file in fs::read_dir(&self.dir).into_iter().flatten().flatten() {
+            if file.path() != self.mount() {
+                let _ = fs::remove_file(file.path());
+            }
         }
         // A directory that is still in use stays, and the next `attach` or `detach` cleans it up.
         let _ = fs::remove_dir(self.mount());
@@ -192,7 +260,22 @@ impl State {
         self.dir.join("seq")
     }
 
-    /// Returns the file with nbdfuse's output.
+    /// Returns the file with the write lease.
+    pub(super) fn lease(&self) -> PathBuf {
+        self.dir.join("lease")
+    }
+
+    /// Returns the file that the running holder locks.
+    pub(super) fn holder_lock(&self) -> PathBuf {
+        self.dir.join("lock")
+    }
+
+    /// Returns the file with the holder's report.
+    pub(super) fn report(&self) -> PathBuf {
+        self.dir.join("report")
+    }
+
+    /// Returns the file with the output of nbdfuse, or of a holder that is no unit.
     pub(super) fn log(&self) -> PathBuf {
         self.dir.join("log")
     }

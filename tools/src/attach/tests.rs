@@ -99,3 +99,25 @@ fn a_bare_nbd_name_means_the_kernels_device() {
         assert_eq!(path(typed), here.join(name));
     }
 }
+
+#[test]
+fn only_a_unit_of_repld_defers_to_a_restart() {
+    let is_repld = |unit: &str| detach::is_repld_unit(&format!("0::/system.slice/{unit}\n"));
+    assert!(is_repld("system-repld.slice/repld@pbx.service"));
+    assert!(!is_repld("pbx-disk.service"));
+    assert!(!is_repld("replicator-failover@pbx.service"));
+}
+
+#[test]
+fn a_mount_has_its_type_and_its_mode() {
+    let table = "\
+        21 1 43:16 / /srv rw - ext4 /dev/nbd1 rw\n\
+        46 21 43:0 / /srv/my\\040disk ro,relatime shared:9 - xfs /dev/nbd0 rw\n";
+    let expected = block::Mount {
+        point: "/srv/my disk".to_owned(),
+        kind: "xfs".to_owned(),
+        is_writable: false,
+    };
+    assert_eq!(block::mounts_in(table, "43:0"), [expected]);
+    assert!(block::mounts_in(table, "43:16")[0].is_writable);
+}

@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use clap::{Args, Subcommand};
 
-use crate::attach::{AttachArgs, DetachArgs};
+use crate::attach::{AttachArgs, DetachArgs, HoldArgs};
 use crate::certs::CertsArgs;
 use crate::demo::DemoArgs;
 use crate::init::InitArgs;
@@ -396,6 +396,9 @@ pub(super) enum Verb {
     /// An action of the resource agent ocf:replicator:volume, for its shell
     #[command(hide = true)]
     Ocf(OcfArgs),
+    /// The holder of a device, which attach starts
+    #[command(hide = true)]
+    Hold(HoldArgs),
     /// Demonstrate a failover with three local nodes
     ///
     /// Starts three nodes on loopback, writes to them, kills the Primary, promotes another node and

@@ -1,0 +1,106 @@
+//! Facts about a block device: its size, its mounts and its users.
+
+use std::fs::File;
+use std::io::{ErrorKind, Seek, SeekFrom};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use nbd_server::lossy;
+use nbd_server::mounts::unescape;
+use nix::fcntl::OFlag;
+
+/// One mount of a file system.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Mount {
+    pub(super) point: String,
+    /// The type of the file system, such as `ext4`.
+    pub(super) kind: String,
+    pub(super) is_writable: bool,
+}
+
+/// Returns the mounts of the file system on a block device.
+pub(super) fn mounts(device: &Path) -> Vec<Mount> {
+    let number = block(device).and_then(|block| std::fs::read_to_string(block.join("dev")).ok());
+    let table = lossy::read("/proc/self/mountinfo").unwrap_or_default();
+    number.map_or_else(Vec::new, |number| mounts_in(&table, number.trim()))
+}
+
+/// Returns the mounts of the device `MAJOR:MINOR` in the text of `mountinfo`.
+pub(super) fn mounts_in(table: &str, number: &str) -> Vec<Mount> {
+    let mount = |line: &str| {
+        let (mount, file_system) = line.split_once(" - ")?;
+        match mount.split(' ').collect::<Vec<_>>()[..] {
+            [_, _, dev, _, point, options, ..] if dev == number => Some(Mount {
+                point: unescape(point).display().to_string(),
+                kind: file_system.split(' ').next()?.to_owned(),
+                is_writable: options.starts_with("rw"),
+            }),
+            _ => None,
+        }
+    };
+    table.lines().filter_map(mount).collect()
+}
+
+/// Returns the mount points of the file system on a block device.
+pub(super) fn mounted_at(device: &Path) -> Vec<String> {
+    mounts(device)
+        .into_iter()
+        .map(|mount| mount.point)
+        .collect()
+}
+
+/// Returns the sysfs directory of a block device.
+fn block(device: &Path) -> Option<PathBuf> {
+    let target = std::fs::canonicalize(device).ok()?;
+    Some(Path::new("/sys/class/block").join(target.file_name()?))
+}
+
+pub(super) fn is_read_only(device: &Path) -> bool {
+    let ro = block(device).and_then(|block| std::fs::read_to_string(block.join("ro")).ok());
+    ro.is_some_and(|ro| ro.trim() != "0")
+}
+
+/// Describes a user of a block device, such as a mount. Does no I/O on the device, which may hang.
+pub(super) fn user(device: &Path) -> Option<String> {
+    if let Some(mount_point) = mounted_at(device).first() {
+        return Some(format!("the file system at {mount_point}"));
+    }
+    let block = block(device)?;
+    let mut holders = std::fs::read_dir(block.join("holders")).ok()?;
+    if let Some(holder) = holders.find_map(Result::ok) {
+        return Some(holder.file_name().to_string_lossy().into_owned());
+    }
+    // An exclusive open fails if the kernel has claimed the device for a user that is not visible
+    // here.
+    let exclusive = OFlag::O_EXCL | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
+    let opened = File::options()
+        .read(true)
+        .custom_flags(exclusive.bits())
+        .open(device);
+    let is_taken = |error: std::io::Error| error.kind() == ErrorKind::ResourceBusy;
+    let taken = "a mount in a container, a mounted partition, swap, LVM, RAID or a file system of several disks";
+    opened.is_err_and(is_taken).then(|| taken.to_owned())
+}
+
+/// Returns the size of a block device without opening it, or 0 if the size is unknown.
+pub(super) fn bytes(device: &Path) -> u64 {
+    const SECTOR_BYTES: u64 = 512;
+    let sectors = || {
+        let target = std::fs::canonicalize(device).ok()?;
+        let size = Path::new("/sys/class/block")
+            .join(target.file_name()?)
+            .join("size");
+        std::fs::read_to_string(size)
+            .ok()?
+            .trim()
+            .parse::<u64>()
+            .ok()
+    };
+    sectors().unwrap_or(0) * SECTOR_BYTES
+}
+
+/// Returns whether the device can be opened and has a size.
+pub(super) fn is_usable(device: &Path) -> bool {
+    let end = File::open(device).and_then(|mut file| file.seek(SeekFrom::End(0)));
+    end.is_ok_and(|bytes| bytes > 0)
+}

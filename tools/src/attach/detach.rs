@@ -1,0 +1,142 @@
+//! `replctl detach`: removes a device, its holder, its write lease and its record.
+
+use std::path::{Path, PathBuf};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use nbd_server::lossy;
+
+use super::block::user;
+use super::holder::control;
+use super::lease::{self, Attachment};
+use super::lock::Lock;
+use super::state::{Mark, State};
+use super::{Detached, Method, PAUSE, absolute, fuse, kernel, server};
+use crate::Failure;
+
+/// Takes a device that was attached away
+#[derive(Debug, Args)]
+pub(crate) struct DetachArgs {
+    /// The device to detach
+    pub(super) device: PathBuf,
+    /// Detach even while mounted; data that is not yet written is lost
+    #[arg(long)]
+    pub(super) force: bool,
+    /// Give up after this many seconds
+    #[arg(long, value_name = "SECS", default_value_t = 10,
+          value_parser = clap::value_parser!(u64).range(0..=86_400))]
+    pub(super) timeout: u64,
+}
+
+/// Runs `replctl detach`. Succeeds if nothing is attached.
+pub(crate) fn detach(args: &DetachArgs) -> Result<(), Failure> {
+    let device = absolute(&args.device)?;
+    let state = State::of(&device);
+    let method = state.method();
+    let timeout = Duration::from_secs(args.timeout);
+    let deadline = Instant::now() + timeout;
+    if method == Method::Kernel
+        && state.recorded().is_none()
+        && let Some(server) = kernel::server(&device)
+    {
+        let text = format!(
+            "{} is served by {server} and was not attached by replctl, so it stays attached",
+            device.display()
+        );
+        if !args.force {
+            return Err(Failure::Failed(text));
+        }
+        eprintln!("replctl: {text}");
+        return Ok(());
+    }
+    if args.force && defer_to_restart(&state) {
+        eprintln!(
+            "replctl: {} stays attached, because repld is restarting; it is detached if repld does \
+             not return in time",
+            device.display()
+        );
+        return Ok(());
+    }
+    // A slow `attach` must not block the detach, so continue without the lock after a while.
+    let _lock = Lock::take(&device, Instant::now() + timeout / 2);
+    if !state.exists() && !method.is_attached(&state) {
+        let attached: Vec<_> = State::all().filter(State::is_attached).collect();
+        eprintln!("replctl: {}", not_attached(&device, &attached));
+        return Ok(());
+    }
+    loop {
+        let used = if args.force {
+            None
+        } else {
+            recorded_device_user(&state)
+        };
+        let tried = match used {
+            Some(user) => Err(Failure::Failed(format!(
+                "{} is in use by {user}: stop or unmount that first",
+                device.display()
+            ))),
+            None => remove_device(&state, method, args.force),
+        };
+        let Err(failure) = tried else { return Ok(()) };
+        if Instant::now() + PAUSE >= deadline {
+            return Err(failure);
+        }
+        sleep(PAUSE);
+    }
+}
+
+/// Leaves a forced detach to the holder if it comes from an `ExecStopPost=` line of `repld`'s unit
+/// during `replctl restart`. The next `repld` continues that restart. Returns whether it did.
+fn defer_to_restart(state: &State) -> bool {
+    let is_from_unit = std::env::var_os("SERVICE_RESULT").is_some()
+        && lossy::read("/proc/self/cgroup").is_ok_and(|groups| is_repld_unit(&groups));
+    is_from_unit
+        && state.is_held()
+        && control::report(state).is_some()
+        && Attachment::of(state).is_some_and(|attachment| server::is_restarting(&attachment.socket))
+        && state.set(Mark::FailAfterRestart).is_ok()
+}
+
+/// Whether the text of `/proc/PID/cgroup` names a unit of `repld`.
+pub(super) fn is_repld_unit(groups: &str) -> bool {
+    let mut units = groups.lines().filter_map(|line| line.rsplit('/').next());
+    units.any(|unit| unit.starts_with("repld") && unit.ends_with(".service"))
+}
+
+/// Returns the warning for a `detach` with nothing to do, which may be due to a typing mistake.
+fn not_attached(device: &Path, attached: &[State]) -> String {
+    let names = attached.iter().map(|s| s.device().display().to_string());
+    let others = match names.collect::<Vec<_>>().join(", ") {
+        names if names.is_empty() => names,
+        names => format!("; attached on this host: {names}"),
+    };
+    let device = device.display();
+    format!("warning: {device} is not attached, so nothing was detached{others}")
+}
+
+/// Removes a fully or partly attached device and its record. With `force`, also if it is in use.
+pub(super) fn remove_device(state: &State, method: Method, force: bool) -> Result<(), Failure> {
+    if force && state.has(Mark::Held) {
+        control::fail(state, "it was detached by force");
+    }
+    control::dismiss(state);
+    let detached = match method {
+        Method::Kernel => kernel::detach(state.device(), force)?,
+        _ => fuse::detach(state, force)?,
+    };
+    lease::release(state);
+    if detached == Detached::StillInUse {
+        return state.record_forced_detach();
+    }
+    state.remove();
+    Ok(())
+}
+
+/// Describes a user of the recorded device. Ignores a loop device whose number was reused.
+fn recorded_device_user(state: &State) -> Option<String> {
+    if state.loop_device().exists() && fuse::live_loop_device(state).is_none() {
+        return None;
+    }
+    user(state.device())
+}

@@ -1,0 +1,112 @@
+//! Passes a volume's new size on to its device on this host, and to the file system on it.
+
+use std::path::Path;
+
+use nbd_server::admin::client::{as_it_runs, status_of};
+use nbd_server::config::Node;
+
+use super::devices::records;
+use super::state::State;
+use super::{Method, block, kernel, programs, run};
+use crate::Failure;
+
+/// A mounted file system that can grow, as the command that grows it.
+struct Growable {
+    program: &'static str,
+    target: String,
+}
+
+impl Growable {
+    fn on(state: &State) -> Result<Self, String> {
+        let device = state.device().display().to_string();
+        if state.method() == Method::Fuse {
+            return Err(format!("{device} uses nbdfuse, which keeps its size"));
+        }
+        let mounts = block::mounts(state.device());
+        let Some(mount) = mounts.into_iter().find(|mount| mount.is_writable) else {
+            return Err(format!("{device} is not mounted read-write"));
+        };
+        let (program, target) = match mount.kind.as_str() {
+            "ext3" | "ext4" => ("resize2fs", device),
+            "xfs" => ("xfs_growfs", mount.point),
+            kind => return Err(format!("{device} has {kind}, not ext4 or XFS")),
+        };
+        if !programs::is_in_path(program) {
+            return Err(programs::missing(program));
+        }
+        Ok(Self { program, target })
+    }
+}
+
+/// Returns the working device of a volume on this host.
+fn device_of(node: &Node, volume: &str) -> Option<State> {
+    let socket = as_it_runs(node).nbd_socket();
+    // An empty export name selects the only volume.
+    let is_match = |name: &str| name.is_empty() || name == volume;
+    let found = records(&socket).find(|(state, name)| is_match(name) && state.failure().is_none());
+    found.map(|(state, _)| state)
+}
+
+fn growable(node: &Node, volume: &str) -> Result<Growable, String> {
+    let state = device_of(node, volume);
+    Growable::on(&state.ok_or_else(|| format!("{volume} is not attached on this host"))?)
+}
+
+/// Fails unless `resize --grow` could grow the volume's file system. Call it before the resize.
+pub(crate) fn check_growable(node: &Node, volume: &str) -> Result<(), Failure> {
+    growable(node, volume).map(drop).map_err(|why| {
+        Failure::Failed(format!(
+            "nothing was resized, because {why}. Correct that, or resize without --grow and grow \
+             the file system yourself"
+        ))
+    })
+}
+
+/// Gives the volume's device on this host its new size, and with `grow` the file system too.
+/// Without `grow`, a device that keeps its size only causes a warning.
+pub(crate) fn follow_resize(node: &Node, volume: &str, grow: bool) -> Result<(), Failure> {
+    let incomplete = |why: String| format!("{volume} is resized, but {why}");
+    if let Some(state) = device_of(node, volume)
+        && let Err(why) = grow_device(node, volume, &state)
+    {
+        if grow {
+            return Err(Failure::Failed(incomplete(why)));
+        }
+        eprintln!("replctl: warning: {}", incomplete(why));
+    }
+    if !grow {
+        return Ok(());
+    }
+    let Growable { program, target } =
+        growable(node, volume).map_err(|why| Failure::Failed(incomplete(why)))?;
+    run(program, &[target.as_ref()])
+        .map(drop)
+        .map_err(|failure| {
+            Failure::Failed(incomplete(format!(
+                "its file system is not: {failure}. Correct that, and run {program} {target}"
+            )))
+        })
+}
+
+fn grow_device(node: &Node, volume: &str, state: &State) -> Result<(), String> {
+    let device: &Path = state.device();
+    let keeps = |why: String| {
+        let device = device.display();
+        format!("{device} keeps its size ({why}): detach it and attach it again")
+    };
+    let status = status_of(node).map_err(|error| keeps(error.to_string()))?;
+    let volume = status.volumes.iter().find(|v| v.name == volume);
+    let Some(bytes) = volume.map(|v| v.size).filter(|b| *b > block::bytes(device)) else {
+        return Ok(());
+    };
+    if state.method() == Method::Fuse {
+        return Err(keeps("nbdfuse cannot change it".to_owned()));
+    }
+    let nbd = kernel::netlink(device, kernel::identifier(device));
+    nbd.and_then(|nbd| nbd.set_size(bytes))
+        .map_err(|error| keeps(format!("netlink: {error}")))?;
+    // The next process that opens the device reads its partition table. That must not be a
+    // `detach` at a time when the device has no server.
+    block::is_usable(device);
+    Ok(())
+}

@@ -1,0 +1,65 @@
+//! The holder's copy of the socket that the kernel uses.
+//!
+//! The kernel shuts a dead socket down, which the copy shows. The kernel also replaces only dead
+//! sockets, so the holder ends the connection to a frozen server through the copy.
+
+use std::io;
+use std::net::Shutdown;
+use std::os::fd::{AsFd, BorrowedFd};
+use std::os::unix::net::UnixStream;
+use std::sync::mpsc::Sender;
+
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+
+use super::servers::Transport;
+use super::{Event, relay, say, spawn};
+
+/// A connection for the kernel. Dropping it ends the connection; the end of the process does not
+/// end a local one.
+pub(super) struct Connection(UnixStream);
+
+impl Connection {
+    /// Prepares the socket for the kernel. [`Event::Check`] follows when the connection ends.
+    pub(super) fn new(transport: Transport, events: Sender<Event>) -> io::Result<Self> {
+        let connection = Self(match transport {
+            Transport::Local(socket) => socket,
+            Transport::Remote(server, tls) => {
+                let (kernel, ours) = UnixStream::pair()?;
+                spawn("relay", move || {
+                    if let Err(error) = relay::run(ours, server, tls.map(|tls| *tls)) {
+                        say(&format!("the TCP connection has failed: {error}"));
+                    }
+                })?;
+                kernel
+            }
+        });
+        let watched = connection.0.try_clone()?;
+        spawn("connection", move || {
+            while !has_ended(&watched, PollTimeout::NONE) {}
+            let _ = events.send(Event::Check);
+        })?;
+        Ok(connection)
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        has_ended(&self.0, PollTimeout::ZERO)
+    }
+}
+
+/// Asks for no events, so that the kernel's traffic wakes nobody up.
+fn has_ended(socket: &UnixStream, timeout: PollTimeout) -> bool {
+    let mut polled = [PollFd::new(socket.as_fd(), PollFlags::empty())];
+    poll(&mut polled, timeout) == Ok(1)
+}
+
+impl AsFd for Connection {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        let _ = self.0.shutdown(Shutdown::Both);
+    }
+}

@@ -1,0 +1,211 @@
+//! The holder's decisions, without I/O: which server to ask, when to reconnect, and when to fail
+//! the device.
+
+use std::fmt;
+use std::time::{Duration, Instant};
+
+use nbd_server::admin::EarlyStatus;
+use nbd_server::nbd::client::claim::OpenError;
+
+/// The pause between two status requests to the server that the device uses.
+const STATUS_PAUSE: Duration = Duration::from_millis(500);
+/// The device's server is suspect if it has not reported a valid lease for this long.
+const SUSPECT_AFTER: Duration = Duration::from_millis(750);
+/// The pause between two requests to one server while the device needs a connection.
+const SEARCH_PAUSE: Duration = Duration::from_millis(50);
+/// After an outage of this length, the search slows down to [`STATUS_PAUSE`].
+const LONG_OUTAGE: Duration = Duration::from_secs(60);
+
+/// A `repld` that the device may use.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Server {
+    /// The one on this host.
+    Local,
+    /// The one of the named node, over TCP.
+    Remote(String),
+}
+
+impl fmt::Display for Server {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Local => f.write_str("the repld on this host"),
+            Self::Remote(name) => f.write_str(name),
+        }
+    }
+}
+
+/// A request to a server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Job {
+    /// Asks for the status, which disturbs nothing.
+    Status,
+    /// Opens the export with the lease, which closes the earlier connections to that server.
+    Open,
+}
+
+/// The parts of a server's status that the holder uses.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Sight {
+    /// Whether the server is a Primary with a valid lease.
+    pub(super) serves: bool,
+    pub(super) early: Option<EarlyStatus>,
+    /// The size of the volume.
+    pub(super) bytes: Option<u64>,
+}
+
+/// The holder's next step after an answer.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Step {
+    Nothing,
+    /// Open the export on the server that has answered.
+    Open,
+    /// Record that the writes of the early start are committed.
+    Commit,
+    /// Grow the device to this size, if it is smaller.
+    Grow(u64),
+    /// Fail the device for this reason.
+    Fail(String),
+}
+
+/// The state of the kernel's connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Wire {
+    /// The device does not exist yet.
+    New,
+    /// An earlier holder made the connection, and this one cannot watch it.
+    Unknown,
+    Connected,
+    Lost,
+}
+
+/// The state that the decisions depend on.
+#[derive(Debug)]
+pub(super) struct Keeper {
+    wire: Wire,
+    /// The server of the current or last connection.
+    server: Server,
+    /// When that server was last known to serve.
+    served_at: Instant,
+    /// The early phase that the device belongs to, until it was seen to be committed.
+    early_since_ms: Option<u64>,
+}
+
+impl Keeper {
+    pub(super) fn new(wire: Wire, early_since_ms: Option<u64>, now: Instant) -> Self {
+        Self {
+            wire,
+            server: Server::Local,
+            served_at: now,
+            early_since_ms,
+        }
+    }
+
+    pub(super) fn wire(&self) -> Wire {
+        self.wire
+    }
+
+    pub(super) fn server(&self) -> &Server {
+        &self.server
+    }
+
+    /// Whether the device belongs to an early start that is not known to be committed.
+    pub(super) fn is_provisional(&self) -> bool {
+        self.early_since_ms.is_some()
+    }
+
+    /// Whether a connection to another server would replace the current one.
+    fn searches(&self, now: Instant) -> bool {
+        match self.wire {
+            _ if self.is_provisional() => false,
+            Wire::New => false,
+            Wire::Unknown | Wire::Lost => true,
+            Wire::Connected => now >= self.served_at + SUSPECT_AFTER,
+        }
+    }
+
+    /// Returns the next request for a server, or `None` if it is of no interest now.
+    pub(super) fn job(&self, server: &Server, now: Instant) -> Option<Job> {
+        if *server != self.server {
+            return self.searches(now).then_some(Job::Status);
+        }
+        Some(match self.wire {
+            Wire::New => Job::Open,
+            Wire::Unknown | Wire::Lost if !self.is_provisional() => Job::Open,
+            _ => Job::Status,
+        })
+    }
+
+    /// Returns the pause between two requests to one server.
+    pub(super) fn pause(&self, now: Instant) -> Duration {
+        let is_urgent = self.wire == Wire::New || self.is_provisional() || self.searches(now);
+        if is_urgent && now < self.served_at + LONG_OUTAGE {
+            SEARCH_PAUSE
+        } else {
+            STATUS_PAUSE
+        }
+    }
+
+    /// Handles the answer to [`Job::Status`]. `None` means that the server did not answer.
+    pub(super) fn seen(&mut self, server: &Server, sight: Option<Sight>, now: Instant) -> Step {
+        if let Some(since_ms) = self.early_since_ms {
+            return self.follow_early(since_ms, sight);
+        }
+        let Some(sight) = sight.filter(|sight| sight.serves) else {
+            return Step::Nothing;
+        };
+        if self.wants(server, now) {
+            return Step::Open;
+        }
+        if *server != self.server {
+            return Step::Nothing;
+        }
+        self.served_at = now;
+        sight.bytes.map_or(Step::Nothing, Step::Grow)
+    }
+
+    /// The device's cache holds the early writes. Unless those are committed, a new connection
+    /// would put it above a volume that lacks them.
+    fn follow_early(&mut self, since_ms: u64, sight: Option<Sight>) -> Step {
+        let phase = sight.map(|sight| sight.early.filter(|early| early.since_ms == since_ms));
+        match phase {
+            Some(Some(early)) if early.committed => {
+                self.early_since_ms = None;
+                Step::Commit
+            }
+            Some(Some(_)) | None if self.wire != Wire::Lost => Step::Nothing,
+            _ => Step::Fail("its early start ended before the writes were committed".to_owned()),
+        }
+    }
+
+    /// Whether a new connection to this server is to be given to the kernel.
+    pub(super) fn wants(&self, server: &Server, now: Instant) -> bool {
+        if *server == self.server {
+            return self.job(server, now) == Some(Job::Open);
+        }
+        self.searches(now)
+    }
+
+    /// Handles a failed [`Job::Open`]. Only the device's own server and a serving Primary are ever
+    /// opened, so a stale node cannot fail the device.
+    pub(super) fn refused(&self, server: &Server, error: &OpenError, now: Instant) -> Step {
+        if error.is_final() && self.wants(server, now) {
+            return Step::Fail(error.to_string());
+        }
+        Step::Nothing
+    }
+
+    /// Records that the kernel has taken a connection.
+    pub(super) fn connected(&mut self, server: Server, now: Instant) {
+        (self.wire, self.server, self.served_at) = (Wire::Connected, server, now);
+    }
+
+    /// Records that the connection has ended.
+    pub(super) fn lost(&mut self, now: Instant) {
+        if self.wire == Wire::Connected {
+            (self.wire, self.served_at) = (Wire::Lost, now);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

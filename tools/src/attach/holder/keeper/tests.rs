@@ -1,0 +1,99 @@
+use super::*;
+
+const LOCAL: &Server = &Server::Local;
+const SERVES: Option<Sight> = Some(Sight {
+    serves: true,
+    early: None,
+    bytes: Some(8192),
+});
+
+fn other() -> Server {
+    Server::Remote("pbx-b".to_owned())
+}
+
+fn early(since_ms: u64, committed: bool) -> Option<Sight> {
+    Some(Sight {
+        early: Some(EarlyStatus {
+            since_ms,
+            committed,
+        }),
+        ..Sight::default()
+    })
+}
+
+#[test]
+fn a_healthy_connection_is_only_watched() {
+    let start = Instant::now();
+    let mut keeper = Keeper::new(Wire::Connected, None, start);
+    for now in (0..10).map(|polls| start + STATUS_PAUSE * polls) {
+        assert_eq!(keeper.job(LOCAL, now), Some(Job::Status));
+        assert_eq!(keeper.job(&other(), now), None);
+        assert_eq!(keeper.seen(&other(), SERVES, now), Step::Nothing);
+        assert_eq!(keeper.seen(LOCAL, SERVES, now), Step::Grow(8192));
+    }
+}
+
+#[test]
+fn a_silent_server_is_left_only_for_a_primary_with_a_lease() {
+    let start = Instant::now();
+    let mut keeper = Keeper::new(Wire::Connected, None, start);
+    let now = start + SUSPECT_AFTER;
+    assert_eq!(keeper.job(LOCAL, now), Some(Job::Status));
+    assert_eq!(keeper.job(&other(), now), Some(Job::Status));
+    for sight in [None, Some(Sight::default())] {
+        assert_eq!(keeper.seen(&other(), sight, now), Step::Nothing);
+    }
+    assert_eq!(keeper.seen(&other(), SERVES, now), Step::Open);
+    keeper.connected(other(), now);
+    // The first server thaws, and answers requests of before.
+    assert!(!keeper.wants(LOCAL, now));
+    let fenced = OpenError::SelfFenced("no majority".to_owned());
+    assert_eq!(keeper.refused(LOCAL, &fenced, now), Step::Nothing);
+}
+
+#[test]
+fn only_a_final_refusal_fails_a_waiting_device() {
+    let start = Instant::now();
+    let mut keeper = Keeper::new(Wire::Connected, None, start);
+    keeper.lost(start);
+    let now = start + LONG_OUTAGE * 1000;
+    assert_eq!(keeper.job(LOCAL, now), Some(Job::Open));
+    assert_eq!(keeper.job(&other(), now), Some(Job::Status));
+    let why = || "why".to_owned();
+    let step = |error| keeper.refused(LOCAL, &error, now);
+    assert_eq!(step(OpenError::NotNow(why())), Step::Nothing);
+    assert_eq!(step(OpenError::Ended(why())), Step::Fail(why()));
+    assert_eq!(step(OpenError::SelfFenced(why())), Step::Fail(why()));
+}
+
+#[test]
+fn an_early_device_reconnects_only_after_its_own_phase_is_committed() {
+    let now = Instant::now();
+    for wire in [Wire::Connected, Wire::Unknown] {
+        let mut keeper = Keeper::new(wire, Some(7), now);
+        assert_eq!(keeper.seen(LOCAL, early(7, false), now), Step::Nothing);
+        assert_eq!(keeper.seen(LOCAL, None, now), Step::Nothing);
+        keeper.lost(now);
+        assert_eq!(keeper.job(LOCAL, now), Some(Job::Status));
+        assert_eq!(keeper.job(&other(), now), None);
+        assert!(!keeper.wants(LOCAL, now));
+        assert_eq!(keeper.seen(LOCAL, early(7, true), now), Step::Commit);
+        assert_eq!(keeper.job(LOCAL, now), Some(Job::Open));
+    }
+}
+
+#[test]
+fn an_early_device_fails_with_its_phase_or_its_connection() {
+    let now = Instant::now();
+    for (wire, sight) in [
+        (Wire::Connected, SERVES),
+        (Wire::Connected, early(8, true)),
+        (Wire::Unknown, SERVES),
+        (Wire::Lost, early(7, false)),
+        (Wire::Lost, early(8, true)),
+        (Wire::Lost, None),
+    ] {
+        let step = Keeper::new(wire, Some(7), now).seen(LOCAL, sight, now);
+        assert!(matches!(step, Step::Fail(_)), "{wire:?}, {sight:?}");
+    }
+}

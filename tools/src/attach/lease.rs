@@ -1,0 +1,186 @@
+//! Takes and releases the write lease of a device, and keeps it in the device's record.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use nbd_server::admin::client::Client;
+use nbd_server::admin::lease::{self, Lease, LeaseError};
+use nbd_server::config::{Config, Node, NodeRole};
+use nbd_server::nbd::protocol::TransmissionFlags;
+use nbd_server::pacemaker;
+use serde::{Deserialize, Serialize};
+
+use super::holder::control;
+use super::state::State;
+use super::{AttachArgs, AttachRequest, kernel, server};
+use crate::Failure;
+
+/// The least time that `repld` gets to commit a new lease, and the most that it gets for a release.
+/// A lease that is not released ceases to bar other hosts a few seconds later.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Whether a cluster manager decides where the node's volumes are mounted.
+pub(super) fn is_managed(config: &Config, node: &Node) -> bool {
+    config.failover.is_some() || pacemaker::manages(node)
+}
+
+/// The config file and the node that a device was attached with.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Origin {
+    config: PathBuf,
+    node: String,
+}
+
+impl Origin {
+    pub(super) fn load(&self) -> Option<(Config, Node)> {
+        let config = Config::load(&self.config).ok()?;
+        let node = config.node(&self.node).ok()?.1.clone();
+        Some((config, node))
+    }
+}
+
+/// The options of `attach` that concern the lease, with those that the setup implies.
+pub(super) struct Terms {
+    take_over: bool,
+    follows: Option<Origin>,
+}
+
+impl Terms {
+    /// `setup` is `None` for `attach --socket`, which reads no config.
+    pub(super) fn new(args: &AttachArgs, setup: Option<(&Config, &Node)>) -> Self {
+        // `auto-failover` runs the service only on the Primary, and has stopped it elsewhere.
+        let is_failover =
+            setup.is_some_and(|(config, _)| config.failover.is_some()) || control::is_supervised();
+        let unmanaged = setup.filter(|(config, node)| !args.local && !is_managed(config, node));
+        Self {
+            take_over: args.take_over || is_failover,
+            follows: unmanaged.map(|(config, node)| Origin {
+                config: absolute(&config.file),
+                node: node.name.clone(),
+            }),
+        }
+    }
+}
+
+fn absolute(path: &Path) -> PathBuf {
+    std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
+}
+
+/// A device's write lease, and all that its holder needs to use it.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Attachment {
+    pub(super) lease: Lease,
+    /// The NBD socket of the `repld` that granted the lease.
+    pub(super) socket: PathBuf,
+    pub(super) block_size: u32,
+    /// Where to find the other hosts, if the device may follow the Primary to them.
+    pub(super) follows: Option<Origin>,
+}
+
+impl Attachment {
+    /// Reads the device's lease from its record.
+    pub(super) fn of(state: &State) -> Option<Self> {
+        serde_json::from_slice(&std::fs::read(state.lease()).ok()?).ok()
+    }
+
+    /// Returns the name of the volume, also if `attach` was given none.
+    pub(super) fn volume(&self) -> &str {
+        self.lease.export.split('@').next().unwrap_or_default()
+    }
+
+    /// Returns the identifier for the kernel. It names the history, the volume and the lease.
+    pub(super) fn identifier(&self) -> String {
+        format!("{}{}", kernel::IDENTIFIER_PREFIX, self.lease.export)
+    }
+
+    /// Whether a holder has connected the device with this lease.
+    pub(super) fn is_behind(&self, device: &Path) -> bool {
+        kernel::identifier(device) == Some(self.identifier())
+    }
+
+    /// Only the Primary can release the lease, and that may be another node by now.
+    fn release(&self) {
+        let release = |client: Result<Client, _>| {
+            client.is_ok_and(|mut c| {
+                lease::release(&mut c, &self.lease.export, COMMIT_TIMEOUT).is_ok()
+            })
+        };
+        if release(Client::connect(&server::admin_socket(&self.socket))) {
+            return;
+        }
+        let Some((config, me)) = &self.follows.as_ref().and_then(Origin::load) else {
+            return;
+        };
+        let is_other = |node: &&Node| node.name != me.name && node.role == NodeRole::Data;
+        std::thread::scope(|scope| {
+            for node in config.nodes.iter().filter(is_other) {
+                scope.spawn(move || release(Client::connect_remote(config, me, node)));
+            }
+        });
+    }
+}
+
+/// Takes and records the volume's write lease. Returns `None` for a read-only device, and if the
+/// server has no leases.
+pub(super) fn take(
+    state: &State,
+    request: &AttachRequest<'_>,
+    terms: &Terms,
+    deadline: Instant,
+) -> Result<Option<Lease>, Failure> {
+    if request.read_only {
+        return Ok(None);
+    }
+    let timeout = deadline.saturating_duration_since(Instant::now());
+    let (volume, timeout) = (request.volume, timeout.max(COMMIT_TIMEOUT));
+    let admin = Client::connect(&server::admin_socket(request.socket)).map_err(LeaseError::Client);
+    let taken = admin.and_then(|mut c| lease::take(&mut c, volume, terms.take_over, timeout));
+    let lease = match taken {
+        Ok(lease) => lease,
+        Err(LeaseError::Unsupported) => return Ok(None),
+        Err(error) if needs_no_lease(request, &error) => return Ok(None),
+        Err(error) => {
+            return Err(Failure::Failed(format!(
+                "{volume} cannot be attached: {error}"
+            )));
+        }
+    };
+    let attachment = Attachment {
+        lease,
+        socket: absolute(request.socket),
+        block_size: request.block_size,
+        follows: terms.follows.clone(),
+    };
+    let text = serde_json::to_string(&attachment).map_err(std::io::Error::from);
+    if let Err(error) = text.and_then(|text| state.replace(&state.lease(), &text)) {
+        attachment.release();
+        let file = state.lease();
+        return Err(Failure::Failed(format!(
+            "cannot write {}: {error}",
+            file.display()
+        )));
+    }
+    Ok(Some(attachment.lease))
+}
+
+/// Whether the export is read-only, or `--socket` names a server that has no admin socket beside it.
+fn needs_no_lease(request: &AttachRequest<'_>, error: &LeaseError) -> bool {
+    let Ok(client) = server::open(request) else {
+        return false;
+    };
+    let is_read_only = client
+        .details()
+        .flags
+        .contains(TransmissionFlags::READ_ONLY);
+    let _ = client.disconnect();
+    let is_alone = !server::admin_socket(request.socket).exists();
+    is_read_only || (is_alone && matches!(error, LeaseError::Client(_)))
+}
+
+/// Releases the lease of a device that can no longer write, so that another host need not wait.
+pub(super) fn release(state: &State) {
+    if let Some(attachment) = Attachment::of(state) {
+        attachment.release();
+        let _ = std::fs::remove_file(state.lease());
+    }
+}
