@@ -138,7 +138,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         | Verb::Create { .. }
         | Verb::Dump { .. }
         | Verb::AddVolume { .. }
-        | Verb::AutoFailover
+        | Verb::AutoFailover { .. }
         | Verb::Web { .. } => Config::load(&cli.config)?,
         Verb::Status { .. } | Verb::Events { .. } => {
             in_use::load(&cli.config, &name, Renamed::Follow)?
@@ -166,7 +166,10 @@ fn run(cli: Cli) -> Result<(), Failure> {
             requests::refuse_other_node(node)?;
             return crate::relocate::run(&config, node, &args);
         }
-        Verb::AutoFailover => return failover::run(&config, node),
+        Verb::Restart(args) => return crate::restart::run(&config, node, &args),
+        Verb::AutoFailover { can_resume } => {
+            return failover::run(&config, node, can_resume.as_deref());
+        }
         Verb::Web { .. } => return web::run(&config, node),
         Verb::Create {
             wipe,
@@ -285,21 +288,26 @@ fn run(cli: Cli) -> Result<(), Failure> {
             volume,
             size,
             force,
+            grow,
             timeout,
         } => {
             let size = size_of(&size)?;
             if force {
                 confirm::volume(&volume, "loses all data beyond its new size, on all nodes")?;
             }
+            if grow {
+                attach::check_growable(node, &volume)?;
+            }
             let timeout_ms = timeout * 1000;
             let request = Request::Resize {
-                volume,
+                volume: volume.clone(),
                 size,
                 force,
                 timeout_ms,
             };
             let resize = || send_with_bar(Waiting::start("resize", timeout_ms), node, &request);
-            return storage::growing(node, resize);
+            storage::growing(node, resize)?;
+            return attach::follow_resize(node, &volume, grow);
         }
         Verb::AddVolume { volume, timeout } => {
             return storage::add_volume(&config, node, volume, timeout * 1000);

@@ -20,6 +20,7 @@ mod ocf;
 mod on_disk;
 mod output;
 mod relocate;
+mod restart;
 mod rollback;
 mod signals;
 mod status;

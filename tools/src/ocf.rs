@@ -7,6 +7,9 @@
 //! The Pacemaker resource is the node's role in the replication, not the daemon. `repld` runs
 //! independently, so that it keeps voting and replicating while the resource is stopped. The agent
 //! therefore tracks whether the resource was started.
+//!
+//! During `replctl restart` a monitor reports the role from before the restart, and the actions that
+//! change the role wait for its end.
 
 use std::path::{Path, PathBuf};
 use std::thread::sleep;
@@ -16,11 +19,12 @@ use clap::{Args, ValueEnum};
 use nbd_server::admin::client::{Client, ClientError, as_it_runs};
 use nbd_server::admin::{Connection, DiskState, ExitCode, Health, Request, Response, Role, Status};
 use nbd_server::config::{Config, Node};
+use nbd_server::restart::{self, Restart};
 
-use crate::Failure;
 use crate::cli::host_name;
 use crate::in_use::{self, Renamed};
 use crate::output::print;
+use crate::{Failure, attach};
 
 /// The OCF exit codes that this agent uses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -259,7 +263,12 @@ enum Silent {
     Dead,
     /// `repld` gave no valid answer in time.
     Hangs(String),
+    /// `replctl restart` is in progress.
+    Restarts(Restart),
 }
+
+/// The reason for an action that ran out of time during a restart.
+const STILL_RESTARTS: &str = "repld is still restarting; see its log";
 
 struct Call {
     socket: PathBuf,
@@ -306,7 +315,40 @@ impl Call {
         client.next(Some(within.min(self.left()).max(PAUSE)))
     }
 
+    fn run_dir(&self) -> &Path {
+        self.socket.parent().unwrap_or(&self.socket)
+    }
+
+    /// Returns the status, but none that shows a step of a restart.
     fn status(&self) -> Result<Box<Status>, Silent> {
+        let no_restart = || restart::current(self.run_dir()).map_or(Ok(()), Err);
+        let look = || {
+            no_restart().map_err(Silent::Restarts)?;
+            let status = self.any_status();
+            no_restart().map_err(Silent::Restarts)?;
+            status
+        };
+        let asked = Instant::now();
+        match look() {
+            Ok(status) if status.role == Role::Primary || !self.promoted => Ok(status),
+            Err(Silent::Hangs(why)) if asked.elapsed() >= self.look => Err(Silent::Hangs(why)),
+            Err(Silent::Restarts(restart)) => Err(Silent::Restarts(restart)),
+            // A whole restart may have fallen between the two readings.
+            _ => look(),
+        }
+    }
+
+    /// Like [`Self::status`], but first waits for a restart to end, as long as the action may.
+    fn status_after_restart(&self) -> Result<Box<Status>, Silent> {
+        loop {
+            match self.status() {
+                Err(Silent::Restarts(_)) if self.left() > PAUSE => sleep(PAUSE),
+                status => return status,
+            }
+        }
+    }
+
+    fn any_status(&self) -> Result<Box<Status>, Silent> {
         match self.ask(&Request::Status, self.look) {
             Ok(Response::Status(status)) => Ok(status),
             Err(ClientError::Absent { .. } | ClientError::Closed) => Err(Silent::Dead),
@@ -338,7 +380,18 @@ impl Call {
     }
 
     fn monitor(&self) -> Outcome {
-        match self.status() {
+        let status = self.status();
+        let has_lost_role = match &status {
+            Ok(status) => status.role != Role::Primary,
+            Err(silent) => matches!(silent, Silent::Dead),
+        };
+        // Pacemaker will stop the file system before it promotes a node, and that would wait for
+        // the device for ever.
+        if self.promoted && has_lost_role {
+            attach::fail_waiting(&self.run_dir().join("nbd.sock"));
+        }
+        match status {
+            Err(Silent::Restarts(restart)) => self.restarting(&restart),
             Ok(status) => with_health(judge(&status, self.started), &status),
             Err(Silent::Dead) => Outcome::new(Code::NotRunning, Score::Keep),
             // The node may still be Primary without serving any client.
@@ -347,6 +400,19 @@ impl Call {
             }
             Err(Silent::Hangs(_)) if self.starting => Outcome::starting(),
             Err(Silent::Hangs(why)) => Outcome::because(Code::Generic, Score::Keep, why),
+        }
+    }
+
+    /// Returns the state from before a restart, and leaves the score as it is.
+    fn restarting(&self, restart: &Restart) -> Outcome {
+        if restart.reserved {
+            Outcome::new(Code::RunningPromoted, Score::Keep)
+        } else if self.starting {
+            Outcome::starting()
+        } else if self.started {
+            Outcome::new(Code::Success, Score::Keep)
+        } else {
+            Outcome::new(Code::NotRunning, Score::None)
         }
     }
 
@@ -373,7 +439,15 @@ impl Call {
                 Err(Silent::Dead) => {
                     "repld is not running on this node: run systemctl start repld@RESOURCE".into()
                 }
-                Err(Silent::Hangs(_)) => return Outcome::starting(),
+                // The node is about to promote itself, and must be demoted then.
+                Err(Silent::Restarts(restart)) if restart.reserved => {
+                    if self.left() > PAUSE {
+                        sleep(PAUSE);
+                        continue;
+                    }
+                    STILL_RESTARTS.to_owned()
+                }
+                Err(Silent::Hangs(_) | Silent::Restarts(_)) => return Outcome::starting(),
             };
             if Instant::now() >= until {
                 return Outcome::because(Code::Generic, Score::Keep, why);
@@ -400,7 +474,7 @@ impl Call {
     /// node is promoted, and it restarts as a Secondary. If the node is still Primary, the action
     /// fails and the cluster has to fence the node.
     fn stop(&self) -> Outcome {
-        let warning = match self.status() {
+        let warning = match self.status_after_restart() {
             Ok(status) if status.role == Role::Primary => match self.demoted() {
                 Ok(()) => None,
                 Err(why) if self.is_primary() => {
@@ -409,7 +483,11 @@ impl Call {
                 }
                 Err(why) => Some(why),
             },
-            Ok(_) | Err(Silent::Dead) => None,
+            // A restarting Primary promotes itself again.
+            Err(Silent::Restarts(restart)) if restart.reserved => {
+                return Outcome::because(Code::Generic, Score::Keep, STILL_RESTARTS);
+            }
+            Ok(_) | Err(Silent::Dead | Silent::Restarts(_)) => None,
             Err(Silent::Hangs(why)) => Some(why),
         };
         let mut outcome = Outcome::new(Code::Success, Score::None);
@@ -418,12 +496,17 @@ impl Call {
     }
 
     fn is_primary(&self) -> bool {
-        self.status()
-            .is_ok_and(|status| status.role == Role::Primary)
+        match self.status() {
+            Ok(status) => status.role == Role::Primary,
+            Err(silent) => matches!(silent, Silent::Restarts(restart) if restart.reserved),
+        }
     }
 
     fn demote(&self) -> Outcome {
-        match self.status() {
+        match self.status_after_restart() {
+            Err(Silent::Restarts(_)) => {
+                Outcome::because(Code::Generic, Score::Keep, STILL_RESTARTS)
+            }
             Ok(status) if status.role == Role::Primary => match self.demoted() {
                 Ok(()) => match self.status() {
                     Ok(status) => Outcome::new(Code::Success, judge(&status, true).score),
@@ -442,7 +525,8 @@ impl Call {
     fn promote(&self) -> Outcome {
         let fail_at = self.deadline.min(self.began + FAIL_PROMOTION_AFTER);
         let why = loop {
-            match self.status() {
+            match self.status_after_restart() {
+                Err(Silent::Restarts(_)) => break STILL_RESTARTS.to_owned(),
                 Ok(status) if judge(&status, true).code == Code::RunningPromoted => {
                     return judge(&status, true);
                 }

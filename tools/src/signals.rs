@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGPIPE, SIGTERM};
 use signal_hook::flag::register;
 
 /// Returns a flag that SIGTERM, SIGINT and SIGHUP set.
@@ -20,6 +20,11 @@ pub(crate) fn termination_flag() -> io::Result<Arc<AtomicBool>> {
         register(SIGHUP, Arc::clone(&flag))?;
     }
     Ok(flag)
+}
+
+/// Makes a write to a closed pipe or socket return an error, and not end the process.
+pub(crate) fn survive_broken_pipes() -> io::Result<()> {
+    register(SIGPIPE, Arc::default()).map(drop)
 }
 
 /// Returns whether a process ignores `signal`, given the text of its `/proc/PID/status`.

@@ -24,6 +24,7 @@ const GROUPS: &[(&str, &[&str])] = &[
             "adjust",
             "suspend-io",
             "resume-io",
+            "restart",
             "upgrade",
         ],
     ),
@@ -276,6 +277,21 @@ const VERBS: &[VerbHelp] = &[
         page: "guides/backup.md",
     },
     VerbHelp {
+        verb: "restart",
+        examples: &[
+            (
+                "On each host, after you have installed a new package",
+                "replctl restart",
+            ),
+            (
+                "Apply a change of [failover] to auto-failover",
+                "replctl restart --only auto-failover",
+            ),
+        ],
+        related: &["upgrade", "move"],
+        page: "guides/operate.md",
+    },
+    VerbHelp {
         verb: "upgrade",
         examples: &[(
             "On the Primary, after the last host was upgraded",
@@ -337,7 +353,13 @@ const VERBS: &[VerbHelp] = &[
     },
     VerbHelp {
         verb: "resize",
-        examples: &[("Grow the volume data to 2 GiB", "replctl resize data 2GiB")],
+        examples: &[
+            ("Grow the volume data to 2 GiB", "replctl resize data 2GiB"),
+            (
+                "Also grow its mounted file system",
+                "replctl resize --grow data 2GiB",
+            ),
+        ],
         related: &["adjust", "add-volume"],
         page: "guides/operate.md",
     },

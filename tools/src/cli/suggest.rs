@@ -49,7 +49,6 @@ const VERBS: &[(&[&str], &str)] = &[
 const PROGRAMS: &[(&[&str], &str)] = &[
     (&["up", "start"], "systemctl start repld@RESOURCE"),
     (&["down", "stop"], "systemctl stop repld@RESOURCE"),
-    (&["restart"], "systemctl restart repld@RESOURCE"),
     (&["log", "logs"], "journalctl -u repld@RESOURCE"),
     (&["failover"], "repl-fence failover"),
 ];

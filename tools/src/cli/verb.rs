@@ -10,6 +10,7 @@ use crate::demo::DemoArgs;
 use crate::init::InitArgs;
 use crate::ocf::OcfArgs;
 use crate::relocate::MoveArgs;
+use crate::restart::RestartArgs;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
@@ -131,6 +132,18 @@ pub(super) enum Verb {
               value_parser = clap::value_parser!(u64).range(0..=86_400))]
         timeout: u64,
     },
+    /// Switch to the installed version without stopping the service
+    ///
+    /// Run it on each host after you have installed an update. It replaces repld, auto-failover and
+    /// the holders of attached devices in place, and returns when they run again.
+    ///
+    /// On the Primary, I/O pauses for a moment. Mounts stay, and no other node is promoted, because
+    /// a majority first reserves the role for this node. If repld is not back before the
+    /// reservation ends, the service stops and fails over as usual.
+    ///
+    /// The command is refused, and changes nothing, if a client could not reconnect or the new
+    /// programs reject the config. On the Primary it needs feature level 2: see replctl upgrade.
+    Restart(RestartArgs),
     /// Enable new features after all nodes are upgraded
     ///
     /// After this command no node can go back to an older version. Run it on the Primary once every
@@ -280,8 +293,9 @@ pub(super) enum Verb {
     /// volume's name as one line on stdin.
     ///
     /// Run it on the Primary while all data nodes are connected. The size changes on all nodes or
-    /// on none. New space reads as zeroes. An attached device keeps its old size until it is
-    /// attached again. Afterwards, write the new size to the config file on every host.
+    /// on none. New space reads as zeroes. A /dev/nbdN of replctl attach on this host gets the
+    /// new size at once; other clients keep the old size until they connect again. Afterwards,
+    /// write the new size to the config file on every host.
     Resize {
         /// Name of the volume
         volume: String,
@@ -290,6 +304,9 @@ pub(super) enum Verb {
         /// Allow a smaller size; all data beyond the new end is lost
         #[arg(long)]
         force: bool,
+        /// Also grow the ext4 or XFS file system that is mounted from the volume on this host
+        #[arg(long, conflicts_with = "force")]
+        grow: bool,
         /// Give up after this many seconds
         #[arg(long, value_name = "SECS", default_value_t = 30,
               value_parser = clap::value_parser!(u64).range(0..=86_400))]
@@ -383,7 +400,11 @@ pub(super) enum Verb {
     ///
     /// On SIGTERM it stops the service and demotes the node, and another node takes over. It needs
     /// a majority. Do the first promotion of a new cluster by hand.
-    AutoFailover,
+    AutoFailover {
+        /// Only check that this program could replace the running one that made this offer
+        #[arg(long, hide = true, value_name = "OFFER")]
+        can_resume: Option<String>,
+    },
     /// Serve the web page
     ///
     /// Runs on every host as replicator-web@.service. Each host's page shows all nodes, and starts

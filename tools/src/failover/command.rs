@@ -1,9 +1,10 @@
 //! One start of the failover command, controlled through its [`supervisor`].
 
 use std::ffi::OsStr;
-use std::io::{self, BufRead, BufReader, Write};
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Lines, Write};
 use std::net::Shutdown;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
@@ -12,12 +13,24 @@ use std::process::Command;
 use std::sync::{Arc, OnceLock};
 
 use nix::sys::prctl;
+use nix::sys::wait::waitpid;
+use nix::unistd::{Pid, dup2_stdin};
+use serde::{Deserialize, Serialize};
 
-use super::{descendants, supervisor};
+use super::{descendants, replace, supervisor};
+
+/// The process ids that the owner of a command needs.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Processes {
+    supervisor: i32,
+    /// Children of this process that are not part of the command.
+    spared: Vec<i32>,
+}
 
 /// A command that was started. Dropping this value kills all its processes.
 pub(super) struct Supervised {
     socket: UnixStream,
+    processes: Processes,
     /// The exit status, once all processes have been killed.
     end: Arc<OnceLock<String>>,
 }
@@ -41,6 +54,7 @@ impl Supervised {
             .arg0(OsStr::from_bytes(supervisor::NAME.to_bytes()))
             .args(ARGUMENTS)
             .envs(environment.iter().map(|(name, value)| (name, value)))
+            .env_remove(replace::STATE)
             .env(supervisor::PROGRAM, program)
             .envs(early_since_ms.map(|ms| (supervisor::EARLY_SINCE_MS, ms.to_string())))
             .stdin(OwnedFd::from(theirs))
@@ -52,20 +66,65 @@ impl Supervised {
             child.wait()?;
             return Err(io::Error::other(line));
         }
+        let processes = Processes {
+            supervisor: child.id().cast_signed(),
+            spared: spared.into_iter().map(Pid::as_raw).collect(),
+        };
+        Self::watch(socket, report, processes)
+    }
+
+    /// Continues with the command that this process started before it replaced its program. The
+    /// socket is standard input: see [`Self::pass_socket`].
+    pub(super) fn resume(processes: Processes) -> io::Result<Self> {
+        let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
+        dup2_stdin(File::open("/dev/null")?)?;
+        let report = BufReader::new(socket.try_clone()?).lines();
+        Self::watch(socket, report, processes)
+    }
+
+    pub(super) fn processes(&self) -> Processes {
+        self.processes.clone()
+    }
+
+    /// Gives the socket to the program that replaces this one.
+    pub(super) fn pass_socket(&self, successor: &mut Command) -> io::Result<()> {
+        successor.stdin(OwnedFd::from(self.socket.try_clone()?));
+        Ok(())
+    }
+
+    /// Starts the thread that waits for the command's end.
+    fn watch(
+        socket: UnixStream,
+        mut report: Lines<BufReader<UnixStream>>,
+        processes: Processes,
+    ) -> io::Result<Self> {
+        let supervisor = Pid::from_raw(processes.supervisor);
+        let spared: Vec<_> = processes
+            .spared
+            .iter()
+            .copied()
+            .map(Pid::from_raw)
+            .collect();
         let started = Self {
             socket,
+            processes,
             end: Arc::default(),
         };
         let (end, keeper) = (Arc::clone(&started.end), std::thread::current());
         let wait = move || {
-            let status = report.next().and_then(Result::ok).unwrap_or_else(|| {
-                let _ = child.wait();
+            let reap = || while waitpid(supervisor, None) == Err(nix::Error::EINTR) {};
+            let finish = |status| {
+                end.get_or_init(|| status);
+                keeper.unpark();
+            };
+            if let Some(Ok(status)) = report.next() {
+                finish(status);
+                reap();
+            } else {
+                reap();
                 descendants::kill(&spared);
-                "its supervisor was killed".to_owned()
-            });
-            end.get_or_init(|| status);
-            keeper.unpark();
-            let _ = child.wait();
+                finish("its supervisor was killed".to_owned());
+            }
         };
         let thread = std::thread::Builder::new().name("command".into());
         thread.spawn(wait)?;

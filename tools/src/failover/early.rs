@@ -68,6 +68,7 @@ impl Keeper<'_> {
             "the Primary does not answer: starting the service early; it must not answer clients \
              yet",
         );
+        self.devices.spare();
         match self.service.start_early(status.since_ms) {
             Ok(()) => self.early.since_ms = Some(status.since_ms),
             Err(why) => {
@@ -97,7 +98,7 @@ impl Keeper<'_> {
                 committed: true, ..
             }) => {
                 // The lease may have ended during the delay, and another node may serve by now.
-                if now >= since.after(self.failover.start_delay) && self.holds(Moment::now()) {
+                if now >= since.after(self.failover.start_delay) && self.has_lease(Moment::now()) {
                     say("this node is Primary: the service may now answer clients");
                     self.service.tell();
                     self.early.since_ms = None;

@@ -20,6 +20,9 @@
 //! With `early = true` the service is started while the lease of a lost Primary is still running
 //! ([`early`]). The service may then run on two nodes, but answers its clients on only one.
 //!
+//! During `replctl restart` a [`reservation`] replaces the lease. That command also makes this
+//! process [`replace`] its own program, through the [`control`] socket.
+//!
 //! If the service exits unexpectedly or cannot be started, this node is demoted and gives the other
 //! nodes priority for a while.
 //!
@@ -28,13 +31,17 @@
 //! service to `repld`, and [`handover`] follows a planned move.
 
 mod command;
+mod control;
 mod descendants;
+mod devices;
 mod early;
 mod handover;
 mod judge;
 mod news;
 mod process;
+mod replace;
 mod reporter;
+mod reservation;
 mod service;
 mod supervisor;
 mod term;
@@ -50,13 +57,19 @@ use nbd_server::admin::service::Phase;
 use nbd_server::admin::{Request, Status};
 use nbd_server::config::{Config, Failover, Node, NodeRole};
 use nix::time::{ClockId, clock_gettime};
+use serde::{Deserialize, Serialize};
 
 use crate::{Failure, signals};
+use control::Control;
+pub(crate) use control::Running;
+use devices::Devices;
 use early::Early;
 use handover::{Duty, Handover};
 use judge::{Standing, judge};
 use news::{Asked, News};
+use replace::{State, Successor};
 use reporter::Reporter;
+use reservation::Reservation;
 use service::Service;
 pub(crate) use supervisor::run_if_asked as run_supervisor_if_asked;
 use term::Term;
@@ -82,7 +95,7 @@ const STOP_SHARE: u32 = 4;
 const KILL_SHARE: u32 = 8;
 
 /// A point in time, on a clock that keeps running while the host is suspended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct Moment(Duration);
 
 impl Moment {
@@ -101,8 +114,8 @@ impl Moment {
 }
 
 /// Runs until SIGTERM or SIGINT arrives or the terminal is closed, then stops the service and
-/// demotes the node.
-pub(crate) fn run(config: &Config, node: &Node) -> Result<(), Failure> {
+/// demotes the node. With an `offer`, only checks that this program could replace a running one.
+pub(crate) fn run(config: &Config, node: &Node, offer: Option<&str>) -> Result<(), Failure> {
     let Some(failover) = &config.failover else {
         return Err(Failure::Usage(format!(
             "{} has no [failover] table: add one on every node, with unit = \"pbx.target\" or \
@@ -116,8 +129,12 @@ pub(crate) fn run(config: &Config, node: &Node) -> Result<(), Failure> {
             node.name
         )));
     }
+    if let Some(offer) = offer {
+        return replace::accept(offer, failover);
+    }
     let ended = signals::termination_flag()
         .map_err(|error| Failure::Failed(format!("cannot install signal handlers: {error}")))?;
+    let _ = replace::termination_signals().thread_unblock();
     let node = as_it_runs(node);
     let mut keeper = Keeper::new(config, &node, failover)?;
     while !keeper.is_done(ended.load(Ordering::Relaxed) || keeper.news.is_of_other_node()) {
@@ -163,6 +180,10 @@ struct Keeper<'a> {
     handover: Handover,
     track: Track,
     reporter: Reporter,
+    reservation: Reservation,
+    devices: Devices,
+    control: Control,
+    successor: Successor,
 }
 
 impl<'a> Keeper<'a> {
@@ -183,21 +204,33 @@ impl<'a> Keeper<'a> {
             node.name, config.resource
         ));
         let news = News::start(node)?;
+        let state = State::inherited()?;
         // Wait for the first status, so that a service that is already running is not stopped for
-        // lack of one.
+        // lack of one. A known lease shortens the wait.
         let began = Moment::now();
+        let known = state.as_ref().and_then(|state| {
+            let until = state.lease_until?.before(state.lease / STOP_SHARE);
+            Some(until.max(began.after(state.lease / KILL_SHARE)))
+        });
+        let until = known.unwrap_or(began.after(FIRST_NEWS));
         while news.newest(Moment::now()).is_none()
             && !news.is_of_other_node()
-            && Moment::now() < began.after(FIRST_NEWS)
+            && Moment::now() < until
         {
             park_timeout(TICK);
         }
-        Ok(Self {
+        let service = match &state {
+            Some(state) => Service::resume(state.service.clone(), &failover.service, &environment)
+                .map_err(|error| Failure::Failed(format!("cannot resume the service: {error}")))?,
+            None => Service::new(&failover.service, &environment),
+        };
+        let successor = Successor::new(failover);
+        let mut keeper = Self {
             config,
             failover,
             node,
             news,
-            service: Service::new(&failover.service, &environment),
+            service,
             lease: Duration::from_millis(config.policy.lease_ms.into()),
             next_lease: Duration::from_millis(config.policy.lease_ms.into()),
             given_until: None,
@@ -215,7 +248,15 @@ impl<'a> Keeper<'a> {
             handover: Handover::default(),
             track: Track::default(),
             reporter: Reporter::start(node)?,
-        })
+            reservation: Reservation::default(),
+            devices: Devices::default(),
+            control: Control::start(node, successor.clone())?,
+            successor,
+        };
+        if let Some(state) = state {
+            keeper.resume(state);
+        }
+        Ok(keeper)
     }
 
     /// Runs one iteration of the loop. Returns `true` once a requested shutdown is complete.
@@ -239,7 +280,14 @@ impl<'a> Keeper<'a> {
             )
         });
         let status = answer.as_ref().map(|answer| &*answer.status);
+        self.reservation.read(self.config, self.node, status);
+        let reserved = self.is_reserved(now);
+        let restarts = reserved || answer.as_ref().is_some_and(|answer| answer.peer_restarts);
         let standing = status.map_or(standing, |status| self.follow_move(status, standing, now));
+        let standing = match standing {
+            Standing::Fit { .. } | Standing::Early { .. } if restarts => Standing::Secondary,
+            standing => standing,
+        };
         self.report(status, now);
         self.note(&standing, now);
         if let (Standing::Primary { lease_until }, Some(answer)) = (&standing, answer) {
@@ -262,7 +310,7 @@ impl<'a> Keeper<'a> {
             self.giving_up = true;
         }
         self.follow_early(early, now);
-        let holds = self.holds(now);
+        let holds = reserved || self.has_lease(now);
         let quiet = self.early.is_quiet();
         if self.service.is_wanted() && !quiet && (!holds || self.giving_up) {
             self.stop(now, holds);
@@ -271,7 +319,10 @@ impl<'a> Keeper<'a> {
             // An expiring lease cuts short the timeout of a clean stop that is in progress.
             self.service.kill_at(self.end_of_service(now));
         }
+        let is_lost = !holds && !quiet && (!self.service.is_stopped() || self.giving_up);
+        self.devices.fail_if(is_lost, self.node, now);
         if self.service.is_stopped()
+            && !reserved
             && let Some(term) = self.term.take_if(|term| term.has_ended())
         {
             term.tell_others(self.config, self.node, now);
@@ -279,10 +330,12 @@ impl<'a> Keeper<'a> {
         if self.giving_up {
             // A status from before the last request completed does not show that request's effect.
             let seen = self.asked.is_seen_at(asked_at.unwrap_or(now));
-            return seen && self.demote(&standing, told_to_end, now);
+            // A restarting `repld` promotes itself, so the demotion has to follow the restart.
+            return seen && !reserved && self.demote(&standing, told_to_end, now);
         }
+        self.replace_if_ordered(&standing, now);
         match standing {
-            Standing::Primary { .. } if holds => self.start(now),
+            Standing::Primary { .. } if self.has_lease(now) => self.start(now),
             Standing::Early { place: 0 } => self.start_early(early, now),
             Standing::Fit { place } => {
                 if place == 0 {
@@ -373,17 +426,22 @@ impl<'a> Keeper<'a> {
     }
 
     /// Whether this node is Primary with enough of its lease left to keep the service running.
-    fn holds(&self, now: Moment) -> bool {
+    fn has_lease(&self, now: Moment) -> bool {
         let enough = |until: Moment| now < until.before(self.lease / STOP_SHARE);
         self.primary_since.is_some() && self.lease_until.is_some_and(enough)
+    }
+
+    /// Whether enough of a reservation is left to keep the service running.
+    fn is_reserved(&self, now: Moment) -> bool {
+        let until = self.reservation.until();
+        until.is_some_and(|until| now < until.before(self.lease / STOP_SHARE))
     }
 
     /// Returns the time at which the service must be killed so that it cannot overlap with the
     /// service on another node.
     fn end_of_service(&self, now: Moment) -> Moment {
-        let lease = self
-            .lease_until
-            .map(|until| until.before(self.lease / KILL_SHARE));
+        let until = self.lease_until.max(self.reservation.until());
+        let lease = until.map(|until| until.before(self.lease / KILL_SHARE));
         lease.unwrap_or(now).after(self.failover.start_delay)
     }
 
@@ -397,6 +455,7 @@ impl<'a> Keeper<'a> {
             return;
         }
         say("this node is Primary: starting the service");
+        self.devices.spare();
         if let Err(why) = self.service.start() {
             say(&why);
             self.track.fail(&why, now);
@@ -408,10 +467,11 @@ impl<'a> Keeper<'a> {
         let kill_at = if holds {
             now.after(self.failover.stop_timeout)
         } else {
-            say(
-                "the lease was not renewed, or this node is no longer Primary: stopping the \
-                 service",
-            );
+            say(if self.reservation.is_known() {
+                "the restart's reservation is ending, or a fence overrides it: stopping the service"
+            } else {
+                "the lease was not renewed, or this node is no longer Primary: stopping the service"
+            });
             self.end_of_service(now)
         };
         self.service.stop(kill_at);

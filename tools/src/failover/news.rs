@@ -26,6 +26,8 @@ pub(super) struct Answer {
     /// The time at which the status was requested.
     pub(super) at: Moment,
     pub(super) status: Arc<Status>,
+    /// Whether this node has granted a reservation to another node that restarts.
+    pub(super) peer_restarts: bool,
     /// The `repld` process that answered, if it could be identified.
     pub(super) process: Option<Arc<Process>>,
 }
@@ -73,8 +75,10 @@ impl News {
                         match client.call(&Request::Status) {
                             Ok(Response::Status(status)) => {
                                 let pause = pause(&status);
+                                let restart = client.report((*status).clone()).restart;
                                 put(Some(Answer {
                                     at,
+                                    peer_restarts: restart.is_some_and(|r| r.node != node.name),
                                     status: Arc::from(status),
                                     process: process.clone(),
                                 }));

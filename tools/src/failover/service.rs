@@ -1,15 +1,18 @@
 //! Starts, monitors and stops the service: a command under a supervisor, or a systemd unit.
 
 use std::ffi::OsStr;
-use std::io::Read;
+use std::io::{self, Read};
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use nbd_server::config;
+use serde::{Deserialize, Serialize};
 
 use super::Moment;
-use super::command::Supervised;
+use super::command::{Processes, Supervised};
+
+const SYSTEMCTL: &str = "systemctl";
 
 /// The interval at which a unit's state is polled, or a failed stop is retried.
 const ASK: Duration = Duration::from_secs(1);
@@ -30,6 +33,15 @@ pub(super) struct Service {
     killed: bool,
     /// Why the unit may never have been started.
     doubt: Option<Doubt>,
+}
+
+/// The state of the service, for the program that replaces this one.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Passed {
+    Stopped,
+    Unit,
+    Command(Processes),
 }
 
 /// The reason why a unit may not have started.
@@ -92,7 +104,7 @@ impl Word {
 
 impl Service {
     pub(super) fn new(what: &config::Service, environment: &[(&'static str, String)]) -> Self {
-        Self::with("systemctl", what, environment)
+        Self::with(SYSTEMCTL, what, environment)
     }
 
     pub(super) fn with(
@@ -109,14 +121,57 @@ impl Service {
             Some(false) => State::Stopped,
             _ => State::Runs(Running::Unit(None, Moment::now())),
         };
+        let mut service = Self::in_state(state, what, environment);
+        service.systemctl = systemctl;
+        service.doubt = active.is_none().then_some(Doubt::Unreachable);
+        service
+    }
+
+    /// Continues with the service of the program that this one has replaced.
+    pub(super) fn resume(
+        passed: Passed,
+        what: &config::Service,
+        environment: &[(&'static str, String)],
+    ) -> io::Result<Self> {
+        let state = match passed {
+            Passed::Stopped => State::Stopped,
+            Passed::Unit => State::Runs(Running::Unit(None, Moment::now())),
+            Passed::Command(pids) => State::Runs(Running::Program(Supervised::resume(pids)?)),
+        };
+        Ok(Self::in_state(state, what, environment))
+    }
+
+    fn in_state(
+        state: State,
+        what: &config::Service,
+        environment: &[(&'static str, String)],
+    ) -> Self {
         Self {
-            systemctl,
+            systemctl: SYSTEMCTL,
             what: what.clone(),
             environment: environment.to_vec(),
             state,
             kill_at: None,
             killed: false,
-            doubt: active.is_none().then_some(Doubt::Unreachable),
+            doubt: None,
+        }
+    }
+
+    /// Returns the state for [`Self::resume`], or `None` while it is changing or being queried.
+    pub(super) fn pass(&self) -> Option<Passed> {
+        match &self.state {
+            State::Stopped => Some(Passed::Stopped),
+            State::Runs(Running::Unit(None, _)) if self.doubt.is_none() => Some(Passed::Unit),
+            State::Runs(Running::Program(command)) => Some(Passed::Command(command.processes())),
+            _ => None,
+        }
+    }
+
+    /// Gives the supervisor's socket, if there is one, to the program that replaces this one.
+    pub(super) fn pass_socket(&self, successor: &mut Command) -> io::Result<()> {
+        match &self.state {
+            State::Runs(Running::Program(command)) => command.pass_socket(successor),
+            _ => Ok(()),
         }
     }
 
@@ -333,7 +388,7 @@ impl Service {
     }
 }
 
-fn cannot_run(program: &Path, error: &std::io::Error) -> String {
+fn cannot_run(program: &Path, error: &io::Error) -> String {
     nbd_server::program::start_error(program, error)
 }
 

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use nbd_server::admin::service::{Phase, ServiceReport};
+use serde::{Deserialize, Serialize};
 
 use super::Moment;
 
@@ -20,7 +21,8 @@ const EXTRA_MAX_ONCE: Duration = Duration::from_secs(5);
 /// The most that the length of the failed run adds to [`STABLE_MIN`], after a repeated failure.
 const EXTRA_MAX_REPEATED: Duration = Duration::from_secs(300);
 
-#[derive(Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(super) struct Track {
     /// The current Primary's epoch, and since when it should be running the service.
     term: Option<(u64, Moment)>,

@@ -294,3 +294,34 @@ fn a_stop_that_leaves_a_primary_is_none() {
     let outcome = call(dir.path(), Action::Stop, false).act(Action::Stop);
     assert_eq!(outcome, Outcome::new(Code::Success, Score::None));
 }
+
+fn announce_restart(dir: &Path, reserved: bool) {
+    let restart = Restart::new(u64::MAX, reserved, 3, 1, 1000);
+    restart.write(dir).expect("written");
+}
+
+#[test]
+fn a_restart_keeps_the_role_and_the_score_although_repld_is_gone() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let monitor = || call(dir.path(), Action::Monitor, false).monitor();
+    assert_eq!(monitor().code, Code::NotRunning);
+    announce_restart(dir.path(), false);
+    assert_eq!(monitor(), Outcome::new(Code::Success, Score::Keep));
+    announce_restart(dir.path(), true);
+    assert_eq!(monitor(), Outcome::new(Code::RunningPromoted, Score::Keep));
+    let expired = Restart::new(0, true, 3, 1, 1000);
+    expired.write(dir.path()).expect("written");
+    assert_eq!(monitor().code, Code::NotRunning);
+}
+
+#[test]
+fn a_primary_that_restarts_is_neither_stopped_nor_demoted() {
+    let dir = tempfile::tempdir().expect("a directory");
+    announce_restart(dir.path(), true);
+    for action in [Action::Stop, Action::Demote, Action::Start] {
+        let mut call = call(dir.path(), action, false);
+        call.deadline = call.began + 2 * PAUSE;
+        let expected = Outcome::because(Code::Generic, Score::Keep, STILL_RESTARTS);
+        assert_eq!(call.act(action), expected, "{action:?}");
+    }
+}

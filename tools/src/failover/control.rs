@@ -1,0 +1,224 @@
+//! The socket on which `auto-failover` takes orders from `replctl restart`, and its client.
+//!
+//! Each connection carries one [`Order`] and one [`Reply`], as lines of JSON. A version of
+//! `auto-failover` without this socket does not know reservations.
+
+use std::fs;
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::os::fd::AsFd;
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use nbd_server::config::Node;
+use nbd_server::unix;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::Moment;
+use super::replace::Successor;
+use crate::Failure;
+
+/// The socket's name in `run_dir`. It is no longer than `admin.sock`, whose path the config checks.
+const SOCKET: &str = "auto.sock";
+/// The interval at which a missing socket is created. `repld` creates its directory.
+const BIND_PERIOD_MS: u16 = 200;
+/// How long a client may take to send its order.
+const ORDER_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a replacement waits for the end of a start, a stop or a promotion.
+const STEADY_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a client waits for a reply, and for the new program.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The pause between two attempts to reach the new program.
+const PAUSE: Duration = Duration::from_millis(20);
+const LINE_BYTES_MAX: u64 = 16 << 10;
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum Order {
+    /// Changes nothing.
+    Identify,
+    /// Checks that the installed program could take over.
+    Check,
+    /// Executes the installed program. Success closes the connection without a reply.
+    Replace,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Reply {
+    version: String,
+    /// When the program began. A replacement changes this, but not the process id.
+    started: Moment,
+    error: Option<String>,
+}
+
+/// A replacement that waits for the main loop. The channel takes the reason for a failure.
+type Pending = Arc<Mutex<Option<Sender<String>>>>;
+
+/// The server. Dropping it ends its thread.
+pub(super) struct Control {
+    pending: Pending,
+}
+
+impl Control {
+    pub(super) fn start(node: &Node, successor: Successor) -> Result<Self, Failure> {
+        let pending = Pending::default();
+        let server = Server {
+            path: node.run_dir.join(SOCKET),
+            successor,
+            started: Moment::now(),
+            pending: Arc::clone(&pending),
+        };
+        std::thread::Builder::new()
+            .name("control".into())
+            .spawn(move || server.run())
+            .map_err(|error| Failure::Failed(format!("cannot start a thread: {error}")))?;
+        Ok(Self { pending })
+    }
+
+    /// Takes a replacement that was ordered and checked.
+    pub(super) fn take_order(&self) -> Option<Sender<String>> {
+        set(&self.pending, None)
+    }
+}
+
+fn set(pending: &Pending, order: Option<Sender<String>>) -> Option<Sender<String>> {
+    let mut pending = pending.lock().unwrap_or_else(PoisonError::into_inner);
+    std::mem::replace(&mut pending, order)
+}
+
+struct Server {
+    path: PathBuf,
+    successor: Successor,
+    started: Moment,
+    pending: Pending,
+}
+
+impl Server {
+    fn run(&self) {
+        let mut listener = None;
+        while Arc::strong_count(&self.pending) > 1 {
+            if listener.is_none() || !self.path.exists() {
+                listener = listen(&self.path).ok();
+            }
+            let polled = listener.iter();
+            let polled = polled.map(|listener| PollFd::new(listener.as_fd(), PollFlags::POLLIN));
+            let mut polled: Vec<_> = polled.collect();
+            if poll(&mut polled, PollTimeout::from(BIND_PERIOD_MS)) == Ok(1)
+                && let Some(Ok((stream, _))) = listener.as_ref().map(UnixListener::accept)
+            {
+                // A client that misbehaves or leaves gets no reply.
+                let _ = self.serve(&stream);
+            }
+        }
+    }
+
+    fn serve(&self, stream: &UnixStream) -> io::Result<()> {
+        // The socket's mode is set only after it has begun to listen.
+        let user = getsockopt(stream, PeerCredentials)?.uid();
+        if user != 0 && user != nix::unistd::geteuid().as_raw() {
+            return Err(io::ErrorKind::PermissionDenied.into());
+        }
+        let result = match receive(stream, ORDER_TIMEOUT)? {
+            Order::Identify => Ok(()),
+            Order::Check => self.successor.check(),
+            Order::Replace => self.successor.check().and_then(|()| Err(self.replace())),
+        };
+        let reply = Reply {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            started: self.started,
+            error: result.err(),
+        };
+        send(stream, &reply)
+    }
+
+    /// Hands the replacement to the main loop. Returns only if it has failed, with the reason.
+    fn replace(&self) -> String {
+        let (failed, why): (_, Receiver<String>) = channel();
+        set(&self.pending, Some(failed));
+        let early = why.recv_timeout(STEADY_TIMEOUT).ok();
+        // If the main loop has taken the order just now, wait for its result.
+        drop(set(&self.pending, None));
+        early.or_else(|| why.recv().ok()).unwrap_or_else(|| {
+            "it is starting or stopping the service, or waits for a promotion; try again when \
+             replctl status --all reports ok"
+                .to_owned()
+        })
+    }
+}
+
+/// Creates the socket, unless another `auto-failover` listens on it.
+fn listen(path: &Path) -> io::Result<UnixListener> {
+    if unix::listens(path) {
+        return Err(io::ErrorKind::AddrInUse.into());
+    }
+    let _ = fs::remove_file(path);
+    let listener = UnixListener::bind(path)?;
+    fs::set_permissions(path, fs::Permissions::from_mode(0o600))?;
+    Ok(listener)
+}
+
+fn send(mut stream: &UnixStream, message: &impl Serialize) -> io::Result<()> {
+    stream.write_all((serde_json::to_string(message)? + "\n").as_bytes())
+}
+
+fn receive<T: DeserializeOwned>(stream: &UnixStream, timeout: Duration) -> io::Result<T> {
+    stream.set_read_timeout(Some(timeout))?;
+    let mut line = String::new();
+    BufReader::new(stream.take(LINE_BYTES_MAX)).read_line(&mut line)?;
+    Ok(serde_json::from_str(&line)?)
+}
+
+/// The `auto-failover` of a node on this host.
+pub(crate) struct Running {
+    path: PathBuf,
+}
+
+impl Running {
+    /// Returns `None` if `auto-failover` does not run, or is too old to have the socket.
+    pub(crate) fn find(node: &Node) -> Option<Self> {
+        let path = node.run_dir.join(SOCKET);
+        unix::listens(&path).then_some(Self { path })
+    }
+
+    /// Fails with the reason if the installed program could not take over.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        let reply = self.ask(Order::Check).map_err(no_answer)?;
+        reply.error.map_or(Ok(()), Err)
+    }
+
+    /// Makes `auto-failover` execute the installed program, and returns that program's version.
+    pub(crate) fn replace(&self) -> Result<String, String> {
+        let before = self.ask(Order::Identify).map_err(no_answer)?.started;
+        if let Ok(Reply {
+            error: Some(why), ..
+        }) = self.ask(Order::Replace)
+        {
+            return Err(why);
+        }
+        let deadline = Instant::now() + REPLY_TIMEOUT;
+        loop {
+            match self.ask(Order::Identify) {
+                Ok(reply) if reply.started != before => return Ok(reply.version),
+                Ok(_) => return Err("the old program still runs; see its log".to_owned()),
+                Err(error) if Instant::now() >= deadline => return Err(no_answer(error)),
+                Err(_) => std::thread::sleep(PAUSE),
+            }
+        }
+    }
+
+    fn ask(&self, order: Order) -> io::Result<Reply> {
+        let stream = unix::connect(&self.path, Some(ORDER_TIMEOUT))?;
+        send(&stream, &order)?;
+        receive(&stream, REPLY_TIMEOUT)
+    }
+}
+
+fn no_answer(error: io::Error) -> String {
+    format!("it does not answer ({error}); see its log")
+}

@@ -1,0 +1,164 @@
+//! Refuses a restart of `repld` that would break the service.
+
+use std::time::{Duration, Instant};
+
+use nbd_server::admin::client::Client;
+use nbd_server::admin::service::{Phase, ServiceRequest, ServiceView};
+use nbd_server::admin::{Connection, ExitCode, Membership, Request, Response, Role, Status};
+use nbd_server::config::{Config, Node};
+use nbd_server::pacemaker;
+
+use super::{POLL, no_keeper, refusal};
+use crate::{Failure, attach, failover};
+
+/// The first feature level with reservations.
+const RESERVATION_LEVEL: u16 = 2;
+/// How long to wait for a service that has just been started, or for the first report of
+/// `auto-failover`.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) fn run(config: &Config, node: &Node, status: &Status) -> Result<(), Failure> {
+    if status.role != Role::Primary {
+        return check_majority(config, node, status);
+    }
+    // Below that level `repld` itself refuses, and its advice has to come first.
+    if status.feature_level >= Some(RESERVATION_LEVEL) {
+        check_devices(node)?;
+        check_service(config, node, status)?;
+    }
+    Ok(())
+}
+
+/// Refuses if the Primary needs this node for its majority.
+fn check_majority(config: &Config, node: &Node, status: &Status) -> Result<(), Failure> {
+    let Some(primary) = &status.primary else {
+        return Ok(());
+    };
+    let ask = || {
+        let mut client = Client::connect_remote(config, node, config.node(primary).ok()?.1).ok()?;
+        match client.call(&Request::Status) {
+            Ok(Response::Status(status)) => Some(status),
+            _ => None,
+        }
+    };
+    // The Primary's connections decide. This node's own are the next best evidence.
+    if keeps_majority(ask().as_deref().unwrap_or(status), &node.name) {
+        return Ok(());
+    }
+    let text = format!(
+        "the Primary, {primary}, has no majority without {}, so I/O would wait and the service \
+         could be stopped. Start the missing nodes first (see replctl status --all), or add \
+         --force to accept that",
+        node.name
+    );
+    Err(refusal(ExitCode::NoQuorum, &text))
+}
+
+/// Whether the voters that are connected according to `status` are a majority without `absent`.
+fn keeps_majority(status: &Status, absent: &str) -> bool {
+    let peers = status.peers.iter().map(|peer| {
+        let is_up = peer.connection == Connection::Connected;
+        (&peer.name, peer.membership, is_up)
+    });
+    let nodes = peers.chain([(&status.node, status.membership, true)]);
+    let votes = |how| matches!(how, Some(Membership::Member | Membership::Dropped));
+    let voters: Vec<_> = nodes.filter(|(_, how, _)| votes(*how)).collect();
+    let left = voters.iter().filter(|(name, _, up)| *up && *name != absent);
+    voters.iter().all(|(name, ..)| *name != absent) || left.count() * 2 > voters.len()
+}
+
+/// Refuses if a device of this host would not get its connection back.
+fn check_devices(node: &Node) -> Result<(), Failure> {
+    let devices = attach::devices(&node.nbd_socket());
+    let obstacles = devices.iter().filter_map(|device| {
+        let obstacle = device.obstacle.as_ref()?;
+        Some(format!("in use: volume {}: {obstacle}", device.volume))
+    });
+    let obstacles: Vec<_> = obstacles.collect();
+    if obstacles.is_empty() {
+        return Ok(());
+    }
+    let text = format!(
+        "{}. Or move the service to another host first",
+        obstacles.join(". ")
+    );
+    Err(refusal(ExitCode::InUse, &text))
+}
+
+/// Refuses unless the service of `[failover]` runs, under an `auto-failover` that will keep it.
+fn check_service(config: &Config, node: &Node, status: &Status) -> Result<(), Failure> {
+    let deadline = Instant::now() + SETTLE_TIMEOUT;
+    loop {
+        let view = service_view(node).unwrap_or_default();
+        let is_expected = config.failover.is_some() && !pacemaker::manages(node);
+        if view.report.is_none() && !is_expected {
+            return Ok(());
+        }
+        let knows_reservations = failover::Running::find(node).is_some();
+        let Some(why) = service_obstacle(config, &view, status.epoch, knows_reservations) else {
+            return Ok(());
+        };
+        if Instant::now() >= deadline {
+            return Err(refusal(ExitCode::Failed, &why));
+        }
+        std::thread::sleep(POLL);
+    }
+}
+
+fn service_obstacle(
+    config: &Config,
+    view: &ServiceView,
+    epoch: u64,
+    knows_reservations: bool,
+) -> Option<String> {
+    if !knows_reservations {
+        return Some(no_keeper(config));
+    }
+    if let Some(planned) = view.planned.as_ref().filter(|to| to.epoch >= epoch) {
+        let to = &planned.to;
+        return Some(format!(
+            "a move to {to} is in progress; try again when it has ended"
+        ));
+    }
+    let state = match view.report.as_ref().map(|report| report.phase) {
+        Some(Phase::Running) => return None,
+        Some(Phase::Starting) => "the service is still starting",
+        Some(Phase::Stopping) => "the service is stopping",
+        Some(_) => "the service has not started yet",
+        None => "auto-failover does not report to repld",
+    };
+    Some(format!(
+        "{state}; try again when replctl status --all reports ok"
+    ))
+}
+
+pub(super) fn service_view(node: &Node) -> Option<ServiceView> {
+    let request = ServiceRequest::Show;
+    let mut client = Client::connect_to(node).ok()?;
+    match client.call(&Request::Service { request }) {
+        Ok(Response::Service(view)) => Some(view),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_voter_may_restart_only_if_the_others_are_a_majority() {
+        // pbx-a is connected to pbx-b, and not to pbx-c.
+        let mut status = crate::status::example();
+        status.membership = Some(Membership::Member);
+        for peer in &mut status.peers {
+            peer.membership = Some(Membership::Member);
+        }
+        assert!(!keeps_majority(&status, "pbx-b"));
+        assert!(keeps_majority(&status, "pbx-c"));
+        status.peers[1].connection = Connection::Connected;
+        assert!(keeps_majority(&status, "pbx-b"));
+        status.peers[1].membership = Some(Membership::Out);
+        assert!(!keeps_majority(&status, "pbx-b"));
+        assert!(keeps_majority(&status, "pbx-c"));
+    }
+}
