@@ -128,6 +128,7 @@ impl<B: Buffer> Clients<B> {
         cx.throttle.on_request(req, cx.env.now());
         if matches!(op, ClientOp::Write { .. } | ClientOp::Zero { .. }) {
             self.check_origin(cx, origin, span.volume);
+            self.drop_writes_of_closed_writers();
         }
         match op {
             ClientOp::Read { .. } => {

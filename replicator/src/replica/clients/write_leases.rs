@@ -267,20 +267,27 @@ impl Leases {
         self.checked_marks = Some(*disk.fences());
     }
 
-    /// Ends the lease of a disconnected owner, because a client without a claim writes (W5).
+    /// Ends the lease of an owner that may be disconnected, because a client without a claim writes
+    /// (W5).
     pub(super) fn on_plain_write<M: Memory>(
         &mut self,
         env: &mut Env<M>,
         disk: &Disk<M>,
         volume: VolumeId,
     ) {
-        if self.newest(disk).get(volume).is_live()
-            && self.usage(volume).writer.is_none()
-            && !planted!(PlainWriteKeepsLease)
-        {
-            let reason = "another client writes while its owner is disconnected";
-            self.end(env, disk, volume, reason);
+        let lease = self.newest(disk).get(volume);
+        if !lease.is_live() || planted!(PlainWriteKeepsLease) {
+            return;
         }
+        let reason = if self.usage(volume).writer.is_none() {
+            "another client writes while its owner is disconnected"
+        } else if !lease.is_owned_by(&env.name(env.me())) {
+            // That host may have given its connection up long before this node finds out.
+            "another client writes, and its owner is on another host"
+        } else {
+            return;
+        };
+        self.end(env, disk, volume, reason);
     }
 
     /// Notes that the owner's write is answered from memory.

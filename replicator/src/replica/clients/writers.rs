@@ -136,7 +136,8 @@ impl<B: Buffer> Clients<B> {
     }
 
     /// Applies W5 to a write that arrives, or that is about to be admitted. A parked write is
-    /// checked both times, because the owner may come or go in between.
+    /// checked both times, because the owner may come or go in between. Only the first check can
+    /// close a writer: it leaves no lease of another host.
     pub(super) fn check_origin<M: Memory<Buffer = B>>(
         &mut self,
         cx: &mut Context<'_, M>,
@@ -174,7 +175,7 @@ impl<B: Buffer> Clients<B> {
             .is_some()
     }
 
-    fn drop_writes_of_closed_writers(&mut self) {
+    pub(super) fn drop_writes_of_closed_writers(&mut self) {
         if !self.leases.take_has_closed_writer() || planted!(ParkedWriteSurvives) {
             return;
         }

@@ -304,6 +304,19 @@ fn a_plain_write_follows_the_end_of_a_disconnected_owners_lease() {
 }
 
 #[test]
+fn a_plain_write_ends_the_lease_of_another_host_even_if_that_seems_connected() {
+    let (mut node, claim) = Node::attached_elsewhere();
+    let writer = node.open(claim);
+    node.write(None, 1);
+    assert_eq!(node.events(), [WriterEvent::Close(writer)]);
+    node.turn();
+    assert_eq!(
+        node.records()[1..],
+        [Record::Lease(1, Ended), Record::Write(1)]
+    );
+}
+
+#[test]
 fn a_new_primary_opens_only_after_it_has_ended_a_fenced_owners_lease() {
     let (mut node, claim) = Node::attached_elsewhere();
     let disk = &mut node.bench.rig.disk;
