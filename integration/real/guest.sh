@@ -86,6 +86,14 @@ END
     done
 }
 
+# share_nodes: what a guest that sources mount-nodes.sh finds in $share, and its disk $T/disk
+share_nodes() {
+    mkdir -p "$T/share"
+    cp "$bin/repld" "$bin/replctl" "$here/mount-writer.py" "$T/share/"
+    truncate -s 8G "$T/disk"
+    mkfs.ext4 -q -F -T largefile "$T/disk" || die "mkfs.ext4"
+}
+
 # blocks NAME TITLE PAGE: the code blocks of a section of a page, numbered, as $share/block-NAME-1 and so on
 blocks() {
     awk -v to="$share/block-$1-" -v title="## $2" '

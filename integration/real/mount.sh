@@ -1,0 +1,20 @@
+#!/bin/bash
+# Mounts that survive their server, with the kernel's NBD client in a User-mode Linux guest: a syncing writer on ext4 and PostgreSQL
+# on XFS go through ten losses of the server, and both file systems grow while they are mounted. Prints the pauses.
+. "$(dirname "$0")/lib.sh"
+. "$(dirname "$0")/guest.sh"
+need_root
+postgres=$(printf '%s\n' /usr/lib/postgresql/*/bin | tail -n 1)
+need nbd-client mkfs.ext4 resize2fs mkfs.xfs xfs_growfs xfs_repair ip setpriv "$postgres/initdb"
+need_guest
+scratch
+
+# The guest would take many times as long for this.
+install -d -o postgres "$T/database"
+(cd / && setpriv --reuid postgres --regid postgres --clear-groups "$postgres/initdb" --no-sync --data-checksums --wal-segsize 1 "$T/database") \
+    > "$T/initdb.log" 2>&1 || die "initdb"
+rm -r "$T/database/base/"{1,4} # the templates
+share_nodes
+tar -C "$T" -cf "$T/share/database.tar" database
+boot mount 768M "$here/mount-guest.sh" "ubda=$T/disk" "POSTGRES=$postgres"
+until_halted 1200
