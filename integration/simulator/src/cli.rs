@@ -3,13 +3,13 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::{Command, ExitCode};
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
 
 use crate::faults::FAULTS;
-use crate::runs::run;
+use crate::runs::{has_owners, run};
 use crate::world::Tally;
 
 /// One seed in this many is run twice, to check that runs are deterministic.
@@ -32,6 +32,9 @@ struct Args {
     /// Run this seed twice, and compare the two runs
     #[arg(long, value_name = "X")]
     seed: Option<u64>,
+    /// Skip the seeds whose runs have no owners of write leases
+    #[arg(long, conflicts_with = "seed")]
+    owners: bool,
     /// Print every event of the run
     #[arg(long, requires = "seed")]
     trace: bool,
@@ -115,6 +118,10 @@ pub fn main() -> ExitCode {
     println!(
         "{} verifications finished, {} found nothing wrong",
         sum.verified, sum.clean
+    );
+    println!(
+        "{} runs with owners: {} write leases granted, {} claims accepted, {} refused for good; {} reservations granted",
+        sum.owner_runs, sum.write_leases, sum.claims_accepted, sum.claims_refused, sum.reservations
     );
     println!(
         "{} seeds in {seconds:.1} s ({:.1} a second): {} faults, {} promotions, {} operations of clients, {} writes acknowledged and checked, {} reads checked, {} failures",
@@ -227,7 +234,8 @@ fn many(args: &Args, started: Instant) -> Totals {
     });
     let limit = args.seconds.map(Duration::from_secs);
     let threads = args.threads();
-    let next = AtomicU64::new(0);
+    let seeds = (0..).map(|index| from.wrapping_add(index));
+    let seeds = Mutex::new((0_u64..).zip(seeds.filter(|&seed| !args.owners || has_owners(seed))));
     let stop = AtomicBool::new(false);
     let totals = Mutex::new(Totals::default());
     println!("seeds from {from} on, {threads} at a time");
@@ -235,14 +243,14 @@ fn many(args: &Args, started: Instant) -> Totals {
         for _ in 0..threads {
             scope.spawn(|| {
                 loop {
-                    let index = next.fetch_add(1, Ordering::Relaxed);
+                    let next = seeds.lock().ok().and_then(|mut seeds| seeds.next());
+                    let Some((index, seed)) = next else { return };
                     if index >= count
                         || stop.load(Ordering::Relaxed)
                         || limit.is_some_and(|l| started.elapsed() >= l)
                     {
                         return;
                     }
-                    let seed = from.wrapping_add(index);
                     let result = attempt(seed, false).and_then(|tally| {
                         if index.is_multiple_of(TWICE) {
                             twice(seed, &tally)?;

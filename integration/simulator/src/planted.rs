@@ -96,6 +96,28 @@ fn seeds(bug: Bug) -> u64 {
         | Bug::BlankGrantCounts
         | Bug::OldVotersForgotten
         | Bug::NewRuleTooEarly => 1200,
+        // Half of all runs have owners of write leases, and a quarter have reservations.
+        Bug::LowerLeaseServed
+        | Bug::OtherHistoryServed
+        | Bug::PlainWriteKeepsLease
+        | Bug::FenceKeepsLease
+        | Bug::OldWriterStays
+        | Bug::ParkedWriteSurvives
+        | Bug::HeldLeaseTaken
+        | Bug::LeaseBeforeCommit
+        | Bug::LeasesNotResynced
+        | Bug::LeasesForgotten
+        | Bug::EarlyLeaseBehindWrites
+        | Bug::EarlyLeaseActiveAtOnce
+        | Bug::ShrinkKeepsLease
+        | Bug::ReservationIgnored
+        | Bug::ReservationNotDurable
+        | Bug::ReservationEndsWithTerm
+        | Bug::ReservationByMinority
+        | Bug::ReleaseWithoutWait
+        | Bug::LateReleaseAccepted
+        | Bug::ReservationOutlastsFence
+        | Bug::VotersChangeWhileReserved => 200,
     }
 }
 

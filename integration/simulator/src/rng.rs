@@ -65,6 +65,10 @@ pub(crate) struct Streams {
     pub(crate) clients: Rng,
     /// The order of the nodes in each config.
     pub(crate) numbers: Rng,
+    /// The behaviour and the requests of the owners of write leases.
+    pub(crate) owners: Rng,
+    /// The course of restarts under a reservation.
+    pub(crate) restarts: Rng,
 }
 
 impl Streams {
@@ -79,6 +83,8 @@ impl Streams {
             garbage: stream("garbage"),
             clients: stream("clients"),
             numbers: stream("numbers"),
+            owners: stream("owners"),
+            restarts: stream("restarts"),
         }
     }
 }

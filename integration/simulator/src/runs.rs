@@ -51,6 +51,7 @@ fn options(rng: &mut Rng) -> Options {
         larger_journals: 0,
         sums_pages: usize::MAX,
         shuffled_numbers: false,
+        owners: false,
     }
 }
 
@@ -63,7 +64,12 @@ pub(crate) fn run(seed: u64, trace: bool) -> Tally {
 }
 
 /// The number of variations that were added to the runs over time. `run_with` has them in order.
-const VARIATIONS: usize = 4;
+const VARIATIONS: usize = 5;
+
+/// Returns whether the run of a seed has owners of write leases.
+pub(crate) fn has_owners(seed: u64) -> bool {
+    Rng::stream(seed, "with owners").chance(50)
+}
 
 /// Runs a seed with only the first `variations` variations, so that a seed from `regressions.txt`
 /// repeats the run that failed.
@@ -84,7 +90,14 @@ fn run_with(seed: u64, trace: bool, variations: usize) -> Tally {
         options.sums_pages = sums.index(3);
     }
     options.shuffled_numbers = variations >= 4 && Rng::stream(seed, "shuffle").chance(70);
+    options.owners = variations >= 5 && has_owners(seed);
+    let mut owners = Rng::stream(seed, "life of owners");
+    options.early |= options.owners && owners.chance(15);
     let mut c = Cluster::new(seed, options);
+    // The resource then stays at level 0, without write leases and reservations.
+    if variations < 5 || !c.options.owners && owners.chance(20) {
+        c.nodes.iter_mut().for_each(|node| node.level = 1);
+    }
     c.tracing = trace;
     c.trace(|| format!("{:?}", c.options));
     c.clients.big_percent = match rng.below(100) {
@@ -101,6 +114,14 @@ fn run_with(seed: u64, trace: bool, variations: usize) -> Tally {
         (clients, depth, pause) = (3, depth + 2, rng.between(2, 8) * MS);
     }
     choose_victims(&mut c, &mut rng);
+    if c.options.owners {
+        // Plain clients that write all the time end each lease as soon as its owner is away.
+        if owners.chance(85) {
+            c.clients.plain_writes_until = 0;
+        }
+        c.start_owners(depth, pause);
+        clients = clients.min(2);
+    }
     c.start_clients(clients, depth, pause);
     c.run_for(200 * MS);
     let first = rng.index(c.nodes.len());

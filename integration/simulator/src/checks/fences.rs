@@ -4,8 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use replicator::io::AdminCommand;
+use replicator::meta::fences::FenceMark;
 
 use crate::model::node::Node;
+
+/// Returns the fence mark for node `of` in a node's superblock.
+pub(super) fn durable_mark(node: &Node, of: usize) -> FenceMark {
+    let (stored, name) = (node.superblock().map(|s| s.fences), &node.config.nodes[of]);
+    let marks = stored.iter().flatten().filter(|m| m.is_of(name));
+    marks.map(|m| m.mark).max().unwrap_or_default()
+}
 
 /// The fences that operators have requested, and those reported as complete.
 #[derive(Default)]

@@ -111,9 +111,15 @@ impl Oracle {
 
     pub(crate) fn acknowledge(&mut self, stamp: u64, now: u64) {
         let write = self.writes.get_mut(&stamp).expect("the write has begun");
-        write.ended = now;
+        write.ended = write.ended.min(now);
         write.acknowledged = true;
         self.acknowledged += 1;
+    }
+
+    /// Records that a write has taken effect by `now`, if it ever does.
+    pub(crate) fn end_by(&mut self, stamp: u64, now: u64) {
+        let write = self.writes.get_mut(&stamp).expect("the write has begun");
+        write.ended = write.ended.min(now);
     }
 
     /// Removes a write that cannot have taken effect.

@@ -8,6 +8,7 @@ use replicator::meta::fences::FenceMarks;
 use replicator::types::*;
 use replicator::wire::frame::{Frame, Report};
 
+use super::fences::durable_mark;
 use super::log::LogChecker;
 use crate::model::node::Node;
 
@@ -183,11 +184,8 @@ fn durable_promise(node: &Node) -> u64 {
 
 /// Checks that the fence marks in a frame are durable on the sender.
 fn check_fence_marks(sender: &Node, sent: &FenceMarks) {
-    let stored = sender.superblock().map(|s| s.fences);
     for (peer, mark) in sent.iter().take(sender.config.nodes.len()) {
-        let name = &sender.config.nodes[sender.numbering.index(peer)];
-        let durable = stored.iter().flatten().filter(|m| m.is_of(name));
-        let durable = durable.map(|m| m.mark).max().unwrap_or_default();
+        let durable = durable_mark(sender, sender.numbering.index(peer));
         assert!(
             durable >= mark,
             "S2: node {} sends {mark:?} for {peer:?}, but its superblock has {durable:?}",

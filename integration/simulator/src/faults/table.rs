@@ -10,7 +10,9 @@ use super::corruption::*;
 use super::disks::*;
 use super::network::*;
 use super::operators::*;
+use super::owners::*;
 use super::processes::*;
+use super::restarts::*;
 use super::targets::node;
 use super::volumes::*;
 use crate::rng::Rng;
@@ -158,4 +160,10 @@ pub(crate) const FAULTS: &[Fault] = &[
     fault("drain", 20, 50, |c, rng| {
         command(c, rng, AdminCommand::Drain)
     }),
+    // Write leases and reservations.
+    fault("writes without a claim", 60, 6, write_without_claim).since(5),
+    fault("move of the Primary", 50, 8, move_primary).since(5),
+    fault("restart under a reservation", 25, 6, restart_primary).since(5),
+    fault("contested restart", 100, 3, contest_restart).since(5),
+    fault("drop under a reservation", 5, 12, drop_while_reserved).since(5),
 ];

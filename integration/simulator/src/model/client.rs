@@ -23,6 +23,8 @@ pub(crate) enum Kind {
 pub(crate) struct Request {
     /// The client that sent the request, or `None` if a script sent it.
     pub(crate) client: Option<usize>,
+    /// The id of the request's connection, if that has presented a claim.
+    pub(crate) connection: Option<u64>,
     pub(crate) kind: Kind,
     pub(crate) volume: usize,
     pub(crate) units: Range<u64>,
@@ -41,6 +43,7 @@ impl Request {
     pub(crate) fn new(node: usize, kind: Kind, volume: usize, units: Range<u64>) -> Self {
         Self {
             client: None,
+            connection: None,
             kind,
             volume,
             units,
@@ -90,6 +93,7 @@ struct Client {
     /// The next block to read when the client scans its volume.
     cursor: u64,
     stopped: bool,
+    has_claim: bool,
 }
 
 /// All clients, and all open requests of clients and scripts.
@@ -103,6 +107,8 @@ pub(crate) struct Clients {
     pub(crate) big_percent: u64,
     /// Until this time, clients only scan their volumes.
     pub(crate) reads_until: u64,
+    /// After this time, clients without a claim read instead of writing.
+    pub(crate) plain_writes_until: u64,
 }
 
 impl Clients {
@@ -113,6 +119,7 @@ impl Clients {
             outcomes: BTreeMap::new(),
             big_percent: 8,
             reads_until: 0,
+            plain_writes_until: u64::MAX,
         }
     }
 
@@ -125,8 +132,16 @@ impl Clients {
             in_flight: 0,
             cursor: 0,
             stopped: false,
+            has_claim: false,
         });
         self.clients.len() - 1
+    }
+
+    /// Adds a client for one connection of an owner, and returns its index.
+    pub(crate) fn add_owner(&mut self, volume: usize, depth: usize, pause: u64) -> usize {
+        let index = self.add(volume, depth, pause);
+        self.clients[index].has_claim = true;
+        index
     }
 
     pub(crate) fn stop_all(&mut self) {
@@ -175,6 +190,11 @@ impl Clients {
             )
         } else {
             draw(rng, blocks, self.big_percent)
+        };
+        let may_write = client.has_claim || now <= self.plain_writes_until;
+        let kind = match kind {
+            Kind::Write { .. } | Kind::Zero { .. } if !may_write => Kind::Read,
+            kind => kind,
         };
         Some(Request {
             client: Some(index),

@@ -25,6 +25,14 @@ pub(crate) enum Event {
     Tick(usize),
     /// A node starts, unless it has already started since `boot`.
     Restart { node: usize, boot: u64 },
+    /// An owner of a write lease may take its next step.
+    Owner(usize),
+    /// The request with this id reaches its server.
+    Arrival(u64),
+    /// A server notices that the owner has closed the connection with this id.
+    Hangup(u64),
+    /// The restart of this node under a reservation may take its next step.
+    RestartStep(usize),
 }
 
 /// Pending events, ordered by time and then by insertion.

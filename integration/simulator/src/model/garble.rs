@@ -80,6 +80,12 @@ fn garble(frame: &mut Frame, rng: &mut Rng) {
             *token = skew(*token, rng);
             epoch(e, rng);
         }
+        Frame::Fence(fence) if fence.reservation.is_some() => {
+            if let Some(note) = &mut fence.reservation {
+                epoch(&mut note.epoch, rng);
+                note.serial = skew(note.serial, rng);
+            }
+        }
         Frame::Fence(fence) => match rng.below(3) {
             0 => fence.token = skew(fence.token, rng),
             1 => epoch(&mut fence.epoch, rng),

@@ -16,5 +16,8 @@ pub(crate) mod memory;
 pub(crate) mod net;
 pub(crate) mod node;
 pub(crate) mod numbering;
+pub(crate) mod owners;
+pub(crate) mod restarts;
 pub(crate) mod submit;
 pub(crate) mod summary;
+pub(crate) mod writers;

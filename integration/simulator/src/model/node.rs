@@ -10,6 +10,7 @@ use replicator::meta::volumes::Volumes;
 use replicator::store::sums::{BlockSum, SumTable, Table};
 use replicator::types::*;
 use replicator::view::{DiskState, PeerView, View};
+use replicator::wire::frame::Frame;
 use replicator::wire::hello::FEATURE_LEVEL;
 use replicator::{Replica, ReplicaConfig};
 
@@ -23,6 +24,7 @@ use super::memory::SimMemory;
 use super::net::End;
 use super::numbering::Numbering;
 use super::summary::Summaries;
+use super::writers::LeaseCall;
 use crate::rng::Rng;
 
 /// An event that waits for a node's next turn. Pairs of numbers are a connection and a side.
@@ -37,6 +39,15 @@ pub(crate) enum NodeEvent {
     Admin(AdminId, AdminCommand),
     /// The operator has changed [`Node::config`].
     Config,
+    Lease(LeaseCall),
+    /// Command `id` asks for a reservation.
+    Reserve {
+        id: u64,
+        duration_ms: u32,
+    },
+    ReleaseReservation,
+    /// A frame arrives a second time at this end of a connection.
+    Repeated(End, Box<Frame>),
 }
 
 /// The faults that a node's disks have suffered. The checkers excuse the node accordingly.

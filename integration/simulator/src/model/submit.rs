@@ -5,6 +5,7 @@ use replicator::io::*;
 use replicator::memory::Purpose;
 use replicator::types::*;
 use replicator::view::Holds;
+use replicator::write_lease::WriterId;
 
 use super::client::{Kind, Mapped, Request};
 use super::content::{content, unit_offset};
@@ -23,12 +24,13 @@ pub(crate) enum Submission {
     Rejected,
 }
 
-/// Passes a request to the core, if the core can take it.
+/// Passes a request to the core, if the core can take it. `writer` is `None` for a plain client.
 pub(crate) fn submit(
     replica: &mut Replica<SimMemory>,
     now: Time,
     id: u64,
     request: &mut Request,
+    writer: Option<WriterId>,
 ) -> Submission {
     // Drivers reject requests past the end of a volume, and accept no client while one shrinks.
     let volume = volume_id(request.volume);
@@ -84,8 +86,15 @@ pub(crate) fn submit(
             }
         }
     };
+    match writer {
+        None => replica.handle(now, Input::Client { req: ReqId(id), op }),
+        Some(writer) => {
+            if !replica.submit_as(now, writer, ReqId(id), op) {
+                return Submission::Rejected;
+            }
+        }
+    }
     request.submitted = true;
-    replica.handle(now, Input::Client { req: ReqId(id), op });
     Submission::Accepted
 }
 

@@ -5,7 +5,7 @@ use replicator::io::AdminCommand;
 use super::*;
 use crate::model::client::Kind;
 
-fn early() -> Options {
+pub(super) fn early() -> Options {
     Options {
         early: true,
         ..Options::default()
@@ -14,12 +14,12 @@ fn early() -> Options {
 
 impl Cluster {
     /// Waits until `node` serves clients early.
-    fn until_early(&mut self, node: usize) {
+    pub(super) fn until_early(&mut self, node: usize) {
         let open = self.run_until(LEASE, |c| c.nodes[node].view.serves_early());
         assert!(open, "{:?}", self.nodes[node].view);
     }
 
-    fn is_committed_early(&self, node: usize) -> bool {
+    pub(super) fn is_committed_early(&self, node: usize) -> bool {
         self.nodes[node].view.early.is_some_and(|e| e.committed)
     }
 }

@@ -36,6 +36,7 @@ mod quorum_lost;
 mod random_runs;
 mod regrowth;
 mod rejoin;
+mod reservations;
 mod resync;
 mod resync_bad_blocks;
 mod resync_sources;
@@ -47,6 +48,8 @@ mod verify;
 mod volume_slots;
 mod volumes;
 mod witness_rules;
+mod write_leases;
+mod write_leases_early;
 
 use replicator::io::{AdminCommand, AdminError, AdminResult};
 use replicator::view::{ConnectionState, DiskState};

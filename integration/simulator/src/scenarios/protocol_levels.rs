@@ -4,16 +4,37 @@ use replicator::wire::hello::FEATURE_LEVEL;
 
 use super::*;
 
+/// Returns a cluster in which A is Primary of a resource at level 0, as an older version has created
+/// it. All nodes run this version by now.
+pub(super) fn at_level_zero(seed: u64) -> Cluster {
+    let mut c = Cluster::new(seed, Options::default());
+    c.nodes[C].level = 0;
+    c.run_for(SECOND);
+    c.must_promote(A);
+    c.until_caught_up(A);
+    c.crash(C, KILL);
+    c.nodes[C].level = FEATURE_LEVEL;
+    c.restart_and_catch_up(A, C);
+    c.run_for(SECOND);
+    c
+}
+
 impl Cluster {
-    fn raise_level(&mut self, node: usize) -> AdminResult {
+    pub(super) fn raise_level(&mut self, node: usize) -> AdminResult {
         let deadline = self.deadline(node, 5 * SECOND);
         self.command(node, AdminCommand::RaiseLevel { deadline })
     }
 }
 
 #[test]
+fn a_new_resource_has_the_newest_level_if_all_nodes_support_it() {
+    let c = serving(1, Options::default());
+    assert_eq!(c.nodes[A].view.level, FEATURE_LEVEL);
+}
+
+#[test]
 fn the_feature_level_rises_only_on_command() {
-    let mut c = serving(1, Options::default());
+    let mut c = at_level_zero(1);
     c.must_write(A, 0, 0, 8);
     assert_eq!(c.nodes[A].view.level, 0);
     assert_eq!(c.raise_level(A), Ok(()));
@@ -48,7 +69,7 @@ fn an_old_member_blocks_the_upgrade_but_keeps_replicating() {
 
 #[test]
 fn a_node_below_the_feature_level_is_rejected() {
-    let mut c = serving(3, Options::default());
+    let mut c = at_level_zero(3);
     assert_eq!(c.raise_level(A), Ok(()));
     c.run_for(SECOND);
     c.crash(C, POWER);
@@ -68,7 +89,7 @@ fn a_node_below_the_feature_level_is_rejected() {
 
 #[test]
 fn the_next_primary_keeps_the_level() {
-    let mut c = serving(4, Options::default());
+    let mut c = at_level_zero(4);
     assert_eq!(c.raise_level(A), Ok(()));
     c.run_for(SECOND);
     c.crash(A, POWER);
@@ -81,7 +102,7 @@ fn the_next_primary_keeps_the_level() {
 
 #[test]
 fn a_refused_drop_does_not_cancel_an_upgrade() {
-    let mut c = serving(5, Options::default());
+    let mut c = at_level_zero(5);
     c.isolate(A);
     let deadline = c.deadline(A, 10 * SECOND);
     let upgraded = c.admin(A, AdminCommand::RaiseLevel { deadline });

@@ -25,6 +25,9 @@ use crate::model::memory::SimBuffer;
 use crate::model::net::Net;
 use crate::model::node::{Node, NodeEvent};
 use crate::model::numbering::Numbering;
+use crate::model::owners::Owners;
+use crate::model::restarts::Restarts;
+use crate::model::writers::Writers;
 use crate::rng::Streams;
 
 /// The checkers whose state does not depend on a node's history.
@@ -59,6 +62,9 @@ pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Node>,
     pub(crate) net: Net,
     pub(crate) clients: Clients,
+    pub(super) owners: Owners,
+    pub(crate) writers: Writers,
+    pub(crate) restarts: Restarts,
     /// The last id given to a request, a command or a disk operation.
     pub(super) last_id: u64,
     /// The reply to each command, by id.
@@ -109,6 +115,9 @@ impl Cluster {
             nodes: Vec::new(),
             net: Net::default(),
             clients: Clients::new(),
+            owners: Owners::default(),
+            writers: Writers::default(),
+            restarts: Restarts::default(),
             last_id: 0,
             admin_results: BTreeMap::new(),
             membership_commands: BTreeMap::new(),
@@ -204,6 +213,10 @@ impl Cluster {
             Event::Closed(conn, side) => self.connection_closed(conn, side),
             Event::Dial(a, b) => self.dial(a, b),
             Event::Tick(client) => self.tick(client),
+            Event::Owner(owner) => self.tick_owner(owner),
+            Event::Arrival(request) => self.request_arrives(request),
+            Event::Hangup(connection) => self.close_connection(connection),
+            Event::RestartStep(node) => self.advance_restart(node),
             Event::Restart { node, boot } => {
                 let n = &self.nodes[node];
                 if !n.is_up() && n.boot == boot && !n.damage.fatal && n.away_until <= self.now {

@@ -18,6 +18,10 @@ impl Cluster {
         self.checks.drains.on_command(id, command);
         self.checks.verifications.on_command(id, command);
         self.checks.fences.on_command(node, id, command);
+        self.within(node, |c| {
+            c.history.write_leases.on_command(node, id, command);
+            c.history.reservations.on_command(node, command);
+        });
         match command {
             AdminCommand::Invalidate { .. } => self.nodes[node].resync.invalidating = true,
             AdminCommand::ConfirmStopped { peer } => {
@@ -48,6 +52,13 @@ impl Cluster {
         checks
             .shrinks
             .on_reply(n, id, ok, self.now, &mut self.history.oracle);
+        let history = &mut self.history;
+        history
+            .write_leases
+            .on_reply(n, (id, ok), &self.nodes, &history.log);
+        if ok {
+            self.observe_grant(node, id);
+        }
         let earlier = self.admin_results.insert(id, result);
         assert!(earlier.is_none(), "command {id} receives two replies");
     }

@@ -83,10 +83,12 @@ impl Cluster {
             };
             if header.blocks() == part.blocks() {
                 index(part.bytes());
+                history.check_write_leases(&self.nodes[node], (part.bytes(), &header), &self.nodes);
             } else if let Some((_, rest)) = &wrapped {
                 let bytes = [part.bytes(), rest.as_slice()].concat();
                 index(&bytes);
                 history.log.learn_tables(&bytes, &header);
+                history.check_write_leases(&self.nodes[node], (&bytes, &header), &self.nodes);
             }
             at += u64::from(part.blocks());
         }
@@ -130,6 +132,7 @@ impl Cluster {
             self.observe_merge(node);
             self.check_image(node);
         }
+        self.check_stored_write_leases(node);
         if self.nodes[node].forced && self.superblock_is_settled(node) {
             self.observe_fork(node);
         }

@@ -76,7 +76,9 @@ impl Cluster {
             }
             self.wake_by(node, self.now);
         }
+        self.restarts.steps.clear();
         self.run_for(300 * MS);
+        self.outwait_reservations(nodes);
     }
 
     fn all(&self) -> Vec<usize> {
@@ -271,6 +273,7 @@ impl Cluster {
         let Some(primary) = self.promote_stable_primary() else {
             return;
         };
+        self.check_claims_are_decided(primary);
         let outcome = self.write_until_done(primary, 3);
         // A node with a damaged journal may fail only now, when it first reads the damaged part.
         let lacks_quorum = !self.nodes[primary].view.quorum;
@@ -566,6 +569,7 @@ impl Cluster {
         for node in forked {
             let promoted = self.promote(node, 8 * SECOND);
             assert_eq!(promoted, Ok(()), "node {node} has forked and needs no peer");
+            self.check_claims_are_decided(node);
             self.must_write(node, 0, 3, 2);
             self.read_all(node);
             assert_eq!(self.command(node, AdminCommand::Demote), Ok(()));

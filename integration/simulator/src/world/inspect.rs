@@ -105,6 +105,11 @@ impl Cluster {
             resync_runs: u64::from(self.resyncs > 0),
             verified: self.checks.verifications.finished,
             clean: self.checks.verifications.clean,
+            owner_runs: u64::from(self.options.owners),
+            write_leases: self.writers.takes.values().flatten().count() as u64,
+            claims_accepted: sum(|h| h.write_leases.accepted_count()),
+            claims_refused: self.writers.refused_for_good(),
+            reservations: self.restarts.granted,
             time_ns: self.now,
             hash: self.hash.value(),
             ..Tally::default()

@@ -167,6 +167,7 @@ impl Cluster {
         let (n, log) = (&self.nodes[node], &mut self.history.log);
         stores::check_volume_table(n, &recovered.superblock, log);
         recovery::check_log_and_image(n, recovered, log);
+        self.check_stored_write_leases(node);
     }
 
     /// Stops a node abruptly: cuts its power if `power` is set, and kills its process otherwise.

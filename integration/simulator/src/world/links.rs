@@ -6,7 +6,7 @@ use replicator::journal::batch::{self, Header};
 use replicator::memory::{Buffer, Purpose};
 use replicator::types::*;
 use replicator::view::Membership;
-use replicator::wire::frame::Frame;
+use replicator::wire::frame::{Frame, ReservationStep};
 
 use super::cluster::Cluster;
 use crate::checks::blocks::BlockReply;
@@ -75,6 +75,11 @@ impl Cluster {
         let (log, leases) = (&history.log, &mut history.leases);
         history.votes.on_send(sender, to, frame, log);
         leases.on_send(sender, end, to, frame, self.now, log);
+        if !self.options.loose_clocks {
+            history
+                .reservations
+                .on_send(sender, to, frame, self.now, log);
+        }
         votes::check_inconsistent_node_does_not_lead(sender, frame, log);
         self.checks.transfers.on_send(end, frame);
         self.checks.verifications.on_send(sender, frame);
@@ -130,6 +135,7 @@ impl Cluster {
             .on_append(node, end, epoch.0, header, self.turns, &history.log);
         if header.epoch == *epoch {
             history.log.on_batch(node, bytes, header, true);
+            history.check_write_leases(&self.nodes[node], (bytes, header), &self.nodes);
         }
         let Some(config) = batch::config_of(bytes, header) else {
             return;
@@ -182,24 +188,41 @@ impl Cluster {
             if self.net.consume(end) {
                 self.after(US, Event::Sent(conn, 1 - side));
             }
-            let c = &self.net.conns[conn];
-            self.history
-                .leases
-                .on_receive(&self.nodes[c.nodes[side]], end, &frame, self.now);
-            self.checks.windows.on_receive(end, &frame, self.turns);
-            replica.handle(
-                now,
-                Input::Frame {
-                    conn: c.ids[side],
-                    frame,
-                    batch,
-                },
-            );
+            self.pass_frame(replica, now, end, frame, batch);
             if let Some(snag) = break_after {
                 self.net.snags.remove(snag);
                 return self.break_now(conn, side);
             }
         }
+    }
+
+    /// Reports a frame that has arrived to the checkers, and passes it to the core.
+    pub(super) fn pass_frame(
+        &mut self,
+        replica: &mut Replica<SimMemory>,
+        now: Time,
+        end: End,
+        frame: Frame,
+        batch: Option<SimBuffer>,
+    ) {
+        let (node, from) = self.net.link(end.0, end.1);
+        let (receiver, history) = (&self.nodes[node], &mut self.history);
+        history.leases.on_receive(receiver, end, &frame, self.now);
+        history
+            .reservations
+            .on_receive(receiver, from, &frame, self.now);
+        self.checks.windows.on_receive(end, &frame, self.turns);
+        if let Frame::Fence(fence) = &frame
+            && fence
+                .reservation
+                .is_some_and(|n| n.step == ReservationStep::Release)
+        {
+            self.restarts
+                .releases
+                .insert((from, node), (end, frame.clone()));
+        }
+        let conn = self.net.conns[end.0].ids[end.1];
+        replica.handle(now, Input::Frame { conn, frame, batch });
     }
 
     /// Queues an event for the node at one end of a connection, if that end is still up.

@@ -12,10 +12,13 @@ mod inspect;
 mod lifecycle;
 mod links;
 mod options;
+mod owners;
 mod requests;
+mod restarts;
 mod resync;
 mod tally;
 mod turn;
+mod writers;
 
 pub(crate) use crate::model::clock::{MS, SECOND, US};
 pub(crate) use crate::model::events::Event;

@@ -44,6 +44,8 @@ pub(crate) struct Options {
     pub(crate) sums_pages: usize,
     /// Whether the config of each node lists the nodes in its own random order.
     pub(crate) shuffled_numbers: bool,
+    /// Whether a random run has owners of write leases.
+    pub(crate) owners: bool,
 }
 
 impl Default for Options {
@@ -67,6 +69,7 @@ impl Default for Options {
             larger_journals: 0,
             sums_pages: usize::MAX,
             shuffled_numbers: true,
+            owners: false,
         }
     }
 }

@@ -19,6 +19,7 @@ use crate::model::events::Event;
 use crate::model::memory::{SimBuffer, SimMemory};
 use crate::model::node::NodeEvent;
 use crate::model::submit::{Submission, submit};
+use crate::model::writers::State;
 
 impl Cluster {
     /// Starts clients that send requests until they are stopped.
@@ -33,6 +34,7 @@ impl Cluster {
 
     pub(crate) fn stop_clients(&mut self) {
         self.clients.stop_all();
+        self.stop_owners();
     }
 
     /// Lets a client send its next request, and schedules its next tick.
@@ -53,7 +55,15 @@ impl Cluster {
         }
     }
 
-    fn send_request(&mut self, mut request: Request) -> u64 {
+    fn send_request(&mut self, request: Request) -> u64 {
+        let node = request.node;
+        let id = self.open_request(request);
+        self.post(node, NodeEvent::Client(id));
+        id
+    }
+
+    /// Records that a client sends a request, and returns its id.
+    pub(super) fn open_request(&mut self, mut request: Request) -> u64 {
         let (id, node, now) = (self.next_id(), request.node, self.now);
         request.asked = now;
         if request.is_write() {
@@ -64,7 +74,6 @@ impl Cluster {
             });
         }
         self.clients.open(id, request);
-        self.post(node, NodeEvent::Client(id));
         id
     }
 
@@ -79,10 +88,16 @@ impl Cluster {
         let Some(request) = self.clients.requests.get_mut(&id) else {
             return;
         };
-        if !self.nodes[node].accepting {
+        let connection = request.connection.map(|id| self.writers.connections[&id]);
+        let writer = connection.and_then(|c| c.writer);
+        if !self.nodes[node].accepting || connection.is_some() && writer.is_none() {
             return self.drop_request(id);
         }
-        match submit(replica, now, id, request) {
+        match submit(replica, now, id, request, writer) {
+            Submission::Accepted if request.is_write() => {
+                let claim = connection.map(|c| c.claim);
+                self.history.write_leases.on_write(request, claim);
+            }
             Submission::Accepted => {}
             Submission::Deferred => self.nodes[node].deferred.push_back(id),
             Submission::Rejected => self.drop_request(id),
@@ -110,7 +125,10 @@ impl Cluster {
         self.hash.number(id << 1 | u64::from(result.is_ok()));
         let early = &mut self.checks.early[node];
         match result {
-            Ok(answer) if early.is_early() => early.on_reply(&request, &answer, &self.history.log),
+            Ok(answer) if early.is_early() => {
+                early.on_reply(&request, &answer, &self.history.log);
+                self.history.write_leases.on_early_answer(&request);
+            }
             Ok(answer) => self.check_answer(&request, answer),
             Err(_) => {
                 let n = &self.nodes[node];
@@ -120,13 +138,14 @@ impl Cluster {
                 }
                 if request.is_write() {
                     self.history.oracle.mark_in_doubt(request.stamp, n.term);
+                    self.history.write_leases.on_failed(&request);
                 }
             }
         }
     }
 
     /// Returns whether the promises that rely on leases are checked.
-    fn checks_timing(&self) -> bool {
+    pub(super) fn checks_timing(&self) -> bool {
         !self.options.loose_clocks && !self.is_unrecoverable()
     }
 
@@ -150,7 +169,13 @@ impl Cluster {
                 }
             }
             (Kind::Write { .. } | Kind::Zero { .. }, Answer::Done) => {
-                history.oracle.acknowledge(request.stamp, self.now)
+                history.oracle.acknowledge(request.stamp, self.now);
+                // The driver discards the replies to a connection that is closed.
+                let is_open = |id| self.writers.state(id) == State::Open;
+                let is_ordered = checks_timing && request.connection.is_none_or(is_open);
+                history
+                    .write_leases
+                    .on_acknowledged(n, request, is_ordered, &history.log);
             }
             (
                 Kind::Read,
@@ -205,7 +230,7 @@ impl Cluster {
     }
 
     /// Ends a request without a reply.
-    fn drop_request(&mut self, id: u64) {
+    pub(super) fn drop_request(&mut self, id: u64) {
         let Some(request) = self.clients.close(id, Outcome::Dropped) else {
             return;
         };
@@ -223,6 +248,8 @@ impl Cluster {
     pub(super) fn drop_clients(&mut self, node: usize) {
         let (n, history) = (&mut self.nodes[node], &mut self.history);
         n.accepting = false;
+        self.writers.close_all(node);
+        history.write_leases.on_clients_dropped(node, self.now);
         // Early writes may survive only if the node has led.
         for stamp in self.checks.early[node].take_all(node, &history.batches, &history.log) {
             if n.view.role == Role::Primary {

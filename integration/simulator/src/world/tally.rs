@@ -33,6 +33,16 @@ pub(crate) struct Tally {
     pub(crate) verified: u64,
     /// Verifications that found nothing wrong.
     pub(crate) clean: u64,
+    /// Runs with owners of write leases.
+    pub(crate) owner_runs: u64,
+    /// Write leases that were granted.
+    pub(crate) write_leases: u64,
+    /// Connections whose claims were accepted.
+    pub(crate) claims_accepted: u64,
+    /// Connections whose claims were refused for good.
+    pub(crate) claims_refused: u64,
+    /// Reservations that were granted.
+    pub(crate) reservations: u64,
     /// A hash of all outputs of the nodes. The same seed always gives the same hash.
     pub(crate) hash: u64,
 }
@@ -55,6 +65,11 @@ impl std::ops::AddAssign for Tally {
         self.resync_runs += other.resync_runs;
         self.verified += other.verified;
         self.clean += other.clean;
+        self.owner_runs += other.owner_runs;
+        self.write_leases += other.write_leases;
+        self.claims_accepted += other.claims_accepted;
+        self.claims_refused += other.claims_refused;
+        self.reservations += other.reservations;
         self.hash ^= other.hash;
     }
 }

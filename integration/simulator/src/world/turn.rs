@@ -1,7 +1,7 @@
 //! One turn of a node, as the driver's contract prescribes: all events, `end_turn`, all outputs.
 
 use replicator::io::*;
-use replicator::types::Time;
+use replicator::types::{AdminId, Time};
 use replicator::view::{Role, Suspended, View};
 
 use replicator::{AckPolicy, Replica};
@@ -9,6 +9,7 @@ use replicator::{AckPolicy, Replica};
 use super::cluster::Cluster;
 use crate::checks::{limits, progress, votes};
 
+use crate::model::clock::SECOND;
 use crate::model::memory::{SimBuffer, SimMemory};
 use crate::model::node::NodeEvent;
 
@@ -58,6 +59,7 @@ impl Cluster {
             n.summaries.advance(&mut replica, self.now);
         }
         replica.end_turn(now);
+        let writer_events: Vec<_> = std::iter::from_fn(|| replica.poll_writers()).collect();
         let mut outputs = std::mem::take(&mut self.outputs);
         while let Some(output) = replica.poll() {
             outputs.push(output);
@@ -74,6 +76,9 @@ impl Cluster {
         n.replica = Some(replica);
 
         self.before_outputs(node, &view);
+        for event in writer_events {
+            self.on_writer_event(node, event);
+        }
         for output in outputs.drain(..) {
             self.carry_out(node, output);
         }
@@ -136,6 +141,19 @@ impl Cluster {
                 let gone = Vec::new();
                 replica.handle(now, Input::Config { config, gone });
             }
+            NodeEvent::Lease(call) => self.call_for_lease(node, replica, now, call),
+            NodeEvent::Reserve { id, duration_ms } => {
+                self.trace(|| format!("{node} reserves {duration_ms} ms as command {id}"));
+                replica.reserve(now, AdminId(id), duration_ms, now.after(2 * SECOND));
+            }
+            NodeEvent::ReleaseReservation => {
+                self.trace(|| format!("{node} releases its reservation"));
+                self.history
+                    .reservations
+                    .on_release(&self.nodes[node], self.now);
+                replica.release_reservation(now);
+            }
+            NodeEvent::Repeated(end, frame) => self.pass_frame(replica, now, end, *frame, None),
         }
     }
 
@@ -168,9 +186,18 @@ impl Cluster {
                 self.check_unfenced(node, "serves a new epoch");
                 self.trace(|| format!("{node} serves epoch {epoch}"));
                 self.history.oracle.on_new_epoch(epoch, self.now);
+                let (nodes, history) = (&self.nodes, &self.history);
+                history
+                    .reservations
+                    .check_new_primary(node, nodes, self.now, &history.log);
             }
         }
-        let n = &self.nodes[node];
+        let (n, history) = (&self.nodes[node], &self.history);
+        if view.serving && !n.view.serving {
+            history
+                .write_leases
+                .check_new_primary(n, epoch, &self.nodes, &history.log);
+        }
         assert!(
             !view.failed || n.damage.may_fail || self.history.log.excuses(n),
             "node {node} failed without a fault: {}",
@@ -222,6 +249,8 @@ impl Cluster {
         for stamp in checks.early[node].take_committed(node, &n.view, &history.batches, log) {
             history.oracle.acknowledge(stamp, self.now);
         }
+        history.write_leases.on_turn_end(n, self.now, log);
+        history.reservations.check_voters(n, nodes, self.now, log);
         checks.verifications.on_turn_end(n, nodes, log);
         checks
             .drains

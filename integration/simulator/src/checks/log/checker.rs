@@ -6,6 +6,7 @@ use std::rc::Rc;
 use replicator::journal::batch::{self, Kind};
 use replicator::meta::config::{ClusterConfig, Standing};
 use replicator::meta::volumes::Volumes;
+use replicator::meta::write_leases::WriteLeases;
 use replicator::types::{BLOCK_BYTES, BLOCK_BYTES_U64, Incarnation, RecordId};
 
 use super::node_log::{Batch, Change, Created, Journaled, NodeLog, changes_of, crc_of_zeroes};
@@ -51,7 +52,9 @@ pub(crate) struct LogChecker {
     /// The volume table of each batch that carries one, by epoch and first record.
     volumes: BTreeMap<(u64, u64), Rc<Volumes>>,
     /// The committed volume tables, each with its record. The first entry is the initial table.
-    tables: Vec<(u64, Rc<Volumes>)>,
+    pub(super) tables: Vec<(u64, Rc<Volumes>)>,
+    /// The write leases of each batch that carries them, by first record and epoch.
+    pub(super) write_leases: BTreeMap<(u64, u64), WriteLeases>,
     /// The node that served each epoch.
     served: BTreeMap<u64, usize>,
     /// The batches that a damaged disk has lost without leaving evidence, by epoch and first
@@ -79,6 +82,7 @@ impl LogChecker {
             blocks: BTreeMap::new(),
             volumes: BTreeMap::new(),
             tables: vec![(0, Rc::default())],
+            write_leases: BTreeMap::new(),
             served: BTreeMap::new(),
             silently_lost: BTreeSet::new(),
             unrecoverable: false,
@@ -117,6 +121,9 @@ impl LogChecker {
             if let Some(volumes) = self.volumes.get(&key) {
                 fork.volumes.insert(key, volumes.clone());
             }
+            let at = (batch.first, batch.epoch);
+            fork.write_leases
+                .extend(self.write_leases.get(&at).map(|table| (at, *table)));
             fork.record_changes(batch, &created.1);
             fork.created.insert(key, created);
             fork.chain.insert(batch.first, batch.clone());
@@ -270,7 +277,7 @@ impl LogChecker {
         *held = (epoch, seq);
     }
 
-    /// Remembers the config and the volume table that a complete batch carries, if any.
+    /// Remembers the config, the volumes and the write leases that a complete batch carries.
     pub(crate) fn learn_tables(&mut self, bytes: &[u8], header: &batch::Header) {
         if let Some(config) = batch::config_of(bytes, header) {
             let key = (header.epoch.0, header.first.0);
@@ -285,6 +292,10 @@ impl LogChecker {
         if let Some(volumes) = batch::volumes_of(bytes, header) {
             let key = (header.epoch.0, header.first.0);
             self.volumes.entry(key).or_insert_with(|| Rc::new(volumes));
+        }
+        if let Some(table) = batch::write_leases_of(bytes, header) {
+            self.write_leases
+                .insert((header.first.0, header.epoch.0), table);
         }
     }
 
@@ -544,6 +555,16 @@ impl LogChecker {
             next.first == shown + 1 && self.creators.get(&next.epoch) == Some(&node),
             "E3: clients of node {node} were shown the log until {shown}, and stay with another one: {next:?} follows"
         );
+    }
+
+    /// Returns whether a node created the records of an epoch.
+    pub(crate) fn is_creator(&self, node: usize, epoch: u64) -> bool {
+        self.creators.get(&epoch) == Some(&node)
+    }
+
+    /// Returns whether any node but `node` has begun a term after `epoch`.
+    pub(crate) fn has_term_of_other(&self, node: usize, epoch: u64) -> bool {
+        self.creators.range(epoch + 1..).any(|(_, &n)| n != node)
     }
 
     /// Returns the number of epochs that were served.

@@ -16,6 +16,23 @@ impl LogChecker {
         members.filter(has).count()
     }
 
+    /// Returns whether a record is committed, or has the copies that let the Primary `node` commit
+    /// it in its current turn.
+    pub(crate) fn may_be_committed(&self, node: usize, (epoch, seq): (u64, u64)) -> bool {
+        let has_record = |batch: &&Batch| batch.epoch == epoch && batch.last >= seq;
+        let committed = self.chain.range(..=seq).next_back().map(|(_, batch)| batch);
+        let own = self.logs[node].batches.range(..=seq).next_back();
+        let has_copies = |batch| {
+            let mut configs = self.configs_in_force(node, self.chain_end).into_iter();
+            configs.any(|config| self.copies(&config, batch) >= majority(config.members()))
+        };
+        committed.filter(has_record).is_some()
+            || own
+                .map(|(_, j)| &j.batch)
+                .filter(has_record)
+                .is_some_and(has_copies)
+    }
+
     /// Returns the number of voters of `config` that have a batch with the config `carried`. Voters
     /// that `carried` lists as confirmed stopped also count.
     fn votes(&self, config: &ClusterConfig, batch: &Batch, carried: &ClusterConfig) -> usize {

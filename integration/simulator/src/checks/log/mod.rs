@@ -6,6 +6,7 @@ mod checker;
 mod commits;
 mod members;
 mod node_log;
+mod write_leases;
 
 pub(crate) use checker::{LogChecker, Proven};
 pub(crate) use node_log::Batch;
