@@ -4,8 +4,8 @@
 # away for longer than the journal reaches back, all copies are compared, a node is fenced, and the Primary is killed. Last `replctl upgrade`
 # ends that for good. Clients write all the time, and have to find everything that they were told is durable.
 #
-# With RELEASED=cc2b0b3 the old nodes run the final 0.1.0 build, and all connections are encrypted. That build has today's feature level, so
-# `replctl upgrade` does not shut it out.
+# With RELEASED=cc2b0b3 the old nodes run the final 0.1.0 build, and all connections are encrypted. That build has feature level 1, so
+# the resource has no write leases and no restart in place until `replctl upgrade` shuts it out.
 . "$(dirname "$0")/lib.sh"
 /usr/bin/python3 -c 'import nbd' 2> /dev/null || skip "no python3-libnbd"
 scratch
@@ -114,12 +114,31 @@ follows() {
     done
 }
 
+level() { ctl "$primary" status --json | /usr/bin/python3 -c 'import json, sys; print(json.load(sys.stdin)["feature_level"])'; }
+# ask REQUEST: prints the Primary's answer to one line on its admin socket
+ask() {
+    /usr/bin/python3 -c '
+import socket, sys
+admin = socket.socket(socket.AF_UNIX)
+admin.connect(sys.argv[1])
+admin.sendall(sys.argv[2].encode() + b"\n")
+print(admin.makefile().readline())' "$T/$primary/run/admin.sock" "$1"
+}
+take_lease() { ask '{"verb":"take-lease","volume":"db","take_over":false,"timeout_ms":60000}'; }
+has_restarted() { ask '{"verb":"await-restart"}' 2> /dev/null | grep -q '"is_primary":true'; }
+
 # refuses_upgrade NODE...: since these have the released version
 refuses_upgrade() {
-    is_early_build || return 0
-    ctl "$primary" upgrade 2> "$T/said" && die "the resource was upgraded, with released nodes"
     local n
+    # The final 0.1.0 build allows one step, to its own level.
+    if ! is_early_build && [ "$(level)" = 0 ]; then
+        ctl "$primary" upgrade 2> "$T/said" || die "no upgrade to the level that all nodes have"
+        grep -q "feature level 1 of .* $1" "$T/said" || die "upgrade does not say that it is incomplete: $(cat "$T/said")"
+    fi
+    ctl "$primary" upgrade 2> "$T/said" && die "the resource was upgraded, with released nodes"
     for n in "$@"; do grep -qw "$n" "$T/said" || die "upgrade does not say that $n is in the way: $(cat "$T/said")"; done
+    take_lease | grep -q no-leases || die "a write lease was granted, with released nodes"
+    ask '{"verb":"restart","reservation_ms":120000,"force":true}' | grep -q "replctl upgrade" || die "the Primary restarts, with released nodes"
 }
 too_old() { ctl "$primary" status --json | grep -q "$1.* runs an older version"; }
 
@@ -152,9 +171,14 @@ has_everything pbx-a
 say "a new node has taken over from it"
 
 ctl pbx-b upgrade || die "upgrade"
+take_lease | grep -q '"export":"db@' || die "no write lease after the upgrade"
+ask '{"verb":"restart","reservation_ms":120000,"force":true}' | grep -q '"done"' || die "no restart after the upgrade"
+wait_for 120 "pbx-b has restarted in place" has_restarted
+goes_on "pbx-b has restarted in place"
+by old ctl pbx-b status > "$T/said" 2>&1 || die "status of an upgraded node by the old replctl: $(cat "$T/said")"
 kill9 pbx-c
 by old start pbx-c
-if is_early_build; then wait_for 30 "pbx-b says that pbx-c is too old" too_old pbx-c; else has_everything pbx-c; fi
+wait_for 30 "pbx-b says that pbx-c is too old" too_old pbx-c
 kill9 pbx-c
 by new start pbx-c
 has_everything pbx-c

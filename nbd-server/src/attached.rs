@@ -153,6 +153,12 @@ impl UsedDevice {
         })
     }
 
+    /// Whether a holder keeps the device alive while `repld` is away.
+    #[must_use]
+    pub fn reconnects(&self) -> bool {
+        self.holder == Holder::Reconnects
+    }
+
     /// Whether the device has no connection to the `repld` that started at `started_ms`.
     ///
     /// The client count is not enough, because another client such as a backup may be connected to

@@ -10,8 +10,8 @@ use replicator::types::{VOLUMES_MAX, VolumeId};
 use replicator::write_lease::{Claim, ClaimRefusal, TakeRefusal};
 use tokio::sync::oneshot;
 
-use super::Shared;
 use super::commands::{ANSWER_TIMEOUT, deadline_in, stopping, time_until};
+use super::{Shared, boottime};
 use crate::admin::extension::Reply;
 use crate::admin::lease::Lease;
 use crate::admin::{AdminError, ExitCode, WriteLeaseStatus};
@@ -69,14 +69,15 @@ impl Shared {
                 self.node().name
             )));
         }
-        let volume = match volumes.find(name) {
-            Some((volume, _)) if !is_refusing => volume,
-            None if view.serving && view.quorum => {
-                return Err(OpenError::Ended(format!("there is no volume {name:?}")));
-            }
-            _ => return Err(self.refusal(name, ClaimRefusal::NotServing)),
-        };
-        let writer = query.opens.then(|| OpenedWriter {
+        let found = volumes.find(name).map(|(volume, _)| volume);
+        // Only a Primary with a valid lease is sure to know every volume.
+        let is_sure = view.serving && boottime() < view.lease_until;
+        if is_refusing || (found.is_none() && !is_sure) {
+            return Err(self.refusal(name, ClaimRefusal::NotServing));
+        }
+        // For a missing volume, any slot lets the core tell an ended lease from another history.
+        let (volume, opens) = (found.unwrap_or(VolumeId(0)), query.opens && found.is_some());
+        let writer = opens.then(|| OpenedWriter {
             opening: Opening(self.leases.openings.replace(self.leases.openings.get() + 1)),
             calls: self.calls.clone(),
         });
@@ -88,6 +89,7 @@ impl Shared {
             answer,
         });
         match verdict.await.unwrap_or(Err(ClaimRefusal::NotServing)) {
+            Ok(()) if found.is_none() => Err(self.refusal(name, ClaimRefusal::Ended)),
             Ok(()) => Ok(writer),
             Err(refusal) => Err(self.refusal(name, refusal)),
         }

@@ -400,6 +400,10 @@ async fn dial(shared: Rc<Shared>, peer: usize) {
                 shared.set_reason(peer, Some(format!("{address}: {error}{incoming_error}")));
             }
         }
+        // Clients wait for a Primary that restarts, and it cannot dial this node.
+        if shared.is_restarting(peer) {
+            backoff.reset();
+        }
         tokio::time::sleep(backoff.next()).await;
     }
 }

@@ -10,9 +10,10 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
+use replicator::meta::config::majority;
 use replicator::reservation::ReservationView;
-use replicator::types::Time;
-use replicator::view::{Role, Suspended};
+use replicator::types::{NodeId, Time};
+use replicator::view::{ConnectionState, Membership, Role, Suspended, View};
 use replicator::write_lease::WRITE_LEASE_LEVEL;
 use tokio::sync::{Notify, oneshot, watch};
 
@@ -21,7 +22,7 @@ use super::{Shared, runtime};
 use crate::admin::extension::Reply;
 use crate::admin::{AdminError, ExitCode, Request, RestartStatus};
 use crate::attached::{devices_without_holder, now_ms};
-use crate::config::Config;
+use crate::config::{Config, OnNoQuorum};
 use crate::handle::{Call, Grants};
 use crate::reactor::exec::FatalSignals;
 use crate::restart::{
@@ -207,6 +208,9 @@ impl Shared {
                 "writes are held for a copy of the stores; wait for it, or run replctl resume-io",
             ));
         }
+        if !is_primary && !force {
+            self.check_primary_can_wait(view)?;
+        }
         let leases = self.data.meters.grants().leases;
         for (id, volume) in snapshot.volumes.iter().filter(|_| !force) {
             let slot = usize::from(id.0);
@@ -221,6 +225,39 @@ impl Shared {
             }
         }
         Ok(is_primary)
+    }
+
+    /// Refuses if the Primary needs this node for its majority, and would not just wait for it.
+    fn check_primary_can_wait(&self, view: &View) -> Result<(), AdminError> {
+        let config = self.config();
+        let setting = if config.fence_peer.is_some() {
+            "run the [fencing] handler"
+        } else if config.policy.on_no_quorum == OnNoQuorum::IoError {
+            "fail its clients' requests (on_no_quorum)"
+        } else if config.policy.disconnect_clients_after_ms > 0 {
+            "disconnect its clients (disconnect_clients_after_ms)"
+        } else if config.watchdog.is_some() {
+            "stop feeding its [watchdog]"
+        } else {
+            return Ok(());
+        };
+        let others = || {
+            view.peers
+                .iter()
+                .filter(|p| p.membership == Membership::Full)
+        };
+        let reached = others().filter(|p| p.connection == ConnectionState::Connected);
+        let is_needed =
+            view.membership == Membership::Full && reached.count() < majority(others().count() + 1);
+        let Some(primary) = view.primary.filter(|_| is_needed) else {
+            return Ok(());
+        };
+        let (me, primary) = (self.node().name, self.name_of(primary));
+        let text = format!(
+            "without {me}, {primary} has no majority, and may {setting}; run replctl drop {me} \
+             there first and replctl return {me} afterwards, or add --force"
+        );
+        Err(AdminError::new(ExitCode::NoQuorum, text))
     }
 
     /// Refuses if a device has a write lease but no holder, as with nbdfuse.
@@ -283,9 +320,18 @@ impl Shared {
     }
 
     fn own_reservation(&self) -> Option<ReservationView> {
-        let is_me = |node: replicator::types::NodeId| usize::from(node.0) == self.me;
+        self.reservation_of(self.me)
+    }
+
+    fn reservation_of(&self, node: usize) -> Option<ReservationView> {
+        let is_holder = |holder: NodeId| usize::from(holder.0) == node;
         let reservation = self.data.meters.grants().reservation;
-        reservation.filter(|r| r.holder.is_some_and(is_me) && !r.is_ending)
+        reservation.filter(|r| r.holder.is_some_and(is_holder) && !r.is_ending)
+    }
+
+    /// Whether this node has granted `node` a reservation that still holds.
+    pub(super) fn is_restarting(&self, node: usize) -> bool {
+        self.reservation_of(node).is_some()
     }
 
     /// Removes `RUN_DIR/restart`. Returns whether the file is gone.

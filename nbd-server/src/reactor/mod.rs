@@ -209,6 +209,9 @@ fn prepare_with<C: Core>(
     standby: Option<Arc<Standby>>,
     make_core: impl FnOnce(Ground<'_>) -> Result<C, String>,
 ) -> Result<Server<C>, ReactorError> {
+    if let Some(standby) = &standby {
+        standby.free_first_pieces();
+    }
     let ring = Ring::new(OPERATIONS_MAX)?;
     if ring.defers_work() {
         tracing::info!("io_uring uses SINGLE_ISSUER and DEFER_TASKRUN");
@@ -250,9 +253,6 @@ fn prepare_with<C: Core>(
     };
     let make_room = || standby.iter().for_each(|standby| standby.free_piece());
     let pool = Pool::with_source(&sizes(memory_bytes), &make_room).map_err(no_memory)?;
-    if let Some(standby) = standby {
-        standby.free_rest();
-    }
     let used_up = || no_memory(io::ErrorKind::OutOfMemory.into());
     let core = make_core(Ground {
         meta: BlockingReader::new(&meta, &pool).ok_or_else(used_up)?,

@@ -133,15 +133,25 @@ impl Pool {
         // SAFETY: the range is the new mapping, and the advice does not change its contents.
         let _ = unsafe { madvise(map, map_bytes.get(), MmapAdvise::MADV_DONTFORK) };
         let base = map.cast::<u8>();
-        for block in 0..total as usize {
-            if block.is_multiple_of(PIECE_BYTES / BLOCK_BYTES) {
-                make_room();
-            }
+        for start in (0..map_bytes.get()).step_by(PIECE_BYTES) {
+            make_room();
+            let bytes = PIECE_BYTES.min(map_bytes.get() - start);
             // SAFETY: the offset is within the mapping.
-            let at = unsafe { base.add(block * BLOCK_BYTES) };
-            // SAFETY: the mapping is readable and writable, and no other code has its address yet.
-            // The write is volatile so that the page is faulted in, although it is already zero.
-            unsafe { at.write_volatile(0) };
+            let piece = unsafe { base.add(start) };
+            // One call is much faster than a fault for each page, and clients wait for this during
+            // a restart. The advice exists since Linux 5.14.
+            //
+            // SAFETY: the range is part of the mapping, and the advice does not change its contents.
+            if unsafe { madvise(piece.cast(), bytes, MmapAdvise::MADV_POPULATE_WRITE) }.is_ok() {
+                continue;
+            }
+            for offset in (0..bytes).step_by(BLOCK_BYTES) {
+                // SAFETY: the offset is within the piece.
+                let at = unsafe { piece.add(offset) };
+                // SAFETY: the mapping is readable and writable, and no other code has its address
+                // yet. The write is volatile so that the page is faulted in, although it is zero.
+                unsafe { at.write_volatile(0) };
+            }
         }
         // SAFETY: the range is the mapping.
         let locked = unsafe { mlock(map, map_bytes.get()) }.is_ok();

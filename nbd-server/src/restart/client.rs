@@ -24,7 +24,8 @@ const PAUSE: Duration = Duration::from_millis(20);
 pub struct Options {
     /// How long no other node may be promoted, in milliseconds.
     pub reservation_ms: u32,
-    /// Restarts even if that disconnects clients that cannot reconnect.
+    /// Restarts even if that disconnects clients that cannot reconnect, or costs a Primary its
+    /// majority although the config does not let it wait.
     pub force: bool,
 }
 

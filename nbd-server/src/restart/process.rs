@@ -50,13 +50,14 @@ impl Process {
     /// Call this once, before any child is started.
     ///
     /// # Errors
-    /// Fails if the path of the program is unknown, or an inherited descriptor is not open.
+    /// Fails if an inherited descriptor is not open.
     pub fn begin() -> io::Result<(Self, Option<DataDirLock>)> {
         // Prefer the path as it was given, because an update may redirect a symbolic link.
         let given = std::env::args_os().next().map(PathBuf::from);
         let program = match given.filter(|path| path.as_os_str().as_bytes().contains(&b'/')) {
-            Some(path) => std::path::absolute(path)?,
-            None => std::env::current_exe()?,
+            Some(path) => std::path::absolute(&path).unwrap_or(path),
+            // Without /proc only a restart fails, and it reports the missing program.
+            None => std::env::current_exe().unwrap_or_default(),
         };
         let mut process = Self {
             program,

@@ -166,7 +166,15 @@ impl Standby {
         Err(format!("{} would not start: {why}", program.display()))
     }
 
-    /// Makes the standby free one piece of its memory, and waits until it has done so.
+    /// Makes the standby free the memory for everything but the buffer pool, without waiting. The
+    /// standby then stays that far ahead, so that [`Self::free_piece`] rarely has to wait for it.
+    pub(crate) fn free_first_pieces(&self) {
+        const PIECES: usize = OTHER_BYTES as usize / pool::PIECE_BYTES;
+        // If the standby has exited, its memory is free.
+        let _ = (&self.socket).write_all(&[0; PIECES]);
+    }
+
+    /// Makes the standby free one more piece, and waits until it has freed one.
     pub(crate) fn free_piece(&self) {
         let mut socket = &self.socket;
         let freed = socket
@@ -176,13 +184,6 @@ impl Standby {
         if freed.is_err() {
             // Do not wait again for a standby that hangs. Its end frees all of its memory.
             self.end();
-        }
-    }
-
-    /// Makes the standby free the memory that it holds for the rest of the program.
-    pub(crate) fn free_rest(&self) {
-        for _ in 0..OTHER_BYTES / pool::PIECE_BYTES as u64 {
-            self.free_piece();
         }
     }
 

@@ -7,10 +7,15 @@
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 use std::io::{Read, Write};
+use std::os::unix::net::UnixStream;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use crate::support::{Behaviour, Node};
+use nbd_server::admin::client::Client;
+use nbd_server::admin::lease;
+use nbd_server::nbd::client::claim;
 use nbd_server::nbd::protocol::CommandFlags;
 use nbd_server::nbd::wire::request;
 use nbd_server::nbd::{Cookie, Headers, SIMPLE_REPLY_BYTES, Terms};
@@ -152,6 +157,21 @@ fn replicated_requests_allocate_nothing() {
     }
 }
 
+#[test]
+fn requests_under_a_write_lease_allocate_nothing() {
+    let _one_at_a_time = SERIAL.lock().expect("no other test failed");
+    let (dir, bound) = (tempfile::tempdir().expect("made"), Duration::from_secs(60));
+    let node = Node::with_sockets(dir.path(), || COUNTED.set(true));
+    let deadline = crate::support::deadline();
+    node.command(AdminCommand::Promote { deadline })
+        .expect("it is alone");
+    let mut admin = Client::connect(&dir.path().join("admin.sock")).expect("it listens");
+    let lease = lease::take(&mut admin, "", false, bound).expect("granted");
+    let opened = claim::open_local(&dir.path().join("nbd.sock"), &lease.export, bound);
+    work_on(&node, opened.expect("served").stream);
+    node.stop();
+}
+
 /// With a peer missing, the health status has a reason to report in every turn.
 #[test]
 fn requests_without_a_peer_allocate_nothing() {
@@ -180,7 +200,10 @@ fn wait_for_peers(node: &Node) {
 }
 
 fn work_without_allocating(node: &Node) {
-    let mut socket = node.client();
+    work_on(node, node.client());
+}
+
+fn work_on(node: &Node, mut socket: UnixStream) {
     let payload = vec![7; 3 << 20];
     let mut answer = vec![0; payload.len() + SIMPLE_REPLY_BYTES];
     let mut round = |count: u64| {

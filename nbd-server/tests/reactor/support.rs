@@ -4,12 +4,16 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::os::unix::net::UnixStream;
-
+use std::path::Path;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use nbd_server::admin::AdminError;
-use nbd_server::handle::{self, CommandSender, DataHandle, Snapshot, Stream, ToControl, ToData};
+use nbd_server::config::Config;
+use nbd_server::control::{Listeners, serve};
+use nbd_server::handle::{
+    self, CommandSender, ControlEnd, DataHandle, Snapshot, Stream, ToControl, ToData,
+};
 use nbd_server::nbd::Terms;
 use nbd_server::reactor::backing_files::BackingFiles;
 use nbd_server::reactor::engine::{self, Core};
@@ -17,7 +21,7 @@ use nbd_server::reactor::holes::Cover;
 use nbd_server::reactor::pool::{Pool, PoolBuffer};
 use nbd_server::reactor::record::Recorder;
 use nbd_server::reactor::ring::RingError;
-use nbd_server::reactor::{Ground, ReactorParams, start};
+use nbd_server::reactor::{Ground, ReactorParams, start_with};
 use replicator::io::*;
 use replicator::memory::{Buffer, Memory, Purpose};
 use replicator::meta::config::Name;
@@ -301,15 +305,46 @@ impl Node {
         let dir = tempfile::tempdir().expect("a directory");
         write_file(&dir, "journal", JOURNAL_BYTES, &[0; BLOCK_BYTES]);
         write_file(&dir, "meta", 1 << 20, &[0; BLOCK_BYTES]);
-        Self::spawn(dir, behaviour.requests_max, move |ground| {
-            let core = FakeCore::new(ground.pool, behaviour);
-            on_start();
-            Ok(core)
-        })
+        Self::spawn(
+            dir,
+            behaviour.requests_max,
+            |end| end.from_data,
+            move |ground| {
+                let core = FakeCore::new(ground.pool, behaviour);
+                on_start();
+                Ok(core)
+            },
+        )
     }
 
     /// Creates and starts node `me` of a resource with `nodes` nodes, using the real core.
     pub(crate) fn real(nodes: u8, me: u8, on_start: impl FnOnce() + Send + 'static) -> Self {
+        Self::real_with(nodes, me, on_start, |end| end.from_data)
+    }
+
+    /// Starts a single real node with a control thread, whose sockets are in `run_dir`.
+    pub(crate) fn with_sockets(run_dir: &Path, on_start: impl FnOnce() + Send + 'static) -> Self {
+        let text = format!(
+            "resource = \"test\"\nvolume = [{{ name = \"volume\", size = {VOLUME_BYTES} }}]\n\
+             [journal]\nsize = {JOURNAL_BYTES}\n[[node]]\nname = \"node-0\"\n\
+             address = \"127.0.0.1:7001\"\ndata_dir = {run_dir:?}\nrun_dir = {run_dir:?}\n"
+        );
+        let mut config = Config::parse(Path::new("test.toml"), &text).expect("a config");
+        config.nodes[0].address.set_port(0);
+        let listeners = Listeners::bind(&config.nodes[0]).expect("bound");
+        Self::real_with(1, 0, on_start, |end| {
+            // The control thread ends with the data thread.
+            std::thread::spawn(move || serve(config.into(), 0, None, listeners, end, || ()));
+            mpsc::unbounded_channel().1
+        })
+    }
+
+    fn real_with(
+        nodes: u8,
+        me: u8,
+        on_start: impl FnOnce() + Send + 'static,
+        control: impl FnOnce(ControlEnd) -> mpsc::UnboundedReceiver<ToControl>,
+    ) -> Self {
         let name = |text: &str| Name::from(text).expect("a short name");
         let node_name = |n: u8| name(&format!("node-{n}"));
         let volumes = volumes().iter().map(|(_, v)| *v).collect();
@@ -337,7 +372,7 @@ impl Node {
             drop_after_ms: 0,
             without_room: replicator::WithoutRoom::Wait,
         };
-        Self::spawn(dir, requests_max, move |mut ground| {
+        Self::spawn(dir, requests_max, control, move |mut ground| {
             let journal = ground.journal.as_mut().ok_or("no journal")?;
             let sums = ground.sums.as_mut().ok_or("no checksums")?;
             let recovered = recover(&mut ground.meta, journal, sums, &config)
@@ -371,6 +406,7 @@ impl Node {
     fn spawn<C: Core + 'static>(
         dir: TempDir,
         requests_max: u32,
+        control: impl FnOnce(ControlEnd) -> mpsc::UnboundedReceiver<ToControl>,
         make_core: impl FnOnce(Ground<'_>) -> Result<C, String> + Send + 'static,
     ) -> Self {
         write_file(&dir, "store", VOLUME_BYTES, &[0; BLOCK_BYTES]);
@@ -393,11 +429,12 @@ impl Node {
             control: data_end.control,
             recorder: Recorder::default(),
         };
-        let thread = start(params, data_end.commands, make_core).expect("the data thread starts");
+        let thread = start_with(params, (data_end.commands, data_end.calls), None, make_core)
+            .expect("the data thread starts");
         Self {
-            handle: control_end.data,
-            commands: control_end.commands,
-            events: control_end.from_data,
+            handle: control_end.data.clone(),
+            commands: control_end.commands.clone(),
+            events: control(control_end),
             thread: Some(thread),
             _dir: dir,
         }

@@ -59,7 +59,14 @@ fn ask(config: &Config, node: &Node) -> Vec<Finding> {
     };
     match report_of(node) {
         Ok(report) => lines(config, &report),
-        Err(ClientError::Absent { .. }) => used_devices(node).iter().map(dead).collect(),
+        Err(ClientError::Absent { .. }) => {
+            let devices = used_devices(node);
+            devices
+                .iter()
+                .filter(|d| !d.reconnects())
+                .map(dead)
+                .collect()
+        }
         Err(error @ ClientError::SocketGone(_)) => {
             vec![fail(WHAT, Code::SocketLost, error.to_string())]
         }

@@ -4,6 +4,7 @@ use replicator::io::AdminCommand;
 use replicator::meta::config::majority;
 use replicator::types::NodeId;
 use replicator::view::{ConnectionState, Membership, PeerView, Role, View};
+use replicator::wire::hello::FEATURE_LEVEL;
 
 use crate::config::size;
 use crate::control::Shared;
@@ -21,8 +22,23 @@ impl Shared {
             AdminCommand::RemoveVolume { volume, .. } => Some(format!(
                 "remove {volume} from the config file on every node; store files are kept with the suffix .removed"
             )),
+            AdminCommand::RaiseLevel { .. } => self.upgrade_notice(),
             _ => None,
         }
+    }
+
+    /// Names the nodes that keep the resource below this version's feature level.
+    fn upgrade_notice(&self) -> Option<String> {
+        let view = self.data.snapshot().view;
+        let older = view.peers.iter().filter(|peer| peer.level < FEATURE_LEVEL);
+        let names: Vec<_> = older.map(|peer| self.name_of(peer.node)).collect();
+        (view.level < FEATURE_LEVEL).then(|| {
+            format!(
+                "the resource has feature level {} of {FEATURE_LEVEL}: install this version on {}, and run replctl upgrade again",
+                view.level,
+                names.join(" and ")
+            )
+        })
     }
 
     /// Describes the redundancy that is left without the dropped node.
