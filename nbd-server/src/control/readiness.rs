@@ -26,6 +26,9 @@ const RETRY: Duration = Duration::from_millis(250);
 const BRIEF: Duration = Duration::from_secs(3);
 /// The least time that a delayed command gets for its own work, if its time-out was that long.
 const WORK_MIN: Duration = Duration::from_secs(1);
+/// How often a command that is refused because of a client is repeated. This is a count, because a
+/// time limit could pass while the data thread does not run at all.
+const IN_USE_RETRIES: u32 = 25;
 
 /// How long a command is worth delaying.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,6 +78,28 @@ impl Shared {
                 return result;
             }
             tokio::time::sleep(RETRY).await;
+        }
+    }
+
+    /// Runs a command that is refused while an NBD client is attached. The data thread may see a
+    /// connection close only after `replctl detach` has returned, so the request is repeated
+    /// briefly.
+    pub(super) async fn execute_after_detach(
+        &self,
+        command: AdminCommand,
+    ) -> Result<(), AdminError> {
+        let mut retries = 0;
+        loop {
+            let result = match command {
+                AdminCommand::Demote => self.demote(false).await,
+                _ => self.execute(command).await,
+            };
+            let is_in_use = matches!(&result, Err(error) if error.code == ExitCode::InUse);
+            if !is_in_use || retries == IN_USE_RETRIES {
+                return result;
+            }
+            retries += 1;
+            tokio::time::sleep(POLL).await;
         }
     }
 

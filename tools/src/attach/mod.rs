@@ -27,7 +27,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
-use nbd_server::admin::client::as_it_runs;
+use nbd_server::admin::client::{as_it_runs, status_of};
 use nbd_server::config::{Node, NodeRole};
 use nbd_server::lossy;
 use nbd_server::mounts::unescape;
@@ -419,7 +419,9 @@ fn socket_of(config: &Path, node: Option<String>, volume: &str) -> Result<PathBu
         )));
     }
     let volumes = on_disk::volumes(&config, node);
-    if volumes.find(volume).is_none() {
+    // `repld` can serve a new volume a moment before its superblock lists it.
+    let is_served = || status_of(node).is_ok_and(|s| s.volumes.iter().any(|v| v.name == volume));
+    if volumes.find(volume).is_none() && !is_served() {
         let known: Vec<_> = volumes.iter().map(|(_, v)| v.name.to_string()).collect();
         return Err(Failure::Usage(format!(
             "there is no volume {volume:?}; the volumes are {}",

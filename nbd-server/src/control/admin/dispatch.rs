@@ -83,7 +83,10 @@ impl Shared {
                 let result = self.execute(command).await;
                 result.map_err(|error| self.add_fencing_note(error))?;
             }
-            AdminCommand::Demote => self.demote(force).await?,
+            AdminCommand::Demote if force => self.demote(true).await?,
+            AdminCommand::Demote
+            | AdminCommand::Resize { .. }
+            | AdminCommand::RemoveVolume { .. } => self.execute_after_detach(command).await?,
             AdminCommand::Invalidate { deadline, insists } => {
                 self.invalidate(deadline, insists).await?;
                 self.record_devices();
