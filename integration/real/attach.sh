@@ -22,6 +22,13 @@ does() {
 says() { grep -qF -- "$1" "$T/said" || die "it does not say \"$1\": $(cat "$T/said")"; }
 # kept NAME: the directory of the device $T/NAME
 kept() { local name=${T//-/%2d}; name=${name#/}; echo "/run/replicator-attached/${name//\//-}-$1"; }
+# data_clients COMPARISON: compares the number of connections to the volume data, such as "== 0"
+data_clients() {
+    ctl pbx-a status --json | /usr/bin/python3 -c '
+import json, sys
+count, = (v["nbd_clients"] for v in json.load(sys.stdin)["volumes"] if v["name"] == "data")
+sys.exit(not count '"$1"')'
+}
 no_loop() { ! losetup -a | grep -q "$T\|$(kept "$1")"; }
 
 cluster 64MiB data=64MiB rec=64MiB
@@ -29,8 +36,12 @@ promote pbx-a
 for device in disk other rec; do at_end "ctl pbx-a detach --force --timeout 2 $T/$device"; done
 at_end "umount -l $T/files"
 
-does 1 pbx-b attach --timeout 1 data "$T/other"
-says "pbx-a is Primary of pbx, not pbx-b"
+# Every attempt must be refused. The reason needs pbx-b to know the Primary, and to answer in a second.
+names_primary() {
+    does 1 pbx-b attach --timeout 1 data "$T/other"
+    grep -qF "pbx-a is Primary of pbx, not pbx-b" "$T/said"
+}
+wait_for 10 "the refusal on pbx-b names the Primary" names_primary
 does 1 pbx-a attach --timeout 1 --socket "$T/none/nbd.sock" data "$T/other"
 says "repld is not listening at $T/none/nbd.sock"
 say "who can not attach a volume is told why"
@@ -45,11 +56,13 @@ say "attach refuses to make a device that detach could not remove"
 # From here to the next "say", attach fails at each of its later steps.
 link=$T/links/new/disk
 record=$(kept links-new-disk)
+no_nbdfuse() { ! pgrep -f "nbdfuse -P $record/" > /dev/null; }
 # nothing_left WHEN: no record, mount, nbdfuse, link or directory of the failed attach remains
 nothing_left() {
     [ ! -e "$record" ] || die "$1: the record is left: $(ls "$record")"
     ! grep -qF "$record" /proc/self/mountinfo || die "$1: the mount is left"
-    ! pgrep -f "nbdfuse -P $record/" > /dev/null || die "$1: nbdfuse still runs"
+    # attach does not wait for an nbdfuse that it had to kill.
+    wait_for 5 "$1: nbdfuse is gone" no_nbdfuse
     [ ! -d "$T/links" ] || die "$1: the link or its directory is left"
 }
 # wrap PROGRAM SCRIPT: attach runs this script instead of the program, which is in $real
@@ -70,6 +83,18 @@ loops_are_gone() {
     done < "$T/loops"
 }
 try_attach() { PATH=$T/wrapped:$PATH ctl pbx-a attach --timeout "$1" data "$link" > "$T/said" 2>&1; }
+# fails_after_mount SECONDS WHAT: attach must fail, at a step after nbdfuse has mounted. The time-out
+# is doubled while it ends the first attempt before that step.
+fails_after_mount() {
+    local seconds
+    for ((seconds = $1; seconds < 30; seconds *= 2)); do
+        rm -rf "$T/tried"
+        try_attach $seconds && die "attached $2"
+        grep -qF "did not answer in time" "$T/said" || return 0
+        nothing_left "nbdfuse is slow"
+    done
+    die "attach $2 reports only its time-out: $(cat "$T/said")"
+}
 mkdir "$T/wrapped"
 : > "$T/loops"
 at_end "ctl pbx-a detach --force --timeout 2 $link"
@@ -81,7 +106,7 @@ nothing_left "nbdfuse fails"
 # The time-out cuts the second attempt short, which must not hide the cause of the first failure.
 wrap nbdfuse "mkdir $T/tried 2> /dev/null || exec sleep 60"'; exec "$real" "$@"'
 wrap losetup 'echo "no free loop device"; exit 1'
-try_attach 3 && die "attached without a loop device"
+fails_after_mount 3 "without a loop device"
 says "no free loop device"
 nothing_left "losetup fails"
 rm "$T/wrapped/nbdfuse"
@@ -92,9 +117,9 @@ exec 3< "$loop"
 sleep 60 > /dev/null 2>&1 &
 echo $! >> '"$T/openers"
 touch "$T/links"
-try_attach 1 && die "attached below a file"
-xargs -r kill < "$T/openers"
+fails_after_mount 1 "below a file"
 nothing_left "the loop device is busy"
+xargs -r kill < "$T/openers"
 wait_for 10 "the busy loop device is gone" loops_are_gone
 rm "$T/links"
 
@@ -106,7 +131,7 @@ for ((inodes = 3; ; inodes++)); do
     mount -n -o remount,nr_inodes=$inodes /run || die "remount"
     try_attach 1 && break
     nothing_left "/run has $inodes inodes"
-    wait_for 2 "with $inodes inodes in /run, the loop device is gone" loops_are_gone
+    wait_for 10 "with $inodes inodes in /run, the loop device is gone" loops_are_gone
 done
 [ $inodes -ge 10 ] || die "attach needs only $inodes inodes"
 does 0 pbx-a attach --check data "$link"
@@ -135,11 +160,15 @@ say "a volume has one device on a host, and another volume its own"
 umount "$T/files"
 does 0 pbx-a detach "$T/disk"
 does 0 pbx-a detach "$T/rec"
+# attach looks for a foreign device, and warns, only while repld counts a client.
+wait_for 10 "the clients are gone" data_clients "== 0"
 attach pbx-a data
+wait_for 10 "the foreign client is counted" data_clients "> 0"
 does 1 pbx-a attach data "$T/disk"
 says "$loop"
 does 0 pbx-a attach rec "$T/rec"
 detach
+wait_for 10 "the foreign client is gone" data_clients "== 0"
 does 0 pbx-a attach data "$T/disk"
 says_nothing() { [ ! -s "$T/said" ] || die "it says $(cat "$T/said")"; }
 says_nothing
@@ -211,8 +240,8 @@ wait_for 30 "pbx-a answers" answers pbx-a
 promote pbx-a
 names_it() { ctl "$@" 2>&1 | tr -s ' \n' ' ' > "$T/said"; grep -qF "the mount at $T/files on pbx-a gets I/O errors" "$T/said"; }
 wait_for 10 "status names the dead mount" names_it pbx-a status
-names_it pbx-b status --all || die "status --all does not name the dead mount: $(cat "$T/said")"
-names_it pbx-a check || die "check does not name the dead mount: $(cat "$T/said")"
+wait_for 10 "status --all names the dead mount" names_it pbx-b status --all
+wait_for 10 "check names the dead mount" names_it pbx-a check
 # The advice leaves out the promotion once repld has looked again.
 advice() {
     commands=$(ctl pbx-a status --json | grep -o 'then run: [^";]*' | head -n 1)

@@ -33,6 +33,8 @@ follow backup "Restore a whole volume"
 has_greeting pbx-a
 on pbx-a "test ! -e /srv/pbx/later"
 
+# The restore can overrun the journal, so pbx-b may still be in a resync.
+until_healthy pbx-a
 power_off pbx-a
 serve pbx-b
 on pbx-b "mount $T/pbx-b/disk0 /srv/pbx && test ! -e /srv/pbx/later"

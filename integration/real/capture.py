@@ -1,5 +1,6 @@
 """Writes all that passes on the network of this namespace to a file, until it is told to end: capture.py FILE READY"""
 
+import contextlib
 import signal
 import socket
 import sys
@@ -22,6 +23,11 @@ def main():
                 file.write(link.recv(1 << 17))
             except TimeoutError:
                 pass
+        # On a busy machine, packets from before the end may still be queued.
+        link.setblocking(False)
+        with contextlib.suppress(BlockingIOError):
+            while True:
+                file.write(link.recv(1 << 17))
 
 
 if __name__ == "__main__":

@@ -103,8 +103,9 @@ configure() {
     for n in "${names[@]}"; do
         printed install "Three hosts, step by step" toml |
             sed -e 's/"32GiB"/"256MiB"/; s/"1GiB"/"16MiB"/' -e "$1" > "$T/$n/etc/replicator/pbx.toml"
-        # All hosts share one disk, which other tests use too.
-        printf '\n[policy]\nmemory = "64MiB"\ndisk_timeout_ms = 30000\n' >> "$T/$n/etc/replicator/pbx.toml"
+        # All hosts share one disk and the processors with other tests. With the default lease, a
+        # stall of a second would cost the Primary its quorum in the middle of a guide.
+        printf '\n[policy]\nmemory = "64MiB"\ndisk_timeout_ms = 30000\nlease_ms = 4000\n' >> "$T/$n/etc/replicator/pbx.toml"
     done
 }
 

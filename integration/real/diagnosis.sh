@@ -22,14 +22,18 @@ notify=/etc/replicator/notify
 try() { nsenter -t "${node_pid[host-$1]}" -m -u -n env PATH="$bin:$PATH" bash -c "$2" > "$T/out.log" 2>&1 < /dev/null; }
 on() { try "$@" || die "pbx-$1# $2"; }
 
-# prints HOST COMMAND PATTERN: whether a line of the command's output matches
-prints() { try "$1" "$2"; grep -qE -- "$3" "$T/out.log"; }
-shows() { wait_for 10 "pbx-$1# $2 shows $3" prints "$@"; }
-# also PATTERN: the last output has this too
-also() { grep -qE -- "$1" "$T/out.log" || die "no $1 in the output"; }
-checks() { shows "$1" "replctl check" "$2"; }
-verdict() { shows a "replctl status --all" "^pbx is $1"; }
-advises() { shows a "replctl status --all" "$1" && also "^pbx is degraded"; }
+# prints HOST COMMAND PATTERN...: whether each pattern matches a line of one run's output
+prints() {
+    local pattern
+    try "$1" "$2"
+    for pattern in "${@:3}"; do grep -qE -- "$pattern" "$T/out.log" || return; done
+}
+shows() { wait_for 10 "pbx-$1# $2 shows ${*:3}" prints "$@"; }
+checks() { shows "$1" "replctl check" "${@:2}"; }
+# passes_without HOST PATTERN: whether `check` succeeds, and no line of its output matches
+passes_without() { try "$1" "replctl check" && ! grep -qE -- "$2" "$T/out.log"; }
+verdict() { shows a "replctl status --all" "^pbx is $1" "${@:2}"; }
+advises() { verdict degraded "$1"; }
 mended() { verdict ok && say "$1"; }
 
 launch() {
@@ -101,8 +105,7 @@ on a "replctl return pbx-c"
 mended "a node dropped"
 
 on c "replctl disconnect pbx-a"
-shows c "replctl status" "^pbx on pbx-c: Secondary, (degraded|down)"
-also "explain.* standalone"
+shows c "replctl status" "^pbx on pbx-c: Secondary, (degraded|down)" "explain.* standalone"
 shows a "replctl status" "replctl connect pbx-a.* pbx-c"
 on c "replctl connect pbx-a"
 mended "a node disconnected from the Primary"
@@ -115,22 +118,21 @@ mended "two Secondaries disconnected"
 # --- Changes on a host while repld runs.
 
 on c "chmod 644 $secret && chmod 777 $data && sed -i 's/lease_ms = 1000/lease_ms = 2000/' $file"
-checks c "chmod 600 $secret.*\[open-secret\]"
-also "chmod 700 $data.*\[bad-directory\]"
-also "replctl adjust.* pbx-c.*\[other-settings\]"
+checks c "chmod 600 $secret.*\[open-secret\]" \
+    "chmod 700 $data.*\[bad-directory\]" \
+    "replctl adjust.* pbx-c.*\[other-settings\]"
 on c "chmod 600 $secret && chmod 700 $data && replctl adjust"
 checks a "pbx-c.*lease_ms.*\[other-settings\]"
 on c "sed -i s/8MiB/12MiB/ $file"
 checks c "\[stale-config\]"
-on c "cp $T/config $file && replctl adjust && replctl check"
-! grep -E "open-secret|bad-directory|other-settings|stale-config" "$T/out.log" || die "a warning stays"
+on c "cp $T/config $file && replctl adjust"
+wait_for 10 "the warnings are gone" passes_without c "open-secret|bad-directory|other-settings|stale-config"
 mended "open permissions; a config that is not loaded, has another lease or another size"
 
 on a "rm $notify"
 on b "rm $secret"
 on c "rm $file"
-shows a "replctl status" "^pbx on pbx-a: Primary, degraded.*$notify"
-also "explain.* no-program"
+shows a "replctl status" "^pbx on pbx-a: Primary, degraded.*$notify" "explain.* no-program"
 shows b "replctl status" "^pbx on pbx-b: Secondary, degraded.*$secret"
 shows c "replctl status" "^pbx on pbx-c: Secondary, degraded.*$file"
 on b "cp -p $T/secret $secret"
@@ -157,16 +159,14 @@ no_firewall c
 mended "a firewall that refuses new connections"
 
 on c "ip address del 10.0.0.3/24 dev eth0 && ip address add 10.0.0.9/24 dev eth0"
-shows c "replctl status" "explain.* bad-address"
-also "^pbx on pbx-c: Secondary, (degraded|down).*10.0.0.3"
+shows c "replctl status" "explain.* bad-address" "^pbx on pbx-c: Secondary, (degraded|down).*10.0.0.3"
 on c "ip address del 10.0.0.9/24 dev eth0 && ip address add 10.0.0.3/24 dev eth0"
 mended "another address"
 
 # --- Faults that keep a node from starting.
 
 halt c
-verdict "degraded.*pbx-c"
-also "systemctl start repld@pbx"
+verdict "degraded.*pbx-c" "systemctl start repld@pbx"
 on c "cp -a $data $data.good"
 stopped_with "rm -r $data" "pbx-c.*$data.*\[not-mounted\]"
 stopped_with "rm $data/meta" "$data.*\[not-mounted\]"
@@ -188,8 +188,7 @@ import signal, socket
 taken = [socket.create_server(a) for a in (("10.0.0.3", 7789), ("127.0.0.1", 9942))]
 signal.pause()' &
 node_pid[other]=$!
-checks c "^FAIL.*127.0.0.1:9942.*\[bad-address\]"
-also "^FAIL.*10.0.0.3:7789.*\[bad-address\]"
+checks c "^FAIL.*127.0.0.1:9942.*\[bad-address\]" "^FAIL.*10.0.0.3:7789.*\[bad-address\]"
 halt other 2> /dev/null
 say "another program on the replication and metrics ports"
 

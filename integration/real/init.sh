@@ -17,6 +17,8 @@ cat > "$T/bin/systemctl" << 'END'
 [ ! -e /run/replicator/broken ] || exit 1
 setsid repld > "/run/replicator/$(hostname).log" 2>&1 < /dev/null &
 echo $! > "/run/replicator/$(hostname).pid"
+# The real unit has Type=notify, so systemctl returns only when repld is ready.
+until replctl status --json > /dev/null 2>&1; do kill -0 $! && [ $SECONDS -lt 150 ] && sleep 0.05 || exit 1; done
 END
 chmod 755 "$T/bin/systemctl"
 
@@ -69,6 +71,9 @@ say "three hosts, four commands: the volume is served"
 head -c 64M /dev/urandom > "$T/image"
 export="nbd+unix:///data?socket=$T"
 nbdcopy "$T/image" "$export/pbx-a/run/pbx/nbd.sock" || die "nbdcopy"
+# The image is as large as the journal, so pbx-c may still be in a resync.
+is_healthy() { on pbx-a replctl status --all | grep -q "^pbx is ok"; }
+wait_for 30 "the cluster is healthy" is_healthy
 kill -KILL "$(cat "$T/pbx-a/run/pbx-a.pid")"
 on pbx-c replctl promote || die "promote on another host"
 nbdcopy "$export/pbx-c/run/pbx/nbd.sock" - | cmp - "$T/image" || die "pbx-c has something else"

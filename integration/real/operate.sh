@@ -8,6 +8,17 @@ need e2fsck resize2fs
 # edit_configs SED-SCRIPT: changes the config on all hosts
 edit_configs() { sed -i "$1" "$T"/pbx-?/etc/replicator/pbx.toml; }
 has_file() { on "$1" "grep -x old /srv/pbx/file"; }
+# service_report HOST EXPRESSION: evaluates a Python expression on the latest report of auto-failover
+service_report() {
+    /usr/bin/python3 -c '
+import json, socket, sys
+admin = socket.socket(socket.AF_UNIX)
+admin.settimeout(10)
+admin.connect(sys.argv[1])
+admin.sendall(json.dumps({"verb": "service", "request": "show"}).encode() + b"\n")
+report = json.loads(admin.makefile().readline())["service"]["report"]
+sys.exit(not (report and eval(sys.argv[2])))' "$T/$1/run/replicator/pbx/admin.sock" "$2" 2> "$T/report.log"
+}
 
 # pbx-a and pbx-b each have a disk with a file system, as under DRBD.
 mkdir "$T/files"
@@ -43,7 +54,7 @@ for n in "${names[@]}"; do echo "${volume/GiB/MiB}" >> "$T/$n/etc/replicator/pbx
 follow operate "Add a volume"
 on pbx-a "mountpoint /srv/recordings"
 follow operate "Remove a volume"
-on pbx-a "test -e /var/lib/replicator/pbx/recordings.img.removed"
+wait_for 30 "the store is renamed" test -e "$T/pbx-a/var/lib/replicator/pbx/recordings.img.removed"
 edit_configs '/^\[\[volume\]\]/ { N; /recordings/ { N; d } }'
 
 follow operate "Grow a volume"
@@ -51,6 +62,7 @@ edit_configs 's/"256MiB"/"512MiB"/'
 follow clients "After a resize"
 on pbx-a "test \$(df --output=size -m /srv/pbx | tail -n 1) -gt 400"
 
+until_healthy pbx-a
 follow operate "Take a host out of service"
 until_healthy pbx-a
 
@@ -59,6 +71,8 @@ printf '#!/bin/sh\nexec sleep infinity\n' > "$T/bin/service"
 chmod 755 "$T/bin/service"
 edit_configs "\$a[failover]\ncommand = \"$T/bin/service\""
 for n in "${names[@]}"; do on "$n" "replctl adjust && systemctl start replicator-failover@pbx"; done
+for n in "${names[@]}"; do wait_for 30 "auto-failover reports on $n" service_report "$n" report; done
+wait_for 30 "the service runs on pbx-a" service_report pbx-a 'report["phase"] == "running"'
 follow operate "Move the service"
 
 for page in from-drbd status clients operate ../../README; do all_followed $page; done

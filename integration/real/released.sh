@@ -89,6 +89,7 @@ resyncs() { grep -c "the resync is complete" "$T/$1.log"; }
 more_resyncs() { [ "$(resyncs "$1")" -gt "$2" ]; }
 
 all_ok() { ctl "$1" status --all | grep -q "^pbx is ok"; }
+encrypts() { ctl "$1" status | grep -q "all connections are encrypted"; }
 
 # follows VERSION: pbx-c, which was killed, comes back with it, under a Primary of the other one
 follows() {
@@ -131,7 +132,7 @@ install new pbx-c
 install new pbx-b
 move pbx-b
 refuses_upgrade pbx-a
-is_early_build || ctl pbx-b status | grep -q "all connections are encrypted" || die "old and new nodes do not encrypt"
+is_early_build || wait_for 30 "old and new nodes encrypt" encrypts pbx-b
 install new pbx-a
 say "all hosts were upgraded, one after the other, and $(written) blocks written"
 

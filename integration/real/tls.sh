@@ -36,9 +36,14 @@ nbdinfo --size "$db" > "$T/size" 2> "$T/error" || die "nbdinfo with TLS: $(cat "
 nbdcopy --flush "$T/image" "$db" || die "nbdcopy with TLS"
 nbdcopy "$db" "$T/back" || die "nbdcopy with TLS, back"
 cmp -n $((8 << 20)) "$T/image" "$T/back" || die "what came back differs"
-ctl pbx-a status --json | /usr/bin/python3 -c '
+all_encrypted() {
+    ctl pbx-a status --json | /usr/bin/python3 -c '
 import json, sys
-sys.exit(not all(peer["encrypted"] for peer in json.load(sys.stdin)["peers"]))' || die "a peer is not encrypted"
+sys.exit(not all(peer["encrypted"] for peer in json.load(sys.stdin)["peers"]))'
+}
+wait_for 30 "all peers are connected with TLS" all_encrypted
+# A flush needs only a majority, but the capture must have the copies for both peers.
+for n in pbx-b pbx-c; do wait_for 30 "$n has caught up" caught_up $n pbx-a; done
 capture_ends
 [ "$(stat -c %s "$T/sealed")" -gt $((24 << 20)) ] || die "only $(stat -c %s "$T/sealed") bytes were captured"
 ! grep -qaF "${marker% }" "$T/sealed" || die "what was written is on the wire"
