@@ -110,6 +110,7 @@ impl Votes {
     fn on_report(&mut self, sender: &Node, to: usize, report: &Report, log: &LogChecker) {
         let (node, epoch) = (sender.index, report.granted.0);
         check_fence_marks(sender, &report.fences);
+        log.check_report(sender, report);
         log.check_ack(node, report.tail.seq.0);
         let superblock = sender.superblock();
         let history = superblock.as_ref().map_or(HistoryId(0), |s| s.history);

@@ -1,6 +1,7 @@
 //! Early start (E1 to E4): a Secondary serves clients while the lost Primary's lease runs out.
 
 use replicator::io::AdminCommand;
+use replicator::view::Holds;
 
 use super::*;
 use crate::model::client::Kind;
@@ -167,5 +168,22 @@ fn early_start_expires_and_is_off_for_fenced_nodes_and_by_default() {
     c.crash(A, KILL);
     c.run_for(LEASE);
     assert!(c.nodes[B].view.early.is_none());
+    c.conclude();
+}
+
+#[test]
+fn a_hole_map_hides_no_early_write_until_it_is_committed() {
+    let mut c = serving(1, early());
+    c.crash(A, KILL);
+    c.until_early(B);
+    c.must_write(B, 0, 50, 1);
+    c.begin_promote(B, 5 * SECOND);
+    let is_data = |c: &Cluster| {
+        let parts = c.unapplied(B, 50..51);
+        parts.iter().any(|part| part.holds == Holds::Anything)
+    };
+    assert!(c.run_until(5 * SECOND, |c| !is_data(c) || c.is_committed_early(B)));
+    assert!(is_data(&c), "{:?}", c.nodes[B].view);
+    c.restart(A);
     c.conclude();
 }

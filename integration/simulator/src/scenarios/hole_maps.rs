@@ -8,7 +8,7 @@ use replicator::view::{Holds, Unapplied};
 use super::*;
 
 impl Cluster {
-    fn unapplied(&self, node: usize, blocks: Range<u64>) -> Vec<Unapplied> {
+    pub(super) fn unapplied(&self, node: usize, blocks: Range<u64>) -> Vec<Unapplied> {
         let replica = self.nodes[node].replica.as_ref().expect("the node is up");
         replica.unapplied(VolumeId(0), blocks).collect()
     }

@@ -462,3 +462,21 @@ fn secondaries_exchange_their_tails_before_the_lease_expires() {
     c.heal();
     c.conclude();
 }
+
+#[test]
+fn a_primary_that_gives_up_its_term_waits_out_its_own_lease() {
+    let mut c = serving(1, Options::default());
+    c.must_demote(A);
+    c.isolate(C);
+    // A answers B's heartbeats, but does not acknowledge the epoch record.
+    c.nodes[A].io.hung_until[JOURNAL] = c.now + 3 * SECOND;
+    let promoted = c.promote(B, 1800 * MS);
+    assert!(is_no_quorum(&promoted), "{promoted:?}");
+    let gave_up = c.now;
+    c.heal();
+    c.isolate(A);
+    c.must_promote(C);
+    assert!(c.now - gave_up >= LEASE * 3 / 4, "{}", c.now - gave_up);
+    c.heal();
+    c.conclude();
+}

@@ -188,26 +188,36 @@ fn an_uncommitted_resize_is_cut_or_committed_with_the_log() {
 
 #[test]
 fn a_new_primary_serves_no_smaller_volume_than_clients_have_seen() {
-    let mut c = serving(3, Options::default());
-    // B and C have the record, but are slow to apply it.
-    for node in [B, C] {
-        c.nodes[node].io.slow[META] = 300;
+    for was_primary_before in [false, true] {
+        let mut c = serving(3, Options::default());
+        if was_primary_before {
+            for (old, new) in [(A, B), (B, A)] {
+                c.must_demote(old);
+                c.must_promote(new);
+                c.until_caught_up(new);
+            }
+        }
+        // B and C have the record, but are slow to apply it.
+        for node in [B, C] {
+            c.nodes[node].io.slow[META] = 300;
+        }
+        assert_eq!(c.resize_and_wait(A, AFTER), Ok(()));
+        c.must_write(A, 0, AFTER - 1, 1);
+        assert_eq!(c.blocks_at(B, 0), BEFORE);
+        c.nodes[B].io.hung_until[STORE] = c.now + 1900 * MS;
+        c.crash(A, POWER);
+        let promoted = c.promote(B, 20 * SECOND);
+        assert_eq!(promoted, Ok(()));
+        assert_eq!(
+            c.blocks_at(B, 0),
+            AFTER,
+            "exports open only with the new size"
+        );
+        let read = c.read(B, 0, AFTER - 1, 1);
+        assert_eq!(c.outcome(read, 10 * SECOND), Some(Outcome::Done));
+        c.restart(A);
+        c.conclude();
     }
-    assert_eq!(c.resize_and_wait(A, AFTER), Ok(()));
-    c.must_write(A, 0, AFTER - 1, 1);
-    assert_eq!(c.blocks_at(B, 0), BEFORE);
-    c.crash(A, POWER);
-    let promoted = c.promote(B, 20 * SECOND);
-    assert_eq!(promoted, Ok(()));
-    assert_eq!(
-        c.blocks_at(B, 0),
-        AFTER,
-        "exports open only with the new size"
-    );
-    let read = c.read(B, 0, AFTER - 1, 1);
-    assert_eq!(c.outcome(read, 10 * SECOND), Some(Outcome::Done));
-    c.restart(A);
-    c.conclude();
 }
 
 #[test]

@@ -130,6 +130,10 @@ impl Cluster {
             self.observe_merge(node);
             self.check_image(node);
         }
+        if let Some(superblock) = self.nodes[node].superblock() {
+            let log = &self.history.log;
+            log.check_superblock(&self.nodes[node], &superblock);
+        }
         if self.nodes[node].forced && self.superblock_is_settled(node) {
             self.observe_fork(node);
         }

@@ -167,6 +167,7 @@ impl Cluster {
         let (n, log) = (&self.nodes[node], &mut self.history.log);
         stores::check_volume_table(n, &recovered.superblock, log);
         recovery::check_log_and_image(n, recovered, log);
+        log.check_superblock(n, &recovered.superblock);
     }
 
     /// Stops a node abruptly: cuts its power if `power` is set, and kills its process otherwise.

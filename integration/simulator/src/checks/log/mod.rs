@@ -5,6 +5,7 @@
 mod checker;
 mod commits;
 mod members;
+mod metadata;
 mod node_log;
 
 pub(crate) use checker::{LogChecker, Proven};
