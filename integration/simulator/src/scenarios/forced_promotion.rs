@@ -447,3 +447,29 @@ fn a_second_forced_promotion_first_applies_the_records_of_the_original_history()
         c.conclude();
     }
 }
+
+#[test]
+fn a_node_that_changes_history_keeps_no_block_of_the_old_one() {
+    let mut c = forced_alone(4);
+    c.restart(B);
+    c.restart(C);
+    c.must_promote(B);
+    // The forced history never writes these blocks, and C has valid checksums for them.
+    c.must_write(B, 0, 320, 16);
+    c.run_for(SECOND);
+    let has_old_data = |c: &Cluster| {
+        let block = c.nodes[C].disks.stores[0].block(320);
+        block.is_some_and(|block| !block.is_zero())
+    };
+    assert!(has_old_data(&c));
+    c.crash(B, POWER);
+    // The checkers cannot follow a node from one history into another.
+    c.stop_checking();
+    c.run_for(4 * SECOND);
+    assert_eq!(c.invalidate(C, true), Ok(()));
+    assert!(c.run_until(5 * SECOND, |c| c.is_connected(A, C)));
+    c.run_for(SECOND);
+    assert_eq!(c.replace_node(A, C), Ok(()));
+    c.until_follows(A, C);
+    assert!(!has_old_data(&c));
+}

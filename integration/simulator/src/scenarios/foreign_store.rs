@@ -5,6 +5,7 @@
 use super::invalidate::is_inconsistent;
 use super::*;
 use crate::model::disk::Disk;
+use crate::model::disk_queue::SUMS;
 
 fn blank() -> Disk {
     Disk::with(false, &[])
@@ -177,5 +178,23 @@ fn a_refill_without_a_primary_needs_force() {
     assert_eq!(c.invalidate(C, true), Ok(()));
     c.must_promote(A);
     c.until_follows(A, C);
+    c.conclude();
+}
+
+#[test]
+fn a_refill_distrusts_old_checksums_that_a_power_cut_has_kept() {
+    let mut c = c_down_with_data(1);
+    let old_sums = c.snapshot(C).sums;
+    replace_store(&mut c, C, 0, blank());
+    c.restart(C);
+    c.run_for(SECOND);
+    // The superblock records the refill, but the checksums of the former store stay on disk.
+    c.nodes[C].io.hung_until[SUMS] = c.now + SECOND;
+    assert_eq!(c.invalidate(C, false), Ok(()));
+    c.run_for(100 * MS);
+    c.crash(C, POWER);
+    c.nodes[C].disks.sums = old_sums;
+    c.restart(C);
+    c.assert_same_data(A, C);
     c.conclude();
 }

@@ -335,3 +335,14 @@ fn a_second_hold_starts_afresh_however_the_first_one_ended() {
         }
     }
 }
+
+#[test]
+fn a_hold_waits_for_a_write_that_arrives_in_the_same_turn() {
+    let mut c = at_rest(1, Options::default());
+    let write = c.write(A, 0, 3, 1);
+    assert_eq!(c.suspend(A, SECOND), Ok(()));
+    assert_eq!(c.outcome(write, 0), Some(Outcome::Done));
+    c.run_for(SECOND);
+    assert_eq!(c.resume(A), Ok(()));
+    c.conclude();
+}

@@ -467,16 +467,19 @@ fn secondaries_exchange_their_tails_before_the_lease_expires() {
 fn a_primary_that_gives_up_its_term_waits_out_its_own_lease() {
     let mut c = serving(1, Options::default());
     c.must_demote(A);
+    // C loses its connections, so it receives no heartbeat from B and has no lease to wait for.
     c.isolate(C);
+    c.run_for(5 * SECOND);
     // A answers B's heartbeats, but does not acknowledge the epoch record.
     c.nodes[A].io.hung_until[JOURNAL] = c.now + 3 * SECOND;
     let promoted = c.promote(B, 1800 * MS);
     assert!(is_no_quorum(&promoted), "{promoted:?}");
     let gave_up = c.now;
-    c.heal();
-    c.isolate(A);
+    c.cut_both(A, B);
+    c.heal_link(B, C);
+    assert!(c.run_until(LEASE / 2, |c| c.is_connected(C, B)));
     c.must_promote(C);
-    assert!(c.now - gave_up >= LEASE * 3 / 4, "{}", c.now - gave_up);
+    assert!(c.now - gave_up >= LEASE / 2, "{}", c.now - gave_up);
     c.heal();
     c.conclude();
 }

@@ -9,6 +9,14 @@ use super::*;
 /// Returns a cluster in which A is still Primary after a partition. C rejects A's epoch, because it
 /// promised a higher one in its own failed promotion.
 pub(super) fn with_epoch_rejected_by_c(seed: u64, options: Options) -> Cluster {
+    let mut c = c_down_with_a_higher_promise(seed, options);
+    c.restart(C);
+    let has_reported = |c: &Cluster| c.peer_view(A, C).durable.is_some();
+    assert!(c.run_until(5 * SECOND, has_reported));
+    c
+}
+
+fn c_down_with_a_higher_promise(seed: u64, options: Options) -> Cluster {
     let mut c = serving(seed, options);
     c.isolate(A);
     c.run_for(1500 * MS);
@@ -20,10 +28,20 @@ pub(super) fn with_epoch_rejected_by_c(seed: u64, options: Options) -> Cluster {
     c.crash(C, KILL);
     c.heal();
     assert!(c.run_until(5 * SECOND, |c| !c.is_connected(A, C)));
-    c.restart(C);
-    let has_reported = |c: &Cluster| c.peer_view(A, C).durable.is_some();
-    assert!(c.run_until(5 * SECOND, has_reported));
     c
+}
+
+#[test]
+fn a_primary_raises_its_epoch_for_a_dropped_node_that_returns() {
+    let mut c = c_down_with_a_higher_promise(1, Options::default());
+    c.must_write(A, 0, 3, 1);
+    assert_eq!(c.drop_node(A, C), Ok(()));
+    c.restart(C);
+    c.run_for(SECOND);
+    let epoch = c.nodes[A].view.epoch;
+    assert_eq!(c.return_node(A, C), Ok(()));
+    assert!(c.nodes[A].view.epoch > epoch);
+    c.conclude();
 }
 
 #[test]

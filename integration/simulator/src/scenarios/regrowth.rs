@@ -151,3 +151,16 @@ fn a_source_that_never_had_the_old_data_still_zeroes_the_regrown_range() {
         c.conclude();
     }
 }
+
+#[test]
+fn room_from_an_earlier_growth_is_made_again_after_a_shrink() {
+    let mut c = cluster(1, 3);
+    write_old_data(&mut c);
+    take_offline(&mut c, C);
+    assert_eq!(c.resize_and_wait(A, SIZE + 400), Ok(()));
+    c.must_write(A, 0, SIZE + 300, 4);
+    shrink_and_grow(&mut c, &[SIZE + 400]);
+    return_and_check(&mut c, A, C);
+    assert_eq!(c.resyncs, 0);
+    c.finish_after_restart(A, C);
+}

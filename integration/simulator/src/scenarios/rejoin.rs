@@ -193,3 +193,22 @@ fn a_promotion_waits_for_a_connected_node_whose_return_is_pending() {
     }
     assert!(pending > 0);
 }
+
+#[test]
+fn a_drop_cancels_the_automatic_return_of_an_invalidated_node() {
+    let mut c = serving(9, options(3, 1));
+    c.must_write(A, 0, 3, 2);
+    // C stays disconnected during the slow superblock write.
+    c.nodes[C].io.slow[META] = 200;
+    let (deadline, insists) = (c.deadline(C, 10 * SECOND), false);
+    let invalidated = c.admin(C, AdminCommand::Invalidate { deadline, insists });
+    assert!(c.run_until(5 * SECOND, |c| !c.is_connected(A, C)));
+    assert_eq!(c.drop_node(A, C), Ok(()));
+    assert_eq!(c.answer(invalidated, 2 * SECOND), Some(Ok(())));
+    c.nodes[C].io.slow[META] = 1;
+    c.run_for(5 * SECOND);
+    assert!(c.is_connected(A, C));
+    assert_eq!(c.membership(A, C), Membership::Out);
+    assert_eq!(c.replace_node(A, C), Ok(()));
+    c.conclude();
+}

@@ -58,21 +58,23 @@ fn two_targets_each_receive_only_the_changes_that_they_missed() {
 fn a_reverted_change_is_sent_to_a_node_that_has_the_intermediate_data() {
     // C is down while zeroes are overwritten with data, which D receives. D is down while the range
     // is zeroed again. C's blocks never changed, but as D's source it must still send them.
-    let mut c = five_nodes(1);
-    c.crash(C, POWER);
-    c.must_write(A, 0, 400, 16);
-    c.run_for(SECOND);
-    c.crash(D, POWER);
-    let trimmed = c.zero(A, 0, 400, 16);
-    assert_eq!(c.outcome(trimmed, SECOND), Some(Outcome::Done));
-    fill_the_journal(&mut c, A);
-    c.restart_and_catch_up(A, C);
-    c.crash(A, POWER);
-    c.must_promote(C);
-    c.restart_and_catch_up(C, D);
-    assert_eq!(c.resyncs, 2);
-    c.must_demote(C);
-    c.finish_on(D);
+    for (volume, block) in [(0, 400), (1, 32)] {
+        let mut c = five_nodes(1);
+        c.crash(C, POWER);
+        c.must_write(A, volume, block, 16);
+        c.run_for(SECOND);
+        c.crash(D, POWER);
+        let trimmed = c.zero(A, volume, block, 16);
+        assert_eq!(c.outcome(trimmed, SECOND), Some(Outcome::Done));
+        fill_the_journal(&mut c, A);
+        c.restart_and_catch_up(A, C);
+        c.crash(A, POWER);
+        c.must_promote(C);
+        c.restart_and_catch_up(C, D);
+        assert_eq!(c.resyncs, 2);
+        c.must_demote(C);
+        c.finish_on(D);
+    }
 }
 
 #[test]

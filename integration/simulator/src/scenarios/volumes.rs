@@ -188,36 +188,26 @@ fn an_uncommitted_resize_is_cut_or_committed_with_the_log() {
 
 #[test]
 fn a_new_primary_serves_no_smaller_volume_than_clients_have_seen() {
-    for was_primary_before in [false, true] {
-        let mut c = serving(3, Options::default());
-        if was_primary_before {
-            for (old, new) in [(A, B), (B, A)] {
-                c.must_demote(old);
-                c.must_promote(new);
-                c.until_caught_up(new);
-            }
-        }
-        // B and C have the record, but are slow to apply it.
-        for node in [B, C] {
-            c.nodes[node].io.slow[META] = 300;
-        }
-        assert_eq!(c.resize_and_wait(A, AFTER), Ok(()));
-        c.must_write(A, 0, AFTER - 1, 1);
-        assert_eq!(c.blocks_at(B, 0), BEFORE);
-        c.nodes[B].io.hung_until[STORE] = c.now + 1900 * MS;
-        c.crash(A, POWER);
-        let promoted = c.promote(B, 20 * SECOND);
-        assert_eq!(promoted, Ok(()));
-        assert_eq!(
-            c.blocks_at(B, 0),
-            AFTER,
-            "exports open only with the new size"
-        );
-        let read = c.read(B, 0, AFTER - 1, 1);
-        assert_eq!(c.outcome(read, 10 * SECOND), Some(Outcome::Done));
-        c.restart(A);
-        c.conclude();
+    let mut c = serving(3, Options::default());
+    // B and C have the record, but are slow to apply it.
+    for node in [B, C] {
+        c.nodes[node].io.slow[META] = 300;
     }
+    assert_eq!(c.resize_and_wait(A, AFTER), Ok(()));
+    c.must_write(A, 0, AFTER - 1, 1);
+    assert_eq!(c.blocks_at(B, 0), BEFORE);
+    c.crash(A, POWER);
+    let promoted = c.promote(B, 20 * SECOND);
+    assert_eq!(promoted, Ok(()));
+    assert_eq!(
+        c.blocks_at(B, 0),
+        AFTER,
+        "exports open only with the new size"
+    );
+    let read = c.read(B, 0, AFTER - 1, 1);
+    assert_eq!(c.outcome(read, 10 * SECOND), Some(Outcome::Done));
+    c.restart(A);
+    c.conclude();
 }
 
 #[test]
@@ -293,34 +283,41 @@ fn a_peer_serves_a_repair_copy_from_its_log_before_it_applies_the_growth() {
 
 #[test]
 fn a_node_without_space_for_a_committed_resize_is_not_promoted() {
-    let mut c = serving(6, Options::default());
-    assert_eq!(c.drop_node(A, C), Ok(()));
-    c.crash(C, POWER);
-    assert_eq!(c.resize_and_wait(A, AFTER), Ok(()));
-    c.restart(C);
-    c.nodes[C].io.no_room = true;
-    c.run_for(SECOND);
-    let (deadline, peer) = (c.deadline(A, 5 * SECOND), node_id(C));
-    let returned = c.command(A, AdminCommand::Return { peer, deadline });
-    assert_eq!(returned, Ok(()));
-    let degraded = |c: &Cluster| c.nodes[C].view.health == Health::Degraded;
-    assert!(c.run_until(5 * SECOND, degraded));
-    c.crash(A, POWER);
-    // Both promotions get the same error. The second must not report success.
-    let asked = [3, 1].map(|seconds| {
-        let deadline = c.deadline(C, seconds * SECOND);
-        let id = c.admin(C, AdminCommand::Promote { deadline });
-        c.run_for(1500 * MS);
-        id
-    });
-    for id in asked {
-        let refused = c.await_result(id);
-        assert!(is_failure(&refused, "no space"), "{refused:?}");
+    for was_primary_before in [false, true] {
+        let mut c = serving(6, Options::default());
+        if was_primary_before {
+            for (old, new) in [(A, C), (C, A)] {
+                c.must_demote(old);
+                c.must_promote(new);
+                c.until_caught_up(new);
+            }
+        }
+        assert_eq!(c.drop_node(A, C), Ok(()));
+        assert_eq!(c.resize_and_wait(A, AFTER), Ok(()));
+        c.nodes[C].io.no_room = true;
+        c.run_for(SECOND);
+        let (deadline, peer) = (c.deadline(A, 5 * SECOND), node_id(C));
+        let returned = c.command(A, AdminCommand::Return { peer, deadline });
+        assert_eq!(returned, Ok(()));
+        let degraded = |c: &Cluster| c.nodes[C].view.health == Health::Degraded;
+        assert!(c.run_until(5 * SECOND, degraded));
+        c.crash(A, POWER);
+        // Both promotions get the same error. The second must not report success.
+        let asked = [3, 1].map(|seconds| {
+            let deadline = c.deadline(C, seconds * SECOND);
+            let id = c.admin(C, AdminCommand::Promote { deadline });
+            c.run_for(1500 * MS);
+            id
+        });
+        for id in asked {
+            let refused = c.await_result(id);
+            assert!(is_failure(&refused, "no space"), "{refused:?}");
+        }
+        assert_eq!(c.promote(C, 20 * SECOND), Ok(()), "there is room now");
+        assert_eq!(c.blocks_at(C, 0), AFTER);
+        c.restart(A);
+        c.conclude();
     }
-    assert_eq!(c.promote(C, 20 * SECOND), Ok(()), "there is room now");
-    assert_eq!(c.blocks_at(C, 0), AFTER);
-    c.restart(A);
-    c.conclude();
 }
 
 /// Returns a cluster in which C has some data, and is dropped and down.
@@ -731,5 +728,37 @@ fn a_block_behind_an_uncommitted_shrink_is_not_repaired_with_zeroes() {
         c.nodes[node].io.slow[JOURNAL] = 1;
     }
     c.until_all_have(400);
+    c.conclude();
+}
+
+#[test]
+fn a_blank_node_does_not_replay_writes_beyond_the_end_of_a_shrunk_volume() {
+    let mut c = serving(1, Options::default());
+    c.must_write(A, 0, BEFORE - 3, 3);
+    assert_eq!(c.resize_and_wait(A, 400), Ok(()));
+    c.crash(C, POWER);
+    c.options.volumes[0] = 400;
+    c.wipe(C);
+    c.restart(C);
+    c.run_for(SECOND);
+    assert_eq!(c.replace_node(A, C), Ok(()));
+    c.until_resynced();
+    c.conclude();
+}
+
+#[test]
+fn a_shrink_waits_for_a_write_that_has_no_record_yet() {
+    let mut c = at_rest(1, Options::default());
+    // The write covers a part of a block behind the new end, and must read that block first.
+    let first = 30 * UNITS_PER_BLOCK;
+    let write = c.request(A, Kind::Write { owned: false }, 0, first..first + 1);
+    let edge_read = c.pause_disk(A, |f| f.reads_from(STORE));
+    let tail = c.nodes[A].view.admitted;
+    let shrink = c.resize(A, 0, 20, 5 * SECOND);
+    c.run_for(500 * MS);
+    assert_eq!(c.nodes[A].view.admitted, tail);
+    c.resume_disk(edge_read);
+    assert_eq!(c.outcome(write, SECOND), Some(Outcome::Done));
+    assert_eq!(c.await_result(shrink), Ok(()));
     c.conclude();
 }

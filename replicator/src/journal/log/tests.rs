@@ -176,6 +176,18 @@ fn a_cut_removes_epochs_configs_and_records() {
 }
 
 #[test]
+fn one_cut_removes_several_epochs_and_configs() {
+    let mut log = empty(RING_BLOCKS, 100);
+    let mut chain = Chain::new();
+    for epoch in 1..=4 {
+        add(&mut log, &chain.epoch(epoch));
+    }
+    log.cut_after(Seq(1));
+    assert_eq!(log.epochs()[..], history(&[(1, 1)])[..]);
+    assert_eq!(log.config().map(|c| c.at), Some(id(1, 1)));
+}
+
+#[test]
 fn a_record_is_known_after_more_epochs_than_the_history_holds() {
     let mut log = empty(RING_BLOCKS, 200);
     let mut chain = Chain::new();
