@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use integration::{BOUND, Scene, small};
+use integration::{BOUND, Scene, roomy, small};
 
 fn repl_fence(scene: &Scene) -> PathBuf {
     scene.cluster.programs().repld.with_file_name("repl-fence")
@@ -95,7 +95,7 @@ fn a_failover_from_a_dead_primary_loses_nothing_and_keeps_it_out() {
 
 #[test]
 fn a_busy_primary_is_fenced_and_a_fence_without_a_quorum_fails() {
-    let mut scene = Scene::serving(small());
+    let mut scene = Scene::serving(roomy());
     let load = scene.start_load(0, scene.busy_streams());
     scene.await_writes(&load, 300);
 

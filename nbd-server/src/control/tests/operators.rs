@@ -213,3 +213,17 @@ fn a_resync_shows_what_is_left_how_fast_it_goes_and_for_how_long() {
     // Old samples no longer affect the rate.
     assert_eq!(shown(21, 490), (Some(51.0), Some(1), Some(490)));
 }
+
+#[test]
+fn a_command_is_repeated_while_a_detached_client_still_counts() {
+    let dir = TempDir::new().unwrap();
+    let daemon = Daemon::start(&config(&dir, 1), 0);
+    let demoting = send_request(&daemon, Request::Demote { force: false });
+    for result in [Err(refused(12, "a client is attached")), Ok(())] {
+        let (command, answer) = daemon.next_command();
+        assert_eq!(command, AdminCommand::Demote);
+        answer.send(result).unwrap();
+    }
+    let response = demoting.join().unwrap();
+    assert!(matches!(response, Response::Done { .. }), "{response:?}");
+}
