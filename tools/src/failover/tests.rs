@@ -195,6 +195,43 @@ fn a_lease_of_another_length_leaves_the_service_alone() {
 }
 
 #[test]
+fn the_end_of_the_lease_cuts_a_slow_clean_stop_short() {
+    let dir = tempfile::TempDir::new().expect("a directory");
+    let program = dir.path().join("program");
+    let script = "#!/bin/sh\ntrap '' TERM; touch \"$REPLICATOR_RUN_DIR/ready\"; exec sleep 600\n";
+    std::fs::write(&program, script).expect("written");
+    std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).expect("a program");
+    let mut config = config();
+    config.policy.lease_ms = 5000;
+    config.nodes[1].run_dir = dir.path().to_owned();
+    config.failover = Some(Failover {
+        service: nbd_server::config::Service::Command(program),
+        start_delay: Duration::ZERO,
+        stop_timeout: Duration::from_secs(600),
+        early: false,
+    });
+    let mut status = lost();
+    status.role = Role::Primary;
+    status.limits.lease_ms = 5000;
+    status.lease_left_ms = Some(5000);
+    let status = Arc::new(Mutex::new(status));
+    say(&config, &status);
+    let failover = config.failover.as_ref().expect("it is there");
+    let mut keeper = Keeper::new(&config, &config.nodes[1], failover).expect("it starts");
+    until("the service ignores SIGTERM", || {
+        keeper.is_done(false);
+        dir.path().join("ready").exists()
+    });
+    keeper.is_done(true);
+    assert!(!keeper.service.is_wanted(), "the clean stop has begun");
+    status.lock().expect("nobody panicked").lease_left_ms = Some(0);
+    until("the service is killed", || {
+        keeper.is_done(true);
+        keeper.service.is_stopped()
+    });
+}
+
+#[test]
 fn an_early_start_is_told_primary_only_while_the_lease_runs() {
     let dir = tempfile::TempDir::new().expect("a directory");
     let program = dir.path().join("program");

@@ -169,6 +169,19 @@ fn a_peer_that_reconnects_is_asked_again() {
 }
 
 #[test]
+fn requests_on_a_lost_connection_do_not_keep_a_peer_busy() {
+    let mut f = Fixture::new();
+    assert!((0..REPAIRS_MAX as u64).all(|block| f.start(block)));
+    let requests_to_c = |f: &mut Fixture| {
+        let requests = (0..5).flat_map(|_| f.turn());
+        requests.filter(|(conn, _)| *conn == C).count()
+    };
+    assert_eq!(requests_to_c(&mut f), REPAIRS_MAX);
+    f.repair.on_disconnected(node_on(C));
+    assert_eq!(requests_to_c(&mut f), REPAIRS_MAX);
+}
+
+#[test]
 fn the_number_of_repairs_is_bounded() {
     let mut f = Fixture::new();
     assert!((0..REPAIRS_MAX as u64).all(|block| f.start(block)));
