@@ -132,6 +132,10 @@ impl Cluster {
             self.observe_merge(node);
             self.check_image(node);
         }
+        if let Some(superblock) = self.nodes[node].superblock() {
+            let log = &self.history.log;
+            log.check_superblock(&self.nodes[node], &superblock);
+        }
         self.check_stored_write_leases(node);
         if self.nodes[node].forced && self.superblock_is_settled(node) {
             self.observe_fork(node);
