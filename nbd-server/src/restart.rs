@@ -18,8 +18,8 @@ mod process;
 mod standby;
 
 pub use client::{Options, RestartError, Restarted, request};
-pub(crate) use file::remove;
 pub use file::{Restart, current};
+pub(crate) use file::{remove, unfinished};
 pub use process::{Handover, Process};
 pub use replicator::reservation::{RESERVATION_MS_DEFAULT, RESERVATION_MS_MAX};
 pub(crate) use standby::Readiness;

@@ -82,7 +82,7 @@ fn failed(text: impl Into<String>) -> AdminError {
 
 /// Continues the restart that `RUN_DIR/restart` announces, if there is one.
 pub(super) fn resume(shared: &Rc<Shared>, process: Option<Process>) {
-    let restart = restart::current(&shared.node().run_dir);
+    let restart = restart::unfinished(&shared.node().run_dir);
     shared.restarts.announced.replace(restart.clone());
     let shared = Rc::clone(shared);
     runtime::spawn(async move {

@@ -81,6 +81,15 @@ impl Restart {
 /// file is missing, unreadable or expired. Does not contact `repld`.
 #[must_use]
 pub fn current(run_dir: &Path) -> Option<Restart> {
+    read(run_dir).filter(|restart| now_ms() < restart.until_ms)
+}
+
+/// Returns the restart that a starting `repld` has to complete. Only a reservation can run out.
+pub(crate) fn unfinished(run_dir: &Path) -> Option<Restart> {
+    read(run_dir).filter(|restart| !restart.reserved || now_ms() < restart.until_ms)
+}
+
+fn read(run_dir: &Path) -> Option<Restart> {
     let file = fs::File::options()
         .read(true)
         .custom_flags(libc::O_NONBLOCK)
@@ -88,7 +97,7 @@ pub fn current(run_dir: &Path) -> Option<Restart> {
     let mut bytes = Vec::new();
     file.ok()?.take(BYTES_MAX).read_to_end(&mut bytes).ok()?;
     let restart: Restart = serde_json::from_slice(&bytes).ok()?;
-    (now_ms() < restart.until_ms && restart.boot == boot_id()).then_some(restart)
+    (restart.boot == boot_id()).then_some(restart)
 }
 
 /// Removes the file, if it exists.
@@ -120,6 +129,9 @@ mod tests {
         restart.boot = "another".to_owned();
         assert_eq!(read_back(&restart), None);
         assert_eq!(read_back(&Restart::new(now_ms(), true, 3, 77, 2000)), None);
+        assert_eq!(unfinished(dir.path()), None);
+        assert_eq!(read_back(&Restart::new(now_ms(), false, 3, 77, 2000)), None);
+        assert!(unfinished(dir.path()).is_some());
         fs::write(dir.path().join(NAME), "{").unwrap();
         assert_eq!(current(dir.path()), None);
     }

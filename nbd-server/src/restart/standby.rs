@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use nix::sys::mman::{MlockAllFlags, mlockall};
+use nix::sys::mman::{MlockAllFlags, mlockall, munlockall};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::waitpid;
 use nix::unistd::{Pid, getppid};
@@ -99,6 +99,10 @@ fn secure_memory(bytes: u64) -> Result<Vec<Vec<u8>>, String> {
     {
         return Err(lacking(left, "MemoryMax leaves"));
     }
+    // This reads the program into the page cache and keeps it there, and the kernel provides the
+    // pages of each later allocation at once. As for the buffer pool, a limit on locked memory is
+    // no reason to fail.
+    let mut is_locked = mlockall(MlockAllFlags::MCL_CURRENT | MlockAllFlags::MCL_FUTURE).is_ok();
     let (mut pieces, mut held) = (Vec::new(), 0);
     while held < bytes {
         // Other programs allocate too, so check before each piece.
@@ -108,17 +112,20 @@ fn secure_memory(bytes: u64) -> Result<Vec<Vec<u8>>, String> {
             return Err(lacking(held + left, "this host has only"));
         }
         let mut piece = Vec::new();
-        piece
-            .try_reserve_exact(pool::PIECE_BYTES)
-            .map_err(|_| lacking(held, "the limits allow only"))?;
-        // Filling the piece with a byte other than zero makes the kernel provide its pages.
-        piece.resize(pool::PIECE_BYTES, 1);
+        if piece.try_reserve_exact(pool::PIECE_BYTES).is_err() {
+            // The limit on locked memory may be the cause, so try again without it.
+            if std::mem::take(&mut is_locked) && munlockall().is_ok() {
+                continue;
+            }
+            return Err(lacking(held, "the limits allow only"));
+        }
+        if !is_locked {
+            // Filling the piece with a byte other than zero makes the kernel provide its pages.
+            piece.resize(pool::PIECE_BYTES, 1);
+        }
         pieces.push(std::hint::black_box(piece));
         held += pool::PIECE_BYTES as u64;
     }
-    // This also reads the program into the page cache, and keeps it there. As for the buffer pool,
-    // a limit on locked memory is no reason to fail.
-    let _ = mlockall(MlockAllFlags::MCL_CURRENT);
     Ok(pieces)
 }
 
