@@ -241,7 +241,7 @@ fn a_deposed_primary_refuses_a_newer_claim_only_for_now() {
 }
 
 #[test]
-fn a_plain_write_ends_the_lease_only_while_the_owner_is_away() {
+fn a_plain_write_ends_a_local_lease_only_while_its_owner_is_away() {
     let (mut c, claim, connection) = attached(10, Options::default());
     c.must_write(A, 0, 8, 1);
     c.hang_up_now(connection);
@@ -255,6 +255,17 @@ fn a_plain_write_ends_the_lease_only_while_the_owner_is_away() {
     // The end of the lease is committed whenever the write is.
     c.crash(A, POWER);
     c.must_promote(B);
+    assert_eq!(c.present(B, claim), ENDED);
+    c.finish_on(B);
+}
+
+#[test]
+fn a_plain_write_ends_the_lease_of_another_host_that_seems_connected() {
+    let (mut c, claim, _) = attached(17, Options::default());
+    c.move_primary(A, B);
+    let connection = c.reconnect_and_write(B, claim);
+    c.must_write(B, 0, 8, 1);
+    assert_eq!(c.writers.state(connection), State::Closed);
     assert_eq!(c.present(B, claim), ENDED);
     c.finish_on(B);
 }

@@ -58,7 +58,7 @@ pub(super) struct Export {
     pub(super) connected: Option<(u64, Key)>,
     /// The lease of the last connection that has ended, with the step and the time of that end.
     pub(super) left: Option<(Key, u64, u64)>,
-    /// Whether a plain write was in the core while no owner was connected.
+    /// Whether a plain write was in the core while no owner on this node was connected.
     pub(super) is_exposed: bool,
 }
 
@@ -243,11 +243,15 @@ impl WriteLeaseChecker {
         }
     }
 
-    fn disconnect(&mut self, node: usize, volume: usize, now: u64) {
-        let step = self.next_step();
+    /// Returns whether a core has a plain write to a volume that may still wait for its admission.
+    pub(super) fn has_plain_write(&self, node: usize, volume: usize) -> bool {
         let is_plain = |w: &Write| (w.node, w.volume, w.writer) == (node, volume, None);
         let mut writes = self.unanswered.values().chain(self.unlogged.values());
-        let has_plain_write = writes.any(is_plain);
+        writes.any(is_plain)
+    }
+
+    fn disconnect(&mut self, node: usize, volume: usize, now: u64) {
+        let (step, has_plain_write) = (self.next_step(), self.has_plain_write(node, volume));
         let export = self.export(node, volume);
         export.is_exposed |= has_plain_write;
         if let Some((_, key)) = export.connected.take() {

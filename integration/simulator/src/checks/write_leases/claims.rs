@@ -35,13 +35,14 @@ impl WriteLeaseChecker {
         if let Some(fault) = self.find_fault(node, connection, grant, batches, log) {
             panic!("W3: node {index} accepts the claim {claim}, although {fault}");
         }
+        let is_exposed = grant.owner != index && self.has_plain_write(index, connection.volume);
         let step = self.next_step();
         self.accepted.insert(id, step);
         self.grants
             .entry(key)
             .and_modify(|grant| grant.accepted_at = Some(step));
         let export = self.export(index, connection.volume);
-        (export.connected, export.is_exposed) = (Some((id, key)), false);
+        (export.connected, export.is_exposed) = (Some((id, key)), is_exposed);
     }
 
     /// Returns the reason why a node must not accept a connection, if there is one.

@@ -13,9 +13,10 @@ impl WriteLeaseChecker {
     /// Records a write that a core has received. `claim` is that of its connection.
     pub(crate) fn on_write(&mut self, request: &Request, claim: Option<Claim>) {
         let (node, volume, step) = (request.node, request.volume, self.next_step());
-        let export = self.export(node, volume);
-        let newest = export.connected.map(|(id, _)| id);
-        export.is_exposed |= claim.is_none() && newest.is_none();
+        let connected = self.export(node, volume).connected;
+        let newest = connected.map(|(id, _)| id);
+        let has_local_owner = connected.is_some_and(|(_, key)| self.grants[&key].owner == node);
+        self.export(node, volume).is_exposed |= claim.is_none() && !has_local_owner;
         let is_late = request.connection.is_some() && request.connection != newest;
         let write = Write {
             node,
@@ -84,8 +85,8 @@ impl WriteLeaseChecker {
         }
     }
 
-    /// Checks that no lease is in force at record `seq` whose owner has missed a plain write. An
-    /// owner misses a write if it has been connected before, but at no time since the write
+    /// Checks that no lease is in force at record `seq` that a plain write must end. That is the
+    /// lease of another node, or one that has been connected before, but at no time since the write
     /// arrived.
     fn check_plain_write(&self, stamp: u64, write: Write, seq: u64, log: &LogChecker) {
         if self.grants.is_empty() {
@@ -95,6 +96,12 @@ impl WriteLeaseChecker {
         let Some(key) = live_key(table.get(volume_id(write.volume))) else {
             return;
         };
+        assert!(
+            self.grants.get(&key).is_none_or(|g| g.owner == write.node),
+            "W5: node {} takes the plain write {stamp}, and keeps lease {} of another node",
+            write.node,
+            key.0
+        );
         let accepted_at = self.grants.get(&key).and_then(|g| g.accepted_at);
         let export = &self.servers[write.node].exports[&write.volume];
         assert!(
