@@ -117,8 +117,11 @@ fn not_attached(device: &Path, attached: &[State]) -> String {
 
 /// Removes a fully or partly attached device and its record. With `force`, also if it is in use.
 pub(super) fn remove_device(state: &State, method: Method, force: bool) -> Result<(), Failure> {
-    if force && state.has(Mark::Held) {
-        control::fail(state, "it was detached by force");
+    if state.has(Mark::Held) {
+        if force {
+            control::fail(state, "it was detached by force");
+        }
+        let _ = kernel::resend_soon(state.device(), false);
     }
     control::dismiss(state);
     let detached = match method {

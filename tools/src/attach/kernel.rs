@@ -228,7 +228,6 @@ pub(super) fn detach(device: &Path, force: bool) -> Result<Detached, Failure> {
             let (why, device) = (refusal(device, &error), device.display());
             Failure::Failed(format!("{device} cannot be detached: {why}"))
         })?;
-        let _ = resend_soon(device, false);
     } else {
         client(&["-d".as_ref()], device)?;
     }

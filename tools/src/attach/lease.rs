@@ -98,8 +98,20 @@ impl Attachment {
         kernel::identifier(device) == Some(self.identifier())
     }
 
+    /// Releases the lease. Does not wait long for a frozen or unreachable server.
+    fn release(self) {
+        let (done, is_done) = std::sync::mpsc::channel();
+        let release = move || {
+            self.ask_to_release();
+            let _ = done.send(());
+        };
+        if std::thread::Builder::new().spawn(release).is_ok() {
+            let _ = is_done.recv_timeout(COMMIT_TIMEOUT);
+        }
+    }
+
     /// Only the Primary can release the lease, and that may be another node by now.
-    fn release(&self) {
+    fn ask_to_release(&self) {
         let release = |client: Result<Client, _>| {
             client.is_ok_and(|mut c| {
                 lease::release(&mut c, &self.lease.export, COMMIT_TIMEOUT).is_ok()

@@ -55,12 +55,12 @@ pub(super) fn protect() {
 
 /// Turns the signals into events.
 pub(super) fn forward_signals(events: &Sender<Event>) -> io::Result<()> {
-    let kinds: [(Signal, fn() -> Event); 3] = [
-        (STOP, || Event::Stop),
-        (REPLACE, || Event::Replace),
-        (CHECK, || Event::Check),
-    ];
-    for (signal, event) in kinds {
+    for signal in [STOP, REPLACE, CHECK] {
+        let event = move || match signal {
+            STOP => Event::Stop,
+            REPLACE => Event::Replace,
+            _ => Event::Check,
+        };
         let (mut reader, writer) = UnixStream::pair()?;
         signal_hook::low_level::pipe::register(signal as i32, writer)?;
         let events = events.clone();
