@@ -130,11 +130,14 @@ does 0 pbx-a attach rec "$T/rec"
 ln -s "$T/pbx-a/run" "$T/run"
 does 1 pbx-a attach --socket "$T/run/nbd.sock" data "$T/other"
 does 0 pbx-a attach --socket "$T/run/nbd.sock" data "$T/disk"
+leased() { ctl pbx-a status --json | grep -q '"owner": *"pbx-a"'; }
+wait_for 10 "nbdfuse has the write lease" leased
 say "a volume has one device on a host, and another volume its own"
 
 umount "$T/files"
 does 0 pbx-a detach "$T/disk"
 does 0 pbx-a detach "$T/rec"
+wait_for 10 "detach has released the leases" eval '! leased'
 attach pbx-a data
 does 1 pbx-a attach data "$T/disk"
 says "$loop"

@@ -1,5 +1,6 @@
 #!/bin/bash
 # PID 1 of the second guest of kernel.sh: "replctl attach" with the kernel's client, on three repld of its own.
+# The resource is below feature level 2 until the last part, so nbd-client attaches the devices. mount.sh tests the holder.
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin LANG=C
 mount -t proc proc /proc 2> /dev/null
 mount -t sysfs sys /sys 2> /dev/null
@@ -60,14 +61,21 @@ attached() { [ -e "/sys/block/$1/pid" ]; }
 detached() { ! attached "$1"; }
 by_hand() { must nbd-client -unix /run/pbx-a/nbd.sock -N "$1" -b 4096 "${@:3}" "$2"; }
 
-for n in "${names[@]}"; do
+# A resource that begins with an adopted disk has feature level 0.
+mkdir -p $disk/pbx-a/data
+truncate -s 64M $disk/pbx-a/data/{data,rec}.img
+must replctl create --adopt > /dev/null
+start pbx-a
+within 30 answers pbx-a
+must replctl promote
+for n in pbx-b pbx-c; do
     must $share/replctl --config /run/pbx.toml --node "$n" create > /dev/null
     start "$n"
+    within 30 answers "$n"
+    must replctl replace --timeout 300 "$n" <<< "$n"
 done
-for n in "${names[@]}"; do within 30 answers "$n"; done
-must replctl promote
 
-# with VERSION: the same with another nbd-client
+# with CLIENT: the same with each client of the kernel
 with() {
     does 0 attach data /dev/nbd0
     does 0 attach data /dev/nbd0
@@ -89,11 +97,11 @@ with() {
     exec 5<&-
     does 0 attach data /dev/nbd0
     does 0 detach /dev/nbd0
-    say "attached and detached by nbd-client $1"
+    say "attached and detached by $1"
 }
-with 3.24
+with "nbd-client 3.24"
 newer=$share/newer
-PATH=$newer:$PATH with 3.27
+PATH=$newer:$PATH with "nbd-client 3.27"
 
 # Numbers of processes come around soon, for what is below.
 echo 400 > /proc/sys/kernel/pid_max
@@ -203,5 +211,18 @@ must mount /dev/nbd0 /mnt/fs
 must umount /mnt/fs
 does 0 detach /dev/nbd0
 say "a device whose server is gone, or was restarted, is not attached, whatever is cached"
+
+does 0 attach --take-over data /dev/nbd0
+[ ! -e /run/replicator-attached/dev-nbd0/holder ] || fail "a device has a holder below feature level 2"
+does 0 resize --timeout 120 data 96MiB
+[ "$(cat /sys/block/nbd0/size)" = $((96 << 11)) ] || fail "the device has not grown"
+within 30 replctl upgrade
+must mount /dev/nbd0 /mnt/fs
+does 12 restart
+says /dev/nbd0
+must umount /mnt/fs
+does 0 detach /dev/nbd0
+with "a holder"
+say "a device from before the upgrade keeps working, and bars a restart"
 touch $share/passed
 off

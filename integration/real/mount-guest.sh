@@ -57,11 +57,13 @@ both_write() {
 }
 # loss WHAT COMMANDS: the commands take the server away, and end when one serves again
 loss() {
-    local from to
+    local from to outage=
     read -r from _ < /proc/uptime
     eval "$2"
     read -r to _ < /proc/uptime
-    echo "$from $to $1" >> /run/losses
+    # A restart spends most of its time on preparations, while the old program serves.
+    [ "$1" != "replctl restart" ] || outage=$(sed -n 's/.*after a pause of \([0-9.]*\) s/\1/p' /run/said)
+    echo "$from $to ${outage:--} $1" >> /run/losses
     both_write
     say "survived: $1"
 }
@@ -101,8 +103,7 @@ within 10 no_holder nbd0
 both_write
 loss "killed together with the holder" 'end KILL pbx-a; start pbx-a; promote pbx-a; does 0 pbx-a attach --timeout 120 files /dev/nbd0'
 within 30 settled pbx-a
-loss "stopped, pbx-b promoted" 'end TERM pbx-a; promote pbx-b'
-start pbx-a
+loss "demoted by force, pbx-b promoted" 'does 0 pbx-a demote --force; promote pbx-b'
 within 30 settled pbx-b
 
 bytes() { echo $(($(cat "/sys/block/$1/size") * 512)); }
@@ -113,10 +114,12 @@ does 0 pbx-b resize --timeout 120 files 80MiB
 within 10 has_bytes nbd0 $((80 << 20))
 say "a device on another host than the Primary learns its new size"
 
-loss "replctl restart on another host" 'restart pbx-b'
-loss "demoted by force, pbx-a promoted" 'does 0 pbx-b demote --force; promote pbx-a'
+loss "the holder killed while it relays" 'kill -KILL "$(holder nbd0)"; within 10 no_holder nbd0; does 0 pbx-a attach --timeout 120 files /dev/nbd0'
+loss "frozen on another host, pbx-c promoted" 'kill -STOP ${pid[pbx-b]}; promote pbx-c'
+kill -CONT "${pid[pbx-b]}"
+within 30 settled pbx-c
+loss "demoted by force, pbx-a promoted" 'does 0 pbx-c demote --force; promote pbx-a'
 within 30 settled pbx-a
-loss "replctl restart" 'restart pbx-a'
 
 # grows VOLUME nbdN DIRECTORY MIB
 grows() {
@@ -132,6 +135,8 @@ grows db nbd1 /mnt/xfs 448
 both_write
 say "ext4 and XFS have grown while mounted"
 
+loss "stopped, pbx-b promoted" 'end TERM pbx-a; promote pbx-b'
+
 touch /run/stop
 must wait $writing
 must wait $inserting
@@ -140,13 +145,14 @@ must umount /mnt/ext4 /mnt/xfs
 ! dmesg | grep -E 'I/O error|EXT4-fs error|Corruption' >&2 || fail "the kernel has logged errors"
 for device in nbd0 nbd1; do
     does 0 pbx-a detach /dev/$device
-    no_holder $device || fail "the holder of /dev/$device is left"
+    within 10 no_holder $device
+    [ "$(cat /sys/block/$device/queue/io_timeout)" = 30000 ] || fail "/dev/$device keeps its short timer"
 done
 [ ! -e /run/replicator-attached ] || fail "records are left: $(ls -R /run/replicator-attached)"
 writer pauses /run/synced /run/losses >> $share/progress || fail "no pauses"
 
 # Nothing is cached on new devices of another node.
-does 0 pbx-a demote
+does 0 pbx-b demote
 promote pbx-c
 attach_both pbx-c
 must e2fsck -fn /dev/nbd0 >&2

@@ -29,8 +29,9 @@ must mount /dev/ubda $disk
 names=(pbx-a pbx-b pbx-c)
 declare -A pid=()
 ctl() { $share/replctl --config $config --node "$@"; }
+# A test may keep a device open as descriptor 5.
 start() {
-    $share/repld --config $config --node "$1" >> "/run/$1.log" 2>&1 &
+    $share/repld --config $config --node "$1" >> "/run/$1.log" 2>&1 5<&- &
     pid[$1]=$!
 }
 # end SIGNAL NODE
@@ -82,4 +83,4 @@ no_holder() { ! holder "$1" > /dev/null; }
 uses() { tail -n 1 "/run/replicator-attached/dev-$1/log" | grep -q "is connected to $2"; }
 waits() { grep -q '"connected":false' "/run/replicator-attached/dev-$1/report"; }
 # restart NODE: a stalled guest may lack a majority for a moment, and then nothing has changed
-restart() { within 30 ctl "$1" restart > /dev/null; }
+restart() { within 60 ctl "$1" restart --reservation 120 2> /run/said; }

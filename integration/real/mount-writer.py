@@ -3,9 +3,10 @@
 
     write DIR LOG STOP   writes until the file STOP exists; LOG gets the time of each sync
     verify DIR LOG       checks the files in DIR against LOG
-    pauses LOG LOSSES    prints the longest pause for each line "BEGIN END WHAT" of LOSSES
+    pauses LOG LOSSES    prints the longest pause for each line of LOSSES
 
-Times are seconds since the boot, as in /proc/uptime.
+A line of LOSSES is "BEGIN END OUTAGE WHAT". BEGIN and END are seconds since the boot, as in
+/proc/uptime. OUTAGE is "-" if the server was away for all of that time.
 """
 
 import mmap
@@ -35,7 +36,9 @@ def write(directory: str, log: str, stop: str) -> None:
     with open(log, "w", buffering=1) as times:
         while not os.path.exists(stop):
             # A write of an earlier connection that landed late would show here.
-            if number and (os.preadv(latest, [aligned], 0), aligned[:]) != (BLOCK, block(number - 1)):
+            aligned[:] = bytes(BLOCK)
+            os.preadv(latest, [aligned], 0)
+            if number and aligned[:] != block(number - 1):
                 sys.exit(f"the overwritten block is not version {number - 1}")
             aligned[:] = block(number)
             os.pwrite(latest, aligned, 0)
@@ -58,10 +61,11 @@ def verify(directory: str, log: str) -> None:
 def pauses(log: str, losses: str) -> None:
     gaps = list(pairwise(synced(log)))
     for line in Path(losses).read_text().splitlines():
-        first, second, what = line.split(" ", 2)
+        first, second, away, what = line.split(" ", 3)
         begin, end = float(first), float(second)
         pause = max(after - before for before, after in gaps if after > begin and before < end)
-        print(f"outage {end - begin:.1f} s, pause {pause:.1f} s: {what}")
+        outage = end - begin if away == "-" else float(away)
+        print(f"outage {outage:.1f} s, pause {pause:.1f} s: {what}")
 
 
 match sys.argv[1:]:

@@ -1,6 +1,6 @@
 #!/bin/bash
 # Mounts that survive their server, with the kernel's NBD client in a User-mode Linux guest: a syncing writer on ext4 and PostgreSQL
-# on XFS go through ten losses of the server, and both file systems grow while they are mounted. Prints the pauses.
+# on XFS go through ten losses of the server and one of the holder, and both file systems grow while they are mounted. Prints the pauses.
 . "$(dirname "$0")/lib.sh"
 . "$(dirname "$0")/guest.sh"
 need_root

@@ -1,0 +1,12 @@
+#!/bin/bash
+# When a device must not reconnect, and that it reconnects while memory is short, with the kernel's NBD client in a User-mode Linux guest.
+. "$(dirname "$0")/lib.sh"
+. "$(dirname "$0")/guest.sh"
+need_root
+need nbd-client nbdcopy mkfs.ext4 ip nsenter
+need_guest
+scratch
+
+share_nodes
+boot mount-rules 640M "$here/mount-rules-guest.sh" "ubda=$T/disk"
+until_halted 1200

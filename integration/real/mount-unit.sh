@@ -1,0 +1,14 @@
+#!/bin/bash
+# The holder as replicator-attach@.service, beside repld@.service with the ExecStopPost= line of the guides, under systemd as PID 1 in a
+# User-mode Linux guest.
+. "$(dirname "$0")/lib.sh"
+. "$(dirname "$0")/guest.sh"
+need_root
+need nbd-client mkfs.ext4 modprobe ip nsenter awk
+need_systemd
+need_guest
+scratch
+
+share_hosts "$here/mount-unit-guest.sh"
+boot_hosts mount-unit
+until_halted 900
