@@ -193,7 +193,7 @@ done
 
 say "a host resets itself when it was fenced as Primary, and not otherwise"
 mkdir "$T/fake"
-printf '#!/bin/sh\ncat "$FAKE_EVENTS"\nexec sleep 60\n' > "$T/fake/replctl"
+printf '#!/bin/sh\n[ "$3" != ocf ] || exec echo "socket $FAKE_EVENTS.run/admin.sock"\ncat "$FAKE_EVENTS"\nexec sleep 60\n' > "$T/fake/replctl"
 chmod 755 "$T/fake/replctl"
 event() { printf '{"time":"-","kind":"%s","what":"%s","name":"pbx","changes":{%s}}\n' "$1" "$2" "$3"; }
 # resets WHICH SECONDS: whether those events reset the host, within that time
@@ -211,7 +211,11 @@ resets() {
 { event exists resource '"fenced":true,"role":"Secondary"'; event change resource '"fenced":true'; } > "$T/events.booted"
 { event exists resource '"fenced":false,"role":"Primary"'; event change peer '"fenced":true'; } > "$T/events.peer"
 { event exists resource '"fenced":false,"role":"Primary"'; event change resource '"role":"Secondary"'; event change resource '"fenced":true'; } > "$T/events.demoted"
-for which in cut frozen; do resets $which 20 || die "a host that was $which does not reset itself"; done
+# The same events during "replctl restart": the service still runs.
+cp "$T/events.demoted" "$T/events.restarting"
+mkdir "$T/events.restarting.run"
+echo '{"reserved":true}' > "$T/events.restarting.run/restart"
+for which in cut frozen restarting; do resets $which 20 || die "a host that was $which does not reset itself"; done
 for which in booted peer demoted; do ! resets $which 3 || die "a host resets itself: $which"; done
 
 say "the configurations in the Pacemaker guide and reference are valid, and equal in crmsh and pcs"

@@ -61,6 +61,8 @@ losses_before=$(losses)
 loss_is_seen() { [ "$(losses)" -gt "$losses_before" ]; }
 run pbx-a "kill -KILL $(systemctl show -P MainPID repld@pbx)"
 within 30 loss_is_seen
+# The device waits for a Primary until it is given up.
+run pbx-a "replctl detach --force --timeout 1 /dev/nbd0"
 on pbx-a "timeout 20 dd if=/dev/zero of=/srv/pbx/lost bs=1M count=1 conv=fsync status=none" && fail "the dead mount takes writes"
 [ $? = 124 ] && fail "a write to the dead mount hangs"
 # On hosts with a kernel of their own this can come later.

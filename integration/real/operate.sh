@@ -48,7 +48,9 @@ edit_configs '/^\[\[volume\]\]/ { N; /recordings/ { N; d } }'
 
 follow operate "Grow a volume"
 edit_configs 's/"256MiB"/"512MiB"/'
-follow clients "After a resize"
+# These hosts use nbdfuse, which gets the new size only when it is attached again.
+disk=$T/pbx-a/disk0
+on pbx-a "umount /srv/pbx && replctl detach $disk && replctl attach data $disk && e2fsck -fp $disk && resize2fs $disk && mount $disk /srv/pbx"
 on pbx-a "test \$(df --output=size -m /srv/pbx | tail -n 1) -gt 400"
 
 follow operate "Take a host out of service"
@@ -60,5 +62,8 @@ chmod 755 "$T/bin/service"
 edit_configs "\$a[failover]\ncommand = \"$T/bin/service\""
 for n in "${names[@]}"; do on "$n" "replctl adjust && systemctl start replicator-failover@pbx"; done
 follow operate "Move the service"
+# An adopted disk starts at feature level 0.
+on pbx-b "replctl upgrade"
+follow operate "Update without stopping the service"
 
 for page in from-drbd status clients operate ../../README; do all_followed $page; done

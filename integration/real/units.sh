@@ -3,6 +3,7 @@
 # PID 1 with the units that docs/guides/failover.md prints, in a User-mode Linux guest of three hosts that is reset twice.
 . "$(dirname "$0")/lib.sh"
 . "$(dirname "$0")/guest.sh"
+. "$(dirname "$0")/units-page.sh"
 need_root
 need nbd-client mkfs.ext4 debugfs modprobe ip nsenter nbdkit awk
 need_systemd
@@ -11,14 +12,7 @@ ls /usr/lib/uml/modules/*/kernel/drivers/watchdog/softdog.ko > /dev/null 2>&1 ||
 scratch
 
 share_hosts "$here/units-guest.sh"
-# The page's units, each under its name.
-awk -v to="$share/units/" '
-    /^```ini$/ { on = 1; next }
-    /^```/ { on = 0 }
-    on && /^# [^ ]+\.(service|mount|target|conf)(:.*)?$/ { file = $2; sub(/:$/, "", file); dir = to file; sub(/[^\/]*$/, "", dir); system("mkdir -p " dir) }
-    on && file { print > (to file) }
-' "$here/../../docs/guides/failover.md"
-[ -s "$share/units/pbx.target" ] || die "docs/guides/failover.md prints no pbx.target"
+share_units
 
 boot_hosts units
 until_halted 900
