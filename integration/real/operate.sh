@@ -59,7 +59,9 @@ edit_configs '/^\[\[volume\]\]/ { N; /recordings/ { N; d } }'
 
 follow operate "Grow a volume"
 edit_configs 's/"256MiB"/"512MiB"/'
-follow clients "After a resize"
+# These hosts use nbdfuse, which gets the new size only when it is attached again.
+disk=$T/pbx-a/disk0
+on pbx-a "umount /srv/pbx && replctl detach $disk && replctl attach data $disk && e2fsck -fp $disk && resize2fs $disk && mount $disk /srv/pbx"
 on pbx-a "test \$(df --output=size -m /srv/pbx | tail -n 1) -gt 400"
 
 until_healthy pbx-a
@@ -74,5 +76,8 @@ for n in "${names[@]}"; do on "$n" "replctl adjust && systemctl start replicator
 for n in "${names[@]}"; do wait_for 30 "auto-failover reports on $n" service_report "$n" report; done
 wait_for 30 "the service runs on pbx-a" service_report pbx-a 'report["phase"] == "running"'
 follow operate "Move the service"
+# An adopted disk starts at feature level 0.
+on pbx-b "replctl upgrade"
+follow operate "Update without stopping the service"
 
 for page in from-drbd status clients operate ../../README; do all_followed $page; done
