@@ -35,10 +35,11 @@ impl LogChecker {
         let Some(&newest) = records.last().filter(|_| self.has_comparable_log(node)) else {
             return;
         };
-        assert_eq!(
-            superblock.config.as_ref().map(|c| c.at),
-            Some(newest),
-            "S1: node {} stores another config than that of record {applied}",
+        // A fresh node may receive a config before its record (D3).
+        let stored = superblock.config.as_ref().map(|c| c.at);
+        assert!(
+            stored.is_some_and(|at| at == newest || at.seq > applied.seq),
+            "S1: node {} stores the config of {stored:?} at record {applied}, but the log has {newest}",
             node.index
         );
         // Every epoch begins with a config. A superblock may have dropped the oldest epochs.
