@@ -189,6 +189,8 @@ impl WriteLeaseChecker {
         take_over: bool,
         now: u64,
     ) {
+        // A plain write has ended the former lease. An early phase makes the record much later.
+        let is_exposed = self.export(node.index, volume).is_exposed;
         let server = &self.servers[node.index];
         let grant = Grant {
             command,
@@ -196,7 +198,7 @@ impl WriteLeaseChecker {
             owner: node.index,
             volume,
             mark: durable_mark(node, node.index),
-            may_replace: take_over || self.has_waited(node, volume, now),
+            may_replace: take_over || is_exposed || self.has_waited(node, volume, now),
             early: node.view.serves_early().then_some(server.drops),
             early_writes: Vec::new(),
             record: None,
