@@ -335,8 +335,9 @@ impl Leases {
         let is_granted = lease.backs(claim) && lease.state == LeaseState::Active;
         match (is_granted || lasts && planted!(LeaseBeforeCommit), lasts) {
             (true, true) => Ok(()),
-            // A Primary with a valid lease knows every committed record.
-            (false, false) => Err(ClaimRefusal::Ended),
+            // A Primary with a valid lease knows every committed record. An uncommitted grant may
+            // survive a failover without the record that ends it.
+            (false, false) if self.is_settled(disk) => Err(ClaimRefusal::Ended),
             _ => Err(ClaimRefusal::Undecided),
         }
     }

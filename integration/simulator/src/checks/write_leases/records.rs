@@ -65,6 +65,13 @@ impl WriteLeaseChecker {
             }
             self.check_early_writes_precede(new, batches);
         }
+        // A lease that ends in the turn of its grant is never active in a record.
+        let highest = table.iter().map(|(_, lease)| lease.number.0).max();
+        for (&(number, _), grant) in &mut self.grants {
+            if grant.owner == node.index && Some(number) <= highest {
+                grant.record.get_or_insert((epoch, seq));
+            }
+        }
     }
 
     /// Checks that a lease in a record was requested at this node, and may replace `old`.

@@ -193,6 +193,17 @@ fn a_lease_is_reported_and_served_only_once_it_is_committed() {
 }
 
 #[test]
+fn a_lease_that_ends_before_its_grant_is_committed_is_not_yet_refused_for_good() {
+    let mut node = Node::at_level(WRITE_LEASE_LEVEL);
+    let claim = node.take(false).unwrap();
+    node.turn();
+    node.write(None, 1);
+    assert_eq!(node.check(claim), Err(ClaimRefusal::Undecided));
+    node.commit();
+    assert_eq!(node.check(claim), Err(ClaimRefusal::Ended));
+}
+
+#[test]
 fn a_number_that_was_cut_and_granted_again_does_not_serve_its_first_claim() {
     let mut node = Node::at_level(WRITE_LEASE_LEVEL);
     let first = node.take(false).unwrap();
