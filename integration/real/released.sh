@@ -178,8 +178,13 @@ goes_on "pbx-b has restarted in place"
 by old ctl pbx-b status > "$T/said" 2>&1 || die "status of an upgraded node by the old replctl: $(cat "$T/said")"
 kill9 pbx-c
 by old start pbx-c
-wait_for 30 "pbx-b says that pbx-c is too old" too_old pbx-c
-kill9 pbx-c
+if is_early_build; then
+    wait_for 30 "pbx-b says that pbx-c is too old" too_old pbx-c
+    kill9 pbx-c
+else
+    wait_for 30 "the old repld refuses the upgraded disks" grep -q "feature level 2, and this version knows 1" "$T/pbx-c.log"
+    wait "${node_pid[pbx-c]}" && die "the old repld has exited without an error"
+fi
 by new start pbx-c
 has_everything pbx-c
 say "the resource is upgraded, and admits only nodes with its feature level"
