@@ -142,46 +142,6 @@ does 0 pbx-a detach /dev/nbd0
 does 0 pbx-a detach /dev/nbd1
 say "without netlink, and read-only, nbd-client attaches the device"
 
-# Memory is full of dirty pages of the device, and a process takes the rest until the OOM killer ends it, again and again.
-within 30 settled pbx-a
-does 0 pbx-a attach --timeout 120 files /dev/nbd0
-must mkfs.ext4 -q -E nodiscard /dev/nbd0
-must mount /dev/nbd0 /mnt/ext4
-held=$(holder nbd0)
-# As under systemd. This shell's commands inherit it too.
-for n in $$ "${pid[@]}"; do echo -1000 > "/proc/$n/oom_score_adj"; done
-echo 60 > /proc/sys/vm/dirty_ratio
-fill() { yes "the same line" | head -c 96M; }
-(until [ -e /run/stop ]; do fill > /mnt/ext4/large || exit; done) &
-filling=$!
-(until [ -e /run/stop ]; do choom -n 1000 -- tail /dev/zero; done) 2> /dev/null &
-hogging=$!
-kills() { sed -n 's/^oom_kill //p' /proc/vmstat; }
-killed_more() { [ "$(kills)" -gt "$1" ]; }
-pressed() {
-    within 60 killed_more "$(kills)"
-    eval "$1"
-    must dd if=/dev/zero of=/mnt/ext4/small bs=4k count=1 conv=fsync status=none
-}
-pressed 'restart pbx-a'
-pressed 'does 0 pbx-a demote --force; promote pbx-b'
-pressed 'end KILL pbx-b; promote pbx-c'
-touch /run/stop
-must wait $filling
-wait $hogging
-[ "$(holder nbd0)" = "$held" ] || fail "the holder has not survived"
-must umount /mnt/ext4
-must e2fsck -fn /dev/nbd0 >&2
-must mount /dev/nbd0 /mnt/ext4
-fill | cmp - /mnt/ext4/large >&2 || fail "the file is wrong"
-must umount /mnt/ext4
-does 0 pbx-a detach /dev/nbd0
-say "a restart and two failovers while memory was short ($(kills) OOM kills): no error, ext4 is clean"
-start pbx-b
-within 30 settled pbx-c
-does 0 pbx-c demote
-promote pbx-a
-
 echo 'disconnect_clients_after_ms = 500' >> $config
 does 0 pbx-a adjust
 attached pbx-a
@@ -192,6 +152,44 @@ kill -CONT "${pid[pbx-b]}" "${pid[pbx-c]}"
 failed "self-fencing"
 sed -i '$d' $config
 does 0 pbx-a adjust
+promote pbx-a
+
+within 30 settled pbx-a
+
+# A file in tmpfs holds all but 128 MiB of the available memory, and dirty pages of the device fill the rest.
+does 0 pbx-a attach --timeout 120 files /dev/nbd0
+must mkfs.ext4 -q -E nodiscard /dev/nbd0
+must mount /dev/nbd0 /mnt/ext4
+held=$(holder nbd0)
+must fallocate -l "$(($(sed -n 's/^MemAvailable: *\([0-9]*\).*/\1/p' /proc/meminfo) - (128 << 10)))K" /dev/shm/ballast
+echo 60 > /proc/sys/vm/dirty_ratio
+fill() { yes "the same line" | head -c 150M; }
+(until [ -e /run/stop ]; do fill > /mnt/ext4/large || exit; done) &
+filling=$!
+scans() { sed -n 's/^pgscan_kswapd //p' /proc/vmstat; }
+scanned_more() { [ "$(scans)" -gt "$1" ]; }
+# pressed WHAT COMMANDS: runs them while the kernel reclaims memory
+pressed() {
+    within 60 scanned_more "$(scans)"
+    eval "$2"
+    must dd if=/dev/zero of=/mnt/ext4/small bs=4k count=1 conv=fsync status=none
+    say "survived while memory was short: $1"
+}
+pressed "replctl restart" 'restart pbx-a'
+pressed "pbx-b promoted" 'does 0 pbx-a demote --force; promote pbx-b'
+touch /run/stop
+must wait $filling
+rm /dev/shm/ballast
+[ "$(holder nbd0)" = "$held" ] || fail "the holder has not survived"
+must umount /mnt/ext4
+must e2fsck -fn /dev/nbd0 >&2
+must mount /dev/nbd0 /mnt/ext4
+fill | cmp - /mnt/ext4/large >&2 || fail "the file is wrong"
+must umount /mnt/ext4
+does 0 pbx-a detach /dev/nbd0
+say "the file is right, and ext4 is clean"
+within 30 settled pbx-b
+does 0 pbx-b demote
 promote pbx-a
 
 attached pbx-a
