@@ -3,6 +3,7 @@
 //! lost (P1).
 
 mod moves;
+mod restarts;
 mod verdicts;
 
 use std::fs::File;
@@ -113,7 +114,10 @@ impl Failover {
             .append(true)
             .open(log)
             .expect("a log");
-        Command::new(&self.scene.cluster.programs().replctl)
+        // Tests of updates install their own copy.
+        let installed = Some(self.dir.path().join("replctl")).filter(|path| path.exists());
+        let built = &self.scene.cluster.programs().replctl;
+        Command::new(installed.as_ref().unwrap_or(built))
             .arg("--config")
             .arg(self.scene.cluster.config())
             .args(["--node", name, "auto-failover"])

@@ -358,9 +358,13 @@ pub(super) enum Verb {
     /// volume is already attached there. /dev/nbdN uses the kernel's NBD client. Any other DEVICE
     /// becomes a link to a loop device on top of nbdfuse.
     ///
-    /// Without a quorum, I/O on the device waits indefinitely. No other client may write to an
-    /// attached volume, because the device's cache would corrupt it: detach before you restore a
-    /// backup. A second device for the same volume on this host is refused.
+    /// Without a quorum, I/O on the device waits indefinitely. From feature level 2 on, the command
+    /// takes the volume's write lease, and is refused while another host has it. /dev/nbdN then
+    /// also reconnects after a restart of repld.
+    ///
+    /// No other client may write to an attached volume, because the device's cache would corrupt
+    /// it: detach before you restore a backup. A second device for the same volume on this host is
+    /// refused.
     Attach(AttachArgs),
     /// Detach a block device
     ///
