@@ -122,7 +122,7 @@ import socket, sys
 admin = socket.socket(socket.AF_UNIX)
 admin.connect(sys.argv[1])
 admin.sendall(sys.argv[2].encode() + b"\n")
-print(admin.makefile().readline())' "$T/$primary/run/admin.sock" "$1"
+sys.stdout.write(admin.makefile().readline())' "$T/$primary/run/admin.sock" "$1"
 }
 take_lease() { ask '{"verb":"take-lease","volume":"db","take_over":false,"timeout_ms":60000}'; }
 has_restarted() { ask '{"verb":"await-restart"}' 2> /dev/null | grep -q '"is_primary":true'; }
