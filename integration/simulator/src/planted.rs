@@ -96,20 +96,19 @@ fn seeds(bug: Bug) -> u64 {
         | Bug::BlankGrantCounts
         | Bug::OldVotersForgotten
         | Bug::NewRuleTooEarly => 1200,
-        // Half of all runs have owners of write leases, and a quarter have reservations.
+        // Half of all runs have owners of write leases, and a third have reservations.
         Bug::LowerLeaseServed
-        | Bug::OtherHistoryServed
         | Bug::PlainWriteKeepsLease
+        | Bug::LeaseBeforeCommit
+        | Bug::LeasesForgotten => SAMPLE_SEEDS_MAX,
+        Bug::OtherHistoryServed
         | Bug::FenceKeepsLease
         | Bug::OldWriterStays
         | Bug::ParkedWriteSurvives
         | Bug::HeldLeaseTaken
-        | Bug::LeaseBeforeCommit
         | Bug::LeasesNotResynced
-        | Bug::LeasesForgotten
         | Bug::EarlyLeaseBehindWrites
         | Bug::EarlyLeaseActiveAtOnce
-        | Bug::ShrinkKeepsLease
         | Bug::ReservationIgnored
         | Bug::ReservationNotDurable
         | Bug::ReservationEndsWithTerm
@@ -117,7 +116,8 @@ fn seeds(bug: Bug) -> u64 {
         | Bug::ReleaseWithoutWait
         | Bug::LateReleaseAccepted
         | Bug::ReservationOutlastsFence
-        | Bug::VotersChangeWhileReserved => 200,
+        | Bug::VotersChangeWhileReserved => 400,
+        Bug::ShrinkKeepsLease => 1200,
     }
 }
 

@@ -87,3 +87,24 @@ pub(super) fn drop_while_reserved(c: &mut Cluster, rng: &mut Rng) -> bool {
     c.admin(primary, AdminCommand::Drop { peer, deadline });
     true
 }
+
+/// Delivers the release of one reservation again after the next one is granted. The Primary then
+/// steps down, and another node asks for an epoch.
+pub(super) fn release_late(c: &mut Cluster, rng: &mut Rng) -> bool {
+    let Some((primary, next)) = c.primary().zip(running(c, rng)).filter(|(p, n)| p != n) else {
+        return false;
+    };
+    for _ in 0..2 {
+        c.release_reservation(primary);
+        let id = c.begin_reserve(primary, duration_ms(c, rng));
+        c.run_until(lease(c), |c| c.admin_results.contains_key(&id));
+        c.run_for(10 * MS);
+    }
+    for voter in 0..c.nodes.len() {
+        c.repeat_release(primary, voter);
+    }
+    c.admin(primary, AdminCommand::Demote);
+    let deadline = c.deadline(next, 2 * lease(c));
+    c.admin(next, AdminCommand::Promote { deadline });
+    true
+}

@@ -166,4 +166,5 @@ pub(crate) const FAULTS: &[Fault] = &[
     fault("restart under a reservation", 25, 6, restart_primary).since(5),
     fault("contested restart", 100, 3, contest_restart).since(5),
     fault("drop under a reservation", 5, 12, drop_while_reserved).since(5),
+    fault("late release", 8, 12, release_late).since(5),
 ];
