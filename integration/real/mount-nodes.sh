@@ -83,4 +83,5 @@ no_holder() { ! holder "$1" > /dev/null; }
 uses() { tail -n 1 "/run/replicator-attached/dev-$1/log" | grep -q "is connected to $2"; }
 waits() { grep -q '"connected":false' "/run/replicator-attached/dev-$1/report"; }
 # restart NODE: a stalled guest may lack a majority for a moment, and then nothing has changed
-restart() { within 60 ctl "$1" restart --reservation 120 2> /run/said; }
+try_restart() { ctl "$1" restart --reservation 120 2> /run/said || ! cat /run/said >&2; }
+restart() { within 60 try_restart "$1"; }

@@ -35,7 +35,7 @@ again() {
     promote "$1"
 }
 
-cluster raw=32MiB files=192MiB
+cluster raw=32MiB files=320MiB
 
 attached pbx-a --local
 end KILL pbx-a
@@ -156,14 +156,15 @@ promote pbx-a
 
 within 30 settled pbx-a
 
-# A file in tmpfs holds all but 128 MiB of the available memory, and dirty pages of the device fill the rest.
+# A file in tmpfs holds all but 208 MiB of the available memory, and dirty pages of the device fill the rest.
+# A restart needs 112 MiB of that for the next repld.
 does 0 pbx-a attach --timeout 120 files /dev/nbd0
 must mkfs.ext4 -q -E nodiscard /dev/nbd0
 must mount /dev/nbd0 /mnt/ext4
 held=$(holder nbd0)
-must fallocate -l "$(($(sed -n 's/^MemAvailable: *\([0-9]*\).*/\1/p' /proc/meminfo) - (128 << 10)))K" /dev/shm/ballast
+must fallocate -l "$(($(sed -n 's/^MemAvailable: *\([0-9]*\).*/\1/p' /proc/meminfo) - (208 << 10)))K" /dev/shm/ballast
 echo 60 > /proc/sys/vm/dirty_ratio
-fill() { yes "the same line" | head -c 150M; }
+fill() { yes "the same line" | head -c 256M; }
 (until [ -e /run/stop ]; do fill > /mnt/ext4/large || exit; done) &
 filling=$!
 scans() { sed -n 's/^pgscan_kswapd //p' /proc/vmstat; }
