@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use replicator::io::READ_BYTES_MAX;
+use replicator::io::{HEADER_BLOCKS, READ_BYTES_MAX};
 use replicator::memory::{Memory, Purpose};
 use replicator::replica::CLIENT_BLOCKS_MIN;
 use replicator::types::*;
@@ -93,7 +93,14 @@ impl Progress {
                 self.waiting.insert(node, id);
             }
         }
-        if ample || holds || net.holds_buffers_of(node) {
+        // A request keeps its buffer while it waits for a repair.
+        let is_held_by_repairs = || {
+            let own = requests.values().filter(|r| r.node == node && r.submitted);
+            let waiting = own.filter(|r| may_wait_for_repair(primary, r, requests));
+            let blocks = waiting.map(|r| r.blocks().count() as u32 + HEADER_BLOCKS);
+            has_ample_memory_with(primary, blocks.sum())
+        };
+        if ample || holds || net.holds_buffers_of(node) || is_held_by_repairs() {
             self.short_turns.remove(&node);
             return;
         }
@@ -107,10 +114,17 @@ impl Progress {
 }
 
 fn has_ample_memory(node: &Node) -> bool {
+    has_ample_memory_with(node, 0)
+}
+
+/// Returns whether a node's memory would be ample with `client_blocks` more for its clients.
+fn has_ample_memory_with(node: &Node, client_blocks: u32) -> bool {
     node.replica.as_ref().is_some_and(|replica| {
         let memory = replica.memory();
-        let is_ample = |p| memory.free_blocks(p) >= AMPLE_BLOCKS.min(memory.total_blocks(p) / 2);
-        is_ample(Purpose::Client) && is_ample(Purpose::Core)
+        let is_ample = |purpose, more: u32| {
+            memory.free_blocks(purpose) + more >= AMPLE_BLOCKS.min(memory.total_blocks(purpose) / 2)
+        };
+        is_ample(Purpose::Client, client_blocks) && is_ample(Purpose::Core, 0)
     })
 }
 
