@@ -23,9 +23,6 @@ use crate::types::*;
 /// The delay before an operation that failed for lack of space is retried.
 pub(super) const NO_ROOM_NS: u64 = 5_000_000_000;
 
-/// The most dirty checksum pages that a merge accumulates before it writes them.
-const MERGED_PAGES_MAX: usize = 2048;
-
 /// Returns whether `error` means lack of space, which an operator can fix.
 pub(crate) fn is_no_room(error: DiskError) -> bool {
     const ENOSPC: i32 = 28;
@@ -226,6 +223,9 @@ impl<M: Memory> Disk<M> {
             // Fail at once, because the job's other operations may never complete.
             return result.map_err(failure(STORE));
         }
+        if result.is_err() {
+            self.pages.note_failed_flush();
+        }
         current.error = current.error.or(result.err());
         Ok(())
     }
@@ -281,10 +281,11 @@ impl<M: Memory> Disk<M> {
         staged: &mut Staged<'_>,
         current: &mut Current<M::Buffer>,
     ) -> Result<Next, Failure> {
-        if current.in_flight == 0
-            && let Some(error) = current.error.take()
-        {
-            return handle_job_error(env, current, error);
+        if current.in_flight == 0 {
+            self.pages.end_round(&mut self.sums);
+            if let Some(error) = current.error.take() {
+                return handle_job_error(env, current, error);
+            }
         }
         // An apply keeps many writes in flight, and may issue more after each completion.
         let is_apply = matches!(current.job, Job::Apply);
@@ -331,15 +332,16 @@ impl<M: Memory> Disk<M> {
                 // end and become due again forever.
                 let early = is_apply && self.applier.touched != 0 && planted!(SumsAfterFloor);
                 if !all_written && !early {
+                    if self.pages.is_round_full() && self.pages.is_idle() {
+                        current.in_flight = self.pages.flush(env);
+                    }
                     return Ok(Next::Wait);
                 }
                 if flushes_late {
                     current.in_flight = self.flush(env, &current.job);
                 }
-                if self.pages.take_needs_flush() && !early {
-                    let file = SideFile::Sums;
-                    env.issue(For::Job, DiskOp::SideFlush { file });
-                    current.in_flight += 1;
+                if !early {
+                    current.in_flight += self.pages.flush(env);
                 }
                 current.step = Step::Record;
             }
@@ -352,7 +354,10 @@ impl<M: Memory> Disk<M> {
                     current.error = lost;
                     return Ok(Next::Continue);
                 }
-                current.step = Step::End(self.record_job(staged, &current.job));
+                current.step = match &current.job {
+                    Job::Merge(merge) if !merge.is_done() => Step::Work,
+                    job => Step::End(self.record_job(staged, job)),
+                };
             }
             Step::End(_) => return Ok(Next::Done(Ok(()))),
         }
@@ -422,8 +427,11 @@ impl<M: Memory> Disk<M> {
                 // The dirty pages of a large volume would not fit in memory. The pages may be
                 // written ahead of the stores, because nothing relies on them until the merge is
                 // complete.
-                if self.sums.dirty_pages() > MERGED_PAGES_MAX && !self.write_sums(env) {
-                    return Next::Wait;
+                if self.sums.dirty_pages() >= self.pages.round_pages_max
+                    && merge.is_between_pieces()
+                {
+                    current.step = Step::Pages;
+                    return Next::Continue;
                 }
                 let step = merge.step(env, staged, &mut self.sums, &mut self.pages);
                 if merge.is_past_failure() {
@@ -495,6 +503,7 @@ impl<M: Memory> Disk<M> {
     /// A disk reports lost writes only once, and the next flush succeeds. The error must therefore
     /// also count against the running job, and against a resync that writes directly to the stores.
     pub(super) fn note_failed_flush(&mut self, error: DiskError) {
+        self.pages.note_failed_flush();
         if let Some(current) = &mut self.current
             && current.step <= Step::Record
             && !matches!(

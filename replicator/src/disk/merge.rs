@@ -39,6 +39,7 @@ pub(crate) struct Merge<B> {
     /// Up to this position the stage is read block by block, because a larger read failed.
     single_reads_before: (VolumeId, u64),
     piece: Option<Piece<B>>,
+    is_done: bool,
 }
 
 /// A range of the stage whose first and last blocks are staged.
@@ -82,6 +83,7 @@ impl<B: Buffer> Merge<B> {
             failed_at: (VolumeId(0), 0),
             single_reads_before: (VolumeId(0), 0),
             piece: None,
+            is_done: false,
         }
     }
 
@@ -109,6 +111,16 @@ impl<B: Buffer> Merge<B> {
         self.writing_at != self.failed_at
     }
 
+    /// Returns whether every staged block has been merged.
+    pub(super) fn is_done(&self) -> bool {
+        self.is_done
+    }
+
+    /// Returns whether no piece is partly written.
+    pub(super) fn is_between_pieces(&self) -> bool {
+        self.piece.is_none()
+    }
+
     /// Issues the next operations. All earlier operations must have completed.
     pub(super) fn step<M: Memory<Buffer = B>>(
         &mut self,
@@ -131,6 +143,7 @@ impl<B: Buffer> Merge<B> {
             }
             let (volume, block) = self.cursor;
             if volume.0 >= staged.volumes() {
+                self.is_done = true;
                 return Step::Done;
             }
             let end = staged.blocks(volume);

@@ -1,9 +1,11 @@
 //! Writes and reads the pages of the checksum tables.
 //!
-//! Pages are written in rounds, one round at a time. A round writes every dirty page once, and the
+//! Pages are written in rounds, one round at a time. A round writes dirty pages once each, and the
 //! job that started it then flushes the file. So a page never has two writes in flight, and a crash
-//! tears at most one of its two slots.
+//! tears at most one of its two slots. The pages of a round stay in memory until that flush
+//! succeeds, because a failed flush may have discarded their writes.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::{Disk, Failure, failure};
@@ -16,13 +18,22 @@ use crate::types::*;
 /// The most page writes in flight, and the most page reads.
 const PAGES_MAX: usize = 16;
 
+/// The most pages in one round (8 MiB). This bounds the memory that waits for a flush.
+const ROUND_PAGES_MAX: usize = 2048;
+
 /// The buffers for page writes and page reads.
 #[derive(Debug)]
 pub(super) struct Pages<B> {
     writes: PageBuffers<B>,
     reads: PageBuffers<B>,
-    /// Whether a page was written since the last [`Pages::take_needs_flush`].
-    needs_flush: bool,
+    /// The pages of the current round.
+    unflushed: BTreeSet<PageAt>,
+    /// Whether the round's flush was issued.
+    is_flushing: bool,
+    /// Whether a flush failed during the round.
+    may_be_lost: bool,
+    /// [`ROUND_PAGES_MAX`], except in tests.
+    pub(super) round_pages_max: usize,
 }
 
 /// A set of one-block buffers, and the page that each holds.
@@ -91,13 +102,45 @@ impl<B: Buffer> Pages<B> {
         Self {
             writes: PageBuffers::new(env),
             reads: PageBuffers::new(env),
-            needs_flush: false,
+            unflushed: BTreeSet::new(),
+            is_flushing: false,
+            may_be_lost: false,
+            round_pages_max: ROUND_PAGES_MAX,
         }
     }
 
-    /// Returns whether a page was written since the last call, so that the file needs a flush.
-    pub(super) fn take_needs_flush(&mut self) -> bool {
-        std::mem::take(&mut self.needs_flush)
+    /// Returns whether the round has its maximum number of pages, so that it needs its flush.
+    pub(super) fn is_round_full(&self) -> bool {
+        self.unflushed.len() >= self.round_pages_max
+    }
+
+    /// Flushes the round's pages as an operation of the running job. Returns the number of
+    /// operations issued.
+    pub(super) fn flush<M: Memory<Buffer = B>>(&mut self, env: &mut Env<M>) -> u32 {
+        self.is_flushing = !self.unflushed.is_empty();
+        if self.is_flushing {
+            let file = SideFile::Sums;
+            env.issue(For::Job, DiskOp::SideFlush { file });
+        }
+        self.is_flushing.into()
+    }
+
+    /// Notes a failed flush, which may have discarded the writes of the current round.
+    pub(super) fn note_failed_flush(&mut self) {
+        self.may_be_lost |= !self.unflushed.is_empty();
+    }
+
+    /// Ends the round if its flush was issued. The flush must have completed. Pages of the stores'
+    /// table that may be lost become dirty again; a staged table is dropped with its resync.
+    pub(super) fn end_round(&mut self, sums: &mut SumTable) {
+        if !std::mem::take(&mut self.is_flushing) {
+            return;
+        }
+        let pages = std::mem::take(&mut self.unflushed);
+        if std::mem::take(&mut self.may_be_lost) {
+            let lost = pages.into_iter().filter(|page| page.table == Table::Stores);
+            lost.for_each(|page| sums.undo_write(page));
+        }
     }
 
     /// Returns whether no page write is in flight.
@@ -105,21 +148,21 @@ impl<B: Buffer> Pages<B> {
         self.writes.pages == [BufferState::Free; PAGES_MAX]
     }
 
-    /// Writes as many of the table's dirty pages as there are free buffers. Returns `true` once all
-    /// dirty pages are written.
+    /// Writes as many of the table's dirty pages as the free buffers and the round allow. Returns
+    /// `true` once all dirty pages are written.
     pub(super) fn write<M: Memory<Buffer = B>>(
         &mut self,
         env: &mut Env<M>,
         table: &mut SumTable,
     ) -> bool {
-        while let Some(index) = self.writes.free() {
+        while let Some(index) = self.writes.free().filter(|_| !self.is_round_full()) {
             let block = &mut self.writes.blocks[index];
             let fetch = |page| self.reads.read(env, page);
             let Some(page) = table.take_dirty_or(block.bytes_mut(), fetch) else {
                 break;
             };
             self.writes.pages[index] = BufferState::Page(page);
-            self.needs_flush = true;
+            self.unflushed.insert(page);
             let op = DiskOp::SideWrite {
                 file: SideFile::Sums,
                 offset: page.offset,
@@ -155,7 +198,7 @@ impl<B: Buffer> Pages<B> {
 
     /// Evicts pages if the table exceeds its memory limit.
     pub(super) fn evict(&self, table: &mut SumTable) {
-        table.evict_unused(|page| self.writes.has(page));
+        table.evict_unused(|page| self.unflushed.contains(&page));
     }
 }
 

@@ -6,7 +6,7 @@ use self::rig::{Rig, Rng, fill};
 use super::*;
 use crate::journal::batch::Kind;
 use crate::meta::superblock;
-use crate::store::sums::{BlockSum, Table};
+use crate::store::sums::{BlockSum, PAGE_BLOCKS, Table};
 
 const WRITE: Kind = Kind::Write;
 const ZERO: Kind = Kind::Zero {
@@ -238,6 +238,43 @@ fn a_merge_without_room_logs_once_and_retries() {
     rig.run(500);
     assert_eq!(rig.stored(7), 3);
     assert!(!rig.disk.merge_lacks_room());
+}
+
+#[test]
+fn a_merge_rewrites_the_checksum_pages_of_a_failed_flush() {
+    let blocks = || (0..7).map(|page| page * PAGE_BLOCKS + 7);
+    let sum = |block| BlockSum::of(VolumeId(0), block, &[3; BLOCK_BYTES]);
+    // The merge takes four rounds. Each of their flushes fails in turn.
+    for failing_flush in 0..4 {
+        let mut rig = Rig::new(11);
+        rig.disk.sums_mut().keep_at_most(0);
+        rig.disk.pages.round_pages_max = 2;
+        blocks().for_each(|block| rig.stage(block, &[3; BLOCK_BYTES]));
+        rig.sums_flushes_before_failure = Some(failing_flush);
+        rig.disk.submit(Job::Merge(Merge::new(false)));
+        while rig.ended.is_empty() {
+            rig.run(1);
+            let dirty = rig.disk.sums().dirty_pages();
+            assert!(dirty <= 3, "{dirty} dirty pages");
+        }
+        assert_eq!(rig.sums_flushes_before_failure, None);
+        rig.cut_power();
+        for block in blocks() {
+            assert_eq!(rig.disk.sums().sum(VolumeId(0), block), sum(block));
+        }
+    }
+}
+
+#[test]
+fn an_apply_writes_more_checksum_pages_than_one_round_holds() {
+    let mut rig = Rig::new(12);
+    rig.disk.pages.round_pages_max = 2;
+    let records: Vec<_> = (0..7).map(|page| (WRITE, page * PAGE_BLOCKS, 1)).collect();
+    rig.append(&records);
+    rig.commit(Seq(7));
+    rig.settle();
+    rig.cut_power();
+    rig.check();
 }
 
 /// A disk reports lost writes only once, to the flush that happens to come next.

@@ -94,7 +94,7 @@ pub fn is_zero(bytes: &[u8]) -> bool {
 }
 
 /// The kind of a checksum table.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Table {
     /// The table of the stores.
     Stores,

@@ -62,6 +62,8 @@ pub(crate) struct Damage {
     pub(crate) sums: bool,
     /// A disk operation has failed, so the node may stop serving.
     pub(crate) may_fail: bool,
+    /// A flush has failed during a merge. The node may stop serving only if its journal then fills.
+    pub(crate) merge_lacked_room: bool,
     /// The node's data was wiped or invalidated.
     pub(crate) wiped: bool,
     /// A bit for each store that was replaced and has not been filled yet.
@@ -207,6 +209,7 @@ impl Node {
         self.drained = false;
         self.wanted.fill(true);
         self.damage.may_fail = self.damage.severe;
+        self.damage.merge_lacked_room = false;
         self.resync.active = false;
         self.io.cancel_planned_faults();
         // The driver flushes each file as it opens it, so all that recovery reads is durable.
@@ -244,6 +247,7 @@ impl Node {
             // whose flush failed. Neither is a reason to stop serving.
             self.damage.may_fail |= done.is_read && done.kind != STORE;
             self.damage.may_fail |= done.is_flush && self.resync.merging.is_none();
+            self.damage.merge_lacked_room |= done.is_flush && self.resync.merging.is_some();
         }
         Some(done)
     }

@@ -246,6 +246,8 @@ pub(crate) struct Rig {
     pub(crate) hangs: bool,
     /// Whether store writes fail for lack of space.
     pub(crate) is_full: bool,
+    /// The number of checksum flushes that succeed before one fails and discards the writes.
+    pub(crate) sums_flushes_before_failure: Option<u32>,
     pub(crate) logged: Vec<String>,
     /// The outputs that are neither disk operations nor log lines.
     pub(crate) outputs: Vec<Output<Bytes>>,
@@ -313,6 +315,7 @@ impl Rig {
             records: BTreeMap::new(),
             hangs: false,
             is_full: false,
+            sums_flushes_before_failure: None,
             logged: Vec::new(),
             outputs: Vec::new(),
             completions: Vec::new(),
@@ -414,7 +417,7 @@ impl Rig {
                     let at = free[self.rng.below(free.len() as u64) as usize];
                     let (started, ticket, op) = self.in_flight.remove(at);
                     let fails = self.is_full && matches!(op, DiskOp::StoreWrite { .. });
-                    if fails {
+                    if fails || self.fails_sums_flush(&op) {
                         self.complete(ticket, Err(DiskError::Os(28)));
                     } else {
                         self.execute(started, &op);
@@ -453,6 +456,19 @@ impl Rig {
         }
     }
 
+    /// Returns whether `op` is the checksum flush that must fail. If so, discards its writes.
+    fn fails_sums_flush(&mut self, op: &DiskOp<Bytes>) -> bool {
+        let (DiskOp::SideFlush { file }, Some(left)) = (op, self.sums_flushes_before_failure) else {
+            return false;
+        };
+        assert_eq!(*file, SideFile::Sums);
+        self.sums_flushes_before_failure = left.checked_sub(1);
+        if left == 0 {
+            self.files.cached.retain(|write| write.1 != side(*file));
+        }
+        left == 0
+    }
+
     fn complete(&mut self, ticket: Ticket, result: Result<(), DiskError>) {
         match self.env.complete(ticket) {
             For::Journal { group } => self.disk.on_journal_written(group, Ok(())).unwrap(),
@@ -466,6 +482,9 @@ impl Rig {
                 }
             }
             For::Page { index } => self.disk.on_page_written(index, Ok(())).unwrap(),
+            For::PageRead { index } if !self.has_resync => {
+                self.disk.on_page_read(None, index, result).unwrap();
+            }
             For::Job => self.disk.on_job_op_done(result).unwrap(),
             For::Stage { .. } if !self.has_resync => self.disk.on_stage_written(&mut self.env),
             other => self.completions.push((other, result)),
@@ -604,10 +623,10 @@ impl Rig {
 
     /// Stages one block, as a resync does.
     pub(crate) fn stage(&mut self, block: u64, bytes: &[u8]) {
-        let mut table = SumTable::new(Table::Staged, self.disk.volumes().sizes());
+        let empty = || (9, SumTable::new(Table::Staged, self.disk.volumes().sizes()));
+        let (_, table) = self.staged.get_or_insert_with(empty);
         let sum = BlockSum::of(VOLUME, block, bytes);
         table.write(VOLUME, block, 1, Seq(5), |_| sum);
-        self.staged = Some((9, table));
         let offset = block * BLOCK_BYTES_U64;
         self.files.write(File::Side(true), offset, bytes);
     }

@@ -60,7 +60,7 @@ impl Residency {
 }
 
 /// The location of a page to read or write.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct PageAt {
     /// The page's table.
     pub table: Table,
@@ -177,7 +177,7 @@ impl SumTable {
     }
 
     /// Evicts pages that were not used recently, while the cache exceeds its limit. A page whose
-    /// write is in flight stays, because it cannot be read back yet.
+    /// write is not durable yet stays, because it may not be possible to read it back.
     pub fn evict_unused(&mut self, is_being_written: impl Fn(PageAt) -> bool) {
         for _ in 0..SCANNED_MAX.min(self.pages.len()) {
             if self.residency.count <= self.residency.limit {
@@ -191,6 +191,17 @@ impl SumTable {
                 self.evict(page);
             }
         }
+    }
+
+    /// Marks a page as dirty again, because its last write may be lost. The next write goes to the
+    /// same slot, so the other slot keeps the last durable version.
+    pub(crate) fn undo_write(&mut self, at: PageAt) {
+        assert!(
+            !self.pages[at.page].is_evicted(),
+            "a page stays in memory until it is durable"
+        );
+        self.versions[at.page] -= 1;
+        self.mark_dirty(at.page);
     }
 
     fn evict(&mut self, page: usize) {
