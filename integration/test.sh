@@ -18,7 +18,7 @@
 # These parts take minutes, and run only when they are named. Each boots a guest; most of them
 # follow a guide under systemd:
 #
-#   eleven hosts units upgrade mount-rules mount-unit restart
+#   eleven hosts units upgrade mount-rules mount-unit restart restart-pacemaker
 #
 # Environment variables:
 #
@@ -249,7 +249,7 @@ suites=(tests)
 # than a phone waits.
 alone=(pbx pbx-pacemaker)
 # These run only when they are named.
-by_hand=(eleven hosts units upgrade mount-rules mount-unit restart)
+by_hand=(eleven hosts units upgrade mount-rules mount-unit restart restart-pacemaker)
 
 is_in() { local name=$1; shift; [[ " $* " == *" $name "* ]]; }
 # Every run has one released version (released-final) and one guest kernel (kernel). The second of

@@ -12,10 +12,12 @@ need_guest() {
     unshare --pid --fork --mount-proc true 2> /dev/null || skip "no PID namespaces"
 }
 
-# boot NAME MEMORY INIT ARGUMENT...: starts the guest; it logs to $T/guest.log. With PROCESSOR=N all of it runs on that processor of the host.
+# boot NAME MEMORY INIT ARGUMENT...: starts the guest; it logs to $T/guest.log. All of it runs on one processor of the host,
+# PROCESSOR or a random one: each system call in the guest switches between two host processes, which is slow across processors.
 boot() {
-    local name=$1 memory=$2 init=$3 on=()
-    [ -z "${PROCESSOR:-}" ] || on=(taskset -c "$PROCESSOR")
+    local name=$1 memory=$2 init=$3 allowed
+    read -ra allowed < <(/usr/bin/python3 -Sc 'import os; print(*sorted(os.sched_getaffinity(0)))')
+    local on=(taskset -c "${PROCESSOR:-${allowed[RANDOM % ${#allowed[@]}]}}")
     shift 3
     share=$T/share
     mkdir -p "$share"
@@ -39,10 +41,12 @@ boot() {
     # One that starts would die of that until it has a handler for it. And one that crashes where it starts anew may do so
     # for ever.
     (
-        crashes=0
+        crashes=0 raised=
         until [ -e "$share/up" ]; do sleep 0.2; done
         while guest_runs; do
             kernel=$(pgrep -P "$(pgrep -P "$guest" -o)" -o 2> /dev/null)
+            # The kernel starts a session of its own, and the host's scheduler then ignores our priority unless it is set there too.
+            [ "$raised" = "$kernel" ] || { nice > "/proc/$kernel/autogroup" && raised=$kernel; } 2> /dev/null
             before=$crashes crashes=$(grep -c 'SIGSEGV in SIGSEGV handler' "$T/guest.log")
             [ "$crashes" = "$before" ] || kill -KILL "$kernel" 2> /dev/null
             caught=$(sed -n 's/^SigCgt:\t*//p' "/proc/$kernel/status" 2> /dev/null)

@@ -103,9 +103,13 @@ with "nbd-client 3.24"
 newer=$share/newer
 PATH=$newer:$PATH with "nbd-client 3.27"
 
-# Numbers of processes come around soon, for what is below.
-echo 400 > /proc/sys/kernel/pid_max
-by_hand data /dev/nbd0
+# few_pids COMMAND...: while the command runs, new processes get the numbers 300 to 399 only
+few_pids() {
+    echo 400 > /proc/sys/kernel/pid_max
+    "$@"
+    echo 32768 > /proc/sys/kernel/pid_max
+}
+few_pids by_hand data /dev/nbd0
 must mkfs.ext4 -q -F -E lazy_itable_init=0,lazy_journal_init=0 /dev/nbd0
 must mount /dev/nbd0 /mnt/fs
 echo old > /mnt/fs/text
@@ -119,18 +123,18 @@ does 0 detach /dev/nbd1
 must umount /mnt/fs
 say "a device that nbd-client attached counts as well"
 
-# The kernel keeps the number of the nbd-client that attached it, which has ended. Now it is this process's.
-number=$(cat /sys/block/nbd0/pid)
-[ ! -e "/proc/$number" ] || fail "nbd-client still runs"
-for ((i = 0; i < 500; i++)); do
-    sleep infinity &
-    [ $! != "$number" ] || break
-    kill $!
-    wait $! 2> /dev/null
-done
-[ -e "/proc/$number" ] || fail "no process has the number $number"
-# The threads of three nodes need more than those 100 numbers when the nodes restart below.
-echo 32768 > /proc/sys/kernel/pid_max
+# The kernel keeps the pid of the nbd-client that attached the device, although that has ended.
+# occupy PID: returns once some process or kernel thread has that number
+occupy() {
+    local tries=500
+    until [ -e "/proc/$1" ]; do
+        ((tries--)) || fail "no process has the number $1"
+        sleep infinity &
+        [ $! = "$1" ] || { kill -KILL $!; wait $! 2> /dev/null; }
+    done
+}
+! pgrep -x nbd-client >&2 || fail "nbd-client still runs"
+few_pids occupy "$(cat /sys/block/nbd0/pid)"
 does 0 detach --force /dev/nbd0
 detached nbd0 || fail "it says that /dev/nbd0 is detached, and it is not"
 say "a process that has the number of an nbd-client of before keeps nothing attached"

@@ -4,15 +4,22 @@
 # its first process, in a User-mode Linux guest. A client commits rows on one connection all the
 # time, and must not lose it.
 #
-# auto-failover runs the guide's target, and then a command. Two restarts fail on purpose.
+#   integration/real/restart.sh               under auto-failover, with the guide's target and with
+#                                             a command; then a restart that fails
+#   integration/real/restart.sh --pacemaker   under the configuration of docs/guides/pacemaker.md
 . "$(dirname "$0")/lib.sh"
 . "$(dirname "$0")/guest.sh"
+. "$(dirname "$0")/cluster-page.sh"
 . "$(dirname "$0")/units-page.sh"
 need_root
 need nbd-client mkfs.ext4 modprobe ip nsenter dh apt dpkg-deb awk runuser
 compgen -G '/usr/lib/postgresql/*/bin/postgres' > /dev/null || skip "no PostgreSQL server"
 /usr/bin/python3 -c 'import psycopg2' 2> /dev/null || skip "no python3-psycopg2"
-manager=auto-failover
+case ${1:-} in
+    '') manager=auto-failover ;;
+    --pacemaker) manager=pacemaker && need corosync pacemakerd crm crm_mon xmllint fuser ;;
+    *) echo "usage: restart.sh [--pacemaker]" >&2; exit 2 ;;
+esac
 need_systemd
 need_guest
 scratch
@@ -28,9 +35,22 @@ dpkg-deb --raw-extract "$share"/source/replicator_*.deb "$T/old" || die "dpkg-de
 sed -i '/^Version:/ s/$/~old/' "$T/old/DEBIAN/control"
 dpkg-deb -Znone --build "$T/old" "$share/old.deb" > /dev/null || die "dpkg-deb"
 
-share_units
+if [ $manager = auto-failover ]; then
+    share_units
+else
+    block conf > "$share/corosync.conf"
+    corosync-keygen -l -k "$share/authkey" > "$T/keygen.log" || die "no key for Corosync"
+    # The guest has no D-Bus, which Pacemaker needs for a systemd unit. crm takes long there, so it
+    # runs here, with the package's agents.
+    block crm | sed 's/systemd:asterisk/Dummy/' > "$T/cluster.crm"
+    echo 'location kernel_client ms_repl role=Promoted 1000: pbx-a' >> "$T/cluster.crm"
+    empty_cib > "$share/cib.xml"
+    # shellcheck disable=SC2016
+    CIB_file=$share/cib.xml unshare --mount sh -c '
+        mount -t overlay -o "ro,lowerdir=$0/old/usr:/usr" overlay /usr &&
+            crm -F configure load update "$0/cluster.crm"' "$T" > "$T/crm.log" 2>&1 || die "crm"
+    block ini | sed -n '1,/^ExecStopPost=/p' > "$share/repld.conf"
+fi
 
-# A guest's page faults take far longer if its processes are spread over several processors.
-: "${PROCESSOR:=$(sed -n 's/^Cpus_allowed_list:.*[^0-9]//p' /proc/self/status)}"
 boot_hosts restart
 until_halted 1500
