@@ -73,6 +73,8 @@ bugs! {
         SameNumberSameRecord,
         /// A large write is appended at once, and overtakes earlier records in the open batch.
         LargeWriteOvertakes,
+        /// A small write is admitted at once, and overtakes the parked writes of its volume.
+        SmallWriteOvertakes,
         /// Early writes are admitted independently, each as soon as possible, and so out of order
         /// (E3).
         EarlyWritesOvertake,

@@ -51,6 +51,7 @@ fn seeds(bug: Bug) -> u64 {
         Bug::TwoGrants
         | Bug::HoldForgetsParked
         | Bug::LargeWriteOvertakes
+        | Bug::SmallWriteOvertakes
         | Bug::SameNumberSameRecord
         | Bug::UnverifiedFloor
         | Bug::LeakedRead

@@ -35,6 +35,10 @@ pub trait Core {
     fn poll_timeout(&self) -> Option<Time>;
     /// Returns how many more requests the core accepts.
     fn capacity(&self) -> Capacity;
+    /// Returns whether the zeroing of large ranges should wait for the stores.
+    fn should_zeroing_wait(&self) -> bool {
+        false
+    }
     /// Returns the buffer pool.
     fn memory_mut(&mut self) -> &mut Pool;
     /// Returns a snapshot of the core's state.
@@ -88,6 +92,9 @@ impl Core for Replica<Pool> {
     }
     fn capacity(&self) -> Capacity {
         Self::capacity(self)
+    }
+    fn should_zeroing_wait(&self) -> bool {
+        Self::should_zeroing_wait(self)
     }
     fn memory_mut(&mut self) -> &mut Pool {
         Self::memory_mut(self)

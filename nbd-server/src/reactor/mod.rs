@@ -49,6 +49,7 @@ pub mod stage;
 pub mod summary;
 pub mod tag;
 pub mod trouble;
+mod turn_clock;
 
 use std::io;
 use std::path::{Path, PathBuf};

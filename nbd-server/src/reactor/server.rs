@@ -39,6 +39,7 @@ use super::ring::{Completion, Ring, RingError};
 use super::slab::Slab;
 use super::summary::SummaryFile;
 use super::tag::Tag;
+use super::turn_clock::TurnClock;
 use super::{CLIENTS_MAX, PEERS_MAX};
 use crate::admin::{AdminError, ExitCode};
 use crate::handle::{CallReceiver, CommandReceiver, ControlHandle, ToControl, ToData};
@@ -104,14 +105,15 @@ pub struct Server<C> {
     writers: Writers,
     publisher: Publisher,
     acks: Acknowledgements,
-    /// The time at which the current wait for completions began.
-    idle_since: Option<Time>,
+    clock: TurnClock,
     completions: Vec<Completion<Tag>>,
     stop: Option<Stop>,
     summary: SummaryFile,
     disk_timeout_nanos: u64,
     /// Whether a disk operation has been pending for longer than `disk_timeout_nanos`.
     disks_hang: bool,
+    /// Whether large zeroing requests had to wait at the last look.
+    zeroing_waits: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -183,12 +185,13 @@ impl<C: Core> Server<C> {
             commands: PendingCommands::default(),
             writers: Writers::new(),
             acks: Acknowledgements::default(),
-            idle_since: None,
+            clock: TurnClock::default(),
             completions: Vec::with_capacity(super::OPERATIONS_MAX as usize),
             stop: None,
             summary: SummaryFile::new(summary, engine::now()),
             disk_timeout_nanos: u64::from(disk_timeout_ms) * 1_000_000,
             disks_hang: false,
+            zeroing_waits: false,
         })
     }
 
@@ -264,9 +267,7 @@ impl<C: Core> Server<C> {
         if let Some(stop) = &self.stop {
             until = until.min(stop.deadline);
         }
-        let now = engine::now();
-        self.idle_since = Some(now);
-        Duration::from_nanos(until.since(now))
+        self.clock.wait(self.engine.now, until, engine::now)
     }
 
     fn has_work(&mut self) -> bool {
@@ -291,6 +292,7 @@ impl<C: Core> Server<C> {
         }
         self.close_ended_writers();
         self.run_connections();
+        self.resume_zeroing();
         self.close_ended_writers();
         self.sweep_peers();
         self.watch_disks();
@@ -302,6 +304,7 @@ impl<C: Core> Server<C> {
             self.perform(output);
         }
         self.sync_volume_sizes();
+        self.resume_zeroing();
         self.flush_connections();
         self.start_disks();
         self.publish();
@@ -311,9 +314,7 @@ impl<C: Core> Server<C> {
     fn begin_turn(&mut self) {
         let (now, meters) = (self.engine.now, &self.engine.meters);
         meters.turns.add(1);
-        if let Some(since) = self.idle_since.take() {
-            meters.idle_nanos.add(now.since(since));
-        }
+        meters.idle_nanos.add(self.clock.begin(now));
     }
 
     fn dispatch(&mut self, completion: Completion<Tag>) {
@@ -387,6 +388,17 @@ impl<C: Core> Server<C> {
             && !std::mem::replace(&mut client.queued, true)
         {
             self.runnable.push_back(Runner::Client(key));
+        }
+    }
+
+    /// Wakes the connections whose zeroing has waited for the stores, once it may continue.
+    fn resume_zeroing(&mut self) {
+        let waits = self.engine.core.should_zeroing_wait();
+        if std::mem::replace(&mut self.zeroing_waits, waits) && !waits {
+            let is_waiting = |c: &Client| c.can_zero() && !c.queued && c.over().is_none();
+            while let Some(key) = self.clients.find(is_waiting) {
+                self.wake_client(key);
+            }
         }
     }
 

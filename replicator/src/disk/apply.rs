@@ -28,6 +28,10 @@ const WRITE_BLOCKS_MAX: u64 = 512;
 /// The most concurrent journal reads for an apply. These reads are large, and delay journal writes.
 const WINDOW_LOADS_MAX: usize = 2;
 
+/// An apply is due once the unapplied records zero this many blocks (4 GiB). Zeroing takes no room
+/// in the journal, but much work in the stores and the checksum table.
+const ZEROED_BLOCKS_DUE: u64 = 1 << 20;
+
 /// The delay before a load is retried after it found no memory.
 const RETRY_NS: u64 = 1_000_000;
 
@@ -196,6 +200,12 @@ impl<M: Memory> Disk<M> {
         self.applier.writeback.waiting_since()
     }
 
+    /// Returns whether the unapplied records zero as much as two applies should: the one that runs,
+    /// and the next.
+    pub(crate) fn has_zeroing_backlog(&self) -> bool {
+        self.log.zeroed_blocks() >= 2 * ZEROED_BLOCKS_DUE
+    }
+
     /// Returns whether every record that is known to be committed has been applied.
     pub(crate) fn all_applied(&self) -> bool {
         self.log.applied_id().seq >= self.committed
@@ -237,6 +247,7 @@ impl<M: Memory> Disk<M> {
         let is_due = applier.urgent
             || applier.stop_at.is_some()
             || is_awaited
+            || log.zeroed_blocks() >= ZEROED_BLOCKS_DUE
             || applier.writeback.is_due(backlog(log, from, to), now);
         if !is_due {
             return false;

@@ -10,7 +10,7 @@ mod contents;
 use std::collections::VecDeque;
 
 use crate::io::PARTS_MAX;
-use crate::journal::batch::{Descriptor, Header};
+use crate::journal::batch::{Descriptor, Header, Kind};
 use crate::meta::config::{ClusterConfig, ConfigAt};
 use crate::meta::label::{JOURNAL_BYTES_MIN, LABEL_BLOCKS};
 use crate::meta::volumes::Volumes;
@@ -34,6 +34,13 @@ pub const CONTROL_RESERVE_BLOCKS: u64 = 64;
 /// journal and each block is a separate batch.
 pub const UNCOMMITTED_BLOCKS_MAX: u64 =
     (JOURNAL_BYTES_MIN / BLOCK_BYTES_U64 - LABEL_BLOCKS) / 2 - CONTROL_RESERVE_BLOCKS;
+
+fn zeroed_blocks<'a>(records: impl IntoIterator<Item = &'a Descriptor>) -> u64 {
+    let zeroing = records
+        .into_iter()
+        .filter(|r| matches!(r.kind, Kind::Zero { .. }));
+    zeroing.map(|record| u64::from(record.blocks)).sum()
+}
 
 /// One batch of the log.
 #[derive(Debug, Clone)]
@@ -158,6 +165,8 @@ pub struct Log<B> {
     start: Tail,
     descriptors: VecDeque<Descriptor>,
     descriptors_max: usize,
+    /// The blocks that the unapplied records zero.
+    zeroed_blocks: u64,
     /// The number of the first unapplied entry.
     applied: u64,
     /// The number of the first entry that is not durable in the journal.
@@ -207,6 +216,7 @@ impl<B: Clone> Log<B> {
             entries_max,
             base: 0,
             start: parts.start,
+            zeroed_blocks: zeroed_blocks(&descriptors),
             descriptors,
             descriptors_max,
             applied: parts.applied_entries as u64,
@@ -364,6 +374,11 @@ impl<B: Clone> Log<B> {
         &self.descriptors
     }
 
+    /// Returns the number of blocks that the unapplied records zero.
+    pub(crate) fn zeroed_blocks(&self) -> u64 {
+        self.zeroed_blocks
+    }
+
     /// Returns the unapplied records before entry `end`, in order, as (entry number, sequence
     /// number, descriptor).
     pub fn unapplied_records(&self, end: u64) -> impl Iterator<Item = (u64, Seq, &Descriptor)> {
@@ -448,7 +463,9 @@ impl<B: Clone> Log<B> {
                 config,
             });
         }
+        let first = self.descriptors.len();
         self.descriptors.extend(records);
+        self.zeroed_blocks += zeroed_blocks(self.descriptors.range(first..));
         let number = self.next_number();
         self.entries
             .push_back(Entry::new(header, tail.position, Some(buffer)));
@@ -471,6 +488,7 @@ impl<B: Clone> Log<B> {
                 "applied records are never cut"
             );
             let records = self.descriptors.len() - usize::from(last.records);
+            self.zeroed_blocks -= zeroed_blocks(self.descriptors.range(records..));
             self.descriptors.truncate(records);
             self.entries.pop_back();
         }
@@ -539,6 +557,7 @@ impl<B: Clone> Log<B> {
         self.base = self.next_number();
         self.entries.clear();
         self.descriptors.clear();
+        self.zeroed_blocks = 0;
         self.start = start;
         self.applied = self.base;
         self.durable = self.base;
@@ -556,6 +575,7 @@ impl<B: Clone> Log<B> {
             let entry = self.entry_mut(n).expect("unapplied entries are in the log");
             let records = usize::from(entry.records);
             entry.buffer = None;
+            self.zeroed_blocks -= zeroed_blocks(self.descriptors.range(..records));
             self.descriptors.drain(..records);
         }
         self.applied = number;

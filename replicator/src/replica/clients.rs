@@ -1,16 +1,20 @@
 //! Client requests, from their arrival to their answer.
 //!
-//! `admission` gives writes their place in the log, `batch` packs them, and `reads` assembles the
-//! newest committed contents of blocks. `early` serves clients before a promotion, and `hold`
-//! pauses writes for a backup. `write_leases` decides which host may reconnect, and `writers`
-//! applies that to the requests. Answers are released only while the Primary's lease is valid.
+//! `admission` gives writes their place in the log, and `batch` packs them. Writes wait in `parked`
+//! while the log has no room, or while their volume has used up its part of it (`shares`). `reads`
+//! assembles the newest committed contents of blocks. `early` serves clients before a promotion,
+//! and `hold` pauses writes for a backup. `write_leases` decides which host may reconnect, and
+//! `writers` applies that to the requests. Answers are released only while the Primary's lease is
+//! valid.
 
 mod admission;
 mod batch;
 pub(super) mod early;
 pub(super) mod hold;
+mod parked;
 mod reads;
 mod request;
+mod shares;
 pub(super) mod write_leases;
 mod writers;
 
@@ -18,8 +22,10 @@ use std::collections::VecDeque;
 
 use self::batch::OpenBatch;
 use self::early::{BUFFERED, EarlyStart};
+use self::parked::Parked;
 pub(crate) use self::request::Origin;
 use self::request::{Payload, Read, Requests, Span, Work, Write};
+use self::shares::{Share, Shares};
 use self::write_leases::Leases;
 use crate::disk::Disk;
 use crate::env::Env;
@@ -63,15 +69,12 @@ pub(crate) fn accessible_bytes<M: Memory>(disk: &Disk<M>, volume: VolumeId) -> u
 #[derive(Debug)]
 pub(crate) struct Clients<B> {
     requests: Requests<B>,
-    /// Writes that have no place in the log yet, in order of arrival.
-    parked: VecDeque<u32>,
-    /// The number of writes at the front of `parked` that wait for the old contents of a block, or
-    /// for an earlier write to the same block. Later writes to other blocks may pass them.
-    awaiting_edges: usize,
+    parked: Parked,
+    shares: Shares,
     /// Reads that wait for a commit, memory, a journal read or a repair.
     waiting_reads: Vec<u32>,
     /// Admitted writes, each with its last record.
-    uncommitted: VecDeque<(Seq, u32)>,
+    uncommitted: VecDeque<(Seq, u32, Share)>,
     /// Finished requests, which are answered as soon as the lease allows.
     finished: VecDeque<(u32, Answer<B>)>,
     batch: OpenBatch<B>,
@@ -84,8 +87,8 @@ impl<B: Buffer> Clients<B> {
         let n = requests_max as usize;
         Self {
             requests: Requests::new(requests_max),
-            parked: VecDeque::with_capacity(n),
-            awaiting_edges: 0,
+            parked: Parked::new(n),
+            shares: Shares::default(),
             waiting_reads: Vec::with_capacity(n),
             uncommitted: VecDeque::with_capacity(n),
             finished: VecDeque::with_capacity(n),
@@ -103,6 +106,16 @@ impl<B: Buffer> Clients<B> {
     /// The newest record that has a sequence number, including those of the open batch.
     pub(crate) fn last_admitted<M: Memory<Buffer = B>>(&self, disk: &Disk<M>) -> Seq {
         self.batch.last_seq(disk)
+    }
+
+    /// The most blocks that a peer which catches up may have in flight, or `None` for no limit.
+    pub(crate) fn catch_up_blocks(&self, now: Time) -> Option<u64> {
+        self.shares.catch_up_blocks(now)
+    }
+
+    /// Whether a client has written data in the last seconds.
+    pub(crate) fn has_written_lately(&self, now: Time) -> bool {
+        self.shares.has_data_lately(now)
     }
 
     /// Accepts a request from the driver.
@@ -126,6 +139,9 @@ impl<B: Buffer> Clients<B> {
             return reject(cx.env, req);
         }
         cx.throttle.on_request(req, cx.env.now());
+        if matches!(op, ClientOp::Write { .. }) {
+            self.shares.on_arrival(span.volume, cx.env.now());
+        }
         if matches!(op, ClientOp::Write { .. } | ClientOp::Zero { .. }) {
             self.check_origin(cx, origin, span.volume);
             self.drop_writes_of_closed_writers();
@@ -169,7 +185,7 @@ impl<B: Buffer> Clients<B> {
     pub(crate) fn has_writes_through(&self, seq: Seq) -> bool {
         self.uncommitted
             .front()
-            .is_some_and(|(last, _)| *last <= seq)
+            .is_some_and(|(last, ..)| *last <= seq)
     }
 
     /// Finishes the writes whose records are at or before `seq`.
@@ -178,7 +194,9 @@ impl<B: Buffer> Clients<B> {
         cx: &mut Context<'_, M>,
         seq: Seq,
     ) {
-        while let Some((_, slot)) = self.uncommitted.pop_front_if(|(last, _)| *last <= seq) {
+        while let Some((_, slot, share)) = self.uncommitted.pop_front_if(|(last, ..)| *last <= seq)
+        {
+            self.shares.on_committed(share, cx.env.now());
             self.finish(cx, slot, Answer::Done);
         }
     }
@@ -245,7 +263,7 @@ impl<B: Buffer> Clients<B> {
     fn forget_requests(&mut self) {
         self.requests.clear();
         self.parked.clear();
-        self.awaiting_edges = 0;
+        self.shares.clear();
         self.waiting_reads.clear();
         self.uncommitted.clear();
         self.finished.clear();

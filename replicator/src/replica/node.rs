@@ -190,6 +190,14 @@ impl<M: Memory> Replica<M> {
         }
     }
 
+    /// Whether the driver should hold back the zeroing of large ranges until the stores have caught
+    /// up. The log accepts terabytes of it in a second, and applying that would stall the clients
+    /// that write data.
+    #[must_use]
+    pub fn should_zeroing_wait(&self) -> bool {
+        self.disk.has_zeroing_backlog() && self.clients.has_written_lately(self.env.now())
+    }
+
     /// Lets local clients use the volumes while the lease of a lost Primary runs out (E1). The
     /// caller guarantees that their work has no effect outside the host until this node is Primary.
     pub fn allow_early_clients(&mut self) {

@@ -27,3 +27,4 @@ pub(crate) mod verify;
 pub(crate) mod votes;
 pub(crate) mod windows;
 pub(crate) mod write_leases;
+pub(crate) mod write_order;

@@ -153,7 +153,10 @@ impl Windows {
             let Some(window) = self.windows.get(&end).filter(|_| peer < data_nodes) else {
                 continue;
             };
+            // A peer that catches up may be sent less, as long as it has something in flight.
+            let is_catching_up = window.last < view.committed.0 && !window.blocks.is_empty();
             let is_open = window.has_ack
+                && !is_catching_up
                 && window.blocks.values().sum::<u64>() + BATCH_BLOCKS <= WINDOW_BLOCKS
                 && self.queued.get(&end).is_none_or(|&queued| queued == 0)
                 && net.conns[conn].closed == [false; 2]

@@ -35,6 +35,8 @@ pub(crate) struct Request {
     pub(crate) node: usize,
     /// Whether the core has received the request.
     pub(crate) submitted: bool,
+    /// The position of an accepted write in the order in which the cores received them.
+    pub(crate) arrival: Option<u64>,
     /// For a flush, the core's hole map of the volume's first blocks.
     pub(crate) map: Vec<Mapped>,
 }
@@ -51,6 +53,7 @@ impl Request {
             asked: 0,
             node,
             submitted: false,
+            arrival: None,
             map: Vec::new(),
         }
     }
@@ -103,6 +106,8 @@ pub(crate) struct Clients {
     pub(crate) requests: BTreeMap<u64, Request>,
     /// The outcomes of scripted requests, by id.
     pub(crate) outcomes: BTreeMap<u64, Outcome>,
+    /// The number of writes that the cores have accepted.
+    pub(crate) arrivals: u64,
     /// The percentage of requests that are large.
     pub(crate) big_percent: u64,
     /// Until this time, clients only scan their volumes.
@@ -117,6 +122,7 @@ impl Clients {
             clients: Vec::new(),
             requests: BTreeMap::new(),
             outcomes: BTreeMap::new(),
+            arrivals: 0,
             big_percent: 8,
             reads_until: 0,
             plain_writes_until: u64::MAX,

@@ -15,6 +15,7 @@ mod drbd_table;
 mod early_start;
 mod existing_image;
 mod failed_repair;
+mod fairness;
 mod fencing;
 mod flushes;
 mod forced_promotion;

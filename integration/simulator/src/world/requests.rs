@@ -9,7 +9,7 @@ use replicator::types::Time;
 use replicator::view::Role;
 
 use super::cluster::Cluster;
-use crate::checks::{blocks, limits};
+use crate::checks::{blocks, limits, write_order};
 use crate::model::block::Block;
 use crate::model::client::{Kind, Mapped, Outcome, Request};
 use crate::model::clock::{MS, SECOND};
@@ -95,6 +95,8 @@ impl Cluster {
         }
         match submit(replica, now, id, request, writer) {
             Submission::Accepted if request.is_write() => {
+                self.clients.arrivals += 1;
+                request.arrival = Some(self.clients.arrivals);
                 let claim = connection.map(|c| c.claim);
                 self.history.write_leases.on_write(request, claim);
             }
@@ -169,6 +171,7 @@ impl Cluster {
                 }
             }
             (Kind::Write { .. } | Kind::Zero { .. }, Answer::Done) => {
+                write_order::check_answer(request, self.clients.requests.values());
                 history.oracle.acknowledge(request.stamp, self.now);
                 // The driver discards the replies to a connection that is closed.
                 let is_open = |id| self.writers.state(id) == State::Open;

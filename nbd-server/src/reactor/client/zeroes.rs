@@ -12,6 +12,9 @@ use crate::reactor::engine::{Core, Engine, Progress};
 /// the core's request limit.
 const PIECES_MAX: u32 = 16;
 
+/// Zeroing up to this much costs no more than a write, and never waits for the stores.
+const SMALL_BYTES_MAX: u64 = 1 << 20;
+
 /// The part of a trim or write-zeroes that has not been submitted yet.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Zeroes {
@@ -51,27 +54,39 @@ impl Client {
     ///
     /// Zeroing is cheap for the log but expensive for the stores. One client could fill the whole
     /// backlog of unapplied records and block all writes. While the stores lag, each connection
-    /// therefore submits one piece at a time.
+    /// therefore submits one piece at a time, and large ranges wait while other clients write.
     pub(super) fn should_zero_now<C: Core>(&self, engine: &Engine<C>) -> bool {
-        self.can_zero() && (self.zero_pieces == 0 || !engine.lags())
+        self.can_zero()
+            && (self.zero_pieces == 0 || !engine.lags())
+            && self.next_zeroing(engine).is_some()
     }
 
-    /// Submits the next piece of the first job in the round-robin queue.
+    /// Returns the place in the round-robin queue of the first job that need not wait.
+    fn next_zeroing<C: Core>(&self, engine: &Engine<C>) -> Option<usize> {
+        let must_wait = engine.core.should_zeroing_wait();
+        self.zeroing.iter().position(|job| {
+            let zeroes = self.jobs.get(*job).and_then(|job| job.zeroes);
+            !must_wait || zeroes.is_none_or(|zeroes| zeroes.left <= SMALL_BYTES_MAX)
+        })
+    }
+
+    /// Submits the next piece of the job whose turn it is.
     pub(super) fn submit_zeroes<C: Core>(
         &mut self,
         engine: &mut Engine<C>,
         key: u32,
     ) -> Result<(), Progress> {
-        let Some(&job) = self.zeroing.front() else {
+        let Some(place) = self.next_zeroing(engine) else {
             return Ok(());
         };
+        let job = self.zeroing[place];
         let zeroes = self.jobs.get_mut(job).and_then(|job| {
             // After one piece has failed, skip the rest of the job.
             job.complete = job.failed;
             job.zeroes.filter(|_| !job.failed)
         });
         let Some(zeroes) = zeroes else {
-            self.zeroing.pop_front();
+            self.zeroing.remove(place);
             self.finish(job);
             return Ok(());
         };
@@ -89,7 +104,7 @@ impl Client {
         };
         self.submit(engine, key, job, (0, 0, 0), op)?;
         self.zero_pieces += 1;
-        self.zeroing.pop_front();
+        self.zeroing.remove(place);
         if let Some(job) = self.jobs.get_mut(job) {
             job.zeroes = Some(Zeroes {
                 offset: offset + length,

@@ -458,7 +458,8 @@ impl Rig {
 
     /// Returns whether `op` is the checksum flush that must fail. If so, discards its writes.
     fn fails_sums_flush(&mut self, op: &DiskOp<Bytes>) -> bool {
-        let (DiskOp::SideFlush { file }, Some(left)) = (op, self.sums_flushes_before_failure) else {
+        let (DiskOp::SideFlush { file }, Some(left)) = (op, self.sums_flushes_before_failure)
+        else {
             return false;
         };
         assert_eq!(*file, SideFile::Sums);

@@ -1,8 +1,11 @@
-//! Gives writes their place in the log. A write that cannot be admitted at once is *parked*, in
-//! order of arrival.
+//! Gives writes their place in the log. A write that cannot be admitted at once is *parked*.
+//!
+//! The volumes take turns, one write each, so unanswered writes to different volumes can change
+//! places. Writes to the same block keep their order of arrival.
 
 use super::reads::Edges;
 use super::request::{Origin, Payload, Span, Work, Write};
+use super::shares::Share;
 use super::{Clients, Context, reject};
 use crate::io::{Answer, HEADER_BLOCKS};
 use crate::memory::{Buffer, Memory, Purpose};
@@ -22,19 +25,19 @@ impl<M: Memory> Context<'_, M> {
 }
 
 impl<B: Buffer> Clients<B> {
-    /// Whether every parked write waits for old contents, so that none waits for its turn.
-    pub(super) fn has_no_backlog(&self) -> bool {
-        self.parked.len() == self.awaiting_edges
-    }
-
     /// Whether `span` shares a block with a write that waits for old contents. It must not overtake
     /// that write, which would later overwrite part of the block with stale data. This holds even
     /// if that write's client is gone.
     pub(super) fn is_blocked_by_edge(&self, span: Span) -> bool {
-        self.parked.iter().take(self.awaiting_edges).any(|&slot| {
+        self.parked.awaiting_edges(span.volume).any(|slot| {
             let work = self.requests.work(slot);
             matches!(work, Work::Write(other) if other.span.shares_block_with(span))
         })
+    }
+
+    /// Whether a new write to `volume` need not wait for other writes.
+    fn has_its_turn(&self, volume: VolumeId, now: Time) -> bool {
+        !self.parked.is_ahead_of(volume) && self.shares.allows(volume, now)
     }
 
     /// Handles a write whose bytes are valid only during the call. Whole blocks go straight into
@@ -51,7 +54,7 @@ impl<B: Buffer> Clients<B> {
         let count = span.block_count();
         let is_aligned = span.start_in_block() == 0 && bytes.len().is_multiple_of(BLOCK_BYTES);
         if is_aligned
-            && self.has_no_backlog()
+            && (self.has_its_turn(span.volume, cx.env.now()) || planted!(SmallWriteOvertakes))
             && !self.is_blocked_by_edge(span)
             && !cx.is_held
             && let Some(term) = cx.writable_term()
@@ -62,8 +65,7 @@ impl<B: Buffer> Clients<B> {
             let seq = self
                 .batch
                 .push_write(cx.disk, span.volume, span.blocks().start, bytes);
-            self.uncommitted.push_back((seq, slot));
-            return;
+            return self.await_commit(cx.env.now(), seq, slot, (span.volume, count));
         }
         // A parked write needs its own memory. `Replica::capacity` keeps some free for it.
         let buffer = cx.env.alloc(Purpose::Client, HEADER_BLOCKS + count);
@@ -88,18 +90,19 @@ impl<B: Buffer> Clients<B> {
             let slot = self.requests.insert(req, Work::Answer);
             return self.finish(cx, slot, Answer::Done);
         }
+        let volume = write.span.volume;
         let slot = self.requests.insert(req, Work::Write(write));
-        self.parked.push_back(slot);
+        self.parked.push(volume, slot);
         self.admit_backlog(cx);
     }
 
     /// Retries all parked writes, including those whose old contents may have arrived.
     pub(crate) fn admit_parked<M: Memory<Buffer = B>>(&mut self, cx: &mut Context<'_, M>) {
-        self.awaiting_edges = 0;
+        self.parked.retry_edges();
         self.admit_backlog(cx);
     }
 
-    /// Admits the writes that wait for their turn, in order, as long as there is room.
+    /// Admits the writes that wait for their turn, as far as the room and the shares allow.
     fn admit_backlog<M: Memory<Buffer = B>>(&mut self, cx: &mut Context<'_, M>) {
         let Some(term) = cx
             .writable_term()
@@ -107,21 +110,35 @@ impl<B: Buffer> Clients<B> {
         else {
             return;
         };
-        while let Some(&slot) = self.parked.get(self.awaiting_edges) {
-            let edges = self.resolve_edges(cx, slot);
-            if edges == Edges::Waiting {
-                // Later writes to other blocks must not wait for this disk read.
-                self.awaiting_edges += 1;
-                continue;
-            }
-            if edges == Edges::Known && !self.admit(cx, term, slot) {
-                return;
-            }
-            self.parked.remove(self.awaiting_edges);
-            if edges == Edges::Lost {
-                self.fail(cx.env, slot);
+        let mut has_advanced = true;
+        while std::mem::take(&mut has_advanced) {
+            let turns = self.parked.turns();
+            self.parked.set_lacks_room(None);
+            for volume in turns {
+                let next = self.parked.next(volume);
+                let Some(slot) = next.filter(|_| self.shares.allows(volume, cx.env.now())) else {
+                    continue;
+                };
+                match self.resolve_edges(cx, slot) {
+                    // Later writes to other blocks must not wait for this disk read.
+                    Edges::Waiting => self.parked.await_edges(volume),
+                    Edges::Known if self.admit(cx, term, slot) => self.parked.remove_next(volume),
+                    Edges::Known => return self.parked.set_lacks_room(Some(volume)),
+                    Edges::Lost => {
+                        self.parked.remove_next(volume);
+                        self.fail(cx.env, slot);
+                    }
+                }
+                has_advanced = true;
             }
         }
+    }
+
+    /// Notes an admitted write, whose last record is `last`.
+    fn await_commit(&mut self, now: Time, last: Seq, slot: u32, (volume, blocks): (VolumeId, u32)) {
+        let share = Share { volume, blocks };
+        self.shares.on_admitted(share, now);
+        self.uncommitted.push_back((last, slot, share));
     }
 
     /// Turns a parked write, whose edges are known, into records. Returns `false` if there is no
@@ -167,6 +184,10 @@ impl<B: Buffer> Clients<B> {
                 edge.old.expect("the edges are known"),
             )
         });
+        let journal_blocks = match write.payload {
+            Payload::Data(_) => count,
+            Payload::Zeroes { .. } => 1,
+        };
         let last = match write.payload {
             Payload::Data(mut buffer) => {
                 for (block, covered, old) in edges {
@@ -203,7 +224,7 @@ impl<B: Buffer> Clients<B> {
                 last
             }
         };
-        self.uncommitted.push_back((last, slot));
+        self.await_commit(cx.env.now(), last, slot, (volume, journal_blocks));
         true
     }
 }

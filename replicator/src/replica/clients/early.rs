@@ -266,7 +266,8 @@ impl<B: Buffer> Clients<B> {
     /// answered in this order (E3).
     fn commit_buffered<M: Memory<Buffer = B>>(&mut self, cx: &mut Context<'_, M>) {
         while self.requests.free() > 0
-            && (self.parked.is_empty() || self.has_no_backlog() && planted!(EarlyWritesOvertake))
+            && (self.parked.is_empty()
+                || planted!(EarlyWritesOvertake) && self.parked.turns().next().is_none())
             && let Some(write) = self.early.buffered.pop_front()
         {
             self.park(cx, BUFFERED, write);

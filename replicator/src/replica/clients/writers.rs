@@ -180,7 +180,7 @@ impl<B: Buffer> Clients<B> {
             return;
         }
         let (requests, leases) = (&mut self.requests, &mut self.leases);
-        self.parked.retain(|&slot| {
+        self.parked.retain(|slot| {
             let Work::Write(write) = requests.work(slot) else {
                 unreachable!("only writes are parked");
             };
@@ -190,8 +190,6 @@ impl<B: Buffer> Clients<B> {
             }
             !is_closed
         });
-        // The next attempt finds out again which writes wait for old contents.
-        self.awaiting_edges = 0;
     }
 }
 

@@ -1,0 +1,111 @@
+//! The writes that have no place in the log yet, in one queue for each volume.
+
+use std::collections::VecDeque;
+
+use crate::types::*;
+
+/// The parked writes of one volume, as request slots in order of arrival.
+#[derive(Debug)]
+struct Queue {
+    slots: VecDeque<u32>,
+    /// The number of writes at the front that wait for the old contents of a block, or for an
+    /// earlier write to the same block. Later writes to other blocks may pass them. The rest of the
+    /// queue is its *backlog*.
+    awaiting_edges: usize,
+}
+
+#[derive(Debug)]
+pub(super) struct Parked {
+    queues: [Queue; VOLUMES_MAX],
+    /// The volume whose next write found no room in the log. It goes first when there is room, or
+    /// the small writes of other volumes could keep a large one out for ever.
+    lacks_room: Option<VolumeId>,
+}
+
+impl Parked {
+    pub(super) fn new(requests_max: usize) -> Self {
+        Self {
+            queues: std::array::from_fn(|_| Queue {
+                slots: VecDeque::with_capacity(requests_max),
+                awaiting_edges: 0,
+            }),
+            lacks_room: None,
+        }
+    }
+
+    fn queue(&self, volume: VolumeId) -> &Queue {
+        &self.queues[usize::from(volume.0)]
+    }
+
+    fn queue_mut(&mut self, volume: VolumeId) -> &mut Queue {
+        &mut self.queues[usize::from(volume.0)]
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.queues.iter().all(|queue| queue.slots.is_empty())
+    }
+
+    pub(super) fn push(&mut self, volume: VolumeId, slot: u32) {
+        self.queue_mut(volume).slots.push_back(slot);
+    }
+
+    /// Whether a new write to `volume` would have to wait behind another write.
+    pub(super) fn is_ahead_of(&self, volume: VolumeId) -> bool {
+        self.lacks_room.is_some() || self.next(volume).is_some()
+    }
+
+    /// The volumes that have a backlog, in the order in which they take turns.
+    pub(super) fn turns(&self) -> impl Iterator<Item = VolumeId> + use<> {
+        let all = || (0..VOLUMES_MAX as u16).map(VolumeId);
+        let waiting = all().filter(|volume| self.next(*volume).is_some());
+        let bits = waiting.fold(0u32, |bits, volume| bits | 1 << volume.0);
+        let first = self.lacks_room.unwrap_or(VolumeId(0));
+        let rotated = all().skip(first.0.into()).chain(all().take(first.0.into()));
+        rotated.filter(move |volume| bits & 1 << volume.0 != 0)
+    }
+
+    pub(super) fn set_lacks_room(&mut self, volume: Option<VolumeId>) {
+        self.lacks_room = volume;
+    }
+
+    /// The first write of a volume's backlog.
+    pub(super) fn next(&self, volume: VolumeId) -> Option<u32> {
+        let queue = self.queue(volume);
+        queue.slots.get(queue.awaiting_edges).copied()
+    }
+
+    /// Removes the write that [`Self::next`] returns.
+    pub(super) fn remove_next(&mut self, volume: VolumeId) {
+        let queue = self.queue_mut(volume);
+        queue.slots.remove(queue.awaiting_edges);
+    }
+
+    /// Lets later writes pass the one that [`Self::next`] returns.
+    pub(super) fn await_edges(&mut self, volume: VolumeId) {
+        self.queue_mut(volume).awaiting_edges += 1;
+    }
+
+    pub(super) fn awaiting_edges(&self, volume: VolumeId) -> impl Iterator<Item = u32> {
+        let queue = self.queue(volume);
+        queue.slots.iter().take(queue.awaiting_edges).copied()
+    }
+
+    /// Returns all writes to their backlogs, so that their edges are examined again.
+    pub(super) fn retry_edges(&mut self) {
+        for queue in &mut self.queues {
+            queue.awaiting_edges = 0;
+        }
+    }
+
+    pub(super) fn retain(&mut self, mut keep: impl FnMut(u32) -> bool) {
+        for queue in &mut self.queues {
+            queue.slots.retain(|slot| keep(*slot));
+        }
+        self.retry_edges();
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.retain(|_| false);
+        self.lacks_room = None;
+    }
+}

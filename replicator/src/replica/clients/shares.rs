@@ -1,0 +1,150 @@
+//! Limits each volume's share of the uncommitted log, so that a copy to one volume does not delay
+//! the commits of another.
+//!
+//! The log has one order, so a write waits for all uncommitted data before it. While another volume
+//! is written, a volume therefore gets no further write admitted once it has a *cap* of uncommitted
+//! data. The cap is what the cluster commits in a few milliseconds. It follows the measured commit
+//! rate, so it is small on a slow link and large on a fast one.
+
+use crate::types::*;
+
+/// A volume counts as written for this long after its last write arrived. A database that commits
+/// every few seconds must not find the log full each time.
+const WRITTEN_NS: u64 = 10_000_000_000;
+
+/// The cap holds the data that is committed in this time, plus [`ROUND_TRIPS`] round trips.
+const DELAY_NS: u64 = 2_000_000;
+
+/// A write may wait for one journal write and then need its own, which makes two round trips. The
+/// third lets the rate rise when more is possible.
+const ROUND_TRIPS: u64 = 3;
+
+/// The smallest cap (128 KiB).
+const CAP_BLOCKS_MIN: u64 = 32;
+
+/// A peer that catches up may have this much in flight beside the clients' data (256 KiB).
+const CATCH_UP_BLOCKS: u64 = 64;
+
+/// Without a commit for this long, the clients are idle or need the peer that catches up.
+const COMMITTING_NS: u64 = 200_000_000;
+
+/// The rate is measured over at least this much time with uncommitted data.
+const SAMPLE_NS_MIN: u64 = 20_000_000;
+
+/// The part of the uncommitted log that one write takes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Share {
+    pub(super) volume: VolumeId,
+    pub(super) blocks: u32,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Shares {
+    uncommitted_blocks: [u64; VOLUMES_MAX],
+    total_blocks: u64,
+    /// The volume and the arrival of the newest write.
+    newest: Option<(VolumeId, Time)>,
+    /// The arrival of the newest write to any other volume than that one.
+    newest_elsewhere: Option<Time>,
+    /// When the oldest uncommitted write was admitted, if it found nothing ahead of it.
+    unhindered_since: Option<Time>,
+    /// The commit time of a write that has nothing ahead of it, or 0 before the first one.
+    round_trip_ns: u64,
+    /// The current rate sample: the committed blocks, the time during which there was uncommitted
+    /// data, and the end of that time so far.
+    sample_blocks: u64,
+    sample_ns: u64,
+    sampled_until: Time,
+    blocks_per_second: u64,
+    committed_at: Option<Time>,
+}
+
+impl Shares {
+    /// Notes a write of data. Zeroing does not count, because no commit waits for a trim.
+    pub(super) fn on_arrival(&mut self, volume: VolumeId, now: Time) {
+        if let Some((other, at)) = self.newest.replace((volume, now))
+            && other != volume
+        {
+            self.newest_elsewhere = Some(at);
+        }
+    }
+
+    /// Whether `volume` may have one more write admitted, of whatever size.
+    pub(super) fn allows(&self, volume: VolumeId, now: Time) -> bool {
+        let other_write = match self.newest {
+            Some((other, at)) if other != volume => Some(at),
+            _ => self.newest_elsewhere,
+        };
+        other_write.is_none_or(|at| now.since(at) >= WRITTEN_NS)
+            || self.uncommitted_blocks[usize::from(volume.0)] < self.cap_blocks()
+    }
+
+    pub(super) fn has_data_lately(&self, now: Time) -> bool {
+        self.newest
+            .is_some_and(|(_, at)| now.since(at) < WRITTEN_NS)
+    }
+
+    /// The share of a peer that catches up. It grows with the clients' data in flight, so that the
+    /// peer gains on them.
+    pub(super) fn catch_up_blocks(&self, now: Time) -> Option<u64> {
+        let is_committing = self
+            .committed_at
+            .is_some_and(|at| now.since(at) < COMMITTING_NS);
+        is_committing.then_some(CATCH_UP_BLOCKS + 4 * self.total_blocks)
+    }
+
+    fn delay_ns(&self) -> u64 {
+        DELAY_NS + ROUND_TRIPS * self.round_trip_ns
+    }
+
+    fn cap_blocks(&self) -> u64 {
+        (self.blocks_per_second.saturating_mul(self.delay_ns()) / 1_000_000_000).max(CAP_BLOCKS_MIN)
+    }
+
+    pub(super) fn on_admitted(&mut self, share: Share, now: Time) {
+        assert!(share.blocks > 0);
+        if self.total_blocks == 0 {
+            (self.unhindered_since, self.sampled_until) = (Some(now), now);
+        }
+        self.uncommitted_blocks[usize::from(share.volume.0)] += u64::from(share.blocks);
+        self.total_blocks += u64::from(share.blocks);
+    }
+
+    /// Notes the commit of the oldest uncommitted write.
+    pub(super) fn on_committed(&mut self, share: Share, now: Time) {
+        self.committed_at = Some(now);
+        if let Some(since) = self.unhindered_since.take() {
+            self.note_round_trip(now.since(since));
+        }
+        // Writes that commit together belong to one sample, so a sample ends only when time moves.
+        let elapsed_ns = now.since(std::mem::replace(&mut self.sampled_until, now));
+        if elapsed_ns > 0 && self.sample_ns >= SAMPLE_NS_MIN.max(2 * self.delay_ns()) {
+            let rate = self.sample_blocks * 1_000_000_000 / self.sample_ns;
+            self.blocks_per_second = self.blocks_per_second.midpoint(rate);
+            (self.sample_blocks, self.sample_ns) = (0, 0);
+        }
+        self.sample_ns += elapsed_ns;
+        self.sample_blocks += u64::from(share.blocks);
+        self.uncommitted_blocks[usize::from(share.volume.0)] -= u64::from(share.blocks);
+        self.total_blocks -= u64::from(share.blocks);
+    }
+
+    /// Falls fast and rises slowly, because a large write or one stall says little about the next
+    /// small write.
+    fn note_round_trip(&mut self, ns: u64) {
+        let old = self.round_trip_ns;
+        self.round_trip_ns = match old {
+            0 => ns,
+            _ if ns < old => old.midpoint(ns),
+            _ => old + (ns - old).min(old).div_ceil(16),
+        };
+    }
+
+    /// Forgets the uncommitted writes, and keeps the measurements.
+    pub(super) fn clear(&mut self) {
+        (self.uncommitted_blocks, self.total_blocks) = ([0; VOLUMES_MAX], 0);
+    }
+}
+
+#[cfg(test)]
+mod tests;
