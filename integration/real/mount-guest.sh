@@ -15,7 +15,11 @@ attach_both() {
 }
 
 cluster files=64MiB db=320MiB
+queue() { (cd "/sys/block/$1/queue" && cat scheduler nr_requests max_sectors_kb wbt_lat_usec | paste -sd ' '); }
+default_queue=$(queue nbd0)
 attach_both pbx-a
+[[ $(queue nbd0) = "[none]"*" 32 128 2000" ]] || fail "the queue has the settings $(queue nbd0)"
+[ "$(cat /sys/block/nbd0/queue/write_cache)" = "write through" ] || fail "the device has a write cache"
 must mkfs.ext4 -q -E nodiscard /dev/nbd0
 must mkfs.xfs -q -K /dev/nbd1
 must mount /dev/nbd0 /mnt/ext4
@@ -147,6 +151,7 @@ for device in nbd0 nbd1; do
     does 0 pbx-a detach /dev/$device
     within 10 no_holder $device
     [ "$(cat /sys/block/$device/queue/io_timeout)" = 30000 ] || fail "/dev/$device keeps its short timer"
+    [ "$(queue $device)" = "$default_queue" ] || fail "/dev/$device keeps the settings $(queue $device)"
 done
 [ ! -e /run/replicator-attached ] || fail "records are left: $(ls -R /run/replicator-attached)"
 writer pauses /run/synced /run/losses >> $share/progress || fail "no pauses"

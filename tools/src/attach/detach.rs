@@ -12,7 +12,7 @@ use super::holder::control;
 use super::lease::{self, Attachment};
 use super::lock::Lock;
 use super::state::{Mark, State};
-use super::{Detached, Method, PAUSE, absolute, fuse, kernel, server};
+use super::{Detached, Method, PAUSE, absolute, fuse, kernel, queue, server};
 use crate::Failure;
 
 /// Takes a device that was attached away
@@ -132,6 +132,7 @@ pub(super) fn remove_device(state: &State, method: Method, force: bool) -> Resul
     if detached == Detached::StillInUse {
         return state.record_forced_detach();
     }
+    queue::restore(state);
     state.remove();
     Ok(())
 }

@@ -16,7 +16,7 @@ use super::holder::control;
 use super::netlink::Nbd;
 use super::probe::{self, Answer};
 use super::state::{Mark, State};
-use super::{AttachRequest, Detached, PAUSE, bytes, is_usable, run, user};
+use super::{AttachRequest, Detached, PAUSE, bytes, is_usable, queue, run, user};
 use crate::Failure;
 
 /// The beginning of the identifier of each device that a holder has connected.
@@ -28,7 +28,8 @@ const IO_TIMEOUT_MS_DEFAULT: u32 = 30_000;
 /// connection the timer only logs the request.
 const IO_TIMEOUT_MS: u32 = 500;
 
-fn attribute(device: &Path, name: &str) -> PathBuf {
+/// Returns the path of one of the device's files in sysfs.
+pub(super) fn attribute(device: &Path, name: &str) -> PathBuf {
     let block = device.file_name().unwrap_or_default();
     Path::new("/sys/block").join(block).join(name)
 }
@@ -153,6 +154,7 @@ pub(super) fn attach(
     let lack = match leased.map(|_| netlink(device, None)) {
         Some(Ok(_)) => {
             state.set(Mark::Held)?;
+            queue::configure(state);
             control::start(state)?;
             control::await_device(state, deadline)?;
             return await_usable(device, deadline);

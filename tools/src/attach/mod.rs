@@ -26,6 +26,7 @@ mod netlink;
 mod others;
 mod probe;
 mod programs;
+mod queue;
 mod server;
 mod state;
 

@@ -206,6 +206,11 @@ impl State {
             })
     }
 
+    /// Returns the path of the file with the queue's settings from before the attach.
+    pub(super) fn former_queue(&self) -> PathBuf {
+        self.dir.join("former-queue")
+    }
+
     /// Removes the record.
     pub(super) fn remove(&self) {
         // Without this mark no holder starts, whichever other files are left.

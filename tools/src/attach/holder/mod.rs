@@ -34,7 +34,7 @@ use nbd_server::nbd::protocol::TransmissionFlags;
 use super::lease::Attachment;
 use super::netlink::{Geometry, Nbd};
 use super::state::{Mark, State};
-use super::{block, kernel, server};
+use super::{block, kernel, queue, server};
 use crate::Failure;
 use connection::Connection;
 use control::Report;
@@ -293,7 +293,7 @@ impl Holder {
         let geometry = Geometry {
             size_bytes: details.size_bytes,
             block_bytes: self.attachment.block_size,
-            flags: details.flags.to_wire(),
+            flags: queue::without_write_cache(details.flags),
         };
         let device = self.device();
         let connected = self.nbd.connect(connection.as_fd(), geometry);
