@@ -13,13 +13,13 @@ is_undisturbed() {
     [ "$(cluster 'count(//failures/failure)')" = 0 ] || fail "Pacemaker has seen a failure: $(crm_mon -1)"
     [ -n "$before" ] && [ "$(actions)" = "$before" ] || fail "Pacemaker has acted: $(crm_mon -1 --operations)"
 }
-keep() {
-    local n
-    keep_journal
-    for n in "${hosts[@]}"; do on "$n" "cat /var/log/pacemaker/pacemaker.log" > "$share/pacemaker-$n.log"; done
-}
 
-install_hosts ''
+[ "$boot" = 1 ] || fail "pbx-a was reset"
+# A reset would erase these logs.
+journalctl --follow --lines=all > "$share/journal-followed.log" &
+tail -F /var/log/pacemaker/pacemaker.log > "$share/pacemaker.log" 2> /dev/null &
+
+LEASE_MS=5000 install_hosts ''
 run pbx-a "replctl demote"
 must ip address add 192.168.1.1/24 dev hosts
 must ip route add default via 192.168.1.254

@@ -33,7 +33,7 @@ fn assert_fence_prints(scene: &Scene, node: usize, verb: &[&str], message: &str)
 }
 
 /// Runs the fence agent as Pacemaker does: options on stdin.
-fn agent(scene: &Scene, node: usize, lines: &str) -> (i32, String) {
+pub(crate) fn agent(scene: &Scene, node: usize, lines: &str) -> (i32, String) {
     let link = scene.cluster.dir().join("fence_repl");
     if !link.exists() {
         std::os::unix::fs::symlink(repl_fence(scene), &link).expect("a link");

@@ -12,7 +12,7 @@ use nbd_server::admin::{AdminError, ExitCode, Role};
 use nbd_server::restart::{self, Options, RestartError, Restarted, STANDBY_FLAG};
 use tools::cluster::{Host, Spec, exit};
 
-use crate::fencing::fence;
+use crate::fencing::{agent, fence};
 use crate::write_leases::{await_owner, await_report, block, connect, node, take};
 
 /// The longest reservation, so that a slow machine cannot outlast it.
@@ -220,6 +220,8 @@ fn no_other_node_is_promoted_meanwhile_and_a_killed_restart_is_continued() {
     let second = scene.cluster.ctl(0, &["create", "--wipe"], BOUND);
     let second = second.expect("replctl runs");
     assert!(second.stderr.contains("is locked"), "{}", second.stderr);
+    let (code, message) = agent(scene, 0, "action=monitor\n");
+    assert_eq!(code, 0, "the fence device has failed: {message}");
 
     scene.cluster.kill(0).expect("killed");
     installation.proceed();

@@ -12,6 +12,7 @@ use std::io::{IsTerminal, Read};
 
 use nbd_server::admin::Status;
 use nbd_server::config::{Config, DEFAULT_FILE, Node};
+use nbd_server::restart;
 
 use super::{fence, fenced, named, print_text, status, unfence};
 use crate::Failure;
@@ -190,8 +191,7 @@ fn act(options: &Options) -> Result<u8, Failure> {
     let (_, node) = config.node(&local)?;
     match options.action.as_str() {
         "validate-all" => return Ok(DONE),
-        // The fence device counts as failed if the local `repld` does not answer.
-        "monitor" => return status(node).map(|_| DONE),
+        "monitor" => return monitor(node).map(|()| DONE),
         "list" | "list-status" => {
             return list(&config, node, options.action == "list-status").map(|()| DONE);
         }
@@ -212,6 +212,17 @@ fn act(options: &Options) -> Result<u8, Failure> {
             ACTIONS.join(", ")
         ))),
     }
+}
+
+/// Fails if the local `repld` does not answer, unless `replctl restart` is replacing it.
+fn monitor(node: &Node) -> Result<(), Failure> {
+    let is_restarting = || restart::current(&node.run_dir).is_some();
+    if is_restarting() {
+        return Ok(());
+    }
+    // A restart may begin while the status is requested.
+    let answer = status(node).map(drop);
+    answer.or_else(|failure| is_restarting().then_some(()).ok_or(failure))
 }
 
 /// Returns whether `target` is fenced. Fails if that is uncertain, as it is without a quorum.
