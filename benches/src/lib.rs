@@ -14,6 +14,7 @@
 //! | [`systems`], [`process`] | the servers and their durability promises |
 //! | [`fault`] | faults that are injected into a `repld` node |
 //! | [`jobs`], [`fio`], [`pgbench`] | the workloads and their measurements |
+//! | [`day`] | a database's commits beside other loads, on a shaped link |
 //! | [`cost`] | CPU time and system calls of the servers |
 //! | [`run`] | the schedule of systems, jobs and rounds |
 //! | [`results`] | medians, ratios and JSON |
@@ -22,6 +23,7 @@
 
 pub mod chart;
 pub mod cost;
+pub mod day;
 pub mod drift;
 pub mod error;
 pub mod fault;

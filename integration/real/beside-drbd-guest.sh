@@ -11,11 +11,14 @@ mount -t hostfs -o "$SHARE" none $share
 touch $share/up
 # shellcheck source=guest-words.sh
 . "$share/guest-words.sh"
+# shellcheck source=day-jobs.sh
+. "$share/day-jobs.sh"
 
 modules=/usr/lib/uml/modules/$(uname -r)/kernel
 must insmod "$modules/lib/lru_cache.ko"
 must insmod "$modules/drivers/block/drbd/drbd.ko"
-must insmod "$modules/drivers/block/nbd.ko" nbds_max=2
+must insmod "$modules/drivers/block/nbd.ko" nbds_max=3
+must insmod "$modules/net/sched/sch_tbf.ko"
 must insmod "$modules/drivers/block/virtio_blk.ko"
 for disk in /sys/block/vd*; do echo "write back" > "$disk/cache_type" || fail "no flushes for $disk"; done
 must hostname "$NODE"
@@ -58,6 +61,7 @@ must drbd new-current-uuid --clear-bitmap pbx
 within 30 drbd_says ds:UpToDate/UpToDate
 must drbd primary pbx
 within 30 ctl promote --timeout 10 2> /dev/null
+within 30 ctl upgrade > /dev/null
 must ctl attach db /dev/nbd0
 within 30 nbd-client 10.77.0.254 10809 -N db -b 4096 /dev/nbd1 > /dev/null 2>&1
 
@@ -82,7 +86,7 @@ run_fio() {
 rests() {
     local config
     case $1 in
-        repld) config=pbx ;;
+        repld | plain) config=pbx ;;
         host) config=host ;;
         *) return 0 ;;
     esac
@@ -97,10 +101,49 @@ for system in "${systems[@]}"; do
     run_fio "fill-$system" "${devices[$system]}" --rw=write --bs=1M --iodepth=4
     within 60 rests "$system"
 done
+
+shape() {
+    tc qdisc del dev vec0 root 2> /dev/null
+    [ "$1" = unshaped ] || must tc qdisc add dev vec0 root tbf rate "$1" burst 256k latency 50ms
+}
+# commit NAME JOB...: measures a database's commits on the mounted file system
+commit() {
+    must fio --directory=/mnt/fs --thread --time_based "--runtime=$((2 * RUN_SECONDS))" --ramp_time=1 --lat_percentiles=1 --eta=never \
+        --output-format=json "--output=$share/day/$1.json" "${commits[@]}" --sync=dsync --overwrite=1 "${@:2}"
+}
+written_bytes() { awk '{ print $7 * 512 }' "/sys/block/${1#/dev/}/stat"; }
+# beside_copy DEVICE NAME JOB...: the same while large files are copied to that file system
+beside_copy() {
+    local bytes from=${EPOCHREALTIME/./}
+    bytes=$(written_bytes "$1")
+    rm -f /run/enough
+    until [ -e /run/enough ]; do dd if=/dev/zero of=/mnt/fs/copy bs=1M count=160 status=none || exit; done &
+    commit "${@:2}"
+    echo $(($(written_bytes "$1") - bytes)) $(((${EPOCHREALTIME/./} - from) / 1000)) > "$share/day/$2.bytes"
+    touch /run/enough
+    must wait $!
+    must rm /mnt/fs/copy
+}
+# day ROUND SYSTEM DEVICE: a phone system's day on one ext4
+day() {
+    local link
+    must mkfs.ext4 -q -F -b 4096 -T largefile -E nodiscard,lazy_itable_init=0,lazy_journal_init=0 "$3"
+    must mount "$3" /mnt/fs
+    for link in 1gbit unshaped; do
+        shape $link
+        commit "$1.alone.$2.$link"
+        beside_copy "$3" "$1.day.$2.$link" "${calls[@]}"
+        must sync -f /mnt/fs
+        within 60 rests "$2"
+    done
+    must umount /mnt/fs
+}
+
 touch $share/ready
 until [ -e $share/go ]; do sleep 0.2; done
 for ((round = 1; round <= ROUNDS; round++)); do
-    for job in "${!jobs[@]}"; do
+    for job in ${JOBS//,/ }; do
+        [ "$job" != day ] || continue
         for system in "${systems[@]}"; do
             read -ra options <<< "${jobs[$job]}"
             run_fio "$round.$job.$system" "${devices[$system]}" --bs=4k --time_based --runtime="$RUN_SECONDS" --ramp_time=1 --randseed="$round" "${options[@]}"
@@ -110,5 +153,22 @@ for ((round = 1; round <= ROUNDS; round++)); do
     done
     say "round $round of $ROUNDS"
 done
+if [[ ,$JOBS, = *,day,* ]]; then
+    # The copied files are small here. With these limits they are written back like files that exceed the memory.
+    echo $((16 << 20)) > /proc/sys/vm/dirty_background_bytes
+    echo $((64 << 20)) > /proc/sys/vm/dirty_bytes
+    mkdir /mnt/fs
+    for ((round = 1; round <= ROUNDS; round++)); do
+        day $round drbd /dev/drbd0
+        day $round repld /dev/nbd0
+        # nbd-client leaves the queue as the kernel sets it up, with a write cache.
+        must ctl detach /dev/nbd0
+        must nbd-client -unix "$NODES/pbx-a/run/nbd.sock" -N db -b 4096 /dev/nbd2 > /dev/null
+        day $round plain /dev/nbd2
+        must nbd-client -d /dev/nbd2
+        must ctl attach db /dev/nbd0
+        say "day $round of $ROUNDS"
+    done
+fi
 touch $share/passed
 off

@@ -7,9 +7,9 @@ from statistics import median
 from typing import NamedTuple
 
 JOBS = {
-    "durable-1": "write, each one durable, depth 1",
-    "durable-32": "write, each one durable, depth 32",
-    "long-32": "the same for five times as long",
+    "durable-1": "durable write, depth 1",
+    "durable-32": "durable write, depth 32",
+    "long-32": "durable write, depth 32, five times as long",
     "write-1": "write, depth 1",
     "write-32": "write, depth 32",
     "read-1": "read, depth 1",
@@ -39,10 +39,12 @@ def read(path: Path) -> Run:
 
 
 def table(directory: Path) -> None:
-    print("| 4 KiB at random | system | per second | least to most | median us | 99 of 100 within us | x DRBD |")
+    print("| 4 KiB random I/O | system | per second | range | median us | p99 us | x DRBD |")
     print("|---|---|--:|--:|--:|--:|--:|")
     for job, title in JOBS.items():
         runs = {system: [read(path) for path in sorted(directory.glob(f"*.{job}.{system}.json"))] for system in SYSTEMS}
+        if not runs["drbd"]:
+            continue
         for system, name in SYSTEMS.items():
             speeds = [run.per_second for run in runs[system]]
             # Taken within a round: what else the machine does hardly changes it.
@@ -70,4 +72,5 @@ def limit(directory: Path) -> str:
 
 
 table(Path(sys.argv[1]))
-print(f"\n{limit(Path(sys.argv[1]))}")
+if any(Path(sys.argv[1]).glob("*.durable-32.*")):
+    print(f"\n{limit(Path(sys.argv[1]))}")

@@ -2,28 +2,30 @@
 # DRBD and repld beside each other, as a Markdown table: two User-mode Linux guests with a disk each and a network between them, and fio on the first of
 # them. In each round every job is done by every system, one right after the other, in an order that changes. docs/internals/performance.md says what it means.
 #
-#   integration/real/beside-drbd.sh [--rounds N] [--seconds N]      5 rounds, 2 seconds for each job
+#   integration/real/beside-drbd.sh [--rounds N] [--seconds N] [--only JOB,...]      5 rounds, 2 seconds for each job
 #
+# The jobs are durable-1, durable-32, long-32, write-1, write-32, read-1, read-32, and day: a phone system's day on ext4.
 # HOLD=FILE: once all is ready nothing is measured until FILE is there, so that one can look around.
 . "$(dirname "$0")/lib.sh"
 . "$(dirname "$0")/guest.sh"
-rounds=5 seconds=2
+rounds=5 seconds=2 only=durable-1,durable-32,long-32,write-1,write-32,read-1,read-32,day
 while [ $# -gt 0 ]; do
     case $1 in
         --rounds) rounds=$2 ;;
         --seconds) seconds=$2 ;;
-        *) echo "usage: beside-drbd.sh [--rounds N] [--seconds N]" >&2; exit 2 ;;
+        --only) only=$2 ;;
+        *) echo "usage: beside-drbd.sh [--rounds N] [--seconds N] [--only JOB,...]" >&2; exit 2 ;;
     esac
     shift 2
 done
 need_root
-need insmod taskset fio drbdadm nbd-client qemu-storage-daemon mkfs.ext4 ip /usr/bin/python3
+need insmod taskset fio drbdadm nbd-client qemu-storage-daemon mkfs.ext4 ip tc /usr/bin/python3
 need_guest
 ls /usr/lib/uml/modules/*/kernel/drivers/block/drbd/drbd.ko > /dev/null 2>&1 || skip "no drbd.ko for User-mode Linux"
 [ -e /dev/net/tun ] || skip "no /dev/net/tun"
 if [ -z "${IN_NAMESPACE:-}" ]; then
     unshare -n true 2> /dev/null || skip "no network namespaces"
-    exec env IN_NAMESPACE=1 unshare -n "$0" --rounds "$rounds" --seconds "$seconds"
+    exec env IN_NAMESPACE=1 unshare -n "$0" --rounds "$rounds" --seconds "$seconds" --only "$only"
 fi
 scratch
 
@@ -63,8 +65,8 @@ done
 processors=0
 for n in pbx-b pbx-a; do
     dir=$T/$n hardware=(qemu-storage-daemon) disks=()
-    mkdir -p "$dir/share/results"
-    cp "$bin/repld" "$bin/replctl" "$T/pbx.toml" "$T/host.toml" "$dir/share/"
+    mkdir -p "$dir/share/results" "$dir/share/day"
+    cp "$bin/repld" "$bin/replctl" "$T/pbx.toml" "$T/host.toml" "$here/day-jobs.sh" "$dir/share/"
     for disk in drbd:260 alone:260 store:256 journal:256 rest:320; do
         file=$dir/${disk%:*}
         dd if=/dev/zero of="$file" bs=1M count="${disk#*:}" status=none || die "no room for the disks"
@@ -79,7 +81,7 @@ for n in pbx-b pbx-a; do
     ip tuntap add $n mode tap || skip "no tap devices"
     ip link set $n master repl up
     T=$dir PROCESSOR=$((processors++ % $(nproc))) boot $n 1G "$here/beside-drbd-guest.sh" "${disks[@]}" "vec0:transport=tap,ifname=$n,depth=128,gro=1" \
-        "NODE=$n" "NODES=$nodes" "ROUNDS=$rounds" "RUN_SECONDS=$seconds"
+        "NODE=$n" "NODES=$nodes" "ROUNDS=$rounds" "RUN_SECONDS=$seconds" "JOBS=$only"
 done
 config=$T/host.toml
 promote host-a
@@ -88,5 +90,6 @@ phase ready
 say "ready"
 if [ -n "${HOLD:-}" ]; then until [ -e "$HOLD" ]; do sleep 0.5; done; fi
 touch "$share/go"
-until_halted $((600 + rounds * 32 * (seconds + 5)))
-/usr/bin/python3 "$here/beside-drbd.py" "$share/results"
+until_halted $((600 + rounds * 64 * (seconds + 5)))
+[ "$only" = day ] || /usr/bin/python3 "$here/beside-drbd.py" "$share/results"
+[[ ,$only, != *,day,* ]] || { echo && /usr/bin/python3 "$here/day.py" "$share/day"; }

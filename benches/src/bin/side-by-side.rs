@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use benches::error::{BenchError, io_error};
@@ -9,9 +11,10 @@ use benches::fio::Span;
 use benches::jobs::JOBS;
 use benches::run::{Plan, run};
 use benches::systems::SYSTEMS;
-use benches::{chart, table};
+use benches::{chart, day, table};
 use clap::Parser;
 use clap::builder::PossibleValuesParser;
+use tools::cluster::Programs;
 use tools::demo::watch_signals;
 
 /// Compares repld with other NBD servers on the same work, interleaved, and prints a table with
@@ -50,11 +53,17 @@ struct Options {
     #[arg(long = "system", value_name = "NAME", value_parser = PossibleValuesParser::new(SYSTEMS.iter().map(|system| system.name)))]
     systems: Vec<String>,
     /// Only this job; may be given more than once
-    #[arg(long = "job", value_name = "NAME", value_parser = PossibleValuesParser::new(JOBS.iter().map(|job| job.name)))]
+    #[arg(long = "job", value_name = "NAME", value_parser = PossibleValuesParser::new(JOBS.iter().map(|job| job.name).chain([day::NAME])))]
     jobs: Vec<String>,
 }
 
 impl Options {
+    /// The day takes minutes, so a quick or a partial run has it only if it is named.
+    fn has_day(&self) -> bool {
+        let is_full = self.jobs.is_empty() && self.systems.is_empty() && !self.quick;
+        is_full || self.jobs.iter().any(|job| job == day::NAME)
+    }
+
     fn plan(&self) -> Plan {
         let (rounds, run_ms, ramp_ms, cost_ms) = if self.quick {
             (1, 500, 100, 200)
@@ -94,7 +103,21 @@ fn main() -> ExitCode {
 fn compare(options: &Options) -> Result<(), BenchError> {
     let interrupted = watch_signals()?;
     let programs = integration::build_programs()?;
-    let results = run(&options.plan(), &programs, &interrupted)?;
+    if options.jobs != [day::NAME] {
+        compare_systems(options, &programs, &interrupted)?;
+    }
+    if options.has_day() {
+        print!("{}", day::run(&options.plan(), &programs, &interrupted)?);
+    }
+    Ok(())
+}
+
+fn compare_systems(
+    options: &Options,
+    programs: &Programs,
+    interrupted: &Arc<AtomicBool>,
+) -> Result<(), BenchError> {
+    let results = run(&options.plan(), programs, interrupted)?;
     print!("{}", table::render(&results));
     if let Some(path) = &options.json {
         let text = results.json().map_err(|error| BenchError::Program {
