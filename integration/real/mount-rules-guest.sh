@@ -207,7 +207,6 @@ start_early() {
     $share/replctl --config $config --node pbx-b auto-failover >> /run/auto-failover.log 2>&1 &
     failover=$!
     within 30 grep -q "watching node" /run/auto-failover.log
-    sleep 2 # for its first status; without that, the start is not early and the test fails
     kill -STOP "${pid[pbx-a]}"
     within 30 test -s /run/wrote
     [ "$(cat /run/wrote)" = early ] || fail "the command was not started early"

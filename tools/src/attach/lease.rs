@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use nbd_server::admin::ExitCode;
 use nbd_server::admin::client::Client;
 use nbd_server::admin::lease::{self, Lease, LeaseError};
 use nbd_server::config::{Config, Node, NodeRole};
@@ -18,6 +19,9 @@ use crate::Failure;
 /// The least time that `repld` gets to commit a new lease, and the most that it gets for a release.
 /// A lease that is not released ceases to bar other hosts a few seconds later.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A lost owner keeps other hosts out for this many times `lease_ms` (protocol W2).
+const ABSENCE_LEASES: u64 = 3;
 
 /// Whether a cluster manager decides where the node's volumes are mounted.
 pub(super) fn is_managed(config: &Config, node: &Node) -> bool {
@@ -43,6 +47,9 @@ impl Origin {
 pub(super) struct Terms {
     take_over: bool,
     follows: Option<Origin>,
+    /// The deadline if another host has the lease. The wait for a lost owner is added to the
+    /// time-out, so that `promote && attach` works with any `lease_ms`.
+    deadline_if_held: Instant,
 }
 
 impl Terms {
@@ -52,7 +59,11 @@ impl Terms {
         let is_failover =
             setup.is_some_and(|(config, _)| config.failover.is_some()) || control::is_supervised();
         let unmanaged = setup.filter(|(config, node)| !args.local && !is_managed(config, node));
+        let waiting = setup.filter(|_| args.timeout > 0);
+        let lease_ms = waiting.map_or(0, |(config, _)| u64::from(config.policy.lease_ms));
+        let wait = Duration::from_millis(ABSENCE_LEASES * lease_ms);
         Self {
+            deadline_if_held: Instant::now() + wait + Duration::from_secs(args.timeout),
             take_over: args.take_over || is_failover,
             follows: unmanaged.map(|(config, node)| Origin {
                 config: absolute(&config.file),
@@ -133,12 +144,12 @@ impl Attachment {
 }
 
 /// Takes and records the volume's write lease. Returns `None` for a read-only device, and if the
-/// server has no leases.
+/// server has no leases. Extends `deadline` if another host has the lease.
 pub(super) fn take(
     state: &State,
     request: &AttachRequest<'_>,
     terms: &Terms,
-    deadline: Instant,
+    deadline: &mut Instant,
 ) -> Result<Option<Lease>, Failure> {
     if request.read_only {
         return Ok(None);
@@ -147,6 +158,9 @@ pub(super) fn take(
     let (volume, timeout) = (request.volume, timeout.max(COMMIT_TIMEOUT));
     let admin = Client::connect(&server::admin_socket(request.socket)).map_err(LeaseError::Client);
     let taken = admin.and_then(|mut c| lease::take(&mut c, volume, terms.take_over, timeout));
+    if matches!(&taken, Err(LeaseError::Refused(error)) if error.code == ExitCode::InUse) {
+        *deadline = terms.deadline_if_held;
+    }
     let lease = match taken {
         Ok(lease) => lease,
         Err(LeaseError::Unsupported) => return Ok(None),

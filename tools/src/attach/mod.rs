@@ -188,7 +188,7 @@ pub(crate) fn attach(
         read_only: args.read_only,
     };
     let state = State::of(&device);
-    let deadline = Instant::now() + Duration::from_secs(args.timeout);
+    let mut deadline = Instant::now() + Duration::from_secs(args.timeout);
     if args.check {
         if method.is_attached(&state) {
             return check_attached(&state, &request, true, deadline);
@@ -246,7 +246,8 @@ pub(crate) fn attach(
             }
             let mut rollback = Rollback::default();
             rollback.track_missing_parents(&device);
-            let Err(failure) = create_device(&state, &request, method, &terms, deadline) else {
+            let Err(failure) = create_device(&state, &request, method, &terms, &mut deadline)
+            else {
                 rollback.commit();
                 warn_of_other_clients(&request, clients);
                 if is_bare(&args.device) && !kernel::is_nbd(&device) {
@@ -276,14 +277,14 @@ fn create_device(
     request: &AttachRequest<'_>,
     method: Method,
     terms: &Terms,
-    deadline: Instant,
+    deadline: &mut Instant,
 ) -> Result<(), Failure> {
     state.record(request)?;
     let lease = lease::take(state, request, terms, deadline)?;
     let export = lease.as_ref().map(|lease| lease.export.as_str());
     match method {
-        Method::Kernel => kernel::attach(state, request, export, deadline)?,
-        _ => fuse::attach(state, request, export, deadline)?,
+        Method::Kernel => kernel::attach(state, request, export, *deadline)?,
+        _ => fuse::attach(state, request, export, *deadline)?,
     }
     state.record_time()
 }
