@@ -78,7 +78,7 @@ say "the demo runs there"
 
 # The example of the package, with one node of its three.
 awk 'BEGIN { RS = ""; ORS = "\n\n" } !/"pbx-[bc]"/' "$root/etc/replicator/example.toml" |
-    sed "s/10.0.0.1:7789/127.0.0.1:$(free_ports 1)/; s/\"[0-9]*GiB\"/\"64MiB\"/" > "$root/etc/replicator/pbx.toml"
+    sed "s/10.0.0.1:7789/127.0.0.1:$(free_ports 1)/; /^nbd_listen/d; s/\"[0-9]*GiB\"/\"64MiB\"/" > "$root/etc/replicator/pbx.toml"
 there() { "${inside[@]}" replctl --node pbx-a "$@"; }
 there create || die "create"
 "${inside[@]}" repld --node pbx-a >> "$T/repld.log" 2>&1 < /dev/null &

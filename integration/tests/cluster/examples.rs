@@ -19,6 +19,8 @@ const RUN_ELSEWHERE: &[(&str, &str)] = &[
     ("replctl detach ", "kernel"),
     ("replctl auto-failover", "pbx"),
     ("replctl move ", "tests"),
+    ("replctl restart", "tests"),
+    ("replctl resize --grow ", "mount"),
     ("replctl demo", "demo"),
     ("systemctl ", "hosts"),
     ("repld ", "demo"),

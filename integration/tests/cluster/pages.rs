@@ -64,7 +64,8 @@ fn every_program_and_every_verb_has_a_page_and_is_completed() {
             assert!(text.contains(&about), "{page} lacks {about:?}: {text}");
             let usage = format!("{name} {}", verb.get_name());
             assert!(text.contains(&usage), "{page} lacks {usage:?}: {text}");
-            for option in verb.get_arguments().filter_map(|a| a.get_long()) {
+            let shown = verb.get_arguments().filter(|a| !a.is_hide_set());
+            for option in shown.filter_map(|a| a.get_long()) {
                 assert!(
                     text.contains(&format!("--{option}")),
                     "{page} lacks --{option}"

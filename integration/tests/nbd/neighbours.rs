@@ -31,24 +31,21 @@ fn a_client_that_zeroes_a_whole_volume_delays_no_other_request() {
     let served = Served::of(Scene::serving(spec));
     let mut zeroing = Raw::open_extended(&served.socket, b"recordings");
     zeroing.call_extended((WRITE, PAYLOAD_LEN), (BYTES - 5, 5), b"a end");
-    let (mut honest, mut first_read) = (served.open(false), 0);
-    for round in 0..20_u64 {
-        zeroing.send_extended((ZEROES, 0), 1, (0, BYTES));
-        // During the zeroing, the server must answer this client's other requests and other
-        // clients.
-        zeroing.send_extended((READ, 0), 2, (7, MIB));
-        for at in 0..50 {
-            assert_eq!(
-                honest.write(0, at * 4096, &[round as u8 + 1; 4096]).error,
-                0
-            );
-        }
-        let range = |cookie| if cookie == 2 { (7, MIB32) } else { (0, 0) };
-        let answers = [(); 2].map(|()| zeroing.reply(range));
-        assert!(answers.iter().all(|(_, answer)| answer.error == 0));
-        first_read += usize::from(answers[0].0 == 2);
+    let mut honest = served.open(false);
+    assert_eq!(honest.write(0, 0, &[1; 4096]).error, 0);
+    zeroing.send_extended((ZEROES, 0), 1, (0, BYTES));
+    // During the zeroing, the server must answer this client's other requests and other clients.
+    zeroing.send_extended((READ, 0), 2, (7, MIB));
+    for at in 0..200 {
+        assert_eq!(honest.write(0, at * 4096, &[2; 4096]).error, 0);
     }
-    assert!(first_read > 0, "a read waits for all zeroes");
+    // The zeroing takes 1024 records. About 128 of them may wait for the stores at a time.
+    let seq = served.scene.cluster.status(0).expect("a status").seq;
+    assert!(seq.committed - seq.applied < 512, "{seq:?}");
+    let range = |cookie| if cookie == 2 { (7, MIB32) } else { (0, 0) };
+    let answers = [(); 2].map(|()| zeroing.reply(range));
+    assert!(answers.iter().all(|(_, answer)| answer.error == 0));
+    assert_eq!(answers[0].0, 2, "a read waits for all zeroes");
     let end = zeroing.call_extended((READ, 0), (BYTES - 5, 5), &[]);
     assert_eq!(end.data, [0; 5]);
     drop((zeroing, honest));

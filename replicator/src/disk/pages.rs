@@ -5,7 +5,6 @@
 //! tears at most one of its two slots. The pages of a round stay in memory until that flush
 //! succeeds, because a failed flush may have discarded their writes.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::{Disk, Failure, failure};
@@ -26,8 +25,8 @@ const ROUND_PAGES_MAX: usize = 2048;
 pub(super) struct Pages<B> {
     writes: PageBuffers<B>,
     reads: PageBuffers<B>,
-    /// The pages of the current round.
-    unflushed: BTreeSet<PageAt>,
+    /// The pages of the current round, sorted. A set would allocate on the data path.
+    unflushed: Vec<PageAt>,
     /// Whether the round's flush was issued.
     is_flushing: bool,
     /// Whether a flush failed during the round.
@@ -102,7 +101,7 @@ impl<B: Buffer> Pages<B> {
         Self {
             writes: PageBuffers::new(env),
             reads: PageBuffers::new(env),
-            unflushed: BTreeSet::new(),
+            unflushed: Vec::with_capacity(ROUND_PAGES_MAX),
             is_flushing: false,
             may_be_lost: false,
             round_pages_max: ROUND_PAGES_MAX,
@@ -136,9 +135,9 @@ impl<B: Buffer> Pages<B> {
         if !std::mem::take(&mut self.is_flushing) {
             return;
         }
-        let pages = std::mem::take(&mut self.unflushed);
+        let pages = self.unflushed.drain(..);
         if std::mem::take(&mut self.may_be_lost) {
-            let lost = pages.into_iter().filter(|page| page.table == Table::Stores);
+            let lost = pages.filter(|page| page.table == Table::Stores);
             lost.for_each(|page| sums.undo_write(page));
         }
     }
@@ -162,7 +161,9 @@ impl<B: Buffer> Pages<B> {
                 break;
             };
             self.writes.pages[index] = BufferState::Page(page);
-            self.unflushed.insert(page);
+            if let Err(at) = self.unflushed.binary_search(&page) {
+                self.unflushed.insert(at, page);
+            }
             let op = DiskOp::SideWrite {
                 file: SideFile::Sums,
                 offset: page.offset,
@@ -198,7 +199,7 @@ impl<B: Buffer> Pages<B> {
 
     /// Evicts pages if the table exceeds its memory limit.
     pub(super) fn evict(&self, table: &mut SumTable) {
-        table.evict_unused(|page| self.unflushed.contains(&page));
+        table.evict_unused(|page| self.unflushed.binary_search(&page).is_ok());
     }
 }
 
