@@ -41,7 +41,8 @@ fn a_client_that_zeroes_a_whole_volume_delays_no_other_request() {
     }
     // The zeroing takes 1024 records. About 128 of them may wait for the stores at a time.
     let seq = served.scene.cluster.status(0).expect("a status").seq;
-    assert!(seq.committed - seq.applied < 512, "{seq:?}");
+    let (committed, applied) = seq.committed.zip(seq.applied).expect("it is a data node");
+    assert!(committed - applied < 512, "{seq:?}");
     let range = |cookie| if cookie == 2 { (7, MIB32) } else { (0, 0) };
     let answers = [(); 2].map(|()| zeroing.reply(range));
     assert!(answers.iter().all(|(_, answer)| answer.error == 0));

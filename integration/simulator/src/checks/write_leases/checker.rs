@@ -37,7 +37,9 @@ pub(super) struct Grant {
     pub(super) mark: FenceMark,
     /// Whether the lease may replace that of another node, by `take_over` or after the wait.
     pub(super) may_replace: bool,
-    /// For a lease from an early phase, the owner's [`Server::drops`] at the time.
+    /// The owner's [`Server::drops`] at the time.
+    drops: u64,
+    /// The same for a lease from an early phase.
     pub(super) early: Option<u64>,
     /// The data writes that were answered in the early phase, by stamp.
     pub(super) early_writes: Vec<u64>,
@@ -192,13 +194,23 @@ impl WriteLeaseChecker {
         // A plain write has ended the former lease. An early phase makes the record much later.
         let is_exposed = self.export(node.index, volume).is_exposed;
         let server = &self.servers[node.index];
+        // Of several grants that wait for one record, the record has only the last.
+        let follows_takeover = self.grants.values().any(|g| {
+            (g.owner, g.volume, g.drops) == (node.index, volume, server.drops)
+                && g.record.is_none()
+                && g.may_replace
+        });
         let grant = Grant {
             command,
             last_id,
             owner: node.index,
             volume,
             mark: durable_mark(node, node.index),
-            may_replace: take_over || is_exposed || self.has_waited(node, volume, now),
+            may_replace: take_over
+                || follows_takeover
+                || is_exposed
+                || self.has_waited(node, volume, now),
+            drops: server.drops,
             early: node.view.serves_early().then_some(server.drops),
             early_writes: Vec::new(),
             record: None,
