@@ -87,7 +87,7 @@ has_recording pbx-b
 
 for n in "${names[@]}"; do power_off "$n"; done
 # Removes the last [[node]], pbx-c.
-configure '/^\[\[node\]\]/ { N; /pbx-c/ { N; N; N; d } }'
+configure '/^\[\[node\]\]/ { N; /pbx-c/ { N; N; N; N; d } }'
 install_cluster pbx-a pbx-b
 power_off pbx-a
 follow recovery "One of two hosts is lost"

@@ -153,8 +153,8 @@ impl Windows {
             let Some(window) = self.windows.get(&end).filter(|_| peer < data_nodes) else {
                 continue;
             };
-            // A peer that catches up may be sent less, as long as it has something in flight.
-            let is_catching_up = window.last < view.committed.0 && !window.blocks.is_empty();
+            // A peer may be sent less while committed records are in flight to it.
+            let is_catching_up = window.blocks.range(..=view.committed.0).next().is_some();
             let is_open = window.has_ack
                 && !is_catching_up
                 && window.blocks.values().sum::<u64>() + BATCH_BLOCKS <= WINDOW_BLOCKS

@@ -96,6 +96,8 @@ impl WriteLeaseChecker {
             && is_of_history(node, claim)
             // A node that is about to fork refuses for its new history.
             && (!node.forced || node.forked)
+            // No other node knows of a provisional lease, so a holder never asks one (W8).
+            && (grant.owner == node.index || grant.early.is_none() || grant.record.is_some())
         {
             grant.refused_by = Some(node.index);
             self.refused.push(key);
