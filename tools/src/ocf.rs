@@ -383,7 +383,8 @@ impl Call {
         let status = self.status();
         let has_lost_role = match &status {
             Ok(status) => status.role != Role::Primary,
-            Err(silent) => matches!(silent, Silent::Dead),
+            // A new program that hangs after a restart has no connection to the devices either.
+            Err(silent) => !matches!(silent, Silent::Restarts(_)),
         };
         // Pacemaker will stop the file system before it promotes a node, and that would wait for
         // the device for ever.

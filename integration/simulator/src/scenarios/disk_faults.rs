@@ -278,7 +278,12 @@ fn a_partial_write_is_not_starved_under_load() {
     // A partial write must not read the rest of its block again after every apply job.
     let mut took = 0;
     for seed in 0..4 {
-        let mut c = serving(seed, Options::default());
+        // With a second volume, the partial writes would also wait for their volume's share.
+        let options = Options {
+            volumes: vec![600],
+            ..Options::default()
+        };
+        let mut c = serving(seed, options);
         (0..4).for_each(|n| c.must_write(A, 0, 150 * n, 150));
         c.run_for(5 * SECOND);
         c.nodes[A].io.slow[STORE] = 30;

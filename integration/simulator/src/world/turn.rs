@@ -170,8 +170,10 @@ impl Cluster {
             self.checks.drains.on_release(node);
         }
         let early = view.early.filter(|_| view.role == Role::Primary);
-        // Early writes are committed before the node serves, and the config may change meanwhile.
-        if view.serving || early.is_some_and(|e| !e.committed) {
+        // The node serves only after its early writes and its volume changes, and the config may
+        // change meanwhile.
+        let changes_config = view.role == Role::Primary && view.changing;
+        if view.serving || changes_config || early.is_some_and(|e| !e.committed) {
             let history = &mut self.history;
             history
                 .votes

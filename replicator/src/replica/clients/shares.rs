@@ -46,9 +46,10 @@ pub(super) struct Shares {
     newest: Option<(VolumeId, Time)>,
     /// The arrival of the newest write to any other volume than that one.
     newest_elsewhere: Option<Time>,
-    /// When the oldest uncommitted write was admitted, if it found nothing ahead of it.
-    unhindered_since: Option<Time>,
-    /// The commit time of a write that has nothing ahead of it, or 0 before the first one.
+    /// The write that is being timed: the uncommitted blocks up to its end, and its admission.
+    timed: Option<(u64, Time)>,
+    /// The commit time of a write that has less than the smallest cap ahead of it, or 0 before the
+    /// first one.
     round_trip_ns: u64,
     /// The current rate sample: the committed blocks, the time during which there was uncommitted
     /// data, and the end of that time so far.
@@ -104,7 +105,10 @@ impl Shares {
     pub(super) fn on_admitted(&mut self, share: Share, now: Time) {
         assert!(share.blocks > 0);
         if self.total_blocks == 0 {
-            (self.unhindered_since, self.sampled_until) = (Some(now), now);
+            self.sampled_until = now;
+        }
+        if self.timed.is_none() && self.total_blocks < CAP_BLOCKS_MIN {
+            self.timed = Some((self.total_blocks + u64::from(share.blocks), now));
         }
         self.uncommitted_blocks[usize::from(share.volume.0)] += u64::from(share.blocks);
         self.total_blocks += u64::from(share.blocks);
@@ -113,7 +117,10 @@ impl Shares {
     /// Notes the commit of the oldest uncommitted write.
     pub(super) fn on_committed(&mut self, share: Share, now: Time) {
         self.committed_at = Some(now);
-        if let Some(since) = self.unhindered_since.take() {
+        if let Some((blocks, _)) = &mut self.timed {
+            *blocks -= u64::from(share.blocks);
+        }
+        if let Some((_, since)) = self.timed.take_if(|(blocks, _)| *blocks == 0) {
             self.note_round_trip(now.since(since));
         }
         // Writes that commit together belong to one sample, so a sample ends only when time moves.
@@ -143,6 +150,7 @@ impl Shares {
     /// Forgets the uncommitted writes, and keeps the measurements.
     pub(super) fn clear(&mut self) {
         (self.uncommitted_blocks, self.total_blocks) = ([0; VOLUMES_MAX], 0);
+        self.timed = None;
     }
 }
 

@@ -87,10 +87,12 @@ impl ResyncThrottle {
     /// `requests` is the number of unanswered client requests, and `queued` the number of unsent
     /// batches on the busiest link.
     pub(crate) fn delay(&mut self, requests: u32, queued: u32, now: Time) -> Option<Time> {
-        if now.since(self.adjusted_at) >= ADJUST_INTERVAL_NS {
+        let interval_ns = now.since(self.adjusted_at);
+        if interval_ns >= ADJUST_INTERVAL_NS {
             self.adjusted_at = now;
             let has_clients = std::mem::take(&mut self.has_answered) || requests > 0;
-            self.had_clients = has_clients;
+            // At the start of a resync, the last answer may be from long ago.
+            self.had_clients = has_clients && interval_ns < 2 * ADJUST_INTERVAL_NS;
             // An unanswered sample counts with the time that it has taken so far.
             let pending_ns = self.sample.map_or(0, |(_, at)| now.since(at));
             let is_slow =
@@ -187,7 +189,7 @@ mod tests {
 
     #[test]
     fn the_limit_holds_between_the_requests_of_a_client() {
-        let (mut throttle, now) = (ResyncThrottle::new(), Time(200 * MS));
+        let (mut throttle, now) = (ResyncThrottle::new(), Time(ADJUST_INTERVAL_NS));
         throttle.on_request(ReqId(1), now);
         throttle.on_reply(ReqId(1), now);
         assert_eq!(throttle.delay(0, 0, now), None);

@@ -205,7 +205,8 @@ impl WriteLeaseChecker {
             last_id,
             owner: node.index,
             volume,
-            mark: durable_mark(node, node.index),
+            // An early phase may grant a lease before its node's unfence is durable.
+            mark: durable_mark(node, node.index).unfenced(),
             may_replace: take_over
                 || follows_takeover
                 || is_exposed

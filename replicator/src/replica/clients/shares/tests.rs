@@ -88,7 +88,7 @@ fn a_copy_keeps_its_rate_and_the_database_waits_milliseconds_on_any_link() {
         (58, 500 * US, 7),
         (1200, 200 * US, 4),
         // A hard disk without a cache.
-        (58, 10 * MS, 36),
+        (58, 10 * MS, 40),
     ] {
         let (longest_ns, percent) = Link::new(speed, round_trip_ns).settle_and_run();
         assert!(longest_ns <= longest_ms * MS, "{speed}: {longest_ns} ns");
