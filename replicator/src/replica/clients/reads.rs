@@ -226,17 +226,21 @@ impl<B: Buffer> Clients<B> {
         let Some(mut blocks) = blocks else {
             return Gathered::Waiting(None);
         };
-        let evicted = self.fill_from_log(cx.disk, &mut blocks);
-        if let Some(entry) = evicted {
+        // Keep the blocks that were copied: under memory pressure their batches may be evicted
+        // before the rest arrives.
+        let wait =
+            |blocks: BlockBuffer<B>| Gathered::Waiting(Some(blocks).filter(|b| !b.is_untouched()));
+        if let Some(entry) = self.fill_from_log(cx.disk, &mut blocks) {
+            // Repairs must wait: they fill every missing block, and their copy is older than the
+            // evicted batch.
             cx.disk.load(cx.env, entry, LoadFor::Read);
+            return wait(blocks);
         }
         let filled = cx.repairs.fill(repair_io!(cx), &mut blocks, Demand::Client);
         if !filled.lost.is_empty() {
             Gathered::Lost
-        } else if evicted.is_some() || filled.is_pending {
-            // Keep the blocks that were copied: under memory pressure their batches may be evicted
-            // before the rest arrives.
-            Gathered::Waiting(Some(blocks).filter(|b| !b.is_untouched()))
+        } else if filled.is_pending {
+            wait(blocks)
         } else if blocks.is_full() {
             Gathered::Complete(blocks)
         } else {
