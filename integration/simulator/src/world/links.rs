@@ -133,6 +133,7 @@ impl Cluster {
         self.checks
             .windows
             .on_append(node, end, epoch.0, header, self.turns, &history.log);
+        history.write_leases.on_append(node, epoch.0, self.now);
         if header.epoch == *epoch {
             history.log.on_batch(node, bytes, header, true);
             history.check_write_leases(&self.nodes[node], (bytes, header), &self.nodes);

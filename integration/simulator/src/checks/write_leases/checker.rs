@@ -69,8 +69,10 @@ pub(super) struct Export {
 pub(super) struct Server {
     /// The number of times that the node has disconnected all its clients.
     pub(super) drops: u64,
-    /// The time since which the node is Primary.
+    /// While the node is Primary, the start of its term.
     pub(super) leads_since: Option<u64>,
+    /// The newest epoch in which the node has sent a batch, and the time of the first one.
+    first_append: Option<(u64, u64)>,
     /// The shortest lease length that the node's config has had.
     lease_ms: Option<u32>,
     /// The nodes that this node was told to fence. `None` stands for a failover.
@@ -285,11 +287,24 @@ impl WriteLeaseChecker {
         self.unlogged.retain(|_, w| w.node != node);
     }
 
+    /// Records that a node sends a batch as the Primary of `epoch`. Its term has begun by then,
+    /// although its epoch record may need long to commit.
+    pub(crate) fn on_append(&mut self, node: usize, epoch: u64, now: u64) {
+        let first = &mut self.servers[node].first_append;
+        if first.is_none_or(|(newest, _)| newest != epoch) {
+            *first = Some((epoch, now));
+        }
+    }
+
     /// Records a node's role and lease length at the end of a turn.
     pub(super) fn note_role(&mut self, node: &Node, now: u64) {
         let server = &mut self.servers[node.index];
         let leads = node.view.role == Role::Primary;
-        server.leads_since = leads.then(|| server.leads_since.unwrap_or(now));
+        let first = server
+            .first_append
+            .filter(|(epoch, _)| *epoch == node.view.epoch.0);
+        let began = first.map_or(now, |(_, at)| at);
+        server.leads_since = leads.then(|| server.leads_since.unwrap_or(began));
         let lease_ms = node.config.lease_ms;
         server.lease_ms = Some(server.lease_ms.map_or(lease_ms, |ms| ms.min(lease_ms)));
     }
