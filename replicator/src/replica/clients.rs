@@ -108,11 +108,6 @@ impl<B: Buffer> Clients<B> {
         self.batch.last_seq(disk)
     }
 
-    /// The most blocks that a peer which catches up may have in flight, or `None` for no limit.
-    pub(crate) fn catch_up_blocks(&self, now: Time) -> Option<u64> {
-        self.shares.catch_up_blocks(now)
-    }
-
     /// Whether a client has written data in the last seconds.
     pub(crate) fn has_written_lately(&self, now: Time) -> bool {
         self.shares.has_data_lately(now)

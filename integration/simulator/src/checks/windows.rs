@@ -153,10 +153,7 @@ impl Windows {
             let Some(window) = self.windows.get(&end).filter(|_| peer < data_nodes) else {
                 continue;
             };
-            // A peer may be sent less while committed records are in flight to it.
-            let is_catching_up = window.blocks.range(..=view.committed.0).next().is_some();
             let is_open = window.has_ack
-                && !is_catching_up
                 && window.blocks.values().sum::<u64>() + BATCH_BLOCKS <= WINDOW_BLOCKS
                 && self.queued.get(&end).is_none_or(|&queued| queued == 0)
                 && net.conns[conn].closed == [false; 2]

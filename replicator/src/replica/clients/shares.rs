@@ -22,12 +22,6 @@ const ROUND_TRIPS: u64 = 3;
 /// The smallest cap (128 KiB).
 const CAP_BLOCKS_MIN: u64 = 32;
 
-/// A peer that catches up may have this much in flight beside the clients' data (256 KiB).
-const CATCH_UP_BLOCKS: u64 = 64;
-
-/// Without a commit for this long, the clients are idle or need the peer that catches up.
-const COMMITTING_NS: u64 = 200_000_000;
-
 /// The rate is measured over at least this much time with uncommitted data.
 const SAMPLE_NS_MIN: u64 = 20_000_000;
 
@@ -57,7 +51,6 @@ pub(super) struct Shares {
     sample_ns: u64,
     sampled_until: Time,
     blocks_per_second: u64,
-    committed_at: Option<Time>,
 }
 
 impl Shares {
@@ -85,15 +78,6 @@ impl Shares {
             .is_some_and(|(_, at)| now.since(at) < WRITTEN_NS)
     }
 
-    /// The share of a peer that catches up. It grows with the clients' data in flight, so that the
-    /// peer gains on them.
-    pub(super) fn catch_up_blocks(&self, now: Time) -> Option<u64> {
-        let is_committing = self
-            .committed_at
-            .is_some_and(|at| now.since(at) < COMMITTING_NS);
-        is_committing.then_some(CATCH_UP_BLOCKS + 4 * self.total_blocks)
-    }
-
     fn delay_ns(&self) -> u64 {
         DELAY_NS + ROUND_TRIPS * self.round_trip_ns
     }
@@ -116,7 +100,6 @@ impl Shares {
 
     /// Notes the commit of the oldest uncommitted write.
     pub(super) fn on_committed(&mut self, share: Share, now: Time) {
-        self.committed_at = Some(now);
         if let Some((blocks, _)) = &mut self.timed {
             *blocks -= u64::from(share.blocks);
         }

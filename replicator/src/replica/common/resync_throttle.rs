@@ -37,8 +37,6 @@ pub(crate) struct ResyncThrottle {
     adjusted_at: Time,
     /// Whether any request was answered since `adjusted_at`.
     has_answered: bool,
-    /// Whether there were any requests in the interval before `adjusted_at`.
-    had_clients: bool,
     next_send_at: Time,
 }
 
@@ -51,7 +49,6 @@ impl ResyncThrottle {
             bytes_per_second: RATE_INITIAL,
             adjusted_at: Time(0),
             has_answered: false,
-            had_clients: false,
             next_send_at: Time(0),
         }
     }
@@ -87,12 +84,9 @@ impl ResyncThrottle {
     /// `requests` is the number of unanswered client requests, and `queued` the number of unsent
     /// batches on the busiest link.
     pub(crate) fn delay(&mut self, requests: u32, queued: u32, now: Time) -> Option<Time> {
-        let interval_ns = now.since(self.adjusted_at);
-        if interval_ns >= ADJUST_INTERVAL_NS {
+        if now.since(self.adjusted_at) >= ADJUST_INTERVAL_NS {
             self.adjusted_at = now;
             let has_clients = std::mem::take(&mut self.has_answered) || requests > 0;
-            // At the start of a resync, the last answer may be from long ago.
-            self.had_clients = has_clients && interval_ns < 2 * ADJUST_INTERVAL_NS;
             // An unanswered sample counts with the time that it has taken so far.
             let pending_ns = self.sample.map_or(0, |(_, at)| now.since(at));
             let is_slow =
@@ -108,9 +102,7 @@ impl ResyncThrottle {
             };
             self.baseline_ns += self.baseline_ns / 64;
         }
-        // A database has no request open between two commits, and is a client all the same.
-        let has_clients = requests > 0 || self.had_clients;
-        (has_clients && now < self.next_send_at).then_some(self.next_send_at)
+        (requests > 0 && now < self.next_send_at).then_some(self.next_send_at)
     }
 
     /// Charges `bytes` against the rate. Unused time does not build up credit.
@@ -185,17 +177,6 @@ mod tests {
         run(&mut throttle, &mut clock, 2, |_| MS);
         run(&mut throttle, &mut clock, 30, |_| 10 * MS);
         assert!(throttle.bytes_per_second > 100 << 20);
-    }
-
-    #[test]
-    fn the_limit_holds_between_the_requests_of_a_client() {
-        let (mut throttle, now) = (ResyncThrottle::new(), Time(ADJUST_INTERVAL_NS));
-        throttle.on_request(ReqId(1), now);
-        throttle.on_reply(ReqId(1), now);
-        assert_eq!(throttle.delay(0, 0, now), None);
-        throttle.on_sent(100 << 20, now);
-        assert!(throttle.delay(0, 0, now.after(MS)).is_some());
-        assert_eq!(throttle.delay(0, 0, now.after(ADJUST_INTERVAL_NS)), None);
     }
 
     #[test]

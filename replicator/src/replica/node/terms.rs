@@ -8,7 +8,7 @@ use crate::replica::common::append::{Control, append_control};
 use crate::replica::common::configs::Configs;
 use crate::replica::common::peer::Peer;
 use crate::replica::consensus::ballots::{BallotId, Step};
-use crate::replica::replication::feed::{self, Feeder};
+use crate::replica::replication::feed::Feeder;
 use crate::replica::replication::leader::{Leader, TermEnd};
 use crate::types::*;
 use crate::wire::frame::Frame;
@@ -151,16 +151,14 @@ impl<M: Memory> Replica<M> {
         let Some(leader) = self.role.leader_mut() else {
             return;
         };
-        let limits = feed::Limits {
-            is_answering: |conn| self.block_server.is_answering(conn),
-            catch_up_blocks: self.clients.catch_up_blocks(self.env.now()),
-        };
         let mut feeder = Feeder {
             env: &mut self.env,
             disk: &mut self.disk,
             peers: &mut self.peers,
         };
-        if feeder.send_all(leader.view().epoch, &limits) {
+        if feeder.send_all(leader.view().epoch, |conn| {
+            self.block_server.is_answering(conn)
+        }) {
             leader.on_commit_announced(self.disk.committed());
         }
     }

@@ -19,15 +19,6 @@ const QUEUE_MAX: u32 = 64;
 /// The same limit before the peer's first acknowledgement.
 const FIRST_QUEUE_MAX: u32 = 16;
 
-/// What limits the feeds in one turn, besides their windows.
-pub(crate) struct Limits<F> {
-    /// Whether blocks are being read for the peer on a connection. That pauses a resync's feed.
-    pub(crate) is_answering: F,
-    /// While clients commit, the most unacknowledged blocks for a peer that is fed from the journal.
-    /// A full window would queue on the link, ahead of the batches that clients wait for.
-    pub(crate) catch_up_blocks: Option<u64>,
-}
-
 /// Drives the feeds. The state of each feed is in its [`Peer`], because it ends with the
 /// connection.
 pub(crate) struct Feeder<'a, M: Memory> {
@@ -190,17 +181,14 @@ impl<M: Memory> Feeder<'_, M> {
         }
     }
 
-    /// Sends each peer the batches that it lacks, as far as its window and `limits` allow. Returns
-    /// whether any batch from memory was sent.
-    pub(crate) fn send_all(
-        &mut self,
-        epoch: Epoch,
-        limits: &Limits<impl Fn(ConnId) -> bool>,
-    ) -> bool {
+    /// Sends each peer the batches that it lacks, as far as its window allows. `is_answering`
+    /// pauses the feed of a peer in resync while blocks are read for it. Returns whether any batch
+    /// from memory was sent.
+    pub(crate) fn send_all(&mut self, epoch: Epoch, is_answering: impl Fn(ConnId) -> bool) -> bool {
         let mut has_sent = false;
         for conn in self.peers.conns() {
             self.send_config_to_witness(conn);
-            has_sent |= self.send_batches(conn, epoch, limits);
+            has_sent |= self.send_batches(conn, epoch, &is_answering);
         }
         has_sent
     }
@@ -232,7 +220,7 @@ impl<M: Memory> Feeder<'_, M> {
         &mut self,
         conn: ConnId,
         epoch: Epoch,
-        limits: &Limits<impl Fn(ConnId) -> bool>,
+        is_answering: &impl Fn(ConnId) -> bool,
     ) -> bool {
         let mut has_sent = false;
         while let Some(peer) = self.peers.on(conn)
@@ -245,9 +233,7 @@ impl<M: Memory> Feeder<'_, M> {
             } else {
                 QUEUE_MAX
             };
-            if next >= end
-                || peer.queued() >= queue_max
-                || peer.is_staging() && (limits.is_answering)(conn)
+            if next >= end || peer.queued() >= queue_max || peer.is_staging() && is_answering(conn)
             {
                 break;
             }
@@ -266,13 +252,6 @@ impl<M: Memory> Feeder<'_, M> {
             }
             let Some(buffer) = entry.buffer.clone() else {
                 let end = self.disk.log().durable_number().min(end);
-                let narrowed = limits
-                    .catch_up_blocks
-                    .and_then(|b| self.catch_up_end(peer, b));
-                if narrowed.is_some_and(|narrowed| narrowed <= next) {
-                    break;
-                }
-                let end = narrowed.map_or(end, |narrowed| narrowed.min(end));
                 if self
                     .disk
                     .load_until(self.env, next, end, LoadFor::Feed(conn))
@@ -287,17 +266,6 @@ impl<M: Memory> Feeder<'_, M> {
             has_sent = true;
         }
         has_sent
-    }
-
-    /// The number of the first entry that starts `blocks` or more after the peer's last
-    /// acknowledgement. `None` if there is no such entry, or a client may be waiting for it.
-    fn catch_up_end(&self, peer: &Peer, blocks: u64) -> Option<u64> {
-        let (log, first) = (self.disk.log(), self.first_unacked(peer));
-        let limit = log.entry(first).filter(|_| first > 0)?.position + blocks;
-        let committed_end = self.disk.committed_number(self.disk.committed());
-        (first..committed_end)
-            .find(|number| log.entry(*number).is_some_and(|e| e.position >= limit))
-            .filter(|_| !peer.is_staging())
     }
 
     fn send_batch(&mut self, conn: ConnId, epoch: Epoch, buffer: M::Buffer) {
