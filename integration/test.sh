@@ -13,12 +13,12 @@
 #   format lint scripts python links build compile core tests demo copy tools qemu reconnect fio
 #   flips filesystems compare postgres resync released released-final full devices alone attach
 #   metrics web phones init tls sip agents cluster pbx pbx-serve pbx-setup pbx-pacemaker soak kernel
-#   mount oldest package recovery diagnosis backup operate
+#   mount oldest package recovery diagnosis backup operate from-drbd vendors
 #
-# These parts take minutes, and run only when they are named. Each boots a guest; most of them
+# These parts take minutes, and run only when they are named. Most of them boot a guest, and
 # follow a guide under systemd:
 #
-#   eleven hosts units upgrade mount-rules mount-unit restart restart-pacemaker
+#   eleven two-hosts pair hosts units upgrade mount-rules mount-unit restart restart-pacemaker
 #
 # Environment variables:
 #
@@ -67,7 +67,7 @@ packages=(
     /usr/lib/python3/dist-packages/psycopg2:python3-psycopg2
     chromium:chromium chromedriver:chromium-driver /usr/lib/python3/dist-packages/selenium:python3-selenium curl:curl nginx:nginx-light
     kamailio:kamailio /usr/share/doc/kamailio-postgres-modules:kamailio-postgres-modules rtpengine:rtpengine-daemon redis-server:redis-server sipp:sip-tester
-    baresip:baresip-core dnsmasq:dnsmasq-base
+    baresip:baresip-core dnsmasq:dnsmasq-base drbdadm:drbd-utils corosync-qdevice:corosync-qdevice corosync-qnetd:corosync-qnetd
 )
 
 say() { echo "== $*"; }
@@ -241,7 +241,7 @@ computing=(build compile core lint)
 quick=(format scripts links python)
 # AT_ONCE of these run at a time, the longest first. They mostly wait for leases, disks, packages
 # and guests.
-real=(cluster agents released released-final flips kernel oldest resync soak filesystems postgres compare full mount devices tools demo recovery diagnosis operate backup fio copy alone qemu reconnect attach metrics web phones init tls sip pbx-serve pbx-setup package)
+real=(cluster agents released released-final flips kernel oldest resync soak filesystems postgres compare full mount from-drbd devices tools demo recovery diagnosis operate backup fio copy alone qemu reconnect attach metrics web phones init tls sip pbx-serve pbx-setup package vendors)
 at_once=${AT_ONCE:-3}
 # The test suite runs beside those scripts, with its own clusters.
 suites=(tests)
@@ -249,7 +249,7 @@ suites=(tests)
 # than a phone waits.
 alone=(pbx pbx-pacemaker)
 # These run only when they are named.
-by_hand=(eleven hosts units upgrade mount-rules mount-unit restart restart-pacemaker)
+by_hand=(eleven two-hosts pair hosts units upgrade mount-rules mount-unit restart restart-pacemaker)
 
 is_in() { local name=$1; shift; [[ " $* " == *" $name "* ]]; }
 # Every run has one released version (released-final) and one guest kernel (kernel). The second of
@@ -288,7 +288,7 @@ begin() { # PART
         ! is_in "$1" lint core scripts || renice -n 19 "$BASHPID" > /dev/null
         # A guest runs a whole machine on one core, with its own timeouts. It needs priority to meet
         # them.
-        ! is_in "$1" kernel mount oldest "${by_hand[@]}" || renice -n -10 "$BASHPID" > /dev/null 2>&1 || :
+        ! is_in "$1" kernel mount from-drbd oldest "${by_hand[@]}" || renice -n -10 "$BASHPID" > /dev/null 2>&1 || :
         time run "$1" > "$logs/$1.log" 2>&1 < /dev/null
     } 2> "$logs/$1.time" &
     running[$1]=$!

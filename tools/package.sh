@@ -1,8 +1,9 @@
 #!/bin/bash
 # Builds the packages, debug symbols in packages of their own, and names them.
 #
-#   tools/package.sh                    .deb and .rpm, in target/packages
-#   tools/package.sh deb                only one kind
+#   tools/package.sh                    .deb, .rpm and the .deb of repl-witness, in target/packages
+#   tools/package.sh deb                only one kind: deb, rpm or witness
+#   tools/package.sh witness-arm64      repl-witness for arm64, built on another architecture
 #   REPLICATOR_PROGRAMS=DIR             packs the programs of that directory and builds none; those of target/ci are for tests only
 #
 # What is in the packages, and where, is said here; tools/packages has what one of the two kinds wants to know besides.
@@ -11,13 +12,15 @@ cd "$(dirname "$0")/.."
 fail() { echo "package.sh: $*" >&2; exit 1; }
 
 kinds=("$@")
-if [ $# = 0 ]; then kinds=(deb rpm); fi
+if [ $# = 0 ]; then kinds=(deb rpm witness); fi
 for kind in "${kinds[@]}"; do
     case $kind in
         deb) needs=(dh:debhelper) ;;
         # Without eu-strip there would be no symbols in the package that is for them, and nobody would say so.
         rpm) needs=(rpmbuild:rpm eu-strip:elfutils) ;;
-        *) echo "package.sh: no kind of package $kind; write deb or rpm" >&2; exit 2 ;;
+        witness) needs=(dpkg-deb:dpkg strip:binutils) ;;
+        witness-arm64) needs=(dpkg-deb:dpkg "aarch64-linux-gnu-gcc:gcc-aarch64-linux-gnu libc6-dev-arm64-cross") ;;
+        *) echo "package.sh: no kind of package $kind; write deb, rpm, witness or witness-arm64" >&2; exit 2 ;;
     esac
     for pair in "${needs[@]}"; do
         command -v "${pair%:*}" > /dev/null || fail "no program ${pair%:*}; apt-get install ${pair#*:}"
@@ -63,14 +66,14 @@ while read -r page; do put 644 "usr/share/doc/replicator/${page%/*}" "$page"; do
 put 644 usr/share/replicator tools/monitoring/{alerts.yml,dashboard.json}
 
 "$programs/pages" "$work/pages" > /dev/null
-put 644 usr/share/man/man8 "$work"/pages/man/man8/*
+put 644 usr/share/man/man8 "$work"/pages/man/man8/repl{d,ctl,-fence}*
 put 644 usr/share/man/man5 "$work"/pages/man/man5/*
 ln -s repl-fence.8 "$tree/usr/share/man/man8/fence_repl.8"
 for name in repld replctl repl-fence; do
     install -D -m 644 "$work/pages/completions/bash/$name.bash" "$tree/usr/share/bash-completion/completions/$name"
 done
-put 644 usr/share/zsh/vendor-completions "$work"/pages/completions/zsh/*
-put 644 usr/share/fish/vendor_completions.d "$work"/pages/completions/fish/*
+put 644 usr/share/zsh/vendor-completions "$work"/pages/completions/zsh/_repl{d,ctl,-fence}
+put 644 usr/share/fish/vendor_completions.d "$work"/pages/completions/fish/repl{d,ctl,-fence}.fish
 
 # The notices of each library that is linked in, each text once: of those that can be had under the MIT license that one, of the others all that
 # they have.
@@ -122,11 +125,37 @@ make_rpm() {
     made+=("$work"/*.rpm)
 }
 
+# witness_deb ARCHITECTURE PROGRAM STRIP
+witness_deb() {
+    local tree=$work/witness-$1 file=repl-witness_$version-1_$1.deb
+    put 755 usr/bin "$2"
+    "$3" "$tree/usr/bin/repl-witness"
+    put 644 usr/lib/systemd/system tools/packages/witness/repl-witness.service
+    put 644 usr/share/man/man8 "$work"/pages/man/man8/repl-witness*
+    gzip -9n "$tree"/usr/share/man/man8/*
+    install -D -m 644 "$work/pages/completions/bash/repl-witness.bash" "$tree/usr/share/bash-completion/completions/repl-witness"
+    put 644 usr/share/doc/repl-witness docs/guides/witness.md tools/packages/debian/copyright "$work/libraries.txt"
+    install -D -m 755 tools/packages/debian/replicator.postinst "$tree/DEBIAN/postinst"
+    sed "s/@VERSION@/$version-1/; s/@ARCHITECTURE@/$1/" tools/packages/witness/control > "$tree/DEBIAN/control"
+    quietly dpkg-deb --root-owner-group --build "$tree" "$work/$file"
+    rm -f "$out"/repl-witness_*_"$1".deb
+    made+=("$work/$file")
+}
+
+make_witness() { witness_deb "$(dpkg --print-architecture)" "$programs/repl-witness" strip; }
+
+make_witness-arm64() {
+    local triple=aarch64-unknown-linux-gnu
+    CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc cargo build --locked --release --target $triple -p nbd-server --bin repl-witness ||
+        fail "the build for arm64 failed; it needs: rustup target add $triple"
+    witness_deb arm64 "$target/$triple/release/repl-witness" aarch64-linux-gnu-strip
+}
+
 made=()
 for kind in "${kinds[@]}"; do
     "make_$kind"
     # Those of earlier commits.
-    rm -f "$out"/*"$kind"
+    rm -f "$out"/replicator*"$kind"
 done
 for file in "${made[@]}"; do
     mv "$file" "$out/"

@@ -224,7 +224,7 @@ config() { /usr/bin/python3 "$here/cluster-config.py" "$@" > "$T/page.log" 2>&1;
 adds() { [ "$1" = witness ] || [ "$1" = mariadb ]; }
 load() { CIB_file=$1 crm -F configure load update "$2" >> "$T/page.log" 2>&1; }
 mkdir -p /run/crm "$T/pcs"
-for name in "" witness mariadb awseip topology drbd; do
+for name in "" witness mariadb awseip topology after-drbd; do
     cib=$T/crm-$name.xml
     block crm "$name" > "$T/page.crm"
     : > "$T/page.log"

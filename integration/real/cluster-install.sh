@@ -56,12 +56,17 @@ configure_corosync() {
     corosync-keygen -l -k "$T/authkey" > "$T/keygen.log" || die "no key for Corosync"
 }
 
-# build_host NODE: the directories and files of its own, and its part of the disk
-build_host() {
+# host_files NODE: the directories and files of its own
+host_files() {
     mkdir -p "$T/$1"/{host,data,etc/corosync,var/lib/corosync,var/log/{corosync,pacemaker,crmsh}} "$T/$1"/var/lib/pacemaker/{blackbox,cib,cores,pengine}
     cp "$T"/{corosync.conf,authkey} "$T/$1/etc/corosync/"
-    "$bin/replctl" --config <(sed "s|/run/replicator|$T/$1/run|" "$T/pbx.toml") --node "$1" create || die "create of $1"
     installed "$1"
+}
+
+# build_host NODE: those, and its part of the disk
+build_host() {
+    host_files "$1"
+    "$bin/replctl" --config <(sed "s|/run/replicator|$T/$1/run|" "$T/pbx.toml") --node "$1" create || die "create of $1"
 }
 
 # made CIB FILE...: one configuration after the other, in crm's words, as Pacemaker has it

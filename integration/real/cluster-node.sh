@@ -87,6 +87,13 @@ while true; do
     corosync -f > /var/log/corosync.out 2>&1
     sleep 1
 done &
+if grep -q 'model: net' /etc/corosync/corosync.conf; then
+    mkdir /run/corosync-qdevice
+    while true; do
+        corosync-qdevice -f >> /var/log/qdevice.log 2>&1
+        sleep 0.2
+    done &
+fi
 code=1
 while [ $code != 0 ] && [ $code != 100 ]; do
     until corosync-cfgtool -s > /dev/null 2>&1; do sleep 0.05; done

@@ -108,16 +108,18 @@ blocks() {
     [ -s "$share/block-$1-1" ] || die "docs/guides/$3.md has no commands under \"$2\""
 }
 
-# share_package: the Debian package of these programs, where the hosts look for it, and what is installed on this machine. Which file is of which
+# share_package [KIND...]: the Debian packages of these programs, where the hosts look for it, and what is installed on this machine. Which file is of which
 # package takes a guest long to read, and matters to none of them.
+# shellcheck disable=SC2120
 share_package() {
     local name
     mkdir -p "$share/dpkg/"{info,updates,triggers}
     cp /var/lib/dpkg/status "$share/dpkg/"
     dpkg-query -W -f '${db:Status-Abbrev}${binary:Package}\n' | while read -r _ name; do : > "$share/dpkg/info/$name.list"; done
     # Half of the time would go into a small package.
-    DPKG_DEB_COMPRESSOR_LEVEL=0 CARGO_TARGET_DIR=$T REPLICATOR_PROGRAMS=$bin "$here/../../tools/package.sh" deb > "$T/package.log" 2>&1 || die "tools/package.sh"
+    DPKG_DEB_COMPRESSOR_LEVEL=0 CARGO_TARGET_DIR=$T REPLICATOR_PROGRAMS=$bin "$here/../../tools/package.sh" deb "$@" > "$T/package.log" 2>&1 || die "tools/package.sh"
     mv "$T"/packages/replicator_*.deb "$share/source/"
+    [ $# = 0 ] || mv "$T"/packages/repl-witness_*.deb "$share/source/"
 }
 
 # boot_hosts NAME: starts a guest that was made ready by share_hosts

@@ -23,6 +23,7 @@ pub fn commands() -> Vec<Command> {
         nbd_server::args::command(),
         tools::cli::command(),
         tools::fence::command(),
+        nbd_server::witness::command(),
     ]
 }
 

@@ -29,6 +29,7 @@ pub mod startup;
 pub mod stores;
 pub mod tls;
 pub mod unix;
+pub mod witness;
 
 #[allow(deprecated)]
 pub use compat::whole;

@@ -151,7 +151,7 @@ fn load(args: &Args) -> Result<(Vec<u8>, Config, String), Failure> {
 /// Tests this program and holds its memory, for the `repld` that is about to execute it.
 fn stand_by(args: &Args) -> Result<(), Failure> {
     let (_, config, name) = load(args)?;
-    let (_, node) = config.node(&name).map_err(Failure::usage)?;
+    let (_, node) = config.local_node(&name).map_err(Failure::usage)?;
     raise_limits()?;
     restart::stand_by(&config, node).map_err(Failure::failed)
 }
@@ -173,7 +173,7 @@ fn run_node(
     lock: &mut Option<DataDirLock>,
 ) -> Result<Option<Handover>, Failure> {
     let (config_bytes, config, name) = load(args)?;
-    let (me, node) = config.node(&name).map_err(Failure::usage)?;
+    let (me, node) = config.local_node(&name).map_err(Failure::usage)?;
     let identity = Identity::load(&config, node).map_err(Failure::usage)?;
     let meta = node.meta_path();
     let unmounted = mounts::unmounted(&config, node);

@@ -2,6 +2,7 @@
 
 mod adjust;
 mod all;
+mod can_stop;
 mod confirm;
 mod delay;
 mod help;
@@ -12,6 +13,7 @@ mod verb;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{CommandFactory, Parser};
 use nbd_server::admin::client::{Client, status_of};
@@ -26,7 +28,8 @@ use crate::{
     Failure, attach, certs, check, create, demo, dump, explain, failover, init, ocf, verify, web,
 };
 
-use requests::{invalidate, send, send_with_bar, show_events, show_history, show_status};
+pub(crate) use requests::send;
+use requests::{invalidate, send_with_bar, show_events, show_history, show_status};
 use verb::{PromoteArgs, Verb};
 
 /// Set up, operate and diagnose a replicated disk
@@ -136,16 +139,17 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Verb::Check
         | Verb::Certs(_)
         | Verb::Create { .. }
+        | Verb::Drbd(_)
         | Verb::Dump { .. }
         | Verb::AddVolume { .. }
         | Verb::AutoFailover { .. }
         | Verb::Web { .. } => Config::load(&cli.config)?,
-        Verb::Status { .. } | Verb::Events { .. } => {
+        Verb::Status { .. } | Verb::Events { .. } | Verb::CanStop { .. } => {
             in_use::load(&cli.config, &name, Renamed::Follow)?
         }
         _ => in_use::load(&cli.config, &name, Renamed::Refuse)?,
     };
-    let (_, node) = config.node(&name)?;
+    let (_, node) = config.local_node(&name)?;
     match cli.verb {
         Verb::Check => {
             requests::refuse_other_node(node)?;
@@ -165,6 +169,10 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Verb::Move(args) => {
             requests::refuse_other_node(node)?;
             return crate::relocate::run(&config, node, &args);
+        }
+        Verb::Drbd(args) => return crate::drbd::run(&config, node, &args, &confirm::give_up_drbd),
+        Verb::CanStop { wait } => {
+            return can_stop::can_stop(&config, node, Duration::from_secs(wait));
         }
         Verb::Restart(args) => return crate::restart::run(&config, node, &args),
         Verb::AutoFailover { can_resume } => {

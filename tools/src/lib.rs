@@ -7,6 +7,7 @@ mod check;
 pub mod cli;
 pub mod create;
 pub mod demo;
+mod drbd;
 mod dump;
 mod explain;
 mod failover;

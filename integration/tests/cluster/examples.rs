@@ -24,6 +24,10 @@ const RUN_ELSEWHERE: &[(&str, &str)] = &[
     ("replctl demo", "demo"),
     ("systemctl ", "hosts"),
     ("repld ", "demo"),
+    ("repl-witness ", "tests"),
+    ("replctl certs witness", "tests"),
+    ("replctl drbd ", "from-drbd"),
+    ("echo r0 | replctl drbd ", "from-drbd"),
 ];
 
 /// Returns the command lines of all examples.
@@ -100,6 +104,7 @@ impl Operator {
                 "replctl status --all",
                 "replctl status --json",
                 "replctl check",
+                "replctl can-stop --wait 3600",
                 "replctl explain no-quorum",
                 "replctl events --since 12h",
                 "replctl adjust --dry-run",

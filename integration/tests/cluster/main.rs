@@ -33,6 +33,7 @@ mod oracle;
 mod pages;
 mod programs;
 mod released;
+mod repl_witness;
 mod restart_in_place;
 mod sizes;
 mod sockets;

@@ -17,6 +17,7 @@ use crate::config::{Config, Node};
 use crate::lock::{self, User};
 use crate::tls::Stream;
 use crate::unix;
+use crate::witness::WitnessRequest;
 
 /// The time-out for a request that `repld` answers at once.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -363,6 +364,15 @@ impl Client {
         self.next(Some(
             self.timeout.unwrap_or_else(|| answer_timeout(request)),
         ))
+    }
+
+    /// Sends a request that only `repl-witness` has, and returns its answer.
+    pub(crate) fn call_witness(
+        &mut self,
+        request: &WitnessRequest,
+    ) -> Result<Response, ClientError> {
+        self.write(request)?;
+        self.next(Some(ANSWER_TIMEOUT))
     }
 
     /// Sends a request that may take the time `work`, and returns its answer. Returns `None` if

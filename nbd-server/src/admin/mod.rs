@@ -37,7 +37,7 @@ pub use status::{
     EarlyStatus, IntegrityStatus, JournalStatus, Limits, MemoryStatus, PeerStatus, RestartStatus,
     SeqStatus, Status, VolumeStatus, WriteLeaseStatus,
 };
-pub use verdict::{Answer, Verdict, verdict, verdict_of_reports};
+pub use verdict::{Answer, Stopping, Verdict, stopping, verdict, verdict_of_reports};
 pub use verify::{VerifyCounts, VerifyFinding, VerifyResult, VerifyRun, VerifyStatus};
 
 use serde::{Deserialize, Serialize};

@@ -17,9 +17,11 @@ use replicator::wire::numbers::NodeList;
 
 use super::client::ClientError;
 use crate::config::{Config, Node};
+use crate::tls::Stream;
 use crate::tls::agreement::after_answer;
+use crate::tls::explain::explain_dialling;
 use crate::tls::identity::Identity;
-use crate::tls::{Stream, explain_io};
+use crate::witness::Roster;
 
 /// The time-out for connecting and for each answer. It allows for one retransmission, which TCP
 /// sends after a second.
@@ -78,8 +80,12 @@ fn query(config: &Config, from: &Node, to: &Node) -> Hello {
         digest: config.digest(),
         // Left empty on purpose. With a matching resource, an older node treats the refusal as a
         // fault of its peer `from`, shows it in its status and logs it every time. `connect` checks
-        // the answering node's identity instead.
-        resource: Name::default(),
+        // the answering node's identity instead. `repl-witness` needs the name to find the cluster.
+        resource: name(if to.runs_repl_witness() {
+            &config.resource
+        } else {
+            ""
+        }),
         from: name(&from.name),
         to: name(&to.name),
         nodes: NodeList::default(),
@@ -133,23 +139,25 @@ pub fn greet(
     socket.set_read_timeout(Some(timeout))?;
     socket.set_write_timeout(Some(timeout))?;
     let mut stream = Stream::new(socket);
-    let send_hello = |stream: &mut Stream<TcpStream>| {
-        stream.write_all(&hello.encode())?;
+    let send_hello = |stream: &mut Stream<TcpStream>, line: &[u8]| {
+        stream.write_all(&[&hello.encode(), line].concat())?;
         let mut answer = [0; HELLO_BYTES];
         stream.read_exact(&mut answer)?;
         Hello::decode(&answer).map_err(|error| refused(&error))
     };
-    let answer = send_hello(&mut stream)?;
-    let next = after_answer(identity.as_ref(), config.tls.insecure, &to.name, &answer);
+    let answer = send_hello(&mut stream, &[])?;
+    let accepts_clear = config.tls.insecure && !to.runs_repl_witness();
+    let next = after_answer(identity.as_ref(), accepts_clear, &to.name, &answer);
     let Some(handshake) = next.map_err(GreetError::Refused)? else {
         return Ok((stream, answer));
     };
     let secured = stream.secure(handshake);
-    secured.map_err(|error| match explain_io(&error, &to.name) {
+    secured.map_err(|error| match explain_dialling(&error, to) {
         Some(why) => GreetError::Refused(why),
         None => GreetError::Socket(error),
     })?;
-    let answer = send_hello(&mut stream)?;
+    let line = to.runs_repl_witness().then(|| Roster::line(None));
+    let answer = send_hello(&mut stream, &line.unwrap_or_default())?;
     Ok((stream, answer))
 }
 
@@ -185,6 +193,9 @@ pub(super) fn connect(
             ours: to.name.clone(),
         });
     }
+    if let Some(why) = answer.refusal.filter(|_| to.runs_repl_witness()) {
+        return Err(failed(to, why.to_string()));
+    }
     if answer.refusal.is_some() {
         return Err(ClientError::Older {
             node: to.name.clone(),
@@ -216,6 +227,10 @@ pub fn exchange(
 #[must_use]
 pub fn unreachable(error: &io::Error, node: &Node, timeout: Duration) -> String {
     match error.kind() {
+        io::ErrorKind::ConnectionRefused if node.runs_repl_witness() => format!(
+            "connection refused: repl-witness is not running there, or a firewall rejects the connection; on the host of {}: systemctl start repl-witness",
+            node.name
+        ),
         io::ErrorKind::ConnectionRefused => format!(
             "connection refused: repld is not running there, or a firewall rejects the connection; on {}: systemctl start repld@{}",
             node.name, node.resource

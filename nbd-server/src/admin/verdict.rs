@@ -5,6 +5,7 @@
 //! node's own status is used.
 
 mod reasons;
+mod stopping;
 
 use replicator::meta::config::majority;
 use serde::{Deserialize, Serialize};
@@ -15,6 +16,7 @@ use super::{
 };
 use crate::config::{Config, NodeRole};
 use reasons::Cause;
+pub use stopping::{Stopping, stopping};
 
 /// The result of querying one node.
 #[derive(Debug, Clone, Copy)]
@@ -333,7 +335,51 @@ struct Quorum<'a> {
     own_disk_hangs: bool,
 }
 
-impl Quorum<'_> {
+impl<'a> Quorum<'a> {
+    fn new(
+        config: &Config,
+        primary: &str,
+        mut others: Vec<Standing<'a>>,
+        answers: &[Answer<'_>],
+        reports: &[&'a Report],
+    ) -> Self {
+        // A node detects its own hung disk before the Primary notices the effect.
+        for node in others
+            .iter_mut()
+            .filter(|n| disk_hangs(n.name, answers, reports))
+        {
+            node.is_up_to_date = false;
+            node.fault = Some("waiting for its disk");
+        }
+        let of_primary = reports.iter().find(|report| report.node == primary);
+        let of_follower = || {
+            reports
+                .iter()
+                .find(|r| r.primary.as_deref() == Some(primary))
+        };
+        for node in of_primary
+            .or_else(of_follower)
+            .iter()
+            .flat_map(|report| &report.unlisted_nodes)
+        {
+            if others.iter().all(|other| other.name != node.name) {
+                others.push(unlisted(node));
+            }
+        }
+        let mut quorum = Self {
+            others,
+            drops: config.policy.drop_after_ms > 0,
+            own_disk_hangs: disk_hangs(primary, answers, reports),
+        };
+        // With only two voters, a node is dropped only after `confirm-stopped`, which also removes its
+        // vote.
+        let mut voters = quorum.others.iter_mut().filter(|n| n.votes);
+        if let (Some(only), None) = (voters.next(), voters.next()) {
+            only.votes = !only.is_dropped;
+        }
+        quorum
+    }
+
     fn voters(&self) -> usize {
         1 + self.others.iter().filter(|n| n.votes).count()
     }
@@ -399,44 +445,11 @@ impl Quorum<'_> {
 fn served<'a>(
     config: &Config,
     primary: &str,
-    mut others: Vec<Standing<'a>>,
+    others: Vec<Standing<'a>>,
     answers: &[Answer<'_>],
     reports: &[&'a Report],
 ) -> (Verdict, Cause) {
-    // A node detects its own hung disk before the Primary notices the effect.
-    for node in others
-        .iter_mut()
-        .filter(|n| disk_hangs(n.name, answers, reports))
-    {
-        node.is_up_to_date = false;
-        node.fault = Some("waiting for its disk");
-    }
-    let of_primary = reports.iter().find(|report| report.node == primary);
-    let of_follower = || {
-        reports
-            .iter()
-            .find(|r| r.primary.as_deref() == Some(primary))
-    };
-    for node in of_primary
-        .or_else(of_follower)
-        .iter()
-        .flat_map(|report| &report.unlisted_nodes)
-    {
-        if others.iter().all(|other| other.name != node.name) {
-            others.push(unlisted(node));
-        }
-    }
-    let mut quorum = Quorum {
-        others,
-        drops: config.policy.drop_after_ms > 0,
-        own_disk_hangs: disk_hangs(primary, answers, reports),
-    };
-    // With only two voters, a node is dropped only after `confirm-stopped`, which also removes its
-    // vote.
-    let mut voters = quorum.others.iter_mut().filter(|n| n.votes);
-    if let (Some(only), None) = (voters.next(), voters.next()) {
-        only.votes = !only.is_dropped;
-    }
+    let quorum = Quorum::new(config, primary, others, answers, reports);
     let may_fail = quorum.may_fail();
     let faulty = quorum
         .others

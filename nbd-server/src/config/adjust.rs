@@ -149,7 +149,7 @@ impl Config {
                 });
                 continue;
             };
-            let node = file.remove(at);
+            let mut node = file.remove(at);
             if running.role != node.role {
                 if !running.gone {
                     return Err(role_change_refusal(running, &node));
@@ -162,6 +162,12 @@ impl Config {
                 nodes.push(running.clone());
                 continue;
             }
+            // The daemon decides which side dials, and that is fixed while this one runs.
+            changes.defer_to_restart(
+                format!("daemon of {name}"),
+                &running.daemon,
+                &mut node.daemon,
+            );
             if running.gone {
                 changes.changed.push(format!("{name} is back"));
             }

@@ -47,6 +47,14 @@ pub enum ConfigError {
         /// The names of the file's nodes, separated by commas.
         known: String,
     },
+    /// The requested node has no `repld`.
+    #[error(
+        "{name} runs repl-witness, not repld: use repl-witness on its host, or run this for a data node"
+    )]
+    RunsReplWitness {
+        /// The node's name.
+        name: String,
+    },
 }
 
 /// A problem in the content of a config. Each message includes the remedy.
@@ -170,6 +178,17 @@ pub enum Refusal {
     /// Too many witnesses.
     #[error("there are {0} witnesses; remove some, at most {WITNESSES_MAX} are supported")]
     TooManyWitnesses(usize),
+    /// A node with `daemon = "repl-witness"` is no witness.
+    #[error("repl-witness stores no data: add role = \"witness\", or remove daemon")]
+    ReplWitnessWithData,
+    /// A node with `daemon = "repl-witness"` has this key, which only `repld` reads.
+    #[error("repl-witness has its own directory, and serves no volumes: remove {0}")]
+    ReplWitnessKey(&'static str),
+    /// Two nodes have `daemon = "repl-witness"`.
+    #[error(
+        "only one node can run repl-witness, because two could not connect to each other: run repld on this witness"
+    )]
+    SecondReplWitness,
     /// Too many volumes.
     #[error("there are {0} volumes; remove some, at most {VOLUMES_MAX} are supported")]
     TooManyVolumes(usize),

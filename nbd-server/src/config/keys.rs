@@ -191,6 +191,14 @@ pub(super) const NODE: Section = Section {
             values: Values::Described("`\"data\"` or `\"witness\"`"),
             unset: Unset::Literal("\"data\""),
         },
+        Key {
+            name: "daemon",
+            about: "The program that runs the node. One witness can run `repl-witness`; it then \
+                    has only `name`, `address`, `role` and this key. A change needs a restart of \
+                    `repld`.",
+            values: Values::Described("`\"repld\"` or `\"repl-witness\"`"),
+            unset: Unset::Literal("\"repld\""),
+        },
     ],
 };
 

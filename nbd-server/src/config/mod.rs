@@ -134,9 +134,17 @@ pub struct Node {
     /// Whether a reload removed the node from the file. The entry stays so that indexes do not
     /// shift.
     pub(crate) gone: bool,
+    pub(crate) daemon: Daemon,
     pub(crate) journal_device: Option<PathBuf>,
     /// One path per volume, in the order of [`Config::volumes`], with `%n` replaced.
     pub(crate) stores: Vec<StorePath>,
+}
+
+/// The program that runs a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Daemon {
+    Repld,
+    ReplWitness,
 }
 
 /// A metrics endpoint. Metrics have no access control, so only local endpoints are allowed.
@@ -308,6 +316,23 @@ impl Config {
             })
     }
 
+    /// Like [`Config::node`], for the node that a program runs as, or operates on its own host.
+    pub fn local_node(&self, name: &str) -> Result<(usize, &Node), ConfigError> {
+        match self.node(name)? {
+            (_, node) if node.runs_repl_witness() => Err(ConfigError::RunsReplWitness {
+                name: name.to_owned(),
+            }),
+            found => Ok(found),
+        }
+    }
+
+    /// Returns the node that `repl-witness` runs. A config has at most one.
+    pub fn repl_witness(&self) -> Option<&Node> {
+        self.nodes
+            .iter()
+            .find(|node| node.runs_repl_witness() && !node.gone)
+    }
+
     /// Whether the volume is configured as read-only. Returns `false` for a volume that is not in
     /// the file.
     pub fn is_read_only(&self, volume: &str) -> bool {
@@ -393,6 +418,7 @@ impl Config {
             hash.text(&node.name);
             hash.text(match node.role {
                 NodeRole::Data => "data",
+                NodeRole::Witness if node.runs_repl_witness() => crate::witness::PROGRAM,
                 NodeRole::Witness => "witness",
             });
             hash.text(&node.address.to_string());
@@ -434,6 +460,12 @@ impl Volume {
 }
 
 impl Node {
+    /// Whether the node is a witness that `repl-witness` runs. Such a node never dials, has no
+    /// config file, and has no directories or sockets that other programs could use.
+    pub fn runs_repl_witness(&self) -> bool {
+        self.daemon == Daemon::ReplWitness
+    }
+
     /// Returns the path of the admin socket, to which `replctl` connects.
     pub fn admin_socket(&self) -> PathBuf {
         self.run_dir.join("admin.sock")

@@ -12,9 +12,9 @@ use super::table::{Located, Refused, Result, Table, line_of};
 use super::text;
 use super::{
     Ack, Config, DATA_NODES_MAX, DISCONNECT_CLIENTS_AFTER_MS_RANGE, DISK_TIMEOUT_MS_RANGE,
-    DROP_AFTER_MS_DEFAULT, DROP_AFTER_MS_RANGE, JOURNAL_BYTES_MIN, Journal, LEASE_MS_DEFAULT,
-    LEASE_MS_RANGE, MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, MetricsListen, Node, NodeRole,
-    OnNoQuorum, Policy, Refusal, SOCKET_PATH_BYTES_MAX, StorePath, VOLUMES_MAX, Volume,
+    DROP_AFTER_MS_DEFAULT, DROP_AFTER_MS_RANGE, Daemon, JOURNAL_BYTES_MIN, Journal,
+    LEASE_MS_DEFAULT, LEASE_MS_RANGE, MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, MetricsListen, Node,
+    NodeRole, OnNoQuorum, Policy, Refusal, SOCKET_PATH_BYTES_MAX, StorePath, VOLUMES_MAX, Volume,
     WITNESSES_MAX, WithoutRoom,
 };
 
@@ -432,10 +432,6 @@ fn node(
         return table.refuse(span, Refusal::DuplicateAddress { address, node });
     }
 
-    let data_dir_text = table.text("data_dir", "data_dir = \"/var/lib/replicator/pbx\"")?;
-    let data_dir = table.expand("data_dir", &data_dir_text, &name)?;
-    let run_dir_text = table.text("run_dir", "run_dir = \"/run/replicator/pbx\"")?;
-    let run_dir = table.expand("run_dir", &run_dir_text, &name)?;
     let known = "\"data\" or \"witness\"";
     let role_text = table.opt_text("role", known)?;
     let role_span = role_text
@@ -454,6 +450,19 @@ fn node(
         }
     };
 
+    let daemon = daemon(table, role, before)?;
+    let dir = |key, example| match daemon {
+        Daemon::Repld => table.text(key, example),
+        Daemon::ReplWitness => Ok(Located {
+            value: "/nonexistent",
+            span: table.span.clone(),
+        }),
+    };
+    let data_dir_text = dir("data_dir", "data_dir = \"/var/lib/replicator/pbx\"")?;
+    let data_dir = table.expand("data_dir", &data_dir_text, &name)?;
+    let run_dir_text = dir("run_dir", "run_dir = \"/run/replicator/pbx\"")?;
+    let run_dir = table.expand("run_dir", &run_dir_text, &name)?;
+
     let mut node = Node {
         name,
         // The caller fills this in.
@@ -466,6 +475,7 @@ fn node(
         metrics_listen: None,
         web_listen: None,
         gone: false,
+        daemon,
         journal_device: None,
         stores: Vec::new(),
     };
@@ -478,6 +488,28 @@ fn node(
     }
     stores(table, &mut node, volumes, journal)?;
     Ok(node)
+}
+
+/// Parses the `daemon` of a node. `before` are the nodes that precede it in the file.
+fn daemon(table: &Table<'_>, role: NodeRole, before: &[Node]) -> Result<Daemon> {
+    let (key, known) = ("daemon", "\"repld\" or \"repl-witness\"");
+    let Some(word) = table.opt_text(key, known)?.filter(|w| w.value != "repld") else {
+        return Ok(Daemon::Repld);
+    };
+    let mut keys_of_repld = ["data_dir", "run_dir", "nbd_listen"].into_iter();
+    let refusal = if word.value != crate::witness::PROGRAM {
+        let found = word.value.to_owned();
+        Refusal::UnknownWord { key, found, known }
+    } else if role != NodeRole::Witness {
+        Refusal::ReplWitnessWithData
+    } else if before.iter().any(Node::runs_repl_witness) {
+        Refusal::SecondReplWitness
+    } else if let Some((key, value)) = keys_of_repld.find_map(|key| Some((key, table.get(key)?))) {
+        return table.refuse(&value.span(), Refusal::ReplWitnessKey(key));
+    } else {
+        return Ok(Daemon::ReplWitness);
+    };
+    table.refuse(&word.span, refusal)
 }
 
 /// Resolves the paths of a node's journal and stores. Fails if two files share a path.

@@ -144,7 +144,7 @@ fn listen(table: &Table<'_>, nodes: &mut [Node]) -> Result<()> {
             let (address, node) = (address.to_string(), node.name.clone());
             return table.refuse(&listen.span, Refusal::DuplicateAddress { address, node });
         }
-        nodes[index].web_listen = Some(address);
+        nodes[index].web_listen = Some(address).filter(|_| !nodes[index].runs_repl_witness());
     }
     Ok(())
 }

@@ -62,7 +62,7 @@ mod stores;
 mod tests;
 mod trial;
 mod trust;
-mod waiting;
+pub(crate) mod waiting;
 mod worker;
 
 #[allow(deprecated)]

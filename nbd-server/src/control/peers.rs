@@ -1,7 +1,8 @@
 //! Connects to peers and exchanges hellos with them. The socket then goes to the data thread.
 //!
-//! Of two nodes, the one whose name sorts first dials. A new connection from a peer replaces an
-//! existing one, because the peer would not dial if the old one still worked.
+//! Of two nodes, the one whose name sorts first dials, but `repl-witness` is always dialled. A new
+//! connection from a peer replaces an existing one, because the peer would not dial if the old one
+//! still worked.
 //!
 //! A hello with its `refusal` field set is a *query*: it is answered, but starts no replication.
 //! Nodes use queries to diagnose connections (`queries`). After a status query, the connection
@@ -271,7 +272,8 @@ impl Shared {
     /// Returns whether this node dials the peer. Otherwise the peer dials.
     fn dials(&self, peer: usize) -> bool {
         let config = self.config();
-        config.nodes[self.me].name < config.nodes[peer].name
+        let (me, peer) = (&config.nodes[self.me], &config.nodes[peer]);
+        peer.runs_repl_witness() || me.name < peer.name
     }
 
     /// Updates a connected peer's digest and node numbers from a later hello. The peer's process is
@@ -366,7 +368,7 @@ pub(super) fn maintain_connection(shared: &Rc<Shared>, peer: usize) {
     }
 }
 
-/// Dials a peer whose name sorts later, and redials whenever the connection ends.
+/// Dials a peer, and redials whenever the connection ends.
 async fn dial(shared: Rc<Shared>, peer: usize) {
     let link = &shared.links[peer];
     let mut backoff = Backoff::new(peer);
@@ -417,7 +419,7 @@ async fn attempt(shared: &Shared, peer: usize) -> Result<(), PeerError> {
         let segment_bytes = link.lost_packets.get().map(|_| SMALL_SEGMENT_BYTES);
         let socket = Socket::new(runtime::connect(node.address, segment_bytes).await?)?;
         let hello = shared.hello(&me.name, &node.name);
-        let answer = shared.greet(&socket, &node.name, hello).await?;
+        let answer = shared.greet(&socket, node, hello).await?;
         answer.check(&shared.expected(&node.name, &me.name))?;
         Ok((socket, answer))
     })

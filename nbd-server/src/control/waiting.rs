@@ -1,9 +1,10 @@
 //! Limits the connections that have not completed their handshake. When the limit is reached, the
-//! oldest is evicted. So idle connections, however many, cannot lock out a client that sends its
-//! request.
+//! oldest connection of the source with the most connections is evicted. So idle connections,
+//! however many, cannot lock out a client that sends its request.
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -12,11 +13,14 @@ use tokio::sync::Notify;
 /// The shortest interval between two log lines about evictions.
 const LOG_PAUSE: Duration = Duration::from_secs(10);
 
-type Waiting = Rc<RefCell<VecDeque<Rc<Notify>>>>;
+/// An IPv4 address, or an IPv6 network of 64 bits, which is what one customer usually gets.
+type Source = u128;
+
+type Waiting = Rc<RefCell<VecDeque<(Source, Rc<Notify>)>>>;
 
 /// A bounded queue of connections that are in their handshake.
 #[derive(Debug)]
-pub(super) struct WaitingRoom {
+pub(crate) struct WaitingRoom {
     waiting: Waiting,
     max: usize,
     /// The kind of connection, for the log.
@@ -26,13 +30,13 @@ pub(super) struct WaitingRoom {
 
 /// A connection's entry in a [`WaitingRoom`]. Dropping it removes the entry.
 #[derive(Debug)]
-pub(super) struct Ticket {
+pub(crate) struct Ticket {
     waiting: Waiting,
     evicted: Rc<Notify>,
 }
 
 impl WaitingRoom {
-    pub(super) fn new(max: u32, kind: &'static str) -> Self {
+    pub(crate) fn new(max: u32, kind: &'static str) -> Self {
         Self {
             waiting: Waiting::default(),
             max: usize::try_from(max).unwrap_or(usize::MAX),
@@ -41,15 +45,24 @@ impl WaitingRoom {
         }
     }
 
-    pub(super) fn taken(&self) -> u32 {
+    pub(crate) fn taken(&self) -> u32 {
         u32::try_from(self.waiting.borrow().len()).unwrap_or(u32::MAX)
     }
 
-    /// Adds an entry. If the room is full, evicts the oldest.
-    pub(super) fn enter(&self) -> Ticket {
+    /// Adds an entry whose source is not known.
+    pub(crate) fn enter(&self) -> Ticket {
+        self.enter_from(IpAddr::from([0; 4]))
+    }
+
+    /// Adds an entry. If the room is full, evicts another one.
+    pub(crate) fn enter_from(&self, address: IpAddr) -> Ticket {
+        let source = match address.to_canonical() {
+            IpAddr::V4(address) => address.to_ipv6_mapped().to_bits(),
+            IpAddr::V6(address) => address.to_bits() >> 64 << 64,
+        };
         let mut waiting = self.waiting.borrow_mut();
         if waiting.len() >= self.max
-            && let Some(oldest) = waiting.pop_front()
+            && let Some((_, oldest)) = oldest_of_busiest(&waiting).and_then(|at| waiting.remove(at))
         {
             oldest.notify_one();
             let quiet = |at: Instant| at.elapsed() < LOG_PAUSE;
@@ -63,7 +76,7 @@ impl WaitingRoom {
             }
         }
         let evicted = Rc::new(Notify::new());
-        waiting.push_back(Rc::clone(&evicted));
+        waiting.push_back((source, Rc::clone(&evicted)));
         Ticket {
             waiting: Rc::clone(&self.waiting),
             evicted,
@@ -71,9 +84,18 @@ impl WaitingRoom {
     }
 }
 
+fn oldest_of_busiest(waiting: &VecDeque<(Source, Rc<Notify>)>) -> Option<usize> {
+    let mut counts = HashMap::<Source, usize>::new();
+    for (source, _) in waiting {
+        *counts.entry(*source).or_default() += 1;
+    }
+    let most = counts.values().max()?;
+    waiting.iter().position(|(s, _)| counts[s] == *most)
+}
+
 impl Ticket {
     /// Completes when this entry has been evicted.
-    pub(super) async fn evicted(&self) {
+    pub(crate) async fn evicted(&self) {
         self.evicted.notified().await;
     }
 }
@@ -81,6 +103,22 @@ impl Ticket {
 impl Drop for Ticket {
     fn drop(&mut self) {
         let mut waiting = self.waiting.borrow_mut();
-        waiting.retain(|other| !Rc::ptr_eq(other, &self.evicted));
+        waiting.retain(|(_, other)| !Rc::ptr_eq(other, &self.evicted));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flood_from_one_network_does_not_evict_another_source() {
+        let room = WaitingRoom::new(4, "connections");
+        let host = room.enter_from([10, 0, 0, 1].into());
+        let stranger = |n| room.enter_from([0x2001, 0xdb8, 0, 0, 0, 0, 0, n].into());
+        let _flood: Vec<_> = (0..100).map(stranger).collect();
+        assert_eq!(room.taken(), 4);
+        drop(host);
+        assert_eq!(room.taken(), 3);
     }
 }

@@ -140,6 +140,21 @@ impl Authority {
         self.sign(node, names, &both, key, validity)
     }
 
+    /// Issues the certificate of a node that only listens. Its holder cannot connect to any node.
+    ///
+    /// # Errors
+    /// Fails only if a crypto library rejects the fixed parameters.
+    pub fn server(
+        &self,
+        node: &str,
+        key: &impl PublicKeyData,
+        validity: Validity,
+    ) -> Result<rcgen::Certificate, rcgen::Error> {
+        let names = vec![SanType::DnsName(dns_name(node).try_into()?)];
+        let usage = [ExtendedKeyUsagePurpose::ServerAuth];
+        self.sign(node, names, &usage, key, validity)
+    }
+
     /// Issues a certificate for an NBD client. It cannot pass as a node's certificate, because it
     /// has no DNS name and is not valid for a server.
     ///

@@ -7,6 +7,7 @@ use rustls::pki_types::UnixTime;
 use rustls::{AlertDescription, CertificateError, Error};
 
 use super::files::date;
+use crate::config::Node;
 
 /// Returns the cause and the remedy for a TLS error on a connection with `peer`.
 pub fn explain(error: &Error, peer: &str) -> String {
@@ -47,6 +48,19 @@ pub fn explain(error: &Error, peer: &str) -> String {
 pub fn explain_io(error: &io::Error, peer: &str) -> Option<String> {
     let tls = error.get_ref()?.downcast_ref()?;
     Some(explain(tls, peer))
+}
+
+/// Like [`explain_io`], for a connection that this host has dialled.
+pub(crate) fn explain_dialling(error: &io::Error, to: &Node) -> Option<String> {
+    let name = &to.name;
+    match error.get_ref()?.downcast_ref()? {
+        Error::AlertReceived(AlertDescription::AccessDenied) if to.runs_repl_witness() => {
+            Some(format!(
+                "{name} does not serve this cluster, or has an old certificate: pass the output of `replctl certs witness` to `repl-witness add` on its host"
+            ))
+        }
+        other => Some(explain(other, name)),
+    }
 }
 
 /// Explains a certificate error. Returns `None` if the certificate is from an untrusted authority.

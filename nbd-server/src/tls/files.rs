@@ -240,7 +240,7 @@ fn private_key(file: &Path) -> Result<PrivateKeyDer<'static>, FileError> {
 
 /// Reads a PEM file in any text encoding, and removes indentation and quotes left by copy and
 /// paste.
-fn read(file: &Path, command: &'static str) -> Result<Vec<u8>, FileError> {
+pub(crate) fn read(file: &Path, command: &'static str) -> Result<Vec<u8>, FileError> {
     let bytes = std::fs::read(file).map_err(|source| FileError::Read {
         file: file.to_owned(),
         source,

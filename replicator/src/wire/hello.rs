@@ -18,8 +18,9 @@ pub const WIRE_VERSION: u16 = 3;
 /// to nodes that support its level. A newer record is created only once the resource has its level
 /// ([`ClusterConfig::level`](crate::meta::config::ClusterConfig)).
 ///
-/// Level 2 adds write leases and reservations.
-pub const FEATURE_LEVEL: u16 = 2;
+/// Level 2 adds write leases and reservations. A node of level 3 can use a witness that only
+/// listens.
+pub const FEATURE_LEVEL: u16 = 3;
 
 /// The size of a hello in bytes.
 pub const HELLO_BYTES: usize = 512;

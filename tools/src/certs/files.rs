@@ -219,7 +219,10 @@ pub(super) fn nodes(
             .collect();
         addresses.extend(&shared_addresses);
         addresses.dedup();
-        let certificate = authority.node(&node.name, &names, &addresses, &key, validity);
+        let certificate = match node.runs_repl_witness() {
+            true => authority.server(&node.name, &key, validity),
+            false => authority.node(&node.name, &names, &addresses, &key, validity),
+        };
         let certificate = certificate.map_err(failed)?;
         let files = [
             format!("{}-key.pem", node.name),
@@ -239,6 +242,11 @@ pub(super) fn nodes(
             0o644,
             true,
         )?;
+        if node.runs_repl_witness() {
+            let command = super::enrol_command(config, node);
+            copies += &format!("  {command}    # once the config names the files\n");
+            continue;
+        }
         let ip = node.address.ip();
         let host = if ip.is_ipv6() {
             format!("[{ip}]")

@@ -5,6 +5,7 @@ mod secret;
 mod show;
 #[cfg(test)]
 mod tests;
+mod witness;
 
 use std::path::PathBuf;
 
@@ -14,6 +15,7 @@ use nbd_server::config::{Config, Node};
 use crate::Failure;
 
 pub(crate) use secret::{HostSecret, choose_secret, write};
+pub(crate) use witness::enrol_command;
 
 /// The arguments of `replctl certs`.
 #[derive(Debug, clap::Args)]
@@ -69,6 +71,11 @@ enum Verb {
         #[arg(long, value_name = "N", default_value_t = 3650, value_parser = clap::value_parser!(u32).range(1..=36_500))]
         days: u32,
     },
+    /// Print the enrolment for repl-witness
+    ///
+    /// Pass it to repl-witness add on the witness's host. It has a key and a server certificate for
+    /// the witness, but not the secret. replctl certs roll renews the certificate over the network.
+    Witness,
     /// Create certificate files for all nodes
     ///
     /// An alternative to the secret. Prints the lines to add to the config file. Run it again to
@@ -110,6 +117,7 @@ pub(crate) fn certs(
         }) => secret::finish(config, node, force, adjust, answers),
         Some(Verb::Roll { secret, .. }) => secret::roll(config, node, secret.as_deref(), adjust),
         Some(Verb::Client { name, dir, days }) => files::client(config, node, &name, dir, days),
+        Some(Verb::Witness) => witness::enrol(config, node),
         Some(Verb::Nodes { dir, days, names }) => files::nodes(config, dir, days, &names),
     }
 }

@@ -184,6 +184,7 @@ pub(super) fn roll(
     };
     // Reload even if nothing was written, because an earlier run may have been interrupted.
     adjust()?;
+    super::witness::renew(config, node);
     print(&format!(
         "This host now accepts both the old and the new secret. On every other host, in any \
          order, run as root:\n\n\
@@ -209,6 +210,7 @@ pub(super) fn finish(
         [_] => {
             // An earlier run may have been interrupted before the reload.
             adjust()?;
+            super::witness::renew(config, node);
             let text = "This host has only one secret: there is nothing to finish.\n";
             return print(text).map(drop);
         }
@@ -216,10 +218,20 @@ pub(super) fn finish(
     };
     let others = config.nodes.iter().filter(|other| other.name != node.name);
     let (later, _secret) = with_only(config, &newest).map_err(failed)?;
+    if config
+        .repl_witness()
+        .is_some_and(|witness| !answers(&later, witness))
+    {
+        // The witness was away when the change began.
+        super::witness::renew(config, node);
+    }
     // Only a connection made with the new secret alone proves that the other host has it.
     let unproven: Vec<&Node> = others.filter(|other| !answers(&later, other)).collect();
     let names: Vec<_> = unproven.iter().map(|other| other.name.as_str()).collect();
     let (names, replctl, secret) = (names.join(" and "), replctl(config), newest.text());
+    let hosts = unproven.iter().filter(|other| !other.runs_repl_witness());
+    let hosts = Vec::from_iter(hosts.map(|other| other.name.as_str())).join(" and ");
+    let witness = unproven.iter().find(|other| other.runs_repl_witness());
     if !unproven.is_empty() && !force {
         let problem = |other: &&Node| {
             let why = if answers(config, other) {
@@ -230,22 +242,36 @@ pub(super) fn finish(
             format!("{} {why}", other.name)
         };
         let problems: Vec<_> = unproven.iter().map(problem).collect();
+        let remedy = match hosts.as_str() {
+            "" => "Make sure that repl-witness runs".to_owned(),
+            hosts => {
+                format!("Run `{replctl} certs roll {secret}` on {hosts}, make sure that repld runs")
+            }
+        };
         return Err(Failure::Failed(format!(
-            "{}. Nothing is changed. Run `{replctl} certs roll {secret}` on {names}, make sure \
-             that repld runs there, and try again. To lock {names} out of the cluster, which \
+            "{}. Nothing is changed. {remedy} there, and try again. To lock {names} out of the cluster, which \
              stops I/O if the other nodes are no majority, add --force",
             problems.join("; ")
         )));
     }
     write(config, node, std::slice::from_ref(&newest), true)?;
     adjust()?;
+    super::witness::renew(config, node);
     let mut text =
         "Removed the old secret from this host. It stays valid on hosts that have not run this \
          command yet.\n"
             .to_owned();
-    if !unproven.is_empty() {
+    if let Some(witness) = witness {
         text += &format!(
-            "A host without the new secret is locked out. To let {names} in again, run there:\n\n  \
+            "{name} is locked out. To let it in again, run this, and then `{replctl} replace {name}` \
+             on the Primary:\n\n  {}\n",
+            super::enrol_command(config, witness),
+            name = witness.name
+        );
+    }
+    if !hosts.is_empty() {
+        text += &format!(
+            "A host without the new secret is locked out. To let {hosts} in again, run there:\n\n  \
              {replctl} certs join --force {secret}\n"
         );
     }

@@ -166,9 +166,14 @@ const CONFIG_CHECKS: [&str; 5] = ["data_dir", "space", "run_dir", "memory", "add
 /// Checks this host against a config that is not written yet.
 ///
 /// Fails with all problems that the config causes. Otherwise returns the host's problems and all
-/// warnings.
-pub(crate) fn before_writing(config: &Config, node: &Node) -> Result<Vec<String>, Failure> {
-    let findings = check_this_host(config, node, is_running(&node.data_dir));
+/// warnings. If DRBD `has_stores`, it is no problem that they are in use and hold data.
+pub(crate) fn before_writing(
+    config: &Config,
+    node: &Node,
+    has_stores: bool,
+) -> Result<Vec<String>, Failure> {
+    let mut findings = check_this_host(config, node, is_running(&node.data_dir));
+    findings.retain(|finding| !has_stores || finding.what != "store");
     let (of_config, of_host): (Vec<_>, Vec<_>) = findings
         .into_iter()
         .partition(|finding| CONFIG_CHECKS.contains(&finding.what));

@@ -90,7 +90,7 @@ pub(super) fn show_all(
 }
 
 /// Queries every node for its status, in parallel.
-fn ask_all(config: &Config, node: &Node) -> Vec<Reply> {
+pub(super) fn ask_all(config: &Config, node: &Node) -> Vec<Reply> {
     std::thread::scope(|scope| {
         let ask = |to| scope.spawn(move || ask(config, node, to));
         let asked: Vec<_> = config.nodes.iter().map(ask).collect();
@@ -173,12 +173,8 @@ fn require_an_answer(config: &Config, replies: &[Reply]) -> Result<(), Failure> 
     Err(AdminError::new(ExitCode::Unreachable, text).into())
 }
 
-fn text(
-    config: &Config,
-    replies: &[Reply],
-    screen: &Screen,
-    line: bool,
-) -> Result<String, Failure> {
+/// Pairs each reply with its node.
+pub(super) fn answers<'a>(config: &'a Config, replies: &'a [Reply]) -> Vec<Answer<'a>> {
     let answers = config
         .nodes
         .iter()
@@ -187,7 +183,16 @@ fn text(
             node: &node.name,
             said: reply.as_deref().map_err(String::as_str),
         });
-    let answers: Vec<_> = answers.collect();
+    answers.collect()
+}
+
+fn text(
+    config: &Config,
+    replies: &[Reply],
+    screen: &Screen,
+    line: bool,
+) -> Result<String, Failure> {
+    let answers = answers(config, replies);
     let verdict = verdict_of_reports(config, &answers, &Vec::from_iter(replies.iter().flatten()));
     let codes = |status| nbd_server::admin::Report::codes(status, config);
     if screen.json {

@@ -58,6 +58,20 @@ pub(super) fn replace(peer: &str) -> Result<(), Failure> {
     )))
 }
 
+/// Confirms the end of this host's DRBD copy with the DRBD resource's name.
+pub(super) fn give_up_drbd(resource: &str) -> Result<(), Failure> {
+    let what = "This host's DRBD copy is overwritten, and the way back to DRBD ends. Writes that \
+                DRBD has accepted here since the adoption are lost.\nType the name of the DRBD \
+                resource to continue: ";
+    if confirmed(what, resource)? {
+        return Ok(());
+    }
+    Err(Failure::Usage(format!(
+        "nothing was changed: to confirm that this host's DRBD copy may be overwritten, give the \
+         DRBD resource's name, {resource}, as one line on stdin"
+    )))
+}
+
 /// Confirms that a node is powered off with that node's name.
 pub(super) fn stopped(peer: &str) -> Result<(), Failure> {
     let what = format!(

@@ -10,7 +10,15 @@ use crate::help::{self, VerbHelp};
 const GROUPS: &[(&str, &[&str])] = &[
     (
         "Setup",
-        &["init", "create", "certs", "auto-failover", "web", "demo"],
+        &[
+            "init",
+            "create",
+            "certs",
+            "drbd",
+            "auto-failover",
+            "web",
+            "demo",
+        ],
     ),
     (
         "Daily use",
@@ -24,6 +32,7 @@ const GROUPS: &[(&str, &[&str])] = &[
             "adjust",
             "suspend-io",
             "resume-io",
+            "can-stop",
             "restart",
             "upgrade",
         ],
@@ -86,10 +95,20 @@ pub(super) fn complete(command: Command) -> Command {
 const VERBS: &[VerbHelp] = &[
     VerbHelp {
         verb: "init",
-        examples: &[(
-            "Set up three hosts with one volume, and start this one",
-            "replctl init pbx --node pbx-a=10.0.0.1 --node pbx-b=10.0.0.2 \\\n  --node pbx-c=10.0.0.3 --volume data=32GiB --start",
-        )],
+        examples: &[
+            (
+                "Set up three hosts with one volume, and start this one",
+                "replctl init pbx --node pbx-a=10.0.0.1 --node pbx-b=10.0.0.2 \\\n  --node pbx-c=10.0.0.3 --volume data=32GiB --start",
+            ),
+            (
+                "Set up two hosts and a witness",
+                "replctl init pbx --node pbx-a=10.0.0.1 --node pbx-b=10.0.0.2 \\\n  --repl-witness pbx-w=203.0.113.5 --volume data=32GiB --start",
+            ),
+            (
+                "Prepare the move from the DRBD resource r0",
+                "replctl init pbx --from-drbd r0 --repl-witness pbx-w=203.0.113.5",
+            ),
+        ],
         related: &["check", "create", "promote"],
         page: "guides/install.md",
     },
@@ -170,6 +189,57 @@ const VERBS: &[VerbHelp] = &[
         )],
         related: &["adjust"],
         page: "guides/tls.md",
+    },
+    VerbHelp {
+        verb: "certs witness",
+        examples: &[(
+            "Print the input for repl-witness add",
+            "replctl certs witness",
+        )],
+        related: &["certs roll"],
+        page: "guides/witness.md",
+    },
+    VerbHelp {
+        verb: "drbd",
+        examples: &[(
+            "After the unmount and DRBD's demotion",
+            "replctl drbd adopt r0 --start",
+        )],
+        related: &["init", "drbd join", "drbd revert"],
+        page: "guides/from-drbd.md",
+    },
+    VerbHelp {
+        verb: "drbd adopt",
+        examples: &[(
+            "After the unmount and DRBD's demotion",
+            "replctl drbd adopt r0 --start",
+        )],
+        related: &["drbd join", "drbd revert"],
+        page: "guides/from-drbd.md",
+    },
+    VerbHelp {
+        verb: "drbd join",
+        examples: &[(
+            "On every other host, once the service runs well",
+            "echo r0 | replctl drbd join r0 --start",
+        )],
+        related: &["replace"],
+        page: "guides/from-drbd.md",
+    },
+    VerbHelp {
+        verb: "drbd revert",
+        examples: &[("With repld stopped", "replctl drbd revert r0")],
+        related: &["drbd adopt"],
+        page: "guides/from-drbd.md",
+    },
+    VerbHelp {
+        verb: "can-stop",
+        examples: &[(
+            "Wait for up to an hour until this host may reboot",
+            "replctl can-stop --wait 3600",
+        )],
+        related: &["status"],
+        page: "guides/operate.md",
     },
     VerbHelp {
         verb: "auto-failover",

@@ -30,7 +30,7 @@ pub(super) fn refuse_other_node(node: &Node) -> Result<(), Failure> {
 }
 
 /// Sends a command, and prints the response's notice, if any, on stderr.
-pub(super) fn send(node: &Node, request: &Request) -> Result<(), Failure> {
+pub(crate) fn send(node: &Node, request: &Request) -> Result<(), Failure> {
     send_with_bar((), node, request)
 }
 

@@ -7,6 +7,7 @@ use clap::{Args, Subcommand};
 use crate::attach::{AttachArgs, DetachArgs, HoldArgs};
 use crate::certs::CertsArgs;
 use crate::demo::DemoArgs;
+use crate::drbd::DrbdArgs;
 use crate::init::InitArgs;
 use crate::ocf::OcfArgs;
 use crate::relocate::MoveArgs;
@@ -66,6 +67,21 @@ pub(super) enum Verb {
         /// mounted there
         #[arg(long)]
         allow_unmounted: bool,
+    },
+    /// Move a DRBD resource to this cluster, or back
+    ///
+    /// replctl init --from-drbd writes the config, and prints these commands in their order.
+    Drbd(DrbdArgs),
+    /// Test whether the service survives a stop of this host
+    ///
+    /// Exits 0 if the other nodes can continue, or if nothing is served. Exits 10 if no other node
+    /// could take over, or if the Primary needs this node for its majority. When a host shuts down,
+    /// replicator-guard@.service runs this first, and waits for up to five minutes.
+    CanStop {
+        /// Wait for up to this many seconds while another node is away or catches up
+        #[arg(long, value_name = "SECS", default_value_t = 0,
+              value_parser = clap::value_parser!(u64).range(0..=86_400))]
+        wait: u64,
     },
     /// Show the state of this node, or of all nodes
     ///

@@ -35,6 +35,20 @@ pub(crate) fn refuse_stale(config: &Config, node: &Node) -> Result<(), CreateErr
     Ok(())
 }
 
+/// Fails if a store still has DRBD's internal metadata, with which DRBD could attach it.
+pub(crate) fn refuse_drbd_metadata(config: &Config, node: &Node) -> io::Result<()> {
+    for path in config.volumes.iter().map(|volume| node.store_path(volume)) {
+        let disk = File::open(&path)?;
+        // The erasure must be durable before the first write.
+        disk.sync_all()?;
+        if flags(&disk)?.is_some() {
+            let text = format!("{} still has DRBD's metadata", path.display());
+            return Err(io::Error::other(text));
+        }
+    }
+    Ok(())
+}
+
 fn refuse(path: &Path, flags: Option<u32>) -> Result<(), CreateError> {
     let state = match flags {
         Some(flags) if flags & MDF_CONSISTENT == 0 => {

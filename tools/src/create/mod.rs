@@ -29,7 +29,7 @@ use replicator::store::sums;
 use crate::on_disk;
 use crate::rollback::Rollback;
 use backing_file::BackingFile;
-pub(crate) use drbd::refuse_stale;
+pub(crate) use drbd::{refuse_drbd_metadata, refuse_stale};
 pub(crate) use owners::refuse_foreign;
 
 /// The reason why a node was not created.
@@ -276,6 +276,29 @@ pub fn create(
     wipe: bool,
     contents: Contents,
 ) -> Result<(), CreateError> {
+    format_node(config, node, wipe, contents, None)
+}
+
+/// Like [`create`], for stores that DRBD has used. The caller has compared the volumes' sizes with
+/// DRBD's. `release` runs after all slow steps, and the node exists only if it succeeds.
+pub(crate) fn take_over(
+    config: &Config,
+    node: &Node,
+    wipe: bool,
+    contents: Contents,
+    release: &dyn Fn() -> io::Result<()>,
+) -> Result<(), CreateError> {
+    assert!(contents != Contents::Zeroed, "the stores keep their data");
+    format_node(config, node, wipe, contents, Some(release))
+}
+
+fn format_node(
+    config: &Config,
+    node: &Node,
+    wipe: bool,
+    contents: Contents,
+    release: Option<&dyn Fn() -> io::Result<()>>,
+) -> Result<(), CreateError> {
     let keeps = contents != Contents::Zeroed;
     // These checks precede the lock, whose error message would advise stopping the other node.
     refuse_other_node(config, node)?;
@@ -321,8 +344,8 @@ pub fn create(
         })?;
         match contents {
             Contents::Zeroed => {}
-            Contents::Seed => store.check_seed(volume.size_bytes)?,
-            Contents::Image => store.check_image(volume.size_bytes)?,
+            Contents::Image if release.is_none() => store.check_image(volume.size_bytes)?,
+            Contents::Seed | Contents::Image => store.check_seed(volume.size_bytes)?,
         }
         if let Some(bytes) = store.device_bytes() {
             config.check_store(volume, store.path(), bytes)?;
@@ -362,6 +385,8 @@ pub fn create(
 
     // From here until the new metadata is written, `repld` cannot start.
     remove_meta(&meta, node)?;
+    // The record of an adoption would let `drbd revert` give blank disks to DRBD.
+    let _ = std::fs::remove_file(crate::drbd::Adoption::path(node));
     // The last verification result and the checksum summary describe the old data.
     let _ = std::fs::remove_file(node.verify_file());
     let _ = std::fs::remove_file(node.data_dir.join(sums::SUMMARY_FILE));
@@ -387,6 +412,11 @@ pub fn create(
         &format.journal_label,
         &mut rollback,
     )?;
+    // DRBD's tools open the devices exclusively too.
+    drop(stores);
+    if let Some(release) = release {
+        release().map_err(failed("take DRBD's disks for", &node.data_dir))?;
+    }
     write_meta(&meta, &format.meta, &mut rollback)?;
     // The node recognizes blank stores by the persistent names of their devices.
     let stores = config.volumes.iter();

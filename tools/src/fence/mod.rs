@@ -184,7 +184,7 @@ fn exit_code(failure: &Failure) -> u8 {
 fn run(cli: Cli) -> Result<(), Failure> {
     let name = cli.node.map_or_else(host_name, Ok)?;
     let config = in_use::load(&cli.config, &name, Renamed::Refuse)?;
-    let (_, node) = config.node(&name)?;
+    let (_, node) = config.local_node(&name)?;
     match cli.verb {
         Verb::Fence {
             target,

@@ -122,7 +122,7 @@ pub(super) fn run(
             config.resource
         )));
     }
-    let (_, node) = config.node(&name)?;
+    let (_, node) = config.local_node(&name)?;
     let target = match env.peer()? {
         PeerName::Is(name) => name,
         PeerName::Number(number) => match config.nodes.get(number) {

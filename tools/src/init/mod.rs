@@ -4,11 +4,13 @@
 //! The config is written only if this host can run it. The arguments become a config text, which
 //! goes through the normal parser and the checks of `replctl check`.
 
+mod from_drbd;
 mod host;
 mod others;
+mod pacemaker;
 mod plan;
 mod questions;
-mod start;
+pub(crate) mod start;
 mod steps;
 #[cfg(test)]
 mod tests;
@@ -25,6 +27,7 @@ use crate::rollback::Rollback;
 use crate::{Failure, certs, check};
 use nbd_server::shell::quoted;
 
+use from_drbd::Source;
 use host::Host;
 use plan::Plan;
 use questions::Questions;
@@ -33,7 +36,7 @@ use questions::Questions;
 const RESOURCE: &str = "pbx";
 
 /// The arguments of `replctl init`.
-#[derive(Debug, Default, clap::Args)]
+#[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct InitArgs {
     /// Name of the resource [default: pbx]
     resource: Option<String>,
@@ -41,9 +44,19 @@ pub(crate) struct InitArgs {
     /// each host
     #[arg(long, value_name = "NAME=ADDRESS")]
     node: Vec<String>,
-    /// A host that votes but stores no data
+    /// A host that runs repld, and votes but stores no data
     #[arg(long, value_name = "NAME=ADDRESS")]
     witness: Vec<String>,
+    /// A witness that runs repl-witness: any name, and the address at which the hosts reach it
+    #[arg(long, value_name = "NAME=ADDRESS")]
+    repl_witness: Option<String>,
+    /// Take the hosts, disks and sizes from this running DRBD resource, and print the steps of the
+    /// move; no disk is changed
+    #[arg(long, value_name = "RESOURCE", conflicts_with_all = ["node", "volume", "start"])]
+    from_drbd: Option<String>,
+    /// The replication port for --from-drbd [default: the first from 7789 on that DRBD does not use]
+    #[arg(long, requires = "from_drbd", value_parser = clap::value_parser!(u16).range(1..))]
+    port: Option<u16>,
     /// A volume: its size, or a block device with the same path on every host
     #[arg(long, value_name = "NAME=SIZE|DEVICE")]
     volume: Vec<String>,
@@ -80,7 +93,8 @@ pub(crate) fn init(file: &Path, mut args: InitArgs, is_interactive: bool) -> Res
         return Err(exists(&file));
     }
     let host = Host::this()?;
-    if is_interactive && (args.node.is_empty() || args.volume.is_empty()) {
+    let drbd = args.from_drbd.as_deref().map(Source::read).transpose()?;
+    if is_interactive && drbd.is_none() && (args.node.is_empty() || args.volume.is_empty()) {
         let (input, output) = (io::stdin().lock(), io::stderr());
         Questions { input, output }.ask(&mut args, &host)?;
         let config = format!("--config {}", quoted(&file.display().to_string()));
@@ -90,14 +104,17 @@ pub(crate) fn init(file: &Path, mut args: InitArgs, is_interactive: bool) -> Res
         );
     }
 
-    let plan = Plan::new(&args, &host)?;
+    let plan = match &drbd {
+        Some(drbd) => drbd.plan(&args, &host)?,
+        None => Plan::new(&args, &host)?,
+    };
     let text = plan.text();
     let config = Config::parse(&file, &text).map_err(|error| match error {
         // Omit the file name and line number, because the file does not exist yet.
         ConfigError::Refused { refusal, .. } => Failure::Usage(refusal.to_string()),
         other => other.into(),
     })?;
-    let (_, node) = config.node(plan.me())?;
+    let (_, node) = config.local_node(plan.me())?;
     let unit = start::unit(&config).filter(|_| !plan.on_one_host());
     if args.start && unit.is_none() {
         return Err(Failure::Usage(
@@ -107,19 +124,22 @@ pub(crate) fn init(file: &Path, mut args: InitArgs, is_interactive: bool) -> Res
         ));
     }
     // Nodes on one host connect over loopback, which needs no secret.
-    let secret = if plan.on_one_host() && args.secret.is_none() {
+    let secret = if plan.on_one_host() && args.secret.is_none() && args.repl_witness.is_none() {
         None
     } else {
         Some(certs::choose_secret(&config, node, args.secret.as_deref())?)
     };
+    // A secret without its config would make a retry refuse the secret of another host.
+    let mut rollback = Rollback::default();
+    if let Some(drbd) = &drbd {
+        drbd.link_disks(&config, node, &mut rollback)?;
+    }
     // Check this host first. If another resource uses the port, it also answers on the other hosts,
     // and the next check would report the wrong cause.
-    let warnings = check::before_writing(&config, node)?;
+    let warnings = check::before_writing(&config, node, drbd.is_some())?;
     if let (Some(HostSecret::New(_)), None) = (&secret, &args.secret) {
         others::refuse_second_secret(&config, node)?;
     }
-    // A secret without its config would make a retry refuse the secret of another host.
-    let mut rollback = Rollback::default();
     rollback.track_missing_parents(&file);
     if let Some(HostSecret::New(secret)) = &secret {
         certs::write(&config, node, std::slice::from_ref(secret), false)?;
@@ -133,9 +153,12 @@ pub(crate) fn init(file: &Path, mut args: InitArgs, is_interactive: bool) -> Res
     }
     if config.nodes.len() == 2 {
         eprintln!(
-            "replctl: with only two hosts, I/O stops when one fails: add a third --node or a \
-             --witness"
+            "replctl: with only two hosts, I/O stops when one fails: add a --repl-witness or \
+             a third --node"
         );
+    }
+    if let Some(drbd) = &drbd {
+        return print(&drbd.steps(&config, node, args.command_for(&file))?).map(drop);
     }
     let (again, started) = match unit.filter(|_| args.start) {
         Some(unit) => (Some(args.command()), start::start(&config, node, &unit)),
@@ -153,6 +176,33 @@ pub(crate) fn init(file: &Path, mut args: InitArgs, is_interactive: bool) -> Res
 }
 
 impl InitArgs {
+    /// Returns the `data_dir` of the config. Nodes on one host need separate directories.
+    fn data_dir_text(&self, on_one_host: bool) -> String {
+        self.dir_text(self.data_dir.as_deref(), "/var/lib/replicator", on_one_host)
+    }
+
+    fn dir_text(&self, given: Option<&Path>, usual: &str, on_one_host: bool) -> String {
+        let resource = self.resource.as_deref().unwrap_or(RESOURCE);
+        match given {
+            Some(dir) => dir.display().to_string(),
+            None if on_one_host => format!("{usual}/{resource}/%n"),
+            None => format!("{usual}/{resource}"),
+        }
+    }
+
+    /// Like [`Self::command`], with `--config` if `file` is not the one that it would write.
+    fn command_for(&self, file: &Path) -> String {
+        let resource = self.resource.as_deref().unwrap_or(RESOURCE);
+        if file == Path::new(DEFAULT_FILE).with_file_name(format!("{resource}.toml")) {
+            return self.command();
+        }
+        format!(
+            "{} --config {}",
+            self.command(),
+            quoted(&file.display().to_string())
+        )
+    }
+
     /// Returns the equivalent command line.
     fn command(&self) -> String {
         let mut words = vec!["replctl init".to_owned()];
@@ -170,6 +220,9 @@ impl InitArgs {
         }
         let dir = |dir: &Option<PathBuf>| dir.as_ref().map(|dir| dir.display().to_string());
         for (option, value) in [
+            ("--from-drbd", self.from_drbd.clone()),
+            ("--port", self.port.map(|port| port.to_string())),
+            ("--repl-witness", self.repl_witness.clone()),
             ("--journal", self.journal.clone()),
             ("--data-dir", dir(&self.data_dir)),
             ("--run-dir", dir(&self.run_dir)),

@@ -13,7 +13,11 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// Refuses to create a secret if another node already listens. Hosts with different secrets cannot
 /// connect.
 pub(super) fn refuse_second_secret(config: &Config, me: &Node) -> Result<(), Failure> {
-    let others = config.nodes.iter().filter(|node| node.name != me.name);
+    // `repl-witness` listens before it has any cluster.
+    let others = config
+        .nodes
+        .iter()
+        .filter(|node| node.name != me.name && !node.runs_repl_witness());
     let set_up = std::thread::scope(|scope| {
         let asked: Vec<_> = others
             .map(|node| {

@@ -13,7 +13,7 @@ use super::{InitArgs, RESOURCE};
 use crate::Failure;
 
 /// The default replication port.
-const PORT: u16 = 7789;
+pub(super) const PORT: u16 = 7789;
 /// The distance from the replication port to the NBD port. It gives the default port NBD's own,
 /// 10809, and gives resources with different replication ports different NBD ports.
 const NBD_PORT_OFFSET: u16 = 10809 - PORT;
@@ -36,33 +36,51 @@ pub(super) struct Plan {
 pub(super) struct Node {
     pub(super) name: String,
     pub(super) address: SocketAddr,
-    witness: bool,
+    pub(super) kind: Kind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Data,
+    /// A witness that runs `repld`.
+    Witness,
+    ReplWitness,
 }
 
 /// The size of a volume or journal, and its block device if it does not use a file.
 #[derive(Debug)]
 pub(super) struct Storage {
-    bytes: u64,
-    device: Option<String>,
+    pub(super) bytes: u64,
+    pub(super) device: Option<String>,
 }
 
 impl Plan {
     pub(super) fn new(args: &InitArgs, host: &Host) -> Result<Self, Failure> {
+        let nodes = args.node.iter().map(|text| node(text));
+        let nodes = nodes.collect::<Result<_, _>>()?;
+        let volumes = args.volume.iter().map(|text| volume(text));
+        Self::with(args, host, nodes, volumes.collect::<Result<_, _>>()?)
+    }
+
+    /// Completes these nodes and volumes with the witnesses and the settings of `args`.
+    pub(super) fn with(
+        args: &InitArgs,
+        host: &Host,
+        mut nodes: Vec<Node>,
+        volumes: Vec<(String, Storage)>,
+    ) -> Result<Self, Failure> {
         let resource = args.resource.as_deref().unwrap_or(RESOURCE);
-        let mut nodes = Vec::new();
-        for (texts, witness) in [(&args.node, false), (&args.witness, true)] {
-            for text in texts {
-                nodes.push(Node {
-                    witness,
-                    ..node(text)?
-                });
-            }
-        }
-        let volumes: Vec<_> = args
-            .volume
+        let witnesses = args.witness.iter().map(|text| (text, Kind::Witness));
+        let repl_witness = args
+            .repl_witness
             .iter()
-            .map(|v| volume(v))
-            .collect::<Result<_, _>>()?;
+            .map(|text| (text, Kind::ReplWitness));
+        for (text, kind) in witnesses.chain(repl_witness) {
+            nodes.push(Node {
+                kind,
+                ..node(text)?
+            });
+        }
         if nodes.len() < 2 || volumes.is_empty() {
             return Err(missing_arguments(resource, args, host));
         }
@@ -79,16 +97,11 @@ impl Plan {
                 device: None,
             },
         };
-        // Nodes on one host need separate directories.
-        let own = if on_one_host(&nodes) { "/%n" } else { "" };
-        let dir = |given: &Option<std::path::PathBuf>, usual: &str| match given {
-            Some(dir) => dir.display().to_string(),
-            None => format!("{usual}/{resource}{own}"),
-        };
+        let on_one_host = on_one_host(&nodes);
         Ok(Self {
             resource: resource.to_owned(),
-            data_dir: dir(&args.data_dir, "/var/lib/replicator"),
-            run_dir: dir(&args.run_dir, "/run/replicator"),
+            data_dir: args.data_dir_text(on_one_host),
+            run_dir: args.dir_text(args.run_dir.as_deref(), "/run/replicator", on_one_host),
             nodes,
             volumes,
             journal,
@@ -121,13 +134,19 @@ impl Plan {
         );
         for node in &self.nodes {
             text += &format!(
-                "\n[[node]]\nname     = {}\naddress  = {}\ndata_dir = {}\nrun_dir  = {}\n",
+                "\n[[node]]\nname     = {}\naddress  = {}\n",
                 toml(&node.name),
-                toml(&node.address.to_string()),
-                toml(&self.data_dir),
-                toml(&self.run_dir)
+                toml(&node.address.to_string())
             );
-            if node.witness {
+            text += &match node.kind {
+                Kind::ReplWitness => "daemon   = \"repl-witness\"\n".to_owned(),
+                _ => format!(
+                    "data_dir = {}\nrun_dir  = {}\n",
+                    toml(&self.data_dir),
+                    toml(&self.run_dir)
+                ),
+            };
+            if node.kind != Kind::Data {
                 text += "role     = \"witness\"                 # votes, but stores no data\n";
             } else if !self.on_one_host() {
                 // On loopback there is no TLS, so every local user could reach the volumes.
@@ -180,7 +199,8 @@ fn usage<T>(text: String) -> Result<T, Failure> {
 
 /// Returns an error that names the missing argument, with a full command line to fill in.
 fn missing_arguments(resource: &str, args: &InitArgs, host: &Host) -> Failure {
-    let lacks = match args.node.len() + args.witness.len() {
+    let witnesses = args.witness.len() + usize::from(args.repl_witness.is_some());
+    let lacks = match args.node.len() + witnesses {
         0 => "no hosts are given",
         1 => "replication needs at least two hosts",
         _ => "no volume is given",
@@ -193,23 +213,17 @@ fn missing_arguments(resource: &str, args: &InitArgs, host: &Host) -> Failure {
     if nodes.is_empty() {
         nodes.push(format!("{}={address}", host.name));
     }
-    while nodes.len() + args.witness.len() < 3 {
+    while nodes.len() + witnesses < 3 {
         nodes.push("NAME=ADDRESS".to_owned());
     }
     let complete = InitArgs {
         resource: Some(resource.to_owned()),
         node: nodes,
-        witness: args.witness.clone(),
-        journal: args.journal.clone(),
-        data_dir: args.data_dir.clone(),
-        run_dir: args.run_dir.clone(),
         volume: match args.volume.as_slice() {
             [] => vec!["data=32GiB".to_owned()],
             some => some.to_vec(),
         },
-        secret: args.secret.clone(),
-        start: args.start,
-        force: args.force,
+        ..args.clone()
     };
     Failure::Usage(format!("{lacks}; run {}", complete.command()))
 }
@@ -235,7 +249,7 @@ pub(super) fn node(text: &str) -> Result<Node, Failure> {
     Ok(Node {
         name: name.to_owned(),
         address: socket_address(address).or_else(|why| usage(format!("{text}: {why}")))?,
-        witness: false,
+        kind: Kind::Data,
     })
 }
 

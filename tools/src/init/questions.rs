@@ -31,14 +31,16 @@ impl<I: BufRead, O: Write> Questions<I, O> {
             args.node.push(here(&address));
             args.node
                 .push(self.prompt_until_valid("Second host, NAME=ADDRESS", None, node)?);
-            let third = self.prompt_until_valid(
-                "Third host (needed to survive a host failure), NAME=ADDRESS or none",
-                Some("none"),
-                |text| {
-                    if text == "none" { Ok(()) } else { node(text) }
-                },
-            )?;
-            args.node.extend(Some(third).filter(|text| text != "none"));
+            let node_or_none = |text: &str| if text == "none" { Ok(()) } else { node(text) };
+            let what = "Third host, NAME=ADDRESS or none";
+            let third = self.prompt_until_valid(what, Some("none"), node_or_none)?;
+            let given = |text: String| Some(text).filter(|text| text != "none");
+            args.node.extend(given(third));
+            if args.node.len() + args.witness.len() == 2 && args.repl_witness.is_none() {
+                let what = "Witness for two hosts (repl-witness), NAME=ADDRESS or none";
+                let witness = self.prompt_until_valid(what, Some("none"), node_or_none)?;
+                args.repl_witness = given(witness);
+            }
         }
         if args.volume.is_empty() {
             let usual = PathBuf::from("/var/lib/replicator");

@@ -10,7 +10,7 @@ use crate::Failure;
 use crate::create::{self, Contents};
 
 /// Returns the systemd unit for this config, or `None` if the file is outside the units' directory.
-pub(super) fn unit(config: &Config) -> Option<String> {
+pub(crate) fn unit(config: &Config) -> Option<String> {
     let has_units = config.file.parent() == Path::new(DEFAULT_FILE).parent();
     let stem = config.file.file_stem().filter(|_| has_units)?;
     Some(format!("repld@{}", stem.display()))
@@ -19,6 +19,11 @@ pub(super) fn unit(config: &Config) -> Option<String> {
 pub(super) fn start(config: &Config, node: &Node, unit: &str) -> Result<(), Failure> {
     create::refuse_unmounted(config, node)?;
     create::create(config, node, false, Contents::Zeroed)?;
+    enable(node, unit)
+}
+
+/// Enables and starts the unit of a node that has been created.
+pub(crate) fn enable(node: &Node, unit: &str) -> Result<(), Failure> {
     let words = ["systemctl", "enable", "--now", unit];
     let command = words.map(shell::quoted).join(" ");
     let ended = Command::new(words[0])

@@ -3,9 +3,66 @@
 use std::path::Path;
 
 use nbd_server::config::{Config, DEFAULT_FILE, Node, NodeRole};
+use nbd_server::shell::quoted;
+use nbd_server::tls::identity::replctl;
 
 use super::start;
-use nbd_server::shell::quoted;
+use crate::certs::enrol_command;
+
+/// Commands to type, in groups under headings.
+pub(super) struct Steps(String);
+
+impl Steps {
+    pub(super) fn new(title: String) -> Self {
+        Self(title + "\n")
+    }
+
+    pub(super) fn add(&mut self, heading: &str, commands: impl IntoIterator<Item = String>) {
+        self.0 += &format!("\n{heading}\n");
+        self.0
+            .extend(commands.into_iter().map(|command| format!("  {command}\n")));
+    }
+
+    /// Adds the steps for the node that `repl-witness` runs, if there is one.
+    pub(super) fn add_enrolment(&mut self, config: &Config) {
+        let Some(witness) = config.repl_witness() else {
+            return;
+        };
+        let (name, address) = (&witness.name, witness.address);
+        if address.ip().is_loopback() {
+            let dir = quoted(&config.file.with_extension("witness").display().to_string());
+            let serve = format!("repl-witness --dir {dir} serve --listen {address} &");
+            let (replctl, node) = (replctl(config), &first_data_node(config).name);
+            let enrol =
+                format!("{replctl} --node {node} certs witness | repl-witness --dir {dir} add");
+            return self.add(&format!("For {name}:"), [serve, enrol]);
+        }
+        self.add(
+            &format!("On the host of {name}, unless it serves other clusters already:"),
+            ["systemctl enable --now repl-witness".to_owned()],
+        );
+        self.add("Once, on this host:", [enrol_command(config, witness)]);
+    }
+
+    pub(super) fn into_text(self) -> String {
+        self.0
+    }
+}
+
+/// Joins commands with `&&`, so that a pasted block ends at its first failure.
+pub(super) fn until_one_fails(mut commands: Vec<String>) -> Vec<String> {
+    let last = commands.len().saturating_sub(1);
+    for command in commands[..last].iter_mut().filter(|c| !c.starts_with('#')) {
+        command.push_str(" &&");
+    }
+    commands
+}
+
+/// A witness cannot be promoted.
+fn first_data_node(config: &Config) -> &Node {
+    let first = config.nodes.iter().find(|node| node.role == NodeRole::Data);
+    first.expect("a config has a data node")
+}
 
 /// Returns the commands that lead from the config file to mounted volumes.
 ///
@@ -36,11 +93,11 @@ pub(super) fn text(
         [create, start(node)]
     };
 
-    let mut out = format!("Wrote {}. Next steps, as root:\n", config.file.display());
-    let mut step = |heading: &str, commands: Vec<String>| {
-        out += &format!("\n{heading}\n");
-        out.extend(commands.iter().map(|command| format!("  {command}\n")));
-    };
+    let mut steps = Steps::new(format!(
+        "Wrote {}. Next steps, as root:",
+        config.file.display()
+    ));
+    let hosts = || config.nodes.iter().filter(|node| !node.runs_repl_witness());
     if let Some(again) = again {
         if !started {
             let [create, start] = begin(me);
@@ -50,13 +107,13 @@ pub(super) fn text(
             } else {
                 vec![create, start]
             };
-            step("On this host, after fixing the error:", left);
+            steps.add("On this host, after fixing the error:", left);
         }
-        step("On every other host:", vec![again]);
+        steps.add("On every other host:", [again]);
     } else if local {
-        step("Here:", config.nodes.iter().flat_map(begin).collect());
+        steps.add("Here:", hosts().flat_map(begin));
     } else {
-        let others = config.nodes.iter().filter(|node| node.name != me.name);
+        let others = hosts().filter(|node| node.name != me.name);
         let dir = config.file.parent().unwrap_or(Path::new("/"));
         let dir = quoted(&dir.display().to_string());
         let secret = quoted(&config.secret_file(&me.name).display().to_string());
@@ -72,17 +129,20 @@ pub(super) fn text(
                 format!("scp -p {file} {secret} {host}:{dir}/"),
             ]
         };
-        step(
+        steps.add(
             "On this host, to copy the config and the secret to the others:",
-            others.flat_map(copy).collect(),
+            others.flat_map(copy),
         );
-        step("On every host:", begin(me).into());
+        steps.add("On every host:", begin(me));
     }
 
-    // A witness cannot be promoted.
-    let data = |node: &&Node| node.role == NodeRole::Data;
-    let first = config.nodes.iter().find(data).unwrap_or(me);
-    let first = if data(&me) { me } else { first };
+    steps.add_enrolment(config);
+
+    let first = if me.role == NodeRole::Data {
+        me
+    } else {
+        first_data_node(config)
+    };
     let options = format!("{named}{}", node_of(first));
     let mut commands = vec![
         format!("replctl{options} promote"),
@@ -105,8 +165,8 @@ pub(super) fn text(
         (false, true) => "On this host, once repld runs on all hosts:".to_owned(),
         (false, false) => format!("On {}, once repld runs on all hosts:", first.name),
     };
-    step(&heading, commands);
+    steps.add(&heading, commands);
     let check = format!("replctl{named}{} check", node_of(me));
-    step("If something does not start:", vec![check]);
-    out
+    steps.add("If something does not start:", [check]);
+    steps.into_text()
 }

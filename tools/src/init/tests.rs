@@ -212,7 +212,7 @@ If something does not start:
 
 #[test]
 fn a_prompt_repeats_until_the_answer_is_valid() {
-    let answers = "\npbx-b\npbx-b=10.0.0.2\n\ndata=5GB\ndata=5GiB\n";
+    let answers = "\npbx-b\npbx-b=10.0.0.2\n\nw=203.0.113.5\ndata=5GB\ndata=5GiB\n";
     let ask = |answers: &str| {
         let mut args = InitArgs::default();
         let mut output = Vec::new();
@@ -228,7 +228,8 @@ fn a_prompt_repeats_until_the_answer_is_valid() {
     result.unwrap();
     assert_eq!(
         args.command(),
-        "replctl init --node pbx-a=10.0.0.1 --node pbx-b=10.0.0.2 --volume data=5GiB"
+        "replctl init --node pbx-a=10.0.0.1 --node pbx-b=10.0.0.2 --volume data=5GiB \
+         --repl-witness w=203.0.113.5"
     );
     for text in [
         "[10.0.0.1]: ",
@@ -266,4 +267,18 @@ fn a_host_that_is_started_already_leaves_less_to_type() {
     assert!(!text.contains("scp") && !text.contains("replctl create") && !text.contains("enable"));
     assert!(text.contains("  replctl promote\n"), "{text}");
     assert_eq!(start::unit(&config).as_deref(), Some("repld@pbx"));
+}
+
+#[test]
+fn repl_witness_gets_an_enrolment_and_never_the_secret() {
+    let mut typed = args(&["pbx-a=10.0.0.1", "pbx-b=10.0.0.2"], &["data=1G"]);
+    typed.repl_witness = Some("pbx-w=203.0.113.5".to_owned());
+    let (config, _) = config(&typed);
+    assert!(config.nodes[2].runs_repl_witness());
+    for again in [None, Some(typed.command())] {
+        let text = steps::text(&config, &config.nodes[0], false, again, true);
+        let of_witness = text.lines().filter(|line| line.contains(" 203.0.113.5"));
+        let enrol = "  replctl certs witness | ssh 203.0.113.5 repl-witness add";
+        assert_eq!(Vec::from_iter(of_witness), [enrol], "{text}");
+    }
 }

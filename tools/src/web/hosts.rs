@@ -64,9 +64,10 @@ pub(super) enum Answer {
     Acted(Result<(), String>),
 }
 
-/// Polls the report of one node's host while a browser shows the page. Never returns.
+/// Polls the report of one node's host while a browser shows the page.
 pub(super) async fn follow(board: Arc<Board>, host: Arc<Host>, trust: Arc<Trust>, node: usize) {
-    loop {
+    // `repl-witness` has no web server and no services.
+    while !board.config.nodes[node].runs_repl_witness() {
         board.is_wanted().await;
         let facts = if node == board.me {
             Ok(host.facts().await)

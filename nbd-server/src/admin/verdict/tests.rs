@@ -469,3 +469,47 @@ fn network_faults_that_the_primary_cannot_see_degrade_the_verdict() {
     scene.statuses[2] = Err(older.to_string());
     assert_eq!(scene.verdict().health, Health::Ok, "an upgrade is no fault");
 }
+
+impl Scene {
+    fn stopping(&self, name: &str) -> Stopping {
+        let nodes = self.config.nodes.iter().zip(&self.statuses);
+        let answers = nodes.map(|(node, status)| Answer {
+            node: &node.name,
+            said: status.as_ref().map_err(String::as_str),
+        });
+        stopping(&self.config, &Vec::from_iter(answers), &[], name)
+    }
+}
+
+#[test]
+fn a_host_may_stop_only_while_the_others_can_serve_without_it() {
+    use Stopping::*;
+    for names in ["abc", "abw"] {
+        let third = &names[2..];
+        let mut scene = Scene::new(names);
+        for node in ["a", "b", third] {
+            assert!(matches!(scene.stopping(node), Safe(_)), "{node} of {names}");
+        }
+        scene.resync("b", Membership::Member);
+        let text = "no other node can take over from a: b is in a resync";
+        assert_eq!(scene.stopping("a"), NotYet(text.into()));
+        assert!(matches!(scene.stopping("b"), Degrades(_)));
+        scene.kill("b");
+        let text = format!("I/O on a stops without {third}: b is down");
+        assert_eq!(scene.stopping(third), NotYet(text));
+        assert!(matches!(scene.stopping("a"), NotYet(_)));
+        assert!(matches!(scene.stopping("b"), Safe(_)));
+    }
+    assert!(matches!(Scene::new("ab").stopping("b"), Never(_)));
+}
+
+#[test]
+fn without_a_primary_the_stop_of_the_last_data_node_gets_a_warning() {
+    let mut scene = Scene::new("abw");
+    scene.kill("a");
+    assert!(matches!(scene.stopping("b"), Stopping::Degrades(_)));
+    assert!(matches!(scene.stopping("w"), Stopping::Safe(_)));
+    let mut scene = Scene::new("abc");
+    scene.kill("a");
+    assert!(matches!(scene.stopping("b"), Stopping::Safe(_)));
+}

@@ -1,16 +1,19 @@
 //! The exchange of hellos between nodes, and the switch to TLS ([`crate::tls::agreement`]).
 
 use super::*;
+use crate::config::Node;
 use crate::tls::agreement::after_answer;
+use crate::tls::explain::explain_dialling;
 use crate::tls::identity::Identity;
 use crate::tls::{Handshake, explain_io};
+use crate::witness::Roster;
 
 impl Shared {
     /// Sends a hello and returns the answer. Uses TLS if both nodes support it.
     pub(super) async fn greet(
         &self,
         socket: &Socket,
-        to: &str,
+        to: &Node,
         hello: Hello,
     ) -> Result<Hello, PeerError> {
         let identity = self.identity();
@@ -18,15 +21,18 @@ impl Shared {
             encrypts: identity.is_some(),
             ..hello
         };
-        let answer = exchange(socket, &hello).await?;
-        let handshake = after_answer(identity.as_ref(), self.accepts_clear(), to, &answer);
-        match handshake.map_err(PeerError::Refused)? {
-            None => Ok(answer),
-            Some(handshake) => {
-                secure(socket, handshake, to).await?;
-                exchange(socket, &hello).await
-            }
+        let mut bytes = hello.encode().to_vec();
+        let answer = exchange(socket, bytes.clone()).await?;
+        let accepts_clear = self.accepts_clear() && !to.runs_repl_witness();
+        let handshake = after_answer(identity.as_ref(), accepts_clear, &to.name, &answer);
+        let Some(handshake) = handshake.map_err(PeerError::Refused)? else {
+            return Ok(answer);
+        };
+        secure(socket, handshake, &to.name, |e| explain_dialling(e, to)).await?;
+        if to.runs_repl_witness() {
+            bytes.extend(Roster::line(Some(&Roster::of(&self.config()))));
         }
+        exchange(socket, bytes).await
     }
 
     /// Reads the hello of an incoming connection. If both nodes support TLS, switches to it and
@@ -48,7 +54,7 @@ impl Shared {
         let config = identity.server(socket.reached_at());
         let handshake = Handshake::server(config.map_err(PeerError::refused)?);
         let handshake = handshake.map_err(PeerError::refused)?;
-        let certificate = secure(socket, handshake, &from).await?;
+        let certificate = secure(socket, handshake, &from, |e| explain_io(e, &from)).await?;
         let hello = Hello::decode(&read_hello(socket).await?)?;
         if certificate.is_some_and(|shown| Identity::is_node(&shown, &hello.from)) {
             return Ok(hello);
@@ -83,8 +89,8 @@ impl Shared {
     }
 }
 
-async fn exchange(socket: &Socket, hello: &Hello) -> Result<Hello, PeerError> {
-    socket.write_all(hello.encode().to_vec()).await?;
+async fn exchange(socket: &Socket, hello: Vec<u8>) -> Result<Hello, PeerError> {
+    socket.write_all(hello).await?;
     Ok(Hello::decode(&read_hello(socket).await?)?)
 }
 
@@ -93,9 +99,10 @@ async fn secure(
     socket: &Socket,
     handshake: Handshake,
     peer: &str,
+    explain: impl FnOnce(&io::Error) -> Option<String>,
 ) -> Result<Option<rustls::pki_types::CertificateDer<'static>>, PeerError> {
     let secured = socket.secure(handshake).await;
-    secured.map_err(|error| match explain_io(&error, peer) {
+    secured.map_err(|error| match explain(&error) {
         Some(why) => PeerError::Refused(why),
         None if error.kind() == io::ErrorKind::UnexpectedEof => PeerError::Refused(format!(
             "{peer} closed the connection during the TLS handshake: check its log"

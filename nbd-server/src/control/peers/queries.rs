@@ -46,7 +46,7 @@ async fn query(shared: &Shared, peer: usize, why: &str, nodes: NodeList) -> Resu
             nodes,
             ..shared.hello(&me.name, &node.name).refuse(why)
         };
-        let answer = shared.greet(&socket, &node.name, hello).await?;
+        let answer = shared.greet(&socket, node, hello).await?;
         Ok((answer, socket.is_encrypted()))
     })
     .await?;

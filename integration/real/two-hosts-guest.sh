@@ -1,0 +1,37 @@
+#!/bin/bash
+# The guest of two-hosts.sh. The machine pbx-c is the witness's.
+. "$(dirname "$0")/guest-systemd.sh"
+
+start_hosts
+page pbx-c two-1
+[ "$(on pbx-c "ps -o uid= -C repl-witness")" -gt 0 ] || fail "the witness runs as root"
+for n in pbx-a pbx-b; do
+    page $n two-2 1
+    again=$(run $n "${again:-$(block two-2 2)}" | grep -- --secret) || fail "$n does not print the command for the other host"
+done
+enrol=$(block two-3 1)
+run pbx-b "${enrol%% | ssh *}" | run pbx-c "${enrol##* 10.0.0.3 }"
+page pbx-b two-3 2 '$'
+say "mounted on pbx-b"
+
+# Debian enables this target, and these hosts boot without it.
+run pbx-b "systemctl start remote-fs.target"
+run pbx-a "systemctl stop repld@pbx"
+within 30 is pbx-b 's["peers"][0]["membership"]' dropped
+run pbx-b "systemctl poweroff --no-block"
+within 30 on pbx-b "journalctl -b -u replicator-guard@pbx | grep -q 'waiting for up to 300 s.*pbx-a is down'"
+run pbx-b "mountpoint /srv/pbx && dd if=/dev/urandom of=/srv/pbx/recording bs=1M count=4 conv=fsync status=none"
+sum=$(run pbx-b "sha256sum < /srv/pbx/recording")
+say "pbx-b waits at its shutdown, and still serves"
+
+run pbx-a "systemctl start repld@pbx"
+within 60 [ ! -d "/proc/${holder[pbx-b]}" ]
+run pbx-a "replctl promote"
+# All hosts have one kernel, which may still have the first device of the host that is gone.
+run pbx-a "replctl attach --take-over data /dev/nbd1 && mount -o _netdev,X-mount.mkdir /dev/nbd1 /srv/pbx"
+[ "$(run pbx-a "sha256sum < /srv/pbx/recording")" = "$sum" ] || fail "pbx-a has other contents"
+say "pbx-b went off when pbx-a had caught up; pbx-a has what was written during the wait"
+# Outside a shutdown the guard stops at once, although pbx-b is away.
+run pbx-a "timeout 60 systemctl stop replicator-guard@pbx"
+touch $share/passed
+off

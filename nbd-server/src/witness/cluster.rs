@@ -1,0 +1,307 @@
+//! Drives the core of one cluster. Every input is one turn, run by the task that has the input.
+
+use std::cell::{Cell, RefCell};
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use replicator::io::{AdminCommand, DiskError, DiskOp, Input, LogLevel, Output};
+use replicator::memory::Buffer;
+use replicator::types::{AdminId, ConnId, Epoch, NODES_MAX, NodeId, Ticket};
+use replicator::view::{Membership, View};
+use replicator::wire::frame::Frame;
+use replicator::wire::hello::Hello;
+use replicator::wire::numbers::{NodeList, Numbers};
+use replicator::{Replica, ReplicaConfig};
+use tokio::sync::{Notify, Semaphore, mpsc, watch};
+use tokio::task::{spawn_blocking, spawn_local};
+
+use super::enrolment::Enrolment;
+use super::heap::{Blocks, Heap};
+use super::roster::{number_of, numbered};
+use super::state::StateFile;
+use super::trust::Trust;
+use crate::reactor::engine::now as boottime;
+
+/// The most frames that wait for one node. A node that falls further behind is disconnected.
+const QUEUE_MAX: usize = 256;
+
+#[derive(Debug)]
+pub(super) struct Cluster {
+    /// The name in commands and in the log, and of the cluster's files.
+    pub(super) id: String,
+    pub(super) enrolment: RefCell<Enrolment>,
+    pub(super) trust: RefCell<Trust>,
+    /// The number of open status connections.
+    pub(super) readers: Cell<u32>,
+    /// A permit for each change that the cluster's nodes may have in the queue of all clusters.
+    pub(super) changes: Arc<Semaphore>,
+    config: RefCell<ReplicaConfig>,
+    /// `None` once the cluster is closed.
+    replica: RefCell<Option<Box<Replica<Heap>>>>,
+    state: StateFile,
+    links: RefCell<Vec<Link>>,
+    last_conn: Cell<u64>,
+    writes_in_flight: watch::Sender<u32>,
+    /// Each change ends all connections of the cluster.
+    hang_ups: watch::Sender<()>,
+    turn_ended: Notify,
+}
+
+/// A node's connection. Dropping it closes the connection.
+#[derive(Debug)]
+struct Link {
+    conn: ConnId,
+    peer: NodeId,
+    numbers: Numbers,
+    frames: mpsc::Sender<Frame>,
+}
+
+impl Cluster {
+    /// Recovers the cluster's state from the file `path`, and starts its timers.
+    pub(super) async fn open(
+        id: String,
+        enrolment: Enrolment,
+        path: PathBuf,
+    ) -> Result<Rc<Self>, String> {
+        let trust = enrolment.check()?;
+        let config = enrolment
+            .roster
+            .first_config(&enrolment.resource, &enrolment.node);
+        let own = config.clone();
+        let recovered = spawn_blocking(move || StateFile::recover(&path, &own)).await;
+        let (state, recovered) = recovered.map_err(|error| error.to_string())??;
+        let mut seed = [0; 32];
+        getrandom::fill(&mut seed).map_err(|error| format!("no random numbers: {error}"))?;
+        let replica = Replica::open(config.clone(), recovered, Heap, boottime(), seed);
+        let cluster = Rc::new(Self {
+            id,
+            enrolment: enrolment.into(),
+            trust: trust.into(),
+            readers: Cell::new(0),
+            changes: Arc::new(Semaphore::new(NODES_MAX)),
+            config: config.into(),
+            replica: Some(Box::new(replica)).into(),
+            state,
+            links: RefCell::default(),
+            last_conn: Cell::new(0),
+            writes_in_flight: watch::Sender::new(0),
+            hang_ups: watch::Sender::new(()),
+            turn_ended: Notify::new(),
+        });
+        spawn_local(Rc::clone(&cluster).run_timers());
+        Ok(cluster)
+    }
+
+    /// Stops the core and ends its connections. Returns when the state file no longer changes.
+    pub(super) async fn close(&self) {
+        self.replica.take();
+        self.hang_up();
+        self.turn_ended.notify_one();
+        let mut writes = self.writes_in_flight.subscribe();
+        // The sender is a field of `self`, so the wait cannot fail.
+        let _ = writes.wait_for(|count| *count == 0).await;
+    }
+
+    pub(super) fn hang_up(&self) {
+        self.hang_ups.send_replace(());
+    }
+
+    /// Returns a receiver that changes when the connections that exist now must end.
+    pub(super) fn hang_ups(&self) -> watch::Receiver<()> {
+        self.hang_ups.subscribe()
+    }
+
+    pub(super) fn view(&self) -> Option<View> {
+        self.replica.borrow().as_ref().map(|replica| replica.view())
+    }
+
+    pub(super) fn name_of(&self, node: NodeId) -> Option<String> {
+        let config = self.config.borrow();
+        config
+            .nodes
+            .get(usize::from(node.0))
+            .map(ToString::to_string)
+    }
+
+    /// Returns the other nodes that the core counts as members, or expects back.
+    pub(super) fn members(&self) -> Vec<String> {
+        let peers = self.view().into_iter().flat_map(|view| view.peers);
+        peers
+            .filter(|peer| !matches!(peer.membership, Membership::Unknown | Membership::Out))
+            .filter_map(|peer| self.name_of(peer.node))
+            .collect()
+    }
+
+    /// Returns the number of another node of the roster.
+    pub(super) fn peer(&self, name: &str) -> Option<NodeId> {
+        let enrolment = self.enrolment.borrow();
+        let is_peer = enrolment.roster.lists(name) && name != enrolment.node;
+        number_of(&self.config.borrow(), name).filter(|_| is_peer)
+    }
+
+    pub(super) fn node_list(&self) -> NodeList {
+        let (config, enrolment) = (self.config.borrow(), self.enrolment.borrow());
+        NodeList::new(numbered(&config).map(|(number, name)| {
+            let listed = Some(name).filter(|name| enrolment.roster.lists(name));
+            (listed.unwrap_or_default(), config.is_witness(number))
+        }))
+    }
+
+    /// Passes the enrolment's roster to the core. Returns `false` if that needs a new core.
+    pub(super) fn apply_roster(self: &Rc<Self>) -> bool {
+        let roster = self.enrolment.borrow().roster.clone();
+        let Some(config) = roster.next_config(&self.config.borrow()) else {
+            return false;
+        };
+        let gone = numbered(&config).filter(|(_, name)| !roster.lists(name));
+        let gone = gone.map(|(number, _)| number).collect();
+        self.config.replace(config.clone());
+        let config = Box::new(config);
+        self.turn([Input::Config { config, gone }]);
+        true
+    }
+
+    /// Announces a node's connection. Returns its id, and the frames to send on it.
+    pub(super) fn connect(
+        self: &Rc<Self>,
+        peer: NodeId,
+        level: u16,
+        numbers: Numbers,
+    ) -> (ConnId, mpsc::Receiver<Frame>) {
+        self.last_conn.set(self.last_conn.get() + 1);
+        let conn = ConnId(self.last_conn.get());
+        let (frames, receiver) = mpsc::channel(QUEUE_MAX);
+        self.links.borrow_mut().push(Link {
+            conn,
+            peer,
+            numbers,
+            frames,
+        });
+        let knows = Input::PeerKnows {
+            peer,
+            level,
+            numbers,
+        };
+        self.turn([knows, Input::PeerUp { conn, peer }]);
+        (conn, receiver)
+    }
+
+    /// Adds the node numbers of a later hello to those of the node's connection.
+    pub(super) fn update_numbers(self: &Rc<Self>, peer: NodeId, hello: &Hello) {
+        let later = self.node_list().translate(&hello.nodes);
+        let mut links = self.links.borrow_mut();
+        let link = links.iter_mut().find(|link| link.peer == peer);
+        let Some((link, later)) = link.zip(later) else {
+            return;
+        };
+        link.numbers = link.numbers.and_later(&later).unwrap_or(link.numbers);
+        let (level, numbers) = (hello.level, link.numbers);
+        drop(links);
+        self.turn([Input::PeerKnows {
+            peer,
+            level,
+            numbers,
+        }]);
+    }
+
+    pub(super) fn receive(self: &Rc<Self>, conn: ConnId, frame: Frame) {
+        let batch = None;
+        self.turn([Input::Frame { conn, frame, batch }]);
+    }
+
+    pub(super) fn disconnected(self: &Rc<Self>, conn: ConnId) {
+        self.links.borrow_mut().retain(|link| link.conn != conn);
+        self.turn([Input::PeerDown { conn }]);
+    }
+
+    /// Passes on the report that the process in which `peer` was Primary of `epoch` has exited.
+    pub(super) fn term_ended(self: &Rc<Self>, peer: NodeId, epoch: Epoch) {
+        let (id, command) = (AdminId(0), AdminCommand::TermEnded { peer, epoch });
+        self.turn([Input::Admin { id, command }]);
+    }
+
+    async fn run_timers(self: Rc<Self>) {
+        self.turn([]);
+        loop {
+            let due = self.replica.borrow().as_ref().map(|r| r.poll_timeout());
+            match due {
+                None => return,
+                Some(None) => self.turn_ended.notified().await,
+                Some(Some(due)) => tokio::select! {
+                    () = self.turn_ended.notified() => {}
+                    () = tokio::time::sleep(Duration::from_nanos(due.since(boottime()))) => {
+                        self.turn([]);
+                    }
+                },
+            }
+        }
+    }
+
+    fn turn<const N: usize>(self: &Rc<Self>, inputs: [Input<'_, Blocks>; N]) {
+        let mut replica = self.replica.borrow_mut();
+        let Some(replica) = replica.as_mut() else {
+            return;
+        };
+        let now = boottime();
+        for input in inputs {
+            replica.handle(now, input);
+        }
+        replica.end_turn(now);
+        while let Some(output) = replica.poll() {
+            self.perform(output);
+        }
+        self.turn_ended.notify_one();
+    }
+
+    fn perform(self: &Rc<Self>, output: Output<Blocks>) {
+        let id = &self.id;
+        match output {
+            Output::Disk { ticket, op } => self.write(ticket, &op),
+            Output::Send { conn, frame, .. } => {
+                let mut links = self.links.borrow_mut();
+                if let Some(at) = links.iter().position(|link| link.conn == conn)
+                    && links[at].frames.try_send(frame).is_err()
+                {
+                    links.remove(at);
+                }
+            }
+            Output::Drop { conn, reason, .. } => {
+                tracing::info!("{id}: closing a connection: {reason}");
+                self.links.borrow_mut().retain(|link| link.conn != conn);
+            }
+            Output::Log(line) => match line.level {
+                LogLevel::Info => tracing::info!("{id}: {}", line.text),
+                LogLevel::Warn => tracing::warn!("{id}: {}", line.text),
+                LogLevel::Error => tracing::error!("{id}: {}", line.text),
+            },
+            // This witness has no clients, dials nobody, and waits for no command.
+            Output::Reach { .. }
+            | Output::Reply { .. }
+            | Output::DropClients
+            | Output::AdminReply { .. } => {}
+        }
+    }
+
+    /// Writes on another thread, so that a slow disk delays no heartbeat.
+    fn write(self: &Rc<Self>, ticket: Ticket, op: &DiskOp<Blocks>) {
+        let write = match op {
+            DiskOp::MetaWrite { offset, parts } => {
+                let parts: Vec<&[u8]> = parts.iter().map(Buffer::bytes).collect();
+                Some((*offset, parts.concat()))
+            }
+            _ => None,
+        };
+        let (cluster, state) = (Rc::clone(self), self.state.clone());
+        self.writes_in_flight.send_modify(|count| *count += 1);
+        spawn_local(async move {
+            // A witness has no other file than the state.
+            let no_file = DiskError::Os(nix::libc::ENOENT);
+            let write = move || write.map_or(Err(no_file), |(at, bytes)| state.write(at, &bytes));
+            let result = spawn_blocking(write).await.unwrap_or(Err(DiskError::Short));
+            cluster.turn([Input::DiskDone { ticket, result }]);
+            cluster.writes_in_flight.send_modify(|count| *count -= 1);
+        });
+    }
+}

@@ -1,0 +1,121 @@
+//! The Unix socket on which the verbs `add`, `list` and `remove` reach the server. The server alone
+//! changes the files, so they keep its owner. Each connection has one request and one answer.
+
+use std::io::{self, Write};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::io::BufReader;
+use tokio::net::UnixListener;
+
+use super::enrolment::Enrolment;
+use super::greeting::{ACCEPT_PAUSE, TIMEOUT, send};
+use super::queries::read_line;
+use super::registry::{Entry, Registry};
+use super::status::status;
+use crate::admin::{Connection, Health, to_line};
+
+/// The socket's name in the directory.
+pub(super) const SOCKET: &str = "admin.sock";
+
+/// How long the server may take to answer. It may have to write to a slow disk.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(tag = "verb", rename_all = "kebab-case")]
+pub(super) enum Request {
+    /// Answered with the cluster's id, and whether the cluster is new.
+    Add {
+        enrolment: Enrolment,
+    },
+    /// Answered with a [`Summary`] of each cluster.
+    List,
+    Remove {
+        id: String,
+    },
+}
+
+/// One line of `repl-witness list`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Summary {
+    pub(super) id: String,
+    pub(super) health: Health,
+    pub(super) health_reason: String,
+    pub(super) primary: Option<String>,
+    /// The nodes that are connected.
+    pub(super) connected: Vec<String>,
+    pub(super) fingerprints: Vec<String>,
+}
+
+impl Summary {
+    fn of(id: String, entry: Entry) -> Self {
+        let mut summary = Self {
+            id,
+            health: Health::Down,
+            health_reason: entry.clone().err().unwrap_or_default(),
+            primary: None,
+            connected: Vec::new(),
+            fingerprints: Vec::new(),
+        };
+        if let Ok(cluster) = entry
+            && let Some(status) = status(&cluster)
+        {
+            let peers = status.peers.into_iter();
+            let connected = peers.filter(|peer| peer.connection == Connection::Connected);
+            summary.connected = connected.map(|peer| peer.name).collect();
+            (summary.health, summary.health_reason) = (status.health, status.health_reason);
+            summary.primary = status.primary;
+            summary.fingerprints = cluster.trust.borrow().fingerprints();
+        }
+        summary
+    }
+}
+
+/// Answers one connection after the other. The socket's mode admits only this user and root.
+pub(super) async fn accept(registry: Rc<Registry>, listener: UnixListener) {
+    loop {
+        let answered = async {
+            let mut stream = BufReader::new(listener.accept().await?.0);
+            let line = tokio::time::timeout(TIMEOUT, read_line(&mut stream)).await??;
+            let answer = match serde_json::from_slice(&line)? {
+                Request::Add { enrolment } => serde_json::to_vec(&registry.add(enrolment).await),
+                Request::Remove { id } => serde_json::to_vec(&registry.remove(id).await),
+                Request::List => {
+                    let entries = registry.entries().into_iter();
+                    let all: Vec<_> = entries.map(|(id, entry)| Summary::of(id, entry)).collect();
+                    serde_json::to_vec(&Ok::<_, String>(all))
+                }
+            };
+            send(&mut stream, &answer?).await
+        };
+        if let Err(error) = answered.await {
+            tracing::warn!("a command was not answered: {error}");
+            tokio::time::sleep(ACCEPT_PAUSE).await;
+        }
+    }
+}
+
+/// Sends a request to the server of `dir`, and returns its answer.
+pub(super) fn call<T: DeserializeOwned>(dir: &Path, request: &Request) -> Result<T, String> {
+    let path = dir.join(SOCKET);
+    let mut stream = UnixStream::connect(&path).map_err(|error| {
+        let remedy = match error.kind() {
+            io::ErrorKind::PermissionDenied => "run this as root, or as the user of the server",
+            _ => "start the server with `systemctl enable --now repl-witness`, or name its --dir",
+        };
+        format!(
+            "cannot reach the server at {}: {error}; {remedy}",
+            path.display()
+        )
+    })?;
+    let mut exchange = || -> io::Result<Result<T, String>> {
+        stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
+        stream.write_all(&to_line(request).ok_or(io::ErrorKind::FileTooLarge)?)?;
+        Ok(serde_json::from_reader(io::BufReader::new(&stream))?)
+    };
+    exchange().map_err(|error| format!("the server did not answer: {error}; see its log"))?
+}

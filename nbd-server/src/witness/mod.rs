@@ -1,0 +1,42 @@
+//! `repl-witness`: a witness for many clusters in one process, without io_uring or privileges.
+//!
+//! It runs the same core as `repld`, once for each cluster, on one thread with epoll. It never
+//! dials. A cluster is recognized by the authority that signs its certificates.
+//!
+//! | module | job |
+//! |---|---|
+//! | `cli`, `local` | the command line, and the Unix socket on which its verbs reach the server |
+//! | `enrolment`, `trust` | a cluster's certificates: as a file, and as TLS settings |
+//! | `roster` | a cluster's nodes, which its data nodes send with each connection |
+//! | `registry` | the clusters that are served, and every change to their files |
+//! | `cluster` | drives one core: inputs, timers, frames and writes |
+//! | `state`, `heap` | the core's state file, and its memory |
+//! | `greeting` | accepts connections and authenticates them |
+//! | `link`, `queries` | serve a node's connection, or requests for the status |
+
+mod cli;
+mod cluster;
+mod enrolment;
+mod greeting;
+mod heap;
+mod link;
+mod local;
+mod queries;
+mod registry;
+mod roster;
+mod state;
+mod status;
+#[cfg(test)]
+mod tests;
+mod trust;
+
+pub use cli::{command, main};
+pub use enrolment::{Enrolment, renew};
+pub(crate) use queries::WitnessRequest;
+pub(crate) use roster::Roster;
+
+/// The program's name, which is also the value of a node's `daemon` key.
+pub const PROGRAM: &str = "repl-witness";
+
+/// The feature level from which a node dials this witness and sends it a roster.
+const LEVEL: u16 = 3;
