@@ -241,13 +241,13 @@ computing=(build compile core lint)
 quick=(format scripts links python)
 # AT_ONCE of these run at a time, the longest first. They mostly wait for leases, disks, packages
 # and guests.
-real=(cluster agents released released-final flips kernel oldest resync soak filesystems postgres compare full mount from-drbd devices tools demo recovery diagnosis operate backup fio copy alone qemu reconnect attach metrics web phones init tls sip pbx-serve pbx-setup package vendors)
+real=(cluster agents released released-final flips kernel oldest resync soak filesystems postgres compare full mount devices tools demo recovery diagnosis operate backup fio copy alone qemu reconnect attach metrics web phones init tls sip pbx-serve pbx-setup package vendors)
 at_once=${AT_ONCE:-3}
 # The test suite runs beside those scripts, with its own clusters.
 suites=(tests)
 # These run last, beside nothing but the low-priority lints. Under load, a failover takes longer
-# than a phone waits.
-alone=(pbx pbx-pacemaker)
+# than a phone waits. The two guests of from-drbd would take both cores from other clusters.
+alone=(pbx pbx-pacemaker from-drbd)
 # These run only when they are named.
 by_hand=(eleven two-hosts pair hosts units upgrade mount-rules mount-unit restart restart-pacemaker)
 

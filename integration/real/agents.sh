@@ -128,11 +128,13 @@ by_hand pbx-b 0 detach "$T/disk"
 by_hand pbx-b 0 attach data "$T/disk"
 # As swap or RAID have it for themselves.
 coproc ALONE { /usr/bin/python3 -c 'import os, sys; os.open(sys.argv[1], os.O_RDONLY | os.O_EXCL); print("open", flush=True); input()' "$T/disk"; }
+# Bash unsets this variable when the process ends.
+alone=$ALONE_PID
 read -r <&"${ALONE[0]}" || die "it can not be opened"
 by_hand pbx-b 1 detach --timeout 0 "$T/disk"
 grep -q "in use by .*swap" "$T/by-hand" || die "no reason: $(cat "$T/by-hand")"
 echo >&"${ALONE[1]}"
-wait "$ALONE_PID"
+wait "$alone"
 kill9 pbx-b
 by_hand pbx-b 1 attach --timeout 0 data "$T/disk"
 grep -q "so reads fail" "$T/by-hand" || die "no reason: $(cat "$T/by-hand")"

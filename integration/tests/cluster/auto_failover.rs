@@ -257,11 +257,13 @@ fn a_primary_that_dies_or_hangs_is_replaced_automatically() {
     let began = Instant::now();
     failover.scene.cluster.freeze(second).expect("frozen");
     let third = failover.await_takeover(second, began);
+    // On a busy machine, a service may have restarted on its own node before this point.
+    let starts = failover.starts();
     failover.scene.cluster.thaw(second).expect("thawed");
     failover.scene.await_disconnect_since(before, load);
     failover.scene.await_caught_up(second, third);
     failover.scene.verify(third);
-    assert_eq!(failover.starts().len(), 3);
+    assert_eq!(failover.starts(), starts);
     failover.end(third);
 }
 

@@ -277,7 +277,7 @@ fn a_partial_write_keeps_its_order_while_memory_is_exhausted() {
 fn a_partial_write_is_not_starved_under_load() {
     // A partial write must not read the rest of its block again after every apply job.
     let mut took = 0;
-    for seed in 0..4 {
+    for seed in 0..16 {
         // With a second volume, the partial writes would also wait for their volume's share.
         let options = Options {
             volumes: vec![600],
@@ -300,5 +300,6 @@ fn a_partial_write_is_not_starved_under_load() {
         c.stop_clients();
         c.conclude();
     }
-    assert!(took < 400 * MS, "{} ms", took / MS);
+    // One seed takes 15 to 200 ms, depending on the apply job that it meets.
+    assert!(took < 16 * 125 * MS, "{} ms", took / MS);
 }
