@@ -9,7 +9,7 @@ use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Code, Health, RestartStatus, Status, WriteLeaseStatus};
+use super::{Advice, Code, Health, RestartStatus, Status, WriteLeaseStatus};
 
 /// The most findings in a report. With the limits below, a report always fits into one line.
 const FINDINGS_MAX: usize = 12;
@@ -17,6 +17,8 @@ const FINDINGS_MAX: usize = 12;
 const CODE_BYTES_MAX: usize = 32;
 /// The longest text or remedy, in bytes.
 const TEXT_BYTES_MAX: usize = 512;
+/// The most JSON that the advice of all findings of a report takes, in bytes.
+const ADVICE_BYTES_MAX: usize = 8 << 10;
 
 /// How a finding affects the node's `health`. No severity stops, moves or blocks a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -65,6 +67,10 @@ pub struct Finding {
     pub text: String,
     /// What to type, and on which host.
     pub remedy: String,
+    /// The remedy as steps. Empty from a version that has only the text.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub advice: Vec<Advice>,
 }
 
 impl Finding {
@@ -81,7 +87,17 @@ impl Finding {
             severity,
             text: bounded_line(text.as_ref()),
             remedy: bounded_line(remedy.as_ref()),
+            advice: Vec::new(),
         }
+    }
+
+    /// Adds steps, in the order in which to run them. Screens show them in place of `remedy`, which
+    /// remains for logs and for released programs.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_advice(mut self, advice: impl IntoIterator<Item = Advice>) -> Self {
+        self.advice.extend(advice);
+        self
     }
 
     /// Applies the limits of [`Finding::new`] to a finding that came over a socket.
@@ -93,6 +109,7 @@ impl Finding {
             severity: self.severity,
             text: bounded_line(&self.text),
             remedy: bounded_line(&self.remedy),
+            advice: self.advice.iter().map(Advice::bounded).collect(),
         }
     }
 
@@ -112,7 +129,7 @@ impl fmt::Display for Finding {
     }
 }
 
-fn bounded_line(text: &str) -> String {
+pub(super) fn bounded_line(text: &str) -> String {
     let mut line = text.replace(char::is_control, " ");
     if line.len() > TEXT_BYTES_MAX {
         line.truncate(line.floor_char_boundary(TEXT_BYTES_MAX - 3));
@@ -164,6 +181,7 @@ impl Report {
     pub fn merge(mut status: Status, mut findings: Vec<Finding>) -> Self {
         findings.sort_by_key(|finding| std::cmp::Reverse(rank(finding.severity.health())));
         findings.truncate(FINDINGS_MAX);
+        limit_advice(&mut findings);
         let mut reasons = Vec::new();
         let mut notices = vec![std::mem::take(&mut status.notice)];
         for finding in &findings {
@@ -248,6 +266,18 @@ impl Extras {
     }
 }
 
+/// Removes the advice that does not fit into a report. Such a finding still has its `remedy`.
+fn limit_advice(findings: &mut [Finding]) {
+    let mut left_bytes = ADVICE_BYTES_MAX;
+    for finding in findings.iter_mut().filter(|f| !f.advice.is_empty()) {
+        let bytes = serde_json::to_vec(&finding.advice).map_or(usize::MAX, |json| json.len());
+        match left_bytes.checked_sub(bytes) {
+            Some(left) => left_bytes = left,
+            None => finding.advice.clear(),
+        }
+    }
+}
+
 /// Higher is worse.
 fn rank(health: Health) -> u8 {
     match health {
@@ -269,7 +299,11 @@ mod tests {
     use crate::admin::{Response, to_line};
 
     fn finding(severity: Severity, text: &str) -> Finding {
-        Finding::new(Code::DiskFull, severity, text, "type this")
+        Finding::new(Code::DiskFull, severity, text, "type this").with_advice([Advice::run(
+            "a",
+            "free space",
+            "type this",
+        )])
     }
 
     #[test]
@@ -311,6 +345,7 @@ mod tests {
             severity: Severity::Down,
             text: long.clone(),
             remedy: long.clone(),
+            advice: vec![Advice::manual("a", &long).losing(&long)],
         };
         let own = Finding::new(Code::DiskFull, Severity::Down, &long, &long);
         let findings = [received.bounded(), own]

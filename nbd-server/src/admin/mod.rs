@@ -8,6 +8,7 @@
 //! Other nodes can be asked for `status` and `watch` ([`remote`]). Data nodes can also move the
 //! service ([`service`]).
 
+mod advice;
 mod catalogue;
 pub mod client;
 mod event;
@@ -23,6 +24,8 @@ pub(crate) mod tests;
 mod verdict;
 mod verify;
 
+#[doc(hidden)]
+pub use advice::Advice;
 pub use catalogue::Code;
 pub(crate) use catalogue::faults;
 pub use event::{Event, EventKind, EventObject, changes, timestamp};
