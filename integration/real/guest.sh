@@ -1,10 +1,14 @@
 # shellcheck shell=bash disable=SC2154
-# A User-mode Linux guest, on Debian's 6.1: the oldest kernel that is supported. To be sourced after lib.sh.
+# A User-mode Linux guest. To be sourced after lib.sh. Its kernel is Debian's 6.1, the oldest that is supported, unless LINUX names
+# another one: see guest-kernel.sh.
 #
 # Its root is the host's / read-only, its init a script of ours, $share a directory where host and guest
 # meet. It lives in a PID namespace of its own, so that nothing that it or its kernel does can signal a
 # process of the host, and nothing of it is left when the namespace's first process is killed. A reset is
 # this kernel's own: it starts itself anew, with the disks as they are.
+
+# shellcheck source=guest-kernel.sh
+. "$here/guest-kernel.sh"
 
 need_guest() {
     need linux.uml unshare pgrep cc
@@ -19,6 +23,7 @@ boot() {
     read -ra allowed < <(/usr/bin/python3 -Sc 'import os; print(*sorted(os.sched_getaffinity(0)))')
     local on=(taskset -c "${PROCESSOR:-${allowed[RANDOM % ${#allowed[@]}]}}")
     shift 3
+    choose_kernel
     share=$T/share
     mkdir -p "$share"
     cp "$here/guest-words.sh" "$share/"
@@ -27,12 +32,13 @@ boot() {
     # This kernel may crash where it is about to start anew: then it is started anew from here, if the guest has
     # said that there would be a reset (a file reset-N in its Nth boot). Its memory is a file in TMPDIR, or without that in /dev/shm.
     # shellcheck disable=SC2016
-    SHARE=$share unshare --pid --fork --kill-child --mount-proc bash -c '
+    SHARE=$share MODULES=$uml_modules unshare --pid --fork --kill-child --mount-proc bash -c '
         ulimit -c 0
+        mount --bind "$MODULES" /usr/lib/uml/modules || exit
         until "$@"; do
             cd "$SHARE" && [ -e boots ] && [ -e "reset-$(wc -l < boots)" ] || exit
             while kill -KILL -- -1; do sleep 0.1; done # its threads, which hold the disks
-        done' guest "${on[@]}" env -u TMPDIR LD_PRELOAD="$T/guest-registers.so" linux.uml "mem=$memory" "umid=$name" "uml_dir=$T/uml" root=/dev/root rootfstype=hostfs rootflags=/ ro \
+        done' guest "${on[@]}" env -u TMPDIR LD_PRELOAD="$T/guest-registers.so" "$uml" "mem=$memory" "umid=$name" "uml_dir=$T/uml" root=/dev/root rootfstype=hostfs rootflags=/ ro \
         quiet panic=-1 con=null con0=null,fd:1 ssl=null random.trust_cpu=on "init=$init" "SHARE=$share" "$@" \
         < /dev/null > "$T/guest.log" 2>&1 &
     guest=$!

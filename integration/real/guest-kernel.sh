@@ -1,0 +1,52 @@
+# shellcheck shell=bash disable=SC2154,SC2034
+# Chooses the kernel of a guest. Sourced by guest.sh.
+#
+#   LINUX=6.1      the installed user-mode-linux of Debian 12; the default
+#   LINUX=6.12     that of Debian 13
+#   LINUX=newest   that of Debian unstable
+#
+# The last two come from this machine's Debian mirror, and are unpacked in target/kernels, not
+# installed. They need a newer C library than Debian 12 has, so that is unpacked with them.
+
+# unpack_kernel SUITE DIRECTORY
+unpack_kernel() {
+    local suite=$1 to=$2 work=$T/kernel-packages mirror package
+    # shellcheck disable=SC2016
+    mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' 'Identifier: Packages' | head -n 1)
+    [ -n "$mirror" ] || { echo "apt has no Debian mirror; run apt-get update"; return 1; }
+    mkdir -p "$work/lists/partial" "$work/root" "${to%/*}"
+    echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror $suite main" > "$work/sources"
+    local apt=(apt-get -qq -o "Dir::Etc::SourceList=$work/sources" -o Dir::Etc::SourceParts=-
+        -o "Dir::State::Lists=$work/lists" -o Dir::State::status=/dev/null -o "Dir::Cache=$work"
+        -o Acquire::Languages=none -o Acquire::IndexTargets::deb::DEP-11::DefaultEnabled=false
+        -o APT::Sandbox::User=root)
+    "${apt[@]}" update --error-on=any && (cd "$work" && "${apt[@]}" download user-mode-linux libc6) || return
+    for package in "$work"/*.deb; do dpkg-deb -x "$package" "$work/root" || return; done
+    rm -rf "$to"
+    mv "$work/root" "$to" && touch "$to/complete"
+    rm -r "$work"
+}
+
+# Sets $uml to the kernel's program, and $uml_modules to the directory of its modules.
+choose_kernel() {
+    local suite root libraries
+    case ${LINUX:=6.1} in
+        6.1) uml=linux.uml uml_modules=/usr/lib/uml/modules && return ;;
+        6.12) suite=trixie ;;
+        newest) suite=unstable ;;
+        *) die "LINUX must be 6.1, 6.12 or newest" ;;
+    esac
+    need apt-get dpkg-deb patchelf flock
+    root=$(realpath -m "${CARGO_TARGET_DIR:-$here/../../target}/kernels/$suite")
+    mkdir -p "${root%/*}"
+    # Several scripts may start at once. A kernel is fetched again when it is a week old.
+    (
+        flock 9
+        [ -n "$(find "$root/complete" -mtime -7 2> /dev/null)" ] || unpack_kernel $suite "$root"
+    ) 9> "$root.lock" > "$T/kernel-packages.log" 2>&1 ||
+        skip "cannot fetch user-mode-linux of Debian $suite: $(tail -n 1 "$T/kernel-packages.log")"
+    uml=$T/linux.uml uml_modules=$root/usr/lib/uml/modules libraries=$root/usr/lib/x86_64-linux-gnu
+    patchelf --set-interpreter "$libraries/ld-linux-x86-64.so.2" --set-rpath "$libraries" \
+        --output "$uml" "$root/usr/bin/linux.uml" || die "patchelf"
+    chmod 755 "$uml"
+}
