@@ -143,6 +143,26 @@ impl<T: Field> Place<Option<T>> for Trailing {
     }
 }
 
+/// An optional value from this offset to the end of a frame's body. Values of different sizes can
+/// share the offset, because each is present only if it fills the rest of the body exactly.
+pub(crate) struct Last(pub(crate) usize);
+
+impl<T: Field> Place<Option<T>> for Last {
+    fn put(&self, value: &Option<T>, out: &mut [u8]) {
+        if let Some(value) = value {
+            out[self.0..][..T::BYTES].fill(0);
+            self.0.put(value, out);
+        }
+    }
+
+    fn get(&self, bytes: &[u8]) -> Option<Option<T>> {
+        match bytes.get(self.0..) {
+            Some(rest) if rest.len() == T::BYTES => T::read(rest).map(Some),
+            _ => Some(None),
+        }
+    }
+}
+
 /// A value that is stored as another type: the offset, the conversion for encoding, and the
 /// conversion for decoding.
 pub(crate) struct As<T, F>(

@@ -167,6 +167,12 @@ bugs! {
         ForkKeepsHistory,
         /// A force-promoted node serves before the fork is durable in its superblock (D2).
         ForkServesEarly,
+        /// A forced promotion does not wait for the lease that the node has supported (D2).
+        ForceSkipsLease,
+        /// A witness keeps voting in the old history after it has met the forced node (D6).
+        WithheldVoteGiven,
+        /// Two sessions of a witness count as two copies, although it has only restarted (X1).
+        RestartTakenForCopy,
         /// A witness acknowledges a config on receipt, before it is durable (N2).
         ConfigAckOnReceipt,
         /// A config is sent to a witness as soon as the Primary has the record (M4).

@@ -10,6 +10,7 @@ mod requests;
 mod storage;
 mod suggest;
 mod verb;
+mod votes;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -215,9 +216,11 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Verb::Status { json, watch, .. } => {
             return show_status(&config, node, named, json, watch);
         }
+        Verb::RestoreVote => return votes::restore_vote(&config, node),
+        Verb::OverruleWitness => return votes::overrule_witness(&config, node),
         Verb::Promote(PromoteArgs { timeout, force }) => {
             if force {
-                confirm::force(&config.resource, &node.name)?;
+                return votes::force(&config, node, timeout * 1000);
             }
             let bar = Waiting::start("promote", timeout * 1000);
             return send_with_bar(

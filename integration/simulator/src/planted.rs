@@ -89,6 +89,8 @@ fn seeds(bug: Bug) -> u64 {
         | Bug::SummaryOutdated
         | Bug::MissedNotRenumbered
         | Bug::RegrowthUnchanged
+        | Bug::ForceSkipsLease
+        | Bug::RestartTakenForCopy
         | Bug::FencedIsPromised => 400,
         Bug::MergeNotRestarted | Bug::ResyncUncommitted => 700,
         Bug::EarlyLogUnchecked
@@ -96,6 +98,7 @@ fn seeds(bug: Bug) -> u64 {
         | Bug::ForgottenPromise
         | Bug::BlankGrantCounts
         | Bug::OldVotersForgotten
+        | Bug::WithheldVoteGiven
         | Bug::NewRuleTooEarly => 1200,
         // Half of all runs have owners of write leases, and a third have reservations.
         Bug::LowerLeaseServed

@@ -64,7 +64,7 @@ pub(crate) fn run(seed: u64, trace: bool) -> Tally {
 }
 
 /// The number of variations that were added to the runs over time. `run_with` has them in order.
-const VARIATIONS: usize = 5;
+const VARIATIONS: usize = 6;
 
 /// Returns whether the run of a seed has owners of write leases.
 pub(crate) fn has_owners(seed: u64) -> bool {
@@ -94,7 +94,7 @@ fn run_with(seed: u64, trace: bool, variations: usize) -> Tally {
     let mut owners = Rng::stream(seed, "life of owners");
     options.early |= options.owners && owners.chance(15);
     let mut c = Cluster::new(seed, options);
-    // The resource then stays at level 0, without write leases and reservations.
+    // The resource then stays at level 1, without write leases and reservations.
     if variations < 5 || !c.options.owners && owners.chance(20) {
         c.nodes.iter_mut().for_each(|node| node.level = 1);
     }

@@ -26,6 +26,8 @@ const RUN_ELSEWHERE: &[(&str, &str)] = &[
     ("repld ", "demo"),
     ("repl-witness ", "tests"),
     ("replctl certs witness", "tests"),
+    ("echo pbx | replctl overrule-witness", "tests"),
+    ("echo pbx | replctl restore-vote", "tests"),
     ("replctl drbd ", "from-drbd"),
     ("echo r0 | replctl drbd ", "from-drbd"),
 ];

@@ -1,5 +1,7 @@
 //! Two data nodes and `repl-witness`. The witness runs without root, and with io_uring blocked.
 
+mod votes;
+
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};

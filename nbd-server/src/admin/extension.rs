@@ -7,6 +7,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::lease::Lease;
+use super::votes::Decision;
 use super::{AdminError, ExitCode};
 use crate::restart::Restarted;
 
@@ -26,10 +27,18 @@ pub(crate) enum Extension {
     Restart { reservation_ms: u32, force: bool },
     /// Answers when the restart that started this program is complete.
     AwaitRestart,
+    /// Decides about a witness's vote; answers when that is durable.
+    Decide { decision: Decision },
 }
 
 impl Extension {
-    const VERBS: [&str; 4] = ["take-lease", "release-lease", "restart", "await-restart"];
+    const VERBS: [&str; 5] = [
+        "take-lease",
+        "release-lease",
+        "restart",
+        "await-restart",
+        "decide",
+    ];
 
     /// Parses a request line. Returns `None` if the line has none of these verbs.
     pub(crate) fn read(line: &[u8]) -> Option<Result<Self, AdminError>> {

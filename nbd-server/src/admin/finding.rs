@@ -9,6 +9,7 @@ use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
 
+use super::votes::Votes;
 use super::{Advice, Code, Health, RestartStatus, Status, WriteLeaseStatus};
 
 /// The most findings in a report. With the limits below, a report always fits into one line.
@@ -173,6 +174,10 @@ pub struct Report {
     /// it. Null from a version without write leases.
     #[serde(default)]
     pub started_ms: Option<u64>,
+    /// The reasons why votes do not count. This field is no interface.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub votes: Votes,
 }
 
 impl Report {
@@ -239,6 +244,7 @@ pub(super) struct Extras {
     unlisted_nodes: Vec<UnlistedNode>,
     write_leases: Vec<WriteLeaseStatus>,
     restart: Option<RestartStatus>,
+    votes: Votes,
     pub(super) started_ms: Option<u64>,
 }
 
@@ -261,6 +267,7 @@ impl Extras {
             unlisted_nodes: self.unlisted_nodes,
             write_leases: self.write_leases,
             restart: self.restart,
+            votes: self.votes,
             started_ms: self.started_ms,
         }
     }

@@ -23,6 +23,8 @@ mod status;
 pub(crate) mod tests;
 mod verdict;
 mod verify;
+#[doc(hidden)]
+pub mod votes;
 
 #[doc(hidden)]
 pub use advice::Advice;

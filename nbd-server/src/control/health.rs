@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 use replicator::view::{Diagnosis, View};
 
 use super::Shared;
+use crate::admin::votes::Votes;
 use crate::admin::{
     Connection, Finding, Health, Report, Role, Severity, Status, UnlistedNode, faults,
 };
@@ -42,6 +43,7 @@ impl Shared {
             holds_data: node.member,
         });
         report.unlisted_nodes = nodes.collect();
+        report.votes = Votes::new(&diagnosis.votes, |node| Some(self.name_of(node)));
         report
     }
 }

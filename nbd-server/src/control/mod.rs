@@ -62,6 +62,7 @@ mod stores;
 mod tests;
 mod trial;
 mod trust;
+mod votes;
 pub(crate) mod waiting;
 mod worker;
 

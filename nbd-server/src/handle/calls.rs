@@ -12,6 +12,7 @@ use replicator::write_lease::{Claim, ClaimRefusal, LeaseView, TakeRefusal};
 use tokio::sync::oneshot;
 
 use super::{AnswerSender, Stream};
+use crate::admin::votes::Decision;
 use crate::early_start::EarlyStart;
 use crate::nbd::Terms;
 use crate::tls::Encryption;
@@ -72,6 +73,11 @@ pub(crate) enum Call {
     },
     /// Releases this node's reservation, if it has one.
     EndReservation,
+    /// Decides about a witness's vote.
+    Decide {
+        decision: Decision,
+        answer: AnswerSender,
+    },
 }
 
 /// The state of the write leases and of the reservation, which the data thread publishes.

@@ -1,7 +1,7 @@
 //! The command line of `repl-witness`, and the start of its server.
 
 use std::fs::{DirBuilder, File};
-use std::io::{self, IsTerminal, Read, Write};
+use std::io::{self, BufRead, IsTerminal, Read, Write};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -80,6 +80,16 @@ enum Verb {
     /// again, its Primary has to admit the witness with replctl replace.
     #[command(after_long_help = help("Remove a cluster", "repl-witness remove pbx-3f2a9c41d07be865"))]
     Remove {
+        /// The cluster's name, as repl-witness list shows it
+        cluster: String,
+    },
+    /// Vote for a cluster's old history again; THE FORCED HOST'S WRITES ARE GIVEN UP
+    ///
+    /// After replctl promote --force on one host, the witness withholds its vote from the others.
+    /// Use this if the forced host's data is to be given up instead. Stop repld on that host first,
+    /// or two hosts serve. Confirm with the cluster's name as one line on stdin.
+    #[command(after_long_help = help("Keep the old history", "repl-witness restore-vote pbx-3f2a9c41d07be865"))]
+    RestoreVote {
         /// The cluster's name, as repl-witness list shows it
         cluster: String,
     },
@@ -164,7 +174,35 @@ fn run(dir: &Path, verb: Verb) -> Result<String, String> {
             let () = local::call(dir, &Request::Remove { id: cluster })?;
             Ok(String::new())
         }
+        Verb::RestoreVote { cluster } => restore_vote(dir, cluster),
     }
+}
+
+fn restore_vote(dir: &Path, id: String) -> Result<String, String> {
+    let forced: Option<String> = local::call(dir, &Request::ForcedNode { id: id.clone() })?;
+    let Some(forced) = forced else {
+        return Ok(format!("The vote for {id} is not withheld.\n"));
+    };
+    let loss = format!(
+        "every write that {forced} has accepted since its forced promotion is given up, and two \
+         hosts serve unless {forced} stays off"
+    );
+    if io::stdin().is_terminal() {
+        eprint!("If you continue, {loss}.\nType the name of the cluster to continue: ");
+    }
+    let mut line = String::new();
+    let read = io::stdin().lock().take(256).read_line(&mut line);
+    if read.is_err() || line.trim() != id {
+        return Err(format!(
+            "nothing was changed: to confirm that {loss}, give the cluster's name, {id}, as one \
+             line on stdin"
+        ));
+    }
+    let () = local::call(dir, &Request::RestoreVote { id })?;
+    Ok(format!(
+        "The witness votes for the old history again. Keep repld on {forced} stopped until its \
+         data is discarded; replctl status --all on another host has the next step.\n"
+    ))
 }
 
 fn read(file: Option<&Path>) -> Result<Vec<u8>, String> {

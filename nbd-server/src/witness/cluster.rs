@@ -4,17 +4,17 @@ use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use replicator::io::{AdminCommand, DiskError, DiskOp, Input, LogLevel, Output};
+use replicator::io::{AdminCommand, AdminResult, DiskError, DiskOp, Input, LogLevel, Output};
 use replicator::memory::Buffer;
-use replicator::types::{AdminId, ConnId, Epoch, NODES_MAX, NodeId, Ticket};
+use replicator::types::{AdminId, ConnId, Epoch, NODES_MAX, NodeId, Ticket, Time};
 use replicator::view::{Membership, View};
 use replicator::wire::frame::Frame;
 use replicator::wire::hello::Hello;
 use replicator::wire::numbers::{NodeList, Numbers};
 use replicator::{Replica, ReplicaConfig};
-use tokio::sync::{Notify, Semaphore, mpsc, watch};
+use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
 use tokio::task::{spawn_blocking, spawn_local};
 
 use super::enrolment::Enrolment;
@@ -22,10 +22,13 @@ use super::heap::{Blocks, Heap};
 use super::roster::{number_of, numbered};
 use super::state::StateFile;
 use super::trust::Trust;
+use crate::admin::votes::{DECISION_TIMEOUT, Votes};
 use crate::reactor::engine::now as boottime;
 
 /// The most frames that wait for one node. A node that falls further behind is disconnected.
 const QUEUE_MAX: usize = 256;
+/// The id of the only command whose answer matters.
+const RESTORE_VOTE: AdminId = AdminId(1);
 
 #[derive(Debug)]
 pub(super) struct Cluster {
@@ -37,6 +40,10 @@ pub(super) struct Cluster {
     pub(super) readers: Cell<u32>,
     /// A permit for each change that the cluster's nodes may have in the queue of all clusters.
     pub(super) changes: Arc<Semaphore>,
+    /// The node of which a copy was refused last, and when.
+    pub(super) refused_copy: Cell<Option<(NodeId, Instant)>>,
+    /// The operator who waits for [`RESTORE_VOTE`]. The local socket serves one command at a time.
+    operator: RefCell<Option<oneshot::Sender<AdminResult>>>,
     config: RefCell<ReplicaConfig>,
     /// `None` once the cluster is closed.
     replica: RefCell<Option<Box<Replica<Heap>>>>,
@@ -56,6 +63,8 @@ struct Link {
     peer: NodeId,
     numbers: Numbers,
     frames: mpsc::Sender<Frame>,
+    /// Changes with each report that arrives.
+    reports: watch::Sender<()>,
 }
 
 impl Cluster {
@@ -81,6 +90,8 @@ impl Cluster {
             trust: trust.into(),
             readers: Cell::new(0),
             changes: Arc::new(Semaphore::new(NODES_MAX)),
+            refused_copy: Cell::new(None),
+            operator: RefCell::default(),
             config: config.into(),
             replica: Some(Box::new(replica)).into(),
             state,
@@ -178,6 +189,7 @@ impl Cluster {
             peer,
             numbers,
             frames,
+            reports: watch::Sender::new(()),
         });
         let knows = Input::PeerKnows {
             peer,
@@ -207,8 +219,39 @@ impl Cluster {
     }
 
     pub(super) fn receive(self: &Rc<Self>, conn: ConnId, frame: Frame) {
+        if let Frame::Report(_) = frame
+            && let Some(link) = self.links.borrow().iter().find(|link| link.conn == conn)
+        {
+            link.reports.send_replace(());
+        }
         let batch = None;
         self.turn([Input::Frame { conn, frame, batch }]);
+    }
+
+    /// Asks a connected node for a report. The receiver changes when one arrives, and fails when
+    /// the connection ends.
+    pub(super) fn request_report(&self, peer: NodeId) -> Option<watch::Receiver<()>> {
+        let links = self.links.borrow();
+        let link = links.iter().find(|link| link.peer == peer)?;
+        link.frames.try_send(Frame::Ask { token: 0 }).ok()?;
+        Some(link.reports.subscribe())
+    }
+
+    /// Returns the reasons why this witness's vote does not count.
+    pub(super) fn votes(&self) -> Votes {
+        let core = self.replica.borrow().as_ref().map(|r| r.diagnosis().votes);
+        Votes::new(&core.unwrap_or_default(), |node| self.name_of(node))
+    }
+
+    /// Lets the witness vote in the old history again, and waits until that is durable.
+    pub(super) async fn restore_vote(self: &Rc<Self>) -> Result<(), String> {
+        let (operator, answer) = oneshot::channel();
+        self.operator.replace(Some(operator));
+        self.run(|replica, now| replica.restore_vote(now, RESTORE_VOTE));
+        match tokio::time::timeout(DECISION_TIMEOUT, answer).await {
+            Ok(Ok(result)) => result.map_err(|error| error.to_string()),
+            _ => Err("the witness could not store that in time: check its disk".to_owned()),
+        }
     }
 
     pub(super) fn disconnected(self: &Rc<Self>, conn: ConnId) {
@@ -240,14 +283,21 @@ impl Cluster {
     }
 
     fn turn<const N: usize>(self: &Rc<Self>, inputs: [Input<'_, Blocks>; N]) {
+        self.run(|replica, now| {
+            for input in inputs {
+                replica.handle(now, input);
+            }
+        });
+    }
+
+    /// Runs one turn, whose events `deliver` passes to the core.
+    fn run(self: &Rc<Self>, deliver: impl FnOnce(&mut Replica<Heap>, Time)) {
         let mut replica = self.replica.borrow_mut();
         let Some(replica) = replica.as_mut() else {
             return;
         };
         let now = boottime();
-        for input in inputs {
-            replica.handle(now, input);
-        }
+        deliver(replica, now);
         replica.end_turn(now);
         while let Some(output) = replica.poll() {
             self.perform(output);
@@ -276,7 +326,16 @@ impl Cluster {
                 LogLevel::Warn => tracing::warn!("{id}: {}", line.text),
                 LogLevel::Error => tracing::error!("{id}: {}", line.text),
             },
-            // This witness has no clients, dials nobody, and waits for no command.
+            Output::AdminReply {
+                id: RESTORE_VOTE,
+                result,
+            } => {
+                if let Some(operator) = self.operator.take() {
+                    // The operator may have stopped waiting.
+                    let _ = operator.send(result);
+                }
+            }
+            // This witness has no clients, dials nobody, and waits for no other command.
             Output::Reach { .. }
             | Output::Reply { .. }
             | Output::DropClients

@@ -24,7 +24,7 @@ use super::cluster::Cluster;
 use super::queries::read_line;
 use super::registry::Registry;
 use super::roster::Roster;
-use super::{LEVEL, link, queries};
+use super::{LEVEL, link, queries, seat};
 use crate::admin::remote;
 use crate::control::waiting::{Ticket, WaitingRoom};
 use crate::tls::identity::Identity;
@@ -178,6 +178,16 @@ impl Caller {
 
     async fn dispatch(&mut self, registry: &Rc<Registry>) -> Result<(), String> {
         let (cluster, hello, from) = (&self.cluster, &self.hello, self.hello.from.as_str());
+        // A probe may come from a tool beside the connected `repld`. But a Primary whose
+        // connection still answers has not ended.
+        let is_primary = |peer| cluster.view().is_some_and(|v| v.primary == Some(peer));
+        let needs_seat = |peer: &_| match hello.refusal {
+            Some(why) => remote::ended_epoch(&why).is_some() && is_primary(*peer),
+            None => true,
+        };
+        if let Some(peer) = cluster.peer(from).filter(needs_seat) {
+            seat::check_free(cluster, peer).await?;
+        }
         let known = cluster.enrolment.borrow().roster.clone();
         let is_data_node = known.data_nodes.contains(from);
         let sent = self.roster.take().filter(|_| is_data_node);

@@ -37,6 +37,13 @@ pub(super) enum Request {
     Remove {
         id: String,
     },
+    /// Answered with the forced node because of which the cluster's vote is withheld, or null.
+    ForcedNode {
+        id: String,
+    },
+    RestoreVote {
+        id: String,
+    },
 }
 
 /// One line of `repl-witness list`.
@@ -84,6 +91,13 @@ pub(super) async fn accept(registry: Rc<Registry>, listener: UnixListener) {
             let answer = match serde_json::from_slice(&line)? {
                 Request::Add { enrolment } => serde_json::to_vec(&registry.add(enrolment).await),
                 Request::Remove { id } => serde_json::to_vec(&registry.remove(id).await),
+                Request::ForcedNode { id } => {
+                    serde_json::to_vec(&registry.served(&id).map(|c| c.votes().superseded_by))
+                }
+                Request::RestoreVote { id } => serde_json::to_vec(&match registry.served(&id) {
+                    Ok(cluster) => cluster.restore_vote().await,
+                    Err(why) => Err(why),
+                }),
                 Request::List => {
                     let entries = registry.entries().into_iter();
                     let all: Vec<_> = entries.map(|(id, entry)| Summary::of(id, entry)).collect();

@@ -24,6 +24,7 @@ mod local;
 mod queries;
 mod registry;
 mod roster;
+mod seat;
 mod state;
 mod status;
 #[cfg(test)]

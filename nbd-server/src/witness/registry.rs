@@ -75,6 +75,12 @@ impl Registry {
         self.clusters.borrow().clone()
     }
 
+    /// Returns the cluster with this id, or the reason why it is not served.
+    pub(super) fn served(&self, id: &str) -> Entry {
+        let entry = self.clusters.borrow().get(id).cloned();
+        entry.unwrap_or_else(|| Err(unknown(id)))
+    }
+
     /// Returns the cluster of a node that sent this hello and announces these authorities.
     pub(super) fn find(
         &self,
@@ -180,9 +186,7 @@ impl Registry {
     pub(super) async fn remove(self: &Rc<Self>, id: String) -> Result<(), String> {
         self.change(async move |this| {
             let entry = this.clusters.borrow_mut().remove(&id);
-            let entry = entry.ok_or_else(|| {
-                format!("there is no cluster {id:?}: `repl-witness list` shows the names")
-            })?;
+            let entry = entry.ok_or_else(|| unknown(&id))?;
             if let Ok(cluster) = entry {
                 cluster.close().await;
             }
@@ -278,6 +282,10 @@ impl Registry {
     fn path(&self, id: &str, kind: &str) -> PathBuf {
         self.dir.join(format!("{id}.{kind}"))
     }
+}
+
+fn unknown(id: &str) -> String {
+    format!("there is no cluster {id:?}: `repl-witness list` shows the names")
 }
 
 /// Keeps one cluster from filling the queue of changes, which all clusters share.

@@ -4,6 +4,7 @@ use replicator::view::PeerView;
 
 use super::cluster::Cluster;
 use super::queries::READERS_MAX;
+use super::seat;
 use crate::admin::{Connection, Limits, PeerStatus, SeqStatus, Status};
 use crate::reactor::engine::now as boottime;
 
@@ -28,7 +29,7 @@ pub(super) fn status(cluster: &Cluster) -> Option<Status> {
         suspended: view.suspended.into(),
         health: view.health,
         health_reason: view.health_reason.to_string(),
-        notice: view.notice.to_string(),
+        notice: seat::notice(cluster).unwrap_or_else(|| view.notice.to_string()),
         seq: SeqStatus {
             admitted: Some(view.admitted.0),
             durable: Some(view.durable.0),

@@ -9,6 +9,7 @@ use super::{Disk, Failure, failure};
 use crate::env::{Env, For};
 use crate::io::{DiskError, DiskOp, Parts};
 use crate::memory::{Buffer, Memory, Purpose};
+use crate::meta::cautions::Cautions;
 use crate::meta::config::ConfigAt;
 use crate::meta::fences::{FenceMark, FenceMarks};
 use crate::meta::superblock::{COPIES, Superblock, copy_offset};
@@ -32,6 +33,8 @@ pub(crate) struct DurableState {
     pub(crate) config: Option<ConfigAt>,
     /// The fence marks.
     pub(crate) fences: FenceMarks,
+    /// The reasons to doubt a vote or this history.
+    pub(crate) cautions: Cautions,
 }
 
 #[derive(Debug)]
@@ -79,6 +82,7 @@ impl<B: Buffer> Metadata<B> {
                 committed,
                 config: superblock.config.clone(),
                 fences,
+                cautions: superblock.cautions,
             },
             fences,
             durable_version: Version(superblock.version),
@@ -206,6 +210,7 @@ impl<M: Memory> Disk<M> {
                 committed: wanted.committed,
                 config: wanted.config.clone(),
                 fences: metadata.fences,
+                cautions: wanted.cautions,
             },
             floor_position: floor.position,
             forked_at,

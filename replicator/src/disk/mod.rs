@@ -48,6 +48,7 @@ use self::writeback::Writeback;
 use crate::env::Env;
 use crate::io::DiskError;
 use crate::journal::log::Log;
+use crate::journal::scan::Decision;
 use crate::memory::{Memory, Purpose};
 use crate::recover::Recovered;
 use crate::store::extents::{Extent, ExtentMap};
@@ -123,6 +124,9 @@ impl<M: Memory> Disk<M> {
         let mut superblock = found.superblock;
         let is_new = superblock.damaged_until != damaged_until;
         superblock.damaged_until = damaged_until;
+        // Damage that the scan has found is this node's own evidence.
+        superblock.cautions.is_rollback_unconfirmed &=
+            !is_new && scanned.end.decision != Decision::Damaged;
         let log = Log::new(scanned.parts, UNAPPLIED_MAX);
         let lost_until = damaged_until.seq.max(scanned.committed);
         let resync = superblock.resync;

@@ -17,6 +17,7 @@ use crate::checksum::{Seal, SealError};
 use crate::journal::batch::BATCH_BLOCKS_MAX;
 use crate::journal::log::Tail;
 use crate::layout::{Field, Flag, Flagged, List, Place, Unless};
+use crate::meta::cautions::{Cautions, CautionsAt};
 use crate::meta::config::{ClusterConfig, ConfigAt, ConfigParts, Name, Standing};
 use crate::meta::fences::StoredMarks;
 use crate::meta::reservation::StoredReservation;
@@ -184,6 +185,9 @@ pub struct Superblock {
     pub write_leases: WriteLeases,
     /// The reservation that this node keeps (protocol R2).
     pub reservation: Option<StoredReservation>,
+    /// The reasons to doubt a vote or this history. This field is no interface.
+    #[doc(hidden)]
+    pub cautions: Cautions,
 }
 
 /// Why the metadata is unusable.
@@ -257,6 +261,7 @@ layout!(Superblock: 4096 {
     write_leases: 3658,
     reservation: Unless(3854, |stored: &StoredReservation| stored.duration_ms == 0),
     fences: 3864,
+    cautions: CautionsAt,
     volumes_at: 3960,
 } if is_valid);
 

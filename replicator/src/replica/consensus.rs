@@ -1,7 +1,10 @@
-//! Decides who is Primary and who counts: rules T1 to T6, L2, M1 to M6, F0 to F3 and D2 to D4.
+//! Decides who is Primary and who counts: rules T1 to T6, L2, M1 to M6, F0 to F3, D2 to D6, and
+//! X1 to X3.
 
 pub(super) mod ballots;
 pub(super) mod confirmation;
+pub(super) mod distrust;
+pub(super) mod forks;
 pub(super) mod identity;
 pub(super) mod membership;
 pub(super) mod primary_tracker;

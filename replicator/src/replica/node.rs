@@ -7,6 +7,7 @@
 //! | `turn`, `timers` | the steps of a turn, and when the next one is due |
 //! | `frames`, `commands`, `completions` | dispatch each input to its mechanism |
 //! | `write_leases`, `reservation` | the calls for write leases and reservations |
+//! | `votes` | withheld votes and distrusted witnesses |
 //! | `lend` | the context that each mechanism gets |
 //! | `facts` | conditions, role and lease, computed from the state |
 //! | `terms`, `following`, `connections` | events that concern several mechanisms |
@@ -26,6 +27,7 @@ mod terms;
 mod timers;
 mod turn;
 mod view;
+mod votes;
 #[cfg(test)]
 mod witness_tests;
 mod write_leases;
@@ -60,6 +62,7 @@ use crate::memory::{Memory, Purpose};
 use crate::meta::volumes::Volumes;
 use crate::types::*;
 use crate::view::Unapplied;
+use crate::wire::frame::Session;
 
 /// How much the driver may submit at the moment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -133,6 +136,10 @@ struct Lifecycle {
     disks_hang: bool,
     /// The number of checksum pages that were lost since the start.
     sums_pages_lost: u32,
+    /// A witness's current session (X1).
+    session: Session,
+    /// The operators' decisions that wait for a superblock version.
+    decisions: Vec<(Version, AdminId)>,
 }
 
 impl<M: Memory> Replica<M> {
@@ -302,6 +309,9 @@ impl<M: Memory> Replica<M> {
         ));
         self.ballots.cancel_all(&mut self.env, what);
         self.reservations.cancel(&mut self.env, what);
+        for (_, id) in self.lifecycle.decisions.drain(..) {
+            self.env.answer(id, Err(AdminError::Failed(what.into())));
+        }
         self.invalidation
             .finish(&mut self.env, Err(AdminError::Failed(what.into())));
         let (verifier, mut cx) = self.lend_verifier();

@@ -6,11 +6,11 @@ pub(crate) use self::health::HealthFacts;
 use crate::disk::Disk;
 use crate::env::Env;
 use crate::memory::Memory;
-use crate::meta::config::{ConfigAt, Standing, majority};
+use crate::meta::config::{ConfigAt, majority};
 use crate::replica::common::condition::{Condition, Conditions};
 use crate::replica::common::configs::{Configs, membership};
 use crate::replica::common::local::{is_fenced, reported_record};
-use crate::replica::common::peer::{Divergence, Feed, Peer};
+use crate::replica::common::peer::{Exclusion, Feed, Peer};
 use crate::replica::common::peers::Peers;
 use crate::replica::common::role::RoleView;
 use crate::types::*;
@@ -57,7 +57,7 @@ impl<M: Memory> Status<'_, M> {
             Some(newest) => self.configs().reaches_voters(self.peers, &newest.config),
             None => self.peers.conns().len() + 1 >= majority(self.env.nodes().count()),
         };
-        has_votes && !self.is(Condition::Failed)
+        has_votes && !self.is(Condition::Failed) && !self.is(Condition::Withholding)
     }
 
     pub(crate) fn disk_state(&self) -> DiskState {
@@ -94,20 +94,14 @@ impl<M: Memory> Status<'_, M> {
     /// Whether a peer has a longer log, or was promoted by force. In the second case an operator
     /// chose that peer's data, so no node here may be promoted automatically.
     fn newer_data_exists(&self) -> bool {
-        let counts = |incarnation| {
-            self.configs()
-                .standing(incarnation)
-                .is_some_and(Standing::counts)
-        };
         // A witness has no log, but the record of its config proves that a longer log exists.
         let is_ahead = |peer: &Peer, report: &Report| {
             !report.fresh
                 && reported_record(self.env, peer.node(), report) > self.disk.log().durable_id()
         };
-        self.peers.iter().any(|peer| {
-            peer.superseding_incarnation().is_some_and(counts)
-                || peer.report().is_some_and(|r| is_ahead(peer, r))
-        })
+        let mut peers = self.peers.iter();
+        self.disk.superblock().cautions.superseding_fork().is_some()
+            || peers.any(|peer| peer.report().is_some_and(|r| is_ahead(peer, r)))
     }
 
     pub(crate) fn membership(&self) -> Membership {
@@ -121,7 +115,7 @@ impl<M: Memory> Status<'_, M> {
     }
 
     pub(crate) fn peer_view(&self, peer: &Peer) -> PeerView {
-        let connection = if peer.divergence().is_some() || !peer.is_enabled() {
+        let connection = if peer.exclusion().is_some() || !peer.is_enabled() {
             ConnectionState::StandAlone
         } else if peer.is_connected() {
             ConnectionState::Connected
@@ -131,7 +125,7 @@ impl<M: Memory> Status<'_, M> {
         let mut view = PeerView {
             node: peer.node(),
             connection,
-            apart: peer.divergence().map(Divergence::reason),
+            apart: peer.exclusion().map(Exclusion::reason),
             membership: self.configs().membership_of(self.env, peer),
             fenced: is_fenced(self.disk, peer.node()),
             level: peer.level(),

@@ -10,7 +10,7 @@
 use arrayvec::ArrayVec;
 
 use crate::io::disk::DiskError;
-use crate::layout::{Flag, Flagged, List, Trailing};
+use crate::layout::{Flag, Flagged, Last, List};
 use crate::memory::ALLOC_BLOCKS_MAX;
 use crate::meta::config::{ConfigAt, ConfigParts};
 use crate::meta::fences::FenceMarks;
@@ -25,6 +25,9 @@ pub use resync::{ASKED_BLOCKS_MAX, ASKED_GROUPS_MAX, Blocks, Changed, ResyncFrom
 pub use verify::{
     BAD_NAMED_MAX, CHECKED_BLOCKS_MAX, CheckAsk, Checked, Mend, Verified, VerifyFrame,
 };
+pub(crate) use vote::VOTE_NOTES_LEVEL;
+#[doc(hidden)]
+pub use vote::{Presence, Session, Stance, VoteNote};
 
 /// The size of a frame's header in bytes.
 pub const FRAME_HEADER_BYTES: usize = 32;
@@ -161,6 +164,9 @@ pub struct Fence {
     pub marks: FenceMarks,
     /// A message about a reservation. Sent only to nodes of feature level 2 or higher.
     pub reservation: Option<ReservationNote>,
+    /// A message about a vote, in place of one about a reservation. This field is no interface.
+    #[doc(hidden)]
+    pub vote: Option<VoteNote>,
 }
 
 layout!(Fence: 96 {
@@ -168,8 +174,9 @@ layout!(Fence: 96 {
     epoch: 8,
     incarnation: 16,
     marks: 32,
-    reservation: Trailing(|_| Some(96)),
-} then reservation);
+    reservation: Last(96),
+    vote: Last(96),
+} then reservation, vote);
 
 /// The state of a node's disks, as reported to the Primary.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -384,8 +391,8 @@ pub enum Frame {
 }
 
 impl Frame {
-    /// Translates the node numbers in a peer's frame to this node's numbering.
-    pub(crate) fn renumber(&mut self, numbers: &Numbers) {
+    /// Translates the node numbers in a frame from `sender` to this node's numbering.
+    pub(crate) fn renumber(&mut self, sender: NodeId, numbers: &Numbers) {
         let own = |node: &mut Option<NodeId>| *node = node.and_then(|n| numbers.of(n));
         match self {
             Self::Report(report) if planted!(MarksNotRenumbered) => own(&mut report.promised_to),
@@ -395,7 +402,14 @@ impl Frame {
                 report.fences = report.fences.renumbered(numbers);
             }
             Self::Refused { promised_to, .. } => own(promised_to),
-            Self::Fence(fence) => fence.marks = fence.marks.renumbered(numbers),
+            Self::Fence(fence) => {
+                fence.marks = fence.marks.renumbered(numbers);
+                if let Some(VoteNote::Stance { stance, .. }) = &mut fence.vote {
+                    // The vote stays withheld even if this node's config lacks the forced node.
+                    let known = |node| numbers.of(node).unwrap_or(sender);
+                    stance.withheld_for = stance.withheld_for.map(known);
+                }
+            }
             Self::Verify(VerifyFrame::Verified(verified)) => {
                 verified.missed = numbers.of_bits(verified.missed);
             }
@@ -434,3 +448,4 @@ mod resync;
 #[cfg(test)]
 mod tests;
 mod verify;
+mod vote;

@@ -19,7 +19,8 @@ pub const WIRE_VERSION: u16 = 3;
 /// ([`ClusterConfig::level`](crate::meta::config::ClusterConfig)).
 ///
 /// Level 2 adds write leases and reservations. A node of level 3 can use a witness that only
-/// listens. At level 4 a claim may name a committed record.
+/// listens. Level 4 adds the messages about votes that must not count, and a claim may name a
+/// committed record.
 pub const FEATURE_LEVEL: u16 = 4;
 
 /// The size of a hello in bytes.

@@ -28,6 +28,18 @@ pub(super) fn force(resource: &str, node: &str) -> Result<(), Failure> {
     )))
 }
 
+/// Confirms a decision with the resource's name. `loss` says what the decision gives up.
+pub(super) fn loss(resource: &str, loss: &str) -> Result<(), Failure> {
+    let what = format!("If you continue, {loss}.\nType the name of the resource to continue: ");
+    if confirmed(&what, resource)? {
+        return Ok(());
+    }
+    Err(Failure::Usage(format!(
+        "nothing was changed: if you continue, {loss}. To confirm that, give the resource's name, \
+         {resource}, as one line on stdin"
+    )))
+}
+
 /// Confirms an invalidation with the resource's name.
 pub(super) fn invalidate(resource: &str, node: &str) -> Result<(), Failure> {
     let what = format!(

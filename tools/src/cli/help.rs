@@ -45,6 +45,8 @@ const GROUPS: &[(&str, &[&str])] = &[
             "return",
             "invalidate",
             "confirm-stopped",
+            "overrule-witness",
+            "restore-vote",
             "connect",
             "disconnect",
         ],
@@ -419,6 +421,24 @@ const VERBS: &[VerbHelp] = &[
             "echo pbx-b | replctl confirm-stopped pbx-b",
         )],
         related: &["promote"],
+        page: "guides/recovery.md",
+    },
+    VerbHelp {
+        verb: "overrule-witness",
+        examples: &[(
+            "After a test restore of the hosts has used the witness",
+            "echo pbx | replctl overrule-witness",
+        )],
+        related: &["replace", "promote"],
+        page: "guides/recovery.md",
+    },
+    VerbHelp {
+        verb: "restore-vote",
+        examples: &[(
+            "On the witness, after you have stopped the forced host",
+            "echo pbx | replctl restore-vote",
+        )],
+        related: &["promote", "invalidate"],
         page: "guides/recovery.md",
     },
     VerbHelp {

@@ -303,6 +303,22 @@ pub(super) enum Verb {
         /// Name of the node that is powered off
         peer: String,
     },
+    /// Continue although the witness remembers newer writes; THOSE WRITES ARE GIVEN UP
+    ///
+    /// If the hosts were restored from a backup or snapshot, all writes since then are lost. Nothing
+    /// is lost if only copies of the hosts have used the witness, as in a test restore. The command
+    /// names the records. Confirm with the resource's name as one line on stdin.
+    ///
+    /// Run it on one data node while all of them are connected. The witness then counts again
+    /// only after replctl replace.
+    OverruleWitness,
+    /// Vote for the old history again; THE FORCED HOST'S WRITES ARE GIVEN UP
+    ///
+    /// After promote --force on one host, a witness withholds its vote from the others. Run this on
+    /// a witness that runs repld, if the forced host's data is to be given up instead. Stop repld
+    /// on that host first, or two hosts serve. Confirm with the resource's name as one line on
+    /// stdin.
+    RestoreVote,
     /// Change the size of a volume on all nodes
     ///
     /// Shrinking destroys all data beyond the new end. It needs --force, a detached volume, and the
@@ -456,10 +472,11 @@ pub(super) struct PromoteArgs {
     /// Promote without a majority; ACKNOWLEDGED WRITES CAN BE LOST
     ///
     /// Every write that had not reached this node is lost, even if it was acknowledged. Use it only
-    /// if the other hosts are permanently gone.
+    /// if the other hosts are permanently gone. It is refused while a reachable node still receives
+    /// the Primary's heartbeats.
     ///
-    /// Power the other hosts off first, and keep them off: together they form a majority and could
-    /// serve different data (a split brain). They can rejoin only by discarding their data with
+    /// Power the other hosts off first, and keep them off: they could serve different data (a split
+    /// brain). A reachable witness withholds its vote from them. They can rejoin only by discarding their data with
     /// replctl invalidate. Confirm with the resource's name as one line on stdin.
     #[arg(long)]
     pub(super) force: bool,

@@ -3,10 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use replicator::meta::cautions::{Distrust, DistrustReason};
 use replicator::meta::config::majority;
 use replicator::meta::fences::FenceMarks;
 use replicator::types::*;
-use replicator::wire::frame::{Frame, Report};
+use replicator::wire::frame::{Frame, Report, VoteNote};
 
 use super::fences::durable_mark;
 use super::log::LogChecker;
@@ -225,4 +226,46 @@ pub(crate) fn check_inconsistent_node_does_not_lead(
         "C3: node {} is Inconsistent and sends {frame:?}",
         sender.index
     );
+}
+
+/// Checks that a witness withholds its vote once its disk records a forced promotion, and that it
+/// confirms this no earlier (D6).
+pub(crate) fn check_withheld_vote(sender: &Node, frame: &Frame, log: &LogChecker) {
+    if !sender.is_witness() || log.excuses(sender) {
+        return;
+    }
+    let (votes, confirms) = match frame {
+        Frame::Report(report) => (report.granted > Epoch(0), false),
+        Frame::HeartbeatAck { .. } | Frame::Ack { .. } => (true, false),
+        Frame::Fence(fence) => match fence.vote {
+            Some(VoteNote::Stance { stance, .. }) => (false, stance.withheld_for.is_some()),
+            _ => return,
+        },
+        _ => return,
+    };
+    let node = sender.index;
+    assert!(
+        !votes || !sender.withholds_vote(),
+        "D6: witness {node} knows of a forced promotion, and sends {frame:?}"
+    );
+    assert!(
+        !confirms
+            || sender
+                .superblock()
+                .is_some_and(|s| s.cautions.fork.is_some()),
+        "S2, D6: witness {node} confirms a forced promotion before that is durable"
+    );
+}
+
+/// Checks that no witness is taken for a copy unless one was copied or lost its disk (X1).
+pub(crate) fn check_distrust_has_cause(frame: &Frame, nodes: &[Node]) {
+    if let Frame::Fence(fence) = frame
+        && let Some(VoteNote::Distrust(Distrust { reason, .. })) = fence.vote
+    {
+        let is_suspect = |node: &Node| node.is_witness() && node.damage.severe;
+        assert!(
+            reason != DistrustReason::Copied || nodes.iter().any(is_suspect),
+            "X1: a witness that runs once is taken for two"
+        );
+    }
 }

@@ -15,6 +15,7 @@ mod schedule;
 mod table;
 mod targets;
 mod volumes;
+mod witnesses;
 
 pub(crate) use network::garble_frames;
 pub(crate) use schedule::inject;

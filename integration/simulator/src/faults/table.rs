@@ -15,6 +15,7 @@ use super::processes::*;
 use super::restarts::*;
 use super::targets::node;
 use super::volumes::*;
+use super::witnesses::*;
 use crate::rng::Rng;
 use crate::world::Cluster;
 
@@ -167,4 +168,9 @@ pub(crate) const FAULTS: &[Fault] = &[
     fault("contested restart", 100, 3, contest_restart).since(5),
     fault("drop under a reservation", 5, 12, drop_while_reserved).since(5),
     fault("late release", 8, 12, release_late).since(5),
+    // Witnesses.
+    fault("copy of a witness", 10, 20, copy_witness).since(6),
+    fault("force while a host is off", 12, 10, force_survivor).since(6),
+    fault("restored vote", 50, 10, restore_vote).since(6),
+    fault("overruled witness", 20, 10, overrule_witness).since(6),
 ];

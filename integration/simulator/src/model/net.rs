@@ -131,6 +131,9 @@ pub(crate) struct Net {
     /// The links on which the next frame is corrupted.
     pub(crate) flips: BTreeMap<(usize, usize), BitFlip>,
     pub(crate) snags: Vec<Snag>,
+    /// The links from a witness on which it appears as a second copy of itself. The copy has other
+    /// sessions, but shares the witness's votes.
+    pub(crate) copies: BTreeSet<(usize, usize)>,
     /// The number of batch blocks sent on each link so far.
     pub(crate) sent_blocks: BTreeMap<(usize, usize), u64>,
     /// Whether any frame was corrupted or forged.

@@ -46,6 +46,8 @@ pub(crate) enum NodeEvent {
         duration_ms: u32,
     },
     ReleaseReservation,
+    RestoreVote(AdminId),
+    OverruleWitness(AdminId),
     /// A frame arrives a second time at this end of a connection.
     Repeated(End, Box<Frame>),
 }
@@ -380,5 +382,13 @@ impl Node {
             }
             base += blocks;
         }
+    }
+}
+
+impl Node {
+    /// Whether this is a witness whose disk records a forced promotion (D6).
+    pub(crate) fn withholds_vote(&self) -> bool {
+        let is_superseded = |s: Rc<Superblock>| s.cautions.superseding_fork().is_some();
+        self.is_witness() && self.superblock().is_some_and(is_superseded)
     }
 }

@@ -387,7 +387,7 @@ fn a_node_cannot_fence_during_its_forced_promotion() {
     c.must_write(A, 0, 3, 2);
     c.until_caught_up(A);
     c.isolate(C);
-    c.run_for(2 * SECOND);
+    c.run_for(4 * SECOND);
     c.nodes[C].io.hung_until[META] = c.now + 3 * SECOND;
     let forced = c.force(C, 8 * SECOND);
     c.run_for(10 * MS);

@@ -265,6 +265,7 @@ fn a_crash_during_a_forced_promotion_leaves_exactly_one_history() {
         // With a short wait, the node's own term or the lease that it supports is still running.
         c.run_for(seed % 7 * 700 * MS);
         c.force(node, 4 * SECOND);
+        c.run_until(3 * SECOND, |c| has_logged(c, node, "continues alone"));
         c.run_for(seed * 40 * US);
         c.crash(node, POWER);
         c.restart(node);
@@ -418,7 +419,7 @@ fn a_second_forced_promotion_first_applies_the_records_of_the_original_history()
     for seed in 0..3 {
         let mut c = at_rest(seed, Options::default());
         let original = superblock(&c).history;
-        c.nodes[C].io.hung_until[STORE] = c.now + 1500 * MS;
+        c.nodes[C].io.hung_until[STORE] = c.now + 2600 * MS;
         c.must_write(A, 0, 50, 4);
         c.until_caught_up(A);
         c.crash(A, KILL);

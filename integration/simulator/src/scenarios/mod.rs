@@ -49,6 +49,7 @@ mod verify;
 mod volume_slots;
 mod volumes;
 mod witness_rules;
+mod witness_votes;
 mod write_leases;
 mod write_leases_early;
 

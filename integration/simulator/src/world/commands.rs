@@ -89,6 +89,20 @@ impl Cluster {
         self.admin(node, AdminCommand::Force { deadline })
     }
 
+    /// Tells a witness to vote in its history again, and returns the id of the command.
+    pub(crate) fn restore_vote(&mut self, witness: usize) -> u64 {
+        let id = self.next_id();
+        self.post(witness, NodeEvent::RestoreVote(AdminId(id)));
+        id
+    }
+
+    /// Tells a data node to overrule a witness, and returns the id of the command.
+    pub(crate) fn overrule_witness(&mut self, node: usize) -> u64 {
+        let id = self.next_id();
+        self.post(node, NodeEvent::OverruleWitness(AdminId(id)));
+        id
+    }
+
     /// Starts to resize a volume and returns the id of the command.
     pub(crate) fn resize(&mut self, node: usize, volume: usize, blocks: u64, time: u64) -> u64 {
         let deadline = self.deadline(node, time);

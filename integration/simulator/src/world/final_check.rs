@@ -169,7 +169,7 @@ impl Cluster {
             return;
         }
         let mut witnesses: Vec<usize> = (members..voters)
-            .filter(|&n| !self.nodes[n].damage.severe)
+            .filter(|&n| !self.nodes[n].damage.severe && !self.nodes[n].withholds_vote())
             .collect();
         while core.len() <= voters / 2 {
             if witnesses.is_empty() {
@@ -245,7 +245,10 @@ impl Cluster {
     /// Returns whether the nodes that are neither damaged nor forked are too few for a majority,
     /// which drops can cause.
     fn lacks_intact_majority(&mut self, nodes: &[usize]) -> bool {
-        let intact = |n: &usize| !self.nodes[*n].damage.severe && !self.is_forked(*n);
+        let intact = |n: &usize| {
+            let node = &self.nodes[*n];
+            !node.damage.severe && !node.withholds_vote() && !self.is_forked(*n)
+        };
         let intact: Vec<usize> = nodes.iter().copied().filter(intact).collect();
         let lost = !self.is_majority(&intact);
         self.stuck |= lost;

@@ -43,6 +43,11 @@ impl Cluster {
             return;
         };
         self.trace(|| format!("-- {node} forks its history at {at}"));
+        let (log, ended) = (&self.history.log, &self.ended_terms);
+        if !self.options.loose_clocks && !log.excuses(&self.nodes[node]) {
+            let (leases, epoch) = (&self.history.leases, superblock.promised);
+            leases.check_promise((node, node), epoch, self.now, &self.nodes, ended, log);
+        }
         let history = self.history.fork(node, at, self.now);
         if let Some(fork) = self.forks.get_mut(&node) {
             // The node forks a second time, so its first forked history ends here.

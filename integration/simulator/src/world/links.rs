@@ -6,7 +6,7 @@ use replicator::journal::batch::{self, Header};
 use replicator::memory::{Buffer, Purpose};
 use replicator::types::*;
 use replicator::view::Membership;
-use replicator::wire::frame::{Frame, ReservationStep};
+use replicator::wire::frame::{Frame, ReservationStep, VoteNote};
 
 use super::cluster::Cluster;
 use crate::checks::blocks::BlockReply;
@@ -79,6 +79,10 @@ impl Cluster {
             history
                 .reservations
                 .on_send(sender, to, frame, self.now, log);
+        }
+        votes::check_withheld_vote(sender, frame, log);
+        if !self.net.tampered && self.net.garble_permille == 0 {
+            votes::check_distrust_has_cause(frame, &self.nodes);
         }
         votes::check_inconsistent_node_does_not_lead(sender, frame, log);
         self.checks.transfers.on_send(end, frame);
@@ -203,10 +207,16 @@ impl Cluster {
         replica: &mut Replica<SimMemory>,
         now: Time,
         end: End,
-        frame: Frame,
+        mut frame: Frame,
         batch: Option<SimBuffer>,
     ) {
         let (node, from) = self.net.link(end.0, end.1);
+        if let Frame::Fence(fence) = &mut frame
+            && let Some(VoteNote::Present(presence)) = &mut fence.vote
+            && self.net.copies.contains(&(from, node))
+        {
+            presence.session.0 = !presence.session.0;
+        }
         let (receiver, history) = (&self.nodes[node], &mut self.history);
         history.leases.on_receive(receiver, end, &frame, self.now);
         history
@@ -369,6 +379,14 @@ impl Cluster {
             let wait = self.rng.net.below(MS);
             self.after(wait, Event::Readable(conn, side));
         }
+    }
+
+    /// Connects `host` to a second copy of `witness`. The witness's vote is then as good as lost.
+    pub(crate) fn copy_witness(&mut self, witness: usize, host: usize) {
+        self.trace(|| format!("{host} reaches a copy of {witness}"));
+        self.nodes[witness].damage.severe = true;
+        self.net.copies.insert((witness, host));
+        self.reset(witness, host);
     }
 
     /// Resets the connection between two nodes.

@@ -153,6 +153,8 @@ impl Cluster {
                     .on_release(&self.nodes[node], self.now);
                 replica.release_reservation(now);
             }
+            NodeEvent::RestoreVote(id) => replica.restore_vote(now, id),
+            NodeEvent::OverruleWitness(id) => replica.overrule_witness(now, id),
             NodeEvent::Repeated(end, frame) => self.pass_frame(replica, now, end, *frame, None),
         }
     }

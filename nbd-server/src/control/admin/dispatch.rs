@@ -72,6 +72,7 @@ impl Shared {
                 format!("restart{}", option(force, " --force")),
                 self.prepare_restart(reservation_ms, force).await,
             ),
+            Extension::Decide { decision } => (decision.verb().into(), self.decide(decision).await),
             Extension::AwaitRestart => return self.await_restart().await,
         };
         if !matches!(result, Ok(Reply::NoLeases {})) {

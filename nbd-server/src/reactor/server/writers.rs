@@ -9,6 +9,7 @@ use replicator::write_lease::{
 };
 
 use super::*;
+use crate::admin::votes::Decision;
 use crate::early_start::{EarlyStart, may_serve};
 use crate::handle::{AnswerSender, Call, CallReceiver, Granted, Grants, Opening};
 
@@ -120,6 +121,15 @@ impl<C: Core> Server<C> {
             } => {
                 if let Some(replica) = self.engine.core.replica() {
                     replica.reserve(now, self.commands.open(answer), duration_ms, deadline);
+                }
+            }
+            Call::Decide { decision, answer } => {
+                if let Some(replica) = self.engine.core.replica() {
+                    let id = self.commands.open(answer);
+                    match decision {
+                        Decision::RestoreVote => replica.restore_vote(now, id),
+                        Decision::OverruleWitness => replica.overrule_witness(now, id),
+                    }
                 }
             }
             Call::EndReservation => {

@@ -12,6 +12,8 @@ pub(crate) enum Condition {
     Failed,
     /// The node votes and keeps no data.
     Witness,
+    /// The node is a witness, and a node of its history was promoted by force.
+    Withholding,
     /// The node is draining its journal before the process exits.
     Stopping,
     /// The node is discarding its data to become a new incarnation.
@@ -41,6 +43,8 @@ pub(crate) enum Action {
     Connect,
     /// Promise an epoch to a peer.
     Vote,
+    /// Follow a Primary: support its lease, and store its configs and reservations.
+    Follow,
     /// Start a promotion.
     Campaign,
     /// Win a promotion.
@@ -68,9 +72,10 @@ pub(crate) enum Action {
 }
 
 impl Condition {
-    const ALL: [Self; 12] = [
+    const ALL: [Self; 13] = [
         Self::Failed,
         Self::Witness,
+        Self::Withholding,
         Self::Stopping,
         Self::Invalidating,
         Self::Forking,
@@ -89,8 +94,8 @@ impl Condition {
         use Action::*;
         match self {
             Self::Failed => &[
-                Connect, Vote, Campaign, Lead, Force, Fence, TakeRecords, Resync, ServeBlocks,
-                Verify, ServeEarly, Administer, Invalidate, Summarize,
+                Connect, Vote, Follow, Campaign, Lead, Force, Fence, TakeRecords, Resync,
+                ServeBlocks, Verify, ServeEarly, Administer, Invalidate, Summarize,
             ],
             Self::Witness => &[
                 Campaign, Lead, Force, TakeRecords, Resync, ServeBlocks, Verify, ServeEarly,
@@ -100,6 +105,7 @@ impl Condition {
                 Vote, Campaign, Lead, Force, Fence, TakeRecords, Verify, ServeEarly, Administer,
                 Invalidate,
             ],
+            Self::Withholding   => &[Vote, Follow, Fence],
             Self::Invalidating  => &[Connect, Vote, Campaign, Force, Fence, ServeEarly],
             Self::Forking       => &[Connect, Vote, Fence, Verify, ServeEarly],
             Self::Blank         => &[Force, Fence, ServeBlocks, Verify, ServeEarly],
@@ -117,6 +123,7 @@ impl Condition {
         match self {
             Self::Failed => "this node has failed",
             Self::Witness => "this node is a witness and has no data",
+            Self::Withholding => "this witness withholds its vote after a forced promotion",
             Self::Stopping => "this node is stopping",
             Self::Invalidating => "this node is discarding its data",
             Self::Forking => "a forced promotion is in progress on this node",

@@ -1,9 +1,12 @@
 //! One peer: its connection, its latest report, and its progress in this Primary's log.
 
-use crate::io::ANOTHER_HISTORY;
+use crate::env::Env;
+use crate::io::{ANOTHER_HISTORY, Output};
 use crate::journal::log::Tail;
+use crate::memory::Memory;
+use crate::meta::cautions::DistrustReason;
 use crate::types::*;
-use crate::wire::frame::{Disks, Report};
+use crate::wire::frame::{Disks, Frame, Presence, Report, Stance};
 use crate::wire::numbers::Numbers;
 
 /// The most journal blocks that are sent to a peer and not yet acknowledged (4 MiB).
@@ -38,16 +41,20 @@ pub(crate) struct Refusal {
     pub(crate) since: Time,
 }
 
-/// The reason why a peer's log and this node's cannot be joined.
+/// The reason why a connected peer counts for nothing, and its frames are ignored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Divergence {
+pub(crate) enum Exclusion {
     /// The peer belongs to another resource.
     Resource,
-    /// A forced promotion has split the history. Holds the peer's incarnation.
-    History(Incarnation),
+    /// A forced promotion has split the history.
+    History,
+    /// The peer is a witness of this history that withholds its vote (D6).
+    Withheld,
+    /// The peer is a witness that the data nodes no longer count (X2).
+    Distrusted(DistrustReason),
 }
 
-impl Divergence {
+impl Exclusion {
     /// The explanation for operators.
     pub(crate) fn reason(self) -> &'static str {
         match self {
@@ -55,9 +62,35 @@ impl Divergence {
                 "it belongs to another resource with the same name: check the addresses; if they \
                  are right, one side's data must be destroyed (replctl create --wipe)"
             }
-            Self::History(_) => ANOTHER_HISTORY,
+            Self::History => ANOTHER_HISTORY,
+            Self::Withheld => {
+                "it withholds its vote, because a node was promoted with --force: see replctl \
+                 explain vote-withheld"
+            }
+            Self::Distrusted(DistrustReason::Copied) => {
+                "two copies of it have run at once: see replctl explain witness-copied"
+            }
+            Self::Distrusted(DistrustReason::Overruled) => {
+                "an operator has overruled it: see replctl explain witness-ahead"
+            }
         }
     }
+}
+
+/// The facts about a peer's vote. They are valid for one connection, even while the peer is
+/// excluded.
+#[derive(Debug, Default)]
+struct Vote {
+    /// The latest report of an excluded peer.
+    excluded_report: Option<Box<Report>>,
+    /// The peer's stance, and the end of the last lease that it has supported.
+    stance: Option<(Stance, Time)>,
+    /// The stance that this node has sent last.
+    told: Stance,
+    /// A witness's latest statement of its session.
+    presence: Option<Presence>,
+    /// Whether another data node is connected to a second copy of this witness.
+    has_copy: bool,
 }
 
 /// An open connection to a peer.
@@ -66,7 +99,7 @@ pub(crate) struct Connection {
     pub(crate) conn: ConnId,
     pub(crate) received_at: Time,
     pub(crate) sent_at: Time,
-    /// The peer has diverged: its frames only keep the connection alive.
+    /// The peer is excluded: only its reports and its notes about votes are read.
     is_ignored: bool,
 }
 
@@ -127,10 +160,8 @@ pub(crate) struct Peer {
     /// When the peer last acknowledged a new record or had all records, on any connection.
     advanced_at: Time,
     /// Taken from the peer's last report, on any connection.
-    divergence: Option<Divergence>,
-    /// The divergence was found while this history had no Primary, and it has had none since. So an
-    /// operator chose the peer's data as the newest.
-    supersedes_this_history: bool,
+    exclusion: Option<Exclusion>,
+    vote: Vote,
     connection: Option<Connection>,
     link: Link,
 }
@@ -177,12 +208,12 @@ impl Peer {
     /// Allows or forbids connections. Returns whether the setting changed.
     pub(crate) fn set_enabled(&mut self, is_enabled: bool) -> bool {
         if !is_enabled {
-            self.divergence = None;
+            self.exclusion = None;
         }
         std::mem::replace(&mut self.is_enabled, is_enabled) != is_enabled
     }
 
-    /// When the connection was lost. `None` while connected, and for a peer that has diverged.
+    /// When the connection was lost. `None` while connected, and for an excluded peer.
     pub(crate) fn disconnected_at(&self) -> Option<Time> {
         self.disconnected_at
     }
@@ -207,12 +238,15 @@ impl Peer {
             sent_at: now,
             is_ignored: false,
         });
-        self.link = Link::default();
+        (self.link, self.vote) = Default::default();
     }
 
     pub(crate) fn on_disconnected(&mut self, now: Time) {
-        self.disconnected_at = self.divergence.is_none().then_some(now);
-        (self.connection, self.link) = (None, Link::default());
+        // Only the connection showed these two, and the next one shows them again.
+        self.exclusion
+            .take_if(|why| matches!(why, Exclusion::Withheld | Exclusion::Distrusted(_)));
+        self.disconnected_at = self.exclusion.is_none().then_some(now);
+        (self.connection, self.link, self.vote) = Default::default();
     }
 
     pub(crate) fn on_receive(&mut self, now: Time) {
@@ -259,7 +293,7 @@ impl Peer {
     pub(crate) fn on_report(&mut self, report: Box<Report>, record: RecordId) -> bool {
         let before = self.high_water_of(Some(report.incarnation));
         self.high_water = (report.incarnation, record.max(before));
-        self.divergence = None;
+        self.exclusion = None;
         let is_first = self.link.report.replace(report).is_none();
         is_first && record < before
     }
@@ -277,48 +311,50 @@ impl Peer {
         }
     }
 
-    /// Ignores all further frames on the connection. Returns whether the divergence is new.
-    pub(crate) fn ignore(&mut self, divergence: Divergence, supersedes_this_history: bool) -> bool {
+    /// The latest report on the current connection, even if the peer is excluded.
+    pub(crate) fn any_report(&self) -> Option<&Report> {
+        self.report().or(self.vote.excluded_report.as_deref())
+    }
+
+    /// Stores the report of a peer that is excluded, or is about to be.
+    pub(crate) fn on_excluded_report(&mut self, report: Box<Report>) {
+        (self.link.report, self.vote.excluded_report) = (None, Some(report));
+    }
+
+    /// Stops counting the peer. Returns whether the reason is new.
+    pub(crate) fn exclude(&mut self, why: Exclusion) -> bool {
         if let Some(connection) = &mut self.connection {
             connection.is_ignored = true;
         }
-        self.link = Link::default();
-        let is_new = self.divergence != Some(divergence);
-        if is_new {
-            self.divergence = Some(divergence);
-            self.supersedes_this_history = supersedes_this_history;
+        if let Some(report) = std::mem::take(&mut self.link).report {
+            self.vote.excluded_report = Some(report);
         }
-        is_new
+        self.exclusion.replace(why) != Some(why)
     }
 
-    pub(crate) fn divergence(&self) -> Option<Divergence> {
-        self.divergence
+    /// Counts an excluded peer again. Returns its latest report, which the caller must process.
+    pub(crate) fn readmit(&mut self) -> Option<Box<Report>> {
+        self.connection.as_mut()?.is_ignored = false;
+        self.vote.excluded_report.take()
+    }
+
+    pub(crate) fn exclusion(&self) -> Option<Exclusion> {
+        self.exclusion
     }
 
     pub(crate) fn has_other_history(&self) -> bool {
-        matches!(self.divergence, Some(Divergence::History(_)))
+        self.exclusion == Some(Exclusion::History)
     }
 
-    /// The peer's incarnation, if it was promoted by force while this history had no Primary.
-    pub(crate) fn superseding_incarnation(&self) -> Option<Incarnation> {
-        match self.divergence {
-            Some(Divergence::History(incarnation)) if self.supersedes_this_history => {
-                Some(incarnation)
-            }
-            _ => None,
-        }
-    }
-
-    /// Notes that this node's history has a Primary again, so the peer's fork no longer supersedes
-    /// it.
-    pub(crate) fn on_history_continued(&mut self) {
-        self.supersedes_this_history = false;
+    /// Whether the peer is connected, and is a serving Primary of another history.
+    pub(crate) fn serves_other_history(&self) -> bool {
+        self.has_other_history() && self.stance().is_some_and(|(stance, _)| stance.is_serving)
     }
 
     /// Forgets the facts that were relative to the history which this node has discarded.
     pub(crate) fn forget_history(&mut self) {
         self.high_water = (Incarnation(0), RecordId::NONE);
-        self.divergence = None;
+        self.exclusion = None;
     }
 
     /// Whether the peer has told this node to resync, and this node has not started yet.
@@ -328,6 +364,49 @@ impl Peer {
 
     pub(crate) fn set_demands_resync(&mut self, demands: bool) {
         self.link.demands_resync = demands;
+    }
+}
+
+/// The peer's vote.
+impl Peer {
+    /// Sends a frame if there is a connection.
+    pub(crate) fn send_even_if_excluded<M: Memory>(&mut self, env: &mut Env<M>, frame: Frame) {
+        if let Some(conn) = self.any_conn() {
+            self.on_send(env.now(), false);
+            let batch = None;
+            env.put(Output::Send { conn, frame, batch });
+        }
+    }
+
+    /// The peer's stance, and the end of the last lease that it has supported.
+    pub(crate) fn stance(&self) -> Option<(Stance, Time)> {
+        self.vote.stance
+    }
+
+    pub(crate) fn on_stance(&mut self, stance: Stance, lease_until: Time) {
+        self.vote.stance = Some((stance, lease_until));
+    }
+
+    /// Notes that this node's stance is sent now. Returns `false` if that is not needed.
+    pub(crate) fn tell_stance(&mut self, stance: Stance) -> bool {
+        self.connection.is_some() && std::mem::replace(&mut self.vote.told, stance) != stance
+    }
+
+    pub(crate) fn presence(&self) -> Option<Presence> {
+        self.vote.presence
+    }
+
+    pub(crate) fn set_presence(&mut self, presence: Presence) {
+        self.vote.presence = Some(presence);
+    }
+
+    /// Whether another data node is connected to a second copy of this witness.
+    pub(crate) fn has_copy(&self) -> bool {
+        self.vote.has_copy
+    }
+
+    pub(crate) fn set_has_copy(&mut self, has_copy: bool) {
+        self.vote.has_copy = has_copy;
     }
 }
 

@@ -22,7 +22,7 @@ fn ping_ns(config: &ReplicaConfig) -> u64 {
 
 /// The other nodes of the config file, ordered by node number.
 ///
-/// A peer whose data has diverged from this node's stays connected but is *ignored*. Only the
+/// An excluded peer, such as one of another history, stays connected but is *ignored*. Only the
 /// methods with "any" in their name find its connection.
 #[derive(Debug, Default)]
 pub(crate) struct Peers(Vec<Peer>);

@@ -2,16 +2,18 @@
 //!
 //! Every ballot begins the same way. The node asks all peers for their reports, takes an epoch
 //! above every known one, and has a quorum promise it. `promotion` then leads in that epoch, and
-//! `fence` uses it only to end another node's term. `force` skips the quorum.
+//! `fence` uses it only to end another node's term. `force` only makes sure that no Primary is
+//! alive, and then skips the quorum.
 
 mod ballot;
 mod fence;
 mod force;
+mod lease_watch;
 mod promotion;
 mod shortfall;
 
 use self::ballot::{Ballot, Next, Phase};
-pub(crate) use self::force::check_force;
+pub(crate) use self::force::{check_force, witnesses_to_tell};
 pub(crate) use self::promotion::{NOMINATION_MS_MAX, fenced_error, inconsistent_error};
 pub(crate) use self::shortfall::missing_data_advice;
 use super::confirmation::Confirmation;
@@ -25,6 +27,7 @@ use crate::meta::config::ClusterConfig;
 use crate::replica::common::append::AppendGate;
 use crate::replica::common::condition::{Action, Condition, Conditions};
 use crate::replica::common::fault::Fault;
+use crate::replica::common::node_set::NodeSet;
 use crate::replica::common::peer::Peer;
 use crate::replica::common::peers::Peers;
 use crate::replica::common::role::RoleView;
@@ -67,12 +70,20 @@ pub(crate) enum Exports {
 pub(crate) enum Aim {
     /// Make this node Primary.
     Promote,
+    /// Check that no voter supports a Primary, so that this node may be promoted by force.
+    Force,
     /// Stop a node from committing anything.
     Fence,
     /// Allow a fenced node to be promoted again.
     Unfence,
     /// Fence the current Primary, if there is one, and promote the node with the newest log.
     Failover,
+}
+
+impl Aim {
+    fn is_about_fence(self) -> bool {
+        matches!(self, Self::Fence | Self::Unfence | Self::Failover)
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -91,6 +102,11 @@ pub(crate) enum Step {
     Resign,
     /// Step down, then end the ballot with this error.
     Abort(AdminError),
+    /// No Primary is alive: leave the history, for these operators.
+    Force {
+        operators: Vec<AdminId>,
+        deadline: Time,
+    },
     /// The history has forked. Talk to no peer until this superblock version is durable.
     Forked(Version),
     /// Begin a term, and call [`Ballots::on_term_began`] if that succeeds.
@@ -133,7 +149,7 @@ impl Ballots {
 
     /// Whether this node is trying to become Primary.
     pub(crate) fn is_candidate(&self) -> bool {
-        self.promotion().is_some()
+        self.iter().any(|b| !b.aim.is_about_fence())
     }
 
     /// Whether a promotion has begun its term and is not answered yet.
@@ -148,7 +164,7 @@ impl Ballots {
 
     /// Whether a fence, unfence or failover is in progress.
     pub(crate) fn is_fencing(&self) -> bool {
-        self.iter().any(|b| b.aim != Aim::Promote)
+        self.iter().any(|b| b.aim.is_about_fence())
     }
 
     /// Adds an operator to the running promotion. Returns `false` if there is none.
@@ -169,10 +185,29 @@ impl Ballots {
         }
     }
 
-    /// Starts a forced promotion. The caller has ended all other ballots and closed all
-    /// connections.
+    /// Starts a forced promotion, or joins the running one.
     pub(crate) fn force(&mut self, operator: AdminId, now: Time, deadline: Time) {
-        let mut ballot = Ballot::new(Aim::Promote, Some(operator), now, deadline);
+        let mut ballots = self.all.iter_mut().map(|(_, ballot)| ballot);
+        match ballots.find(|b| b.aim == Aim::Force || b.to_tell.is_some()) {
+            Some(ballot) => {
+                ballot.operators.push(operator);
+                ballot.deadline = ballot.deadline.max(deadline);
+            }
+            None => self.add(Ballot::new(Aim::Force, Some(operator), now, deadline)),
+        }
+    }
+
+    /// Forks the history, tells `witnesses`, and promotes this node. The caller has ended all other
+    /// ballots and closed all connections.
+    pub(crate) fn fork(
+        &mut self,
+        operators: Vec<AdminId>,
+        witnesses: NodeSet,
+        now: Time,
+        deadline: Time,
+    ) {
+        let mut ballot = Ballot::new(Aim::Promote, None, now, deadline);
+        (ballot.operators, ballot.to_tell) = (operators, Some(witnesses));
         ballot.last_error = AdminError::Failed("this node's disks did not respond".into());
         ballot.enter(Phase::Forking, now);
         self.add(ballot);
@@ -191,7 +226,7 @@ impl Ballots {
             cx.peers.get(node).is_some_and(Peer::has_other_history) && !cx.confirmation.covers(node)
         };
         let conflicts = |b: &Ballot| {
-            b.aim != Aim::Promote && (b.target == target || b.aim == aim && target.is_none())
+            b.aim.is_about_fence() && (b.target == target || b.aim == aim && target.is_none())
         };
         let text = if aim == Aim::Failover && cx.role.is_leader() {
             &format!("this node is Primary: run the command on another node, or {DEMOTE_ADVICE}")
@@ -247,17 +282,17 @@ impl Ballots {
             Next::Retry(error, not_before) => ballot.retry(cx.env, error, not_before),
             Next::End(result) => self.end(cx.env, id, &result),
             Next::PromoteThisNode => {
-                let (
-                    _,
-                    Ballot {
+                let (_, ballot) = self.all.remove(at);
+                let (operators, deadline) = (ballot.operators, ballot.deadline);
+                return match ballot.aim {
+                    Aim::Force => Step::Force {
                         operators,
                         deadline,
-                        ..
                     },
-                ) = self.all.remove(at);
-                return Step::Promote {
-                    operators,
-                    deadline,
+                    _ => Step::Promote {
+                        operators,
+                        deadline,
+                    },
                 };
             }
             Next::Node(step) => return step,
@@ -293,7 +328,7 @@ impl Ballots {
     }
 
     pub(crate) fn cancel_promotion<M: Memory>(&mut self, env: &mut Env<M>, error: AdminError) {
-        self.end_matching(env, |_, aim| aim == Aim::Promote, &Err(error));
+        self.end_matching(env, |_, aim| !aim.is_about_fence(), &Err(error));
     }
 
     pub(crate) fn cancel_all<M: Memory>(&mut self, env: &mut Env<M>, reason: &str) {

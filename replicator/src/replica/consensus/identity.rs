@@ -8,21 +8,21 @@ use crate::memory::Memory;
 use crate::meta::config::{ConfigAt, Standing};
 use crate::replica::common::fault::Fault;
 use crate::replica::common::local::{durable_record, is_blank, is_damaged};
-use crate::replica::common::peer::Divergence;
+use crate::replica::common::peer::Exclusion;
 use crate::types::*;
 use crate::wire::frame::{Report, Told};
 
 /// Returns the reason why the reporting peer's log and this node's cannot be joined, if there is
 /// one.
-pub(crate) fn divergence<M: Memory>(disk: &Disk<M>, report: &Report) -> Option<Divergence> {
+pub(crate) fn divergence<M: Memory>(disk: &Disk<M>, report: &Report) -> Option<Exclusion> {
     let superblock = disk.superblock();
     if report.uuid != superblock.uuid {
         let both_have_data = !is_blank(disk) && !report.fresh;
-        return both_have_data.then_some(Divergence::Resource);
+        return both_have_data.then_some(Exclusion::Resource);
     }
     // A blank node has a history too, once it has been invited.
     let differs = report.history != superblock.history && superblock.uuid != ResourceUuid(0);
-    differs.then_some(Divergence::History(report.incarnation))
+    differs.then_some(Exclusion::History)
 }
 
 /// Whether this node has joined the reporting peer's resource. The uuid of a blank node proves
@@ -102,7 +102,31 @@ pub(crate) fn shows_rollback<M: Memory>(env: &Env<M>, disk: &Disk<M>, report: &R
     !is_blank(disk)
         && report.you_acked > durable_record(env, disk)
         && report.you_acked.epoch >= superblock.uncut_since
-        && report.you_acked > superblock.damaged_until
+}
+
+/// Records the rollback that a report shows. A witness's report alone is unconfirmed, because
+/// copies of the data nodes may have used that witness (X3).
+pub(crate) fn on_rollback_shown<M: Memory>(
+    env: &mut Env<M>,
+    disk: &mut Disk<M>,
+    from: NodeId,
+    acked: RecordId,
+) {
+    let was_unconfirmed = disk.superblock().cautions.is_rollback_unconfirmed;
+    let is_unconfirmed = env.config().is_witness(from) && (was_unconfirmed || !is_damaged(disk));
+    if acked > disk.superblock().damaged_until {
+        record_rollback(env, disk, acked);
+        if is_unconfirmed {
+            env.error(format!(
+                "only the witness {} reports this rollback: copies of the hosts, as in a test \
+                 restore, may have used it; see replctl explain witness-ahead",
+                env.name(from)
+            ));
+        }
+    }
+    if is_unconfirmed != was_unconfirmed {
+        disk.update_superblock(|sb| sb.cautions.is_rollback_unconfirmed = is_unconfirmed);
+    }
 }
 
 /// Marks the log as damaged until it reaches `acked` again.
@@ -133,6 +157,9 @@ pub(crate) fn clear_repaired_damage<M: Memory>(env: &mut Env<M>, disk: &mut Disk
         env.info("this node's journal has caught up and is no longer damaged".into());
         // The log has every committed record again, and only committed records were ever applied.
         disk.set_maybe_applied_until(disk.maybe_applied_until().min(disk.log().tail().id.seq));
-        disk.update_superblock(|sb| sb.damaged_until = RecordId::NONE);
+        disk.update_superblock(|sb| {
+            sb.damaged_until = RecordId::NONE;
+            sb.cautions.is_rollback_unconfirmed = false;
+        });
     }
 }

@@ -287,9 +287,10 @@ impl Membership {
         if change.is_some() || !cx.has_lease {
             return change;
         }
-        self.requests
-            .iter()
-            .find_map(|request| planner.change_for(request).ok()?)
+        let requested = || self.requests.iter();
+        planner
+            .remove_distrusted()
+            .or_else(|| requested().find_map(|request| planner.change_for(request).ok()?))
             .or_else(|| self.readmit_returned(&planner))
             .or_else(|| planner.admit_caught_up())
             .or_else(|| planner.drop_unresponsive())

@@ -13,7 +13,7 @@ use crate::replica::common::local::{is_blank, is_fenced};
 use crate::replica::common::peer::Peer;
 use crate::replica::common::peers::Peers;
 use crate::types::*;
-use crate::wire::frame::{Fence, Frame, Report, ReservationNote};
+use crate::wire::frame::{Fence, Frame, Report, ReservationNote, VOTE_NOTES_LEVEL, VoteNote};
 
 /// A frame that is sent once the superblock has its contents.
 #[derive(Clone, Copy, Debug)]
@@ -143,6 +143,22 @@ pub(crate) fn reservation_frame<M: Memory>(disk: &Disk<M>, note: ReservationNote
     }))
 }
 
+/// Sends a message about a vote, even to an excluded peer. An older version gets none.
+pub(crate) fn send_note<M: Memory>(
+    env: &mut Env<M>,
+    disk: &Disk<M>,
+    peer: &mut Peer,
+    note: VoteNote,
+) {
+    let fence = Fence {
+        vote: Some(note),
+        ..durable_marks(disk)
+    };
+    if peer.level() >= VOTE_NOTES_LEVEL {
+        peer.send_even_if_excluded(env, Frame::Fence(Box::new(fence)));
+    }
+}
+
 fn durable_marks<M: Memory>(disk: &Disk<M>) -> Fence {
     Fence {
         token: 0,
@@ -150,6 +166,7 @@ fn durable_marks<M: Memory>(disk: &Disk<M>) -> Fence {
         incarnation: disk.superblock().incarnation,
         marks: disk.durable_state().fences,
         reservation: None,
+        vote: None,
     }
 }
 

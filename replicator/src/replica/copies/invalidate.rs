@@ -226,6 +226,7 @@ impl Invalidation {
             }
             (sb.uuid, sb.history, sb.fork) = (ResourceUuid(0), HistoryId(0), None);
             (sb.damaged_until, sb.uncut_since) = (RecordId::NONE, Epoch(0));
+            sb.cautions = Default::default();
             sb.resync = Some(superblock::Resync::INCONSISTENT);
             sb.sums_written = sums_written;
             // The former incarnation no longer counts, so its promises end with it.

@@ -162,17 +162,19 @@ impl<M: Memory> Replica<M> {
         if let error @ Err(_) = ballots::check_force(&self.lend_ballots().1) {
             return Some(error);
         }
-        if self.conditions().has(Condition::Forking)
-            && self.ballots.join_promotion(Some(id), deadline)
-        {
-            return None;
-        }
-        self.ballots
-            .cancel_all(&mut self.env, "cancelled by a forced promotion");
-        self.step_down();
-        self.disconnect_all(DropReason::Forked);
         self.ballots.force(id, self.env.now(), deadline);
         None
+    }
+
+    /// Leaves the history, after a forced promotion has found no sign of a Primary.
+    pub(super) fn begin_fork(&mut self, operators: Vec<AdminId>, deadline: Time) {
+        self.ballots
+            .cancel_all(&mut self.env, "cancelled by a forced promotion");
+        let witnesses = ballots::witnesses_to_tell(&self.lend_ballots().1);
+        self.step_down();
+        self.disconnect_all(DropReason::Forked);
+        self.ballots
+            .fork(operators, witnesses, self.env.now(), deadline);
     }
 
     fn fence(

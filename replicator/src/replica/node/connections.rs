@@ -6,10 +6,10 @@ use crate::io::*;
 use crate::memory::Memory;
 use crate::replica::common::condition::{Action, Condition};
 use crate::replica::common::local::{durable_config, is_blank, reported_record};
-use crate::replica::common::peer::{Divergence, Feed, Peer};
+use crate::replica::common::peer::{Exclusion, Feed, Peer};
 use crate::replica::consensus::ballots::fenced_error;
-use crate::replica::consensus::identity;
 use crate::replica::consensus::voter::{self, Reply};
+use crate::replica::consensus::{distrust, forks, identity};
 use crate::types::*;
 use crate::wire::frame::{Frame, Report, Told};
 
@@ -44,6 +44,9 @@ impl<M: Memory> Replica<M> {
             self.reservations.on_connected(&self.env, conn, peer);
         }
         self.send_report(conn);
+        if self.env.is_witness() {
+            self.lifecycle.session = self.lend_distrust().begin_session();
+        }
         if let Some(leader) = self.role.leader() {
             let frame = leader.heartbeat_frame(&self.env, &self.disk);
             self.peers.send(&mut self.env, conn, frame);
@@ -162,7 +165,7 @@ impl<M: Memory> Replica<M> {
         // Whether a peer shares this node's history depends on whether this node is blank.
         let is_blank = is_blank(&self.disk);
         if std::mem::replace(&mut self.lifecycle.was_blank, is_blank) != is_blank {
-            self.ignore_diverged_peers();
+            self.review_exclusions();
             self.learn_fence_marks(None);
         }
         while let Some(reply) = self.voter.poll_reply(&self.disk) {
@@ -217,14 +220,25 @@ impl<M: Memory> Replica<M> {
     }
 
     pub(super) fn on_report(&mut self, conn: ConnId, node: NodeId, report: Box<Report>) {
-        if let Some(divergence) = identity::divergence(&self.disk, &report) {
-            return self.ignore_peer(conn, node, divergence);
+        let Some(peer) = self.peers.get(node) else {
+            return;
+        };
+        let is_first = peer.report().is_none();
+        if let Some(why) = self.reason_to_exclude(peer, &report) {
+            let peer = self.peers.get_mut(node).expect("the peer exists");
+            peer.on_excluded_report(report);
+            return self.exclude_peer(conn, node, why);
+        }
+        // The forced node has given up its history.
+        let forced = forks::forced_node(&self.env, &self.disk, &self.disk.superblock().cautions);
+        if forced == Some(node) {
+            forks::forget(&self.env, &mut self.disk);
         }
         let was_blank = is_blank(&self.disk);
         // Queued batches may still bring the records that seem to be missing.
         let has_backlog = self.role.follower().is_some_and(|f| f.queued() > 0);
         if identity::shows_rollback(&self.env, &self.disk, &report) && !has_backlog {
-            identity::record_rollback(&mut self.env, &mut self.disk, report.you_acked);
+            identity::on_rollback_shown(&mut self.env, &mut self.disk, node, report.you_acked);
         }
         let record = reported_record(&self.env, node, &report);
         identity::bound_total_loss(&self.env, &mut self.disk, record);
@@ -260,6 +274,9 @@ impl<M: Memory> Replica<M> {
             self.send_report(conn);
         }
         self.tracker.on_demoted(node, demoted);
+        if is_first {
+            self.lend_distrust().on_data_node_met(node);
+        }
         let has_no_feed = self.peers.get(node).is_some_and(|p| p.feed() == Feed::Off);
         if self.role.leader().is_some() && (has_no_feed || token == 0) {
             self.feeder().start(node);
@@ -288,38 +305,74 @@ impl<M: Memory> Replica<M> {
             return false;
         };
         self.gate.close_until(version);
-        self.ignore_diverged_peers();
+        self.review_exclusions();
         true
     }
 
-    /// Checks all stored reports again, after this node's identity has changed.
-    fn ignore_diverged_peers(&mut self) {
-        for conn in self.peers.conns() {
-            let diverged =
-                |p: &Peer| Some((p.node(), identity::divergence(&self.disk, p.report()?)?));
-            if let Some((node, divergence)) = self.peers.on(conn).and_then(diverged) {
-                self.ignore_peer(conn, node, divergence);
+    /// The reason why the peer that has sent `report` must not count, if there is one.
+    fn reason_to_exclude(&self, peer: &Peer, report: &Report) -> Option<Exclusion> {
+        let is_witness = self.env.config().is_witness(peer.node());
+        let is_withheld = peer.stance().is_some_and(|(s, _)| s.withheld_for.is_some());
+        let distrust = distrust::reason_against(&self.disk, report).filter(|_| is_witness);
+        identity::divergence(&self.disk, report)
+            .or(distrust.map(Exclusion::Distrusted))
+            .or((is_witness && is_withheld).then_some(Exclusion::Withheld))
+    }
+
+    /// Checks all stored reports again, after this node's identity or its knowledge of a vote has
+    /// changed.
+    pub(super) fn review_exclusions(&mut self) {
+        for conn in self.peers.any_conns() {
+            let found = self.peers.iter().find(|p| p.any_conn() == Some(conn));
+            let Some((peer, report)) = found.and_then(|p| Some((p, p.any_report()?))) else {
+                continue;
+            };
+            let before = peer.exclusion().filter(|_| !peer.is_connected());
+            let node = peer.node();
+            match (before, self.reason_to_exclude(peer, report)) {
+                // A node that changes its history begins a new connection.
+                (Some(Exclusion::Resource | Exclusion::History), _) | (None, None) => {}
+                (_, Some(why)) if before == Some(why) => {}
+                (_, Some(why)) => self.exclude_peer(conn, node, why),
+                (Some(_), None) => {
+                    if let Some(report) = self.peers.get_mut(node).and_then(Peer::readmit) {
+                        self.on_report(conn, node, report);
+                    }
+                }
             }
         }
     }
 
-    /// Stops replicating with a peer whose data has diverged. The connection stays open: if the
-    /// first node to notice closed it, the other one might never find out (D2).
-    fn ignore_peer(&mut self, conn: ConnId, node: NodeId, divergence: Divergence) {
+    /// Stops counting a peer and replicating with it. The connection stays open: if the first node
+    /// to notice a fork closed it, the other one might never find out (D2).
+    fn exclude_peer(&mut self, conn: ConnId, node: NodeId, why: Exclusion) {
         // This node's earlier reports may date from when it was blank.
         self.send_report(conn);
-        // The fork supersedes this history only if this history has no Primary.
-        let supersedes = self.role.leader().is_none() && self.role.upstream().is_none();
-        if self
-            .peers
-            .get_mut(node)
-            .is_some_and(|p| p.ignore(divergence, supersedes))
+        let Some(peer) = self.peers.get_mut(node) else {
+            return;
+        };
+        let (is_new, name) = (peer.exclude(why), self.env.name(node));
+        if is_new {
+            self.env
+                .warn(format!("not replicating with {name}: {}", why.reason()));
+        }
+        // A data node ignores a fork while its own history has a Primary.
+        let has_primary = self.role.leader().is_some() || self.role.upstream().is_some();
+        if why == Exclusion::History
+            && (self.env.is_witness() || is_new && !has_primary)
+            && let Some(report) = peer.any_report()
+            && let Some(entry) = forks::entry_of_forced(&self.disk, report)
+            && forks::record(&mut self.disk, entry, report.history)
+            && self.env.is_witness()
         {
-            let name = self.env.name(node);
-            self.env.warn(format!(
-                "not replicating with {name}: {}",
-                divergence.reason()
+            self.env.error(format!(
+                "{name} was promoted with --force: this witness withholds its vote from the old \
+                 history"
             ));
+            self.role.stop_following();
+            self.voter.discard_replies();
+            self.ballots
+                .cancel_all(&mut self.env, Condition::Withholding.reason());
         }
         self.forget_connection(conn, node);
     }

@@ -21,6 +21,15 @@ impl<M: Memory> Replica<M> {
         Conditions::from_fn(|condition| match condition {
             Condition::Failed => self.lifecycle.failure.is_some(),
             Condition::Witness => self.env.is_witness(),
+            Condition::Withholding => {
+                // The condition begins at once, and ends only when its end is durable.
+                let (wanted, durable) = (self.disk.superblock(), self.disk.durable_state());
+                self.env.is_witness()
+                    && (wanted.cautions.superseding_fork())
+                        .or(durable.cautions.superseding_fork())
+                        .is_some()
+                    && !planted!(WithheldVoteGiven)
+            }
             Condition::Stopping => self.lifecycle.stop_request.is_some(),
             Condition::Invalidating => self.invalidation.is_discarding(),
             Condition::Forking => {
@@ -115,8 +124,14 @@ impl<M: Memory> Replica<M> {
             serving: self.role().is_established() && self.has_lease(),
             primary: self.role().is_leader(),
             candidate: self.ballots.is_candidate(),
-            // The vote of a merging node does not count either (T2).
-            damaged: conditions.has(Condition::Damaged) || conditions.has(Condition::Merging),
+            // The vote of a merging node (T2) or a withholding witness (D6) does not count either.
+            damaged: [
+                Condition::Damaged,
+                Condition::Merging,
+                Condition::Withholding,
+            ]
+            .into_iter()
+            .any(|condition| conditions.has(condition)),
             inconsistent: conditions.await_in_place_resync(),
             demoted: self.tracker.demoted_epoch(),
             config: durable_config(&self.env, &self.disk).cloned(),

@@ -6,16 +6,19 @@ use crate::memory::Memory;
 use crate::replica::common::condition::Action;
 use crate::replica::common::peer::Peer;
 use crate::replica::common::role::{StreamItem, Upstream};
-use crate::replica::consensus::{identity, voter};
+use crate::replica::consensus::{forks, identity, voter};
 use crate::replica::replication::follower::{Follower, Offered};
 use crate::types::*;
 
 impl<M: Memory> Replica<M> {
     /// Follows the sender of a Primary's frame (N2). Returns `false` if this node has promised a
-    /// newer epoch, so that the frame must be ignored.
+    /// newer epoch or withholds its vote, so that the frame must be ignored.
     pub(super) fn follow(&mut self, upstream: Upstream) -> bool {
         let Upstream { conn, node, epoch } = upstream;
         let promised = self.disk.superblock().promised;
+        if self.role.upstream() != Some(upstream) && !self.conditions().allow(Action::Follow) {
+            return false;
+        }
         if epoch < promised && !planted!(StaleEpochHeard) {
             if let Some(frame) = voter::refusal(&self.env, &self.disk, epoch) {
                 self.peers.send(&mut self.env, conn, frame);
@@ -43,7 +46,7 @@ impl<M: Memory> Replica<M> {
         }
         if self.role.upstream() != Some(upstream) {
             self.role = Role::Follower(Follower::new(upstream));
-            self.peers.iter_mut().for_each(Peer::on_history_continued);
+            forks::forget(&self.env, &mut self.disk);
             self.tracker.set_outdated(false);
             self.lend_volumes().1.forget_spare_room();
             self.start_demanded_resync();

@@ -25,14 +25,23 @@ impl<M: Memory> Replica<M> {
             return Ok(());
         };
         peer.on_receive(self.env.now());
-        frame.renumber(peer.numbers());
         let node = peer.node();
+        frame.renumber(node, peer.numbers());
         self.confirmation.on_contact(&mut self.env, node);
-        if !peer.is_connected() {
+        if peer.any_report().is_none() && !matches!(frame, Frame::Report(_)) {
+            return Err(Fault::protocol(conn, "its first frame was not a report"));
+        }
+        if let Frame::Fence(fence) = &frame
+            && let Some(note) = fence.vote
+        {
+            self.on_vote_note(node, note);
             return Ok(());
         }
-        if peer.report().is_none() && !matches!(frame, Frame::Report(_)) {
-            return Err(Fault::protocol(conn, "its first frame was not a report"));
+        if !peer.is_connected() {
+            if let Frame::Report(report) = frame {
+                peer.on_excluded_report(report);
+            }
+            return Ok(());
         }
         if self.env.config().is_witness(node) && (batch.is_some() || !witness::may_send(&frame)) {
             return Err(Fault::protocol(

@@ -7,6 +7,7 @@ use super::Replica;
 use crate::memory::Memory;
 use crate::replica::clients::{self, Clients};
 use crate::replica::consensus::ballots::{self, Ballots, Exports};
+use crate::replica::consensus::distrust;
 use crate::replica::consensus::membership::{self, Membership};
 use crate::replica::consensus::reservation::{self, Reservations};
 use crate::replica::copies::block_server::{self, BlockServer};
@@ -74,6 +75,14 @@ impl<M: Memory> Replica<M> {
             confirmation: &self.confirmation,
         };
         (&mut self.membership, cx)
+    }
+
+    pub(super) fn lend_distrust(&mut self) -> distrust::Context<'_, M> {
+        distrust::Context {
+            env: &mut self.env,
+            disk: &mut self.disk,
+            peers: &mut self.peers,
+        }
     }
 
     pub(super) fn lend_reservations(&mut self) -> (&mut Reservations, reservation::Context<'_, M>) {

@@ -8,6 +8,7 @@ use crate::replica::common::append::{Control, append_control};
 use crate::replica::common::configs::Configs;
 use crate::replica::common::peer::Peer;
 use crate::replica::consensus::ballots::{BallotId, Step};
+use crate::replica::consensus::forks;
 use crate::replica::replication::feed::Feeder;
 use crate::replica::replication::leader::{Leader, TermEnd};
 use crate::types::*;
@@ -26,6 +27,10 @@ impl<M: Memory> Replica<M> {
                 self.step_down();
                 self.ballots.end(&mut self.env, id, &Err(error));
             }
+            Step::Force {
+                operators,
+                deadline,
+            } => self.begin_fork(operators, deadline),
             Step::Forked(version) => {
                 self.abandon_resync();
                 self.reservations.forget(&mut self.disk);
@@ -92,10 +97,8 @@ impl<M: Memory> Replica<M> {
         self.abandon_resync();
         self.tracker.set_outdated(false);
         self.tracker.on_primary(self.env.me(), epoch);
-        for peer in self.peers.iter_mut() {
-            peer.on_history_continued();
-            peer.reset_progress();
-        }
+        forks::forget(&self.env, &mut self.disk);
+        self.peers.iter_mut().for_each(Peer::reset_progress);
         for conn in self.peers.conns() {
             // A grant contains the peer's final tail. Any other report may be stale.
             let has_granted = |p: &&Peer| p.report().is_some_and(|r| r.granted == epoch);

@@ -67,6 +67,7 @@ impl<M: Memory> Replica<M> {
         self.change_volumes();
         self.maintain_term();
         self.advance_hold();
+        self.advance_votes();
     }
 
     /// Admits waiting writes, and sends the turn's batch to the journal and the peers.

@@ -138,6 +138,7 @@ impl<M: Memory> Replica<M> {
             unlisted: unlisted.copied().collect(),
             verifications_ended,
             damaged_nodes: damaged.bits(),
+            votes: self.votes_view(),
         }
     }
 }

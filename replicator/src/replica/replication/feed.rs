@@ -203,6 +203,11 @@ impl<M: Memory> Feeder<'_, M> {
         };
         let at = config.at.seq;
         let is_early = planted!(WitnessToldEarly) && self.disk.log().durable_id().seq >= at;
+        // A witness that a config has removed would reject that config as another node's.
+        let incarnation = self.peers.on(conn).and_then(Peer::incarnation);
+        if incarnation.is_none_or(|i| config.config.standing(i).is_none()) {
+            return;
+        }
         if sent < at && (Acks::of(self.disk, self.peers).allow_announcing(config) || is_early) {
             let frame = Frame::Config(self.with_identity(config));
             self.set_feed(conn, Feed::Witness(at));

@@ -71,6 +71,9 @@ impl<M: Memory> Status<'_, M> {
         if let Some(reason) = facts.failure {
             return down(reason);
         }
+        if self.is(Condition::Withholding) {
+            return down(Condition::Withholding.reason());
+        }
         if self.is(Condition::ForeignStores) {
             return down(
                 "Inconsistent: a store is not the one that this node wrote, and nothing is \

@@ -114,6 +114,7 @@ fn every_kind() -> Vec<(Frame, u32)> {
                 incarnation: Incarnation(1 << 99),
                 marks: marks(0x82),
                 reservation: None,
+                vote: None,
             })),
             0,
         ),
@@ -518,6 +519,7 @@ fn a_reservation_note_matches_the_golden_bytes() {
             incarnation: Incarnation(1),
             marks: marks(0),
             reservation: Some(ReservationNote::new(step, Epoch(5), 6, duration_ms)),
+            vote: None,
         }))
     };
     for (step, duration_ms, end) in [

@@ -1,5 +1,6 @@
 //! One ballot: its phases and retries, and the steps that promotions and fences share.
 
+use super::lease_watch::LeaseWatch;
 use super::{Aim, Context, Exports, Step, shortfall};
 use crate::disk::Version;
 use crate::env::Env;
@@ -9,6 +10,7 @@ use crate::meta::fences::FenceMark;
 use crate::quorum::{self, NodeReport, epoch_above, newest_config};
 use crate::replica::common::condition::Condition;
 use crate::replica::common::configs::Configs;
+use crate::replica::common::node_set::NodeSet;
 use crate::replica::common::peer::Peer;
 use crate::replica::consensus::voter;
 use crate::types::*;
@@ -36,6 +38,8 @@ pub(super) enum Phase {
     Fetching { from: ConnId, until: RecordId },
     /// A forced promotion waits for the journal to be durable before it forks the history.
     Forking,
+    /// A forced promotion waits for the witnesses to withhold their votes, at most until this time.
+    Announcing { until: Time },
     /// Appending the epoch record.
     Beginning,
     /// Waiting for the epoch record to commit and the exports to open.
@@ -49,7 +53,7 @@ pub(super) enum Next {
     /// The attempt has failed. Try again soon, or not before the given time.
     Retry(AdminError, Option<Time>),
     End(AdminResult),
-    /// A failover turns into a promotion of this node.
+    /// A failover, or the check before a forced promotion, turns into a promotion of this node.
     PromoteThisNode,
     /// The node has to act.
     Node(Step),
@@ -87,6 +91,9 @@ pub(super) struct Ballot {
     pub(super) mark: Option<FenceMark>,
     /// For a failover: the peer that was asked to become Primary.
     pub(super) nominee: Option<NodeId>,
+    pub(super) leases: LeaseWatch,
+    /// For a forced promotion: the witnesses that have yet to confirm the fork.
+    pub(super) to_tell: Option<NodeSet>,
 }
 
 impl Ballot {
@@ -106,6 +113,8 @@ impl Ballot {
             target: None,
             mark: None,
             nominee: None,
+            leases: LeaseWatch::new(now),
+            to_tell: None,
         }
     }
 
@@ -150,6 +159,7 @@ impl Ballot {
         let next = match self.phase {
             _ if is_demoting && self.aim == Aim::Promote => self.deadline,
             Phase::Paused { until } => until,
+            Phase::Announcing { until } if now < until => until,
             // A ballot that is late and still in its phase waits for this node's disk, not for a
             // time.
             _ if self.is_late(now) => self.deadline,
@@ -191,6 +201,7 @@ impl Ballot {
             );
         }
         let next = match self.phase {
+            Phase::Announcing { until } => Ok(self.announce_fork(cx, until)),
             Phase::Beginning => self.begin_term(cx),
             Phase::Opening => Self::await_exports(cx),
             Phase::Fetching { from, until } => self.fetch(cx, from, until),
@@ -199,10 +210,10 @@ impl Ballot {
                     self.send_request(cx);
                 }
                 let answers = cx.reports(|r| r.token >= self.token);
-                if self.aim == Aim::Promote {
-                    self.evaluate_promotion(cx, &answers)
-                } else {
-                    self.evaluate_fence(cx, &answers, is_being_promoted)
+                match self.aim {
+                    Aim::Promote => self.evaluate_promotion(cx, &answers),
+                    Aim::Force => Ok(self.evaluate_force(cx, &answers)),
+                    _ => self.evaluate_fence(cx, &answers, is_being_promoted),
                 }
             }
         };
@@ -240,7 +251,8 @@ impl Ballot {
 
     fn expire<M: Memory>(&self, cx: &Context<'_, M>) -> Next {
         if self.phase != Phase::Opening {
-            return Next::End(Err(self.last_error.clone()));
+            let alive = self.leases.living_primary(cx);
+            return Next::End(Err(alive.unwrap_or_else(|| self.last_error.clone())));
         }
         let error = match cx.exports {
             Exports::AwaitVolumes { lacks_room } if cx.role.is_established() => {

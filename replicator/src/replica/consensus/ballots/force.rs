@@ -1,5 +1,8 @@
 //! Forced promotion (D2), for the case that the other nodes are lost. This node continues alone
 //! with its own log, in a new history, and never replicates with the old history again.
+//!
+//! The node first makes sure that no reachable voter supports a Primary. It then forks, waits for
+//! the witnesses to withhold their votes (D6), and begins its term.
 
 use super::ballot::{Ballot, Next, Phase};
 use super::{Context, Step, check_campaign, inconsistent_error};
@@ -7,10 +10,15 @@ use crate::disk::Disk;
 use crate::env::Env;
 use crate::io::*;
 use crate::memory::Memory;
+use crate::meta::cautions::Cautions;
 use crate::meta::superblock::Fork;
+use crate::quorum::NodeReport;
 use crate::replica::common::condition::{Action, Condition};
+use crate::replica::common::node_set::NodeSet;
+use crate::replica::common::peer::Peer;
 use crate::replica::common::text;
 use crate::types::*;
+use crate::wire::frame::{Report, VOTE_NOTES_LEVEL};
 
 /// Checks whether this node may be promoted by force.
 pub(crate) fn check_force<M: Memory>(cx: &Context<'_, M>) -> AdminResult {
@@ -27,20 +35,85 @@ pub(crate) fn check_force<M: Memory>(cx: &Context<'_, M>) -> AdminResult {
              that is done"
         }
         Some(other) => other.reason(),
-        None => {
-            let Some(primary) = cx.role.upstream().filter(|_| cx.own.lease_wait_ms > 0) else {
-                return Ok(());
-            };
-            return Err(AdminError::OtherPrimary(format!(
-                "{} is Primary and alive: {DEMOTE_ADVICE}",
-                cx.env.name(primary.node)
-            )));
-        }
+        None => return Ok(()),
     };
     Err(AdminError::Failed(text.into()))
 }
 
+/// The connected witnesses that will withhold their votes when they learn of this node's fork.
+pub(crate) fn witnesses_to_tell<M: Memory>(cx: &Context<'_, M>) -> NodeSet {
+    let counts_this_node = |report: &Report| {
+        let config = report.config.as_ref();
+        config.is_some_and(|c| c.config.is_voter(cx.own.incarnation))
+    };
+    let will_withhold = |peer: &&Peer| {
+        cx.env.config().is_witness(peer.node())
+            && peer.level() >= VOTE_NOTES_LEVEL
+            && peer.report().is_some_and(counts_this_node)
+    };
+    let witnesses = cx.peers.iter().filter(will_withhold);
+    witnesses.map(Peer::node).collect()
+}
+
 impl Ballot {
+    /// Decides from the answers whether the history may fork. The first answer is this node's own.
+    pub(super) fn evaluate_force<M: Memory>(
+        &mut self,
+        cx: &Context<'_, M>,
+        answers: &[NodeReport],
+    ) -> Next {
+        if cx.own.serving && !cx.role.is_demoting() {
+            return Next::End(Ok(()));
+        }
+        self.leases.observe(cx, self.since, answers);
+        let serving = answers[1..]
+            .iter()
+            .find(|(_, r)| r.serving)
+            .map(|(n, _)| *n);
+        let other_history = cx.peers.iter().find(|p| p.serves_other_history());
+        let alive = serving.or(other_history.map(Peer::node)).map(|node| {
+            let name = cx.env.name(node);
+            AdminError::OtherPrimary(format!("{name} is Primary and alive: {DEMOTE_ADVICE}"))
+        });
+        if let Some(error) = alive.or_else(|| self.leases.living_primary(cx)) {
+            return Next::End(Err(error));
+        }
+        if self.expects_answers(cx) {
+            return Next::Wait;
+        }
+        let wait_ns = self.leases.wait_for_force_ns(cx, answers);
+        if wait_ns > 0 && !planted!(ForceSkipsLease) {
+            let text = format!(
+                "the lease of the last Primary has not expired ({} ms left): try again",
+                wait_ns / 1_000_000
+            );
+            // Asking again before the end shows sooner whether the lease is being renewed.
+            let pause_ns = wait_ns.min(cx.env.config().heartbeat_ns());
+            let at = cx.env.now().after(pause_ns);
+            return Next::Retry(AdminError::NoQuorum(text), Some(at));
+        }
+        match check_force(cx) {
+            Ok(()) => Next::PromoteThisNode,
+            error => Next::End(error),
+        }
+    }
+
+    /// Waits until the witnesses withhold their votes, and the leases that they have supported are
+    /// over. The old history then has no Primary that relies on them.
+    pub(super) fn announce_fork<M: Memory>(&mut self, cx: &Context<'_, M>, limit: Time) -> Next {
+        let mut until = self.since;
+        for witness in self.to_tell.unwrap_or_default().iter() {
+            let stance = cx.peers.get(witness).and_then(Peer::stance);
+            let withheld = stance.filter(|(stance, _)| stance.withheld_for.is_some());
+            until = until.max(withheld.map_or(limit, |(_, lease_until)| lease_until.min(limit)));
+        }
+        if cx.env.now() >= until {
+            return Next::Enter(Phase::Beginning);
+        }
+        self.phase = Phase::Announcing { until };
+        Next::Wait
+    }
+
     /// Forks the history in one superblock write, once every record of the old history is durable.
     pub(super) fn fork<M: Memory>(&mut self, cx: &mut Context<'_, M>) -> Next {
         let tail = cx.disk.log().tail().id;
@@ -70,13 +143,17 @@ impl Ballot {
                 sb.fork = Some(Fork { parent, at: tail });
                 sb.history = history;
             }
-            sb.damaged_until = RecordId::NONE;
+            (sb.damaged_until, sb.cautions) = (RecordId::NONE, Cautions::default());
             sb.uncut_since = self.epoch;
         });
         let config = cx.disk.superblock().alone_after(cx.disk.log().config());
         cx.disk.fork(config);
         (self.after, self.adopted) = (version, tail);
-        self.enter(Phase::Beginning, cx.env.now());
+        // A witness that does not confirm must leave time for the rest of the promotion.
+        let now = cx.env.now();
+        let wait_ns = cx.env.config().silence_ns();
+        let until = now.after(wait_ns.min(self.deadline.since(now) / 2));
+        self.enter(Phase::Announcing { until }, now);
         Next::Node(Step::Forked(version))
     }
 }

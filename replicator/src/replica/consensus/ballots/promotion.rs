@@ -64,6 +64,7 @@ impl Ballot {
         if self.phase == Phase::Promising {
             return self.evaluate_grants(cx);
         }
+        self.leases.observe(cx, self.since, answers);
         // A silent Primary is waited for until its lease has expired on enough voters.
         let free = cx.past_lease(answers);
         if let Err(error) = check_win(cx, &free) {
@@ -381,10 +382,9 @@ fn check_no_commit_beyond<M: Memory>(cx: &Context<'_, M>, end: Seq) -> AdminResu
     }
 }
 
-/// The config of a new resource. It has this version's feature level if all its nodes support that.
+/// The config of a new resource. It has the highest feature level that all its nodes support.
 fn first_config<M: Memory>(cx: &Context<'_, M>, grants: &[NodeReport]) -> ClusterConfig {
     let env = &*cx.env;
-    let is_current = cx.peers.iter().all(|peer| peer.level() >= FEATURE_LEVEL);
     let standing = |(node, report): &NodeReport| {
         Standing::full(
             env.name(*node),
@@ -396,7 +396,11 @@ fn first_config<M: Memory>(cx: &Context<'_, M>, grants: &[NodeReport]) -> Cluste
     nodes.sort_by_key(|n| n.name);
     ClusterConfig {
         version: 1,
-        level: if is_current { FEATURE_LEVEL } else { 0 },
+        level: cx
+            .peers
+            .iter()
+            .map(Peer::level)
+            .fold(FEATURE_LEVEL, u16::min),
         nodes,
     }
 }

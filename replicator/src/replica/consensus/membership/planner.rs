@@ -13,12 +13,13 @@ use crate::replica::common::configs::{Configs, added_members, most_members, most
 use crate::replica::common::peers::Peers;
 use crate::replica::common::role::RoleView;
 use crate::replica::consensus::confirmation::Confirmation;
+use crate::replica::consensus::distrust;
 use crate::types::*;
 
 /// A read-only view of the cluster, from which changes are computed.
 pub(super) struct Planner<'a, M: Memory> {
     pub(super) env: &'a Env<M>,
-    disk: &'a Disk<M>,
+    pub(super) disk: &'a Disk<M>,
     pub(super) configs: Configs<'a>,
     pub(super) peers: &'a Peers,
     pub(super) role: RoleView,
@@ -140,6 +141,22 @@ impl<'a, M: Memory> Planner<'a, M> {
                 "{} is confirmed to be off: this node continues alone",
                 partner.name
             ),
+        })
+    }
+
+    /// Removes the witness that the data nodes no longer count (X2). The config keeps no entry for
+    /// it, so only `replace` admits it again.
+    pub(super) fn remove_distrusted(&self) -> Option<Change> {
+        let tag = self.disk.superblock().cautions.distrust?.witness;
+        let config = &self.configs.settled()?.config;
+        let name = distrust::voting_witness(config, tag)?.name;
+        let epoch = self.role.term()?.epoch;
+        let mut next = config.without(&name);
+        next.version += 1;
+        let is_above = distrust::overruled_epoch(self.peers).is_none_or(|other| other < epoch);
+        (is_above && self.can_commit_under(&next)).then(|| Change {
+            config: next,
+            reason: format!("{name} does not count until replctl replace"),
         })
     }
 

@@ -5,7 +5,7 @@ use super::{Change, Goal, Request};
 use crate::io::*;
 use crate::memory::Memory;
 use crate::meta::config::{ClusterConfig, Standing};
-use crate::replica::common::peer::Peer;
+use crate::replica::common::peer::{Exclusion, Peer};
 use crate::types::*;
 use crate::wire::hello::FEATURE_LEVEL;
 
@@ -56,7 +56,17 @@ impl<M: Memory> Planner<'_, M> {
             self.env.name_or_number(node),
             self.configs.entry(self.env, node),
         );
+        let peer = self.peers.get(node);
         let text = match self.peers.report_of(node) {
+            _ if peer.is_some_and(Peer::has_copy) => format!(
+                "the data nodes still reach two copies of {name}: stop one copy, give all configs \
+                 the address of the other one, and try again"
+            ),
+            None if let Some(why @ (Exclusion::Withheld | Exclusion::Distrusted(_))) =
+                peer.and_then(Peer::exclusion) =>
+            {
+                format!("{name} cannot be admitted now: {}", why.reason())
+            }
             None if self.peers.get(node).is_some_and(Peer::has_other_history) => format!(
                 "{name} has another history, and `replctl invalidate --force` there discards its \
                  data: copy what you need from it, run that, and try again"
@@ -70,7 +80,8 @@ impl<M: Memory> Planner<'_, M> {
                     "{name} still has the disks that it was dropped with: run `replctl return` \
                      instead"
                 ),
-                None if !report.fresh => format!(
+                // A witness has no data to lose, and the next config replaces its own.
+                None if !report.fresh && !self.env.config().is_witness(node) => format!(
                     "{name} is not freshly created: if its data may be discarded, stop repld \
                      there, run `replctl create --wipe --seed`, start repld and try again"
                 ),

@@ -1,0 +1,118 @@
+//! The verbs that decide whose votes count: `promote --force`, `restore-vote` and
+//! `overrule-witness`.
+
+use nbd_server::admin::client::{Client, report_of};
+use nbd_server::admin::votes::Decision;
+use nbd_server::admin::{Connection, Membership, PeerStatus, Report, Request};
+use nbd_server::config::{Config, Node, NodeRole};
+
+use super::confirm;
+use super::requests::send_with_bar;
+use crate::Failure;
+use crate::bar::Waiting;
+
+/// Forces a promotion, and names the nodes that could still serve the old history.
+pub(super) fn force(config: &Config, node: &Node, timeout_ms: u64) -> Result<(), Failure> {
+    confirm::force(&config.resource, &node.name)?;
+    let before = report_of(node);
+    let request = Request::Promote {
+        timeout_ms,
+        force: true,
+    };
+    send_with_bar(Waiting::start("promote", timeout_ms), node, &request)?;
+    // The promotion has succeeded, whether or not its status can be read.
+    if let (Ok(before), Ok(report)) = (before, report_of(node)) {
+        for line in old_nodes(config, &before, &report) {
+            eprintln!("replctl: {line}");
+        }
+    }
+    Ok(())
+}
+
+/// One line for each node that the forced promotion has left behind. A script has just confirmed
+/// that the other hosts are off, so it is told only about those that were found running.
+fn old_nodes(config: &Config, before: &Report, after: &Report) -> Vec<String> {
+    let peer_is = |report: &Report, name: &str, holds: fn(&PeerStatus) -> bool| {
+        let mut peers = report.peers.iter();
+        peers.any(|peer| peer.name == name && holds(peer))
+    };
+    let is_out = |n: &&Node| peer_is(after, &n.name, |p| p.membership == Some(Membership::Out));
+    let left_out = || config.nodes.iter().filter(is_out);
+    let hosts = left_out().filter(|node| node.role == NodeRole::Data);
+    let hosts = Vec::from_iter(hosts.map(|node| node.name.as_str())).join(" and ");
+    let line = |node: &Node| {
+        let (name, withheld) = (&node.name, &after.votes.withheld);
+        Some(match node.role {
+            NodeRole::Witness if withheld.iter().any(|w| w.witness == *name) => {
+                format!("{name} withholds its vote from {hosts}")
+            }
+            NodeRole::Witness => format!(
+                "{name} has not confirmed the forced promotion, and could still elect {hosts}: \
+                 stop {name}, or keep {hosts} off"
+            ),
+            NodeRole::Data if peer_is(before, name, |p| p.connection == Connection::Connected) => {
+                format!(
+                    "{name} is running with the old history: stop its automatic failover, and \
+                     start no other old host until {name} has rejoined"
+                )
+            }
+            NodeRole::Data if confirm::is_interactive() => {
+                format!("keep {name} off until replctl status --all tells you to start it")
+            }
+            NodeRole::Data => return None,
+        })
+    };
+    left_out().filter_map(line).collect()
+}
+
+/// Lets this witness vote in the old history again.
+pub(super) fn restore_vote(config: &Config, node: &Node) -> Result<(), Failure> {
+    if node.role != NodeRole::Witness {
+        let witness = config.nodes.iter().find(|n| n.role == NodeRole::Witness);
+        return Err(Failure::Usage(match witness {
+            Some(witness) if witness.runs_repl_witness() => format!(
+                "run `repl-witness restore-vote NAME` on {}, with the name that repl-witness \
+                 list shows",
+                witness.name
+            ),
+            Some(witness) => format!("run this command on the witness, {}", witness.name),
+            None => "this cluster has no witness, and only a witness withholds its vote".into(),
+        }));
+    }
+    let Some(forced) = report_of(node)?.votes.superseded_by else {
+        eprintln!("replctl: {} does not withhold its vote", node.name);
+        return Ok(());
+    };
+    let loss = format!(
+        "every write that {forced} has accepted since its forced promotion is given up, and two \
+         hosts serve unless {forced} stays off"
+    );
+    confirm::loss(&config.resource, &loss)?;
+    Ok(Decision::RestoreVote.send(&mut Client::connect_to(node)?)??)
+}
+
+/// Continues with the data nodes' logs, although the witness remembers newer records.
+pub(super) fn overrule_witness(config: &Config, node: &Node) -> Result<(), Failure> {
+    // Without such a witness the node refuses, and gives the reason.
+    let ahead = report_of(node)?.votes.ahead;
+    let loss = ahead.as_ref().map(|ahead| {
+        format!(
+            "{} is overruled. That gives up, {}. Nothing is lost if only copies of these hosts \
+             have used the witness",
+            ahead.witness,
+            ahead.loss()
+        )
+    });
+    let unknown = "the witness is overruled, and the writes that only it remembers are given up";
+    confirm::loss(&config.resource, loss.as_deref().unwrap_or(unknown))?;
+    Decision::OverruleWitness.send(&mut Client::connect_to(node)?)??;
+    if let Some((ahead, loss)) = ahead.zip(loss) {
+        let name = ahead.witness;
+        eprintln!("replctl: {loss}");
+        eprintln!(
+            "replctl: switch any copies off, and promote a node unless one serves; then admit \
+             the witness on the Primary:\n  echo {name} | replctl replace {name}"
+        );
+    }
+    Ok(())
+}
