@@ -33,7 +33,8 @@ REPEATABLE = re.compile(r"replctl (status|check)\b")
 REFRESH = bool(os.environ.get("REFRESH"))
 STATE_TIMEOUT_S = 20 if REFRESH else 120
 COMMAND_TIMEOUT_S = 300
-FOLD_INDENT = " " * 4
+# Deeper than any line of a screen: `status` indents its commands by four.
+FOLD_INDENT = " " * 8
 CUT = "..."
 
 

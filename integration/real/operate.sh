@@ -37,6 +37,7 @@ until_healthy pbx-a
 follow status "Which node serves?"
 follow ../../README "Quick start"
 power_off pbx-c
+follow status "What do I do?"
 follow status "One node in detail"
 power_on pbx-c
 on pbx-c "systemctl start repld@pbx"

@@ -6,7 +6,8 @@ use std::ops::Deref;
 
 use arrayvec::{ArrayString, ArrayVec};
 
-use crate::meta::config::Standing;
+use crate::meta::config::{Name, Standing};
+use crate::status::Ailment;
 pub use crate::status::{ConnectionState, DiskState, FindingKind, Health, ReplicationState, Role};
 use crate::types::*;
 use crate::wire::frame::Verified;
@@ -275,6 +276,18 @@ pub struct Diagnosis {
     /// One bit for each node on which the last verification left damaged blocks. A node that did
     /// not run that verification knows only its own bit.
     pub damaged_nodes: u8,
+    /// The code behind [`View::health_reason`].
+    #[doc(hidden)]
+    pub ailment: Option<Ailment>,
+    /// The peers that take no part in this node's resource, each with the reason.
+    #[doc(hidden)]
+    pub outsiders: ArrayVec<(NodeId, Ailment), NODES_MAX>,
+    /// The volumes that the stores need and cannot get.
+    #[doc(hidden)]
+    pub lacking_volumes: ArrayVec<Name, VOLUMES_MAX>,
+    /// Whether a confirmed stop of the other of two nodes would let this one be promoted (F3).
+    #[doc(hidden)]
+    pub can_succeed_alone: bool,
     /// The votes that do not count. This field is no interface.
     #[doc(hidden)]
     pub votes: Votes,

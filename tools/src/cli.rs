@@ -1,5 +1,6 @@
 //! Parses the command line of `replctl`, and dispatches to the verbs.
 
+mod access;
 mod adjust;
 mod all;
 mod can_stop;
@@ -151,6 +152,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         _ => in_use::load(&cli.config, &name, Renamed::Refuse)?,
     };
     let (_, node) = config.local_node(&name)?;
+    access::require(&cli.verb, &config, node)?;
     match cli.verb {
         Verb::Check => {
             requests::refuse_other_node(node)?;

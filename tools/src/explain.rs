@@ -1,5 +1,6 @@
 //! `replctl explain`: prints entries of the catalogue of reason codes as plain text.
 
+use nbd_server::admin::Cause;
 pub(crate) use nbd_server::admin::Code;
 use nbd_server::config::Config;
 
@@ -14,6 +15,21 @@ pub(crate) fn hint(codes: &[Code]) -> String {
         return String::new();
     }
     format!("  what to do: replctl explain {}\n", names.join(" "))
+}
+
+/// Like [`hint`], for the codes of `causes` and then those of `more`, each once.
+pub(crate) fn hint_for(causes: &[Cause], more: impl IntoIterator<Item = Code>) -> String {
+    let mut codes = Vec::new();
+    for code in causes
+        .iter()
+        .filter_map(|c| Code::named(&c.code))
+        .chain(more)
+    {
+        if !codes.contains(&code) {
+            codes.push(code);
+        }
+    }
+    hint(&codes)
 }
 
 /// Converts an entry from Markdown to plain text, with one line for each paragraph.

@@ -1,15 +1,19 @@
 //! Formats the output of `replctl status` as text.
+//!
+//! Only tables are wrapped. Any other line may have a command, which must stay in one piece.
 
 use nbd_server::admin::{
-    Connection, DiskState, Health, IntegrityStatus, Membership, PeerStatus, Report, Role,
+    Cause, Connection, DiskState, Health, IntegrityStatus, Membership, PeerStatus, Report, Role,
     VerifyRun, WriteLeaseStatus,
 };
 use nbd_server::config::size;
 
+use crate::output::readable;
+
 mod all;
 #[cfg(test)]
 mod tests;
-pub(crate) use all::all;
+pub(crate) use all::{Asked, all};
 #[cfg(test)]
 pub(crate) use tests::example;
 
@@ -71,6 +75,27 @@ fn aligned(rows: &[Vec<Cell>], colour: bool) -> String {
         out.push_str(format!("  {}", cells.join("  ")).trim_end());
         out.push('\n');
     }
+    readable(out)
+}
+
+/// Formats each cause as a paragraph, with each command on a line of its own.
+fn paragraphs(causes: &[Cause], colour: bool) -> String {
+    let mut out = String::new();
+    for cause in causes {
+        out += &format!("\n{} [{}]\n", cause.text, cause.code);
+        for step in &cause.advice {
+            out += &format!("  on {}: {}\n", step.host, step.text);
+            if let Some(loses) = &step.loses {
+                let warning = cell(format!("THIS CAN LOSE {loses}"), Colour::Bad);
+                out += &format!("  {}\n", paint(&warning, 0, colour));
+            }
+            out.extend(
+                step.command
+                    .iter()
+                    .map(|command| format!("    {command}\n")),
+            );
+        }
+    }
     out
 }
 
@@ -96,18 +121,17 @@ fn role(role: Role) -> Cell {
 }
 
 /// Formats one node's status as a summary with tables of volumes and peers.
-pub(crate) fn table(status: &Report, colour: bool) -> String {
+pub(crate) fn table(status: &Report, causes: &[Cause], colour: bool) -> String {
     let mut out = format!(
-        "{} on {}: {}, {}",
+        "{} on {}: {}, {}\n",
         status.resource,
         status.node,
         status.role,
         paint(&health(status.health), 0, colour)
     );
-    if !status.health_reason.is_empty() {
-        out.push_str(&format!(" ({})", status.health_reason));
+    if !causes.is_empty() {
+        out += &(paragraphs(causes, colour) + "\n");
     }
-    out.push('\n');
     if !status.notice.is_empty() {
         let notice = cell(&status.notice, Colour::Warn);
         out.push_str(&format!("  {}\n", paint(&notice, 0, colour)));
@@ -214,27 +238,17 @@ pub(crate) fn table(status: &Report, colour: bool) -> String {
         out.extend(resync(&what, peer));
         let outside = match peer.membership {
             None | Some(Membership::Member) => None,
-            // The reason for StandAlone, printed below, has the advice that applies first.
-            _ if peer.connection == Connection::StandAlone => None,
             Some(Membership::Dropped) => {
                 Some("dropped: it rejoins the quorum automatically when it has caught up")
             }
             Some(Membership::Joining) => Some("joining: it becomes a member when it has caught up"),
-            Some(Membership::Out) => {
-                Some("not a member: run replctl status on the Primary to see how to add it")
-            }
+            Some(Membership::Out) => Some("not a member"),
         };
-        if let Some(text) = outside {
+        let fenced = (peer.fenced == Some(true)).then_some("fenced");
+        let is_new = |text: &&str| causes.iter().all(|cause| !cause.text.contains(text));
+        let reason = peer.connection_reason.as_deref().filter(is_new);
+        for text in [outside, fenced, reason].into_iter().flatten() {
             out.push_str(&format!("  {}: {text}\n", peer.name));
-        }
-        if peer.fenced == Some(true) {
-            out.push_str(&format!(
-                "  {0}: fenced: it cannot be promoted until you run repl-fence unfence {0}\n",
-                peer.name
-            ));
-        }
-        if let Some(reason) = &peer.connection_reason {
-            out.push_str(&format!("  {}: {reason}\n", peer.name));
         }
     }
     out.extend(status.write_leases.iter().map(write_lease));

@@ -11,7 +11,9 @@ pub(crate) mod faults;
 #[cfg(test)]
 mod tests;
 
-use super::{Connection, DiskState, Finding, Report, Status, Suspended};
+use replicator::status::Ailment;
+
+use super::{Connection, Diagnosis, DiskState, Finding, Report, Status, Suspended};
 use crate::config::Config;
 
 const MANUAL: &str = include_str!("../../../docs/reference/messages.md");
@@ -42,6 +44,13 @@ macro_rules! codes {
 }
 
 codes! {
+    NodeDown "node-down",
+    NoPrimary "no-primary",
+    SplitBrain "split-brain",
+    Conflict "conflict",
+    NotAdmitted "not-admitted",
+    Fenced "fenced",
+    NodeFault "node-fault",
     NoQuorum "no-quorum",
     Outdated "outdated",
     NoRoom "no-room",
@@ -132,7 +141,12 @@ impl Report {
     /// Returns the codes of the node's state, worst first, followed by those of its findings.
     #[must_use]
     pub fn codes(&self, config: &Config) -> Vec<Code> {
-        let mut codes = state_codes(self, config);
+        // A conflict closes the node's connections, so its other states are only effects.
+        let ailment = self.diagnosis.as_ref().and_then(Diagnosis::ailment);
+        let mut codes = match ailment {
+            Some(Ailment::Conflict) => vec![Code::Conflict],
+            _ => state_codes(self, config),
+        };
         let unlisted = (!self.unlisted_nodes.is_empty()).then_some(Code::NotInConfig);
         for code in self
             .findings

@@ -1,7 +1,7 @@
 //! A blocking client for the admin protocol.
 
 use std::io::{self, Read, Write};
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpStream};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,9 @@ use nix::sys::socket::sockopt::PeerCredentials;
 
 use super::extension::{Extension, Reply};
 use super::finding::Extras;
-use super::{Finding, LineBuffer, LineError, Report, Request, Response, Status, remote, to_line};
+use super::{
+    Finding, LineBuffer, LineError, Report, Request, Response, Silence, Status, remote, to_line,
+};
 use crate::config::{Config, Node};
 use crate::lock::{self, User};
 use crate::tls::Stream;
@@ -233,15 +235,29 @@ impl Client {
     /// [`ClientError::Remote`] if the node is unreachable, or [`ClientError::Older`] if its version
     /// has no remote status.
     pub fn connect_remote(config: &Config, from: &Node, to: &Node) -> Result<Self, ClientError> {
-        let stream = remote::connect(config, from, to)?;
-        Ok(Self {
+        let stream = remote::connect(config, from, to).map_err(|(_, error)| *error)?;
+        Ok(Self::remote(stream))
+    }
+
+    /// Like [`Client::connect_remote`], with the kind of a failure.
+    #[doc(hidden)]
+    pub fn query_remote(config: &Config, from: &Node, to: &Node) -> Result<Self, Silence> {
+        let stream = remote::connect(config, from, to).map_err(|(kind, error)| Silence {
+            kind,
+            why: error.to_string(),
+        })?;
+        Ok(Self::remote(stream))
+    }
+
+    fn remote(stream: Stream<TcpStream>) -> Self {
+        Self {
             stream: stream.map(|socket| UnixStream::from(OwnedFd::from(socket))),
             timeout: Some(remote::TIMEOUT),
             lines: LineBuffer::default(),
             expected: None,
             refusal: None,
             extras: Extras::default(),
-        })
+        }
     }
 
     /// Sends a request. Read the answers with [`Client::next`].

@@ -10,7 +10,7 @@ use std::ops::Deref;
 use serde::{Deserialize, Serialize};
 
 use super::votes::Votes;
-use super::{Advice, Code, Health, RestartStatus, Status, WriteLeaseStatus};
+use super::{Advice, Code, Diagnosis, Health, RestartStatus, Status, WriteLeaseStatus};
 
 /// The most findings in a report. With the limits below, a report always fits into one line.
 const FINDINGS_MAX: usize = 12;
@@ -72,6 +72,11 @@ pub struct Finding {
     #[doc(hidden)]
     #[serde(default)]
     pub advice: Vec<Advice>,
+    /// Whether the node can take over the service, or vote, despite this fault. Without the mark
+    /// the verdict does not count on the node.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub spares_service: bool,
 }
 
 impl Finding {
@@ -89,6 +94,7 @@ impl Finding {
             text: bounded_line(text.as_ref()),
             remedy: bounded_line(remedy.as_ref()),
             advice: Vec::new(),
+            spares_service: false,
         }
     }
 
@@ -111,6 +117,7 @@ impl Finding {
             text: bounded_line(&self.text),
             remedy: bounded_line(&self.remedy),
             advice: self.advice.iter().map(Advice::bounded).collect(),
+            spares_service: self.spares_service,
         }
     }
 
@@ -178,6 +185,10 @@ pub struct Report {
     #[doc(hidden)]
     #[serde(default)]
     pub votes: Votes,
+    /// The codes behind the health reason. Null from a version that has only the text.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub diagnosis: Option<Diagnosis>,
 }
 
 impl Report {
@@ -204,6 +215,23 @@ impl Report {
             findings,
             ..Self::from(status)
         }
+    }
+
+    /// The health reason without the findings: the part that describes the replication.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn state_reason(&self) -> String {
+        let mut rest = format!("{}; ", self.health_reason);
+        for finding in &self.findings {
+            rest = rest.replacen(&format!("{finding}; "), "", 1);
+        }
+        rest.trim_end_matches("; ").to_owned()
+    }
+
+    /// [`Report::state_reason`] without the remedy, which follows a semicolon.
+    pub(super) fn state_headline(&self) -> String {
+        let reason = self.state_reason();
+        reason.split("; ").next().unwrap_or_default().to_owned()
     }
 
     /// Whether there is a finding with this code.
@@ -246,6 +274,7 @@ pub(super) struct Extras {
     restart: Option<RestartStatus>,
     votes: Votes,
     pub(super) started_ms: Option<u64>,
+    diagnosis: Option<Diagnosis>,
 }
 
 impl Extras {
@@ -269,6 +298,7 @@ impl Extras {
             restart: self.restart,
             votes: self.votes,
             started_ms: self.started_ms,
+            diagnosis: self.diagnosis,
         }
     }
 }
@@ -353,6 +383,7 @@ mod tests {
             text: long.clone(),
             remedy: long.clone(),
             advice: vec![Advice::manual("a", &long).losing(&long)],
+            spares_service: false,
         };
         let own = Finding::new(Code::DiskFull, Severity::Down, &long, &long);
         let findings = [received.bounded(), own]

@@ -11,13 +11,16 @@
 mod advice;
 mod catalogue;
 pub mod client;
+mod diagnosis;
 mod event;
 pub(crate) mod extension;
 mod finding;
 pub mod lease;
 mod line;
 pub mod remote;
+mod repairs;
 pub mod service;
+mod silence;
 mod status;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -30,6 +33,8 @@ pub mod votes;
 pub use advice::Advice;
 pub use catalogue::Code;
 pub(crate) use catalogue::faults;
+#[doc(hidden)]
+pub use diagnosis::Diagnosis;
 pub use event::{Event, EventKind, EventObject, changes, timestamp};
 pub(crate) use finding::ReportLine;
 pub use finding::{Finding, Report, Severity, UnlistedNode};
@@ -38,11 +43,15 @@ pub use replicator::status::{
     ConnectionState as Connection, DiskState, FindingKind, Health, Membership,
     ReplicationState as Replication, Role, Suspended,
 };
+#[doc(hidden)]
+pub use silence::{Silence, SilenceKind};
 pub use status::{
     EarlyStatus, IntegrityStatus, JournalStatus, Limits, MemoryStatus, PeerStatus, RestartStatus,
     SeqStatus, Status, VolumeStatus, WriteLeaseStatus,
 };
 pub use verdict::{Answer, Stopping, Verdict, stopping, verdict, verdict_of_reports};
+#[doc(hidden)]
+pub use verdict::{Cause, Judgement, Reply};
 pub use verify::{VerifyCounts, VerifyFinding, VerifyResult, VerifyRun, VerifyStatus};
 
 use serde::{Deserialize, Serialize};

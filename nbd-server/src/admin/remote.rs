@@ -15,6 +15,7 @@ use replicator::meta::config::Name;
 use replicator::wire::hello::{FEATURE_LEVEL, HELLO_BYTES, Hello, HelloError, WIRE_VERSION};
 use replicator::wire::numbers::NodeList;
 
+use super::SilenceKind;
 use super::client::ClientError;
 use crate::config::{Config, Node};
 use crate::tls::Stream;
@@ -53,7 +54,7 @@ pub fn tell_end(config: &Config, from: &Node, to: &Node, epoch: u64) -> Result<(
         nodes: config.node_list(),
         ..hello.refuse(&words)
     };
-    let (_, answer) = send_hello(config, from, to, &hello)?;
+    let (_, answer) = send_hello(config, from, to, &hello).map_err(|(_, error)| *error)?;
     // A node that accepts the report echoes its text.
     match answer.refusal {
         Some(why) if !why.contains(&words) => Err(failed(to, why.to_string())),
@@ -161,15 +162,21 @@ pub fn greet(
     Ok((stream, answer))
 }
 
+/// A failed query: its kind, and the error.
+type Unanswered = (SilenceKind, Box<ClientError>);
+
 fn send_hello(
     config: &Config,
     from: &Node,
     to: &Node,
     hello: &Hello,
-) -> Result<(Stream<TcpStream>, Hello), ClientError> {
+) -> Result<(Stream<TcpStream>, Hello), Unanswered> {
     greet(config, from, to, hello, TIMEOUT).map_err(|error| match error {
-        GreetError::Socket(error) => failed(to, unreachable(&error, to, TIMEOUT)),
-        GreetError::Refused(why) => failed(to, why),
+        GreetError::Socket(error) => (
+            SilenceKind::of_socket(&error),
+            failed(to, unreachable(&error, to, TIMEOUT)).into(),
+        ),
+        GreetError::Refused(why) => (SilenceKind::Refused, failed(to, why).into()),
     })
 }
 
@@ -178,9 +185,10 @@ pub(super) fn connect(
     config: &Config,
     from: &Node,
     to: &Node,
-) -> Result<Stream<TcpStream>, ClientError> {
+) -> Result<Stream<TcpStream>, Unanswered> {
     let (stream, answer) = send_hello(config, from, to, &query(config, from, to))?;
-    let other = |error: HelloError| Err(failed(to, error.to_string()));
+    let refused = |why: String| Err((SilenceKind::Refused, failed(to, why).into()));
+    let other = |error: HelloError| refused(error.to_string());
     if answer.resource.as_str() != config.resource {
         return other(HelloError::Resource {
             theirs: answer.resource.to_string(),
@@ -194,12 +202,11 @@ pub(super) fn connect(
         });
     }
     if let Some(why) = answer.refusal.filter(|_| to.runs_repl_witness()) {
-        return Err(failed(to, why.to_string()));
+        return refused(why.to_string());
     }
     if answer.refusal.is_some() {
-        return Err(ClientError::Older {
-            node: to.name.clone(),
-        });
+        let node = to.name.clone();
+        return Err((SilenceKind::Older, ClientError::Older { node }.into()));
     }
     Ok(stream)
 }

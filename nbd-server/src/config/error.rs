@@ -460,6 +460,7 @@ fn read_advice(error: &io::Error) -> &'static str {
         io::ErrorKind::NotFound => {
             "copy it from another host, create the first one with `replctl init`, or name the file with --config FILE"
         }
+        io::ErrorKind::PermissionDenied => "run this as root, for example with sudo",
         _ => "name the file with --config FILE",
     }
 }

@@ -21,6 +21,7 @@ use super::Shared;
 use super::clients::ACCEPT_PAUSE;
 use super::listen::Slot;
 use super::runtime::{self, Socket, UnixListener};
+use super::service::Reporter;
 use super::waiting::Ticket;
 use crate::admin::extension::{Extension, Reply};
 use crate::admin::service::ServiceRequest;
@@ -111,6 +112,7 @@ pub(super) async fn requests(
     let mut timeout = FIRST_REQUEST_TIMEOUT;
     // Until its first request the connection can be evicted. After that it holds a slot of its own.
     let (mut waiting, mut slot) = (Some(ticket), None::<Slot>);
+    let mut reporter = None;
     loop {
         let read = tokio::time::timeout(timeout, next_line(socket, &mut lines));
         let read = match &waiting {
@@ -152,7 +154,17 @@ pub(super) async fn requests(
             }
             Ok(Request::Watch) => return stream(shared, socket, false).await,
             Ok(Request::Events) => return stream(shared, socket, true).await,
-            Ok(request) => shared.answer(request).await.unwrap_or_else(Response::Error),
+            Ok(request) => {
+                if matches!(
+                    &request,
+                    Request::Service {
+                        request: ServiceRequest::Report(_)
+                    }
+                ) {
+                    reporter.get_or_insert_with(|| Reporter(shared));
+                }
+                shared.answer(request).await.unwrap_or_else(Response::Error)
+            }
         };
         send_line(socket, &answer).await?;
         if matches!(answer, Response::Error(_)) {

@@ -3,14 +3,16 @@
 
 use std::time::{Duration, SystemTime};
 
+use replicator::status::Ailment;
+use replicator::types::NodeId;
 use replicator::view::{Diagnosis, View};
 
-use super::Shared;
+use super::{HANGS_AFTER_MS, Shared};
 use crate::admin::votes::Votes;
 use crate::admin::{
-    Connection, Finding, Health, Report, Role, Severity, Status, UnlistedNode, faults,
+    self, Connection, Finding, Health, Report, Role, Severity, Status, UnlistedNode, faults,
 };
-use crate::config::Config;
+use crate::config::{Config, Node};
 use crate::handle::{Snapshot, Trouble};
 use crate::tls::files::{Expiry, date};
 
@@ -25,16 +27,19 @@ impl Shared {
         let mut findings = Vec::new();
         findings.extend(disk(
             &config,
+            &config.nodes[self.me],
             &mut status,
             &snapshot.view,
             &snapshot.trouble,
         ));
         findings.extend(unlisted(&config, &status, &diagnosis));
+        findings.extend(unknown_volumes(&config, &status, &diagnosis));
         findings.extend(disconnected(&status));
         let dates = &mut self.status.borrow_mut().dates;
         findings.extend(dates.damage(&status, &config, &snapshot.view, &diagnosis));
         let expiry = self.identity().and_then(|identity| identity.expires());
-        findings.extend(expiry.and_then(|e| certificate(&e, &status.node, SystemTime::now())));
+        findings
+            .extend(expiry.and_then(|e| certificate(&config, &e, &status.node, SystemTime::now())));
         findings.extend(self.findings.current(std::time::Instant::now()));
         let mut report = Report::merge(status, findings);
         let nodes = diagnosis.unlisted.iter().map(|node| UnlistedNode {
@@ -44,17 +49,36 @@ impl Shared {
         });
         report.unlisted_nodes = nodes.collect();
         report.votes = Votes::new(&diagnosis.votes, |node| Some(self.name_of(node)));
+        let name_of = |node: NodeId| Some(config.nodes.get(usize::from(node.0))?.name.clone());
+        let mut codes = admin::Diagnosis::new(&diagnosis, name_of);
+        // Before its first turn and while it hangs, the data thread's diagnosis says nothing.
+        if report
+            .last_progress_ms
+            .is_none_or(|ms| ms >= HANGS_AFTER_MS)
+        {
+            codes.set_ailment(Ailment::Other);
+        }
+        report.diagnosis = Some(codes);
         report
     }
 }
 
 /// A file or device that fails or hangs.
-fn disk(config: &Config, status: &mut Status, view: &View, trouble: &Trouble) -> Option<Finding> {
+fn disk(
+    config: &Config,
+    node: &Node,
+    status: &mut Status,
+    view: &View,
+    trouble: &Trouble,
+) -> Option<Finding> {
     let advice = trouble.advice;
     Some(match (&trouble.failure, &trouble.silence) {
-        (Some(failure), _) if view.failed => {
-            faults::node_failed(&std::mem::take(&mut status.health_reason), failure, advice)
-        }
+        (Some(failure), _) if view.failed => faults::node_failed(
+            node,
+            &std::mem::take(&mut status.health_reason),
+            failure,
+            advice,
+        ),
         // A Primary continues with the other nodes' disks. Any other node is useless meanwhile.
         (_, Some(silence)) => {
             let severity = if view.serving && status.health != Health::Down {
@@ -64,7 +88,7 @@ fn disk(config: &Config, status: &mut Status, view: &View, trouble: &Trouble) ->
             };
             faults::disk_hangs(severity, silence)
         }
-        (Some(failure), None) => faults::disk_error(config, view.serving, failure, advice),
+        (Some(failure), None) => faults::disk_error(config, node, view.serving, failure, advice),
         (None, None) => return None,
     })
 }
@@ -75,7 +99,15 @@ fn unlisted(config: &Config, status: &Status, diagnosis: &Diagnosis) -> Option<F
         return None;
     }
     let names: Vec<_> = diagnosis.unlisted.iter().map(|n| n.name.as_str()).collect();
-    Some(faults::not_in_config(&status.node, &config.file, &names))
+    Some(faults::not_in_config(config, &status.node, &names))
+}
+
+/// Volumes that the stores need, and that have no place because the config file lacks them.
+fn unknown_volumes(config: &Config, status: &Status, diagnosis: &Diagnosis) -> Option<Finding> {
+    let names = diagnosis.lacking_volumes.iter().map(|name| name.as_str());
+    let is_unknown = |name: &&str| config.volumes.iter().all(|volume| volume.name != *name);
+    let unknown: Vec<_> = names.filter(is_unknown).collect();
+    (!unknown.is_empty()).then(|| faults::volumes_not_in_config(config, &status.node, &unknown))
 }
 
 /// A Secondary that is disconnected from the Primary cannot see that it falls behind.
@@ -95,13 +127,14 @@ fn disconnected(status: &Status) -> Option<Finding> {
     Some(faults::standalone(&status.node, &peer.name))
 }
 
-fn certificate(expiry: &Expiry, node: &str, now: SystemTime) -> Option<Finding> {
+fn certificate(config: &Config, expiry: &Expiry, node: &str, now: SystemTime) -> Option<Finding> {
     let has_expired = match expiry.at.duration_since(now) {
         Ok(left) if left >= CERTIFICATE_MARGIN => return None,
         left => left.is_err(),
     };
     let day = date(expiry.at);
     Some(faults::certificate_ends(
+        config,
         node,
         &expiry.file,
         &day,
@@ -115,14 +148,18 @@ mod tests {
 
     #[test]
     fn a_certificate_degrades_the_node_from_four_weeks_before_it_expires() {
+        let text = "resource = \"r\"\nvolume = [{ name = \"v\", size = \"1GiB\" }]\n\
+            journal = { size = \"16MiB\" }\n[[node]]\nname = \"a\"\n\
+            address = \"127.0.0.1:7001\"\ndata_dir = \"/d\"\nrun_dir = \"/r\"\n";
+        let config = Config::parse("r.toml".as_ref(), text).unwrap();
         let days = |count: u64| SystemTime::UNIX_EPOCH + Duration::from_secs(count * 86_400);
         let expiry = Expiry {
             file: "/etc/a.pem".into(),
             at: days(100),
         };
-        assert_eq!(certificate(&expiry, "a", days(70)), None);
+        assert_eq!(certificate(&config, &expiry, "a", days(70)), None);
         for (day, words) in [(80, "on a expires on 1970-04-11"), (101, "on a expired on")] {
-            let finding = certificate(&expiry, "a", days(day)).unwrap();
+            let finding = certificate(&config, &expiry, "a", days(day)).unwrap();
             assert_eq!(finding.severity, Severity::Degraded);
             assert!(finding.text.contains(words), "{finding}");
         }

@@ -14,6 +14,8 @@ use crate::admin::{AdminError, Connection, ExitCode, Response, Role, Severity, f
 use crate::config::NodeRole;
 use crate::pacemaker;
 
+/// The source of the finding about a missing `replctl auto-failover`.
+const SOURCE: &str = "auto-failover";
 /// `replctl auto-failover` counts as absent when its last report is older than this.
 const REPORT_LIFETIME: Duration = Duration::from_secs(3);
 /// How long it may be absent before the node is degraded. systemd restarts it within a second.
@@ -39,6 +41,7 @@ impl Relay {
 
 #[derive(Debug, Default)]
 struct State {
+    /// The latest report, and when it expires.
     report: Option<(Instant, ServiceReport)>,
     planned: Option<Planned>,
 }
@@ -55,7 +58,7 @@ impl State {
     fn view(&mut self, now: Instant) -> ServiceView {
         self.planned.take_if(|planned| now >= planned.expires);
         let fresh = self.report.as_ref();
-        let fresh = fresh.filter(|(at, _)| now < *at + REPORT_LIFETIME);
+        let fresh = fresh.filter(|(expires, _)| now < *expires);
         ServiceView {
             report: fresh.map(|(_, report)| report.clone()),
             planned: self.planned.as_ref().map(|planned| planned.what.clone()),
@@ -96,6 +99,27 @@ impl State {
     }
 }
 
+/// The connection on which `replctl auto-failover` reports. Its end withdraws the report at once,
+/// so that `can-stop` on another host does not count on this node for a few seconds more.
+pub(super) struct Reporter<'a>(pub(super) &'a Shared);
+
+impl Drop for Reporter<'_> {
+    fn drop(&mut self) {
+        let shared = self.0;
+        if let Some((expires, _)) = &mut shared.service.lock().report {
+            *expires = Instant::now();
+        }
+        let (config, node) = (shared.config(), shared.node());
+        let view = shared.data.snapshot().view;
+        if config.failover.is_some() && view.epoch.0 > 0 && !shared.stopping.get() {
+            let is_primary = view.role == Role::Primary;
+            let finding =
+                faults::no_auto_failover(Severity::Notice, &node.resource, &node.name, is_primary);
+            shared.set_findings(SOURCE, vec![finding]);
+        }
+    }
+}
+
 impl Shared {
     /// Carries out a request whose origin has been checked.
     pub(super) fn answer_service(&self, request: ServiceRequest) -> Result<Response, AdminError> {
@@ -106,7 +130,8 @@ impl Shared {
             ServiceRequest::Report(report) => {
                 let finding = |how| faults::service_failed(&self.config(), &self.node().name, how);
                 let failed = report.failure.as_deref().map(finding);
-                self.service.lock().report = Some((now, report));
+                self.service.lock().report = Some((now + REPORT_LIFETIME, report));
+                self.set_findings(SOURCE, Vec::new());
                 let lifetime_ms = u64::try_from(REPORT_LIFETIME.as_millis()).ok();
                 let source = "auto-failover".to_owned();
                 self.set_findings_of_program(source, failed.as_slice(), lifetime_ms)?;
@@ -194,7 +219,7 @@ impl Shared {
 pub(super) fn watch(shared: &Rc<Shared>) {
     let relay = shared.service.clone();
     let mut absent_since = None;
-    findings::probe(shared, "auto-failover", CHECK_PERIOD, move |subject| {
+    findings::probe(shared, SOURCE, CHECK_PERIOD, move |subject| {
         let now = Instant::now();
         let (runs, has_run) = {
             let mut state = relay.lock();

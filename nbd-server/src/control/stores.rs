@@ -43,7 +43,9 @@ fn mounted_stores(subject: &Subject) -> Vec<Finding> {
     let stores = volumes.map(|v| node.store_path(&Volume::named(&v.name, v.size)));
     let loops = stores.filter_map(|store| writable_loop(&store));
     loops
-        .map(|found| faults::store_mounted(name, &found, found.remedy()))
+        .map(|found| {
+            faults::store_mounted(&subject.config, name, &found, &found.device, found.remedy())
+        })
         .collect()
 }
 

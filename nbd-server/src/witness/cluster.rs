@@ -128,6 +128,13 @@ impl Cluster {
         self.replica.borrow().as_ref().map(|replica| replica.view())
     }
 
+    pub(super) fn diagnosis(&self) -> Option<replicator::view::Diagnosis> {
+        self.replica
+            .borrow()
+            .as_ref()
+            .map(|replica| replica.diagnosis())
+    }
+
     pub(super) fn name_of(&self, node: NodeId) -> Option<String> {
         let config = self.config.borrow();
         config

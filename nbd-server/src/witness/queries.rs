@@ -11,8 +11,8 @@ use super::cluster::Cluster;
 use super::enrolment::Enrolment;
 use super::greeting::{Stream, send};
 use super::registry::Registry;
-use super::status::status;
-use crate::admin::{AdminError, ExitCode, LINE_BYTES_MAX, Response, to_line};
+use super::status::report;
+use crate::admin::{AdminError, ExitCode, LINE_BYTES_MAX, ReportLine, Response, to_line};
 
 /// The most status connections of one cluster.
 pub(super) const READERS_MAX: u32 = 32;
@@ -69,16 +69,15 @@ async fn requests(
             "too many status connections; close some and try again",
         ));
     }
-    let status = || {
-        let status = status(cluster).ok_or(io::ErrorKind::NotConnected)?;
-        Ok::<_, io::Error>(Response::Status(Box::new(status)))
-    };
+    let report = || report(cluster).ok_or(io::ErrorKind::NotConnected);
     loop {
         let line = tokio::time::timeout(IDLE_TIMEOUT, read_line(stream)).await??;
         match serde_json::from_slice(&line) {
-            Ok(WitnessRequest::Status) => send_line(stream, &status()?).await?,
+            Ok(WitnessRequest::Status) => {
+                send_line(stream, &ReportLine { status: &report()? }).await?;
+            }
             Ok(WitnessRequest::Watch) => loop {
-                send_line(stream, &status()?).await?;
+                send_line(stream, &ReportLine { status: &report()? }).await?;
                 if tokio::time::timeout(WATCH_PERIOD, stream.fill_buf())
                     .await
                     .is_ok()
@@ -111,7 +110,7 @@ pub(super) async fn read_line(stream: &mut (impl AsyncBufRead + Unpin)) -> io::R
     }
 }
 
-async fn send_line(stream: &mut Stream, response: &Response) -> io::Result<()> {
+async fn send_line(stream: &mut Stream, response: &impl Serialize) -> io::Result<()> {
     send(
         stream,
         &to_line(response).ok_or(io::ErrorKind::InvalidData)?,

@@ -111,21 +111,24 @@ impl Registry {
 
     /// Serves a new cluster, or renews one that has the same authority. Returns the cluster's id,
     /// and whether it is new.
-    pub(super) async fn add(self: &Rc<Self>, new: Enrolment) -> Result<(String, bool), String> {
+    pub(super) async fn add(self: &Rc<Self>, mut new: Enrolment) -> Result<(String, bool), String> {
         self.change(async move |this| {
             let trust = new.check()?;
             let mut named = this.named(&new.resource, &new.node).into_iter();
             if let Some(known) = named.find(|c| c.trust.borrow().shares_an_authority(&trust)) {
+                // The hosts keep the roster current, and the enrolment may be years old.
+                let current = known.enrolment.borrow().roster.clone();
+                new.roster = match new.roster.conflict_with(&current) {
+                    Some(_) => current,
+                    None => new.roster.keeping(&current, &known.members()),
+                };
                 this.update(&known, new).await?;
                 return Ok((known.id.clone(), false));
             }
             let id = format!("{}-{}", new.resource, trust.fingerprints()[0]);
             this.refuse_ambiguous(&id, &new, &trust)?;
-            if this.clusters.borrow().contains_key(&id) {
-                return Err(format!(
-                    "{id} exists, with another witness name or unusable files (see repl-witness \
-                     list): run `repl-witness remove {id}` first"
-                ));
+            if let Some(entry) = this.clusters.borrow().get(&id) {
+                return Err(why_taken(&id, entry, &new));
             }
             if this.clusters.borrow().len() >= CLUSTERS_MAX {
                 return Err(format!(
@@ -286,6 +289,28 @@ impl Registry {
 
 fn unknown(id: &str) -> String {
     format!("there is no cluster {id:?}: `repl-witness list` shows the names")
+}
+
+/// Explains why an enrolment is refused whose name exists, but whose authority does not.
+fn why_taken(id: &str, entry: &Entry, new: &Enrolment) -> String {
+    let Ok(cluster) = entry else {
+        return format!(
+            "{id} exists, with unusable files (see repl-witness list): run `repl-witness remove \
+             {id}` first"
+        );
+    };
+    let node = cluster.enrolment.borrow().node.clone();
+    if node == new.node {
+        return format!(
+            "nothing was changed: {id} is served with newer certificates than this enrolment has, \
+             and needs no new one. `replctl certs witness` on one of its hosts prints a current one"
+        );
+    }
+    format!(
+        "nothing was changed: {id} is served as {node}, and this enrolment is for {}. To rename \
+         the witness, treat {node} as lost: see witness.md",
+        new.node
+    )
 }
 
 /// Keeps one cluster from filling the queue of changes, which all clusters share.

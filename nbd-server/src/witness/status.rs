@@ -5,8 +5,19 @@ use replicator::view::PeerView;
 use super::cluster::Cluster;
 use super::queries::READERS_MAX;
 use super::seat;
-use crate::admin::{Connection, Limits, PeerStatus, SeqStatus, Status};
+use crate::admin::{Connection, Diagnosis, Limits, PeerStatus, Report, SeqStatus, Status};
 use crate::reactor::engine::now as boottime;
+
+/// Returns the status with the codes for the verdict, or `None` if the cluster is closed.
+pub(super) fn report(cluster: &Cluster) -> Option<Report> {
+    let mut diagnosis = Diagnosis::new(&cluster.diagnosis()?, |node| cluster.name_of(node));
+    diagnosis.witness_cluster = Some(cluster.id.clone());
+    Some(Report {
+        diagnosis: Some(diagnosis),
+        votes: cluster.votes(),
+        ..Report::from(status(cluster)?)
+    })
+}
 
 /// Returns `None` if the cluster is closed.
 pub(super) fn status(cluster: &Cluster) -> Option<Status> {

@@ -125,6 +125,8 @@ pub struct Replica<M: Memory> {
 struct Lifecycle {
     /// Why the node has failed, if it has.
     failure: Option<&'static str>,
+    /// Whether that failure is a [`Fault::Conflict`].
+    has_conflict: bool,
     /// The operator who waits for the node to drain its journal and stop.
     stop_request: Option<AdminId>,
     /// The node talks to no peer until this superblock version, which changes its history or
@@ -295,6 +297,10 @@ impl<M: Memory> Replica<M> {
         match fault {
             Fault::Disconnect(conn, reason) => self.disconnect(conn, reason),
             Fault::Fatal(failure) => self.fail(failure),
+            Fault::Conflict(what) => {
+                self.lifecycle.has_conflict |= self.lifecycle.failure.is_none();
+                self.fail(Failure { what, error: None });
+            }
         }
     }
 

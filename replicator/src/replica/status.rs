@@ -17,6 +17,10 @@ use crate::types::*;
 use crate::view::*;
 use crate::wire::frame::{Disks, Report};
 
+/// Replaces [`Exclusion::reason`] for a witness, which has no data to discard.
+const WITNESS_APART: &str =
+    "it votes for other data: replctl status --all has the commands that set it up again";
+
 /// The facts from which the status is derived.
 pub(crate) struct Status<'a, M: Memory> {
     pub(crate) env: &'a Env<M>,
@@ -134,6 +138,12 @@ impl<M: Memory> Status<'_, M> {
         let config_at = self.configs().newest().map(|c| c.at.seq);
         if self.env.config().is_witness(peer.node()) {
             (view.role, view.disk_state) = (Role::Witness, DiskState::Diskless);
+            if matches!(
+                peer.exclusion(),
+                Some(Exclusion::Resource | Exclusion::History)
+            ) {
+                view.apart = Some(WITNESS_APART);
+            }
             if matches!(peer.feed(), Feed::Witness(_))
                 && peer.acked() >= config_at.unwrap_or_default()
             {

@@ -11,12 +11,15 @@
 
 mod change;
 
+use arrayvec::ArrayVec;
+
 use self::change::Change;
 use crate::disk::{Disk, HasRoom};
 use crate::env::Env;
 use crate::io::DiskError;
 use crate::journal::log::TableAt;
 use crate::memory::Memory;
+use crate::meta::config::Name;
 use crate::meta::volumes::Volumes;
 use crate::replica::common::condition::{Condition, Conditions};
 use crate::replica::common::peers::Peers;
@@ -65,6 +68,8 @@ pub(crate) struct VolumeChanges {
     request: Option<RoomRequest>,
     /// Why the stores cannot get the volumes that the log or a resync requires. Logged once.
     shortage: Option<DiskError>,
+    /// The volumes that this shortage concerns.
+    lacking: ArrayVec<Name, VOLUMES_MAX>,
     /// Whether the stores have had every table in the log at some time in this term (V3).
     has_opened_exports: bool,
 }
@@ -181,6 +186,11 @@ impl VolumeChanges {
         self.shortage.is_some()
     }
 
+    /// The volumes for which the stores have no space. `None` without a shortage.
+    pub(crate) fn lacking(&self) -> Option<&[Name]> {
+        self.shortage.map(|_| self.lacking.as_slice())
+    }
+
     pub(crate) fn clear_shortage(&mut self) {
         self.shortage = None;
     }
@@ -198,7 +208,10 @@ impl VolumeChanges {
         let grown = needed
             .iter()
             .filter(|(id, v)| disk.volumes().common_bytes(needed, *id) < v.bytes);
+        let grown: Vec<_> = grown.collect();
+        self.lacking = grown.iter().map(|(_, v)| v.name).collect();
         let grown: Vec<_> = grown
+            .iter()
             .map(|(_, v)| format!("{} with {} bytes", v.name, v.bytes))
             .collect();
         env.error(format!(

@@ -79,10 +79,8 @@ fn lines(config: &Config, report: &Report) -> Vec<Finding> {
     if report.health == Health::Ok && report.findings.is_empty() {
         return vec![pass(WHAT, "repld runs, and reports no fault")];
     }
-    let mut rest = format!("{}; ", report.health_reason);
     let mut lines = Vec::new();
     for finding in &report.findings {
-        rest = rest.replacen(&format!("{finding}; "), "", 1);
         lines.push(Finding {
             verdict: match finding.severity {
                 Severity::Notice => Verdict::Warning,
@@ -95,7 +93,7 @@ fn lines(config: &Config, report: &Report) -> Vec<Finding> {
     }
     // The state of the replication is only a warning: a new cluster has to pass `check` before
     // its first promotion, and so does a node that is catching up.
-    let rest = rest.trim_end_matches("; ");
+    let rest = report.state_reason();
     if !rest.is_empty() {
         lines.push(Finding {
             verdict: Verdict::Warning,

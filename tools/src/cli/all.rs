@@ -5,16 +5,17 @@ use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 
-use nbd_server::admin::client::{Client, ClientError};
+use nbd_server::admin::client::Client;
 use nbd_server::admin::remote::OLDER_PAUSE;
 use nbd_server::admin::{
-    AdminError, Answer, ExitCode, Report, Request, Response, Verdict, verdict_of_reports,
+    AdminError, ExitCode, Judgement, Report, Request, Response, Silence, SilenceKind,
 };
 use nbd_server::config::{Config, Node};
 use serde::Serialize;
 
 use super::requests::{Screen, StatusWithCodes, without_clock_values};
-use crate::output::{Reader, print, readable};
+use crate::output::{Reader, print};
+use crate::status::Asked;
 use crate::{Failure, explain, status};
 
 /// How long a watched node may be silent. It normally sends a status every second.
@@ -23,13 +24,13 @@ const SILENCE: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// A node's report, or the reason why there is none.
-type Reply = Result<Report, String>;
+type Reply = Result<Report, Silence>;
 
 /// The JSON output.
 #[derive(Serialize)]
 struct ClusterJson<'a> {
     resource: &'a str,
-    verdict: &'a Verdict,
+    verdict: &'a Judgement,
     nodes: Vec<NodeJson<'a>>,
 }
 
@@ -51,8 +52,12 @@ pub(super) fn show_all(
     let screen = Screen::new(json);
     if !watch {
         let replies = ask_all(config, node);
-        require_an_answer(config, &replies)?;
-        return print(&text(config, &replies, &screen, false)?).map(drop);
+        let answered = require_an_answer(config, &replies);
+        // A script gets the advice even if no node answers.
+        if answered.is_ok() || json {
+            print(&text(config, &replies, &screen, false)?)?;
+        }
+        return answered;
     }
     let (sender, receiver) = channel();
     let shared = Arc::new((config.clone(), node.clone()));
@@ -96,27 +101,27 @@ pub(super) fn ask_all(config: &Config, node: &Node) -> Vec<Reply> {
         let asked: Vec<_> = config.nodes.iter().map(ask).collect();
         let joined = asked.into_iter().map(|asked| asked.join());
         joined
-            .map(|reply| reply.unwrap_or_else(|_| Err("the query failed".to_owned())))
+            .map(|reply| reply.unwrap_or_else(|_| Err("the query failed".to_owned().into())))
             .collect()
     })
 }
 
 fn ask(config: &Config, node: &Node, to: &Node) -> Reply {
-    let mut client = connect(config, node, to).map_err(|error| error.to_string())?;
-    let answer = client.call(&Request::Status);
-    status_of(&client, answer.map_err(|error| error.to_string())?)
+    let mut client = connect(config, node, to)?;
+    let answer = client.call(&Request::Status)?;
+    status_of(&client, answer)
 }
 
 fn status_of(client: &Client, answer: Response) -> Reply {
     match answer {
         Response::Status(status) => Ok(client.report(*status)),
-        Response::Error(error) => Err(error.message),
-        _ => Err(Failure::UnexpectedAnswer.to_string()),
+        Response::Error(error) => Err(error.message.into()),
+        _ => Err(Failure::UnexpectedAnswer.to_string().into()),
     }
 }
 
-fn connect(config: &Config, node: &Node, to: &Node) -> Result<Client, ClientError> {
-    Client::connect_remote(config, node, to).or_else(|error| {
+fn connect(config: &Config, node: &Node, to: &Node) -> Result<Client, Silence> {
+    Client::query_remote(config, node, to).or_else(|error| {
         if to.name != node.name {
             return Err(error);
         }
@@ -137,9 +142,7 @@ fn follow(config: &Config, node: &Node, index: usize, sender: &Sender<(usize, Re
         });
         let (error, pause) = match connected {
             Ok(mut client) => loop {
-                let answer = client
-                    .next(Some(SILENCE))
-                    .map_err(|error| error.to_string());
+                let answer = client.next(Some(SILENCE)).map_err(Silence::from);
                 match answer.and_then(|answer| status_of(&client, answer)) {
                     Ok(status) => {
                         if sender.send((index, Ok(status))).is_err() {
@@ -149,8 +152,8 @@ fn follow(config: &Config, node: &Node, index: usize, sender: &Sender<(usize, Re
                     Err(error) => break (error, PAUSE),
                 }
             },
-            Err(error @ ClientError::Older { .. }) => (error.to_string(), OLDER_PAUSE),
-            Err(error) => (error.to_string(), PAUSE),
+            Err(error) if error.kind == SilenceKind::Older => (error, OLDER_PAUSE),
+            Err(error) => (error, PAUSE),
         };
         if sender.send((index, Err(error))).is_err() {
             return;
@@ -161,7 +164,10 @@ fn follow(config: &Config, node: &Node, index: usize, sender: &Sender<(usize, Re
 
 /// Fails if no node answered.
 fn require_an_answer(config: &Config, replies: &[Reply]) -> Result<(), Failure> {
-    let errors: Option<Vec<_>> = replies.iter().map(|s| s.as_ref().err().cloned()).collect();
+    let errors: Option<Vec<_>> = replies
+        .iter()
+        .map(|s| Some(s.as_ref().err()?.why.as_str()))
+        .collect();
     let Some(errors) = errors else {
         return Ok(());
     };
@@ -173,17 +179,12 @@ fn require_an_answer(config: &Config, replies: &[Reply]) -> Result<(), Failure> 
     Err(AdminError::new(ExitCode::Unreachable, text).into())
 }
 
-/// Pairs each reply with its node.
-pub(super) fn answers<'a>(config: &'a Config, replies: &'a [Reply]) -> Vec<Answer<'a>> {
-    let answers = config
-        .nodes
-        .iter()
-        .zip(replies)
-        .map(|(node, reply)| Answer {
-            node: &node.name,
-            said: reply.as_deref().map_err(String::as_str),
-        });
-    answers.collect()
+/// Judges the cluster from the replies of all nodes.
+pub(super) fn judge(config: &Config, replies: &[Reply]) -> Judgement {
+    Judgement::new(
+        config,
+        &Vec::from_iter(replies.iter().map(|reply| Some(reply.as_ref()))),
+    )
 }
 
 fn text(
@@ -192,17 +193,19 @@ fn text(
     screen: &Screen,
     line: bool,
 ) -> Result<String, Failure> {
-    let answers = answers(config, replies);
-    let verdict = verdict_of_reports(config, &answers, &Vec::from_iter(replies.iter().flatten()));
-    let codes = |status| nbd_server::admin::Report::codes(status, config);
+    let verdict = judge(config, replies);
+    let asked = config.nodes.iter().zip(replies).map(|(node, reply)| Asked {
+        node: &node.name,
+        said: reply.as_ref().map_err(|silence| silence.why.as_str()),
+    });
     if screen.json {
-        let nodes = answers.iter().zip(replies).map(|(answer, reply)| NodeJson {
-            node: answer.node,
-            error: answer.said.err(),
-            status: reply
-                .as_ref()
+        let nodes = asked.map(|asked| NodeJson {
+            node: asked.node,
+            error: asked.said.err(),
+            status: asked
+                .said
                 .ok()
-                .map(|status| StatusWithCodes::new(status, &codes(status))),
+                .map(|report| StatusWithCodes::new(report, config)),
         });
         let all = ClusterJson {
             resource: &config.resource,
@@ -211,12 +214,15 @@ fn text(
         };
         return screen.json(&all, line);
     }
-    let mut all = Vec::new();
-    for code in replies.iter().flatten().flat_map(codes) {
-        if !all.contains(&code) {
-            all.push(code);
-        }
-    }
-    let table = status::all(&config.resource, &verdict, &answers, screen.colour);
-    Ok(readable(table + &explain::hint(&all)))
+    let table = status::all(
+        &config.resource,
+        &verdict,
+        &Vec::from_iter(asked),
+        screen.colour,
+    );
+    let codes = replies
+        .iter()
+        .flatten()
+        .flat_map(|report| report.codes(config));
+    Ok(table + &explain::hint_for(&verdict.causes, codes))
 }

@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use nbd_server::admin::{AdminError, ExitCode, Stopping, stopping};
+use nbd_server::admin::{AdminError, ExitCode, Stopping};
 use nbd_server::config::{Config, Node};
 
-use super::all::{answers, ask_all};
+use super::all::{ask_all, judge};
 use crate::Failure;
 use crate::output::print;
 
@@ -15,9 +15,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 pub(super) fn can_stop(config: &Config, node: &Node, wait: Duration) -> Result<(), Failure> {
     let (began, mut told) = (Instant::now(), String::new());
     let why = loop {
-        let replies = ask_all(config, node);
-        let reports = Vec::from_iter(replies.iter().flatten());
-        match stopping(config, &answers(config, &replies), &reports, &node.name) {
+        match judge(config, &ask_all(config, node)).stop_of(&node.name) {
             Stopping::Safe(text) => return print(&format!("{text}\n")).map(drop),
             Stopping::Degrades(text) => {
                 eprintln!("replctl: warning: {text}");

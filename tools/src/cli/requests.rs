@@ -4,7 +4,7 @@ use std::io::IsTerminal;
 use std::time::{Duration, Instant, SystemTime};
 
 use nbd_server::admin::client::{Client, ClientError};
-use nbd_server::admin::{DiskState, Event, Report, Request, Response, Status};
+use nbd_server::admin::{Cause, DiskState, Event, Report, Request, Response, Status};
 use nbd_server::config::{Config, Node};
 use nbd_server::history;
 use serde::Serialize;
@@ -158,18 +158,22 @@ fn first_status(node: &Node, named: bool) -> Result<(Client, Box<Status>), Failu
     }
 }
 
-/// The JSON form of a status, with the `replctl explain` codes of its problems.
+/// The JSON form of a status, with the `replctl explain` codes and the causes of its problems.
 #[derive(Serialize)]
 pub(super) struct StatusWithCodes<'a> {
     #[serde(flatten)]
     status: &'a Report,
     codes: Vec<&'static str>,
+    causes: Vec<Cause>,
 }
 
 impl<'a> StatusWithCodes<'a> {
-    pub(super) fn new(status: &'a Report, codes: &[explain::Code]) -> Self {
-        let codes = codes.iter().map(|code| code.name()).collect();
-        Self { status, codes }
+    pub(super) fn new(status: &'a Report, config: &Config) -> Self {
+        Self {
+            status,
+            codes: Vec::from_iter(status.codes(config).iter().map(|code| code.name())),
+            causes: status.causes(config),
+        }
     }
 }
 
@@ -226,12 +230,12 @@ pub(super) fn show_status(
 ) -> Result<(), Failure> {
     let screen = Screen::new(json);
     let text = |status: &Report| {
-        let codes = status.codes(config);
         if json {
-            return screen.json(&StatusWithCodes::new(status, &codes), watch);
+            return screen.json(&StatusWithCodes::new(status, config), watch);
         }
-        let table = status::table(status, screen.colour);
-        Ok::<_, Failure>(readable(table + &explain::hint(&codes)))
+        let causes = status.causes(config);
+        let table = status::table(status, &causes, screen.colour);
+        Ok::<_, Failure>(table + &explain::hint_for(&causes, status.codes(config)))
     };
     let (mut client, status) = first_status(node, named)?;
     if !watch {

@@ -3,24 +3,35 @@
 use std::collections::BTreeSet;
 
 use nbd_server::admin::{
-    Answer, Connection, DiskState, PeerStatus, Replication, Role, Status, Verdict,
+    Cause, Connection, DiskState, Judgement, PeerStatus, Replication, Report, Role,
 };
 use nbd_server::config::size;
 
 use super::{
-    Cell, Colour, aligned, bytes, cell, disk, health, integrity, paint, plain, resync, role,
-    verification,
+    Cell, Colour, aligned, bytes, cell, disk, health, integrity, paint, paragraphs, plain, resync,
+    role, verification,
 };
+
+/// A node, and its report or the reason why there is none.
+pub(crate) struct Asked<'a> {
+    pub(crate) node: &'a str,
+    pub(crate) said: Result<&'a Report, &'a str>,
+}
 
 /// Formats the answers of all nodes, beginning with the verdict on the cluster.
 pub(crate) fn all(
     resource: &str,
-    verdict: &Verdict,
-    answers: &[Answer<'_>],
+    verdict: &Judgement,
+    answers: &[Asked<'_>],
     colour: bool,
 ) -> String {
-    let verdict_health = paint(&health(verdict.health), 0, colour);
-    let mut out = format!("{resource} is {verdict_health}: {}\n", verdict.text);
+    let mut state = health(verdict.health);
+    if verdict.is_split() {
+        state.colour = Colour::Bad;
+    }
+    let state = paint(&state, 0, colour);
+    let mut out = format!("{resource} is {state}: {}\n", verdict.summary);
+    out.push_str(&paragraphs(&verdict.causes, colour));
     let mut nodes = vec![
         [
             "NODE",
@@ -40,13 +51,15 @@ pub(crate) fn all(
     let mut said = BTreeSet::new();
     for answer in answers {
         let remarks = match answer.said {
-            Ok(status) => remarks(status, answers),
+            Ok(status) => remarks(status),
             Err(why) => unreachable_remarks(answer.node, why, answers),
         };
-        // Print a remark only once, even if several nodes or the verdict have it.
-        let is_reason = |text: &String| answer.said.is_ok_and(|s| s.health_reason == *text);
-        let in_verdict = |text: &String| is_reason(text) && verdict.text.contains(text);
-        let remarks = remarks.into_iter().filter(|text| !in_verdict(text));
+        // Print a remark only once, even if several nodes or a cause have it.
+        let is_new = |text: &String| {
+            let has_it = |cause: &Cause| cause.text.contains(text) || text.starts_with(&cause.text);
+            !verdict.causes.iter().any(has_it)
+        };
+        let remarks = remarks.into_iter().filter(is_new);
         for text in remarks.filter(|text| said.insert(text.clone())) {
             // The error for an unreachable node already begins with its name.
             let begins = text.strip_prefix(answer.node);
@@ -64,7 +77,7 @@ pub(crate) fn all(
 }
 
 /// Returns a node's row. For a node that did not answer, the row uses its peers' view.
-fn node(answer: &Answer<'_>, answers: &[Answer<'_>]) -> Vec<Cell> {
+fn node(answer: &Asked<'_>, answers: &[Asked<'_>]) -> Vec<Cell> {
     let known = || views(answer.node, answers).map(|(_, peer)| peer);
     let behind = known().find_map(|peer| peer.behind_bytes.filter(|_| is_connected(peer)));
     let Ok(status) = answer.said else {
@@ -99,13 +112,10 @@ fn node(answer: &Answer<'_>, answers: &[Answer<'_>]) -> Vec<Cell> {
 }
 
 /// Returns the other nodes' views of node `name`, the Primary's first.
-fn views<'a>(
-    name: &str,
-    answers: &[Answer<'a>],
-) -> impl Iterator<Item = (&'a str, &'a PeerStatus)> {
+fn views<'a>(name: &str, answers: &[Asked<'a>]) -> impl Iterator<Item = (&'a str, &'a PeerStatus)> {
     let mut statuses: Vec<_> = answers.iter().filter_map(|a| a.said.ok()).collect();
     statuses.sort_by_key(|status| status.role != Role::Primary);
-    let view = |status: &'a Status| {
+    let view = |status: &'a Report| {
         let peer = status.peers.iter().find(|peer| peer.name == name)?;
         Some((status.node.as_str(), peer))
     };
@@ -119,27 +129,16 @@ fn is_connected(peer: &PeerStatus) -> bool {
 }
 
 /// Returns the remarks about a node that answered.
-fn remarks(status: &Status, answers: &[Answer<'_>]) -> Vec<String> {
-    let texts = [status.health_reason.clone(), status.notice.clone()];
-    let fenced = (status.fenced == Some(true)).then(|| "FENCED".to_owned());
-    let texts = texts.into_iter().chain(fenced);
-    // A missing connection to a node that is down needs no remark.
-    let answers_here = |name: &str| answers.iter().any(|a| a.node == name && a.said.is_ok());
-    let cut_off = status.peers.iter().filter(|peer| !is_connected(peer));
-    let cut_off = cut_off.filter(|peer| answers_here(&peer.name));
-    let cut_off = cut_off.filter_map(|peer| {
-        let reason = peer.connection_reason.as_ref()?;
-        Some(format!("no connection to {}: {reason}", peer.name))
-    });
-    texts
-        .chain(integrity(&status.integrity))
-        .filter(|text| !text.is_empty())
-        .chain(cut_off)
-        .collect()
+fn remarks(report: &Report) -> Vec<String> {
+    // The verdict can only infer the state of a released node, so its own words are shown too.
+    let reason = report.diagnosis.is_none().then(|| report.state_reason());
+    let texts = reason.into_iter().chain([report.notice.clone()]);
+    let texts = texts.chain(integrity(&report.integrity));
+    texts.filter(|text| !text.is_empty()).collect()
 }
 
 /// Returns the remarks about a node that did not answer: the error, and its peers' views.
-fn unreachable_remarks(name: &str, why: &str, answers: &[Answer<'_>]) -> Vec<String> {
+fn unreachable_remarks(name: &str, why: &str, answers: &[Asked<'_>]) -> Vec<String> {
     let say = |(node, peer): (&str, &PeerStatus)| {
         let reason = peer.connection_reason.as_deref();
         let reason = reason.map_or_else(String::new, |reason| format!(" ({reason})"));
@@ -150,7 +149,7 @@ fn unreachable_remarks(name: &str, why: &str, answers: &[Answer<'_>]) -> Vec<Str
 }
 
 /// Returns the table of volumes, with the number of clients on each node.
-fn volumes(answers: &[Answer<'_>]) -> Vec<Vec<Cell>> {
+fn volumes(answers: &[Asked<'_>]) -> Vec<Vec<Cell>> {
     let statuses = || answers.iter().filter_map(|answer| answer.said.ok());
     let mut rows = vec![["VOLUME", "SIZE", "CLIENTS"].map(plain).to_vec()];
     // Prefer the Primary, which has the newest sizes.
@@ -182,7 +181,7 @@ fn volumes(answers: &[Answer<'_>]) -> Vec<Vec<Cell>> {
 }
 
 /// Formats a progress bar for each running resync and verification.
-fn progress(answers: &[Answer<'_>]) -> String {
+fn progress(answers: &[Asked<'_>]) -> String {
     let mut out = String::new();
     let mut shown = BTreeSet::new();
     for status in answers.iter().filter_map(|answer| answer.said.ok()) {

@@ -2,10 +2,25 @@
 
 use nbd_server::admin::*;
 
-use super::{all, bytes};
+use nbd_server::config::{Config, DEFAULT_FILE};
+
+use super::{Asked, all, bytes};
+
+fn config() -> Config {
+    let mut text = String::from(
+        "resource = \"pbx\"\njournal = { size = \"1GiB\" }\nvolume = [{ name = \"db\", size = \"8GiB\" }]\n",
+    );
+    for (port, name) in (7000..).zip(["pbx-a", "pbx-b", "pbx-c"]) {
+        text += &format!(
+            "[[node]]\nname = \"{name}\"\naddress = \"127.0.0.1:{port}\"\ndata_dir = \"/d/%n\"\nrun_dir = \"/r/%n\"\n"
+        );
+    }
+    Config::parse(DEFAULT_FILE.as_ref(), &text).unwrap()
+}
 
 fn table(status: &Status, colour: bool) -> String {
-    super::table(&status.clone().into(), colour)
+    let report = Report::from(status.clone());
+    super::table(&report, &report.causes(&config()), colour)
 }
 
 pub(crate) fn example() -> Status {
@@ -33,7 +48,16 @@ pub(crate) fn example() -> Status {
 #[test]
 fn the_table_of_a_degraded_primary_shows_the_absent_peer() {
     let expected = "\
-pbx on pbx-a: Primary, degraded (pbx-c can not be reached)
+pbx on pbx-a: Primary, degraded
+
+pbx-c is not connected to pbx-a: connection refused [not-connected]
+  on pbx-a: ask all nodes for the next step
+    replctl status --all
+
+pbx-a reports: pbx-c can not be reached [node-fault]
+  on pbx-a: read its log
+    journalctl -u repld@pbx -n 50 --no-pager
+
   primary pbx-a, epoch 3; quorum
   committed 9123, applied 8800; journal 1.5 MiB of 1 GiB
 
@@ -43,7 +67,6 @@ pbx on pbx-a: Primary, degraded (pbx-c can not be reached)
   PEER   ROLE       CONNECTION  REPLICATION  DISK      BEHIND  SYNC
   pbx-b  Secondary  Connected   Established  UpToDate  0 B     100.0%
   pbx-c  Unknown    Connecting  Off          DUnknown  ?       ?
-  pbx-c: connection refused
   clients: detach a volume before you restore a backup to it, or cached writes will damage it
 ";
     assert_eq!(table(&example(), false), expected);
@@ -90,20 +113,35 @@ fn all_nodes_with_one_that_is_down_and_one_in_a_resync() {
     b.peers[0].replication = Replication::SyncTarget;
     b.peers[0].sync_percent = Some(25.0);
     b.peers[0].sync_left_bytes = Some(3 << 30);
-    let verdict = Verdict {
-        health: Health::Degraded,
-        serves: Some("pbx-a".into()),
-        may_fail: Some(0),
-        text: "pbx-a serves".into(),
-    };
+    let (mut a, mut b) = (Report::from(a), Report::from(b));
+    a.diagnosis = Some(Diagnosis::default());
+    b.status.primary = None;
+    let silence = Silence::from("pbx-c can not be asked: no answer within 2 s".to_owned());
+    let verdict = Judgement::new(&config(), &[Ok(&a), Ok(&b), Err(&silence)].map(Some));
     let answers = [
         ("pbx-a", Ok(&a)),
         ("pbx-b", Ok(&b)),
-        ("pbx-c", Err("pbx-c can not be asked: no answer within 2 s")),
+        ("pbx-c", Err(&*silence.why)),
     ];
-    let answers = answers.map(|(node, said)| Answer { node, said });
+    let answers = answers.map(|(node, said)| Asked { node, said });
     let expected = "\
-pbx is degraded: pbx-a serves
+pbx is degraded: pbx-a serves; if another node fails now, I/O stops: pbx-c is down
+
+pbx-a and pbx-b both run, but are not connected: the cable is out [not-connected]
+  on pbx-a: check the network and the firewall towards pbx-b
+  on pbx-b: check the network and the firewall towards pbx-a
+
+pbx-c is down: its host is off or cut off, or repld hangs [node-down]
+  on pbx-c: switch the host on, or repair its network
+  on pbx-c: start repld
+    systemctl start repld@pbx
+  on pbx-c: only if its disks are lost, create the node on empty ones
+  THIS CAN LOSE the copy on its former disks
+    replctl create && systemctl start repld@pbx
+
+pbx-b reports: past the Primary's journal: a resync brings what changed [node-fault]
+  on pbx-b: read its log
+    journalctl -u repld@pbx -n 50 --no-pager
 
   VOLUME  SIZE   CLIENTS
   db      8 GiB  1 on pbx-a
@@ -112,9 +150,6 @@ pbx is degraded: pbx-a serves
   pbx-a  Primary    degraded   UpToDate          pbx-c
   pbx-b  Secondary  degraded   Outdated  0 B     pbx-a, pbx-c
   pbx-c  ?          no answer  ?         ?       ?
-  pbx-a: pbx-c can not be reached
-  pbx-b: past the Primary's journal: a resync brings what changed
-  pbx-b: no connection to pbx-a: the cable is out
   pbx-c can not be asked: no answer within 2 s
   pbx-c: pbx-a says Connecting (connection refused)
   pbx-c: pbx-b says Connecting (connection refused)
@@ -132,7 +167,7 @@ fn a_resync_shows_its_progress_rate_and_remaining_time() {
     peer.sync_left_bytes = Some(3 << 30);
     let line = |status: &Status| {
         let text = table(status, false);
-        let line = text.lines().find(|l| l.contains('['));
+        let line = text.lines().find(|l| l.contains("[#"));
         line.map(str::to_owned)
     };
     let bar = "  pbx-b: SyncSource [######..................] 25.0%, 3 GiB left";
@@ -171,7 +206,7 @@ fn a_verification_has_a_bar_on_the_node_that_runs_it() {
     status.verify.running = Some(elsewhere);
     let text = table(&status, false);
     assert!(
-        text.contains("pbx-a is verifying") && !text.contains('['),
+        text.contains("pbx-a is verifying") && !text.contains("[#"),
         "{text}"
     );
 }
@@ -222,6 +257,5 @@ fn a_notice_gets_its_own_line() {
     assert!(!table(&status, false).contains("replctl promote"));
     status.notice = "nobody serves: run replctl promote".into();
     let text = table(&status, false);
-    let second = text.lines().nth(1);
-    assert_eq!(second, Some("  nobody serves: run replctl promote"));
+    assert!(text.contains("\n  nobody serves: run replctl promote\n"));
 }

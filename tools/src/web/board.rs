@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nbd_server::admin::Report;
+use nbd_server::admin::{Report, Silence};
 use nbd_server::config::{Config, Node};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -19,7 +19,7 @@ const FIRST_ANSWERS: Duration = Duration::from_millis(1500);
 #[derive(Debug, Clone, Default)]
 pub(super) struct NodeInfo {
     /// The status report from the node's `repld`, or the reason why the request failed.
-    pub(super) disk: Option<Result<Arc<Report>, String>>,
+    pub(super) disk: Option<Result<Arc<Report>, Silence>>,
     /// The report from the node's web server, or the reason why the request failed.
     pub(super) host: Option<Result<Arc<Facts>, String>>,
 }

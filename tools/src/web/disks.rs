@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use nbd_server::admin::client::{Client, ClientError};
 use nbd_server::admin::remote::OLDER_PAUSE;
-use nbd_server::admin::{Request, Response, Status};
+use nbd_server::admin::{Request, Response, Silence, SilenceKind, Status};
 use nbd_server::config::Config;
 
 use super::board::Board;
@@ -31,12 +31,12 @@ pub(super) async fn follow(board: Arc<Board>, node: usize) {
                 Ok(report)
             }
             Ok(Err(error)) => {
-                if matches!(error, ClientError::Older { .. }) {
+                if error.kind == SilenceKind::Older {
                     pause = OLDER_PAUSE;
                 }
-                Err(error.to_string())
+                Err(error)
             }
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(error.to_string().into()),
         };
         board.note(node, |info| info.disk = Some(disk));
         tokio::time::sleep(pause).await;
@@ -49,23 +49,23 @@ fn ask(
     me: usize,
     node: usize,
     client: Option<Client>,
-) -> Result<(Client, Status), ClientError> {
+) -> Result<(Client, Status), Silence> {
     if let Some(client) = client
         && let Ok(answer) = status(client)
     {
         return Ok(answer);
     }
-    status(connect(config, me, node)?)
+    Ok(status(connect(config, me, node)?)?)
 }
 
 /// Connects to the local `repld` through its admin socket, or to a remote `repld` at its
 /// replication address.
-fn connect(config: &Config, me: usize, node: usize) -> Result<Client, ClientError> {
+fn connect(config: &Config, me: usize, node: usize) -> Result<Client, Silence> {
     let (from, to) = (&config.nodes[me], &config.nodes[node]);
     if node == me {
-        return Client::connect_to(to);
+        return Ok(Client::connect_to(to)?);
     }
-    Client::connect_remote(config, from, to)
+    Client::query_remote(config, from, to)
 }
 
 fn status(mut client: Client) -> Result<(Client, Status), ClientError> {

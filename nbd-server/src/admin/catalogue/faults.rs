@@ -8,29 +8,51 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use super::Code;
-use crate::admin::{Finding, Severity};
-use crate::config::{Config, Service, size};
+use crate::admin::{Advice, Finding, Severity, repairs};
+use crate::config::{Config, Node, Service, size};
+use crate::shell::quoted;
 
 fn degraded(code: Code, text: impl AsRef<str>, remedy: impl AsRef<str>) -> Finding {
     Finding::new(code, Severity::Degraded, text, remedy)
 }
 
 /// A disk failed, and the node has stopped serving. `reason` is the core's health reason.
-pub(crate) fn node_failed(reason: &str, failure: &str, advice: &str) -> Finding {
+pub(crate) fn node_failed(node: &Node, reason: &str, failure: &str, advice: &str) -> Finding {
     let text = format!("{reason}: {failure}");
     let remedy = format!("{advice}, then restart repld");
     Finding::new(Code::DiskFailed, Severity::Down, text, remedy)
+        .with_advice([Advice::manual(&node.name, advice), repairs::restart(node)])
 }
 
 /// A disk operation failed, but the node continues to work.
-pub(crate) fn disk_error(config: &Config, serves: bool, failure: &str, advice: &str) -> Finding {
+pub(crate) fn disk_error(
+    config: &Config,
+    node: &Node,
+    serves: bool,
+    failure: &str,
+    advice: &str,
+) -> Finding {
     let first = match (serves, &config.failover) {
         (true, Some(_)) => "run replctl move NODE to move the service away, ",
         (true, None) => "promote another node, ",
         (false, _) => "",
     };
     let remedy = format!("{first}{advice}, then restart repld");
-    degraded(Code::DiskFailed, failure, remedy)
+    let work = Advice::manual(&node.name, format!("{first}{advice}"));
+    degraded(Code::DiskFailed, failure, remedy).with_advice([work, repairs::restart(node)])
+}
+
+/// The config file lacks volumes of the resource, so the node cannot create their stores.
+pub(crate) fn volumes_not_in_config(config: &Config, node: &str, volumes: &[&str]) -> Finding {
+    let (file, volumes) = (config.file.display(), volumes.join(", "));
+    let text = format!("{file} on {node} lacks the volume {volumes}, so {node} cannot catch up");
+    let work = "copy the config file from the Primary's host";
+    degraded(
+        Code::StaleConfig,
+        text,
+        format!("{work}, then run replctl adjust on {node}"),
+    )
+    .with_advice([Advice::manual(node, work), repairs::adjust(config, node)])
 }
 
 /// A disk operation does not complete.
@@ -81,26 +103,51 @@ pub(crate) fn lock_file_gone(resource: &str, node: &str, cause: &str) -> Finding
     let text = format!("on {node}, {cause}: other programs cannot see that repld runs");
     let remedy =
         format!("run systemctl restart repld@{resource} on {node} while it is not Primary");
-    degraded(Code::FilesGone, text, remedy)
+    let restart = format!("systemctl restart repld@{resource}");
+    Finding {
+        spares_service: true,
+        ..degraded(Code::FilesGone, text, remedy)
+    }
+    .with_advice([Advice::run(
+        node,
+        "restart repld while this node is not Primary",
+        restart,
+    )])
 }
 
 /// A verification left damaged blocks on these nodes.
-pub(crate) fn damaged_blocks(nodes: &[&str]) -> Finding {
+pub(crate) fn damaged_blocks(config: &Config, node: &str, nodes: &[&str]) -> Finding {
     let text = format!("verify found damaged blocks on {}", nodes.join(" and "));
     degraded(Code::DamagedBlocks, text, "run replctl verify --repair")
+        .with_advice([repairs::repair_blocks(config, node)])
 }
 
 /// Read repair found no intact copy of a block.
-pub(crate) fn lost_blocks(node: &str) -> Finding {
+pub(crate) fn lost_blocks(config: &Config, node: &str) -> Finding {
     let text = format!("{node} has damaged blocks, and no connected node had a good copy");
     let remedy = "start all data nodes, then run replctl verify --repair";
-    degraded(Code::LostBlocks, text, remedy)
+    degraded(Code::LostBlocks, text, remedy).with_advice([repairs::repair_blocks(config, node)])
 }
 
-/// A writable loop device is on top of a store. `undo` is the command that removes it.
-pub(crate) fn store_mounted(node: &str, found: impl Display, undo: impl Display) -> Finding {
+/// A writable loop device is on top of a store. `undo` says how to remove `device`.
+pub(crate) fn store_mounted(
+    config: &Config,
+    node: &str,
+    found: impl Display,
+    device: &Path,
+    undo: impl Display,
+) -> Finding {
     let remedy = format!("on {node} run {undo}, then replctl verify --repair");
-    degraded(Code::StoreMounted, format!("on {node}, {found}"), remedy)
+    let device = quoted(&device.to_string_lossy());
+    let remove = format!("umount -d {device} || losetup -d {device}");
+    degraded(Code::StoreMounted, format!("on {node}, {found}"), remedy).with_advice([
+        Advice::run(
+            node,
+            "copy any files that you changed there, and remove the device",
+            remove,
+        ),
+        repairs::repair_blocks(config, node),
+    ])
 }
 
 /// A writable loop device was on top of a store, and no verification has been clean since.
@@ -124,21 +171,26 @@ pub(crate) fn dead_mount(
     );
     let commands = commands.join(" && ");
     let remedy = format!("on {node} stop the programs that use it, then run: {commands}");
-    degraded(Code::DeadMount, text, remedy)
+    let step = Advice::run(node, "stop the programs that use it, then run", commands);
+    degraded(Code::DeadMount, text, remedy).with_advice([step])
 }
 
 /// The nodes in `missing`, which must not be empty, left the config file without `replctl drop`.
-pub(crate) fn not_in_config(node: &str, file: &Path, missing: &[&str]) -> Finding {
+pub(crate) fn not_in_config(config: &Config, node: &str, missing: &[&str]) -> Finding {
     let text = format!(
         "{} is missing from {} on {node}, but still counts as a node that is down",
         missing.join(", "),
-        file.display(),
+        config.file.display(),
     );
     let remedy = format!(
         "add it to the file again and run replctl adjust; to remove it, first run replctl drop {} on the Primary",
         missing[0]
     );
-    degraded(Code::NotInConfig, text, remedy)
+    degraded(Code::NotInConfig, text, remedy).with_advice(repairs::list_again(
+        config,
+        node,
+        &missing.join(", "),
+    ))
 }
 
 /// A Secondary is StandAlone towards `peer`, and has no Primary.
@@ -155,16 +207,24 @@ fn no_restart(node: &str, error: impl Display) -> String {
 pub(crate) fn bad_config(severity: Severity, node: &str, error: impl Display) -> Finding {
     let remedy = format!("correct the file, then run replctl check on {node}");
     Finding::new(Code::NoRestart, severity, no_restart(node, error), remedy)
+        .with_advice([Advice::manual(node, "correct or restore that file")])
 }
 
 /// The TLS secret or certificates can no longer be loaded. `error` contains the first step.
 pub(crate) fn bad_identity(node: &str, error: impl Display) -> Finding {
     let remedy = format!("then run replctl check on {node}");
     degraded(Code::NoRestart, no_restart(node, error), remedy)
+        .with_advice([Advice::manual(node, "correct or restore that file")])
 }
 
 /// The certificate in `file` expires soon, or has expired.
-pub(crate) fn certificate_ends(node: &str, file: &Path, day: &str, has_expired: bool) -> Finding {
+pub(crate) fn certificate_ends(
+    config: &Config,
+    node: &str,
+    file: &Path,
+    day: &str,
+    has_expired: bool,
+) -> Finding {
     let subject = format!("the certificate in {} on {node}", file.display());
     let text = if has_expired {
         format!("{subject} expired on {day}, so new connections are refused")
@@ -172,7 +232,10 @@ pub(crate) fn certificate_ends(node: &str, file: &Path, day: &str, has_expired: 
         format!("{subject} expires on {day}")
     };
     let remedy = format!("replace the file and run replctl adjust on {node}");
-    degraded(Code::CertificateEnds, text, remedy)
+    degraded(Code::CertificateEnds, text, remedy).with_advice([
+        Advice::manual(node, "replace that file"),
+        repairs::adjust(config, node),
+    ])
 }
 
 /// The host no longer has the node's replication address.
@@ -193,14 +256,19 @@ pub(crate) fn socket_lost(resource: &str, node: &str, error: impl Display) -> Fi
         "correct that on {node}; if the fault stays, move the service to another node and run \
          systemctl restart repld@{resource} on {node}"
     );
-    degraded(Code::SocketLost, text, remedy)
+    let work = "correct that; if the fault stays, move the service away and restart repld";
+    degraded(Code::SocketLost, text, remedy).with_advice([Advice::manual(node, work)])
 }
 
 /// The program of the config key `key` cannot run. `cause` contains the first step.
 pub(crate) fn no_program(node: &str, key: &str, cause: &str) -> Finding {
     let text = format!("{key} cannot run on {node}: {cause}");
     let remedy = format!("then run replctl check on {node}");
-    degraded(Code::NoProgram, text, remedy)
+    Finding {
+        spares_service: key != crate::program::FAILOVER_KEY,
+        ..degraded(Code::NoProgram, text, remedy)
+    }
+    .with_advice([Advice::manual(node, "correct that program")])
 }
 
 /// The `[notify]` command failed.
@@ -224,7 +292,10 @@ pub(crate) fn service_failed(config: &Config, node: &str, how: &str) -> Finding 
     };
     let text = format!("the service {name} failed on {node} ({how})");
     let remedy = format!("on {node} run journalctl -u {units}");
-    degraded(Code::ServiceFailed, text, remedy)
+    degraded(Code::ServiceFailed, text, remedy).with_advice([
+        repairs::log_of(node, "read the cause", &units),
+        Advice::manual(node, "correct it; the service then starts by itself"),
+    ])
 }
 
 /// `replctl auto-failover` is configured, but sends no reports.
@@ -241,6 +312,12 @@ pub(crate) fn no_auto_failover(
     };
     let text = format!("auto-failover is not running on {node}, so {effect}");
     // A restart also replaces a process of version 0.1, which sends no reports.
-    let remedy = format!("on {node} run systemctl restart replicator-failover@{resource}");
-    Finding::new(Code::NoAutoFailover, severity, text, remedy)
+    let command = format!("systemctl restart replicator-failover@{resource}");
+    Finding::new(
+        Code::NoAutoFailover,
+        severity,
+        text,
+        format!("on {node} run {command}"),
+    )
+    .with_advice([Advice::run(node, "start auto-failover", command)])
 }

@@ -1,190 +1,19 @@
-//! The verdict for each typical state of a cluster.
+//! The verdict's predictions for each typical state of a cluster.
 
-use std::path::Path;
+mod advice;
+mod scene;
+
+use replicator::status::Ailment;
 
 use super::*;
 use crate::admin::{
-    Finding, IntegrityStatus, Limits, SeqStatus, Severity, VerifyStatus, VolumeStatus,
+    Connection, Diagnosis, DiskState, Finding, Membership, PeerStatus, Replication, Role, Severity,
+    SilenceKind, Status, Suspended, UnlistedNode, faults,
 };
+use scene::Scene;
 
-/// The statuses of a cluster. At first all nodes answer and `a` is Primary. A witness is named `w`.
-struct Scene {
-    config: Config,
-    statuses: Vec<Result<Status, String>>,
-    reports: Vec<Report>,
-}
-
-impl Scene {
-    fn new(names: &str) -> Self {
-        let mut text = String::from(
-            "resource = \"pbx\"\njournal = { size = \"16MiB\" }\nvolume = [{ name = \"db\", size = \"64MiB\" }]\n",
-        );
-        for (index, name) in names.chars().enumerate() {
-            let role = if name == 'w' { "witness" } else { "data" };
-            text += &format!(
-                "[[node]]\nname = \"{name}\"\nrole = \"{role}\"\naddress = \"127.0.0.1:{}\"\ndata_dir = \"/d/%n\"\nrun_dir = \"/r/%n\"\n",
-                7000 + index
-            );
-        }
-        let config = Config::parse(Path::new("pbx.toml"), &text).unwrap();
-        let names: Vec<_> = config.nodes.iter().map(|n| n.name.clone()).collect();
-        let statuses = names.iter().map(|name| Ok(status(name, &names))).collect();
-        Self {
-            config,
-            statuses,
-            reports: Vec::new(),
-        }
-    }
-
-    fn index(&self, name: &str) -> usize {
-        self.config.node(name).unwrap().0
-    }
-
-    fn of(&mut self, name: &str) -> &mut Status {
-        let index = self.index(name);
-        self.statuses[index].as_mut().unwrap()
-    }
-
-    /// Returns the entry for `peer` in the status of `of`.
-    fn peer(&mut self, of: &str, peer: &str) -> &mut PeerStatus {
-        let mut peers = self.of(of).peers.iter_mut();
-        peers.find(|p| p.name == peer).unwrap()
-    }
-
-    /// Switches a node off, and updates the other nodes' statuses.
-    fn kill(&mut self, name: &str) {
-        let index = self.index(name);
-        self.statuses[index] = Err("nobody listens there".to_owned());
-        for status in self.statuses.iter_mut().flatten() {
-            for peer in status.peers.iter_mut().filter(|p| p.name == name) {
-                peer.connection = Connection::Connecting;
-                peer.replication = Replication::Off;
-                peer.disk_state = DiskState::DUnknown;
-            }
-            if status.primary.as_deref() == Some(name) {
-                status.primary = None;
-            }
-        }
-    }
-
-    /// Puts a node into a resync from the Primary.
-    fn resync(&mut self, name: &str, membership: Membership) {
-        let peer = self.peer("a", name);
-        peer.replication = Replication::SyncSource;
-        peer.disk_state = DiskState::Outdated;
-        peer.membership = Some(membership);
-        let status = self.of(name);
-        status.membership = Some(membership);
-        status.health = Health::Degraded;
-        status.volumes[0].disk_state = DiskState::Outdated;
-    }
-
-    /// Sets a node's health, reason and findings.
-    fn reports(&mut self, name: &str, health: Health, reason: &str, findings: Vec<Finding>) {
-        let status = self.of(name);
-        (status.health, status.health_reason) = (health, reason.into());
-        let report = Report::merge(status.clone(), findings);
-        *status = report.status.clone();
-        self.reports.retain(|other| other.node != name);
-        self.reports.push(report);
-    }
-
-    fn verdict(&self) -> Verdict {
-        let nodes = self.config.nodes.iter().zip(&self.statuses);
-        let answers: Vec<_> = nodes
-            .map(|(node, status)| Answer {
-                node: &node.name,
-                said: status.as_ref().map_err(String::as_str),
-            })
-            .collect();
-        verdict_of_reports(&self.config, &answers, &Vec::from_iter(&self.reports))
-    }
-
-    #[track_caller]
-    fn is(&self, health: Health, may_fail: usize, text: &str) {
-        let verdict = self.verdict();
-        assert_eq!(verdict.text, text);
-        assert_eq!((verdict.health, verdict.may_fail), (health, Some(may_fail)));
-        assert_eq!(verdict.serves.as_deref(), Some("a"));
-    }
-
-    #[track_caller]
-    fn nobody(&self, text: &str) {
-        let verdict = self.verdict();
-        assert_eq!(verdict.text, text);
-        assert_eq!((verdict.health, verdict.may_fail), (Health::Down, None));
-        assert_eq!(verdict.serves, None);
-    }
-}
-
-fn status(name: &str, all: &[String]) -> Status {
-    let role = |name: &str| match name {
-        "a" => Role::Primary,
-        "w" => Role::Witness,
-        _ => Role::Secondary,
-    };
-    let disk = |name: &str| match name {
-        "w" => DiskState::Diskless,
-        _ => DiskState::UpToDate,
-    };
-    let volume = VolumeStatus {
-        read_only: Some(false),
-        id: 0,
-        name: "db".into(),
-        size: 64 << 20,
-        disk_state: disk(name),
-        nbd_clients: Some(0),
-        uri: String::new(),
-    };
-    let peers = all.iter().filter(|peer| *peer != name);
-    let peers = peers.map(|peer| PeerStatus {
-        name: peer.clone(),
-        role: role(peer),
-        connection: Connection::Connected,
-        replication: Replication::Established,
-        disk_state: disk(peer),
-        membership: Some(Membership::Member),
-        fenced: Some(false),
-        feature_level: None,
-        durable_seq: None,
-        applied_seq: None,
-        behind_bytes: Some(0),
-        sync_percent: Some(100.0),
-        sync_left_bytes: None,
-        sync_bytes_per_second: None,
-        sync_seconds_left: None,
-        connection_reason: None,
-        encrypted: None,
-    });
-    Status {
-        resource: "pbx".into(),
-        node: name.into(),
-        role: role(name),
-        membership: Some(Membership::Member),
-        fenced: Some(false),
-        epoch: 3,
-        primary: Some("a".into()),
-        quorum: Some(true),
-        suspended: Suspended::No,
-        health: Health::Ok,
-        health_reason: String::new(),
-        notice: String::new(),
-        seq: SeqStatus::default(),
-        volumes: (name != "w").then_some(volume).into_iter().collect(),
-        peers: peers.collect(),
-        version: String::new(),
-        feature_level: None,
-        memory_locked: None,
-        last_progress_ms: None,
-        lease_left_ms: None,
-        strange_stores: None,
-        resync_lacks_room: None,
-        certificate_ends: None,
-        early: None,
-        limits: Limits::default(),
-        integrity: IntegrityStatus::default(),
-        verify: VerifyStatus::default(),
-    }
+fn fault(code: Code) -> Finding {
+    Finding::new(code, Severity::Degraded, "a fault", "repair it")
 }
 
 #[test]
@@ -243,105 +72,6 @@ fn two_data_nodes_alone_need_each_other() {
 }
 
 #[test]
-fn a_copy_on_a_hung_disk_does_not_count() {
-    let hangs = |names: &str, node: &str| {
-        let mut scene = Scene::new(names);
-        let finding = Finding::new(Code::DiskHangs, Severity::Degraded, "/j hangs", "");
-        let report = Report::merge(scene.of(node).clone(), vec![finding]);
-        *scene.of(node) = report.status.clone();
-        scene.reports.push(report);
-        scene
-    };
-    let text = "a serves; if another node fails now, I/O stops: a is waiting for its disk; a reports: /j hangs";
-    hangs("abc", "a").is(Health::Degraded, 0, text);
-    let text =
-        "a serves; if c fails now, I/O stops: b is waiting for its disk; b reports: /j hangs";
-    hangs("abc", "b").is(Health::Degraded, 0, text);
-    assert_eq!(hangs("abcde", "a").verdict().may_fail, Some(1));
-    assert!(hangs("abw", "a").verdict().text.contains("writes wait"));
-}
-
-#[test]
-fn a_node_that_left_the_config_file_without_drop_counts_as_down() {
-    let mut scene = Scene::new("abc");
-    let mut report = Report::from(scene.of("a").clone());
-    report.unlisted_nodes.push(UnlistedNode {
-        name: "d".into(),
-        votes: true,
-        holds_data: true,
-    });
-    scene.reports.push(report);
-    let text = "a serves; if another node fails now, I/O stops: d is missing from the config file, but still counted";
-    scene.is(Health::Degraded, 0, text);
-}
-
-#[test]
-fn each_reason_is_named_once_with_its_nodes() {
-    let mut scene = Scene::new("abc");
-    for name in ["b", "c"] {
-        scene.of(name).health = Health::Degraded;
-        scene.of(name).health_reason = "worn".into();
-    }
-    let text = "a serves; any one of the others may fail; b and c report: worn";
-    scene.is(Health::Degraded, 1, text);
-}
-
-#[test]
-fn a_reason_that_repeats_the_cause_is_omitted_and_findings_are_kept() {
-    let mut scene = Scene::new("abc");
-    scene.kill("c");
-    scene.reports("a", Health::Degraded, "c is away", Vec::new());
-    let text = "a serves; if another node fails now, I/O stops: c is down";
-    scene.is(Health::Degraded, 0, text);
-    let findings = vec![
-        Finding::new(Code::DiskFull, Severity::Degraded, "/d is full", "free it"),
-        Finding::new(Code::NoRestart, Severity::Notice, "a typo", ""),
-    ];
-    scene.reports("a", Health::Degraded, "c is away", findings);
-    let with_finding = format!("{text}; a reports: /d is full; free it");
-    scene.is(Health::Degraded, 0, &with_finding);
-    scene.of("a").version = "0.1.0".into();
-    scene.reports("a", Health::Degraded, "/j fails", Vec::new());
-    scene.is(Health::Degraded, 0, &format!("{text}; a reports: /j fails"));
-}
-
-#[test]
-fn a_resync_is_named_once_unless_it_lacks_room() {
-    let mut scene = Scene::new("abc");
-    scene.resync("c", Membership::Member);
-    scene.peer("c", "a").replication = Replication::SyncTarget;
-    scene.reports("a", Health::Degraded, "c resyncs", Vec::new());
-    scene.reports("c", Health::Degraded, "resyncing", Vec::new());
-    let text = "a serves; if b fails now, I/O stops: c is in a resync";
-    scene.is(Health::Degraded, 0, text);
-    scene.of("c").resync_lacks_room = Some(true);
-    scene.reports("c", Health::Degraded, "no room", Vec::new());
-    scene.is(Health::Degraded, 0, &format!("{text}; c reports: no room"));
-}
-
-#[test]
-fn a_lost_quorum_is_named_once_and_bad_data_is_added() {
-    let mut scene = Scene::new("abc");
-    scene.kill("a");
-    scene.kill("b");
-    scene.of("c").quorum = Some(false);
-    scene.reports("c", Health::Down, "no majority", Vec::new());
-    let text = "nobody serves: no node has quorum: a and b are down; start repld there";
-    scene.nobody(text);
-    scene.of("c").volumes[0].disk_state = DiskState::Outdated;
-    scene.reports("c", Health::Down, "damaged journal", Vec::new());
-    scene.nobody(&format!("{text}; c reports: damaged journal"));
-}
-
-#[test]
-fn promote_is_not_advised_where_no_node_has_the_data() {
-    let mut scene = Scene::new("abw");
-    scene.kill("a");
-    scene.of("b").volumes[0].disk_state = DiskState::Outdated;
-    assert!(!scene.verdict().text.contains("replctl promote"));
-}
-
-#[test]
 fn of_five_data_nodes_two_may_fail() {
     let mut scene = Scene::new("abcde");
     scene.is(Health::Ok, 2, "a serves; any 2 of the others may fail");
@@ -357,33 +87,175 @@ fn of_five_data_nodes_two_may_fail() {
 }
 
 #[test]
-fn a_node_that_an_operator_took_out_is_named_with_the_way_back() {
+fn a_host_may_stop_only_while_the_others_can_serve_without_it() {
+    use Stopping::*;
+    for names in ["abc", "abw"] {
+        let third = &names[2..];
+        let mut scene = Scene::new(names);
+        for node in ["a", "b", third] {
+            assert!(
+                matches!(scene.verdict().stop_of(node), Safe(_)),
+                "{node} of {names}"
+            );
+        }
+        scene.resync("b", Membership::Member);
+        let text = "no other node can take over from a: b is in a resync";
+        assert_eq!(scene.verdict().stop_of("a"), NotYet(text.into()));
+        assert!(matches!(scene.verdict().stop_of("b"), Degrades(_)));
+        scene.kill("b");
+        let text = format!("I/O on a stops without {third}: b is down");
+        assert_eq!(scene.verdict().stop_of(third), NotYet(text));
+        assert!(matches!(scene.verdict().stop_of("a"), NotYet(_)));
+        assert!(matches!(scene.verdict().stop_of("b"), Safe(_)));
+    }
+    assert!(matches!(Scene::new("ab").verdict().stop_of("b"), Never(_)));
+}
+
+#[test]
+fn without_a_primary_the_stop_of_the_last_data_node_gets_a_warning() {
+    let mut scene = Scene::new("abw");
+    scene.kill("a");
+    assert!(matches!(
+        scene.verdict().stop_of("b"),
+        Stopping::Degrades(_)
+    ));
+    assert!(matches!(scene.verdict().stop_of("w"), Stopping::Safe(_)));
     let mut scene = Scene::new("abc");
-    let peer = scene.peer("a", "c");
-    peer.membership = Some(Membership::Out);
-    peer.replication = Replication::Off;
-    peer.disk_state = DiskState::Outdated;
-    scene.reports("a", Health::Degraded, "run replctl return c", Vec::new());
-    let text = "a serves; if b fails now, I/O stops: c is out of the quorum; a reports: run replctl return c";
+    scene.kill("a");
+    assert!(matches!(scene.verdict().stop_of("b"), Stopping::Safe(_)));
+}
+
+#[test]
+fn a_copy_on_a_hung_disk_does_not_count() {
+    let hangs = |names: &str, node: &str| {
+        let mut scene = Scene::new(names);
+        scene.finds(node, fault(Code::DiskHangs));
+        scene
+    };
+    let text = "a serves; if another node fails now, I/O stops: a is waiting for its disk";
+    hangs("abc", "a").is(Health::Degraded, 0, text);
+    let text = "a serves; if c fails now, I/O stops: b is waiting for its disk";
+    hangs("abc", "b").is(Health::Degraded, 0, text);
+    assert_eq!(hangs("abcde", "a").verdict().may_fail, Some(1));
+    assert!(hangs("abw", "a").verdict().summary.contains("writes wait"));
+}
+
+#[test]
+fn a_node_that_left_the_config_file_without_drop_counts_as_down() {
+    let mut scene = Scene::new("abc");
+    scene.report("a").unlisted_nodes.push(UnlistedNode {
+        name: "d".into(),
+        votes: true,
+        holds_data: true,
+    });
+    let text = "a serves; if another node fails now, I/O stops: d is missing from the config file, but still counted";
     scene.is(Health::Degraded, 0, text);
+}
+
+#[test]
+fn the_primary_may_stop_only_if_another_node_would_run_the_service() {
+    let absent = |severity| faults::no_auto_failover(severity, "pbx", "b", false);
+    let mut later = fault(Code::DeadMount);
+    later.code = "from-a-later-version".into();
+    let codes = [
+        Code::ServiceFailed,
+        Code::DeadMount,
+        Code::DiskFull,
+        Code::SocketLost,
+    ];
+    let others = [absent(Severity::Notice), absent(Severity::Degraded), later];
+    for finding in codes.map(fault).into_iter().chain(others) {
+        let mut pair = Scene::with_failover("abx");
+        pair.finds("b", finding.clone());
+        let verdict = pair.verdict();
+        assert_eq!(verdict.may_stop, ["b", "x"], "{finding}");
+        assert!(
+            verdict
+                .summary
+                .starts_with("a serves; no other node can take over now: b is ")
+        );
+        assert!(matches!(verdict.stop_of("a"), Stopping::NotYet(_)));
+        assert_eq!(pair.codes(), std::slice::from_ref(&finding.code));
+
+        let mut three = Scene::with_failover("abc");
+        three.finds("b", finding);
+        assert_eq!(three.verdict().may_stop, ["a", "b", "c"]);
+    }
+    let notify = faults::no_program("b", "[notify] command", "it is missing");
+    for harmless in [fault(Code::CertificateEnds), notify] {
+        let mut pair = Scene::with_failover("abx");
+        pair.finds("b", harmless);
+        assert_eq!(pair.verdict().may_stop, ["a", "b", "x"]);
+    }
+}
+
+#[test]
+fn a_successor_needs_its_own_connections_and_no_fence() {
+    let mut scene = Scene::new("abx");
+    scene.cut("b", "x");
+    let text = "a serves; no other node can take over now: b is cut off from x";
+    scene.is(Health::Degraded, 1, text);
+    assert_eq!(scene.verdict().may_stop, ["b", "x"]);
+
+    let mut scene = Scene::new("abc");
+    for name in ["b", "c"] {
+        scene.peer("a", name).fenced = Some(true);
+    }
+    let text = "a serves; no other node can take over now: b and c are fenced";
+    scene.is(Health::Degraded, 1, text);
+
+    let mut scene = Scene::new("abw");
+    scene.config.policy.drop_after_ms = 0;
+    assert_eq!(scene.verdict().may_stop, ["w"], "b cannot commit alone");
+}
+
+#[test]
+fn a_witness_that_cannot_store_a_vote_does_not_count() {
+    let mut scene = Scene::new("abx");
+    scene.finds("x", fault(Code::DiskFailed));
+    assert_eq!(scene.verdict().may_stop, ["x"]);
+    let mut scene = Scene::new("abx");
+    scene.ails("x", Health::Down, Ailment::RolledBack, "rolled back");
+    scene.is(
+        Health::Degraded,
+        0,
+        "a serves; if b fails now, I/O stops: x is unable to vote",
+    );
+}
+
+#[test]
+fn no_node_may_stop_that_a_running_failover_needs() {
+    let mut scene = Scene::with_failover("abx");
+    scene.kill("a");
+    assert_eq!(scene.verdict().may_stop, [""; 0]);
+    scene.finds("b", fault(Code::ServiceFailed));
+    assert_eq!(scene.verdict().may_stop, ["b", "x"]);
+}
+
+#[test]
+fn a_host_that_is_cut_off_vouches_for_no_other_node() {
+    let mut scene = Scene::new("abc");
+    for name in ["a", "b"] {
+        scene.kill(name);
+        scene.silence(name, SilenceKind::NoAnswer);
+    }
+    scene.ails("c", Health::Down, Ailment::NoMajority, "no majority");
+    assert_eq!(scene.verdict().may_stop, ["c"]);
+    assert_eq!(scene.codes()[0], "not-connected");
 }
 
 #[test]
 fn without_a_primary_the_verdict_is_down_with_the_reason() {
     let mut scene = Scene::new("abc");
     scene.kill("a");
-    scene.nobody(
-        "nobody serves: no node is Primary; run replctl promote on the node that should serve",
-    );
+    scene.nobody("nobody serves: no node is Primary");
     scene.kill("b");
-    scene.of("c").quorum = Some(false);
-    scene.nobody("nobody serves: no node has quorum: a and b are down; start repld there");
+    scene.ails("c", Health::Down, Ailment::NoMajority, "no majority");
+    scene.nobody("nobody serves: no node has quorum: a and b are down");
     scene.of("c").epoch = 0;
-    scene.nobody(
-        "nobody serves: the first promotion needs all nodes: a and b are down; start repld there",
-    );
+    scene.nobody("nobody serves: the first promotion needs all nodes: a and b are down");
     scene.kill("c");
-    scene.nobody("nobody serves: no node answers; start repld on each host");
+    scene.nobody("nobody serves: no node answers");
 }
 
 #[test]
@@ -391,125 +263,61 @@ fn a_primary_without_a_majority_does_not_serve() {
     let mut scene = Scene::new("abc");
     scene.kill("b");
     scene.kill("c");
-    let status = scene.of("a");
-    status.quorum = Some(false);
-    status.suspended = Suspended::Quorum;
-    status.health = Health::Down;
-    status.health_reason = "a majority can not be reached".into();
-    scene.nobody("nobody serves: a is Primary, but cannot serve: a majority can not be reached");
+    scene.ails("a", Health::Down, Ailment::NoMajority, "no majority");
+    scene.of("a").suspended = Suspended::Quorum;
+    scene.nobody("nobody serves: a is Primary, but cannot serve without quorum: b and c are down");
 }
 
 #[test]
-fn of_two_primaries_the_newer_epoch_counts() {
+fn of_two_primaries_the_newer_epoch_counts_unless_they_have_forked() {
     let mut scene = Scene::new("abc");
     // b was frozen as Primary, and has not noticed its successor yet.
     let old = scene.of("b");
     (old.role, old.epoch) = (Role::Primary, 2);
     old.primary = Some("b".into());
     scene.is(Health::Ok, 1, "a serves; any one of the others may fail");
-    // After a forced promotion, the two are StandAlone.
     scene.peer("b", "a").connection = Connection::StandAlone;
-    let verdict = scene.verdict();
-    assert_eq!(verdict.health, Health::Degraded);
-    assert!(
-        verdict
-            .text
-            .contains("a and b both serve, with different data"),
-        "{}",
-        verdict.text
-    );
+    let text = "a and b both serve, with different data since a forced promotion";
+    scene.is(Health::Degraded, 0, text);
+    assert!(scene.verdict().is_split());
+    assert!(scene.commands().iter().all(|line| line.starts_with('!')));
 }
 
 #[test]
 fn an_unreachable_primary_serves_if_the_others_are_connected_to_it() {
     let mut scene = Scene::new("abc");
-    scene.statuses[0] = Err("no answer within 2 s".into());
-    let from_here = "a cannot be reached from this host: no answer within 2 s";
-    let text = format!("a serves; any one of the others may fail; {from_here}");
-    scene.is(Health::Degraded, 1, &text);
-    // b is down as well, also as seen from c.
-    scene.kill("b");
-    let text = format!("a serves; if another node fails now, I/O stops: b is down; {from_here}");
-    scene.is(Health::Degraded, 0, &text);
-}
-
-#[test]
-fn fenced_nodes_and_held_writes_are_named() {
-    let mut scene = Scene::new("abc");
-    for name in ["b", "c"] {
-        scene.peer("a", name).fenced = Some(true);
-    }
-    let text = "a serves; no other node can take over now: b and c are fenced";
-    scene.is(Health::Ok, 1, text);
-    let mut scene = Scene::new("abc");
-    let status = scene.of("a");
-    status.suspended = Suspended::User;
-    status.health = Health::Degraded;
-    let text = "a serves, with writes held until replctl resume-io; any one of the others may fail";
-    scene.is(Health::Degraded, 1, text);
-}
-
-#[test]
-fn network_faults_that_the_primary_cannot_see_degrade_the_verdict() {
-    let mut scene = Scene::new("abc");
-    scene.peer("b", "c").connection = Connection::Connecting;
-    assert_eq!(
-        scene.verdict().health,
-        Health::Ok,
-        "c may just have connected"
+    scene.silence("a", SilenceKind::NoAnswer);
+    scene.is(
+        Health::Degraded,
+        1,
+        "a serves; any one of the others may fail",
     );
-    scene.peer("c", "b").connection = Connection::Connecting;
-    assert_eq!(scene.verdict().health, Health::Degraded);
-    assert!(scene.verdict().text.contains("b and c"));
-
-    let mut scene = Scene::new("abc");
-    scene.statuses[2] = Err("no answer within 2 s".into());
-    assert_eq!(scene.verdict().health, Health::Degraded);
-    let older = crate::admin::client::ClientError::Older { node: "c".into() };
-    scene.statuses[2] = Err(older.to_string());
-    assert_eq!(scene.verdict().health, Health::Ok, "an upgrade is no fault");
-}
-
-impl Scene {
-    fn stopping(&self, name: &str) -> Stopping {
-        let nodes = self.config.nodes.iter().zip(&self.statuses);
-        let answers = nodes.map(|(node, status)| Answer {
-            node: &node.name,
-            said: status.as_ref().map_err(String::as_str),
-        });
-        stopping(&self.config, &Vec::from_iter(answers), &[], name)
-    }
+    assert_eq!(scene.codes(), ["unreachable"]);
+    scene.kill("b");
+    let text = "a serves; if another node fails now, I/O stops: b is down";
+    scene.is(Health::Degraded, 0, text);
 }
 
 #[test]
-fn a_host_may_stop_only_while_the_others_can_serve_without_it() {
-    use Stopping::*;
-    for names in ["abc", "abw"] {
-        let third = &names[2..];
-        let mut scene = Scene::new(names);
-        for node in ["a", "b", third] {
-            assert!(matches!(scene.stopping(node), Safe(_)), "{node} of {names}");
-        }
-        scene.resync("b", Membership::Member);
-        let text = "no other node can take over from a: b is in a resync";
-        assert_eq!(scene.stopping("a"), NotYet(text.into()));
-        assert!(matches!(scene.stopping("b"), Degrades(_)));
-        scene.kill("b");
-        let text = format!("I/O on a stops without {third}: b is down");
-        assert_eq!(scene.stopping(third), NotYet(text));
-        assert!(matches!(scene.stopping("a"), NotYet(_)));
-        assert!(matches!(scene.stopping("b"), Safe(_)));
-    }
-    assert!(matches!(Scene::new("ab").stopping("b"), Never(_)));
+fn a_version_without_remote_status_is_no_fault() {
+    let mut scene = Scene::new("abc");
+    scene.silence("c", SilenceKind::Older);
+    scene.is(Health::Ok, 1, "a serves; any one of the others may fail");
 }
 
 #[test]
-fn without_a_primary_the_stop_of_the_last_data_node_gets_a_warning() {
-    let mut scene = Scene::new("abw");
-    scene.kill("a");
-    assert!(matches!(scene.stopping("b"), Stopping::Degrades(_)));
-    assert!(matches!(scene.stopping("w"), Stopping::Safe(_)));
+fn the_released_functions_give_the_same_judgement() {
     let mut scene = Scene::new("abc");
-    scene.kill("a");
-    assert!(matches!(scene.stopping("b"), Stopping::Safe(_)));
+    scene.kill("c");
+    let (a, b) = (scene.report("a").clone(), scene.report("b").clone());
+    let answers = [
+        ("a", Ok(&a.status)),
+        ("b", Ok(&b.status)),
+        ("c", Err("off")),
+    ];
+    let answers = answers.map(|(node, said)| Answer { node, said });
+    let text = "a serves; if another node fails now, I/O stops: c is down";
+    assert_eq!(verdict(&scene.config, &answers).text, text);
+    let stop = super::compat::stopping(&scene.config, &answers, &[&a, &b], "b");
+    assert_eq!(stop, scene.verdict().stop_of("b"));
 }

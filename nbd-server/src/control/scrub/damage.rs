@@ -49,10 +49,10 @@ impl Dates {
         let mut findings = Vec::new();
         if !self.saved.damaged.is_empty() {
             let names: Vec<_> = self.saved.damaged.iter().map(String::as_str).collect();
-            findings.push(faults::damaged_blocks(&names));
+            findings.push(faults::damaged_blocks(config, &status.node, &names));
         }
         if view.integrity.lost_blocks > self.lost_repaired {
-            findings.push(faults::lost_blocks(&status.node));
+            findings.push(faults::lost_blocks(config, &status.node));
         }
         findings
     }

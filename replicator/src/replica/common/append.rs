@@ -123,7 +123,9 @@ impl AppendGate {
         seq: Seq,
     ) -> Result<(), Fault> {
         if seq < disk.committed() {
-            return Err(Fault::fatal("it asked to discard committed records"));
+            return Err(Fault::Conflict(
+                "the Primary asked to discard committed records",
+            ));
         }
         if disk.is_journal_idle() {
             let before = disk.log().tail().id;

@@ -11,6 +11,9 @@ pub(crate) enum Fault {
     Disconnect(ConnId, DropReason),
     /// The node must stop serving and replicating until it is restarted.
     Fatal(Failure),
+    /// Like `Fatal`, because the Primary's log contradicts what this node holds as committed. That
+    /// happens only after a voter was restored from an old copy (S3).
+    Conflict(&'static str),
 }
 
 impl Fault {

@@ -98,6 +98,12 @@ impl Confirmation {
         other_of_two(config, own).filter(|other| other.incarnation == stopped)
     }
 
+    /// Whether a confirmed stop of the last Primary would meet F3.
+    pub(crate) fn could_replace_vote<M: Memory>(&self, disk: &Disk<M>) -> bool {
+        let both = disk.log().config().zip(self.announced);
+        both.is_some_and(|(own, (_, at))| own.at == at && at.seq <= disk.committed())
+    }
+
     /// Whether the confirmation stands in for the other node's vote in this node's promotion under
     /// `config` (F3).
     pub(crate) fn replaces_vote<M: Memory>(&self, disk: &Disk<M>, config: &ClusterConfig) -> bool {

@@ -89,7 +89,7 @@ pub(crate) fn store_config<M: Memory>(
 ) -> Result<Version, Fault> {
     let (at, own) = (told.config.at, disk.log().config());
     if own.is_some_and(|own| own.at == at && own.config != told.config.config) {
-        return Err(Fault::fatal(
+        return Err(Fault::Conflict(
             "two configs have the same id but different contents",
         ));
     }

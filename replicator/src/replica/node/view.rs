@@ -4,8 +4,10 @@ use super::Replica;
 use crate::memory::Memory;
 use crate::replica::common::configs::Configs;
 use crate::replica::common::local::{is_fenced, journal_floor};
+use crate::replica::common::peer::Peer;
 use crate::replica::consensus::ballots::missing_data_advice;
 use crate::replica::status::HealthFacts;
+use crate::status::Ailment;
 use crate::types::*;
 use crate::view::*;
 
@@ -13,6 +15,10 @@ impl<M: Memory> Replica<M> {
     /// A snapshot of the node's state.
     #[must_use]
     pub fn view(&self) -> View {
+        self.view_with_ailment().0
+    }
+
+    fn view_with_ailment(&self) -> (View, Option<Ailment>) {
         let (status, role, now, me) = (self.status(), self.role(), self.env.now(), self.env.me());
         let (configs, repairs) = (Configs::of(&self.disk), self.read_repair.counts());
         // A Primary that moves to a higher epoch is still shown as Primary, because its clients
@@ -54,7 +60,11 @@ impl<M: Memory> Replica<M> {
                 .unapplied_since()
                 .map_or(0, |since| now.since(since)),
             journal_floor: journal_floor(&self.disk),
-            disk_state: status.disk_state(),
+            disk_state: if self.lifecycle.has_conflict && !self.env.is_witness() {
+                DiskState::Consistent
+            } else {
+                status.disk_state()
+            },
             failed: self.lifecycle.failure.is_some(),
             disks_hang: self.lifecycle.disks_hang,
             strange_stores: self.disk.foreign_stores().any(),
@@ -92,14 +102,16 @@ impl<M: Memory> Replica<M> {
         };
         let facts = HealthFacts {
             failure: self.lifecycle.failure,
-            lacks_room: self.volume_changes.lacks_room(),
+            has_conflict: self.lifecycle.has_conflict,
+            lacking_volumes: self.volume_changes.lacking(),
             has_worn_blocks: self.read_repair.has_worn_blocks(now),
             expects_primary: self.ballots.is_candidate() || lease_wait_ns > 0,
             missing_data: missing_data_advice(configs, &self.peers, role),
         };
-        (view.health, view.health_reason) = status.verdict(&view, &facts);
+        let ailment;
+        (view.health, ailment, view.health_reason) = status.verdict(&view, &facts);
         view.notice = status.notice(&view, &facts);
-        view
+        (view, ailment)
     }
 
     /// How far each follower has acknowledged the log. `None` unless this node is Primary.
@@ -134,7 +146,14 @@ impl<M: Memory> Replica<M> {
             .flat_map(|c| &c.config.nodes);
         let unlisted = entries.filter(|n| n.counts() && self.env.node_named(&n.name).is_none());
         let (verifications_ended, damaged) = self.verifier.damage();
+        let status = self.status();
+        let outsider = |peer: &Peer| Some((peer.node(), status.why_outside(peer)?));
+        let lacking = self.volume_changes.lacking().unwrap_or_default();
         Diagnosis {
+            ailment: self.view_with_ailment().1,
+            outsiders: self.peers.iter().filter_map(outsider).collect(),
+            lacking_volumes: lacking.iter().copied().collect(),
+            can_succeed_alone: self.confirmation.could_replace_vote(&self.disk),
             unlisted: unlisted.copied().collect(),
             verifications_ended,
             damaged_nodes: damaged.bits(),

@@ -160,7 +160,7 @@ impl<B: Buffer> Follower<B> {
             return Ok(Offered::Wait);
         }
         if header.prev_checksum != tail.checksum {
-            return Err(Fault::fatal(
+            return Err(Fault::Conflict(
                 "two batches have the same id but different contents",
             ));
         }

@@ -75,6 +75,8 @@ async fn an_update_ends_and_omits_the_parts_that_the_browser_has() {
 #[tokio::test]
 async fn the_first_view_after_a_pause_does_not_show_old_answers() {
     let board = board::Board::new(Scene::new("login").config, 0);
-    board.note(0, |info| info.disk = Some(Err("last week".into())));
+    board.note(0, |info| {
+        info.disk = Some(Err("last week".to_owned().into()))
+    });
     assert!(board.view().await[0].disk.is_none());
 }

@@ -57,7 +57,7 @@ fn shown(text: &str) -> String {
             host: Some(Ok(Arc::new(facts(text)))),
         },
         NodeInfo {
-            disk: Some(Err(text.into())),
+            disk: Some(Err(text.to_owned().into())),
             host: Some(Err(text.into())),
         },
     ];

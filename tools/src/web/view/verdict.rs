@@ -2,62 +2,70 @@
 //! another failure, and the events of the last day.
 
 use maud::{Markup, html};
-use nbd_server::admin::{Answer, Health, verdict_of_reports};
+use nbd_server::admin::{Cause, Health, Judgement};
 
 use super::history::news;
 use super::name;
 use crate::web::board::{Board, NodeInfo};
 
 pub(super) fn part(board: &Board, infos: &[NodeInfo]) -> Markup {
-    let nodes = board.config.nodes.iter().zip(infos);
-    let answers = nodes.filter_map(|(node, info)| {
-        let said = info.disk.as_ref()?;
-        let said = said
-            .as_ref()
-            .map(|report| &report.status)
-            .map_err(String::as_str);
-        Some(Answer {
-            node: &node.name,
-            said,
-        })
-    });
-    let answers: Vec<_> = answers.collect();
-    if answers.is_empty() {
+    let replies = infos
+        .iter()
+        .map(|info| info.disk.as_ref().map(Result::as_deref));
+    let replies: Vec<_> = replies.collect();
+    if replies.iter().all(Option::is_none) {
         return html! { div.verdict { h1 { "Connecting to the nodes" } } };
     }
-    let reports = infos
-        .iter()
-        .filter_map(|info| info.disk.as_ref()?.as_deref().ok());
-    let found = verdict_of_reports(&board.config, &answers, &Vec::from_iter(reports));
+    let found = Judgement::new(&board.config, &replies);
     let class = match found.health {
         Health::Ok => "good",
-        Health::Degraded => "warn",
-        Health::Down => "bad",
+        Health::Degraded if !found.is_split() => "warn",
+        Health::Degraded | Health::Down => "bad",
     };
-    // The verdict starts with the same words as the heading, so strip them from it.
-    let serves = found.serves.as_ref().map_or_else(
-        || "nobody serves".to_owned(),
-        |node| format!("{node} serves"),
-    );
-    let more = found.text.strip_prefix(&serves).unwrap_or(&found.text);
     html! {
         div class={ "verdict " (class) } {
-            h1 {
-                @match &found.serves {
-                    Some(node) => { (name(node)) " serves" }
-                    None => "Nobody serves",
+            @if found.is_split() {
+                h1 { "Split brain" }
+                p.may { (found.summary) }
+            } @else {
+                h1 {
+                    @match &found.serves {
+                        Some(node) => { (name(node)) " serves" }
+                        None => "Nobody serves",
+                    }
                 }
+                p.may { (sentence(&found.outlook, board)) }
             }
-            p.may { (sentence(more)) }
+            @for found in &found.causes { (cause(found)) }
             (news(board, infos))
         }
     }
 }
 
-/// Turns the remainder of a text into a sentence: strips leading punctuation and capitalises the
-/// first letter.
-fn sentence(text: &str) -> String {
-    let text = text.trim_start_matches([';', ':', ',', ' ']);
+/// Renders a cause and its steps. A command is a block that is never wrapped.
+fn cause(cause: &Cause) -> Markup {
+    html! {
+        div.cause {
+            p { strong { (name(&cause.text)) } " " span.quiet { "[" (cause.code) "]" } }
+            @for step in &cause.advice {
+                p.step { "On " (name(&step.host)) ": " (name(&step.text)) }
+                @if let Some(loses) = &step.loses { p.loses { "This can lose " (name(loses)) } }
+                @if let Some(command) = &step.command { pre { code { (command) } } }
+            }
+        }
+    }
+}
+
+/// Capitalises the first letter, unless the text begins with a node's name.
+fn sentence(text: &str, board: &Board) -> String {
+    if board
+        .config
+        .nodes
+        .iter()
+        .any(|node| text.split(' ').next() == Some(&node.name))
+    {
+        return text.to_owned();
+    }
     let mut chars = text.chars();
     let first = chars.next().map(|c| c.to_uppercase().to_string());
     first.unwrap_or_default() + chars.as_str()

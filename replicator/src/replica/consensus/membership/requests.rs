@@ -6,6 +6,7 @@ use crate::io::*;
 use crate::memory::Memory;
 use crate::meta::config::{ClusterConfig, Standing};
 use crate::replica::common::peer::{Exclusion, Peer};
+use crate::replica::common::text::WITNESS_RESET;
 use crate::types::*;
 use crate::wire::hello::FEATURE_LEVEL;
 
@@ -56,6 +57,8 @@ impl<M: Memory> Planner<'_, M> {
             self.env.name_or_number(node),
             self.configs.entry(self.env, node),
         );
+        let is_witness = self.env.config().is_witness(node);
+        let has_other_history = self.peers.get(node).is_some_and(Peer::has_other_history);
         let peer = self.peers.get(node);
         let text = match self.peers.report_of(node) {
             _ if peer.is_some_and(Peer::has_copy) => format!(
@@ -67,7 +70,13 @@ impl<M: Memory> Planner<'_, M> {
             {
                 format!("{name} cannot be admitted now: {}", why.reason())
             }
-            None if self.peers.get(node).is_some_and(Peer::has_other_history) => format!(
+            None if is_witness && has_other_history => {
+                format!("{name} has another history, so {WITNESS_RESET}")
+            }
+            None if is_witness => format!(
+                "{name} is not connected: replctl status --all shows why; correct that and try again"
+            ),
+            None if has_other_history => format!(
                 "{name} has another history, and `replctl invalidate --force` there discards its \
                  data: copy what you need from it, run that, and try again"
             ),
@@ -81,7 +90,7 @@ impl<M: Memory> Planner<'_, M> {
                      instead"
                 ),
                 // A witness has no data to lose, and the next config replaces its own.
-                None if !report.fresh && !self.env.config().is_witness(node) => format!(
+                None if !report.fresh && !is_witness => format!(
                     "{name} is not freshly created: if its data may be discarded, stop repld \
                      there, run `replctl create --wipe --seed`, start repld and try again"
                 ),
@@ -296,7 +305,7 @@ impl<M: Memory> Planner<'_, M> {
                  replctl status"
             )),
             Goal::In(_) if self.has_lease && !is_connected => AdminError::Failed(format!(
-                "{name} does not count yet, because it is not connected: start repld there. It \
+                "{name} does not count yet, because it is not connected: start it. It \
                  joins automatically when it has caught up"
             )),
             Goal::In(_) if self.has_lease => AdminError::Failed(format!(

@@ -1,0 +1,250 @@
+//! The steps that findings and verdicts advise. Each names only commands that its host has: the
+//! host of `repl-witness` has neither `repld` nor `replctl`.
+
+use super::Advice;
+use super::advice::config_option;
+use crate::config::{Config, Node};
+use crate::shell::quoted;
+
+/// The daemon of a node.
+pub(super) fn program(node: &Node) -> &'static str {
+    if node.runs_repl_witness() {
+        "repl-witness"
+    } else {
+        "repld"
+    }
+}
+
+fn unit(node: &Node) -> String {
+    match node.runs_repl_witness() {
+        true => "repl-witness".to_owned(),
+        false => format!("repld@{}", node.resource),
+    }
+}
+
+fn systemctl(node: &Node, verb: &str) -> Advice {
+    let (text, unit) = (format!("{verb} {}", program(node)), unit(node));
+    Advice::run(&node.name, text, format!("systemctl {verb} {unit}"))
+}
+
+pub(super) fn start(node: &Node) -> Advice {
+    systemctl(node, "start")
+}
+
+pub(super) fn restart(node: &Node) -> Advice {
+    systemctl(node, "restart")
+}
+
+/// Shows the end of the log of `units`, which are joined by ` -u `.
+pub(super) fn log_of(host: &str, text: &str, units: &str) -> Advice {
+    Advice::run(
+        host,
+        text,
+        format!("journalctl -u {units} -n 50 --no-pager"),
+    )
+}
+
+pub(super) fn log(node: &Node) -> Advice {
+    log_of(&node.name, "read its log", &unit(node))
+}
+
+pub(super) fn failover_log(config: &Config, host: &str) -> Advice {
+    let text = "wait a few seconds; if no node takes over, read the log";
+    log_of(
+        host,
+        text,
+        &format!("replicator-failover@{}", config.resource),
+    )
+}
+
+pub(super) fn wait(host: &str) -> Advice {
+    Advice::manual(host, "wait, because it catches up by itself")
+}
+
+/// For a fault whose repair depends on the state of nodes that were not asked.
+pub(super) fn ask_all(config: &Config, host: &str) -> Advice {
+    Advice::replctl(
+        config,
+        host,
+        "ask all nodes for the next step",
+        "status --all",
+    )
+}
+
+pub(super) fn adjust(config: &Config, host: &str) -> Advice {
+    Advice::replctl(config, host, "reload the config", "adjust")
+}
+
+pub(super) fn repair_blocks(config: &Config, host: &str) -> Advice {
+    Advice::replctl(
+        config,
+        host,
+        "compare and repair all copies",
+        "verify --repair",
+    )
+}
+
+pub(super) fn list_again(config: &Config, host: &str, missing: &str) -> [Advice; 2] {
+    let text = format!(
+        "add {missing} to {} again; to remove a node, drop it first",
+        config.file.display()
+    );
+    [Advice::manual(host, text), adjust(config, host)]
+}
+
+pub(super) fn unfence(config: &Config, host: &str, node: &str) -> Advice {
+    let command = format!("repl-fence unfence {node}{}", config_option(config));
+    Advice::run(
+        host,
+        format!("lift the fence once {node} is fit to serve"),
+        command,
+    )
+}
+
+pub(super) fn admit(config: &Config, primary: &str, node: &str) -> Advice {
+    let (text, arguments) = (format!("admit {node}"), format!("replace {node}"));
+    Advice::replctl(config, primary, text, &arguments).confirmed(node)
+}
+
+pub(super) fn create(config: &Config, host: &str) -> Advice {
+    let (option, resource) = (config_option(config), &config.resource);
+    let command = format!("replctl create{option} && systemctl start repld@{resource}");
+    Advice::run(
+        host,
+        "only if its disks are lost, create the node on empty ones",
+        command,
+    )
+    .losing("the copy on its former disks")
+}
+
+/// Creates a node again. `create` are the options of `replctl create`.
+fn recreate(config: &Config, host: &str, text: &str, create: &str) -> Advice {
+    let (option, unit) = (config_option(config), format!("repld@{}", config.resource));
+    let command = format!(
+        "systemctl stop {unit} && replctl create {create}{option} && systemctl start {unit}"
+    );
+    Advice::run(host, text, command)
+}
+
+pub(super) fn refill(config: &Config, host: &str) -> Advice {
+    let text = "if the original disk is gone for good, fill the new one from the Primary";
+    Advice::replctl(config, host, text, "invalidate")
+        .confirmed(&config.resource)
+        .losing("everything on the disk that is now at the store's path")
+}
+
+/// Discards the data of `host`, so that `keeper` can admit it.
+pub(super) fn discard(config: &Config, host: &str, keeper: &str, is_primary: bool) -> Advice {
+    let (option, resource) = (config_option(config), &config.resource);
+    let mut commands = Vec::new();
+    if is_primary && config.failover.is_some() {
+        commands.push(format!("systemctl stop replicator-failover@{resource}"));
+    }
+    if is_primary {
+        commands.push(format!("replctl demote --force{option}"));
+    }
+    // Without `--force` the command waits for a resync, which starts only after `replace`.
+    commands.push(format!(
+        "echo {resource} | replctl invalidate --force{option}"
+    ));
+    let text = format!("to keep the data of {keeper}, discard the data here");
+    Advice::run(host, text, commands.join(" && "))
+        .losing(format!("every write that only {host} has"))
+}
+
+pub(super) fn end_split(config: &Config, one: &str, other: &str) -> [Advice; 3] {
+    let text = format!(
+        "choose the side to keep, and on the other side stop the service and copy any files that \
+         you need; {one} is usually the one that was promoted by force"
+    );
+    [
+        Advice::manual(other, text),
+        discard(config, other, one, true),
+        discard(config, one, other, true),
+    ]
+}
+
+pub(super) fn end_conflict(config: &Config, host: &str, primary: Option<&str>) -> Vec<Advice> {
+    let text = "copy data_dir and the stores to a safe place, and choose the side to keep";
+    let give_up = primary.map(|primary| {
+        let text = format!("to keep the data of {primary}, create this node again");
+        recreate(config, host, &text, "--wipe --seed")
+            .losing(format!("the acknowledged writes that only {host} has"))
+    });
+    [Advice::manual(host, text)]
+        .into_iter()
+        .chain(give_up)
+        .collect()
+}
+
+pub(super) fn end_other_resource(config: &Config, host: &str, primary: &str) -> Vec<Advice> {
+    let text = format!(
+        "if the addresses are right and {primary} has the data to keep, create this node again"
+    );
+    vec![
+        Advice::manual(
+            host,
+            "check that the addresses in the config lead to the right hosts",
+        ),
+        recreate(config, host, &text, "--wipe --seed").losing(format!("all data on {host}")),
+    ]
+}
+
+pub(super) fn confirm_stopped(
+    config: &Config,
+    host: &str,
+    other: &str,
+    is_primary: bool,
+) -> Advice {
+    let option = config_option(config);
+    let mut command = format!("echo {other} | replctl confirm-stopped {other}{option}");
+    if !is_primary {
+        command += &format!(" && replctl promote{option}");
+    }
+    let text = format!("if you are certain that {other} is switched off, continue without it");
+    Advice::run(host, text, command).losing(format!(
+        "the writes of one side, if {other} is still running"
+    ))
+}
+
+/// A forced promotion. The caller names the loss.
+pub(super) fn force(config: &Config, host: &str, condition: &str) -> Advice {
+    let text = format!("only {condition}, continue with this copy alone");
+    Advice::replctl(config, host, text, "promote --force").confirmed(&config.resource)
+}
+
+pub(super) fn enrol(config: &Config, host: &str, witness: &Node) -> Advice {
+    let (option, ip) = (config_option(config), witness.address.ip());
+    let command = format!("replctl certs witness{option} | ssh {ip} repl-witness add");
+    Advice::run(
+        host,
+        format!("enrol the cluster on {}", witness.name),
+        command,
+    )
+}
+
+/// Gives a witness an empty state, and admits it. `cluster` is the name that `repl-witness` has for
+/// the cluster, which a released version does not report.
+pub(super) fn reset_witness(
+    config: &Config,
+    witness: &Node,
+    cluster: Option<&str>,
+    primary: &str,
+) -> Vec<Advice> {
+    let (host, text) = (witness.name.as_str(), "delete the witness's old votes");
+    let mut steps = vec![match cluster {
+        _ if !witness.runs_repl_witness() => recreate(config, host, text, "--wipe"),
+        Some(name) => Advice::run(host, text, format!("repl-witness remove {}", quoted(name))),
+        None => Advice::manual(
+            host,
+            "run repl-witness remove with the name that repl-witness list shows",
+        ),
+    }];
+    steps.extend(
+        witness
+            .runs_repl_witness()
+            .then(|| enrol(config, primary, witness)),
+    );
+    steps.push(admit(config, primary, host));
+    steps
+}

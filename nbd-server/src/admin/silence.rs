@@ -1,0 +1,63 @@
+//! Why a node gave no status, as a code for the verdict and as a text for the operator.
+
+use std::{fmt, io};
+
+use super::client::ClientError;
+
+/// The kind of a failed query.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SilenceKind {
+    /// The host answers, but nothing listens at the node's address.
+    NotListening,
+    /// Nothing came back: the host is off or cut off, or the program hangs.
+    NoAnswer,
+    /// A program answers there, but one of the two sides does not accept the other.
+    Refused,
+    /// The node runs a version that reports its status only on its own host.
+    Older,
+}
+
+impl SilenceKind {
+    pub(super) fn of_socket(error: &io::Error) -> Self {
+        match error.kind() {
+            io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound => Self::NotListening,
+            _ => Self::NoAnswer,
+        }
+    }
+}
+
+/// A failed query of a node's status.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Silence {
+    /// What happened.
+    pub kind: SilenceKind,
+    /// The error message.
+    pub why: String,
+}
+
+impl From<ClientError> for Silence {
+    fn from(error: ClientError) -> Self {
+        let kind = match &error {
+            ClientError::Absent { source, .. } => SilenceKind::of_socket(source),
+            ClientError::Older { .. } => SilenceKind::Older,
+            ClientError::OtherNode { .. } => SilenceKind::Refused,
+            _ => SilenceKind::NoAnswer,
+        };
+        let why = error.to_string();
+        Self { kind, why }
+    }
+}
+
+/// A failure of which only the message is known.
+impl From<String> for Silence {
+    fn from(why: String) -> Self {
+        let kind = SilenceKind::NoAnswer;
+        Self { kind, why }
+    }
+}
+
+impl fmt::Display for Silence {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.why)
+    }
+}

@@ -1,0 +1,313 @@
+//! Finds the cause of each fault. An effect of another cause, such as a lost quorum on each node or
+//! the Primary's lost redundancy, gets no entry of its own.
+
+mod links;
+
+use replicator::status::Ailment;
+
+use super::quorum::Quorum;
+use super::survey::{Service, Survey, ailment, followed, outsider};
+use super::{Cause, Urgency, outage};
+use crate::admin::{Advice, Code, Finding, Health, Report, Role, Severity, repairs};
+use crate::config::{Node, NodeRole};
+
+/// Returns the causes, the most urgent first. A node that is not `ok` always leads to one.
+pub(super) fn find(
+    survey: &Survey<'_>,
+    service: Service<'_>,
+    quorum: Option<&Quorum<'_>>,
+) -> Vec<Cause> {
+    // Any other repair would be undone on the side that is given up.
+    if let Service::Split(one, other) = service {
+        let text = format!("each write to {one} or {other} is missing on the other one");
+        let cause = Cause::new(Code::SplitBrain, None, Urgency::First, text);
+        return vec![cause.with(repairs::end_split(survey.config, one, other))];
+    }
+    let primary = service.serving();
+    let mut causes = links::find(survey, primary);
+    for node in survey.nodes().filter(|node| !survey.is_away(&node.name)) {
+        let report = survey.report(&node.name);
+        causes.extend(report.and_then(|report| of_state(survey, primary, node, report)));
+        causes.extend(of_membership(survey, primary, node));
+        causes.extend(of_fence(survey, quorum, &node.name));
+        for cause in report.iter().flat_map(|r| of_findings(survey, r)) {
+            // The node that ran a verification reports the same damage as the damaged node.
+            if causes.iter().all(|c| c.text != cause.text) {
+                causes.push(cause);
+            }
+        }
+    }
+    if let Some(quorum) = quorum {
+        let remaining = seen_by_primary(survey, quorum, &causes);
+        causes.extend(remaining);
+    }
+    if primary.is_none() {
+        causes.extend(outage::cause(survey, service, &causes));
+    }
+    if causes.iter().all(|cause| cause.urgency == Urgency::Notice) {
+        let unwell = survey.nodes().filter_map(|node| {
+            let report = survey.report(&node.name)?;
+            (report.health != Health::Ok).then(|| in_own_words(node, &report.health_reason))
+        });
+        causes.extend(unwell);
+    }
+    causes.sort_by_key(|cause| cause.urgency);
+    causes
+}
+
+/// A fault of which only the node's text is known.
+fn in_own_words(node: &Node, reason: &str) -> Cause {
+    let text = format!("{} reports: {reason}", node.name);
+    Cause::new(Code::NodeFault, Some(&node.name), Urgency::Fault, text).with([repairs::log(node)])
+}
+
+fn of_findings(survey: &Survey<'_>, report: &Report) -> Vec<Cause> {
+    let name = report.node.as_str();
+    let has_rift = ailment(report) == Some(Ailment::OtherHistory);
+    let cause = |finding: &Finding| {
+        let urgency = match (finding.code(), finding.severity) {
+            // The cause for the link says more.
+            (Some(Code::Standalone), _) if finding.advice.is_empty() => return None,
+            // A node must not be promoted with the history that it is about to give up.
+            (Some(Code::NoAutoFailover), _) if has_rift && is_outside(survey, name) => return None,
+            (Some(Code::NoAutoFailover), Severity::Notice) => Urgency::Notice,
+            (_, Severity::Notice) => return None,
+            (_, Severity::Down) => Urgency::Absence,
+            (_, Severity::Degraded) => Urgency::Fault,
+        };
+        let in_words = finding.advice.is_empty() && !finding.remedy.is_empty();
+        let remedy = in_words.then(|| Advice::manual(name, &finding.remedy));
+        Some(Cause {
+            code: finding.code.clone(),
+            node: Some(name.to_owned()),
+            text: finding.text.clone(),
+            advice: finding.advice.iter().cloned().chain(remedy).collect(),
+            urgency,
+        })
+    };
+    report.findings.iter().filter_map(cause).collect()
+}
+
+/// Whether a Primary has another history than this node.
+fn is_outside(survey: &Survey<'_>, name: &str) -> bool {
+    let mut primaries = survey.reports().filter(|r| r.role == Role::Primary);
+    primaries.any(|primary| survey.rift(&primary.node, name).is_some())
+}
+
+/// The cause for the state of a node's own copy.
+fn of_state(
+    survey: &Survey<'_>,
+    primary: Option<&str>,
+    node: &Node,
+    report: &Report,
+) -> Option<Cause> {
+    let (config, name) = (survey.config, node.name.as_str());
+    let text = format!("{name}: {}", report.state_headline());
+    let cause = |code, urgency| Cause::new(code, Some(name), urgency, &text);
+    let manual = |text| Advice::manual(name, text);
+    Some(match ailment(report)? {
+        Ailment::Failed | Ailment::DisksHang
+            if report.has(Code::DiskFailed) || report.has(Code::DiskHangs) =>
+        {
+            return None;
+        }
+        Ailment::Failed => cause(Code::DiskFailed, Urgency::Absence).with([
+            repairs::log(node),
+            manual("correct the fault that the log names"),
+            repairs::restart(node),
+        ]),
+        Ailment::DisksHang => cause(Code::DiskHangs, Urgency::Absence)
+            .with([manual("check its disks, and the kernel's log")]),
+        Ailment::Conflict if node.role == NodeRole::Witness => {
+            cause(Code::Conflict, Urgency::Absence).with(reset(survey, primary, node))
+        }
+        Ailment::Conflict => {
+            let text = format!(
+                "{name} has acknowledged writes that the Primary lacks, because a witness or a \
+                 host was restored from an old copy; its disks are sound"
+            );
+            Cause::new(Code::Conflict, Some(name), Urgency::First, text)
+                .with(repairs::end_conflict(config, name, primary))
+        }
+        Ailment::ForeignStores => cause(Code::WrongStore, Urgency::Absence)
+            .with([
+                manual("put the original disk back, or set `store` to its new path"),
+                repairs::restart(node),
+            ])
+            .with(primary.map(|_| repairs::refill(config, name))),
+        Ailment::WornBlocks => {
+            cause(Code::DamagedBlocks, Urgency::Fault).with([manual("replace the store's disk")])
+        }
+        Ailment::LacksVolumes if report.has(Code::StaleConfig) => return None,
+        Ailment::NoRoom | Ailment::LacksVolumes => {
+            cause(Code::NoRoom, Urgency::Fault).with([manual(
+                "free space in data_dir and on the stores, or enlarge them",
+            )])
+        }
+        Ailment::Held => {
+            let text = "release the writes, unless a backup is still copying the stores";
+            cause(Code::Held, Urgency::First).with([Advice::replctl(
+                config,
+                name,
+                text,
+                "resume-io",
+            )])
+        }
+        Ailment::RolledBack => {
+            cause(Code::Outdated, Urgency::Passing).with(primary.map(|_| repairs::wait(name)))
+        }
+        Ailment::Behind if followed(report).is_some() => {
+            cause(Code::Outdated, Urgency::Passing).with([repairs::wait(name)])
+        }
+        // Only the reason has the outcome of the fence handler.
+        Ailment::NoMajority if config.fence_peer.is_some() => {
+            in_own_words(node, &report.state_reason())
+        }
+        Ailment::Other => in_own_words(node, &report.state_reason()),
+        _ => return None,
+    })
+}
+
+/// The steps that give a witness a new, empty state and admit it.
+fn reset(survey: &Survey<'_>, primary: Option<&str>, witness: &Node) -> Vec<Advice> {
+    let diagnosis = survey
+        .report(&witness.name)
+        .and_then(|r| r.diagnosis.as_ref());
+    let cluster = diagnosis.and_then(|diagnosis| diagnosis.witness_cluster.as_deref());
+    primary.map_or_else(Vec::new, |primary| {
+        repairs::reset_witness(survey.config, witness, cluster, primary)
+    })
+}
+
+/// The cause for a node that runs, but takes no part in the resource.
+fn of_membership(survey: &Survey<'_>, primary: Option<&str>, node: &Node) -> Option<Cause> {
+    let (config, name) = (survey.config, node.name.as_str());
+    let own = survey.report(name).and_then(ailment);
+    let (why, other) = match primary.filter(|primary| *primary != name) {
+        Some(primary) => {
+            let judge = survey.report(primary).filter(|r| r.diagnosis.is_some());
+            // The Primary can admit only a node that it reaches.
+            let out = judge.map_or(own, |report| outsider(report, name));
+            let out = out.filter(|_| !survey.is_cut(primary, name));
+            (survey.rift(primary, name).or(out)?, primary)
+        }
+        None if primary.is_some() => return None,
+        None => {
+            let rift = |other| Some((survey.rift(name, other)?, other));
+            let mut others = survey.names().filter(|other| *other != name);
+            let first = |other: &&str| name < *other || survey.report(other).is_none();
+            let seen = others.find_map(|other| rift(Some(other).filter(first)?));
+            survey.report(name)?;
+            seen.or(Some((own?, "")))?
+        }
+    };
+    let is_witness = node.role == NodeRole::Witness;
+    let why = match why {
+        // `replace` is refused until one of the two copies is stopped.
+        _ if is_witness && survey.reports().any(|r| r.votes.copied.is_some()) => return None,
+        // A witness has no data to discard first.
+        Ailment::FormerDisks if is_witness => Ailment::NotAdmitted,
+        why => why,
+    };
+    let (code, text) = match why {
+        Ailment::NotAdmitted => (
+            Code::NotAdmitted,
+            format!("{name} runs, but has not been admitted"),
+        ),
+        Ailment::Dropped => (
+            Code::NotAdmitted,
+            format!("{name} was dropped by an operator"),
+        ),
+        Ailment::FormerDisks => (
+            Code::NotAdmitted,
+            format!("{name} has the disks from before it was replaced"),
+        ),
+        Ailment::OtherHistory => (
+            Code::Standalone,
+            format!("{name} has another history than {other} since a forced promotion"),
+        ),
+        Ailment::OtherResource => (
+            Code::Standalone,
+            format!("{name} and {other} belong to different resources with the same name"),
+        ),
+        _ => return None,
+    };
+    let is_harmless = matches!(why, Ailment::NotAdmitted | Ailment::Dropped);
+    let advice = match (why, primary) {
+        // The other node may be the one that serves the newer data.
+        _ if !(survey.is_complete() || is_harmless && primary.is_some()) => {
+            let here = survey.reports().next()?;
+            vec![repairs::ask_all(config, &here.node)]
+        }
+        (_, None) => Vec::new(),
+        (Ailment::NotAdmitted, Some(primary)) => vec![repairs::admit(config, primary, name)],
+        (Ailment::Dropped, Some(primary)) => {
+            let (text, arguments) = (format!("take {name} back"), format!("return {name}"));
+            vec![Advice::replctl(config, primary, text, &arguments)]
+        }
+        (Ailment::OtherResource, Some(primary)) if !node.runs_repl_witness() => {
+            repairs::end_other_resource(config, name, primary)
+        }
+        _ if is_witness => reset(survey, primary, node),
+        (_, Some(primary)) => {
+            let is_primary = survey.report(name).is_some_and(|r| r.role == Role::Primary);
+            vec![repairs::discard(config, name, primary, is_primary)]
+        }
+    };
+    // A witness comes first: with an old host it could still form a majority of the old history.
+    let urgency = if is_witness {
+        Urgency::Absence
+    } else {
+        Urgency::Fault
+    };
+    Some(Cause::new(code, Some(name), urgency, text).with(advice))
+}
+
+fn of_fence(survey: &Survey<'_>, quorum: Option<&Quorum<'_>>, name: &str) -> Option<Cause> {
+    let own = || Some(survey.report(name)?.fenced == Some(true));
+    let seen = quorum.and_then(|quorum| quorum.standing(name));
+    if !seen.map(|node| node.is_fenced).or_else(own)? {
+        return None;
+    }
+    // Unfencing needs a majority.
+    let mut hosts = survey
+        .reports()
+        .filter(|r| r.role != Role::Witness && r.quorum == Some(true));
+    let host = hosts
+        .clone()
+        .find(|r| r.role == Role::Primary)
+        .or_else(|| hosts.next());
+    let step = host.map(|host| repairs::unfence(survey.config, &host.node, name));
+    let text = format!("{name} is fenced, so it cannot be promoted");
+    Some(Cause::new(Code::Fenced, Some(name), Urgency::Fault, text).with(step))
+}
+
+/// The faults that the Primary sees, and that no node has explained.
+fn seen_by_primary(survey: &Survey<'_>, quorum: &Quorum<'_>, known: &[Cause]) -> Vec<Cause> {
+    let (config, primary) = (survey.config, quorum.primary);
+    let Some(report) = survey.report(primary) else {
+        return Vec::new();
+    };
+    let mut causes = Vec::new();
+    for node in quorum.others.iter().filter(|node| node.is_connected) {
+        let explains =
+            |c: &Cause| c.node.as_deref() == Some(node.name) && c.urgency != Urgency::Notice;
+        if let Some(fault) = node.fault.filter(|_| !known.iter().any(explains)) {
+            let step = match survey.is_complete() {
+                true => repairs::wait(node.name),
+                false => repairs::ask_all(config, primary),
+            };
+            let text = format!("{} is {fault}", node.name);
+            causes.push(
+                Cause::new(Code::Outdated, Some(node.name), Urgency::Passing, text).with([step]),
+            );
+        }
+    }
+    for node in &report.unlisted_nodes {
+        let name = &node.name;
+        let text = format!("{name} still counts, but is missing from the config file of {primary}");
+        let cause = Cause::new(Code::NotInConfig, Some(primary), Urgency::Fault, text);
+        causes.push(cause.with(repairs::list_again(config, primary, name)));
+    }
+    causes
+}

@@ -1,0 +1,176 @@
+//! The causes for nodes that do not answer, and for missing connections between nodes.
+
+use replicator::status::Ailment;
+
+use crate::admin::verdict::summary::after;
+use crate::admin::verdict::survey::{Survey, ailment, is_connected, outsider, peer};
+use crate::admin::verdict::{Cause, Urgency};
+use crate::admin::{Advice, Code, Connection, Report, Role, Silence, SilenceKind, repairs};
+use crate::config::{Node, NodeRole};
+
+pub(super) fn find(survey: &Survey<'_>, primary: Option<&str>) -> Vec<Cause> {
+    let mut causes = Vec::from_iter(survey.reports().filter_map(|r| isolated(survey, r)));
+    for (index, node) in survey.nodes().enumerate() {
+        let name = node.name.as_str();
+        causes.extend(match survey.silence(name) {
+            Some(silence) if survey.is_away(name) => Some(away(survey, primary, node, silence)),
+            Some(silence) if survey.views(name).all(is_connected) => Some(mute(name, silence)),
+            _ => None,
+        });
+        for other in survey.nodes().skip(index + 1) {
+            causes.extend(disconnected(survey, node, other));
+            causes.extend(disconnected(survey, other, node));
+            causes.extend(cut(survey, node, other));
+        }
+    }
+    causes
+}
+
+/// A node that reaches none of the others may be the one that is cut off.
+fn isolated(survey: &Survey<'_>, report: &Report) -> Option<Cause> {
+    let is_lost = |name| {
+        survey
+            .silence(name)
+            .is_some_and(|s| s.kind == SilenceKind::NoAnswer)
+    };
+    let mut peers = report.peers.iter();
+    let (name, has_peers) = (report.node.as_str(), !report.peers.is_empty());
+    (has_peers && peers.all(|p| !is_connected(p) && is_lost(&p.name))).then(|| {
+        let text = format!("{name} reaches no other host, so these may be running without it");
+        Cause::new(Code::NotConnected, Some(name), Urgency::Absence, text).with([Advice::manual(
+            name,
+            "check this host's network and firewall",
+        )])
+    })
+}
+
+/// A node that no other node reaches.
+fn away(survey: &Survey<'_>, primary: Option<&str>, node: &Node, silence: &Silence) -> Cause {
+    let (config, name) = (survey.config, node.name.as_str());
+    let cause = |code, text| Cause::new(code, Some(name), Urgency::Absence, text);
+    if silence.kind == SilenceKind::Refused {
+        let host = survey.reports().find(|report| report.role != Role::Witness);
+        let step = match host.filter(|_| node.runs_repl_witness()) {
+            Some(host) => repairs::enrol(config, primary.unwrap_or(&host.node), node),
+            None => Advice::manual(
+                name,
+                "correct that, so that all hosts have the same config and secret",
+            ),
+        };
+        let then = (!node.runs_repl_witness()).then(|| repairs::restart(node));
+        return cause(Code::Refused, silence.why.clone())
+            .with([step])
+            .with(then);
+    }
+    if let Some(first) = rejoins_before(survey, primary, node) {
+        let text = format!(
+            "{name} is down; keep it off until {first} has rejoined, because together they could \
+             serve the data from before the forced promotion"
+        );
+        return Cause::new(Code::NodeDown, Some(name), Urgency::Passing, text);
+    }
+    let program = repairs::program(node);
+    let (why, first) = match silence.kind {
+        SilenceKind::NotListening => (
+            format!("{program} is not running, or a firewall rejects it"),
+            None,
+        ),
+        _ => (
+            format!("its host is off or cut off, or {program} hangs"),
+            Some(Advice::manual(
+                name,
+                "switch the host on, or repair its network",
+            )),
+        ),
+    };
+    // A new incarnation has no vote, so it helps only where the others have a majority.
+    let anew = primary.filter(|_| !node.runs_repl_witness());
+    cause(Code::NodeDown, format!("{name} is down: {why}"))
+        .with(first)
+        .with([repairs::start(node)])
+        .with(anew.map(|_| repairs::create(config, name)))
+}
+
+/// After a forced promotion, returns the old node that has to rejoin before `node` is started.
+fn rejoins_before<'a>(survey: &Survey<'a>, primary: Option<&str>, node: &Node) -> Option<&'a str> {
+    let primary = survey.report(primary?)?;
+    let is_old = |node: &&Node| {
+        let why = outsider(primary, &node.name);
+        matches!(why, Some(Ailment::LeftOut | Ailment::OtherHistory))
+    };
+    let order = |n: &&Node| (survey.is_away(&n.name), n.role != NodeRole::Witness);
+    let first = survey.nodes().filter(is_old).min_by_key(order)?;
+    (is_old(&node) && first.name != node.name).then_some(&first.name)
+}
+
+/// A node whose connections work, but that accepts no new one.
+fn mute(name: &str, silence: &Silence) -> Cause {
+    let text = format!("{name} is connected, but does not answer new connections: {silence}");
+    let step = "check its firewall, address and certificates, or it cannot reconnect";
+    Cause::new(Code::Unreachable, Some(name), Urgency::Fault, text)
+        .with([Advice::manual(name, step)])
+}
+
+/// Whether `node` refuses to connect to `other`, although both have the same history.
+fn stands_alone<'a>(survey: &Survey<'a>, node: &Node, other: &Node) -> Option<&'a Report> {
+    let report = survey.report(&node.name)?;
+    let is_standalone = peer(report, &other.name)?.connection == Connection::StandAlone;
+    (is_standalone && survey.rift(&node.name, &other.name).is_none()).then_some(report)
+}
+
+fn disconnected(survey: &Survey<'_>, node: &Node, other: &Node) -> Option<Cause> {
+    let report = stands_alone(survey, node, other)?;
+    let (name, other) = (node.name.as_str(), other.name.as_str());
+    let reason = peer(report, other)?
+        .connection_reason
+        .as_deref()
+        .unwrap_or_default();
+    // A released node tells only in its reason whether a forced promotion is the cause.
+    let (why, step) = match report.diagnosis {
+        Some(_) => {
+            let (text, arguments) = (format!("connect it to {other}"), format!("connect {other}"));
+            ("", Advice::replctl(survey.config, name, text, &arguments))
+        }
+        None => (reason, Advice::manual(name, "follow that message")),
+    };
+    let text = format!("{name} is disconnected from {other}{}", after(": ", why));
+    Some(Cause::new(Code::Standalone, None, Urgency::Absence, text).with([step]))
+}
+
+/// Two nodes that are not known to be down, and have no connection.
+fn cut(survey: &Survey<'_>, one: &Node, other: &Node) -> Option<Cause> {
+    let (first, second) = (one.name.as_str(), other.name.as_str());
+    let has_stopped = |name| {
+        let ailment = survey.report(name).and_then(ailment);
+        survey.is_away(name) || matches!(ailment, Some(Ailment::Failed | Ailment::Conflict))
+    };
+    let is_explained = has_stopped(first)
+        || has_stopped(second)
+        || survey.rift(first, second).is_some()
+        || stands_alone(survey, one, other).is_some()
+        || stands_alone(survey, other, one).is_some();
+    if is_explained || !survey.is_cut(first, second) {
+        return None;
+    }
+    let reason = |of, name| peer(survey.report(of)?, name)?.connection_reason.as_deref();
+    let why = after(
+        ": ",
+        reason(first, second)
+            .or(reason(second, first))
+            .unwrap_or_default(),
+    );
+    if !survey.is_complete() {
+        let here = survey.report(first).or(survey.report(second))?;
+        let name = if here.node == first { second } else { first };
+        let text = format!("{name} is not connected to {}{why}", here.node);
+        let cause = Cause::new(Code::NotConnected, Some(name), Urgency::Absence, text);
+        return Some(cause.with([repairs::ask_all(survey.config, &here.node)]));
+    }
+    let step = |node: &Node, to: &str| {
+        let text = format!("check the network and the firewall towards {to}");
+        Advice::manual(&node.name, text)
+    };
+    let text = format!("{first} and {second} both run, but are not connected{why}");
+    let cause = Cause::new(Code::NotConnected, None, Urgency::Absence, text);
+    Some(cause.with([step(one, second), step(other, first)]))
+}

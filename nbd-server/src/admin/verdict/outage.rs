@@ -1,0 +1,168 @@
+//! Explains why no node serves, and finds the way back to a Primary.
+
+use replicator::status::Ailment;
+
+use super::quorum::unfitness;
+use super::summary::{after, are};
+use super::survey::{Service, Survey, ailment};
+use super::{Cause, Urgency};
+use crate::admin::{Advice, Code, DiskState, Health, Report, Role, repairs};
+
+fn has_disks(report: &Report, is_good: impl Fn(DiskState) -> bool) -> bool {
+    !report.volumes.is_empty() && report.volumes.iter().all(|v| is_good(v.disk_state))
+}
+
+/// Whether the first promotion is still to come.
+fn is_new(survey: &Survey<'_>) -> bool {
+    let is_recreated = |report| ailment(report) == Some(Ailment::NotAdmitted);
+    survey.reports().all(|r| r.epoch == 0 && !is_recreated(r))
+}
+
+/// The nodes on which `promote` succeeds.
+fn candidates<'a>(survey: &Survey<'a>) -> impl Iterator<Item = &'a Report> {
+    let is_ready_and_new = is_new(survey) && survey.names().all(|name| !survey.is_away(name));
+    survey.reports().filter(move |report| {
+        report.role == Role::Secondary
+            && report.quorum == Some(true)
+            && report.fenced != Some(true)
+            && report.health != Health::Down
+            && (is_ready_and_new || has_disks(report, |disk| disk == DiskState::UpToDate))
+    })
+}
+
+/// The nodes that `auto-failover` is about to promote.
+pub(super) fn heirs<'a>(survey: &Survey<'a>) -> impl Iterator<Item = &'a Report> {
+    let is_automatic = survey.config.failover.is_some() && !is_new(survey);
+    candidates(survey).filter(move |report| is_automatic && unfitness(report).is_none())
+}
+
+/// Returns the node with the longest log, and of several the first.
+fn newest<'a>(reports: impl Iterator<Item = &'a Report>) -> Option<&'a Report> {
+    reports.min_by_key(|report| std::cmp::Reverse((report.epoch, report.seq.durable)))
+}
+
+/// Returns the reason why nobody serves, in a few words.
+pub(super) fn why(survey: &Survey<'_>, service: Service<'_>, causes: &[Cause]) -> String {
+    let away: Vec<_> = survey.names().filter(|n| survey.is_away(n)).collect();
+    let down = match away.as_slice() {
+        [] => String::new(),
+        away => format!(": {} down", are(away)),
+    };
+    if let Service::Stalled(primary) = service {
+        let (name, has_quorum) = (&primary.node, primary.quorum != Some(false));
+        let own = causes.iter().find(|c| c.node.as_ref() == Some(name));
+        return match own.filter(|_| has_quorum) {
+            Some(cause) => format!("{name} is Primary, but cannot serve ({})", cause.code),
+            None => format!("{name} is Primary, but cannot serve without quorum{down}"),
+        };
+    }
+    let waiting = |report: &&Report| ailment(report) == Some(Ailment::DataMissing);
+    if survey.reports().next().is_none() {
+        "no node answers".to_owned()
+    } else if candidates(survey).next().is_some() {
+        "no node is Primary".to_owned()
+    } else if is_new(survey) {
+        format!("the first promotion needs all nodes{down}")
+    } else if let Some(report) = survey.reports().find(waiting) {
+        report.state_headline()
+    } else if survey.reports().any(|report| report.quorum == Some(true)) {
+        "no node is Primary, and no reachable node can be promoted".to_owned()
+    } else {
+        format!("no node has quorum{down}")
+    }
+}
+
+/// Returns the cause for the missing Primary, given the causes of the single nodes.
+pub(super) fn cause(survey: &Survey<'_>, service: Service<'_>, known: &[Cause]) -> Option<Cause> {
+    let config = survey.config;
+    if let Some(best) = newest(heirs(survey)).or_else(|| newest(candidates(survey)))
+        && !matches!(service, Service::Stalled(primary) if primary.quorum == Some(true))
+    {
+        let (text, step) = if config.failover.is_none() || is_new(survey) {
+            let text = "promote this node, unless a cluster manager does that";
+            let step = Advice::replctl(config, &best.node, text, "promote");
+            ("no node is Primary", Some(step))
+        } else {
+            let step = heirs(survey)
+                .next()
+                .map(|_| repairs::failover_log(config, &best.node));
+            ("auto-failover has not promoted a node yet", step)
+        };
+        return Some(Cause::new(Code::NoPrimary, None, Urgency::First, text).with(step));
+    }
+    let (code, text) = match service {
+        Service::Stalled(primary) if primary.quorum != Some(false) => return None,
+        Service::Stalled(primary) => (
+            Code::NoQuorum,
+            format!("{} reaches no majority, so I/O waits", primary.node),
+        ),
+        _ if survey.reports().next().is_none() => return None,
+        _ if survey.is_complete() && !is_new(survey) && survey.reports().all(lacks_quorum) => {
+            (Code::NoQuorum, "no node reaches a majority".to_owned())
+        }
+        _ if survey.is_complete() => (Code::NoPrimary, "no node can be promoted".to_owned()),
+        _ => return survey.reports().find_map(|report| partial(survey, report)),
+    };
+    let cause = Cause::new(code, None, Urgency::LastResort, text);
+    Some(cause.with(last_resort(survey, known)))
+}
+
+fn lacks_quorum(report: &Report) -> bool {
+    report.quorum != Some(true)
+}
+
+/// The cause that one node's report shows, when the other nodes were not asked.
+fn partial(survey: &Survey<'_>, report: &Report) -> Option<Cause> {
+    let code = match ailment(report)? {
+        Ailment::NoMajority => Code::NoQuorum,
+        Ailment::DataMissing | Ailment::NeverPromoted => Code::NoPrimary,
+        _ => return None,
+    };
+    let (name, text) = (report.node.as_str(), report.state_headline());
+    let cause = Cause::new(code, Some(name), Urgency::LastResort, text);
+    Some(cause.with([repairs::ask_all(survey.config, name)]))
+}
+
+/// Returns the step that continues without the nodes that are gone, if there are any.
+fn last_resort(survey: &Survey<'_>, known: &[Cause]) -> Option<Advice> {
+    // Nodes that only lack their connections lose nothing once these are back.
+    let is_link =
+        |c: &Cause| (c.is(Code::NotConnected) || c.is(Code::Standalone)) && c.node.is_none();
+    // A decision about the witness loses less than another forced promotion.
+    let is_disputed = |r: &Report| !r.votes.withheld.is_empty() || r.votes.ahead.is_some();
+    if !survey.is_complete()
+        || is_new(survey)
+        || survey.reports().any(is_disputed)
+        || known.iter().any(is_link)
+    {
+        return None;
+    }
+    let is_blank =
+        |name: &&str| survey.report(name).and_then(ailment) == Some(Ailment::NotAdmitted);
+    let away: Vec<_> = survey.names().filter(|n| survey.is_away(n)).collect();
+    let blank: Vec<_> = survey.names().filter(is_blank).collect();
+    let has_image = |report: &&Report| {
+        has_disks(report, |disk| {
+            !matches!(disk, DiskState::Inconsistent | DiskState::Failed)
+        }) && ailment(report) != Some(Ailment::Conflict)
+    };
+    let survivor = newest(survey.reports().filter(has_image))?;
+    let (config, host) = (survey.config, survivor.node.as_str());
+    let diagnosis = survivor.diagnosis.as_ref();
+    let is_primary = survivor.role == Role::Primary;
+    if let ([other], 2) = (away.as_slice(), survey.names().count())
+        && (is_primary || diagnosis.is_none_or(|diagnosis| diagnosis.can_succeed_alone))
+    {
+        return Some(repairs::confirm_stopped(config, host, other, is_primary));
+    }
+    let condition = match (away.as_slice(), blank.as_slice()) {
+        ([], []) => return None,
+        ([], blank) => format!("if the former disks of {} are gone", blank.join(" and ")),
+        (away, _) => format!("if {} switched off and cannot come back", are(away)),
+    };
+    let lost = [away, blank].concat();
+    let data: Vec<_> = lost.into_iter().filter(|n| !survey.is_witness(n)).collect();
+    let holders = after(", which may be on ", &data.join(" or "));
+    let loss = format!("the acknowledged writes that have not reached {host}{holders}");
+    Some(repairs::force(config, host, &condition).losing(loss))
+}

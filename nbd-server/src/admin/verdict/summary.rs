@@ -1,0 +1,111 @@
+//! Words the verdict's one line.
+
+use super::quorum::Quorum;
+use super::survey::{Service, Survey};
+use super::{Cause, outage};
+use crate::admin::{Code, Suspended};
+
+/// Returns who serves, and the rest of the line.
+pub(super) fn summary(
+    survey: &Survey<'_>,
+    service: Service<'_>,
+    quorum: Option<&Quorum<'_>>,
+    causes: &[Cause],
+) -> (String, String) {
+    match (service, quorum) {
+        (Service::Split(one, other), _) => (
+            format!("{one} and {other} both serve"),
+            ", with different data since a forced promotion".to_owned(),
+        ),
+        (Service::Served(primary), Some(quorum)) => {
+            let report = survey.report(primary);
+            let held = match report.is_some_and(|report| report.suspended == Suspended::User) {
+                true => ", with writes held until replctl resume-io",
+                false => "",
+            };
+            (
+                format!("{primary} serves"),
+                format!("{held}; {}", outlook(quorum)),
+            )
+        }
+        _ => (
+            "nobody serves".to_owned(),
+            format!(": {}", outage::why(survey, service, causes)),
+        ),
+    }
+}
+
+/// Says which further failure the cluster survives.
+fn outlook(quorum: &Quorum<'_>) -> String {
+    let connected = quorum.others.iter().filter(|node| node.is_connected);
+    let needed = connected.clone().filter(|node| quorum.needs(node.name));
+    let needed: Vec<_> = needed.map(|node| node.name).collect();
+    let (faults, weaknesses) = (list(&quorum.faults()), list(&quorum.weaknesses()));
+    let names = needed.join(" or ");
+    if quorum.own_disk_hangs && !quorum.can_commit_with(|_| true) {
+        format!("writes wait, because the other copies are not a majority: {faults}")
+    } else if quorum.others.is_empty() {
+        "it is the only node".to_owned()
+    } else if !needed.is_empty() && faults.is_empty() {
+        format!("if {names} fails, I/O stops: there is no majority without it")
+    } else if !needed.is_empty() && needed.len() == connected.count() {
+        format!("if another node fails now, I/O stops: {faults}")
+    } else if !needed.is_empty() {
+        format!("if {names} fails now, I/O stops: {faults}")
+    } else if !quorum.has_successor() {
+        format!(
+            "no other node can take over now{}",
+            after(": ", &weaknesses)
+        )
+    } else {
+        let despite = after(", although ", &weaknesses);
+        match quorum.may_fail() {
+            1 => format!("any one of the others may fail{despite}"),
+            count => format!("any {count} of the others may fail{despite}"),
+        }
+    }
+}
+
+/// Appends the causes that the summary does not state, each with its first step.
+pub(super) fn with_causes(summary: &str, causes: &[Cause]) -> String {
+    let mut text = summary.to_owned();
+    for cause in causes {
+        if cause.is(Code::NodeDown) || cause.is(Code::Outdated) {
+            continue;
+        }
+        if !summary.contains(&cause.text) {
+            text += &format!("; {}", cause.text);
+        }
+        if let Some(step) = cause.advice.first().filter(|step| step.loses.is_none()) {
+            let command = after(": ", step.command.as_deref().unwrap_or_default());
+            text += &format!("; on {}, {}{command}", step.host, step.text);
+        }
+    }
+    text
+}
+
+/// Returns `text` after `lead`, or nothing if it is empty.
+pub(super) fn after(lead: &str, text: &str) -> String {
+    match text {
+        "" => String::new(),
+        text => format!("{lead}{text}"),
+    }
+}
+
+/// Nodes and their faults: `a and b are down, c is behind`.
+pub(super) fn list(faults: &[(&str, String)]) -> String {
+    let sentence = |same: &[(&str, String)]| {
+        let names: Vec<_> = same.iter().map(|(name, _)| *name).collect();
+        format!("{} {}", are(&names), same[0].1)
+    };
+    Vec::from_iter(faults.chunk_by(|a, b| a.1 == b.1).map(sentence)).join(", ")
+}
+
+/// Joins names into the subject of a sentence: `a is`, `a and b are`.
+pub(super) fn are(names: &[&str]) -> String {
+    match names {
+        [one] => format!("{one} is"),
+        [all @ .., last] => format!("{} and {last} are", all.join(", ")),
+        [] => String::new(),
+    }
+}

@@ -1,0 +1,202 @@
+//! The replies of all nodes, and the facts that follow directly from them.
+
+use replicator::status::Ailment;
+
+use super::{Reply, compat};
+use crate::admin::{
+    Connection, Health, Membership, PeerStatus, Report, Role, Silence, SilenceKind, Status,
+    Suspended,
+};
+use crate::config::{Config, Node, NodeRole};
+
+/// Who serves.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Service<'a> {
+    /// This node serves.
+    Served(&'a str),
+    /// Both nodes serve, with different data. The first was promoted by force, if that is known.
+    Split(&'a str, &'a str),
+    /// This node is Primary, but cannot serve.
+    Stalled(&'a Report),
+    /// No node is known to be Primary.
+    Absent,
+}
+
+impl<'a> Service<'a> {
+    pub(super) fn serving(self) -> Option<&'a str> {
+        match self {
+            Self::Served(name) | Self::Split(name, _) => Some(name),
+            Self::Stalled(_) | Self::Absent => None,
+        }
+    }
+
+    pub(super) fn primary(self) -> Option<&'a str> {
+        match self {
+            Self::Stalled(report) => Some(&report.node),
+            _ => self.serving(),
+        }
+    }
+}
+
+/// The nodes of a config, each with its reply.
+pub(super) struct Survey<'a> {
+    pub(super) config: &'a Config,
+    replies: Vec<(&'a Node, Reply<'a>)>,
+}
+
+pub(super) fn is_connected(peer: &PeerStatus) -> bool {
+    peer.connection == Connection::Connected
+}
+
+/// Returns a node's entry for one of its peers.
+pub(super) fn peer<'a>(status: &'a Status, name: &str) -> Option<&'a PeerStatus> {
+    status.peers.iter().find(|peer| peer.name == name)
+}
+
+/// Returns the Primary that a node is connected to.
+pub(super) fn followed(status: &Status) -> Option<&str> {
+    let primary = status.primary.as_deref()?;
+    peer(status, primary)
+        .is_some_and(is_connected)
+        .then_some(primary)
+}
+
+/// Returns what is wrong with a node, apart from its findings.
+pub(super) fn ailment(report: &Report) -> Option<Ailment> {
+    match &report.diagnosis {
+        Some(diagnosis) => diagnosis.ailment(),
+        None => compat::ailment(report),
+    }
+}
+
+/// Returns why the node `name` takes no part in the resource of the reporting node.
+pub(super) fn outsider(report: &Report, name: &str) -> Option<Ailment> {
+    report.diagnosis.as_ref()?.outsider(name)
+}
+
+fn serves(report: &Report) -> bool {
+    report.health != Health::Down && matches!(report.suspended, Suspended::No | Suspended::User)
+}
+
+impl<'a> Survey<'a> {
+    pub(super) fn new(config: &'a Config, replies: &[Reply<'a>]) -> Self {
+        let replies = config.nodes.iter().zip(replies.iter().copied());
+        let replies = replies.filter(|(node, _)| !node.gone).collect();
+        Self { config, replies }
+    }
+
+    pub(super) fn nodes(&self) -> impl Iterator<Item = &'a Node> + Clone {
+        self.replies.iter().map(|(node, _)| *node)
+    }
+
+    pub(super) fn names(&self) -> impl Iterator<Item = &'a str> + Clone {
+        self.nodes().map(|node| node.name.as_str())
+    }
+
+    pub(super) fn reports(&self) -> impl Iterator<Item = &'a Report> + Clone {
+        self.replies.iter().filter_map(|(_, reply)| (*reply)?.ok())
+    }
+
+    fn reply(&self, name: &str) -> Reply<'a> {
+        self.replies.iter().find(|(node, _)| node.name == name)?.1
+    }
+
+    pub(super) fn report(&self, name: &str) -> Option<&'a Report> {
+        self.reply(name)?.ok()
+    }
+
+    /// Why a node did not answer. A version that never answers has no fault.
+    pub(super) fn silence(&self, name: &str) -> Option<&'a Silence> {
+        let silence = self.reply(name)?.err()?;
+        (silence.kind != SilenceKind::Older).then_some(silence)
+    }
+
+    /// Whether every node was asked. Advice that can lose data needs that.
+    pub(super) fn is_complete(&self) -> bool {
+        self.replies.iter().all(|(_, reply)| reply.is_some())
+    }
+
+    pub(super) fn is_witness(&self, name: &str) -> bool {
+        let mut nodes = self.nodes();
+        nodes.any(|node| node.name == name && node.role == NodeRole::Witness)
+    }
+
+    /// The entries that the nodes which answered have for `name`.
+    pub(super) fn views(&self, name: &str) -> impl Iterator<Item = &'a PeerStatus> {
+        self.reports().filter_map(move |report| peer(report, name))
+    }
+
+    /// Whether a node neither answers nor is connected to a node that does.
+    pub(super) fn is_away(&self, name: &str) -> bool {
+        self.silence(name).is_some() && !self.views(name).any(is_connected)
+    }
+
+    /// Whether one of two nodes reports that it has no connection to the other.
+    pub(super) fn is_cut(&self, one: &str, other: &str) -> bool {
+        let misses = |of, name| {
+            let view = self.report(of).and_then(|report| peer(report, name));
+            view.is_some_and(|view| !is_connected(view))
+        };
+        misses(one, other) || misses(other, one)
+    }
+
+    /// Why two nodes cannot replicate with each other although they reach each other.
+    pub(super) fn rift(&self, one: &str, other: &str) -> Option<Ailment> {
+        let seen = |of, name| {
+            let why = outsider(self.report(of)?, name)?;
+            matches!(
+                why,
+                Ailment::OtherHistory | Ailment::OtherResource | Ailment::VoteIgnored
+            )
+            .then_some(why)
+        };
+        seen(one, other).or_else(|| seen(other, one))
+    }
+
+    /// Finds the node that serves.
+    pub(super) fn service(&self) -> Service<'a> {
+        let is_primary = |report: &&Report| report.role == Role::Primary;
+        // A Primary that was cut off may not have noticed its successor yet.
+        let primaries = self.reports().filter(is_primary);
+        let primary = primaries.max_by_key(|report| (serves(report), report.epoch));
+        // A Primary that does not answer here serves if another node is connected to it.
+        let unasked = self.reports().filter_map(|report| {
+            let name = followed(report).filter(|name| self.report(name).is_none())?;
+            Some((report, name))
+        });
+        match (primary, unasked.clone().max_by_key(|(r, _)| r.epoch)) {
+            (Some(primary), _) if serves(primary) => {
+                let others = self.reports().filter(is_primary).filter(|r| serves(r));
+                let others = others.map(|report| (report, report.node.as_str()));
+                let mut rivals = others.chain(unasked);
+                match rivals.find(|(report, _)| have_forked(primary, report)) {
+                    Some((report, name)) if excludes(report, primary) => {
+                        Service::Split(name, &primary.node)
+                    }
+                    Some((_, name)) => Service::Split(&primary.node, name),
+                    None => Service::Served(&primary.node),
+                }
+            }
+            (Some(primary), Some((report, name))) if report.epoch > primary.epoch => {
+                Service::Served(name)
+            }
+            (Some(primary), _) => Service::Stalled(primary),
+            (None, Some((_, name))) => Service::Served(name),
+            (None, None) => Service::Absent,
+        }
+    }
+}
+
+/// Whether `one` does not count `other`, as after its forced promotion.
+fn excludes(one: &Report, other: &Report) -> bool {
+    peer(one, &other.node).is_some_and(|peer| peer.membership == Some(Membership::Out))
+}
+
+/// Whether two nodes that each have a Primary belong to different histories.
+fn have_forked(one: &Report, other: &Report) -> bool {
+    let shuns = |one: &Report, other: &Report| {
+        let view = peer(one, &other.node);
+        view.is_some_and(|view| view.connection == Connection::StandAlone) || excludes(one, other)
+    };
+    one.primary != other.primary && (shuns(one, other) || shuns(other, one))
+}

@@ -1,0 +1,139 @@
+//! The causes and commands that the verdict gives.
+
+use super::*;
+
+#[test]
+fn a_fault_has_one_cause_however_many_nodes_feel_it() {
+    let mut scene = Scene::new("abc");
+    scene.kill("c");
+    scene.ails("a", Health::Degraded, Ailment::Peers, "c is away");
+    assert_eq!(scene.codes(), ["node-down"]);
+    assert_eq!(scene.commands()[0], "c# systemctl start repld@pbx");
+
+    let mut scene = Scene::new("abc");
+    scene.cut("a", "c");
+    scene.ails("c", Health::Degraded, Ailment::Behind, "behind");
+    assert_eq!(scene.codes(), ["not-connected"]);
+    assert!(
+        scene.verdict().causes[0]
+            .text
+            .starts_with("a and c both run")
+    );
+}
+
+#[test]
+fn each_way_out_of_the_membership_has_its_way_back() {
+    for (why, command) in [
+        (Ailment::NotAdmitted, "a# echo c | replctl replace c"),
+        (Ailment::Dropped, "a# replctl return c"),
+        (
+            Ailment::FormerDisks,
+            "!c# echo pbx | replctl invalidate --force",
+        ),
+        (
+            Ailment::OtherHistory,
+            "!c# echo pbx | replctl invalidate --force",
+        ),
+    ] {
+        let mut scene = Scene::new("abc");
+        scene.exclude("c", why);
+        assert_eq!(scene.commands(), [command]);
+    }
+}
+
+#[test]
+fn a_witness_gets_only_commands_that_its_host_has() {
+    let mut scene = Scene::new("abx");
+    scene.diagnosis("x").witness_cluster = Some("pbx-1f".into());
+    scene.exclude("x", Ailment::OtherHistory);
+    let enrol = "a# replctl certs witness | ssh 127.0.0.1 repl-witness add";
+    let admit = "a# echo x | replctl replace x";
+    assert_eq!(
+        scene.commands(),
+        ["x# repl-witness remove pbx-1f", enrol, admit]
+    );
+    scene.kill("x");
+    assert_eq!(scene.commands(), ["x# systemctl start repl-witness"]);
+    scene.silence("x", SilenceKind::Refused);
+    assert_eq!(scene.commands(), [enrol]);
+
+    let mut scene = Scene::new("abw");
+    scene.exclude("w", Ailment::OtherHistory);
+    assert!(scene.commands()[0].contains("replctl create --wipe"));
+}
+
+#[test]
+fn old_nodes_are_started_one_at_a_time_after_a_forced_promotion() {
+    let mut scene = Scene::new("abx");
+    for name in ["b", "x"] {
+        scene.exclude(name, Ailment::LeftOut);
+        scene.kill(name);
+    }
+    assert_eq!(scene.commands(), ["x# systemctl start repl-witness"]);
+}
+
+#[test]
+fn a_command_that_can_lose_data_comes_last_and_only_if_nodes_are_gone() {
+    let mut scene = Scene::new("abc");
+    scene.cut("a", "b");
+    scene.kill("c");
+    for name in ["a", "b"] {
+        scene.ails(name, Health::Down, Ailment::NoMajority, "no majority");
+    }
+    assert_eq!(scene.commands(), ["c# systemctl start repld@pbx"]);
+    scene.kill("a");
+    assert_eq!(
+        scene.commands()[2..],
+        ["!b# echo pbx | replctl promote --force"]
+    );
+
+    let mut pair = Scene::new("ab");
+    pair.kill("a");
+    pair.ails("b", Health::Down, Ailment::NoMajority, "no majority");
+    assert_eq!(pair.commands()[1], "!b# echo pbx | replctl promote --force");
+    pair.diagnosis("b").can_succeed_alone = true;
+    let confirm = "!b# echo a | replctl confirm-stopped a && replctl promote";
+    assert_eq!(pair.commands()[1], confirm);
+}
+
+#[test]
+fn promote_is_advised_only_where_it_succeeds_and_nothing_else_does_it() {
+    let promotes = |scene: &Scene| scene.commands().contains(&"b# replctl promote".into());
+    let mut scene = Scene::new("abw");
+    scene.kill("a");
+    assert!(promotes(&scene));
+    scene.of("b").volumes[0].disk_state = DiskState::Outdated;
+    assert!(!promotes(&scene));
+    let mut scene = Scene::with_failover("abw");
+    scene.kill("a");
+    assert!(!promotes(&scene));
+}
+
+#[test]
+fn the_texts_of_a_released_node_are_shown() {
+    let mut scene = Scene::new("abc");
+    scene.report("b").diagnosis = None;
+    let status = scene.of("b");
+    (status.health, status.health_reason) = (Health::Degraded, "worn; replace it".into());
+    scene.finds("b", fault(Code::DiskFull));
+    let causes = scene.verdict().causes;
+    assert_eq!(causes[0].text, "b reports: worn; replace it");
+    assert_eq!(causes[1].advice, [Advice::manual("b", "repair it")]);
+}
+
+#[test]
+fn one_report_alone_never_advises_a_loss() {
+    let mut scene = Scene::new("abc");
+    scene.exclude("c", Ailment::OtherHistory);
+    scene.ails(
+        "a",
+        Health::Degraded,
+        Ailment::OtherHistory,
+        "another history",
+    );
+    let config = scene.config.clone();
+    let causes = scene.report("a").causes(&config);
+    let commands: Vec<_> = causes.iter().flat_map(|c| &c.advice).collect();
+    assert_eq!(commands.len(), 1);
+    assert_eq!(commands[0].command.as_deref(), Some("replctl status --all"));
+}

@@ -1,0 +1,45 @@
+//! Refuses a verb whose user may not read the node's files. Without this check, a missing `sudo`
+//! looks like nodes that are down, or like files that are missing.
+
+use std::path::{Path, PathBuf};
+
+use nbd_server::admin::{AdminError, ExitCode};
+use nbd_server::config::{Config, Node};
+use nix::errno::Errno;
+use nix::unistd::{AccessFlags, access};
+
+use super::verb::Verb;
+use crate::Failure;
+
+/// Fails if the user lacks the permissions that `verb` needs on this host.
+pub(super) fn require(verb: &Verb, config: &Config, node: &Node) -> Result<(), Failure> {
+    let key = match config.tls.files(&node.name) {
+        Some(files) => files.key,
+        None => config.secret_file(&node.name),
+    };
+    let (socket, meta) = (node.admin_socket(), node.meta_path());
+    // The exit code is the one that each verb has when it cannot do its work.
+    let (paths, code): (Vec<PathBuf>, _) = match verb {
+        Verb::Status { all: true, .. } | Verb::CanStop { .. } => (vec![key], ExitCode::Unreachable),
+        Verb::Check | Verb::Create { .. } | Verb::Drbd(_) => {
+            (vec![socket, meta, key], ExitCode::Failed)
+        }
+        Verb::Dump { .. } => (vec![meta], ExitCode::Failed),
+        // These name the file that they cannot open, and may not need the daemon.
+        Verb::Certs(_) | Verb::Web { .. } | Verb::Events { since: Some(_), .. } => return Ok(()),
+        _ => (vec![socket], ExitCode::Unreachable),
+    };
+    let Some(path) = paths.iter().find(|path| is_denied(path)) else {
+        return Ok(());
+    };
+    let text = format!(
+        "permission denied on {}: run this as root, for example with sudo",
+        path.display()
+    );
+    Err(AdminError::new(code, text).into())
+}
+
+/// Whether the user may not read `path`. A missing file is another fault.
+fn is_denied(path: &Path) -> bool {
+    access(path, AccessFlags::R_OK) == Err(Errno::EACCES)
+}
