@@ -241,7 +241,7 @@ computing=(build compile core lint)
 quick=(format scripts links python)
 # AT_ONCE of these run at a time, the longest first. They mostly wait for leases, disks, packages
 # and guests.
-real=(cluster agents released released-final flips kernel oldest resync soak filesystems postgres compare full mount devices tools demo recovery diagnosis operate backup fio copy alone qemu reconnect attach metrics web phones init tls sip pbx-serve pbx-setup package vendors)
+real=(cluster recovery agents released released-final flips kernel oldest resync soak filesystems postgres compare full mount devices tools demo diagnosis operate backup fio copy alone qemu reconnect attach metrics web phones init tls sip pbx-serve pbx-setup package vendors)
 at_once=${AT_ONCE:-3}
 # The test suite runs beside those scripts, with its own clusters.
 suites=(tests)

@@ -36,6 +36,7 @@ COMMAND_TIMEOUT_S = 300
 # Deeper than any line of a screen: `status` indents its commands by four.
 FOLD_INDENT = " " * 8
 CUT = "..."
+WITNESS_NAME = "pbx-3f2a9c41d07be865"
 
 
 @dataclass
@@ -74,6 +75,10 @@ def run(hosts: Path, step: Step) -> tuple[int, list[str]]:
     # Not every kernel has an NBD client. For any other name `attach` uses nbdfuse.
     device = f"{hosts}/{step.host}/disk"
     command = step.command.replace("/dev/nbd", device)
+    # The name by which repl-witness knows a cluster follows from its random secret.
+    name_file = hosts / "witness-name"
+    name = name_file.read_text().strip() if name_file.exists() else WITNESS_NAME
+    command = command.replace(WITNESS_NAME, name)
     # A pipe would stay open in the daemons that a command starts.
     with tempfile.TemporaryFile("w+", dir=hosts) as output:
         code = subprocess.call(
@@ -84,7 +89,8 @@ def run(hosts: Path, step: Step) -> tuple[int, list[str]]:
             timeout=COMMAND_TIMEOUT_S,
         )
         output.seek(0)
-        return code, output.read().replace(device, "/dev/nbd").rstrip().splitlines()
+        text = output.read().replace(device, "/dev/nbd").replace(name, WITNESS_NAME)
+        return code, text.rstrip().splitlines()
 
 
 def as_printed(output: list[str], screen: list[str]) -> list[str]:

@@ -15,7 +15,7 @@ need ip nsenter nbdfuse nbdcopy fusermount3 losetup mkfs.ext4 /usr/bin/python3
 [ -e /dev/fuse ] || skip "no /dev/fuse"
 scratch
 guides=$(realpath "$here/../../docs/guides")
-declare -A address=([pbx-a]=10.0.0.1 [pbx-b]=10.0.0.2 [pbx-c]=10.0.0.3)
+declare -A address=([pbx-a]=10.0.0.1 [pbx-b]=10.0.0.2 [pbx-c]=10.0.0.3 [pbx-w]=203.0.113.5)
 
 mkdir "$T/bin"
 cat > "$T/bin/on" << END
@@ -26,8 +26,10 @@ END
 cat > "$T/bin/systemctl" << 'END'
 #!/bin/bash
 unit=${!#}
+ready=(replctl status --json)
 case $unit in
     repld@pbx) program=(repld) ;;
+    repl-witness) program=(repl-witness serve --listen 203.0.113.5:7789) ready=(repl-witness list) ;;
     replicator-failover@pbx) program=(replctl auto-failover) ;;
     *) exit 5 ;;
 esac
@@ -41,7 +43,7 @@ start() {
     ! runs || return 0
     setsid "${program[@]}" >> "$LOG" 2>&1 < /dev/null &
     echo $! > "/run/$unit.pid"
-    until replctl status --json > /dev/null 2>&1; do runs && sleep 0.05 || exit 1; done
+    until "${ready[@]}" > /dev/null 2>&1; do runs && sleep 0.05 || exit 1; done
 }
 case ${*:1:$#-1} in
     start | "enable --now") start ;;
@@ -52,6 +54,7 @@ case ${*:1:$#-1} in
 esac
 END
 printf '#!/bin/sh\n[ "$*" = nbd ]\n' > "$T/bin/modprobe"
+printf '#!/bin/sh\n[ "$1" = 203.0.113.5 ] && shift && exec on pbx-w "$*"\n' > "$T/bin/ssh"
 chmod 755 "$T"/bin/*
 
 # on HOST COMMAND: runs a shell command on that host, and fails the test if the command fails
@@ -78,7 +81,7 @@ printed() {
 # power_off HOST: kills the host's daemons, and removes its mounts and its address
 power_off() {
     "$T/bin/on" "$1" "
-        systemctl kill -s KILL repld@pbx; systemctl kill -s KILL replicator-failover@pbx
+        for unit in repld@pbx replicator-failover@pbx repl-witness; do systemctl kill -s KILL \$unit; done
         umount -l /mnt/old /srv/*
         for disk in $T/$1/disk?; do replctl detach --force --timeout 2 \$disk; done" > /dev/null 2>&1
     ip address del "${address[$1]}/32" dev lo 2> /dev/null
@@ -121,21 +124,25 @@ install_cluster() {
     until_healthy "$1"
 }
 
-ip link set lo up && ip route add unreachable 10.0.0.0/24 || die "no loopback interface"
-for n in "${names[@]}"; do
-    mkdir -p "$T/$n/srv/pbx"
+# add_host HOST [DIRECTORY...]: creates the host's namespaces and directories
+add_host() {
+    local dir
+    mkdir -p "$T/$1/srv/pbx"
     unshare --mount --uts --propagation private sleep infinity &
-    node_pid[$n]=$!
+    node_pid[$1]=$!
     disown
-    echo $! > "$T/$n/pid"
-    wait_for 5 "the namespace of $n" grep -q sleep "/proc/$!/comm"
-    for dir in /etc/replicator /var/lib/replicator /run /srv /mnt; do
-        mkdir -p "$T/$n$dir" $dir
-        on "$n" "mount --bind $T/$n$dir $dir"
+    echo $! > "$T/$1/pid"
+    wait_for 5 "the namespace of $1" grep -q sleep "/proc/$!/comm"
+    for dir in /etc/replicator /var/lib/replicator /run /srv /mnt "${@:2}"; do
+        mkdir -p "$T/$1$dir" "$dir"
+        on "$1" "mount --bind $T/$1$dir $dir"
     done
-    on "$n" "hostname $n"
-    at_end "power_off $n"
-done
+    on "$1" "hostname $1"
+    at_end "power_off $1"
+}
+
+ip link set lo up && ip route add unreachable 10.0.0.0/24 || die "no loopback interface"
+for n in "${names[@]}"; do add_host "$n"; done
 configure ""
 on pbx-a "replctl certs new"
 for n in pbx-b pbx-c; do cp -p "$T"/{pbx-a,$n}/etc/replicator/pbx.secret; done

@@ -1,6 +1,6 @@
 #!/bin/bash
 # Causes each failure of docs/guides/recovery.md, runs the printed commands, and checks the screens
-# and the data. REFRESH=1 writes the real screens to the page.
+# and the data, in every layout of a cluster. REFRESH=1 writes the real screens to the page.
 # shellcheck source=console.sh
 . "$(dirname "$0")/console.sh"
 
@@ -54,11 +54,15 @@ on pbx-b "echo forced > /srv/pbx/later && sync -f /srv/pbx"
 # sees HOST PEER CONNECTION: waits until the host shows the peer in that state
 sees() { wait_for 30 "$1 shows $2 as $3" holds "$1" "" "('$2', '$3') in [(p['name'], p['connection']) for p in s['peers']]"; }
 rejoin="Rejoin after a forced promotion"
-boot pbx-a
-sees pbx-a pbx-b StandAlone
-follow recovery "$rejoin" 1
-sees pbx-b pbx-a Connected
-follow recovery "$rejoin" 2
+only="The host with the only current copy is lost"
+rejoin_old_host() {
+    boot pbx-a
+    sees pbx-a pbx-b StandAlone
+    follow recovery "$rejoin" 1
+    sees pbx-b pbx-a Connected
+    follow recovery "$rejoin" 2
+}
+rejoin_old_host
 # "Repeat both steps for pbx-c."
 boot pbx-c
 sees pbx-c pbx-b StandAlone
@@ -87,9 +91,108 @@ has_recording pbx-b
 
 for n in "${names[@]}"; do power_off "$n"; done
 # Removes the last [[node]], pbx-c.
-configure '/^\[\[node\]\]/ { N; /pbx-c/ { N; N; N; N; d } }'
+no_third_host='/^\[\[node\]\]/ { N; /pbx-c/ { N; N; N; N; d } }'
+configure "$no_third_host"
 install_cluster pbx-a pbx-b
 power_off pbx-a
 follow recovery "One of two hosts is lost"
+
+# The survivor of two hosts lacks the newest writes, so it has to be forced.
+boot pbx-a
+until_healthy pbx-b
+power_off pbx-b
+on pbx-a "echo pbx-b | replctl confirm-stopped pbx-b && replctl promote"
+power_off pbx-a
+boot pbx-b
+follow recovery "$only"
+rejoin_old_host
+until_healthy pbx-b
+
+# with_witness BLOCK KEYS: follows the page with two hosts and a witness. BLOCK is the number of the
+# console blocks for that kind of witness, and KEYS are its own keys in the config.
+with_witness() {
+    local block=$1 unit=repld@pbx n
+    [ "$block" != 1 ] || unit=repl-witness
+    for n in pbx-a pbx-b pbx-w; do power_off $n; done
+    configure "$no_third_host"
+    printf '\n[[node]]\nname = "pbx-w"\naddress = "203.0.113.5:7789"\nrole = "witness"\n%b\n' "$2" |
+        tee -a "$T"/pbx-{a,b}/etc/replicator/pbx.toml > /dev/null
+    power_on pbx-w
+    if [ $unit = repl-witness ]; then
+        on pbx-w "systemctl start $unit"
+        on pbx-a "replctl certs witness | ssh 203.0.113.5 repl-witness add"
+        grep -o 'pbx-[0-9a-f]\{16\}' "$T/on.out" > "$T/witness-name"
+    else
+        cp -p "$T"/pbx-a/etc/replicator/pbx.{toml,secret} "$T/pbx-w/etc/replicator/"
+        on pbx-w "replctl create && systemctl start $unit"
+    fi
+    install_cluster pbx-a pbx-b
+    on pbx-a "cp $T/recording /srv/pbx/ && sync -f /srv/pbx"
+
+    power_off pbx-a
+    follow recovery "The Primary is lost"
+    power_on pbx-a
+    on pbx-a "rm -r /var/lib/replicator/pbx"
+    follow recovery "Replace a dead disk or host"
+
+    for n in pbx-a pbx-b pbx-w; do power_off $n; done
+    power_on pbx-w && on pbx-w "systemctl start $unit"
+    boot pbx-a && boot pbx-b
+    follow recovery "All hosts are down"
+
+    force_the_outdated_host
+    sees pbx-b pbx-w StandAlone
+    rejoin_old_host
+    follow recovery "Rejoin the witness" "$block"
+    follow recovery "$rejoin" 3
+    power_off pbx-b
+    serve pbx-a
+    on pbx-a "mount $T/pbx-a/disk0 /srv/pbx"
+    has_recording pbx-a
+    boot pbx-b
+    until_healthy pbx-a
+
+    # The old host returns while the forced one is out of reach. It must not serve by itself.
+    force_the_outdated_host
+    power_off pbx-b
+    boot pbx-a
+    sees pbx-a pbx-w StandAlone
+    ! "$T/bin/on" pbx-a "replctl promote --timeout 5" 2> /dev/null || die "the old host serves"
+    follow recovery "Keep the old history" "$block"
+    power_on pbx-b
+    follow recovery "Keep the old history" 3
+    on pbx-a "replctl attach data $T/pbx-a/disk0 && mount $T/pbx-a/disk0 /srv/pbx && test -e /srv/pbx/newest"
+    until_healthy pbx-a
+
+    # Both hosts are restored from a backup, and the witness is not.
+    for n in pbx-a pbx-b; do
+        power_off $n
+        on $n "cp -a --sparse=always /var/lib/replicator/pbx /var/lib/replicator/backup"
+    done
+    boot pbx-a && boot pbx-b
+    on pbx-a "replctl promote"
+    until_healthy pbx-a
+    for n in pbx-a pbx-b; do
+        power_off $n
+        on $n "cd /var/lib/replicator && rm -r pbx && mv backup pbx"
+    done
+    boot pbx-a && boot pbx-b
+    follow recovery "The witness is ahead of the hosts"
+}
+
+# pbx-a continues alone and is then lost, so pbx-b has to be forced.
+force_the_outdated_host() {
+    power_off pbx-b
+    on pbx-a "touch /srv/pbx/newest && sync -f /srv/pbx"
+    power_off pbx-a
+    boot pbx-b
+    sees pbx-b pbx-w Connected
+    follow recovery "$only"
+    has_recording pbx-b
+}
+
+add_host pbx-w /var/lib/repl-witness
+with_witness 1 'daemon = "repl-witness"'
+with_witness 2 'data_dir = "/var/lib/replicator/pbx"\nrun_dir = "/run/replicator/pbx"'
 
 all_followed recovery

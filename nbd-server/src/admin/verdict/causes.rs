@@ -2,6 +2,7 @@
 //! the Primary's lost redundancy, gets no entry of its own.
 
 mod links;
+mod votes;
 
 use replicator::status::Ailment;
 
@@ -25,6 +26,7 @@ pub(super) fn find(
     }
     let primary = service.serving();
     let mut causes = links::find(survey, primary);
+    causes.extend(votes::find(survey, primary));
     for node in survey.nodes().filter(|node| !survey.is_away(&node.name)) {
         let report = survey.report(&node.name);
         causes.extend(report.and_then(|report| of_state(survey, primary, node, report)));
@@ -232,6 +234,16 @@ fn of_membership(survey: &Survey<'_>, primary: Option<&str>, node: &Node) -> Opt
         ),
         _ => return None,
     };
+    // A witness that withholds its vote cannot help an old host, so it rejoins after the hosts.
+    let withholds = is_witness && votes::withheld_for(survey, name).is_some();
+    let is_out = |other: &str| {
+        let judge = primary.and_then(|primary| survey.report(primary));
+        !survey.is_witness(other) && judge.is_some_and(|r| outsider(r, other).is_some())
+    };
+    if withholds && survey.names().any(is_out) {
+        let text = format!("{name} withholds its vote from the old history; it rejoins last");
+        return Some(Cause::new(code, Some(name), Urgency::Passing, text));
+    }
     let is_harmless = matches!(why, Ailment::NotAdmitted | Ailment::Dropped);
     let advice = match (why, primary) {
         // The other node may be the one that serves the newer data.
@@ -254,7 +266,7 @@ fn of_membership(survey: &Survey<'_>, primary: Option<&str>, node: &Node) -> Opt
             vec![repairs::discard(config, name, primary, is_primary)]
         }
     };
-    // A witness comes first: with an old host it could still form a majority of the old history.
+    // Any other witness comes first: with an old host it could still form a majority of the old history.
     let urgency = if is_witness {
         Urgency::Absence
     } else {

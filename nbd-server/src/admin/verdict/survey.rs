@@ -153,6 +153,11 @@ impl<'a> Survey<'a> {
         seen(one, other).or_else(|| seen(other, one))
     }
 
+    /// Whether a forced promotion has separated two nodes.
+    pub(super) fn has_other_history(&self, one: &str, other: &str) -> bool {
+        self.rift(one, other) == Some(Ailment::OtherHistory)
+    }
+
     /// Finds the node that serves.
     pub(super) fn service(&self) -> Service<'a> {
         let is_primary = |report: &&Report| report.role == Role::Primary;

@@ -2,6 +2,7 @@
 
 mod advice;
 mod scene;
+mod votes;
 
 use replicator::status::Ailment;
 

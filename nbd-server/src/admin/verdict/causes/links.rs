@@ -97,6 +97,7 @@ fn rejoins_before<'a>(survey: &Survey<'a>, primary: Option<&str>, node: &Node) -
     let is_old = |node: &&Node| {
         let why = outsider(primary, &node.name);
         matches!(why, Some(Ailment::LeftOut | Ailment::OtherHistory))
+            && super::votes::withheld_for(survey, &node.name).is_none()
     };
     let order = |n: &&Node| (survey.is_away(&n.name), n.role != NodeRole::Witness);
     let first = survey.nodes().filter(is_old).min_by_key(order)?;

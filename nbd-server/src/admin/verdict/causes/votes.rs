@@ -1,0 +1,131 @@
+//! The causes for a witness whose vote does not count.
+
+use crate::admin::verdict::survey::Survey;
+use crate::admin::verdict::{Cause, Urgency};
+use crate::admin::{Advice, Code, repairs};
+use crate::config::{Node, NodeRole};
+use crate::shell::quoted;
+
+pub(super) fn find(survey: &Survey<'_>, primary: Option<&str>) -> Vec<Cause> {
+    let witnesses = survey.nodes().filter(|node| node.role == NodeRole::Witness);
+    let of_witness = |witness| {
+        ahead(survey, witness)
+            .or_else(|| copied(survey, witness))
+            .or_else(|| distrusted(survey, primary, witness))
+            .or_else(|| withheld(survey, primary, witness))
+    };
+    witnesses.filter_map(of_witness).collect()
+}
+
+fn data_nodes<'a>(survey: &Survey<'a>) -> impl Iterator<Item = &'a str> {
+    let nodes = survey.nodes().filter(|node| node.role == NodeRole::Data);
+    nodes.map(|node| node.name.as_str())
+}
+
+/// Returns the forced node for which `witness` withholds its vote, if it does.
+pub(super) fn withheld_for<'a>(survey: &Survey<'a>, witness: &str) -> Option<&'a str> {
+    let own = survey
+        .report(witness)
+        .map(|r| r.votes.superseded_by.as_deref());
+    own.flatten().or_else(|| {
+        let mut seen = survey.reports().flat_map(|report| &report.votes.withheld);
+        Some(seen.find(|seen| seen.witness == witness)?.forced.as_str())
+    })
+}
+
+fn ahead(survey: &Survey<'_>, witness: &Node) -> Option<Cause> {
+    let name = witness.name.as_str();
+    let (host, ahead) = survey.reports().find_map(|report| {
+        let ahead = report.votes.ahead.as_ref().filter(|a| a.witness == name)?;
+        Some((report.node.as_str(), ahead))
+    })?;
+    let text = format!(
+        "{name} remembers writes that no host has: either copies of the hosts have used it, as in \
+         a test restore, or the hosts were restored from a backup"
+    );
+    let cause = |urgency| Cause::new(Code::WitnessAhead, Some(name), urgency, &text);
+    if !survey.is_complete() {
+        return Some(cause(Urgency::First).with([repairs::ask_all(survey.config, host)]));
+    }
+    // The repair needs every host, and a missing one may have the writes.
+    let is_missing = |other| survey.report(other).is_none() || survey.is_cut(host, other);
+    if data_nodes(survey).any(is_missing) {
+        return Some(cause(Urgency::LastResort));
+    }
+    let step = "unless the hosts' newer disks still exist, continue with their data";
+    let overrule = Advice::replctl(survey.config, host, step, "overrule-witness");
+    Some(
+        cause(Urgency::First).with([
+            Advice::manual(name, "switch off any copies of the hosts that reach it"),
+            overrule
+                .confirmed(&survey.config.resource)
+                .losing(ahead.loss()),
+        ]),
+    )
+}
+
+fn copied(survey: &Survey<'_>, witness: &Node) -> Option<Cause> {
+    let (config, name) = (survey.config, witness.name.as_str());
+    let mut reports = survey.reports();
+    reports.find(|report| report.votes.copied.as_deref() == Some(name))?;
+    let text =
+        format!("the hosts are connected to two copies of {name}, so its vote does not count");
+    let file = config.file.display();
+    let readdress = |host| {
+        let step = format!("in {file}, give {name} the address of the copy that stays");
+        [Advice::manual(host, step), repairs::adjust(config, host)]
+    };
+    let cause = Cause::new(Code::WitnessCopied, Some(name), Urgency::Absence, text);
+    let stop = Advice::manual(name, "stop one of the two copies for good");
+    Some(
+        cause
+            .with([stop])
+            .with(data_nodes(survey).flat_map(readdress)),
+    )
+}
+
+fn distrusted(survey: &Survey<'_>, primary: Option<&str>, witness: &Node) -> Option<Cause> {
+    let name = witness.name.as_str();
+    let mut reports = survey.reports();
+    reports.find(|report| report.votes.distrusted.as_deref() == Some(name))?;
+    let text = format!(
+        "the hosts no longer count {name}; it can be admitted again when all of them are \
+         connected and one serves"
+    );
+    let wait = primary.map(|host| Advice::manual(host, "wait until all hosts are connected"));
+    Some(Cause::new(Code::NotAdmitted, Some(name), Urgency::Passing, text).with(wait))
+}
+
+fn withheld(survey: &Survey<'_>, primary: Option<&str>, witness: &Node) -> Option<Cause> {
+    let (config, name) = (survey.config, witness.name.as_str());
+    let forced = withheld_for(survey, name)?;
+    // If the forced history serves, the witness is only one of the nodes that have to rejoin it.
+    let has_left = |host| survey.has_other_history(host, name);
+    if primary.is_some_and(has_left) {
+        return None;
+    }
+    let text = format!("{name} withholds its vote, because {forced} was promoted with --force");
+    let cause = |urgency| Cause::new(Code::VoteWithheld, Some(name), urgency, &text);
+    if !survey.is_complete() {
+        let here = survey.reports().next()?;
+        return Some(cause(Urgency::Absence).with([repairs::ask_all(config, &here.node)]));
+    }
+    // The forced node is at hand, and needs no vote to serve again.
+    if survey.report(forced).is_some() && has_left(forced) {
+        return Some(cause(Urgency::LastResort));
+    }
+    let step = format!("only if the forced {forced} stays off, vote for the old history again");
+    let diagnosis = survey.report(name).and_then(|r| r.diagnosis.as_ref());
+    let restore = match diagnosis.and_then(|d| d.witness_cluster.as_deref()) {
+        _ if !witness.runs_repl_witness() => {
+            Advice::replctl(config, name, step, "restore-vote").confirmed(&config.resource)
+        }
+        Some(id) => {
+            let command = format!("repl-witness restore-vote {}", quoted(id));
+            Advice::run(name, step, command).confirmed(id)
+        }
+        None => Advice::manual(name, format!("{step}, with repl-witness restore-vote")),
+    };
+    let loss = format!("every write that {forced} has accepted since its forced promotion");
+    Some(cause(Urgency::LastResort).with([restore.losing(loss)]))
+}

@@ -1,0 +1,76 @@
+//! The causes and commands for a witness whose vote does not count.
+
+use super::*;
+use crate::admin::votes::{Ahead, Withheld};
+
+fn withheld(witness: &str, forced: &str) -> Vec<Withheld> {
+    let (witness, forced) = (witness.to_owned(), forced.to_owned());
+    vec![Withheld { witness, forced }]
+}
+
+#[test]
+fn an_old_host_is_told_to_bring_the_forced_one_back_before_it_restores_the_vote() {
+    for (names, restore) in [
+        ("abw", "!w# echo pbx | replctl restore-vote"),
+        ("abx", "!x# echo pbx-1 | repl-witness restore-vote pbx-1"),
+    ] {
+        let (mut scene, witness) = (Scene::new(names), &names[2..]);
+        scene.kill("a");
+        scene.peer("b", witness).connection = Connection::StandAlone;
+        scene
+            .diagnosis("b")
+            .set_outsider(witness, Ailment::VoteIgnored);
+        scene.report("b").votes.withheld = withheld(witness, "a");
+        scene.ails("b", Health::Down, Ailment::NoMajority, "no majority");
+        scene.ails(witness, Health::Down, Ailment::VoteIgnored, "withholds");
+        scene.of(witness).quorum = Some(false);
+        scene.diagnosis(witness).witness_cluster = Some("pbx-1".into());
+        assert_eq!(scene.commands(), ["a# systemctl start repld@pbx", restore]);
+    }
+}
+
+#[test]
+fn the_old_host_rejoins_before_a_witness_that_withholds_its_vote() {
+    let mut scene = Scene::new("abw");
+    scene.exclude("w", Ailment::OtherHistory);
+    scene.report("a").votes.withheld = withheld("w", "a");
+    scene.exclude("b", Ailment::LeftOut);
+    scene.kill("b");
+    let commands = scene.commands();
+    assert_eq!(commands[0], "b# systemctl start repld@pbx");
+    assert!(commands.iter().all(|c| !c.contains("w#")), "{commands:?}");
+}
+
+#[test]
+fn a_copied_witness_is_not_admitted_while_both_copies_run() {
+    let mut scene = Scene::new("abx");
+    scene.exclude("x", Ailment::FormerDisks);
+    scene.report("b").votes.copied = Some("x".into());
+    assert_eq!(scene.codes(), ["witness-copied"]);
+    assert_eq!(scene.commands(), ["a# replctl adjust", "b# replctl adjust"]);
+    scene.report("b").votes.copied = None;
+    assert_eq!(scene.commands(), ["a# echo x | replctl replace x"]);
+}
+
+#[test]
+fn a_witness_is_overruled_only_when_both_hosts_are_connected() {
+    let mut scene = Scene::new("abx");
+    scene.of("a").role = Role::Secondary;
+    for name in ["a", "b", "x"] {
+        scene.of(name).primary = None;
+    }
+    for name in ["a", "b"] {
+        scene.ails(name, Health::Down, Ailment::RolledBack, "damaged");
+    }
+    scene.report("a").votes.ahead = Some(Ahead {
+        witness: "x".into(),
+        kept: "1.5".into(),
+        remembered: "2.9".into(),
+    });
+    assert_eq!(
+        scene.commands(),
+        ["!a# echo pbx | replctl overrule-witness"]
+    );
+    scene.kill("b");
+    assert_eq!(scene.commands(), ["b# systemctl start repld@pbx"]);
+}
