@@ -55,8 +55,8 @@ impl Ahead {
     #[must_use]
     pub fn loss(&self) -> String {
         format!(
-            "if these hosts were restored from a backup or snapshot, all writes since then: the \
-             records after {}, up to {} at least",
+            "all writes since the backup, if the hosts were restored from one (the records after \
+             {}, up to {} at least)",
             self.kept, self.remembered
         )
     }

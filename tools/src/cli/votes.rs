@@ -97,10 +97,9 @@ pub(super) fn overrule_witness(config: &Config, node: &Node) -> Result<(), Failu
     let ahead = report_of(node)?.votes.ahead;
     let loss = ahead.as_ref().map(|ahead| {
         format!(
-            "{} is overruled. That gives up, {}. Nothing is lost if only copies of these hosts \
-             have used the witness",
-            ahead.witness,
-            ahead.loss()
+            "{} is overruled, and the records after {}, up to {} at least, are given up. They \
+             hold real writes only if these hosts were restored from a backup or snapshot",
+            ahead.witness, ahead.kept, ahead.remembered
         )
     });
     let unknown = "the witness is overruled, and the writes that only it remembers are given up";
