@@ -11,7 +11,7 @@
 # The parts are:
 #
 #   format lint scripts python links build compile core tests demo copy tools qemu reconnect fio
-#   flips filesystems compare postgres resync released released-final full devices alone attach
+#   flips filesystems compare postgres resync released released-final full devices alone attach leftovers
 #   metrics web phones init tls sip agents cluster pbx pbx-serve pbx-setup pbx-pacemaker soak kernel
 #   mount oldest package recovery diagnosis backup operate from-drbd vendors
 #
@@ -241,7 +241,7 @@ computing=(build compile core lint)
 quick=(format scripts links python)
 # AT_ONCE of these run at a time, the longest first. They mostly wait for leases, disks, packages
 # and guests.
-real=(cluster recovery agents released released-final flips kernel oldest resync soak filesystems postgres compare full mount devices tools demo diagnosis operate backup fio copy alone qemu reconnect attach metrics web phones init tls sip pbx-serve pbx-setup package vendors)
+real=(cluster recovery agents released released-final flips kernel oldest resync soak filesystems postgres compare full mount devices tools demo diagnosis operate backup fio copy alone qemu reconnect attach leftovers metrics web phones init tls sip pbx-serve pbx-setup package vendors)
 at_once=${AT_ONCE:-3}
 # The test suite runs beside those scripts, with its own clusters.
 suites=(tests)

@@ -21,6 +21,7 @@ mod growth;
 mod holder;
 mod kernel;
 mod lease;
+pub(crate) mod leftovers;
 mod lock;
 mod netlink;
 mod others;
@@ -217,7 +218,8 @@ pub(crate) fn attach(
                 return Err(busy(request.volume));
             };
             if method.is_attached(&state) {
-                return check_attached(&state, &request, false, deadline);
+                check_attached(&state, &request, false, deadline)?;
+                return leftovers::mark(&state, request.socket);
             }
             if method == Method::Fuse && fuse::is_foreign(&device) {
                 return Err(Failure::Failed(format!(
@@ -280,6 +282,7 @@ fn create_device(
     deadline: &mut Instant,
 ) -> Result<(), Failure> {
     state.record(request)?;
+    leftovers::mark(state, request.socket)?;
     let lease = lease::take(state, request, terms, deadline)?;
     let export = lease.as_ref().map(|lease| lease.export.as_str());
     match method {

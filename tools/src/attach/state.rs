@@ -134,6 +134,16 @@ impl State {
         self.write(SINCE_FILE, &now_ms().to_string())
     }
 
+    /// Records which failover command uses the device.
+    pub(super) fn record_command(&self, text: &str) -> Result<(), Failure> {
+        self.write("command", text)
+    }
+
+    /// Returns the text of [`Self::record_command`], if a failover command uses the device.
+    pub(super) fn command(&self) -> Option<String> {
+        fs::read_to_string(self.dir.join("command")).ok()
+    }
+
     /// Returns whether the device has a record, even an incomplete one.
     pub(super) fn exists(&self) -> bool {
         self.dir.exists()

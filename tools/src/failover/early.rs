@@ -64,6 +64,9 @@ impl Keeper<'_> {
         if !self.failover.early || !self.service.is_stopped() || now < due {
             return;
         }
+        if !self.leftovers.permit_start() {
+            return;
+        }
         say(
             "the Primary does not answer: starting the service early; it must not answer clients \
              yet",

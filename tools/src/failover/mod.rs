@@ -28,7 +28,8 @@
 //!
 //! [`news`] polls `repld` without blocking the main loop, [`judge`] interprets the status, and
 //! [`service`] starts and stops the service. [`track`] and [`reporter`] report the state of the
-//! service to `repld`, and [`handover`] follows a planned move.
+//! service to `repld`, and [`handover`] follows a planned move. [`leftovers`] cleans up after a
+//! command.
 
 mod command;
 mod control;
@@ -37,6 +38,7 @@ mod devices;
 mod early;
 mod handover;
 mod judge;
+mod leftovers;
 mod news;
 mod process;
 mod replace;
@@ -66,12 +68,13 @@ use devices::Devices;
 use early::Early;
 use handover::{Duty, Handover};
 use judge::{Standing, judge};
+use leftovers::Leftovers;
 use news::{Asked, News};
 use replace::{State, Successor};
 use reporter::Reporter;
 use reservation::Reservation;
 use service::Service;
-pub(crate) use supervisor::run_if_asked as run_supervisor_if_asked;
+pub(crate) use supervisor::{Owner, run_if_asked as run_supervisor_if_asked};
 use term::Term;
 use track::Track;
 
@@ -140,6 +143,10 @@ pub(crate) fn run(config: &Config, node: &Node, offer: Option<&str>) -> Result<(
     while !keeper.is_done(ended.load(Ordering::Relaxed) || keeper.news.is_of_other_node()) {
         park_timeout(TICK);
     }
+    while keeper.leftovers.is_pending(Moment::now()) {
+        keeper.leftovers.remove(&node, Moment::now());
+        park_timeout(TICK);
+    }
     Ok(keeper.news.other_node()?)
 }
 
@@ -182,6 +189,7 @@ struct Keeper<'a> {
     reporter: Reporter,
     reservation: Reservation,
     devices: Devices,
+    leftovers: Leftovers,
     control: Control,
     successor: Successor,
 }
@@ -250,6 +258,7 @@ impl<'a> Keeper<'a> {
             reporter: Reporter::start(node)?,
             reservation: Reservation::default(),
             devices: Devices::default(),
+            leftovers: Leftovers::default(),
             control: Control::start(node, successor.clone())?,
             successor,
         };
@@ -321,6 +330,9 @@ impl<'a> Keeper<'a> {
         }
         let is_lost = !holds && !quiet && (!self.service.is_stopped() || self.giving_up);
         self.devices.fail_if(is_lost, self.node, now);
+        if self.service.is_stopped() {
+            self.leftovers.remove(self.node, now);
+        }
         if self.service.is_stopped()
             && !reserved
             && let Some(term) = self.term.take_if(|term| term.has_ended())
@@ -454,6 +466,17 @@ impl<'a> Keeper<'a> {
         {
             return;
         }
+        if self.leftovers.hangs(now) {
+            let why = "the devices and mounts of its last run cannot be removed; see dmesg";
+            self.track.fail(why, now);
+            return self.give_up(
+                &format!("the service cannot be started, because {why}"),
+                now,
+            );
+        }
+        if !self.leftovers.permit_start() {
+            return;
+        }
         say("this node is Primary: starting the service");
         self.devices.spare();
         if let Err(why) = self.service.start() {
@@ -491,7 +514,7 @@ impl<'a> Keeper<'a> {
     /// Demotes the node once the service has stopped. Returns `true` if that completes a requested
     /// shutdown.
     fn demote(&mut self, standing: &Standing, told_to_end: bool, now: Moment) -> bool {
-        if !self.service.is_stopped() {
+        if !self.service.is_stopped() || self.leftovers.is_flushing(now) {
             return false;
         }
         if matches!(standing, Standing::Primary { .. }) {

@@ -16,7 +16,8 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use nbd_server::early_start::Claim;
+use nbd_server::early_start::{Claim, parent_of};
+use nbd_server::lossy;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::prctl;
 use nix::sys::signal::Signal;
@@ -29,6 +30,8 @@ use crate::{group, signals};
 /// The supervisor's process name. It differs from `replctl`, so `pkill replctl` leaves the
 /// supervisor alive to end the service.
 pub(super) const NAME: &std::ffi::CStr = c"repl-supervisor";
+/// The supervisor's process name once it has killed the command, and only waits for its processes.
+const REAPER_NAME: &std::ffi::CStr = c"repl-reaper";
 /// The environment variable with the command to run.
 pub(super) const PROGRAM: &str = "REPLICATOR_SUPERVISOR_PROGRAM";
 /// The environment variable with `early.since_ms`, for an early start.
@@ -65,6 +68,36 @@ pub(crate) fn run_if_asked() -> Option<u8> {
             let _ = writeln!(socket, "{error}");
             Some(1)
         }
+    }
+}
+
+/// The supervisor of a command, as other processes see it.
+#[derive(Clone, Copy)]
+pub(crate) struct Owner(i32);
+
+impl Owner {
+    /// Returns the supervisor that this process descends from. Unlike a variable of the
+    /// environment, descent survives `sudo` and `env -i`.
+    pub(crate) fn of_this_process() -> Option<Self> {
+        let first = nix::unistd::getppid().as_raw();
+        let ancestors = std::iter::successors(Some(first), |pid| parent_of(*pid));
+        ancestors.map(Self).find(|owner| owner.runs_its_command())
+    }
+
+    pub(crate) fn with_pid(pid: i32) -> Self {
+        Self(pid)
+    }
+
+    pub(crate) fn pid(self) -> i32 {
+        self.0
+    }
+
+    /// Whether the process is a supervisor that has not killed its command yet.
+    pub(crate) fn runs_its_command(self) -> bool {
+        let status = lossy::read(format!("/proc/{}/status", self.0)).unwrap_or_default();
+        let field = |key| status.lines().find_map(|line| line.strip_prefix(key));
+        field("Name:\t") == NAME.to_str().ok()
+            && field("State:\t").is_some_and(|state| !state.starts_with('Z'))
     }
 }
 
@@ -156,6 +189,8 @@ impl Supervisor {
         group::signal(&self.command, Signal::SIGKILL);
         let status = self.command.try_wait().ok().flatten();
         descendants::kill(&[]);
+        // The call fails only for an invalid pointer.
+        let _ = prctl::set_name(REAPER_NAME);
         status.map_or_else(|| "killed".to_owned(), |status| status.to_string())
     }
 }
