@@ -23,7 +23,7 @@ use nbd_server::reactor::{self, Ground, ReactorParams, flusher};
 use nbd_server::restart::{self, Handover, Process};
 use nbd_server::shell::quoted;
 use nbd_server::tls::identity::Identity;
-use nbd_server::{running, startup, stores};
+use nbd_server::{running, sandbox, startup, stores};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::signal::{SigSet, Signal};
 use replicator::meta::superblock::META_BYTES;
@@ -110,7 +110,16 @@ fn main() -> ExitCode {
     }
     let result = hangup.map_err(Failure::failed).and_then(|()| run(&args));
     close_log(&log);
-    exit_code(result)
+    exit_code(result.map_err(|failure| with_sandbox(failure, &args)))
+}
+
+/// Puts the unit's sandbox before the error, if it denies a path that the node needs.
+fn with_sandbox(mut failure: Failure, args: &Args) -> Failure {
+    let name = node_name(args).unwrap_or_default();
+    if let Some(cause) = sandbox::likely_cause(&args.config, &name) {
+        failure.text = format!("{cause}. The error was: {}", failure.text);
+    }
+    failure
 }
 
 fn exit_code(result: Result<(), Failure>) -> ExitCode {
@@ -140,12 +149,13 @@ fn one_line(text: &str) -> String {
 fn load(args: &Args) -> Result<(Vec<u8>, Config, String), Failure> {
     let config_bytes = Config::read(&args.config).map_err(Failure::usage)?;
     let config = Config::from_bytes(&args.config, &config_bytes).map_err(Failure::usage)?;
-    let host = || nix::unistd::gethostname().map(|n| n.to_string_lossy().into_owned());
-    let name = match &args.node {
-        Some(name) => name.clone(),
-        None => host().map_err(Failure::usage)?,
-    };
+    let name = node_name(args).map_err(Failure::usage)?;
     Ok((config_bytes, config, name))
+}
+
+fn node_name(args: &Args) -> nix::Result<String> {
+    let host = || nix::unistd::gethostname().map(|n| n.to_string_lossy().into_owned());
+    args.node.clone().map_or_else(host, Ok)
 }
 
 /// Tests this program and holds its memory, for the `repld` that is about to execute it.

@@ -2,12 +2,15 @@
 //!
 //! A path that works in a shell can be read-only or hidden in the unit; see systemd.exec(5).
 
+mod inside;
 #[cfg(test)]
 mod tests;
 mod unit;
 
 use std::path::{Path, PathBuf};
 
+#[doc(hidden)]
+pub use self::inside::likely_cause;
 use self::unit::Unit;
 use crate::config::{Config, MetricsListen, Node, NodeRole};
 use crate::mounts::real;
@@ -87,19 +90,6 @@ impl Sandbox {
     /// includes the drop-in that allows the path.
     #[must_use]
     pub fn conflicts(&self, config: &Config, node: &Node) -> Vec<String> {
-        let parent = |file: &Path| real(file).parent().unwrap_or(file).to_owned();
-        let mut written = vec![
-            ("data_dir", node.data_dir.clone()),
-            ("run_dir", node.run_dir.clone()),
-        ];
-        if node.role == NodeRole::Data {
-            let stores = config.volumes.iter().map(|v| ("store", node.store_path(v)));
-            let disks = stores.chain([("journal", node.journal_path())]);
-            written.extend(disks.filter(|(_, path)| parent(path) != real(&node.data_dir)));
-        }
-        if let Some(MetricsListen::Unix(socket)) = &node.metrics_listen {
-            written.push(("[metrics] socket", socket.clone()));
-        }
         let mut read = vec![("config", config.file.clone())];
         match config.tls.files(&node.name) {
             Some(files) => read.extend([files.ca, files.cert, files.key].map(|f| ("[tls]", f))),
@@ -114,11 +104,10 @@ impl Sandbox {
         let programs = program::in_config(config).filter(|(key, _)| *key != program::FAILOVER_KEY);
         read.extend(programs.map(|(key, path)| (key, path.to_owned())));
 
-        let written = written.iter().filter_map(|(key, path)| {
-            let is_dir = key.ends_with("_dir");
-            let dir = if is_dir { real(path) } else { parent(path) };
-            self.conflict(key, path, Some(&dir))
-        });
+        let written = written(config, node);
+        let written = written
+            .iter()
+            .filter_map(|(key, path, dir)| self.conflict(key, path, Some(dir)));
         let read = read.iter();
         let read = read.filter_map(|(key, path)| self.conflict(key, path, None));
         written.chain(read).collect()
@@ -179,10 +168,6 @@ impl Sandbox {
         };
         let mut first = String::new();
         if let Some(dir) = writable_dir {
-            let word = |path: &Path| match path.display().to_string().replace('%', "%%") {
-                text if text.contains([' ', '\'']) => format!("\"{text}\""),
-                text => text,
-            };
             // /run is empty after a boot, so systemd has to create the directory.
             match dir.strip_prefix("/run") {
                 Ok(below) if below != Path::new("") => {
@@ -229,6 +214,40 @@ impl Sandbox {
         let hidden = above().find(|rule| rule.access == Access::Hidden && !is_bound);
         let rule = hidden.or_else(|| above().max_by_key(depth));
         rule.filter(|rule| rule.access > needed)
+    }
+}
+
+/// Returns the config key of each path that `repld` writes to, the path, and the directory that has
+/// to be writable for it.
+fn written(config: &Config, node: &Node) -> Vec<(&'static str, PathBuf, PathBuf)> {
+    let dir = |key, path: &Path| (key, path.to_owned(), real(path));
+    let file = |key, path: PathBuf| {
+        let parent = real(&path).parent().unwrap_or(&path).to_owned();
+        (key, path, parent)
+    };
+    let mut written = vec![
+        dir("data_dir", &node.data_dir),
+        dir("run_dir", &node.run_dir),
+    ];
+    if node.role == NodeRole::Data {
+        let stores = config
+            .volumes
+            .iter()
+            .map(|v| file("store", node.store_path(v)));
+        let disks = stores.chain([file("journal", node.journal_path())]);
+        written.extend(disks.filter(|(_, _, parent)| *parent != real(&node.data_dir)));
+    }
+    if let Some(MetricsListen::Unix(socket)) = &node.metrics_listen {
+        written.push(file("[metrics] socket", socket.clone()));
+    }
+    written
+}
+
+/// Writes a path as one word of a unit file.
+fn word(path: &Path) -> String {
+    match path.display().to_string().replace('%', "%%") {
+        text if text.contains([' ', '\'']) => format!("\"{text}\""),
+        text => text,
     }
 }
 

@@ -203,3 +203,29 @@ fn a_running_daemon_is_reached_whatever_happened_to_the_file() {
     let stopped = scene.cluster.ctl(0, &["status"], BOUND).expect("it runs");
     assert_eq!(stopped.code, exit::USAGE);
 }
+
+#[test]
+fn swapped_addresses_are_blamed_on_the_host_that_has_them() {
+    let mut scene = Scene::serving(small());
+    let (file, good) = (
+        scene.cluster.config().to_owned(),
+        read(scene.cluster.config()),
+    );
+    let config = nbd_server::config::Config::load(&file).expect("a config");
+    let [b, c] = [1, 2].map(|node| config.nodes[node].address.to_string());
+    let swapped = good.replace(&b, "@").replace(&c, &b).replace('@', &c);
+    fs::write(&file, swapped).expect("written");
+    scene.cluster.expect_done(0, &["adjust"]).expect("adjusted");
+    fs::write(&file, good).expect("written");
+    scene.cluster.kill(1).expect("killed");
+    let reason =
+        "answered at the address of \"pbx-b\"; correct the addresses in the config of pbx-a";
+    let named = scene.cluster.wait(reason, BOUND, |cluster| {
+        let said = cluster
+            .ctl(0, &["status", "--json"], BOUND)?
+            .stdout
+            .replace('\\', "");
+        Ok(said.contains(reason).then_some(()).ok_or(said))
+    });
+    named.unwrap_or_else(|error| panic!("{error}"));
+}

@@ -134,6 +134,27 @@ pub(crate) fn a_full_data_dir_is_reported_before_a_write_fails() {
     scene.await_status(1, "it is ok again", |status| status.health == "ok");
 }
 
+pub(crate) fn check_warns_when_other_files_have_taken_the_room_for_a_resync() {
+    let disk = SmallDisk::new("112m");
+    let mut scene = Scene::configured(Spec {
+        volumes: vec![("db".into(), 32 * MIB)],
+        journal_bytes: 16 * MIB,
+        ..small()
+    });
+    let dir = scene.cluster.data_dir(1).to_owned();
+    std::fs::create_dir_all(dir.parent().expect("a node's")).expect("made");
+    symlink(disk.path(), &dir).expect("in place of the directory");
+    scene.cluster.create_and_start().expect("all start");
+    let warns = || {
+        let said = scene.cluster.ctl(1, &["check"], BOUND).expect("it runs");
+        let words: Vec<_> = said.stdout.split_whitespace().collect();
+        words.join(" ").contains("a resync of all volumes may need")
+    };
+    assert!(!warns());
+    std::fs::write(dir.join("other.log"), vec![1; 48 << 20]).expect("written");
+    assert!(warns());
+}
+
 /// A tmpfs of a fixed size. Dropping it unmounts the file system.
 pub(crate) struct SmallDisk(TempDir);
 

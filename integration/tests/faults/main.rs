@@ -85,6 +85,8 @@ fn main() {
         full::a_node_with_a_full_disk_stops_serving_until_there_is_space,
         full::a_refused_resize_leaves_every_disk_as_free_as_before,
         full::a_full_data_dir_is_reported_before_a_write_fails,
+        full::check_warns_when_other_files_have_taken_the_room_for_a_resync,
+        mounts::a_directory_that_the_unit_denies_is_blamed_on_the_unit,
         mounts::an_unmounted_disk_is_not_mistaken_for_a_new_node,
         mounts::a_new_volume_is_not_made_where_its_disk_is_not_mounted,
     );

@@ -116,3 +116,26 @@ pub(crate) fn an_unmounted_disk_is_not_mistaken_for_a_new_node() {
     let meant = ctl(&["create", "--allow-unmounted"]);
     assert_eq!(meant.code, exit::DONE, "{}", meant.stderr);
 }
+
+pub(crate) fn a_directory_that_the_unit_denies_is_blamed_on_the_unit() {
+    let mut scene = Scene::serving(small());
+    scene.cluster.kill(1).expect("killed");
+    let dir = scene.cluster.data_dir(1);
+    run("mount", &[Path::new("--bind"), dir, dir]);
+    run("mount", &[Path::new("-oremount,ro,bind"), dir]);
+    let mut repld = Command::new(&scene.cluster.programs().repld);
+    repld.arg("--config").arg(scene.cluster.config());
+    repld.args(["--node", scene.cluster.name(1)]);
+    let mut error = |is_unit: bool| {
+        match is_unit {
+            true => repld.env("INVOCATION_ID", "1"),
+            false => repld.env_remove("INVOCATION_ID"),
+        };
+        String::from_utf8(repld.output().expect("it starts").stderr).expect("text")
+    };
+    let (in_unit, in_shell) = (error(true), error(false));
+    run("umount", &[dir]);
+    let setting = format!("ReadWritePaths={}", dir.display());
+    assert!(in_unit.contains(&setting), "{in_unit}");
+    assert!(!in_shell.contains("ReadWritePaths"), "{in_shell}");
+}

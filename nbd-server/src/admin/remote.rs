@@ -80,7 +80,7 @@ fn query(config: &Config, from: &Node, to: &Node) -> Hello {
         encrypts: false,
         digest: config.digest(),
         // Left empty on purpose. With a matching resource, an older node treats the refusal as a
-        // fault of its peer `from`, shows it in its status and logs it every time. `connect` checks
+        // fault of its peer `from`, shows it in its status and logs it every time. `greet` checks
         // the answering node's identity instead. `repl-witness` needs the name to find the cluster.
         resource: name(if to.runs_repl_witness() {
             &config.resource
@@ -118,6 +118,33 @@ impl From<io::Error> for GreetError {
     }
 }
 
+/// Fails if the answer comes from another node than `to`. The fault is then in the config of `from`,
+/// which the other node's refusal or certificate would not show.
+pub(crate) fn check_address(
+    config: &Config,
+    from: &Node,
+    to: &Node,
+    answer: &Hello,
+) -> Result<(), String> {
+    let error = if answer.resource.as_str() != config.resource {
+        HelloError::Resource {
+            theirs: answer.resource.to_string(),
+            ours: config.resource.clone(),
+        }
+    } else if answer.from.as_str() != to.name {
+        HelloError::From {
+            theirs: answer.from.to_string(),
+            ours: to.name.clone(),
+        }
+    } else {
+        return Ok(());
+    };
+    Err(format!(
+        "{error} of {}, and run replctl adjust there",
+        from.name
+    ))
+}
+
 /// Connects to `to`, sends `hello` and returns the answer. Uses TLS if both nodes support it.
 ///
 /// # Errors
@@ -147,6 +174,7 @@ pub fn greet(
         Hello::decode(&answer).map_err(|error| refused(&error))
     };
     let answer = send_hello(&mut stream, &[])?;
+    check_address(config, from, to, &answer).map_err(GreetError::Refused)?;
     let accepts_clear = config.tls.insecure && !to.runs_repl_witness();
     let next = after_answer(identity.as_ref(), accepts_clear, &to.name, &answer);
     let Some(handshake) = next.map_err(GreetError::Refused)? else {
@@ -188,19 +216,6 @@ pub(super) fn connect(
 ) -> Result<Stream<TcpStream>, Unanswered> {
     let (stream, answer) = send_hello(config, from, to, &query(config, from, to))?;
     let refused = |why: String| Err((SilenceKind::Refused, failed(to, why).into()));
-    let other = |error: HelloError| refused(error.to_string());
-    if answer.resource.as_str() != config.resource {
-        return other(HelloError::Resource {
-            theirs: answer.resource.to_string(),
-            ours: config.resource.clone(),
-        });
-    }
-    if answer.from.as_str() != to.name {
-        return other(HelloError::From {
-            theirs: answer.from.to_string(),
-            ours: to.name.clone(),
-        });
-    }
     if let Some(why) = answer.refusal.filter(|_| to.runs_repl_witness()) {
         return refused(why.to_string());
     }

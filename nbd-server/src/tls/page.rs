@@ -16,7 +16,7 @@ use rustls::crypto::{
 };
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::version::TLS13;
+use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, DigitallySignedStruct, ServerConfig, SignatureScheme};
 
 use super::authority::{Validity, new_key, self_signed};
@@ -41,14 +41,21 @@ pub fn server(
     names: &[&str],
     addresses: &[IpAddr],
 ) -> Result<Arc<ServerConfig>, IdentityError> {
-    let provider = Arc::new(provider());
+    // The page does not use `Records`, so it can offer the AES suites of TLS 1.2 too.
+    let provider = Arc::new(CryptoProvider {
+        cipher_suites: rustls::crypto::ring::DEFAULT_CIPHER_SUITES.to_vec(),
+        ..provider()
+    });
     let files = config.web.as_ref().and_then(|web| web.files(&node.name));
     let certified = match files {
         Some((cert, key)) => own(&cert, &key, &provider)?,
         None => load_or_create(&node.data_dir.join("page.pem"), names, addresses, &provider)?,
     };
     let config = ServerConfig::builder_with_provider(provider);
-    let config = config.with_protocol_versions(&[&TLS13]).map_err(setup)?;
+    // nginx before 1.23.4 offers only TLS 1.2 to the servers behind it.
+    let config = config
+        .with_protocol_versions(&[&TLS13, &TLS12])
+        .map_err(setup)?;
     let resolver = Arc::new(SingleCertAndKey::from(certified));
     Ok(Arc::new(
         config.with_no_client_auth().with_cert_resolver(resolver),
@@ -138,5 +145,47 @@ impl ServerCertVerifier for AcceptAnyCertificate {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.0.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustls::crypto::ring::cipher_suite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256;
+    use rustls::{ClientConnection, ServerConnection};
+
+    use super::*;
+
+    #[test]
+    fn a_proxy_that_offers_only_tls_1_2_with_aes_is_served() {
+        let dir = tempfile::tempdir().unwrap();
+        let text = format!(
+            "resource = 'r'\njournal = {{ size = '16MiB' }}\nvolume = [{{ name = 'db', size = '1MiB' }}]\n\
+             [[node]]\nname = 'a'\naddress = '127.0.0.1:1'\ndata_dir = {:?}\nrun_dir = '/r'\n",
+            dir.path()
+        );
+        let config = Config::parse(Path::new("r.toml"), &text).unwrap();
+        let page = server(&config, &config.nodes[0], &["a"], &[]).unwrap();
+        let mut page = ServerConnection::new(page).unwrap();
+        let old = CryptoProvider {
+            cipher_suites: vec![TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256],
+            ..provider()
+        };
+        let any = Arc::new(AcceptAnyCertificate(old.signature_verification_algorithms));
+        let proxy = ClientConfig::builder_with_provider(old.into());
+        let proxy = proxy.with_protocol_versions(&[&TLS12]).unwrap().dangerous();
+        let proxy = proxy
+            .with_custom_certificate_verifier(any)
+            .with_no_client_auth();
+        let mut proxy = ClientConnection::new(proxy.into(), "a".try_into().unwrap()).unwrap();
+        for _ in 0..2 {
+            let (mut there, mut back) = (Vec::new(), Vec::new());
+            proxy.write_tls(&mut there).unwrap();
+            page.read_tls(&mut there.as_slice()).unwrap();
+            page.process_new_packets().unwrap();
+            page.write_tls(&mut back).unwrap();
+            proxy.read_tls(&mut back.as_slice()).unwrap();
+            proxy.process_new_packets().unwrap();
+        }
+        assert!(!proxy.is_handshaking());
     }
 }

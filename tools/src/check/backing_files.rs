@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 
-use nbd_server::config::{Config, Node, Volume, size};
+use nbd_server::config::{Config, Node, Volume, WithoutRoom, size};
 use nbd_server::inspect::{Inspection, Kind, inspect};
 use nbd_server::lock::User;
 use nbd_server::mounts;
@@ -46,6 +46,7 @@ pub(super) fn check(config: &Config, node: &Node, running: bool) -> Vec<Finding>
     if is_data_node(node) {
         findings.extend(check_configured_volumes(config, node));
         findings.extend(sparse_stores(config, node, created));
+        findings.extend(room_for_resync(config, node).filter(|_| created));
     }
     if running {
         findings.push(pass("node", "repld is running, and checks its own disks"));
@@ -133,6 +134,43 @@ fn sparse_stores(config: &Config, node: &Node, created: bool) -> Vec<Finding> {
     shortages
         .map(|shortage| warning("space", Code::LittleSpace, shortage.warning()))
         .collect()
+}
+
+/// Warns if a resync of all volumes may not fit beside full stores. [`sparse_stores`] warns if not
+/// even those fit.
+fn room_for_resync(config: &Config, node: &Node) -> Option<Finding> {
+    let volumes = on_disk::volumes(config, node);
+    let store = |v: &VolumeRecord| (node.store_path(&Volume::named(&v.name, v.bytes)), v.bytes);
+    let stores = volumes.iter().map(|(_, v)| store(v));
+    let mut files: Vec<_> = stores
+        .filter(|(path, _)| is_beside_meta(node, path))
+        .collect();
+    if !space::shortages(files.clone()).is_empty() {
+        return None;
+    }
+    files.push((node.stage_path(), volumes.sizes().sum()));
+    let shortage = space::shortages(files).pop()?;
+    Some(no_room_for_resync(
+        config,
+        node,
+        shortage.free_bytes,
+        shortage.needed_bytes,
+    ))
+}
+
+fn no_room_for_resync(config: &Config, node: &Node, free_bytes: u64, needed_bytes: u64) -> Finding {
+    let effect = if config.policy.resync_without_room == WithoutRoom::Wait {
+        "it waits if it runs out of space"
+    } else {
+        "if it runs out of space, this node is Inconsistent until it ends"
+    };
+    let text = format!(
+        "data_dir {} has {} free, but a resync of all volumes may need up to {}: {effect}",
+        node.data_dir.display(),
+        bytes(free_bytes),
+        bytes(needed_bytes)
+    );
+    warning("space", Code::LittleSpace, text)
 }
 
 /// Returns whether a file is on the file system of `data_dir`.
@@ -348,16 +386,7 @@ fn data_dir(config: &Config, node: &Node, created: bool) -> Vec<Finding> {
             ),
         )
     } else if free < all {
-        warning(
-            "space",
-            Code::LittleSpace,
-            format!(
-                "data_dir {} has {free_text} free, but a resync of all volumes may need up to \
-                 {}: it waits if it runs out of space",
-                dir.display(),
-                bytes(all)
-            ),
-        )
+        no_room_for_resync(config, node, free, all)
     } else {
         pass(
             "space",

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::Request;
-use axum::http::{StatusCode, header};
-use axum::response::IntoResponse;
+use axum::http::{StatusCode, Version, header};
+use axum::response::{IntoResponse, Response};
 use nbd_server::config::{Config, Node};
 use nbd_server::tls::identity::IdentityError;
 use nbd_server::tls::page;
@@ -95,7 +95,29 @@ impl Acceptor {
     }
 }
 
-async fn redirect(request: Request) -> impl IntoResponse {
+/// Whether a request has passed through a proxy. nginx adds no header by default, but unlike any
+/// browser it sends HTTP/1.0.
+fn is_proxied(request: &Request) -> bool {
+    let marks = [
+        "forwarded",
+        "via",
+        "x-forwarded-for",
+        "x-forwarded-proto",
+        "x-real-ip",
+    ];
+    request.version() == Version::HTTP_10
+        || marks
+            .iter()
+            .any(|mark| request.headers().contains_key(*mark))
+}
+
+async fn redirect(request: Request) -> Response {
+    // The browser would follow a redirect through the same proxy, for ever.
+    if is_proxied(&request) {
+        let text = "This page needs HTTPS. In a proxy on another host, use https:// instead of \
+                    http:// in the address of the page (nginx: proxy_pass).\n";
+        return (StatusCode::BAD_REQUEST, text).into_response();
+    }
     let host = request.headers().get(header::HOST);
     let host = host.and_then(|host| host.to_str().ok()).unwrap_or_default();
     let path = request.uri().path();
@@ -105,6 +127,7 @@ async fn redirect(request: Request) -> impl IntoResponse {
         StatusCode::TEMPORARY_REDIRECT,
         [(header::LOCATION, location)],
     )
+        .into_response()
 }
 
 /// Performs the TLS handshake with another host's web server, and returns the stream and its

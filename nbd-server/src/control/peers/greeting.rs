@@ -23,6 +23,8 @@ impl Shared {
         };
         let mut bytes = hello.encode().to_vec();
         let answer = exchange(socket, bytes.clone()).await?;
+        remote::check_address(&self.config(), &self.node(), to, &answer)
+            .map_err(PeerError::Refused)?;
         let accepts_clear = self.accepts_clear() && !to.runs_repl_witness();
         let handshake = after_answer(identity.as_ref(), accepts_clear, &to.name, &answer);
         let Some(handshake) = handshake.map_err(PeerError::Refused)? else {

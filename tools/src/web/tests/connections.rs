@@ -27,8 +27,8 @@ async fn head_requests_and_large_cookies_are_served() {
     );
 }
 
-#[tokio::test]
-async fn plain_http_from_the_network_is_redirected_to_https() {
+/// Returns a connection to a page on the network, from another host.
+async fn from_the_network() -> TcpStream {
     let mut scene = Scene::new("anyone");
     scene.config.nodes[0].web_listen = Some((Ipv4Addr::UNSPECIFIED, 9784).into());
     let acceptor = tls::Acceptor::of(&scene.config, &scene.config.nodes[0]);
@@ -48,8 +48,28 @@ async fn plain_http_from_the_network_is_redirected_to_https() {
             .serve_connection(stream, TowerToHyperService::new(router))
             .await
     });
-    let reply = exchange(client, "GET / HTTP/1.0\r\nHost: [2001:db8::1]:9784\r\n\r\n").await;
-    assert!(reply.starts_with("HTTP/1.0 307"), "{reply}");
+    client
+}
+
+#[tokio::test]
+async fn a_proxy_that_sends_plain_http_is_told_what_to_change() {
+    for request in [
+        "GET / HTTP/1.0\r\nHost: pbx.example\r\n\r\n",
+        "GET / HTTP/1.1\r\nHost: pbx.example\r\nX-Forwarded-For: 10.0.0.9\r\nConnection: close\r\n\r\n",
+    ] {
+        let reply = exchange(from_the_network().await, request).await;
+        assert!(
+            reply.contains(" 400 ") && reply.contains("proxy_pass"),
+            "{reply}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn plain_http_from_the_network_is_redirected_to_https() {
+    let request = "GET / HTTP/1.1\r\nHost: [2001:db8::1]:9784\r\nConnection: close\r\n\r\n";
+    let reply = exchange(from_the_network().await, request).await;
+    assert!(reply.starts_with("HTTP/1.1 307"), "{reply}");
     assert!(
         reply.contains("location: https://[2001:db8::1]:9784/\r\n"),
         "{reply}"
