@@ -31,7 +31,7 @@ use crate::{
 };
 
 pub(crate) use requests::send;
-use requests::{invalidate, send_with_bar, show_events, show_history, show_status};
+use requests::{HistoryForm, invalidate, send_with_bar, show_events, show_history, show_status};
 use verb::{PromoteArgs, Verb};
 
 /// Set up, operate and diagnose a replicated disk
@@ -349,9 +349,13 @@ fn run(cli: Cli) -> Result<(), Failure> {
         }
         Verb::Events {
             since: Some(since),
+            readable,
+            raw,
             json,
-        } => return show_history(node, since, json),
-        Verb::Events { since: None, json } => return show_events(node, json),
+        } => return show_history(node, since, HistoryForm::of(readable, raw, json)),
+        Verb::Events {
+            since: None, json, ..
+        } => return show_events(node, json),
         Verb::Init(_)
         | Verb::Adjust { .. }
         | Verb::Explain { .. }

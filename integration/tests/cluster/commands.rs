@@ -283,6 +283,13 @@ fn events_are_kept_and_can_be_read_on_a_stopped_node() {
         Ok(if done == 2 { Ok(()) } else { Err(message) })
     });
     twice.unwrap_or_else(|error| panic!("{error}"));
+    let told = scene
+        .cluster
+        .expect_done(1, &["events", "--since", "1h", "--readable"]);
+    let told = told.expect("answers").stdout;
+    for sentence in ["repld started", "is Primary now", "command promote: done"] {
+        assert!(told.contains(&format!(" UTC  pbx-b  {sentence}")), "{told}");
+    }
     let none = scene
         .cluster
         .ctl(0, &["events", "--since", "2999-01-01T00:00:00Z"], BOUND);

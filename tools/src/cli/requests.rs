@@ -293,17 +293,66 @@ fn show(event: &Event, json: bool) -> Result<Reader, Failure> {
     print(&(line + "\n"))
 }
 
+/// The form in which `events --since` prints the history.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum HistoryForm {
+    /// The sentences of the web page.
+    Readable,
+    /// The lines of `events`.
+    Raw,
+    Json,
+}
+
+impl HistoryForm {
+    /// Without an option, a terminal gets sentences. A pipe gets the lines that scripts parse.
+    pub(super) fn of(readable: bool, raw: bool, json: bool) -> Self {
+        if json {
+            Self::Json
+        } else if readable || !raw && std::io::IsTerminal::is_terminal(&std::io::stdout()) {
+            Self::Readable
+        } else {
+            Self::Raw
+        }
+    }
+}
+
 /// Prints past events from the node's history file. `repld` need not be running.
-pub(super) fn show_history(node: &Node, since: SystemTime, json: bool) -> Result<(), Failure> {
-    let events = history::read_since(node, since).map_err(|error| {
-        let (path, name) = (node.events_file(), &node.name);
-        Failure::Failed(format!(
-            "{}: {error}; run this as root, on the host of {name}",
-            path.display()
-        ))
-    })?;
-    for event in events {
-        if show(&event, json)? == Reader::Closed {
+pub(super) fn show_history(
+    node: &Node,
+    since: SystemTime,
+    form: HistoryForm,
+) -> Result<(), Failure> {
+    let read = |since| {
+        history::read_since(node, since).map_err(|error| {
+            let (path, name) = (node.events_file(), &node.name);
+            Failure::Failed(format!(
+                "{}: {error}; run this as root, on the host of {name}",
+                path.display()
+            ))
+        })
+    };
+    if form == HistoryForm::Readable {
+        // A sentence depends on the state before it, so the timeline needs the older events too.
+        let (events, since) = (
+            read(SystemTime::UNIX_EPOCH)?,
+            nbd_server::admin::timestamp(since),
+        );
+        let lines = crate::web::timeline::sentences(&events).filter(|(time, _)| *time >= since);
+        let line = |(time, text): (String, String)| {
+            let time = time.split('.').next().unwrap_or_default().replace('T', " ");
+            format!("{time} UTC  {}  {text}\n", node.name)
+        };
+        let text: String = lines.map(line).collect();
+        if text.is_empty() {
+            eprintln!(
+                "replctl: nothing notable has happened on {} in that time",
+                node.name
+            );
+        }
+        return print(&text).map(drop);
+    }
+    for event in read(since)? {
+        if show(&event, form == HistoryForm::Json)? == Reader::Closed {
             break;
         }
     }

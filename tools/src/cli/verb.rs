@@ -380,6 +380,12 @@ pub(super) enum Verb {
         /// a UTC time such as 2026-01-31T22:00:00Z
         #[arg(long, value_name = "TIME", value_parser = ago)]
         since: Option<SystemTime>,
+        /// Print the history in sentences, as on the web page [default on a terminal]
+        #[arg(long, requires = "since", conflicts_with_all = ["raw", "json"])]
+        readable: bool,
+        /// Print every recorded change, as KEY:VALUE [default in a pipe]
+        #[arg(long, conflicts_with = "json")]
+        raw: bool,
         /// Print JSON
         #[arg(long)]
         json: bool,

@@ -32,7 +32,7 @@ mod sessions;
 #[cfg(test)]
 mod tests;
 mod throttle;
-mod timeline;
+pub(crate) mod timeline;
 mod tls;
 mod trust;
 mod view;

@@ -1,5 +1,5 @@
 //! Condenses a node's events into a short timeline for operators, with one line per notable change.
-//! States that lasted only briefly are omitted.
+//! States that lasted only briefly are omitted. The page and `replctl events --since` both show it.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -43,19 +43,31 @@ struct Trouble {
 
 /// Builds the timeline for `events`, newest line first.
 pub(super) fn timeline(events: &[Event]) -> Vec<Line> {
+    let short = |line: Line| Line {
+        text: shortened(&line.text, TEXT_CHARS_MAX),
+        ..line
+    };
+    lines(events).rev().take(LINES_MAX).map(short).collect()
+}
+
+/// Returns the time and the text of every line for `events`, oldest first, for a terminal.
+pub(crate) fn sentences(events: &[Event]) -> impl Iterator<Item = (String, String)> {
+    lines(events).map(|line| (line.time, line.text.replace(char::is_control, " ")))
+}
+
+fn lines(events: &[Event]) -> impl DoubleEndedIterator<Item = Line> + use<> {
     let (mut past, mut lines) = (Past::default(), Vec::new());
     for event in events {
         past.tell(event, &mut lines);
     }
-    let lines = lines.into_iter().flatten().rev();
-    lines.take(LINES_MAX).collect()
+    lines.into_iter().flatten()
 }
 
 impl Past {
     fn tell(&mut self, event: &Event, lines: &mut Vec<Option<Line>>) {
         let text = |key: &str| event.changes.get(key).and_then(Value::as_str);
         let mut say = |weight, words: String| {
-            let (time, text) = (event.time.clone(), shortened(&words, TEXT_CHARS_MAX));
+            let (time, text) = (event.time.clone(), words);
             lines.push(Some(Line { time, weight, text }));
         };
         match event.what {
@@ -210,7 +222,7 @@ impl Past {
         // does not.
         let is_news = (weight != before || weight != Weight::Good) && !words.is_empty();
         let line = is_news.then(|| {
-            let (time, text) = (event.time.clone(), shortened(&words, TEXT_CHARS_MAX));
+            let (time, text) = (event.time.clone(), words);
             lines.push(Some(Line { time, weight, text }));
             lines.len() - 1
         });
