@@ -21,7 +21,16 @@ on pbx-b "mkdir /mnt/backup && nightly && test ! -e /mnt/backup/data.img"
 on pbx-a "mkdir /mnt/backup/data.new /mnt/backup/data.new/data.img && ! nightly && rm -r /mnt/backup/data.new"
 on pbx-a "timeout 60 sync -f /srv/pbx && timeout 60 touch /srv/pbx/thawed && e2fsck -fn /mnt/backup/data.img"
 say "the nightly script skips a Secondary, and keeps the last image if the copy fails"
-on pbx-a "rm /mnt/backup/data.img && nightly && e2fsck -fn /mnt/backup/data.img"
+on pbx-a "rm /mnt/backup/data.img && PATH=$T/bin:$(realpath "$bin"):/usr/bin:/bin nightly && e2fsck -fn /mnt/backup/data.img"
+
+# A copy into a FIFO hangs. The kill hits the script's whole process group.
+sed 's/^limit=.*/limit=3/' "$T/bin/nightly" > "$T/bin/hasty"
+chmod 755 "$T/bin/hasty"
+on pbx-a "mkfifo /mnt/backup/data.new && ! hasty && test -f /mnt/backup/data.img"
+sed -i 's/^timeout .*/kill -KILL 0/' "$T/bin/hasty"
+on pbx-a "rm /mnt/backup/data.new && ! setsid --fork --wait hasty"
+on pbx-a "timeout 60 dd if=/dev/zero of=/srv/pbx/thawed count=1 conv=fsync status=none && nightly"
+say "a script that hangs or is killed leaves no hold and no frozen file system"
 
 on pbx-a "rm /srv/pbx/greeting.wav && echo later > /srv/pbx/later"
 follow backup "Restore one file"

@@ -235,7 +235,13 @@ fn run(cli: Cli) -> Result<(), Failure> {
             );
         }
         Verb::Demote { force } => return send(node, &Request::Demote { force }),
-        Verb::SuspendIo { timeout } => {
+        Verb::SuspendIo {
+            timeout,
+            max_hold: Some(limit),
+        } => {
+            return storage::hold_for(node, timeout * 1000, limit * 1000);
+        }
+        Verb::SuspendIo { timeout, .. } => {
             let timeout_ms = timeout * 1000;
             let bar = Waiting::start("suspend-io", timeout_ms);
             return send_with_bar(bar, node, &Request::SuspendIo { timeout_ms });
@@ -245,7 +251,8 @@ fn run(cli: Cli) -> Result<(), Failure> {
             let bar = Waiting::start("upgrade", timeout_ms);
             return send_with_bar(bar, node, &Request::Upgrade { timeout_ms });
         }
-        Verb::ResumeIo { expect_hold } => return storage::resume_io(node, expect_hold),
+        Verb::ResumeIo { hold: Some(id), .. } => return storage::end_hold(node, id),
+        Verb::ResumeIo { expect_hold, .. } => return storage::resume_io(node, expect_hold),
         Verb::Verify { stop: true, .. } => return send(node, &Request::StopVerify),
         Verb::Verify {
             repair,

@@ -157,3 +157,41 @@ fn resume_io_fails_if_another_node_was_promoted_during_the_hold() {
     scene.open(1, "db").read_at(0, &mut read).expect("read");
     assert_eq!(read, [0; 4096], "it was never admitted");
 }
+
+#[test]
+fn a_hold_ends_at_its_time_limit_and_its_copy_never_counts_as_good() {
+    let mut scene = Scene::serving(small());
+    let hold = |scene: &Scene, limit| {
+        let held = scene
+            .cluster
+            .expect_done(0, &["suspend-io", "--max-hold", limit]);
+        held.expect("writes are held").stdout.trim().to_owned()
+    };
+    let discards = |scene: &Scene, verb: &[&str]| {
+        let (code, text) = ctl(scene, 0, verb);
+        assert!(code == exit::FAILED && text.contains("discard"), "{text}");
+    };
+    let mut client = scene.open(0, "db");
+    let mut run_out = |scene: &mut Scene| {
+        let id = hold(scene, "1");
+        client
+            .write_at(0, &[1; 4096], false)
+            .expect("the hold ends");
+        id
+    };
+    run_out(&mut scene);
+    discards(&scene, &["resume-io"]);
+
+    // The first job is killed, the second is slow, and the third is in time.
+    run_out(&mut scene);
+    let slow = run_out(&mut scene);
+    let current = hold(&scene, "600");
+    discards(&scene, &["resume-io", "--hold", &slow]);
+    assert_eq!(scene.cluster.status(0).expect("answers").suspended, "user");
+    assert_eq!(
+        ctl(&scene, 0, &["resume-io", "--hold", &current]).0,
+        exit::DONE
+    );
+    discards(&scene, &["resume-io", "--hold", &current]);
+    client.write_at(0, &[2; 4096], false).expect("written");
+}

@@ -6,6 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::hold::HoldId;
 use super::lease::Lease;
 use super::votes::Decision;
 use super::{AdminError, ExitCode};
@@ -29,15 +30,21 @@ pub(crate) enum Extension {
     AwaitRestart,
     /// Decides about a witness's vote; answers when that is durable.
     Decide { decision: Decision },
+    /// Like `suspend-io`, but the hold ends by itself `limit_ms` after the answer.
+    LimitedHold { timeout_ms: u64, limit_ms: u64 },
+    /// Like `resume-io`, for the job that got this id.
+    EndHold { id: HoldId },
 }
 
 impl Extension {
-    const VERBS: [&str; 5] = [
+    const VERBS: [&str; 7] = [
         "take-lease",
         "release-lease",
         "restart",
         "await-restart",
         "decide",
+        "limited-hold",
+        "end-hold",
     ];
 
     /// Parses a request line. Returns `None` if the line has none of these verbs.
@@ -68,5 +75,9 @@ pub(crate) enum Reply {
     NoLeases {},
     Done {},
     Restarted(Restarted),
+    Held {
+        id: HoldId,
+        notice: Option<String>,
+    },
     Error(AdminError),
 }

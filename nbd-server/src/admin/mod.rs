@@ -15,6 +15,8 @@ mod diagnosis;
 mod event;
 pub(crate) mod extension;
 mod finding;
+#[doc(hidden)]
+pub mod hold;
 pub mod lease;
 mod line;
 pub mod remote;

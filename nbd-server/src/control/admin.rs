@@ -175,7 +175,7 @@ pub(super) async fn requests(
 
 /// Answers a request of feature level 2. Returns whether it succeeded.
 async fn extension(
-    shared: &Shared,
+    shared: &Rc<Shared>,
     socket: &Socket,
     origin: Origin,
     request: Result<Extension, AdminError>,

@@ -6,6 +6,9 @@
 //! ended before their own `resume-io`. Requests do not identify their job, so every `resume-io`
 //! fails while such a job is outstanding. The counts are kept in `DATA_DIR/holds.json`, because a
 //! restart of `repld` also ends a hold.
+//!
+//! A hold with a time limit ends by itself. Its job gets the [`HoldId`], and with that id an answer
+//! that does not depend on other jobs.
 
 use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
@@ -19,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, oneshot};
 
 use super::Shared;
+use crate::admin::hold::HoldId;
 use crate::admin::{AdminError, ExitCode};
 use crate::atomic_file;
 use crate::config::Node;
@@ -86,11 +90,15 @@ impl Jobs {
             _ => Resumed::Interrupted,
         };
         self.hold_ended(now_s);
+        self.remove_one_ended();
+        resumed
+    }
+
+    fn remove_one_ended(&mut self) {
         // Removing the newest entry lets the entry of a crashed job grow old.
         if self.ended_s.pop().is_none() {
             self.abandoned = self.abandoned.saturating_sub(1);
         }
-        resumed
     }
 }
 
@@ -98,7 +106,9 @@ impl Jobs {
 #[derive(Debug)]
 pub(super) struct Holds {
     jobs: RefCell<Jobs>,
-    /// Counts `resume-io` requests.
+    /// The id of the latest hold.
+    id: Cell<HoldId>,
+    /// Counts `resume-io` requests, and time limits that have passed.
     resumes: Cell<u64>,
     path: PathBuf,
     /// The contents of the file. The lock keeps the writes in order.
@@ -115,6 +125,7 @@ impl Holds {
         jobs.hold_ended(now_s());
         Self {
             jobs: RefCell::new(jobs),
+            id: Cell::new(HoldId(getrandom::u64().unwrap_or_else(|_| now_s() << 20))),
             resumes: Cell::new(0),
             path,
             saved: Mutex::new(saved),
@@ -179,11 +190,13 @@ impl Shared {
         }
     }
 
-    /// Holds writes for one more job. Returns warnings for that job.
+    /// Holds writes for one more job. With a `limit`, the hold ends that much later for all jobs.
+    /// Returns the hold's id, and warnings for the job.
     pub(super) async fn suspend_io(
         self: &Rc<Self>,
         deadline: Time,
-    ) -> Result<Vec<String>, AdminError> {
+        limit: Option<Duration>,
+    ) -> Result<(HoldId, Vec<String>), AdminError> {
         self.note_end_of_hold();
         let resumes = self.holds.resumes.get();
         self.execute(AdminCommand::SuspendIo { deadline }).await?;
@@ -193,11 +206,18 @@ impl Shared {
         }
         self.holds.jobs.borrow_mut().suspend(now_s());
         let jobs = self.holds.jobs.borrow().clone();
+        if jobs.holding == 1 {
+            self.holds.id.update(|id| HoldId(id.0.wrapping_add(1)));
+        }
+        let id = self.holds.id.get();
+        if let Some(limit) = limit {
+            super::runtime::spawn(Rc::clone(self).end_after(id, limit));
+        }
         let mut warnings = Vec::new();
         if !jobs.ended_s.is_empty() {
             warnings.push(
                 "an earlier hold ended early and its job has not run resume-io yet, so the next \
-                 resume-io will fail"
+                 resume-io will fail unless it has --hold"
                     .to_owned(),
             );
         } else if jobs.holding > 1 {
@@ -213,7 +233,56 @@ impl Shared {
                 self.holds.path.display()
             ));
         }
-        Ok(warnings)
+        Ok((id, warnings))
+    }
+
+    fn is_holding(&self, id: HoldId) -> bool {
+        self.holds.jobs.borrow().holding > 0 && self.holds.id.get() == id
+    }
+
+    /// Ends the hold `id` if it still lasts after `limit`.
+    async fn end_after(self: Rc<Self>, id: HoldId, limit: Duration) {
+        let mut changed = self.changed.subscribe();
+        let passed = tokio::time::sleep(limit);
+        tokio::pin!(passed);
+        while self.is_holding(id) {
+            if passed.is_elapsed() {
+                let seconds = limit.as_secs();
+                tracing::warn!("no resume-io came within {seconds} s: writes continue");
+                // The jobs count as interrupted before a store can change.
+                self.holds.resumes.update(|count| count + 1);
+                self.holds.jobs.borrow_mut().hold_ended(now_s());
+                let result = self.execute(AdminCommand::ResumeIo).await;
+                let command = format!("resume-io (the limit of {seconds} s has passed)");
+                return self.record_command(command, &result);
+            }
+            tokio::select! {
+                () = &mut passed => {}
+                _ = changed.changed() => {}
+            }
+        }
+    }
+
+    /// Ends the hold `id`, and fails unless it has lasted until now. Any other hold continues.
+    pub(super) async fn end_hold(self: &Rc<Self>, id: HoldId) -> Result<(), AdminError> {
+        self.note_end_of_hold();
+        let result = if self.is_holding(id) {
+            self.holds.resumes.update(|count| count + 1);
+            self.holds.jobs.borrow_mut().resume(now_s());
+            match self.execute(AdminCommand::ResumeIo).await {
+                Ok(()) => self.confirm_primary().await,
+                failed => failed,
+            }
+        } else {
+            self.holds.jobs.borrow_mut().remove_one_ended();
+            let text = "discard the copy and start again: this hold ended early, at its time \
+                        limit, through another resume-io, a restart of repld or a change of the \
+                        Primary; replctl events --since 1h shows which";
+            Err(AdminError::new(ExitCode::Failed, text))
+        };
+        // A stale file can only make a later resume-io fail, never succeed.
+        let _ = self.save_holds().await;
+        result
     }
 
     /// Lets writes continue in any case. Fails unless they were held for the caller's whole job.
@@ -244,9 +313,9 @@ impl Shared {
             Resumed::Held => result.map(|()| outstanding),
             Resumed::Interrupted => {
                 let code = result.err().map_or(ExitCode::Failed, |error| error.code);
-                let text = "discard the copy and start again: a hold ended early, through another \
-                            job's resume-io, a restart of repld or a change of the Primary. Writes \
-                            are not held now";
+                let text = "discard the copy and start again: a hold ended early, at its time limit, \
+                            through another job's resume-io, a restart of repld or a change of the \
+                            Primary. Writes are not held now";
                 let more = outstanding.map_or_else(String::new, |more| format!("; {more}"));
                 Err(AdminError::new(code, format!("{text}{more}")))
             }

@@ -1,6 +1,7 @@
 //! Checks and warnings around the verbs that create, grow or copy stores.
 
-use nbd_server::admin::client::status_of;
+use nbd_server::admin::client::{Client, status_of};
+use nbd_server::admin::hold::{self, HoldId};
 use nbd_server::admin::{AdminError, ExitCode, Request, Suspended};
 use nbd_server::config::{Config, Node, NodeRole, Volume};
 use nbd_server::mounts;
@@ -9,6 +10,7 @@ use nbd_server::stores::space;
 use super::requests::{send, send_with_bar};
 use crate::Failure;
 use crate::bar::Waiting;
+use crate::output::print;
 
 /// Warns if this host's file systems cannot hold the stores of these volumes once they are full.
 pub(super) fn warn_of_sparse_stores(node: &Node, volumes: &[Volume]) {
@@ -63,6 +65,23 @@ pub(super) fn add_volume(
             (failure, _) => failure,
         }
     })
+}
+
+/// Holds writes with a time limit, and prints the hold's id.
+pub(super) fn hold_for(node: &Node, timeout_ms: u64, limit_ms: u64) -> Result<(), Failure> {
+    let bar = Waiting::start("suspend-io", timeout_ms);
+    let answer = hold::begin(&mut Client::connect_to(node)?, timeout_ms, limit_ms);
+    drop(bar);
+    let (id, notice) = answer??;
+    if let Some(notice) = notice {
+        eprintln!("replctl: {notice}");
+    }
+    print(&format!("{id}\n")).map(drop)
+}
+
+/// Ends one hold. Fails if it has ended already.
+pub(super) fn end_hold(node: &Node, id: HoldId) -> Result<(), Failure> {
+    Ok(hold::end(&mut Client::connect_to(node)?, id)??)
 }
 
 /// Lets writes continue. With `expect_hold`, fails if the node was not holding writes.

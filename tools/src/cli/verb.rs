@@ -180,6 +180,10 @@ pub(super) enum Verb {
         #[arg(long, value_name = "SECS", default_value_t = 10,
               value_parser = clap::value_parser!(u64).range(0..=86_400))]
         timeout: u64,
+        /// Let writes continue by themselves this many seconds after the stores are ready, and
+        /// print an id for resume-io --hold
+        #[arg(long, value_name = "SECS", value_parser = clap::value_parser!(u64).range(1..=86_400))]
+        max_hold: Option<u64>,
     },
     /// Let writes continue after suspend-io
     ///
@@ -190,6 +194,9 @@ pub(super) enum Verb {
         /// suspend-io
         #[arg(long)]
         expect_hold: bool,
+        /// End only the hold with this id from suspend-io --max-hold, and fail if it has ended
+        #[arg(long, value_name = "ID")]
+        hold: Option<nbd_server::admin::hold::HoldId>,
     },
     /// Read every block on every node and compare checksums
     ///

@@ -8,6 +8,7 @@ use replicator::io::AdminCommand;
 use crate::admin::extension::{Extension, Reply};
 use crate::admin::{AdminError, Request, Response};
 use crate::control::Shared;
+use crate::control::commands::deadline_in;
 use crate::early_start::EarlyStart;
 
 /// The time-out for adding or growing volumes after SIGHUP, which carries no time-out itself.
@@ -46,7 +47,7 @@ impl Shared {
 
     /// Like [`Self::answer`], for a client that belongs to the early start `start`.
     pub(super) async fn answer_extension(
-        &self,
+        self: &Rc<Self>,
         request: Extension,
         start: Option<EarlyStart>,
     ) -> Result<Reply, AdminError> {
@@ -73,12 +74,43 @@ impl Shared {
                 self.prepare_restart(reservation_ms, force).await,
             ),
             Extension::Decide { decision } => (decision.verb().into(), self.decide(decision).await),
+            Extension::LimitedHold {
+                timeout_ms,
+                limit_ms,
+            } => (
+                format!("suspend-io --max-hold {}", limit_ms / 1000),
+                self.hold_for(timeout_ms, Duration::from_millis(limit_ms))
+                    .await,
+            ),
+            Extension::EndHold { id } => (
+                "resume-io".to_owned(),
+                self.end_hold(id).await.map(|()| Reply::Done {}),
+            ),
             Extension::AwaitRestart => return self.await_restart().await,
         };
         if !matches!(result, Ok(Reply::NoLeases {})) {
             self.record_command(command_line, &result);
         }
         result
+    }
+
+    async fn hold_for(
+        self: &Rc<Self>,
+        timeout_ms: u64,
+        limit: Duration,
+    ) -> Result<Reply, AdminError> {
+        // This has the checks of the request without a limit.
+        self.resolve(Request::SuspendIo { timeout_ms })?;
+        let (id, notices) = self
+            .suspend_io(deadline_in(timeout_ms), Some(limit))
+            .await?;
+        let notice = self.hold_notice(notices);
+        Ok(Reply::Held { id, notice })
+    }
+
+    fn hold_notice(&self, mut notices: Vec<String>) -> Option<String> {
+        notices.extend(self.lagging_stores_notice());
+        (!notices.is_empty()).then(|| notices.join("; "))
     }
 
     async fn dispatch(self: &Rc<Self>, request: Request) -> Result<Response, AdminError> {
@@ -134,9 +166,8 @@ impl Shared {
                 self.record_devices();
             }
             AdminCommand::SuspendIo { deadline } => {
-                let mut notices = self.suspend_io(deadline).await?;
-                notices.extend(self.lagging_stores_notice());
-                return Ok((!notices.is_empty()).then(|| notices.join("; ")));
+                let (_, notices) = self.suspend_io(deadline, None).await?;
+                return Ok(self.hold_notice(notices));
             }
             AdminCommand::ResumeIo => return self.resume_io().await,
             AdminCommand::StopVerify => {
