@@ -18,6 +18,8 @@ pub mod lossy;
 pub mod meters;
 pub mod mounts;
 pub mod nbd;
+#[doc(hidden)]
+pub mod net;
 pub mod pacemaker;
 pub mod program;
 pub mod reactor;

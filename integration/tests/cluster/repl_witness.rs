@@ -476,3 +476,22 @@ fn can_stop_waits_until_the_other_host_is_back() {
     scene.open(B, "db").read_at(0, &mut block).expect("read");
     assert_eq!(block, [9; 4096]);
 }
+
+#[test]
+fn a_witness_with_a_host_name_gives_its_vote() {
+    let witness = Witness::started();
+    let mut spec = spec(witness.port.number());
+    spec.more = spec.more.replace("127.0.0.1", "localhost");
+    let mut scene = Scene::configured(spec);
+    scene
+        .cluster
+        .expect_done(A, &["certs", "new"])
+        .expect("a secret");
+    scene.cluster.create_and_start().expect("the nodes start");
+    witness.add(&scene.cluster);
+    scene.promote(A);
+    await_ok(&mut scene.cluster);
+    scene.cluster.expect_done(A, &["check"]).expect("no fault");
+    scene.cluster.kill(A).expect("killed");
+    scene.promote(B);
+}

@@ -52,7 +52,7 @@ pub enum ClientError {
     )]
     SocketGone(PathBuf),
     /// A remote node cannot be reached, or a different node answers at its address.
-    #[error("{node} cannot be queried at {address}: {why}")]
+    #[error("{node} cannot be queried at {}{why}", known_address(*address))]
     Remote {
         /// The name of the node.
         node: String,
@@ -101,6 +101,14 @@ pub enum ClientError {
     /// The answer is not a valid [`Response`].
     #[error("cannot read repld's answer: {0}; use the same version of replctl and repld")]
     Json(#[from] serde_json::Error),
+}
+
+/// For a node with a host name, the cause begins with that name.
+fn known_address(address: SocketAddr) -> String {
+    match address.ip().is_unspecified() {
+        true => String::new(),
+        false => format!("{address}: "),
+    }
 }
 
 fn absent(path: &Path, error: &io::Error) -> String {

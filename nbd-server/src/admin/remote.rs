@@ -99,7 +99,10 @@ fn failed(to: &Node, why: String) -> ClientError {
     ClientError::Remote {
         node: to.name.clone(),
         address: to.address,
-        why,
+        why: match to.host_name {
+            Some(_) => format!("{}: {why}", to.endpoint()),
+            None => why,
+        },
     }
 }
 
@@ -162,7 +165,7 @@ pub fn greet(
         encrypts: identity.is_some(),
         ..*hello
     };
-    let socket = TcpStream::connect_timeout(&to.address, timeout)?;
+    let socket = crate::net::connect(to, timeout)?;
     socket.set_nodelay(true)?;
     socket.set_read_timeout(Some(timeout))?;
     socket.set_write_timeout(Some(timeout))?;

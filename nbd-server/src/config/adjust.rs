@@ -172,9 +172,9 @@ impl Config {
                 changes.changed.push(format!("{name} is back"));
             }
             changes.apply_now(
-                format!("{name} has the address {}", node.address),
-                &running.address,
-                &node.address,
+                format!("{name} has the address {}", node.endpoint()),
+                &running.endpoint(),
+                &node.endpoint(),
             );
             nodes.push(node);
         }

@@ -288,7 +288,7 @@ pub enum Refusal {
     EarlyUnit,
     /// A value is not of the form `IP:PORT`. Host names are not accepted.
     #[error(
-        "{key} = {found:?} is not an address; use \"IP:PORT\", for example \"10.0.0.1:7789\" or \"[fd00::1]:7789\"; host names are not supported"
+        "{key} = {found:?} is not an address; use \"IP:PORT\", for example \"10.0.0.1:7789\" or \"[fd00::1]:7789\"; host names are not supported, except as \"NAME:PORT\" in the address of a witness"
     )]
     BadAddress {
         /// The key.

@@ -161,7 +161,9 @@ pub(super) const NODE: Section = Section {
         Key {
             name: "address",
             about: "The replication address, at which the other nodes reach this one.",
-            values: ADDRESS,
+            values: Values::Described(
+                "`\"IPv4:PORT\"` or `\"[IPv6]:PORT\"`; for a witness also `\"HOSTNAME:PORT\"`",
+            ),
             unset: Unset::Required,
         },
         Key {

@@ -117,7 +117,8 @@ pub struct Node {
     pub name: String,
     /// The resource's name.
     pub resource: String,
-    /// The replication address, to which peers connect.
+    /// The replication address, to which peers connect. For a witness that the config names by host
+    /// name, it is `[::]` with the port.
     pub address: SocketAddr,
     /// The directory for the metadata, and for a journal and stores that are files.
     pub data_dir: PathBuf,
@@ -135,6 +136,8 @@ pub struct Node {
     /// shift.
     pub(crate) gone: bool,
     pub(crate) daemon: Daemon,
+    /// The host name of a witness, if the config has one in place of an IP address.
+    pub(crate) host_name: Option<String>,
     pub(crate) journal_device: Option<PathBuf>,
     /// One path per volume, in the order of [`Config::volumes`], with `%n` replaced.
     pub(crate) stores: Vec<StorePath>,
@@ -421,7 +424,7 @@ impl Config {
                 NodeRole::Witness if node.runs_repl_witness() => crate::witness::PROGRAM,
                 NodeRole::Witness => "witness",
             });
-            hash.text(&node.address.to_string());
+            hash.text(&node.endpoint());
         }
         hash.state.to_le_bytes()
     }
@@ -466,6 +469,22 @@ impl Node {
         self.daemon == Daemon::ReplWitness
     }
 
+    /// Returns the replication address as the config has it: with an IP address or a host name.
+    #[doc(hidden)]
+    pub fn endpoint(&self) -> String {
+        match &self.host_name {
+            Some(name) => format!("{name}:{}", self.address.port()),
+            None => self.address.to_string(),
+        }
+    }
+
+    /// Returns that IP address or host name.
+    #[doc(hidden)]
+    pub fn host(&self) -> String {
+        let ip = || self.address.ip().to_canonical().to_string();
+        self.host_name.clone().unwrap_or_else(ip)
+    }
+
     /// Returns the path of the admin socket, to which `replctl` connects.
     pub fn admin_socket(&self) -> PathBuf {
         self.run_dir.join("admin.sock")
@@ -479,8 +498,9 @@ impl Node {
 
     /// Returns the address at which other nodes and browsers reach this node's page. Returns `None`
     /// if there is no page, or if the other nodes cannot reach it because it listens on loopback.
+    /// A witness with a host name has no such address either.
     pub fn web_address(&self) -> Option<SocketAddr> {
-        let listen = self.web_listen?;
+        let listen = self.web_listen.filter(|_| self.host_name.is_none())?;
         let host = self.address.ip();
         let is_reached = listen.ip().is_unspecified() || host.to_canonical().is_loopback();
         let ip = if listen.ip().is_unspecified() {

@@ -1,7 +1,7 @@
 //! Builds a [`Config`] from TOML. Values keep their spans, so every error names its line.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{Ipv6Addr, SocketAddr};
 use std::ops::Range;
 use std::path::Path;
 
@@ -403,15 +403,7 @@ fn node(
     if before.iter().any(|other| other.name == name) {
         return table.refuse(&name_span, Refusal::DuplicateName { what: "node", name });
     }
-    let Some(address) = table.opt_address("address")? else {
-        return table.missing("address", "address = \"10.0.0.1:7789\"");
-    };
-    if address.value.ip().is_unspecified() {
-        return table.refuse(
-            &address.span,
-            Refusal::Unspecified(address.value.to_string()),
-        );
-    }
+    let (address, host_name) = node_address(table, before)?;
     let nbd_listen = table.opt_address("nbd_listen")?;
     for Located { value, span } in [Some(&address), nbd_listen.as_ref()].into_iter().flatten() {
         // Several hosts can bind the same wildcard address, so it is no duplicate.
@@ -476,6 +468,7 @@ fn node(
         web_listen: None,
         gone: false,
         daemon,
+        host_name,
         journal_device: None,
         stores: Vec::new(),
     };
@@ -488,6 +481,36 @@ fn node(
     }
     stores(table, &mut node, volumes, journal)?;
     Ok(node)
+}
+
+/// Parses the `address` of a node, and returns it with the host name that a witness may have.
+fn node_address(
+    table: &Table<'_>,
+    before: &[Node],
+) -> Result<(Located<SocketAddr>, Option<String>)> {
+    let text = |key| table.opt_text(key, "").ok().flatten();
+    if text("role").is_some_and(|role| role.value == "witness")
+        && let Some(Located { value, span }) = text("address")
+        && let Some((name, port)) = crate::net::split_name(value)
+    {
+        let address = format!("{name}:{port}");
+        if let Some(other) = before.iter().find(|other| other.endpoint() == address) {
+            let node = other.name.clone();
+            return table.refuse(&span, Refusal::DuplicateAddress { address, node });
+        }
+        let value = (Ipv6Addr::UNSPECIFIED, port).into();
+        return Ok((Located { value, span }, Some(name)));
+    }
+    let Some(address) = table.opt_address("address")? else {
+        return table.missing("address", "address = \"10.0.0.1:7789\"");
+    };
+    if address.value.ip().is_unspecified() {
+        return table.refuse(
+            &address.span,
+            Refusal::Unspecified(address.value.to_string()),
+        );
+    }
+    Ok((address, None))
 }
 
 /// Parses the `daemon` of a node. `before` are the nodes that precede it in the file.

@@ -125,7 +125,7 @@ fn listen(table: &Table<'_>, nodes: &mut [Node]) -> Result<()> {
         return table.refuse(&listen.span, Refusal::WebListen { found });
     }
     for index in 0..nodes.len() {
-        let host = |node: &Node| node.address.ip().to_canonical();
+        let host = Node::host;
         let (before, own) = nodes.split_at(index);
         let place = before.iter().filter(|n| host(n) == host(&own[0])).count();
         let port = u16::try_from(place)

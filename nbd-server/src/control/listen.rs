@@ -258,7 +258,7 @@ fn metrics(node: &Node) -> Result<Option<MetricsListener>, ListenError> {
 }
 
 pub(super) fn tcp_listener(address: SocketAddr) -> Result<TcpListener, ListenError> {
-    TcpListener::bind(address).map_err(|source| ListenError::Tcp { address, source })
+    crate::net::listen(address).map_err(|source| ListenError::Tcp { address, source })
 }
 
 /// Binds a Unix socket that only this user can connect to. It never has a wider mode.

@@ -8,6 +8,7 @@
 //! Nodes use queries to diagnose connections (`queries`). After a status query, the connection
 //! carries the admin protocol ([`crate::admin::remote`]).
 
+mod connect;
 mod greeting;
 mod queries;
 
@@ -394,7 +395,7 @@ async fn dial(shared: Rc<Shared>, peer: usize) {
                 }
             }
             Err(error) => {
-                let address = shared.config().nodes[peer].address;
+                let address = shared.config().nodes[peer].endpoint();
                 let incoming_error = link.incoming_error.borrow().clone();
                 let incoming_error = incoming_error.map_or_else(String::new, |incoming_error| {
                     format!("; its incoming connection failed: {incoming_error}")
@@ -417,7 +418,7 @@ async fn attempt(shared: &Shared, peer: usize) -> Result<(), PeerError> {
     let link = &shared.links[peer];
     let (socket, answer) = deadline(async {
         let segment_bytes = link.lost_packets.get().map(|_| SMALL_SEGMENT_BYTES);
-        let socket = Socket::new(runtime::connect(node.address, segment_bytes).await?)?;
+        let socket = shared.connect(node, segment_bytes).await?;
         let hello = shared.hello(&me.name, &node.name);
         let answer = shared.greet(&socket, node, hello).await?;
         answer.check(&shared.expected(&node.name, &me.name))?;

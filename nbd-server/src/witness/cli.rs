@@ -2,7 +2,7 @@
 
 use std::fs::{DirBuilder, File};
 use std::io::{self, BufRead, IsTerminal, Read, Write};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{Ipv6Addr, SocketAddr};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -288,14 +288,12 @@ async fn listen_until_stopped(dir: &Path, listen: Option<SocketAddr>) -> Result<
     let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
     let registry = Registry::open(dir.to_owned()).await.map_err(failed)?;
-    // The first address includes IPv4. The second is for hosts without IPv6.
-    let everywhere = [
-        (Ipv6Addr::UNSPECIFIED, PORT).into(),
-        (Ipv4Addr::UNSPECIFIED, PORT).into(),
-    ];
-    let addresses: &[SocketAddr] = listen.as_ref().map_or(&everywhere, std::slice::from_ref);
-    let nodes = TcpListener::bind(addresses).await.map_err(|error| {
-        let address = addresses[addresses.len() - 1];
+    let address = listen.unwrap_or_else(|| (Ipv6Addr::UNSPECIFIED, PORT).into());
+    let nodes = crate::net::listen(address).and_then(|listener| {
+        listener.set_nonblocking(true)?;
+        TcpListener::from_std(listener)
+    });
+    let nodes = nodes.map_err(|error| {
         format!("cannot listen on {address}: {error}; name another address with --listen")
     })?;
     let socket = dir.join(SOCKET);

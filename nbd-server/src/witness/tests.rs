@@ -64,6 +64,19 @@ fn the_config_allows_one_repl_witness_and_no_settings_of_repld_for_it() {
 }
 
 #[test]
+fn only_a_witness_may_have_a_host_name() {
+    let parse = |from, to| Config::parse(Path::new("pbx.toml"), &CONFIG.replace(from, to));
+    let named = parse("203.0.113.5", "W.example").unwrap();
+    assert_eq!(named.nodes[1].endpoint(), "w.example:7789");
+    assert_ne!(
+        named.digest(),
+        parse("203.0.113.5", "x.example").unwrap().digest()
+    );
+    assert!(parse("10.0.0.1", "a.example").is_err());
+    assert!(parse("203.0.113.5", "203.0.113.500").is_err());
+}
+
+#[test]
 fn an_enrolment_survives_editors_and_has_no_secret() {
     let secret = Secret::generate().unwrap();
     let original = enrolled(&secret);

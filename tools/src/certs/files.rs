@@ -247,11 +247,11 @@ pub(super) fn nodes(
             copies += &format!("  {command}    # once the config names the files\n");
             continue;
         }
-        let ip = node.address.ip();
-        let host = if ip.is_ipv6() {
+        let ip = node.host();
+        let host = if ip.contains(':') {
             format!("[{ip}]")
         } else {
-            ip.to_string()
+            ip.clone()
         };
         let [key, certificate] = files.map(|file| quoted(&dir.join(file).display().to_string()));
         let ca = quoted(&dir.join("ca.pem").display().to_string());

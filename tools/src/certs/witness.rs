@@ -21,8 +21,8 @@ pub(super) fn enrol(config: &Config, node: &Node) -> Result<(), Failure> {
 
 /// Returns the command that enrols the cluster with its witness.
 pub(crate) fn enrol_command(config: &Config, witness: &Node) -> String {
-    let (replctl, ip) = (replctl(config), witness.address.ip());
-    format!("{replctl} certs witness | ssh {ip} repl-witness add")
+    let (replctl, host) = (replctl(config), witness.host());
+    format!("{replctl} certs witness | ssh {host} repl-witness add")
 }
 
 /// Gives the witness a certificate from each secret of this host, and withdraws all others. Does

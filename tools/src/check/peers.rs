@@ -13,7 +13,7 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::time::Duration;
 
 use nix::sys::socket::{
-    AddressFamily, SockFlag, SockType, SockaddrStorage, bind, connect, setsockopt, socket, sockopt,
+    AddressFamily, SockFlag, SockType, SockaddrStorage, connect, setsockopt, socket, sockopt,
 };
 use nix::sys::time::TimeVal;
 
@@ -50,7 +50,7 @@ pub(super) fn check(config: &Config, node: &Node, running: bool) -> Vec<Finding>
             .map(|other| (other, scope.spawn(move || probe_peer(config, node, other))))
             .collect();
         for (other, answer) in asked {
-            let about = |text: String| format!("{} ({}): {text}", other.name, other.address);
+            let about = |text: String| format!("{} ({}): {text}", other.name, other.endpoint());
             let connected = connected_peers.contains(&other.name);
             findings.push(
                 match answer
@@ -91,7 +91,8 @@ pub(super) fn own_addresses(node: &Node) -> Vec<Finding> {
 
 /// Checks that an address belongs to this host and is free.
 fn own(key: &'static str, address: SocketAddr) -> Finding {
-    match bind_only(address) {
+    // This does not listen, so a `repld` that starts meanwhile can still bind to the address.
+    match nbd_server::net::bind(address) {
         Ok(_) => pass(
             "address",
             format!("{key} {address} belongs to this host and is free"),
@@ -113,15 +114,6 @@ fn own(key: &'static str, address: SocketAddr) -> Finding {
             )
         }
     }
-}
-
-/// Binds to an address without listening, so that a `repld` starting meanwhile can still bind to
-/// it.
-fn bind_only(address: SocketAddr) -> io::Result<OwnedFd> {
-    let fd = tcp_socket(address)?;
-    setsockopt(&fd, sockopt::ReuseAddr, &true)?;
-    bind(fd.as_raw_fd(), &SockaddrStorage::from(address))?;
-    Ok(fd)
 }
 
 fn tcp_socket(address: SocketAddr) -> nix::Result<OwnedFd> {
@@ -162,10 +154,12 @@ fn probe_peer(config: &Config, node: &Node, other: &Node) -> Result<Option<Probl
     };
     let probe = hello(&node.name, &other.name).refuse(PROBE_REFUSAL);
     let small = greet(config, node, other, &probe, TIMEOUT);
-    let (_, answer) = small.map_err(|error| match error {
+    let (stream, answer) = small.map_err(|error| match error {
         GreetError::Socket(error) => (Code::Unreachable, unreachable(&error, other, TIMEOUT)),
         GreetError::Refused(why) => (Code::Refused, why),
     })?;
+    let address = stream.socket().peer_addr().unwrap_or(other.address);
+    drop(stream);
     let refused = |error: HelloError| (Code::Refused, error.to_string());
     // The peer always refuses a probe. Only a refusal for another reason is a finding.
     let refusal = answer.refusal.filter(|text| !text.contains(PROBE_REFUSAL));
@@ -191,7 +185,7 @@ fn probe_peer(config: &Config, node: &Node, other: &Node) -> Result<Option<Probl
         return Err((Code::OtherVolumes, text));
     }
     // Test the MTU first: the status request of the next check needs large packets.
-    if let Some(text) = lost_packets(other.address, &probe.encode()) {
+    if let Some(text) = lost_packets(address, &probe.encode()) {
         return Ok(Some((Code::LostPackets, text)));
     }
     Ok(disagreement(config, node, other))
@@ -311,7 +305,7 @@ fn connect_with(address: SocketAddr, packet_bytes: u32) -> nix::Result<TcpStream
 mod tests {
     use std::net::TcpListener;
 
-    use super::*;
+    use nbd_server::net;
 
     #[test]
     fn checking_an_address_does_not_block_a_starting_daemon() {
@@ -322,10 +316,10 @@ mod tests {
             };
             let address = free.local_addr().expect("an address");
             drop(free);
-            let bound = bind_only(address).expect("it is free");
+            let bound = net::bind(address).expect("it is free");
             let listens = TcpListener::bind(address).expect("the check does not block a listener");
             drop(bound);
-            assert!(bind_only(address).is_err(), "the address has a listener");
+            assert!(net::bind(address).is_err(), "the address has a listener");
             drop(listens);
         }
     }

@@ -73,6 +73,7 @@ impl Source {
         let nodes = self.resource.hosts.iter().map(|host| plan::Node {
             name: host.name.clone(),
             address: (host.address.ip(), port).into(),
+            host_name: None,
             kind: if host.disks.is_empty() {
                 Kind::Witness
             } else {

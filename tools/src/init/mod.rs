@@ -47,7 +47,7 @@ pub(crate) struct InitArgs {
     /// A host that runs repld, and votes but stores no data
     #[arg(long, value_name = "NAME=ADDRESS")]
     witness: Vec<String>,
-    /// A witness that runs repl-witness: any name, and the address at which the hosts reach it
+    /// A witness that runs repl-witness: any name, and its IP address or host name
     #[arg(long, value_name = "NAME=ADDRESS")]
     repl_witness: Option<String>,
     /// Take the hosts, disks and sizes from this running DRBD resource, and print the steps of the
@@ -124,7 +124,14 @@ pub(crate) fn init(file: &Path, mut args: InitArgs, is_interactive: bool) -> Res
         ));
     }
     // Nodes on one host connect over loopback, which needs no secret.
-    let secret = if plan.on_one_host() && args.secret.is_none() && args.repl_witness.is_none() {
+    let secret = if plan.on_one_host()
+        && args.secret.is_none()
+        && args.repl_witness.is_none()
+        && config
+            .nodes
+            .iter()
+            .all(|node| node.address.ip().is_loopback())
+    {
         None
     } else {
         Some(certs::choose_secret(&config, node, args.secret.as_deref())?)

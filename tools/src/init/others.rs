@@ -1,6 +1,5 @@
 //! Detects whether another host of the resource is already set up.
 
-use std::net::TcpStream;
 use std::time::Duration;
 
 use nbd_server::config::{Config, Node};
@@ -23,7 +22,7 @@ pub(super) fn refuse_second_secret(config: &Config, me: &Node) -> Result<(), Fai
             .map(|node| {
                 (
                     node,
-                    scope.spawn(|| TcpStream::connect_timeout(&node.address, TIMEOUT).is_ok()),
+                    scope.spawn(|| nbd_server::net::connect(node, TIMEOUT).is_ok()),
                 )
             })
             .collect();

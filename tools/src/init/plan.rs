@@ -10,6 +10,8 @@ use nbd_server::config::{BLOCK_BYTES, JOURNAL_BYTES_MIN, size};
 
 use super::host::{Host, is_link_local};
 use super::{InitArgs, RESOURCE};
+use nbd_server::net::split_name;
+
 use crate::Failure;
 
 /// The default replication port.
@@ -35,8 +37,19 @@ pub(super) struct Plan {
 #[derive(Clone, Debug)]
 pub(super) struct Node {
     pub(super) name: String,
+    /// The address. With a host name, only its port counts.
     pub(super) address: SocketAddr,
+    pub(super) host_name: Option<String>,
     pub(super) kind: Kind,
+}
+
+impl Node {
+    fn endpoint(&self) -> String {
+        match &self.host_name {
+            Some(name) => format!("{name}:{}", self.address.port()),
+            None => self.address.to_string(),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,7 +91,7 @@ impl Plan {
         for (text, kind) in witnesses.chain(repl_witness) {
             nodes.push(Node {
                 kind,
-                ..node(text)?
+                ..witness(text)?
             });
         }
         if nodes.len() < 2 || volumes.is_empty() {
@@ -136,7 +149,7 @@ impl Plan {
             text += &format!(
                 "\n[[node]]\nname     = {}\naddress  = {}\n",
                 toml(&node.name),
-                toml(&node.address.to_string())
+                toml(&node.endpoint())
             );
             text += &match node.kind {
                 Kind::ReplWitness => "daemon   = \"repl-witness\"\n".to_owned(),
@@ -190,7 +203,9 @@ fn toml(text: &str) -> String {
 }
 
 fn on_one_host(nodes: &[Node]) -> bool {
-    nodes.iter().all(|node| node.address.ip().is_loopback())
+    // A witness with a host name may be anywhere.
+    let mut placed = nodes.iter().filter(|node| node.host_name.is_none());
+    placed.all(|node| node.address.ip().is_loopback())
 }
 
 fn usage<T>(text: String) -> Result<T, Failure> {
@@ -249,8 +264,24 @@ pub(super) fn node(text: &str) -> Result<Node, Failure> {
     Ok(Node {
         name: name.to_owned(),
         address: socket_address(address).or_else(|why| usage(format!("{text}: {why}")))?,
+        host_name: None,
         kind: Kind::Data,
     })
+}
+
+/// Like [`node`], but the address may also be a host name.
+pub(super) fn witness(text: &str) -> Result<Node, Failure> {
+    let named = text.split_once('=').and_then(|(name, address)| {
+        let with_port = || split_name(&format!("{address}:{PORT}"));
+        let (host_name, port) = split_name(address).or_else(with_port)?;
+        name.parse::<IpAddr>().is_err().then(|| Node {
+            name: name.to_owned(),
+            address: (std::net::Ipv6Addr::UNSPECIFIED, port).into(),
+            host_name: Some(host_name),
+            kind: Kind::Witness,
+        })
+    });
+    named.map_or_else(|| node(text), Ok)
 }
 
 fn socket_address(text: &str) -> Result<SocketAddr, String> {
@@ -346,7 +377,10 @@ fn check_addresses(nodes: &[Node]) -> Result<(), Failure> {
                  address of {name}"
             ));
         }
-        if let Some(other) = nodes[..index].iter().find(|other| other.address.ip() == ip) {
+        if let Some(other) = nodes[..index]
+            .iter()
+            .find(|other| (other.address.ip(), &other.host_name) == (ip, &node.host_name))
+        {
             return usage(format!(
                 "{} and {name} have the same address, {ip}, and would fail together; give each \
                  node its own host",
@@ -368,6 +402,7 @@ fn this_node<'n>(nodes: &'n [Node], host: &Host) -> Result<&'n Node, Failure> {
         nodes.iter().find(|node| node.name == *name),
         nodes.iter().find(is_here),
     ) {
+        (Some(named), None) if named.host_name.is_some() => Ok(named),
         (Some(named), Some(here)) if named.name == here.name => Ok(named),
         (_, Some(here)) => usage(format!(
             "{}={}: that address belongs to this host, which is named {name}; use {name}={1}, or \

@@ -38,7 +38,14 @@ impl<I: BufRead, O: Write> Questions<I, O> {
             args.node.extend(given(third));
             if args.node.len() + args.witness.len() == 2 && args.repl_witness.is_none() {
                 let what = "Witness for two hosts (repl-witness), NAME=ADDRESS or none";
-                let witness = self.prompt_until_valid(what, Some("none"), node_or_none)?;
+                let witness_or_none = |text: &str| {
+                    if text == "none" {
+                        Ok(())
+                    } else {
+                        plan::witness(text).map(drop)
+                    }
+                };
+                let witness = self.prompt_until_valid(what, Some("none"), witness_or_none)?;
                 args.repl_witness = given(witness);
             }
         }

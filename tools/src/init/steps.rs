@@ -118,11 +118,11 @@ pub(super) fn text(
         let dir = quoted(&dir.display().to_string());
         let secret = quoted(&config.secret_file(&me.name).display().to_string());
         let copy = |node: &Node| {
-            let ip = node.address.ip();
-            let host = if ip.is_ipv6() {
+            let ip = node.host();
+            let host = if ip.contains(':') {
                 format!("[{ip}]")
             } else {
-                ip.to_string()
+                ip.clone()
             };
             [
                 format!("ssh {ip} mkdir -p {dir}"),

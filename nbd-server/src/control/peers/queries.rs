@@ -41,7 +41,7 @@ async fn query(shared: &Shared, peer: usize, why: &str, nodes: NodeList) -> Resu
     let config = shared.config();
     let (me, node) = (&config.nodes[shared.me], &config.nodes[peer]);
     let (answer, encrypted) = deadline(async {
-        let socket = Socket::new(runtime::connect(node.address, None).await?)?;
+        let socket = shared.connect(node, None).await?;
         let hello = Hello {
             nodes,
             ..shared.hello(&me.name, &node.name).refuse(why)
@@ -77,7 +77,7 @@ async fn send_probe(shared: &Shared, peer: usize, is_large: bool) -> (bool, u32)
     let (me, node) = (&config.nodes[shared.me], &config.nodes[peer]);
     let bytes = Cell::new(0);
     let answer = tokio::time::timeout(packets::TIMEOUT, async {
-        let socket = Socket::new(runtime::connect(node.address, None).await?)?;
+        let socket = shared.connect(node, None).await?;
         let (packet, held) = socket.packet_bytes()?;
         bytes.set(packet);
         let hello = shared.hello(&me.name, &node.name).refuse(MTU_QUERY);
@@ -149,7 +149,10 @@ pub(super) async fn diagnose_absence(shared: Rc<Shared>, peer: usize) {
             continue;
         }
         let config = shared.config();
-        let (address, own) = (config.nodes[peer].address, config.nodes[shared.me].address);
+        let (address, own) = (
+            config.nodes[peer].endpoint(),
+            config.nodes[shared.me].endpoint(),
+        );
         let text = match answer {
             Ok(()) => format!(
                 "{address}: the peer answers, but cannot reach this node at {own}; check the network and the firewalls"
