@@ -8,6 +8,7 @@ pub mod attached;
 mod compat;
 pub mod config;
 pub mod control;
+mod disk_probe;
 pub mod early_start;
 mod file_id;
 pub mod handle;

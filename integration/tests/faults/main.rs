@@ -11,6 +11,7 @@ mod devices;
 mod disks;
 mod failed_tools;
 mod full;
+mod idle;
 mod links;
 mod loops;
 mod mounts;
@@ -87,6 +88,7 @@ fn main() {
         full::a_full_data_dir_is_reported_before_a_write_fails,
         full::check_warns_when_other_files_have_taken_the_room_for_a_resync,
         mounts::a_directory_that_the_unit_denies_is_blamed_on_the_unit,
+        idle::a_disk_that_stops_taking_writes_is_reported_without_a_write,
         mounts::an_unmounted_disk_is_not_mistaken_for_a_new_node,
         mounts::a_new_volume_is_not_made_where_its_disk_is_not_mounted,
     );

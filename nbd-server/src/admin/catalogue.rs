@@ -67,6 +67,7 @@ codes! {
     StaleConfig "stale-config",
     DiskHangs "disk-hangs",
     DiskFull "disk-full",
+    WitnessDisk "witness-disk",
     FilesGone "files-gone",
     DamagedBlocks "damaged-blocks",
     NotInConfig "not-in-config",

@@ -139,8 +139,8 @@ fn space(subject: &Subject, full: &mut BTreeSet<u64>) -> Vec<Finding> {
         if !seen.insert(device) {
             continue;
         }
+        // `disks` reports a read-only file system.
         if stat.flags().contains(FsFlags::ST_RDONLY) {
-            findings.push(faults::read_only(name, path));
             continue;
         }
         let bytes = |blocks: u64| blocks.saturating_mul(stat.fragment_size());

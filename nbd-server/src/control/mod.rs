@@ -34,6 +34,7 @@ mod aliases;
 mod clients;
 mod commands;
 mod devices;
+mod disks;
 mod fencing;
 mod files;
 mod findings;
@@ -64,7 +65,7 @@ mod trial;
 mod trust;
 mod votes;
 pub(crate) mod waiting;
-mod worker;
+pub(crate) mod worker;
 
 #[allow(deprecated)]
 pub use crate::compat::commands::run;
@@ -300,6 +301,7 @@ async fn run_tasks(
     runtime::spawn(notify::run(Rc::clone(shared)));
     runtime::spawn(siblings::run(Rc::clone(shared)));
     files::watch(shared);
+    disks::watch(shared);
     host::watch(shared);
     ready();
 

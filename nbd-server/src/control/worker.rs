@@ -18,13 +18,13 @@ type Job = Box<dyn FnOnce() + Send>;
 
 /// The queue of the current thread, if there is one. A thread ends when its queue is dropped.
 #[derive(Debug, Default)]
-pub(super) struct Worker(Mutex<Option<Sender<Job>>>);
+pub(crate) struct Worker(Mutex<Option<Sender<Job>>>);
 
 impl Worker {
     /// Runs `job` on the worker thread and returns its result, however long that takes.
     ///
     /// Fails if no thread can be started, or if the job panics.
-    pub(super) async fn run<T: Send + 'static>(
+    pub(crate) async fn run<T: Send + 'static>(
         &self,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {

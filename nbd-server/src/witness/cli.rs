@@ -309,6 +309,7 @@ async fn listen_until_stopped(dir: &Path, listen: Option<SocketAddr>) -> Result<
         nodes.local_addr().map_err(failed)?,
         registry.entries().len(),
     );
+    tokio::task::spawn_local(Rc::clone(&registry).watch_disk());
     tracing::info!("ready: listening on {address}; clusters: {count}");
     // Errors are ignored, because the witness also runs without systemd.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);

@@ -16,8 +16,8 @@ use super::enrolment::Enrolment;
 use super::greeting::{ACCEPT_PAUSE, TIMEOUT, send};
 use super::queries::read_line;
 use super::registry::{Entry, Registry};
-use super::status::status;
-use crate::admin::{Connection, Health, to_line};
+use super::status::report;
+use crate::admin::{Connection, Health, Report, to_line};
 
 /// The socket's name in the directory.
 pub(super) const SOCKET: &str = "admin.sock";
@@ -59,7 +59,7 @@ pub(super) struct Summary {
 }
 
 impl Summary {
-    fn of(id: String, entry: Entry) -> Self {
+    fn of(registry: &Registry, id: String, entry: Entry) -> Self {
         let mut summary = Self {
             id,
             health: Health::Down,
@@ -69,7 +69,7 @@ impl Summary {
             fingerprints: Vec::new(),
         };
         if let Ok(cluster) = entry
-            && let Some(status) = status(&cluster)
+            && let Some(Report { status, .. }) = report(registry, &cluster)
         {
             let peers = status.peers.into_iter();
             let connected = peers.filter(|peer| peer.connection == Connection::Connected);
@@ -100,7 +100,9 @@ pub(super) async fn accept(registry: Rc<Registry>, listener: UnixListener) {
                 }),
                 Request::List => {
                     let entries = registry.entries().into_iter();
-                    let all: Vec<_> = entries.map(|(id, entry)| Summary::of(id, entry)).collect();
+                    let all: Vec<_> = entries
+                        .map(|(id, entry)| Summary::of(&registry, id, entry))
+                        .collect();
                     serde_json::to_vec(&Ok::<_, String>(all))
                 }
             };

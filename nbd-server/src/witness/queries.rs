@@ -69,7 +69,7 @@ async fn requests(
             "too many status connections; close some and try again",
         ));
     }
-    let report = || report(cluster).ok_or(io::ErrorKind::NotConnected);
+    let report = || report(registry, cluster).ok_or(io::ErrorKind::NotConnected);
     loop {
         let line = tokio::time::timeout(IDLE_TIMEOUT, read_line(stream)).await??;
         match serde_json::from_slice(&line) {

@@ -22,6 +22,8 @@ use super::enrolment::Enrolment;
 use super::roster::Roster;
 use super::trust::Trust;
 use crate::atomic_file;
+use crate::control::worker::Worker;
+use crate::disk_probe::{self, Fault, HANG_TIMEOUT};
 
 /// The most clusters of one process.
 pub(super) const CLUSTERS_MAX: usize = 1000;
@@ -44,6 +46,8 @@ pub(super) struct Registry {
     dir: PathBuf,
     clusters: RefCell<BTreeMap<String, Entry>>,
     changing: Mutex<()>,
+    /// The fault of the directory's disk, which all clusters share.
+    disk_fault: RefCell<Option<Fault>>,
 }
 
 impl Registry {
@@ -55,6 +59,7 @@ impl Registry {
             dir,
             clusters: RefCell::default(),
             changing: Mutex::new(()),
+            disk_fault: RefCell::default(),
         });
         for path in paths {
             let name = path.file_name().and_then(|name| name.to_str());
@@ -69,6 +74,28 @@ impl Registry {
             }
         }
         Ok(registry)
+    }
+
+    /// Probes the directory's disk, for as long as the process runs.
+    pub(super) async fn watch_disk(self: Rc<Self>) {
+        let report = |fault: Option<Fault>| {
+            if self.disk_fault.replace(fault.clone()) == fault {
+                return;
+            }
+            match fault {
+                Some(fault) => tracing::error!(
+                    "{}",
+                    crate::admin::faults::witness_disk("this host", &fault)
+                ),
+                None => tracing::info!("the disk takes writes again"),
+            }
+        };
+        let paths = || (vec![self.dir.clone()], HANG_TIMEOUT);
+        disk_probe::watch(&Worker::default(), paths, report).await;
+    }
+
+    pub(super) fn disk_fault(&self) -> Option<Fault> {
+        self.disk_fault.borrow().clone()
     }
 
     pub(super) fn entries(&self) -> BTreeMap<String, Entry> {

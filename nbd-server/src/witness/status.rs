@@ -4,23 +4,27 @@ use replicator::view::PeerView;
 
 use super::cluster::Cluster;
 use super::queries::READERS_MAX;
+use super::registry::Registry;
 use super::seat;
-use crate::admin::{Connection, Diagnosis, Limits, PeerStatus, Report, SeqStatus, Status};
+use crate::admin::{Connection, Diagnosis, Limits, PeerStatus, Report, SeqStatus, Status, faults};
 use crate::reactor::engine::now as boottime;
 
 /// Returns the status with the codes for the verdict, or `None` if the cluster is closed.
-pub(super) fn report(cluster: &Cluster) -> Option<Report> {
+pub(super) fn report(registry: &Registry, cluster: &Cluster) -> Option<Report> {
     let mut diagnosis = Diagnosis::new(&cluster.diagnosis()?, |node| cluster.name_of(node));
     diagnosis.witness_cluster = Some(cluster.id.clone());
+    let status = status(cluster)?;
+    let disk = registry.disk_fault();
+    let disk = disk.map(|fault| faults::witness_disk(&status.node, &fault));
     Some(Report {
         diagnosis: Some(diagnosis),
         votes: cluster.votes(),
-        ..Report::from(status(cluster)?)
+        ..Report::merge(status, Vec::from_iter(disk))
     })
 }
 
 /// Returns `None` if the cluster is closed.
-pub(super) fn status(cluster: &Cluster) -> Option<Status> {
+fn status(cluster: &Cluster) -> Option<Status> {
     let (view, enrolment) = (cluster.view()?, cluster.enrolment.borrow());
     let peers = view
         .peers

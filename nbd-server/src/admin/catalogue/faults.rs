@@ -10,6 +10,7 @@ use std::path::Path;
 use super::Code;
 use crate::admin::{Advice, Finding, Severity, repairs};
 use crate::config::{Config, Node, Service, size};
+use crate::disk_probe::{Cause, Fault};
 use crate::shell::quoted;
 
 fn degraded(code: Code, text: impl AsRef<str>, remedy: impl AsRef<str>) -> Finding {
@@ -64,12 +65,48 @@ fn file_system(node: &str, path: &Path) -> String {
     format!("the file system of {} on {node}", path.display())
 }
 
-/// The file system that holds `path` is mounted read-only.
-pub(crate) fn read_only(node: &str, path: &Path) -> Finding {
-    let subject = file_system(node, path);
-    let text = format!("{subject} is read-only, so the next write fails");
+fn probed_disk(node: &str, fault: &Fault) -> String {
+    let state = match &fault.cause {
+        Cause::ReadOnly => "is read-only".to_owned(),
+        Cause::Hangs => "does not answer".to_owned(),
+        Cause::Fails(error) => format!("fails ({error})"),
+    };
+    format!("the disk of {} on {node} {state}", fault.path.display())
+}
+
+fn repair_disk(code: Code, node: &str, text: &str) -> Finding {
     let remedy = format!("look for disk errors with journalctl -k on {node}");
-    degraded(Code::DiskFailed, text, remedy)
+    degraded(code, text, remedy).with_advice([Advice::manual(
+        node,
+        "repair or replace the disk; journalctl -k shows its errors",
+    )])
+}
+
+/// A probe has found that a disk of a data node would fail the next write.
+pub(crate) fn idle_disk(node: &str, fault: &Fault) -> Finding {
+    let (code, effect) = match fault.cause {
+        Cause::Hangs => (Code::DiskHangs, "waits"),
+        _ => (Code::DiskFailed, "fails"),
+    };
+    repair_disk(
+        code,
+        node,
+        &format!("{}, so the next write {effect}", probed_disk(node, fault)),
+    )
+}
+
+/// A probe has found that a witness could not record its next vote.
+pub(crate) fn witness_disk(node: &str, fault: &Fault) -> Finding {
+    let text = format!(
+        "{}, so that witness cannot vote when a host fails",
+        probed_disk(node, fault)
+    );
+    reported_witness_disk(node, &text)
+}
+
+/// The same fault, with the text that the witness has sent.
+pub(crate) fn reported_witness_disk(node: &str, text: &str) -> Finding {
+    repair_disk(Code::WitnessDisk, node, text)
 }
 
 /// The file system that holds `path` has less than `limit_bytes` free.
