@@ -495,3 +495,46 @@ fn a_witness_with_a_host_name_gives_its_vote() {
     scene.cluster.kill(A).expect("killed");
     scene.promote(B);
 }
+
+#[test]
+fn the_list_names_the_customer_and_a_cluster_that_depends_on_the_witness() {
+    let mut witness = Witness::started();
+    let (mut scene, id) = serving(&witness, witness.port.number());
+    let label = "Müller & \"Söhne\"";
+    witness.succeeds(&["label", &id, label], "");
+    assert!(!witness.run(&["label", &id, "a\nb"], "").status.success());
+    // The label outlasts a renewal and a restart.
+    witness.add(&scene.cluster);
+    witness.kill();
+    witness.start();
+    let await_list = |cluster: &mut Cluster, health: &str, needed: bool| {
+        let listed = cluster.wait(health, BOUND, |_| {
+            let entry = witness.list().remove(0);
+            let is_it = entry["health"] == health && entry["needed"] == needed;
+            Ok(is_it.then_some(()).ok_or(entry.to_string()))
+        });
+        listed.unwrap_or_else(|error| panic!("{error}"));
+    };
+    await_list(&mut scene.cluster, "ok", false);
+    let text = witness.succeeds(&["list"], "");
+    assert!(
+        text.ends_with(&format!("  from 127.0.0.1  [{label}]\n")),
+        "{text}"
+    );
+
+    // Both hosts reach the witness, but not each other.
+    let verb = |scene: &Scene, verb| {
+        drop(
+            scene
+                .cluster
+                .expect_done(A, &[verb, "pbx-b"])
+                .expect("done"),
+        )
+    };
+    verb(&scene, "disconnect");
+    await_list(&mut scene.cluster, "degraded", true);
+    verb(&scene, "connect");
+    await_list(&mut scene.cluster, "ok", false);
+    scene.cluster.kill(B).expect("killed");
+    await_list(&mut scene.cluster, "degraded", true);
+}

@@ -31,6 +31,8 @@ enum Needs {
     Network,
     /// A private mount namespace, for a small file system.
     Mount,
+    /// A file system on a loop device, in such a namespace.
+    LoopMount,
 }
 
 struct Case {
@@ -88,20 +90,23 @@ fn main() {
         full::a_full_data_dir_is_reported_before_a_write_fails,
         full::check_warns_when_other_files_have_taken_the_room_for_a_resync,
         mounts::a_directory_that_the_unit_denies_is_blamed_on_the_unit,
-        idle::a_disk_that_stops_taking_writes_is_reported_without_a_write,
         mounts::an_unmounted_disk_is_not_mistaken_for_a_new_node,
         mounts::a_new_volume_is_not_made_where_its_disk_is_not_mounted,
+    );
+    let on_loops = cases!(LoopMount:
+        idle::a_disk_that_stops_taking_writes_is_reported_without_a_write,
     );
     let (disk, device) = (Disk::missing(), Device::missing());
     let (network, mount) = (Network::missing(), Network::missing_for_mounts());
     let cases = on_disks.into_iter().chain(on_devices);
-    let cases = cases.chain(on_links).chain(on_mounts);
+    let cases = cases.chain(on_links).chain(on_mounts).chain(on_loops);
     let trials = cases.map(|case| {
         let missing = match case.needs {
             Needs::Disk => &disk,
             Needs::Device => &device,
             Needs::Network => &network,
-            Needs::Mount => &mount,
+            Needs::LoopMount if device.is_some() => &device,
+            Needs::Mount | Needs::LoopMount => &mount,
         };
         let trial = Trial::test(case.name, move || run(&case));
         match missing {

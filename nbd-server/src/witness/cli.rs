@@ -16,8 +16,9 @@ use tokio::signal::unix::{SignalKind, signal};
 use tracing_appender::non_blocking::NonBlockingBuilder;
 
 use super::enrolment::{BYTES_MAX, Enrolment};
-use super::local::{self, Request, SOCKET, Summary};
+use super::local::{self, Request, SOCKET};
 use super::registry::Registry;
+use super::summary::{Summary, table};
 use super::{PROGRAM, greeting};
 use crate::args::usage_text;
 
@@ -66,8 +67,21 @@ enum Verb {
     Add {
         /// The file with the enrolment [default: read it from stdin]
         file: Option<PathBuf>,
+        /// A text for repl-witness list, such as the customer's name
+        #[arg(long, value_name = "TEXT")]
+        label: Option<String>,
     },
-    /// Show each cluster, its health and its connected nodes
+    /// Set the text that repl-witness list shows for a cluster
+    #[command(after_long_help = help("Name the customer", "repl-witness label pbx-3f2a9c41d07be865 'Miller & Sons'"))]
+    Label {
+        /// The cluster's name, as repl-witness list shows it
+        cluster: String,
+        /// The text; an empty one removes the label
+        text: String,
+    },
+    /// Show each cluster: its health, connected nodes, their addresses, and its label
+    ///
+    /// A cluster is degraded while one of its nodes is away. It may then depend on this witness.
     #[command(after_long_help = help("Show all clusters, for a script", "repl-witness list --json"))]
     List {
         /// Print JSON
@@ -149,8 +163,17 @@ pub fn main() -> ExitCode {
 fn run(dir: &Path, verb: Verb) -> Result<String, String> {
     match verb {
         Verb::Serve { listen } => serve(dir, listen).map(|()| String::new()),
-        Verb::Add { file } => {
-            let enrolment = Enrolment::parse(&read(file.as_deref())?)?;
+        Verb::Label {
+            cluster: id,
+            text: label,
+        } => {
+            let () = local::call(dir, &Request::Label { id, label })?;
+            Ok(String::new())
+        }
+        Verb::Add { file, label } => {
+            let mut enrolment = Enrolment::parse(&read(file.as_deref())?)?;
+            // The label is the operator's, so the customer's file cannot set it.
+            enrolment.label = label.unwrap_or_default();
             let node = enrolment.node.clone();
             let (id, is_new): (String, bool) = local::call(dir, &Request::Add { enrolment })?;
             Ok(if is_new {
@@ -219,36 +242,6 @@ fn read(file: Option<&Path>) -> Result<Vec<u8>, String> {
     let read = File::open(file).and_then(|file| file.take(limit).read_to_end(&mut bytes));
     read.map(|_| bytes)
         .map_err(|e| format!("cannot read {}: {e}", file.display()))
-}
-
-fn table(all: &[Summary]) -> String {
-    if all.is_empty() {
-        return "No cluster is enrolled: see repl-witness add --help\n".to_owned();
-    }
-    let width = all
-        .iter()
-        .map(|cluster| cluster.id.len())
-        .max()
-        .unwrap_or(0);
-    let mut text = String::new();
-    for cluster in all {
-        let node = |name: &String| match cluster.primary.as_ref() == Some(name) {
-            true => format!("{name} (Primary)"),
-            false => name.clone(),
-        };
-        let nodes: Vec<_> = cluster.connected.iter().map(node).collect();
-        let nodes = Some(nodes.join(", ")).filter(|nodes| !nodes.is_empty());
-        let nodes = nodes.unwrap_or_else(|| "no node is connected".to_owned());
-        text += &format!(
-            "{:<width$}  {:<8}  {nodes}\n",
-            cluster.id,
-            cluster.health.as_str()
-        );
-        if !cluster.health_reason.is_empty() {
-            text += &format!("  {}\n", cluster.health_reason);
-        }
-    }
-    text
 }
 
 fn serve(dir: &Path, listen: Option<SocketAddr>) -> Result<(), String> {

@@ -1,6 +1,8 @@
 //! Drives the core of one cluster. Every input is one turn, run by the task that has the input.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -36,6 +38,8 @@ pub(super) struct Cluster {
     pub(super) id: String,
     pub(super) enrolment: RefCell<Enrolment>,
     pub(super) trust: RefCell<Trust>,
+    /// The address from which each node of the roster connected last.
+    pub(super) sources: RefCell<BTreeMap<String, IpAddr>>,
     /// The number of open status connections.
     pub(super) readers: Cell<u32>,
     /// A permit for each change that the cluster's nodes may have in the queue of all clusters.
@@ -88,6 +92,7 @@ impl Cluster {
             id,
             enrolment: enrolment.into(),
             trust: trust.into(),
+            sources: RefCell::default(),
             readers: Cell::new(0),
             changes: Arc::new(Semaphore::new(NODES_MAX)),
             refused_copy: Cell::new(None),
@@ -175,6 +180,9 @@ impl Cluster {
         };
         let gone = numbered(&config).filter(|(_, name)| !roster.lists(name));
         let gone = gone.map(|(number, _)| number).collect();
+        self.sources
+            .borrow_mut()
+            .retain(|name, _| roster.lists(name));
         self.config.replace(config.clone());
         let config = Box::new(config);
         self.turn([Input::Config { config, gone }]);

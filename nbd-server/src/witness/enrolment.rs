@@ -19,6 +19,8 @@ use crate::tls::identity::{CLOCKS_DIFFER, replctl, secrets};
 /// The size limit of an enrolment. One with two secrets has 3 KiB.
 pub(super) const BYTES_MAX: usize = 24 << 10;
 
+const LABEL_CHARS_MAX: usize = 100;
+
 /// Certificates from a secret do not expire in practice: `certs roll` replaces them.
 const LIFETIME: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
@@ -30,6 +32,9 @@ pub struct Enrolment {
     pub(super) resource: String,
     /// The witness's name in the cluster.
     pub(super) node: String,
+    /// The text by which the witness's operator knows the cluster.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(super) label: String,
     /// The witness's private key, in PEM form.
     pub(super) key: String,
     pub(super) roster: Roster,
@@ -59,6 +64,7 @@ impl Enrolment {
         let enrolment = |credentials| Self {
             resource: config.resource.clone(),
             node: witness.name.clone(),
+            label: String::new(),
             key: key.clone(),
             roster: Roster::of(config),
             credentials,
@@ -107,6 +113,11 @@ impl Enrolment {
     pub(super) fn check(&self) -> Result<Trust, String> {
         if !is_name(&self.resource) {
             return Err("the enrolment has an invalid resource name".to_owned());
+        }
+        if self.label.chars().count() > LABEL_CHARS_MAX || self.label.contains(char::is_control) {
+            return Err(format!(
+                "a label is one line of at most {LABEL_CHARS_MAX} characters"
+            ));
         }
         self.roster.check(&self.node)?;
         Trust::new(self)

@@ -31,7 +31,13 @@ pub(super) async fn serve(
     numbers: Numbers,
 ) {
     let (id, name) = (&cluster.id, hello.from);
-    tracing::info!("{id}: {name} has connected");
+    // A socket without a peer is closed already.
+    let Ok(from) = stream.get_ref().get_ref().0.peer_addr() else {
+        return;
+    };
+    let from = from.ip().to_canonical();
+    tracing::info!("{id}: {name} has connected from {from}");
+    cluster.sources.borrow_mut().insert(name.to_string(), from);
     let (conn, frames) = cluster.connect(peer, hello.level, numbers);
     let _connected = Connected(cluster, conn);
     let (reader, writer) = tokio::io::split(stream);

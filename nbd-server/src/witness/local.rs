@@ -1,4 +1,4 @@
-//! The Unix socket on which the verbs `add`, `list` and `remove` reach the server. The server alone
+//! The Unix socket on which the other verbs reach the server. The server alone
 //! changes the files, so they keep its owner. Each connection has one request and one answer.
 
 use std::io::{self, Write};
@@ -15,9 +15,9 @@ use tokio::net::UnixListener;
 use super::enrolment::Enrolment;
 use super::greeting::{ACCEPT_PAUSE, TIMEOUT, send};
 use super::queries::read_line;
-use super::registry::{Entry, Registry};
-use super::status::report;
-use crate::admin::{Connection, Health, Report, to_line};
+use super::registry::Registry;
+use super::summary::Summary;
+use crate::admin::to_line;
 
 /// The socket's name in the directory.
 pub(super) const SOCKET: &str = "admin.sock";
@@ -44,42 +44,10 @@ pub(super) enum Request {
     RestoreVote {
         id: String,
     },
-}
-
-/// One line of `repl-witness list`.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Summary {
-    pub(super) id: String,
-    pub(super) health: Health,
-    pub(super) health_reason: String,
-    pub(super) primary: Option<String>,
-    /// The nodes that are connected.
-    pub(super) connected: Vec<String>,
-    pub(super) fingerprints: Vec<String>,
-}
-
-impl Summary {
-    fn of(registry: &Registry, id: String, entry: Entry) -> Self {
-        let mut summary = Self {
-            id,
-            health: Health::Down,
-            health_reason: entry.clone().err().unwrap_or_default(),
-            primary: None,
-            connected: Vec::new(),
-            fingerprints: Vec::new(),
-        };
-        if let Ok(cluster) = entry
-            && let Some(Report { status, .. }) = report(registry, &cluster)
-        {
-            let peers = status.peers.into_iter();
-            let connected = peers.filter(|peer| peer.connection == Connection::Connected);
-            summary.connected = connected.map(|peer| peer.name).collect();
-            (summary.health, summary.health_reason) = (status.health, status.health_reason);
-            summary.primary = status.primary;
-            summary.fingerprints = cluster.trust.borrow().fingerprints();
-        }
-        summary
-    }
+    Label {
+        id: String,
+        label: String,
+    },
 }
 
 /// Answers one connection after the other. The socket's mode admits only this user and root.
@@ -98,6 +66,9 @@ pub(super) async fn accept(registry: Rc<Registry>, listener: UnixListener) {
                     Ok(cluster) => cluster.restore_vote().await,
                     Err(why) => Err(why),
                 }),
+                Request::Label { id, label } => {
+                    serde_json::to_vec(&registry.label(id, label).await)
+                }
                 Request::List => {
                     let entries = registry.entries().into_iter();
                     let all: Vec<_> = entries

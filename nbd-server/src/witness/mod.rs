@@ -6,6 +6,7 @@
 //! | module | job |
 //! |---|---|
 //! | `cli`, `local` | the command line, and the Unix socket on which its verbs reach the server |
+//! | `summary` | the lines of `repl-witness list` |
 //! | `enrolment`, `trust` | a cluster's certificates: as a file, and as TLS settings |
 //! | `roster` | a cluster's nodes, which its data nodes send with each connection |
 //! | `registry` | the clusters that are served, and every change to their files |
@@ -27,6 +28,7 @@ mod roster;
 mod seat;
 mod state;
 mod status;
+mod summary;
 #[cfg(test)]
 mod tests;
 mod trust;

@@ -143,6 +143,9 @@ impl Registry {
             let trust = new.check()?;
             let mut named = this.named(&new.resource, &new.node).into_iter();
             if let Some(known) = named.find(|c| c.trust.borrow().shares_an_authority(&trust)) {
+                if new.label.is_empty() {
+                    new.label.clone_from(&known.enrolment.borrow().label);
+                }
                 // The hosts keep the roster current, and the enrolment may be years old.
                 let current = known.enrolment.borrow().roster.clone();
                 new.roster = match new.roster.conflict_with(&current) {
@@ -208,6 +211,21 @@ impl Registry {
             }
             new.roster = roster;
             this.update(&cluster, new).await.map(drop)
+        })
+        .await
+    }
+
+    pub(super) async fn label(self: &Rc<Self>, id: String, label: String) -> Result<(), String> {
+        self.change(async move |this| {
+            let cluster = this.served(&id)?;
+            let new = Enrolment {
+                label,
+                ..cluster.enrolment.borrow().clone()
+            };
+            new.check()?;
+            this.save(&id, &new).await?;
+            cluster.enrolment.replace(new);
+            Ok(())
         })
         .await
     }

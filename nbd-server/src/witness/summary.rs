@@ -1,0 +1,139 @@
+//! What `repl-witness list` shows of each cluster, for the operator of the witness.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+
+use super::registry::{Entry, Registry};
+use super::status::report;
+use crate::admin::{Connection, Health, Membership, Report, Status};
+
+/// One line of the list.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Summary {
+    id: String,
+    #[serde(default)]
+    label: String,
+    health: Health,
+    health_reason: String,
+    /// Whether the cluster may have no majority without this witness now.
+    #[serde(default)]
+    needed: bool,
+    primary: Option<String>,
+    /// The nodes that are connected.
+    connected: Vec<String>,
+    /// The source of each node's latest connection since the server's start.
+    #[serde(default)]
+    addresses: BTreeMap<String, IpAddr>,
+    fingerprints: Vec<String>,
+}
+
+impl Summary {
+    pub(super) fn of(registry: &Registry, id: String, entry: Entry) -> Self {
+        let mut summary = Self {
+            id,
+            label: String::new(),
+            health: Health::Down,
+            health_reason: entry.clone().err().unwrap_or_default(),
+            needed: false,
+            primary: None,
+            connected: Vec::new(),
+            addresses: BTreeMap::new(),
+            fingerprints: Vec::new(),
+        };
+        if let Ok(cluster) = entry
+            && let Some(Report { status, .. }) = report(registry, &cluster)
+        {
+            let peers = status.peers.iter();
+            let connected = peers.filter(|peer| peer.connection == Connection::Connected);
+            summary.connected = connected.map(|peer| peer.name.clone()).collect();
+            summary.health = status.health;
+            summary.health_reason.clone_from(&status.health_reason);
+            summary.add_absent_nodes(&status);
+            summary.primary = status.primary;
+            summary.label.clone_from(&cluster.enrolment.borrow().label);
+            summary.addresses = cluster.sources.borrow().clone();
+            summary.fingerprints = cluster.trust.borrow().fingerprints();
+        }
+        summary
+    }
+
+    /// The witness's own health is `ok` while it is part of a majority. Its operator has to know
+    /// whether that majority would last without it.
+    fn add_absent_nodes(&mut self, status: &Status) {
+        let voters = status.peers.iter();
+        let voters: Vec<_> = voters
+            .filter(|peer| peer.membership != Some(Membership::Out))
+            .collect();
+        let absent = voters
+            .iter()
+            .filter_map(|peer| match (peer.connection, peer.membership) {
+                (Connection::Connected, Some(Membership::Dropped | Membership::Joining)) => Some(
+                    format!("{} is behind, or does not reach the Primary", peer.name),
+                ),
+                (Connection::Connected, _) => None,
+                _ => Some(format!("{} is not connected", peer.name)),
+            });
+        let absent: Vec<_> = absent.collect();
+        if absent.is_empty() || absent.len() == voters.len() && self.connected.is_empty() {
+            return;
+        }
+        // The witness is a voter too.
+        self.needed = 2 * (voters.len() - absent.len()) <= voters.len() + 1;
+        let mut reason = absent.join(", ");
+        if self.needed {
+            reason += ", so the cluster may depend on this witness now: do not stop it";
+        }
+        if self.health == Health::Ok {
+            (self.health, self.health_reason) = (Health::Degraded, reason);
+        } else {
+            self.health_reason += &format!("; {reason}");
+        }
+    }
+}
+
+/// Returns a line for each cluster, and a second one for its fault.
+pub(super) fn table(all: &[Summary]) -> String {
+    if all.is_empty() {
+        return "No cluster is enrolled: see repl-witness add --help\n".to_owned();
+    }
+    let width = all
+        .iter()
+        .map(|cluster| cluster.id.len())
+        .max()
+        .unwrap_or(0);
+    let mut text = String::new();
+    for cluster in all {
+        let node = |name: &String| match cluster.primary.as_ref() == Some(name) {
+            true => format!("{name} (Primary)"),
+            false => name.clone(),
+        };
+        let nodes: Vec<_> = cluster.connected.iter().map(node).collect();
+        let nodes = Some(nodes.join(", ")).filter(|nodes| !nodes.is_empty());
+        let nodes = nodes.unwrap_or_else(|| "no node is connected".to_owned());
+        text += &format!(
+            "{:<width$}  {:<8}  {nodes}",
+            cluster.id,
+            cluster.health.as_str()
+        );
+        let mut sources: Vec<_> = cluster
+            .addresses
+            .values()
+            .map(ToString::to_string)
+            .collect();
+        // Hosts behind one NAT have the same address.
+        sources.dedup();
+        if !sources.is_empty() {
+            text += &format!("  from {}", sources.join(", "));
+        }
+        if !cluster.label.is_empty() {
+            text += &format!("  [{}]", cluster.label);
+        }
+        text.push('\n');
+        if !cluster.health_reason.is_empty() {
+            text += &format!("  {}\n", cluster.health_reason);
+        }
+    }
+    text
+}
