@@ -16,11 +16,14 @@ say "mounted on pbx-b"
 
 # Debian enables this target, and these hosts boot without it.
 run pbx-b "systemctl start remote-fs.target"
+# No target wants this service, so only the guard's drop-in orders it.
+run pbx-b "systemd-run --unit by-hand sleep 1000"
 run pbx-a "systemctl stop repld@pbx"
 within 30 is pbx-b 's["peers"][0]["membership"]' dropped
 run pbx-b "systemctl poweroff --no-block"
 within 30 on pbx-b "journalctl -b -u replicator-guard@pbx | grep -q 'waiting for up to 300 s.*pbx-a is down'"
 run pbx-b "mountpoint /srv/pbx && dd if=/dev/urandom of=/srv/pbx/recording bs=1M count=4 conv=fsync status=none"
+run pbx-b "systemctl is-active by-hand && ! journalctl -b | grep 'ordering cycle'"
 sum=$(run pbx-b "sha256sum < /srv/pbx/recording")
 say "pbx-b waits at its shutdown, and still serves"
 

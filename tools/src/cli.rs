@@ -174,8 +174,9 @@ fn run(cli: Cli) -> Result<(), Failure> {
             return crate::relocate::run(&config, node, &args);
         }
         Verb::Drbd(args) => return crate::drbd::run(&config, node, &args, &confirm::give_up_drbd),
-        Verb::CanStop { wait } => {
-            return can_stop::can_stop(&config, node, Duration::from_secs(wait));
+        Verb::CanStop { withdraw: true, .. } => return Ok(can_stop::withdraw(node)?),
+        Verb::CanStop { wait, announce, .. } => {
+            return can_stop::can_stop(&config, node, Duration::from_secs(wait), announce);
         }
         Verb::Restart(args) => return crate::restart::run(&config, node, &args),
         Verb::AutoFailover { can_resume } => {

@@ -78,6 +78,7 @@ codes! {
     ServiceFailed "service-failed",
     NoAutoFailover "no-auto-failover",
     NotifyFailed "notify-failed",
+    Stopping "stopping",
     Held "held",
     NoAnswer "no-answer",
     OtherSettings "other-settings",

@@ -1,21 +1,90 @@
 //! `replctl can-stop`: tests whether the cluster keeps serving without this host, and waits for it.
+//!
+//! Two hosts that only test could both get a yes. With `--announce`, a host first publishes that it
+//! is about to stop, and tests afterwards. Of two such hosts, at least one sees the other's
+//! announcement. A host that gets a no withdraws its own and tries again after a random pause, so
+//! two hosts cannot keep each other waiting.
 
 use std::time::{Duration, Instant};
 
-use nbd_server::admin::{AdminError, ExitCode, Stopping};
+use nbd_server::admin::client::{ClientError, set_findings};
+use nbd_server::admin::{AdminError, Advice, Code, ExitCode, Finding, Severity, Stopping};
 use nbd_server::config::{Config, Node};
 
 use super::all::{ask_all, judge};
 use crate::Failure;
 use crate::output::print;
 
-/// The pause between two queries of the nodes.
+/// The average pause between two queries of the nodes.
 const PAUSE: Duration = Duration::from_millis(500);
+/// How long an announcement lasts if `repld` does not end. systemd forces a shutdown after this time.
+const ANNOUNCED_FOR: Duration = Duration::from_secs(30 * 60);
+/// The source of the finding that is the announcement.
+const SOURCE: &str = "can-stop";
 
-pub(super) fn can_stop(config: &Config, node: &Node, wait: Duration) -> Result<(), Failure> {
+fn test(config: &Config, node: &Node) -> Stopping {
+    judge(config, &ask_all(config, node)).stop_of(&node.name)
+}
+
+fn permits(stopping: &Stopping) -> bool {
+    matches!(stopping, Stopping::Safe(_) | Stopping::Degrades(_))
+}
+
+/// Tests, and leaves an announcement if the answer is yes.
+fn test_and_announce(config: &Config, node: &Node) -> Stopping {
+    // A host that has to wait anyway must not hold up the others.
+    let mut result = test(config, node);
+    if permits(&result) && announce(config, node) {
+        result = test(config, node);
+    }
+    if !permits(&result) {
+        // The next attempt repeats this, and the announcement ends with `repld` in any case.
+        let _ = withdraw(node);
+    }
+    result
+}
+
+/// Returns whether `repld` has taken the announcement.
+fn announce(config: &Config, node: &Node) -> bool {
+    let name = &node.name;
+    let text = format!("{name} is about to stop");
+    let remedy = "stop no other host until it is back";
+    let step = Advice::replctl(
+        config,
+        name,
+        "if it does not stop after all, tell the others",
+        "can-stop --withdraw",
+    );
+    let finding = Finding::new(Code::Stopping, Severity::Notice, text, remedy).with_advice([step]);
+    match set_findings(node, SOURCE, &[finding], Some(ANNOUNCED_FOR)) {
+        Ok(true) => return true,
+        // The others do not count on a node without `repld`.
+        Err(ClientError::Absent { .. }) => {}
+        Ok(false) => eprintln!("replctl: warning: repld has refused to announce the stop"),
+        Err(error) => eprintln!("replctl: warning: the stop is not announced: {error}"),
+    }
+    false
+}
+
+pub(super) fn withdraw(node: &Node) -> Result<(), ClientError> {
+    set_findings(node, SOURCE, &[], None).map(drop)
+}
+
+fn random_pause() -> Duration {
+    let percent = getrandom::u32().map_or(100, |random| random % 200);
+    PAUSE * percent / 100
+}
+
+pub(super) fn can_stop(
+    config: &Config,
+    node: &Node,
+    wait: Duration,
+    announces: bool,
+) -> Result<(), Failure> {
     let (began, mut told) = (Instant::now(), String::new());
+    let attempt = if announces { test_and_announce } else { test };
     let why = loop {
-        match judge(config, &ask_all(config, node)).stop_of(&node.name) {
+        match attempt(config, node) {
             Stopping::Safe(text) => return print(&format!("{text}\n")).map(drop),
             Stopping::Degrades(text) => {
                 eprintln!("replctl: warning: {text}");
@@ -27,7 +96,7 @@ pub(super) fn can_stop(config: &Config, node: &Node, wait: Duration) -> Result<(
                     eprintln!("replctl: waiting for up to {left} s, because {why}");
                     told = why;
                 }
-                std::thread::sleep(PAUSE);
+                std::thread::sleep(random_pause());
             }
             Stopping::NotYet(why) | Stopping::Never(why) => break why,
             _ => return Err(Failure::UnexpectedAnswer),

@@ -82,6 +82,13 @@ pub(super) enum Verb {
         #[arg(long, value_name = "SECS", default_value_t = 0,
               value_parser = clap::value_parser!(u64).range(0..=86_400))]
         wait: u64,
+        /// With exit code 0, tell the other hosts that this one is about to stop, so that they
+        /// wait. This lasts until repld ends, or for 30 minutes
+        #[arg(long)]
+        announce: bool,
+        /// Withdraw that announcement, and test nothing
+        #[arg(long, conflicts_with_all = ["wait", "announce"])]
+        withdraw: bool,
     },
     /// Show the state of this node, or of all nodes
     ///
