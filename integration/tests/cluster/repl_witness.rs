@@ -538,3 +538,51 @@ fn the_list_names_the_customer_and_a_cluster_that_depends_on_the_witness() {
     scene.cluster.kill(B).expect("killed");
     await_list(&mut scene.cluster, "degraded", true);
 }
+
+#[test]
+fn of_two_hosts_that_shut_down_at_once_exactly_one_may_go() {
+    let witness = Witness::started();
+    let (scene, _) = serving(&witness, witness.port.number());
+    let guard = |node| {
+        let mut command = Command::new(&programs().replctl);
+        command.arg("--config").arg(scene.cluster.config());
+        command.args([
+            "--node",
+            scene.cluster.name(node),
+            "can-stop",
+            "--announce",
+            "--wait",
+            "120",
+        ]);
+        command.spawn().expect("replctl starts")
+    };
+    let (mut guards, began) = ([A, B].map(guard), Instant::now());
+    let first = loop {
+        let ended = guards
+            .iter_mut()
+            .position(|g| g.try_wait().expect("a child").is_some());
+        if let Some(node) = ended {
+            break node;
+        }
+        assert!(began.elapsed() < BOUND, "both hosts wait");
+        std::thread::sleep(Duration::from_millis(20));
+    };
+    assert!(guards[first].wait().expect("it has ended").success());
+    let second = 1 - first;
+    let refused = scene
+        .cluster
+        .ctl(second, &["can-stop"], BOUND)
+        .expect("it runs");
+    assert_eq!(refused.code, exit::NO_QUORUM);
+    assert!(
+        refused.stderr.contains("is about to stop"),
+        "{}",
+        refused.stderr
+    );
+    assert!(guards[second].try_wait().expect("a child").is_none());
+    scene
+        .cluster
+        .expect_done(first, &["can-stop", "--withdraw"])
+        .expect("withdrawn");
+    assert!(guards[second].wait().expect("it ends").success());
+}

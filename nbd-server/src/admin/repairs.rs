@@ -214,7 +214,7 @@ pub(super) fn force(config: &Config, host: &str, condition: &str) -> Advice {
 }
 
 pub(super) fn enrol(config: &Config, host: &str, witness: &Node) -> Advice {
-    let (option, ip) = (config_option(config), witness.address.ip());
+    let (option, ip) = (config_option(config), witness.host());
     let command = format!("replctl certs witness{option} | ssh {ip} repl-witness add");
     Advice::run(
         host,

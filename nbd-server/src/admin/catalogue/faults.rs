@@ -101,12 +101,15 @@ pub(crate) fn witness_disk(node: &str, fault: &Fault) -> Finding {
         "{}, so that witness cannot vote when a host fails",
         probed_disk(node, fault)
     );
-    reported_witness_disk(node, &text)
+    repair_disk(Code::WitnessDisk, node, &text)
 }
 
-/// The same fault, with the text that the witness has sent.
+/// The same fault as the Primary repeats it, with the text that the witness has sent.
 pub(crate) fn reported_witness_disk(node: &str, text: &str) -> Finding {
-    repair_disk(Code::WitnessDisk, node, text)
+    Finding {
+        spares_service: true,
+        ..repair_disk(Code::WitnessDisk, node, text)
+    }
 }
 
 /// The file system that holds `path` has less than `limit_bytes` free.

@@ -19,7 +19,7 @@ fn is_new(survey: &Survey<'_>) -> bool {
 }
 
 /// The nodes on which `promote` succeeds.
-fn candidates<'a>(survey: &Survey<'a>) -> impl Iterator<Item = &'a Report> {
+pub(super) fn candidates<'a>(survey: &Survey<'a>) -> impl Iterator<Item = &'a Report> {
     let is_ready_and_new = is_new(survey) && survey.names().all(|name| !survey.is_away(name));
     survey.reports().filter(move |report| {
         report.role == Role::Secondary

@@ -273,8 +273,13 @@ impl<'a> Quorum<'a> {
 
     /// Whether another node takes over when the Primary is lost.
     pub(super) fn has_successor(&self) -> bool {
+        self.has_successor_among(|_| true)
+    }
+
+    /// Whether one of the selected nodes takes over when all others are lost.
+    pub(super) fn has_successor_among(&self, which: impl Fn(&str) -> bool) -> bool {
         let is_ready = |n: &Standing<'_>| n.is_member && n.has_copy && self.obstacle(n).is_none();
-        self.can_promote_with(|_| true) && self.others.iter().any(is_ready)
+        self.can_promote_with(&which) && self.others.iter().any(|n| which(n.name) && is_ready(n))
     }
 
     /// Whether I/O stops without this one of the other nodes.

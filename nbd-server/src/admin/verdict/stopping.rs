@@ -6,7 +6,7 @@ use super::outage;
 use super::quorum::{Quorum, votes};
 use super::summary::list;
 use super::survey::{Service, Survey, is_connected};
-use crate::admin::{Report, Role};
+use crate::admin::{Code, Report, Role};
 
 /// The effect of stopping a host. Each text is a sentence for the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,6 +33,45 @@ pub(super) fn unused(node: &str) -> Stopping {
 }
 
 pub(super) fn judge(
+    survey: &Survey<'_>,
+    service: Service<'_>,
+    quorum: Option<&Quorum<'_>>,
+    node: &str,
+) -> Stopping {
+    let alone = judge_alone(survey, service, quorum, node);
+    let announced = survey
+        .reports()
+        .filter(|r| r.node != node && r.has(Code::Stopping));
+    let leaving: Vec<_> = announced.map(|report| report.node.as_str()).collect();
+    if leaving.is_empty() || !alone.is_allowed() || survey.is_away(node) {
+        return alone;
+    }
+    let stays = |name: &str| name != node && !leaving.contains(&name);
+    let continues = match quorum {
+        Some(quorum) if stays(quorum.primary) => quorum.can_commit_with(stays),
+        Some(quorum) => quorum.has_successor_among(stays),
+        // A Primary that is about to stop has stepped down, and a cluster manager may promote any
+        // of these.
+        None => {
+            let heirs: Vec<_> = outage::candidates(survey).collect();
+            heirs.is_empty() || heirs.iter().any(|heir| takes_over_with(heir, stays))
+        }
+    };
+    let leaving = leaving
+        .into_iter()
+        .map(|name| (name, "about to stop".to_owned()));
+    let leaving = list(&Vec::from_iter(leaving));
+    if continues {
+        Stopping::Degrades(format!(
+            "the others do not need {node} now, but {leaving} too"
+        ))
+    } else {
+        Stopping::NotYet(format!("the service needs {node}: {leaving}"))
+    }
+}
+
+/// Judges the stop as if no other host had announced its own.
+fn judge_alone(
     survey: &Survey<'_>,
     service: Service<'_>,
     quorum: Option<&Quorum<'_>>,
@@ -70,17 +109,21 @@ fn with_primary(survey: &Survey<'_>, quorum: &Quorum<'_>, node: &str) -> Stoppin
     }
 }
 
-/// Whether a node that is about to take over cannot do that without `node`.
-fn relies_on(heir: &Report, node: &str) -> bool {
+/// Whether a node that is about to take over can do that with only the selected nodes.
+fn takes_over_with(heir: &Report, which: impl Fn(&str) -> bool) -> bool {
     let voters = heir.peers.iter().filter(|peer| votes(peer.membership));
-    let left = voters.clone().filter(|p| is_connected(p) && p.name != node);
-    heir.node == node || 1 + left.count() < majority(1 + voters.count())
+    let left = voters.clone().filter(|p| is_connected(p) && which(&p.name));
+    which(&heir.node) && 1 + left.count() >= majority(1 + voters.count())
 }
 
 /// Without a Primary no node catches up, so only a failover is worth a wait.
 fn without_primary(survey: &Survey<'_>, node: &str) -> Stopping {
     let heirs: Vec<_> = outage::heirs(survey).collect();
-    if !heirs.is_empty() && heirs.iter().all(|heir| relies_on(heir, node)) {
+    if !heirs.is_empty()
+        && heirs
+            .iter()
+            .all(|heir| !takes_over_with(heir, |name| name != node))
+    {
         return Stopping::NotYet(format!("a failover is under way, and needs {node}"));
     }
     let newest = |is_own: bool| {

@@ -113,6 +113,28 @@ fn a_host_may_stop_only_while_the_others_can_serve_without_it() {
 }
 
 #[test]
+fn a_host_that_is_about_to_stop_counts_as_gone() {
+    let may_stop = |names, leaving: &[&str]| {
+        let mut scene = Scene::with_failover(names);
+        for node in leaving {
+            scene.finds(
+                node,
+                Finding::new(Code::Stopping, Severity::Notice, "it stops", ""),
+            );
+        }
+        scene.verdict().may_stop.concat()
+    };
+    for names in ["abc", "abw"] {
+        for node in ["a", "b", &names[2..]] {
+            assert_eq!(may_stop(names, &[node]), node);
+        }
+    }
+    assert_eq!(may_stop("abc", &["a", "b"]), "");
+    assert_eq!(may_stop("abcde", &["a"]), "abcde");
+    assert_eq!(may_stop("abcde", &["a", "b"]), "ab");
+}
+
+#[test]
 fn without_a_primary_the_stop_of_the_last_data_node_gets_a_warning() {
     let mut scene = Scene::new("abw");
     scene.kill("a");
