@@ -11,7 +11,7 @@ fi
 # shellcheck source=lib.sh
 . "$(dirname "$0")/lib.sh"
 need_root
-need ip nft nsenter nbdcopy shred /usr/bin/python3
+need ip nft nsenter setpriv nbdcopy shred /usr/bin/python3
 [ -n "${DIAGNOSIS_NAMESPACE:-}" ] || skip "no namespaces here"
 scratch
 bin=$(realpath "$bin")
@@ -150,6 +150,12 @@ mended "a frozen node"
 shows a "replctl status | grep -c notify-failed" "^0$"
 say "a notify command that fails"
 
+install -m 755 "$bin/replctl" "$T/replctl" && chmod o+x "$T"
+for verb in status "status --all" can-stop check; do
+    shows a "setpriv --reuid 65534 --regid 65534 --clear-groups $T/replctl $verb" "run this as root"
+done
+say "a missing sudo"
+
 # --- The network.
 
 firewall c "tcp dport 7789 tcp flags syn / syn,ack reject with tcp reset"
@@ -218,3 +224,16 @@ advises "replctl replace pbx-c"
 on a "echo pbx-c | replctl replace pbx-c"
 mended "a store shrunk; a node created again and not admitted"
 on a "replctl verify"
+
+# A replacement host whose config file lacks a volume that was added later.
+more='s/^volume = \[/&{ name = "more", size = "8MiB" }, /'
+for n in b c a; do on $n "sed -i '$more' $file && replctl adjust"; done
+halt c
+on c "rm -r $data && cp $T/config $file"
+shows c "replctl status --all" "^pbx-c is down.*\[not-mounted\]" "^ +replctl create"
+on c "replctl create"
+boot c
+try a "echo pbx-c | replctl replace pbx-c --timeout 3"
+verdict degraded "pbx-c lacks the volume more.*\[stale-config\]" "^ +replctl adjust$"
+on c "sed -i '$more' $file && replctl adjust"
+mended "a new host with an old config"

@@ -110,15 +110,16 @@ pub(crate) fn usage_text(error: &clap::Error, hint: &str) -> String {
 fn run(cli: Cli) -> Result<(), Failure> {
     match cli.verb {
         Verb::Demo(args) => return demo::run(args),
-        Verb::Attach(args) => {
+        Verb::Attach(ref args) => {
             // The config is optional here, because `--socket` replaces it.
             if let Ok(config) = Config::load(&cli.config) {
                 let name = cli.node.clone().map_or_else(host_name, Ok)?;
                 if let Ok((_, node)) = config.node(&name) {
+                    access::require(&cli.verb, &config, node)?;
                     requests::refuse_other_node(node)?;
                 }
             }
-            return attach::attach(&cli.config, cli.node, &args);
+            return attach::attach(&cli.config, cli.node, args);
         }
         Verb::Detach(args) => return attach::detach(&args),
         Verb::Hold(args) => return attach::hold(&args),

@@ -1,5 +1,6 @@
 //! Two data nodes and `repl-witness`. The witness runs without root, and with io_uring blocked.
 
+mod advice;
 mod votes;
 
 use std::io::{Read, Write};

@@ -28,7 +28,11 @@ fn systemctl(node: &Node, verb: &str) -> Advice {
 }
 
 pub(super) fn start(node: &Node) -> Advice {
-    systemctl(node, "start")
+    let mut step = systemctl(node, "start");
+    if !node.runs_repl_witness() {
+        step.text += "; if that fails, replctl check there names the cause";
+    }
+    step
 }
 
 pub(super) fn restart(node: &Node) -> Advice {

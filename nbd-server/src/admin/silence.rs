@@ -9,6 +9,8 @@ use super::client::ClientError;
 pub enum SilenceKind {
     /// The host answers, but nothing listens at the node's address.
     NotListening,
+    /// The node is this host's, does not run, and has no metadata: it cannot be started.
+    NotCreated,
     /// Nothing came back: the host is off or cut off, or the program hangs.
     NoAnswer,
     /// A program answers there, but one of the two sides does not accept the other.

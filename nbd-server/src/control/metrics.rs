@@ -107,6 +107,7 @@ fn page(shared: &Shared, parsed: Request) -> Reply {
             let status = shared.report_at(&snapshot);
             let scrape = exposition::Scrape {
                 peers: shared.config().peers_of(shared.me),
+                causes: status.causes(&shared.config()),
                 verify_clean_at: shared.status.borrow().dates.clean_at(),
                 verify_overdue_at: shared.status.borrow().dates.overdue_at(),
                 status,

@@ -262,7 +262,7 @@ impl Shared {
         }
         let me = self.node().name;
         Err(PeerError::Refused(format!(
-            "{me} has stopped replicating because a disk failed: run `replctl status` on {me}"
+            "{me} has stopped replicating: run `replctl status` on {me}"
         )))
     }
 

@@ -25,8 +25,10 @@ pub(super) fn require(verb: &Verb, config: &Config, node: &Node) -> Result<(), F
             (vec![socket, meta, key], ExitCode::Failed)
         }
         Verb::Dump { .. } => (vec![meta], ExitCode::Failed),
+        Verb::Certs(_) => (vec![key], ExitCode::Failed),
         // These name the file that they cannot open, and may not need the daemon.
-        Verb::Certs(_) | Verb::Web { .. } | Verb::Events { since: Some(_), .. } => return Ok(()),
+        Verb::Web { .. } | Verb::Events { since: Some(_), .. } => return Ok(()),
+        Verb::Attach(_) => (vec![node.nbd_socket()], ExitCode::Failed),
         _ => (vec![socket], ExitCode::Unreachable),
     };
     let Some(path) = paths.iter().find(|path| is_denied(path)) else {

@@ -127,7 +127,16 @@ fn connect(config: &Config, node: &Node, to: &Node) -> Result<Client, Silence> {
         }
         // Fall back to the admin socket: the local address may be down, or `repld` may be too old
         // for remote queries.
-        Client::connect_to(node).map_err(|_| error)
+        Client::connect_to(node).map_err(|local| {
+            let is_stopped = Silence::from(local).kind == SilenceKind::NotListening;
+            let is_blank = matches!(node.meta_path().try_exists(), Ok(false));
+            let kind = if is_stopped && is_blank {
+                SilenceKind::NotCreated
+            } else {
+                error.kind
+            };
+            Silence { kind, ..error }
+        })
     })
 }
 

@@ -133,7 +133,7 @@ pbx-a and pbx-b both run, but are not connected: the cable is out [not-connected
 
 pbx-c is down: its host is off or cut off, or repld hangs [node-down]
   on pbx-c: switch the host on, or repair its network
-  on pbx-c: start repld
+  on pbx-c: start repld; if that fails, replctl check there names the cause
     systemctl start repld@pbx
   on pbx-c: only if its disks are lost, create the node on empty ones
   THIS CAN LOSE the copy on its former disks

@@ -17,7 +17,7 @@ use super::super::{ADMIN_CONNECTIONS_MAX, NBD_NEGOTIATING_MAX, REMOTE_CONNECTION
 use super::CONNECTIONS_MAX;
 use super::http::Format;
 use super::page::{Label, Number, Page, one_of, seconds, words_of};
-use crate::admin::{Connection, DiskState, Health, Replication, Report, Role, Suspended};
+use crate::admin::{Cause, Connection, DiskState, Health, Replication, Report, Role, Suspended};
 use crate::handle::{Snapshot, Usage};
 use crate::meters::{DiskFile, DiskKind, Meters, PeerMeters, RequestKind, Work};
 use crate::reactor::engine::now;
@@ -28,6 +28,8 @@ pub(super) struct Scrape {
     /// The node numbers of the peers, in the order of `status.peers`.
     pub(super) peers: Vec<usize>,
     pub(super) status: Report,
+    /// The causes that `replctl status` shows for this report.
+    pub(super) causes: Vec<Cause>,
     /// When the last clean verification ended, in Unix seconds.
     pub(super) verify_clean_at: Option<u64>,
     /// When the next clean verification is overdue, in Unix seconds.
@@ -100,6 +102,14 @@ impl Scrape {
                 "Findings on this node, by code and severity",
             ),
             findings.into_iter().map(|(labels, n)| (labels, n.into())),
+        )?;
+        let mut causes = BTreeMap::from([([("code", "none")], 0_u64)]);
+        for cause in &self.causes {
+            *causes.entry([("code", cause.code.as_str())]).or_default() += 1;
+        }
+        page.gauges(
+            ("causes", None, "Causes of this node's health, by code"),
+            causes.into_iter().map(|(labels, n)| (labels, n.into())),
         )?;
         page.word(
             "role",

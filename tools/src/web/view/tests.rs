@@ -151,3 +151,28 @@ fn a_resync_has_a_bar_and_the_page_says_who_serves() {
     );
     assert!(part("nodes").contains("connecting"));
 }
+
+#[test]
+fn a_split_brain_is_red_and_has_its_commands() {
+    let dir = tempfile::tempdir().unwrap();
+    let board = Board::new(config(dir.path(), 9784, "x", "anyone"), 0);
+    let info = |node: &str, other: &str| {
+        let mut status = crate::status::example();
+        (status.node, status.primary) = (node.into(), Some(node.into()));
+        status.peers[0].name = other.into();
+        status.peers[0].connection = nbd_server::admin::Connection::StandAlone;
+        NodeInfo {
+            disk: Some(Ok(Arc::new(status.into()))),
+            host: None,
+        }
+    };
+    let infos = [info("pbx-a", "pbx-b"), info("pbx-b", "pbx-a")];
+    let banner = verdict::part(&board, &infos).into_string();
+    for part in [
+        "verdict bad",
+        "<h1>Split brain</h1>",
+        "<pre><code>replctl demote",
+    ] {
+        assert!(banner.contains(part), "{banner}");
+    }
+}

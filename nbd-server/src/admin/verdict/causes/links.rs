@@ -62,6 +62,12 @@ fn away(survey: &Survey<'_>, primary: Option<&str>, node: &Node, silence: &Silen
             .with([step])
             .with(then);
     }
+    if silence.kind == SilenceKind::NotCreated {
+        let dir = node.data_dir.display();
+        let text = format!("{name} is down, and cannot start: {dir} has no metadata");
+        let mount = Advice::manual(name, "if its disk is only not mounted, mount it");
+        return cause(Code::NotMounted, text).with([mount, repairs::create(config, name)]);
+    }
     if let Some(first) = rejoins_before(survey, primary, node) {
         let text = format!(
             "{name} is down; keep it off until {first} has rejoined, because together they could \
