@@ -111,7 +111,7 @@ on c "replctl connect pbx-a"
 mended "a node disconnected from the Primary"
 
 on c "replctl disconnect pbx-b"
-verdict "degraded.*pbx-b and pbx-c"
+verdict "degraded.*pbx-b.*pbx-c" "replctl connect pbx-b"
 on c "replctl connect pbx-b"
 mended "two Secondaries disconnected"
 

@@ -166,7 +166,7 @@ fn a_split_brain_is_red_and_has_its_commands() {
             host: None,
         }
     };
-    let infos = [info("pbx-a", "pbx-b"), info("pbx-b", "pbx-a")];
+    let infos = [info("a", "b"), info("b", "a")];
     let banner = verdict::part(&board, &infos).into_string();
     for part in [
         "verdict bad",
