@@ -197,6 +197,9 @@ fn an_adopted_image_becomes_the_data_of_a_new_resource() {
     assert!(nothing.message().contains("nothing to adopt"));
     let adopted = scene.cluster.ctl(0, &adopt, BOUND).expect("answers");
     assert_eq!(adopted.code, exit::DONE, "{}", adopted.message());
+    // No journal has the record that stands for the image.
+    let dumped = scene.cluster.ctl(0, &["dump"], BOUND).expect("answers");
+    assert_eq!(dumped.code, exit::DONE, "{}", dumped.message());
     for node in [1, 2] {
         scene.cluster.create(node).expect("created");
     }

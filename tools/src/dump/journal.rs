@@ -147,7 +147,10 @@ pub(super) fn dump(
         .map(|v| v.name.to_string())
         .collect();
     let parts = &scanned.parts;
-    if parts.start.blocks > 0 {
+    if parts.start.id == label::IMAGE && parts.start.checksum == 0 {
+        let text = "the log begins after the adopted data, which only the stores have".to_owned();
+        out.line(Line::Note { text })?;
+    } else if parts.start.blocks > 0 {
         let end = parts
             .entries
             .last()
@@ -218,6 +221,17 @@ fn explain_log_start(
         return Ok(());
     };
     let offset = ring.offset(before);
+    // A resync continues the log after the node's last batch, and skips the records in between.
+    let ends_here = |at: u64| {
+        let batch = ring.batch(at);
+        batch.is_ok_and(|(header, _, fault)| {
+            fault.is_none() && at + u64::from(header.blocks()) == position
+        })
+    };
+    if (position.saturating_sub(u64::from(BATCH_BLOCKS_MAX))..position).any(ends_here) {
+        let text = format!("{offset:>10} the log begins after a resync; the stores have its data");
+        return out.line(Line::Note { text });
+    }
     let why = match ring.batch(before) {
         Ok((_, _, Some(fault))) => fault.to_string(),
         Ok((_, _, None)) => "another batch is in its place".into(),
