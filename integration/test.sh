@@ -19,6 +19,7 @@
 # follow a guide under systemd:
 #
 #   eleven two-hosts guard pair hosts units upgrade mount-rules mount-unit restart restart-pacemaker
+#   from-drbd-kills from-drbd-pacemaker
 #
 # Environment variables:
 #
@@ -249,7 +250,7 @@ suites=(tests)
 # than a phone waits. The two guests of from-drbd would take both cores from other clusters.
 alone=(pbx pbx-pacemaker from-drbd)
 # These run only when they are named.
-by_hand=(eleven two-hosts guard pair hosts units upgrade mount-rules mount-unit restart restart-pacemaker)
+by_hand=(eleven two-hosts guard pair hosts units upgrade mount-rules mount-unit restart restart-pacemaker from-drbd-kills from-drbd-pacemaker)
 
 is_in() { local name=$1; shift; [[ " $* " == *" $name "* ]]; }
 # Every run has one released version (released-final) and one guest kernel (kernel). The second of

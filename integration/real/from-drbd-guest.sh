@@ -1,12 +1,12 @@
 #!/bin/bash
-# PID 1 of each guest of from-drbd.sh: sets the host up, and runs the commands that appear in $share.
+# PID 1 of each guest of drbd-guests.sh: sets the host up, and runs the commands that appear in $share.
 export PATH=/run/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin LANG=C
 mount -t proc proc /proc 2> /dev/null
 mount -t sysfs sys /sys 2> /dev/null
 mount -t devtmpfs dev /dev 2> /dev/null
 for dir in /run /mnt /srv /etc /var/lib /tmp; do mount -t tmpfs tmpfs $dir; done
 share=/mnt/share
-mkdir -p $share /run/{lock,bin,modules/lib/modules} /srv/pbx /var/lib/{drbd,replicator}
+mkdir -p $share /run/{lock,bin,modules/lib/modules} /srv/{pbx,spool} /var/lib/{drbd,replicator}
 mount -t hostfs -o "$SHARE" none $share
 touch $share/up
 # shellcheck source=guest-words.sh
@@ -20,29 +20,84 @@ must ip link set lo up
 must ip addr add "$ADDRESS/24" dev vec0
 must ip link set vec0 up
 must mount /dev/ubdc /var/lib/replicator
+mkdir -p /var/lib/replicator/.{etc,enabled} /etc/replicator /run/cut
+must mount --bind /var/lib/replicator/.etc /etc/replicator
 cp $share/drbd.conf /etc/
+ln -s /proc/self/mounts /etc/mtab
 ln -s $share/repl{d,ctl} /run/bin/
-# As with the real unit, starting returns when repld answers, and stopping when it has ended.
+ln -s /usr/bin/mawk /run/bin/awk
+ln -s /usr/bin/which.debianutils /run/bin/which
+cat > /run/bin/calls << 'END'
+#!/bin/bash
+n=$(cat /srv/pbx/calls 2> /dev/null | wc -l)
+until [ -e /run/stop ]; do
+    echo $((++n)) >> /srv/pbx/calls && head -c 64K /dev/urandom > /srv/pbx/recording-$((n % 100)) && sync -f /srv/pbx || break
+    echo $n >> /mnt/share/acknowledged
+    read -r -t 0.4 <> /run/never
+done
+END
+# As with the real units, starting returns when repld answers, and stopping when the process has ended.
 cat > /run/bin/systemctl << 'END'
 #!/bin/bash
+enabled=/var/lib/replicator/.enabled/${*: -1}
 case $* in
-    "enable --now repld@pbx")
-        ! replctl status > /dev/null 2>&1 || exit 0
+    "enable --now repld@pbx" | *"start repld@pbx"*)
+        [ "$1" != enable ] || { touch "$enabled" && sync -f "$enabled"; }
+        [ ! -e /run/repld.pid ] || exit 0
         setsid repld >> /mnt/share/repld.log 2>&1 < /dev/null &
-        echo $! > /run/repld.pid
         until replctl status > /dev/null 2>&1; do kill -0 $! && sleep 0.1 || exit 1; done
+        echo $! > /run/repld.pid
         ;;
     "disable --now repld@pbx")
-        kill "$(< /run/repld.pid)" || exit 1
-        until flock -n /var/lib/replicator/pbx/lock true; do sleep 0.1; done
+        rm -f "$enabled"
+        [ -e /run/repld.pid ] || exit 0
+        kill "$(< /run/repld.pid)"
+        rm /run/repld.pid
+        flock /var/lib/replicator/pbx/lock true
         ;;
+    "start -- calls")
+        mountpoint -q /srv/pbx && echo $$ > /sys/fs/cgroup/calls/cgroup.procs || exit 1
+        setsid flock -n /run/calls.lock calls >> /mnt/share/service.log 2>&1 < /dev/null &
+        ;;
+    "stop -- calls") touch /run/stop && flock /run/calls.lock rm /run/stop ;;
+    "show -p ControlGroup --value -- calls") echo /calls ;;
+    "enable drbd.service") touch "$enabled" ;;
+    "disable drbd.service") rm -f "$enabled" ;;
+    is-enabled*) test -e "$enabled" ;;
     *) exit 1 ;;
 esac
 END
-chmod 755 /run/bin/systemctl
+# The service has a control group, as under systemd.
+mount -t cgroup2 none /sys/fs/cgroup && mkdir /sys/fs/cgroup/calls
+# With /run/cut in its PATH, the process in /run/victim ends just before or after the program that CUT names.
+cat > /run/cut/.wrapper << 'END'
+#!/bin/bash
+PATH=${PATH#/run/cut:}
+end() {
+    [[ "$1 ${0##*/} ${*:2}" == $CUT* ]] || return 0
+    [ "$HOW" != kill ] || { kill -KILL "$(< /run/victim)" && exit 1; }
+    touch /mnt/share/cut && exec sleep infinity
+}
+end before "$@"
+"${0##*/}" "$@" || exit
+end after "$@"
+END
+chmod 755 /run/bin/{systemctl,calls} /run/cut/.wrapper
+for program in systemctl mount umount blockdev drbdadm drbdmeta cibadmin crm_attribute crm_resource; do ln -s .wrapper /run/cut/$program; done
 
+# Every boot starts DRBD, whether its unit is enabled or not, and gives it time to overwrite a disk.
+if [ -e /var/lib/replicator/pbx/drbd.json ] && [ ! -e $share/pacemaker ]; then
+    drbdadm adjust r0 >> $share/boot.log 2>&1
+    timeout 10 drbdadm wait-connect r0 >> $share/boot.log 2>&1
+fi
+[ ! -e /var/lib/replicator/.enabled/repld@pbx ] || systemctl start repld@pbx
+# shellcheck source=/dev/null
+[ ! -e $share/pacemaker ] || . $share/pacemaker
+
+# Starting sleep would cost this kernel more than the commands do.
+mkfifo /run/never
 for ((n = 1; ; n++)); do
-    until [ -e $share/command-$n ]; do sleep 0.05; done
+    until [ -e $share/command-$n ]; do read -r -t 0.05 <> /run/never; done
     bash $share/command-$n > $share/output-$n 2>&1 < /dev/null
     echo $? > $share/code-$n
 done

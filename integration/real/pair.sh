@@ -1,6 +1,6 @@
 #!/bin/bash
 # shellcheck disable=SC2034,SC2154 # the sourced files use and set variables
-# Two hosts under Pacemaker, in namespaces. The stand-in for VitalPBX leaves DRBD by the steps that "replctl init --from-drbd" prints. It then gets
+# Two hosts under Pacemaker, in namespaces. The stand-in for VitalPBX leaves DRBD with "replctl drbd switch". It then gets
 # the QDevice and the fencing of the manual, and loses the link between its hosts, its witness, and its active host.
 . "$(dirname "$0")/lib.sh"
 for part in cluster-page cluster-hosts cluster-install stand-ins steps; do
@@ -49,10 +49,6 @@ esac
 exec /usr/lib/ocf/resource.d/pacemaker/Stateful "\$@"
 END
 chmod 755 "$T/usr/lib/ocf/resource.d/linbit/drbd"
-# There is no /dev/drbd0 here, so the file system is on the disk itself, and init is told otherwise.
-mkdir "$T/for-init"
-printf '#!/bin/sh\n/usr/sbin/cibadmin "$@" | sed "s|%s|/dev/drbd0|"\n' "${disks[0]}" > "$T/for-init/cibadmin"
-chmod 755 "$T/for-init/cibadmin"
 
 names+=(pbx-w)
 configure_corosync
@@ -70,6 +66,7 @@ for n in "${names[@]}"; do
     power_on "$n"
 done
 {
+    # There is no /dev/drbd0 here, so the file system is on the disk itself.
     resources_of vitalpbx "${disks[0]}" /srv/pbx
     echo 'location starts_here ClusterIP 100: pbx-a'
     echo 'location is_primary_here DrbdData-clone role=Promoted 1000: pbx-a'
@@ -77,11 +74,9 @@ done
 made "$T/cib.xml" "$T/cluster.crm"
 join_cluster "$T/cib.xml"
 
-# typed HOST COMMANDS: as the operator types them, where the kernel has no NBD client, and repld is started by the host
+# typed HOST COMMANDS: as the operator types them, where repld is started by the host
 typed() {
-    local commands
-    commands=$(sed "s|/dev/nbd0|/run/host/disk|g; s|^{ repld .*|systemctl enable --now repld@pbx \&\&|" <<< "$2")
-    on "$1" env PATH="$T/drbd:$PATH" bash -exc "${commands%&&}" >> "$T/typed.log" 2>&1 || die "on $1: $commands"
+    on "$1" env PATH="$T/drbd:$PATH" bash -exc "${2//repld --config*&/systemctl enable --now repld@pbx}" >> "$T/typed.log" 2>&1 || die "on $1: $2"
 }
 runs_on() { revive && on "$1" crm_resource --resource asterisk --locate 2> /dev/null | grep -q "running on: $1"; }
 is_healthy() { revive && on "$1" replctl status --all 2> /dev/null | grep -q '^pbx is ok' && [ "$(on "$1" crm_node --partition 2> /dev/null | wc -w)" = 2 ]; }
@@ -98,14 +93,14 @@ calls pbx-a
 say "the stand-in serves on pbx-a"
 
 steps=$T/steps.log
-on pbx-a env PATH="$T/for-init:$T/drbd:$PATH" replctl --config "$config" init --from-drbd r0 --repl-witness pbx-w=10.0.0.3 \
+on pbx-a env PATH="$T/drbd:$PATH" replctl --config "$config" init --from-drbd r0 --repl-witness pbx-w=10.0.0.3 \
     --data-dir "$T/%n/data" --journal 64MiB > "$steps" 2>&1 || die "init"
 typed pbx-b "$(step "$steps" "On every other host:") --force"
 printf '\n[policy]\nmemory = "64MiB"\ndisk_timeout_ms = 30000\n' >> "$config"
 on pbx-a replctl certs witness | "$bin/repl-witness" --dir "$T/witness" add > /dev/null || die "the enrolment"
-typed pbx-a "$(step "$steps" "On this host, to copy Pacemaker's" && step "$steps" "Then change the copy")"
 began=$SECONDS
-typed pbx-a "$(step "$steps" "The switch")"
+# This kernel has no NBD client.
+typed pbx-a "$(step "$steps" "The switch") --device /run/host/disk"
 wait_for 60 "the service is back" runs_on pbx-a
 calls pbx-a
 say "switched: $((SECONDS - began)) s from the first command to the next write"

@@ -1,6 +1,6 @@
 # shellcheck shell=bash disable=SC2154
 # Stand-ins for two phone systems that run on DRBD and Pacemaker. They have the ids, the order and the constraints of the vendors' published setups.
-# The services are Dummy resources, and DRBD is only its real drbdadm, which parses the config. To be sourced after lib.sh.
+# The services are Dummy resources, and DRBD is only its real drbdadm, which parses the config and keeps the metadata. To be sourced after lib.sh.
 
 # resources_of SYSTEM DEVICE DIRECTORY: prints the configuration in crm's words
 resources_of() {
@@ -48,7 +48,7 @@ END
 }
 
 # fake_drbd DIRECTORY VERSION DISK...: writes drbdadm and drbdsetup for a resource r0 that has one 320 MiB disk on each of ${names[@]}.
-# The file DIRECTORY/HOST.primary makes a host Primary.
+# The file DIRECTORY/HOST.primary makes a host Primary. Each disk gets real metadata.
 fake_drbd() {
     local dir=$1 version=$2 i=0 disk
     shift 2
@@ -62,12 +62,25 @@ fake_drbd() {
         [[ $version == 8* ]] || echo "connection-mesh { hosts ${names[*]}; }"
         echo '}'
     } > "$dir/drbd.conf"
+    for disk in "$@"; do
+        drbdmeta --force - "v0${version%%.*}" "$disk" internal wipe-md &&
+            drbdmeta --force - "v0${version%%.*}" "$disk" internal create-md $(($# - 1)) &&
+            drbdmeta --force - "v0${version%%.*}" "$disk" internal set-gi --node-id=0 AA00:0:0:0:1:1 || die "DRBD's metadata"
+    done > "$dir/metadata.log" 2>&1
     cat > "$dir/drbdadm" << END
 #!/bin/sh
-[ "\$1" != dump-xml ] || DRBD_DRIVER_VERSION_OVERRIDE=$version DRBD_DONT_WARN_ON_VERSION_MISMATCH=1 exec /usr/sbin/drbdadm -c '$dir/drbd.conf' "\$@"
+own='$dir'/\$(hostname)
+case \$1 in
+    down) touch "\$own.down" ;;
+    adjust) rm -f "\$own.down" ;;
+    primary) touch "\$own.primary" ;;
+    *) DRBD_DRIVER_VERSION_OVERRIDE=$version DRBD_DONT_WARN_ON_VERSION_MISMATCH=1 exec /usr/sbin/drbdadm -c '$dir/drbd.conf' "\$@" ;;
+esac
 END
     cat > "$dir/drbdsetup" << END
 #!/bin/sh
+[ "\$1" = events2 ] || exit 10
+[ ! -e '$dir'/\$(hostname).down ] || exit 0
 role() { [ -e '$dir'/\$1.primary ] && echo Primary || echo Secondary; }
 echo "exists resource name:r0 role:\$(role "\$(hostname)")"
 echo "exists device name:r0 volume:0 minor:0 disk:UpToDate size:$((320 << 10))"

@@ -17,6 +17,8 @@ pub mod inspect;
 pub mod lock;
 pub mod lossy;
 pub mod meters;
+#[doc(hidden)]
+pub mod migration;
 pub mod mounts;
 pub mod nbd;
 #[doc(hidden)]

@@ -216,9 +216,13 @@ fn run(cli: Cli) -> Result<(), Failure> {
             all: true,
             json,
             watch,
-        } => return all::show_all(&config, node, json, watch),
+        } => {
+            let shown = all::show_all(&config, node, json, watch);
+            return crate::drbd::or_progress(shown, &config, node, json);
+        }
         Verb::Status { json, watch, .. } => {
-            return show_status(&config, node, named, json, watch);
+            let shown = show_status(&config, node, named, json, watch);
+            return crate::drbd::or_progress(shown, &config, node, json);
         }
         Verb::RestoreVote => return votes::restore_vote(&config, node),
         Verb::OverruleWitness => return votes::overrule_witness(&config, node),
@@ -296,6 +300,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         }
         Verb::Replace { peer, timeout } => {
             let peer = known_peer(&config, node, peer)?;
+            crate::drbd::refuse_early_witness(&config, node, &peer)?;
             confirm::replace(&peer)?;
             let timeout_ms = timeout * 1000;
             let bar = Watcher::start(node, &peer);

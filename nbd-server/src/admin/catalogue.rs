@@ -71,6 +71,7 @@ codes! {
     FilesGone "files-gone",
     DamagedBlocks "damaged-blocks",
     NotInConfig "not-in-config",
+    DrbdMove "drbd-move",
     NoRestart "no-restart",
     StoreMounted "store-mounted",
     DeadMount "dead-mount",

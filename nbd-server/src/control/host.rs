@@ -1,5 +1,5 @@
 //! Probes for changes on the host that `repld` would notice only when it is too late: a lost IP
-//! address, and a program of the config that can no longer run.
+//! address, and a program of the config that can no longer run. Also reports a move from DRBD.
 
 use std::io::ErrorKind;
 use std::net::{SocketAddr, UdpSocket};
@@ -11,6 +11,7 @@ use super::Shared;
 use super::findings::{Subject, probe};
 use crate::admin::{Finding, faults};
 use crate::config::NodeRole;
+use crate::migration::{self, Progress};
 use crate::{program, sandbox};
 
 const PERIOD: Duration = Duration::from_secs(2);
@@ -19,6 +20,19 @@ const PERIOD: Duration = Duration::from_secs(2);
 pub(super) fn watch(shared: &Rc<Shared>) {
     probe(shared, "address", PERIOD, |s| Vec::from_iter(address(s)));
     probe(shared, "programs", PERIOD, programs);
+    probe(shared, "drbd", PERIOD, |s| Vec::from_iter(drbd_move(s)));
+}
+
+/// Reports an unfinished move from DRBD. Its end is noted, so that a node that is dropped years
+/// later does not bring the finding back.
+fn drbd_move(subject: &Subject) -> Option<Finding> {
+    let progress = Progress::load(&subject.node).ok()??;
+    if progress.has_ended(&subject.status) {
+        // If this fails, the next run tries again.
+        let _ = std::fs::File::create(migration::finished_path(&subject.node));
+        return None;
+    }
+    progress.finding(&subject.config, &subject.node.name, Some(&subject.status))
 }
 
 /// A listening socket survives the removal of its address, so only a new one shows the loss.

@@ -6,7 +6,7 @@ use nbd_server::admin::client::as_it_runs;
 use nbd_server::config::Node;
 use serde::{Deserialize, Serialize};
 
-use super::block::{is_read_only, mounted_at};
+use super::block::{is_read_only, mounted_at, user};
 use super::holder::control;
 use super::lease::Attachment;
 use super::state::{State, real};
@@ -43,6 +43,17 @@ pub(crate) fn attached(node: &Node) -> Vec<Attached> {
     };
     let socket = as_it_runs(node).nbd_socket();
     records(&socket).map(describe).collect()
+}
+
+/// Returns a device of a node that has a user, also one that has lost its server, and that user.
+pub(crate) fn in_use(node: &Node) -> Option<(PathBuf, String)> {
+    let socket = real(&as_it_runs(node).nbd_socket());
+    State::all().find_map(|state| {
+        let what = state.recorded()?;
+        let (_, server) = what.trim_end().split_once('\n')?;
+        let user = (real(Path::new(server)) == socket).then(|| user(state.device()));
+        Some((state.device().to_owned(), user??))
+    })
 }
 
 /// An attached device, and whether it survives a restart of its `repld`.

@@ -53,7 +53,7 @@ use lock::Lock;
 use state::State;
 
 pub(crate) use detach::{DetachArgs, detach};
-pub(crate) use devices::{Attached, attached, devices, fail_waiting, replace_holders};
+pub(crate) use devices::{Attached, attached, devices, fail_waiting, in_use, replace_holders};
 pub(crate) use growth::{check_growable, follow_resize};
 pub(crate) use holder::{HoldArgs, hold};
 
@@ -157,6 +157,18 @@ impl AttachRequest<'_> {
         let socket = state::real(self.socket);
         PathBuf::from(format!("{}:{}", socket.display(), self.volume))
     }
+}
+
+/// Refuses unless this host has the programs and the kernel module for `device`, and the device is
+/// not attached.
+pub(crate) fn check_free(device: &Path) -> Result<(), Failure> {
+    let method = Method::Auto.of(device);
+    programs::require(method, device)?;
+    if method.is_attached(&State::of(device)) {
+        let text = format!("{} is already attached", device.display());
+        return Err(Failure::Failed(text));
+    }
+    Ok(())
 }
 
 /// Runs `replctl attach`. Retries until the time-out, and cleans up after each failed attempt.

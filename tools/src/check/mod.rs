@@ -190,6 +190,18 @@ pub(crate) fn before_writing(
     Ok(rest.concat())
 }
 
+/// Fails with all problems of this host that would keep `repld` from starting on DRBD's disks.
+pub(crate) fn before_taking_disks(config: &Config, node: &Node) -> Result<(), Failure> {
+    let mut findings = host::check(config, false);
+    findings.extend(services::check(config, false));
+    findings.extend(start::sandbox(config, node));
+    findings.extend(peers::own_addresses(node));
+    match texts(&findings, Verdict::Fail) {
+        failures if failures.is_empty() => Ok(()),
+        failures => Err(Failure::Failed(failures.join("; also, "))),
+    }
+}
+
 fn texts(findings: &[Finding], verdict: Verdict) -> Vec<String> {
     let such = findings.iter().filter(|f| f.verdict == verdict);
     such.map(|finding| finding.text.clone()).collect()

@@ -8,6 +8,7 @@ use replicator::meta::config::majority;
 
 use crate::Failure;
 use crate::create::Contents;
+use crate::drbd::Loss;
 
 /// The limit on the input line, well above the length of any name.
 const LINE_BYTES_MAX: u64 = 256;
@@ -70,17 +71,23 @@ pub(super) fn replace(peer: &str) -> Result<(), Failure> {
     )))
 }
 
-/// Confirms the end of this host's DRBD copy with the DRBD resource's name.
-pub(super) fn give_up_drbd(resource: &str) -> Result<(), Failure> {
-    let what = "This host's DRBD copy is overwritten, and the way back to DRBD ends. Writes that \
-                DRBD has accepted here since the adoption are lost.\nType the name of the DRBD \
-                resource to continue: ";
-    if confirmed(what, resource)? {
+/// Confirms a loss during a move from or to DRBD with the DRBD resource's name.
+pub(super) fn give_up_drbd(loss: Loss, resource: &str) -> Result<(), Failure> {
+    let what = match loss {
+        Loss::DrbdCopy => "this host's DRBD copy is overwritten, and the way back to DRBD ends",
+        Loss::OwnCopy => "this host's copy is overwritten from DRBD's Primary",
+        Loss::NewWrites => {
+            "all writes since the switch are lost, and the host of the switch is off"
+        }
+    };
+    let question =
+        format!("Confirm that {what}.\nType the name of the DRBD resource to continue: ");
+    if confirmed(&question, resource)? {
         return Ok(());
     }
     Err(Failure::Usage(format!(
-        "nothing was changed: to confirm that this host's DRBD copy may be overwritten, give the \
-         DRBD resource's name, {resource}, as one line on stdin"
+        "nothing was changed: to confirm that {what}, give the DRBD resource's name, {resource}, \
+         as one line on stdin"
     )))
 }
 

@@ -203,11 +203,44 @@ const VERBS: &[VerbHelp] = &[
     },
     VerbHelp {
         verb: "drbd",
+        examples: &[("On DRBD's Primary", "replctl drbd switch r0")],
+        related: &["init", "drbd join", "drbd switch-back"],
+        page: "guides/from-drbd.md",
+    },
+    VerbHelp {
+        verb: "drbd switch",
+        examples: &[
+            (
+                "Check it, and see the steps",
+                "replctl drbd switch r0 --dry-run",
+            ),
+            (
+                "Without Pacemaker",
+                "replctl drbd switch r0 --service asterisk",
+            ),
+        ],
+        related: &["init", "drbd join", "drbd switch-back"],
+        page: "guides/from-drbd.md",
+    },
+    VerbHelp {
+        verb: "drbd switch-back",
+        examples: &[("On the host of the switch", "replctl drbd switch-back r0")],
+        related: &["drbd switch", "drbd discard"],
+        page: "guides/from-drbd.md",
+    },
+    VerbHelp {
+        verb: "drbd finish",
+        examples: &[("When the other hosts have joined", "replctl drbd finish r0")],
+        related: &["drbd join", "replace"],
+        page: "guides/from-drbd.md",
+    },
+    VerbHelp {
+        verb: "drbd discard",
         examples: &[(
-            "After the unmount and DRBD's demotion",
-            "replctl drbd adopt r0 --start",
+            "On a host that had joined",
+            "echo r0 | replctl drbd discard r0",
         )],
-        related: &["init", "drbd join", "drbd revert"],
+        related: &["drbd switch-back"],
         page: "guides/from-drbd.md",
     },
     VerbHelp {
@@ -225,7 +258,7 @@ const VERBS: &[VerbHelp] = &[
             "On every other host, once the service runs well",
             "echo r0 | replctl drbd join r0 --start",
         )],
-        related: &["replace"],
+        related: &["drbd finish"],
         page: "guides/from-drbd.md",
     },
     VerbHelp {

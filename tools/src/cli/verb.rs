@@ -70,7 +70,8 @@ pub(super) enum Verb {
     },
     /// Move a DRBD resource to this cluster, or back
     ///
-    /// replctl init --from-drbd writes the config, and prints these commands in their order.
+    /// replctl init --from-drbd writes the config, and prints these commands in their order. During
+    /// the move, replctl status names the next one.
     Drbd(DrbdArgs),
     /// Test whether the service survives a stop of this host
     ///

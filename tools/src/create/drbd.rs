@@ -1,4 +1,5 @@
-//! Reads the disk state from DRBD's internal metadata, so that `--adopt` takes no stale copy.
+//! DRBD's internal metadata on a store: `--adopt` takes no stale copy, and DRBD must not trust a
+//! disk that a node has taken.
 //!
 //! Formats 08 and 09 both keep their superblock in the last aligned 4 KiB of the disk. Its fields
 //! are big-endian: the data size in sectors at byte 0, the flags at byte 56, the magic at byte 60.
@@ -14,9 +15,14 @@ use nbd_server::inspect::{Kind, inspect};
 use replicator::types::{BLOCK_BYTES, BLOCK_BYTES_U64};
 
 use super::{CreateError, failed};
+use crate::rollback::Rollback;
 
 /// Format 08, format 08 after an unclean stop of DRBD 8.4, and format 09.
 const MAGICS: RangeInclusive<u32> = 0x8374_026b..=0x8374_026d;
+const MAGIC_AT: u64 = 60;
+/// Replaces the magic on a disk that DRBD may no longer use. The size and the flags stay readable,
+/// so that a repeated `create --adopt` finds the same data.
+pub(super) const DISOWNED: [u8; 4] = *b"repl";
 const MDF_CONSISTENT: u32 = 1 << 0;
 const MDF_WAS_UP_TO_DATE: u32 = 1 << 4;
 
@@ -29,7 +35,8 @@ pub(crate) fn refuse_stale(config: &Config, node: &Node) -> Result<(), CreateErr
             continue;
         }
         if let Ok(disk) = File::open(&path) {
-            refuse(&path, flags(&disk).map_err(failed("read", &path))?)?;
+            let found = superblock(&disk).map_err(failed("read", &path))?;
+            refuse(&path, found.map(|found| found.flags))?;
         }
     }
     Ok(())
@@ -41,10 +48,32 @@ pub(crate) fn refuse_drbd_metadata(config: &Config, node: &Node) -> io::Result<(
         let disk = File::open(&path)?;
         // The erasure must be durable before the first write.
         disk.sync_all()?;
-        if flags(&disk)?.is_some() {
+        if superblock(&disk)?.is_some_and(|found| found.magic != DISOWNED) {
             let text = format!("{} still has DRBD's metadata", path.display());
             return Err(io::Error::other(text));
         }
+    }
+    Ok(())
+}
+
+/// Makes DRBD's internal metadata on a store invalid, if it begins at byte `from` or later.
+/// `rollback` makes it valid again; give none if the data is about to be destroyed.
+pub(super) fn disown(path: &Path, from: u64, rollback: Option<&mut Rollback>) -> io::Result<()> {
+    let found = match File::open(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        disk => superblock(&disk?)?,
+    };
+    let Some(Superblock { at, magic, .. }) = found.filter(|found| found.at >= from) else {
+        return Ok(());
+    };
+    let write = |disk: &File, magic: [u8; 4], at: u64| {
+        disk.write_all_at(&magic, at + MAGIC_AT)?;
+        disk.sync_all()
+    };
+    let disk = File::options().write(true).open(path)?;
+    write(&disk, DISOWNED, at)?;
+    if let Some(rollback) = rollback {
+        rollback.on_failure(move || write(&disk, magic, at));
     }
     Ok(())
 }
@@ -61,9 +90,16 @@ fn refuse(path: &Path, flags: Option<u32>) -> Result<(), CreateError> {
     Err(CreateError::StaleDrbd { path, state })
 }
 
-/// Returns the flags of DRBD's internal metadata, or `None` if the disk has no such metadata.
+struct Superblock {
+    /// The offset on the disk.
+    at: u64,
+    flags: u32,
+    magic: [u8; 4],
+}
+
+/// Returns DRBD's internal superblock, also a disowned one, or `None` if the disk has none.
 #[expect(clippy::big_endian_bytes, reason = "DRBD's metadata is big-endian")]
-fn flags(mut disk: &File) -> io::Result<Option<u32>> {
+fn superblock(mut disk: &File) -> io::Result<Option<Superblock>> {
     let blocks = disk.seek(SeekFrom::End(0))? / BLOCK_BYTES_U64;
     let Some(at) = blocks.checked_sub(1).map(|block| block * BLOCK_BYTES_U64) else {
         return Ok(None);
@@ -73,8 +109,9 @@ fn flags(mut disk: &File) -> io::Result<Option<u32>> {
     let word = |at: usize| u32::from_be_bytes(block[at..at + 4].try_into().expect("4 bytes"));
     // The size is 0 until DRBD has attached the disk for the first time.
     let sectors = u64::from(word(0)) << 32 | u64::from(word(4));
-    let is_drbd = MAGICS.contains(&word(60)) && sectors <= at / 512;
-    Ok(is_drbd.then(|| word(56)))
+    let (flags, magic) = (word(56), word(60).to_be_bytes());
+    let is_drbd = (MAGICS.contains(&word(60)) || magic == DISOWNED) && sectors <= at / 512;
+    Ok(is_drbd.then_some(Superblock { at, flags, magic }))
 }
 
 #[cfg(test)]
@@ -89,7 +126,8 @@ mod tests {
         disk.write_all_at(&sectors.to_be_bytes(), at).unwrap();
         disk.write_all_at(&mdf.to_be_bytes(), at + 56).unwrap();
         disk.write_all_at(&magic.to_be_bytes(), at + 60).unwrap();
-        let refused = refuse(Path::new("/dev/sdb"), flags(&disk).unwrap()).err();
+        let flags = superblock(&disk).unwrap().map(|found| found.flags);
+        let refused = refuse(Path::new("/dev/sdb"), flags).err();
         refused.map(|error| error.to_string())
     }
 

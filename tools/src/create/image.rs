@@ -92,7 +92,8 @@ pub(super) fn data_bytes(device: &File, bytes: u64) -> io::Result<(u64, bool)> {
     let magic: [u8; 4] = block[MAGIC_AT..MAGIC_AT + 4].try_into().expect("4 bytes");
     let sectors: [u8; 8] = block[..8].try_into().expect("8 bytes");
     let data = u64::from_be_bytes(sectors).saturating_mul(512);
-    let is_drbd = MAGICS.contains(&u32::from_be_bytes(magic)) && data > 0 && data <= at;
+    let has_magic = MAGICS.contains(&u32::from_be_bytes(magic)) || magic == super::drbd::DISOWNED;
+    let is_drbd = has_magic && data > 0 && data <= at;
     let data = if is_drbd { data } else { end };
     Ok((data / BLOCK_BYTES_U64 * BLOCK_BYTES_U64, is_drbd))
 }

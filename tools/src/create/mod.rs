@@ -292,6 +292,20 @@ pub(crate) fn take_over(
     format_node(config, node, wipe, contents, Some(release))
 }
 
+/// Runs the checks of [`take_over`] that need no store, so that DRBD may still use the stores.
+pub(crate) fn check_take_over(config: &Config, node: &Node, wipe: bool) -> Result<(), CreateError> {
+    refuse_unmounted(config, node)?;
+    refuse_other_node(config, node)?;
+    refuse_foreign(config, node)?;
+    let journal = BackingFile::inspect(&node.journal_path(), wipe)?;
+    if let Some(bytes) = journal.device_bytes() {
+        config.check_journal(journal.path(), bytes)?;
+    }
+    BackingFile::inspect_file(&node.sums_path(), wipe)?;
+    let stage = BackingFile::inspect_file(&node.stage_path(), wipe)?;
+    check_space(config, node, [&stage].into_iter())
+}
+
 fn format_node(
     config: &Config,
     node: &Node,
@@ -385,13 +399,25 @@ fn format_node(
 
     // From here until the new metadata is written, `repld` cannot start.
     remove_meta(&meta, node)?;
-    // The record of an adoption would let `drbd revert` give blank disks to DRBD.
-    let _ = std::fs::remove_file(crate::drbd::Adoption::path(node));
+    if release.is_none() {
+        // The record of an adoption would let `drbd revert` give blank disks to DRBD.
+        let _ = std::fs::remove_file(nbd_server::migration::record_path(node));
+    }
     // The last verification result and the checksum summary describe the old data.
     let _ = std::fs::remove_file(node.verify_file());
     let _ = std::fs::remove_file(node.data_dir.join(sums::SUMMARY_FILE));
     let mut rollback = Rollback::default();
     for (store, bytes) in &stores {
+        if release.is_none() {
+            // The bytes of an image are the volume's data, whatever they look like.
+            let from = if contents == Contents::Image {
+                *bytes
+            } else {
+                0
+            };
+            drbd::disown(store.path(), from, keeps.then_some(&mut rollback))
+                .map_err(failed("erase DRBD's metadata on", store.path()))?;
+        }
         if keeps && store.exists() {
             store.keep_store(*bytes, &mut rollback)?;
         } else {

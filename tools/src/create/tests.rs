@@ -455,3 +455,23 @@ fn a_failed_create_leaves_a_seed_as_long_as_it_was() {
     create(&config, node, false, Contents::Seed).unwrap_err();
     assert_eq!(fs::metadata(&store).unwrap().len(), 5);
 }
+
+#[test]
+fn drbd_cannot_attach_a_seed_and_an_image_keeps_its_bytes() {
+    const MAGIC_09: [u8; 4] = [0x83, 0x74, 0x02, 0x6d];
+    for (contents, is_kept) in [(Contents::Seed, false), (Contents::Image, true)] {
+        let dir = TempDir::new().unwrap();
+        let config = config(dir.path(), "");
+        let node = &config.nodes[0];
+        let store = node.store_path(&config.volumes[0]);
+        fs::create_dir_all(&node.data_dir).unwrap();
+        let at = (64 << 20) - 4096 + 60;
+        let disk = fs::File::create_new(&store).unwrap();
+        disk.set_len(64 << 20).unwrap();
+        disk.write_all_at(&MAGIC_09, at).unwrap();
+        create(&config, node, false, contents).unwrap();
+        let mut magic = [0; 4];
+        disk.read_exact_at(&mut magic, at).unwrap();
+        assert_eq!(magic == MAGIC_09, is_kept, "{contents:?}");
+    }
+}

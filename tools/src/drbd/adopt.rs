@@ -1,47 +1,132 @@
-//! `replctl drbd adopt` and `join`: both take this host's disks from DRBD, and keep their contents.
+//! `replctl drbd adopt`: takes this host's disks from DRBD, as the first data of the cluster.
 
-use std::cell::Cell;
 use std::io;
+use std::time::Duration;
 
-use nbd_server::admin::client::Client;
-use nbd_server::admin::{Request, Response, Role};
-use nbd_server::config::{Config, Node, NodeRole, size};
+use nbd_server::config::size;
+use nbd_server::migration::Step;
 use nbd_server::tls::identity::{Identity, replctl};
 
-use super::revert::Adoption;
-use super::{Resource, State, Takeover, drbdadm};
+use super::migration::{Migration, refused};
+use super::programs::within;
+use super::{State, Takeover, daemon, metadata, pacemaker, revert};
 use crate::Failure;
-use crate::cli::send;
 use crate::create::{self, Contents, CreateError};
 use crate::init::start;
 use crate::output::print;
 
-/// The time-out of the first promotion, and of raising the feature level.
-const TIMEOUT_MS: u64 = 30_000;
+/// How long DRBD may take to connect after an interrupted run has stopped it.
+pub(super) const CONNECT_LIMIT: Duration = Duration::from_secs(30);
 
-pub(super) fn adopt(config: &Config, node: &Node, args: &Takeover) -> Result<(), Failure> {
-    let name = args.resource.as_str();
-    let resource = Resource::read(name)?;
-    let pairs = resource.pair(config, node)?;
-    if Adoption::load(node, name).is_some() {
-        // An earlier run was interrupted, or has failed.
-        if node.meta_path().exists() {
-            return serve(config, node, name, unit(config, args)?);
+pub(super) fn adopt(migration: &mut Migration<'_>, args: &Takeover) -> Result<(), Failure> {
+    require_unit(migration, args)?;
+    refuse_other_move(migration).map_err(refused)?;
+    if !migration.has_node() {
+        check(migration, args.wipe).map_err(refused)?;
+        pacemaker::refuse_managed(migration, "switch").map_err(refused)?;
+        if migration.step() != Step::Erasing {
+            let limit = reconnect(migration)?;
+            within(limit, || check_drbd(migration, false)).map_err(refused)?;
+            begin(migration)?;
         }
-        if State::read(name)?.is_none() {
-            return Err(Failure::Failed(format!(
-                "an earlier `drbd revert` or `drbd adopt` did not finish. After revert, run revert \
-                 again. After adopt: {}",
-                without_metadata(name)
-            )));
-        }
+        take_disks(migration).map_err(|failure| undo(migration, &failure))?;
     }
-    let unit = check_node(config, node, args)?;
-    let state = State::of_running(name)?;
-    if let Some(why) = state.obstacle(&resource) {
-        return Err(Failure::Failed(format!("nothing was changed: {why}")));
+    let (replctl, me) = (replctl(migration.config), &migration.node.name);
+    let name = migration.name().to_owned();
+    if migration.step() == Step::Adopted && !migration.record.under_pacemaker {
+        migration.reach(Step::Switched)?;
     }
-    for (volume, disk) in pairs {
+    if !args.start {
+        let text = format!("Start repld, then run `{replctl} promote` and `{replctl} upgrade`.");
+        return print(&format!("{me} has adopted the disks of {name}. {text}\n")).map(drop);
+    }
+    daemon::serve(migration)?;
+    print(&format!(
+        "{me} is Primary with the disks of {name}. New writes have only one copy until another \
+         host has joined.\n"
+    ))
+    .map(drop)
+}
+
+pub(super) fn require_unit(migration: &Migration<'_>, args: &Takeover) -> Result<(), Failure> {
+    if args.start && start::unit(migration.config).is_none() {
+        let text = "--start needs the config in /etc/replicator";
+        return Err(Failure::Usage(text.to_owned()));
+    }
+    Ok(())
+}
+
+/// Refuses a host that is in the middle of something else than an adoption.
+pub(super) fn refuse_other_move(migration: &Migration<'_>) -> Result<(), Failure> {
+    let (me, has_node) = (&migration.node.name, migration.has_node());
+    let why = match migration.step() {
+        Step::Reverting | Step::Reverted => format!(
+            "the way back is not finished: run `{}`",
+            migration.command("switch-back")
+        ),
+        Step::Prepared | Step::Resyncing | Step::Back if has_node => has_disks(migration),
+        Step::Prepared | Step::Resyncing | Step::Back => return Ok(()),
+        _ if migration.record.has_old_copy => format!(
+            "{me} has given up its DRBD copy to join another host; `{} status` shows the next step",
+            replctl(migration.config)
+        ),
+        Step::Stopping | Step::Erasing => return Ok(()),
+        _ if has_node => return Ok(()),
+        _ => format!(
+            "{me} has adopted the disks, but {} is missing: mount its file system, or see replctl \
+             check",
+            migration.node.meta_path().display()
+        ),
+    };
+    Err(Failure::Failed(why))
+}
+
+pub(super) fn has_disks(migration: &Migration<'_>) -> String {
+    format!(
+        "{} exists, so {} already has its disks; start repld",
+        migration.node.meta_path().display(),
+        migration.node.name
+    )
+}
+
+/// Checks that the node can be created, while DRBD still has the disks.
+pub(super) fn check_node(migration: &Migration<'_>, wipe: bool) -> Result<(), Failure> {
+    let Migration { config, node, .. } = migration;
+    Identity::load(config, node).map_err(|error| Failure::Failed(error.to_string()))?;
+    // The files of an interrupted run are ours.
+    let is_repeated = matches!(
+        migration.step(),
+        Step::Stopping | Step::Erasing | Step::Joining
+    );
+    create::check_take_over(config, node, wipe || is_repeated).map_err(|error| match error {
+        CreateError::Exists(path) | CreateError::NotBlank(path) => Failure::Failed(format!(
+            "{} is in the way: add --wipe to overwrite it. DRBD is as it was before",
+            path.display()
+        )),
+        other => other.into(),
+    })
+}
+
+/// Runs the checks of an adoption that do not depend on DRBD's state.
+pub(super) fn check(migration: &Migration<'_>, wipe: bool) -> Result<(), Failure> {
+    check_node(migration, wipe)?;
+    if let Some(primary) = migration.other_primary() {
+        return Err(Failure::Failed(format!(
+            "{} has already adopted its disks, and has newer data; `{} status` shows the next step",
+            primary.node,
+            replctl(migration.config)
+        )));
+    }
+    Ok(())
+}
+
+/// Checks that all DRBD hosts have the same data, and that its size is the config's.
+pub(super) fn check_drbd(migration: &Migration<'_>, may_be_primary: bool) -> Result<(), Failure> {
+    let state = State::of_running(migration.name())?;
+    if let Some(why) = state.obstacle(&migration.resource, may_be_primary) {
+        return Err(Failure::Failed(why));
+    }
+    for (volume, (_, disk)) in std::iter::zip(&migration.config.volumes, &migration.volumes) {
         let bytes = state.bytes(disk.number)?;
         if bytes != volume.size_bytes {
             return Err(Failure::Usage(format!(
@@ -52,159 +137,114 @@ pub(super) fn adopt(config: &Config, node: &Node, args: &Takeover) -> Result<(),
             )));
         }
     }
-    let record = || Adoption::new(config, name).save(node);
-    take_disks(config, node, args, Contents::Image, Some(&state), &record)?;
-    serve(config, node, name, unit)
+    Ok(())
 }
 
-/// Starts the node that has adopted the disks of the resource `name`, and promotes it.
-fn serve(config: &Config, node: &Node, name: &str, unit: Option<String>) -> Result<(), Failure> {
-    let (replctl, me) = (replctl(config), &node.name);
-    let Some(unit) = unit else {
-        let text = format!("Start repld, then run `{replctl} promote` and `{replctl} upgrade`.");
-        return print(&format!("{me} has adopted the disks of {name}. {text}\n")).map(drop);
-    };
-    start::enable(node, &unit)?;
-    let (timeout_ms, force) = (TIMEOUT_MS, false);
-    send(node, &Request::Promote { timeout_ms, force })?;
-    // An adopted resource starts at level 0, at which a device cannot reconnect.
-    send(node, &Request::Upgrade { timeout_ms })?;
-    print(&format!(
-        "{me} is Primary with the disks of {name}. New writes have only one copy until another \
-         host has joined.\n"
-    ))
-    .map(drop)
+/// Starts DRBD again if an interrupted run or a reboot has stopped it. Returns how long the checks
+/// of its state may wait.
+fn reconnect(migration: &Migration<'_>) -> Result<Duration, Failure> {
+    if !matches!(migration.step(), Step::Stopping | Step::Erasing) {
+        return Ok(Duration::ZERO);
+    }
+    if migration.state()?.is_none_or(|state| !state.has_disks()) {
+        migration.drbdadm(&["adjust"])?;
+    }
+    Ok(CONNECT_LIMIT)
 }
 
-pub(super) fn join(
-    config: &Config,
-    node: &Node,
-    args: &Takeover,
-    confirm: &dyn Fn(&str) -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    let name = args.resource.as_str();
-    Resource::read(name)?.pair(config, node)?;
-    let unit = check_node(config, node, args)?;
-    let primary = find_primary(config, node).ok_or_else(|| {
-        Failure::Failed(format!(
-            "nothing was changed: no other node answers as Primary, so this disk may be the only \
-             copy; run `replctl drbd adopt {name}` on one host first, or see replctl check"
-        ))
-    })?;
-    let state = State::read(name)?;
-    if state
-        .as_ref()
-        .is_some_and(|s| s.is_primary() || s.has_primary_peer())
-    {
+/// Records that the adoption has begun, and forgets an earlier move.
+pub(super) fn begin(migration: &mut Migration<'_>) -> Result<(), Failure> {
+    (
+        migration.record.has_old_copy,
+        migration.record.returned_uuid,
+    ) = (false, None);
+    migration.reach(Step::Stopping)
+}
+
+/// Whether no metadata has been erased yet, so that DRBD can simply go on.
+pub(super) fn is_drbd_intact(migration: &Migration<'_>) -> bool {
+    match migration.step() {
+        Step::Stopping => true,
+        Step::Erasing => metadata::all(migration).iter().all(Option::is_some),
+        _ => false,
+    }
+}
+
+/// Whether DRBD has a Primary again, after a switch that had erased nothing.
+pub(super) fn serves_again(migration: &Migration<'_>) -> Result<bool, Failure> {
+    let serves = |state: State| state.is_primary() || state.has_primary_peer();
+    Ok(migration.state()?.is_some_and(serves) && is_drbd_intact(migration))
+}
+
+/// Refuses to go on with half-erased disks if DRBD has served meanwhile.
+pub(super) fn check_half_erased(migration: &Migration<'_>) -> Result<(), Failure> {
+    let serves = |state: State| state.is_primary() || state.has_primary_peer();
+    let mut left = std::iter::zip(&migration.volumes, metadata::all(migration));
+    let has_changed = left.any(|((volume, _), found)| {
+        found
+            .is_some_and(|found| Some(&found.current()) != migration.record.taken_uuids.get(volume))
+    });
+    if has_changed || migration.state()?.is_some_and(serves) {
         return Err(Failure::Failed(format!(
-            "nothing was changed: DRBD has a Primary too, whose writes {primary} lacks. Copy the \
-             files that you need from it, then unmount it and run `drbdadm secondary {name}`"
+            "DRBD has served since the switch was interrupted, so another host has newer data: \
+             run `{}` here to let DRBD copy it, then begin again",
+            migration.command("discard")
         )));
     }
-    confirm(name)?;
-    take_disks(config, node, args, Contents::Seed, state.as_ref(), &|| {
-        Ok(())
-    })?;
-    let (replctl, me) = (replctl(config), &node.name);
-    let next = match unit {
-        Some(unit) => start::enable(node, &unit).map(|()| "Run")?,
-        None => "Start repld here, then run",
-    };
-    print(&format!(
-        "{next} on {primary}: echo {me} | {replctl} replace {me}\n"
-    ))
-    .map(drop)
+    Ok(())
 }
 
-/// Runs the checks that need no disk, while DRBD is still up. Returns the unit to start, if any.
-fn check_node(config: &Config, node: &Node, args: &Takeover) -> Result<Option<String>, Failure> {
-    if node.meta_path().exists() {
-        return Err(Failure::Failed(format!(
-            "nothing was changed: {} exists, so {} already has its disks; start repld",
-            node.meta_path().display(),
-            node.name
-        )));
-    }
-    create::refuse_unmounted(config, node)?;
-    Identity::load(config, node).map_err(|error| Failure::Failed(error.to_string()))?;
-    unit(config, args)
-}
-
-fn unit(config: &Config, args: &Takeover) -> Result<Option<String>, Failure> {
-    let no_unit = || Failure::Usage("--start needs the config in /etc/replicator".to_owned());
-    let unit = args.start.then(|| start::unit(config).ok_or_else(no_unit));
-    unit.transpose()
-}
-
-fn find_primary<'a>(config: &'a Config, me: &Node) -> Option<&'a str> {
-    let is_primary = |node: &&Node| {
-        let client = Client::connect_remote(config, me, node);
-        let answer = client.and_then(|mut client| client.call(&Request::Status));
-        matches!(answer, Ok(Response::Status(status)) if status.role == Role::Primary)
-    };
-    let others = config
-        .nodes
-        .iter()
-        .filter(|n| n.name != me.name && n.role == NodeRole::Data);
-    others
-        .into_iter()
-        .find(is_primary)
-        .map(|node| node.name.as_str())
-}
-
-/// Stops DRBD, creates the node, and erases DRBD's metadata just before the node becomes usable.
-/// If an earlier step fails, a resource that was `running` is brought up again.
-fn take_disks(
-    config: &Config,
-    node: &Node,
-    args: &Takeover,
-    contents: Contents,
-    running: Option<&State>,
-    record: &dyn Fn() -> io::Result<()>,
-) -> Result<(), Failure> {
-    let name = args.resource.as_str();
-    if running.is_some() {
-        drbdadm(&["down"], name)?;
-    }
-    let is_erasing = Cell::new(false);
-    let erase = || {
-        record()?;
-        is_erasing.set(true);
-        // Marking the disk Inconsistent would let DRBD overwrite it from the other host.
-        drbdadm(&["--", "--force", "wipe-md"], name).map_err(|f| io::Error::other(f.line()))?;
-        create::refuse_drbd_metadata(config, node)
-    };
-    let take = || {
-        if contents == Contents::Image {
-            // DRBD may have marked the disk since its state was read.
-            create::refuse_stale(config, node)?;
-        }
-        create::take_over(config, node, args.wipe, contents, &erase)
-    };
-    let why = match take() {
-        Ok(()) => return Ok(()),
-        Err(CreateError::BesideStores { path, .. } | CreateError::NotBlank(path)) => {
-            format!(
-                "{} is in the way: add --wipe to overwrite it",
-                path.display()
-            )
-        }
-        Err(error) => error.to_string(),
-    };
-    let outcome = if is_erasing.get() {
-        without_metadata(name)
+/// Stops DRBD and creates the node. DRBD must not be Primary.
+pub(super) fn take_disks(migration: &mut Migration<'_>) -> Result<(), Failure> {
+    if is_drbd_intact(migration) {
+        let limit = reconnect(migration)?;
+        within(limit, || check_drbd(migration, false))?;
+        migration.stop_drbd()?;
+        // DRBD may have marked the disk since its state was read.
+        create::refuse_stale(migration.config, migration.node)?;
+        note_disks(migration);
+        migration.reach(Step::Erasing)?;
     } else {
-        match running.map(|_| drbdadm(&["up"], name)) {
-            Some(Err(failure)) => format!("DRBD's disks are unchanged, but {failure}"),
-            _ => "DRBD is as it was before".to_owned(),
-        }
-    };
-    Err(Failure::Failed(format!("{why}. {outcome}")))
+        check_half_erased(migration)?;
+        migration.stop_drbd()?;
+    }
+    create_node(migration, Contents::Image)?;
+    migration.reach(Step::Adopted)
 }
 
-fn without_metadata(name: &str) -> String {
-    format!(
-        "The data is unchanged, but DRBD's metadata here may be gone. To return to DRBD, run \
-         `drbdadm create-md {name}` and `drbdadm up {name}`: it then copies from another host"
-    )
+/// Puts the sizes and UUIDs that the way back needs into the record. Does not save it.
+pub(super) fn note_disks(migration: &mut Migration<'_>) {
+    let found = std::iter::zip(&migration.config.volumes, metadata::all(migration));
+    for (volume, generations) in found {
+        let (name, record) = (&volume.name, &mut migration.record);
+        record.volume_bytes.insert(name.clone(), volume.size_bytes);
+        let uuid = generations.map(|found| (name.clone(), found.current()));
+        record.taken_uuids.extend(uuid);
+    }
+}
+
+/// Creates the node, and erases DRBD's metadata just before the node becomes usable.
+pub(super) fn create_node(migration: &Migration<'_>, contents: Contents) -> Result<(), Failure> {
+    let erase = || metadata::erase(migration).map_err(|f| io::Error::other(f.line()));
+    // `check_node` has refused the files that may not be overwritten.
+    let Migration { config, node, .. } = migration;
+    Ok(create::take_over(config, node, true, contents, &erase)?)
+}
+
+/// Starts DRBD again after a failure, if it can simply go on.
+fn undo(migration: &mut Migration<'_>, failure: &Failure) -> Failure {
+    if !is_drbd_intact(migration) {
+        return Failure::Failed(format!(
+            "{failure}. The data is unchanged: run this again to continue, or `{}` to return to \
+             DRBD",
+            migration.command("switch-back")
+        ));
+    }
+    let undone = revert::remove_node_files(migration)
+        .and_then(|()| migration.drbdadm(&["adjust"]))
+        .and_then(|()| migration.reach(Step::Prepared));
+    Failure::Failed(match undone {
+        Ok(()) => format!("{failure}. DRBD is as it was before"),
+        Err(second) => format!("{failure}. DRBD's disks are unchanged, but {second}"),
+    })
 }

@@ -1,113 +1,436 @@
-//! Finds a DRBD resource, and the resources that depend on it, in Pacemaker's configuration.
+//! Replaces DRBD in Pacemaker's configuration, and puts it back. These functions only edit XML.
+//!
+//! Every resource keeps its id and its position, because vendors' scripts rely on both. No
+//! `target-role` is touched: a constraint stops the service.
 
-use roxmltree::{Document, Node as Element};
+use super::xml::Element;
 
-use super::output_of;
-use super::resource::{Disk, children};
+/// The operations of the two agents, as in the manual: name, interval, time-out and role.
+const VOLUME_OPERATIONS: [[&str; 4]; 7] = [
+    ["start", "0s", "60s", ""],
+    ["stop", "0s", "60s", ""],
+    ["promote", "0s", "90s", ""],
+    ["demote", "0s", "60s", ""],
+    ["notify", "0s", "20s", ""],
+    ["monitor", "3s", "20s", "Promoted"],
+    ["monitor", "4s", "20s", "Unpromoted"],
+];
+const NBD_OPERATIONS: [[&str; 4]; 3] = [
+    ["start", "0s", "40s", ""],
+    ["stop", "0s", "40s", ""],
+    ["monitor", "3s", "20s", ""],
+];
 
-/// The ids in a configuration that concern one DRBD resource.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Managed {
-    /// The resource of the agent `ocf:linbit:drbd`.
-    pub(crate) primitive: String,
-    /// Its promotable clone.
-    pub(crate) clone: String,
-    pub(crate) file_systems: Vec<FileSystem>,
-    /// The resources of `ocf:linbit:drbd-attr`, unless another DRBD resource still needs them.
-    pub(crate) attribute_resources: Vec<String>,
-    /// The constraints that use the attributes of those resources, or that DRBD's fencing has made.
-    pub(crate) drbd_constraints: Vec<String>,
+/// The first schema that has the role `Promoted`.
+const SCHEMA_MIN: (u32, u32) = (3, 7);
+
+/// The resource that runs DRBD or the node, and its promotable clone.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Managed {
+    pub(super) primitive: String,
+    pub(super) clone: String,
 }
 
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct FileSystem {
-    pub(crate) id: String,
-    /// The id for constraints: that of the file system's group, if it is in one.
-    pub(crate) outermost: String,
-    /// The index of its DRBD volume.
-    pub(crate) disk: usize,
+/// The values of the new configuration.
+pub(super) struct Target {
+    /// The name of the DRBD resource.
+    pub(super) resource: String,
+    /// The parameters of `ocf:replicator:volume`.
+    pub(super) parameters: Vec<(&'static str, String)>,
+    /// Pacemaker's name for this host.
+    pub(super) me: String,
+    /// Pacemaker's names for the hosts that have no data.
+    pub(super) witnesses: Vec<String>,
+    pub(super) volumes: Vec<Volume>,
+}
+
+pub(super) struct Volume {
+    /// The parameters of `ocf:replicator:nbd`, without `device`.
+    pub(super) parameters: Vec<(&'static str, String)>,
+    pub(super) device: String,
+    /// The ids of the `nvpair` elements that name DRBD's device.
+    pub(super) uses: Vec<String>,
+}
+
+fn is_agent(element: &Element, provider: &str, kind: &str) -> bool {
+    element.tag == "primitive" && [element.get("provider"), element.get("type")] == [provider, kind]
+}
+
+/// Returns the `nvpair` elements of a resource's sets with this tag.
+pub(super) fn pairs<'a>(resource: &'a Element, tag: &str) -> impl Iterator<Item = &'a Element> {
+    let sets = resource.children.iter().filter(move |set| set.tag == tag);
+    sets.flat_map(|set| &set.children)
+}
+
+pub(super) fn parameter<'a>(primitive: &'a Element, name: &str) -> Option<&'a str> {
+    let pair = pairs(primitive, "instance_attributes").find(|pair| pair.get("name") == name);
+    pair.map(|pair| pair.get("value"))
+}
+
+fn runs_drbd(element: &Element, resource: &str) -> bool {
+    is_agent(element, "linbit", "drbd") && parameter(element, "drbd_resource") == Some(resource)
+}
+
+pub(super) fn has_drbd(cib: &Element, resource: &str) -> bool {
+    cib.all().any(|element| runs_drbd(element, resource))
+}
+
+/// Whether Pacemaker's `value` means `true`.
+pub(super) fn is_true(value: &str) -> bool {
+    ["true", "on", "yes", "y", "1"].contains(&value.to_ascii_lowercase().as_str())
+}
+
+pub(super) fn property<'a>(cib: &'a Element, name: &str) -> Option<&'a str> {
+    let mut pairs = cib
+        .section("crm_config")
+        .iter()
+        .flat_map(|set| &set.children);
+    let pair = pairs.find(|pair| pair.get("name") == name);
+    pair.map(|pair| pair.get("value"))
+}
+
+/// Whether the schema must be upgraded before the new configuration is valid.
+pub(super) fn has_old_schema(cib: &Element) -> bool {
+    let version = || {
+        let number = cib.get("validate-with").strip_prefix("pacemaker-")?;
+        let (major, minor) = number.split_once('.')?;
+        Some((major.parse().ok()?, minor.parse().ok()?))
+    };
+    version().is_some_and(|version| version < SCHEMA_MIN)
+}
+
+fn location(id: &str, resource: &str) -> Element {
+    Element::new("rsc_location", &[("id", id), ("rsc", resource)])
+}
+
+/// Returns a constraint that keeps `clone` from all nodes but `except`, in a role or altogether.
+fn ban(id: &str, clone: &str, role: Option<&str>, except: Option<&str>) -> Element {
+    let mut rule = Element::new("rule", &[("id", &format!("{id}-rule"))]);
+    rule.set("score", "-INFINITY");
+    let mut test = Element::new("expression", &[("id", &format!("{id}-test"))]);
+    test.set("attribute", "#uname");
+    test.set("operation", except.map_or("defined", |_| "ne"));
+    except.inspect(|node| test.set("value", node));
+    let mut location = location(id, clone);
+    match role {
+        Some(role) => rule.set("role", role),
+        None => location.set("resource-discovery", "never"),
+    }
+    location.with([rule.with([test])])
+}
+
+fn promoted(cib: &Element) -> Option<&'static str> {
+    Some(if has_old_schema(cib) {
+        "Master"
+    } else {
+        "Promoted"
+    })
+}
+
+fn primitive(id: &str, kind: &str, parameters: &[(&str, String)], ops: &[[&str; 4]]) -> Element {
+    let set = format!("{id}-instance_attributes");
+    let pair = |(name, value): &(&str, String)| {
+        let id = format!("{set}-{name}");
+        Element::new("nvpair", &[("id", &id), ("name", name), ("value", value)])
+    };
+    let operation = |[name, interval, timeout, role]: &[&str; 4]| {
+        let id = format!("{id}-{name}-interval-{interval}");
+        let times = [("interval", *interval), ("timeout", *timeout)];
+        let mut op = Element::new("op", &[("id", &id), ("name", name), times[0], times[1]]);
+        if !role.is_empty() {
+            op.set("role", role);
+        }
+        if *role == "Promoted" {
+            op.set("on-fail", "demote");
+        }
+        op
+    };
+    let agent = [("class", "ocf"), ("provider", "replicator"), ("type", kind)];
+    Element::new("primitive", &[&[("id", id)], &agent[..]].concat()).with([
+        Element::new("instance_attributes", &[("id", &set)]).with(parameters.iter().map(pair)),
+        Element::new("operations", &[]).with(ops.iter().map(operation)),
+    ])
+}
+
+/// Runs `resource` only where `on` runs, and after it. With `is_clone`, only where it is promoted.
+fn depend(cib: &mut Element, resource: &str, on: &str, is_clone: bool) {
+    let id = format!("{resource}_with_{on}");
+    let mut with = Element::new("rsc_colocation", &[("id", &id), ("rsc", resource)]);
+    with.set("with-rsc", on);
+    with.set("score", "INFINITY");
+    if is_clone {
+        with.set("with-rsc-role", "Promoted");
+    }
+    cib.append("constraints", &with);
+    let id = format!("{resource}_after_{on}");
+    let mut after = Element::new("rsc_order", &[("id", &id), ("kind", "Mandatory")]);
+    after.set("first", on);
+    after.set("first-action", if is_clone { "promote" } else { "start" });
+    after.set("then", resource);
+    after.set("then-action", "start");
+    cib.append("constraints", &after);
+}
+
+/// Whether a constraint concerns the resource `id`.
+fn names(constraint: &Element, id: &str) -> bool {
+    constraint.all().any(|element| match element.tag.as_str() {
+        "resource_ref" => element.id() == id,
+        _ => ["rsc", "with-rsc", "first", "then"]
+            .map(|key| element.get(key))
+            .contains(&id),
+    })
 }
 
 impl Managed {
-    /// Queries the cluster. `Err` has the reason why Pacemaker's configuration is not available.
-    pub(crate) fn read(resource: &str, disks: &[Disk]) -> Result<Option<Self>, String> {
-        let xml = output_of("cibadmin", &["--query"]).map_err(|failure| failure.line())?;
-        Self::parse(&xml, resource, disks)
-    }
-
-    pub(super) fn parse(xml: &str, resource: &str, disks: &[Disk]) -> Result<Option<Self>, String> {
-        let cib = Document::parse(xml).map_err(|e| format!("cibadmin printed no XML: {e}"))?;
-        let of_type = |provider: &'static str, kind: &'static str| {
-            cib.descendants().filter(move |element| {
-                let agent = ["provider", "type"].map(|key| element.attribute(key));
-                element.has_tag_name("primitive") && agent == [Some(provider), Some(kind)]
-            })
-        };
-        let mut of_drbd = of_type("linbit", "drbd");
-        let Some(primitive) = of_drbd.find(|p| parameter(*p, "drbd_resource") == Some(resource))
-        else {
+    /// Finds the resource of `ocf:linbit:drbd` for `resource`, or else that of
+    /// `ocf:replicator:volume` whose parameter `config` passes `is_config`.
+    pub(super) fn find(
+        cib: &Element,
+        resource: &str,
+        is_config: &dyn Fn(Option<&str>) -> bool,
+    ) -> Result<Option<Self>, String> {
+        let runs_node =
+            |e: &&Element| is_agent(e, "replicator", "volume") && is_config(parameter(e, "config"));
+        let found = cib.all().find(|element| runs_drbd(element, resource));
+        let Some(primitive) = found.or_else(|| cib.all().find(runs_node)) else {
             return Ok(None);
         };
-        let is_clone = |e: &Element<'_, '_>| e.has_tag_name("clone") || e.has_tag_name("master");
-        let clone = primitive.parent().filter(is_clone);
-        let clone = clone.ok_or_else(|| format!("{} is not a clone of its own", id(primitive)))?;
-
-        let file_system = |element| {
-            let device = parameter(element, "device")?;
-            let disk = disks
-                .iter()
-                .position(|disk| is_device_of(device, resource, disk))?;
-            let group = element
-                .parent()
-                .filter(|parent| parent.has_tag_name("group"));
-            Some(FileSystem {
-                id: id(element),
-                outermost: id(group.unwrap_or(element)),
-                disk,
-            })
-        };
-        let is_last = of_type("linbit", "drbd").count() == 1;
-        let attributes = of_type("linbit", "drbd-attr").filter(|_| is_last);
-        let prefixes = of_type("linbit", "drbd-attr")
-            .map(|p| parameter(p, "attr_name_prefix").unwrap_or("drbd-promotion-score"));
-        let names: Vec<_> = prefixes
-            .map(|prefix| format!("{prefix}-{resource}"))
-            .collect();
-        let fence = format!("drbd-fence-by-handler-{resource}-{}", id(clone));
-        let is_of_drbd = |location: &Element<'_, '_>| {
-            let mut used = location.descendants().flat_map(|e| e.attributes());
-            location.has_tag_name("rsc_location")
-                && used.any(|a| a.value() == fence || names.iter().any(|name| name == a.value()))
-        };
+        let mut clones = cib.all().filter(|e| e.tag == "clone" || e.tag == "master");
+        let clone = clones.find(|clone| clone.children.contains(primitive));
+        let clone = clone.ok_or_else(|| {
+            format!(
+                "Pacemaker's resource {} is not a promotable clone of its own: make it one",
+                primitive.id()
+            )
+        })?;
         Ok(Some(Self {
-            primitive: id(primitive),
-            clone: id(clone),
-            file_systems: of_type("heartbeat", "Filesystem")
-                .filter_map(file_system)
-                .collect(),
-            attribute_resources: attributes.map(id).collect(),
-            drbd_constraints: cib.descendants().filter(is_of_drbd).map(id).collect(),
+            primitive: primitive.id().to_owned(),
+            clone: clone.id().to_owned(),
         }))
     }
-}
 
-/// Whether `device` is one of the names of a DRBD volume's device.
-pub(crate) fn is_device_of(device: &str, resource: &str, disk: &Disk) -> bool {
-    let own = format!("/dev/drbd{}", disk.minor);
-    let by_name = format!("/dev/drbd/by-res/{resource}");
-    device == own
-        || device == format!("{by_name}/{}", disk.number)
-        || device == by_name && disk.number == 0
-        || std::fs::canonicalize(device).is_ok_and(|target| target.as_os_str() == own.as_str())
-}
+    /// Returns the id of a constraint of the move. They all have the same prefix.
+    fn ban_id(&self, whom: &str) -> String {
+        format!("{}_not_on_{whom}", self.clone)
+    }
 
-fn id(element: Element<'_, '_>) -> String {
-    element.attribute("id").unwrap_or_default().to_owned()
-}
+    /// Returns the id of the resource that attaches a volume.
+    pub(super) fn device_id(&self, index: usize) -> String {
+        format!("{}_nbd{index}", self.primitive)
+    }
 
-fn parameter<'a>(primitive: Element<'a, '_>, name: &str) -> Option<&'a str> {
-    let mut pairs = children(primitive, "instance_attributes").flat_map(|s| children(s, "nvpair"));
-    pairs
-        .find(|pair| pair.attribute("name") == Some(name))?
-        .attribute("value")
+    /// Returns the resources that attach the volumes.
+    pub(super) fn devices<'a>(&self, cib: &'a Element) -> Vec<&'a Element> {
+        let prefix = format!("{}_nbd", self.primitive);
+        let is_ours =
+            |e: &&Element| is_agent(e, "replicator", "nbd") && e.id().starts_with(&prefix);
+        cib.all().filter(is_ours).collect()
+    }
+
+    /// Keeps the clone from being promoted anywhere, which stops all that depends on it.
+    pub(super) fn hold(&self, cib: &mut Element) {
+        let hold = ban(&self.ban_id("any_host"), &self.clone, promoted(cib), None);
+        cib.append("constraints", &hold);
+    }
+
+    pub(super) fn release(&self, cib: &mut Element) {
+        cib.remove(&|element| element.id() == self.ban_id("any_host"));
+    }
+
+    /// Lets the clone run, and be promoted, on the other hosts.
+    pub(super) fn allow_other_hosts(&self, cib: &mut Element) {
+        cib.remove(&|element| element.id() == self.ban_id("other_hosts"));
+    }
+
+    /// Removes every constraint that a move has put on the clone.
+    pub(super) fn remove_bans(&self, cib: &mut Element) {
+        cib.remove(&|e| e.tag == "rsc_location" && e.id().starts_with(&self.ban_id("")));
+    }
+
+    /// Returns the ids of the resources and constraints that only DRBD's `resource` needs.
+    fn obsolete(&self, cib: &Element, resource: &str) -> Vec<String> {
+        let is_attribute = |element: &&Element| is_agent(element, "linbit", "drbd-attr");
+        let is_last = cib.all().filter(|e| is_agent(e, "linbit", "drbd")).count() == 1;
+        let mut resources = Vec::new();
+        for top in cib.section("resources").iter().filter(|_| is_last) {
+            // A clone or group goes with its only primitive.
+            let mut primitives = top.all().filter(|e| e.tag == "primitive");
+            if top.all().any(|e| is_attribute(&e)) && primitives.all(|e| is_attribute(&e)) {
+                resources.extend(top.all().filter(|e| !e.id().is_empty()).map(Element::id));
+            }
+        }
+        let mut values = Vec::from_iter(cib.all().filter(is_attribute).map(|primitive| {
+            let prefix = parameter(primitive, "attr_name_prefix");
+            format!("{}-{resource}", prefix.unwrap_or("drbd-promotion-score"))
+        }));
+        values.push(format!("drbd-fence-by-handler-{resource}-{}", self.clone));
+        let constraints = cib.section("constraints").iter().filter(|constraint| {
+            values.iter().any(|value| constraint.has_value(value))
+                || resources.iter().any(|id| names(constraint, id))
+        });
+        let constraints = Vec::from_iter(constraints.map(Element::id));
+        Vec::from_iter(
+            [resources, constraints]
+                .concat()
+                .into_iter()
+                .map(str::to_owned),
+        )
+    }
+
+    /// Returns the resources that a constraint starts after the clone.
+    fn followers(&self, cib: &Element) -> Vec<String> {
+        let mut found = Vec::new();
+        for order in cib
+            .section("constraints")
+            .iter()
+            .filter(|c| c.tag == "rsc_order")
+        {
+            let refs = order.all().filter(|e| e.tag == "resource_ref");
+            let chain = [order.get("first"), order.get("then")].into_iter();
+            let chain = chain
+                .chain(refs.map(Element::id))
+                .filter(|id| !id.is_empty());
+            found.extend(chain.skip_while(|id| *id != self.clone).skip(1));
+        }
+        let is_clone = |id: &str| {
+            cib.all().any(|e| {
+                e.id() == id && e.tag != "primitive" && e.tag != "group" && e.tag != "resource_ref"
+            })
+        };
+        Vec::from_iter(
+            found
+                .into_iter()
+                .filter(|id| !is_clone(id))
+                .map(str::to_owned),
+        )
+    }
+
+    /// Replaces DRBD with this product, and keeps it on this host.
+    pub(super) fn convert(&self, cib: &mut Element, target: &Target) {
+        let obsolete = self.obsolete(cib, &target.resource);
+        cib.remove(&|element| obsolete.iter().any(|id| id == element.id()));
+        self.remove_bans(cib);
+        let volume = primitive(
+            &self.primitive,
+            "volume",
+            &target.parameters,
+            &VOLUME_OPERATIONS,
+        );
+        self.replace_primitive(cib, &volume);
+        let followers = self.followers(cib);
+        let is_opt_in = property(cib, "symmetric-cluster").is_some_and(|value| !is_true(value));
+        for (index, volume) in target.volumes.iter().enumerate() {
+            let id = self.device_id(index);
+            let parameters =
+                [&[("device", volume.device.clone())], &volume.parameters[..]].concat();
+            cib.append(
+                "resources",
+                &primitive(&id, "nbd", &parameters, &NBD_OPERATIONS),
+            );
+            depend(cib, &id, &self.clone, true);
+            if is_opt_in {
+                let mut anywhere = ban(&format!("{id}_anywhere"), &id, None, None);
+                anywhere.set("resource-discovery", "always");
+                anywhere.children[0].set("score", "0");
+                cib.append("constraints", &anywhere);
+            }
+            let is_use = |element: &Element| volume.uses.iter().any(|id| id == element.id());
+            let tops = cib.section("resources").iter();
+            let users = tops.filter(|top| top.all().any(is_use));
+            let users = match Vec::from_iter(users.map(|top| top.id().to_owned())) {
+                users if users.is_empty() => followers.clone(),
+                users => users,
+            };
+            cib.change_all(&mut |element| {
+                if is_use(element) {
+                    element.set("value", &volume.device);
+                }
+            });
+            for user in users {
+                depend(cib, &user, &id, false);
+            }
+        }
+        let others = ban(
+            &self.ban_id("other_hosts"),
+            &self.clone,
+            None,
+            Some(&target.me),
+        );
+        cib.append("constraints", &others);
+        for (index, node) in target.witnesses.iter().enumerate() {
+            let mut ban = location(&self.ban_id(&format!("witness{index}")), &self.clone);
+            ban.set("node", node);
+            ban.set("score", "-INFINITY");
+            ban.set("resource-discovery", "never");
+            cib.append("constraints", &ban);
+        }
+    }
+
+    /// Gives the primitive the agent, parameters and operations of `new`. Its meta attributes stay.
+    fn replace_primitive(&self, cib: &mut Element, new: &Element) {
+        let is_meta = |element: &Element| element.tag == "meta_attributes";
+        cib.change_all(&mut |element| {
+            if element.tag == "primitive" && element.id() == self.primitive {
+                let old = std::mem::replace(element, new.clone());
+                element.children.retain(|child| !is_meta(child));
+                element
+                    .children
+                    .extend(old.children.into_iter().filter(is_meta));
+            }
+        });
+    }
+
+    /// Undoes [`Self::convert`], and keeps all other changes since. `saved` is the configuration
+    /// from before. `drbd_device` returns DRBD's device for the name of a volume.
+    pub(super) fn restore(
+        &self,
+        cib: &mut Element,
+        saved: &Element,
+        resource: &str,
+        drbd_device: &dyn Fn(&str) -> Option<String>,
+    ) {
+        let saved_as = |tag: &str, id: &str| saved.all().find(|e| e.tag == tag && e.id() == id);
+        for device in Vec::from_iter(self.devices(cib).into_iter().cloned()) {
+            cib.remove(&|e| {
+                e.id() == device.id() || e.tag.starts_with("rsc_") && names(e, device.id())
+            });
+            let fallback = parameter(&device, "volume").and_then(drbd_device);
+            cib.change_all(&mut |pair| {
+                if pair.tag == "nvpair" && Some(pair.get("value")) == parameter(&device, "device") {
+                    let old = saved_as("nvpair", pair.id()).map(|old| old.get("value"));
+                    old.or(fallback.as_deref())
+                        .inspect(|old| pair.set("value", old));
+                }
+            });
+        }
+        if let Some(drbd) = saved_as("primitive", &self.primitive) {
+            self.replace_primitive(cib, drbd);
+        }
+        let obsolete = self.obsolete(saved, resource);
+        cib.change_all(&mut |section| {
+            if section.tag != "resources" && section.tag != "constraints" {
+                return;
+            }
+            for (index, old) in saved.section(&section.tag).iter().enumerate() {
+                let is_missing = section.children.iter().all(|own| own.id() != old.id());
+                if is_missing && obsolete.iter().any(|id| id == old.id()) {
+                    let index = index.min(section.children.len());
+                    section.children.insert(index, old.clone());
+                }
+            }
+        });
+    }
+
+    /// Lets DRBD be promoted only on `me`. The other hosts' copies are old, and look UpToDate until
+    /// they have connected.
+    pub(super) fn promote_only_on(&self, cib: &mut Element, me: &str) {
+        self.remove_bans(cib);
+        let ban = ban(
+            &self.ban_id("other_hosts"),
+            &self.clone,
+            promoted(cib),
+            Some(me),
+        );
+        cib.append("constraints", &ban);
+    }
 }

@@ -2,25 +2,41 @@
 //!
 //! A disk always has one owner. DRBD's metadata is erased before `repld` can start on the disk, and
 //! the node's metadata is removed before DRBD gets the disk back.
+//!
+//! [`switch`] and [`back`] run all checks, and then a list of actions that can be repeated. The
+//! [`record`] has the step that was reached. [`adopt`] and [`revert`] are the disks' part of them.
 
 mod adopt;
-pub(crate) mod cib;
+mod back;
+mod cib;
+mod daemon;
+mod join;
+mod metadata;
+mod migration;
+mod pacemaker;
+mod programs;
+mod record;
 mod resource;
 mod revert;
+mod service;
 mod state;
+mod status;
+mod switch;
 #[cfg(test)]
 mod tests;
+mod xml;
 
-use std::path::Path;
-use std::process::{Command, Stdio};
+use std::path::PathBuf;
 
 use clap::Subcommand;
 use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::shell::quoted;
 
-pub(crate) use self::resource::{Disk, Resource};
-pub(crate) use self::revert::Adoption;
+pub(crate) use self::daemon::has_drbd_unit;
+use self::migration::Migration;
+use self::record::Record;
+pub(crate) use self::resource::{Disk, Host, Resource};
 pub(crate) use self::state::State;
+pub(crate) use self::status::{or_progress, refuse_early_witness};
 use crate::Failure;
 
 /// The arguments of `replctl drbd`.
@@ -32,7 +48,54 @@ pub(crate) struct DrbdArgs {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Take over this host's DRBD disks with their data
+    /// Move the service from DRBD to this host's node
+    ///
+    /// Run it on DRBD's Primary. It checks everything while the service runs. Then it stops the
+    /// service, adopts the disks, starts repld, and starts the service again. Under Pacemaker it
+    /// also converts the configuration. The disks of the other hosts are not touched.
+    ///
+    /// If it is interrupted, run it again to continue, or run switch-back to undo it. New writes
+    /// have only one copy until another host has joined.
+    Switch(SwitchArgs),
+    /// Return the service to DRBD, with all writes since the switch
+    ///
+    /// Run it on the host of the switch, before another data node is admitted. It checks
+    /// everything while the service runs. Then it stops the service, gives the disks to DRBD, and
+    /// starts the service again. DRBD then copies the whole disks to the other hosts.
+    ///
+    /// If it is interrupted, run it again to continue.
+    SwitchBack(BackArgs),
+    /// Give up this host's DRBD copy, and join the cluster
+    ///
+    /// This ends the way back to DRBD. It is refused if DRBD has served from this host since the
+    /// switch. Confirm with the DRBD resource's name as one line on stdin.
+    ///
+    /// The disks are read once, so that only the differences are copied. Afterwards, run replctl
+    /// drbd finish on the Primary.
+    Join(JoinArgs),
+    /// Admit the hosts that have joined, and then the witness
+    ///
+    /// Run it on the Primary. It waits until each host has the new writes. Under Pacemaker it then
+    /// lets the service run on those hosts.
+    Finish {
+        /// Name of the DRBD resource
+        resource: String,
+        /// Run the checks and print the steps, but change nothing
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Discard this host's copy, so that DRBD copies from its Primary
+    ///
+    /// After the way back, run it on a host that has joined, or that has other writes than DRBD's
+    /// Primary. It removes the node. Confirm with the DRBD resource's name as one line on stdin.
+    Discard {
+        /// Name of the DRBD resource
+        resource: String,
+        /// Lose the writes that only this host has
+        #[arg(long)]
+        discard_writes: bool,
+    },
+    /// Only take over this host's DRBD disks: one step of switch
     ///
     /// Unmount the file system and demote DRBD first. The command is refused unless all DRBD hosts
     /// are connected, Secondary and UpToDate. It stops DRBD on this host, and erases its metadata
@@ -40,23 +103,63 @@ enum Verb {
     ///
     /// New writes have only one copy until another host has joined.
     Adopt(Takeover),
-    /// Give up this host's DRBD copy, and join the cluster
-    ///
-    /// This ends the way back to DRBD. Writes that DRBD has accepted here since the adoption are
-    /// lost. Confirm with the DRBD resource's name as one line on stdin.
-    ///
-    /// The disks are read once, so that only the differences are copied. Afterwards, run replctl
-    /// replace on the Primary.
-    Join(Takeover),
-    /// Give the adopted disks back to DRBD, with all later writes
+    /// Only give the adopted disks back to DRBD: one step of switch-back
     ///
     /// Run it on the host that adopted the disks, before another data node has joined. Unmount,
-    /// detach and stop repld first. DRBD is then Primary here, and not connected. The command
+    /// detach and stop repld first. DRBD is then Primary here, with all later writes. The command
     /// prints the steps that copy the data to the other hosts.
     Revert {
         /// Name of the DRBD resource
         resource: String,
     },
+}
+
+/// The arguments that `switch` and `switch-back` share.
+#[derive(Debug, clap::Args)]
+struct RunArgs {
+    /// Name of the DRBD resource
+    resource: String,
+    /// Without Pacemaker: a systemd unit that uses the volumes, to stop and start; repeat for each
+    /// [default: those of the last run]
+    #[arg(long, value_name = "UNIT")]
+    service: Vec<String>,
+    /// Run the checks and print the steps, but change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+#[derive(Debug, clap::Args)]
+struct SwitchArgs {
+    #[command(flatten)]
+    run: RunArgs,
+    /// The device for a volume; repeat for each, in their order [default: /dev/nbdN for /dev/drbdN]
+    #[arg(long, value_name = "PATH")]
+    device: Vec<PathBuf>,
+    /// Switch although no resource of Pacemaker names a DRBD device, as with LVM on top of it
+    #[arg(long)]
+    allow_other_users: bool,
+    /// Overwrite a journal that is left from an earlier attempt, or a journal device that is not blank
+    #[arg(long)]
+    wipe: bool,
+}
+
+#[derive(Debug, clap::Args)]
+struct BackArgs {
+    #[command(flatten)]
+    run: RunArgs,
+    /// Lose all writes since the switch, because its host is lost: serve this host's older copy;
+    /// confirm with the DRBD resource's name as one line on stdin
+    #[arg(long)]
+    without_new_writes: bool,
+}
+
+#[derive(Debug, clap::Args)]
+struct JoinArgs {
+    #[command(flatten)]
+    takeover: Takeover,
+    /// Lose the writes that DRBD has accepted on this host since the switch
+    #[arg(long)]
+    discard_writes: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -71,12 +174,26 @@ struct Takeover {
     wipe: bool,
 }
 
-/// Runs `replctl drbd`. `confirm` asks whether this host's copy of a DRBD resource may be given up.
+/// A loss that the operator has to confirm.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Loss {
+    /// This host's DRBD copy, and with it the way back.
+    DrbdCopy,
+    /// This host's copy, which DRBD's Primary replaces.
+    OwnCopy,
+    /// The writes since the switch.
+    NewWrites,
+}
+
+/// Asks for a confirmation with the name of the DRBD resource.
+type Confirm<'a> = &'a dyn Fn(Loss, &str) -> Result<(), Failure>;
+
+/// Runs `replctl drbd`.
 pub(crate) fn run(
     config: &Config,
     node: &Node,
     args: &DrbdArgs,
-    confirm: &dyn Fn(&str) -> Result<(), Failure>,
+    confirm: Confirm<'_>,
 ) -> Result<(), Failure> {
     if node.role != NodeRole::Data {
         return Err(Failure::Usage(format!(
@@ -84,44 +201,28 @@ pub(crate) fn run(
             node.name
         )));
     }
+    let open = |resource: &str| Migration::open(config, node, resource);
     match &args.verb {
-        Verb::Adopt(args) => adopt::adopt(config, node, args),
-        Verb::Join(args) => adopt::join(config, node, args, confirm),
-        Verb::Revert { resource } => revert::revert(config, node, resource),
+        Verb::Switch(args) => switch::switch(&mut open(&args.run.resource)?, args),
+        Verb::SwitchBack(args) => back::switch_back(&mut open(&args.run.resource)?, args, confirm),
+        Verb::Join(args) => join::join(&mut open(&args.takeover.resource)?, args, confirm),
+        Verb::Finish { resource, dry_run } => switch::finish(&mut open(resource)?, *dry_run),
+        Verb::Discard {
+            resource,
+            discard_writes,
+        } => join::discard(&mut open(resource)?, *discard_writes, confirm),
+        Verb::Adopt(args) => adopt::adopt(&mut open(&args.resource)?, args),
+        Verb::Revert { resource } => revert::revert(&mut open(resource)?),
     }
 }
 
-/// Runs a program and returns its output. A failure has the program's own message.
-fn output_of(program: &str, args: &[&str]) -> Result<String, Failure> {
-    let line = Vec::from_iter(args.iter().map(|word| quoted(word))).join(" ");
-    let ended = Command::new(program)
-        .args(args)
-        .stdin(Stdio::null())
-        .output();
-    let ended = ended.map_err(|error| {
-        Failure::Failed(format!(
-            "cannot run {program}: {error}; run this as root on a DRBD host"
-        ))
-    })?;
-    if !ended.status.success() {
-        let why = String::from_utf8_lossy(&ended.stderr);
-        return Err(Failure::Failed(format!(
-            "`{program} {line}` failed: {}",
-            why.trim()
-        )));
+/// Records that this host is prepared for a move of `resource`, unless a move has begun. Returns
+/// whether Pacemaker runs the resource.
+pub(crate) fn prepare(node: &Node, resource: &str) -> Result<bool, Failure> {
+    let mut record = Record::load(node, resource)?;
+    if record.is_on_drbd() {
+        record.under_pacemaker = pacemaker::save_configuration(node, resource)?;
+        record.save(node, record.step)?;
     }
-    Ok(String::from_utf8_lossy(&ended.stdout).into_owned())
-}
-
-/// Runs `drbdadm WORDS... RESOURCE`.
-fn drbdadm(words: &[&str], resource: &str) -> Result<String, Failure> {
-    output_of("drbdadm", &[words, &[resource]].concat())
-}
-
-/// Returns the logical sector size of a block device, which its file system may rely on.
-pub(crate) fn sector_bytes(disk: &Path) -> u32 {
-    let text = output_of("blockdev", &["--getss", &disk.to_string_lossy()]);
-    text.ok()
-        .and_then(|text| text.trim().parse().ok())
-        .unwrap_or(512)
+    Ok(record.under_pacemaker)
 }

@@ -1,187 +1,292 @@
 //! `replctl drbd revert`: gives adopted disks back to DRBD, with everything written since.
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
-use std::path::PathBuf;
 
-use nbd_server::atomic_file;
-use nbd_server::config::{Config, Node, NodeRole};
+use nbd_server::config::NodeRole;
 use nbd_server::lock::DataDirLock;
+use nbd_server::migration::{Step, retired_meta_path};
 use nbd_server::startup::superblock;
 use replicator::journal::scan::scan;
-use serde::{Deserialize, Serialize};
+use replicator::meta::superblock::Superblock;
 
-use super::{Resource, State, drbdadm};
-use crate::Failure;
+use super::metadata::{self, Generations, Newest};
+use super::migration::{Migration, refused, unchanged};
+use super::{State, pacemaker};
 use crate::dump::Disk;
 use crate::output::print;
+use crate::{Failure, attach};
 
-/// The record of an adoption, in `DATA_DIR/drbd.json`. It exists until the disks are given back.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Adoption {
-    resource: String,
-    /// The size of each volume. A larger volume has data where DRBD keeps its metadata.
-    volume_bytes: BTreeMap<String, u64>,
-}
-
-impl Adoption {
-    pub(super) fn new(config: &Config, resource: &str) -> Self {
-        let volumes = config.volumes.iter();
-        Self {
-            resource: resource.to_owned(),
-            volume_bytes: volumes.map(|v| (v.name.clone(), v.size_bytes)).collect(),
-        }
-    }
-
-    pub(crate) fn path(node: &Node) -> PathBuf {
-        node.data_dir.join("drbd.json")
-    }
-
-    pub(super) fn save(&self, node: &Node) -> io::Result<()> {
-        atomic_file::write(
-            &Self::path(node),
-            &serde_json::to_string(self)?,
-            0o600,
-            true,
-        )
-    }
-
-    /// Returns the record, if this node has adopted the disks of `resource`.
-    pub(super) fn load(node: &Node, resource: &str) -> Option<Self> {
-        let adoption: Self = serde_json::from_slice(&std::fs::read(Self::path(node)).ok()?).ok()?;
-        Some(adoption).filter(|adoption| adoption.resource == resource)
-    }
-}
-
-pub(super) fn revert(config: &Config, node: &Node, name: &str) -> Result<(), Failure> {
-    let resource = Resource::read(name)?;
-    let pairs = resource.pair(config, node)?;
-    // `repld` cannot start without its metadata. Under this name it marks an unfinished revert.
-    let retired = node.meta_path().with_extension("reverting");
-    let adoption = Adoption::load(node, name);
-    let adoption = adoption.filter(|_| node.meta_path().exists() || retired.exists());
-    let adoption = adoption.ok_or_else(|| {
-        Failure::Failed(format!(
-            "nothing was changed: this host does not have adopted disks of {name}; run this on \
-             the host that ran replctl drbd adopt"
-        ))
-    })?;
-    let _lock = DataDirLock::take(&node.data_dir, &|text| eprintln!("replctl: {text}"))
-        .map_err(|error| Failure::Failed(format!("nothing was changed: {error}")))?;
-    let failed = |error| {
-        let dir = node.data_dir.display();
-        Failure::Failed(format!("cannot change the files in {dir}: {error}"))
+pub(super) fn revert(migration: &mut Migration<'_>) -> Result<(), Failure> {
+    let has_disks = match migration.step() {
+        Step::Reverting | Step::Reverted => true,
+        _ => migration.has_node() && !migration.record.is_on_drbd(),
     };
-    let sync = || File::open(&node.data_dir)?.sync_all();
-    if node.meta_path().exists() {
-        check_stores(config, node, &adoption)
-            .map_err(|why| Failure::Failed(format!("nothing was changed: {why}")))?;
-        let renamed = std::fs::rename(node.meta_path(), &retired);
-        renamed.and_then(|()| sync()).map_err(failed)?;
+    if !has_disks || migration.record.has_old_copy {
+        return Err(unchanged(not_adopted(migration)));
     }
-    let sizes = pairs.iter().filter_map(|(volume, disk)| {
-        let bytes = adoption.volume_bytes.get(&volume.name)?;
-        Some((*disk, *bytes))
-    });
-    start_drbd(name, sizes).map_err(|failure| {
+    pacemaker::refuse_managed(migration, "switch-back").map_err(refused)?;
+    if migration.has_node() {
+        retire_node(migration).map_err(refused)?;
+    } else if migration.step() == Step::Reverting {
+        check_metadata(migration).map_err(refused)?;
+    }
+    let started = give_back(migration).and_then(|()| start_drbd(migration));
+    started.map_err(|failure| {
         Failure::Failed(format!(
             "{failure}. The data is intact: fix that, and run this again"
         ))
     })?;
-    let files = [
-        Adoption::path(node),
-        retired,
-        node.sums_path(),
-        node.stage_path(),
-    ];
-    let files = files.into_iter().chain([node.journal_path()]);
-    let removed = files
-        .filter(|path| path.is_file())
-        .try_for_each(std::fs::remove_file);
-    removed.and_then(|()| sync()).map_err(failed)?;
+    // `switch-back` still has to restore Pacemaker's configuration.
+    if !migration.record.under_pacemaker {
+        migration.reach(Step::Back)?;
+    }
     print(&format!(
-        "DRBD is Primary on this host, with all writes. Mount it, and start the service.\n\n\
-         If another host has run `replctl drbd join`, stop and disable repld there first, and \
-         delete the file `meta` in its data_dir.\n\n\
-         On every other host, to replace its older copy:\n\
-         \x20 drbdadm down {name}\n\
-         \x20 drbdadm create-md --force {name}\n\
-         \x20 drbdadm up {name}\n\n\
-         Then on this host:\n\
-         \x20 drbdadm adjust {name}\n"
+        "DRBD is Primary on this host, with all writes. Mount it, and start the service.\n\n{}",
+        next_steps(migration)
     ))
     .map(drop)
 }
 
-/// Checks that the stores have every write of the resource, and still fit under DRBD.
-fn check_stores(config: &Config, node: &Node, adoption: &Adoption) -> Result<(), String> {
-    let superblock = superblock(node).ok_or("the metadata is damaged: see replctl dump")?;
-    let is_data_node = |name: &str| {
-        config
-            .node(name)
-            .map_or(true, |(_, n)| n.role == NodeRole::Data)
-    };
-    let mut nodes = superblock.config.iter().flat_map(|at| &at.config.nodes);
-    let has_joined = nodes.find(|n| n.is_fed() && *n.name != node.name && is_data_node(&n.name));
-    if let Some(other) = has_joined.map(|standing| standing.name) {
-        return Err(format!(
-            "{other} has joined, and may have newer data: to go back all the same, promote this \
-             node, run `replctl drop {other}`, and stop and disable repld on both"
-        ));
-    }
-    let mut journal = Disk::open(&node.journal_path()).map_err(|failure| failure.line())?;
-    let log = scan(&superblock, &mut journal).parts;
-    if log.applied_entries < log.entries.len() || superblock.resync.is_some() {
-        return Err(
-            "the journal has writes that the disks lack: start repld, run replctl promote, and \
-             stop repld cleanly"
-                .to_owned(),
+pub(super) fn not_adopted(migration: &Migration<'_>) -> String {
+    format!(
+        "this host does not have adopted disks of {}; run this on the host that ran the switch",
+        migration.name()
+    )
+}
+
+/// Returns the commands with which DRBD gets its other copies back.
+pub(super) fn next_steps(migration: &Migration<'_>) -> String {
+    let (name, discard) = (migration.name(), migration.command("discard"));
+    let discard = format!("echo {name} | {discard}");
+    if migration.record.has_old_copy {
+        return format!(
+            "There is one copy. If the lost host returns, start no service there, and run there:\n  \
+             {discard} --discard-writes\n\nThen on this host:\n  {}\n",
+            match migration.record.under_pacemaker {
+                true => migration.command("switch-back"),
+                false => format!("drbdadm adjust {name}"),
+            }
         );
     }
+    let other = match migration.record.taken_uuids.is_empty() {
+        true => discard.clone(),
+        false => format!("drbdadm adjust {name}"),
+    };
+    format!(
+        "There is one copy until `drbdadm status {name}` shows UpToDate everywhere.\n\n\
+         On every other host, so that DRBD replaces its older copy:\n  {other}\n\n\
+         Instead, on a host that has run `replctl drbd join`, or has served since the switch:\n  \
+         {discard}\n\n\
+         Then on this host:\n  drbdadm adjust {name}\n"
+    )
+}
+
+/// Refuses while a volume is attached: its cache may hold writes that the disks lack.
+pub(super) fn refuse_attached(migration: &Migration<'_>) -> Result<(), Failure> {
+    let Some(attached) = attach::attached(migration.node).into_iter().next() else {
+        return attach::in_use(migration.node).map_or(Ok(()), |(device, user)| {
+            Err(Failure::Failed(format!(
+                "{0} has lost its server, and is still in use by {user}. Writes that it has cached \
+                 are not on the disks: copy the newest files from it. Then unmount, and run \
+                 `replctl detach {0}`",
+                device.display()
+            )))
+        });
+    };
+    let mounted = attached.mounted.first();
+    let mounted = mounted.map_or_else(String::new, |dir| format!(" and mounted at {dir}"));
+    Err(Failure::Failed(format!(
+        "{0} is still attached{mounted}, and may hold writes that the disks lack. If repld is \
+         stopped, start it and run replctl promote. Then unmount, and run `replctl detach {0}`",
+        attached.device
+    )))
+}
+
+fn read_superblock(migration: &Migration<'_>) -> Result<Superblock, Failure> {
+    let damaged = || Failure::Failed("the metadata is damaged: see replctl dump".to_owned());
+    superblock(migration.node).ok_or_else(damaged)
+}
+
+pub(super) fn is_data_node(migration: &Migration<'_>, name: &str) -> bool {
+    let node = migration.config.node(name);
+    node.map_or(true, |(_, node)| node.role == NodeRole::Data)
+}
+
+/// Returns another data node that the node's metadata lists as having a copy.
+pub(super) fn other_copy(migration: &Migration<'_>) -> Result<Option<String>, Failure> {
+    let superblock = read_superblock(migration)?;
+    let nodes = superblock.config.iter().flat_map(|at| &at.config.nodes);
+    let mut names = nodes.filter(|n| n.is_fed()).map(|n| n.name.to_string());
+    Ok(names.find(|name| *name != migration.node.name && is_data_node(migration, name)))
+}
+
+/// Checks that the stores hold usable data, that no other node has newer data, and that the
+/// volumes still fit under DRBD. `repld` may be running.
+pub(super) fn check_node(migration: &Migration<'_>) -> Result<(), Failure> {
+    let (superblock, me) = (read_superblock(migration)?, &migration.node.name);
+    if superblock.resync.is_some_and(|r| r.in_place || r.merging) {
+        return Err(Failure::Failed(format!(
+            "a resync has overwritten a part of the disks of {me}, so they hold no usable data: \
+             bring the Primary back, or restore a backup"
+        )));
+    }
+    match other_copy(migration)? {
+        Some(_) if migration.record.has_old_copy => {
+            let text = "this node has received the new writes: see recovery.md to serve from it";
+            return Err(Failure::Failed(text.to_owned()));
+        }
+        Some(other) => return Err(has_joined(&other)),
+        None => {}
+    }
     for (_, volume) in superblock.volumes.iter() {
-        let adopted = adoption.volume_bytes.get(volume.name.as_str());
-        if adopted.is_none_or(|bytes| volume.bytes > *bytes) {
-            return Err(format!(
-                "volume {} was added or has grown since the adoption, so DRBD has no room for \
-                 it: copy its files to a new DRBD device instead",
-                volume.name
-            ));
+        check_size(migration, &volume.name, volume.bytes)?;
+    }
+    check_metadata(migration)
+}
+
+pub(super) fn has_joined(other: &str) -> Failure {
+    Failure::Failed(format!(
+        "{other} has joined, and may have newer data: to go back all the same, promote this node, \
+         run `replctl drop {other}`, and stop and disable repld on {other}"
+    ))
+}
+
+pub(super) fn check_size(migration: &Migration<'_>, name: &str, bytes: u64) -> Result<(), Failure> {
+    let adopted = migration.record.volume_bytes.get(name);
+    if adopted.is_none_or(|adopted| bytes > *adopted) {
+        return Err(Failure::Failed(format!(
+            "volume {name} was added or has grown since the adoption, so DRBD has no room for it: \
+             copy its files to a new DRBD device instead"
+        )));
+    }
+    Ok(())
+}
+
+/// Whether the disk has the metadata that an earlier run of the way back wrote.
+fn is_given_back(migration: &Migration<'_>, found: Generations) -> bool {
+    let uuid = migration.record.returned_uuid;
+    uuid.is_some_and(|uuid| found.descends_from(uuid))
+}
+
+/// Refuses a disk that DRBD got by other means, and may have overwritten.
+pub(super) fn check_metadata(migration: &Migration<'_>) -> Result<(), Failure> {
+    for ((_, disk), found) in std::iter::zip(&migration.volumes, metadata::all(migration)) {
+        if found.is_some_and(|found| !found.is_new() && !is_given_back(migration, found)) {
+            return Err(Failure::Failed(format!(
+                "DRBD has used {} with metadata that was created by other means, and may have \
+                 copied an older disk over it. Mount DRBD's device and check the newest files. To \
+                 keep DRBD as it is, delete the directory {}",
+                disk.path.display(),
+                migration.node.data_dir.display()
+            )));
         }
     }
     Ok(())
 }
 
-/// Makes the disks the UpToDate data of a new DRBD resource. It must not connect before that: the
-/// other host's older copy would overwrite these disks.
-///
-/// `sizes` has each disk with its volume's bytes. Without them DRBD would use the whole disk, and then
-/// refuse a host with a smaller one.
-fn start_drbd<'a>(
-    name: &str,
-    sizes: impl Iterator<Item = (&'a super::Disk, u64)>,
-) -> Result<(), Failure> {
-    // Without the module, `drbdadm` may write the metadata of the wrong version. If it cannot be
-    // loaded, the commands below report that.
-    let _ = super::output_of("modprobe", &["drbd"]);
-    if State::read(name)?.is_some() {
-        drbdadm(&["down"], name)?;
+/// Checks that DRBD's tools will accept the metadata of the way back.
+pub(super) fn check_tools(migration: &Migration<'_>) -> Result<(), Failure> {
+    let uuid = metadata::new_uuid()?;
+    let mut volumes = migration.volumes.iter();
+    volumes.try_for_each(|(volume, disk)| newest(migration, volume, uuid).check(migration, disk))
+}
+
+fn newest(migration: &Migration<'_>, volume: &str, uuid: u64) -> Newest {
+    let record = &migration.record;
+    Newest {
+        uuid,
+        older_uuid: record.taken_uuids.get(volume).copied(),
+        bytes: record.volume_bytes.get(volume).copied().unwrap_or(0),
     }
-    for words in [
-        &["create-md", "--force"][..],
-        &["new-resource"],
-        &["new-minor"],
-        &["attach"],
-        &["primary", "--force"],
-    ] {
-        drbdadm(words, name)?;
+}
+
+/// Whether the journal has writes that the disks lack. `repld` must not be running.
+pub(super) fn has_unapplied_writes(migration: &Migration<'_>) -> Result<bool, Failure> {
+    let mut journal = Disk::open(&migration.node.journal_path())?;
+    let log = scan(&read_superblock(migration)?, &mut journal).parts;
+    Ok(log.applied_entries < log.entries.len())
+}
+
+/// Takes the disks from the stopped node, so that `repld` cannot start on them again.
+pub(super) fn retire_node(migration: &mut Migration<'_>) -> Result<(), Failure> {
+    let node = migration.node;
+    refuse_attached(migration)?;
+    let _lock = DataDirLock::take(&node.data_dir, &|text| eprintln!("replctl: {text}"))
+        .map_err(|error| Failure::Failed(error.to_string()))?;
+    check_node(migration)?;
+    if !migration.record.has_old_copy && has_unapplied_writes(migration)? {
+        return Err(Failure::Failed(
+            "the journal has writes that the disks lack: start repld, run replctl promote, and \
+             stop repld cleanly"
+                .to_owned(),
+        ));
     }
-    let state = State::of_running(name)?;
-    for (disk, bytes) in sizes {
-        if state.bytes(disk.number)? > bytes {
-            let size = format!("--size={}s", bytes / 512);
-            super::output_of("drbdsetup", &["resize", &disk.minor.to_string(), &size])?;
+    migration.reach(Step::Reverting)?;
+    let renamed = std::fs::rename(node.meta_path(), retired_meta_path(node));
+    sync_data_dir(migration, renamed)
+}
+
+fn sync_data_dir(migration: &Migration<'_>, change: io::Result<()>) -> Result<(), Failure> {
+    let dir = &migration.node.data_dir;
+    let synced = change.and_then(|()| File::open(dir)?.sync_all());
+    synced.map_err(|error| {
+        let dir = dir.display();
+        Failure::Failed(format!("cannot change the files in {dir}: {error}"))
+    })
+}
+
+/// Removes the node's metadata first, and then its other files. The stores stay.
+pub(super) fn remove_node_files(migration: &Migration<'_>) -> Result<(), Failure> {
+    let node = migration.node;
+    let files = [
+        node.meta_path(),
+        retired_meta_path(node),
+        node.sums_path(),
+        node.stage_path(),
+        node.journal_path(),
+    ];
+    let mut files = files.into_iter().filter(|path| path.is_file());
+    sync_data_dir(migration, files.try_for_each(std::fs::remove_file))
+}
+
+/// Gives each disk metadata that marks it as DRBD's newest data.
+pub(super) fn give_back(migration: &mut Migration<'_>) -> Result<(), Failure> {
+    if migration.step() == Step::Reverting {
+        let uuid = migration.record.returned_uuid;
+        let uuid = uuid.map_or_else(metadata::new_uuid, Ok)?;
+        migration.record.returned_uuid = Some(uuid);
+        migration.reach(Step::Reverting)?;
+        let is_done = |found: &Option<_>| found.is_some_and(|f| is_given_back(migration, f));
+        if !metadata::all(migration).iter().all(is_done) {
+            migration.stop_drbd()?;
+            check_metadata(migration)?;
         }
+        for ((volume, disk), found) in std::iter::zip(&migration.volumes, metadata::all(migration))
+        {
+            if !is_done(&found) {
+                newest(migration, volume, uuid).write(migration, disk)?;
+            }
+        }
+        migration.reach(Step::Reverted)?;
     }
-    Ok(())
+    remove_node_files(migration)
+}
+
+/// Starts DRBD on disks that have the newest data, and promotes it.
+pub(super) fn start_drbd(migration: &Migration<'_>) -> Result<(), Failure> {
+    migration.drbdadm(&["adjust"])?;
+    let state = State::of_running(migration.name())?;
+    if state.has_primary_peer() {
+        return Err(Failure::Failed(format!(
+            "DRBD is Primary on another host: there, stop the service, unmount, and run `drbdadm \
+             secondary {}`",
+            migration.name()
+        )));
+    }
+    // Quorum or fencing may keep a host without peers from being promoted.
+    match migration.drbdadm(&["primary"]) {
+        Err(_) if state.is_consistent() => migration.drbdadm(&["primary", "--force"]),
+        result => result,
+    }
 }

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use nbd_server::config::BLOCK_BYTES;
 
-use super::{Resource, output_of};
+use super::Resource;
+use super::programs::output_of;
 use crate::Failure;
 
 /// The objects of the resource. Each has a kind, such as `device`, and its `key:value` pairs.
@@ -67,6 +68,59 @@ impl State {
             .any(|peer| field(peer, "role") == "Primary")
     }
 
+    /// Returns the name of the peer that is Primary. Only DRBD 9 reports host names.
+    pub(super) fn primary_peer(&self) -> Option<&str> {
+        let primary = self
+            .all("connection")
+            .find(|peer| field(peer, "role") == "Primary");
+        primary.map(|peer| field(peer, "conn-name"))
+    }
+
+    fn own_disks(&self) -> impl Iterator<Item = &str> {
+        self.all("device").map(|device| field(device, "disk"))
+    }
+
+    /// Whether all disks of this host are attached.
+    pub(super) fn has_disks(&self) -> bool {
+        self.own_disks().next().is_some() && self.own_disks().all(|disk| disk != "Diskless")
+    }
+
+    /// Whether no disk of this host is known to be stale or half copied.
+    pub(super) fn is_consistent(&self) -> bool {
+        self.own_disks()
+            .all(|disk| matches!(disk, "Consistent" | "UpToDate"))
+    }
+
+    /// Whether DRBD has compared its data with that of all other hosts.
+    pub(super) fn is_connected(&self, resource: &Resource) -> bool {
+        let connections = self.all("connection");
+        let connected = connections.filter(|c| field(c, "connection") == "Connected");
+        connected.count() + 1 >= resource.hosts.len()
+    }
+
+    /// Returns the number of UpToDate disks on all connected hosts, this one included.
+    fn current_disks(&self) -> usize {
+        let is_current = |peer: &&Fields| {
+            field(peer, "peer-disk") == "UpToDate" && field(peer, "replication") == "Established"
+        };
+        let own = self.own_disks().filter(|disk| *disk == "UpToDate");
+        own.count() + self.all("peer-device").filter(is_current).count()
+    }
+
+    /// Whether every disk of the resource is UpToDate.
+    pub(super) fn is_synced(&self, resource: &Resource) -> bool {
+        self.current_disks() >= resource.hosts.iter().map(|host| host.disks.len()).sum()
+    }
+
+    /// Whether every disk of the other hosts is attached and connected. DRBD has then marked the
+    /// stale ones.
+    pub(super) fn reaches_all_disks(&self, resource: &Resource) -> bool {
+        let peers = self.all("peer-device").map(|peer| field(peer, "peer-disk"));
+        let reached = peers.filter(|disk| matches!(*disk, "UpToDate" | "Inconsistent"));
+        let disks: usize = resource.hosts.iter().map(|host| host.disks.len()).sum();
+        self.is_connected(resource) && self.own_disks().count() + reached.count() >= disks
+    }
+
     /// Returns the size of a volume, rounded down to whole blocks.
     pub(crate) fn bytes(&self, number: u32) -> Result<u64, Failure> {
         let mut devices = self.all("device");
@@ -81,35 +135,28 @@ impl State {
     }
 
     /// Returns why the disks may differ between the hosts, or may still change, and the remedy.
-    pub(super) fn obstacle(&self, resource: &Resource) -> Option<String> {
+    pub(super) fn obstacle(&self, resource: &Resource, may_be_primary: bool) -> Option<String> {
         let name = &resource.name;
-        let demote = format!("stop the service, unmount, and run `drbdadm secondary {name}`");
-        if self.is_primary() {
-            return Some(format!("DRBD is Primary on this host: {demote}"));
+        if self.is_primary() && !may_be_primary {
+            return Some(format!(
+                "DRBD is Primary on this host: stop the service, unmount, and run `drbdadm \
+                 secondary {name}`"
+            ));
         }
         if self.has_primary_peer() {
-            return Some(format!("DRBD is Primary on another host: there, {demote}"));
+            return Some("DRBD is Primary on another host: run this there".to_owned());
         }
-        let connected = self
-            .all("connection")
-            .filter(|c| field(c, "connection") == "Connected");
-        if connected.count() + 1 < resource.hosts.len() {
+        if !self.is_connected(resource) {
             return Some(format!(
                 "DRBD is not connected to all its hosts, so one may have newer data: run \
                  `drbdadm adjust {name}` on each"
             ));
         }
         let wait = format!("wait until `drbdadm status {name}` shows UpToDate everywhere");
-        let mut own = self.all("device").map(|device| field(device, "disk"));
-        if let Some(state) = own.find(|state| *state != "UpToDate") {
+        if let Some(state) = self.own_disks().find(|state| *state != "UpToDate") {
             return Some(format!("DRBD's disk on this host is {state}: {wait}"));
         }
-        let is_current = |peer: &&Fields| {
-            field(peer, "peer-disk") == "UpToDate" && field(peer, "replication") == "Established"
-        };
-        let copies =
-            self.all("device").count() + self.all("peer-device").filter(is_current).count();
-        let disks: usize = resource.hosts.iter().map(|host| host.disks.len()).sum();
-        (copies < disks).then(|| format!("DRBD's disk on another host is not UpToDate: {wait}"))
+        let is_behind = !self.is_synced(resource);
+        is_behind.then(|| format!("DRBD's disk on another host is not UpToDate: {wait}"))
     }
 }

@@ -1,11 +1,19 @@
-//! The output of DRBD's and Pacemaker's tools. `integration/real/from-drbd.sh` runs the verbs.
+//! The output of DRBD's and Pacemaker's tools. `integration/real/from-drbd.sh` runs the verbs, and
+//! `vendors.sh` runs `drbdadm` and Pacemaker's tools on more shapes.
 
-use super::cib::Managed;
+use super::cib::{self, Managed, Target, Volume};
+use super::metadata::Generations;
+use super::xml::Element;
 use super::*;
 
-fn host(name: &str, disk: &str, address: &str) -> String {
+/// A host as `drbdadm dump-xml` 9.22 prints it. `name` is the whole attribute.
+fn host(name: &str, disk: &str, ip: &str) -> String {
+    let address = match ip {
+        "" => r#"<address family="(null)" port="(null)">(null)</address>"#.to_owned(),
+        ip => address(ip),
+    };
     format!(
-        r#"<host name="{name}"><volume vnr="0"><device minor="1"></device><disk>{disk}</disk>
+        r#"<host {name}><volume vnr="0"><device minor="1">/dev/drbd1</device><disk>{disk}</disk>
         <meta-disk>internal</meta-disk></volume>{address}</host>"#
     )
 }
@@ -14,45 +22,73 @@ fn address(ip: &str) -> String {
     format!(r#"<address family="ipv4" port="7789">{ip}</address>"#)
 }
 
+fn connection(ends: [(&str, &str); 2]) -> String {
+    let end = |(name, ip)| format!(r#"<host name="{name}">{}</host>"#, address(ip));
+    format!("<connection>{}</connection>", ends.map(end).concat())
+}
+
+fn parse(parts: &[String]) -> Result<Resource, String> {
+    let xml = format!("<resource name=\"r0\">\n{}\n</resource>", parts.join("\n"));
+    Resource::parse("r0", &xml)
+}
+
 /// Two hosts with a disk, and a diskless one whose address is only in a connection.
 fn resource(more: &str) -> Result<Resource, String> {
-    let none = r#"<address family="(null)" port="(null)">(null)</address>"#;
-    let hosts = [
-        host("a", "/dev/sdb", &address("10.0.0.1")),
-        host("b", "/dev/vg/lv", &address("fd00::2")),
-        host("c", "none", none),
-        format!(
-            r#"<connection><host name="c">{}</host></connection>"#,
-            address("10.0.0.3")
-        ),
-    ];
-    Resource::parse(
-        "r0",
-        &format!("<resource name=\"r0\">{}{more}</resource>", hosts.concat()),
-    )
+    parse(&[
+        more.to_owned(),
+        host(r#"name="a""#, "/dev/sdb", "10.0.0.1"),
+        host(r#"name="b""#, "/dev/drbd/this/is/not/used", "fd00::2"),
+        host(r#"name="c""#, "none", ""),
+        connection([("a", "10.0.0.1"), ("c", "10.0.0.3")]),
+    ])
+}
+
+fn shown(resource: &Resource) -> Vec<String> {
+    let show = |h: &Host| format!("{} {:?} {}", h.label(), h.addresses, h.disks.len());
+    resource.hosts.iter().map(show).collect()
 }
 
 #[test]
 fn hosts_addresses_and_disks_are_read() {
-    let hosts = resource("").unwrap().hosts;
-    let shown = hosts
-        .iter()
-        .map(|h| format!("{} {} {}", h.name, h.address, h.disks.len()));
     let expected = [
-        "a 10.0.0.1:7789 1",
-        "b [fd00::2]:7789 1",
-        "c 10.0.0.3:7789 0",
+        "a [10.0.0.1:7789] 1",
+        "b [[fd00::2]:7789] 1",
+        "c [10.0.0.3:7789] 0",
     ];
-    assert_eq!(Vec::from_iter(shown), expected);
-    assert_eq!(hosts[1].disks[0].path, Path::new("/dev/vg/lv"));
+    for more in ["", r#"   <template file="/etc/drbd.d/shared.conf">"#] {
+        assert_eq!(shown(&resource(more).unwrap()), expected);
+    }
+    let other_link = connection([("a", "10.2.0.1"), ("b", "10.2.0.2")]);
+    let mesh = shown(&resource(&other_link).unwrap());
+    let expected = ["a [10.2.0.1:7789, 10.0.0.1:7789] 1", "b [10.2.0.2:7789] 1"];
+    assert_eq!(mesh[..2], expected);
+    let floating = parse(&[host(r#"floating="1""#, "/dev/sdb", "10.0.0.1")]).unwrap();
+    assert_eq!(floating.hosts[0].name, None);
+}
+
+#[test]
+fn a_refusal_names_its_cause() {
     let two = r#"<section name="net"><option name="allow-two-primaries" value="yes"/></section>"#;
-    assert!(resource(two).unwrap_err().contains("two Primaries"));
+    assert!(resource(two).unwrap_err().contains("allow-two-primaries"));
     assert!(resource(&two.replace("yes", "no")).is_ok());
+    let upper = host(r#"name="a b""#, "/dev/drbd1", "10.0.0.50");
     assert!(
-        resource("<stacked-on-top-of/>")
+        parse(std::slice::from_ref(&upper))
             .unwrap_err()
             .contains("stacked")
     );
+    let all = format!(r#"<config><resource name="r1">{upper}</resource></config>"#);
+    assert_eq!(resource("").unwrap().stacked_on_top(&all).unwrap(), "r1");
+}
+
+#[test]
+fn the_uuids_show_a_disk_that_has_served_alone() {
+    let gi = |uuids| Generations::parse(&format!("{uuids}:0000000000000004:0:1:1:0:0\n")).unwrap();
+    let before = gi("5E1D3C2B1A098776:0000000000000000");
+    let after = gi("A0B1C2D3E4F50617:5E1D3C2B1A098777");
+    assert!(!before.is_ahead_of_peer() && after.is_ahead_of_peer());
+    assert!(after.descends_from(before.current()) && !before.descends_from(after.current()));
+    assert_eq!(Generations::parse("No valid meta data found"), None);
 }
 
 /// The state of that resource in the form of DRBD 9, beside another resource.
@@ -72,7 +108,7 @@ fn a_disk_is_adopted_only_while_all_hosts_are_connected_secondary_and_up_to_date
     let obstacle = |text: &str| {
         State::parse("r0", text)
             .unwrap()
-            .obstacle(&resource("").unwrap())
+            .obstacle(&resource("").unwrap(), false)
     };
     assert_eq!(obstacle(READY), None);
     for (from, to, words) in [
@@ -113,55 +149,60 @@ fn a_disk_is_adopted_only_while_all_hosts_are_connected_secondary_and_up_to_date
     assert!(State::parse("r", READY).is_none());
 }
 
+const CIB: &str = r#"<cib validate-with="pacemaker-3.9"><configuration><crm_config/><resources>
+<clone id="attr-clone"><primitive id="attr" provider="linbit" type="drbd-attr"/></clone>
+<master id="ms"><primitive id="p" class="ocf" provider="linbit" type="drbd">
+ <instance_attributes id="p-i"><nvpair id="p-r" name="drbd_resource" value="r0"/></instance_attributes>
+ <meta_attributes id="p-m"><nvpair id="p-role" name="target-role" value="Started"/></meta_attributes>
+</primitive></master><!-- the service -->
+<group id="g"><primitive id="fs" provider="heartbeat" type="Filesystem" description="a &amp; &quot;b&quot;">
+ <instance_attributes id="fs-i"><nvpair id="fs-d" name="device" value="LABEL=pbx"/></instance_attributes>
+</primitive></group><primitive id="lvm" provider="heartbeat" type="LVM-activate"/></resources><constraints>
+<rsc_location id="score" rsc="g"><rule id="r1" score-attribute="drbd-promotion-score-r0"/></rsc_location>
+<rsc_location id="kept" rsc="g"><rule id="r2" score-attribute="drbd-promotion-score-r01"/></rsc_location>
+<rsc_order id="attr-first" first="attr-clone" then="g"/>
+<rsc_order id="o" first="ms" first-action="promote" then="lvm"/>
+</constraints></configuration><status/></cib>"#;
+
 #[test]
-fn the_resources_that_use_drbd_are_found_by_agent_and_device() {
-    let primitive = |id: &str, agent: &str, name: &str, value: &str| {
-        let (provider, kind) = agent.split_once(':').unwrap();
-        format!(
-            r#"<primitive id="{id}" provider="{provider}" type="{kind}"><instance_attributes>
-            <nvpair name="{name}" value="{value}"/></instance_attributes></primitive>"#
-        )
+fn the_way_back_undoes_the_conversion_and_keeps_later_changes() {
+    let old = Element::parse(CIB).unwrap();
+    assert_eq!(Element::parse(&old.to_string()).unwrap(), old);
+    assert_eq!(Managed::find(&old, "r1", &|_| true).unwrap(), None);
+    let managed = Managed::find(&old, "r0", &|_| true).unwrap().unwrap();
+    let volume = |device: &str, uses: &[&str]| Volume {
+        parameters: Vec::new(),
+        device: device.to_owned(),
+        uses: uses.iter().map(|id| (*id).to_owned()).collect(),
     };
-    let drbd = |id, name| primitive(id, "linbit:drbd", "drbd_resource", name);
-    let files = |id, device| primitive(id, "heartbeat:Filesystem", "device", device);
-    let parts = [
-        format!(r#"<master id="ms">{}</master>"#, drbd("p", "r0")),
-        format!(
-            r#"<group id="g">{}</group>"#,
-            files("fs", "/dev/drbd/by-res/r0/0")
-        ),
-        files("other", "/dev/drbd10"),
-        primitive("attr", "linbit:drbd-attr", "dampening_delay", "5"),
-        r#"<rsc_location id="l"><rule score-attribute="drbd-promotion-score-r0"/></rsc_location>
-        <rsc_location id="kept"><rule score-attribute="drbd-promotion-score-r01"/></rsc_location>"#
-            .to_owned(),
-    ];
-    let disks = resource("").unwrap().hosts.remove(0).disks;
-    let find = |more: &str, name| {
-        Managed::parse(
-            &format!("<cib>{}{more}</cib>", parts.concat()),
-            name,
-            &disks,
-        )
-        .unwrap()
+    let target = Target {
+        resource: "r0".to_owned(),
+        parameters: Vec::new(),
+        me: "a.example.org".to_owned(),
+        witnesses: vec!["c".to_owned()],
+        volumes: vec![volume("/dev/nbd0", &["fs-d"]), volume("/dev/nbd1", &[])],
     };
-    let found = find("", "r0").unwrap();
+    let mut new = old.clone();
+    managed.hold(&mut new);
+    managed.convert(&mut new, &target);
+    let ids = |tag| Vec::from_iter(new.section(tag).iter().map(Element::id)).join(" ");
+    assert_eq!(ids("resources"), "ms  g lvm p_nbd0 p_nbd1");
     assert_eq!(
-        (found.primitive.as_str(), found.clone.as_str()),
-        ("p", "ms")
+        ids("constraints"),
+        "kept o p_nbd0_with_ms p_nbd0_after_ms g_with_p_nbd0 g_after_p_nbd0 p_nbd1_with_ms \
+         p_nbd1_after_ms lvm_with_p_nbd1 lvm_after_p_nbd1 ms_not_on_other_hosts ms_not_on_witness0"
     );
-    let file_systems = found
-        .file_systems
-        .iter()
-        .map(|f| (f.id.as_str(), f.outermost.as_str()));
-    assert_eq!(Vec::from_iter(file_systems), [("fs", "g")]);
-    assert_eq!(found.attribute_resources, ["attr"]);
-    assert_eq!(found.drbd_constraints, ["l"]);
-    assert!(
-        find(&drbd("q", "r1"), "r0")
-            .unwrap()
-            .attribute_resources
-            .is_empty()
+    assert!(!cib::has_drbd(&new, "r0") && !new.has_value("LABEL=pbx") && new.has_value("Started"));
+    assert_eq!(
+        Managed::find(&new, "r0", &|_| true).unwrap().unwrap(),
+        managed
     );
-    assert_eq!(find("", "r1"), None);
+
+    let later = Element::new("primitive", &[("id", "later")]);
+    new.append("resources", &later);
+    managed.restore(&mut new, &old, "r0", &|_| None);
+    managed.remove_bans(&mut new);
+    let mut expected = old;
+    expected.append("resources", &later);
+    assert_eq!(new.to_string(), expected.to_string());
 }

@@ -2,39 +2,27 @@
 //! steps of the migration. It changes no disk.
 
 use std::fs::DirBuilder;
+use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::path::Path;
+use std::process::Command;
 
-use nbd_server::config::{Config, Node, NodeRole};
+use nbd_server::config::{Config, DEFAULT_FILE, Node, NodeRole};
 use nbd_server::shell::quoted;
 use nbd_server::tls::identity::replctl;
 
 use super::host::Host;
-use super::pacemaker::Conversion;
-use super::plan::{self, Kind, PORT, Plan, Storage};
-use super::steps::{Steps, until_one_fails};
+use super::plan::{self, Kind, PORT, Plan, Storage, nbd_address};
+use super::steps::Steps;
 use super::{InitArgs, start};
 use crate::Failure;
-use crate::drbd::cib::{Managed, is_device_of};
-use crate::drbd::{Disk, Resource, State, sector_bytes};
+use crate::drbd::{self, Disk, Resource, State};
 use crate::rollback::Rollback;
-
-/// The number of devices that `modprobe nbd` creates by default.
-const NBD_DEVICES: u32 = 16;
 
 /// A DRBD resource that is up on this host.
 pub(super) struct Source {
     resource: Resource,
     state: State,
-}
-
-/// One volume on the host that adopts the disks.
-pub(super) struct Volume<'a> {
-    pub(super) name: String,
-    pub(super) device: String,
-    /// DRBD passes its disk's sector size on, so the file system was made for it.
-    pub(super) sector_bytes: u32,
-    disk: &'a Disk,
 }
 
 impl Source {
@@ -65,21 +53,110 @@ impl Source {
         all.any(|other| other.number == disk.number && other.path != disk.path)
     }
 
-    pub(super) fn plan(&self, args: &InitArgs, host: &Host) -> Result<Plan, Failure> {
-        // DRBD keeps its port until the end, for the way back.
-        let taken = self.resource.ports_in_use();
-        let free = (PORT..).find(|port| !taken.contains(port));
-        let port = args.port.or(free).unwrap_or(PORT);
-        let nodes = self.resource.hosts.iter().map(|host| plan::Node {
-            name: host.name.clone(),
-            address: (host.address.ip(), port).into(),
-            host_name: None,
-            kind: if host.disks.is_empty() {
-                Kind::Witness
-            } else {
-                Kind::Data
-            },
-        });
+    /// Returns the replication port. DRBD keeps its ports until the end, for the way back.
+    fn port(&self, given: Option<u16>, file: &Path) -> Result<u16, Failure> {
+        let (of_drbd, rank) = self.resource.ports_and_rank();
+        let of_configs = ports_of_other_configs(file);
+        let is_free_of = |taken: &[u16], port: u16| {
+            let nbd = nbd_address(SocketAddr::from(([0; 4], port))).port();
+            !taken.contains(&port) && !taken.contains(&nbd)
+        };
+        // Each DRBD resource begins at another port, in whichever order they are prepared.
+        let candidates = (PORT..u16::MAX).filter(|port| is_free_of(&of_drbd, *port));
+        let mut free = candidates
+            .skip(rank)
+            .filter(|port| is_free_of(&of_configs, *port));
+        match given.or_else(|| free.next()) {
+            Some(port) if is_free_of(&of_drbd, port) && is_free_of(&of_configs, port) => Ok(port),
+            port => Err(Failure::Usage(format!(
+                "DRBD or another resource uses port {}, or its NBD port: give another --port, the \
+                 same on every host",
+                port.unwrap_or(PORT)
+            ))),
+        }
+    }
+
+    /// Returns the name and the address of a DRBD host. `given` are the nodes of `--node`.
+    fn node(
+        &self,
+        of: &drbd::Host,
+        given: &[plan::Node],
+        host: &Host,
+    ) -> Result<(String, IpAddr), Failure> {
+        let (resource, ip) = (&self.resource.name, of.addresses[0].ip());
+        let is_meant = |node: &&plan::Node| match &of.name {
+            Some(name) => node.name == *name,
+            None => node.address.ip() == ip,
+        };
+        if let Some(node) = given.iter().find(is_meant) {
+            return Ok((node.name.clone(), node.address.ip()));
+        }
+        let Some(name) = &of.name else {
+            let own = host.addresses.contains(&ip).then(|| host.name.clone());
+            return own
+                .or_else(|| look_up(ip, host))
+                .map(|name| (name, ip))
+                .ok_or_else(|| {
+                    Failure::Usage(format!(
+                        "DRBD's resource {resource} has a floating host, and no name is known for \
+                         {ip}: add --node NAME={ip}, where NAME is the output of hostname there"
+                    ))
+                });
+        };
+        if of.addresses.len() > 1 {
+            let all = Vec::from_iter(of.addresses.iter().map(|a| a.ip().to_string())).join(" and ");
+            return Err(Failure::Usage(format!(
+                "DRBD reaches {name} at {all}, but a node has one address: add --node \
+                 {name}=ADDRESS with an address that all hosts reach, and the same for each host"
+            )));
+        }
+        Ok((name.clone(), ip))
+    }
+
+    /// Returns the plan of the config. Puts each choice into `args` that another host could make
+    /// differently.
+    pub(super) fn plan(
+        &self,
+        args: &mut InitArgs,
+        host: &Host,
+        file: &Path,
+    ) -> Result<Plan, Failure> {
+        let port = self.port(args.port, file)?;
+        args.port = Some(port);
+        let given = args.node.iter().map(|text| plan::node(text));
+        let given: Vec<_> = given.collect::<Result<_, _>>()?;
+        let mut nodes = Vec::new();
+        for of in &self.resource.hosts {
+            let (name, ip) = self.node(of, &given, host)?;
+            if of.name.is_none() && given.iter().all(|node| node.name != name) {
+                args.node.push(format!("{name}={ip}"));
+            }
+            nodes.push(plan::Node {
+                name,
+                address: (ip, port).into(),
+                host_name: None,
+                kind: if of.disks.is_empty() {
+                    Kind::Witness
+                } else {
+                    Kind::Data
+                },
+            });
+        }
+        let is_used = |given: &&plan::Node| nodes.iter().any(|node| node.name == given.name);
+        if let Some(unused) = given.iter().find(|given| !is_used(given)) {
+            let hosts = Vec::from_iter(self.resource.hosts.iter().map(drbd::Host::label));
+            return Err(Failure::Usage(format!(
+                "--node {} is none of DRBD's hosts, which are {}",
+                unused.name,
+                hosts.join(", ")
+            )));
+        }
+        if self.resource.has_spare_paths {
+            eprintln!(
+                "replctl: warning: DRBD has several paths between two hosts; the config has only \
+                 the addresses of the first"
+            );
+        }
         let mut volumes = Vec::new();
         for disk in self.all_disks().next().unwrap_or_default() {
             let name = self.volume_name(disk);
@@ -93,7 +170,7 @@ impl Source {
             };
             volumes.push((name, storage));
         }
-        Plan::with(args, host, nodes.collect(), volumes)
+        Plan::with(args, host, nodes, volumes)
     }
 
     /// Creates `data_dir`, and the links that lead from the stores to this host's disks.
@@ -110,7 +187,7 @@ impl Source {
             .mode(0o700)
             .create(&node.data_dir);
         created.map_err(|error| failed(&node.data_dir, error))?;
-        let disks = &self.resource.host(&node.name)?.disks;
+        let disks = self.resource.host(node).map_or(&[][..], |host| &host.disks);
         for disk in disks.iter().filter(|disk| self.needs_link(disk)) {
             let volume = config
                 .volumes
@@ -134,211 +211,89 @@ impl Source {
         again: String,
     ) -> Result<String, Failure> {
         let (file, name) = (config.file.display(), &self.resource.name);
-        let disks = &self.resource.host(&me.name)?.disks;
-        if self.state.has_primary_peer() || disks.is_empty() {
+        let is_data = me.role == NodeRole::Data;
+        let under_pacemaker = drbd::prepare(me, name)?;
+        if self.state.has_primary_peer() || !is_data {
             return Ok(format!(
                 "Wrote {file}. Run this on DRBD's Primary too, which prints the next steps:\n  \
                  {again}\n"
             ));
         }
-        // DRBD's minors differ between resources, so two migrated resources get different devices.
-        let keeps_minors = disks.iter().all(|disk| disk.minor < NBD_DEVICES);
-        let volumes = (0..).zip(disks).map(|(index, disk)| Volume {
-            name: self.volume_name(disk),
-            device: format!("/dev/nbd{}", if keeps_minors { disk.minor } else { index }),
-            sector_bytes: sector_bytes(&disk.path),
-            disk,
-        });
-        let volumes: Vec<_> = volumes.collect();
-        let managed = Managed::read(name, disks).unwrap_or_else(|why| {
-            if Path::new("/etc/corosync/authkey").exists() {
-                eprintln!("replctl: warning: the steps below ignore Pacemaker, because {why}");
-            }
-            None
-        });
         let mut steps = Steps::new(format!(
             "Wrote {file}. DRBD is unchanged. Next steps, as root:"
         ));
         steps.add("On every other host:", [again]);
         steps.add_enrolment(config);
-        let commands = Commands {
-            replctl: replctl(config),
-            name: quoted(name),
-            unit: start::unit(config),
-            repld: format!(
-                "{{ repld --config {} & }} && until {} status | grep -q . || ! kill -0 $!; do sleep 1; done",
-                quoted(&file.to_string()),
-                replctl(config)
-            ),
+        let (replctl, name, unit) = (replctl(config), quoted(name), start::unit(config));
+        let verb = |verb: &str| format!("{replctl} drbd {verb} {name}");
+        steps.add(
+            "On this host, to check the switch and see its steps. The service keeps running:",
+            [verb("switch") + " --dry-run"],
+        );
+        let heading = match under_pacemaker {
+            true => {
+                "The switch, on this host. It disables drbd.service, and converts Pacemaker's \
+                 configuration; nothing is left to do with pcs or crm. The service stops, and \
+                 starts again:"
+            }
+            false => {
+                "The switch, on this host. Add --service UNIT for each unit that uses the disk, or \
+                 stop the service before it and start it afterwards:"
+            }
         };
-        let conversion = managed
-            .as_ref()
-            .map(|m| Conversion::new(config, me, m, &volumes));
-        match &conversion {
-            Some(conversion) => commands.switch_under_pacemaker(conversion, &mut steps),
-            None => commands.switch_by_hand(name, &volumes, &mut steps),
+        steps.add(heading, [verb("switch")]);
+        let disable = drbd::has_drbd_unit().then(|| "systemctl disable drbd.service".to_owned());
+        steps.add(
+            "Then on every other host, so that its old copy is not served:",
+            [format!("drbdadm down {name}")].into_iter().chain(disable),
+        );
+        steps.add(
+            "Only to go back to DRBD with all new writes, before a host has joined, on this host:",
+            [verb("switch-back")],
+        );
+        let repld = format!("repld --config {} &", quoted(&file.to_string()));
+        steps.add(
+            "New writes have one copy so far. To give up the way back, on every other host with a disk:",
+            match unit {
+                Some(_) => vec![verb("join") + " --start"],
+                None => vec![verb("join"), repld.clone()],
+            },
+        );
+        let start = unit.map_or(repld, |unit| format!("systemctl enable --now {unit}"));
+        let runs_repld = |node: &&Node| node.role != NodeRole::Data && !node.runs_repl_witness();
+        for witness in config.nodes.iter().filter(runs_repld) {
+            let commands = [format!("{replctl} create"), start.clone()];
+            steps.add(&format!("On {}:", witness.name), commands);
         }
-        commands.finish(config, me, conversion.as_ref(), &mut steps);
+        steps.add("Finally on this host:", [verb("finish")]);
         Ok(steps.into_text())
     }
 }
 
-/// The words that the steps are made of.
-struct Commands {
-    replctl: String,
-    /// The DRBD resource, quoted for a shell.
-    name: String,
-    unit: Option<String>,
-    /// Starts `repld` where there is no unit, and waits until it answers or has exited.
-    repld: String,
+/// Returns the ports of the configs beside `file`, and of those in the units' directory.
+fn ports_of_other_configs(file: &Path) -> Vec<u16> {
+    let real = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    let dirs = [file, Path::new(DEFAULT_FILE)].map(Path::parent);
+    let entries = dirs.into_iter().flatten().flat_map(std::fs::read_dir);
+    let paths = entries.flatten().flatten().map(|entry| entry.path());
+    let is_other =
+        |path: &_| Path::extension(path).is_some_and(|e| e == "toml") && real(path) != real(file);
+    let configs = paths.filter(|path| is_other(path.as_path()));
+    let nodes = configs
+        .flat_map(|path| Config::load(&path))
+        .flat_map(|config| config.nodes);
+    let own = nodes.filter(|node| !node.runs_repl_witness());
+    let addresses = own.flat_map(|node| [Some(node.address), node.nbd_listen]);
+    addresses.flatten().map(|address| address.port()).collect()
 }
 
-impl Commands {
-    /// Returns `replctl drbd VERB`, and what `--start` would do if there is no unit for that.
-    fn take_over(&self, verb: &str, without_unit: &[&str]) -> Vec<String> {
-        let Self { replctl, name, .. } = self;
-        let command = format!("{replctl} drbd {verb} {name}");
-        if self.unit.is_some() {
-            return vec![command + " --start"];
-        }
-        let rest = without_unit.iter().map(|verb| format!("{replctl} {verb}"));
-        [command, self.repld.clone()]
-            .into_iter()
-            .chain(rest)
-            .collect()
-    }
-
-    fn adopt(&self) -> Vec<String> {
-        self.take_over("adopt", &["promote", "upgrade"])
-    }
-
-    fn revert(&self) -> [String; 2] {
-        let stop = self
-            .unit
-            .as_ref()
-            .map(|unit| format!("systemctl disable --now {unit}"));
-        let revert = format!("{} drbd revert {}", self.replctl, self.name);
-        [stop.unwrap_or_else(|| "# Stop repld.".to_owned()), revert]
-    }
-
-    fn stop_other_copies(&self, steps: &mut Steps) {
-        let down = format!("drbdadm down {}", self.name);
-        steps.add(
-            "Then on every other host, so that its old copy is not served:",
-            [down],
-        );
-    }
-
-    fn switch_by_hand(&self, resource: &str, volumes: &[Volume<'_>], steps: &mut Steps) {
-        let (mut before, mut after, mut back) = (vec!["modprobe nbd".to_owned()], vec![], vec![]);
-        let mounts = std::fs::read_to_string("/proc/self/mounts").unwrap_or_default();
-        for Volume {
-            name,
-            device,
-            sector_bytes,
-            disk,
-        } in volumes
-        {
-            let replctl = &self.replctl;
-            after.push(format!(
-                "{replctl} attach --block-size {sector_bytes} {name} {device}"
-            ));
-            if let Some((dir, options)) = mount_of(&mounts, resource, disk) {
-                before.push(format!("umount {dir}"));
-                after.push(format!(
-                    "mount -o {} {device} {dir}",
-                    quoted(&(options + ",_netdev"))
-                ));
-                back.push(format!("umount {dir}"));
-            }
-            back.push(format!("{replctl} detach {device}"));
-        }
-        before.push(format!("drbdadm secondary {}", self.name));
-        steps.add(
-            "On every host, disable whatever promotes DRBD or mounts its file system at boot: \
-             drbd.service, drbd-reactor, and lines in /etc/fstab, also those with UUID= or LABEL=.",
-            [],
-        );
-        steps.add(
-            "The switch, on this host. Stop the service before it, and start it afterwards:",
-            until_one_fails([before, self.adopt(), after].concat()),
-        );
-        self.stop_other_copies(steps);
-        steps.add(BACK, until_one_fails([back, self.revert().into()].concat()));
-    }
-
-    fn switch_under_pacemaker(&self, conversion: &Conversion<'_>, steps: &mut Steps) {
-        conversion.prepare(steps);
-        steps.add(
-            "The switch, on this host. The service stops, and starts again:",
-            conversion.switch(self.adopt()),
-        );
-        self.stop_other_copies(steps);
-        steps.add(BACK, conversion.switch_back(self.revert().into()));
-        let heading = "After going back, and after the steps that revert prints:";
-        steps.add(heading, [conversion.end_of_switch_back()]);
-    }
-
-    fn finish(
-        &self,
-        config: &Config,
-        me: &Node,
-        conversion: Option<&Conversion<'_>>,
-        steps: &mut Steps,
-    ) {
-        steps.add(
-            "New writes have one copy so far. To give up the way back, on every other host with a disk:",
-            self.take_over("join", &[]),
-        );
-        let mut others: Vec<_> = config.nodes.iter().filter(|n| n.name != me.name).collect();
-        // A witness as the only other voter would be needed for every write.
-        others.sort_by_key(|node| node.role != NodeRole::Data);
-        let replctl = &self.replctl;
-        for witness in others
-            .iter()
-            .filter(|n| n.role != NodeRole::Data && !n.runs_repl_witness())
-        {
-            let start = self
-                .unit
-                .as_ref()
-                .map(|unit| format!("systemctl enable --now {unit}"));
-            let commands = [
-                format!("{replctl} create"),
-                start.unwrap_or(self.repld.clone()),
-            ];
-            steps.add(&format!("On {}:", witness.name), commands);
-        }
-        let admit = |node: &&Node| {
-            format!(
-                "echo {0} | {replctl} replace {0} --timeout 86400",
-                node.name
-            )
-        };
-        let allow = conversion
-            .into_iter()
-            .flat_map(Conversion::allow_other_hosts);
-        steps.add(
-            "Finally on this host:",
-            until_one_fails(others.iter().map(admit).chain(allow).collect()),
-        );
-    }
-}
-
-const BACK: &str =
-    "Only to go back to DRBD with all new writes, before a host has joined, on this host:";
-
-/// Returns the directory, quoted for a shell, and the options with which a DRBD volume is mounted.
-fn mount_of(mounts: &str, resource: &str, disk: &Disk) -> Option<(String, String)> {
-    mounts
-        .lines()
-        .find_map(|line| match *Vec::from_iter(line.split(' ')) {
-            [device, dir, _, options, ..] if is_device_of(device, resource, disk) => {
-                let escapes = [("\\040", " "), ("\\011", "\t"), ("\\134", "\\")];
-                let dir = escapes
-                    .iter()
-                    .fold(dir.to_owned(), |dir, (from, to)| dir.replace(from, to));
-                Some((quoted(&dir), options.to_owned()))
-            }
-            _ => None,
-        })
+/// Returns the name of the host with this address, with a domain only if this host's name has one.
+fn look_up(ip: IpAddr, host: &Host) -> Option<String> {
+    let found = Command::new("getent")
+        .args(["hosts", &ip.to_string()])
+        .output();
+    let found = String::from_utf8(found.ok()?.stdout).ok()?;
+    let name = found.split_whitespace().nth(1)?;
+    let short = name.split('.').next().filter(|_| !host.name.contains('.'));
+    Some(short.unwrap_or(name).to_owned())
 }

@@ -7,7 +7,6 @@
 mod from_drbd;
 mod host;
 mod others;
-mod pacemaker;
 mod plan;
 mod questions;
 pub(crate) mod start;
@@ -41,7 +40,7 @@ pub(crate) struct InitArgs {
     /// Name of the resource [default: pbx]
     resource: Option<String>,
     /// A data host: the name that hostname prints there, and its replication address; repeat for
-    /// each host
+    /// each host. With --from-drbd: name a floating host, or give a host another address
     #[arg(long, value_name = "NAME=ADDRESS")]
     node: Vec<String>,
     /// A host that runs repld, and votes but stores no data
@@ -52,9 +51,9 @@ pub(crate) struct InitArgs {
     repl_witness: Option<String>,
     /// Take the hosts, disks and sizes from this running DRBD resource, and print the steps of the
     /// move; no disk is changed
-    #[arg(long, value_name = "RESOURCE", conflicts_with_all = ["node", "volume", "start"])]
+    #[arg(long, value_name = "RESOURCE", conflicts_with_all = ["volume", "start"])]
     from_drbd: Option<String>,
-    /// The replication port for --from-drbd [default: the first from 7789 on that DRBD does not use]
+    /// The replication port for --from-drbd [default: one from 7789 on that no resource uses]
     #[arg(long, requires = "from_drbd", value_parser = clap::value_parser!(u16).range(1..))]
     port: Option<u16>,
     /// A volume: its size, or a block device with the same path on every host
@@ -105,7 +104,7 @@ pub(crate) fn init(file: &Path, mut args: InitArgs, is_interactive: bool) -> Res
     }
 
     let plan = match &drbd {
-        Some(drbd) => drbd.plan(&args, &host)?,
+        Some(drbd) => drbd.plan(&mut args, &host, &file)?,
         None => Plan::new(&args, &host)?,
     };
     let text = plan.text();

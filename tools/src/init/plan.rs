@@ -191,7 +191,7 @@ impl Plan {
 }
 
 /// Returns the `nbd_listen` of a node with this replication address.
-fn nbd_address(mut address: SocketAddr) -> SocketAddr {
+pub(super) fn nbd_address(mut address: SocketAddr) -> SocketAddr {
     let above = address.port().checked_add(NBD_PORT_OFFSET);
     address.set_port(above.unwrap_or_else(|| address.port() - NBD_PORT_OFFSET));
     address

@@ -49,15 +49,6 @@ impl Steps {
     }
 }
 
-/// Joins commands with `&&`, so that a pasted block ends at its first failure.
-pub(super) fn until_one_fails(mut commands: Vec<String>) -> Vec<String> {
-    let last = commands.len().saturating_sub(1);
-    for command in commands[..last].iter_mut().filter(|c| !c.starts_with('#')) {
-        command.push_str(" &&");
-    }
-    commands
-}
-
 /// A witness cannot be promoted.
 fn first_data_node(config: &Config) -> &Node {
     let first = config.nodes.iter().find(|node| node.role == NodeRole::Data);

@@ -9,7 +9,9 @@ use replicator::status::Ailment;
 use super::quorum::Quorum;
 use super::survey::{Service, Survey, ailment, followed, outsider};
 use super::{Cause, Urgency, outage};
-use crate::admin::{Advice, Code, Finding, Health, Report, Role, Severity, repairs};
+use crate::admin::{
+    Advice, Code, Finding, Health, Membership, PeerStatus, Report, Role, Severity, repairs,
+};
 use crate::config::{Node, NodeRole};
 
 /// Returns the causes, the most urgent first. A node that is not `ok` always leads to one.
@@ -43,6 +45,9 @@ pub(super) fn find(
         let remaining = seen_by_primary(survey, quorum, &causes);
         causes.extend(remaining);
     }
+    if causes.iter().any(|c| c.code == Code::DrbdMove.name()) {
+        causes.retain(|cause| !is_part_of_move(survey, cause));
+    }
     if primary.is_none() {
         causes.extend(outage::cause(survey, service, &causes));
     }
@@ -55,6 +60,27 @@ pub(super) fn find(
     }
     causes.sort_by_key(|cause| cause.urgency);
     causes
+}
+
+/// Whether a move from DRBD explains the cause. Its own steps start and admit the other nodes; the
+/// usual repairs would overwrite the copies that are the way back.
+fn is_part_of_move(survey: &Survey<'_>, cause: &Cause) -> bool {
+    let is_awaited = |name: &str| {
+        let is_member = |peer: &PeerStatus| peer.membership == Some(Membership::Member);
+        !survey.is_witness(name) && survey.is_away(name) && !survey.views(name).any(is_member)
+    };
+    cause.code == Code::NotAdmitted.name() || cause.node.as_deref().is_some_and(is_awaited)
+}
+
+/// Whether the Primary has the only copy, and all other data nodes have yet to be admitted.
+fn has_one_copy(survey: &Survey<'_>, primary: &str) -> bool {
+    let is_new = |name| {
+        let out = survey.report(primary).and_then(|r| outsider(r, name));
+        out == Some(Ailment::NotAdmitted)
+    };
+    let is_other = |name: &&str| *name != primary && !survey.is_witness(name);
+    let mut others = survey.names().filter(is_other).peekable();
+    others.peek().is_some() && others.all(is_new)
 }
 
 /// A fault of which only the node's text is known.
@@ -211,6 +237,19 @@ fn of_membership(survey: &Survey<'_>, primary: Option<&str>, node: &Node) -> Opt
         Ailment::FormerDisks if is_witness => Ailment::NotAdmitted,
         why => why,
     };
+    let is_early = is_witness && primary.is_some_and(|primary| has_one_copy(survey, primary));
+    if is_early && why == Ailment::NotAdmitted {
+        let text = format!(
+            "{name} has not been admitted; admit a second data node first, or every write would \
+             need {name}"
+        );
+        return Some(Cause::new(
+            Code::NotAdmitted,
+            Some(name),
+            Urgency::Passing,
+            text,
+        ));
+    }
     let (code, text) = match why {
         Ailment::NotAdmitted => (
             Code::NotAdmitted,

@@ -390,6 +390,12 @@ impl<M: Memory> Status<'_, M> {
         }
     }
 
+    /// Whether no other node counts.
+    fn is_alone(&self) -> bool {
+        let config = self.disk.log().config();
+        config.is_some_and(|at| at.config.nodes.iter().filter(|n| n.counts()).count() == 1)
+    }
+
     /// The steps that readmit a peer which is out of the membership.
     fn rejoin_advice(&self, peer: &PeerView) -> Sentence {
         let name = self.env.name(peer.node);
@@ -402,6 +408,12 @@ impl<M: Memory> Status<'_, M> {
                 "it has the disks from before it was replaced; `replctl invalidate` on {name} \
                  discards their data and lets it join"
             ),
+            // As the only other voter, a witness would be needed for every write.
+            Ailment::NotAdmitted
+                if is_connected && peer.role == Role::Witness && self.is_alone() =>
+            {
+                sentence!("first admit any other data node, then run `replctl replace {name}`")
+            }
             Ailment::NotAdmitted if is_connected => {
                 sentence!("it was recreated; run `replctl replace {name}`")
             }

@@ -137,3 +137,17 @@ fn one_report_alone_never_advises_a_loss() {
     assert_eq!(commands.len(), 1);
     assert_eq!(commands[0].command.as_deref(), Some("replctl status --all"));
 }
+
+#[test]
+fn a_witness_is_admitted_only_after_a_second_copy() {
+    let mut scene = Scene::new("abx");
+    scene.exclude("x", Ailment::NotAdmitted);
+    assert_eq!(scene.commands(), ["a# echo x | replctl replace x"]);
+    scene.exclude("b", Ailment::NotAdmitted);
+    assert_eq!(scene.commands(), ["a# echo b | replctl replace b"]);
+
+    // During a move from DRBD, the stopped host's disks are the way back.
+    scene.kill("b");
+    scene.finds("a", fault(Code::DrbdMove));
+    assert_eq!(scene.codes(), ["drbd-move"]);
+}

@@ -1,0 +1,163 @@
+//! The context of every `replctl drbd` verb, and the runner of a list of actions.
+
+use std::fs::{DirBuilder, File};
+use std::os::unix::fs::DirBuilderExt;
+
+use nbd_server::admin::client::Client;
+use nbd_server::admin::{Report, Request, Response, Role};
+use nbd_server::config::{Config, Node, NodeRole};
+use nbd_server::migration::Step;
+use nbd_server::shell::quoted;
+use nbd_server::tls::identity::replctl;
+
+use super::programs::{drbdadm, output_of};
+use super::record::Record;
+use super::{Disk, Resource, State};
+use crate::Failure;
+use crate::output::print;
+
+/// One DRBD resource on this host, on its way to this cluster or back.
+pub(super) struct Migration<'a> {
+    pub(super) config: &'a Config,
+    pub(super) node: &'a Node,
+    pub(super) resource: Resource,
+    /// The name of each volume, with its DRBD disk on this host.
+    pub(super) volumes: Vec<(String, Disk)>,
+    pub(super) record: Record,
+    /// Keeps a second `replctl drbd` out.
+    _lock: File,
+}
+
+type Run = Box<dyn Fn(&mut Migration<'_>) -> Result<(), Failure>>;
+
+/// The actions of a command. Each looks at the host first, so that repeating it is harmless.
+#[derive(Default)]
+pub(super) struct Actions(Vec<(String, Run)>);
+
+impl Actions {
+    pub(super) fn add(
+        &mut self,
+        text: impl Into<String>,
+        run: impl Fn(&mut Migration<'_>) -> Result<(), Failure> + 'static,
+    ) {
+        self.0.push((text.into(), Box::new(run)));
+    }
+
+    /// Prints the actions, and runs none.
+    pub(super) fn show(&self) -> Result<(), Failure> {
+        let mut text = "All checks pass. Nothing was changed. The steps would be:\n".to_owned();
+        for (number, (action, _)) in (1..).zip(&self.0) {
+            text += &format!("  {number}. {action}\n");
+        }
+        print(&text).map(drop)
+    }
+
+    /// Runs the actions in their order, up to the first failure.
+    pub(super) fn run(&self, migration: &mut Migration<'_>) -> Result<(), Failure> {
+        for (number, (text, run)) in (1..).zip(&self.0) {
+            // A lost terminal must not leave the service stopped.
+            let _ = print(&format!("[{number}/{}] {text}\n", self.0.len()));
+            run(migration)?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns a refusal that comes before the first change.
+pub(super) fn unchanged(why: impl std::fmt::Display) -> Failure {
+    Failure::Failed(format!("nothing was changed: {why}"))
+}
+
+/// Adds "nothing was changed" to the failure of a check, and keeps the exit code of a usage error.
+pub(super) fn refused(failure: Failure) -> Failure {
+    match failure {
+        Failure::Usage(_) | Failure::Config(_) => failure,
+        _ => unchanged(failure),
+    }
+}
+
+impl<'a> Migration<'a> {
+    pub(super) fn open(config: &'a Config, node: &'a Node, name: &str) -> Result<Self, Failure> {
+        // Without the module, `drbdadm` may assume the wrong version of DRBD. If it cannot be
+        // loaded, the commands that need it report that.
+        let _ = output_of("modprobe", &["drbd"]);
+        let resource = Resource::read(name)?;
+        let volumes = resource.pair(config, node)?;
+        crate::create::refuse_unmounted(config, node)?;
+        let path = node.data_dir.join("drbd.lock");
+        let mut dir = DirBuilder::new();
+        let made = dir.recursive(true).mode(0o700).create(&node.data_dir);
+        let lock = made.and_then(|()| File::create(&path)).map_err(|error| {
+            unchanged(format!(
+                "cannot write {}: {error}; run this as root",
+                path.display()
+            ))
+        })?;
+        lock.try_lock().map_err(|_| {
+            unchanged("another replctl drbd is running on this host; wait until it has ended")
+        })?;
+        Ok(Self {
+            config,
+            node,
+            resource,
+            volumes,
+            record: Record::load(node, name)?,
+            _lock: lock,
+        })
+    }
+
+    /// Returns the name of the DRBD resource.
+    pub(super) fn name(&self) -> &str {
+        &self.resource.name
+    }
+
+    /// Returns the command line of a `replctl drbd` verb for this resource.
+    pub(super) fn command(&self, verb: &str) -> String {
+        let (replctl, name) = (replctl(self.config), quoted(self.name()));
+        format!("{replctl} drbd {verb} {name}")
+    }
+
+    pub(super) fn step(&self) -> Step {
+        self.record.step
+    }
+
+    /// Records that `step` has begun.
+    pub(super) fn reach(&mut self, step: Step) -> Result<(), Failure> {
+        self.record.save(self.node, step)
+    }
+
+    /// Whether the node has been created, and so owns the disks.
+    pub(super) fn has_node(&self) -> bool {
+        self.node.meta_path().exists()
+    }
+
+    /// Returns DRBD's state, or `None` if the resource is down on this host.
+    pub(super) fn state(&self) -> Result<Option<State>, Failure> {
+        State::read(self.name())
+    }
+
+    pub(super) fn drbdadm(&self, words: &[&str]) -> Result<(), Failure> {
+        drbdadm(words, self.name()).map(drop)
+    }
+
+    pub(super) fn stop_drbd(&self) -> Result<(), Failure> {
+        self.state()?.map_or(Ok(()), |_| self.drbdadm(&["down"]))
+    }
+
+    /// Returns the report of another node that is Primary.
+    pub(super) fn other_primary(&self) -> Option<Report> {
+        other_reports(self.config, self.node).find(|report| report.role == Role::Primary)
+    }
+}
+
+/// Returns the reports of the other data nodes that answer.
+pub(super) fn other_reports(config: &Config, me: &Node) -> impl Iterator<Item = Report> {
+    let is_other = move |node: &&Node| node.name != me.name && node.role == NodeRole::Data;
+    config.nodes.iter().filter(is_other).filter_map(|node| {
+        let mut client = Client::connect_remote(config, me, node).ok()?;
+        match client.call(&Request::Status) {
+            Ok(Response::Status(status)) => Some(client.report(*status)),
+            _ => None,
+        }
+    })
+}

@@ -1,0 +1,87 @@
+//! The durable record of a move: the step, and all that a later run cannot find out by looking.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use nbd_server::atomic_file;
+use nbd_server::config::Node;
+use nbd_server::migration::{Progress, Step, finished_path, record_path};
+use serde::{Deserialize, Serialize};
+
+use super::service::Service;
+use crate::Failure;
+
+/// The contents of `DATA_DIR/drbd.json`. Version 0.2 wrote only `resource` and `volume_bytes`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Record {
+    pub(super) resource: String,
+    pub(super) step: Step,
+    pub(super) under_pacemaker: bool,
+    /// The size of each volume under DRBD. A larger volume has data where DRBD keeps its metadata.
+    pub(super) volume_bytes: BTreeMap<String, u64>,
+    /// DRBD's current UUID of each volume when this host took the disks.
+    pub(super) taken_uuids: BTreeMap<String, u64>,
+    /// Whether another host made the switch, so that these disks lack the writes since then.
+    pub(super) has_old_copy: bool,
+    /// The current UUID with which the way back gives the disks to DRBD.
+    pub(super) returned_uuid: Option<u64>,
+    /// Whether `drbd.service` was enabled before the move.
+    pub(super) had_drbd_unit: bool,
+    pub(super) service: Service,
+}
+
+impl Record {
+    /// Reads the record. Without one, the host is prepared for a move of `resource`.
+    pub(super) fn load(node: &Node, resource: &str) -> Result<Self, Failure> {
+        let read = || -> io::Result<Option<Self>> {
+            let Some(Progress { step, .. }) = Progress::load(node)? else {
+                return Ok(None);
+            };
+            let stored = serde_json::from_slice(&std::fs::read(record_path(node))?)?;
+            Ok(Some(Self { step, ..stored }))
+        };
+        let path = record_path(node).display().to_string();
+        let record = read().map_err(|error| {
+            Failure::Failed(format!(
+                "cannot read the progress of the move from {path}: {error}; run this as root, \
+                 with the replctl that began the move"
+            ))
+        })?;
+        match record {
+            Some(record) if record.resource == resource => Ok(record),
+            Some(record) if !record.is_on_drbd() => Err(Failure::Usage(format!(
+                "{path} records a move of DRBD's resource {}, not of {resource}",
+                record.resource
+            ))),
+            _ => Ok(Self {
+                resource: resource.to_owned(),
+                ..Self::default()
+            }),
+        }
+    }
+
+    /// Whether DRBD has the disks, and no command is unfinished.
+    pub(super) fn is_on_drbd(&self) -> bool {
+        matches!(self.step, Step::Prepared | Step::Back)
+    }
+
+    /// Records `step`, with all other changes of this record.
+    pub(super) fn save(&mut self, node: &Node, step: Step) -> Result<(), Failure> {
+        let path = record_path(node);
+        let next = Self {
+            step,
+            ..self.clone()
+        };
+        let write = || {
+            match std::fs::remove_file(finished_path(node)) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => {}
+            }
+            atomic_file::write(&path, &serde_json::to_string_pretty(&next)?, 0o600, true)
+        };
+        write().map_err(|e| Failure::Failed(format!("cannot write {}: {e}", path.display())))?;
+        self.step = step;
+        Ok(())
+    }
+}
