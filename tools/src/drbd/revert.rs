@@ -125,7 +125,8 @@ pub(super) fn other_copy(migration: &Migration<'_>) -> Result<Option<String>, Fa
 /// volumes still fit under DRBD. `repld` may be running.
 pub(super) fn check_node(migration: &Migration<'_>) -> Result<(), Failure> {
     let (superblock, me) = (read_superblock(migration)?, &migration.node.name);
-    if superblock.resync.is_some_and(|r| r.in_place || r.merging) {
+    // A seed has the mark of a resync from the start, but gets data only once it has an identity.
+    if superblock.uuid.0 != 0 && superblock.resync.is_some_and(|r| r.in_place || r.merging) {
         return Err(Failure::Failed(format!(
             "a resync has overwritten a part of the disks of {me}, so they hold no usable data: \
              bring the Primary back, or restore a backup"
