@@ -9,9 +9,13 @@ use std::fmt;
 use std::str::FromStr;
 
 use crate::types::*;
+use crate::view::View;
 
 /// The feature level from which a resource has write leases and reservations.
 pub const WRITE_LEASE_LEVEL: u16 = 2;
+
+/// The feature level from which a Primary reports committed records to the owner of a lease (W3).
+pub const KNOWN_RECORD_LEVEL: u16 = 4;
 
 /// The number of a write lease. Committed numbers rise within a history, across all volumes. 0
 /// means "none".
@@ -93,13 +97,19 @@ pub enum ClaimRefusal {
     /// A record about the lease is not committed yet.
     #[error("a change of the write lease is not committed yet")]
     Undecided,
+    /// Final: the log lacks a record that was committed, so the owner's cache is newer than the
+    /// volume.
+    #[error(
+        "the nodes have lost writes that they had acknowledged, as after a restore from a snapshot"
+    )]
+    RolledBack,
 }
 
 impl ClaimRefusal {
     /// Whether the owner must give up. Otherwise it may try again, here or on another node.
     #[must_use]
     pub fn is_final(self) -> bool {
-        matches!(self, Self::OtherHistory | Self::Ended)
+        matches!(self, Self::OtherHistory | Self::Ended | Self::RolledBack)
     }
 }
 
@@ -153,6 +163,21 @@ pub struct LeaseView {
     pub is_connected: bool,
     /// Whether the lease belongs to an early start whose writes are not committed yet.
     pub is_provisional: bool,
+    /// The committed epoch record of this node's term, if the term has accepted the claim.
+    pub(crate) served_in: Option<RecordId>,
+}
+
+impl LeaseView {
+    /// Returns the newest committed record that the owner may name in later claims (W3). `view` is
+    /// of the same node, and may be older or newer than `self`.
+    #[must_use]
+    pub fn known_record(&self, view: &View) -> Option<RecordId> {
+        let mut record = self.served_in?;
+        if view.serving && view.epoch == record.epoch {
+            record.seq = record.seq.max(view.committed);
+        }
+        Some(record)
+    }
 }
 
 #[cfg(test)]

@@ -104,6 +104,29 @@ fn write_of(offset: usize, data: &[u8]) -> ClientRequest<'_> {
 }
 
 #[test]
+fn a_claim_is_served_only_if_the_log_has_its_known_record() {
+    let mut scene = Scene::serving(small());
+    let lease = take(&scene, 0, false).expect("granted");
+    let _first = connect(&mut scene, 0, &lease);
+    let known_in = |report: &Report| report.write_leases.first()?.known_record;
+    let report = await_report(&mut scene, 0, "a record", |r| known_in(r).is_some());
+    let known = known_in(&report).expect("a record");
+    let mut lost = known;
+    lost.seq += 1000;
+    let naming = |record: lease::KnownRecord| {
+        let mut named = lease.clone();
+        named.export = record.added_to(&lease.export);
+        named
+    };
+    let refused = refusal(&mut scene, 0, &naming(lost));
+    assert!(
+        matches!(&refused, OpenError::Ended(why) if why.contains("snapshot")),
+        "{refused}"
+    );
+    connect(&mut scene, 0, &naming(known));
+}
+
+#[test]
 fn an_old_write_that_is_held_back_never_lands_after_a_newer_one() {
     let mut scene = Scene::serving(small());
     let lease = take(&scene, 0, false).expect("granted");

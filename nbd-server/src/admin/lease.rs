@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use replicator::types::{Epoch, RecordId, Seq};
 use serde::{Deserialize, Serialize};
 
 use super::AdminError;
@@ -23,6 +24,52 @@ pub struct Lease {
     /// lease is provisional until that phase is committed.
     #[serde(default)]
     pub early_since_ms: Option<u64>,
+}
+
+/// A committed record that the owner of a lease knows of. A cluster that lacks it refuses the
+/// claim. Later records compare as greater.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct KnownRecord {
+    /// The record's epoch.
+    pub epoch: u64,
+    /// The record's sequence number.
+    pub seq: u64,
+}
+
+impl KnownRecord {
+    const SEPARATOR: char = '+';
+
+    pub(crate) fn of(record: RecordId) -> Self {
+        Self {
+            epoch: record.epoch.0,
+            seq: record.seq.0,
+        }
+    }
+
+    pub(crate) fn id(self) -> RecordId {
+        RecordId {
+            epoch: Epoch(self.epoch),
+            seq: Seq(self.seq),
+        }
+    }
+
+    /// Returns the export name of a [`Lease`] with this record added.
+    #[must_use]
+    pub fn added_to(self, export: &str) -> String {
+        format!("{export}{}{}.{}", Self::SEPARATOR, self.epoch, self.seq)
+    }
+
+    /// Reverses [`Self::added_to`], for a text that may have no record. Returns `None` if the record
+    /// is malformed.
+    pub(crate) fn split(text: &str) -> Option<(&str, Option<Self>)> {
+        let Some((export, record)) = text.split_once(Self::SEPARATOR) else {
+            return Some((text, None));
+        };
+        let (epoch, seq) = record.split_once('.')?;
+        let (epoch, seq) = (epoch.parse().ok()?, seq.parse().ok()?);
+        Some((export, Some(Self { epoch, seq })))
+    }
 }
 
 /// The reason why a lease was not taken or released.

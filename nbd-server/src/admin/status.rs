@@ -109,6 +109,10 @@ pub struct WriteLeaseStatus {
     pub owner: Option<String>,
     /// Whether the owner is connected; null on a node that serves no clients.
     pub connected: Option<bool>,
+    /// The committed record for the owner's next claim; null unless this node is Primary and has
+    /// served the owner in its term.
+    #[serde(default)]
+    pub known_record: Option<super::lease::KnownRecord>,
 }
 
 /// A reservation for a restart, which keeps this node from voting for any other node.

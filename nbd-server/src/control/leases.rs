@@ -6,14 +6,14 @@
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
-use replicator::types::{VOLUMES_MAX, VolumeId};
+use replicator::types::{RecordId, VOLUMES_MAX, VolumeId};
 use replicator::write_lease::{Claim, ClaimRefusal, TakeRefusal};
 use tokio::sync::oneshot;
 
 use super::commands::{ANSWER_TIMEOUT, deadline_in, stopping, time_until};
 use super::{Shared, boottime};
 use crate::admin::extension::Reply;
-use crate::admin::lease::Lease;
+use crate::admin::lease::{KnownRecord, Lease};
 use crate::admin::{AdminError, ExitCode, WriteLeaseStatus};
 use crate::early_start::EarlyStart;
 use crate::handle::{Call, CallSender, Grants, Opening, Snapshot};
@@ -43,11 +43,14 @@ impl Drop for OpenedWriter {
     }
 }
 
-/// Splits an export name into the volume's name and the claim.
-fn parse(export: &str) -> Result<(&str, Claim), String> {
-    let parts = export.split_once(CLAIM_SEPARATOR);
-    let parsed = parts.and_then(|(volume, claim)| Some((volume, claim.parse().ok()?)));
-    parsed.ok_or_else(|| {
+/// Splits an export name into the volume's name, the claim, and the known record if there is one.
+fn parse(export: &str) -> Result<(&str, Claim, Option<RecordId>), String> {
+    let parsed = || {
+        let (volume, rest) = export.split_once(CLAIM_SEPARATOR)?;
+        let (claim, known) = KnownRecord::split(rest)?;
+        Some((volume, claim.parse().ok()?, known.map(KnownRecord::id)))
+    };
+    parsed().ok_or_else(|| {
         "the text after @ is not the claim of a write lease; use the volume's name alone".to_owned()
     })
 }
@@ -60,7 +63,7 @@ impl Shared {
         query: &ClaimQuery,
         is_local: bool,
     ) -> Result<Option<OpenedWriter>, OpenError> {
-        let (name, claim) = parse(&query.export).map_err(OpenError::NotNow)?;
+        let (name, claim, known) = parse(&query.export).map_err(OpenError::NotNow)?;
         let Snapshot { view, volumes, .. } = self.data.snapshot();
         let is_refusing = view.serving && self.refuses_clients.get();
         if is_local && (is_refusing || self.leases.self_fenced.borrow().contains(&Some(claim))) {
@@ -85,6 +88,7 @@ impl Shared {
         self.calls.send(Call::Check {
             volume,
             claim,
+            known,
             opening: writer.as_ref().map(|writer| writer.opening),
             answer,
         });
@@ -220,7 +224,7 @@ impl Shared {
         export: &str,
         timeout_ms: u64,
     ) -> Result<Reply, AdminError> {
-        let (_, claim) = parse(export).map_err(|why| AdminError::new(ExitCode::Usage, why))?;
+        let (_, claim, _) = parse(export).map_err(|why| AdminError::new(ExitCode::Usage, why))?;
         if self.stopping.get() {
             return Err(stopping());
         }
@@ -249,6 +253,7 @@ impl Shared {
                 number: lease.claim.number.0,
                 owner: lease.owner.map(|owner| self.name_of(owner)),
                 connected: has_clients.then_some(lease.is_connected),
+                known_record: lease.known_record(&snapshot.view).map(KnownRecord::of),
             })
         });
         let mut leases: Vec<_> = leases.collect();

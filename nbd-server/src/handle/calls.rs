@@ -7,7 +7,7 @@ use std::sync::{Arc, mpsc};
 
 use nix::sys::eventfd::EventFd;
 use replicator::reservation::ReservationView;
-use replicator::types::{Time, VOLUMES_MAX, VolumeId};
+use replicator::types::{RecordId, Time, VOLUMES_MAX, VolumeId};
 use replicator::write_lease::{Claim, ClaimRefusal, LeaseView, TakeRefusal};
 use tokio::sync::oneshot;
 
@@ -37,6 +37,8 @@ pub(crate) enum Call {
     Check {
         volume: VolumeId,
         claim: Claim,
+        /// The committed record that the claim names.
+        known: Option<RecordId>,
         opening: Option<Opening>,
         answer: oneshot::Sender<Result<(), ClaimRefusal>>,
     },

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use replicator::types::RecordId;
 use replicator::write_lease::{Claim, ClaimRefusal, TakeRefusal, WriterId};
 
 /// A call of the core's interface for write leases, which waits for a node's next turn.
@@ -49,6 +50,8 @@ pub(crate) struct Writers {
     pub(crate) connections: BTreeMap<u64, Connection>,
     /// The immediate result of each attempt, by the id of its command.
     pub(crate) takes: BTreeMap<u64, Result<Claim, TakeRefusal>>,
+    /// The newest record that any node has reported for each claim. Every connection names it.
+    pub(crate) known: BTreeMap<Claim, RecordId>,
 }
 
 impl Writers {

@@ -38,6 +38,7 @@ mod random_runs;
 mod regrowth;
 mod rejoin;
 mod reservations;
+mod restored_cluster;
 mod resync;
 mod resync_bad_blocks;
 mod resync_sources;

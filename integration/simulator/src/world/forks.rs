@@ -64,6 +64,15 @@ impl Cluster {
         }
     }
 
+    /// Stops checking, and forgets the log. The checkers cannot follow a log that goes back.
+    #[cfg(test)]
+    pub(crate) fn forget_history(&mut self) {
+        let data_nodes = self.options.nodes;
+        self.history =
+            crate::checks::history::History::new(data_nodes, self.nodes.len() - data_nodes);
+        self.stop_checking();
+    }
+
     /// Stops checking the promises of replication, in all histories.
     pub(crate) fn stop_checking(&mut self) {
         self.history.log.set_unrecoverable();

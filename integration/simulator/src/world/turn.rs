@@ -59,6 +59,8 @@ impl Cluster {
             n.summaries.advance(&mut replica, self.now);
         }
         replica.end_turn(now);
+        self.learn_known_records(&replica);
+        let n = &mut self.nodes[node];
         let writer_events: Vec<_> = std::iter::from_fn(|| replica.poll_writers()).collect();
         let mut outputs = std::mem::take(&mut self.outputs);
         while let Some(output) = replica.poll() {

@@ -146,7 +146,12 @@ impl Cluster {
         }
         let (node, volume, claim) = (connection.node, connection.volume, connection.claim);
         let checked = replica.check_claim(volume_id(volume), claim);
-        let result = replica.open_writer(now, volume_id(volume), claim);
+        let known = self.writers.known.get(&claim);
+        let result = known
+            .map_or(Ok(()), |known| {
+                replica.check_known_record(volume_id(volume), claim, *known)
+            })
+            .and_then(|()| replica.open_writer(now, volume_id(volume), claim));
         self.trace(|| format!("{node} receives {claim} on connection {id}: {result:?}"));
         assert!(
             !checked.is_err_and(|why| why.is_final()) || result.is_err(),
@@ -171,6 +176,19 @@ impl Cluster {
             }
         }
         self.writers.connections.insert(id, connection);
+    }
+
+    /// Lets the owners learn the committed records that a node reports at the end of a turn.
+    pub(super) fn learn_known_records(&mut self, replica: &Replica<SimMemory>) {
+        if self.writers.connections.is_empty() {
+            return;
+        }
+        for lease in replica.write_leases().into_iter().flatten() {
+            if let Some(record) = lease.known_record(&replica.view()) {
+                let known = self.writers.known.entry(lease.claim).or_default();
+                *known = record.max(*known);
+            }
+        }
     }
 
     /// Tells the oracle that the writes of a connection's predecessors take effect now or never.

@@ -4,6 +4,7 @@
 //! client cannot have sent a request by then. So no connection can carry old writes and yet
 //! supersede a newer one, however late its socket arrives here.
 
+use replicator::types::RecordId;
 use replicator::write_lease::{
     Claim, ClaimRefusal, TakeRefusal, WRITE_LEASE_LEVEL, WriterEvent, WriterId,
 };
@@ -72,9 +73,10 @@ impl<C: Core> Server<C> {
             Call::Check {
                 volume,
                 claim,
+                known,
                 opening,
                 answer,
-            } => drop(answer.send(self.check_claim(volume, claim, opening))),
+            } => drop(answer.send(self.check_claim(volume, (claim, known), opening))),
             Call::Attach {
                 opening,
                 stream,
@@ -143,11 +145,14 @@ impl<C: Core> Server<C> {
     fn check_claim(
         &mut self,
         volume: VolumeId,
-        claim: Claim,
+        (claim, known): (Claim, Option<RecordId>),
         opening: Option<Opening>,
     ) -> Result<(), ClaimRefusal> {
         let replica = self.engine.core.replica().filter(|_| self.stop.is_none());
         let replica = replica.ok_or(ClaimRefusal::NotServing)?;
+        if let Some(known) = known {
+            replica.check_known_record(volume, claim, known)?;
+        }
         let Some(opening) = opening else {
             return replica.check_claim(volume, claim);
         };

@@ -241,7 +241,8 @@ impl<B: Buffer> Clients<B> {
         tail: RecordId,
         is_continuation: bool,
     ) {
-        self.leases.on_term_began(is_continuation);
+        let epoch_record = disk.log().tail().id;
+        self.leases.on_term_began(epoch_record, is_continuation);
         if self.early.has_shown_other_log(tail) {
             self.cancel_early(
                 env,

@@ -38,6 +38,8 @@ pub(crate) enum Service {
 struct Usage {
     /// The owner's connection. A volume has at most one (W4).
     writer: Option<WriterId>,
+    /// Whether the current term has accepted a claim.
+    was_served: bool,
     /// When the owner last took the lease or lost its connection.
     seen_at: Time,
     /// The lease that the running early phase has granted.
@@ -71,6 +73,8 @@ pub(crate) struct Leases {
     checked_marks: Option<FenceMarks>,
     /// Whether this Primary has committed the end of the void leases that it inherited.
     has_opened: bool,
+    /// The epoch record of this node's latest term.
+    epoch_record: RecordId,
 }
 
 fn owner_of<M: Memory>(env: &Env<M>, lease: WriteLease) -> Option<NodeId> {
@@ -96,6 +100,7 @@ impl Leases {
             has_closed_writer: false,
             checked_marks: None,
             has_opened: false,
+            epoch_record: RecordId::NONE,
         }
     }
 
@@ -342,12 +347,36 @@ impl Leases {
         }
     }
 
+    /// Decides whether the log has the record that the owner of an accepted claim knows to be
+    /// committed (W3).
+    pub(crate) fn check_known_record<M: Memory>(
+        &self,
+        disk: &Disk<M>,
+        volume: VolumeId,
+        known: RecordId,
+    ) -> Result<(), ClaimRefusal> {
+        // A restored cluster uses the lost sequence numbers again, from its epoch record on.
+        let is_in_range = if self.usage(volume).was_served {
+            known.seq <= disk.committed()
+        } else {
+            known.seq < self.epoch_record.seq
+        };
+        let has_epoch = match disk.log().end_of(known.seq) {
+            Some(batch) => batch.id.epoch == known.epoch,
+            None => known.epoch <= disk.log().start().id.epoch,
+        };
+        (is_in_range && has_epoch)
+            .then_some(())
+            .ok_or(ClaimRefusal::RolledBack)
+    }
+
     /// Makes a connection, whose claim was checked, the volume's only writer (W4).
     pub(super) fn open(&mut self, now: Time, volume: VolumeId) -> WriterId {
         self.evict(now, volume);
         self.last_writer += 1;
         let writer = WriterId(self.last_writer);
-        self.usage[usize::from(volume.0)].writer = Some(writer);
+        let usage = &mut self.usage[usize::from(volume.0)];
+        (usage.writer, usage.was_served) = (Some(writer), true);
         writer
     }
 
@@ -410,7 +439,12 @@ impl Leases {
         self.usage.iter_mut().for_each(|u| u.provisional = None);
     }
 
-    pub(super) fn on_term_began(&mut self, is_continuation: bool) {
+    pub(super) fn on_term_began(&mut self, epoch_record: RecordId, is_continuation: bool) {
+        self.epoch_record = epoch_record;
+        for usage in &mut self.usage {
+            // The writers of an early phase stay connected.
+            usage.was_served &= is_continuation || usage.writer.is_some();
+        }
         self.has_opened &= is_continuation;
         self.checked_marks = None;
     }
@@ -447,6 +481,7 @@ impl Leases {
             if usage.writer.take().is_some() {
                 usage.seen_at = env.now();
             }
+            usage.was_served &= usage.provisional.is_none();
             usage.discarded = usage.provisional.take().or(usage.discarded);
         }
         (self.pending, self.checked_marks) = (None, None);
@@ -466,8 +501,12 @@ impl Leases {
         &self,
         env: &Env<M>,
         disk: &Disk<M>,
+        service: Service,
     ) -> [Option<LeaseView>; VOLUMES_MAX] {
         let (committed, history) = (committed_table(disk), disk.superblock().history);
+        let reports_records = matches!(service, Service::Primary(_))
+            && self.epoch_record.seq <= disk.committed()
+            && Configs::of(disk).level() >= KNOWN_RECORD_LEVEL;
         let mut views = [None; VOLUMES_MAX];
         for ((volume, usage), view) in (0..).map(VolumeId).zip(&self.usage).zip(&mut views) {
             let table = match usage.provisional {
@@ -481,6 +520,8 @@ impl Leases {
                 is_connected: usage.writer.is_some(),
                 is_provisional: lease.state == LeaseState::Provisional
                     || usage.provisional.is_some(),
+                served_in: (reports_records && usage.was_served && usage.provisional.is_none())
+                    .then_some(self.epoch_record),
             });
         }
         views

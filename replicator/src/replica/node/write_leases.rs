@@ -56,6 +56,22 @@ impl<M: Memory> Replica<M> {
             .check(&self.disk, self.service(), volume, claim)
     }
 
+    /// Checks a claim that names a [known record](LeaseView::known_record), without any effect. The
+    /// driver calls this directly before [`Self::open_writer`].
+    ///
+    /// # Errors
+    /// If the claim would be refused, or the log lacks the record.
+    pub fn check_known_record(
+        &self,
+        volume: VolumeId,
+        claim: Claim,
+        known: RecordId,
+    ) -> Result<(), ClaimRefusal> {
+        self.check_claim(volume, claim)?;
+        let leases = self.clients.leases();
+        leases.check_known_record(&self.disk, volume, known)
+    }
+
     /// Accepts a connection with a claim, and closes the volume's previous one (W3, W4).
     ///
     /// The driver must call this before it tells the client that the negotiation has succeeded.
@@ -110,7 +126,9 @@ impl<M: Memory> Replica<M> {
     /// The lease of each volume, by slot: the committed one, or that of this node's early phase.
     #[must_use]
     pub fn write_leases(&self) -> [Option<LeaseView>; VOLUMES_MAX] {
-        self.clients.leases().view(&self.env, &self.disk)
+        self.clients
+            .leases()
+            .view(&self.env, &self.disk, self.service())
     }
 
     fn service(&self) -> Service {
