@@ -13,7 +13,8 @@
 #   format lint scripts python links build compile core tests demo copy tools qemu reconnect fio
 #   flips filesystems compare postgres resync released released-final full devices alone attach leftovers
 #   metrics web phones init tls sip agents cluster pbx pbx-serve pbx-setup pbx-pacemaker soak kernel
-#   mount oldest package recovery diagnosis backup operate from-drbd vendors
+#   mount mount-faults mount-6.12 mount-faults-6.12
+#   oldest package recovery diagnosis backup operate from-drbd vendors
 #
 # These parts take minutes, and run only when they are named. Most of them boot a guest, and
 # follow a guide under systemd:
@@ -26,6 +27,7 @@
 #   SWEEP=N        runs the Nth sixth of the long sweeps, or all of them with "all". The default is
 #                  1. Sweeps 3 and 5 add the part "released", and 2, 4 and 6 add "oldest".
 #   TEST_SEED=N    seeds the tests' random choices. The default follows from SWEEP.
+#   LINUX=VERSION  chooses the guests' kernel: 6.1 (the default), 6.12 or newest
 #   NO_INSTALL=1   installs nothing
 #   REFRESH=1      makes recovery, backup and operate write their real output to the guides
 #   AT_ONCE=N      runs N scripts with real clusters at a time, beside the tests
@@ -59,7 +61,7 @@ packages=(
     nbdcopy:libnbd-bin nbdfuse:libnbd-bin fusermount3:fuse3 nbd-client:nbd-client fio:fio
     qemu-img:qemu-utils qemu-storage-daemon:qemu-system-common nbdsh:python3-libnbd stress-ng:stress-ng
     mkfs.ext4:e2fsprogs mkfs.xfs:xfsprogs unshare:util-linux losetup:mount ip:iproute2 pgrep:procps insmod:kmod
-    nbdkit:nbdkit nft:nftables linux.uml:user-mode-linux /lib/systemd/systemd-udevd:udev debugfs:e2fsprogs /usr/bin/python3:python3
+    patchelf:patchelf nbdkit:nbdkit nft:nftables linux.uml:user-mode-linux /lib/systemd/systemd-udevd:udev debugfs:e2fsprogs /usr/bin/python3:python3
     /usr/lib/python3.11/ensurepip:python3-venv
     /usr/lib/python3/dist-packages/prometheus_client:python3-prometheus-client promtool:prometheus
     /usr/lib/postgresql/15/bin/postgres:postgresql-15
@@ -229,6 +231,7 @@ run() {
         demo) "$REPLICATOR_PROGRAMS/demo" --json ;;
         soak) "${own_mounts[@]}" integration/soak.sh --seconds 30 --seed "$TEST_SEED" ;;
         released-final) RELEASED=cc2b0b3 "${own_mounts[@]}" integration/real/released.sh ;;
+        *-6.12) LINUX=6.12 "${own_mounts[@]}" "integration/real/${1%-*}.sh" ;;
         pbx-pacemaker) "${own_mounts[@]}" integration/real/pbx.sh --pacemaker ;;
         *) "${own_mounts[@]}" "integration/real/$1.sh" ;;
     esac
@@ -242,7 +245,7 @@ computing=(build compile core lint)
 quick=(format scripts links python)
 # AT_ONCE of these run at a time, the longest first. They mostly wait for leases, disks, packages
 # and guests.
-real=(cluster recovery agents released released-final flips kernel oldest resync soak filesystems postgres compare full mount devices tools demo diagnosis operate backup fio copy alone qemu reconnect attach leftovers metrics web phones init tls sip pbx-serve pbx-setup package vendors)
+real=(cluster recovery agents released released-final flips kernel oldest resync soak filesystems postgres compare full mount mount-6.12 mount-faults mount-faults-6.12 devices tools demo diagnosis operate backup fio copy alone qemu reconnect attach leftovers metrics web phones init tls sip pbx-serve pbx-setup package vendors)
 at_once=${AT_ONCE:-3}
 # The test suite runs beside those scripts, with its own clusters.
 suites=(tests)
@@ -289,7 +292,7 @@ begin() { # PART
         ! is_in "$1" lint core scripts || renice -n 19 "$BASHPID" > /dev/null
         # A guest runs a whole machine on one core, with its own timeouts. It needs priority to meet
         # them.
-        ! is_in "$1" kernel mount from-drbd oldest "${by_hand[@]}" || renice -n -10 "$BASHPID" > /dev/null 2>&1 || :
+        ! is_in "$1" kernel mount{,-faults}{,-6.12} from-drbd oldest "${by_hand[@]}" || renice -n -10 "$BASHPID" > /dev/null 2>&1 || :
         time run "$1" > "$logs/$1.log" 2>&1 < /dev/null
     } 2> "$logs/$1.time" &
     running[$1]=$!

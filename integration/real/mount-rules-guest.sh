@@ -129,13 +129,16 @@ does 0 pbx-a detach /dev/nbd0
 rm /run/replctl*
 say "the holder replaces itself in place, unless the new program is broken"
 
-mkdir /run/bin
-printf '#!/bin/sh\nexec nsenter --net=/proc/1/ns/net /usr/sbin/nbd-client "$@"\n' > /run/bin/nbd-client
-chmod 755 /run/bin/nbd-client
-PATH=/run/bin:$PATH unshare --net $share/replctl --config $config --node pbx-a attach raw /dev/nbd0 2> /run/said || fail "attach: $(cat /run/said)"
-says "no NBD over netlink"
-no_holder nbd0 || fail "a holder runs without netlink"
-must put nbd0
+# Later kernels have NBD's netlink interface in every network namespace.
+if [[ $(uname -r) = 6.1.* ]]; then
+    mkdir /run/bin
+    printf '#!/bin/sh\nexec nsenter --net=/proc/1/ns/net /usr/sbin/nbd-client "$@"\n' > /run/bin/nbd-client
+    chmod 755 /run/bin/nbd-client
+    PATH=/run/bin:$PATH unshare --net $share/replctl --config $config --node pbx-a attach raw /dev/nbd0 2> /run/said || fail "attach: $(cat /run/said)"
+    says "no NBD over netlink"
+    no_holder nbd0 || fail "a holder runs without netlink"
+    must put nbd0
+fi
 does 0 pbx-a attach --read-only files /dev/nbd1
 no_holder nbd1 || fail "a read-only device has a holder"
 does 0 pbx-a detach /dev/nbd0

@@ -98,6 +98,24 @@ next_repld '[ $PPID = 1 ]'
 replctl restart --only repld --reservation 10 && fail "the restart has succeeded"
 broken "after a failed restart"
 say "the device fails when that restart's reservation has run out"
-keep_journal
-touch $share/passed
-off
+
+# A program hangs on a device without a Primary, and the host shuts down.
+install /usr/sbin/real/repld /usr/sbin/repld
+rm -r /etc/systemd/system/repld@pbx.service.d
+must systemctl daemon-reload
+must systemctl restart repld@pbx
+mounted
+must replctl demote --force
+must systemd-run -q -u caller -p RequiresMountsFor=/srv/pbx -p TimeoutStopSec=infinity \
+    dd if=/dev/zero of=/srv/pbx/file bs=4k count=1 conv=fsync
+within 10 eval 'ps -o stat= -p "$(main_pid caller)" | grep -q D'
+# This script is stopped last, and the program has no time-out.
+passed() {
+    journalctl -b -u $unit | grep -q 'the host is shutting down' || fail "the holder has not failed the device"
+    say "a shutdown fails the device that it waits for"
+    touch $share/passed
+    off
+}
+trap passed TERM
+systemctl poweroff --no-block
+within 60 false

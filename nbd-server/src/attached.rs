@@ -5,6 +5,10 @@
 //! failed. This module reads the records of `replctl attach`, `/sys` and `/proc`. It never opens a
 //! device, so it cannot block on one.
 
+#[doc(hidden)]
+pub mod holder;
+pub(crate) mod waiting;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -95,20 +99,35 @@ pub fn devices_without_holder(node: &Node) -> Vec<PathBuf> {
 }
 
 fn used_devices_under(root: &Path, node: &Node) -> Vec<UsedDevice> {
-    let records = fs::read_dir(root.join(ROOT.trim_start_matches('/')));
-    let records = records.into_iter().flatten().flatten();
-    let mut devices: Vec<_> = records
-        .filter_map(|record| UsedDevice::read(root, &record.path(), node))
+    let mut devices: Vec<_> = records(root)
+        .filter_map(|record| UsedDevice::read(root, &record, node))
         .collect();
     devices.sort_by(|a, b| a.path.cmp(&b.path));
     devices
+}
+
+fn records(root: &Path) -> impl Iterator<Item = PathBuf> {
+    let records = fs::read_dir(root.join(ROOT.trim_start_matches('/')));
+    records
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path())
 }
 
 fn read_trimmed(file: &Path) -> Option<String> {
     Some(lossy::read(file).ok()?.trim().to_owned())
 }
 
-impl UsedDevice {
+/// A device that `replctl attach` has recorded for a node.
+struct Recorded {
+    path: PathBuf,
+    volume: String,
+    /// The device's directory in `/sys`.
+    block: PathBuf,
+}
+
+impl Recorded {
     fn read(root: &Path, record: &Path, node: &Node) -> Option<Self> {
         let what = lossy::read(record.join("what")).ok()?;
         let (volume, socket) = what.trim_end().split_once('\n')?;
@@ -128,6 +147,31 @@ impl UsedDevice {
                 return None;
             }
         }
+        let volume = volume.to_owned();
+        Some(Self {
+            path,
+            volume,
+            block,
+        })
+    }
+}
+
+/// Returns the start of a `replctl` command for the node, to be typed on its host.
+fn replctl_on(config: &Config, node: &Node) -> String {
+    let host = nix::unistd::gethostname().unwrap_or_default();
+    if host == node.name.as_str() {
+        return replctl(config);
+    }
+    format!("{} --node {}", replctl(config), node.name)
+}
+
+impl UsedDevice {
+    fn read(root: &Path, record: &Path, node: &Node) -> Option<Self> {
+        let Recorded {
+            path,
+            volume,
+            block,
+        } = Recorded::read(root, record, node)?;
         let partitions = fs::read_dir(&block).ok()?.flatten().map(|e| e.path());
         let partitions = partitions.filter(|dir| dir.join("partition").exists());
         let parts: Vec<_> = partitions.chain([block.clone()]).collect();
@@ -145,7 +189,7 @@ impl UsedDevice {
         }
         Some(Self {
             path,
-            volume: volume.to_owned(),
+            volume,
             since_ms: read_trimmed(&record.join(SINCE_FILE)).and_then(|ms| ms.parse().ok()),
             mounts,
             options,
@@ -181,11 +225,7 @@ impl UsedDevice {
     pub fn finding(&self, config: &Config, node: &Node, status: Option<&Status>) -> Finding {
         let show = |path: &Path| quoted(&path.display().to_string());
         let (name, device, volume) = (&node.name, show(&self.path), quoted(&self.volume));
-        let mut replctl = replctl(config);
-        let host = nix::unistd::gethostname().unwrap_or_default();
-        if host != name.as_str() {
-            replctl += &format!(" --node {name}");
-        }
+        let replctl = replctl_on(config, node);
         let unmount = |mount_point: &PathBuf| format!("umount {}", show(mount_point));
         let mut commands: Vec<_> = self.mounts.iter().rev().map(unmount).collect();
         commands.push(format!("replctl detach {device}"));

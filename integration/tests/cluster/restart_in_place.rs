@@ -290,6 +290,46 @@ fn a_secondary_does_not_restart_if_that_could_fail_the_primarys_clients() {
 }
 
 #[test]
+fn a_node_does_not_restart_with_files_that_do_not_lead_to_its_peers() {
+    let mut scene = Scene::serving(small());
+    let file = scene.cluster.config().to_owned();
+    let good = fs::read_to_string(&file).expect("readable");
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let unused = taken.local_addr().expect("its address").to_string();
+    drop(taken);
+    let moved = |at| good.replace(&node(&scene, at).address.to_string(), &unused);
+    let edits = [
+        (0, moved(1), "pbx-b runs at"),
+        (1, moved(0), "pbx-a runs at"),
+        (2, moved(2), "may not look for pbx-c"),
+        (
+            0,
+            crate::add_node::without(&good, "pbx-c"),
+            "pbx-c is not in the file",
+        ),
+    ];
+    let refuses = |scene: &Scene, at, cause: &str| {
+        let refused = scene.cluster.ctl(at, &["restart"], BOUND).expect("it ends");
+        assert!(
+            refused.stderr.contains("nothing was restarted"),
+            "{refused:?}"
+        );
+        assert!(refused.stderr.contains(cause), "{refused:?}");
+    };
+    scene.await_caught_up(1, 0);
+    scene.await_caught_up(2, 0);
+    for (at, text, cause) in edits {
+        fs::write(&file, text).expect("written");
+        refuses(&scene, at, cause);
+    }
+    fs::write(&file, good).expect("written");
+    scene
+        .cluster
+        .expect_done(2, &["restart"])
+        .expect("restarted");
+}
+
+#[test]
 fn write_leases_and_restarts_wait_for_the_upgrade() {
     let mut scene = Scene::configured(Spec {
         nodes: vec!["pbx-a".into()],

@@ -75,6 +75,8 @@ codes! {
     NoRestart "no-restart",
     StoreMounted "store-mounted",
     DeadMount "dead-mount",
+    MountWaits "mount-waits",
+    NoHolder "no-holder",
     SocketLost "socket-lost",
     ServiceFailed "service-failed",
     NoAutoFailover "no-auto-failover",

@@ -211,12 +211,31 @@ fn send_hello(
     })
 }
 
+/// Returns the [digest](Config::digest) of the config that `to` runs with. This is no interface of
+/// the crate.
+///
+/// # Errors
+/// Fails unless `to` answers, and accepts `from` with the settings of `config`.
+#[doc(hidden)]
+pub fn config_digest(config: &Config, from: &Node, to: &Node) -> Result<[u8; 16], ClientError> {
+    let (_, answer) = open_status(config, from, to).map_err(|(_, error)| *error)?;
+    Ok(answer.digest)
+}
+
 /// Opens a status connection to `to`, and checks that the right node answers.
 pub(super) fn connect(
     config: &Config,
     from: &Node,
     to: &Node,
 ) -> Result<Stream<TcpStream>, Unanswered> {
+    open_status(config, from, to).map(|(stream, _)| stream)
+}
+
+fn open_status(
+    config: &Config,
+    from: &Node,
+    to: &Node,
+) -> Result<(Stream<TcpStream>, Hello), Unanswered> {
     let (stream, answer) = send_hello(config, from, to, &query(config, from, to))?;
     let refused = |why: String| Err((SilenceKind::Refused, failed(to, why).into()));
     if let Some(why) = answer.refusal.filter(|_| to.runs_repl_witness()) {
@@ -226,7 +245,7 @@ pub(super) fn connect(
         let node = to.name.clone();
         return Err((SilenceKind::Older, ClientError::Older { node }.into()));
     }
-    Ok(stream)
+    Ok((stream, answer))
 }
 
 /// Sends an encoded hello on a connection and returns the answer, without TLS.

@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io::{ErrorKind, Seek, SeekFrom};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use nbd_server::lossy;
@@ -80,6 +80,33 @@ pub(super) fn user(device: &Path) -> Option<String> {
     let is_taken = |error: std::io::Error| error.kind() == ErrorKind::ResourceBusy;
     let taken = "a mount in a container, a mounted partition, swap, LVM, RAID or a file system of several disks";
     opened.is_err_and(is_taken).then(|| taken.to_owned())
+}
+
+/// Returns whether a process has a block device or one of its partitions open. Only file names are
+/// compared, because the process may see `/dev` at another path.
+pub(super) fn has_open(process: &Path, device: &Path) -> bool {
+    let Some(block) = block(device) else {
+        return false;
+    };
+    let files = std::fs::read_dir(process.join("fd")).into_iter().flatten();
+    files.flatten().any(|file| {
+        let target = std::fs::read_link(file.path()).unwrap_or_default();
+        let is_named =
+            |name| block.file_name() == Some(name) || block.join(name).join("partition").exists();
+        // The name comes first, because the status of a file on a hung mount would block.
+        target.file_name().is_some_and(is_named)
+            && std::fs::metadata(file.path()).is_ok_and(|m| m.file_type().is_block_device())
+    })
+}
+
+/// Returns the name and pid of a process that has the device open.
+pub(super) fn opener(device: &Path) -> Option<String> {
+    let entries = std::fs::read_dir("/proc").ok()?.flatten();
+    let mut processes = entries.map(|entry| entry.path());
+    let process = processes.find(|process| has_open(process, device))?;
+    let name = lossy::read(process.join("comm")).ok()?;
+    let pid = process.file_name()?.display();
+    Some(format!("{} ({pid})", name.trim()))
 }
 
 /// Returns the size of a block device without opening it, or 0 if the size is unknown.

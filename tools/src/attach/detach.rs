@@ -7,10 +7,11 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use nbd_server::lossy;
 
-use super::block::user;
+use super::block::{bytes, opener, user};
 use super::holder::control;
 use super::lease::{self, Attachment};
 use super::lock::Lock;
+use super::probe::{self, Answer};
 use super::state::{Mark, State};
 use super::{Detached, Method, PAUSE, absolute, fuse, kernel, queue, server};
 use crate::Failure;
@@ -69,7 +70,7 @@ pub(crate) fn detach(args: &DetachArgs) -> Result<(), Failure> {
         let used = if args.force {
             None
         } else {
-            recorded_device_user(&state)
+            obstacle(&state, method)
         };
         let tried = match used {
             Some(user) => Err(Failure::Failed(format!(
@@ -137,10 +138,41 @@ pub(super) fn remove_device(state: &State, method: Method, force: bool) -> Resul
     Ok(())
 }
 
-/// Describes a user of the recorded device. Ignores a loop device whose number was reused.
-fn recorded_device_user(state: &State) -> Option<String> {
+/// Describes a user that a detach would cut off. If there is none, a kernel device may be
+/// disconnected already, so that no new user can come in between.
+fn obstacle(state: &State, method: Method) -> Option<String> {
+    let device = state.device();
+    // The number of a loop device may have been reused.
     if state.loop_device().exists() && fuse::live_loop_device(state).is_none() {
         return None;
     }
-    user(state.device())
+    if let Some(user) = user(device) {
+        return Some(user);
+    }
+    if !method.is_attached(state) {
+        return None;
+    }
+    let unseen = || {
+        let is_open = method == Method::Kernel && stays_connected(state);
+        is_open.then(|| "a loop device, or a process that is not visible here".to_owned())
+    };
+    // Requests on a connection that has ended for good hang until the device is disconnected.
+    let is_dead = || {
+        !state.is_held()
+            && probe::test_reads(&state.uncached_path(), bytes(device)) == Answer::Errors
+    };
+    opener(device).or_else(unseen).filter(|_| !is_dead())
+}
+
+/// Disconnects a kernel device, unless it is open. Returns whether it is. A kernel without NBD over
+/// netlink cannot tell.
+fn stays_connected(state: &State) -> bool {
+    if state.is_held() {
+        let _ = state.set(Mark::Detaching);
+    }
+    let is_open = kernel::disconnect_if_unused(state.device()).is_ok_and(|is_done| !is_done);
+    if is_open {
+        state.clear(Mark::Detaching);
+    }
+    is_open
 }

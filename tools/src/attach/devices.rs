@@ -7,7 +7,7 @@ use nbd_server::config::Node;
 use serde::{Deserialize, Serialize};
 
 use super::block::{is_read_only, mounted_at, user};
-use super::holder::control;
+use super::holder::{self, control};
 use super::lease::Attachment;
 use super::state::{State, real};
 use super::{Method, server};
@@ -94,6 +94,19 @@ fn obstacle(state: &State) -> Option<&'static str> {
         }
         None => "has no write lease: run replctl upgrade, then detach it and attach it again",
     })
+}
+
+/// Returns why a new holder would not reach the Primary, for each device of the `repld` at this NBD
+/// socket that uses another host. Such a connection ends with its holder.
+pub(crate) fn holder_obstacles(socket: &Path) -> Vec<String> {
+    let obstacle = |(state, _): (State, String)| {
+        let report = control::report(&state).filter(|r| r.connected && r.remote)?;
+        let name = report.server.or_else(|| server::primary(socket))?;
+        let why = holder::try_remote(&Attachment::of(&state)?, &name).err()?;
+        let device = state.device().display();
+        Some(format!("{device} could not reconnect to {name} ({why})"))
+    };
+    records(socket).filter_map(obstacle).collect()
 }
 
 /// Has the holder of each device of the `repld` at this NBD socket replace itself with the

@@ -1,14 +1,20 @@
 //! Passes a volume's new size on to its device on this host, and to the file system on it.
 
 use std::path::Path;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
 
 use nbd_server::admin::client::{as_it_runs, status_of};
 use nbd_server::config::Node;
 
 use super::devices::records;
+use super::holder::control;
 use super::state::State;
-use super::{Method, block, kernel, programs, run};
+use super::{Method, PAUSE, block, kernel, programs, run};
 use crate::Failure;
+
+/// How long a holder may take to grow its device.
+const HOLDER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A mounted file system that can grow, as the command that grows it.
 struct Growable {
@@ -102,11 +108,37 @@ fn grow_device(node: &Node, volume: &str, state: &State) -> Result<(), String> {
     if state.method() == Method::Fuse {
         return Err(keeps("nbdfuse cannot change it".to_owned()));
     }
-    let nbd = kernel::netlink(device, kernel::identifier(device));
-    nbd.and_then(|nbd| nbd.set_size(bytes))
-        .map_err(|error| keeps(format!("netlink: {error}")))?;
+    if state.is_held() {
+        await_holder(state, bytes)?;
+    } else {
+        let nbd = kernel::netlink(device, kernel::identifier(device));
+        nbd.and_then(|nbd| nbd.set_size_or_fail(bytes))
+            .map_err(|error| keeps(format!("netlink: {error}")))?;
+    }
     // The next process that opens the device reads its partition table. That must not be a
     // `detach` at a time when the device has no server.
     block::is_usable(device);
+    Ok(())
+}
+
+/// Waits until the holder has grown the device, and has connected it again. No other process can
+/// change the size safely.
+fn await_holder(state: &State, bytes: u64) -> Result<(), String> {
+    control::start(state).map_err(|failure| failure.to_string())?;
+    let (device, deadline) = (state.device(), Instant::now() + HOLDER_TIMEOUT);
+    let is_settled = || control::report(state).is_some_and(|r| r.connected && !r.resizing);
+    while !(block::bytes(device) >= bytes && is_settled()) {
+        let device = device.display();
+        if let Some(why) = state.failure() {
+            return Err(format!("{device} is disconnected for good: {why}"));
+        }
+        if Instant::now() >= deadline {
+            return Err(format!(
+                "{device} is not connected with the new size yet: it grows as soon as a Primary \
+                 serves it. See replctl status, then repeat this command"
+            ));
+        }
+        sleep(PAUSE / 5);
+    }
     Ok(())
 }

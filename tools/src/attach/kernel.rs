@@ -12,6 +12,7 @@ use std::time::Instant;
 
 use nbd_server::lossy;
 
+use super::block::{has_open, opener};
 use super::holder::control;
 use super::netlink::Nbd;
 use super::probe::{self, Answer};
@@ -103,33 +104,6 @@ pub(super) fn server(device: &Path) -> Option<String> {
     Some(name.trim().to_owned()).filter(|name| name != "nbd-client")
 }
 
-/// Returns whether a process has the device open. Only file names are compared, because the process
-/// may see `/dev` at another path.
-fn has_open(process: &Path, device: &Path) -> bool {
-    let mut files = fs::read_dir(process.join("fd"))
-        .into_iter()
-        .flatten()
-        .flatten();
-    files.any(|file| {
-        fs::read_link(file.path()).is_ok_and(|path| path.file_name() == device.file_name())
-    })
-}
-
-/// Returns the name and pid of a process that has the device open.
-fn opener(device: &Path) -> Option<String> {
-    let mut processes = fs::read_dir("/proc")
-        .ok()?
-        .flatten()
-        .map(|entry| entry.path());
-    let process = processes.find(|process| has_open(process, device))?;
-    let name = lossy::read(process.join("comm")).ok()?;
-    Some(format!(
-        "{} ({})",
-        name.trim(),
-        process.file_name()?.display()
-    ))
-}
-
 /// Runs `nbd-client` on a device. Some versions expect `/dev/nbd0`, others `nbd0`.
 fn client(args: &[&OsStr], device: &Path) -> Result<String, Failure> {
     let with = |name: &OsStr| run("nbd-client", &[args, &[name]].concat());
@@ -216,6 +190,19 @@ fn await_usable(device: &Path, deadline: Instant) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Disconnects the device unless something has it open. The kernel decides that in one step, and
+/// also counts users that `/proc` does not show. Returns whether the device is disconnected.
+pub(super) fn disconnect_if_unused(device: &Path) -> io::Result<bool> {
+    let nbd = netlink(device, identifier(device))?;
+    let opened = fs::File::open(device)?;
+    nbd.set_disconnect_on_close(true)?;
+    drop(opened);
+    match nbd.set_disconnect_on_close(false) {
+        Err(error) if error.kind() == ErrorKind::InvalidInput => Ok(true),
+        other => other.map(|()| false),
+    }
+}
+
 /// Detaches the device, even if the server has stopped.
 ///
 /// The kernel keeps a device until its last user closes it. With `force` that still counts as
@@ -239,7 +226,9 @@ pub(super) fn detach(device: &Path, force: bool) -> Result<Detached, Failure> {
     if force && probe::test_reads(device, bytes(device)) == Answer::Errors {
         return Ok(Detached::StillInUse);
     }
-    let user = user(device).map_or(String::new(), |user| format!(", in use by {user}"));
+    let user = user(device)
+        .or_else(|| opener(device))
+        .map_or(String::new(), |user| format!(", in use by {user}"));
     Err(Failure::Failed(format!(
         "{} is still attached{user}",
         device.display()

@@ -53,7 +53,9 @@ use lock::Lock;
 use state::State;
 
 pub(crate) use detach::{DetachArgs, detach};
-pub(crate) use devices::{Attached, attached, devices, fail_waiting, in_use, replace_holders};
+pub(crate) use devices::{
+    Attached, attached, devices, fail_waiting, holder_obstacles, in_use, replace_holders,
+};
 pub(crate) use growth::{check_growable, follow_resize};
 pub(crate) use holder::{HoldArgs, hold};
 

@@ -26,12 +26,16 @@ const RECONFIGURE: u8 = 3;
 const INDEX: u16 = 1;
 const SIZE_BYTES: u16 = 2;
 const BLOCK_SIZE_BYTES: u16 = 3;
+const TIMEOUT: u16 = 4;
 const SERVER_FLAGS: u16 = 5;
+const CLIENT_FLAGS: u16 = 6;
 const SOCKETS: u16 = 7;
 const DEAD_CONN_TIMEOUT: u16 = 8;
 const BACKEND_IDENTIFIER: u16 = 10;
 const SOCK_ITEM: u16 = 1;
 const SOCK_FD: u16 = 1;
+
+const DISCONNECT_ON_CLOSE: u64 = 1 << 1;
 
 /// How long requests wait for a new connection. The kernel has no value for "without limit".
 const WAIT_SECONDS: u64 = u32::MAX as u64;
@@ -112,10 +116,31 @@ impl Nbd {
         self.send(RECONFIGURE, &number(DEAD_CONN_TIMEOUT, seconds))
     }
 
-    /// Sets the size. Call it only while the server answers: newer kernels first wait for all
-    /// requests, and accept no new connection meanwhile.
+    /// Sets the size. Newer kernels first wait for all requests, and accept no other netlink command
+    /// meanwhile. So the connection must be one that cannot end.
     pub(super) fn set_size(&self, bytes: u64) -> io::Result<()> {
         self.send(RECONFIGURE, &number(SIZE_BYTES, bytes))
+    }
+
+    /// Sets the size of a device that never reconnects. If its connection ends meanwhile, a request
+    /// time-out fails the device, which ends the kernel's wait.
+    pub(super) fn set_size_or_fail(&self, bytes: u64) -> io::Result<()> {
+        /// The kernel's own default, which the requests in flight already have.
+        const SECONDS: u64 = 30;
+        self.send(RECONFIGURE, &number(TIMEOUT, SECONDS))?;
+        // The kernel applies the size first, and the time-out only after a success.
+        let no_timeout = number(TIMEOUT, 0);
+        let both = [number(SIZE_BYTES, bytes), no_timeout.clone()].concat();
+        self.send(RECONFIGURE, &both).inspect_err(|_| {
+            let _ = self.send(RECONFIGURE, &no_timeout);
+        })
+    }
+
+    /// Sets whether the kernel disconnects the device when its last user closes it. Fails with
+    /// [`io::ErrorKind::InvalidInput`] if the device was disconnected.
+    pub(super) fn set_disconnect_on_close(&self, is_on: bool) -> io::Result<()> {
+        let flags = if is_on { DISCONNECT_ON_CLOSE } else { 0 };
+        self.send(RECONFIGURE, &number(CLIENT_FLAGS, flags))
     }
 
     /// Disconnects the device, which fails all its requests. Blocks while the connection is open

@@ -72,6 +72,11 @@ pub(super) fn is_primary(socket: &Path) -> bool {
     status(socket).is_some_and(|status| status.role == admin::Role::Primary)
 }
 
+/// Returns the Primary according to the `repld` that has this NBD socket.
+pub(super) fn primary(socket: &Path) -> Option<String> {
+    status(socket)?.primary
+}
+
 /// Returns whether the `repld` that has this NBD socket is a Primary in a reserved restart.
 pub(super) fn is_restarting(socket: &Path) -> bool {
     let restart = socket.parent().and_then(nbd_server::restart::current);

@@ -8,6 +8,8 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use nbd_server::admin::lease::KnownRecord;
+use nbd_server::attached::holder::{LOCK_FILE, REPORT_FILE, Report};
 use nbd_server::attached::{FAILED_FILE, HOLDER_FILE, ROOT, SINCE_FILE, device_of, now_ms};
 
 use super::{AttachRequest, Method, kernel};
@@ -15,6 +17,9 @@ use crate::Failure;
 
 /// The contents of the file `what` after a forced detach. For an attached device it has two lines.
 const FORCE_DETACHED: &str = "taken away\n";
+
+/// The file with the newest committed record that a holder has learnt.
+const KNOWN_FILE: &str = "known-record";
 
 /// An empty file in the record.
 #[derive(Debug, Clone, Copy)]
@@ -25,6 +30,8 @@ pub(super) enum Mark {
     Committed,
     /// A forced detach was put off. The device fails unless `repld` completes its restart.
     FailAfterRestart,
+    /// `detach` has asked the kernel to disconnect the device if nothing has it open.
+    Detaching,
 }
 
 impl Mark {
@@ -33,6 +40,7 @@ impl Mark {
             Self::Held => HOLDER_FILE,
             Self::Committed => "committed",
             Self::FailAfterRestart => "fail-after-restart",
+            Self::Detaching => "detaching",
         }
     }
 }
@@ -76,6 +84,10 @@ impl State {
     #[cfg(test)]
     pub(super) fn name(&self) -> &str {
         self.dir.file_name().and_then(|name| name.to_str()).unwrap()
+    }
+
+    pub(super) fn dir(&self) -> &Path {
+        &self.dir
     }
 
     pub(super) fn device(&self) -> &Path {
@@ -195,6 +207,21 @@ impl State {
         fs::read_to_string(self.dir.join(FAILED_FILE)).ok()
     }
 
+    pub(super) fn record_report(&self, report: &Report) -> io::Result<()> {
+        self.replace(&self.report(), &serde_json::to_string(report)?)
+    }
+
+    /// Saves the known record for the next holder, which names an older one if this fails.
+    pub(super) fn record_known(&self, known: KnownRecord) {
+        if let Ok(text) = serde_json::to_string(&known) {
+            let _ = self.replace(&self.dir.join(KNOWN_FILE), &text);
+        }
+    }
+
+    pub(super) fn known_record(&self) -> Option<KnownRecord> {
+        serde_json::from_slice(&fs::read(self.dir.join(KNOWN_FILE)).ok()?).ok()
+    }
+
     /// Replaces a file of the record, so that no reader sees a part of it.
     pub(super) fn replace(&self, file: &Path, text: &str) -> io::Result<()> {
         let mut new = tempfile::NamedTempFile::new_in(&self.dir)?;
@@ -282,12 +309,12 @@ impl State {
 
     /// Returns the file that the running holder locks.
     pub(super) fn holder_lock(&self) -> PathBuf {
-        self.dir.join("lock")
+        self.dir.join(LOCK_FILE)
     }
 
     /// Returns the file with the holder's report.
     pub(super) fn report(&self) -> PathBuf {
-        self.dir.join("report")
+        self.dir.join(REPORT_FILE)
     }
 
     /// Returns the file with the output of nbdfuse, or of a holder that is no unit.

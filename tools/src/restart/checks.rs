@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use nbd_server::admin::client::Client;
+use nbd_server::admin::client::{Client, report_of};
 use nbd_server::admin::service::{Phase, ServiceRequest, ServiceView};
 use nbd_server::admin::{Connection, ExitCode, Membership, Request, Response, Role, Status};
 use nbd_server::config::{Config, Node};
-use nbd_server::pacemaker;
+use nbd_server::{pacemaker, running};
 
-use super::{POLL, no_keeper, refusal};
+use super::{POLL, no_keeper, peers, refusal};
 use crate::{Failure, attach, failover};
 
 /// The first feature level with reservations.
@@ -18,12 +18,15 @@ const RESERVATION_LEVEL: u16 = 2;
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn run(config: &Config, node: &Node, status: &Status) -> Result<(), Failure> {
+    let running = running::find(&config.file, &node.name).map(|daemon| daemon.config);
+    peers::check((config, running.as_ref()), node, status)?;
     if status.role != Role::Primary {
         return check_majority(config, node, status);
     }
     // Below that level `repld` itself refuses, and its advice has to come first.
     if status.feature_level >= Some(RESERVATION_LEVEL) {
         check_devices(node)?;
+        check_owners(config, running.as_ref(), node)?;
         check_service(config, node, status)?;
     }
     Ok(())
@@ -42,7 +45,7 @@ fn check_majority(config: &Config, node: &Node, status: &Status) -> Result<(), F
         }
     };
     // The Primary's connections decide. This node's own are the next best evidence.
-    if keeps_majority(ask().as_deref().unwrap_or(status), &node.name) {
+    if keeps_majority(ask().as_deref().unwrap_or(status), &[&node.name]) {
         return Ok(());
     }
     let text = format!(
@@ -55,7 +58,7 @@ fn check_majority(config: &Config, node: &Node, status: &Status) -> Result<(), F
 }
 
 /// Whether the voters that are connected according to `status` are a majority without `absent`.
-fn keeps_majority(status: &Status, absent: &str) -> bool {
+pub(super) fn keeps_majority(status: &Status, absent: &[&str]) -> bool {
     let peers = status.peers.iter().map(|peer| {
         let is_up = peer.connection == Connection::Connected;
         (&peer.name, peer.membership, is_up)
@@ -63,8 +66,11 @@ fn keeps_majority(status: &Status, absent: &str) -> bool {
     let nodes = peers.chain([(&status.node, status.membership, true)]);
     let votes = |how| matches!(how, Some(Membership::Member | Membership::Dropped));
     let voters: Vec<_> = nodes.filter(|(_, how, _)| votes(*how)).collect();
-    let left = voters.iter().filter(|(name, _, up)| *up && *name != absent);
-    voters.iter().all(|(name, ..)| *name != absent) || left.count() * 2 > voters.len()
+    let is_absent = |name: &String| absent.contains(&name.as_str());
+    let left = voters
+        .iter()
+        .filter(|(name, _, up)| *up && !is_absent(name));
+    !voters.iter().any(|(name, ..)| is_absent(name)) || left.count() * 2 > voters.len()
 }
 
 /// Refuses if a device of this host would not get its connection back.
@@ -81,6 +87,52 @@ fn check_devices(node: &Node) -> Result<(), Failure> {
     let text = format!(
         "{}. Or move the service to another host first",
         obstacles.join(". ")
+    );
+    Err(refusal(ExitCode::InUse, &text))
+}
+
+/// Refuses if the next `repld` would not take a device back, of this host or of another one.
+fn check_owners(file: &Config, running: Option<&Config>, node: &Node) -> Result<(), Failure> {
+    let listens = running.and_then(|config| config.node(&node.name).ok());
+    let listens = listens.map_or(node.nbd_listen, |(_, running)| running.nbd_listen);
+    let (report, path) = (report_of(node)?, file.file.display());
+    for lease in report
+        .write_leases
+        .iter()
+        .filter(|l| l.connected == Some(true))
+    {
+        let (volume, owner) = (
+            &lease.volume,
+            lease.owner.as_deref().unwrap_or("another host"),
+        );
+        let why = if file.is_read_only(volume) {
+            format!("{path} makes the volume read-only")
+        } else if owner != node.name && (listens.is_none() || listens != node.nbd_listen) {
+            format!(
+                "nbd_listen of {} is changed or missing in {path}",
+                node.name
+            )
+        } else {
+            continue;
+        };
+        let text = format!(
+            "in use: volume {volume}: its device on {owner} could not reconnect, because {why}. \
+             Undo that edit, or detach the device first"
+        );
+        return Err(refusal(ExitCode::InUse, &text));
+    }
+    Ok(())
+}
+
+/// Refuses if the next holder of a device would not reach the Primary on another host.
+pub(super) fn check_holders(node: &Node) -> Result<(), Failure> {
+    let obstacles = attach::holder_obstacles(&node.nbd_socket());
+    if obstacles.is_empty() {
+        return Ok(());
+    }
+    let text = format!(
+        "in use: {}. Correct the config on this host, or detach the device first",
+        obstacles.join("; ")
     );
     Err(refusal(ExitCode::InUse, &text))
 }
@@ -153,12 +205,12 @@ mod tests {
         for peer in &mut status.peers {
             peer.membership = Some(Membership::Member);
         }
-        assert!(!keeps_majority(&status, "pbx-b"));
-        assert!(keeps_majority(&status, "pbx-c"));
+        assert!(!keeps_majority(&status, &["pbx-b"]));
+        assert!(keeps_majority(&status, &["pbx-c"]));
         status.peers[1].connection = Connection::Connected;
-        assert!(keeps_majority(&status, "pbx-b"));
+        assert!(keeps_majority(&status, &["pbx-b"]));
         status.peers[1].membership = Some(Membership::Out);
-        assert!(!keeps_majority(&status, "pbx-b"));
-        assert!(keeps_majority(&status, "pbx-c"));
+        assert!(!keeps_majority(&status, &["pbx-b"]));
+        assert!(keeps_majority(&status, &["pbx-c"]));
     }
 }

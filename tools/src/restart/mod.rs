@@ -5,6 +5,7 @@
 //! `auto-failover` and the holders of the devices each execute their new program in place.
 
 mod checks;
+mod peers;
 
 use std::time::{Duration, Instant};
 
@@ -50,6 +51,9 @@ pub(crate) fn run(config: &Config, node: &Node, args: &RestartArgs) -> Result<()
     let before = before.transpose()?;
     if let Some(status) = before.as_ref().filter(|_| !args.force) {
         checks::run(config, node, status)?;
+    }
+    if wanted(Program::Attach) && !args.force {
+        checks::check_holders(node)?;
     }
     let keeper = failover::Running::find(node).filter(|_| wanted(Program::AutoFailover));
     if let Some(keeper) = &keeper {

@@ -10,6 +10,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::mpsc::Sender;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::socket::{setsockopt, sockopt};
 
 use super::servers::Transport;
 use super::{Event, relay, say, spawn};
@@ -33,6 +34,7 @@ impl Connection {
                 kernel
             }
         });
+        never_block_sender(&connection.0);
         let watched = connection.0.try_clone()?;
         spawn("connection", move || {
             while !has_ended(&watched, PollTimeout::NONE) {}
@@ -43,6 +45,23 @@ impl Connection {
 
     pub(super) fn has_ended(&self) -> bool {
         has_ended(&self.0, PollTimeout::ZERO)
+    }
+}
+
+/// Gives a socket room for all requests that the kernel can have in flight.
+///
+/// A signal interrupts a request only while that waits for room. Since Linux 6.14 the kernel fails
+/// such a partly sent request if the connection ends, instead of sending it again. The size is only
+/// a limit: the device's queue bounds the memory in use.
+pub(super) fn never_block_sender(socket: &UnixStream) {
+    /// The kernel doubles this.
+    const SEND_BUFFER_BYTES: usize = 512 << 20;
+    if let Err(error) = setsockopt(socket, sockopt::SndBufForce, &SEND_BUFFER_BYTES) {
+        let _ = setsockopt(socket, sockopt::SndBuf, &SEND_BUFFER_BYTES);
+        say(&format!(
+            "the holder cannot enlarge the send buffer ({error}), so a write may fail when the \
+             connection ends; it needs CAP_NET_ADMIN"
+        ));
     }
 }
 

@@ -11,15 +11,14 @@ use std::process::Child;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use nbd_server::attached::holder::{self, Report, write_lock};
 use nbd_server::attached::now_ms;
 use nbd_server::early_start::parent_of;
 use nbd_server::lossy;
 use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, fcntl};
-use nix::libc;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use serde::{Deserialize, Serialize};
 
 use super::process;
 use crate::Failure;
@@ -33,40 +32,6 @@ const PAUSE: Duration = Duration::from_millis(10);
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a holder may take to obey a signal before it is killed, and to exit after that.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The holder's account of its device. An update may leave the holder older than the reader.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(in crate::attach) struct Report {
-    /// When the holder's program began, as returned by [`now_ms`].
-    pub(super) started_ms: u64,
-    /// Whether the kernel has a connection.
-    pub(in crate::attach) connected: bool,
-    /// Whether the current or last connection leads to another host.
-    pub(in crate::attach) remote: bool,
-    /// Whether the device belongs to an early start that is not committed yet.
-    pub(in crate::attach) provisional: bool,
-    /// Why the last attempt to connect has failed; empty if none has.
-    pub(in crate::attach) problem: String,
-    /// When and why a replacement in place has failed.
-    pub(super) not_replaced: Option<(u64, String)>,
-}
-
-impl Report {
-    pub(super) fn write(&self, state: &State) -> io::Result<()> {
-        state.replace(&state.report(), &serde_json::to_string(self)?)
-    }
-}
-
-fn write_lock() -> libc::flock {
-    libc::flock {
-        l_type: libc::F_WRLCK as libc::c_short,
-        l_whence: 0,
-        l_start: 0,
-        l_len: 0,
-        l_pid: 0,
-    }
-}
 
 /// Makes this process the device's holder. Returns `None` if the device has one, or has no record.
 pub(super) fn lock(state: &State) -> io::Result<Option<File>> {
@@ -83,10 +48,7 @@ pub(super) fn lock(state: &State) -> io::Result<Option<File>> {
 
 /// Returns the pid of the running holder. It is 0 for one outside this PID namespace.
 fn pid(state: &State) -> Option<i32> {
-    let mut lock = write_lock();
-    let file = File::open(state.holder_lock()).ok()?;
-    fcntl(&file, FcntlArg::F_GETLK(&mut lock)).ok()?;
-    (i32::from(lock.l_type) != libc::F_UNLCK).then_some(lock.l_pid)
+    holder::pid(state.dir())
 }
 
 fn signal(state: &State, signal: Signal) {
@@ -97,9 +59,7 @@ fn signal(state: &State, signal: Signal) {
 
 /// Returns the report of the device's holder, or `None` if no holder runs.
 pub(in crate::attach) fn report(state: &State) -> Option<Report> {
-    pid(state)?;
-    let text = std::fs::read(state.report()).unwrap_or_default();
-    Some(serde_json::from_slice(&text).unwrap_or_default())
+    Report::read(state.dir())
 }
 
 /// Waits until `look` has a result, but no longer than `timeout`.
@@ -248,6 +208,13 @@ pub(in crate::attach) fn fail(state: &State, why: &str) {
 
 fn end(state: &State, first: Signal) {
     for next in [first, Signal::SIGKILL] {
+        if next == Signal::SIGKILL {
+            // A size change would wait for ever for the requests of a killed holder.
+            let is_resizing = || report(state).is_some_and(|report| report.resizing);
+            if await_some(START_TIMEOUT, || (!is_resizing()).then_some(())).is_none() {
+                return;
+            }
+        }
         signal(state, next);
         if await_some(STOP_TIMEOUT, || pid(state).is_none().then_some(())).is_some() {
             return;

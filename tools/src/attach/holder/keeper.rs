@@ -61,8 +61,6 @@ pub(super) enum Step {
     Open,
     /// Record that the writes of the early start are committed.
     Commit,
-    /// Grow the device to this size, if it is smaller.
-    Grow(u64),
     /// Fail the device for this reason.
     Fail(String),
 }
@@ -88,15 +86,21 @@ pub(super) struct Keeper {
     served_at: Instant,
     /// The early phase that the device belongs to, until it was seen to be committed.
     early_since_ms: Option<u64>,
+    /// The size of the export on the current or last connection.
+    bytes: u64,
+    /// Whether the volume is larger than that. Only a new connection can change the device's size.
+    is_outgrown: bool,
 }
 
 impl Keeper {
-    pub(super) fn new(wire: Wire, early_since_ms: Option<u64>, now: Instant) -> Self {
+    pub(super) fn new(wire: Wire, early_since_ms: Option<u64>, bytes: u64, now: Instant) -> Self {
         Self {
             wire,
             server: Server::Local,
             served_at: now,
             early_since_ms,
+            bytes,
+            is_outgrown: false,
         }
     }
 
@@ -131,6 +135,7 @@ impl Keeper {
         Some(match self.wire {
             Wire::New => Job::Open,
             Wire::Unknown | Wire::Lost if !self.is_provisional() => Job::Open,
+            Wire::Connected if self.is_outgrown => Job::Open,
             _ => Job::Status,
         })
     }
@@ -160,7 +165,12 @@ impl Keeper {
             return Step::Nothing;
         }
         self.served_at = now;
-        sight.bytes.map_or(Step::Nothing, Step::Grow)
+        self.is_outgrown = sight.bytes > Some(self.bytes);
+        if self.is_outgrown {
+            Step::Open
+        } else {
+            Step::Nothing
+        }
     }
 
     /// The device's cache holds the early writes. Unless those are committed, a new connection
@@ -187,15 +197,17 @@ impl Keeper {
 
     /// Handles a failed [`Job::Open`]. Only the device's own server and a serving Primary are ever
     /// opened, so a stale node cannot fail the device.
-    pub(super) fn refused(&self, server: &Server, error: &OpenError, now: Instant) -> Step {
+    pub(super) fn refused(&mut self, server: &Server, error: &OpenError, now: Instant) -> Step {
         if error.is_final() && self.wants(server, now) {
             return Step::Fail(error.to_string());
         }
+        self.is_outgrown = false;
         Step::Nothing
     }
 
     /// Records that the kernel has taken a connection.
-    pub(super) fn connected(&mut self, server: Server, now: Instant) {
+    pub(super) fn connected(&mut self, server: Server, bytes: u64, now: Instant) {
+        (self.bytes, self.is_outgrown) = (bytes, false);
         (self.wire, self.server, self.served_at) = (Wire::Connected, server, now);
     }
 

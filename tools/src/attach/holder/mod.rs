@@ -9,24 +9,32 @@
 //! | [`keeper`] | decides, without I/O |
 //! | [`servers`] | asks the servers for their status and for connections |
 //! | [`connection`], [`relay`] | the kernel's socket, and TCP and TLS behind it |
+//! | [`bridge`] | the kernel's connection while the size changes |
+//! | [`shutdown`] | notices that the host's shutdown waits for the device |
 //! | [`process`] | memory protection, signals, replacement in place |
 //! | [`control`] | starts, queries and stops a holder from another process |
 
+mod bridge;
 mod connection;
 pub(super) mod control;
 mod keeper;
 mod process;
 mod relay;
 mod servers;
+mod shutdown;
 
 use std::io::{self, ErrorKind, Write};
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use nbd_server::admin::lease::KnownRecord;
+use nbd_server::attached::holder::Report;
 use nbd_server::attached::now_ms;
 use nbd_server::nbd::client::ExportDetails;
 use nbd_server::nbd::protocol::TransmissionFlags;
@@ -36,10 +44,12 @@ use super::netlink::{Geometry, Nbd};
 use super::state::{Mark, State};
 use super::{block, kernel, queue, server};
 use crate::Failure;
+use bridge::Bridge;
 use connection::Connection;
-use control::Report;
 use keeper::{Job, Keeper, Server, Sight, Step, Wire};
 use servers::{Opened, Servers, Transport};
+
+pub(super) use servers::try_remote;
 
 /// The stack of each thread. All of it is locked in memory.
 const STACK_BYTES: usize = 256 << 10;
@@ -47,6 +57,9 @@ const STACK_BYTES: usize = 256 << 10;
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause between two offers of a connection.
 const HAND_OVER_PAUSE: Duration = Duration::from_millis(10);
+
+const DETACHED: &str = "it was detached";
+const SHUTTING_DOWN: &str = "the host is shutting down";
 
 /// Keeps a device of replctl attach connected
 #[derive(Debug, Args)]
@@ -64,6 +77,9 @@ enum Event {
     Opened(Server, Opened),
     /// The connection or the record may have changed.
     Check,
+    /// The kernel has ended the change to this size.
+    Resized(u64, io::Result<()>),
+    BlocksShutdown,
     Replace,
     Stop,
 }
@@ -97,13 +113,29 @@ pub(crate) fn hold(args: &HoldArgs) -> Result<(), Failure> {
     holder.fail(&why).map_err(failed)
 }
 
+/// A size change that the kernel has not ended yet. It may hold the lock of netlink, so the holder
+/// must not use netlink, and must not exit.
+struct Resize {
+    bridge: Bridge,
+    /// The signals to obey afterwards.
+    deferred: Vec<Event>,
+}
+
 struct Holder {
     state: State,
     attachment: Attachment,
     nbd: Nbd,
     keeper: Keeper,
     servers: Servers,
+    /// The connection to the server, which the kernel uses directly or through the bridge.
     connection: Option<Connection>,
+    /// Whether there is a connection, for [`shutdown::watch`].
+    is_connected: Arc<AtomicBool>,
+    resize: Option<Resize>,
+    /// A size that the kernel has refused, and that is not offered again.
+    refused_bytes: u64,
+    /// The known record that is in the device's record.
+    known: Option<KnownRecord>,
     events: Sender<Event>,
     program: PathBuf,
     /// The report that is in the record.
@@ -131,13 +163,23 @@ impl Holder {
         };
         let early = attachment.lease.early_since_ms;
         let early = early.filter(|_| !state.has(Mark::Committed));
+        let (known, is_connected) = (state.known_record(), Arc::<AtomicBool>::default());
+        shutdown::watch(
+            state.device().to_owned(),
+            Arc::clone(&is_connected),
+            events.clone(),
+        )?;
         Ok(Self {
             nbd: kernel::netlink(state.device(), Some(attachment.identifier()))?,
-            keeper: Keeper::new(wire, early, Instant::now()),
-            servers: Servers::new(&attachment, events.clone())?,
+            keeper: Keeper::new(wire, early, block::bytes(state.device()), Instant::now()),
+            servers: Servers::new(&attachment, known, events.clone())?,
             program: process::program()?,
             report: Report::default(),
             is_last_attempt: false,
+            is_connected,
+            resize: None,
+            refused_bytes: 0,
+            known,
             state,
             attachment,
             connection,
@@ -170,10 +212,18 @@ impl Holder {
         }
     }
 
-    /// Notices a detach, and the end of the connection.
+    /// Notices a detach and the end of the connection, and saves the known record.
     fn check(&mut self) -> Result<(), Fatal> {
         if let Some(why) = self.state.failure() {
             return Err(Fatal(why));
+        }
+        if let Some(known) = self
+            .servers
+            .known_record()
+            .filter(|k| Some(*k) != self.known)
+        {
+            self.known = Some(known);
+            self.state.record_known(known);
         }
         if self.connection.as_ref().is_some_and(Connection::has_ended) {
             self.disconnect();
@@ -192,10 +242,18 @@ impl Holder {
 
     /// Checks that the device is still this attachment's, and makes its requests wait.
     fn confirm_device(&self) -> Result<(), Fatal> {
+        if self.resize.is_some() {
+            return Ok(());
+        }
         let waits = self.nbd.set_waiting(true);
         let is_gone = waits.is_err_and(|error| error.kind() == ErrorKind::InvalidInput);
         if is_gone || !self.attachment.is_behind(self.device()) {
-            return Err(Fatal("another program has disconnected it".to_owned()));
+            let why = if self.state.has(Mark::Detaching) {
+                DETACHED
+            } else {
+                "another program has disconnected it"
+            };
+            return Err(Fatal(why.to_owned()));
         }
         Ok(())
     }
@@ -222,7 +280,8 @@ impl Holder {
                     _ if !self.keeper.wants(&server, now) => Ok(()),
                     Ok((transport, details)) => self.adopt(server, transport, &details),
                     Err(error) => {
-                        self.take(self.keeper.refused(&server, &error, now), &server)?;
+                        let step = self.keeper.refused(&server, &error, now);
+                        self.take(step, &server)?;
                         if self.is_last_attempt {
                             return Err(Fatal("repld did not return from its restart".to_owned()));
                         }
@@ -232,6 +291,18 @@ impl Holder {
                 }
             }
             Event::Check => Ok(()),
+            Event::Resized(bytes, result) => {
+                self.end_resize(bytes, result);
+                Ok(())
+            }
+            Event::BlocksShutdown => Err(Fatal(SHUTTING_DOWN.to_owned())),
+            Event::Stop if self.resize.is_some() && !self.state.is_held() => {
+                Err(Fatal(DETACHED.to_owned()))
+            }
+            Event::Replace | Event::Stop if let Some(resize) = &mut self.resize => {
+                resize.deferred.push(event);
+                Ok(())
+            }
             Event::Replace => {
                 self.replace();
                 Ok(())
@@ -249,12 +320,6 @@ impl Holder {
                 let _ = self.state.set(Mark::Committed);
                 self.publish(|_| ());
             }
-            Step::Grow(bytes) if bytes > block::bytes(self.device()) => {
-                if self.nbd.set_size(bytes).is_ok() {
-                    self.say(&format!("has grown to {bytes} bytes"));
-                }
-            }
-            Step::Grow(_) => {}
             Step::Fail(why) => return Err(Fatal(why)),
         }
         Ok(())
@@ -276,11 +341,13 @@ impl Holder {
         };
         if self.keeper.wire() == Wire::New {
             self.create(&connection, details)?;
-        } else if !self.hand_over(&connection, details)? {
+        } else if let Err(problem) = self.hand_over(&connection, details)? {
+            self.publish(|report| report.problem = problem);
             return Ok(());
         }
         self.connection = Some(connection);
-        self.keeper.connected(server, Instant::now());
+        self.keeper
+            .connected(server, details.size_bytes, Instant::now());
         self.is_last_attempt = false;
         self.state.clear(Mark::FailAfterRestart);
         let _ = self.state.record_time();
@@ -296,20 +363,25 @@ impl Holder {
             flags: queue::without_write_cache(details.flags),
         };
         let device = self.device();
-        let connected = self.nbd.connect(connection.as_fd(), geometry);
-        connected.map_err(|error| Fatal(kernel::refusal(device, &error)))?;
+        // Newer kernels change this only after all requests have ended, so it has to come first.
         if let Err(error) = kernel::resend_soon(device, true) {
             self.say(&format!(
                 "may pause for 30 s after a reconnection: cannot set queue/io_timeout: {error}"
             ));
         }
+        let connected = self.nbd.connect(connection.as_fd(), geometry);
+        connected.map_err(|error| Fatal(kernel::refusal(device, &error)))?;
         let pid = kernel::attaching_pid(device).unwrap_or_default();
         let recorded = self.state.record_pid(&pid);
         recorded.map_err(|failure| Fatal(failure.to_string()))
     }
 
-    /// Replaces the kernel's connection. Returns whether the kernel has taken the new one.
-    fn hand_over(&mut self, new: &Connection, details: &ExportDetails) -> Result<bool, Fatal> {
+    /// Replaces the kernel's connection. The inner error says why the new one is not in use.
+    fn hand_over(
+        &mut self,
+        new: &Connection,
+        details: &ExportDetails,
+    ) -> Result<Result<(), String>, Fatal> {
         // The kernel ignores the size and the flags of a later connection.
         if details.size_bytes < block::bytes(self.device()) {
             return Err(Fatal("its volume has become smaller".to_owned()));
@@ -319,21 +391,70 @@ impl Holder {
         }
         self.disconnect();
         self.confirm_device()?;
+        let bytes = details.size_bytes;
+        Ok(match &self.resize {
+            Some(resize) => resize.bridge.add(new.as_fd()).map_err(|e| e.to_string()),
+            None if bytes > block::bytes(self.device()) && bytes != self.refused_bytes => {
+                self.begin_resize(new, bytes)
+            }
+            None => self.offer(new.as_fd()),
+        })
+    }
+
+    /// Gives the kernel a socket in place of the one that has just been ended.
+    fn offer(&self, socket: BorrowedFd<'_>) -> Result<(), String> {
         let deadline = Instant::now() + HAND_OVER_TIMEOUT;
-        let problem = loop {
-            match self.nbd.reconnect(new.as_fd()) {
-                Ok(true) => return Ok(true),
+        loop {
+            match self.nbd.reconnect(socket) {
+                Ok(true) => return Ok(()),
                 Ok(false) if Instant::now() < deadline => sleep(HAND_OVER_PAUSE),
                 Ok(false) => {
-                    break "the kernel still uses its connection to a repld that does not answer; \
-                           kill that repld"
-                        .to_owned();
+                    return Err(
+                        "the kernel still uses its connection to a repld that does not \
+                                answer; kill that repld"
+                            .to_owned(),
+                    );
                 }
-                Err(error) => break format!("the kernel refuses the new connection: {error}"),
+                Err(error) => {
+                    return Err(format!("the kernel refuses the new connection: {error}"));
+                }
             }
-        };
-        self.publish(|report| report.problem = problem);
-        Ok(false)
+        }
+    }
+
+    /// Connects the kernel through a bridge, and changes the size. [`Event::Resized`] follows.
+    fn begin_resize(&mut self, new: &Connection, bytes: u64) -> Result<(), String> {
+        let failed = |error: io::Error| format!("cannot change the size: {error}");
+        let identifier = Some(self.attachment.identifier());
+        let nbd = kernel::netlink(self.device(), identifier).map_err(failed)?;
+        let bridge = Bridge::start().map_err(failed)?;
+        bridge.add(new.as_fd()).map_err(failed)?;
+        self.offer(bridge.as_fd())?;
+        // Other programs must know not to kill this one before the kernel depends on it.
+        let deferred = Vec::new();
+        self.resize = Some(Resize { bridge, deferred });
+        self.publish(|_| ());
+        let events = self.events.clone();
+        let resize = move || drop(events.send(Event::Resized(bytes, nbd.set_size(bytes))));
+        spawn("resize", resize).map_err(|error| {
+            self.resize = None;
+            failed(error)
+        })
+    }
+
+    /// Ends the bridge and its connection. The next connection goes to the kernel directly.
+    fn end_resize(&mut self, bytes: u64, result: io::Result<()>) {
+        match result {
+            Ok(()) => self.say(&format!("has grown to {bytes} bytes")),
+            Err(error) => {
+                self.refused_bytes = bytes;
+                self.say(&format!("cannot grow to {bytes} bytes: {error}"));
+            }
+        }
+        for event in self.resize.take().into_iter().flat_map(|r| r.deferred) {
+            let _ = self.events.send(event);
+        }
+        self.disconnect();
     }
 
     fn replace(&mut self) {
@@ -356,7 +477,7 @@ impl Holder {
         // No holder follows this one, and requests that wait would block the shutdown.
         if process::is_shutting_down() {
             if self.connection.is_none() || *self.keeper.server() != Server::Local {
-                return Err(Fatal("the host is shutting down".to_owned()));
+                return Err(Fatal(SHUTTING_DOWN.to_owned()));
             }
             let _ = self.nbd.set_waiting(false);
         }
@@ -367,6 +488,10 @@ impl Holder {
     fn fail(mut self, why: &str) -> io::Result<()> {
         self.state.record_failure(why);
         self.connection = None;
+        // The disconnection has to wait for the size change, and that for the requests.
+        if let Some(resize) = &mut self.resize {
+            resize.bridge.fail_requests();
+        }
         if self.attachment.is_behind(self.device()) {
             self.nbd.disconnect()?;
         }
@@ -376,15 +501,23 @@ impl Holder {
 
     /// Writes the report to the record, if it has changed.
     fn publish(&mut self, change: impl FnOnce(&mut Report)) {
+        let server = match self.keeper.server() {
+            Server::Local => None,
+            Server::Remote(name) => Some(name.clone()),
+        };
         let mut report = Report {
             connected: self.connection.is_some(),
-            remote: *self.keeper.server() != Server::Local,
+            remote: server.is_some(),
+            server,
+            stays_local: self.attachment.follows.is_none(),
+            resizing: self.resize.is_some(),
             provisional: self.keeper.is_provisional(),
             ..self.report.clone()
         };
+        self.is_connected.store(report.connected, Ordering::Relaxed);
         change(&mut report);
         if report != self.report {
-            let _ = report.write(&self.state);
+            let _ = self.state.record_report(&report);
             self.report = report;
         }
     }

@@ -11,7 +11,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use nbd_server::admin::client::Client;
-use nbd_server::admin::{Request, Response, Role, Status};
+use nbd_server::admin::lease::KnownRecord;
+use nbd_server::admin::{Report, Request, Response, Role};
 use nbd_server::config::{Config, Node, NodeRole};
 use nbd_server::nbd::client::ExportDetails;
 use nbd_server::nbd::client::claim::{self, OpenError};
@@ -92,6 +93,21 @@ impl Latest {
     }
 }
 
+/// The newest committed record that any server has reported for the lease (protocol W3).
+#[derive(Clone)]
+struct Known(Arc<Mutex<Option<KnownRecord>>>);
+
+impl Known {
+    fn get(&self) -> Option<KnownRecord> {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn raise(&self, record: Option<KnownRecord>) {
+        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        *known = record.max(*known);
+    }
+}
+
 /// The thread of one server.
 struct Worker {
     jobs: Sender<Job>,
@@ -103,12 +119,17 @@ struct Worker {
 pub(super) struct Servers {
     attachment: Attachment,
     network: Latest,
+    known: Known,
     workers: BTreeMap<Server, Worker>,
     events: Sender<Event>,
 }
 
 impl Servers {
-    pub(super) fn new(attachment: &Attachment, events: Sender<Event>) -> io::Result<Self> {
+    pub(super) fn new(
+        attachment: &Attachment,
+        known: Option<KnownRecord>,
+        events: Sender<Event>,
+    ) -> io::Result<Self> {
         let network = Latest::default();
         if let Some(origin) = attachment.follows.clone() {
             let network = network.clone();
@@ -117,9 +138,14 @@ impl Servers {
         Ok(Self {
             attachment: attachment.clone(),
             network,
+            known: Known(Arc::new(Mutex::new(known))),
             workers: BTreeMap::new(),
             events,
         })
+    }
+
+    pub(super) fn known_record(&self) -> Option<KnownRecord> {
+        self.known.get()
     }
 
     /// Returns the servers that have had no job for `pause`. `current` is a candidate even if the
@@ -165,6 +191,7 @@ impl Servers {
             server,
             attachment: self.attachment.clone(),
             network: self.network.clone(),
+            known: self.known.clone(),
             admin: None,
         };
         spawn("server", move || {
@@ -188,6 +215,7 @@ struct Scout {
     server: Server,
     attachment: Attachment,
     network: Latest,
+    known: Known,
     /// The connection for status requests. It is kept, because a new one costs a TLS handshake.
     admin: Option<Client>,
 }
@@ -198,6 +226,9 @@ impl Scout {
         let (client, status) = kept.or_else(|| ask_status(self.connect()?))?;
         self.admin = Some(client);
         let volume = self.attachment.volume();
+        let mut leases = status.write_leases.iter();
+        let lease = leases.find(|l| l.volume == volume && l.number == self.attachment.lease.number);
+        self.known.raise(lease.and_then(|lease| lease.known_record));
         let volume = status.volumes.iter().find(|v| v.name == volume);
         Some(Sight {
             serves: status.role == Role::Primary
@@ -216,8 +247,17 @@ impl Scout {
         Client::connect_remote(&network.config, &network.me, network.node(name)?).ok()
     }
 
-    fn open(&self) -> Opened {
+    fn open(&mut self) -> Opened {
         let export = &self.attachment.lease.export;
+        let known = self.known.get();
+        let opened =
+            self.open_export(&known.map_or_else(|| export.clone(), |k| k.added_to(export)))?;
+        // A record of this term must be known before the kernel writes in it.
+        self.look();
+        Ok(opened)
+    }
+
+    fn open_export(&self, export: &str) -> Opened {
         let Server::Remote(name) = &self.server else {
             let opened = claim::open_local(&self.attachment.socket, export, TIMEOUT)?;
             return Ok((Transport::Local(opened.stream), opened.details));
@@ -231,10 +271,35 @@ impl Scout {
     }
 }
 
-fn ask_status(mut client: Client) -> Option<(Client, Box<Status>)> {
+/// Tests whether a new holder would reach the node `name`, with the config file as it is now.
+/// Disturbs no connection.
+pub(in crate::attach) fn try_remote(attachment: &Attachment, name: &str) -> Result<(), String> {
+    let network = attachment.follows.as_ref().and_then(Network::load);
+    let network = network.ok_or("its config file or its certificates cannot be loaded")?;
+    let Some(node) = network.others.iter().find(|node| node.name == name) else {
+        return Err(format!(
+            "the config has no nbd_listen for {name}, or a cluster manager now keeps devices local"
+        ));
+    };
+    Client::connect_remote(&network.config, &network.me, node).map_err(|e| e.to_string())?;
+    let opened = claim::open_remote(
+        node,
+        network.identity.as_ref(),
+        attachment.volume(),
+        TIMEOUT,
+    );
+    opened
+        .map(drop)
+        .map_err(|error| format!("nbd_listen of {name}: {error}"))
+}
+
+fn ask_status(mut client: Client) -> Option<(Client, Report)> {
     client.send(&Request::Status).ok()?;
     match client.next(Some(TIMEOUT)) {
-        Ok(Response::Status(status)) => Some((client, status)),
+        Ok(Response::Status(status)) => {
+            let report = client.report(*status);
+            Some((client, report))
+        }
         _ => None,
     }
 }

@@ -24,19 +24,19 @@ fn early(since_ms: u64, committed: bool) -> Option<Sight> {
 #[test]
 fn a_healthy_connection_is_only_watched() {
     let start = Instant::now();
-    let mut keeper = Keeper::new(Wire::Connected, None, start);
+    let mut keeper = Keeper::new(Wire::Connected, None, 8192, start);
     for now in (0..10).map(|polls| start + STATUS_PAUSE * polls) {
         assert_eq!(keeper.job(LOCAL, now), Some(Job::Status));
         assert_eq!(keeper.job(&other(), now), None);
         assert_eq!(keeper.seen(&other(), SERVES, now), Step::Nothing);
-        assert_eq!(keeper.seen(LOCAL, SERVES, now), Step::Grow(8192));
+        assert_eq!(keeper.seen(LOCAL, SERVES, now), Step::Nothing);
     }
 }
 
 #[test]
 fn a_silent_server_is_left_only_for_a_primary_with_a_lease() {
     let start = Instant::now();
-    let mut keeper = Keeper::new(Wire::Connected, None, start);
+    let mut keeper = Keeper::new(Wire::Connected, None, 8192, start);
     let now = start + SUSPECT_AFTER;
     assert_eq!(keeper.job(LOCAL, now), Some(Job::Status));
     assert_eq!(keeper.job(&other(), now), Some(Job::Status));
@@ -44,7 +44,7 @@ fn a_silent_server_is_left_only_for_a_primary_with_a_lease() {
         assert_eq!(keeper.seen(&other(), sight, now), Step::Nothing);
     }
     assert_eq!(keeper.seen(&other(), SERVES, now), Step::Open);
-    keeper.connected(other(), now);
+    keeper.connected(other(), 8192, now);
     // The first server thaws, and answers requests of before.
     assert!(!keeper.wants(LOCAL, now));
     let fenced = OpenError::SelfFenced("no majority".to_owned());
@@ -54,13 +54,13 @@ fn a_silent_server_is_left_only_for_a_primary_with_a_lease() {
 #[test]
 fn only_a_final_refusal_fails_a_waiting_device() {
     let start = Instant::now();
-    let mut keeper = Keeper::new(Wire::Connected, None, start);
+    let mut keeper = Keeper::new(Wire::Connected, None, 8192, start);
     keeper.lost(start);
     let now = start + LONG_OUTAGE * 1000;
     assert_eq!(keeper.job(LOCAL, now), Some(Job::Open));
     assert_eq!(keeper.job(&other(), now), Some(Job::Status));
     let why = || "why".to_owned();
-    let step = |error| keeper.refused(LOCAL, &error, now);
+    let mut step = |error| keeper.refused(LOCAL, &error, now);
     assert_eq!(step(OpenError::NotNow(why())), Step::Nothing);
     assert_eq!(step(OpenError::Ended(why())), Step::Fail(why()));
     assert_eq!(step(OpenError::SelfFenced(why())), Step::Fail(why()));
@@ -70,7 +70,7 @@ fn only_a_final_refusal_fails_a_waiting_device() {
 fn an_early_device_reconnects_only_after_its_own_phase_is_committed() {
     let now = Instant::now();
     for wire in [Wire::Connected, Wire::Unknown] {
-        let mut keeper = Keeper::new(wire, Some(7), now);
+        let mut keeper = Keeper::new(wire, Some(7), 8192, now);
         assert_eq!(keeper.seen(LOCAL, early(7, false), now), Step::Nothing);
         assert_eq!(keeper.seen(LOCAL, None, now), Step::Nothing);
         keeper.lost(now);
@@ -93,7 +93,20 @@ fn an_early_device_fails_with_its_phase_or_its_connection() {
         (Wire::Lost, early(8, true)),
         (Wire::Lost, None),
     ] {
-        let step = Keeper::new(wire, Some(7), now).seen(LOCAL, sight, now);
+        let step = Keeper::new(wire, Some(7), 8192, now).seen(LOCAL, sight, now);
         assert!(matches!(step, Step::Fail(_)), "{wire:?}, {sight:?}");
     }
+}
+
+#[test]
+fn a_grown_volume_gets_a_new_connection_before_the_old_one_is_given_up() {
+    let now = Instant::now();
+    let mut keeper = Keeper::new(Wire::Connected, None, 4096, now);
+    assert_eq!(keeper.seen(LOCAL, SERVES, now), Step::Open);
+    assert!(keeper.wants(LOCAL, now));
+    keeper.refused(LOCAL, &OpenError::NotNow(String::new()), now);
+    assert_eq!(keeper.job(LOCAL, now), Some(Job::Status));
+    assert_eq!(keeper.seen(LOCAL, SERVES, now), Step::Open);
+    keeper.connected(Server::Local, 8192, now);
+    assert_eq!(keeper.seen(LOCAL, SERVES, now), Step::Nothing);
 }
