@@ -143,7 +143,7 @@ wait_for 120 "the cluster has formed" has_two_nodes
 on pbx-a "$switch"
 calls /dev/nbd0
 on pbx-b "echo r0 | $(step "$steps" "New writes have one copy")"
-wait_for 30 "pbx-b has connected" try pbx-a "replctl drbd finish r0 --dry-run"
+wait_for 30 "pbx-b has connected" try pbx-a "replctl drbd finish r0 --dry-run" > /dev/null
 on pbx-a "$(step "$steps" "Finally") && crm_resource --wait && crm_standby --node first --update on"
 wait_for 120 "the service has moved" runs_on second
 on pbx-b "seq $calls | cmp - /srv/pbx/calls"
