@@ -147,6 +147,7 @@ fn a_witness_is_admitted_only_after_a_second_copy() {
     assert_eq!(scene.commands(), ["a# echo b | replctl replace b"]);
 
     // During a move from DRBD, the stopped host's disks are the way back.
+    scene.peer("x", "b").membership = Some(Membership::Out);
     scene.kill("b");
     scene.finds("a", fault(Code::DrbdMove));
     assert_eq!(scene.codes(), ["drbd-move"]);
