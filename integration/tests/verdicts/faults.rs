@@ -1,0 +1,121 @@
+//! The physical faults that last until somebody repairs them. A repair runs no command of the
+//! product: any that it needs must be in the advice.
+
+use std::fs;
+
+use crate::machine::on_router;
+use crate::plan::Node;
+use crate::site::{CONFIG, Site};
+use crate::trace;
+
+/// The machines of a test restore.
+pub(crate) const LAB: [Node; 2] = ["lab-a", "lab-b"];
+/// The machine with a copy of the witness.
+pub(crate) const WITNESS_COPY: Node = "copy-w";
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Fault {
+    Off(Node),
+    /// An old voter after a forced promotion. Two of them are a majority that nothing can stop, so
+    /// the operator has to keep this one off until the other has rejoined.
+    KeptOff(Node),
+    Frozen(Node),
+    /// Packets from the first node to the second are lost.
+    OneWay(Node, Node),
+    Cut(Node, Node),
+    BadDisk(Node),
+    /// The node has another config file than the rest. The right one is beside it.
+    WrongConfig(Node),
+    /// This host reaches a copy of the witness.
+    WitnessCopy(Node),
+    /// Copies of both hosts reach the witness.
+    Lab,
+}
+
+impl Fault {
+    /// Returns whether an operator who looks at `node` finds this fault.
+    pub(crate) fn concerns(&self, node: &str) -> bool {
+        match *self {
+            Self::Off(at) | Self::KeptOff(at) | Self::Frozen(at) => at == node,
+            Self::BadDisk(at) | Self::WrongConfig(at) => at == node,
+            Self::OneWay(one, other) | Self::Cut(one, other) => one == node || other == node,
+            Self::WitnessCopy(_) | Self::Lab => true,
+        }
+    }
+}
+
+impl Site {
+    pub(crate) fn inject(&mut self, fault: Fault) {
+        let fault = match fault {
+            Fault::Cut(one, other) => Fault::Cut(one.min(other), one.max(other)),
+            Fault::Off(node) if self.init(node).is_off() => return,
+            fault => fault,
+        };
+        if self.faults.contains(&fault) {
+            return;
+        }
+        match fault {
+            Fault::Off(node) | Fault::KeptOff(node) => self.power_off(node),
+            Fault::Frozen(node) => self.init(node).freeze(),
+            Fault::BadDisk(node) => self.init(node).set_bad_disk(true),
+            Fault::WrongConfig(node) => {
+                let path = self.machine(node).path(CONFIG);
+                fs::copy(&path, path.with_extension("right")).expect("a config");
+            }
+            _ => self.change_routes(&fault, "add"),
+        }
+        self.faults.push(fault);
+    }
+
+    pub(crate) fn repair(&mut self, fault: &Fault) {
+        trace(format!("repair: {fault:?}"));
+        let index = self.faults.iter().position(|other| other == fault);
+        self.faults.remove(index.expect("an injected fault"));
+        match *fault {
+            Fault::Off(node) | Fault::KeptOff(node) => self.boot(node),
+            // The machine may have lost power since.
+            Fault::Frozen(node) if self.init(node).is_off() => {}
+            Fault::Frozen(node) => self.init(node).thaw(),
+            Fault::BadDisk(node) => self.init(node).set_bad_disk(false),
+            Fault::WrongConfig(node) => {
+                let path = self.machine(node).path(CONFIG);
+                fs::rename(path.with_extension("right"), &path).expect("the right config");
+            }
+            Fault::WitnessCopy(_) => self.power_off(WITNESS_COPY),
+            Fault::Lab => LAB.iter().for_each(|name| self.power_off(name)),
+            Fault::OneWay(..) | Fault::Cut(..) => {}
+        }
+        self.change_routes(fault, "del");
+    }
+
+    fn change_routes(&self, fault: &Fault, verb: &str) {
+        // The preference tells apart the rules of faults that overlap.
+        let lose = |preference: u8, from: Node, to: Node| {
+            let (from, to) = (&self.machine(from).address, &self.machine(to).address);
+            on_router(&format!(
+                "ip rule {verb} pref {preference} from {from} to {to} blackhole"
+            ));
+        };
+        match *fault {
+            Fault::OneWay(from, to) => lose(2, from, to),
+            Fault::Cut(one, other) => {
+                lose(3, one, other);
+                lose(3, other, one);
+            }
+            Fault::WitnessCopy(host) => {
+                let address = &self.machine(WITNESS_COPY).address;
+                on_router(&format!(
+                    "ip route {verb} {address} dev {WITNESS_COPY} table 7
+                    ip rule {verb} pref 4 iif {host} table 7"
+                ));
+            }
+            Fault::Lab => {
+                for name in LAB {
+                    let address = &self.machine(name).address;
+                    on_router(&format!("ip route {verb} {address} dev {name}"));
+                }
+            }
+            _ => {}
+        }
+    }
+}

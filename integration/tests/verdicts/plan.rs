@@ -1,0 +1,213 @@
+//! Turns a seed into a layout and a list of steps.
+
+use std::fmt;
+
+use integration::Rng;
+
+/// A node's name.
+pub(crate) type Node = &'static str;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Layout {
+    ThreeHosts,
+    ReplWitness,
+    RepldWitness,
+    TwoAlone,
+}
+
+impl Layout {
+    pub(crate) fn nodes(self) -> &'static [Node] {
+        match self {
+            Self::ThreeHosts => &["pbx-a", "pbx-b", "pbx-c"],
+            Self::ReplWitness | Self::RepldWitness => &["pbx-a", "pbx-b", "pbx-w"],
+            Self::TwoAlone => &["pbx-a", "pbx-b"],
+        }
+    }
+
+    /// Returns the data nodes.
+    pub(crate) fn hosts(self) -> &'static [Node] {
+        &self.nodes()[..if self == Self::ThreeHosts { 3 } else { 2 }]
+    }
+
+    /// Returns the nodes that run `repld`, and so have `replctl`.
+    pub(crate) fn with_repld(self) -> &'static [Node] {
+        match self {
+            Self::ReplWitness => self.hosts(),
+            _ => self.nodes(),
+        }
+    }
+
+    pub(crate) fn witness(self) -> Option<Node> {
+        self.nodes().get(self.hosts().len()).copied()
+    }
+}
+
+/// A fault or an operator's step. [`crate::steps`] describes and performs each.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Step {
+    PowerOff(Node),
+    ShutDown(Node),
+    Freeze(Node),
+    KillDaemon(Node),
+    StopDaemon(Node),
+    StopFailover(Node),
+    PowerCutOfAll,
+    PowerOffAllBut(Node),
+    Cut(Node, Node),
+    CutOneWay(Node, Node),
+    Isolate(Node),
+    ResetConnections(Node),
+    DiskFails(Node),
+    NewDisks(Node),
+    BlankDisks(Node),
+    NewStore(Node),
+    Rot(Node),
+    SwapAddresses(Node),
+    Fence(Node),
+    Drop(Node),
+    Disconnect(Node, Node),
+    Invalidate(Node),
+    Demote,
+    SuspendIo,
+    MoveTo(Node),
+    RestartInPlace(Node),
+    RemoveFromWitness,
+    // The remaining steps are histories that begin with a healthy cluster.
+    ForceAndReturn {
+        forced: Node,
+        is_cable_out: bool,
+        is_witness_off: bool,
+    },
+    CopyWitness(Node),
+    RestoreWitness,
+    TestRestore,
+    ReplaceWithOldConfig(Node),
+}
+
+pub(crate) struct Plan {
+    pub(crate) seed: u64,
+    pub(crate) layout: Layout,
+    pub(crate) has_failover: bool,
+    /// The first Primary.
+    pub(crate) primary: Node,
+    pub(crate) steps: Vec<Step>,
+}
+
+pub(crate) fn pick<T: Copy>(rng: &mut Rng, all: &[T]) -> T {
+    all[rng.below(all.len() as u64) as usize]
+}
+
+fn pick_other(rng: &mut Rng, all: &[Node], not: Node) -> Node {
+    let others = Vec::from_iter(all.iter().copied().filter(|node| *node != not));
+    pick(rng, &others)
+}
+
+impl Plan {
+    /// Any eight seeds in a row cover each layout with and without `auto-failover`.
+    pub(crate) fn new(seed: u64) -> Self {
+        use Layout::{ReplWitness, RepldWitness, ThreeHosts, TwoAlone};
+        let layout = [ThreeHosts, ReplWitness, RepldWitness, TwoAlone][(seed % 4) as usize];
+        let mut rng = Rng::from_numbers(&[seed, 0]);
+        let mut plan = Self {
+            seed,
+            layout,
+            has_failover: seed % 8 < 4,
+            primary: pick(&mut rng, layout.hosts()),
+            steps: Vec::new(),
+        };
+        let count = 1 + rng.below(3) as usize;
+        if rng.in_eight(if layout == ReplWitness { 4 } else { 2 }) {
+            plan.steps.push(plan.history(&mut rng));
+        }
+        while plan.steps.len() < count {
+            let step = plan.ordinary_step(&mut rng);
+            if plan.allows(step) {
+                plan.steps.push(step);
+            }
+        }
+        plan
+    }
+
+    fn history(&self, rng: &mut Rng) -> Step {
+        let other = pick_other(rng, self.layout.hosts(), self.primary);
+        let force = Step::ForceAndReturn {
+            forced: other,
+            is_cable_out: rng.in_eight(5),
+            is_witness_off: self.layout.witness().is_some() && rng.in_eight(2),
+        };
+        let mut all = vec![force, force, Step::ReplaceWithOldConfig(other)];
+        if self.layout.witness().is_some() {
+            all.push(Step::RestoreWitness);
+        }
+        if self.layout == Layout::ReplWitness {
+            all.extend([Step::CopyWitness(other), Step::TestRestore]);
+        }
+        pick(rng, &all)
+    }
+
+    fn ordinary_step(&self, rng: &mut Rng) -> Step {
+        let layout = self.layout;
+        let (node, host) = (pick(rng, layout.nodes()), pick(rng, layout.hosts()));
+        let peer = pick_other(rng, layout.nodes(), node);
+        let mut all = vec![
+            Step::PowerOff(node),
+            Step::ShutDown(node),
+            Step::Freeze(node),
+            Step::KillDaemon(node),
+            Step::StopDaemon(node),
+            Step::PowerCutOfAll,
+            Step::PowerOffAllBut(host),
+            Step::Cut(node, peer),
+            Step::Cut(node, peer),
+            Step::CutOneWay(node, peer),
+            Step::Isolate(node),
+            Step::ResetConnections(node),
+            Step::DiskFails(node),
+            Step::NewDisks(node),
+            Step::BlankDisks(node),
+            Step::NewStore(host),
+            Step::Rot(host),
+            Step::Fence(host),
+            Step::Drop(node),
+            Step::Disconnect(host, pick_other(rng, layout.nodes(), host)),
+            Step::Invalidate(host),
+            Step::Demote,
+            Step::SuspendIo,
+            Step::MoveTo(host),
+            Step::RestartInPlace(host),
+        ];
+        if layout != Layout::TwoAlone {
+            all.push(Step::SwapAddresses(host));
+        }
+        if self.has_failover {
+            all.extend([Step::StopFailover(host); 3]);
+        }
+        all.extend(layout.witness().map(Step::DiskFails));
+        if layout == Layout::ReplWitness {
+            all.push(Step::RemoveFromWitness);
+        }
+        pick(rng, &all)
+    }
+
+    /// Returns whether `step` is new, and leaves one host with its data.
+    fn allows(&self, step: Step) -> bool {
+        let hosts = self.layout.hosts();
+        let destroyed = self.steps.iter().chain([&step]).map(|step| match *step {
+            Step::NewDisks(node) | Step::BlankDisks(node) => usize::from(hosts.contains(&node)),
+            Step::NewStore(_) | Step::Rot(_) | Step::Invalidate(_) => 1,
+            Step::ReplaceWithOldConfig(_) => 1,
+            Step::ForceAndReturn { .. } => hosts.len() - 1,
+            _ => 0,
+        });
+        !self.steps.contains(&step) && destroyed.sum::<usize>() < hosts.len()
+    }
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let with = if self.has_failover { "with" } else { "without" };
+        let steps = format!("{:?}", self.steps).replace('"', "");
+        let (layout, primary) = (self.layout, self.primary);
+        write!(f, "{layout:?} {with} auto-failover, on {primary}: {steps}")
+    }
+}
