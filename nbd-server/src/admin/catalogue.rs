@@ -63,6 +63,7 @@ codes! {
     HostsLost "hosts-lost",
     VoteWithheld "vote-withheld",
     WitnessCopied "witness-copied",
+    HostCopied "host-copied",
     WitnessAhead "witness-ahead",
     StaleConfig "stale-config",
     DiskHangs "disk-hangs",

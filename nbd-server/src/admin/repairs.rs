@@ -130,6 +130,21 @@ fn recreate(config: &Config, host: &str, text: &str, create: &str) -> Advice {
     Advice::run(host, text, command)
 }
 
+/// For a node that has not joined yet, and whose config has other volumes than its disks.
+pub(super) fn create_with_volumes(config: &Config, host: &str) -> [Advice; 2] {
+    let file = config.file.display();
+    let text = "create the node again, because it holds no data yet";
+    [
+        Advice::manual(
+            host,
+            format!("check that {file} equals the other hosts' file"),
+        ),
+        recreate(config, host, text, "--wipe").losing(format!(
+            "the contents of the stores that {file} names on {host}"
+        )),
+    ]
+}
+
 pub(super) fn refill(config: &Config, host: &str) -> Advice {
     let text = "if the original disk is gone for good, fill the new one from the Primary";
     Advice::replctl(config, host, text, "invalidate")

@@ -11,6 +11,9 @@ pub enum SilenceKind {
     NotListening,
     /// The node is this host's, does not run, and has no metadata: it cannot be started.
     NotCreated,
+    /// The node is this host's, does not run, and was created with other volumes than the config
+    /// has now. It has not joined yet, so it has to be created again.
+    OtherVolumes,
     /// Nothing came back: the host is off or cut off, or the program hangs.
     NoAnswer,
     /// A program answers there, but one of the two sides does not accept the other.

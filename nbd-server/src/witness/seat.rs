@@ -10,11 +10,12 @@ use replicator::types::NodeId;
 use replicator::view::{ConnectionState, Membership};
 
 use super::cluster::Cluster;
+use crate::admin::{Finding, faults};
 
 /// The longest wait for the old connection's answer. The new one's handshake waits meanwhile.
 const ANSWER_TIMEOUT_MAX: Duration = Duration::from_secs(3);
 /// How long the status mentions a refused copy. A running copy dials again much sooner.
-const NOTICE_DURATION: Duration = Duration::from_secs(60);
+const FINDING_DURATION: Duration = Duration::from_secs(30);
 
 /// Fails if a node that counts is connected already, and answers there.
 pub(super) async fn check_free(cluster: &Cluster, peer: NodeId) -> Result<(), String> {
@@ -41,14 +42,10 @@ pub(super) async fn check_free(cluster: &Cluster, peer: NodeId) -> Result<(), St
     ))
 }
 
-/// A hint for the status, while a copy keeps dialling.
-pub(super) fn notice(cluster: &Cluster) -> Option<String> {
+/// The finding about a copy that keeps dialling.
+pub(super) fn finding(cluster: &Cluster) -> Option<Finding> {
     let (peer, at) = cluster.refused_copy.get()?;
-    let name = cluster
-        .name_of(peer)
-        .filter(|_| at.elapsed() < NOTICE_DURATION)?;
-    Some(format!(
-        "a second {name} dials this witness, and is refused: switch that copy off, or block its \
-         way to the witness"
-    ))
+    let host = cluster.name_of(peer)?;
+    let witness = &cluster.enrolment.borrow().node;
+    (at.elapsed() < FINDING_DURATION).then(|| faults::host_copied(witness, &host))
 }

@@ -16,10 +16,11 @@ pub(super) fn report(registry: &Registry, cluster: &Cluster) -> Option<Report> {
     let status = status(cluster)?;
     let disk = registry.disk_fault();
     let disk = disk.map(|fault| faults::witness_disk(&status.node, &fault));
+    let copy = seat::finding(cluster);
     Some(Report {
         diagnosis: Some(diagnosis),
         votes: cluster.votes(),
-        ..Report::merge(status, Vec::from_iter(disk))
+        ..Report::merge(status, Vec::from_iter(disk.into_iter().chain(copy)))
     })
 }
 
@@ -44,7 +45,7 @@ fn status(cluster: &Cluster) -> Option<Status> {
         suspended: view.suspended.into(),
         health: view.health,
         health_reason: view.health_reason.to_string(),
-        notice: seat::notice(cluster).unwrap_or_else(|| view.notice.to_string()),
+        notice: view.notice.to_string(),
         seq: SeqStatus {
             admitted: Some(view.admitted.0),
             durable: Some(view.durable.0),

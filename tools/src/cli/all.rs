@@ -10,7 +10,8 @@ use nbd_server::admin::remote::OLDER_PAUSE;
 use nbd_server::admin::{
     AdminError, ExitCode, Judgement, Report, Request, Response, Silence, SilenceKind,
 };
-use nbd_server::config::{Config, Node};
+use nbd_server::config::{Config, Node, NodeRole};
+use nbd_server::startup;
 use serde::Serialize;
 
 use super::requests::{Screen, StatusWithCodes, without_clock_values};
@@ -53,9 +54,12 @@ pub(super) fn show_all(
     if !watch {
         let replies = ask_all(config, node);
         let answered = require_an_answer(config, &replies);
-        // A script gets the advice even if no node answers.
+        let text = text(config, &replies, &screen, false)?;
+        // If no node answers, the advice is part of the error.
         if answered.is_ok() || json {
-            print(&text(config, &replies, &screen, false)?)?;
+            print(&text)?;
+        } else {
+            eprint!("{text}");
         }
         return answered;
     }
@@ -129,15 +133,21 @@ fn connect(config: &Config, node: &Node, to: &Node) -> Result<Client, Silence> {
         // for remote queries.
         Client::connect_to(node).map_err(|local| {
             let is_stopped = Silence::from(local).kind == SilenceKind::NotListening;
-            let is_blank = matches!(node.meta_path().try_exists(), Ok(false));
-            let kind = if is_stopped && is_blank {
-                SilenceKind::NotCreated
-            } else {
-                error.kind
-            };
+            let obstacle = is_stopped.then(|| obstacle_to_start(config, node));
+            let kind = obstacle.flatten().unwrap_or(error.kind);
             Silence { kind, ..error }
         })
     })
+}
+
+/// Returns why the disks of this host's node would make a start fail.
+fn obstacle_to_start(config: &Config, node: &Node) -> Option<SilenceKind> {
+    if matches!(node.meta_path().try_exists(), Ok(false)) {
+        return Some(SilenceKind::NotCreated);
+    }
+    let superblock = startup::superblock(node).filter(|_| node.role == NodeRole::Data)?;
+    let differs = startup::check_unused_volumes(config, &superblock).is_err();
+    differs.then_some(SilenceKind::OtherVolumes)
 }
 
 /// Forwards each status of one node to `sender`, reconnecting as needed, until the receiver is

@@ -56,6 +56,13 @@ pub(crate) fn volumes_not_in_config(config: &Config, node: &str, volumes: &[&str
     .with_advice([Advice::manual(node, work), repairs::adjust(config, node)])
 }
 
+/// The witness refuses a copy of `host`, and would accept it as soon as `host` is away.
+pub(crate) fn host_copied(node: &str, host: &str) -> Finding {
+    let text = format!("a second {host} dials {node}, and would take the place of the real one");
+    let work = format!("switch the copy of {host} off, or block its way to the witness");
+    degraded(Code::HostCopied, text, &work).with_advice([Advice::manual(node, &work)])
+}
+
 /// A disk operation does not complete.
 pub(crate) fn disk_hangs(severity: Severity, operation: &str) -> Finding {
     Finding::new(Code::DiskHangs, severity, operation, "check that device")

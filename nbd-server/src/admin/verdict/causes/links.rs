@@ -62,6 +62,10 @@ fn away(survey: &Survey<'_>, primary: Option<&str>, node: &Node, silence: &Silen
             .with([step])
             .with(then);
     }
+    if silence.kind == SilenceKind::OtherVolumes {
+        let text = format!("{name} is down, and cannot start: it was created with other volumes");
+        return cause(Code::StaleConfig, text).with(repairs::create_with_volumes(config, name));
+    }
     if silence.kind == SilenceKind::NotCreated {
         let dir = node.data_dir.display();
         let text = format!("{name} is down, and cannot start: {dir} has no metadata");
