@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 
 use super::cluster::Cluster;
 use super::greeting::{Stream, send};
+use super::rival::TermCheck;
 
 /// Reports the end of a connection to the core, even if its task is cancelled.
 struct Connected<'a>(&'a Rc<Cluster>, ConnId);
@@ -42,7 +43,7 @@ pub(super) async fn serve(
     let _connected = Connected(cluster, conn);
     let (reader, writer) = tokio::io::split(stream);
     let ended = tokio::select! {
-        ended = receive_frames(cluster, conn, reader) => ended,
+        ended = receive_frames(cluster, (conn, peer), reader) => ended,
         ended = send_frames(frames, writer) => ended,
     };
     match ended {
@@ -55,9 +56,10 @@ pub(super) async fn serve(
 
 async fn receive_frames(
     cluster: &Rc<Cluster>,
-    conn: ConnId,
+    (conn, peer): (ConnId, NodeId),
     mut reader: impl AsyncRead + Unpin,
 ) -> io::Result<()> {
+    let mut terms = TermCheck::new(peer);
     loop {
         let mut header = [0; FRAME_HEADER_BYTES];
         reader.read_exact(&mut header).await?;
@@ -67,7 +69,9 @@ async fn receive_frames(
         }
         let mut body = vec![0; header.body_bytes];
         reader.read_exact(&mut body).await?;
-        cluster.receive(conn, header.decode_body(&body).map_err(io::Error::other)?);
+        let frame = header.decode_body(&body).map_err(io::Error::other)?;
+        terms.check(cluster, &frame).map_err(io::Error::other)?;
+        cluster.receive(conn, frame);
         // A node that sends without a pause must not delay the other clusters.
         tokio::task::yield_now().await;
     }

@@ -24,6 +24,7 @@ mod link;
 mod local;
 mod queries;
 mod registry;
+mod rival;
 mod roster;
 mod seat;
 mod state;

@@ -150,10 +150,23 @@ fn the_witness_refuses_copies_of_hosts_that_are_connected() {
         copy.expect_done(node, &["demote"]).expect("demoted");
     }
     await_output(&mut copy, &["status"], "one of the two is a copy");
+
+    // The real Primary now depends on the witness, and the copy of pbx-b finds its place free.
+    copy.promote(B, BOUND).expect("promoted");
+    scene.cluster.kill(B).expect("killed");
+    write(&scene, A, 2);
+    let result = copy.wait("the copy has dialled twice", BOUND, |copy| {
+        let count = copy.log(B).matches("connected to a-witness").count();
+        Ok((count >= 2).then_some(()).ok_or(count.to_string()))
+    });
+    result.unwrap_or_else(|error| panic!("{error}"));
+    write(&scene, A, 3);
     copy.terminate_all().expect("stopped");
+    scene.cluster.start(B).expect("it starts again");
+    scene.await_membership(A, B, "member");
     scene.cluster.kill(A).expect("killed");
     scene.promote(B);
-    assert_eq!(first_byte(&scene, B), 1);
+    assert_eq!(first_byte(&scene, B), 3);
 }
 
 #[test]
