@@ -149,6 +149,9 @@ bugs! {
         StaleEpochHeard,
         /// A voter promises without waiting for the old Primary's lease (L2).
         NoLeaseWait,
+        /// A voter that has restarted promises at once, although the Primary still counts its last
+        /// answer (L1, L2).
+        RestartForgetsLease,
         /// A report that a Primary's process has exited also ends later terms of the same node
         /// (L2).
         OldWordEndsTerm,

@@ -75,6 +75,7 @@ fn seeds(bug: Bug) -> u64 {
         | Bug::AppliedBeforeKnown
         | Bug::RecycledTooEarly
         | Bug::LeaseFromReceipt
+        | Bug::RestartForgetsLease
         | Bug::LoneSuperblock
         | Bug::OldWordEndsTerm
         | Bug::PeerBatchTrusted

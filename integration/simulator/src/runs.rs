@@ -64,7 +64,7 @@ pub(crate) fn run(seed: u64, trace: bool) -> Tally {
 }
 
 /// The number of variations that were added to the runs over time. `run_with` has them in order.
-const VARIATIONS: usize = 6;
+const VARIATIONS: usize = 7;
 
 /// Returns whether the run of a seed has owners of write leases.
 pub(crate) fn has_owners(seed: u64) -> bool {

@@ -1,6 +1,7 @@
 //! Two data nodes and `repl-witness`. The witness runs without root, and with io_uring blocked.
 
 mod advice;
+mod outages;
 mod votes;
 
 use std::io::{Read, Write};
@@ -140,7 +141,11 @@ fn spec(port: u16) -> Spec {
 
 /// Starts two data nodes that reach the witness at `port`, and promotes the first.
 fn serving(witness: &Witness, port: u16) -> (Scene, String) {
-    let mut scene = Scene::configured(spec(port));
+    serving_with(witness, spec(port))
+}
+
+fn serving_with(witness: &Witness, spec: Spec) -> (Scene, String) {
+    let mut scene = Scene::configured(spec);
     scene
         .cluster
         .expect_done(A, &["certs", "new"])
@@ -402,10 +407,8 @@ fn forward(mut from: TcpStream, mut to: TcpStream, delay: Duration) {
     });
 }
 
-#[test]
-fn a_distant_witness_behind_a_forwarded_port_delays_no_write() {
-    const ONE_WAY: Duration = Duration::from_millis(100);
-    let witness = Witness::started();
+/// Returns a port that leads to the witness, with a delay in each direction.
+fn distant_port(witness: &Witness, one_way: Duration) -> u16 {
     let public = TcpListener::bind("127.0.0.1:0").expect("a port");
     let (port, real) = (
         public.local_addr().expect("bound").port(),
@@ -417,10 +420,18 @@ fn a_distant_witness_behind_a_forwarded_port_delays_no_write() {
                 return;
             };
             let copy = |socket: &TcpStream| socket.try_clone().expect("a descriptor");
-            forward(copy(&node), copy(&witness), ONE_WAY);
-            forward(witness, node, ONE_WAY);
+            forward(copy(&node), copy(&witness), one_way);
+            forward(witness, node, one_way);
         }
     });
+    port
+}
+
+#[test]
+fn a_distant_witness_behind_a_forwarded_port_delays_no_write() {
+    const ONE_WAY: Duration = Duration::from_millis(100);
+    let witness = Witness::started();
+    let port = distant_port(&witness, ONE_WAY);
     let (mut scene, _) = serving(&witness, port);
     // A write that waited for the witness would take at least twice the delay, on any machine.
     let expect_undelayed = |scene: &Scene, node| {

@@ -163,6 +163,8 @@ pub struct Client {
     stream: Stream<UnixStream>,
     /// A fixed time-out for answers, which replaces the one that depends on the request.
     timeout: Option<Duration>,
+    /// No wait for an answer is shorter than this, because the node may be far away.
+    least_timeout: Duration,
     lines: LineBuffer,
     /// The expected node, until a status has confirmed it.
     expected: Option<ExpectedNode>,
@@ -226,6 +228,7 @@ impl Client {
         Ok(Self {
             stream: Stream::new(stream),
             timeout: None,
+            least_timeout: Duration::ZERO,
             lines: LineBuffer::default(),
             expected: None,
             refusal: None,
@@ -237,14 +240,18 @@ impl Client {
     /// requests that it accepts.
     ///
     /// `from` is the node of this host; its `repld` need not run. Connecting and each
-    /// [`Client::call`] time out after two seconds.
+    /// [`Client::call`] time out after two seconds, or after half a lease for a witness if that is
+    /// longer.
     ///
     /// # Errors
     /// [`ClientError::Remote`] if the node is unreachable, or [`ClientError::Older`] if its version
     /// has no remote status.
     pub fn connect_remote(config: &Config, from: &Node, to: &Node) -> Result<Self, ClientError> {
         let stream = remote::connect(config, from, to).map_err(|(_, error)| *error)?;
-        Ok(Self::remote(stream))
+        Ok(Self::remote(
+            stream,
+            remote::least_timeout(config, from, to),
+        ))
     }
 
     /// Like [`Client::connect_remote`], with the kind of a failure.
@@ -254,13 +261,17 @@ impl Client {
             kind,
             why: error.to_string(),
         })?;
-        Ok(Self::remote(stream))
+        Ok(Self::remote(
+            stream,
+            remote::least_timeout(config, from, to),
+        ))
     }
 
-    fn remote(stream: Stream<TcpStream>) -> Self {
+    fn remote(stream: Stream<TcpStream>, least_timeout: Duration) -> Self {
         Self {
             stream: stream.map(|socket| UnixStream::from(OwnedFd::from(socket))),
             timeout: Some(remote::TIMEOUT),
+            least_timeout,
             lines: LineBuffer::default(),
             expected: None,
             refusal: None,
@@ -329,6 +340,7 @@ impl Client {
     }
 
     fn read_line(&mut self, timeout: Option<Duration>) -> Result<Vec<u8>, ClientError> {
+        let timeout = timeout.map(|timeout| timeout.max(self.least_timeout));
         let deadline = timeout.map(|timeout| (timeout, Instant::now() + timeout));
         let mut buffer = [0; 4096];
         loop {

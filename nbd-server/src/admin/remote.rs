@@ -17,7 +17,7 @@ use replicator::wire::numbers::NodeList;
 
 use super::SilenceKind;
 use super::client::ClientError;
-use crate::config::{Config, Node};
+use crate::config::{Config, Node, NodeRole};
 use crate::tls::Stream;
 use crate::tls::agreement::after_answer;
 use crate::tls::explain::explain_dialling;
@@ -27,6 +27,18 @@ use crate::witness::Roster;
 /// The time-out for connecting and for each answer. It allows for one retransmission, which TCP
 /// sends after a second.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Returns the least time-out for one answer from `to`. Only a witness may be far from the other
+/// nodes, so only its silence takes longer to notice with a long lease. No stable interface.
+#[doc(hidden)]
+#[must_use]
+pub fn least_timeout(config: &Config, from: &Node, to: &Node) -> Duration {
+    if [from.role, to.role].contains(&NodeRole::Witness) {
+        config.policy.round_trip_max()
+    } else {
+        Duration::ZERO
+    }
+}
 
 /// The pause before a node without remote status is queried again. Such a node may log each query.
 pub const OLDER_PAUSE: Duration = Duration::from_secs(300);
@@ -202,10 +214,11 @@ fn send_hello(
     to: &Node,
     hello: &Hello,
 ) -> Result<(Stream<TcpStream>, Hello), Unanswered> {
-    greet(config, from, to, hello, TIMEOUT).map_err(|error| match error {
+    let timeout = TIMEOUT.max(least_timeout(config, from, to));
+    greet(config, from, to, hello, timeout).map_err(|error| match error {
         GreetError::Socket(error) => (
             SilenceKind::of_socket(&error),
-            failed(to, unreachable(&error, to, TIMEOUT)).into(),
+            failed(to, unreachable(&error, to, timeout)).into(),
         ),
         GreetError::Refused(why) => (SilenceKind::Refused, failed(to, why).into()),
     })

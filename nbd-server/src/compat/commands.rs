@@ -140,6 +140,7 @@ macro_rules! conversions {
             let timeout_ms = |deadline: Time| deadline.since(now).div_ceil(1_000_000);
             let command = match entry {
                 Queued::Command(command) => command,
+                Queued::DrainForRestart => AdminCommand::Drain,
                 Queued::ForcedDemote => return DataCommand::Demote { force: true },
                 Queued::DropClients => return DataCommand::DropClients,
             };

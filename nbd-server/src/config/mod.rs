@@ -449,6 +449,14 @@ impl Config {
     }
 }
 
+impl Policy {
+    /// The longest round trip between two nodes that time-outs allow for. The manual allows a third
+    /// of the lease, and the rest is a margin.
+    pub(crate) fn round_trip_max(&self) -> std::time::Duration {
+        std::time::Duration::from_millis((self.lease_ms / 2).into())
+    }
+}
+
 impl Volume {
     /// Creates a volume with default settings, whether or not the file lists it.
     pub fn named(name: &str, size_bytes: u64) -> Self {

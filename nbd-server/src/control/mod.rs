@@ -338,7 +338,11 @@ async fn run_tasks(
     shared.stopping.set(true);
     shared.notify_watchers();
     // The data thread reports its end with a message, so the answer is not needed.
-    drop(shared.commands.send(AdminCommand::Drain));
+    drop(if restarts {
+        shared.commands.drain_for_restart()
+    } else {
+        shared.commands.send(AdminCommand::Drain)
+    });
     let stopped = async {
         loop {
             tokio::select! {

@@ -10,6 +10,7 @@
 
 mod connect;
 mod greeting;
+mod pace;
 mod queries;
 
 use std::cell::{Cell, RefCell};
@@ -24,6 +25,7 @@ use replicator::wire::hello::{FEATURE_LEVEL, HELLO_BYTES, Hello, HelloError, WIR
 use replicator::wire::numbers::{NodeList, Numbers};
 use tokio::sync::Notify;
 
+use self::pace::{BACKOFF_MAX, Pace};
 pub(super) use self::queries::compare;
 use self::queries::{diagnose_absence, probe_mtu};
 use super::Shared;
@@ -34,15 +36,13 @@ use super::runtime::{self, Socket, TcpListener};
 use super::trust::Party;
 use super::waiting::{Ticket, WaitingRoom};
 use crate::admin::remote;
-use crate::config::Config;
+use crate::config::{Config, Node};
 use crate::handle::{Stream, ToData};
 
-/// The time-out for connecting and exchanging hellos.
+/// The time-out for connecting and exchanging hellos, apart from the round trips.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
-/// The first pause between two attempts.
-const BACKOFF_MIN: Duration = Duration::from_millis(50);
-/// The longest pause.
-const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// The round trips of that exchange: TCP, hellos, TLS, and hellos again.
+const HELLO_ROUND_TRIPS: u32 = 4;
 /// How often to probe whether large packets arrive again.
 const PACKETS_PAUSE: Duration = Duration::from_secs(10);
 /// The refusal texts of the periodic queries.
@@ -77,6 +77,8 @@ pub(super) struct Link {
     digest: Cell<Option<[u8; 16]>>,
     /// The translation of the peer's node numbers; `None` if its hello has no node list.
     numbers: Cell<Option<Numbers>>,
+    /// How long this node took to open its last connection to the peer.
+    opened_in: Cell<Duration>,
     /// Wakes the task that dials.
     changed: Notify,
 }
@@ -94,6 +96,7 @@ impl Default for Link {
             lost_packets: Cell::new(None),
             digest: Cell::new(None),
             numbers: Cell::new(None),
+            opened_in: Cell::default(),
             changed: Notify::new(),
         }
     }
@@ -147,6 +150,13 @@ impl Link {
         self.changed.notify_one();
     }
 
+    /// Waits until the data thread has no connection to the peer.
+    async fn ended(&self) {
+        while self.up.get() {
+            self.changed.notified().await;
+        }
+    }
+
     pub(super) fn reach(&self, wanted: bool) {
         self.wanted.set(wanted);
         self.standalone_for.set(None);
@@ -179,8 +189,8 @@ fn too_large(bytes: u32, name: &str) -> String {
 enum PeerError {
     #[error("{0}")]
     Io(#[from] io::Error),
-    #[error("it did not answer within {} s", HELLO_TIMEOUT.as_secs())]
-    Timeout,
+    #[error("it did not answer within {} s", .0.as_secs())]
+    Timeout(Duration),
     #[error("the connection was closed before the handshake; another program may use this address")]
     HungUp,
     #[error("{0}")]
@@ -372,27 +382,21 @@ pub(super) fn maintain_connection(shared: &Rc<Shared>, peer: usize) {
 /// Dials a peer, and redials whenever the connection ends.
 async fn dial(shared: Rc<Shared>, peer: usize) {
     let link = &shared.links[peer];
-    let mut backoff = Backoff::new(peer);
+    let mut pace = Pace::new(peer);
+    let lease = || Duration::from_millis(shared.config().policy.lease_ms.into());
     loop {
         while link.up.get() || !link.wanted.get() || shared.stopping.get() {
             link.changed.notified().await;
         }
-        let began = Instant::now();
-        match attempt(&shared, peer).await {
+        match attempt(&shared, peer, pace.longest_pause(Instant::now(), lease())).await {
             Ok(()) => {
-                probe_mtu(&shared, peer).await;
-                while link.up.get() {
-                    tokio::select! {
-                        () = link.changed.notified() => {}
-                        () = tokio::time::sleep(PACKETS_PAUSE), if link.lost_packets.get().is_some() => {
-                            probe_mtu(&shared, peer).await;
-                        }
-                    }
+                let began = Instant::now();
+                // A probe must not delay the next attempt.
+                tokio::select! {
+                    () = link.ended() => {}
+                    () = watch_mtu(&shared, peer) => {}
                 }
-                // Reset the backoff only after a connection that lasted.
-                if began.elapsed() > 2 * BACKOFF_MAX {
-                    backoff.reset();
-                }
+                pace.on_lost(Instant::now(), began.elapsed());
             }
             Err(error) => {
                 let address = shared.config().nodes[peer].endpoint();
@@ -405,36 +409,82 @@ async fn dial(shared: Rc<Shared>, peer: usize) {
         }
         // Clients wait for a Primary that restarts, and it cannot dial this node.
         if shared.is_restarting(peer) {
-            backoff.reset();
+            pace.reset();
         }
-        tokio::time::sleep(backoff.next()).await;
+        tokio::time::sleep(pace.next_pause(Instant::now(), lease())).await;
     }
 }
 
-async fn attempt(shared: &Shared, peer: usize) -> Result<(), PeerError> {
+/// Probes the MTU of a new connection, and again while large packets are lost. Never returns.
+async fn watch_mtu(shared: &Shared, peer: usize) {
+    probe_mtu(shared, peer).await;
+    loop {
+        tokio::time::sleep(PACKETS_PAUSE).await;
+        if shared.links[peer].lost_packets.get().is_some() {
+            probe_mtu(shared, peer).await;
+        }
+    }
+}
+
+/// Opens a TCP connection. TCP repeats a lost first packet only after a second or more, so further
+/// attempts start every `pause`. The first one stays open, because the peer may be far away.
+async fn connect_repeatedly(
+    shared: &Shared,
+    node: &Node,
+    segment_bytes: Option<u32>,
+    pause: Duration,
+) -> io::Result<Socket> {
+    if node.host_name.is_some() {
+        // Each further attempt would queue another lookup.
+        return shared.connect(node, segment_bytes).await;
+    }
+    let further = async {
+        tokio::time::sleep(pause).await;
+        loop {
+            let attempt = shared.connect(node, segment_bytes);
+            if let Ok(result) = tokio::time::timeout(pause, attempt).await {
+                return result;
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        result = shared.connect(node, segment_bytes) => result,
+        result = further => result,
+    }
+}
+
+/// Connects to a peer, and hands the connection over. `pause` is that of [`connect_repeatedly`].
+async fn attempt(shared: &Shared, peer: usize, pause: Duration) -> Result<(), PeerError> {
     shared.refuse_if_failed()?;
     let config = shared.config();
     let (me, node) = (&config.nodes[shared.me], &config.nodes[peer]);
     let link = &shared.links[peer];
-    let (socket, answer) = deadline(async {
+    let began = Instant::now();
+    let (socket, answer) = deadline(shared, async {
         let segment_bytes = link.lost_packets.get().map(|_| SMALL_SEGMENT_BYTES);
-        let socket = shared.connect(node, segment_bytes).await?;
+        let socket = connect_repeatedly(shared, node, segment_bytes, pause).await?;
         let hello = shared.hello(&me.name, &node.name);
         let answer = shared.greet(&socket, node, hello).await?;
         answer.check(&shared.expected(&node.name, &me.name))?;
         Ok((socket, answer))
     })
     .await?;
+    link.opened_in.set(began.elapsed());
     if !link.wanted.get() {
         return Ok(());
     }
     shared.hand_over(peer, socket, &answer)
 }
 
-async fn deadline<T>(work: impl Future<Output = Result<T, PeerError>>) -> Result<T, PeerError> {
-    tokio::time::timeout(HELLO_TIMEOUT, work)
+async fn deadline<T>(
+    shared: &Shared,
+    work: impl Future<Output = Result<T, PeerError>>,
+) -> Result<T, PeerError> {
+    let timeout = HELLO_TIMEOUT + HELLO_ROUND_TRIPS * shared.config().policy.round_trip_max();
+    tokio::time::timeout(timeout, work)
         .await
-        .unwrap_or(Err(PeerError::Timeout))
+        .unwrap_or(Err(PeerError::Timeout(timeout)))
 }
 
 async fn read_hello(socket: &Socket) -> Result<[u8; HELLO_BYTES], PeerError> {
@@ -470,7 +520,7 @@ pub(super) async fn accept(shared: Rc<Shared>, listener: TcpListener) {
 
 async fn handle_incoming(shared: Rc<Shared>, stream: Stream, ticket: Ticket) {
     let mut sender = None;
-    let greeted = deadline(async {
+    let greeted = deadline(&shared, async {
         let socket = Socket::new(stream)?;
         let hello = shared.accept_hello(&socket).await;
         let hello =
@@ -602,37 +652,5 @@ impl Shared {
             return Err(PeerError::Asked { from, why });
         }
         Ok((peer, *hello))
-    }
-}
-
-/// Exponential backoff up to [`BACKOFF_MAX`], with jitter so that nodes do not retry in step.
-struct Backoff {
-    next: Duration,
-    random: u64,
-}
-
-impl Backoff {
-    fn new(salt: usize) -> Self {
-        // Without a random seed, the only loss is that nodes may retry in step.
-        let random = getrandom::u64().unwrap_or(salt as u64) | 1;
-        Self {
-            next: BACKOFF_MIN,
-            random,
-        }
-    }
-
-    fn reset(&mut self) {
-        self.next = BACKOFF_MIN;
-    }
-
-    fn next(&mut self) -> Duration {
-        let pause = self.next;
-        self.next = BACKOFF_MAX.min(2 * pause);
-        // xorshift64
-        self.random ^= self.random << 13;
-        self.random ^= self.random >> 7;
-        self.random ^= self.random << 17;
-        let percent = 75 + u32::try_from(self.random % 51).unwrap_or(0);
-        pause * percent / 100
     }
 }

@@ -31,7 +31,7 @@ use crate::restart::{
 
 /// The shortest reservation. A restart needs about a second.
 const RESERVATION_MS_MIN: u32 = 1000;
-/// How long the voters may take to grant a reservation.
+/// How long the voters may take to store a reservation. Half a lease is added for the round trip.
 const RESERVE_TIMEOUT_MS: u64 = 10_000;
 /// The pause between checks for a state that the data thread is about to publish.
 const POLL: Duration = Duration::from_millis(2);
@@ -307,7 +307,8 @@ impl Shared {
 
     /// Gets a reservation, and returns its end.
     async fn reserve(&self, duration_ms: u32) -> Result<Time, AdminError> {
-        let (deadline, (answer, answered)) = (deadline_in(RESERVE_TIMEOUT_MS), oneshot::channel());
+        let timeout_ms = RESERVE_TIMEOUT_MS + u64::from(self.config().policy.lease_ms / 2);
+        let (deadline, (answer, answered)) = (deadline_in(timeout_ms), oneshot::channel());
         self.calls.send(Call::Reserve {
             duration_ms,
             deadline,

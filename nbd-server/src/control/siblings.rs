@@ -43,7 +43,10 @@ pub(super) async fn run(shared: Rc<Shared>) {
         let _ = std::thread::Builder::new()
             .name("siblings".into())
             .spawn(work);
-        while let Ok(Some(answer)) = tokio::time::timeout(SILENCE, statuses.recv()).await {
+        // The first status follows the handshake, which takes five round trips from a far witness.
+        let mut patience = SILENCE + 5 * shared.config().policy.round_trip_max();
+        while let Ok(Some(answer)) = tokio::time::timeout(patience, statuses.recv()).await {
+            patience = SILENCE;
             match answer {
                 Ok(status) if primary_to_watch(&shared) == Some(primary) => {
                     pause = PAUSE_MIN;

@@ -29,6 +29,9 @@ pub enum Queued {
     Command(AdminCommand),
     /// [`AdminCommand::Demote`], without the check for attached clients.
     ForcedDemote,
+    /// [`AdminCommand::Drain`] for a restart in place. The node is back at once, so it does not ask
+    /// the Primary to drop it.
+    DrainForRestart,
     /// Disconnects all NBD clients without answering their pending requests. The core has no
     /// command for this, because the data thread owns the connections.
     DropClients,
@@ -52,7 +55,7 @@ impl CommandSender {
     ///
     /// The data thread refuses it as [in use](crate::admin::ExitCode::InUse) if it would take data
     /// away from an attached client. [`AdminCommand::Drain`] disconnects all clients and ends the
-    /// data thread.
+    /// data thread. If writes would wait for this node, it first asks the Primary to drop it.
     pub fn send(&self, command: AdminCommand) -> AnswerReceiver {
         self.push(Queued::Command(command))
     }
@@ -69,6 +72,11 @@ impl CommandSender {
     /// Disconnects all NBD clients without answering their pending requests.
     pub fn drop_clients(&self) -> AnswerReceiver {
         self.push(Queued::DropClients)
+    }
+
+    /// Ends the data thread for a restart in place.
+    pub(crate) fn drain_for_restart(&self) -> AnswerReceiver {
+        self.push(Queued::DrainForRestart)
     }
 
     fn push(&self, entry: Queued) -> AnswerReceiver {

@@ -29,7 +29,7 @@ use crate::admin::remote;
 use crate::control::waiting::{Ticket, WaitingRoom};
 use crate::tls::identity::Identity;
 
-/// The time-out for authenticating a connection, and for sending an answer.
+/// The time-out for sending an answer, and for authenticating a connection from nearby.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 /// The most connections that are not authenticated yet.
 const UNIDENTIFIED_MAX: u32 = 512;
@@ -88,8 +88,10 @@ async fn connection(
     ticket: Ticket,
     log: impl Fn(String),
 ) {
+    // The handshake takes up to three round trips, each of at most a third of its cluster's lease.
+    let timeout = TIMEOUT + registry.longest_lease();
     // Boxed, so that a connection does not keep the memory of its handshake.
-    let identified = Box::pin(tokio::time::timeout(TIMEOUT, identify(&registry, socket)));
+    let identified = Box::pin(tokio::time::timeout(timeout, identify(&registry, socket)));
     let identified = tokio::select! {
         identified = identified => identified.unwrap_or_else(|late| Err(late.into())),
         () = ticket.evicted() => return,

@@ -11,6 +11,7 @@ use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use replicator::wire::hello::Hello;
 use rustls::{DistinguishedName, ServerConfig};
@@ -106,6 +107,14 @@ impl Registry {
     pub(super) fn served(&self, id: &str) -> Entry {
         let entry = self.clusters.borrow().get(id).cloned();
         entry.unwrap_or_else(|| Err(unknown(id)))
+    }
+
+    /// Returns the longest lease of any cluster.
+    pub(super) fn longest_lease(&self) -> Duration {
+        let clusters = self.clusters.borrow();
+        let served = clusters.values().flatten();
+        let leases_ms = served.map(|cluster| cluster.enrolment.borrow().roster.lease_ms);
+        Duration::from_millis(leases_ms.max().unwrap_or(0).into())
     }
 
     /// Returns the cluster of a node that sent this hello and announces these authorities.

@@ -4,6 +4,7 @@
 //! | file | job |
 //! |---|---|
 //! | `start` | builds the node from its recovered disks |
+//! | `stop` | the steps of a clean stop |
 //! | `turn`, `timers` | the steps of a turn, and when the next one is due |
 //! | `frames`, `commands`, `completions` | dispatch each input to its mechanism |
 //! | `write_leases`, `reservation` | the calls for write leases and reservations |
@@ -23,6 +24,7 @@ mod lend;
 mod reservation;
 mod role;
 mod start;
+mod stop;
 mod terms;
 mod timers;
 mod turn;
@@ -45,6 +47,7 @@ use super::common::resync_throttle::ResyncThrottle;
 use super::common::store_reads::StoreReads;
 use super::consensus::ballots::Ballots;
 use super::consensus::confirmation::Confirmation;
+use super::consensus::departure::Departure;
 use super::consensus::membership::Membership;
 use super::consensus::primary_tracker::PrimaryTracker;
 use super::consensus::reservation::Reservations;
@@ -107,6 +110,7 @@ pub struct Replica<M: Memory> {
     tracker: PrimaryTracker,
     confirmation: Confirmation,
     membership: Membership,
+    departure: Departure,
     reservations: Reservations,
 
     clients: Clients<M::Buffer>,

@@ -351,6 +351,9 @@ pub enum Frame {
     Compared(Box<Compared>),
     /// Asks the Primary to remove the sender's current incarnation, so that the sender can
     /// invalidate its data and rejoin. Answered by [`Frame::Renewed`].
+    ///
+    /// With the sender's current incarnation, the frame announces a clean stop instead. The sender
+    /// is then dropped as a member only, and keeps its vote (protocol M7).
     Renew {
         /// The token that the reply will repeat.
         token: u64,

@@ -10,7 +10,7 @@
 use std::io;
 use std::net::{SocketAddr, TcpStream};
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nix::sys::socket::{
     AddressFamily, SockFlag, SockType, SockaddrStorage, connect, setsockopt, socket, sockopt,
@@ -18,7 +18,7 @@ use nix::sys::socket::{
 use nix::sys::time::TimeVal;
 
 use nbd_server::admin::client::{Client, status_of};
-use nbd_server::admin::remote::{GreetError, exchange, greet, unreachable};
+use nbd_server::admin::remote::{GreetError, exchange, greet, least_timeout, unreachable};
 use nbd_server::admin::{Connection, Membership, PeerStatus, Request, Response};
 use nbd_server::config::{Config, MetricsListen, Node};
 use nbd_server::control::packets::packet_bytes;
@@ -153,9 +153,10 @@ fn probe_peer(config: &Config, node: &Node, other: &Node) -> Result<Option<Probl
         }
     };
     let probe = hello(&node.name, &other.name).refuse(PROBE_REFUSAL);
-    let small = greet(config, node, other, &probe, TIMEOUT);
+    let timeout = TIMEOUT.max(least_timeout(config, node, other));
+    let small = greet(config, node, other, &probe, timeout);
     let (stream, answer) = small.map_err(|error| match error {
-        GreetError::Socket(error) => (Code::Unreachable, unreachable(&error, other, TIMEOUT)),
+        GreetError::Socket(error) => (Code::Unreachable, unreachable(&error, other, timeout)),
         GreetError::Refused(why) => (Code::Refused, why),
     })?;
     let address = stream.socket().peer_addr().unwrap_or(other.address);
@@ -185,7 +186,7 @@ fn probe_peer(config: &Config, node: &Node, other: &Node) -> Result<Option<Probl
         return Err((Code::OtherVolumes, text));
     }
     // Test the MTU first: the status request of the next check needs large packets.
-    if let Some(text) = lost_packets(address, &probe.encode()) {
+    if let Some(text) = lost_packets(address, &probe.encode(), timeout) {
         return Ok(Some((Code::LostPackets, text)));
     }
     Ok(disagreement(config, node, other))
@@ -255,7 +256,7 @@ fn disagreement(config: &Config, node: &Node, other: &Node) -> Option<Problem> {
 const PROBE_REFUSAL: &str = "replctl check only looks";
 
 /// Returns a message if full-size packets are lost on the way to `address`.
-fn lost_packets(address: SocketAddr, probe: &[u8]) -> Option<String> {
+fn lost_packets(address: SocketAddr, probe: &[u8], timeout: Duration) -> Option<String> {
     // Sends the probe, padded to a full packet. Returns the packet size if no reply arrives.
     let lost = |mut stream: TcpStream, timeout| {
         let (packet, held) = packet_bytes(&stream).ok()?;
@@ -265,13 +266,16 @@ fn lost_packets(address: SocketAddr, probe: &[u8]) -> Option<String> {
         let silent = [io::ErrorKind::TimedOut, io::ErrorKind::WouldBlock];
         silent.contains(&error.kind()).then_some(packet)
     };
-    let lost_bytes = lost(TcpStream::connect_timeout(&address, TIMEOUT).ok()?, TIMEOUT)?;
+    let began = Instant::now();
+    let stream = TcpStream::connect_timeout(&address, timeout).ok()?;
+    let shorter_timeout = TIMEOUT / 3 + began.elapsed();
+    let lost_bytes = lost(stream, timeout)?;
     let mut smaller = USUAL_PACKETS
         .into_iter()
         .filter(|bytes| *bytes < lost_bytes);
     let arrives = smaller.find(|bytes| {
         let stream = connect_with(address, *bytes);
-        stream.is_ok_and(|stream| lost(stream, TIMEOUT / 3).is_none())
+        stream.is_ok_and(|stream| lost(stream, shorter_timeout).is_none())
     });
     let remedy = match arrives {
         Some(bytes) => format!(

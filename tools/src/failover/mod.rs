@@ -84,8 +84,11 @@ const TICK: Duration = Duration::from_millis(25);
 const RETRY: Duration = Duration::from_millis(500);
 /// How long to wait at startup for the first status from `repld`.
 const FIRST_NEWS: Duration = Duration::from_secs(1);
-/// The timeout of a promotion request.
-const PROMOTE_TIMEOUT_MS: u64 = 5_000;
+/// The timeout of a promotion request, apart from its round trips. A promotion that times out starts
+/// over, so this must cover several syncs of a slow witness.
+const PROMOTE_TIMEOUT_MS: u64 = 60_000;
+/// The leases that are added to that timeout for the round trips to a far witness.
+const PROMOTE_LEASES: u64 = 3;
 /// How long a node gives the other nodes priority after its service has failed.
 const REST: Duration = Duration::from_secs(30);
 /// The number of leases after which such a node requests promotion anyway, if no other node has
@@ -179,6 +182,8 @@ struct Keeper<'a> {
     /// The earliest time for the next promotion request.
     retry_at: Moment,
     asked: Asked,
+    /// The request that ends a promotion which is no longer wanted.
+    cancellation: Asked,
     /// Whether the service is being stopped so that the node can be demoted.
     giving_up: bool,
     /// The earliest time for the next demotion request.
@@ -250,6 +255,7 @@ impl<'a> Keeper<'a> {
             not_before: Moment::now(),
             retry_at: Moment::now(),
             asked: Asked::default(),
+            cancellation: Asked::default(),
             giving_up: false,
             demote_at: Moment::now(),
             early: Early::new(Moment::now()),
@@ -303,6 +309,7 @@ impl<'a> Keeper<'a> {
             self.term = Term::of(answer, *lease_until);
         }
         self.asked.look();
+        self.cancellation.look();
         if let Some(said) = self.service.look(now) {
             say(&said);
             if !self.early.has_ended(now) {
@@ -341,7 +348,9 @@ impl<'a> Keeper<'a> {
         }
         if self.giving_up {
             // A status from before the last request completed does not show that request's effect.
-            let seen = self.asked.is_seen_at(asked_at.unwrap_or(now));
+            let at = asked_at.unwrap_or(now);
+            let seen = self.asked.is_seen_at(at) && self.cancellation.is_seen_at(at);
+            self.cancel_promotion(now);
             // A restarting `repld` promotes itself, so the demotion has to follow the restart.
             return seen && !reserved && self.demote(&standing, told_to_end, now);
         }
@@ -531,6 +540,16 @@ impl<'a> Keeper<'a> {
         told_to_end
     }
 
+    /// Ends a promotion that is still being tried, because its timeout is too long to wait for.
+    fn cancel_promotion(&mut self, now: Moment) {
+        let is_due = now >= self.retry_at && !self.cancellation.is_open();
+        if self.asked.is_promoting() && self.service.is_stopped() && is_due {
+            self.retry_at = now.after(RETRY);
+            let request = Request::Demote { force: true };
+            self.cancellation.ask(self.node, request, &self.news);
+        }
+    }
+
     fn promote(&mut self, place: u32, now: Moment) {
         let since = *self.fit_since.get_or_insert(now);
         let rests = now < self.not_before;
@@ -541,8 +560,9 @@ impl<'a> Keeper<'a> {
             return;
         }
         say("there is no Primary, and this node has the newest data: promoting it");
+        let lease_ms = u64::try_from(self.next_lease.as_millis()).unwrap_or(0);
         let request = Request::Promote {
-            timeout_ms: PROMOTE_TIMEOUT_MS,
+            timeout_ms: PROMOTE_TIMEOUT_MS + PROMOTE_LEASES * lease_ms,
             force: false,
         };
         self.retry_at = now.after(RETRY);

@@ -158,6 +158,8 @@ fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
 #[derive(Default)]
 pub(super) struct Asked {
     open: Option<JoinHandle<Result<(), Failure>>>,
+    /// Whether the last request was a promotion.
+    is_promotion: bool,
     /// The time at which the last request was found to be complete.
     answered: Option<Moment>,
 }
@@ -167,9 +169,14 @@ impl Asked {
         self.open.is_some()
     }
 
+    pub(super) fn is_promoting(&self) -> bool {
+        self.is_open() && self.is_promotion
+    }
+
     /// Sends a request without waiting for the response. The response triggers a status poll, so
     /// the request's effect shows at once.
     pub(super) fn ask(&mut self, node: &Node, request: Request, news: &News) {
+        self.is_promotion = matches!(request, Request::Promote { .. });
         let (node, news) = (node.clone(), news.thread.clone());
         let work = move || {
             let answer = Client::connect_to(&node)?.call(&request);

@@ -537,3 +537,50 @@ fn what_was_said_before_a_request_was_answered_shows_nothing_of_what_it_did() {
     assert!(!asked.is_seen_at(before));
     assert!(asked.is_seen_at(Moment::now()));
 }
+
+#[test]
+fn a_shutdown_cancels_a_promotion_that_waits_for_a_vote() {
+    let dir = tempfile::TempDir::new().expect("a directory");
+    let mut config = config();
+    config.nodes[1].run_dir = dir.path().to_owned();
+    let failover = Failover {
+        service: nbd_server::config::Service::Command("/bin/true".into()),
+        start_delay: Duration::ZERO,
+        stop_timeout: Duration::from_secs(1),
+        early: false,
+    };
+    // This `repld` answers a promotion only after a demotion.
+    let listener = UnixListener::bind(config.nodes[1].admin_socket()).expect("a socket");
+    let is_demoted = Arc::new(std::sync::atomic::AtomicBool::new(false));
+    let serve = move |mut stream: std::os::unix::net::UnixStream| {
+        let asked = BufReader::new(stream.try_clone().expect("a duplicate"));
+        for line in asked.lines().map_while(Result::ok) {
+            match serde_json::from_str(&line) {
+                Ok(Request::Watch) => return,
+                Ok(Request::Demote { .. }) => is_demoted.store(true, Ordering::Relaxed),
+                Ok(Request::Promote { .. }) => {
+                    while !is_demoted.load(Ordering::Relaxed) {
+                        sleep(TICK);
+                    }
+                }
+                _ => {}
+            }
+            let answer = to_line(&Response::Status(Box::new(lost()))).expect("a line");
+            if stream.write_all(&answer).is_err() {
+                return;
+            }
+        }
+    };
+    std::thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            let serve = serve.clone();
+            std::thread::spawn(move || serve(stream));
+        }
+    });
+    let mut keeper = Keeper::new(&config, &config.nodes[1], &failover).expect("it starts");
+    until("a promotion is requested", || {
+        keeper.is_done(false);
+        keeper.asked.is_promoting()
+    });
+    until("the shutdown ends", || keeper.is_done(true));
+}

@@ -1,5 +1,6 @@
 //! Checks that a Primary replies only while it holds a lease (P5, L1), and that a voter waits for
-//! the lease that it supported before it promises a new epoch (L2).
+//! the lease that it supported before it promises a new epoch (L2). Also checks that a Primary does
+//! not give its lease up early.
 //!
 //! The leases are computed from the heartbeats and their acknowledgements.
 
@@ -7,6 +8,7 @@ use std::collections::BTreeMap;
 
 use replicator::meta::config::majority;
 use replicator::types::*;
+use replicator::view::{Role, View};
 use replicator::wire::frame::Frame;
 
 use super::log::LogChecker;
@@ -96,10 +98,14 @@ impl Leases {
             } => {
                 let (epoch, term) = (epoch.0, &mut leases.term);
                 if (term.epoch, term.boot) != (epoch, boot) {
+                    // A Primary that moves to a higher epoch keeps its answers (L1).
+                    let continues = term.boot == boot && sender.view.role == Role::Primary;
+                    let acknowledged = continues.then(|| std::mem::take(&mut term.acknowledged));
                     *term = Term {
                         epoch,
                         boot,
-                        ..Term::default()
+                        sent: BTreeMap::new(),
+                        acknowledged: acknowledged.unwrap_or_default(),
                     };
                 }
                 // The Primary must leave 1 % for clock drift.
@@ -257,4 +263,25 @@ impl Leases {
         );
         view.serving && node.clock.local(now) < lease
     }
+}
+
+/// Checks that the end of a Primary's lease does not move closer from one turn to the next, whatever
+/// happens to its connections (L1). `view` is the new view of `node`.
+///
+/// A change of the voters may shorten the lease, and so may a peer that has lost its state or is
+/// excluded.
+pub(crate) fn check_lease_is_kept(nodes: &[Node], node: usize, view: &View) {
+    let before = &nodes[node].view;
+    let is_steady = |view: &View| view.serving && !view.changing;
+    let has_lost_state = |n: &Node| n.damage.severe || n.forced || n.resync.invalidating;
+    assert!(
+        view.lease_until >= before.lease_until
+            || !is_steady(before)
+            || !is_steady(view)
+            || view.peers.iter().any(|peer| peer.apart.is_some())
+            || nodes.iter().any(has_lost_state),
+        "L1: node {node} shortens its lease from {:?} to {:?}",
+        before.lease_until,
+        view.lease_until
+    );
 }

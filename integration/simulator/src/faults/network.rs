@@ -55,6 +55,36 @@ pub(super) fn reset(c: &mut Cluster, rng: &mut Rng) -> bool {
     true
 }
 
+/// Resets all connections of the Primary at once, as a firewall does when it reloads its rules. At
+/// times the Primary stays cut off, and a voter restarts and is promoted while the lease still runs.
+pub(super) fn reset_all(c: &mut Cluster, rng: &mut Rng) -> bool {
+    let Some(primary) = c.primary() else {
+        return false;
+    };
+    let count = c.nodes.len();
+    for peer in (0..count).filter(|&peer| peer != primary) {
+        c.reset(primary, peer);
+    }
+    if rng.chance(60) {
+        return true;
+    }
+    c.run_for(6 * MS);
+    c.isolate(primary);
+    for peer in (0..count).filter(|&peer| peer != primary) {
+        if c.up(peer) && rng.chance(70) {
+            c.crash(peer, false);
+            let within = lease(c) / 8;
+            restart_later(c, rng, peer, within);
+        }
+    }
+    c.run_for(lease(c) / 8);
+    if let Some(next) = running(c, rng) {
+        let deadline = c.deadline(next, 3 * lease(c));
+        c.admin(next, AdminCommand::Promote { deadline });
+    }
+    true
+}
+
 pub(super) fn slow_link(c: &mut Cluster, rng: &mut Rng) -> bool {
     let Some((a, b)) = pair(c, rng) else {
         return false;

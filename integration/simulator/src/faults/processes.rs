@@ -18,6 +18,21 @@ pub(super) fn crash(c: &mut Cluster, rng: &mut Rng, power: bool) -> bool {
     true
 }
 
+/// Stops a node cleanly. It usually exits once it has drained its journal, and starts again later.
+pub(super) fn shut_down(c: &mut Cluster, rng: &mut Rng) -> bool {
+    let Some(node) = running(c, rng) else {
+        return false;
+    };
+    let id = c.shut_down(node);
+    let time = rng.below(lease(c) / 2);
+    if c.run_until(time, |c| c.admin_results.contains_key(&id)) && c.up(node) {
+        c.crash(node, false);
+        let within = 2 * lease(c);
+        restart_later(c, rng, node, within);
+    }
+    true
+}
+
 /// Keeps a node down long enough for the other journals to advance without it.
 pub(super) fn stay_away(c: &mut Cluster, rng: &mut Rng) -> bool {
     let Some(node) = running(c, rng) else {

@@ -74,6 +74,7 @@ pub(crate) const FAULTS: &[Fault] = &[
     fault("freeze", 50, 10, freeze),
     fault("restart with another config", 25, 25, reconfigure),
     fault("another config", 30, 12, adjust),
+    fault("clean stop", 35, 15, shut_down).since(7),
     fault("revive", 100, 6, restart_stopped),
     // Networks.
     fault("isolate", 50, 12, isolate),
@@ -81,6 +82,7 @@ pub(crate) const FAULTS: &[Fault] = &[
     fault("split", 30, 20, split),
     fault("heal", 100, 7, heal),
     fault("reset", 50, 9, reset),
+    fault("reset of all connections", 40, 12, reset_all).since(7),
     fault("slow link", 40, 15, slow_link),
     fault("damaged frame", 30, 15, damage_frame),
     fault("forged frame", 30, 12, forge_frame),

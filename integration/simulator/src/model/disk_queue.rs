@@ -302,6 +302,8 @@ pub(crate) struct DiskQueue {
     pub(crate) flights: BTreeMap<u64, Flight>,
     /// The factor by which each kind of disk is slower than normal.
     pub(crate) slow: [u64; KINDS],
+    /// A fixed time that every operation takes in addition, in nanoseconds.
+    pub(crate) latency_ns: u64,
     /// The fault that the next write suffers.
     pub(crate) next_fate: [Option<Fate>; KINDS],
     /// The error with which the next flush fails.
@@ -322,6 +324,7 @@ impl DiskQueue {
         Self {
             flights: BTreeMap::new(),
             slow: [1; KINDS],
+            latency_ns: 0,
             next_fate: [None; KINDS],
             next_flush: [None; KINDS],
             hung_until: [0; KINDS],
@@ -382,7 +385,7 @@ impl DiskQueue {
         } else {
             rng.between(mean / 4, mean * 2)
         };
-        (duration, planned)
+        (self.latency_ns + duration, planned)
     }
 
     /// Returns the time at which an operation can complete, if its disk hangs at `now`.

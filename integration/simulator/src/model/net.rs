@@ -126,6 +126,8 @@ pub(crate) struct Net {
     pub(crate) cut: BTreeSet<(usize, usize)>,
     /// The factor by which each link is slower than normal.
     pub(crate) slow: BTreeMap<(usize, usize), u64>,
+    /// The fixed delay of all links of a far node, in nanoseconds.
+    pub(crate) far: BTreeMap<usize, u64>,
     /// The links on which the next suitable frame is forged.
     pub(crate) forge: BTreeMap<(usize, usize), Forgery>,
     /// The links on which the next frame is corrupted.
@@ -235,7 +237,8 @@ impl Net {
         }
         let blocks = batch.as_ref().map_or(0, Buffer::blocks);
         *self.sent_blocks.entry(link).or_default() += u64::from(blocks);
-        let due = (now + delay).max(c.pipes[side].back().map_or(0, |p| p.due));
+        let distance: u64 = [link.0, link.1].iter().flat_map(|n| self.far.get(n)).sum();
+        let due = (now + distance + delay).max(c.pipes[side].back().map_or(0, |p| p.due));
         let mut packet = Packet {
             due,
             bytes,

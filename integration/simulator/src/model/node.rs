@@ -37,6 +37,8 @@ pub(crate) enum NodeEvent {
     Sent(usize, usize),
     Client(u64),
     Admin(AdminId, AdminCommand),
+    /// The node stops cleanly, and may first ask to be dropped.
+    ShutDown(AdminId),
     /// The operator has changed [`Node::config`].
     Config,
     Lease(LeaseCall),

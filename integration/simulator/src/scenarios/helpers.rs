@@ -56,6 +56,19 @@ pub(super) fn of_nodes(nodes: usize) -> Options {
     }
 }
 
+/// The witness of [`pair`].
+pub(super) const W: usize = 2;
+
+/// Two data nodes and a witness, with the default policy of `repld`.
+pub(super) fn pair() -> Options {
+    Options {
+        nodes: 2,
+        witnesses: 1,
+        drop_after_ms: 3000,
+        ..Options::default()
+    }
+}
+
 /// Returns a cluster in which A is Primary and all peers have caught up.
 pub(super) fn serving(seed: u64, options: Options) -> Cluster {
     let mut c = Cluster::new(seed, options);

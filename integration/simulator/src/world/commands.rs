@@ -42,6 +42,15 @@ impl Cluster {
         id
     }
 
+    /// Starts a clean stop of a node, as SIGTERM does, and returns the id of the command.
+    pub(crate) fn shut_down(&mut self, node: usize) -> u64 {
+        let id = self.next_id();
+        self.nodes[node].drained = true;
+        self.checks.drains.on_command(id, AdminCommand::Drain);
+        self.post(node, NodeEvent::ShutDown(AdminId(id)));
+        id
+    }
+
     pub(super) fn admin_reply(&mut self, node: usize, id: u64, result: AdminResult) {
         self.trace(|| format!("{node} replies to command {id}: {result:?}"));
         let (n, checks, ok) = (&self.nodes[node], &mut self.checks, result.is_ok());

@@ -7,7 +7,7 @@ use replicator::view::{Role, Suspended, View};
 use replicator::{AckPolicy, Replica};
 
 use super::cluster::Cluster;
-use crate::checks::{limits, progress, votes};
+use crate::checks::{leases, limits, progress, votes};
 
 use crate::model::clock::SECOND;
 use crate::model::memory::{SimBuffer, SimMemory};
@@ -138,6 +138,10 @@ impl Cluster {
                 let command = self.nodes[node].numbering.command_for_core(command);
                 replica.handle(now, Input::Admin { id, command });
             }
+            NodeEvent::ShutDown(id) => {
+                self.trace(|| format!("{node} shuts down"));
+                replica.shut_down(now, id);
+            }
             NodeEvent::Config => {
                 let config = Box::new(self.nodes[node].core_config());
                 let gone = Vec::new();
@@ -170,6 +174,9 @@ impl Cluster {
         // A peer that becomes a member by a record of this turn is sent that record in this turn.
         n.view.peers.clone_from(&view.peers);
         self.checks.early[node].on_turn(&n.view, view);
+        if !self.history.log.is_unrecoverable() {
+            leases::check_lease_is_kept(&self.nodes, node, view);
+        }
         if view.suspended != Suspended::User {
             self.checks.drains.on_release(node);
         }

@@ -121,6 +121,8 @@ fn two_copies_of_the_witness_lose_its_vote_until_replace() {
 fn copy_of(scene: &mut Scene, witness: &Witness, dir: &Path) -> Cluster {
     let spec = spec(witness.port.number());
     let copy = Cluster::new(dir, programs().clone(), spec, Default::default()).expect("a config");
+    // The Primary stops first, so that it does not drop the other node.
+    scene.cluster.terminate(A).expect("stopped");
     scene.cluster.terminate_all().expect("stopped");
     for node in [A, B] {
         let to = copy.data_dir(node);

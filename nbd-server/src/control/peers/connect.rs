@@ -28,11 +28,12 @@ impl Shared {
             .worker
             .run(move || net::resolve(&named, LOOKUP_TIMEOUT));
         let (addresses, mut first_error) = (lookup.await??, None);
+        let timeout = ADDRESS_TIMEOUT.max(self.config().policy.round_trip_max());
         for &address in &addresses {
             let attempt = runtime::connect(address, segment_bytes);
             let result = match addresses.len() {
                 1 => attempt.await,
-                _ => tokio::time::timeout(ADDRESS_TIMEOUT, attempt)
+                _ => tokio::time::timeout(timeout, attempt)
                     .await
                     .unwrap_or_else(|late| Err(late.into())),
             };

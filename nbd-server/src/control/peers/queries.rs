@@ -40,7 +40,7 @@ pub(in crate::control) async fn compare(shared: Rc<Shared>) {
 async fn query(shared: &Shared, peer: usize, why: &str, nodes: NodeList) -> Result<(), PeerError> {
     let config = shared.config();
     let (me, node) = (&config.nodes[shared.me], &config.nodes[peer]);
-    let (answer, encrypted) = deadline(async {
+    let (answer, encrypted) = deadline(shared, async {
         let socket = shared.connect(node, None).await?;
         let hello = Hello {
             nodes,
@@ -52,7 +52,7 @@ async fn query(shared: &Shared, peer: usize, why: &str, nodes: NodeList) -> Resu
     .await?;
     if encrypted && shared.could_encrypt(peer) {
         // The peer now has the secret, so replace the clear connection with an encrypted one.
-        attempt(shared, peer).await?;
+        attempt(shared, peer, BACKOFF_MAX).await?;
     }
     // A refusal that only echoes the query is the normal answer.
     let refusal = answer.refusal.filter(|text| !text.contains(why));
@@ -76,7 +76,9 @@ async fn send_probe(shared: &Shared, peer: usize, is_large: bool) -> (bool, u32)
     let config = shared.config();
     let (me, node) = (&config.nodes[shared.me], &config.nodes[peer]);
     let bytes = Cell::new(0);
-    let answer = tokio::time::timeout(packets::TIMEOUT, async {
+    // A probe takes no more round trips than the connection took.
+    let timeout = packets::TIMEOUT + shared.links[peer].opened_in.get();
+    let answer = tokio::time::timeout(timeout, async {
         let socket = shared.connect(node, None).await?;
         let (packet, held) = socket.packet_bytes()?;
         bytes.set(packet);
@@ -116,7 +118,7 @@ pub(super) async fn probe_mtu(shared: &Shared, peer: usize) {
     link.lost_packets.set(Some(bytes));
     tracing::warn!("{}", too_large(bytes, &node.name));
     shared.notify_watchers();
-    if let Err(error) = attempt(shared, peer).await {
+    if let Err(error) = attempt(shared, peer, BACKOFF_MAX).await {
         tracing::warn!("no connection to {} with small packets: {error}", node.name);
     }
 }

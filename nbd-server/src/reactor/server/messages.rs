@@ -183,6 +183,7 @@ impl<C: Core> Server<C> {
         let command = match entry {
             Queued::Command(command) => command,
             Queued::ForcedDemote => AdminCommand::Demote,
+            Queued::DrainForRestart => AdminCommand::Drain,
             Queued::DropClients => {
                 self.drop_clients();
                 return self.commands.answer(answer, Ok(()));
@@ -195,7 +196,12 @@ impl<C: Core> Server<C> {
             let done = false;
             self.stop.get_or_insert(Stop { id, deadline, done });
         }
-        self.engine.input(Input::Admin { id, command });
+        match self.engine.core.replica() {
+            Some(replica) if entry == Queued::Command(AdminCommand::Drain) => {
+                replica.shut_down(self.engine.now, id);
+            }
+            _ => self.engine.input(Input::Admin { id, command }),
+        }
     }
 
     /// Refuses a command for the reasons that the core cannot see: attached clients, a hung disk,

@@ -14,6 +14,8 @@ pub(crate) enum Condition {
     Witness,
     /// The node is a witness, and a node of its history was promoted by force.
     Withholding,
+    /// The node is about to stop, and waits for the Primary to drop it.
+    Departing,
     /// The node is draining its journal before the process exits.
     Stopping,
     /// The node is discarding its data to become a new incarnation.
@@ -72,10 +74,11 @@ pub(crate) enum Action {
 }
 
 impl Condition {
-    const ALL: [Self; 13] = [
+    const ALL: [Self; 14] = [
         Self::Failed,
         Self::Witness,
         Self::Withholding,
+        Self::Departing,
         Self::Stopping,
         Self::Invalidating,
         Self::Forking,
@@ -101,6 +104,9 @@ impl Condition {
                 Campaign, Lead, Force, TakeRecords, Resync, ServeBlocks, Verify, ServeEarly,
                 Invalidate, Summarize,
             ],
+            Self::Departing => &[
+                Vote, Campaign, Lead, Force, Fence, Verify, ServeEarly, Invalidate,
+            ],
             Self::Stopping => &[
                 Vote, Campaign, Lead, Force, Fence, TakeRecords, Verify, ServeEarly, Administer,
                 Invalidate,
@@ -124,7 +130,7 @@ impl Condition {
             Self::Failed => "this node has failed",
             Self::Witness => "this node is a witness and has no data",
             Self::Withholding => "this witness withholds its vote after a forced promotion",
-            Self::Stopping => "this node is stopping",
+            Self::Departing | Self::Stopping => "this node is stopping",
             Self::Invalidating => "this node is discarding its data",
             Self::Forking => "a forced promotion is in progress on this node",
             Self::Blank => "this node has no data yet",

@@ -126,6 +126,13 @@ impl<'a> Configs<'a> {
         most_voters(config, |n| self.is_reachable(peers, n.incarnation))
     }
 
+    /// Whether a majority of the newest config's voters is reachable. A valid lease does not imply
+    /// that, because it outlasts the connections.
+    pub(crate) fn reaches_newest_voters(self, peers: &Peers) -> bool {
+        self.newest()
+            .is_some_and(|c| self.reaches_voters(peers, &c.config))
+    }
+
     /// A peer's membership, looked up by its reported incarnation, or by name if it has not
     /// reported.
     pub(crate) fn membership_of<M: Memory>(self, env: &Env<M>, peer: &Peer) -> Membership {

@@ -3,7 +3,7 @@
 
 use super::acks::reached_by;
 use super::configs::Configs;
-use super::peer::Peer;
+use super::peer::{Peer, Support};
 use super::peers::Peers;
 use crate::config::ReplicaConfig;
 use crate::disk::Disk;
@@ -33,6 +33,12 @@ pub(crate) fn support_ns(config: &ReplicaConfig) -> u64 {
     shortened_ns(config.lease_ns())
 }
 
+/// The longest time that an answer from memory may take. The manual allows a round trip of a third
+/// of the lease, and the rest is a margin.
+pub(crate) fn round_trip_ns_max(config: &ReplicaConfig) -> u64 {
+    config.lease_ns() / 2
+}
+
 /// The longest lease that any Primary has announced to this node.
 pub(crate) fn longest_ns<M: Memory>(disk: &Disk<M>) -> u64 {
     u64::from(disk.superblock().lease_ms) * 1_000_000
@@ -56,11 +62,10 @@ pub(crate) fn expiry(configs: Configs<'_>, peers: &Peers) -> Time {
 }
 
 fn expiry_under(config: &ClusterConfig, configs: Configs<'_>, peers: &Peers) -> Time {
-    let votes = |p: &&Peer| {
-        p.incarnation()
-            .is_some_and(|i| config.is_voter(i) && !configs.lists_as_stopped(i))
-    };
+    let votes =
+        |s: &Support| config.is_voter(s.incarnation) && !configs.lists_as_stopped(s.incarnation);
     let own_support = config.is_voter(configs.own()).then_some(Time(u64::MAX));
-    let times = peers.iter().filter(votes).filter_map(Peer::supports_until);
+    let supports = peers.iter().filter_map(Peer::support);
+    let times = supports.filter(votes).map(|s| s.until);
     reached_by(majority(config.voters()), times.chain(own_support)).unwrap_or(Time(0))
 }

@@ -130,7 +130,6 @@ struct Progress {
     /// feed started, or when it last lagged.
     catch_up_to: Seq,
     staging: Option<Staging>,
-    supports_until: Option<Time>,
     refusal: Option<Refusal>,
 }
 
@@ -141,6 +140,15 @@ pub(crate) struct Staging {
     pub(crate) through: Seq,
     pub(crate) left_bytes: u64,
     pub(crate) total_bytes: u64,
+}
+
+/// A peer's answer to a heartbeat of this Primary. The voter is bound by it even if the connection
+/// ends or its process restarts (L1, L2).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Support {
+    /// The incarnation that answered.
+    pub(crate) incarnation: Incarnation,
+    pub(crate) until: Time,
 }
 
 /// Another node of the config file.
@@ -162,6 +170,9 @@ pub(crate) struct Peer {
     /// Taken from the peer's last report, on any connection.
     exclusion: Option<Exclusion>,
     vote: Vote,
+    support: Option<Support>,
+    /// The peer has announced a clean stop, and has not connected again since (M7).
+    is_stopping: bool,
     connection: Option<Connection>,
     link: Link,
 }
@@ -231,7 +242,7 @@ impl Peer {
     }
 
     pub(crate) fn on_connected(&mut self, conn: ConnId, now: Time) {
-        self.disconnected_at = None;
+        (self.disconnected_at, self.is_stopping) = (None, false);
         self.connection = Some(Connection {
             conn,
             received_at: now,
@@ -295,7 +306,10 @@ impl Peer {
         self.high_water = (report.incarnation, record.max(before));
         self.exclusion = None;
         let is_first = self.link.report.replace(report).is_none();
-        is_first && record < before
+        let is_rolled_back = is_first && record < before;
+        // A restored disk may have forgotten the length of the lease, or the term.
+        self.support.take_if(|_| is_rolled_back);
+        is_rolled_back
     }
 
     /// The newest record that the connected incarnation ever had.
@@ -326,6 +340,8 @@ impl Peer {
         if let Some(connection) = &mut self.connection {
             connection.is_ignored = true;
         }
+        // A forked node of an older version, or a copied witness, may not keep to its answer.
+        self.support = None;
         if let Some(report) = std::mem::take(&mut self.link).report {
             self.vote.excluded_report = Some(report);
         }
@@ -364,6 +380,15 @@ impl Peer {
 
     pub(crate) fn set_demands_resync(&mut self, demands: bool) {
         self.link.demands_resync = demands;
+    }
+
+    /// Whether the peer has announced a clean stop, and has not connected again since (M7).
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.is_stopping
+    }
+
+    pub(crate) fn on_stop_announced(&mut self) {
+        self.is_stopping = true;
     }
 }
 
@@ -553,15 +578,25 @@ impl Peer {
         (progress.applied, progress.disks) = (applied, disks);
     }
 
-    /// Until when the peer supports this Primary's lease.
-    pub(crate) fn supports_until(&self) -> Option<Time> {
-        self.link.progress.supports_until
+    /// The peer's support of this Primary's lease, from any connection.
+    pub(crate) fn support(&self) -> Option<Support> {
+        self.support
     }
 
+    /// Notes that the connected incarnation supports the lease until `until`.
     pub(crate) fn extend_support(&mut self, until: Time) {
-        let progress = &mut self.link.progress;
-        progress.supports_until = progress.supports_until.max(Some(until));
-        progress.refusal = None;
+        let Some(incarnation) = self.incarnation() else {
+            return;
+        };
+        let earlier = self.support.filter(|s| s.incarnation == incarnation);
+        let until = earlier.map_or(until, |s| s.until.max(until));
+        self.support = Some(Support { incarnation, until });
+        self.link.progress.refusal = None;
+    }
+
+    /// Forgets the peer's support, because this node is no longer Primary.
+    pub(crate) fn end_support(&mut self) {
+        self.support = None;
     }
 
     pub(crate) fn refusal(&self) -> Option<Refusal> {

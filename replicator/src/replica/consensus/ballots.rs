@@ -172,7 +172,7 @@ impl Ballots {
         let Some(ballot) = self.promotion_mut() else {
             return false;
         };
-        ballot.operators.extend(operator);
+        ballot.operators.extend(operator.map(|id| (id, deadline)));
         ballot.deadline = ballot.deadline.max(deadline);
         true
     }
@@ -190,7 +190,7 @@ impl Ballots {
         let mut ballots = self.all.iter_mut().map(|(_, ballot)| ballot);
         match ballots.find(|b| b.aim == Aim::Force || b.to_tell.is_some()) {
             Some(ballot) => {
-                ballot.operators.push(operator);
+                ballot.operators.push((operator, deadline));
                 ballot.deadline = ballot.deadline.max(deadline);
             }
             None => self.add(Ballot::new(Aim::Force, Some(operator), now, deadline)),
@@ -207,7 +207,8 @@ impl Ballots {
         deadline: Time,
     ) {
         let mut ballot = Ballot::new(Aim::Promote, None, now, deadline);
-        (ballot.operators, ballot.to_tell) = (operators, Some(witnesses));
+        ballot.operators = operators.into_iter().map(|id| (id, deadline)).collect();
+        ballot.to_tell = Some(witnesses);
         ballot.last_error = AdminError::Failed("this node's disks did not respond".into());
         ballot.enter(Phase::Forking, now);
         self.add(ballot);
@@ -283,7 +284,8 @@ impl Ballots {
             Next::End(result) => self.end(cx.env, id, &result),
             Next::PromoteThisNode => {
                 let (_, ballot) = self.all.remove(at);
-                let (operators, deadline) = (ballot.operators, ballot.deadline);
+                let operators = ballot.operators.iter().map(|(id, _)| *id).collect();
+                let deadline = ballot.deadline;
                 return match ballot.aim {
                     Aim::Force => Step::Force {
                         operators,
@@ -304,6 +306,13 @@ impl Ballots {
     pub(crate) fn on_term_began(&mut self, now: Time) {
         if let Some(ballot) = self.promotion_mut() {
             ballot.enter(Phase::Opening, now);
+        }
+    }
+
+    /// Notes that the peer on `conn` has answered the request `token`.
+    pub(crate) fn on_answer(&mut self, conn: ConnId, token: u64) {
+        for (_, ballot) in &mut self.all {
+            ballot.on_answer(conn, token);
         }
     }
 
@@ -344,7 +353,7 @@ impl Ballots {
         let ended = self
             .all
             .extract_if(.., |(id, ballot)| matches(*id, ballot.aim));
-        for operator in ended.flat_map(|(_, ballot)| ballot.operators) {
+        for (operator, _) in ended.flat_map(|(_, ballot)| ballot.operators) {
             env.answer(operator, result.clone());
         }
     }
@@ -364,8 +373,8 @@ impl Ballots {
         }
     }
 
-    pub(crate) fn deadline(&self, now: Time, is_demoting: bool) -> Option<Time> {
-        self.iter().map(|b| b.next_step_at(now, is_demoting)).min()
+    pub(crate) fn deadline<M: Memory>(&self, env: &Env<M>, is_demoting: bool) -> Option<Time> {
+        self.iter().map(|b| b.next_step_at(env, is_demoting)).min()
     }
 }
 

@@ -1,4 +1,4 @@
-//! Membership changes on the Primary (M1 to M6).
+//! Membership changes on the Primary (M1 to M7).
 //!
 //! A request names a goal, not a list of steps. Each turn compares the goals with the newest config
 //! and makes the one change that comes next. So no state has to survive a change of Primary.
@@ -14,7 +14,9 @@ use crate::io::*;
 use crate::memory::Memory;
 use crate::meta::config::{ClusterConfig, Standing};
 use crate::replica::common::condition::Conditions;
+use crate::replica::common::configs::Configs;
 use crate::replica::common::leave;
+use crate::replica::common::peer::Peer;
 use crate::replica::common::peers::Peers;
 use crate::replica::common::role::RoleView;
 use crate::types::*;
@@ -99,6 +101,8 @@ struct Returning {
 pub(crate) struct Membership {
     requests: Vec<Request>,
     returning: Vec<Returning>,
+    /// The peers that wait for an answer before they stop (M7): each connection and token.
+    departures: Vec<(ConnId, u64)>,
     /// When this node last appended a membership record.
     changed_at: Time,
 }
@@ -132,7 +136,7 @@ impl Membership {
     }
 
     /// Handles a peer's request to leave, so that it can discard its data and return as incarnation
-    /// `next`.
+    /// `next`. If `next` is its current incarnation, the peer is about to stop instead (M7).
     pub(crate) fn on_leave_request<M: Memory>(
         &mut self,
         cx: &mut Context<'_, M>,
@@ -140,14 +144,16 @@ impl Membership {
         token: u64,
         next: Incarnation,
     ) {
-        let Some(peer) = cx.peers.on(conn) else {
+        let Some(peer) = cx.peers.on_mut(conn) else {
             return;
         };
         let node = peer.node();
-        let former = peer
-            .incarnation()
-            .filter(|former| *former != next && cx.role.is_established());
-        let Some(former) = former else {
+        if peer.incarnation() == Some(next) {
+            peer.on_stop_announced();
+            self.departures.retain(|(other, _)| *other != conn);
+            return self.departures.push((conn, token));
+        }
+        let Some(former) = peer.incarnation().filter(|_| cx.role.is_established()) else {
             let refused = leave::FAILED;
             return cx
                 .peers
@@ -172,6 +178,42 @@ impl Membership {
         }
         let (goal, deadline) = (planner.goal_of_drop(node), cx.env.now().after(LEAVE_NS));
         self.enqueue(cx, Requester::Peer { conn, token }, node, deadline, goal);
+    }
+
+    pub(crate) fn has_departures(&self) -> bool {
+        !self.departures.is_empty()
+    }
+
+    /// Answers the stopping peers, unless this node still needs their acknowledgements: for its
+    /// promotion, its demotion, or a membership change (M7).
+    pub(crate) fn answer_departures<M: Memory>(
+        &mut self,
+        cx: &mut Context<'_, M>,
+        is_candidate: bool,
+    ) {
+        self.departures
+            .retain(|(conn, _)| cx.peers.on(*conn).is_some());
+        let planner = Planner::new(cx);
+        let settled = planner.configs.settled().map(|c| &c.config);
+        let is_busy = if cx.role.can_administer(cx.conditions) {
+            settled.is_none() || cx.has_lease && planner.drop_missing().is_some()
+        } else {
+            cx.role.is_leader() || is_candidate
+        };
+        if is_busy {
+            return;
+        }
+        let settled = Configs::of(cx.disk).settled();
+        let settled = settled.filter(|_| cx.role.is_leader());
+        for (conn, token) in self.departures.drain(..) {
+            let incarnation = cx.peers.on(conn).and_then(Peer::incarnation);
+            let refused = match settled.zip(incarnation) {
+                Some((c, incarnation)) if !c.config.is_member(incarnation) => leave::GRANTED,
+                _ => leave::FAILED,
+            };
+            cx.peers
+                .send(cx.env, conn, Frame::Renewed { token, refused });
+        }
     }
 
     fn enqueue<M: Memory>(
@@ -293,7 +335,7 @@ impl Membership {
             .or_else(|| requested().find_map(|request| planner.change_for(request).ok()?))
             .or_else(|| self.readmit_returned(&planner))
             .or_else(|| planner.admit_caught_up())
-            .or_else(|| planner.drop_unresponsive())
+            .or_else(|| planner.drop_missing())
     }
 
     /// Notes that the record of a change was appended.

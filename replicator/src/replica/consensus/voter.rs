@@ -214,7 +214,7 @@ impl Voter {
     }
 
     /// Returns the next reply that may be sent. Replies that a newer promise has made false are
-    /// dropped.
+    /// dropped. Such a grant becomes a refusal, because its candidate waits for an answer.
     pub(crate) fn poll_reply<M: Memory>(&mut self, disk: &Disk<M>) -> Option<Reply> {
         let is_due = |(version, reply): &(Version, Reply)| {
             disk.is_version_durable(*version) || planted!(GrantBeforeDurable) && reply.is_grant()
@@ -224,6 +224,14 @@ impl Voter {
             let (_, reply) = self.replies.remove(at);
             if reply.is_current(disk.durable_state().promised) {
                 return Some(reply);
+            }
+            if let Reply::Report { conn, token, .. } = reply {
+                let granted = Epoch(0);
+                return Some(Reply::Report {
+                    conn,
+                    token,
+                    granted,
+                });
             }
         }
     }

@@ -38,11 +38,7 @@ impl<M: Memory> Replica<M> {
                 None
             }
             C::Drain => {
-                self.ballots
-                    .cancel_all(&mut self.env, Condition::Stopping.reason());
-                self.demote(None);
-                self.lifecycle.stop_request = Some(id);
-                self.disk.set_urgent(!planted!(DrainBeforeApplied));
+                self.drain(id);
                 None
             }
             C::Fence { peer, deadline } => self.fence(id, Aim::Fence, Some(peer), deadline),
@@ -137,7 +133,11 @@ impl<M: Memory> Replica<M> {
 
     /// Whether this node is a working Primary, so that a promotion has nothing to do.
     fn is_working_primary(&self) -> bool {
-        self.role().is_established() && !self.role().is_demoting() && self.has_lease()
+        let role = self.role();
+        role.is_established()
+            && !role.is_demoting()
+            && self.has_lease()
+            && Configs::of(&self.disk).reaches_newest_voters(&self.peers)
     }
 
     pub(super) fn promote(&mut self, id: AdminId, deadline: Time) -> Option<AdminResult> {

@@ -257,6 +257,7 @@ impl<M: Memory> Replica<M> {
             .peers
             .on_mut(conn)
             .is_some_and(|p| p.on_report(report, record));
+        self.ballots.on_answer(conn, token);
         self.learn_fence_marks(Some(node));
         if is_rolled_back {
             // This node's first report could not mention the peer's old acknowledgements, because

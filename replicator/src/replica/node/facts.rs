@@ -30,6 +30,7 @@ impl<M: Memory> Replica<M> {
                         .is_some()
                     && !planted!(WithheldVoteGiven)
             }
+            Condition::Departing => self.departure.is_waiting(),
             Condition::Stopping => self.lifecycle.stop_request.is_some(),
             Condition::Invalidating => self.invalidation.is_discarding(),
             Condition::Forking => {

@@ -287,6 +287,9 @@ impl<M: Memory> Replica<M> {
                 let (membership, mut cx) = self.lend_membership();
                 membership.on_leave_request(&mut cx, conn, token, incarnation);
             }
+            (Frame::Renewed { token, refused }, None) if self.departure.has_sent(token) => {
+                self.departure.on_answer(&mut self.env, refused);
+            }
             (Frame::Renewed { token, refused }, None) => {
                 let next = self.invalidation.on_answer(
                     &mut self.env,

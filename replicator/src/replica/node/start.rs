@@ -38,7 +38,8 @@ impl<M: Memory> Replica<M> {
         }
         let (superblock, tail) = (disk.superblock(), disk.log().tail().id);
         // A demote record says nothing about a later epoch, whose Primary may still have its lease.
-        let is_term_over = ends_with_demote && superblock.promised <= tail.epoch;
+        let is_term_over =
+            ends_with_demote && superblock.promised <= tail.epoch || planted!(RestartForgetsLease);
         let tracker = PrimaryTracker::new(now, primary_epoch, superblock.promised, is_term_over);
         let resync = Resync::recover(&disk, staged);
         if superblock.resync.is_some_and(|r| r.in_place) && superblock.replaced != 0 {
@@ -95,6 +96,7 @@ impl<M: Memory> Replica<M> {
             tracker,
             confirmation: Confirmation::default(),
             membership: Membership::default(),
+            departure: Departure::default(),
             reservations,
             clients: Clients::new(requests_max),
             hold: Hold::default(),

@@ -139,10 +139,13 @@ impl<M: Memory> Replica<M> {
                 self.tracker.on_demoted(self.env.me(), epoch);
                 self.env.info(format!("demoted: epoch {epoch} has ended"));
             }
-            Some(TermEnd::NeedsHigherEpoch) if !self.ballots.is_candidate() => {
-                let text = "a peer holds a newer epoch from a failed promotion: moving to a higher \
-                            epoch";
-                env.info(text.into());
+            Some(TermEnd::NeedsHigherEpoch) if !self.ballots.is_opening_term() => {
+                if !self.ballots.is_candidate() {
+                    let text = "a peer holds a newer epoch from a failed promotion: moving to a \
+                                higher epoch";
+                    env.info(text.into());
+                }
+                // Each turn extends the deadline, because a slow voter may need more than one.
                 let deadline = env.now().after(10 * env.config().lease_ns());
                 self.ballots.promote(None, env.now(), deadline);
             }
@@ -202,7 +205,10 @@ impl<M: Memory> Replica<M> {
         self.disk.clear_overlay();
         // As a voter, this node must now wait out its own lease (L2).
         self.tracker.on_heartbeat(leader.lease_valid_at());
-        self.peers.iter_mut().for_each(Peer::reset_progress);
+        for peer in self.peers.iter_mut() {
+            peer.reset_progress();
+            peer.end_support();
+        }
         for operator in leader.into_operators() {
             self.env.answer(operator, Ok(()));
         }

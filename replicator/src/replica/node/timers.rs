@@ -18,6 +18,8 @@ enum Timer {
     Ballot,
     /// The timeout of a membership request.
     Membership,
+    /// The Primary has not dropped this stopping node in time.
+    Departure,
     /// The timeout of a volume change.
     VolumeChange,
     /// A hold polls the peers or times out.
@@ -43,12 +45,13 @@ enum Timer {
 }
 
 impl Timer {
-    const ALL: [Self; 16] = [
+    const ALL: [Self; 17] = [
         Self::Keepalive,
         Self::Probe,
         Self::Leader,
         Self::Ballot,
         Self::Membership,
+        Self::Departure,
         Self::VolumeChange,
         Self::Hold,
         Self::WriteLeases,
@@ -85,8 +88,9 @@ impl<M: Memory> Replica<M> {
             Timer::Probe if self.should_probe() => Some(self.tracker.next_probe_at(&self.env)),
             Timer::Probe => Some(self.primary_overdue_at()).filter(|at| *at > now),
             Timer::Leader => Some(self.role.leader()?.deadline(self.lease_expiry())),
-            Timer::Ballot => self.ballots.deadline(now, self.role().is_demoting()),
+            Timer::Ballot => self.ballots.deadline(&self.env, self.role().is_demoting()),
             Timer::Membership => self.membership.deadline(),
+            Timer::Departure => self.departure.deadline(),
             Timer::VolumeChange => self.volume_changes.deadline(),
             Timer::Hold => self.hold.deadline(),
             Timer::WriteLeases => self.clients.leases().deadline(),

@@ -2,7 +2,7 @@
 
 use super::Replica;
 use crate::config::OnNoQuorum;
-use crate::io::{AdminError, DropReason};
+use crate::io::DropReason;
 use crate::memory::Memory;
 use crate::meta::config::ConfigAt;
 use crate::replica::clients::hold::Progress;
@@ -11,7 +11,6 @@ use crate::replica::common::condition::Action;
 use crate::replica::common::configs::Configs;
 use crate::replica::common::local::is_fenced;
 use crate::replica::common::store_reads::Reader;
-use crate::replica::common::text;
 use crate::replica::consensus::membership;
 use crate::types::Time;
 use crate::view::DiskState;
@@ -20,6 +19,7 @@ impl<M: Memory> Replica<M> {
     /// Ends a turn. Each step uses the results of the steps before it, so one pass is enough.
     pub fn end_turn(&mut self, now: Time) {
         self.env.advance_time(now);
+        self.advance_departure();
         if self.lifecycle.failure.is_some() {
             return self.answer_stop_request();
         }
@@ -66,6 +66,7 @@ impl<M: Memory> Replica<M> {
         self.change_membership();
         self.change_volumes();
         self.maintain_term();
+        self.answer_departures();
         self.advance_hold();
         self.advance_votes();
     }
@@ -257,30 +258,5 @@ impl<M: Memory> Replica<M> {
             && self.role.leader().is_some_and(|l| {
                 self.env.now().since(l.lease_changed_at()) >= config.heartbeat_ns()
             })
-    }
-
-    /// Answers a request to stop, once the stores equal the images or cannot be completed.
-    fn answer_stop_request(&mut self) {
-        let Some(id) = self.lifecycle.stop_request else {
-            return;
-        };
-        let is_applied = self.disk.all_applied()
-            || self.disk.foreign_stores().any()
-            || planted!(DrainBeforeApplied);
-        let result = match self.lifecycle.failure {
-            Some(reason) => Err(AdminError::Failed(reason.into())),
-            None if self.role.leader().is_some() || !is_applied => return,
-            None if self.disk.is_settled() => Ok(()),
-            // The stop must not wait for space. The merge continues after the next start.
-            None if self.disk.merge_lacks_room() => {
-                let warning = "stopping with a resync only partly applied: do not copy the \
-                               stores; free some space and start repld to complete it";
-                self.env.warn(warning.into());
-                Err(text::merge_lacks_room())
-            }
-            None => return,
-        };
-        self.lifecycle.stop_request = None;
-        self.env.answer(id, result);
     }
 }

@@ -392,8 +392,8 @@ mod tests {
         }
         let peer = peers.get_mut(node_on(B)).unwrap();
         leader.on_heartbeat_ack(&rig.env, peer, 1);
-        assert_eq!(peer.supports_until(), None);
+        assert_eq!(peer.support(), None);
         leader.on_heartbeat_ack(&rig.env, peer, 2);
-        assert!(peer.supports_until().is_some());
+        assert!(peer.support().is_some());
     }
 }

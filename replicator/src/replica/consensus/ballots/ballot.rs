@@ -1,4 +1,10 @@
 //! One ballot: its phases and retries, and the steps that promotions and fences share.
+//!
+//! A ballot has two waits for answers (T7). After the short one it decides with the answers that it
+//! has, if they are enough, so a hung peer costs little. If they are not enough, it keeps waiting
+//! for the missing ones, because a new attempt would discard them on their way.
+
+use arrayvec::ArrayVec;
 
 use super::lease_watch::LeaseWatch;
 use super::{Aim, Context, Exports, Step, shortfall};
@@ -10,18 +16,17 @@ use crate::meta::fences::FenceMark;
 use crate::quorum::{self, NodeReport, epoch_above, newest_config};
 use crate::replica::common::condition::Condition;
 use crate::replica::common::configs::Configs;
+use crate::replica::common::lease::round_trip_ns_max;
 use crate::replica::common::node_set::NodeSet;
-use crate::replica::common::peer::Peer;
 use crate::replica::consensus::voter;
 use crate::types::*;
 use crate::wire::frame::{Frame, Report};
 
-/// How long a ballot waits for answers before it decides with those that have arrived.
+/// How long a ballot waits for answers that it can do without.
 const ANSWER_NS: u64 = 400_000_000;
-/// The wait for promises doubles after each timeout, up to this limit. A busy disk can take long to
-/// write a promise.
-const PROMISE_NS_MAX: u64 = 4 * ANSWER_NS;
-/// How long a fetch waits for each batch.
+/// How long a voter's disk may take to store a promise that the ballot needs.
+const SLOW_DISK_NS: u64 = 30_000_000_000;
+/// How long a peer's disk may take to read a batch for a fetch.
 const FETCH_NS: u64 = 5_000_000_000;
 /// The shortest pause between attempts. A random time of up to the same length is added.
 const PAUSE_NS: u64 = 40_000_000;
@@ -68,7 +73,8 @@ impl Next {
 #[derive(Debug)]
 pub(super) struct Ballot {
     pub(super) aim: Aim,
-    pub(super) operators: Vec<AdminId>,
+    /// The operators who wait, each with the deadline of their command.
+    pub(super) operators: Vec<(AdminId, Time)>,
     pub(super) deadline: Time,
     /// Why the last attempt failed. Operators get this error at the deadline.
     pub(super) last_error: AdminError,
@@ -81,6 +87,10 @@ pub(super) struct Ballot {
     pub(super) epoch: Epoch,
     /// The superblock version that must be durable before the next step.
     pub(super) after: Version,
+    /// The connections on which the phase's request was sent, and is not answered yet.
+    awaited: ArrayVec<ConnId, NODES_MAX>,
+    /// How long to wait for a needed promise while a new attempt might win another voter instead.
+    /// Doubles after each timeout.
     promise_wait_ns: u64,
     /// For a promotion: the record of the adopted config (T2).
     pub(super) adopted: RecordId,
@@ -100,7 +110,7 @@ impl Ballot {
     pub(super) fn new(aim: Aim, operator: Option<AdminId>, now: Time, deadline: Time) -> Self {
         Self {
             aim,
-            operators: operator.into_iter().collect(),
+            operators: operator.map(|id| (id, deadline)).into_iter().collect(),
             deadline,
             last_error: AdminError::NoQuorum("no peer has answered yet".into()),
             phase: Phase::Paused { until: now },
@@ -108,6 +118,7 @@ impl Ballot {
             token: 0,
             epoch: Epoch(0),
             after: Version::default(),
+            awaited: ArrayVec::new(),
             promise_wait_ns: ANSWER_NS,
             adopted: RecordId::NONE,
             target: None,
@@ -120,19 +131,33 @@ impl Ballot {
 
     pub(super) fn enter(&mut self, phase: Phase, now: Time) {
         (self.phase, self.since, self.token) = (phase, now, 0);
+        self.awaited.clear();
     }
 
-    fn wait_ns(&self) -> u64 {
-        match self.phase {
-            Phase::Promising => self.promise_wait_ns,
-            Phase::Fetching { .. } => FETCH_NS,
-            _ => ANSWER_NS,
+    pub(super) fn on_answer(&mut self, conn: ConnId, token: u64) {
+        // Any later report answers a question, but it may overtake a grant that waits for the disk.
+        if token == self.token || token > self.token && self.phase == Phase::Asking {
+            self.awaited.retain(|other| *other != conn);
         }
     }
 
-    /// Whether the wait for the phase's answers has timed out.
-    pub(super) fn is_late(&self, now: Time) -> bool {
-        now.since(self.since) >= self.wait_ns()
+    /// Whether the short wait is over, in which answers that are not needed may still arrive.
+    fn is_late(&self, now: Time) -> bool {
+        now.since(self.since) >= ANSWER_NS
+    }
+
+    /// The end of the wait for the answers that the phase needs.
+    fn overdue_at<M: Memory>(&self, env: &Env<M>) -> Time {
+        let work_ns = match self.phase {
+            Phase::Promising => SLOW_DISK_NS,
+            Phase::Fetching { .. } => FETCH_NS,
+            _ => ANSWER_NS,
+        };
+        self.since.after(work_ns + round_trip_ns_max(env.config()))
+    }
+
+    pub(super) fn is_overdue<M: Memory>(&self, env: &Env<M>) -> bool {
+        env.now() >= self.overdue_at(env)
     }
 
     /// Ends a failed attempt, and schedules the next one.
@@ -149,23 +174,24 @@ impl Ballot {
             None => soon.after(env.random() % PAUSE_NS),
         };
         if self.phase == Phase::Promising && self.is_late(now) {
-            self.promise_wait_ns = (2 * self.promise_wait_ns).min(PROMISE_NS_MAX);
+            self.promise_wait_ns = (2 * self.promise_wait_ns).min(SLOW_DISK_NS);
         }
         self.last_error = error;
         self.enter(Phase::Paused { until }, now);
     }
 
-    pub(super) fn next_step_at(&self, now: Time, is_demoting: bool) -> Time {
+    pub(super) fn next_step_at<M: Memory>(&self, env: &Env<M>, is_demoting: bool) -> Time {
+        let waits = [ANSWER_NS, self.promise_wait_ns].map(|ns| self.since.after(ns));
+        let ends = waits.into_iter().chain([self.overdue_at(env)]);
         let next = match self.phase {
             _ if is_demoting && self.aim == Aim::Promote => self.deadline,
             Phase::Paused { until } => until,
-            Phase::Announcing { until } if now < until => until,
-            // A ballot that is late and still in its phase waits for this node's disk, not for a
-            // time.
-            _ if self.is_late(now) => self.deadline,
-            _ => self.since.after(self.wait_ns()),
+            Phase::Announcing { until } if env.now() < until => until,
+            // A ballot that is overdue and still in its phase waits for a disk, not for a time.
+            _ => (ends.filter(|at| *at > env.now()).min()).unwrap_or(self.deadline),
         };
-        next.min(self.deadline)
+        let deadlines = self.operators.iter().map(|(_, deadline)| *deadline);
+        deadlines.fold(next.min(self.deadline), Time::min)
     }
 
     /// `is_being_promoted` is true if this node is Primary or has taken an epoch to become one.
@@ -177,6 +203,11 @@ impl Ballot {
         let now = cx.env.now();
         if now >= self.deadline {
             return self.expire(cx);
+        }
+        // The ballot continues for the operators who allow it more time.
+        while let Some(at) = self.operators.iter().position(|(_, end)| now >= *end) {
+            let (operator, _) = self.operators.remove(at);
+            cx.env.answer(operator, Err(self.timeout_error(cx)));
         }
         if self.aim == Aim::Promote && cx.role.is_demoting() {
             return Next::Wait;
@@ -220,18 +251,41 @@ impl Ballot {
         match next {
             Ok(next) => next,
             Err(_) if self.expects_answers(cx) => Next::Wait,
+            Err(error) if self.needs_late_answers(cx) => {
+                self.last_error = error;
+                Next::Wait
+            }
             Err(error) => Next::Retry(error, None),
         }
     }
 
-    /// Whether more answers may arrive in this phase and change its result.
+    /// Whether a connected peer has not answered the phase's request yet.
+    pub(super) fn lacks_answers<M: Memory>(&self, cx: &Context<'_, M>) -> bool {
+        self.awaited.iter().any(|conn| cx.peers.on(*conn).is_some())
+    }
+
+    /// Whether more answers may arrive within the short wait, and change the phase's result.
     pub(super) fn expects_answers<M: Memory>(&self, cx: &Context<'_, M>) -> bool {
         let awaits_marks = self.phase == Phase::Asking && self.has_final_mark();
-        let has_answered = |p: &Peer| p.report().is_some_and(|r| r.token >= self.token);
-        let mut peers = cx.peers.iter().filter(|p| p.is_connected());
-        matches!(self.phase, Phase::Asking | Phase::Promising)
-            && !self.is_late(cx.env.now())
-            && (awaits_marks || !peers.all(has_answered))
+        !self.is_late(cx.env.now()) && (awaits_marks || self.lacks_answers(cx))
+    }
+
+    /// Whether an attempt that has too few answers should keep waiting for the missing ones.
+    fn needs_late_answers<M: Memory>(&self, cx: &Context<'_, M>) -> bool {
+        let is_promising = self.phase == Phase::Promising;
+        let has_agreed = |r: &Report| match self.aim {
+            _ if !is_promising => r.token >= self.token,
+            // A promotion needs the grant itself, which a closed connection may have lost.
+            Aim::Promote => r.granted == self.epoch,
+            _ => r.promised == self.epoch && r.promised_to == Some(cx.env.me()),
+        };
+        // Only a new attempt reaches a peer that has refused, or has connected since the request.
+        let has_alternative = cx.peers.iter().any(|peer| {
+            let is_awaited = peer.conn().is_some_and(|c| self.awaited.contains(&c));
+            !is_awaited && peer.report().is_some_and(|r| !has_agreed(r))
+        });
+        let is_patient = is_promising && cx.env.now().since(self.since) < self.promise_wait_ns;
+        self.lacks_answers(cx) && !self.is_overdue(cx.env) && (is_patient || !has_alternative)
     }
 
     fn send_request<M: Memory>(&mut self, cx: &mut Context<'_, M>) {
@@ -246,15 +300,16 @@ impl Ballot {
             },
             _ => voter::fence_frame(cx.disk, token, epoch),
         };
+        self.awaited = cx.peers.conns();
         cx.peers.broadcast(cx.env, &frame);
     }
 
-    fn expire<M: Memory>(&self, cx: &Context<'_, M>) -> Next {
-        if self.phase != Phase::Opening {
-            let alive = self.leases.living_primary(cx);
-            return Next::End(Err(alive.unwrap_or_else(|| self.last_error.clone())));
-        }
-        let error = match cx.exports {
+    fn timeout_error<M: Memory>(&self, cx: &Context<'_, M>) -> AdminError {
+        match cx.exports {
+            _ if self.phase != Phase::Opening => {
+                let alive = self.leases.living_primary(cx);
+                alive.unwrap_or_else(|| self.last_error.clone())
+            }
             Exports::AwaitVolumes { lacks_room } if cx.role.is_established() => {
                 let text = if lacks_room {
                     "this node has no space for the resource's volumes: see the repld log, or \
@@ -266,10 +321,14 @@ impl Ballot {
                 AdminError::Failed(text.into())
             }
             _ => AdminError::NoQuorum("a majority did not acknowledge the new epoch".into()),
-        };
+        }
+    }
+
+    fn expire<M: Memory>(&self, cx: &Context<'_, M>) -> Next {
+        let error = self.timeout_error(cx);
         // A Primary that moved to a higher epoch keeps its clients. They wait for a majority, as
         // they would have in the old epoch.
-        if cx.role.term().is_some_and(|term| term.is_continuation) {
+        if self.phase != Phase::Opening || cx.role.term().is_some_and(|term| term.is_continuation) {
             Next::End(Err(error))
         } else {
             Next::Node(Step::Abort(error))

@@ -184,7 +184,7 @@ impl Ballot {
             return Next::End(Ok(()));
         }
         let has_answered = answers.iter().any(|(node, _)| *node == nominee);
-        if has_answered || self.is_late(cx.env.now()) {
+        if has_answered || self.is_overdue(cx.env) {
             return self.nominate(cx, nominee);
         }
         Next::Wait

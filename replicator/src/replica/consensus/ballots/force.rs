@@ -14,6 +14,7 @@ use crate::meta::cautions::Cautions;
 use crate::meta::superblock::Fork;
 use crate::quorum::NodeReport;
 use crate::replica::common::condition::{Action, Condition};
+use crate::replica::common::configs::Configs;
 use crate::replica::common::node_set::NodeSet;
 use crate::replica::common::peer::Peer;
 use crate::replica::common::text;
@@ -62,7 +63,8 @@ impl Ballot {
         cx: &Context<'_, M>,
         answers: &[NodeReport],
     ) -> Next {
-        if cx.own.serving && !cx.role.is_demoting() {
+        let has_voters = Configs::of(cx.disk).reaches_newest_voters(cx.peers);
+        if cx.own.serving && !cx.role.is_demoting() && has_voters {
             return Next::End(Ok(()));
         }
         self.leases.observe(cx, self.since, answers);
@@ -78,7 +80,8 @@ impl Ballot {
         if let Some(error) = alive.or_else(|| self.leases.living_primary(cx)) {
             return Next::End(Err(error));
         }
-        if self.expects_answers(cx) {
+        // Any peer may be the one that still hears the Primary, even a far one.
+        if self.lacks_answers(cx) && !self.is_overdue(cx.env) {
             return Next::Wait;
         }
         let wait_ns = self.leases.wait_for_force_ns(cx, answers);

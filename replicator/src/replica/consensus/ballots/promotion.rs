@@ -10,7 +10,7 @@ use crate::io::*;
 use crate::journal::batch::{self, Header};
 use crate::journal::log::last_common;
 use crate::memory::{Buffer, Memory};
-use crate::meta::config::{ClusterConfig, Standing};
+use crate::meta::config::{ClusterConfig, Standing, majority};
 use crate::quorum::{self, NodeReport, newest_config, newest_log, without_stopped};
 use crate::replica::common::append::records_are_valid;
 use crate::replica::common::condition::{Action, Condition, Conditions};
@@ -67,10 +67,10 @@ impl Ballot {
         self.leases.observe(cx, self.since, answers);
         // A silent Primary is waited for until its lease has expired on enough voters.
         let free = cx.past_lease(answers);
-        if let Err(error) = check_win(cx, &free) {
+        if check_win(cx, &free).is_err() {
             check_win(cx, answers)?;
             if self.expects_answers(cx) {
-                return Err(error);
+                return Ok(Next::Wait);
             }
             return Ok(self.await_lease(cx, answers));
         }
@@ -169,7 +169,7 @@ impl Ballot {
             return Ok(Next::Wait);
         } else if cx.peers.on(from).is_none() {
             "the connection to the node with the newest data ended"
-        } else if self.is_late(cx.env.now()) {
+        } else if self.is_overdue(cx.env) {
             "timed out fetching from the node with the newest data"
         } else {
             if self.token == 0 && cx.gate.is_open(cx.disk) {
@@ -252,6 +252,9 @@ impl Ballot {
                 "the epoch record was not committed".into(),
             ));
         }
+        if has_lost_needed_member(cx) {
+            return Ok(Next::Node(Step::Resign));
+        }
         if matches!(cx.exports, Exports::AwaitVolumes { .. }) {
             cx.disk.apply_now();
         }
@@ -262,6 +265,33 @@ impl Ballot {
             Next::Wait
         })
     }
+}
+
+/// Whether the epoch record waits for a member that was lost after its grant, and that a new
+/// attempt would drop (T6).
+fn has_lost_needed_member<M: Memory>(cx: &Context<'_, M>) -> bool {
+    let configs = Configs::of(cx.disk);
+    let term = cx.role.term().filter(|_| !cx.role.may_have_clients());
+    let (Some(term), Some(newest), Some(after_ns)) =
+        (term, configs.newest(), cx.env.config().drop_after_ns())
+    else {
+        return false;
+    };
+    let keeps_up = |peer: &Peer| {
+        peer.acked() >= newest.at.seq
+            || peer.is_in_resync()
+            || cx.env.now().since(peer.advanced_at().max(term.began_at)) < after_ns
+    };
+    let is_alive = |n: &&Standing| {
+        let peer = cx.peers.with_incarnation(n.incarnation);
+        n.member && (n.incarnation == configs.own() || peer.is_some_and(keeps_up))
+    };
+    let alive = newest.config.nodes.iter().filter(is_alive).count();
+    let members = newest.config.members();
+    // The first epoch record of a resource drops no member.
+    newest.at.seq > Seq(1)
+        && (majority(members - 1)..majority(members)).contains(&alive)
+        && !configs.is_one_of_two()
 }
 
 /// Checks that grants from `nodes` would make this node Primary (T2).

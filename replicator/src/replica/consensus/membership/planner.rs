@@ -10,6 +10,7 @@ use crate::quorum::without_stopped;
 use crate::replica::common::acks::Acks;
 use crate::replica::common::condition::Conditions;
 use crate::replica::common::configs::{Configs, added_members, most_members, most_voters};
+use crate::replica::common::peer::Peer;
 use crate::replica::common::peers::Peers;
 use crate::replica::common::role::RoleView;
 use crate::replica::consensus::confirmation::Confirmation;
@@ -160,14 +161,34 @@ impl<'a, M: Memory> Planner<'a, M> {
         })
     }
 
-    /// Drops an unresponsive member if the others can commit only without it (M6). It keeps its
-    /// vote.
-    pub(super) fn drop_unresponsive(&self) -> Option<Change> {
+    /// Whether a node has announced a clean stop (M7).
+    fn is_stopping(&self, node: &Standing) -> bool {
+        let peer = self.env.node_named(&node.name);
+        peer.and_then(|n| self.peers.get(n))
+            .is_some_and(Peer::is_stopping)
+    }
+
+    /// Whether the voters that stay are a majority, and support the lease. Otherwise dropping a
+    /// stopping node gains nothing, and keeps that node from being promoted later.
+    fn keeps_lease_after_stops(&self, config: &ClusterConfig) -> bool {
+        let supports = |p: &Peer| p.support().is_some_and(|s| self.env.now() < s.until);
+        most_voters(config, |n| {
+            let peer = self.peers.with_incarnation(n.incarnation);
+            n.incarnation == self.configs.own()
+                || peer.is_some_and(|p| !p.is_stopping() && supports(p))
+        })
+    }
+
+    /// Drops an unresponsive or stopping member if the others can commit only without it (M6, M7).
+    /// It keeps its vote.
+    pub(super) fn drop_missing(&self) -> Option<Change> {
         let after_ns = self.env.config().drop_after_ns()?;
         let config = &self.configs.settled()?.config;
         let missing = config.nodes.iter().filter(|n| n.member).filter_map(|n| {
             let since = self.last_progress(n)?;
-            (self.env.now().since(since) >= after_ns).then_some((since, n))
+            let is_missing = self.env.now().since(since) >= after_ns
+                || self.is_stopping(n) && self.keeps_lease_after_stops(config);
+            is_missing.then_some((since, n))
         });
         let members = config.members();
         let alive = members - missing.clone().count();
@@ -179,13 +200,18 @@ impl<'a, M: Memory> Planner<'a, M> {
         {
             return None;
         }
+        let state = if self.is_stopping(missing) {
+            "stops, and is dropped"
+        } else {
+            "is dropped"
+        };
         Some(Change {
             config: config.with(Standing {
                 member: false,
                 ..*missing
             })?,
             reason: format!(
-                "{} is dropped so that I/O can continue; it returns automatically",
+                "{} {state} so that I/O can continue; it returns automatically",
                 missing.name
             ),
         })
@@ -206,7 +232,8 @@ impl<'a, M: Memory> Planner<'a, M> {
                 let has_log = peer.is_fed() && peer.is_caught_up();
                 n.is_fed() && !n.member && has_log && (applies || config.members() > 1)
             };
-            is_ready.then(|| Standing::full(n.name, n.incarnation, !is_witness))
+            (is_ready && !peer.is_stopping())
+                .then(|| Standing::full(n.name, n.incarnation, !is_witness))
         })?;
         Some(Change {
             config: config.with(admitted)?,
