@@ -9,7 +9,8 @@
 //! - Groups spread evenly over the store.
 //!
 //! A few mismatches are bad blocks, which are repaired from a peer. If a large part of a sample
-//! differs, the store is foreign.
+//! differs, the store is foreign. A volume with very little data has no large sample. Its store is
+//! foreign if it has none of that data, and is either blank or holds other data.
 
 use std::collections::BinaryHeap;
 use std::ops::Range;
@@ -87,6 +88,10 @@ struct Count {
     filled: usize,
     /// The number of blocks that hold data where zeroes are expected.
     filled_blocks: usize,
+    /// The number of blocks that hold zeroes where data is expected.
+    emptied_blocks: usize,
+    /// Whether any block holds data.
+    has_data: bool,
 }
 
 impl Count {
@@ -148,7 +153,11 @@ impl<'a> Expected<'a> {
         let counts = selections.map(|groups| self.count(volume, &groups, store));
         let known = counts.iter().any(|c| c.good > 0);
         let filled = counts.iter().any(|c| c.filled_blocks > 1);
-        if counts.iter().any(|c| c.is_foreign(self.damaged)) || (filled && !known) {
+        // The records that a damaged log has lost may have zeroed the blocks.
+        let is_emptied = !self.damaged
+            && counts.iter().all(|c| !c.has_data)
+            && counts.iter().any(|c| c.emptied_blocks > BAD_GROUPS_MAX);
+        if counts.iter().any(|c| c.is_foreign(self.damaged)) || (filled && !known) || is_emptied {
             Likeness::Other
         } else if known {
             Likeness::Same
@@ -226,14 +235,17 @@ impl<'a> Expected<'a> {
                     continue;
                 };
                 let (blank, expects_zero) = (is_zero(bytes), sum == BlockSum::ZERO);
-                bad |= if expects_zero {
+                let differs = if expects_zero {
                     !blank
                 } else {
                     !sum.admits(volume, block, bytes)
                 };
+                bad |= differs;
                 filled += usize::from(expects_zero && !blank);
+                count.emptied_blocks += usize::from(differs && blank);
                 good |= !blank;
             }
+            count.has_data |= good;
             if bad {
                 count.bad += 1;
                 count.filled += usize::from(filled > 0);

@@ -138,6 +138,27 @@ fn data_in_a_never_written_volume_makes_the_store_foreign() {
     );
 }
 
+#[test]
+fn a_blank_store_is_foreign_also_if_the_volume_has_little_data() {
+    let (mut recovered, _) = written();
+    let bytes = GROUPS * GROUP_BLOCKS * BLOCK_BYTES_U64;
+    recovered.sums = SumTable::new(Table::Stores, std::iter::once(bytes));
+    for block in 0..18 {
+        let sum = BlockSum::of(VOLUME, block, &[7; BLOCK_BYTES]);
+        recovered.sums.write(VOLUME, block, 1, Seq(1), |_| sum);
+    }
+    assert_eq!(likeness(&recovered, Store::blank()), Likeness::Other);
+    let mut rotten = Store::blank();
+    for block in 3..17 {
+        rotten.fill(block, 7);
+    }
+    assert_eq!(
+        likeness(&recovered, rotten),
+        Likeness::Unknown,
+        "bad blocks"
+    );
+}
+
 /// A large store in which one block of each group was written, in ascending order. `latest` is the
 /// fill byte of the last 200 groups.
 struct Large {
