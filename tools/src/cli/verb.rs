@@ -318,7 +318,7 @@ pub(super) enum Verb {
         /// Name of the node that is powered off
         peer: String,
     },
-    /// Continue although the witness remembers newer writes; THOSE WRITES ARE GIVEN UP
+    /// GIVE UP the writes that only the witness remembers
     ///
     /// If the hosts were restored from a backup or snapshot, all writes since then are lost. Nothing
     /// is lost if only copies of the hosts have used the witness, as in a test restore. The command
@@ -327,7 +327,7 @@ pub(super) enum Verb {
     /// Run it on one data node while all of them are connected. The witness then counts again
     /// only after replctl replace.
     OverruleWitness,
-    /// Vote for the old history again; THE FORCED HOST'S WRITES ARE GIVEN UP
+    /// Vote for the old history, and GIVE UP the forced one
     ///
     /// After promote --force on one host, a witness withholds its vote from the others. Run this on
     /// a witness that runs repld, if the forced host's data is to be given up instead. Stop repld
