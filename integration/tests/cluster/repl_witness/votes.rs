@@ -152,6 +152,7 @@ fn the_witness_refuses_copies_of_hosts_that_are_connected() {
         copy.expect_done(node, &["demote"]).expect("demoted");
     }
     await_output(&mut copy, &["status"], "one of the two is a copy");
+    await_output(&mut scene.cluster, &["status", "--all"], "[host-copied]");
 
     // The real Primary now depends on the witness, and the copy of pbx-b finds its place free.
     copy.promote(B, BOUND).expect("promoted");

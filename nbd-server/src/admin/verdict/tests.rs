@@ -344,3 +344,16 @@ fn the_released_functions_give_the_same_judgement() {
     let stop = super::compat::stopping(&scene.config, &answers, &[&a, &b], "b");
     assert_eq!(stop, scene.verdict().stop_of("b"));
 }
+
+#[test]
+fn no_host_may_stop_while_a_copy_waits_for_its_place_on_the_witness() {
+    let mut scene = Scene::new("abw");
+    scene.finds("w", faults::host_copied("w", "b"));
+    let verdict = scene.verdict();
+    assert!(verdict.causes[0].is(Code::HostCopied), "{verdict:?}");
+    assert_eq!(
+        (verdict.health, verdict.may_fail),
+        (Health::Degraded, Some(0))
+    );
+    assert_eq!(verdict.may_stop, ["w"]);
+}

@@ -152,3 +152,13 @@ fn a_witness_is_admitted_only_after_a_second_copy() {
     scene.finds("a", fault(Code::DrbdMove));
     assert_eq!(scene.codes(), ["drbd-move"]);
 }
+
+#[test]
+fn a_node_that_was_created_with_other_volumes_is_created_again() {
+    let mut scene = Scene::new("abc");
+    scene.kill("c");
+    scene.silence("c", SilenceKind::OtherVolumes);
+    let command =
+        "!c# systemctl stop repld@pbx && replctl create --wipe && systemctl start repld@pbx";
+    assert_eq!(scene.commands(), [command]);
+}
