@@ -154,10 +154,13 @@ pub(crate) fn check_address(
     } else {
         return Ok(());
     };
-    Err(format!(
-        "{error} of {}, and run replctl adjust there",
-        from.name
-    ))
+    Err(format!("{error}{}", wrong_address_on(&from.name)))
+}
+
+/// Returns the end of each message about a wrong address in the config of `host`. The verdict finds
+/// that host by it.
+pub(super) fn wrong_address_on(host: &str) -> String {
+    format!(" of {host}, and run replctl adjust there")
 }
 
 /// Connects to `to`, sends `hello` and returns the answer. Uses TLS if both nodes support it.

@@ -207,6 +207,15 @@ fn reset(survey: &Survey<'_>, primary: Option<&str>, witness: &Node) -> Vec<Advi
     })
 }
 
+/// Whether a new node was created from a config that lacks a volume of the Primary.
+fn lacks_volumes(survey: &Survey<'_>, primary: &str, name: &str) -> bool {
+    let (Some(primary), Some(node)) = (survey.report(primary), survey.report(name)) else {
+        return false;
+    };
+    let has = |name: &str| node.volumes.iter().any(|volume| volume.name == name);
+    !primary.volumes.iter().all(|volume| has(&volume.name))
+}
+
 /// The cause for a node that runs, but takes no part in the resource.
 fn of_membership(survey: &Survey<'_>, primary: Option<&str>, node: &Node) -> Option<Cause> {
     let (config, name) = (survey.config, node.name.as_str());
@@ -291,7 +300,12 @@ fn of_membership(survey: &Survey<'_>, primary: Option<&str>, node: &Node) -> Opt
             vec![repairs::ask_all(config, &here.node)]
         }
         (_, None) => Vec::new(),
-        (Ailment::NotAdmitted, Some(primary)) => vec![repairs::admit(config, primary, name)],
+        (Ailment::NotAdmitted, Some(primary)) => {
+            let is_stale = !is_witness && lacks_volumes(survey, primary, name);
+            let update = is_stale.then(|| repairs::update_config(config, name));
+            let admit = repairs::admit(config, primary, name);
+            update.into_iter().flatten().chain([admit]).collect()
+        }
         (Ailment::Dropped, Some(primary)) => {
             let (text, arguments) = (format!("take {name} back"), format!("return {name}"));
             vec![Advice::replctl(config, primary, text, &arguments)]

@@ -126,8 +126,8 @@ fn partial(survey: &Survey<'_>, report: &Report) -> Option<Cause> {
 /// Returns the step that continues without the nodes that are gone, if there are any.
 fn last_resort(survey: &Survey<'_>, known: &[Cause]) -> Option<Advice> {
     // Nodes that only lack their connections lose nothing once these are back.
-    let is_link =
-        |c: &Cause| (c.is(Code::NotConnected) || c.is(Code::Standalone)) && c.node.is_none();
+    let links = [Code::NotConnected, Code::Standalone, Code::Refused];
+    let is_link = |c: &Cause| links.into_iter().any(|code| c.is(code)) && c.node.is_none();
     // A decision about the witness loses less than another forced promotion.
     let is_disputed = |r: &Report| !r.votes.withheld.is_empty() || r.votes.ahead.is_some();
     if !survey.is_complete()

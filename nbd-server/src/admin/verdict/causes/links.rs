@@ -2,6 +2,7 @@
 
 use replicator::status::Ailment;
 
+use crate::admin::remote::wrong_address_on;
 use crate::admin::verdict::summary::after;
 use crate::admin::verdict::survey::{Survey, ailment, is_connected, outsider, peer};
 use crate::admin::verdict::{Cause, Urgency};
@@ -9,6 +10,11 @@ use crate::admin::{Advice, Code, Connection, Report, Role, Silence, SilenceKind,
 use crate::config::{Node, NodeRole};
 
 pub(super) fn find(survey: &Survey<'_>, primary: Option<&str>) -> Vec<Cause> {
+    // With wrong addresses, nodes that run seem to be down or cut off.
+    let misaddressed = Vec::from_iter(survey.names().filter_map(|n| wrong_addresses(survey, n)));
+    if !misaddressed.is_empty() {
+        return misaddressed;
+    }
     let mut causes = Vec::from_iter(survey.reports().filter_map(|r| isolated(survey, r)));
     for (index, node) in survey.nodes().enumerate() {
         let name = node.name.as_str();
@@ -24,6 +30,22 @@ pub(super) fn find(survey: &Survey<'_>, primary: Option<&str>) -> Vec<Cause> {
         }
     }
     causes
+}
+
+/// A host that has reached another node than the one that it dialled or queried.
+fn wrong_addresses(survey: &Survey<'_>, host: &str) -> Option<Cause> {
+    let (report, end) = (survey.report(host), wrong_address_on(host));
+    let peers = report.into_iter().flat_map(|report| &report.peers);
+    let dials = peers.filter(|peer| !is_connected(peer));
+    let dials = dials.filter_map(|peer| peer.connection_reason.as_deref());
+    let queries = survey.names().filter_map(|name| survey.silence(name));
+    let mut messages = dials.chain(queries.map(|silence| silence.why.as_str()));
+    let (message, _) = messages.find_map(|message| message.split_once(&end))?;
+    let text = format!("{message} of {host}");
+    let file = survey.config.file.display();
+    let edit = Advice::manual(host, format!("give each node its own address in {file}"));
+    let cause = Cause::new(Code::Refused, None, Urgency::Absence, text).with([edit]);
+    Some(cause.with(report.map(|_| repairs::adjust(survey.config, host))))
 }
 
 /// A node that reaches none of the others may be the one that is cut off.

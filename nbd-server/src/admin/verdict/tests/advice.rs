@@ -22,6 +22,30 @@ fn a_fault_has_one_cause_however_many_nodes_feel_it() {
 }
 
 #[test]
+fn wrong_addresses_are_corrected_on_their_host_and_lead_to_no_forced_promotion() {
+    let why = crate::admin::remote::wrong_address_on("c");
+    let mut scene = Scene::new("abc");
+    scene.cut("a", "c");
+    scene.cut("b", "c");
+    scene.peer("c", "a").connection_reason = Some(format!("b answered for a in the config{why}"));
+    assert_eq!(scene.codes(), ["refused"]);
+    assert_eq!(scene.commands(), ["c# replctl adjust"]);
+    scene.kill("a");
+    scene.kill("b");
+    scene.of("c").quorum = Some(false);
+    assert_eq!(scene.commands(), ["c# replctl adjust"]);
+}
+
+#[test]
+fn a_new_node_with_an_old_config_reloads_it_before_it_is_admitted() {
+    let mut scene = Scene::new("abc");
+    scene.exclude("c", Ailment::NotAdmitted);
+    scene.of("c").volumes[0].name = "old".into();
+    let admit = "a# echo c | replctl replace c";
+    assert_eq!(scene.commands(), ["c# replctl adjust", admit]);
+}
+
+#[test]
 fn each_way_out_of_the_membership_has_its_way_back() {
     for (why, command) in [
         (Ailment::NotAdmitted, "a# echo c | replctl replace c"),
