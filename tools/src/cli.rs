@@ -1,6 +1,6 @@
 //! Parses the command line of `replctl`, and dispatches to the verbs.
 
-mod access;
+pub(crate) mod access;
 mod adjust;
 mod all;
 mod can_stop;

@@ -132,6 +132,11 @@ pub(crate) fn check(config: &Config, node: &Node) -> Result<(), Failure> {
             running,
         ));
     }
+    if let Some(text) = crate::cli::access::denial(&node.admin_socket()) {
+        // The program that has this node's addresses may be its own `repld`.
+        findings.retain(|finding| finding.what != "address");
+        findings.insert(1, fail("run_dir", Code::Unreadable, text));
+    }
     findings.extend(running::check(config, node, &findings));
     findings.extend(peers::check(config, node, running));
 

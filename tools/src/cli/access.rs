@@ -21,27 +21,24 @@ pub(super) fn require(verb: &Verb, config: &Config, node: &Node) -> Result<(), F
     // The exit code is the one that each verb has when it cannot do its work.
     let (paths, code): (Vec<PathBuf>, _) = match verb {
         Verb::Status { all: true, .. } | Verb::CanStop { .. } => (vec![key], ExitCode::Unreachable),
-        Verb::Check | Verb::Create { .. } | Verb::Drbd(_) => {
-            (vec![socket, meta, key], ExitCode::Failed)
-        }
+        Verb::Create { .. } | Verb::Drbd(_) => (vec![socket, meta, key], ExitCode::Failed),
         Verb::Dump { .. } => (vec![meta], ExitCode::Failed),
         Verb::Certs(_) => (vec![key], ExitCode::Failed),
         // These name the file that they cannot open, and may not need the daemon.
-        Verb::Web { .. } | Verb::Events { since: Some(_), .. } => return Ok(()),
+        Verb::Check | Verb::Web { .. } | Verb::Events { since: Some(_), .. } => return Ok(()),
         Verb::Attach(_) => (vec![node.nbd_socket()], ExitCode::Failed),
         _ => (vec![socket], ExitCode::Unreachable),
     };
-    let Some(path) = paths.iter().find(|path| is_denied(path)) else {
-        return Ok(());
-    };
-    let text = format!(
-        "permission denied on {}: run this as root, for example with sudo",
-        path.display()
-    );
-    Err(AdminError::new(code, text).into())
+    match paths.iter().find_map(|path| denial(path)) {
+        Some(text) => Err(AdminError::new(code, text).into()),
+        None => Ok(()),
+    }
 }
 
-/// Whether the user may not read `path`. A missing file is another fault.
-fn is_denied(path: &Path) -> bool {
-    access(path, AccessFlags::R_OK) == Err(Errno::EACCES)
+/// Returns the message for a `path` that the user may not read. A missing file is another fault.
+pub(crate) fn denial(path: &Path) -> Option<String> {
+    (access(path, AccessFlags::R_OK) == Err(Errno::EACCES)).then(|| {
+        let path = path.display();
+        format!("permission denied on {path}: run this as root, for example with sudo")
+    })
 }
