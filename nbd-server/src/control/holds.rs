@@ -277,7 +277,8 @@ impl Shared {
             self.holds.jobs.borrow_mut().remove_one_ended();
             let text = "discard the copy and start again: this hold ended early, at its time \
                         limit, through another resume-io, a restart of repld or a change of the \
-                        Primary; replctl events --since 1h shows which";
+                        Primary; replctl events --since 1h shows which. If suspend-io ran on another \
+                        host, run this there instead";
             Err(AdminError::new(ExitCode::Failed, text))
         };
         // A stale file can only make a later resume-io fail, never succeed.

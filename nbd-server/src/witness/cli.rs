@@ -223,8 +223,8 @@ fn restore_vote(dir: &Path, id: String) -> Result<String, String> {
     }
     let () = local::call(dir, &Request::RestoreVote { id })?;
     Ok(format!(
-        "The witness votes for the old history again. Keep repld on {forced} stopped until its \
-         data is discarded; replctl status --all on another host has the next step.\n"
+        "The witness votes for the old history again. Never promote {forced} again. Promote the \
+         old host first; replctl status --all there has the next steps.\n"
     ))
 }
 

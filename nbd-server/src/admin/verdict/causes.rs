@@ -235,7 +235,7 @@ fn of_membership(survey: &Survey<'_>, primary: Option<&str>, node: &Node) -> Opt
             let first = |other: &&str| name < *other || survey.report(other).is_none();
             let seen = others.find_map(|other| rift(Some(other).filter(first)?));
             survey.report(name)?;
-            seen.or(Some((own?, "")))?
+            seen.or(Some((own?, "another node")))?
         }
     };
     let is_witness = node.role == NodeRole::Witness;

@@ -75,6 +75,9 @@ pub(super) fn why(survey: &Survey<'_>, service: Service<'_>, causes: &[Cause]) -
 /// Returns the cause for the missing Primary, given the causes of the single nodes.
 pub(super) fn cause(survey: &Survey<'_>, service: Service<'_>, known: &[Cause]) -> Option<Cause> {
     let config = survey.config;
+    if let Some(cause) = kept_history(survey, service) {
+        return Some(cause);
+    }
     if let Some(best) = newest(heirs(survey)).or_else(|| newest(candidates(survey)))
         && !matches!(service, Service::Stalled(primary) if primary.quorum == Some(true))
     {
@@ -105,6 +108,37 @@ pub(super) fn cause(survey: &Survey<'_>, service: Service<'_>, known: &[Cause]) 
     };
     let cause = Cause::new(code, None, Urgency::LastResort, text);
     Some(cause.with(last_resort(survey, known)))
+}
+
+/// The cause while a witness votes for the history from before a forced promotion, as after
+/// `restore-vote`. Each history can then get a Primary, and the operator has to choose.
+fn kept_history(survey: &Survey<'_>, service: Service<'_>) -> Option<Cause> {
+    let is_voting = |r: &&Report| r.role == Role::Witness && r.votes.superseded_by.is_none();
+    let witness = &survey.reports().find(is_voting)?.node;
+    let old = newest(survey.reports().filter(|report| {
+        report.role == Role::Secondary
+            && report.votes.superseded_by.is_some()
+            && report.quorum == Some(true)
+            && report.health != Health::Down
+            && !survey.is_cut(&report.node, witness)
+    }))?;
+    let (old, forced) = (old.node.as_str(), old.votes.superseded_by.as_deref()?);
+    if !matches!(service, Service::Absent) || !survey.is_complete() {
+        return None;
+    }
+    let promote = |host: &str, other: &str| {
+        let text = format!("to keep the data of {host}, promote it, and never {other}");
+        Advice::replctl(survey.config, host, text, "promote")
+            .losing(format!("every write that only {other} has"))
+    };
+    let can_serve = candidates(survey).any(|report| report.node == forced);
+    let text = format!(
+        "no node is Primary; {forced} was promoted by force, but {witness} votes for the older \
+         history of {old}"
+    );
+    let cause = Cause::new(Code::NoPrimary, None, Urgency::First, text);
+    let other_choice = can_serve.then(|| promote(forced, old));
+    Some(cause.with([promote(old, forced)]).with(other_choice))
 }
 
 fn lacks_quorum(report: &Report) -> bool {

@@ -2,7 +2,7 @@
 
 use crate::admin::verdict::survey::Survey;
 use crate::admin::verdict::{Cause, Urgency};
-use crate::admin::{Advice, Code, repairs};
+use crate::admin::{Advice, Code, Role, repairs};
 use crate::config::{Node, NodeRole};
 use crate::shell::quoted;
 
@@ -24,9 +24,9 @@ fn data_nodes<'a>(survey: &Survey<'a>) -> impl Iterator<Item = &'a str> {
 
 /// Returns the forced node for which `witness` withholds its vote, if it does.
 pub(super) fn withheld_for<'a>(survey: &Survey<'a>, witness: &str) -> Option<&'a str> {
-    let own = survey
-        .report(witness)
-        .map(|r| r.votes.superseded_by.as_deref());
+    // A data node that knows of the forced node still votes.
+    let own = survey.report(witness).filter(|r| r.role == Role::Witness);
+    let own = own.map(|report| report.votes.superseded_by.as_deref());
     own.flatten().or_else(|| {
         let mut seen = survey.reports().flat_map(|report| &report.votes.withheld);
         Some(seen.find(|seen| seen.witness == witness)?.forced.as_str())

@@ -42,6 +42,34 @@ fn the_old_host_rejoins_before_a_witness_that_withholds_its_vote() {
 }
 
 #[test]
+fn an_old_host_that_knows_of_the_forced_one_still_keeps_the_third_host_off() {
+    let mut scene = Scene::new("abc");
+    scene.exclude("b", Ailment::OtherHistory);
+    scene.report("b").votes.superseded_by = Some("a".into());
+    scene.exclude("c", Ailment::LeftOut);
+    scene.kill("c");
+    let discard = "!b# echo pbx | replctl invalidate --force";
+    assert_eq!(scene.commands(), [discard]);
+}
+
+#[test]
+fn after_a_restored_vote_the_old_host_comes_first_and_each_promotion_names_its_loss() {
+    let mut scene = Scene::new("abw");
+    for name in ["b", "w"] {
+        scene.exclude(name, Ailment::OtherHistory);
+    }
+    scene.of("a").role = Role::Secondary;
+    scene.of("a").primary = None;
+    scene.of("a").epoch += 1;
+    scene.of("b").volumes[0].disk_state = DiskState::Outdated;
+    scene.report("b").votes.superseded_by = Some("a".into());
+    let choice = ["!b# replctl promote", "!a# replctl promote"];
+    assert_eq!(scene.commands(), choice);
+    scene.kill("a");
+    assert_eq!(scene.commands()[0], choice[0]);
+}
+
+#[test]
 fn a_copied_witness_is_not_admitted_while_both_copies_run() {
     let mut scene = Scene::new("abx");
     scene.exclude("x", Ailment::FormerDisks);
