@@ -6,7 +6,7 @@ mod votes;
 
 use replicator::status::Ailment;
 
-use super::quorum::Quorum;
+use super::quorum::{Quorum, Standing};
 use super::survey::{Service, Survey, ailment, followed, outsider};
 use super::{Cause, Urgency, outage};
 use crate::admin::{
@@ -354,7 +354,9 @@ fn seen_by_primary(survey: &Survey<'_>, quorum: &Quorum<'_>, known: &[Cause]) ->
         return Vec::new();
     };
     let mut causes = Vec::new();
-    for node in quorum.others.iter().filter(|node| node.is_connected) {
+    // The causes for links explain a node that does not answer.
+    let answers = |node: &&Standing<'_>| node.is_connected && survey.silence(node.name).is_none();
+    for node in quorum.others.iter().filter(answers) {
         let explains =
             |c: &Cause| c.node.as_deref() == Some(node.name) && c.urgency != Urgency::Notice;
         if let Some(fault) = node.fault.filter(|_| !known.iter().any(explains)) {

@@ -119,10 +119,13 @@ impl<'a> Standing<'a> {
             link.disk == DiskState::Failed || report.is_some_and(|r| r.has(Code::DiskFailed));
         let is_down = report.is_some_and(|report| report.health == Health::Down);
         let cannot_vote = is_witness && (is_down || report.and_then(impairment).is_some());
+        // The connections of a node that hangs stay open for seconds.
+        let is_silent = survey.silence(name).is_some();
         let fault = match (link.connection, link.membership, link.replication) {
             (Connection::StandAlone, ..) => Some("disconnected"),
             (Connection::Connecting, ..) if survey.is_away(name) => Some("down"),
             (Connection::Connecting, ..) => Some("not connected"),
+            _ if is_silent => Some("not answering"),
             _ if hangs => Some("waiting for its disk"),
             _ if fails => Some("unable to use its disks"),
             (_, _, Replication::SyncSource | Replication::SyncTarget) => Some("in a resync"),
@@ -140,7 +143,7 @@ impl<'a> Standing<'a> {
             is_dropped: link.membership == Some(Membership::Dropped),
             is_member: !is_witness && is_member(link.membership),
             is_connected,
-            has_vote: is_connected && !hangs && !fails && !cannot_vote,
+            has_vote: is_connected && !is_silent && !hangs && !fails && !cannot_vote,
             has_copy: !is_witness && fault.is_none(),
             is_fenced: link.is_fenced,
             fault,
@@ -259,9 +262,6 @@ impl<'a> Quorum<'a> {
         }
         if !node.has_copy {
             return None;
-        }
-        if self.survey.silence(node.name).is_some() {
-            return Some("not answering".to_owned());
         }
         let report = self.survey.report(node.name)?;
         let is_cut = |name: &str| peer(report, name).is_some_and(|view| !is_connected(view));

@@ -113,6 +113,20 @@ fn a_host_may_stop_only_while_the_others_can_serve_without_it() {
 }
 
 #[test]
+fn a_node_that_hangs_does_not_count_while_its_connections_are_still_open() {
+    for names in ["abc", "abw", "abx"] {
+        let (mut scene, third) = (Scene::new(names), &names[2..]);
+        scene.silence(third, SilenceKind::NoAnswer);
+        let verdict = scene.verdict();
+        assert_eq!(verdict.may_fail, Some(0), "{names}");
+        for node in ["a", "b"] {
+            let stop = verdict.stop_of(node);
+            assert!(matches!(stop, Stopping::NotYet(_)), "{node} of {names}");
+        }
+    }
+}
+
+#[test]
 fn a_host_that_is_about_to_stop_counts_as_gone() {
     let may_stop = |names, leaving: &[&str]| {
         let mut scene = Scene::with_failover(names);
