@@ -88,7 +88,9 @@ pub(super) fn restore_vote(config: &Config, node: &Node) -> Result<(), Failure> 
          hosts serve unless {forced} stays off"
     );
     confirm::loss(&config.resource, &loss)?;
-    Ok(Decision::RestoreVote.send(&mut Client::connect_to(node)?)??)
+    Decision::RestoreVote.send(&mut Client::connect_to(node)?)??;
+    eprintln!("replctl: never promote {forced} again; promote the old host first");
+    Ok(())
 }
 
 /// Continues with the data nodes' logs, although the witness remembers newer records.

@@ -95,8 +95,12 @@ fn away(survey: &Survey<'_>, primary: Option<&str>, node: &Node, silence: &Silen
         return cause(Code::NotMounted, text).with([mount, repairs::create(config, name)]);
     }
     if let Some(first) = rejoins_before(survey, primary, node) {
+        let until = match survey.is_witness(first) && survey.is_away(first) {
+            true => "runs and knows of the new history",
+            false => "has rejoined",
+        };
         let text = format!(
-            "{name} is down; keep it off until {first} has rejoined, because together they could \
+            "{name} is down; keep it off until {first} {until}, because together they could \
              serve the data from before the forced promotion"
         );
         return Cause::new(Code::NodeDown, Some(name), Urgency::Passing, text);
