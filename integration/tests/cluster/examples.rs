@@ -25,6 +25,7 @@ const RUN_ELSEWHERE: &[(&str, &str)] = &[
     ("systemctl ", "hosts"),
     ("repld ", "demo"),
     ("repl-witness ", "tests"),
+    ("echo pbx-3f2a9c41d07be865 | repl-witness ", "tests"),
     ("replctl certs witness", "tests"),
     ("echo pbx | replctl overrule-witness", "tests"),
     ("echo pbx | replctl restore-vote", "tests"),

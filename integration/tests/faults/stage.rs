@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use integration::{Disk, FailAt, MIB, Scene, small};
+use integration::{BOUND, Disk, FailAt, MIB, Scene, small};
 use tools::demo::workload::Running;
 
 use super::disks::{File, await_disk_fault, restart, serving, shorten_disk_timeout};
@@ -43,7 +43,8 @@ fn finish_resync(mut scene: Scene, load: Running) {
     scene.stop_load(load);
     scene.await_caught_up(2, 0);
     scene.cluster.expect_done(0, &["demote"]).expect("demoted");
-    scene.promote(2);
+    // An unreadable stage is merged block by block.
+    scene.cluster.promote(2, 5 * BOUND).expect("promoted");
     scene.verify(2);
     scene.stop_and_compare(2);
 }
