@@ -151,9 +151,14 @@ pub(super) fn create_with_volumes(config: &Config, host: &str) -> [Advice; 2] {
     ]
 }
 
-pub(super) fn refill(config: &Config, host: &str) -> Advice {
+/// Without a Primary the command needs `--force`, and the next Primary fills the disk.
+pub(super) fn refill(config: &Config, host: &str, has_primary: bool) -> Advice {
     let text = "if the original disk is gone for good, fill the new one from the Primary";
-    Advice::replctl(config, host, text, "invalidate")
+    let arguments = match has_primary {
+        true => "invalidate",
+        false => "invalidate --force",
+    };
+    Advice::replctl(config, host, text, arguments)
         .confirmed(&config.resource)
         .losing("everything on the disk that is now at the store's path")
 }

@@ -157,12 +157,16 @@ fn of_state(
             Cause::new(Code::Conflict, Some(name), Urgency::First, text)
                 .with(repairs::end_conflict(config, name, primary))
         }
-        Ailment::ForeignStores => cause(Code::WrongStore, Urgency::Absence)
-            .with([
-                manual("put the original disk back, or set `store` to its new path"),
-                repairs::restart(node),
-            ])
-            .with(primary.map(|_| repairs::refill(config, name))),
+        Ailment::ForeignStores => {
+            // A promotion of the other copy may need this node's disk.
+            let has_source = primary.is_some() || outage::candidates(survey).next().is_some();
+            cause(Code::WrongStore, Urgency::Absence)
+                .with([
+                    manual("put the original disk back, or set `store` to its new path"),
+                    repairs::restart(node),
+                ])
+                .with(has_source.then(|| repairs::refill(config, name, primary.is_some())))
+        }
         Ailment::WornBlocks => {
             cause(Code::DamagedBlocks, Urgency::Fault).with([manual("replace the store's disk")])
         }
