@@ -230,7 +230,8 @@ impl Init {
             self.start(Unit::Repld);
         }
         let mut state = self.state();
-        if !matches!(state.active.get(&unit), Some(Activity::Runs { .. })) {
+        let was_spawned = matches!(state.active.get(&unit), Some(Activity::Runs { .. }));
+        if !was_spawned {
             self.spawn(unit, &mut state);
         }
         drop(state);
@@ -241,7 +242,8 @@ impl Init {
         wait_for(BOUND, || {
             !self.state().active.get(&unit).is_some_and(is_starting)
         });
-        self.runs(unit)
+        // An automatic restart may have failed already, and has only not been reaped yet.
+        self.runs(unit) || was_spawned && self.start(unit)
     }
 
     pub(crate) fn stop(&self, unit: Unit) {
