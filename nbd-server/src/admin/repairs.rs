@@ -79,12 +79,6 @@ pub(super) fn adjust(config: &Config, host: &str) -> Advice {
     Advice::replctl(config, host, "reload the config", "adjust")
 }
 
-/// For a host whose config lacks volumes of the resource.
-pub(super) fn update_config(config: &Config, host: &str) -> [Advice; 2] {
-    let text = "copy the config file from the Primary's host, which has more volumes";
-    [Advice::manual(host, text), adjust(config, host)]
-}
-
 pub(super) fn repair_blocks(config: &Config, host: &str) -> Advice {
     Advice::replctl(
         config,

@@ -304,12 +304,12 @@ fn of_membership(survey: &Survey<'_>, primary: Option<&str>, node: &Node) -> Opt
             vec![repairs::ask_all(config, &here.node)]
         }
         (_, None) => Vec::new(),
-        (Ailment::NotAdmitted, Some(primary)) => {
-            let is_stale = !is_witness && lacks_volumes(survey, primary, name);
-            let update = is_stale.then(|| repairs::update_config(config, name));
-            let admit = repairs::admit(config, primary, name);
-            update.into_iter().flatten().chain([admit]).collect()
+        (Ailment::NotAdmitted, Some(primary))
+            if !is_witness && lacks_volumes(survey, primary, name) =>
+        {
+            repairs::create_with_volumes(config, name).into()
         }
+        (Ailment::NotAdmitted, Some(primary)) => vec![repairs::admit(config, primary, name)],
         (Ailment::Dropped, Some(primary)) => {
             let (text, arguments) = (format!("take {name} back"), format!("return {name}"));
             vec![Advice::replctl(config, primary, text, &arguments)]

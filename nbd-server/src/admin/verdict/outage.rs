@@ -171,8 +171,10 @@ fn last_resort(survey: &Survey<'_>, known: &[Cause]) -> Option<Advice> {
     {
         return None;
     }
-    let is_blank =
-        |name: &&str| survey.report(name).and_then(ailment) == Some(Ailment::NotAdmitted);
+    let is_blank = |name: &&str| {
+        let why = survey.report(name).and_then(ailment);
+        matches!(why, Some(Ailment::NotAdmitted | Ailment::ForeignStores))
+    };
     let away: Vec<_> = survey.names().filter(|n| survey.is_away(n)).collect();
     let blank: Vec<_> = survey.names().filter(is_blank).collect();
     let has_image = |report: &&Report| {

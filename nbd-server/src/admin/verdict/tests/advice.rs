@@ -37,12 +37,12 @@ fn wrong_addresses_are_corrected_on_their_host_and_lead_to_no_forced_promotion()
 }
 
 #[test]
-fn a_new_node_with_an_old_config_reloads_it_before_it_is_admitted() {
+fn a_new_node_with_an_old_config_is_created_again_before_it_is_admitted() {
     let mut scene = Scene::new("abc");
     scene.exclude("c", Ailment::NotAdmitted);
     scene.of("c").volumes[0].name = "old".into();
-    let admit = "a# echo c | replctl replace c";
-    assert_eq!(scene.commands(), ["c# replctl adjust", admit]);
+    let commands = scene.commands();
+    assert!(matches!(&commands[..], [only] if only.contains("create --wipe")));
 }
 
 #[test]
