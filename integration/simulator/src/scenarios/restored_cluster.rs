@@ -103,7 +103,7 @@ fn no_record_is_reported_while_an_older_node_could_get_the_claim() {
     c.run_for(SECOND);
     c.must_promote(A);
     c.until_caught_up(A);
-    assert_eq!(c.raise_level(A), Ok(()));
+    assert!(c.raise_level(A).is_err(), "C lacks the newest level");
     c.attach(A, IF_FREE);
     assert!(c.writers.known.is_empty());
     c.conclude();
