@@ -119,7 +119,7 @@ impl Config {
         changes.apply_now("[notify]", &self.notify, &file.notify);
         changes.defer_to_restart("[watchdog]", &self.watchdog, &mut file.watchdog);
         changes.defer_to_restart(
-            "[failover] (restart replctl auto-failover)",
+            "[failover] (run replctl restart)",
             &self.failover,
             &mut file.failover,
         );

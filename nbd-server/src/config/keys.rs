@@ -384,7 +384,9 @@ pub(super) const SCRUB: Section = Section {
 pub(super) const FAILOVER: Section = Section {
     header: "[failover]",
     about: "The service that `replctl auto-failover` keeps running on the Primary. Set either \
-            `unit` or `command`. After a change, restart `repld` and `replctl auto-failover`.",
+            `unit` or `command`. After a change, run `replctl restart` on each host. For another \
+            `unit` or `command`, restart both `repld` and `replctl auto-failover` with systemd \
+            instead.",
     keys: &[
         Key {
             name: "command",

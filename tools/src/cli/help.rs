@@ -389,7 +389,7 @@ const VERBS: &[VerbHelp] = &[
                 "replctl restart",
             ),
             (
-                "Apply a change of [failover] to auto-failover",
+                "Replace auto-failover, and leave repld running",
                 "replctl restart --only auto-failover",
             ),
         ],
@@ -403,7 +403,7 @@ const VERBS: &[VerbHelp] = &[
             "replctl upgrade",
         )],
         related: &["status"],
-        page: "guides/install.md",
+        page: "guides/operate.md",
     },
     VerbHelp {
         verb: "connect",
