@@ -43,11 +43,12 @@ enum Verb {
         #[arg(long)]
         force: bool,
     },
-    /// Replace the secret without dropping a connection
+    /// Replace the secret while the service keeps running
     ///
     /// Run it once on every host, then with --finish on every host. In between, each host trusts
     /// both secrets, so the order does not matter. Give NBD clients new certificates before
-    /// --finish.
+    /// --finish: it closes all connections that used the old secret, and writes pause while the
+    /// nodes reconnect.
     Roll {
         /// The new secret that the first host printed; - reads it from stdin [default: create one]
         secret: Option<String>,

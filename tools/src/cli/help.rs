@@ -375,7 +375,7 @@ const VERBS: &[VerbHelp] = &[
     VerbHelp {
         verb: "resume-io",
         examples: &[(
-            "Release the writes; keep the copy only if this exits 0",
+            "Release the writes; discard the copy if this fails",
             "replctl resume-io",
         )],
         related: &["suspend-io"],

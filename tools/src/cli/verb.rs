@@ -195,7 +195,8 @@ pub(super) enum Verb {
     },
     /// Let writes continue after suspend-io
     ///
-    /// Exits 0 only if writes were held the whole time. After any other exit code, discard the
+    /// With --expect-hold or --hold, it exits 0 only if writes were held the whole time. Without
+    /// them, it also exits 0 on a Primary that had no hold. After any other exit code, discard the
     /// copy: it is not a snapshot.
     ResumeIo {
         /// Also fail if this node holds no writes, for example because it became Primary after
@@ -422,8 +423,8 @@ pub(super) enum Verb {
     /// Detach a block device
     ///
     /// Works even if repld has stopped, and succeeds if nothing is attached. It is refused while
-    /// the device is mounted, unless --force is given. After a forced detach, unmount the file
-    /// system and detach again to free the device's name.
+    /// the device is mounted or open, unless --force is given. After a forced detach, unmount the
+    /// file system and detach again to free the device's name.
     Detach(DetachArgs),
     /// Inspect this node's disks without repld
     ///

@@ -39,8 +39,11 @@ pub(crate) struct RestartArgs {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Program {
+    /// The daemon
     Repld,
+    /// The process that keeps the service running
     AutoFailover,
+    /// The holders of attached devices
     Attach,
 }
 
