@@ -1,12 +1,14 @@
 #!/bin/bash
-# Builds the packages, debug symbols in packages of their own, and names them.
+# Builds the packages, with the debug symbols in separate ones, and prints their paths.
 #
-#   tools/package.sh                    .deb, .rpm and the .deb of repl-witness, in target/packages
-#   tools/package.sh deb                only one kind: deb, rpm or witness
-#   tools/package.sh witness-arm64      repl-witness for arm64, built on another architecture
-#   REPLICATOR_PROGRAMS=DIR             packs the programs of that directory and builds none; those of target/ci are for tests only
+#   tools/package.sh                 .deb, .rpm and the .deb of repl-witness, in target/packages
+#   tools/package.sh deb             only one kind: deb, rpm or witness
+#   tools/package.sh witness-arm64   repl-witness for arm64, built on another architecture
+#   REPLICATOR_PROGRAMS=DIR          packs the programs in DIR instead of building them; the
+#                                    programs in target/ci are for tests only
 #
-# What is in the packages, and where, is said here; tools/packages has what one of the two kinds wants to know besides.
+# This script defines the packages' files and their paths. tools/packages has the metadata that is
+# specific to .deb or .rpm.
 set -eu
 cd "$(dirname "$0")/.."
 fail() { echo "package.sh: $*" >&2; exit 1; }
@@ -16,7 +18,7 @@ if [ $# = 0 ]; then kinds=(deb rpm witness); fi
 for kind in "${kinds[@]}"; do
     case $kind in
         deb) needs=(dh:debhelper) ;;
-        # Without eu-strip there would be no symbols in the package that is for them, and nobody would say so.
+        # Without eu-strip, rpmbuild would silently leave the debug package without symbols.
         rpm) needs=(rpmbuild:rpm eu-strip:elfutils) ;;
         witness) needs=(dpkg-deb:dpkg strip:binutils) ;;
         witness-arm64) needs=(dpkg-deb:dpkg "aarch64-linux-gnu-gcc:gcc-aarch64-linux-gnu libc6-dev-arm64-cross") ;;
@@ -33,7 +35,8 @@ if [ -z "${REPLICATOR_PROGRAMS:-}" ]; then
 fi
 programs=$(realpath "${REPLICATOR_PROGRAMS:-$target/release}")
 
-# A release is the commit with the tag vVERSION. Packages of others are older than the release to come, and newer than those of earlier commits.
+# A release is the commit with the tag vVERSION. Other commits get a suffix that sorts before that
+# release, and after earlier commits.
 version=$("$programs/replctl" --version)
 version=${version##* }
 seconds=$(git log -1 --format=%ct 2> /dev/null || date +%s)
@@ -44,7 +47,7 @@ mkdir -p "$out"
 work=$(mktemp -d "$out/work-XXXXXX")
 trap 'rm -rf "$work"' EXIT
 
-# --- What is where.
+# --- The files and their paths.
 
 {
     echo "# An example, which nothing reads: copy it to /etc/replicator/pbx.toml, the same on every host, with your names, addresses and sizes."
@@ -75,8 +78,8 @@ done
 put 644 usr/share/zsh/vendor-completions "$work"/pages/completions/zsh/_repl{d,ctl,-fence}
 put 644 usr/share/fish/vendor_completions.d "$work"/pages/completions/fish/repl{d,ctl,-fence}.fish
 
-# The notices of each library that is linked in, each text once: of those that can be had under the MIT license that one, of the others all that
-# they have.
+# Prints the license texts of all linked libraries, each text once. A library that offers the MIT
+# license contributes only that one. Any other library contributes all its license files.
 libraries() {
     local name version dir file files text
     local -A users=()
@@ -86,7 +89,7 @@ libraries() {
         dir=$(grep -F "/$name-${version#v}/Cargo.toml" "$work/manifests") || fail "no sources of $name"
         files=("${dir%/*}"/LICENSE-MIT)
         [ -e "${files[0]}" ] || files=("${dir%/*}"/LICENSE*)
-        # Some only name it.
+        # Some crates name the Apache license without including its text.
         [ -e "${files[0]}" ] || ! grep -q '^license = .*Apache-2.0' "$dir" || files=(LICENSE-APACHE)
         grep -qE "Permission is hereby granted, free of charge|Apache License|Permission to use, copy, modify, and/or distribute|Redistribution and use in source" "${files[@]}" ||
             fail "$name has none of the licenses MIT, Apache, ISC and BSD"
@@ -103,7 +106,7 @@ libraries() {
 libraries > "$work/libraries.txt"
 put 644 usr/share/doc/replicator "$work/libraries.txt"
 
-# --- The packages. What the tools say is of interest only if they fail.
+# --- The packages. The packaging tools' output is shown only if they fail.
 
 quietly() { "$@" > "$work/log" 2>&1 || { cat "$work/log" >&2; fail "$1 failed; its messages are above"; }; }
 
@@ -112,9 +115,9 @@ make_deb() {
     cp -r tools/packages/debian "$tree" "$work/deb"
     printf 'replicator (%s-1) unstable; urgency=medium\n\n  * CHANGELOG.md beside this file has what changed.\n\n -- %s  %s\n' \
         "$version" "$(sed -n 's/^Maintainer: //p' tools/packages/debian/control)" "$(date -uR -d "@$seconds")" > "$work/deb/debian/changelog"
-    # Without what an upload to Debian needs besides.
+    # Build only the binary packages, without the extra files for an upload to Debian.
     (cd "$work/deb" && DEB_RULES_REQUIRES_ROOT=no quietly debian/rules binary)
-    # Ubuntu calls the symbols .ddeb.
+    # The pattern also matches Ubuntu's debug packages, which end in .ddeb.
     made+=("$work"/replicator*deb)
 }
 
@@ -154,7 +157,7 @@ make_witness-arm64() {
 made=()
 for kind in "${kinds[@]}"; do
     "make_$kind"
-    # Those of earlier commits.
+    # Remove the packages of earlier commits.
     rm -f "$out"/replicator*"$kind"
 done
 for file in "${made[@]}"; do

@@ -1,4 +1,6 @@
-# promtool test rules tools/monitoring/alerts-test.yml: simulated outages and the alerts that they raise.
+# Simulated outages and the alerts that they must raise. To run them:
+#
+#   promtool test rules tools/monitoring/alerts-test.yml
 rule_files: [alerts.yml]
 evaluation_interval: 15s
 

@@ -1,4 +1,4 @@
-# tools/package.sh calls this, with the version, and with the tree in which everything is in its place.
+# tools/package.sh builds this spec. It defines the version, and the tree with all files in place.
 Name: replicator
 Version: %{version}
 Release: 1

@@ -1,11 +1,13 @@
 # shellcheck shell=bash disable=SC2034
-# What the programs in this directory know of this phone system, for them to source: the lines NAME=VALUE of pbx.env beside pbx.toml.
-# Nothing in it is run.
+# Loads the phone system's settings for the scripts in this directory, which source this file. The
+# settings are the NAME=VALUE lines of pbx.env, beside pbx.toml. That file is parsed, never
+# executed.
 
 : "${REPLICATOR_CONFIG:=/etc/replicator/pbx.toml}"
 export REPLICATOR_CONFIG PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin LC_ALL=C
 
-# What other users are to read is written here, and Pacemaker starts its agents with another one.
+# Other users must be able to read the generated files, and Pacemaker starts its agents with a
+# stricter umask.
 umask 022
 
 fail() { echo "pbx: $*" >&2; exit 1; }
@@ -20,7 +22,8 @@ KAMAILIO_CONFIG=${BASH_SOURCE[0]%/*}/kamailio.cfg
 number=0
 while IFS= read -r line || [ -n "$line" ]; do
     number=$((number + 1))
-    # As editors of other systems save it. `read` leaves out the zeroes of UTF-16.
+    # Strip the BOM and the CR that Windows editors add. `read` already drops the zero bytes of
+    # UTF-16.
     line=${line#$'\xef\xbb\xbf'} line=${line#$'\xff\xfe'} line=${line#$'\xfe\xff'} line=${line%$'\r'}
     [[ $line =~ ^[[:space:]]*(#.*)?$ ]] && continue
     [[ $line =~ ^[[:space:]]*(export[[:space:]]+)?([A-Z_]+)[[:space:]]*=(.*)$ ]] ||
@@ -45,5 +48,5 @@ for name in DATA DATA_DEVICE RECORDINGS RECORDINGS_DEVICE; do
     [[ ${!name} = /* ]] || fail "$settings: $name is '${!name}'; set it to an absolute path"
 done
 
-# as USER COMMAND...: runs it as that user, in place of this shell
+# as USER COMMAND...: replaces this shell with the command, run as that user
 as() { exec setpriv --reuid "$1" --regid "$1" --init-groups "${@:2}"; }
