@@ -14,9 +14,10 @@
 # - frames that no version sends; the decoders' unit tests and the fuzzers cover them
 # - guards (`let ... else { return }`) that repeat a check of their caller
 #
-# It takes minutes, so it is run by hand. Everything it makes, its tool included, is in target/coverage. The toolchain has no llvm-tools, so the
-# profiles are read by `cov` of the crate llvm_profparser; what an instrumented program writes is of the format of rustc's LLVM. A line counts as
-# reached if any part of it was; the tests' own files are left out.
+# The script takes minutes, so CI does not run it. All its files are in target/coverage. The
+# toolchain has no llvm-tools, so `cov` from the crate llvm_profparser reads the profiles. That tool
+# is built for rustc's LLVM version, which determines their format. A line counts as covered if any
+# part of it ran. Test files are left out.
 
 set -eu -o pipefail
 cd "$(dirname "$0")/.."
@@ -37,7 +38,7 @@ measure() { # measure SEEDS
             --root "$dir/tools" --target-dir "$dir/tools/build"
     fi
 
-    # Only what is to be measured is instrumented, and the simulator, which the core's generic code becomes a part of.
+    # Instrument only the core, and the simulator, into which the core's generic code is compiled.
     wrapper=$dir/rustc
     cat > "$wrapper" << 'END'
 #!/bin/sh
@@ -56,7 +57,7 @@ END
             sed -n 's/.*"executable":"\([^"]*\)".*/\1/p'
     }
 
-    run() { # run NAME PROGRAM ARGUMENT...: leaves what it reached in NAME.lines
+    run() { # run NAME PROGRAM ARGUMENT...: writes its line counts to NAME.lines
         local name=$1 program=$2 start=$SECONDS
         shift 2
         LLVM_PROFILE_FILE=$profiles/$name.profraw "$program" "$@" > "$profiles/$name.log" 2>&1 || {
@@ -81,7 +82,7 @@ END
 awk '
     function is_test(file) { return file ~ /(^|\/)(tests|testing)(\.rs|\/)/ }
 
-    # A file of the report begins.
+    # A line without a number starts the next file of the report.
     !/^ *[0-9]+\|/ {
         file = ""
         at = index($0, "replicator/src/")

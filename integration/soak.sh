@@ -1,13 +1,15 @@
 #!/bin/bash
-# PostgreSQL with pgbench on a volume, and fault after fault: nodes are killed and frozen, links are cut, journals and
-# stores fail and hang, all nodes die at once. After each fault every acknowledged row has to be there, exactly one
-# node is Primary, and the others catch up.
+# A soak test: PostgreSQL and pgbench run on a volume under a series of random faults. Nodes are
+# killed and frozen, links are cut, journals and stores fail and hang, and all nodes die at once.
+# After each fault every acknowledged row must exist, exactly one node must be Primary, and the
+# others must catch up.
 #
 #   integration/soak.sh [--seconds S] [--seed N] [--faults "NAME..."]
 #
-# Runs for S seconds (default 600) and until the last fault is healed. The seed decides which fault comes when; the same
-# seed gives the same faults, not the same timing. Needs root; what it makes (network namespaces, mounts, loop devices)
-# goes with it. The last line is one summary. On a failure the logs are kept in target/soak-logs.
+# Runs for S seconds (default 600), and then until the last fault is healed. The seed fixes the
+# order of the faults, but not their timing. The script needs root, and removes its namespaces,
+# mounts and loop devices at the end. The last line is a summary. After a failure the logs are kept
+# in target/soak-logs.
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 [ -n "${SOAK_NAMESPACES:-}" ] || [ "$(id -u)" != 0 ] || SOAK_NAMESPACES=1 exec unshare --net --mount -- "$here/soak.sh" "$@"
 # shellcheck source-path=SCRIPTDIR source=real/lib.sh
@@ -50,7 +52,7 @@ die() {
     exit 1
 }
 
-# --- The network: a host per node on a switch whose links can be cut.
+# --- The network: one namespace for each node, on a switch whose links can be cut.
 
 declare -A address=() holder=()
 network() {
@@ -75,7 +77,7 @@ cut_link() { nft "add element bridge links cut { ${address[$1]} . ${address[$2]}
 isolate() { local n; for n in "${names[@]}"; do [ "$n" = "$1" ] || cut_link "$1" "$n"; done; }
 heal_links() { nft flush set bridge links cut || die "nft"; }
 
-# --- Disks that fail and hang: nbdkit under nbdfuse in the place of a file.
+# --- Disks that can fail and hang: each file is replaced by nbdfuse on top of nbdkit.
 
 declare -A kit=()
 disk() { # FILE
@@ -106,7 +108,7 @@ make_cluster() {
             printf 'data_dir = "%s/%%n/data"\nrun_dir = "%s/%%n/run"\n' "$T" "$T"
         done
         printf '\n[[volume]]\nname = "db"\nsize = "512MiB"\n\n[journal]\nsize = "512MiB"\n\n[tls]\ninsecure = true\n'
-        # All disks are one disk, and it has others to serve.
+        # The disk timeout is long because all nodes share one disk with other tests.
         printf '\n[policy]\nmemory = "64MiB"\ndisk_timeout_ms = 20000\n'
     } > "$config"
     for n in "${names[@]}"; do
@@ -125,13 +127,13 @@ make_cluster() {
 note_max=20
 loop='' fuse_pid='' fuse_mnt=''
 
-# The export as a loop device, as attach of the library does it; but what is taken down is forgotten at once, since in
-# an hour somebody else may have the same loop device.
+# Attaches the volume as a loop device, like `attach` in lib.sh, but registers no cleanup. By the
+# end of a long run, another process may have the same loop device.
 attach_db() { # NODE
     fuse_mnt=$T/$1.mnt
     mkdir -p "$fuse_mnt"
     rm -f "$fuse_mnt.pid"
-    # In a shell of its own, which keeps to itself how it ended.
+    # The subshell keeps bash from reporting that nbdfuse was killed.
     (nbdfuse -P "$fuse_mnt.pid" "$fuse_mnt/nbd" "$(uri "$1" db)"; true) >> "$T/nbdfuse.log" 2>&1 < /dev/null &
     fuse_job=$!
     wait_for 60 "nbdfuse serves" test -s "$fuse_mnt.pid"
@@ -158,8 +160,8 @@ begin_load() {
     local client
     base=$((base + 1000000)) clients=()
     for client in 1 2; do
-        # Each line that psql prints is a row whose commit was answered. Not faster than a node that is away for a
-        # while can make up for.
+        # psql prints one line for each acknowledged commit. The rate is limited so that a node that
+        # was away can catch up.
         for n in $(seq $((base + 1)) $((base + 900000))); do
             echo "insert into calls values ($client, $n, repeat(md5('$n'), 1 + $n % $note_max)) returning client || ' ' || n;"
             [ $((n % 10)) != 0 ] || sleep 0.1
@@ -172,17 +174,17 @@ begin_load() {
 
 acked() { cat "$T"/out/acked.* | wc -l; }
 more_than() { [ "$(acked)" -gt "$1" ]; }
-# goes_on WHAT: the clients get answers
+# goes_on WHAT: waits until the clients get more answers
 goes_on() { wait_for 60 "$1: clients get answers" more_than $(($(acked) + 20)); }
 
-# The service's host is dead, or shall be: whatever was on top of the device goes, without a word to it.
+# Simulates the death of the service's host: kills nbdfuse and PostgreSQL, and removes the device.
 crash_service() {
     kill -KILL "$fuse_pid" 2> /dev/null
     kill_postgres "${clients[@]}"
     detach_db
 }
 
-# check: every acknowledged row is there, with its content, and pgbench's books agree
+# check: checks that every acknowledged row exists and is intact, and that pgbench's balances agree
 check() {
     sort "$T"/out/acked.* > "$T/out/acked"
     present "$T/out/acked"
@@ -190,7 +192,7 @@ check() {
     rows=$((rows + $(wc -l < "$T/out/acked")))
 }
 
-# What was checked twice goes, so that the disks do not fill up.
+# Deletes rows that were checked twice, and trims the logs, so that the disks do not fill up.
 tidy() {
     local client log
     for client in 1 2; do
@@ -209,16 +211,16 @@ tidy() {
 
 books() { pg "$pgbin/pgbench" -h "$T/out" -i -q -s 1 postgres > "$T/out/pgbench.log" 2>&1 || die "pgbench -i: $(tail -n 3 "$T/out/pgbench.log")"; }
 
-# What the server had committed without telling any more is no loss.
+# Ends the clients' sessions. A row that is committed but no longer acknowledged does no harm.
 stop_load() {
     sql -c "select pg_terminate_backend(pid) from pg_stat_activity where backend_type = 'client backend' and pid <> pg_backend_pid()" \
         > /dev/null || die "the clients can not be stopped"
     wait "${clients[@]}" 2> /dev/null
 }
 
-# --- Judgement.
+# --- Checks.
 
-field() { # NODE EXPRESSION: of the status, as python
+field() { # NODE EXPRESSION: prints a Python expression on s, the node's status
     timeout 20 "$bin/replctl" --config "$config" --node "$1" status --json 2> /dev/null |
         /usr/bin/python3 -c "import json, sys; s = json.load(sys.stdin); print($2)" 2> /dev/null
 }
@@ -232,7 +234,7 @@ is_ok() { [ "$(field "$1" 's["health"]')" = ok ]; }
 # blames NODE FILE: whether status and log name the file
 blames() { [[ "$(field "$1" 's["health_reason"]')" == *"$2"* ]] && grep -qF "$2" "$T/$1.log"; }
 
-# whole: everybody is back, and nothing is missing
+# whole: waits until all nodes have caught up and are healthy, with exactly one Primary
 whole() {
     local n
     for n in "${names[@]}"; do
@@ -242,7 +244,7 @@ whole() {
     for n in "${names[@]}"; do wait_for 60 "$n is well" is_ok "$n"; done
 }
 
-# take_over NODE: the service moves there
+# take_over NODE: moves the service to the node
 take_over() {
     crash_service
     promote "$1"
@@ -261,7 +263,7 @@ thaw() { kill -CONT "${node_pid[$1]}" || die "$1 does not run"; }
 hang() { kill -STOP "${kit[$1]}" || die "nbdkit does not run"; }
 wake() { kill -CONT "${kit[$1]}" || die "nbdkit does not run"; }
 
-# --- The faults. $victim is a Secondary, $heir is the other one.
+# --- The faults. $victim is a Secondary, and $heir is the other Secondary.
 
 secondary_killed() { kill9 "$victim"; goes_on "one is dead"; a_while 4; start "$victim"; }
 secondary_frozen() { freeze "$victim"; goes_on "one is frozen"; a_while 6; thaw "$victim"; }
@@ -325,7 +327,7 @@ primary_store_hangs() {
     local old=$primary file=$T/$primary/data/db.img
     hang "$file"
     wait_for 60 "$old blames $file" blames "$old" "$file"
-    # It gives the service up as soon as somebody waits for that disk; a read does that.
+    # A read would block on the hanging store, so move the service. The demotion must not block.
     crash_service
     ctl "$old" demote --force || die "demote of $old while its store hangs"
     promote "$heir"
@@ -345,7 +347,7 @@ moved_by_hand() {
     check
     begin_load
 }
-disk_stutters() { # of any node, on any file; shorter than anybody gives up for
+disk_stutters() { # any file of any node hangs briefly, well below every timeout
     pick "${names[@]}"
     local n=$picked i
     pick journal db.img meta sums

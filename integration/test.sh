@@ -11,13 +11,13 @@
 # The parts are:
 #
 #   format lint scripts python links build compile core tests demo copy tools qemu reconnect fio
-#   flips filesystems compare postgres resync released released-final full devices alone attach leftovers
-#   metrics web phones init tls sip agents cluster pbx pbx-serve pbx-setup pbx-pacemaker soak kernel
-#   mount mount-faults mount-6.12 mount-faults-6.12
+#   flips filesystems compare postgres resync released released-final full devices alone attach
+#   leftovers metrics web phones init tls sip agents cluster pbx pbx-serve pbx-setup pbx-pacemaker
+#   soak kernel mount mount-faults mount-6.12 mount-faults-6.12
 #   oldest package recovery diagnosis backup operate from-drbd vendors
 #
-# These parts take minutes, and run only when they are named. Most of them boot a guest, and
-# follow a guide under systemd:
+# The following parts take minutes, and run only when they are named. Most of them boot a guest,
+# and follow a guide under systemd:
 #
 #   eleven two-hosts guard pair hosts units upgrade mount-rules mount-unit restart restart-pacemaker
 #   from-drbd-kills from-drbd-pacemaker
@@ -35,9 +35,9 @@
 # As root, the script installs missing Debian packages without starting or enabling any service.
 # Otherwise it lists them, and skips the parts that need them.
 #
-# Logs are in target/test-logs. NAME.time has the processor time of a part, which is what limits
-# the speed of a run. The last line is "N passed, N failed, N skipped". Each test of a suite counts
-# as one, and so does each other part.
+# Logs are in target/test-logs. NAME.time has a part's processor time, which limits the speed of a
+# run. The last line is "N passed, N failed, N skipped". Each test of a suite counts as one, and so
+# does each other part.
 
 set -u
 cd "$(dirname "$0")/.." || exit 1
@@ -239,20 +239,20 @@ run() {
 
 # --- The schedule.
 
-# These parts use all cores, and run one after the other. The programs and their tests are built
-# first, because many parts wait for them. They share one target directory.
+# The computing parts use all cores and share one target directory, so they run one after the other.
+# The programs and their tests are built first, because many parts wait for them.
 computing=(build compile core lint)
 quick=(format scripts links python)
-# AT_ONCE of these run at a time, the longest first. They mostly wait for leases, disks, packages
-# and guests.
+# The scripts with real clusters mostly wait for leases, disks, packages and guests. AT_ONCE of them
+# run at a time, the longest first.
 real=(cluster recovery agents released released-final flips kernel oldest resync soak filesystems postgres compare full mount mount-6.12 mount-faults mount-faults-6.12 devices tools demo diagnosis operate backup fio copy alone qemu reconnect attach leftovers metrics web phones init tls sip pbx-serve pbx-setup package vendors)
 at_once=${AT_ONCE:-3}
 # The test suite runs beside those scripts, with its own clusters.
 suites=(tests)
-# These run last, beside nothing but the low-priority lints. Under load, a failover takes longer
-# than a phone waits. The two guests of from-drbd would take both cores from other clusters.
+# Parts that run last, with only the low-priority lints beside them. Under load, a failover takes
+# longer than a phone waits. The two guests of from-drbd would take both cores from other clusters.
 alone=(pbx pbx-pacemaker from-drbd)
-# These run only when they are named.
+# Parts that run only when they are named.
 by_hand=(eleven two-hosts guard pair hosts units upgrade mount-rules mount-unit restart restart-pacemaker from-drbd-kills from-drbd-pacemaker)
 
 is_in() { local name=$1; shift; [[ " $* " == *" $name "* ]]; }

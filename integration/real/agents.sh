@@ -1,8 +1,11 @@
 #!/bin/bash
-# The resource agents and the fence agent by themselves: their metadata by the schemas of OCF, of pcs and of the fence agents; what ocf-tester and ocft
-# ask of agents, against a real cluster of repld; and the configurations in docs/guides/pacemaker.md, by Pacemaker's own check.
+# Tests the resource agents and the fence agent without a running Pacemaker:
+#
+# - their metadata, against the schemas of OCF, pcs and the fence agents
+# - their actions, with ocf-tester and ocft on a real repld cluster
+# - the configurations in docs/guides/pacemaker.md, with crm_verify
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-# With mounts of its own: the agents are laid over what is installed, for as long as this runs.
+# A private mount namespace lets the test overlay its agents on the installed ones.
 [ -n "${AGENTS_NAMESPACE:-}" ] || [ "$(id -u)" != 0 ] || AGENTS_NAMESPACE=1 exec unshare --mount -- "$here/agents.sh" "$@"
 # shellcheck source-path=SCRIPTDIR source=lib.sh
 . "$here/lib.sh"
@@ -19,7 +22,7 @@ ocf_rng=/usr/share/pcs/data/ocf-1.1.rng
 fence_rng=/usr/share/cluster/relaxng/metadata.rng
 
 for agent in volume nbd; do
-    # Also for nobody in particular, with nothing in the path.
+    # The meta-data action must work with an empty environment and a minimal PATH.
     env -i PATH=/bin:/usr/bin "$agents/$agent" meta-data > "$T/$agent.xml" || die "$agent has no metadata"
     xmllint --noout "$T/$agent.xml" || die "the metadata of $agent"
     [ ! -e $dtd ] || xmllint --noout --path "$(dirname $dtd)" --valid "$T/$agent.xml" || die "the metadata of $agent are not valid"
@@ -32,7 +35,7 @@ ln -s "$(realpath "$bin/repl-fence")" "$T/fence_repl"
 echo action=metadata | "$T/fence_repl" > "$T/fence.xml" || die "fence_repl has no metadata"
 xmllint --noout --relaxng $fence_rng "$T/fence.xml" || die "the metadata of fence_repl"
 
-# Pacemaker finds them.
+# Install the agents where Pacemaker looks for them.
 mkdir -p "$T/usr/sbin" "$T/usr/lib/ocf/resource.d/replicator" "$T/ocft"
 cp "$agents"/* "$T/usr/lib/ocf/resource.d/replicator/"
 cp "$bin"/repl{ctl,-fence} "$T/usr/sbin/"
@@ -46,19 +49,20 @@ cluster 64MiB data=64MiB
 promote pbx-a
 ctl pbx-a demote || die "demote"
 
-# As Pacemaker would on a host that has only its own repld; nothing is left of an earlier run.
+# ocf-tester calls the agents as Pacemaker would on one host. Remove their state files at the end,
+# so that a later run starts clean.
 at_end "rm -rf /run/resource-agents/replicator-*-repl-test*"
 say "ocf-tester asks ocf:replicator:volume"
 ocf-tester -n repl-test -o config="$config" -o node=pbx-a -o replctl="$(realpath "$bin/replctl")" "$agents/volume" > "$T/volume.log" 2>&1 || die "ocf-tester on volume"
 say "and ocf:replicator:nbd"
 promote pbx-a
 ocf-tester -n repl-test-nbd -o volume=data -o socket="$(socket pbx-a)" -o device="$T/disk" "$agents/nbd" > "$T/nbd.log" 2>&1 || die "ocf-tester on nbd"
-# What is taken down may take a moment to be gone.
+# Loop devices and nbdfuse can take a moment to disappear after a stop.
 no_loop() { ! losetup -a | grep -q "$1"; }
 no_server() { ! pgrep -f "nbdfuse.*$(socket "$1")" > /dev/null; }
 wait_for 20 "the loop device is gone" no_loop "$T"
 
-# The server is killed under the device: that it is gone is noticed, and it can be stopped.
+# Kill the server under the device. The agent must still stop it, and then report it as not running.
 run() {
     local code=0
     env OCF_ROOT=/usr/lib/ocf OCF_RESOURCE_INSTANCE=repl-test-nbd OCF_RESKEY_volume=data OCF_RESKEY_socket="$(socket pbx-a)" \
@@ -103,7 +107,7 @@ by_hand pbx-b 0 detach "$T/disk"
 [ ! -e "$T/disk" ] || die "the link is left"
 wait_for 20 "the loop device is gone" no_loop "replicator-attached.*${T##*-}.*volume"
 by_hand pbx-b 0 attach data "$T/disk"
-# files ACTION CODE: the agent that has the file system in a cluster
+# files ACTION CODE: runs an action of the Filesystem agent, and checks its exit code
 files() {
     local code=0
     env OCF_ROOT=/usr/lib/ocf OCF_RESOURCE_INSTANCE=repl-test-files OCF_RESKEY_device="$T/disk" OCF_RESKEY_directory="$T/files" OCF_RESKEY_fstype=ext4 \
@@ -117,7 +121,8 @@ by_hand pbx-b 0 detach --force --timeout 2 "$T/disk"
 [ -b "$T/disk" ] || die "what is mounted has lost its name"
 wait_for 20 "nbdfuse is gone" no_server pbx-b
 dd if="$T/files/text" of=/dev/null iflag=direct bs=4096 status=none 2> /dev/null && die "a file can be read without its disk"
-# What is left of it is found and unmounted: else the next start of the file system says that it can start nowhere.
+# The stop must find and unmount the dead mount. Otherwise the next start of the file system fails
+# with an error that bars it from every node.
 files stop 0
 ! mountpoint -q "$T/files" || die "stopped, and still mounted"
 wait_for 20 "the loop device is gone" no_loop "replicator-attached.*${T##*-}.*volume"
@@ -126,7 +131,7 @@ files start 0
 files stop 0
 by_hand pbx-b 0 detach "$T/disk"
 by_hand pbx-b 0 attach data "$T/disk"
-# As swap or RAID have it for themselves.
+# Open the device exclusively, as swap or RAID does.
 coproc ALONE { /usr/bin/python3 -c 'import os, sys; os.open(sys.argv[1], os.O_RDONLY | os.O_EXCL); print("open", flush=True); input()' "$T/disk"; }
 # Bash unsets this variable when the process ends.
 alone=$ALONE_PID
@@ -139,14 +144,15 @@ kill9 pbx-b
 by_hand pbx-b 1 attach --timeout 0 data "$T/disk"
 grep -q "so reads fail" "$T/by-hand" || die "no reason: $(cat "$T/by-hand")"
 by_hand pbx-b 0 detach "$T/disk"
-# Others may have attached something on this host.
+# Check only this test's records, because other tests may have attached devices too.
 find /run/replicator-attached -name "*${T##*-}*" 2> /dev/null | grep -q . && die "something is left of it"
 for n in pbx-a pbx-b; do
     start $n
     wait_for 30 "$n answers" answers $n
 done
 
-# validate AGENT CODE OPTION...: what Pacemaker says of parameters before a resource has them
+# validate AGENT CODE OPTION...: validates the parameters with crm_resource, and checks its exit
+# code
 validate() {
     local agent=$1 want=$2 code=0 option options=()
     shift 2
@@ -159,7 +165,7 @@ promote pbx-a
 for taken_away in no yes; do
     run start 0
     files start 0
-    # As systemd does after repld was killed.
+    # systemd runs this command after repld was killed.
     [ $taken_away = no ] || by_hand pbx-a 0 detach --force "$T/disk"
     run stop 0
     ! mountpoint -q "$T/files" || die "the device is stopped, and its file system still mounted"
@@ -198,7 +204,7 @@ mkdir "$T/fake"
 printf '#!/bin/sh\n[ "$3" != ocf ] || exec echo "socket $FAKE_EVENTS.run/admin.sock"\ncat "$FAKE_EVENTS"\nexec sleep 60\n' > "$T/fake/replctl"
 chmod 755 "$T/fake/replctl"
 event() { printf '{"time":"-","kind":"%s","what":"%s","name":"pbx","changes":{%s}}\n' "$1" "$2" "$3"; }
-# resets WHICH SECONDS: whether those events reset the host, within that time
+# resets WHICH SECONDS: whether the events in $T/events.WHICH reset the host within that time
 resets() {
     local watcher
     FAKE_EVENTS=$T/events.$1 PATH=$T/fake:$PATH timeout "$2" "$here/../../tools/reset-when-fenced" none touch "$T/reset.$1" 2> /dev/null &
@@ -213,7 +219,8 @@ resets() {
 { event exists resource '"fenced":true,"role":"Secondary"'; event change resource '"fenced":true'; } > "$T/events.booted"
 { event exists resource '"fenced":false,"role":"Primary"'; event change peer '"fenced":true'; } > "$T/events.peer"
 { event exists resource '"fenced":false,"role":"Primary"'; event change resource '"role":"Secondary"'; event change resource '"fenced":true'; } > "$T/events.demoted"
-# The same events during "replctl restart": the service still runs.
+# During "replctl restart" the service still runs, so the events of a demoted node must cause a
+# reset.
 cp "$T/events.demoted" "$T/events.restarting"
 mkdir "$T/events.restarting.run"
 echo '{"reserved":true}' > "$T/events.restarting.run/restart"
@@ -222,7 +229,7 @@ for which in booted peer demoted; do ! resets $which 3 || die "a host resets its
 
 say "the configurations in the Pacemaker guide and reference are valid, and equal in crmsh and pcs"
 config() { /usr/bin/python3 "$here/cluster-config.py" "$@" > "$T/page.log" 2>&1; }
-# What adds to the main one is loaded after it.
+# adds NAME: whether this configuration extends the main one, and must be loaded on top of it
 adds() { [ "$1" = witness ] || [ "$1" = mariadb ]; }
 load() { CIB_file=$1 crm -F configure load update "$2" >> "$T/page.log" 2>&1; }
 mkdir -p /run/crm "$T/pcs"
@@ -234,11 +241,11 @@ for name in "" witness mariadb awseip topology after-drbd; do
         cp "$T/crm-.xml" "$cib"
     else
         empty_cib > "$cib"
-        # A piece has no fence.
+        # A partial configuration has no fence device, and is valid only with fencing disabled.
         grep -q stonith: "$T/page.crm" || echo 'property stonith-enabled=false' >> "$T/page.crm"
     fi
     load "$cib" "$T/page.crm" || die "the page's configuration $name, in crm's words"
-    # What systemd has is asked of systemd, which may not be here.
+    # Ignore errors about systemd resources: crm queries systemd, which may not run here.
     ! grep -i error "$T/page.log" | grep -v "systemd:\|warning:" || die "the page's configuration $name has errors"
     crm_verify -x "$cib" -V > "$T/page.log" 2>&1 || die "the page's configuration $name is not valid"
     config sound "$cib" || die "the page's configuration $name"
@@ -250,7 +257,7 @@ for name in "" witness mariadb awseip; do
     if adds "$name"; then cp "$T/pcs-.xml" "$T/pcs/pbx.xml"; else empty_cib > "$T/pcs/pbx.xml"; fi
     while read -r line; do
         case $line in
-            # There is no cluster to take it from, or to give it to.
+            # Skip commands that read or push the CIB, because no cluster is running.
             "pcs cluster "*) continue ;;
             *systemd:*) line+=" --force" ;;
         esac

@@ -1,6 +1,7 @@
 #!/bin/bash
-# The procedure of docs/guides/recovery.md for the day when two of three are gone: the one that is left is promoted by force and has everything that was
-# there, and later takes one host with new disks and one that gives its old data up.
+# Tests the procedure of docs/guides/recovery.md for the loss of two hosts of three. The survivor is
+# promoted by force and must have all data. It then admits one host with new disks, and one that
+# discards its old data.
 . "$(dirname "$0")/lib.sh"
 need nbdcopy cmp
 scratch
@@ -35,7 +36,7 @@ ctl pbx-a create || die "create"
 start pbx-a
 wait_for 30 "pbx-a answers" answers pbx-a
 echo pbx | ctl pbx-c invalidate --force --timeout 5 || die "invalidate --force"
-# Not before they have found each other.
+# `replace` fails until the nodes have connected, so retry it.
 admitted() { echo "$1" | ctl pbx-b replace "$1" 2> "$T/replace.log"; }
 for n in pbx-a pbx-c; do wait_for 60 "$n is admitted" admitted $n; done
 stop_cleanly pbx-b

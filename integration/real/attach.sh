@@ -1,8 +1,9 @@
 #!/bin/bash
-# "replctl attach" with nbdfuse: one device of a volume on a host, whoever made it; whether it still has its server; and what is left of one
-# that is taken away under a mounted file system. kernel.sh does the same with the kernel's client.
+# Tests "replctl attach" with nbdfuse: a volume has only one device on a host, however that device
+# was created. Also tests the detection of a dead server, and a forced detach under a mounted file
+# system. kernel.sh tests the same with the kernel's client.
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-# With mounts of its own: others on this machine who begin with a copy of all mounts would keep those.
+# Use a private mount namespace. Otherwise a process that copies all mounts would keep ours busy.
 [ -n "${ATTACH_NAMESPACE:-}" ] || [ "$(id -u)" != 0 ] || ATTACH_NAMESPACE=1 exec unshare --mount -- "$here/attach.sh" "$@"
 # shellcheck source-path=SCRIPTDIR source=lib.sh
 . "$here/lib.sh"
@@ -12,7 +13,7 @@ need_root
 scratch
 mkdir "$T/files"
 
-# does CODE NODE VERB...: what it says is in $T/said
+# does CODE NODE VERB...: runs replctl and checks its exit code. The output is in $T/said.
 does() {
     local want=$1 code=0
     shift
@@ -20,7 +21,7 @@ does() {
     [ $code = "$want" ] || die "$*: exit $code, not $want: $(cat "$T/said")"
 }
 says() { grep -qF -- "$1" "$T/said" || die "it does not say \"$1\": $(cat "$T/said")"; }
-# kept NAME: the directory of the device $T/NAME
+# kept NAME: prints the directory in which attach records the device $T/NAME
 kept() { local name=${T//-/%2d}; name=${name#/}; echo "/run/replicator-attached/${name//\//-}-$1"; }
 # data_clients COMPARISON: compares the number of connections to the volume data, such as "== 0"
 data_clients() {
@@ -36,7 +37,8 @@ promote pbx-a
 for device in disk other rec; do at_end "ctl pbx-a detach --force --timeout 2 $T/$device"; done
 at_end "umount -l $T/files"
 
-# Every attempt must be refused. The reason needs pbx-b to know the Primary, and to answer in a second.
+# Every attempt must be refused. The refusal names the Primary only if pbx-b has identified it, and
+# answers within a second.
 names_primary() {
     does 1 pbx-b attach --timeout 1 data "$T/other"
     grep -qF "pbx-a is Primary of pbx, not pbx-b" "$T/said"
@@ -83,8 +85,8 @@ loops_are_gone() {
     done < "$T/loops"
 }
 try_attach() { PATH=$T/wrapped:$PATH ctl pbx-a attach --timeout "$1" data "$link" > "$T/said" 2>&1; }
-# fails_after_mount SECONDS WHAT: attach must fail, at a step after nbdfuse has mounted. The time-out
-# is doubled while it ends the first attempt before that step.
+# fails_after_mount SECONDS WHAT: attach must fail at a step after nbdfuse has mounted. If the first
+# attempt times out before that step, the timeout is doubled.
 fails_after_mount() {
     local seconds
     for ((seconds = $1; seconds < 30; seconds *= 2)); do
@@ -151,7 +153,7 @@ says "replctl detach $T/disk"
 does 0 pbx-a attach data "$T/disk"
 does 0 pbx-a attach --check data "$T/disk"
 does 0 pbx-a attach rec "$T/rec"
-# The same socket by another name.
+# A second path to the same socket must count as the same volume.
 ln -s "$T/pbx-a/run" "$T/run"
 does 1 pbx-a attach --socket "$T/run/nbd.sock" data "$T/other"
 does 0 pbx-a attach --socket "$T/run/nbd.sock" data "$T/disk"
@@ -177,7 +179,7 @@ says_nothing() { [ ! -s "$T/said" ] || die "it says $(cat "$T/said")"; }
 says_nothing
 say "also where somebody made the other one by hand"
 
-# What is written down of a process may be another one's number by now.
+# The recorded pid of a dead nbdfuse may now belong to another process.
 server() { cat "$(kept "$1")/pid"; }
 kill -KILL "$(server disk)"
 wait_for 20 "nbdfuse is gone" eval "! kill -0 $(server disk) 2> /dev/null"
@@ -245,7 +247,7 @@ names_it() { ctl "$@" 2>&1 | tr -s ' \n' ' ' > "$T/said"; grep -qF "the mount at
 wait_for 10 "status names the dead mount" names_it pbx-a status
 wait_for 10 "status --all names the dead mount" names_it pbx-b status --all
 wait_for 10 "check names the dead mount" names_it pbx-a check
-# The advice leaves out the promotion once repld has looked again.
+# The advice omits the promotion once repld has refreshed its findings.
 advice() {
     commands=$(ctl pbx-a status --json | grep -o 'then run: [^";]*' | head -n 1)
     [[ $commands = *attach* && $commands != *promote* ]]

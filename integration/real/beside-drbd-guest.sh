@@ -1,5 +1,5 @@
 #!/bin/bash
-# PID 1 of the guests of beside-drbd.sh. $NODE says which of the two this is; all the work begins on pbx-a.
+# PID 1 of both guests of beside-drbd.sh. $NODE names this guest. pbx-a runs the benchmarks.
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin LANG=C
 mount -t proc proc /proc 2> /dev/null
 mount -t sysfs sys /sys 2> /dev/null
@@ -27,7 +27,8 @@ case $NODE in pbx-a) address=10.77.0.1 ;; *) address=10.77.0.2 ;; esac
 must ip addr add $address/24 dev vec0
 must ip link set vec0 up
 
-# Protocol C, and the buffers that DRBD's guide advises for throughput. Both disks are zeroes: there is nothing to sync at first.
+# Use protocol C, and the buffer sizes that DRBD's guide recommends for throughput. No initial sync
+# is needed, because both disks are all zeroes.
 cat > /run/drbd.conf <<'END'
 global { usage-count no; }
 resource pbx {
@@ -43,7 +44,8 @@ drbd() { drbdadm -c /run/drbd.conf "$@" >> $share/drbdadm.log 2>&1; }
 must drbd create-md --force pbx
 must drbd up pbx
 
-# Journal and store are devices, as DRBD has one too; the rest is in a directory.
+# The journal and the store are block devices, like DRBD's disk. The other files are in this
+# directory.
 must mount /dev/vde "$NODES"
 ctl() { $share/replctl --config $share/pbx.toml "$@"; }
 must ctl create > /dev/null
@@ -51,7 +53,7 @@ $share/repld --config $share/pbx.toml > $share/repld.log 2>&1 &
 
 if [ "$NODE" != pbx-a ]; then
     touch $share/ready
-    # The host ends this guest.
+    # Wait until the host stops this guest.
     while :; do sleep 1000; done
 fi
 
@@ -82,7 +84,8 @@ run_fio() {
         --output-format=json --output="$share/results/$name.json" "$@"
     head -n 1 /proc/stat >> "$share/results/$name.processor"
 }
-# rests SYSTEM: whether all is in the stores that repld writes later: who comes next does not pay for it
+# rests SYSTEM: whether repld has applied its whole journal to the stores. Otherwise the write-back
+# would slow down the next measurement.
 rests() {
     local config
     case $1 in
@@ -112,7 +115,7 @@ commit() {
         --output-format=json "--output=$share/day/$1.json" "${commits[@]}" --sync=dsync --overwrite=1 "${@:2}"
 }
 written_bytes() { awk '{ print $7 * 512 }' "/sys/block/${1#/dev/}/stat"; }
-# beside_copy DEVICE NAME JOB...: the same while large files are copied to that file system
+# beside_copy DEVICE NAME JOB...: like `commit`, while large files are copied to that file system
 beside_copy() {
     local bytes from=${EPOCHREALTIME/./}
     bytes=$(written_bytes "$1")
@@ -124,7 +127,7 @@ beside_copy() {
     must wait $!
     must rm /mnt/fs/copy
 }
-# day ROUND SYSTEM DEVICE: a phone system's day on one ext4
+# day ROUND SYSTEM DEVICE: measures the load of a phone system on one ext4
 day() {
     local link
     must mkfs.ext4 -q -F -b 4096 -T largefile -E nodiscard,lazy_itable_init=0,lazy_journal_init=0 "$3"
@@ -154,7 +157,8 @@ for ((round = 1; round <= ROUNDS; round++)); do
     say "round $round of $ROUNDS"
 done
 if [[ ,$JOBS, = *,day,* ]]; then
-    # The copied files are small here. With these limits they are written back like files that exceed the memory.
+    # The copied files are small here. With these limits they are written back like files that
+    # exceed the memory.
     echo $((16 << 20)) > /proc/sys/vm/dirty_background_bytes
     echo $((64 << 20)) > /proc/sys/vm/dirty_bytes
     mkdir /mnt/fs

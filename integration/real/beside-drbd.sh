@@ -1,11 +1,13 @@
 #!/bin/bash
-# DRBD and repld beside each other, as a Markdown table: two User-mode Linux guests with a disk each and a network between them, and fio on the first of
-# them. In each round every job is done by every system, one right after the other, in an order that changes. docs/internals/performance.md says what it means.
+# Benchmarks DRBD against repld, and prints a Markdown table. Two User-mode Linux guests have their
+# own disks and share a network, and fio runs in the first one. In each round all systems run each
+# job back to back, in a rotating order. docs/internals/performance.md explains the results.
 #
-#   integration/real/beside-drbd.sh [--rounds N] [--seconds N] [--only JOB,...]      5 rounds, 2 seconds for each job
+#   integration/real/beside-drbd.sh [--rounds N] [--seconds N] [--only JOB,...]
 #
-# The jobs are durable-1, durable-32, long-32, write-1, write-32, read-1, read-32, and day: a phone system's day on ext4.
-# HOLD=FILE: once all is ready nothing is measured until FILE is there, so that one can look around.
+# The default is 5 rounds, with 2 seconds for each job. The jobs are durable-1, durable-32, long-32,
+# write-1, write-32, read-1, read-32, and day, which is the load of a phone system on ext4.
+# HOLD=FILE pauses after the setup until FILE exists, so that you can inspect the guests.
 . "$(dirname "$0")/lib.sh"
 . "$(dirname "$0")/guest.sh"
 rounds=5 seconds=2 only=durable-1,durable-32,long-32,write-1,write-32,read-1,read-32,day
@@ -29,7 +31,8 @@ if [ -z "${IN_NAMESPACE:-}" ]; then
 fi
 scratch
 
-# config_of NAME ADDRESS ADDRESS ADDRESS: NAME-a and NAME-b have the data, NAME-w is their witness. Not encrypted, since DRBD is not either.
+# config_of NAME ADDRESS ADDRESS ADDRESS: prints a config with the data nodes NAME-a and NAME-b, and
+# the witness NAME-w. TLS is off, because DRBD does not encrypt either.
 config_of() {
     local name=$1 n
     printf 'resource = "%s"\n\n[tls]\ninsecure = true\n\n[journal]\nsize = "256MiB"\n' "$name"
@@ -42,7 +45,8 @@ config_of() {
     echo 'role = "witness"'
 }
 
-# The host is 10.77.0.254. The second resource has all of its nodes there: only its client is in a guest.
+# The host is 10.77.0.254. All nodes of the resource "host" run there, with only the client in a
+# guest.
 ip link set lo up
 ip link add repl type bridge
 ip addr add 10.77.0.254/24 dev repl
@@ -58,10 +62,11 @@ for n in pbx-w host-a host-b host-w; do
     start $n
 done
 
-# In each guest a disk for DRBD, one that nobody replicates, and those of repld, all wholly written. User-mode Linux has disks of its own, but they
-# take a flush for done that never was; these are written past the page cache, and flushed.
-# Each guest has one processor, and stays on one of the host's: it hands each system call to another process of the host, which would else have to be
-# woken on another processor.
+# Each guest gets a disk for DRBD, an unreplicated disk, and the disks of repld, all fully
+# allocated. User-mode Linux's own disk driver acknowledges flushes without performing them. So
+# qemu-storage-daemon serves the disks, with direct I/O and real flushes.
+# Each guest has one processor, and is pinned to one host processor. Every system call in a guest
+# switches to another host process, and waking that on another processor is slow.
 processors=0
 for n in pbx-b pbx-a; do
     dir=$T/$n hardware=(qemu-storage-daemon) disks=()

@@ -1,11 +1,12 @@
 # shellcheck shell=bash disable=SC2154
-# How long a power cut of the active host keeps a volume from being written, beside what any resource costs on the same hosts: a promotable
-# resource that does nothing (Stateful), with an address, fenced by a power switch that answers at once. In turns, in one run. To be sourced
-# after cluster-faults.sh.
+# Measures how long a volume is unwritable after a power cut of the active host. The baseline is
+# Pacemaker's own cost on the same hosts: a no-op promotable resource (Stateful) with an address,
+# and a power switch that answers at once. The two measurements alternate in one run. Source this
+# file after cluster-faults.sh.
 
 dummy_vip=192.168.1.101
 
-# A power fence that costs nothing: the power of who is to be off is off already.
+# Writes a power fence agent that adds no delay: it returns as soon as the test has cut the power.
 make_power_fence() {
     mkdir -p "$T/power"
     cat > "$T/usr/sbin/fence_power" << END
@@ -26,7 +27,7 @@ END
     chmod 755 "$T/usr/sbin/fence_power"
 }
 
-# Stopped at first, all of it.
+# Prints the baseline's resources, which are all stopped at first.
 compared_resources() {
     cat << END
 primitive power stonith:fence_power meta target-role=Stopped op monitor interval=30s timeout=20s
@@ -39,7 +40,8 @@ order dummy_after_promotion Mandatory: ms_dummy:promote dummy_address:start
 END
 }
 
-# promoted CLONE: where, if all of it is there and nothing is going on
+# promoted CLONE: prints the promoted host. Fails unless the clone runs on all hosts and Pacemaker
+# is idle.
 promoted() {
     local at seen
     at=$(observer)
@@ -53,7 +55,8 @@ promoted() {
 }
 is_promoted() { promoted "$1" > /dev/null; }
 
-# cut_of CLONE: cuts the power of its active host; the seconds until the other side can go on, in $took
+# cut_of CLONE: cuts the power of the clone's active host, and sets $took to the seconds until
+# another host serves
 cut_of() {
     local n other at sockets=()
     wait_for 120 "$1 is whole" is_promoted "$1"
@@ -76,7 +79,7 @@ cut_of() {
     took=$(cat "$T/took")
 }
 
-# compare N
+# compare N: measures N power cuts of each resource, and prints the medians
 compare() {
     local round
     want g_pbx Stopped

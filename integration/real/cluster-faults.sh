@@ -1,10 +1,12 @@
 # shellcheck shell=bash disable=SC2154
-# The faults that come to the hosts of cluster.sh, each under its name, and what has to be true after each. To be sourced after cluster-hosts.sh.
+# The faults of cluster.sh, and the checks after each one. A fault is a function fault_NAME, with an
+# optional prepare_NAME. Source this file after cluster-hosts.sh.
 
 status_json() { on "$1" timeout 5 replctl --config "$T/pbx.toml" status --json 2> /dev/null; }
 status_of() { on "$1" timeout 5 crm_mon -1 --output-as=xml 2> /dev/null; }
 
-# tells XPATH: the first answer that a host has; one that has just come knows nothing yet.
+# tells XPATH: prints the first non-empty result from any host's crm_mon. A host that has just
+# booted has no status yet.
 tells() {
     local n answer
     for n in "${names[@]}"; do
@@ -14,13 +16,13 @@ tells() {
     done
     return 1
 }
-# Who is promoted, and whose Pacemaker decides.
+# Print the promoted host, and Pacemaker's designated controller (DC).
 active() { tells '//resource[@id="repl" and (@role="Promoted" or @role="Master")]/node/@name'; }
 dc() { tells '//current_dc/@name'; }
 others() { local n; for n in "${names[@]}"; do [ "$n" = "$1" ] || echo "$n"; done; }
 
-# Whether the whole cluster is as it should be: all hosts there, one of them serves, everybody has everything, nobody is fenced, nothing is
-# going on. Hosts that have reset themselves meanwhile come back.
+# Whether the cluster is healthy: all hosts are online, one serves, all are up to date, none is
+# fenced, and Pacemaker is idle. Also boots any host that has reset itself.
 settled() {
     local at count
     revive
@@ -46,7 +48,7 @@ answered() { cat "$T/rows" "$T/recordings" | wc -l; }
 rows_answered() { wc -l < "$T/rows"; }
 recordings_answered() { wc -l < "$T/recordings"; }
 more_than() { [ "$(rows_answered)" -gt "$1" ] && [ "$(recordings_answered)" -gt "$2" ]; }
-# Clients of both kinds get answers again.
+# Waits until the database client and the recording client both get answers again.
 goes_on() {
     local rows recordings
     rows=$(($(rows_answered) + 10)) recordings=$(($(recordings_answered) + 5))
@@ -55,7 +57,8 @@ goes_on() {
 
 now() { date +%s.%3N; }
 
-# under FAULT: it comes, and goes; afterwards nothing is missing.
+# under FAULT: causes the fault, waits for the recovery, and checks that no acknowledged data is
+# lost
 fault=start faults_done=0
 under() {
     local from at
@@ -99,7 +102,7 @@ fault_partition() {
     heal "$1"
 }
 
-# Only the disk's network: Corosync has another link, and all hosts stay in the cluster.
+# Cuts only the replication network. Corosync has a second link, so all hosts stay in the cluster.
 fault_replication() {
     port "$1" 0 0
     goes_on
@@ -112,7 +115,8 @@ fault_freeze() {
     thaw "$1"
 }
 
-# kill_on NODE PROGRAM: until Pacemaker has noticed. The host has a process table of its own.
+# kill_on NODE PROGRAM: kills the program, and waits until Pacemaker reacts. pkill is safe here,
+# because each host has its own PID namespace.
 kill_on() {
     local before
     before=$(noted)
@@ -124,7 +128,8 @@ noted_more() { [ "$(noted)" -gt "$1" ]; }
 
 fault_repld() { kill_on "$1" repld; }
 
-# Another host boots, and its repld has a long journal to read: those that are well do not wait for it.
+# Boots another host whose repld is slow to start, as with a long journal. The healthy hosts must
+# not wait for it.
 prepare_slow_repld() {
     local before
     late=$(others "$1" | head -n 1)
@@ -142,7 +147,8 @@ fault_slow_repld() {
     rm "$T/$late/host/slow"
 }
 
-# The PBX dies while Pacemaker waits for something else, and until then decides nothing. It must not have forgotten it by then.
+# Kills the PBX while a slow start of another resource blocks Pacemaker. The failure must still be
+# on record when Pacemaker continues.
 fault_slow_start() {
     want slow Started
     wait_for 20 "the slow resource starts" slow_starts
@@ -166,7 +172,8 @@ fault_move() {
 }
 moved() { local to; to=$(active); [ -n "$to" ] && [ "$to" != "$1" ]; }
 
-# No fault: docs/guides/pacemaker.md, "Upgrading without downtime", the hosts that are not active first.
+# Not a fault: follows "Upgrading without downtime" in docs/guides/pacemaker.md, with the active
+# host last.
 fault_upgrade() {
     local n
     for n in $(others "$1") "$1"; do upgrade "$n"; done
@@ -191,18 +198,18 @@ upgraded() {
         everybody_has_everything "$(active)"
 }
 
-# Without a majority nobody gets an answer; with it back, everybody does.
+# Switches both other hosts off. Clients must get no answers until the majority is back.
 fault_others_off() {
     local n before
     for n in $(others "$1"); do power_off "$n"; done
-    # Longer than any lease, and than a client takes.
+    # Wait until the lease has expired and the clients have logged their last answers.
     sleep 3
     before=$(answered)
     sleep "${2:-2}"
     [ "$(answered)" = "$before" ] || die "$1 alone answers"
     for n in $(others "$1"); do power_on "$n"; done
 }
-# For longer than a monitor may take that writes to the disk.
+# The outage outlasts the timeout of any monitor that writes to the disk.
 fault_others_off_long() { fault_others_off "$1" 60; }
 
 fault_all_off() {
@@ -222,7 +229,7 @@ fault_flapping() {
     done
 }
 
-# Another host has been away for more than the journal holds, and has just come back.
+# Makes another host miss more data than the journal holds, and return just before the fault.
 prepare_catch_up() {
     late=$(others "$1" | head -n 1)
     power_off "$late"

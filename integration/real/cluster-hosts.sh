@@ -1,10 +1,11 @@
 # shellcheck shell=bash disable=SC2034,SC2154
-# Three hosts in namespaces for cluster.sh: a switch, and for each host its power, its cable, and a way to hold it still. To be sourced after
-# lib.sh; what is written here is undone at the end.
+# Three hosts in namespaces for cluster.sh, connected by a switch. Each host can lose its power or
+# its cables, or be frozen. Source this file after lib.sh, which cleans up at the end.
 
-# The networks of docs/guides/pacemaker.md: one for the disk, one for the phones, with the address that moves. Corosync has a link on each.
+# The networks of docs/guides/pacemaker.md: one for replication, and one for the phones and the
+# virtual address. Corosync has a link on each.
 net=10.0.0 phones=192.168.1
-# The namespace of the switch is also where clients are: outside.
+# Clients run in the switch's network namespace: see `outside`.
 switch=repl-switch-$$
 declare -A power=() state=()
 
@@ -24,12 +25,12 @@ network() {
         ip -n "$switch" link set $bridge up
     done
     ip -n "$switch" address add $phones.254/24 dev br1
-    # A client that has lost an address asks for it again at once.
+    # Retry ARP quickly, so that clients find a moved address at once.
     outside sh -c 'echo 100 > /proc/sys/net/ipv4/neigh/br1/retrans_time_ms'
 }
 outside() { ip netns exec "$switch" "$@"; }
 
-# Where a host can be frozen as a whole, if that is possible here.
+# The cgroups that freeze a whole host. make_freezers clears this variable if they are unavailable.
 freezers=$(awk '$3 == "cgroup2" { print $2; exit }' /proc/mounts)/repl-cluster-$$
 make_freezers() {
     local n
@@ -39,20 +40,21 @@ make_freezers() {
     at_end "rmdir $freezers/* $freezers"
 }
 
-# A daemon of its own for a host, as a package puts it there: the old one is replaced, not written to.
+# installed NODE: gives the host its own copy of repld. The old file is replaced by a rename, as a
+# package does.
 installed() {
     mkdir -p "$T/$1/sbin"
     cp "$bin/repld" "$T/$1/sbin/repld.new" && mv "$T/$1/sbin/repld.new" "$T/$1/sbin/repld"
 }
 
-# on NODE COMMAND...: runs it on that host
+# on NODE COMMAND...: runs the command on that host
 on() {
     local n=$1
     shift
     nsenter -t "$(cat "$T/$n/init")" -m -u -i -n -p -- "$@"
 }
 
-# Powers a host on: its first process, then its cables.
+# Powers a host on: starts its first process, then connects its cables.
 power_on() {
     local n=$1 i cable
     i=$(number_of "$n")
@@ -72,7 +74,7 @@ power_on() {
     state[$n]=up
 }
 
-# Cuts it: everything on the host is gone at once, its addresses too, and what the kernel held for it.
+# Cuts a host's power: its processes, addresses and loop devices disappear at once.
 power_off() {
     local n=$1 cable disk loops=()
     for disk in "$T/$n/host"/disk*; do [ ! -L "$disk" ] || loops+=("$(readlink "$disk")"); done
@@ -86,7 +88,7 @@ power_off() {
 }
 all_off() { local n; for n in "${!power[@]}"; do power_off "$n"; done; sleep 0.5; }
 
-# A host that has reset itself comes back.
+# `revive` boots every host that has reset itself, and counts them in $resets.
 resets=0
 revive() {
     local n
@@ -98,7 +100,8 @@ revive() {
     done
 }
 
-# port HOST STATE CABLE...: out, its light still on, and in again. A host that resets itself has none.
+# port HOST STATE CABLE...: blocks (0) or forwards (3) the host's traffic at the switch, while the
+# link stays up. A host that has reset itself has no links.
 has_reset() { ! kill -0 "${power[$1]}" 2> /dev/null; }
 port() {
     local cable
@@ -113,7 +116,7 @@ heal() { port "$1" 3 0 1; state[$1]=up; }
 freeze() { echo 1 > "$freezers/$1/cgroup.freeze" || die "freeze of $1"; state[$1]=frozen; }
 thaw() { echo 0 > "$freezers/$1/cgroup.freeze" || die "thaw of $1"; state[$1]=up; }
 
-# A host that can be asked.
+# Prints a host that is up and reachable.
 observer() {
     local n
     for n in "${names[@]}"; do

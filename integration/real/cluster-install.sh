@@ -1,8 +1,8 @@
 # shellcheck shell=bash disable=SC2154
-# What is installed on the hosts of cluster.sh and pbx.sh, as if it were there: programs, agents, configs. To be sourced after cluster-hosts.sh
-# and cluster-page.sh.
+# Installs the programs, agents and configs for the hosts of cluster.sh and pbx.sh. Source this file
+# after cluster-hosts.sh and cluster-page.sh.
 
-# The programs of this tree, laid over what the machine has.
+# Copies this tree's programs to $T, which the hosts overlay on the machine's directories.
 lay_out() {
     local tools=$here/../../tools
     mkdir -p "$T"/usr/{sbin,local/bin,lib/ocf/resource.d/replicator,lib/replicator} "$T/etc/replicator"
@@ -14,7 +14,8 @@ lay_out() {
     ln -s repl-fence "$T/usr/sbin/fence_repl"
     ln -s "$pgbin/pg_ctl" "$T/usr/local/bin/"
     cp "$T/pbx.toml" "$T/etc/replicator/"
-    # Each host's daemon is started with it. As systemd does, this waits for the end of the start unless it is told not to.
+    # A stand-in for systemctl. Each host starts its repld at boot, so this only waits until repld
+    # answers. With --no-block it returns at once, as systemd does.
     cat > "$T/usr/sbin/systemctl" << 'END'
 #!/bin/sh
 [ "$1" != --no-block ] || exit 0
@@ -25,7 +26,7 @@ case $* in
 esac
 until timeout 1 replctl status > /dev/null 2>&1; do sleep 0.1; done
 END
-    # Pacemaker tells when something happened.
+    # An alert agent that logs Pacemaker's events with their times.
     cat > "$T/usr/sbin/cluster-alert" << 'END'
 #!/bin/sh
 case $CRM_alert_kind in
@@ -41,7 +42,7 @@ END
     chmod 755 "$T"/usr/sbin/*
 }
 
-# Corosync as docs/guides/pacemaker.md has it.
+# Writes the Corosync config of docs/guides/pacemaker.md.
 configure_corosync() {
     {
         echo "127.0.0.1 localhost"
@@ -49,27 +50,27 @@ configure_corosync() {
     } > "$T/hosts"
     {
         block conf
-        # It stays in its host's control group, and says what it does where that is looked for.
+        # Corosync must stay in its host's control group, and log to a file that the test reads.
         printf 'system {\n  sched_rr: yes\n  move_to_root_cgroup: no\n}\n'
         printf 'logging {\n  to_stderr: no\n  to_syslog: no\n  to_logfile: yes\n  logfile: /var/log/corosync/corosync.log\n  timestamp: hires\n}\n'
     } > "$T/corosync.conf"
     corosync-keygen -l -k "$T/authkey" > "$T/keygen.log" || die "no key for Corosync"
 }
 
-# host_files NODE: the directories and files of its own
+# host_files NODE: creates the host's private directories and files
 host_files() {
     mkdir -p "$T/$1"/{host,data,etc/corosync,var/lib/corosync,var/log/{corosync,pacemaker,crmsh}} "$T/$1"/var/lib/pacemaker/{blackbox,cib,cores,pengine}
     cp "$T"/{corosync.conf,authkey} "$T/$1/etc/corosync/"
     installed "$1"
 }
 
-# build_host NODE: those, and its part of the disk
+# build_host NODE: creates the host's files, and its repld node
 build_host() {
     host_files "$1"
     "$bin/replctl" --config <(sed "s|/run/replicator|$T/$1/run|" "$T/pbx.toml") --node "$1" create || die "create of $1"
 }
 
-# made CIB FILE...: one configuration after the other, in crm's words, as Pacemaker has it
+# made CIB FILE...: loads the crmsh configurations into a new CIB file, in order, and verifies it
 made() {
     local cib=$1 file
     shift
@@ -81,7 +82,7 @@ made() {
     on "${names[0]}" crm_verify -x "$cib" -V || die "the configuration is not valid"
 }
 
-# join_cluster CIB: Corosync and Pacemaker start on all hosts, with this configuration
+# join_cluster CIB: starts Corosync and Pacemaker on all hosts, with this configuration
 join_cluster() {
     local n
     for n in "${names[@]}"; do

@@ -1,24 +1,24 @@
 #!/bin/bash
-# The first process of a node of the cluster in cluster.sh, in namespaces of its own: a host as far as Corosync and Pacemaker can see. When
-# it is killed, so is everything on that host.
+# PID 1 of one host of cluster.sh. The host has its own namespaces, so Corosync and Pacemaker see a
+# separate machine. Killing this process kills everything on the host.
 #
 #   cluster-node.sh NAME NUMBER DIRECTORY DAEMON PROGRAMS      the last two are directories
 
 set -u
 name=$1 number=$2 dir=$3 daemon=$4 programs=$5
-# A host that resets itself ends this, and is booted anew by who watches its power.
+# A host resets itself by sending SIGUSR1 here. `revive` in cluster-hosts.sh then boots it again.
 trap 'exit 0' USR1
 
 mount --make-rprivate /
 mount -t proc proc /proc
-# A host that was fenced resets itself. Here that must end this host, and never the machine below: what is left to Pacemaker is the
-# system call, which ends the namespace.
+# A fenced host resets itself, which must never reset the real machine. With SysRq disabled,
+# Pacemaker can only use the reboot system call, which just ends this PID namespace.
 for switch in /proc/sysrq-trigger /proc/sys/kernel/sysrq; do
     [ ! -e $switch ] || mount --bind /dev/null $switch || exit 1
 done
 mount -t tmpfs -o mode=755,size=64m tmpfs /run
 mount -t tmpfs -o mode=1777,size=256m tmpfs /dev/shm
-# The agents, the programs and the config are there as if they were installed; nothing on the machine is touched.
+# Overlays make the agents, programs and config appear installed, without changing the machine.
 for place in usr/sbin usr/local/bin usr/lib etc; do
     mount -t overlay -o "ro,lowerdir=$dir/$place:/$place" overlay "/$place" || exit 1
 done
@@ -34,7 +34,7 @@ touch /run/host/alerts
 chown hacluster:haclient /run/crm /run/host/alerts && chmod 750 /run/crm
 hostname "$name"
 ip link set lo up
-# The cables come when the switch sees this.
+# power_on connects the cables when it sees this file.
 echo ready > /run/host/ready
 until ip link show eth1 > /dev/null 2>&1; do sleep 0.02; done
 ip address add "10.0.0.$number/24" dev eth0
@@ -43,12 +43,13 @@ ip link set eth0 up
 ip link set eth1 up
 ip route add default via 192.168.1.254
 
-# What systemd does elsewhere: the daemon runs whatever the cluster thinks.
+# Keep repld running independently of Pacemaker, as systemd does.
 (
     until [ -e /run/host/halt ]; do
         "$daemon/repld" --config "$dir/pbx.toml" --node "$name" >> /var/log/repld.log 2>&1 &
         if [ -e /run/host/slow ]; then
-            # As one that reads a long journal: it listens, and gives no answer.
+            # Simulate a repld that replays a long journal: its socket exists, but it does not
+            # answer.
             until [ -S /run/replicator/pbx/admin.sock ]; do sleep 0.001; done
             kill -STOP $!
             while [ -e /run/host/slow ]; do sleep 0.1; done
@@ -59,15 +60,16 @@ ip route add default via 192.168.1.254
     done
     touch /run/host/halted
 ) &
-# What it does is noted, for the judge. A phone system has none, and would have to wait for it.
+# Log repld's events for the final checks. Skip that on a phone system, which has no such checks and
+# would be slowed down.
 until [ -e /etc/replicator/pbx.env ]; do
     "$programs/replctl" --config "$dir/pbx.toml" --node "$name" events --json >> /run/host/events 2> /dev/null
     sleep 0.05
 done &
 reset-when-fenced "$dir/pbx.toml" kill -USR1 1 > /var/log/reset.log 2>&1 &
-# Who decides where it is Primary comes once the disk has its file system.
+# Start the cluster manager only after the test has created the file system.
 until [ -s /run/host/join ]; do sleep 0.1; done
-# The unit of a phone system, where there is one.
+# On a phone system, run the command of the standby unit.
 if [ -e /etc/replicator/pbx.env ]; then
     standby=$(sed -n 's/^ExecStart=//p' "/usr/lib/systemd/system/replicator-standby@.service")
     while true; do
@@ -82,7 +84,8 @@ if [ "$(< /run/host/join)" = auto-failover ]; then
     done &
     wait
 fi
-# Both are started again when they fail, as docs/guides/pacemaker.md wants it of systemd; Pacemaker not when it was told to stop.
+# Restart Corosync and Pacemaker when they fail, as systemd does in docs/guides/pacemaker.md.
+# Pacemaker stays down after a deliberate stop.
 while true; do
     corosync -f > /var/log/corosync.out 2>&1
     sleep 1

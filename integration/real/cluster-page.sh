@@ -1,5 +1,6 @@
 # shellcheck shell=bash disable=SC2154
-# What pages of docs/ have for others to copy: the tests run that, and nothing that looks like it. To be sourced after lib.sh.
+# Extracts code blocks from the manual, so that tests run exactly the text that users copy. Source
+# this file after lib.sh.
 
 page=$(realpath "$here/../../docs/guides/pacemaker.md")
 
@@ -12,7 +13,7 @@ block() {
         die "${page##*/} has no block ${*}"
 }
 
-# A configuration with nothing in it.
+# Prints an empty CIB.
 empty_cib() {
     echo '<cib crm_feature_set="3.16.1" validate-with="pacemaker-3.9" epoch="1" num_updates="0" admin_epoch="0">
         <configuration><crm_config/><nodes/><resources/><constraints/></configuration><status/></cib>'

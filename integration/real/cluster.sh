@@ -1,16 +1,20 @@
 #!/bin/bash
-# Three hosts with Corosync and Pacemaker in namespaces, configured as docs/guides/pacemaker.md has it, and on top of the replicated disk what a PBX has: the
-# attached device, a file system, PostgreSQL, a virtual IP, and a recorder. Clients outside talk to that address only: one commits numbered rows, one appends to
-# recordings; logs are written and prompts are read besides. Fault after fault comes to the hosts; after each all that was answered is
-# there, the hosts are whole again without a hand, and the outage is measured and taken apart.
+# Runs a PBX-like stack on three hosts with Corosync and Pacemaker, in namespaces, configured as in
+# docs/guides/pacemaker.md. The stack is the attached device, a file system, PostgreSQL, a virtual
+# IP and a recorder. The recorder also writes logs and reads prompts.
 #
-#   integration/real/cluster.sh                       each fault of a short list, once
-#   integration/real/cluster.sh --faults N [--seed S] N random ones, of all kinds
-#   integration/real/cluster.sh --only "NAME..."      these, in this order
-#   integration/real/cluster.sh --witness ...         with two hosts that have the data, and a witness as the third
-#   integration/real/cluster.sh --hold FILE           none: until FILE is there the cluster is yours to look around in
-#   integration/real/cluster.sh --compare N           the median of N power cuts, from the cut to a volume that can be written, beside that of a
-#                                                     resource that does nothing, with an address and a power fence
+# Two outside clients use only the virtual IP: one commits numbered rows, and one appends to
+# recordings. The script causes one fault after another. After each fault, all acknowledged data
+# must exist and the cluster must recover unaided. Each outage is measured and split into steps.
+#
+#   integration/real/cluster.sh [OPTION...]     by default, each fault of a short list once
+#
+#   --faults N [--seed S]   N random faults of all kinds
+#   --only "NAME..."        these faults, in this order
+#   --witness               two data hosts, and a witness as the third host
+#   --hold FILE             no faults: keeps the cluster up for inspection until FILE exists
+#   --compare N             the median time from a power cut to a writable volume, over N cuts,
+#                           compared with a no-op resource that has an address and a power fence
 . "$(dirname "$0")/lib.sh"
 # shellcheck source-path=SCRIPTDIR source=cluster-page.sh
 . "$here/cluster-page.sh"
@@ -47,7 +51,8 @@ RANDOM=$((seed % 32768))
 data_hosts=("${names[@]}")
 if [ -n "$witness" ]; then
     data_hosts=("${names[@]:0:2}")
-    # Who is behind can not go on without the only other one.
+    # Replace the fault catch-up: a host that is behind cannot serve when the only other copy is
+    # lost.
     all_faults=("${all_faults[@]/catch-up/power}") short_list=("${short_list[@]/catch-up/move}")
 fi
 if [ ${#faults[@]} = 0 ]; then
@@ -68,7 +73,7 @@ pgbin=$(ls -d /usr/lib/postgresql/*/bin 2> /dev/null | sort -V | tail -n 1)
 /usr/bin/python3 -c 'import psycopg2, nbd' 2> /dev/null || skip "no psycopg2 or nbd for Python"
 unshare --net --mount --pid --fork true 2> /dev/null || skip "no namespaces of one's own here"
 scratch
-# The database is another user's.
+# The user postgres needs access to this directory.
 chmod 755 "$T"
 vip=192.168.1.100 port=5000
 python() { /usr/bin/python3 "$here/cluster.py" "$@"; }
@@ -85,14 +90,15 @@ make_freezers
         [ "${names[i - 1]}" != "$witness" ] || echo 'role = "witness"'
     done
     printf '\n[[volume]]\nname = "data"\nsize = "640MiB"\n\n[[volume]]\nname = "probe"\nsize = "4MiB"\n\n[journal]\nsize = "64MiB"\n'
-    # All disks are one disk, and it has others to serve.
+    # The disk timeout is long because all nodes share one disk with other tests.
     printf '\n[policy]\nmemory = "96MiB"\ndisk_timeout_ms = 30000\n\n[tls]\ninsecure = true\n'
 } > "$T/pbx.toml"
 lay_out
 [ "$compare" = 0 ] || make_power_fence
 configure_corosync
 
-# here_as FILE: what the page has, where the kernel has no NBD client, and the recorder is the PBX
+# here_as: a filter that adapts the guide's text to this test. A link to a loop device replaces
+# /dev/nbd0, and the recorder replaces Asterisk.
 recorder="anything params binfile=/usr/bin/python3 cmdline_options=\"$here/cluster.py serve /srv/pbx 0.0.0.0 $port\" pidfile=/run/recorder.pid"
 here_as() { sed "s|/dev/nbd0|/run/host/disk|g; s|systemd:asterisk|$recorder|; s|pbx-w|$witness|g"; }
 [ -z "$witness" ] || block crm witness | here_as > "$T/witness.crm"

@@ -1,6 +1,6 @@
 #!/bin/bash
-# The comparison with other servers, as short as it can be: three nodes and QEMU's quorum mirror do one job, and what scripts rely on is in
-# the JSON. No figure is judged here.
+# A minimal run of the side-by-side benchmark: three nodes and QEMU's quorum mirror run one job.
+# Checks that the JSON has the keys that scripts rely on, but does not judge any figure.
 . "$(dirname "$0")/lib.sh"
 need fio qemu-nbd python3
 fio --enghelp 2> /dev/null | grep -qw nbd || skip "fio was built without ioengine=nbd"
@@ -18,7 +18,7 @@ assert not results["skipped"], results["skipped"]
 for system in ("repld-3", "qemu-quorum"):
     run = runs[system, "randwrite-4k-qd32-flush"]
     assert run["iops"] > 0 and run["mean_us"] > 0 and run["durable"] is True, run
-    # The kernel counts processor time in ticks: who does little may have used none.
+    # The kernel counts processor time in ticks, so a nearly idle process may show zero.
     assert len(run["processes"]) == 3 and (run["cpu_us_per_op"] > 0 or system == "qemu-quorum"), run
 P
 python3 -c 'import sys, xml.dom.minidom; xml.dom.minidom.parse(sys.argv[1])' "$T/chart.svg" || die "the chart is no XML"

@@ -28,7 +28,7 @@ KEY_WORD = re.compile(
     r"|Outdated|Failed|Diskless|Connected|Connecting|StandAlone|Established|[A-Z]{4,}"
     r"|(?:replctl|systemctl) [a-z][a-z-]+|--force)\b"
 )
-# These commands change nothing, so they are repeated until the cluster reaches the printed state.
+# Read-only commands, which are repeated until the cluster reaches the printed state.
 REPEATABLE = re.compile(r"replctl (status|check)\b")
 REFRESH = bool(os.environ.get("REFRESH"))
 STATE_TIMEOUT_S = 20 if REFRESH else 120
@@ -75,11 +75,11 @@ def run(hosts: Path, step: Step) -> tuple[int, list[str]]:
     # Not every kernel has an NBD client. For any other name `attach` uses nbdfuse.
     device = f"{hosts}/{step.host}/disk"
     command = step.command.replace("/dev/nbd", device)
-    # The name by which repl-witness knows a cluster follows from its random secret.
+    # repl-witness derives a cluster's name from its random secret, so the name differs in each run.
     name_file = hosts / "witness-name"
     name = name_file.read_text().strip() if name_file.exists() else WITNESS_NAME
     command = command.replace(WITNESS_NAME, name)
-    # A pipe would stay open in the daemons that a command starts.
+    # Use a file, because a pipe would stay open in any daemon that the command starts.
     with tempfile.TemporaryFile("w+", dir=hosts) as output:
         code = subprocess.call(
             [hosts / "bin/on", step.host, command],

@@ -90,7 +90,8 @@ power_off() {
 # power_on HOST: gives the host its address back. The caller starts repld.
 power_on() { ip address replace "${address[$1]}/32" dev lo || die "no address for $1"; }
 
-# holds HOST OPTIONS EXPRESSION: evaluates a Python expression on s, the JSON of `replctl status OPTIONS`
+# holds HOST OPTIONS EXPRESSION: evaluates a Python expression on s, the JSON of `replctl status
+# OPTIONS`
 holds() {
     "$T/bin/on" "$1" "replctl status $2 --json" 2> /dev/null |
         /usr/bin/python3 -c 'import json, sys; s = json.load(sys.stdin); sys.exit(not eval(sys.argv[1]))' "$3" 2> /dev/null

@@ -1,21 +1,22 @@
 #!/bin/bash
-# A whole random image in and out with nbdcopy and qemu-img, before and after a failover; then the store
-# itself is that image.
+# Copies a random image in and out with nbdcopy and qemu-img, before and after a failover. At the
+# end the store must equal the image.
 . "$(dirname "$0")/lib.sh"
 need nbdcopy nbdinfo
 scratch
 
-# The image is written again while a node is away, and the journal has to reach back over that.
+# The journal must hold the second copy of the image, which is written while a node is down.
 cluster 192MiB db=64MiB
 promote pbx-a
 [ "$(nbdinfo --size "$(uri pbx-a db)")" = $((64 << 20)) ] || die "nbdinfo --size"
-# nbdinfo asks for every export that LIST names; a Secondary names them and refuses to open them.
+# nbdinfo tries to open every listed export. A Secondary lists its exports, but refuses to open
+# them.
 nbdinfo --list "nbd+unix:///?socket=$(socket pbx-b)" > "$T/list" 2>&1
 grep -q 'export: "\?db"\?' "$T/list" || die "LIST on a Secondary does not name db: $(cat "$T/list")"
 nbdinfo "$(uri pbx-b db)" > "$T/info" 2>&1 && die "a Secondary opened its export"
 
 head -c $((64 << 20)) /dev/urandom > "$T/image"
-# A hole and zeroes in the middle, so that write-zeroes and trim are used too.
+# Put zeroes in the middle, so that the copy also uses write-zeroes and trim.
 dd if=/dev/zero of="$T/image" bs=1M seek=20 count=8 conv=notrunc status=none
 nbdcopy --flush "$T/image" "$(uri pbx-a db)" || die "nbdcopy in"
 nbdcopy "$(uri pbx-a db)" "$T/back" || die "nbdcopy out"

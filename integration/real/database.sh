@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154
-# PostgreSQL on ext4 on a volume, for the scripts that need one. To be sourced after lib.sh.
+# Helpers that run PostgreSQL on ext4 on a volume. Source this file after lib.sh.
 
 need_root
 need nbdfuse fusermount3 losetup mkfs.ext4 e2fsck runuser
@@ -22,27 +22,30 @@ format_volume() {
     detach
 }
 
-# start_postgres SECONDS: on the mounted file system, made if it is not there
+# start_postgres SECONDS: starts PostgreSQL on the mounted file system, and creates the database if
+# it is missing
 start_postgres() {
     [ -d "$fs/pg" ] || { install -d -o postgres -m 700 "$fs/pg"; pg "$pgbin/initdb" -D "$fs/pg" -A trust -k \
         --wal-segsize=4 --no-instructions > "$T/initdb.log" || die "initdb: $(tail "$T/initdb.log")"; }
-    # In the foreground of a job of ours, so that nothing stays a zombie when it is killed: its id has to
-    # be free, as it is on another machine.
+    # Run the server as our own job, so that a killed server is reaped. Its pid must be free for the
+    # next start, as it would be on another machine.
     runuser -u postgres -- "$pgbin/postgres" -D "$fs/pg" -c listen_addresses= -c "unix_socket_directories=$T/out" \
         -c shared_buffers=32MB -c max_wal_size=48MB -c checkpoint_timeout=30s >> "$T/out/postgres.log" 2>&1 < /dev/null &
     postgres_job=$!
     wait_for "$1" "PostgreSQL answers" pg "$pgbin/pg_isready" -q -h "$T/out"
 }
 
-# no_postgres: kills all processes of PostgreSQL, which work in its directory; succeeds once there is none
+# no_postgres: kills all processes that work in PostgreSQL's directory, and succeeds if there were
+# none
 no_postgres() {
     local pids
     mapfile -t pids < <(find /proc/[0-9]*/cwd -maxdepth 0 -lname "$fs/pg" 2> /dev/null | tr -dc '0-9\n')
     [ ${#pids[@]} = 0 ] || { kill -KILL "${pids[@]}" 2> /dev/null; false; }
 }
 
-# kill_postgres [JOB...]: its device is lost; it is killed, and the jobs are waited for. Until its first process is dead it begins others, when
-# the disk fails: one of those would write to its files by their path, and so to the file system that is mounted there next.
+# kill_postgres [JOB...]: kills PostgreSQL after the loss of its device, and waits for the jobs.
+# The kill is repeated because the postmaster starts new processes when the disk fails. A survivor
+# would open its files by path, and so write to the next file system mounted there.
 kill_postgres() {
     wait_for 60 "PostgreSQL is gone" no_postgres
     wait "$@" "$postgres_job" 2> /dev/null
@@ -58,16 +61,16 @@ up() {
     at_end no_postgres
 }
 
-# crash [JOB...]: everything on top of the device goes, without a word to it
+# crash [JOB...]: kills PostgreSQL and removes the mount and the device, without a clean shutdown
 crash() {
     kill_postgres "$@"
     detach
 }
 
-# How long the note of row n is: 1 to this many times 32 bytes.
+# The note of a row has 1 to note_max times 32 bytes.
 note_max=40
 
-# insert ROUND CLIENT: each line that psql prints is a row whose commit was answered
+# insert ROUND CLIENT: inserts rows, and prints one line for each acknowledged commit
 insert() {
     local n
     for n in $(seq $(($1 * 1000000 + 1)) $(($1 * 1000000 + 200000))); do
@@ -75,7 +78,7 @@ insert() {
     done | sql
 }
 
-# present FILE: every row that the file has is in the table, and all rows are as they were written
+# present FILE: checks that the table has every row listed in the file, and that all rows are intact
 present() {
     sql -c "select client || ' ' || n from calls" | sort > "$T/out/present" || die "select"
     comm -23 "$1" "$T/out/present" > "$T/out/lost"
@@ -83,7 +86,7 @@ present() {
     [ "$(sql -c "select count(*) from calls where note <> repeat(md5(n::text), (1 + n % $note_max)::int)")" = 0 ] || die "rows with another content"
 }
 
-# books_agree: what pgbench has added up
+# books_agree: checks that pgbench's balances match its history
 books_agree() {
     local sums
     sums=$(sql -c 'select (select sum(abalance) from pgbench_accounts) = (select coalesce(sum(delta), 0) from pgbench_history)
@@ -92,7 +95,7 @@ books_agree() {
     [ "$sums" = t ] || die "pgbench's sums differ"
 }
 
-# amcheck: tables and indexes, block by block
+# amcheck: checks every block of the tables and indexes
 amcheck() {
     pg "$pgbin/pg_amcheck" -h "$T/out" --install-missing --heapallindexed -d postgres > "$T/out/amcheck" 2>&1 ||
         die "pg_amcheck: $(head -n 20 "$T/out/amcheck")"
@@ -103,7 +106,7 @@ consistent() {
     amcheck
 }
 
-# down: PostgreSQL stops, the file system is checked, the volume is free
+# down: stops PostgreSQL, checks the file system, and detaches the volume
 down() {
     pg "$pgbin/pg_ctl" -D "$fs/pg" -w -m fast stop > /dev/null || die "PostgreSQL does not stop"
     wait "$postgres_job"

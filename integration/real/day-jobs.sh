@@ -1,5 +1,6 @@
 # shellcheck shell=bash disable=SC2034
-# The loads of a phone system's day, as fio jobs, for day.sh and the guest of beside-drbd.sh. Add each job's target after it.
+# The loads of a phone system, as fio jobs, for day.sh and the guest of beside-drbd.sh. The caller
+# appends each job's target.
 
 # A database commits 8 KiB, and pauses for 2 ms.
 commits=(--name=commits --rw=randwrite --bs=8k --size=16M --thinktime=2ms)

@@ -1,8 +1,11 @@
 #!/bin/bash
-# A phone system's day, as a Markdown table: how long a database's commits take beside other loads and beside repld's own bulk work.
-# Three nodes run in network namespaces, with the Primary's link shaped to 1 Gbit/s and unshaped. "cargo side-by-side" runs this too.
+# Benchmarks the commit latency of a database beside a phone system's other loads, and beside
+# repld's own bulk work. Prints a Markdown table. Three nodes run in network namespaces, with the
+# Primary's link first shaped to 1 Gbit/s and then unshaped. "cargo side-by-side" runs this too.
 #
-#   integration/real/day.sh [--rounds N] [--ms N] [--links "LINK..."] [--only "SITUATION..."]      3 rounds, 2000 ms for each situation
+#   integration/real/day.sh [--rounds N] [--ms N] [--links "LINK..."] [--only "SITUATION..."]
+#
+# The default is 3 rounds, with 2000 ms for each situation.
 . "$(dirname "$0")/lib.sh"
 . "$(dirname "$0")/day-jobs.sh"
 arguments=("$@") rounds=3 ms=2000 links="1gbit unshaped" situations="alone copy-alone calls copy day zeroing verify catch-up resync"
@@ -71,7 +74,7 @@ import json, sys
 nodes = [node.get("status") for node in json.load(sys.stdin)["nodes"]]
 sys.exit(not all(nodes) or len({node["seq"][end] for node in nodes for end in ("committed", "applied")}) != 1)'
 }
-# The next situation must not pay for the deferred work of this one.
+# Waits for all deferred work, so that it does not slow down the next measurement.
 settle() {
     shape unshaped
     wait_for 30 "pbx-c has caught up" caught_up pbx-c pbx-a
@@ -79,7 +82,7 @@ settle() {
 }
 # fill MIB: writes new data to the volume of the copy
 fill() { fio --ioengine=nbd "${copy[@]}" --iodepth=16 "--size=$1M" --refill_buffers --randrepeat=0 > "$T/fio.log" || die "fio"; }
-# measure JOB...
+# measure JOB...: runs the fio jobs, with the results in $result.json
 measure() {
     fio --ioengine=nbd --thread --time_based "--runtime=${ms}ms" --ramp_time=300ms --lat_percentiles=1 --output-format=json \
         "--output=$result.json" "$@" > "$T/fio.log" || die "fio"

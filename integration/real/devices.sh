@@ -1,7 +1,12 @@
 #!/bin/bash
-# Journals and stores on block devices, as where they are logical volumes: a volume grows with its devices, under load and on all nodes
-# or on none; volumes come and go; a node is away for longer than the journal reaches back; one is made anew with what its device
-# holds as the seed. What was on a device before is nobody's data: it is never read, and never overwritten unasked.
+# Tests journals and stores on block devices, such as logical volumes:
+#
+# - A volume grows with its devices under load, on all nodes or on none.
+# - A volume is added and removed.
+# - A node misses more data than the journal holds.
+# - A node is recreated, with its devices as the seed.
+#
+# A device's earlier contents must never be served, and never be overwritten without consent.
 . "$(dirname "$0")/lib.sh"
 need nbdcopy fio nbdinfo losetup
 need_root
@@ -14,21 +19,21 @@ declare -A loops=()
 free_loops() { local l; for l in "${loops[@]}"; do losetup -d "$l"; done; }
 at_end free_loops
 
-# device NODE NAME SIZE: a blank one
+# device NODE NAME SIZE: creates a blank loop device
 device() {
     local file=$T/$1-$2.disk
     truncate -s "$3" "$file"
     loops[$1-$2]=$(losetup -f --show "$file" 2> "$T/losetup.log") || skip "no loop devices: $(cat "$T/losetup.log")"
     ln -s "${loops[$1-$2]}" "$DEVICES/$1-$2"
 }
-# grow NODE NAME MIB: what it gets was somebody else's
+# grow NODE NAME MIB: grows the device, and fills the new part with random leftovers
 grow() {
     local file=$T/$1-$2.disk old
     old=$(stat -c %s "$file")
     head -c $(($3 * 1048576 - old)) /dev/urandom >> "$file"
     losetup -c "${loops[$1-$2]}" || die "losetup -c"
 }
-# refused CODE TEXT VERB...: on the Primary
+# refused CODE TEXT VERB...: checks that the Primary refuses the verb with this exit code and text
 refused() {
     local code=$1 text=$2
     shift 2
@@ -37,7 +42,7 @@ refused() {
     grep -qF -- "$text" "$T/refused" || die "$*: it does not say $text: $(cat "$T/refused")"
 }
 size_of() { nbdinfo --size "$(uri pbx-a "$1")"; }
-# same VOLUME MIB: all nodes' devices hold the same
+# same VOLUME MIB: checks that the volume's devices are equal on all nodes
 same() {
     local n
     for n in pbx-b pbx-c; do
@@ -84,7 +89,8 @@ cmp -n $((32 << 20)) "$T/read" /dev/zero > /dev/null && die "the load wrote noth
 cmp -i $((48 << 20)) -n $((32 << 20)) "$T/read" /dev/zero || die "what is new does not read as zeroes"
 sed -i 's/"48MiB"/"80MiB"/' "$config"
 
-# Somebody's data is recognized where a file system or a partition table would be. What is elsewhere is not, and reads as zeroes.
+# repld detects foreign data only at the offsets of a file system or partition table. Data elsewhere
+# is ignored, and must read as zeroes.
 litter() { head -c 1M /dev/urandom | dd of="$DEVICES/$1-rec" bs=1M seek="$2" conv=notrunc status=none || die "dd"; }
 for n in "${names[@]}"; do
     device "$n" rec 32M
@@ -102,7 +108,7 @@ head -c 32M /dev/urandom > "$T/rec"
 nbdcopy --flush "$T/rec" "$(uri pbx-a rec)" || die "nbdcopy"
 say "a volume comes, once its device is blank everywhere"
 
-# More than the journal holds.
+# pbx-c misses more data than the journal holds.
 everybody
 kill9 pbx-c
 head -c 80M /dev/urandom > "$T/db"
@@ -112,7 +118,8 @@ everybody
 grep -q "too far behind the Primary's journal" "$T/pbx-c.log" || die "the journal held all of it"
 say "pbx-c was away for longer than the journal reaches back"
 
-# A new machine, with a device that was carried to it: what it has is compared, and only the rest is brought.
+# Simulate a new machine with the old devices. The resync compares them, and copies only the
+# differences.
 kill9 pbx-c
 rm -rf "$T/pbx-c/data"
 head -c 4M /dev/urandom | nbdcopy --flush - "$(uri pbx-a rec)" || die "nbdcopy"

@@ -87,7 +87,7 @@ on a "replctl promote"
 write
 mended "the cluster runs"
 
-# --- Commands that somebody forgot to undo.
+# --- Commands that an operator forgot to undo.
 
 on a "replctl suspend-io"
 advises "replctl resume-io"

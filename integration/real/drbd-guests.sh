@@ -1,6 +1,7 @@
 # shellcheck shell=bash disable=SC2154
-# A real DRBD 8.4 pair in two User-mode Linux guests, with repl-witness beside them, for the from-drbd scripts. To be sourced after lib.sh.
-# The guests can lose their power. The service on pbx-a appends numbered records to an XFS, and notes each one that is durable.
+# Runs a real DRBD 8.4 pair in two User-mode Linux guests, with repl-witness on the host, for the
+# from-drbd scripts. The guests can lose power. The service on pbx-a appends numbered records to an
+# XFS, and logs each durable one. Source this file after lib.sh.
 . "$here/guest.sh"
 . "$here/steps.sh"
 need_root
@@ -21,7 +22,7 @@ witness() { "$bin/repl-witness" --dir "$T/witness" "$@"; }
 "$bin/repl-witness" --dir "$T/witness" serve > "$T/witness.log" 2>&1 &
 at_end "kill $!"
 
-# The disks have different paths and sizes, and DRBD has the port that repld would take.
+# The disks have different paths and sizes, and DRBD occupies repld's default port.
 declare -A guests=() first_cleanup=() disk=([pbx-a]=ubda [pbx-b]=ubdb) mib=([pbx-a]=52 [pbx-b]=48) number=([pbx-a]=1 [pbx-b]=2)
 power_on() {
     local own=$T/$1
@@ -34,7 +35,7 @@ power_on() {
 power_off() {
     kill -KILL "${guests[$1]}"
     wait "${guests[$1]}" 2> /dev/null
-    # The two pids that boot has noted may belong to other processes by the end.
+    # Cancel the two kills that `boot` registered, because their pids may be reused.
     cleanups[${first_cleanup[$1]}]=: cleanups[${first_cleanup[$1]} + 1]=:
     wait_for 20 "the kernel of $1 has ended" is_off "$1"
 }
@@ -52,9 +53,9 @@ try() {
     return "$(cat "$share/code-$n")"
 }
 on() { try "$@" > "$T/output" || die "on $1: $2"; }
-# refuses HOST COMMAND WORDS
+# refuses HOST COMMAND WORDS: checks that the command fails, and that its output has the words
 refuses() { ! try "$1" "$2" > "$T/output" && grep -q -- "$3" "$T/output" || die "on $1, $2 is not refused with \"$3\""; }
-# shows HOST WORDS...: replctl status there has all of them
+# shows HOST WORDS...: whether the host's `replctl status` contains all the words
 shows() {
     local words
     try "$1" "replctl status" | tr -s ' \n' ' ' > "$T/output"
@@ -64,7 +65,7 @@ is_synced() { try pbx-a "grep -q 'cs:Connected.*ds:UpToDate/UpToDate' /proc/drbd
 
 acknowledged() { tail -n 1 "$T/pbx-a/share/acknowledged" | grep . || echo 0; }
 has_acknowledged() { [ "$(acknowledged)" -ge "$1" ]; }
-# serves DEVICE: the service on pbx-a writes to that device, and has never lost a record
+# serves DEVICE: checks that the service on pbx-a writes to that device, and has lost no record
 serves() {
     wait_for 60 "the service writes" has_acknowledged $(($(acknowledged) + 2))
     on pbx-a "[ \$(findmnt -n -o SOURCE /srv/pbx) = $1 ]"
@@ -79,8 +80,8 @@ has_all_calls() {
 # same_bytes FILE FILE: whether the volume's part of two disks or images is equal
 same_bytes() { cmp -n "$bytes" "$@" || die "${1#"$T"/} and ${2#"$T"/} differ"; }
 
-# interrupt kill|power POINT COMMAND: runs the command on pbx-a up to a point, such as "after umount". There it is killed, or the host loses its
-# power and boots with DRBD.
+# interrupt kill|power POINT COMMAND: runs the command on pbx-a up to a point, such as "after
+# umount". Then kills the command, or cuts the host's power and boots it with DRBD.
 interrupt() {
     local run="CUT='$2' HOW=$1 PATH=/run/cut:\$PATH sh -c 'echo \$\$ > /run/victim && exec $3'"
     if [ "$1" = kill ]; then
@@ -94,7 +95,8 @@ interrupt() {
     power_off pbx-a
     power_on pbx-a
 }
-# The points after each step of the two commands, and within those that change the disks' owner.
+# Interruption points: after each step of the two commands, and inside the steps that change the
+# disks' owner.
 # shellcheck disable=SC2034
 switch_points=("after systemctl disable drbd" "after systemctl stop" "after umount" "after drbdadm secondary" "after drbdadm down"
     "before drbdadm -- --force wipe-md" "after drbdadm -- --force wipe-md" "before systemctl enable --now" "after systemctl enable --now"
@@ -131,7 +133,7 @@ done
 
 for n in pbx-a pbx-b; do on $n "drbdadm down r0; drbdadm create-md --force r0 && drbdadm up r0 && systemctl enable drbd.service"; done
 wait_for 30 "DRBD connects" try pbx-a "grep -q cs:Connected /proc/drbd"
-# These variables let mkfs.xfs make a file system this small.
+# The three variables let mkfs.xfs make a file system this small.
 on pbx-a "drbdadm new-current-uuid --clear-bitmap r0 && drbdadm primary r0 &&
     TEST_DIR=1 TEST_DEV=1 QA_CHECK_FS=1 mkfs.xfs -q -K /dev/drbd0 && blockdev --getsize64 /dev/drbd0"
 bytes=$(tail -n 1 "$T/output")

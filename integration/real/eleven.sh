@@ -1,6 +1,7 @@
 #!/bin/bash
-# "In eleven commands" of docs/guides/install.md, as they are printed there: the package on three hosts, each with systemd as its first process, in a
-# User-mode Linux guest. The host that serves is lost, and another one has what was written.
+# Runs "In eleven commands" of docs/guides/install.md exactly as printed. The package is installed
+# on three hosts with systemd, in a User-mode Linux guest. Then the serving host is killed, and
+# another host must have the written data.
 . "$(dirname "$0")/lib.sh"
 . "$(dirname "$0")/guest.sh"
 need_root
@@ -12,7 +13,8 @@ scratch
 share_hosts "$here/eleven-guest.sh"
 share_package
 blocks eleven "In eleven commands" install
-# What is typed: the first block on each host, the second on one. Each program counts.
+# Count the commands: block 1 is typed on each host, and block 2 on one. Each program in a pipeline
+# or list counts.
 typed() { sed -E '/^#/d; s/&&|\|\||[;|]/\n/g' "$share/block-eleven-$1" | grep -c '[^ ]'; }
 commands=$((${#names[@]} * $(typed 1) + $(typed 2)))
 [ "$commands" -le 12 ] || die "it takes $commands commands"

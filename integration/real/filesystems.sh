@@ -1,24 +1,25 @@
 #!/bin/bash
-# ext4 and XFS on volumes, through nbdfuse and loop devices: stress-ng works on them and verifies what it reads, fstrim gives
-# room back, the Primary dies under load, and the next one has sound file systems with everything that was synced.
+# Tests ext4 and XFS on volumes, through nbdfuse and loop devices. stress-ng loads them and verifies
+# its reads, and fstrim frees space. Then the Primary is killed under load. The next Primary must
+# have clean file systems with all synced data.
 . "$(dirname "$0")/lib.sh"
 need_root
 need nbdfuse fusermount3 losetup mkfs.ext4 e2fsck stress-ng fstrim sha256sum
 [ -e /dev/fuse ] || skip "no /dev/fuse"
 losetup -f > /dev/null 2>&1 || skip "no loop devices"
-# Mounts of its own: a mount namespace that somebody else makes meanwhile would keep a copy of each, and what is
-# unmounted here would stay mounted there.
+# Use a private mount namespace. Otherwise another test's new namespace would copy our mounts, and
+# keep them mounted after we unmount them.
 [ -n "${OWN_MOUNTS:-}" ] || OWN_MOUNTS=1 exec unshare --mount --propagation private "$0" "$@"
 scratch
 
-# XFS is not made smaller than 300 MB. A kernel without it does not keep ext4 from being tried.
+# mkfs.xfs needs at least 300 MB. If the kernel lacks XFS, only ext4 is tested.
 kinds=(ext4)
 if command -v mkfs.xfs xfs_repair > /dev/null && { grep -qw xfs /proc/filesystems || modprobe -q xfs; }; then kinds+=(xfs); fi
 volumes=()
 for kind in "${kinds[@]}"; do volumes+=("$kind=320MiB"); done
 cluster 256MiB "${volumes[@]}"
 
-# mounted KIND NODE: mounts the volume of that name, in $fs
+# mounted KIND NODE: mounts the volume of that name at $fs
 mounted() {
     fs=$T/fs.$1
     mkdir -p "$fs"
@@ -27,7 +28,7 @@ mounted() {
     at_end "umount -l '$fs'"
 }
 
-# check KIND: whether the file system is sound, with nothing to mend
+# check KIND: fails the test if the file system needs any repair
 check() {
     case $1 in
         ext4) e2fsck -fn "$loop" ;;
@@ -39,7 +40,7 @@ umount_quietly() { umount "$fs" 2> /dev/null; }
 
 sums() { (cd "$fs" && find kept -type f -print0 | sort -z | xargs -0 sha256sum); }
 
-# What each stressor does is checked by itself as far as it can.
+# With --verify, each stressor checks its own results where it can.
 stress() { # SECONDS
     mkdir -p "$fs/stress"
     exec setsid stress-ng --temp-path "$fs/stress" --timeout "$1" --verify --metrics-brief --hdd 1 --hdd-bytes 16M --hdd-opts wr-rnd,rd-rnd,fsync,iovec \
@@ -72,7 +73,7 @@ for kind in "${kinds[@]}"; do
     sums > "$T/sums.$kind"
     say "$kind: stress-ng found nothing, and the file system is sound"
 
-    # The Primary dies while it is written to.
+    # Kill the Primary during writes.
     stress 60s > "$T/stress.log" 2>&1 &
     stress=$!
     at_end "kill -KILL -- -$stress"
@@ -80,7 +81,7 @@ for kind in "${kinds[@]}"; do
     wait_for 30 "stress-ng works" works
     sleep 1
     kill9 $from
-    # All of it: what still uses the file system would keep it mounted.
+    # Kill the whole process group, because any survivor would keep the file system mounted.
     kill -KILL -- -$stress
     wait $stress 2> /dev/null
     wait_for 30 "the dead file system is unmounted" umount_quietly

@@ -1,5 +1,6 @@
 #!/bin/bash
-# fio writes at random with checksums, then verifies: on the Primary, and after its death on the next one.
+# fio writes random blocks with checksums. It verifies them on the Primary, and again on the next
+# Primary after a kill.
 . "$(dirname "$0")/lib.sh"
 need fio
 fio --enghelp 2> /dev/null | grep -qw nbd || skip "fio was built without ioengine=nbd"
@@ -8,7 +9,7 @@ scratch
 cluster 64MiB db=64MiB
 promote pbx-a
 
-# fio NODE OPTIONS...: the same work every time, so that a second run can verify the first
+# work NODE OPTIONS...: runs fio with a fixed seed, so that a second run can verify the first
 work() {
     local n=$1
     shift
@@ -17,7 +18,7 @@ work() {
         --verify_fatal=1 --verify_state_save=0 --serialize_overlap=1 --fsync=64 "$@" > "$T/fio.log" 2>&1 || die "fio on $n: $(tail -n 20 "$T/fio.log")"
 }
 
-# Four jobs at once, a connection each, each with a part of its own that it writes, trims and verifies again.
+# Runs four jobs at once. Each has its own connection and its own part of the volume.
 four_jobs() {
     fio --name=jobs --ioengine=nbd --uri="$(uri "$1" db)" --numjobs=4 --size=12M --offset_increment=12M --iodepth=16 \
         --randrepeat=1 --randseed=1147 --verify_fatal=1 --verify_state_save=0 --group_reporting "${@:2}" > "$T/fio.log" 2>&1 ||

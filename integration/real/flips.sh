@@ -1,10 +1,12 @@
 #!/bin/bash
-# Random bytes are flipped in the stores, journal, checksums, metadata and stage of one node at a time, while fio writes, while it
-# verifies, and across restarts: nobody ever reads a wrong byte, what is read is mended, and in the end all stores are equal and as they
-# were written.
+# Flips random bits in the store, journal, checksums, metadata and stage of one node at a time. The
+# flips happen while fio writes, while it verifies, and across restarts. No client may read a wrong
+# byte, and every bad block that is read must be repaired. At the end all stores must be equal and
+# match their checksums.
 #
-#   integration/real/flips.sh [--seconds S] [--seed N]      each kind once, and any seed, unless it is said; with SWEEP=1 to 6 a
-#                                                           sixth of them
+#   integration/real/flips.sh [--seconds S] [--seed N]
+#
+# By default each kind of flip runs once, with a random seed. SWEEP=1 to 6 runs a sixth of them.
 . "$(dirname "$0")/lib.sh"
 need fio
 fio --enghelp 2> /dev/null | grep -qw nbd || skip "fio was built without ioengine=nbd"
@@ -25,8 +27,8 @@ primary=pbx-a
 promote $primary
 other() { local n; for n in "${names[@]}"; do [ "$n" = "$1" ] || echo "$n"; done; }
 
-# flip SEED NODE WHAT COUNT: flips single bits of bytes of a node's files, and says how many. Of the journal not the label; the meta only
-# in one copy.
+# flip SEED NODE WHAT COUNT: flips up to COUNT bits in one of the node's files, and prints how many.
+# It spares the journal's label, and damages only one copy of the metadata.
 cat > "$T/flip.py" << 'PY'
 import json, os, random, sys
 seed, data, what, count = int(sys.argv[1]), sys.argv[2], sys.argv[3], int(sys.argv[4])
@@ -42,7 +44,8 @@ for _ in range(count * 200):
     if what == "meta":
         at = 65536 * rng.randrange(4) + rng.randrange(4096)
     block = os.pread(fd, 4096, at // 4096 * 4096)
-    # In a page of checksums one slot at a time; a block of zeroes rots as well, but seldom here.
+    # Flip at most one bit in each block, so that a page of checksums has only one bad slot. Blocks
+    # of zeroes are rarely chosen.
     if not any(block) and rng.random() < 0.98 or at // 4096 in blocks:
         continue
     blocks.add(at // 4096)
@@ -57,12 +60,12 @@ print(done)
 PY
 flip() { /usr/bin/python3 "$T/flip.py" "$1" "$T/$2/data" "$3" "$4" || die "flip"; }
 
-# integrity NODE KEY
+# integrity NODE KEY: prints one of the node's integrity counters
 integrity() {
     ctl "$1" status --json | /usr/bin/python3 -c 'import json, sys; print(json.load(sys.stdin)["integrity"][sys.argv[1]])' "$2"
 }
 
-# work NODE SEED OPTIONS...: several jobs, each with a part of its own that it writes and verifies.
+# work NODE SEED OPTIONS...: runs three fio jobs, which each write and verify their own part
 work() {
     fio --name=jobs --ioengine=nbd --uri="$(uri "$1" db)" --numjobs=3 --size=14M --offset_increment=16M --iodepth=8 \
         --rw=randwrite --bsrange=4k-64k --bs_unaligned=0 --io_size=14M --randrepeat=1 --randseed="$2" --serialize_overlap=1 \
@@ -70,10 +73,10 @@ work() {
         die "fio on $1: $(tail -n 20 "$T/fio.log")"
 }
 
-# image NODE: a sum of all that a client reads there, also of what it could know to be zeroes
+# image NODE: prints a checksum of the whole volume, and reads its holes too
 image() { nbdcopy --no-extents "$(uri "$1" db)" - | sha256sum; }
 
-# applied NODE: whether its store has all of it, so that nothing is written there any more
+# applied NODE: whether the node has applied its whole journal, so that its store no longer changes
 applied() {
     ctl "$1" status --json 2> /dev/null | /usr/bin/python3 -c '
 import json, sys
@@ -81,7 +84,7 @@ seq = json.load(sys.stdin)["seq"]
 sys.exit(seq["applied"] is None or seq["applied"] != seq["admitted"])' 2> /dev/null
 }
 
-# staging NODE: whether it is in the midst of a resync, or over it already
+# staging NODE: whether the node's resync is at least 20 % done, or has finished
 staging() {
     ctl "$1" status --json 2> /dev/null | /usr/bin/python3 -c '
 import json, sys
@@ -90,19 +93,20 @@ sys.exit(not (peer["replication"] == "Established" or peer["replication"] == "Sy
 }
 
 found=0 mended=0 flipped=0
-# tally NODE: what a node found and mended since it was started, before it goes
+# tally NODE: adds the node's bad and repaired blocks to the totals. Call it before the node stops,
+# because a restart resets its counters.
 tally() {
     found=$((found + $(integrity "$1" bad_blocks)))
     mended=$((mended + $(integrity "$1" repaired_blocks)))
     [ "$(integrity "$1" lost_blocks)" = 0 ] || die "$1 has lost blocks"
 }
 
-# newest NODE LINES: what its log says since it had so many lines
+# newest NODE LINES: prints the node's log after the first LINES lines
 newest() { tail -n "+$(($2 + 1))" "$T/$1.log"; }
-# Which is written by a thread of its own, maybe a moment after the node answers.
+# A separate thread writes the log, so this line may appear shortly after the node answers.
 recovered() { grep -q "the log was recovered" <(newest "$@"); }
 
-# restart NODE
+# restart NODE: restarts the node, and waits until it serves or has caught up
 restart() {
     local before
     before=$(wc -l < "$T/$1.log")
@@ -110,7 +114,8 @@ restart() {
     start "$1"
     wait_for 30 "$1 answers" answers "$1"
     if [ "$1" = $primary ]; then
-        # What rotted of its log may be acknowledged and in no store yet: then another node has to serve first, and this is an error.
+        # The damaged journal records may be acknowledged but in no store yet. The node then logs an
+        # error, and another node must become Primary.
         wait_for 30 "$1 says what it has recovered" recovered "$1" "$before"
         if grep -q "ERROR the log was recovered" <(newest "$1" "$before"); then
             primary=$(other "$1" | head -n 1)
@@ -121,7 +126,8 @@ restart() {
     [ "$1" = $primary ] || wait_for 60 "$1 has caught up" caught_up "$1" $primary
 }
 
-# in_the_midst COMMAND...: runs it, and flips bytes of the victim meanwhile: $bits
+# in_the_midst COMMAND...: flips bits on the victim while the command runs, and sets $bits to their
+# count
 in_the_midst() {
     "$@" &
     local job=$!
@@ -130,15 +136,15 @@ in_the_midst() {
     wait $job || exit 1
 }
 
-# resync_with_flips: the victim is away for more than the journal holds, and ends in the midst of what it is given then. What it has
-# staged rots.
+# resync_with_flips: the victim misses more data than the journal holds, and is killed during its
+# resync. Bits in its stage are then flipped.
 resync_with_flips() {
     tally "$victim"
     kill9 "$victim"
     work $primary $((random + 500)) --do_verify=0
     work $primary $random --do_verify=0
     before=$(image $primary) || die "nbdcopy"
-    # It gives way to clients, and takes longer.
+    # Client load throttles the resync, which leaves time to interrupt it.
     work $primary $random --verify_only=1 &
     local job=$!
     start "$victim"
@@ -149,14 +155,14 @@ resync_with_flips() {
     restart "$victim"
 }
 
-# What is flipped, in the Primary or in a Secondary, and when: as clients write, as they verify, or while the node is stopped. Of a node
-# that is away for longer ("resync") it is the stage.
+# Each entry names the file, the victim's role, and the moment: while clients write, while they
+# verify, or while the node is stopped. "resync" damages the stage during a resync.
 plan=(
     "store primary verify" "store secondary stopped" "store secondary verify" "store primary stopped" "store primary write" "store secondary write"
     "journal primary verify" "journal secondary stopped" "sums secondary verify" "sums primary stopped" "meta primary stopped" "stage secondary resync"
     "journal primary stopped" "journal secondary write" "sums primary write" "meta secondary verify" "store secondary verify" "store primary verify"
 )
-# Each sixth has a store in which nobody writes over what is flipped, and the stage.
+# Every sixth includes the stage, and a store whose flipped bits are not overwritten.
 for at in "${!plan[@]}"; do
     case ${SWEEP:-all}:${plan[at]} in
         all:* | $((at % 6 + 1)):* | *resync) ;;
@@ -169,7 +175,7 @@ end=$((SECONDS + seconds))
 while [ $SECONDS -lt $end ] || [ $round -lt ${#plan[@]} ] || [ $staged = 0 ]; do
     read -r kind whose state <<< "${plan[$((round % ${#plan[@]}))]}"
     round=$((round + 1))
-    # On a quick machine a resync may be over before anything can rot in it.
+    # On a fast machine a resync may finish before its stage is damaged, so the plan may repeat.
     [ $round -le $((8 * ${#plan[@]})) ] || die "nothing was ever staged when it was flipped"
     random=$((seed * 1000 + round))
     victim=$primary
@@ -183,11 +189,12 @@ while [ $SECONDS -lt $end ] || [ $round -lt ${#plan[@]} ] || [ $staged = 0 ]; do
         write | verify)
             if [ "$state" = verify ]; then
                 wait_for 60 "$victim has applied everything" applied "$victim"
-                # Nothing is written over what is flipped then: all of it is to be found.
+                # No write covers the flipped bits here, so all of them must be found.
                 [ "$kind" != store ] || exact=$(integrity "$victim" bad_blocks)
                 in_the_midst work $primary $random --verify_only=1
             fi
-            # A running node has no need of most of its journal; whoever starts from it finds what rotted there.
+            # A running node rarely reads its journal or metadata. A restart makes it find the
+            # damage.
             case $kind in journal | meta) restart "$victim" ;; esac
             ;;
         stopped)
@@ -204,7 +211,7 @@ while [ $SECONDS -lt $end ] || [ $round -lt ${#plan[@]} ] || [ $staged = 0 ]; do
     [ "$kind" != store ] || flipped=$((flipped + bits))
     work $primary $random --verify_only=1
     [ "$before" = "$(image $primary)" ] || die "a wrong byte was read"
-    # What rotted in a Secondary is found once it is Primary and read.
+    # Damage on a Secondary is found when it is read, so promote that node.
     if [ "$victim" != $primary ]; then
         wait_for 60 "$victim has caught up" caught_up "$victim" $primary
         wait_for 30 "the clients are gone" no_clients $primary

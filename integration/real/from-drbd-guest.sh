@@ -1,5 +1,6 @@
 #!/bin/bash
-# PID 1 of each guest of drbd-guests.sh: sets the host up, and runs the commands that appear in $share.
+# PID 1 of each guest of drbd-guests.sh: sets the host up, and runs the commands that appear in
+# $share.
 export PATH=/run/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin LANG=C
 mount -t proc proc /proc 2> /dev/null
 mount -t sysfs sys /sys 2> /dev/null
@@ -36,7 +37,8 @@ until [ -e /run/stop ]; do
     read -r -t 0.4 <> /run/never
 done
 END
-# As with the real units, starting returns when repld answers, and stopping when the process has ended.
+# As with the real units, starting returns when repld answers, and stopping when the process has
+# ended.
 cat > /run/bin/systemctl << 'END'
 #!/bin/bash
 enabled=/var/lib/replicator/.enabled/${*: -1}
@@ -69,7 +71,8 @@ esac
 END
 # The service has a control group, as under systemd.
 mount -t cgroup2 none /sys/fs/cgroup && mkdir /sys/fs/cgroup/calls
-# With /run/cut in its PATH, the process in /run/victim ends just before or after the program that CUT names.
+# With /run/cut in its PATH, the process in /run/victim is interrupted just before or after the
+# program that CUT names.
 cat > /run/cut/.wrapper << 'END'
 #!/bin/bash
 PATH=${PATH#/run/cut:}
@@ -94,7 +97,7 @@ fi
 # shellcheck source=/dev/null
 [ ! -e $share/pacemaker ] || . $share/pacemaker
 
-# Starting sleep would cost this kernel more than the commands do.
+# Pause with `read` on a FIFO. In this kernel, starting sleep would cost more than the commands do.
 mkfifo /run/never
 for ((n = 1; ; n++)); do
     until [ -e $share/command-$n ]; do read -r -t 0.05 <> /run/never; done

@@ -1,6 +1,7 @@
 #!/bin/bash
-# The switch and the way back of a real DRBD 8.4 pair, each interrupted once at every step: by a kill, and by a power cut with a boot that starts
-# DRBD. Then the guide's "If a host is lost". INTERRUPTIONS selects among "kill power lost".
+# Interrupts the switch and the switch-back of a real DRBD 8.4 pair at every step. Each step gets a
+# kill, and a power cut followed by a boot that starts DRBD. Then follows the guide's "If a host is
+# lost". INTERRUPTIONS selects among "kill power lost".
 . "$(dirname "$0")/lib.sh"
 . "$here/drbd-guests.sh"
 
@@ -42,7 +43,8 @@ on pbx-b "$(step "$T/output" "Instead, on a host")"
 on_drbd
 say "the way back after a join"
 
-# The host of the switch is lost after the join. The other one serves its old copy, and keeps it.
+# The host that ran the switch is lost after the join. The other host serves its old copy, and keeps
+# it.
 on pbx-a "$switch && systemctl stop -- calls && touch /srv/pbx/after-the-switch && sync"
 on pbx-b "echo r0 | replctl drbd join r0 --start"
 power_off pbx-a
@@ -57,7 +59,8 @@ on pbx-a "drbdadm primary r0 && mount /dev/drbd0 /srv/pbx && [ -e /srv/pbx/from-
 on_drbd
 say "lost after the join: pbx-b has served, and pbx-a has returned to DRBD"
 
-# It is lost before the join, and its writes are kept. DRBD must refuse to mix the two copies.
+# The host that ran the switch is lost before the join, and its writes are kept. DRBD must refuse to
+# mix the two copies.
 on pbx-a "$switch"
 serves /dev/nbd0
 power_off pbx-a

@@ -1,6 +1,7 @@
 #!/bin/bash
-# The switch and the way back under a live Pacemaker, with real DRBD 8.4 and its own agent. Pacemaker's node names are not the host names, its
-# schema is old, and DRBD's primitive has a target-role. Both commands are killed at their steps, and lose the power once.
+# Tests the switch and the switch-back under a live Pacemaker, with real DRBD 8.4 and its own agent.
+# Pacemaker's node names differ from the host names, its schema is old, and DRBD's primitive has a
+# target-role. Each command is killed at several steps, and loses power once.
 . "$(dirname "$0")/lib.sh"
 need corosync pacemakerd cibadmin crm
 . "$here/drbd-guests.sh"
@@ -102,7 +103,8 @@ on pbx-a "cibadmin --replace --scope configuration --xml-file /mnt/share/configu
     cibadmin --modify --xml-text '<cib validate-with=\"pacemaker-3.2\"/>'"
 wait_for 120 "the service runs" runs_on first
 calls=0
-# calls DEVICE: the service runs on that device of pbx-a, which has every earlier record and takes another
+# calls DEVICE: checks that the service runs on that device of pbx-a and has every earlier record,
+# then appends another
 calls() {
     runs_on first || die "the service does not run"
     on pbx-a "[ \$(findmnt -n -o SOURCE /srv/pbx) = $1 ] && touch /srv/pbx/calls && seq $calls | cmp - /srv/pbx/calls &&

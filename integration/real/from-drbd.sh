@@ -1,6 +1,7 @@
 #!/bin/bash
-# A real DRBD 8.4 pair follows docs/guides/from-drbd.md: to this product, back to DRBD with all writes, and over again to two hosts and
-# repl-witness. Each of the two commands is killed after each of its steps, and continued. from-drbd-kills.sh adds a power cut at each step.
+# A real DRBD 8.4 pair follows docs/guides/from-drbd.md. It switches to repld, back to DRBD with all
+# writes, and again to repld with two hosts and repl-witness. The switch and the switch-back are
+# killed after each step, and resumed. from-drbd-kills.sh adds a power cut at each step.
 . "$(dirname "$0")/lib.sh"
 . "$here/drbd-guests.sh"
 
@@ -19,7 +20,8 @@ refuses pbx-a "cd /srv/pbx && $switch" "nothing was changed: the file system is 
 refuses pbx-a "echo 'LABEL=pbx /srv/pbx xfs defaults' > /etc/fstab; $switch" "noauto"
 refuses pbx-a "rm /etc/fstab; touch /var/lib/replicator/pbx/journal; $switch" "add --wipe"
 on pbx-a "rm /var/lib/replicator/pbx/journal; $switch --dry-run | grep 'unmount /srv/pbx'"
-# A mount in another namespace shows only when DRBD is demoted. The service then returns to DRBD.
+# A mount in another namespace is detected only when DRBD is demoted. The service must then return
+# to DRBD.
 refuses pbx-a "unshare -m sleep 600 & sleep 0.2; $switch; code=\$?; kill \$!; exit \$code" "DRBD is as it was before"
 serves /dev/drbd0
 say "the checks refuse, and a failed step is undone"
@@ -42,7 +44,7 @@ say "switched, with a kill after each step"
 refuses pbx-a "cd /srv/pbx && $back" "nothing was changed: the file system is in use by bash"
 refuses pbx-a "replctl drbd revert r0" "still attached and mounted"
 serves /dev/nbd0
-# DRBD stays up on pbx-b, and would overwrite a disk that it could.
+# DRBD stays up on pbx-b, and would overwrite the disk of pbx-a if a step allowed it.
 for point in "${back_points[@]}"; do
     interrupt "$([ "$point" = "after drbdmeta*restore-md" ] && echo power || echo kill)" "$point" "$back"
 done
@@ -55,7 +57,7 @@ on pbx-a "systemctl stop -- calls && umount /srv/spool /srv/pbx && drbdadm secon
 same_bytes "$T/pbx-a/disk" "$T/pbx-b/disk"
 say "back on DRBD, with a kill or a power cut after each step, and the later writes on both disks"
 
-# The single steps, and a host that serves from DRBD after the switch.
+# Test the individual steps, and a host that serves from DRBD after the switch.
 refuses pbx-a "replctl drbd adopt r0" "not connected"
 on pbx-a "drbdadm connect r0"
 wait_for 60 "DRBD has reconnected" is_synced

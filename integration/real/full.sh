@@ -1,7 +1,9 @@
 #!/bin/bash
-# A node was away for longer than the journal reaches back, and its file system has no room to stage what it lacks: it stays at its
-# older point and says so, the others are not disturbed, and it goes on by itself once there is room. With the policy "in-place" it
-# does not wait: it is Inconsistent, says so and is no candidate, until it is whole.
+# A node has missed more data than the journal holds, and has no space to stage the resync. It must
+# keep its older consistent state, report the problem, and continue once there is space. The other
+# nodes must not be affected.
+# With the policy "in-place" the node does not wait. It reports Inconsistent, and cannot be promoted
+# until the resync is complete.
 . "$(dirname "$0")/lib.sh"
 need nbdcopy mkfs.ext4 fallocate
 need_root
@@ -22,10 +24,10 @@ fresh() {
 health() { ctl "$1" status --json 2> /dev/null | /usr/bin/python3 -c 'import json, sys; s = json.load(sys.stdin); print(s["health"], s["health_reason"])' 2> /dev/null; }
 merged() {
     [ "$(grep -c "resync: staged through record" "$T/pbx-c.log")" -eq "$(grep -c "the resync is complete" "$T/pbx-c.log")" ] &&
-        [ "$(stat -c %b "$T/pbx-c/data/stage")" -lt 2048 ] # what was staged is given back after that
+        [ "$(stat -c %b "$T/pbx-c/data/stage")" -lt 2048 ] # the stage is freed after that
 }
 says_full() { grep -q "there is no space to stage the resync: free up to" "$T/pbx-c.log"; }
-# Leaves room for a part of it.
+# Fills the disk of pbx-c, leaving space for only a part of the resync.
 fill() {
     local free
     free=$(df --output=avail -k "$T/pbx-c/data" | tail -n 1)
@@ -34,8 +36,8 @@ fill() {
 of_peer() { ctl pbx-a status --json 2> /dev/null | /usr/bin/python3 -c 'import json, sys; print([p for p in json.load(sys.stdin)["peers"] if p["name"] == "pbx-c"][0][sys.argv[1]])' "$1"; }
 
 cluster 16MiB db=96MiB
-# What has its room already does not compete with the stage for the rest: the store, which is sparse otherwise, and what the first copy
-# may have staged, where this machine is slow.
+# Allocate the sparse store now, so that it does not compete with the stage for space. On a slow
+# machine the first copy may be staged too, so wait below until that space is free again.
 fallocate -l 96M "$T/pbx-c/data/db.img" || die "no room for the store"
 promote pbx-a
 fresh
@@ -66,8 +68,8 @@ fill
 goes_in_place() { [ "$(grep -c "there is no space to stage the resync: writing directly to the stores" "$T/pbx-c.log")" -gt "$1" ]; }
 is_inconsistent() { health pbx-c | grep -q "^down .*Inconsistent"; }
 signal_others() { kill "-$1" "${node_pid[pbx-a]}" "${node_pid[pbx-b]}" || die "they do not run"; }
-# What comes first is staged, until there is no room; from then on the stores are no image, also after a crash. A quick machine may be
-# over it before it is killed.
+# The resync is staged until the space runs out. From then on the stores are inconsistent, also
+# after a crash. A fast machine may finish before the kill, so try several times.
 for try in {0..9}; do
     kill9 pbx-c
     fresh

@@ -1,5 +1,6 @@
 #!/bin/bash
-# The guest of guard.sh. The kernel's NBD client works only on pbx-a, so only there the command mounts a volume.
+# The guest of guard.sh. The kernel's NBD client works only on pbx-a, so the command mounts a volume
+# only there.
 . "$(dirname "$0")/guest-systemd.sh"
 
 cat > $share/source/serve << 'END'

@@ -1,6 +1,7 @@
 #!/bin/bash
-# Three hosts with systemd and auto-failover, in a User-mode Linux guest. A killed command leaves a mounted /dev/nbd0, and
-# has to start again. Then the Primary and a Secondary shut down at the same moment, and only one of them may go.
+# Runs three hosts with systemd and auto-failover, in a User-mode Linux guest. A killed service
+# command leaves /dev/nbd0 mounted, and must start again. Then the Primary and a Secondary shut down
+# at the same moment, and the guard must hold one of them back.
 . "$(dirname "$0")/lib.sh"
 . "$(dirname "$0")/guest.sh"
 need_root

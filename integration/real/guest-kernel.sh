@@ -2,8 +2,8 @@
 # Chooses the kernel of a guest. Sourced by guest.sh.
 #
 #   LINUX=6.1      the installed user-mode-linux of Debian 12; the default
-#   LINUX=6.12     that of Debian 13
-#   LINUX=newest   that of Debian unstable
+#   LINUX=6.12     the one of Debian 13
+#   LINUX=newest   the one of Debian unstable
 #
 # The last two come from this machine's Debian mirror, and are unpacked in target/kernels, not
 # installed. They need a newer C library than Debian 12 has, so that is unpacked with them.

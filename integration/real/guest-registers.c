@@ -1,9 +1,11 @@
 /*
- * Loaded into User-mode Linux ahead of the C library, so that its 6.1 also starts on a processor that has more registers
- * than it knows of. It keeps 2696 bytes of extended state per thread, up to AVX-512 and the protection keys. A host
- * with AMX has 11008, and its kernel takes all of them or none (PTRACE_SETREGSET, xstateregs_set in the kernel's
- * arch/x86/kernel/fpu/regset.c); a guest that is refused takes its init for dead. So what the guest knows is
- * followed by zeros here, for tiles that nothing in it has permission to use.
+ * An LD_PRELOAD library that lets User-mode Linux 6.1 start on processors with AMX.
+ *
+ * That kernel keeps 2696 bytes of extended register state for each thread, up to AVX-512 and the
+ * protection keys. A host with AMX has 11008 bytes, and its PTRACE_SETREGSET rejects a shorter
+ * buffer (xstateregs_set in arch/x86/kernel/fpu/regset.c). The guest then treats its init as dead.
+ * So this wrapper pads the state with zeroes. They fill the AMX tiles, which no process in the
+ * guest has permission to use.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>

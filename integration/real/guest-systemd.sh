@@ -1,8 +1,13 @@
 # shellcheck shell=bash disable=SC2034
-# What the guests with systemd share: three hosts in one User-mode Linux, of which the first one, pbx-a, is the guest itself with systemd as
-# PID 1. The others are namespaces: either of mounts and a host name, with repld by hand (make_hosts), or of all there is, with a systemd and
-# an address of their own (start_hosts). To be sourced, by a script that runs again and again: as the first process of a host it makes room on
-# a read-only root and becomes systemd, which on pbx-a starts it again as checks.service, as often as the guest boots.
+# Shared code of the guests with systemd, which run three hosts in one User-mode Linux. pbx-a is the
+# guest itself, with systemd as PID 1. The other two hosts are namespaces, of one of two kinds:
+#
+#   make_hosts    own mounts and host name; repld is started by hand
+#   start_hosts   all namespaces, with their own systemd and address
+#
+# The script that sources this file runs several times. As PID 1 of a host, it mounts writable
+# directories over the read-only root and executes systemd. On pbx-a, systemd then runs the script
+# again as checks.service, once in each boot.
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin LANG=C
 share=/mnt/share
 
@@ -14,15 +19,16 @@ become_systemd() {
     mountpoint -q /mnt || mount -t tmpfs tmpfs /mnt
     mkdir /mnt/etc /mnt/share
     mount -t hostfs -o "$SHARE" none /mnt/share
-    # modprobe looks here for the modules, which are not where it would expect them.
+    # Give modprobe the directory layout that it expects: User-mode Linux keeps its modules
+    # elsewhere.
     mkdir -p /mnt/modules/lib/modules
     ln -s "/usr/lib/uml/modules/$(uname -r)" "/mnt/modules/lib/modules/$(uname -r)"
 
-    # A small /etc, so that it is not this machine's units that are started.
+    # Build a minimal /etc, so that systemd does not start the real machine's units.
     for file in passwd group nsswitch.conf ld.so.cache mke2fs.conf; do
         [ -e "/etc/$file" ] && cp -a "/etc/$file" /mnt/etc/
     done
-    # Programs can be installed, by this host for itself.
+    # A writable overlay on /usr lets each host install its own programs.
     modprobe -d /mnt/modules overlay
     mkdir -p /mnt/usr/{new,work}
     mount -t overlay -o lowerdir=/usr,upperdir=/mnt/usr/new,workdir=/mnt/usr/work overlay /usr
@@ -36,7 +42,8 @@ become_systemd() {
     echo "${HOST:-pbx-a}" > /etc/hostname
     tr -d - < /proc/sys/kernel/random/uuid > /etc/machine-id
 
-    # Of what the distribution wants at start, only the journal is, and udev, which tells systemd of devices.
+    # Mask the distribution's boot units, except for the journal and udev, which reports devices to
+    # systemd.
     for unit in console-getty.service /lib/systemd/system/{sysinit,sockets,timers,local-fs,multi-user,getty}.target.wants/*; do
         case ${HOST:-}$unit in
             *.target | */systemd-journald.s* | */systemd-journald-dev-log.socket) ;;
@@ -58,7 +65,7 @@ END
     ln -s checks.target /etc/systemd/system/default.target
     cat > /etc/systemd/system/checks.service << END
 [Unit]
-# The other hosts outlive this one.
+# Stop after repld, because the other hosts run inside this unit.
 Before=repld@pbx.service
 SuccessAction=poweroff-force
 FailureAction=poweroff-force
@@ -69,18 +76,20 @@ ExecStart=/mnt/share/guest checks
 StandardOutput=append:/mnt/share/commands.log
 StandardError=inherit
 LimitMEMLOCK=infinity
-# A host with a systemd of its own has its control groups here.
+# Hosts with their own systemd create their control groups below this unit.
 Delegate=yes
 END
-    # Empty says that this is no container, whatever the files of the machine around it say.
+    # An empty $container keeps systemd from detecting a container in the real machine's files.
     container='' exec /lib/systemd/systemd
 }
-# A host of start_hosts begins as the guest did: with this machine's root, and nothing of pbx-a's.
+# A host of start_hosts begins like the guest: with the real machine's root, and none of pbx-a's
+# mounts.
 become_host() {
     mkdir -p /mnt/root
     mount -t hostfs -o ro none /mnt/root
     mount -t tmpfs tmpfs /mnt/root/mnt
-    # The kernel's NBD client obeys the first network only; on a host it would be this one's.
+    # The kernel's NBD client works only in the first network namespace, so keep that reachable for
+    # nbd-client.
     touch /mnt/root/mnt/network
     mount --bind /proc/1/ns/net /mnt/root/mnt/network
     cd /mnt/root && pivot_root . . && umount -l . && cd / && HOST=$1 exec "$SHARE/guest"
@@ -105,7 +114,7 @@ keep() {
 }
 
 declare -A holder=() daemon=()
-# on HOST COMMAND: a shell command on that host
+# on HOST COMMAND: runs a shell command on that host
 on() {
     echo "$1# $2" >&2
     if [ "$1" = pbx-a ]; then
@@ -115,20 +124,20 @@ on() {
     fi
 }
 run() { on "$@" || fail "on $1: $2: exit $?"; }
-# block N [FROM [TO]]: lines of a code block of the pages
+# block N [FROM [TO]]: prints lines of a code block from the guides
 block() { sed -n "${2:-1},${3:-${2:-\$}}p" "$share/block-$1"; }
-# page HOST N [FROM [TO]]: runs them, and every one has to work
+# page HOST N [FROM [TO]]: runs those lines on the host, and fails if any line fails
 page() {
     local line
     while read -r line; do
         [ -z "$line" ] || run "$1" "$line"
     done < <(block "${@:2}")
 }
-by_hand() { # a host's daemon without systemd
+by_hand() { # HOST: starts its repld without systemd
     nsenter -t "${holder[$1]}" -m -u repld >> "$share/$1.log" 2>&1 &
     daemon[$1]=$!
 }
-# field HOST EXPRESSION: of its status
+# field HOST EXPRESSION: prints a Python expression on s, the host's status
 field() {
     on "$1" "replctl status --json" |
         /usr/bin/python3 -c 'import json, sys; s = json.load(sys.stdin); print(eval(sys.argv[1]))' "$2"
@@ -136,7 +145,7 @@ field() {
 is() { [ "$(field "$1" "$2" 2> /dev/null)" = "$3" ]; }
 settled() { is "$1" 'all(p["connection"] == "Connected" and p["disk_state"] == "UpToDate" and p["behind_bytes"] == 0 for p in s["peers"])' True; }
 
-# The addresses, and the hosts with their disks: /dev/ubda is pbx-a's, and so on.
+# Creates the addresses, and the hosts with their disks: /dev/ubda for pbx-a, and so on.
 make_hosts() {
     local i n
     must ip link set lo up
@@ -154,7 +163,7 @@ make_hosts() {
     done
 }
 
-# boot_host HOST ADDRESS: one that is a machine of its own but for its kernel
+# boot_host HOST ADDRESS: boots a host that shares only the kernel with the others
 boot_host() {
     local group
     group=/sys/fs/cgroup$(cut -d: -f3 /proc/self/cgroup)/$1
@@ -173,7 +182,7 @@ boot_host() {
 }
 booted() { on "$1" "systemctl is-system-running" | grep -qE 'running|degraded'; }
 
-# start_hosts: all three, each with its disk
+# start_hosts: starts all three hosts, each with its disk
 start_hosts() {
     local i
     must modprobe -a bridge veth

@@ -1,12 +1,13 @@
 # shellcheck shell=bash disable=SC2154
-# What the guests' own scripts say to the host, how they wait, and how they end. To be sourced there; $share is where host and guest meet.
-# A guest that has something to keep for the host defines keep().
+# Helpers for scripts inside a guest: progress messages, waits and power-off. Source this file in
+# the guest, with $share set to the directory shared with the host. A guest can redefine keep() to
+# save its logs before the power-off.
 
 keep() { :; }
 off() {
     keep
     echo 1 > /proc/sys/kernel/sysrq
-    # Not by way of systemd: what is to be stopped may hang.
+    # Bypass systemd, because stopping the units may hang.
     echo o > /proc/sysrq-trigger
     sleep 60
 }
@@ -16,7 +17,8 @@ fail() {
     off
 }
 must() { "$@" || fail "$*: exit $?"; }
-# within SECONDS COMMAND...: five times as long, as wait_for in lib.sh; a guest is slower still than what runs beside it
+# within SECONDS COMMAND...: repeats the command until it succeeds. As with wait_for in lib.sh, the
+# real limit is five times SECONDS, because guests are very slow on a busy machine.
 within() {
     local end=$((SECONDS + $1 * 5))
     shift

@@ -1,11 +1,11 @@
 # shellcheck shell=bash disable=SC2154
-# A User-mode Linux guest. To be sourced after lib.sh. Its kernel is Debian's 6.1, the oldest that is supported, unless LINUX names
-# another one: see guest-kernel.sh.
+# Boots a User-mode Linux guest. Source this file after lib.sh. The default kernel is Debian's 6.1,
+# the oldest supported one. LINUX chooses another: see guest-kernel.sh.
 #
-# Its root is the host's / read-only, its init a script of ours, $share a directory where host and guest
-# meet. It lives in a PID namespace of its own, so that nothing that it or its kernel does can signal a
-# process of the host, and nothing of it is left when the namespace's first process is killed. A reset is
-# this kernel's own: it starts itself anew, with the disks as they are.
+# The guest's root is the host's /, read-only, and its init is one of our scripts. Host and guest
+# share the directory $share. The guest runs in its own PID namespace, so it cannot signal a host
+# process, and killing the namespace's first process removes all of it. On a reset the kernel
+# restarts itself, with the disks unchanged.
 
 # shellcheck source=guest-kernel.sh
 . "$here/guest-kernel.sh"
@@ -16,8 +16,9 @@ need_guest() {
     unshare --pid --fork --mount-proc true 2> /dev/null || skip "no PID namespaces"
 }
 
-# boot NAME MEMORY INIT ARGUMENT...: starts the guest; it logs to $T/guest.log. All of it runs on one processor of the host,
-# PROCESSOR or a random one: each system call in the guest switches between two host processes, which is slow across processors.
+# boot NAME MEMORY INIT ARGUMENT...: starts the guest, which logs to $T/guest.log.
+# The guest is pinned to one host processor, PROCESSOR or a random one. Each system call in the
+# guest switches between two host processes, which is slow across processors.
 boot() {
     local name=$1 memory=$2 init=$3 allowed
     read -ra allowed < <(/usr/bin/python3 -Sc 'import os; print(*sorted(os.sched_getaffinity(0)))')
@@ -29,29 +30,31 @@ boot() {
     cp "$here/guest-words.sh" "$share/"
     : >> "$share/progress"
     cc -O2 -Wall -Wextra -Werror -shared -fPIC -o "$T/guest-registers.so" "$here/guest-registers.c" || die "cc"
-    # This kernel may crash where it is about to start anew: then it is started anew from here, if the guest has
-    # said that there would be a reset (a file reset-N in its Nth boot). Its memory is a file in TMPDIR, or without that in /dev/shm.
+    # This kernel may crash while it reboots. The loop then restarts it, if the guest announced the
+    # reset with a file reset-N in its Nth boot. The guest's memory is a file in TMPDIR, so TMPDIR
+    # is unset to put it in /dev/shm.
     # shellcheck disable=SC2016
     SHARE=$share MODULES=$uml_modules unshare --pid --fork --kill-child --mount-proc bash -c '
         ulimit -c 0
         mount --bind "$MODULES" /usr/lib/uml/modules || exit
         until "$@"; do
             cd "$SHARE" && [ -e boots ] && [ -e "reset-$(wc -l < boots)" ] || exit
-            while kill -KILL -- -1; do sleep 0.1; done # its threads, which hold the disks
+            while kill -KILL -- -1; do sleep 0.1; done # leftover threads hold the disks
         done' guest "${on[@]}" env -u TMPDIR LD_PRELOAD="$T/guest-registers.so" "$uml" "mem=$memory" "umid=$name" "uml_dir=$T/uml" root=/dev/root rootfstype=hostfs rootflags=/ ro \
         quiet panic=-1 con=null con0=null,fd:1 ssl=null random.trust_cpu=on "init=$init" "SHARE=$share" "$@" \
         < /dev/null > "$T/guest.log" 2>&1 &
     guest=$!
     at_end "kill -KILL $guest"
-    # This kernel loses its one-shot timer now and then and idles for ever; an extra SIGALRM wakes it up.
-    # One that starts would die of that until it has a handler for it. And one that crashes where it starts anew may do so
-    # for ever.
+    # This kernel sometimes loses its one-shot timer and idles forever, so send it extra SIGALRMs.
+    # Send them only once it has a handler, or they would kill it. A kernel that crashes during a
+    # reboot may loop in its SIGSEGV handler, so kill it.
     (
         crashes=0 raised=
         until [ -e "$share/up" ]; do sleep 0.2; done
         while guest_runs; do
             kernel=$(pgrep -P "$(pgrep -P "$guest" -o)" -o 2> /dev/null)
-            # The kernel starts a session of its own, and the host's scheduler then ignores our priority unless it is set there too.
+            # The kernel starts its own session, whose autogroup ignores our priority unless it is
+            # set there too.
             [ "$raised" = "$kernel" ] || { nice > "/proc/$kernel/autogroup" && raised=$kernel; } 2> /dev/null
             before=$crashes crashes=$(grep -c 'SIGSEGV in SIGSEGV handler' "$T/guest.log")
             [ "$crashes" = "$before" ] || kill -KILL "$kernel" 2> /dev/null
@@ -63,8 +66,9 @@ boot() {
     at_end "kill $!"
 }
 
-# share_hosts GUEST: what a guest of three hosts with systemd finds in $share, with that script as its init:
-# the source tree after a build, the code blocks of the pages on installing, operating and clients, and a config that fits there. Their disks are in $T.
+# share_hosts GUEST: prepares $share for a guest of three hosts with systemd, with the script GUEST
+# as its init. The share gets the built programs, the units, the guides' code blocks, and a sed
+# script that shrinks the config. The hosts' disks are created in $T.
 share_hosts() {
     local root=$here/../.. n
     share=$T/share
@@ -80,7 +84,7 @@ share_hosts() {
     # The guests refer to the four setup blocks by number alone.
     for n in 1 2 3 4; do mv "$share/block-setup-$n" "$share/block-$n" || die "install.md has no setup block $n"; done
 
-    # The config is the page's, with sizes that fit here.
+    # The guests use the guide's config, with sizes that fit here.
     cat > "$share/resize" << 'END'
 s/"32GiB"/"160MiB"/
 s/"1GiB"/"64MiB"/
@@ -96,7 +100,7 @@ END
     done
 }
 
-# share_nodes: what a guest that sources mount-nodes.sh finds in $share, and its disk $T/disk
+# share_nodes: prepares $share and the disk $T/disk for a guest that sources mount-nodes.sh
 share_nodes() {
     mkdir -p "$T/share"
     cp "$bin/repld" "$bin/replctl" "$here/mount-writer.py" "$T/share/"
@@ -104,7 +108,8 @@ share_nodes() {
     mkfs.ext4 -q -F -T largefile "$T/disk" || die "mkfs.ext4"
 }
 
-# blocks NAME TITLE PAGE: the code blocks of a section of a page, numbered, as $share/block-NAME-1 and so on
+# blocks NAME TITLE PAGE: writes the code blocks of a guide's section to $share/block-NAME-1, -2 and
+# so on
 blocks() {
     awk -v to="$share/block-$1-" -v title="## $2" '
         /^## / { on = $0 == title }
@@ -114,21 +119,22 @@ blocks() {
     [ -s "$share/block-$1-1" ] || die "docs/guides/$3.md has no commands under \"$2\""
 }
 
-# share_package [KIND...]: the Debian packages of these programs, where the hosts look for it, and what is installed on this machine. Which file is of which
-# package takes a guest long to read, and matters to none of them.
+# share_package [KIND...]: builds the Debian packages into $share/source, and copies this machine's
+# dpkg status for the hosts. The file lists of the installed packages stay empty, because a guest
+# reads them slowly and does not need them.
 # shellcheck disable=SC2120
 share_package() {
     local name
     mkdir -p "$share/dpkg/"{info,updates,triggers}
     cp /var/lib/dpkg/status "$share/dpkg/"
     dpkg-query -W -f '${db:Status-Abbrev}${binary:Package}\n' | while read -r _ name; do : > "$share/dpkg/info/$name.list"; done
-    # Half of the time would go into a small package.
+    # Compression would take half of the build time.
     DPKG_DEB_COMPRESSOR_LEVEL=0 CARGO_TARGET_DIR=$T REPLICATOR_PROGRAMS=$bin "$here/../../tools/package.sh" deb "$@" > "$T/package.log" 2>&1 || die "tools/package.sh"
     mv "$T"/packages/replicator_*.deb "$share/source/"
     [ $# = 0 ] || mv "$T"/packages/repl-witness_*.deb "$share/source/"
 }
 
-# boot_hosts NAME: starts a guest that was made ready by share_hosts
+# boot_hosts NAME: starts a guest that share_hosts has prepared
 boot_hosts() {
     boot "$1" 2G "$share/guest" "ubda=$T/pbx-a.disk" "ubdb=$T/pbx-b.disk" "ubdc=$T/pbx-c.disk" \
         selinux=0 systemd.show_status=false
@@ -146,7 +152,7 @@ guest_failed() {
     die "in the guest, after \"$(tail -n 1 "$share/progress")\": $1"
 }
 
-# phase NAME: waits until the guest is done with it
+# phase NAME: waits until the guest has created the file $share/NAME
 phase() {
     local end=$((SECONDS + 900))
     until [ -e "$share/$1" ]; do
@@ -157,7 +163,7 @@ phase() {
     done
 }
 
-# until_halted SECONDS: says what the guest says, until it has halted after it passed
+# until_halted SECONDS: prints the guest's progress until it halts, and fails unless it has passed
 until_halted() {
     local end=$((SECONDS + $1)) shown=0 lines
     while guest_runs; do

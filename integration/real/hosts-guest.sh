@@ -19,7 +19,7 @@ page pbx-a 3
 say "created and started: $(systemctl show -P ActiveState -P Type -P UnitFileState repld@pbx | paste -sd' ')"
 for n in pbx-b pbx-c; do within 30 is $n 's["node"]' $n; done
 
-# What the unit promises.
+# Check the limits and settings of the unit.
 pid=$(systemctl show -P MainPID repld@pbx)
 [ "$(systemctl is-active repld@pbx)" = active ] || fail "the unit is not active"
 grep -q '^Max locked memory *unlimited *unlimited' "/proc/$pid/limits" || fail "MEMLOCK: $(grep locked "/proc/$pid/limits")"
@@ -43,7 +43,7 @@ mark=$(date +%s.%N)
 run pbx-a "systemctl stop repld@pbx"
 stopped=$(systemctl show -P Result -P ExecMainStatus -P ActiveState repld@pbx | paste -sd' ')
 [ "$stopped" = "success 0 inactive" ] || fail "after the stop: $stopped"
-# Since then: it was demoted before as well. The journal may have its lines a moment later.
+# Search only since the mark, because the node was demoted earlier too. The journal may lag behind.
 demoted() { on pbx-a "journalctl -b -u repld@pbx --no-pager --since @$mark" | grep -q 'demoted: epoch [0-9]* has ended'; }
 within 20 demoted
 run pbx-a "systemctl start repld@pbx"
@@ -61,11 +61,11 @@ losses_before=$(losses)
 loss_is_seen() { [ "$(losses)" -gt "$losses_before" ]; }
 run pbx-a "kill -KILL $(systemctl show -P MainPID repld@pbx)"
 within 30 loss_is_seen
-# The device waits for a Primary until it is given up.
+# The device waits for a Primary until it is detached by force.
 run pbx-a "replctl detach --force --timeout 1 /dev/nbd0"
 on pbx-a "timeout 20 dd if=/dev/zero of=/srv/pbx/lost bs=1M count=1 conv=fsync status=none" && fail "the dead mount takes writes"
 [ $? = 124 ] && fail "a write to the dead mount hangs"
-# On hosts with a kernel of their own this can come later.
+# The hosts share one kernel, so pbx-a must free the device first. Real hosts can do this later.
 run pbx-a "umount -l /srv/pbx"
 run pbx-a "replctl detach --force /dev/nbd0"
 page pbx-b move-1 2
@@ -79,7 +79,8 @@ say "pbx-a is back: restarted $(systemctl show -P NRestarts repld@pbx) time, Sec
 run pbx-b "replctl detach /dev/nbd0"
 
 run pbx-b "modprobe loop && mkdir -p /mnt/old /dev/vg0"
-# image BLOCK: a file system with such blocks, its files' sums in $before, as the block device $loop
+# image BLOCK: creates a file system with that block size on the device $loop, and puts its files'
+# checksums in $before
 image() {
     run pbx-b "rm -f /tmp/old && truncate -s 96M /tmp/old && mkfs.ext4 -q -b $1 /tmp/old"
     loop=$(run pbx-b "losetup -f --show /tmp/old")
@@ -100,7 +101,7 @@ page pbx-b import-1
 run pbx-b "losetup -d $loop && replctl demote"
 say "an image was copied in with nbdcopy, and compares equal"
 
-# The whole machine is shut down with the disk mounted and not all written.
+# Shut the machine down while the volume is mounted and has unsynced data.
 page pbx-a move-1 2
 page pbx-a move-1 3
 [ "$(sums pbx-a)" = "$before" ] || fail "the file system of the image has other contents"

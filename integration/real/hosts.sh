@@ -1,7 +1,8 @@
 #!/bin/bash
-# "Three hosts" of docs/guides/install.md, moving the service of docs/guides/operate.md, and "Copy an existing disk in" of docs/guides/clients.md, command by command as they are
-# printed there, and the systemd unit under systemd as PID 1, in a User-mode Linux guest in which each
-# host is a mount and a host name namespace with a disk of its own.
+# Runs three sections of the guides exactly as printed: "Three hosts" in install.md, moving the
+# service in operate.md, and "Copy an existing disk in" in clients.md. Also tests repld's unit under
+# systemd. Each host is a mount and host name namespace with its own disk, in one User-mode Linux
+# guest.
 . "$(dirname "$0")/lib.sh"
 . "$(dirname "$0")/guest.sh"
 need_root
@@ -14,7 +15,8 @@ share_hosts "$here/hosts-guest.sh"
 boot_hosts hosts
 until_halted 600
 
-# What the shutdown left on pbx-a: a store that is the file system, cleanly unmounted, with all of it.
+# After the shutdown, the store of pbx-a must be a cleanly unmounted file system with the last
+# write.
 debugfs -R "dump pbx/data.img $T/data.img" "$T/pbx-a.disk" 2> /dev/null
 debugfs -R "dump last $T/last" "$T/data.img" 2> /dev/null
 [ "$(sha256sum < "$T/last")" = "$(sed -n 's, \./last$, -,p' "$share/sums")" ] || guest_failed "what was written last is not in the store"

@@ -1,6 +1,7 @@
 #!/bin/bash
-# The first commands of docs/guides/install.md, as they are there: `replctl init --start` on one of three hosts, what it prints on the others, then a promotion. A host is
-# a namespace with a name, an address and directories of its own; instead of systemd a script starts what it is told to enable.
+# Runs the first commands of docs/guides/install.md: `replctl init --start` on one of three hosts,
+# the command that it prints on the others, and a promotion. Each host is a namespace with its own
+# name, address and directories. A script stands in for systemd.
 . "$(dirname "$0")/lib.sh"
 need_root
 need ip unshare nsenter nbdcopy

@@ -1,6 +1,7 @@
 #!/bin/bash
-# PID 1 of the second guest of kernel.sh: "replctl attach" with the kernel's client, on three repld of its own.
-# The resource is below feature level 2 until the last part, so nbd-client attaches the devices. mount.sh tests the holder.
+# PID 1 of the second guest of kernel.sh. Tests "replctl attach" with the kernel's client, on three
+# nodes inside the guest. The resource is below feature level 2 until the last part, so nbd-client
+# attaches the devices. mount.sh tests the holder.
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin LANG=C
 mount -t proc proc /proc 2> /dev/null
 mount -t sysfs sys /sys 2> /dev/null
@@ -49,7 +50,7 @@ kill9() {
 answers() { $share/replctl --config /run/pbx.toml --node "$1" status > /run/status 2> /dev/null; }
 has_quorum() { answers pbx-a && grep -q '; quorum' /run/status; }
 no_quorum() { answers pbx-a && grep -q 'NO QUORUM' /run/status; }
-# does CODE VERB...: what it says is in /run/said
+# does CODE VERB...: runs replctl and checks its exit code. The output is in /run/said.
 does() {
     local want=$1 code=0
     shift
@@ -75,7 +76,7 @@ for n in pbx-b pbx-c; do
     must replctl replace --timeout 300 "$n" <<< "$n"
 done
 
-# with CLIENT: the same with each client of the kernel
+# with CLIENT: tests attach and detach. CLIENT names the client in the progress message.
 with() {
     does 0 attach data /dev/nbd0
     does 0 attach data /dev/nbd0
@@ -89,7 +90,7 @@ with() {
     does 0 detach /dev/nbd0
     does 0 detach /dev/nbd0
     detached nbd0 || fail "/dev/nbd0 is still attached"
-    # Somebody has it open, and it is attached to nothing.
+    # A process has the device open while it is not attached.
     exec 5< /dev/nbd0
     does 1 attach --check data /dev/nbd0
     does 1 attach --timeout 0 data /dev/nbd0
@@ -139,7 +140,7 @@ does 0 detach --force /dev/nbd0
 detached nbd0 || fail "it says that /dev/nbd0 is detached, and it is not"
 say "a process that has the number of an nbd-client of before keeps nothing attached"
 
-# Another way that others attached it since: what is written down is of before.
+# Another program has reattached the device, so the record of `attach` is stale.
 does 0 attach data /dev/nbd0
 must nbd-client -d /dev/nbd0
 by_hand rec /dev/nbd0
@@ -150,7 +151,7 @@ does 0 detach /dev/nbd0
 detached nbd0 || fail "/dev/nbd0 is still attached"
 say "what is written down of a device ends with it"
 
-# docs/guides/backup.md, as it is printed there.
+# Runs the restore commands of docs/guides/backup.md, with this guest's paths.
 restore() {
     local line
     while read -r line; do
@@ -170,10 +171,10 @@ restore
 [ "$(cat /mnt/fs/text)" = old ] || fail "the file is not that of the backup"
 say "a backup is restored as docs/guides/backup.md says"
 
-# One that is restored under the device is warned of.
+# attach must warn about another client, such as a restore that is still running.
 must umount /mnt/fs
 does 0 detach /dev/nbd0
-# It stays connected, since nobody takes what it reads.
+# nbdcopy stays connected, because nothing reads its output.
 # shellcheck disable=SC2216
 nbdcopy 'nbd+unix:///data?socket=/run/pbx-a/nbd.sock' - | sleep infinity &
 other=$!
@@ -184,7 +185,7 @@ says "other clients are connected to data"
 kill $other
 must mount /dev/nbd0 /mnt/fs
 
-# No majority: what is attached waits, for as long as it takes.
+# Without a majority, I/O on the device must wait indefinitely.
 kill9 pbx-b
 kill9 pbx-c
 within 30 no_quorum

@@ -1,5 +1,6 @@
 #!/bin/bash
-# Stands for nbd-client 3.27.1 where 3.24 is installed: it wants nbd0, not /dev/nbd0, and calls a device connected that is merely open.
+# Imitates nbd-client 3.27.1 on top of the installed 3.24. That version needs nbd0 instead of
+# /dev/nbd0, and reports a device that is merely open as connected.
 real=/usr/sbin/nbd-client
 device=${!#}
 name=${device#/dev/}
@@ -9,7 +10,7 @@ refuse() {
 }
 case $1 in
     -c)
-        # By netlink: what counts is whether anybody refers to the device.
+        # Version 3.27.1 checks by netlink, which reports any reference to the device.
         if [ -e "/sys/block/$name/pid" ] || find /proc/[0-9]*/fd -lname "/dev/$name" 2> /dev/null | grep -q .; then
             echo connected
             exit 0
@@ -18,7 +19,7 @@ case $1 in
         exit 1
         ;;
     -d) [ "$device" = "$name" ] || refuse ;;
-    *) # It finds out after the handshake.
+    *) # The real client refuses only after the handshake.
         [ "$device" = "$name" ] || refuse
         ;;
 esac

@@ -1,5 +1,6 @@
 #!/bin/bash
-# PID 1 of the guest of kernel.sh. Root is the host's / read-only; $SHARE is where host and guest meet.
+# PID 1 of the first guest of kernel.sh. The root is the host's /, read-only, and $SHARE is the
+# directory shared with the host.
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin LANG=C
 mount -t proc proc /proc 2> /dev/null
 mount -t sysfs sys /sys 2> /dev/null
@@ -12,7 +13,7 @@ mount -t hostfs -o "$SHARE" none $share
 
 # shellcheck source=guest-words.sh
 . "$share/guest-words.sh"
-host() { # waits for the host's turn to end
+host() { # NAME: waits until the host has created that file
     local i
     for ((i = 0; i < 900; i++)); do
         [ -e "/mnt/share/$1" ] && return
@@ -49,7 +50,8 @@ must sync -f /mnt/fs
 touch /mnt/share/mounted
 
 host go-2
-# The stock client does not find the new Primary by itself: the mount is lost, what was synced is not.
+# The stock client does not reconnect to the new Primary. The mount is lost, but synced data must
+# survive.
 nbd-client -d /dev/nbd1
 umount -l /mnt/fs
 must nbd-client -b 4096 -N db "$SERVER" 10811 /dev/nbd2

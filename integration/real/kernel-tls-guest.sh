@@ -1,5 +1,5 @@
 #!/bin/sh
-# PID 1 of the guest of kernel-tls.sh, in busybox. $work says what to do.
+# PID 1 of the guest of kernel-tls.sh, in busybox. $work selects the run.
 export PATH=/bin HOME=/tmp
 mount -t proc proc /proc
 mount -t devtmpfs dev /dev
@@ -33,7 +33,7 @@ for _ in $(seq 60); do
     ctl --node pbx-a promote --timeout 5 > /dev/null 2>&1 && break
     sleep 1
 done
-# Two more seconds, for the third node.
+# Give the third node time to connect.
 sleep 2
 for job in "4k 1" "4k 32" "128k 8"; do
     fio --name=job --ioengine=nbd --uri="nbd+unix:///db?socket=/run/pbx-a/nbd.sock" --rw=randwrite --bs="${job% *}" --iodepth="${job#* }" \

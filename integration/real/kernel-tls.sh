@@ -1,9 +1,13 @@
 #!/bin/bash
-# Encryption by the kernel, which needs a newer one than most hosts have, in an emulated machine: the test of encrypted connections, then three nodes
-# whose records the kernel seals, three that do it themselves, and three in clear text. One instruction takes one nanosecond there, so what is printed counts
-# instructions, and other work on the host does not change it.
+# Tests and measures kernel TLS in an emulator, because it needs a newer kernel than most hosts
+# have. First runs the tests of encrypted connections. Then measures three clusters: encrypted by
+# the kernel, encrypted by repld, and unencrypted. One emulated instruction takes one nanosecond, so
+# the results do not depend on the host's load.
 #
-#   integration/real/kernel-tls.sh DIR      where Debian's packages linux-binary-* and linux-modules-* of Linux 6.14 or later are unpacked (dpkg -x)
+#   integration/real/kernel-tls.sh DIR
+#
+# DIR has Debian's packages linux-binary-* and linux-modules-* of Linux 6.14 or later, unpacked with
+# dpkg -x.
 . "$(dirname "$0")/lib.sh"
 kernel=$(ls "${1:?usage: kernel-tls.sh DIR}"/usr/lib/modules/*/vmlinuz) || die "no vmlinuz in $1/usr/lib/modules"
 modules=${kernel%/vmlinuz}
@@ -33,7 +37,7 @@ done
 cp "$here/kernel-tls-guest.sh" "$root/init"
 (cd "$root" && find . | busybox cpio -o -H newc) > "$T/initrd" 2> /dev/null
 
-# run WHAT: what the guest says while it does that
+# run WHAT: boots the guest for that run, and writes its result lines to $T/WHAT
 run() {
     timeout 1200 qemu-system-x86_64 -accel tcg -icount shift=0,sleep=off -cpu max -m 3G -nographic -no-reboot -kernel "$kernel" -initrd "$T/initrd" \
         -append "console=ttyS0 quiet panic=-1 work=$1" < /dev/null > "$T/$1.log" 2>&1

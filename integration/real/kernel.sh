@@ -1,6 +1,7 @@
 #!/bin/bash
-# The kernel's own NBD client, in a User-mode Linux guest on a tap: the README's commands by hand, a
-# failover between two mounts, and one under a mounted file system. Then "replctl attach" with it, in a second guest.
+# Tests the kernel's NBD client in a User-mode Linux guest on a tap device. Covers plain nbd-client
+# commands, a failover between two mounts, and a failover under a mounted file system. A second
+# guest then tests "replctl attach" with that client.
 . "$(dirname "$0")/lib.sh"
 . "$(dirname "$0")/guest.sh"
 need_root
@@ -51,7 +52,7 @@ wait_for 60 "the first guest has ended" guest_ended
 rm -r "$T/share"
 mkdir -p "$T/share/newer"
 cp "$bin/repld" "$bin/replctl" "$T/share/"
-# NBD_CLIENT=PATH: another one in the place of what stands for 3.27.1.
+# NBD_CLIENT=PATH tests a real nbd-client instead of the imitation of 3.27.1.
 cp "${NBD_CLIENT:-$here/kernel-client.sh}" "$T/share/newer/nbd-client"
 sed -n '/^## Restore a whole volume$/,/^## /s/^pbx-a# //p' "$here/../../docs/guides/backup.md" > "$T/share/restore"
 [ -s "$T/share/restore" ] || die "docs/guides/backup.md has no commands to restore a backup"

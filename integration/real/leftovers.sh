@@ -9,7 +9,7 @@ need_root
 [ -e /dev/fuse ] || skip "no /dev/fuse"
 scratch
 
-# The command undoes none of its steps, and fails at anything that its last run has left.
+# The command cleans nothing up, and fails on any leftover of its previous run.
 cat > "$T/serve" << END
 #!/bin/bash
 set -e
@@ -31,7 +31,8 @@ promote pbx-a
 mkdir "$T/m" && mount -t tmpfs places "$T/m" && mkdir "$T/m"/{fs,"bound here",shared,hand} || die "mount"
 for device in disk hand; do at_end "ctl pbx-a detach --force --timeout 2 $T/$device"; done
 at_end "umount -l $T/m"
-# These must survive: a mount below the command's, and a shared tree that it binds into its volume.
+# Two mounts must survive: one hidden under the command's mount, and a shared tree that the command
+# binds into its volume.
 mount -t tmpfs below "$T/m/fs" && mount -t tmpfs shared "$T/m/shared" && mount --make-shared "$T/m/shared" &&
     mkdir "$T/m/shared/inner" && mount -t tmpfs inner "$T/m/shared/inner" || die "mount"
 ctl pbx-a attach data "$T/disk" && mkfs.ext4 -q "$T/disk" && ctl pbx-a detach "$T/disk" || die "mkfs"

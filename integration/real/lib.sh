@@ -1,7 +1,7 @@
 # shellcheck shell=bash
-# What the scripts in this directory share: a three-node cluster on loopback, waits with bounds, and a
-# tidy end. To be sourced. A script exits 0 if its checks held, 77 if something is missing on this
-# machine (it says what), anything else if a check failed.
+# Shared library of the scripts in this directory: a three-node cluster on loopback, waits with time
+# limits, and cleanup. Source this file. A script exits 0 if its checks pass, and 77 if this machine
+# lacks a prerequisite, which it names. Any other exit code is a failure.
 
 set -u
 PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin
@@ -10,7 +10,7 @@ bin=${REPLICATOR_PROGRAMS:-$here/../../target/release}
 names=(pbx-a pbx-b pbx-c)
 declare -A node_pid=()
 cleanups=()
-# Until there is a directory for everything.
+# A placeholder until `scratch` creates the test's directory.
 T=/nonexistent
 
 say() { printf '[%4d s] %s\n' "$SECONDS" "$*"; }
@@ -25,7 +25,7 @@ die() {
     exit 1
 }
 
-# need PROGRAM...: skips the whole script if one is not there
+# need PROGRAM...: skips the whole script if a program is missing
 need() {
     local program
     for program in "$@"; do
@@ -38,8 +38,10 @@ need() {
 
 need_root() { [ "$(id -u)" = 0 ] || skip "needs root"; }
 
-# wait_for SECONDS WHAT COMMAND...: runs the command until it succeeds. Who fails here hangs: on a machine that is busy with much else
-# everything takes several times as long. A look costs as much as the shorter pause: what is not there soon is looked for less often.
+# wait_for SECONDS WHAT COMMAND...: repeats the command until it succeeds, or fails the test.
+# The real limit is five times SECONDS, because it must only catch hangs, and a busy machine is
+# several times slower. Each attempt costs about as much as the short pause, so the pause grows
+# after 20 attempts.
 wait_for() {
     local bound=$(($1 * 5)) what=$2 end=$((SECONDS + $1 * 5)) looks=0
     shift 2
@@ -50,7 +52,7 @@ wait_for() {
     done
 }
 
-# at_end COMMAND: run when the script ends, last one first; errors do not matter there
+# at_end COMMAND: registers a cleanup command. Cleanups run in reverse order, and may fail.
 at_end() { cleanups+=("$1"); }
 
 finish_up() {
@@ -61,7 +63,8 @@ finish_up() {
     [ -n "${KEEP:-}" ] || rm -rf "$T"
 }
 
-# A directory for everything, on a disk that can do O_DIRECT; other users may pass through.
+# Creates the test's directory $T on a file system that supports O_DIRECT. Other users may traverse
+# it.
 scratch() {
     local parent
     for parent in "${TMPDIR:-}" /var/tmp /tmp "$here/../../target"; do
@@ -80,8 +83,9 @@ scratch() {
     die "no directory that can do O_DIRECT"
 }
 
-# free_ports COUNT: the first of so many ports in a row that nobody listens on. Whoever runs several scripts at once names for each
-# the first of 300 ports that are its own, in PORTS: what one of them has chosen is free until its nodes start.
+# free_ports COUNT: prints the first of COUNT consecutive free ports.
+# The ports are not reserved until the nodes start. So scripts that run in parallel each need their
+# own range of 300 ports, which starts at PORTS.
 free_ports() {
     local base port
     while :; do
@@ -94,20 +98,24 @@ free_ports() {
     echo "$base"
 }
 
-# volume_lines NAME SIZE: what the config says of a volume
+# volume_lines NAME SIZE: prints the config table of a volume
 volume_lines() {
     printf '\n[[volume]]\nname = "%s"\nsize = "%s"\n' "$1" "$2"
     [ -z "${DEVICES:-}" ] || printf 'store = "%s/%%n-%s"\n' "$DEVICES" "$1"
 }
 
-# cluster JOURNAL VOLUME=SIZE...: writes the config, formats and starts three nodes.
-# NBD_LISTEN=ADDRESS:PORT lets node i also listen on PORT + i; with NETWORK=10.0.0 its addresses are 10.0.0.1 and so on, encrypted as they are
-# by default, and it listens there for clients too. METRICS=PATH serves metrics there; with DEVICES=DIR journals and
-# stores are DIR/NODE-journal and DIR/NODE-VOLUME. ENCRYPTED=1 encrypts on loopback too. MORE_CONFIG is more of the config, as it is.
+# cluster JOURNAL VOLUME=SIZE...: writes the config, then creates and starts three nodes.
+#
+#   NBD_LISTEN=ADDRESS:PORT   node i also serves NBD on PORT + i
+#   NETWORK=10.0.0            nodes use 10.0.0.1 and so on, with TLS, and also serve NBD there
+#   ENCRYPTED=1               nodes use TLS on loopback too
+#   METRICS=PATH              nodes serve metrics there
+#   DEVICES=DIR               journals and stores are DIR/NODE-journal and DIR/NODE-VOLUME
+#   MORE_CONFIG=TEXT          is appended to the config unchanged
 cluster() {
     local journal=$1 n i=0 volume port address=127.0.0.1
     shift
-    # All at once: nobody listens yet on those that were handed out before.
+    # Choose all ports in one call. Separate calls could overlap, because no node listens yet.
     port=$(free_ports ${#names[@]})
     config=$T/pbx.toml
     {
@@ -127,7 +135,7 @@ cluster() {
         done
         printf '\n[journal]\nsize = "%s"\n' "$journal"
         [ -z "${DEVICES:-}" ] || printf 'device = "%s/%%n-journal"\n' "$DEVICES"
-        # All disks are one disk, and it has others to serve.
+        # The disk timeout is long because all nodes share one disk with other tests.
         printf '\n[policy]\nmemory = "64MiB"\ndisk_timeout_ms = 30000\n'
         [ -z "${METRICS:-}" ] || printf '\n[metrics]\nlisten = "%s"\n' "$METRICS"
         [ -z "${NBD_LISTEN:-}" ] || printf '\n[tls]\ninsecure = true\n'
@@ -155,7 +163,7 @@ kill9() {
     unset "node_pid[$1]"
 }
 
-# promote NODE: as long as the reason for a refusal can pass
+# promote NODE: promotes the node, and retries after temporary refusals
 promote() {
     local end=$((SECONDS + 300)) code
     while :; do
@@ -183,14 +191,14 @@ sys.exit(not (peer["connection"] == "Connected" and peer["disk_state"] == "UpToD
 ' "$1" 2> /dev/null
 }
 
-# no_clients NODE: whether nobody is attached
+# no_clients NODE: whether the node has no NBD clients
 no_clients() {
     ctl "$1" status --json 2> /dev/null | /usr/bin/python3 -c '
 import json, sys
 sys.exit(any(v["nbd_clients"] for v in json.load(sys.stdin)["volumes"]))' 2> /dev/null
 }
 
-# same_committed: whether all nodes know of the same last committed record
+# same_committed: whether all nodes report the same last committed record
 same_committed() {
     local n
     for n in "${names[@]}"; do ctl "$n" status --json 2> /dev/null; done | /usr/bin/python3 -c '
@@ -204,7 +212,7 @@ while text[at:].strip():
 sys.exit(len(seen) != 1)' 2> /dev/null
 }
 
-# stop_all PRIMARY: cleanly; afterwards everything is in the stores
+# stop_all PRIMARY: stops all nodes cleanly, which leaves every write in the stores
 stop_all() {
     local n
     wait_for 30 "the clients are gone" no_clients "$1"
@@ -220,7 +228,7 @@ stop_all() {
     done
 }
 
-# stop_cleanly PRIMARY: afterwards the stores are plain images, and equal
+# stop_cleanly PRIMARY: stops all nodes, and checks that their stores are equal
 stop_cleanly() {
     local n volume
     stop_all "$1"
@@ -231,14 +239,16 @@ stop_cleanly() {
     done
 }
 
-# free_loop FILE: detaches the loop device of this file, if it has one. By its number it could be another script's by now.
+# free_loop FILE: detaches the file's loop device, if it has one. The device is looked up by file,
+# because another script may have reused its number.
 free_loop() {
     local name
     name=$(losetup -l -n -O NAME,BACK-FILE | awk -v file="$1" '$2 == file { print $1 }')
     [ -z "$name" ] || losetup -d "$name"
 }
 
-# attach NODE VOLUME: the export as a loop device, in $loop, through nbdfuse in $T/NODE.mnt
+# attach NODE VOLUME: attaches the volume through nbdfuse in $T/NODE.mnt, and sets $loop to its loop
+# device
 attach() {
     local mnt=$T/$1.mnt
     mkdir -p "$mnt"
@@ -253,7 +263,7 @@ attach() {
     at_end "free_loop '$mnt/nbd'"
 }
 
-# detach: takes down what attach made, also if its server is dead
+# detach: undoes `attach`, even if the server is dead
 detach() {
     free_loop "$fuse_mnt/nbd"
     fusermount3 -u "$fuse_mnt" 2> /dev/null || fusermount3 -u -z "$fuse_mnt"

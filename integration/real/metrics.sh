@@ -1,6 +1,7 @@
 #!/bin/bash
-# The metrics of a Primary and of a Secondary, read by Prometheus' own strict parser of its newer format, by
-# the one of its older format, and by promtool where that is installed; with it also the alert rules and the queries of the dashboard.
+# Parses the metrics of a Primary and a Secondary with Prometheus' own parsers for OpenMetrics and
+# the older text format. If promtool is installed, it also checks the metrics, the alert rules and
+# the dashboard's queries.
 . "$(dirname "$0")/lib.sh"
 need /usr/bin/python3
 /usr/bin/python3 -c 'import prometheus_client' 2> /dev/null || skip "no prometheus_client for Python"
@@ -54,7 +55,7 @@ done
 if command -v promtool > /dev/null; then
     monitoring=$here/../../tools/monitoring
     promtool test rules "$monitoring/alerts-test.yml" > "$T/promtool.log" 2>&1 || die "the alert rules"
-    # A query is checked as a rule that records it.
+    # promtool checks only rules, so wrap each query in a recording rule.
     /usr/bin/python3 - "$monitoring/dashboard.json" > "$T/dashboard.yml" << 'END'
 import json, sys
 dashboard = json.load(open(sys.argv[1]))

@@ -1,5 +1,6 @@
 #!/bin/bash
-# PID 1 of the guest of mount-faults.sh. Each part begins and ends with pbx-a as Primary, and without a device.
+# PID 1 of the guest of mount-faults.sh. Each part begins and ends with pbx-a as Primary, and
+# without a device.
 . "$(dirname "$0")/mount-nodes.sh"
 
 record=/run/replicator-attached/dev-nbd0
@@ -31,7 +32,7 @@ again() {
     within 30 settled pbx-a
 }
 has_mib() { [ "$(cat /sys/block/nbd0/size)" = $(($1 << 11)) ]; }
-# reports CODE
+# reports CODE: whether the status of pbx-a has a finding with that code
 reports() { ctl pbx-a status --json | grep -q "\"code\": *\"$1\""; }
 is_ok() { ctl pbx-a status --json | grep -q '"health": *"ok"'; }
 # follow_advice: runs the first command of pbx-a's findings
@@ -57,7 +58,8 @@ signals() {
     say "a write that gets a signal survives a frozen and killed server"
 }
 
-# lose_server_in_resize MIB: returns when the kernel changes the size with a request in flight, and the server is gone
+# lose_server_in_resize MIB: kills the server while the kernel is changing the device's size with a
+# request in flight
 lose_server_in_resize() {
     local held
     held=$(holder nbd0)
@@ -151,7 +153,8 @@ waiting() {
     say "status reports a device without a holder, and one that cannot reach the Primary"
 }
 
-# refuses_restart NODE EDIT WORDS
+# refuses_restart NODE EDIT WORDS: after that sed edit of the config, restart must be refused with
+# these words
 refuses_restart() {
     cp $config /run/good.toml
     sed -i "$2" $config
@@ -183,7 +186,7 @@ edits() {
     say "restart refuses an edit with which a device could not reconnect"
 }
 
-# stopped COMMANDS: runs them while no node runs
+# stopped COMMANDS: runs the commands while all nodes are stopped
 stopped() {
     local n
     for n in "${names[@]}"; do end TERM "$n"; done

@@ -1,6 +1,7 @@
 #!/bin/bash
-# The mount's faults that depend on the kernel's version or hang a host, with the kernel's NBD client in a User-mode Linux guest.
-# LINUX chooses the kernel: see guest-kernel.sh. Arguments name the parts of mount-faults-guest.sh to run; the default is all.
+# Tests the mount faults that depend on the kernel's version or can hang a host. Uses the kernel's
+# NBD client in a User-mode Linux guest. LINUX chooses the kernel: see guest-kernel.sh. Arguments
+# name the parts of mount-faults-guest.sh to run; the default is all.
 . "$(dirname "$0")/lib.sh"
 . "$(dirname "$0")/guest.sh"
 need_root

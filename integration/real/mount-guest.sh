@@ -33,7 +33,7 @@ held=$(holder nbd0) || fail "the device has no holder"
 grep -q '^VmLck:[[:space:]]*[1-9]' "/proc/$held/status" || fail "the holder's memory is not locked"
 [ "$(cat "/proc/$held/oom_score_adj")" = -1000 ] || fail "the OOM killer may choose the holder"
 for task in "/proc/$held/task/"*; do
-    # PF_MEMALLOC_NOIO
+    # 0x80000 is the task flag PF_MEMALLOC_NOIO.
     (($(cut -d ' ' -f 9 "$task/stat") & 0x80000)) || fail "a thread of the holder is no I/O flusher"
 done
 
@@ -48,7 +48,8 @@ while not os.path.exists("/run/stop"):
     time.sleep(0.2)' | sql > /run/committed &
 inserting=$!
 
-# passed FILE LINES PID: whether the file has more lines. The process that writes them must not have met an error.
+# passed FILE LINES PID: whether the file has more than LINES lines. Fails the test if its writer
+# PID has exited.
 passed() {
     [ -d "/proc/$3" ] || fail "the writer of $1 has ended"
     [ "$(wc -l < "$1")" -gt "$2" ]
@@ -59,7 +60,8 @@ both_write() {
     within 60 passed /run/synced $((synced + 2)) $writing
     within 60 passed /run/committed $((committed + 1)) $inserting
 }
-# loss WHAT COMMANDS: the commands take the server away, and end when one serves again
+# loss WHAT COMMANDS: runs commands that remove the server and return when one serves again. Both
+# writers must then continue.
 loss() {
     local from to outage=
     read -r from _ < /proc/uptime
@@ -125,7 +127,8 @@ within 30 settled pbx-c
 loss "demoted by force, pbx-a promoted" 'does 0 pbx-c demote --force; promote pbx-a'
 within 30 settled pbx-a
 
-# grows VOLUME nbdN DIRECTORY MIB
+# grows VOLUME nbdN DIRECTORY MIB: grows the volume, and checks that the device and its file system
+# follow
 grows() {
     local before
     before=$(stat -f -c %b "$3")
@@ -156,7 +159,7 @@ done
 [ ! -e /run/replicator-attached ] || fail "records are left: $(ls -R /run/replicator-attached)"
 writer pauses /run/synced /run/losses >> $share/progress || fail "no pauses"
 
-# Nothing is cached on new devices of another node.
+# Verify on new devices of another node, so that no read comes from a cache.
 does 0 pbx-b demote
 promote pbx-c
 attach_both pbx-c

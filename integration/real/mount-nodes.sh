@@ -1,6 +1,7 @@
 # shellcheck shell=bash disable=SC2034
-# What the guests of mount.sh and mount-rules.sh share: three repld that serve NBD over TLS, and words for them and for devices.
-# To be sourced by PID 1. Each node has its own run_dir, so "--node pbx-b attach" stands for an attach on another host.
+# Shared code of the guests of mount.sh, mount-faults.sh and mount-rules.sh: three nodes that serve
+# NBD over TLS, and helpers for nodes and devices. Source this file in PID 1. Each node has its own
+# run_dir, so "--node pbx-b attach" acts like an attach on another host.
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin LANG=C
 mount -t proc proc /proc 2> /dev/null
 mount -t sysfs sys /sys 2> /dev/null
@@ -29,7 +30,7 @@ must mount /dev/ubda $disk
 names=(pbx-a pbx-b pbx-c)
 declare -A pid=()
 ctl() { $share/replctl --config $config --node "$@"; }
-# A test may keep a device open as descriptor 5.
+# A test may keep a device open as descriptor 5, which repld must not inherit.
 start() {
     $share/repld --config $config --node "$1" >> "/run/$1.log" 2>&1 5<&- &
     pid[$1]=$!
@@ -41,9 +42,9 @@ end() {
 }
 answers() { ctl "$1" status > /run/status 2> /dev/null; }
 promote() { within 60 ctl "$1" promote; }
-# settled PRIMARY: whether both peers are up to date
+# settled PRIMARY: whether both peers are connected
 settled() { [ "$(ctl "$1" status --json | grep -o '"connection": *"Connected"' | wc -l)" = 2 ]; }
-# does CODE NODE VERB...: the output is in /run/said
+# does CODE NODE VERB...: runs replctl and checks its exit code. The output is in /run/said.
 does() {
     local want=$1 code=0
     shift
@@ -52,7 +53,8 @@ does() {
 }
 says() { grep -qF -- "$1" /run/said || fail "it does not say \"$1\": $(cat /run/said)"; }
 
-# cluster VOLUME=SIZE...: starts the nodes, and promotes pbx-a. [policy] is the last table of the config.
+# cluster VOLUME=SIZE...: starts the nodes, and promotes pbx-a. [policy] is the last table of the
+# config.
 cluster() {
     local n volume port=7789
     {
@@ -82,6 +84,7 @@ no_holder() { ! holder "$1" > /dev/null; }
 # uses nbdN SERVER: whether the holder's last message names that server
 uses() { tail -n 1 "/run/replicator-attached/dev-$1/log" | grep -q "is connected to $2"; }
 waits() { grep -q '"connected":false' "/run/replicator-attached/dev-$1/report"; }
-# restart NODE: a stalled guest may lack a majority for a moment, and then nothing has changed
+# restart NODE: retries, because a stalled guest may briefly lack a majority. A refused restart
+# changes nothing.
 try_restart() { ctl "$1" restart --reservation 120 2> /run/said || ! cat /run/said >&2; }
 restart() { within 60 try_restart "$1"; }

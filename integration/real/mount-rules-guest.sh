@@ -3,7 +3,7 @@
 . "$(dirname "$0")/mount-nodes.sh"
 
 put() { dd if=/dev/zero of="/dev/$1" bs=1M count=1 oflag=direct conv=nocreat status=none; }
-# attached NODE OPTION...: /dev/nbd0, kept open as by a mount
+# attached NODE OPTION...: attaches /dev/nbd0, and keeps it open as a mount does
 attached() {
     does 0 "$1" attach --timeout 120 "${@:2}" raw /dev/nbd0
     exec 5< /dev/nbd0
@@ -21,7 +21,7 @@ ends_with() {
     within 30 test -s /run/written
     [ "$(cat /run/written)" = "$1" ] || fail "the write has ended with exit code $(cat /run/written), not $1"
 }
-# failed WHAT: the write has met an error, and the device stays dead
+# failed WHAT: checks that the write has failed, and that the device stays dead
 failed() {
     ends_with 1
     within 10 no_holder nbd0
@@ -66,8 +66,8 @@ failed "another host has taken the volume over"
 must put nbd1
 does 0 pbx-a detach /dev/nbd1
 
-# The holder is stopped, so that the other client comes first.
-# meanwhile COMMAND...
+# meanwhile COMMAND...: restarts the Primary, and runs the command while the holder is stopped. The
+# command's client therefore connects before the holder.
 meanwhile() {
     kill -STOP "$(holder nbd0)"
     end KILL pbx-a
@@ -109,7 +109,7 @@ must nbd-client -d /dev/nbd0 >&2
 write_later
 failed "nbd-client -d"
 
-# The program is replaced as a package does it.
+# Replace the program by a rename, as a package does.
 cp $share/replctl /run/replctl
 must /run/replctl --config $config --node pbx-a attach --timeout 120 raw /dev/nbd0
 held=$(holder nbd0) log=/run/replicator-attached/dev-nbd0/log
@@ -159,8 +159,8 @@ promote pbx-a
 
 within 30 settled pbx-a
 
-# A file in tmpfs holds all but 208 MiB of the available memory, and dirty pages of the device fill the rest.
-# A restart needs 112 MiB of that for the next repld.
+# A file in tmpfs holds all but 208 MiB of the available memory, and dirty pages of the device fill
+# the rest. A restart needs 112 MiB of that for the next repld.
 does 0 pbx-a attach --timeout 120 files /dev/nbd0
 must mkfs.ext4 -q -E nodiscard /dev/nbd0
 must mount /dev/nbd0 /mnt/ext4
@@ -172,7 +172,7 @@ fill() { yes "the same line" | head -c 256M; }
 filling=$!
 scans() { sed -n 's/^pgscan_kswapd //p' /proc/vmstat; }
 scanned_more() { [ "$(scans)" -gt "$1" ]; }
-# pressed WHAT COMMANDS: runs them while the kernel reclaims memory
+# pressed WHAT COMMANDS: runs the commands while the kernel reclaims memory
 pressed() {
     within 60 scanned_more "$(scans)"
     eval "$2"
@@ -196,14 +196,15 @@ within 30 settled pbx-b
 does 0 pbx-b demote
 promote pbx-a
 
-# restart_all: with the config as it is now
+# restart_all: stops and starts all nodes, so that they load the current config
 restart_all() {
     for n in "${names[@]}"; do end TERM "$n"; done
     for n in "${names[@]}"; do start "$n"; done
     promote pbx-a
     within 30 settled pbx-a
 }
-# start_early WORD: freezes the Primary, and returns when pbx-b's early command has written the word to its device
+# start_early WORD: freezes the Primary, and returns when pbx-b's early command has written the word
+# to its device
 start_early() {
     rm -f /run/wrote /run/told
     echo "$1" > /run/word

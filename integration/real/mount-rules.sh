@@ -1,5 +1,6 @@
 #!/bin/bash
-# When a device must not reconnect, and that it reconnects while memory is short, with the kernel's NBD client in a User-mode Linux guest.
+# Tests the cases in which a device must not reconnect, and that it does reconnect under memory
+# pressure. Uses the kernel's NBD client in a User-mode Linux guest.
 . "$(dirname "$0")/lib.sh"
 . "$(dirname "$0")/guest.sh"
 need_root

@@ -6,7 +6,7 @@ unit=replicator-attach@nbd0
 main_pid() { systemctl show -P MainPID "$1"; }
 writes() { dd if=/dev/zero of=/srv/pbx/file bs=4k count=1 conv=fsync status=none; }
 is_inactive() { [ "$(systemctl show -P ActiveState $unit)" = inactive ]; }
-# holds FORMER: whether the unit runs in another process than that, and the device is connected
+# holds FORMER: whether the unit runs with another pid than FORMER, and the device is connected
 holds() { [ "$(systemctl is-active $unit)" = active ] && [ "$(main_pid $unit)" != "$1" ] && replctl attach --check data /dev/nbd0; }
 mounted() {
     within 60 replctl promote
@@ -15,7 +15,7 @@ mounted() {
     must writes
     within 30 settled pbx-a
 }
-# broken WHAT: the device has failed, and its unit has ended
+# broken WHAT: checks that the device has failed, and that its unit has ended
 broken() {
     ! writes || fail "$1: the device takes writes"
     within 10 is_inactive
@@ -88,7 +88,7 @@ must writes
 journalctl -b -u repld@pbx | grep -q 'stays attached' || within 10 eval 'journalctl -b | grep -q "stays attached"'
 say "ExecStopPost= leaves the device alone while a restart goes on"
 
-# The same, but it never works.
+# Repeat that with a new program that also fails when systemd starts it.
 install /usr/sbin/real/repld /usr/sbin/repld
 must umount /srv/pbx
 must systemctl restart repld@pbx
@@ -109,7 +109,8 @@ must replctl demote --force
 must systemd-run -q -u caller -p RequiresMountsFor=/srv/pbx -p TimeoutStopSec=infinity \
     dd if=/dev/zero of=/srv/pbx/file bs=4k count=1 conv=fsync
 within 10 eval 'ps -o stat= -p "$(main_pid caller)" | grep -q D'
-# This script is stopped last, and the program has no time-out.
+# systemd stops this script last, and the hanging program has no stop timeout. So SIGTERM arrives
+# only if the holder has failed the device.
 passed() {
     journalctl -b -u $unit | grep -q 'the host is shutting down' || fail "the holder has not failed the device"
     say "a shutdown fails the device that it waits for"

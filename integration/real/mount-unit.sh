@@ -1,6 +1,6 @@
 #!/bin/bash
-# The holder as replicator-attach@.service, beside repld@.service with the ExecStopPost= line of the guides, under systemd as PID 1 in a
-# User-mode Linux guest.
+# Tests the holder as replicator-attach@.service, together with repld@.service and the guides'
+# ExecStopPost= line. Runs under systemd in a User-mode Linux guest.
 . "$(dirname "$0")/lib.sh"
 . "$(dirname "$0")/guest.sh"
 need_root

@@ -1,6 +1,7 @@
 #!/bin/bash
-# Mounts that survive their server, with the kernel's NBD client in a User-mode Linux guest: a syncing writer on ext4 and PostgreSQL
-# on XFS go through ten losses of the server and one of the holder, and both file systems grow while they are mounted. Prints the pauses.
+# Tests that mounts survive the loss of their server, with the kernel's NBD client in a User-mode
+# Linux guest. A syncing writer on ext4 and PostgreSQL on XFS go through ten losses of the server
+# and one of the holder. The two file systems also grow while mounted. Prints the pauses.
 . "$(dirname "$0")/lib.sh"
 . "$(dirname "$0")/guest.sh"
 need_root
@@ -9,11 +10,11 @@ need nbd-client mkfs.ext4 resize2fs mkfs.xfs xfs_growfs xfs_repair ip setpriv "$
 need_guest
 scratch
 
-# The guest would take many times as long for this.
+# Run initdb here, because the guest would take many times as long.
 install -d -o postgres "$T/database"
 (cd / && setpriv --reuid postgres --regid postgres --clear-groups "$postgres/initdb" --no-sync --data-checksums --wal-segsize 1 "$T/database") \
     > "$T/initdb.log" 2>&1 || die "initdb"
-rm -r "$T/database/base/"{1,4} # the templates
+rm -r "$T/database/base/"{1,4} # the template databases are not needed
 share_nodes
 tar -C "$T" -cf "$T/share/database.tar" database
 boot mount 768M "$here/mount-guest.sh" "ubda=$T/disk" "POSTGRES=$postgres"

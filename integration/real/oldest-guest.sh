@@ -45,11 +45,11 @@ kill9() {
     kill -KILL "${pid[$1]}"
     wait "${pid[$1]}" 2> /dev/null
 }
-# answers NODE: whether it does; its status is in /run/status then, on one line
+# answers NODE: whether the node answers. Its status is then in /run/status, on one line.
 answers() {
     ctl "$1" status --json > /run/answer 2> /dev/null && tr -d ' \n' < /run/answer > /run/status
 }
-# shown TEXT: how often the status says so
+# shown TEXT: prints how often the text occurs in /run/status
 shown() { grep -oF "$1" /run/status | wc -l; }
 # settled PRIMARY: whether both peers are up to date
 settled() {
@@ -57,7 +57,7 @@ settled() {
     [ "$(shown '"connection":"Connected"')" = 2 ] && [ "$(shown '"behind_bytes":0,')" = 2 ] &&
         [ "$(shown '"disk_state":"UpToDate"')" = 3 ]
 }
-applied() { # NODE: whether its store has what is committed
+applied() { # NODE: whether its store has every committed record
     answers "$1" && grep -qE '"committed":([0-9]+),.*"applied":\1[,}]' /run/status
 }
 # attach NODE DEVICE OPTION...
@@ -66,13 +66,13 @@ attach() {
     shift 2
     must nbd-client -unix "/run/$node/nbd.sock" -N db -b 4096 "$@" "$device"
 }
-# agent NODE DEVICE ACTION: what Pacemaker does with ocf:replicator:nbd
+# agent NODE DEVICE ACTION: calls ocf:replicator:nbd as Pacemaker does
 agent() {
     env OCF_ROOT=/usr/lib/ocf OCF_RESOURCE_INSTANCE=disk OCF_RESOURCE_TYPE=nbd HA_RSCTMP=/run/resource-agents \
         OCF_RESKEY_volume=db OCF_RESKEY_device="$2" OCF_RESKEY_socket="/run/$1/nbd.sock" OCF_RESKEY_replctl=$share/replctl \
         $share/nbd "$3" >> "$disk/agent.log" 2>&1
 }
-# file NAME SIZE COUNT: writes a file, durably, and notes its checksum
+# file NAME SIZE COUNT: writes and syncs a file, and records its checksum
 file() {
     must dd if=/dev/urandom of="/mnt/fs/$1" bs="$2" count="$3" conv=fsync status=none
     (cd /mnt/fs && sha256sum "$1") >> $share/sums
@@ -89,7 +89,7 @@ grep -q 'io_uring uses SINGLE_ISSUER' $disk/pbx-a.log || fail "the ring is not t
 say "three repld on Linux $(uname -r), $(sed -n 's/.*\(io_uring works.*\)/\1/p' $disk/pbx-a.log)"
 
 attach pbx-a /dev/nbd0 -C 2
-# No tables are left to a thread of the kernel, whose writes would be under way on a device that dies.
+# Disable lazy initialization, whose kernel thread would still be writing when the device dies.
 must mkfs.ext4 -q -F -E lazy_itable_init=0,lazy_journal_init=0 /dev/nbd0
 must mount /dev/nbd0 /mnt/fs
 file first 1M 24
@@ -120,7 +120,7 @@ file third 4K 500
 start pbx-a
 within 30 settled pbx-b
 kill9 pbx-b
-# Still mounted, and the server is gone: it stops all the same.
+# The agent's stop must succeed although the device is mounted and its server is dead.
 must agent pbx-b /dev/nbd1 stop
 agent pbx-b /dev/nbd1 monitor
 [ $? = 7 ] || fail "the agent did not take /dev/nbd1 away"
@@ -128,7 +128,7 @@ ctl pbx-c attach --timeout 0 db /dev/nbd1 2> /run/attach && fail "it is attached
 grep -q 'detached by force.* /mnt/fs' /run/attach || fail "attach: $(cat /run/attach)"
 umount -l /mnt/fs
 must ctl pbx-c promote
-# The verbs do the same, with the kernel's client.
+# Repeat that with replctl attach and detach, on the kernel's client.
 must ctl pbx-c attach db /dev/nbd2
 must ctl pbx-c attach --check db /dev/nbd2
 must mount /dev/nbd2 /mnt/fs

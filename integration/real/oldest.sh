@@ -1,6 +1,6 @@
 #!/bin/bash
-# All of it on the oldest kernel that is supported: three repld, the stock nbd-client and nbd.ko in one
-# User-mode Linux guest, with a disk of its own; two failovers with a mounted file system.
+# Runs the whole stack on the oldest supported kernel: three nodes, the stock nbd-client and nbd.ko,
+# in one User-mode Linux guest with its own disk. Two failovers happen under a mounted file system.
 . "$(dirname "$0")/lib.sh"
 . "$(dirname "$0")/guest.sh"
 need_root
@@ -16,7 +16,7 @@ cp "$bin/repld" "$bin/replctl" "$here/../../tools/ocf/nbd" "$T/share/"
 boot oldest 640M "$here/oldest-guest.sh" "ubda=$T/disk"
 until_halted 1200
 
-# What the guest left behind, looked at from outside.
+# Check the guest's disk from the host.
 for n in "${names[@]}"; do
     debugfs -R "dump $n/data/db.img $T/$n.img" "$T/disk" 2> /dev/null
     cmp "$T/pbx-a.img" "$T/$n.img" || die "the stores of pbx-a and $n differ"

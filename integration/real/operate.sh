@@ -8,7 +8,8 @@ need e2fsck resize2fs
 # edit_configs SED-SCRIPT: changes the config on all hosts
 edit_configs() { sed -i "$1" "$T"/pbx-?/etc/replicator/pbx.toml; }
 has_file() { on "$1" "grep -x old /srv/pbx/file"; }
-# service_report HOST EXPRESSION: evaluates a Python expression on the latest report of auto-failover
+# service_report HOST EXPRESSION: evaluates a Python expression on the latest report of
+# auto-failover
 service_report() {
     /usr/bin/python3 -c '
 import json, socket, sys
@@ -60,7 +61,7 @@ edit_configs '/^\[\[volume\]\]/ { N; /recordings/ { N; d } }'
 
 follow operate "Grow a volume"
 edit_configs 's/"256MiB"/"512MiB"/'
-# These hosts use nbdfuse, which gets the new size only when it is attached again.
+# The test's hosts use nbdfuse, which gets the new size only when it is attached again.
 disk=$T/pbx-a/disk0
 on pbx-a "umount /srv/pbx && replctl detach $disk && replctl attach data $disk && e2fsck -fp $disk && resize2fs $disk && mount $disk /srv/pbx"
 on pbx-a "test \$(df --output=size -m /srv/pbx | tail -n 1) -gt 400"

@@ -1,9 +1,12 @@
 #!/bin/bash
-# The package, made of the programs that are there, on a bare Debian in a directory: installing starts and enables nothing, the demo runs, a node
-# that serves goes on through an upgrade and a purge, and its data is still there.
+# Tests the Debian package of the built programs, on a minimal Debian in a directory. Installing
+# must start and enable nothing, and the demo must run. A serving node must survive an upgrade and a
+# purge, and keep its data.
 #
-#   integration/real/package.sh                   on this machine's Debian; where that can not be loaded, on a copy of its system
-#   SUITE=trixie integration/real/package.sh      on another one, and also: lintian has nothing to say, and the .rpm is built
+#   integration/real/package.sh                on this machine's Debian release; uses a copy of
+#                                              this system if the release cannot be downloaded
+#   SUITE=trixie integration/real/package.sh   on that release; also runs lintian and builds the
+#                                              .rpm
 . "$(dirname "$0")/lib.sh"
 need_root
 need dh unshare nbdcopy mmdebstrap
@@ -20,22 +23,22 @@ debian=$!
 copy_of_this_system() {
     command -v apt > /dev/null || skip "this is no Debian"
     rm -rf "$root"
-    # Only what changes takes room, and none on a disk.
+    # An overlay keeps only the changed files, in memory.
     mkdir "$root" "$T/changes"
     mount -t tmpfs tmpfs "$T/changes" && at_end "umount '$T/changes'" && mkdir "$T/changes/"{new,work}
     mount -t overlay -o "lowerdir=/,upperdir=$T/changes/new,workdir=$T/changes/work" overlay "$root" 2> /dev/null || skip "no overlay file system"
     at_end "umount '$root'"
     cp -a /dev/{null,zero,random,urandom} "$root/dev/"
-    # Stores want a disk.
+    # The stores need a real disk.
     mkdir -p "$T/data" "$root/var/lib/replicator"
     mount --bind "$T/data" "$root/var/lib/replicator" && at_end "umount '$root/var/lib/replicator'"
-    # Nobody looks for manuals there.
+    # Skip the update of the manual index, which the test does not use.
     rm -f "$root/var/lib/man-db/auto-update"
 }
 
 kinds=(deb)
 [ -z "${SUITE:-}" ] || kinds+=(rpm)
-# Half of the time would go into small packages.
+# Compression would take half of the build time.
 DPKG_DEB_COMPRESSOR_LEVEL=0 CARGO_TARGET_DIR=$T REPLICATOR_PROGRAMS=$bin "$here/../../tools/package.sh" "${kinds[@]}" > "$T/package.log" 2>&1 || die "tools/package.sh"
 packages=$T/packages
 deb=$(echo "$packages"/replicator_*.deb)
@@ -53,20 +56,20 @@ else
     copy_of_this_system
 fi
 
-# What runs there has a /proc, and shares network and process ids with this host.
+# Commands inside get their own /proc, and share the network and process ids with this host.
 inside=(unshare --mount-proc --root="$root" env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin HOME=/root LC_ALL=C DEBIAN_FRONTEND=noninteractive)
-# It looks as if systemd ran, and what it is told is written down.
+# Pretend that systemd is running, and log every systemctl call.
 mkdir -p "$root/run/systemd/system"
 printf '#!/bin/sh\necho "$*" >> /run/told\n' > "$root/usr/bin/systemctl"
 chmod 755 "$root/usr/bin/systemctl"
 enabled() { find "$root"/etc/systemd "$root"/etc/rc?.d -type l 2> /dev/null; }
 enabled > "$T/enabled"
-# nothing_started WHEN
+# nothing_started WHEN: checks that the package has enabled and started no unit
 nothing_started() {
     enabled | cmp -s - "$T/enabled" || die "$1 enabled something: $(enabled | diff - "$T/enabled")"
     [ "$(sort -u "$root/run/told")" = daemon-reload ] || die "$1 told systemd: $(cat "$root/run/told")"
 }
-# dpkg ARGUMENT...: on that Debian
+# dpkg ARGUMENT...: runs dpkg inside the test's Debian
 dpkg() { "${inside[@]}" dpkg "$@" > "$T/dpkg.log" 2>&1 || die "dpkg $*: $(cat "$T/dpkg.log")"; }
 
 cp "$deb" "$root/first.deb"
@@ -76,7 +79,7 @@ say "installed, and nothing was started or enabled"
 "${inside[@]}" replctl demo --json > "$T/demo.log" 2>&1 || die "replctl demo"
 say "the demo runs there"
 
-# The example of the package, with one node of its three.
+# Use the package's example config, reduced to one of its three nodes.
 awk 'BEGIN { RS = ""; ORS = "\n\n" } !/"pbx-[bc]"/' "$root/etc/replicator/example.toml" |
     sed "s/10.0.0.1:7789/127.0.0.1:$(free_ports 1)/; /^nbd_listen/d; s/\"[0-9]*GiB\"/\"64MiB\"/" > "$root/etc/replicator/pbx.toml"
 there() { "${inside[@]}" replctl --node pbx-a "$@"; }
@@ -89,13 +92,13 @@ there promote || die "promote"
 export="nbd+unix:///data?socket=$root/run/replicator/pbx/nbd.sock"
 head -c 64M /dev/urandom > "$T/image"
 nbdcopy "$T/image" "$export" || die "nbdcopy"
-# goes_on WHEN: whether the same process has the same data
+# goes_on WHEN: checks that the original repld process still serves the same data
 goes_on() {
     [ "$(readlink "/proc/${node_pid[pbx-a]}/exe")" = "$root/usr/sbin/repld (deleted)" ] || die "$1: not the repld of before"
     nbdcopy "$export" - | cmp - "$T/image" || die "$1: repld serves something else"
 }
 
-# The next version is the same with another number.
+# The upgrade is the same package with a higher version number.
 dpkg-deb --raw-extract "$deb" "$T/next"
 sed -i 's/^Version: .*/Version: 99-1/' "$T/next/DEBIAN/control"
 dpkg-deb -Znone --build "$T/next" "$root/next.deb" > /dev/null || die "dpkg-deb"

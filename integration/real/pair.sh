@@ -1,7 +1,8 @@
 #!/bin/bash
 # shellcheck disable=SC2034,SC2154 # the sourced files use and set variables
-# Two hosts under Pacemaker, in namespaces. The stand-in for VitalPBX leaves DRBD with "replctl drbd switch". It then gets
-# the QDevice and the fencing of the manual, and loses the link between its hosts, its witness, and its active host.
+# Runs two hosts under Pacemaker, in namespaces. The stand-in for VitalPBX leaves DRBD with "replctl
+# drbd switch", and gets the manual's QDevice and fencing. The cluster then loses the link between
+# its hosts, its witness, and its active host.
 . "$(dirname "$0")/lib.sh"
 for part in cluster-page cluster-hosts cluster-install stand-ins steps; do
     # shellcheck source=/dev/null
@@ -16,7 +17,7 @@ names=(pbx-a pbx-b) pgbin=/nonexistent config=$T/pbx.toml
 network
 make_freezers
 
-# The third machine is the switch's namespace.
+# The switch's namespace acts as the third machine.
 outside ip address add 10.0.0.3/24 dev br0
 start_witness() {
     ip netns exec "$switch" "$bin/repl-witness" --dir "$T/witness" serve >> "$T/witness.log" 2>&1 &
@@ -53,7 +54,8 @@ chmod 755 "$T/usr/lib/ocf/resource.d/linbit/drbd"
 names+=(pbx-w)
 configure_corosync
 unset 'names[2]'
-# The guide's config with its QDevice, and without its third node. The QDevice has no certificates here.
+# Use the guide's config with its QDevice, and without its third node. The QDevice has no
+# certificates here.
 /usr/bin/python3 - "$T/corosync.conf" "$(block conf qdevice | sed 's|/dev/nbd0|/run/host/disk|; s|203.0.113.5|10.0.0.3\n      tls: off|')" << 'END'
 import pathlib, re, sys
 path = pathlib.Path(sys.argv[1])
@@ -74,14 +76,15 @@ done
 made "$T/cib.xml" "$T/cluster.crm"
 join_cluster "$T/cib.xml"
 
-# typed HOST COMMANDS: as the operator types them, where repld is started by the host
+# typed HOST COMMANDS: runs an operator's commands. A direct start of repld becomes a systemctl
+# call, because the host already runs it.
 typed() {
     on "$1" env PATH="$T/drbd:$PATH" bash -exc "${2//repld --config*&/systemctl enable --now repld@pbx}" >> "$T/typed.log" 2>&1 || die "on $1: $2"
 }
 runs_on() { revive && on "$1" crm_resource --resource asterisk --locate 2> /dev/null | grep -q "running on: $1"; }
 is_healthy() { revive && on "$1" replctl status --all 2> /dev/null | grep -q '^pbx is ok' && [ "$(on "$1" crm_node --partition 2> /dev/null | wc -w)" = 2 ]; }
 calls=0
-# calls HOST: the file system there has every earlier record, and takes another
+# calls HOST: checks that the host's file system has every earlier record, then appends another
 calls() {
     on "$1" timeout 60 sh -c "touch /srv/pbx/calls && seq $calls | cmp - /srv/pbx/calls && echo $((calls + 1)) >> /srv/pbx/calls && sync -f /srv/pbx" ||
         die "the file system on $1"

@@ -1,13 +1,14 @@
 # shellcheck shell=bash disable=SC2034,SC2154
-# Pacemaker as docs/guides/pacemaker.md and docs/guides/pbx.md have it, for pbx.sh. Beside the phone system it runs a promotable resource that does nothing, with an
-# address of its own, on the same hosts: what that takes is the cluster manager's. To be sourced after cluster-faults.sh.
+# The Pacemaker setup of docs/guides/pacemaker.md and docs/guides/pbx.md, for pbx.sh. The same hosts
+# also run a no-op promotable resource with its own address. Its failover time shows Pacemaker's
+# share of an outage. Source this file after cluster-faults.sh.
 
 dummy_vip=192.168.1.101
 
-# pacemaker_joins: configured, and started on all hosts
+# pacemaker_joins: configures Pacemaker, and starts it on all hosts
 pacemaker_joins() {
     {
-        # Without what the phone system replaces, each with the lines that go on with it.
+        # Drop the resources that the phone system replaces, with their continuation lines.
         block crm | awk '/^(primitive (db|source|pbx) |group g_pbx )/ { off = 1 } !off { print } !/\\$/ { off = 0 }'
         said crm pbx
         cat << END
@@ -24,7 +25,8 @@ END
     join_cluster "$T/cib.xml"
 }
 
-# beside_dummy KILLED: when a volume can be written, and when that address answers, on the hosts that are left
+# beside_dummy KILLED: starts two probes, which measure the time from KILLED until a volume is
+# writable and until the no-op resource's address answers
 beside_dummy() {
     local n sockets=()
     for n in "${names[@]}"; do

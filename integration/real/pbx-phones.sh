@@ -1,34 +1,36 @@
 # shellcheck shell=bash disable=SC2154
-# The phones of pbx.sh, outside of its hosts: two that talk, and others that register all the time. What they saw, and what the system has of
-# them, is compared after a loss. To be sourced after cluster-hosts.sh.
+# The phones of pbx.sh, which run outside its hosts. Two phones hold a call, and others register
+# continuously. After a loss, their traces are compared with the phone system's data. Source this
+# file after cluster-hosts.sh.
 
-# What was wrong after the last loss, each thing on a line.
+# The problems found after the last loss, one in each element.
 wrong=()
 wrong() { wrong+=("$1"); say "WRONG: $1"; }
 
-# phone SCENARIO LOG OPTION...: replaces the shell that calls it. LOG.txt in $round has what was sent and received, with the time.
+# phone SCENARIO LOG OPTION...: replaces the calling shell with SIPp. $round/LOG.txt lists each sent
+# and received message, with its time.
 phone() {
     cd "$round" && exec ip netns exec "$switch" sipp "$vip" -sf "$here/pbx/$1.xml" -i $phones.254 -nostdin -max_retrans 20 \
         -trace_err -error_file "$2.err" -trace_shortmsg -shortmessage_file "$2.txt" "${@:3}" > "$2.log" 2>&1
 }
-# accounts NAME...: the lines of a file of them, for phones that register
+# accounts NAME...: prints a SIPp injection file with these accounts
 accounts() {
     local name
     echo SEQUENTIAL
     for name; do echo "$name;[authentication username=$name password=secret]"; done
 }
-# answered LOG METHOD COUNT [SINCE]: whether so many requests got a 200
+# answered LOG METHOD COUNT [SINCE]: whether at least COUNT requests got a 200
 answered() {
     awk -F'\t' -v m="$2" -v c="$3" -v t="${4:-0}" '$4 == "R" && $3 > t && $6 ~ m && $7 ~ / 200 / { n++ } END { exit n < c }' "$round/$1.txt" 2> /dev/null
 }
 
 sql() { on "$active" setpriv --reuid kamailio --regid kamailio --clear-groups "$pgbin/psql" -h /run/postgresql -v ON_ERROR_STOP=1 -AtF ' ' kamailio "$@"; }
 
-# pick_up NAME: a call begins, and others register, all with accounts of this round
+# pick_up NAME: creates this round's accounts, starts a call, and starts the registering phones
 pick_up() {
     round=$T/$1
     mkdir "$round"
-    # What the caller says is the number of each 20 ms.
+    # Each 20 ms of the caller's audio contains its own sequence number.
     /usr/bin/python3 -c 'for i in range(3000): print(end=f"{i:06} " * 22 + f"{i:06}")' > "$round/speech.ulaw"
     sql -q << END || die "no accounts for the phones"
 insert into subscriber (username, domain, ha1)
@@ -36,7 +38,7 @@ insert into subscriber (username, domain, ha1)
     from (select 'caller1' union select 'callee1' union select '$1-' || n from generate_series(1, 4000) n) as names(name)
     on conflict do nothing;
 END
-    # They have been there for long.
+    # Real accounts are old, so a checkpoint keeps these out of the recovery after the loss.
     on "$active" setpriv --reuid postgres --regid postgres --clear-groups "$pgbin/psql" -q -h /run/postgresql -c checkpoint postgres || die "no checkpoint"
     accounts callee1 > "$round/callee.csv"
     # shellcheck disable=SC2046 # one word each
@@ -51,16 +53,17 @@ END
     wait_for 10 "the call is up" answered caller INVITE 3
     wait_for 10 "phones register" answered phones REGISTER 50
     call=$(awk -F'	' '{ print $5; exit }' "$round/caller.txt")
-    # All of this is on the disk once it is synced.
+    # Copy the recordings before the sync, so that everything in the copy is durable.
     on "$active" tar -C /srv/recordings/pcaps -c . | tar -C "$round" --one-top-level=synced -x
     on "$active" sync -f /srv/recordings
 }
 
-# compare_after KILLED: how the call went on on $active, and what that has of before
+# compare_after KILLED: checks that the call continues on $active, and that its registrations, call
+# record and recordings have survived
 compare_after() {
     local i lost count record name file before heard
     on "$active" kamcmd -s unix:/run/pbx/kamailio dlg.list | grep -q "call-id: $call" || wrong "calls: $active does not know the call"
-    # Without a BYE the other one waits for ever.
+    # If the caller fails, it sends no BYE, and the callee would wait forever.
     wait "$caller" || { wrong "calls: the call failed for the caller"; kill "$callee"; }
     wait "$callee" || wrong "calls: the call failed for the callee"
     kill -USR1 "$registering"
@@ -71,7 +74,7 @@ compare_after() {
     lost=$(comm -23 "$round/answered" <(sql -c 'select username from location' | sort -u) | wc -l)
     if [ "$lost" != 0 ]; then wrong "registrations: $lost of $count that were answered are lost"; else say "all $count registrations that were answered are there"; fi
 
-    # It is written when the call is over, a moment after the phones know that.
+    # The call record is written shortly after the phones see the call end.
     for ((i = 0; i < 100; i++)); do
         record=$(sql -c "select caller, callee, duration from acc_cdrs where callid = '$call'")
         [ -z "$record" ] || break
@@ -83,14 +86,14 @@ compare_after() {
     esac
 
     on "$active" tar -C /srv/recordings/pcaps -c . | tar -C "$round" --one-top-level=recorded -x
-    # Of earlier calls nothing may have changed.
+    # Everything that was recorded before the last sync must be unchanged.
     for file in "$round"/synced/*.pcap; do
         name=${file##*/} name=${name%.pcap}
         before=$(printf '%s\n' "$round/recorded/$name".until-*.pcap | tail -n 1)
         [ -e "$before" ] || before=$round/recorded/$name.pcap
         cmp -s -n "$(stat -c %s "$file")" "$file" "$before" || wrong "recordings: $name is not what it was at the last sync"
     done
-    # Audio and its recording went on, where only the SIP server died.
+    # If only the SIP server died, the audio and its recording were not interrupted.
     [ "$loss" != pbx ] || return 0
     before=$(printf '%s\n' "$round"/recorded/"${call%%@*}"*.until-*.pcap)
     if [ ! -e "$before" ]; then
@@ -102,7 +105,8 @@ compare_after() {
     fi
 }
 
-# softphone NAME PASSWORD: one that knows no address, but the domain, by the records of docs/reference/pbx.md
+# softphone NAME PASSWORD: registers a phone that is given only the domain, and finds the server
+# through the DNS records of docs/reference/pbx.md
 softphone() {
     local dir=$T/softphone
     mkdir -p "$dir"

@@ -17,7 +17,7 @@ mount -t tmpfs -o mode=755 tmpfs /run && ip link set lo up || die "no private /r
 cp -r "$here/../../tools/pbx" "$T/pbx"
 chmod -R a+rX "$T/pbx"
 mkdir "$T/bin"
-# mock NAME SCRIPT
+# mock NAME SCRIPT: replaces a program with a shell script
 mock() { printf '#!/bin/sh\n%s\n' "$2" > "$T/bin/$1" && chmod 755 "$T/bin/$1"; }
 for program in replctl mkfs.ext4 mount umount; do mock $program 'exit 0'; done
 mock arping 'exit 1'

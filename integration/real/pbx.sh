@@ -1,12 +1,17 @@
 #!/bin/bash
-# A phone system on the replicated disk loses its host in the middle of a call and of registrations, and another host goes on with both.
-# Three hosts in namespaces run what tools/pbx has, as docs/guides/pbx.md says; SIPp's phones outside know only the virtual address.
+# Tests the failover of a phone system during a call and during registrations: another host must
+# continue both. Three hosts in namespaces run tools/pbx, as in docs/guides/pbx.md. SIPp phones
+# outside use only the virtual address.
 #
-#   integration/real/pbx.sh                       one loss; then another one with planted faults, which have to be found
-#   integration/real/pbx.sh --plant "NAME..."     one loss with these: registrations calls ports recordings cache
-#   integration/real/pbx.sh --rounds N            N losses, and the medians of how long phones got no answer, and of what it is made of
-#   integration/real/pbx.sh --loss WHAT ...       in place of the power: repld or the SIP server is killed, or the failover is told to stop (stop)
-#   integration/real/pbx.sh --pacemaker ...       with Corosync and Pacemaker in place of `replctl auto-failover`
+#   integration/real/pbx.sh [OPTION...]
+#
+# By default there is one loss, and then another with planted faults that the checks must find.
+#
+#   --plant "NAME..."   one loss with these faults: registrations calls ports recordings cache
+#   --rounds N          N losses; prints the medians of the phones' outage and of its steps
+#   --loss WHAT         instead of a power cut, kills repld (repld) or the SIP server (pbx), or
+#                       stops auto-failover (stop)
+#   --pacemaker         uses Corosync and Pacemaker instead of `replctl auto-failover`
 . "$(dirname "$0")/lib.sh"
 # shellcheck source-path=SCRIPTDIR source=cluster-page.sh
 . "$here/cluster-page.sh"
@@ -47,13 +52,14 @@ pgbin=$(printf '%s\n' /usr/lib/postgresql/*/bin | sort -V | tail -n 1)
 [ -x "$pgbin/postgres" ] || skip "no PostgreSQL server"
 unshare --net --mount --pid --fork true 2> /dev/null || skip "no namespaces of one's own here"
 scratch
-# The database, the SIP server and the recorder are users of their own.
+# The database, the SIP server and the recorder run as their own users, which need access.
 chmod 755 "$T"
 vip=192.168.1.100
 python() { /usr/bin/python3 "$here/pbx.py" "$@"; }
 freezers='' data_hosts=("${names[@]}")
 
-# said LANGUAGE NAME: a block of docs/guides/pbx.md; run_said HOST NAME runs one there
+# said LANGUAGE NAME: prints a block of docs/guides/pbx.md
+# run_said HOST NAME: runs such a block on the host
 said() { page=$(realpath "$here/../../docs/guides/pbx.md") block "$@"; }
 run_said() { said sh "$2" > "$T/$2.sh" && on "$1" sh -ex "$T/$2.sh" > "$T/$2.log" 2>&1 || die "$2, as docs/guides/pbx.md has it"; }
 
@@ -64,26 +70,28 @@ network
         printf '\n[[node]]\nname = "%s"\naddress = "%s.%d:7789"\ndata_dir = "%s/%%n/data"\nrun_dir = "/run/replicator/pbx"\n' \
             "${names[i - 1]}" $net $i "$T"
     done
-    # The volume from install.md. pbx-setup.sh tests the steps that add the rest to a running cluster.
+    # The volume from install.md. pbx-setup.sh tests the steps that add the rest to a running
+    # cluster.
     printf '\n[[volume]]\nname = "data"\nsize = "512MiB"\n\n'
-    # Pacemaker could not tell a service that was started early how it goes on.
+    # No early start under Pacemaker, which cannot signal the promotion to a running service.
     said toml volumes | sed "s/256GiB/128MiB/; ${pacemaker:+/^early = /d}"
     printf '\n[[volume]]\nname = "probe"\nsize = "4MiB"\n\n[journal]\nsize = "128MiB"\n'
-    # All disks are one disk, and it has others to serve.
+    # The disk timeout is long because all nodes share one disk with other tests.
     printf '\n[policy]\nmemory = "96MiB"\ndisk_timeout_ms = 30000\n\n[tls]\ninsecure = true\n'
 } > "$T/pbx.toml"
 lay_out
-# What it would install has to be there.
+# The stand-in for apt-get only checks that the packages are installed.
 printf '#!/bin/sh\nshift && exec dpkg-query -W "$@"\n' > "$T/usr/sbin/apt-get"
 chmod 755 "$T/usr/sbin/apt-get"
-# As an editor of another system saves it.
+# Save the settings as a Windows editor would, with a BOM and CRLF.
 {
     printf '\xef\xbb\xbf'
     { said sh env && printf '%s\n' 'DATA_DEVICE = "/run/host/disk0"' "RECORDINGS_DEVICE='/run/host/disk1'"; } | sed 's/$/\r/'
 } > "$T/etc/replicator/pbx.env"
 configure_corosync
 
-# plant NAME: a mistake that somebody could make with this system. What is started next has it.
+# plant NAME: makes a plausible mistake in the installed phone system. It takes effect at the next
+# start.
 plant() {
     local file script
     case $1 in
@@ -95,7 +103,7 @@ plant() {
         *) echo "pbx.sh: no fault $1 is known" >&2; exit 2 ;;
     esac
     cp "$T/usr/lib/replicator/pbx/$file" "$T/sound"
-    # The same file, which hosts that run have in view.
+    # Overwrite the file in place, so that the running hosts see the change through their overlays.
     sed "$script" "$T/sound" > "$T/usr/lib/replicator/pbx/$file"
     ! cmp -s "$T/usr/lib/replicator/pbx/$file" "$T/sound" || die "there is nothing to plant $1 in"
 }
@@ -117,43 +125,43 @@ else
     for n in "${names[@]}"; do run_said "$n" start; done
 fi
 
-# has_address HOST: of those that are on
+# has_address HOST: whether the host is up and has the virtual address
 has_address() { [ "${state[$1]:-off}" = up ] && on "$1" ip -o address show dev eth1 | grep -qF " $vip/"; }
 serves() {
     for active in "${names[@]}"; do has_address "$active" && return; done
     return 1
 }
-# moved HOST: whether another one serves, and that one does not
+# moved HOST: whether another host serves, and this one does not
 moved() {
     for active in "${names[@]}"; do [ "$active" = "$1" ] || ! has_address "$active" || break; done
     [ "$active" != "$1" ] && has_address "$active" && ! has_address "$1"
 }
-# Whether both others have everything: only then may the next one be lost.
+# Whether both other hosts have caught up. Only then may the next host be lost.
 is_whole() {
     local n
     for n in "${names[@]}"; do [ "$n" = "$active" ] || caught_up "$n" "$active" || return; done
 }
-# stays HOST: a SIP server that dies alone is started again where it was
+# stays HOST: whether the host still serves. A SIP server that dies alone is restarted in place.
 stays() { active=$1 && has_address "$1"; }
 ctl() { on "$1" replctl "${@:2}"; }
 
-# What happened on $active, and when.
+# Prints the failover steps on $active, with their times.
 steps() {
     sort -n <(sed -n 's/ pbx: / /p' "$T/$active"/var/log/{failover,pbx}.log 2> /dev/null) \
         <(awk -v host="$active" '$2 == "fencing" || $2 == "resource" && $4 == host && $3 ~ /:(promote|start)$/ && $3 !~ /dummy/ { print $1, $3 }' "$T"/*/host/alerts | sort -u -k 2)
 }
-# report KILLED: how long no phone got an answer, and what of that each step took, from the loss on
+# report KILLED: prints the time from the loss to the phones' next answer, and each step's share
 report() {
     local silence
     read -ra silence <<< "$(python silence "$round/phones.txt")"
-    # Up to a step, what happened since the last one.
+    # Each step is charged with the time since the previous step.
     awk -v killed="$1" -v answer="${silence[2]}" '
         BEGIN { from = killed; printf "%.3f until the next answer", answer - killed }
         $1 > killed && $1 < answer { printf ", %.3f %s", $1 - from, substr($0, index($0, " ") + 1); from = $1 }
         END { printf ", %.3f answered\n", answer - from }' <(steps) | tee -a "$T/outages"
 }
 
-# What is lost on a host, and how it comes back.
+# The kinds of loss, and the recovery from each.
 lose_power() { power_off "$1"; }
 lose_repld() { on "$1" pkill -KILL -x repld; }
 lose_pbx() { on "$1" pkill -KILL -x kamailio; }
@@ -164,7 +172,8 @@ back_from_pbx() { :; }
 back_from_stop() { :; }
 declare -F "lose_$loss" > /dev/null || { echo "pbx.sh: --loss is power, repld, pbx or stop, not $loss" >&2; exit 2; }
 
-# prepare_anew HOST: what waits there for a failover was started before, and has no fault yet
+# prepare_anew HOST: restarts the host's standby programs, which were started before the faults were
+# planted
 prepare_anew() {
     local before
     wait_for 60 "$1 is prepared" is_prepared "$1" ''
@@ -172,13 +181,14 @@ prepare_anew() {
     on "$1" pkill -KILL -x kamailio
     wait_for 60 "$1 is prepared anew" is_prepared "$1" "$before"
 }
-# is_prepared HOST BEFORE: whether programs wait there, others than BEFORE
+# is_prepared HOST BEFORE: whether standby programs wait on the host, with other pids than BEFORE
 is_prepared() {
     local now
     now=$(on "$1" cat /run/pbx/standby 2> /dev/null) && [ -n "$now" ] && [ "$now" != "$2" ]
 }
 
-# lose_host NAME: in the middle of a call, while phones register; what was wrong afterwards is in $wrong
+# lose_host NAME: causes the loss during a call and registrations, and collects the problems in
+# $wrong
 lose_host() {
     local killed lost
     wait_for 60 "the disk is whole" is_whole
@@ -188,7 +198,7 @@ lose_host() {
     killed=$EPOCHREALTIME lost=$active
     "lose_$loss" "$lost"
     [ -z "$pacemaker" ] || beside_dummy "$killed"
-    # Nothing that the hosts would have to share a processor with before that.
+    # Run no other check before this, because it would take processor time from the failover.
     wait_for 60 "phones register again" answered phones REGISTER 40 "$killed"
     if [ "$loss" = pbx ]; then stays "$lost" || die "$lost does not go on"; else wait_for 30 "another host serves" moved "$lost"; fi
     say "$lost was lost, $active serves; in seconds: $(report "$killed")"
@@ -208,12 +218,13 @@ done
 if [ "$rounds" != 1 ]; then python medians "$T/outages"; fi
 [ -z "$pacemaker" ] && [ ${#planted[@]} = 0 ] && [ "$rounds" = 1 ] || exit 0
 
-# The same with faults that these checks have to find, each of them and nothing else.
+# Repeat the loss with planted faults. The checks must find each of them, and nothing else.
 planted=(registrations recordings)
 for fault in "${planted[@]}"; do plant "$fault"; done
 for n in "${names[@]}"; do [ "$n" = "$active" ] || prepare_anew "$n"; done
 wait_for 60 "the disk is whole" is_whole
-# Another host starts it with them, after one of the other losses: each run has one.
+# Move the service, so that it starts with the faults. SWEEP selects which other kind of loss does
+# that.
 ways=(stop repld) before=$active
 way=${ways[${SWEEP//[!0-9]/0} % 2]}
 "lose_$way" "$before"

@@ -1,6 +1,6 @@
 #!/bin/bash
-# tools/pbx/phones on a real PostgreSQL: one row per phone whatever the phone calls itself, and an
-# error instead of an empty list when the query fails.
+# Tests tools/pbx/phones on a real PostgreSQL. Each phone must be one row, even with control
+# characters in its name. A failed query must be an error, not an empty list.
 #
 #   integration/real/phones.sh
 . "$(dirname "$0")/lib.sh"

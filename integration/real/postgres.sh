@@ -1,6 +1,7 @@
 #!/bin/bash
-# PostgreSQL on ext4 on a volume. Clients commit and note elsewhere what was acknowledged; the Primary's
-# repld dies at a random moment; PostgreSQL starts on the next Primary and has every acknowledged row.
+# Tests PostgreSQL on ext4 on a volume. Clients commit rows, and log each acknowledged one outside
+# the volume. The Primary's repld is killed at a random moment. PostgreSQL must then start on the
+# next Primary with every acknowledged row.
 . "$(dirname "$0")/lib.sh"
 # shellcheck source-path=SCRIPTDIR source=database.sh
 . "$(dirname "$0")/database.sh"
@@ -39,7 +40,7 @@ for round in $(seq "${ROUNDS:-1}"); do
 
     start "$from"
     wait_for 90 "$from has caught up" caught_up "$from" "$to"
-    # The next round kills this one and returns to the first.
+    # Swap the roles for the next round.
     last=$to to=$from from=$last
 done
 

@@ -1,5 +1,6 @@
 #!/bin/bash
-# QEMU's tools: images converted in and out, compared, mapped and benchmarked, and odd requests through qemu-io.
+# Tests QEMU's tools: converts, compares, maps and benchmarks images, and sends unusual requests
+# with qemu-io.
 . "$(dirname "$0")/lib.sh"
 need qemu-img qemu-io
 scratch
@@ -8,14 +9,14 @@ cluster 192MiB db=64MiB recordings=32MiB
 promote pbx-a
 db=$(uri pbx-a db)
 
-# A sparse image with a little data in many places, as a file that knows its holes.
+# Create a sparse image with small extents of data in many places.
 truncate -s 64M "$T/image"
 for at in 0 1 7 4096 4097 9000 16000; do
     head -c $((at % 5 * 30000 + 1000)) /dev/urandom | dd of="$T/image" bs=4096 seek="$at" conv=notrunc status=none
 done
 qemu-img convert -n -W -m 8 -f raw -O raw "$T/image" "$db" || die "qemu-img convert in"
 qemu-img compare -f raw -F raw "$T/image" "$db" > "$T/out.log" || die "qemu-img compare: $(cat "$T/out.log")"
-# Sizes are in the answer as bytes of data, and neither more nor less than what was written is data.
+# The map must cover the image, report only zeroes as zero, and report less than 2 MiB as data.
 qemu-img map --output=json -f raw "$db" | /usr/bin/python3 -c '
 import json, sys
 image, at, data = open(sys.argv[1], "rb").read(), 0, 0
@@ -29,7 +30,7 @@ assert at == len(image) and data < 2 << 20, (at, data)' "$T/image" || die "qemu-
 qemu-img convert -m 8 -W -f raw -O raw "$db" "$T/back" || die "qemu-img convert out"
 cmp "$T/image" "$T/back" || die "what came back differs"
 [ "$(stat -c %b "$T/back")" -lt 16384 ] || die "the copy is not sparse: $(stat -c %b "$T/back") blocks"
-# Through another format and back.
+# Convert to qcow2, which must not store the holes.
 qemu-img convert -f raw -O qcow2 "$db" "$T/back.qcow2" || die "qemu-img convert to qcow2"
 qemu-img compare -f qcow2 -F raw "$T/back.qcow2" "$db" > "$T/out.log" || die "qemu-img compare: $(cat "$T/out.log")"
 [ "$(stat -c %s "$T/back.qcow2")" -lt $((8 << 20)) ] || die "holes were copied to the qcow2 file"

@@ -1,6 +1,7 @@
 #!/bin/bash
-# A client that reconnects by itself: QEMU's storage daemon shows a volume as a file and looks for its server under a
-# name that moves, as an address does. What is written to the file goes on over a failover, without an error.
+# Tests a client that reconnects by itself. QEMU's storage daemon exports a volume as a file, and
+# reaches its server through a symlink that moves like a virtual address. Writes to the file must
+# continue across a failover without an error.
 . "$(dirname "$0")/lib.sh"
 need qemu-storage-daemon nbdcopy fusermount3
 qemu-storage-daemon --help | grep -q fuse || skip "qemu-storage-daemon was built without FUSE"
@@ -18,7 +19,7 @@ at_end "kill $qsd; fusermount3 -u -z '$T/volume'"
 is_there() { [ "$(stat -c %s "$T/volume")" = $((64 << 20)) ]; }
 wait_for 30 "the storage daemon serves" is_there
 : > "$T/written"
-# Each line of the log is a block that was written and is durable.
+# The writer logs each block after it is durable.
 /usr/bin/python3 - "$T/volume" "$T/written" << 'EOF' &
 import os, sys, time
 volume, log = os.open(sys.argv[1], os.O_RDWR), open(sys.argv[2], "w", buffering=1)
@@ -44,7 +45,8 @@ ln -sfn "$(socket pbx-b)" "$T/service"
 wait_for 60 "blocks are written again" enough $((before + 200))
 touch "$T/written.stop"
 wait $writer || die "the writer failed"
-# More than once: a signal that comes just before the daemon's main loop sleeps does not wake it (QEMU 10.0: its handler only sets a flag).
+# Repeat the signal. The handler of QEMU 10.0 only sets a flag, so a signal just before the main
+# loop sleeps does not wake it.
 ended() { kill $qsd 2> /dev/null; ! grep -qs '^State:.[^ZX]' "/proc/$qsd/status"; }
 wait_for 20 "the storage daemon ends" ended
 wait $qsd 2> /dev/null

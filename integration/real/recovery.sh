@@ -76,7 +76,7 @@ serve pbx-c
 on pbx-c "mount $T/pbx-c/disk0 /srv/pbx && grep -x forced /srv/pbx/later"
 has_recording pbx-c
 
-# The same loss with the Primary as the survivor, while a write waits for the majority.
+# Repeat the loss with the Primary as the survivor, while a write waits for the majority.
 for n in "${names[@]}"; do power_off "$n"; done
 for n in "${names[@]}"; do boot "$n"; done
 serve pbx-b
@@ -164,7 +164,7 @@ with_witness() {
     on pbx-a "replctl attach data $T/pbx-a/disk0 && mount $T/pbx-a/disk0 /srv/pbx && test -e /srv/pbx/newest"
     until_healthy pbx-a
 
-    # Both hosts are restored from a backup, and the witness is not.
+    # Restore both hosts from a backup, but not the witness.
     for n in pbx-a pbx-b; do
         power_off $n
         on $n "cp -a --sparse=always /var/lib/replicator/pbx /var/lib/replicator/backup"

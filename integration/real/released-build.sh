@@ -1,13 +1,13 @@
 # shellcheck shell=bash disable=SC2154
-# The programs of a released commit, in $released/ci: RELEASED, or the early 0.1.0 build. To be sourced after lib.sh, by scripts that may
-# run at the same time.
+# Builds the programs of a released commit into $released/ci. RELEASED names the commit; the default
+# is the early 0.1.0 build. Source this file after lib.sh. Several scripts may use it at once.
 
 commit=${RELEASED:-c70ab7e}
 root=$here/../..
 released=$(realpath -m "$bin/../released-$commit")
 
-# Beside today's, and once. Most libraries are taken from there, for which they need the features that they were built with. What is the
-# product's own is not optimized: that is the sooner done.
+# Builds the release once, beside the current build. Most libraries are reused from the current
+# build, so their features must match. The product's own crates are not optimized, to save time.
 build_released() {
     local lock
     need git cargo
@@ -30,7 +30,8 @@ compile_released() {
             -e 's/^getrandom = .*/getrandom = { version = "0.4", features = ["std", "sys_rng"] }/' "$source/Cargo.toml"
         sed -n '/^\[profile\.ci\]/,$p' "$root/Cargo.toml" >> "$source/Cargo.toml"
     fi
-    # What cargo knows of a library before the library: others build meanwhile, and the one is written after the other.
+    # Copy cargo's fingerprints before the libraries. Other builds may be running, and cargo writes
+    # a fingerprint after its library.
     cp -a "$bin/.fingerprint" "$bin/build" "$released/ci"
     find "$bin/deps" -name 'lib*' -exec cp -a -t "$released/ci/deps" {} +
     for crate in replicator nbd-server tools; do plain+=(--config "profile.ci.package.$crate.opt-level=0"); done

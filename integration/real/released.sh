@@ -1,11 +1,16 @@
 #!/bin/bash
-# Nodes of the released version and today's are one cluster, so that hosts are upgraded one after the other while clients write. First all
-# three are, the Primary by moving the service. Then released nodes follow a new Primary, and new ones a released Primary: each way a node is
-# away for longer than the journal reaches back, all copies are compared, a node is fenced, and the Primary is killed. Last `replctl upgrade`
-# ends that for good. Clients write all the time, and have to find everything that they were told is durable.
+# Tests that released and current nodes form one cluster, so that hosts can be upgraded one by one.
+# Clients write throughout, and must find every acknowledged write.
 #
-# With RELEASED=cc2b0b3 the old nodes run the final 0.1.0 build, and all connections are encrypted. That build has feature level 1, so
-# the resource has no write leases and no restart in place until `replctl upgrade` shuts it out.
+# 1. All three nodes are upgraded, the Primary after moving the service.
+# 2. Released nodes follow a new Primary, and then new nodes follow a released one. Each time, a
+#    node misses more data than the journal holds, all copies are verified, a node is fenced, and
+#    the Primary is killed.
+# 3. `replctl upgrade` permanently excludes the released version.
+#
+# With RELEASED=cc2b0b3 the old nodes run the final 0.1.0 build, and all connections are encrypted.
+# That build has feature level 1, so the resource has no write leases and no restart in place until
+# `replctl upgrade` shuts it out.
 . "$(dirname "$0")/lib.sh"
 /usr/bin/python3 -c 'import nbd' 2> /dev/null || skip "no python3-libnbd"
 scratch
@@ -16,14 +21,14 @@ build_released
 is_early_build() { [ "$commit" = c70ab7e ]; }
 is_early_build || ENCRYPTED=1
 
-# by VERSION COMMAND...: by the programs of that version, "old" or "new"
+# by VERSION COMMAND...: runs the command with the programs of that version, "old" or "new"
 by() {
     local bin=$bin
     [ "$1" = new ] || bin=$released/ci
     "${@:2}"
 }
 
-# --- Clients, each of which ends with an error if it misses something.
+# --- Clients. Each one exits with an error if an acknowledged write is missing.
 
 clients=()
 begin_load() {
@@ -46,13 +51,13 @@ more_than() {
     for client in "${clients[@]}"; do kill -0 "$client" 2> /dev/null || die "a client has failed"; done
     [ "$(written)" -gt "$1" ]
 }
-# goes_on WHAT [BLOCKS]: until so many blocks of 4 KiB are durable since
+# goes_on WHAT [BLOCKS]: waits until that many more 4 KiB blocks are durable
 goes_on() { wait_for 60 "$1: clients get answers" more_than $(($(written) + ${2:-200})); }
 
 # --- Hosts.
 
 primary=pbx-a
-# up_to_date NODE: as the Primary sees it, whatever is on its way there
+# up_to_date NODE: whether the Primary sees the node as up to date. Writes may still be in flight.
 up_to_date() {
     ctl "$primary" status --json 2> /dev/null | /usr/bin/python3 -c '
 import json, sys
@@ -61,7 +66,7 @@ sys.exit(not (peer["replication"] == "Established" and peer["disk_state"] == "Up
 }
 has_everything() { wait_for 60 "$1 is up to date" up_to_date "$1"; }
 
-# install VERSION NODE: as on a host, whose node is stopped and started for it
+# install VERSION NODE: restarts the node with that version
 install() {
     kill -TERM "${node_pid[$2]}"
     wait "${node_pid[$2]}" || die "$2 did not stop cleanly"
@@ -69,14 +74,14 @@ install() {
     has_everything "$2"
     goes_on "$2 has the $1 version"
 }
-# move NODE: the service moves there
+# move NODE: moves the service to the node
 move() {
     ctl "$primary" demote --force || die "demote of $primary"
     primary=$1
     promote "$1"
     goes_on "the service has moved to $1"
 }
-# fail_over NODE: it takes over from a Primary that is killed
+# fail_over NODE: kills the Primary, and promotes the node
 fail_over() {
     kill9 "$primary"
     primary=$1
@@ -91,7 +96,8 @@ more_resyncs() { [ "$(resyncs "$1")" -gt "$2" ]; }
 all_ok() { ctl "$1" status --all | grep -q "^pbx is ok"; }
 encrypts() { ctl "$1" status | grep -q "all connections are encrypted"; }
 
-# follows VERSION: pbx-c, which was killed, comes back with it, under a Primary of the other one
+# follows VERSION: kills pbx-c, and restarts it with that version under a Primary of the other
+# version
 follows() {
     local before n tools
     before=$(resyncs pbx-c)
@@ -100,7 +106,7 @@ follows() {
     by "$1" start pbx-c
     has_everything pbx-c
     wait_for 30 "pbx-c was past the journal" more_resyncs pbx-c "$before"
-    # Each node is asked by the programs of both versions.
+    # Query each node with the tools of both versions.
     for n in "${names[@]}"; do
         for tools in old new; do
             by $tools ctl "$n" status > "$T/said" 2>&1 || die "status of $n by the $tools replctl: $(cat "$T/said")"
@@ -128,7 +134,7 @@ sys.stdout.write(admin.makefile().readline())' "$T/$primary/run/admin.sock" "$1"
 take_lease() { ask '{"verb":"take-lease","volume":"db","take_over":false,"timeout_ms":60000}'; }
 has_restarted() { ask '{"verb":"await-restart"}' 2> /dev/null | grep -q '"is_primary":true'; }
 
-# refuses_upgrade NODE...: since these have the released version
+# refuses_upgrade NODE...: checks that the upgrade is refused, and names these nodes as too old
 refuses_upgrade() {
     local n
     # The final 0.1.0 build allows one step, to its own level.

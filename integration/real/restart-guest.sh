@@ -7,13 +7,14 @@ hosts=(pbx-a pbx-b pbx-c)
 pgbin=$(printf '%s\n' /usr/lib/postgresql/*/bin | sort -V | tail -n 1)
 rows=/run/rows
 
-# install_hosts CONFIG: the older package and a running repld on each host, with more of the config
+# install_hosts CONFIG: installs the older package and starts repld on each host. CONFIG is appended
+# to the config.
 install_hosts() {
     local n
     start_hosts
     mkdir /mnt/machine
     must mount -t hostfs -o ro,/etc none /mnt/machine
-    # PostgreSQL and the resource agents need these.
+    # PostgreSQL and the resource agents need these parts of /etc.
     must tar -C /mnt/machine -cf $share/etc.tar alternatives pam.d security login.defs
     for n in "${hosts[@]}"; do
         run "$n" "tar -C /etc -xf $share/etc.tar && dpkg -i $share/old.deb"
@@ -85,11 +86,11 @@ update_hosts() {
     is pbx-a '(s["role"], s["epoch"])' "('Primary', $((epoch + 1)))" || fail "there was another promotion"
     no_errors
 }
-# longest ROW: the longest commit after that many rows
+# longest ROW: prints the duration of the longest commit after that row
 longest() { tail -n "+$(($1 + 1))" $rows | cut -d' ' -f2 | sort -n | tail -n 1; }
 
-# begin_stuck_restart OPTION...: runs replctl restart in the background, as $restart, and returns when
-# the new program is stuck. That program passes the checks, but then waits for `release`.
+# begin_stuck_restart OPTION...: runs replctl restart in the background, as $restart, and returns
+# when the new program is stuck. That program passes the checks, but then waits for `release`.
 begin_stuck_restart() {
     rm -f /run/replicator/{stuck,release}
     must mv /usr/sbin/repld /usr/sbin/repld.real
@@ -130,7 +131,8 @@ survives_crash() {
 }
 
 is_released() { ! grep -q " /srv/pbx " /proc/mounts && ! pgrep -x postgres > /dev/null; }
-# stops_and_returns WHAT: the service has to stop although its disk is gone. `release` ends that state.
+# stops_and_returns WHAT: the service must stop although its disk is gone, and start again with all
+# rows once repld is back
 stops_and_returns() {
     within 60 is_released
     wait "$client" && fail "the client has not noticed the stop"

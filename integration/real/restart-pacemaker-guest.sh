@@ -2,7 +2,7 @@
 # The part of restart-guest.sh for Pacemaker.
 
 cluster() { crm_mon -1 --output-as=xml 2> /dev/null | xmllint --xpath "$1" - 2> /dev/null; }
-# A look at the cluster takes processor time from it.
+# Poll slowly, because crm_mon takes processor time from the cluster.
 is_whole() {
     sleep 2
     [ "$(cluster 'concat(count(//resource[@id="repl" and @role="Unpromoted"]), " ", //resource[@id="pbx" and @role="Started"]/node/@name)')" = "2 pbx-a" ]
@@ -15,7 +15,7 @@ is_undisturbed() {
 }
 
 [ "$boot" = 1 ] || fail "pbx-a was reset"
-# A reset would erase these logs.
+# Copy the logs to the share continuously, because a reset would erase them.
 journalctl --follow --lines=all > "$share/journal-followed.log" &
 tail -F /var/log/pacemaker/pacemaker.log > "$share/pacemaker.log" 2> /dev/null &
 

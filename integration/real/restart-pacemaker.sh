@@ -1,3 +1,3 @@
 #!/bin/bash
-# restart.sh under Pacemaker, as a part of its own for integration/test.sh.
+# Runs restart.sh under Pacemaker, as a separate part of integration/test.sh.
 exec "$(dirname "$0")/restart.sh" --pacemaker

@@ -40,9 +40,10 @@ if [ $manager = auto-failover ]; then
 else
     block conf > "$share/corosync.conf"
     corosync-keygen -l -k "$share/authkey" > "$T/keygen.log" || die "no key for Corosync"
-    # The guest has no D-Bus, which Pacemaker needs for a systemd unit. crm takes long there, so it
-    # runs here, with the package's agents. IPsrcaddr cannot stop on an interface with two networks.
-    # Three hosts on one emulated processor need longer time-outs, and fewer monitors of the services.
+    # Adapt the guide's configuration. Dummy replaces the systemd unit, for which Pacemaker needs
+    # D-Bus, and IPsrcaddr, which cannot stop on an interface with two networks. Three hosts on one
+    # emulated processor need longer timeouts and fewer monitors. crm is slow in the guest, so it
+    # runs here, with the package's agents.
     block crm | sed -E 's/systemd:asterisk|IPsrcaddr params.*=24/Dummy/; s/timeout=[2-4]0s/timeout=120s/g; s/interval=(5|10)s/interval=20s/g' > "$T/cluster.crm"
     echo 'location kernel_client ms_repl role=Promoted 1000: pbx-a' >> "$T/cluster.crm"
     empty_cib > "$share/cib.xml"

@@ -1,13 +1,15 @@
 #!/bin/bash
-# A node that was away for longer than the journal reaches back, under PostgreSQL. It is brought back under load and has
-# everything. Then it is away again, and while what it lacks comes the other two machines are lost: the target of the resync is
-# promoted by force, at the consistent point that it kept. The file system mounts, PostgreSQL starts, every row is there that was
-# acknowledged before the node went away, and pg_amcheck is clean.
+# Tests the resync of a node that has missed more data than the journal holds, under PostgreSQL. The
+# first resync completes under load. During the second, the other two nodes are killed, and the
+# target is promoted by force at its last consistent point.
+# The file system must then mount, PostgreSQL must start, and pg_amcheck must pass. Every row
+# acknowledged before the node left must exist.
 . "$(dirname "$0")/lib.sh"
 # shellcheck source-path=SCRIPTDIR source=database.sh
 . "$(dirname "$0")/database.sh"
 
-# field NODE PEER NAME: what the node's status says of a peer; empty if it does not answer
+# field NODE PEER NAME: prints a field of the peer from the node's status, or nothing if the node
+# does not answer
 field() {
     ctl "$1" status --json 2> /dev/null | /usr/bin/python3 -c '
 import json, sys
@@ -16,8 +18,8 @@ except ValueError: sys.exit()
 print(peer[sys.argv[2]])' "$2" "$3"
 }
 is_target() { [ "$(field "$1" pbx-a replication)" = SyncTarget ]; }
-# Something of what changed is known and staged, and not all of it: $percent, at record $before. By one answer, and with some of it to
-# come: it goes on meanwhile.
+# Whether the resync is 5 to 70 % done. Sets $percent, and $before to the applied record. The values
+# come from one status, and the upper bound leaves a margin, because the resync continues.
 is_in_the_middle() {
     local replication
     read -r replication percent before < <(ctl "$1" status --json 2> /dev/null | /usr/bin/python3 -c '
@@ -30,7 +32,7 @@ print(peer["replication"], peer["sync_percent"], status["seq"]["applied"])')
 }
 applied() { ctl "$1" status --json | /usr/bin/python3 -c 'import json, sys; print(json.load(sys.stdin)["seq"]["applied"])'; }
 
-# rewrite SCALE: much more than the journal holds
+# rewrite SCALE: writes much more data than the journal holds
 rewrite() {
     pg "$pgbin/pgbench" -h "$T/out" -i -q -s "$1" postgres > "$T/out/pgbench.log" 2>&1 || die "pgbench -i: $(tail -n 3 "$T/out/pgbench.log")"
     sql -c checkpoint || die "checkpoint"
@@ -45,7 +47,8 @@ load_on() {
 load_off() {
     kill "${clients[@]}" 2> /dev/null
     wait "${clients[@]}" 2> /dev/null
-    # psql and pgbench run as another user: their sessions end with them.
+    # psql and pgbench run as another user and may outlive the kill. Ending their sessions stops
+    # them.
     sql -c "select count(pg_terminate_backend(pid)) from pg_stat_activity where backend_type = 'client backend' and pid <> pg_backend_pid()" > /dev/null
 }
 

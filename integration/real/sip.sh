@@ -1,6 +1,7 @@
 #!/bin/bash
-# Tests the shipped kamailio.cfg with PostgreSQL and scripted phones (sip.py): what call records
-# say, and which requests are relayed. It needs no cluster, and runs in its own network namespace.
+# Tests the shipped kamailio.cfg with PostgreSQL and scripted phones (sip.py): the contents of call
+# records, and which requests are relayed. It needs no cluster, and runs in its own network
+# namespace.
 
 if [ -z "${OWN_NETWORK:-}" ] && unshare --net true 2> /dev/null; then OWN_NETWORK=1 exec unshare --net "$0" "$@"; fi
 # shellcheck source=lib.sh

@@ -1,8 +1,10 @@
 # shellcheck shell=bash disable=SC2154
-# Stand-ins for two phone systems that run on DRBD and Pacemaker. They have the ids, the order and the constraints of the vendors' published setups.
-# The services are Dummy resources, and DRBD is only its real drbdadm, which parses the config and keeps the metadata. To be sourced after lib.sh.
+# Stand-ins for two phone systems that run on DRBD and Pacemaker. They have the ids, order and
+# constraints of the vendors' published setups. The services are Dummy resources. Of DRBD, only the
+# real drbdadm and drbdmeta run, to parse the config and keep the metadata. Source this file after
+# lib.sh.
 
-# resources_of SYSTEM DEVICE DIRECTORY: prints the configuration in crm's words
+# resources_of SYSTEM DEVICE DIRECTORY: prints the system's configuration in crmsh syntax
 resources_of() {
     case $1 in
         vitalpbx) cat << END ;;
@@ -47,8 +49,9 @@ END
     esac
 }
 
-# fake_drbd DIRECTORY VERSION DISK...: writes drbdadm and drbdsetup for a resource r0 that has one 320 MiB disk on each of ${names[@]}.
-# The file DIRECTORY/HOST.primary makes a host Primary. Each disk gets real metadata.
+# fake_drbd DIRECTORY VERSION DISK...: writes drbdadm and drbdsetup for a resource r0 that has one
+# 320 MiB disk on each of ${names[@]}. The file DIRECTORY/HOST.primary makes a host Primary. Each
+# disk gets real metadata.
 fake_drbd() {
     local dir=$1 version=$2 i=0 disk
     shift 2
@@ -93,7 +96,7 @@ END
     chmod 755 "$dir"/drbd{adm,setup}
 }
 
-# new_disk NAME: a loop device for fake_drbd, in $loop
+# new_disk NAME: creates a loop device for fake_drbd, and sets $loop to it
 new_disk() {
     truncate -s 321M "$T/$1.disk"
     # shellcheck disable=SC2034 # for the script that sources this

@@ -1,5 +1,6 @@
 # shellcheck shell=bash
-# Runs what replctl prints, and nothing that only looks like it. To be sourced after lib.sh.
+# Extracts the commands that replctl prints, so that tests run exactly that text. Source this file
+# after lib.sh.
 
 # step FILE HEADING: prints the commands under the first heading that starts with these words
 step() {

@@ -1,10 +1,11 @@
 #!/bin/bash
-# What is on the wire: of a default cluster on a network nothing that was written, of one in the clear all of it. And stock clients with their
-# certificates: libnbd's tools, QEMU's, nbd-client.
+# Captures the network traffic of a cluster. With the default config no written data may be visible,
+# and without TLS it must be. Also tests stock clients with certificates: libnbd's tools, QEMU's
+# tools and nbd-client.
 . "$(dirname "$0")/lib.sh"
 need_root
 need nbdinfo nbdcopy qemu-img nbd-client ip unshare
-# A network of its own, with the addresses of three hosts.
+# Use a private network namespace with the addresses of three hosts.
 if [ -z "${OWN_NETWORK:-}" ]; then
     unshare --net true 2> /dev/null || skip "no network namespaces here"
     OWN_NETWORK=yes exec unshare --net --mount "$0" "$@"
@@ -13,11 +14,11 @@ ip link set lo up
 for i in 1 2 3; do ip address add 10.0.0.$i/32 dev lo; done
 scratch
 
-# What is written: this text, all over 8 MiB.
+# The test image is 8 MiB of a marker text, which is easy to find in a capture.
 marker="the recording of $RANDOM$RANDOM "
 /usr/bin/python3 -c 'import sys; sys.stdout.write((sys.argv[1] * 400000)[: 8 << 20])' "$marker" > "$T/image"
 
-# capture FILE: what passes on the network from now on, until capture_ends
+# capture FILE: records all network traffic until capture_ends
 capture() {
     /usr/bin/python3 "$here/capture.py" "$1" "$1.ready" &
     capture=$!
@@ -82,7 +83,7 @@ else
     say "no overlay file system: other DNS names and nbdfuse are not tested"
 fi
 
-# Nobody else gets in: in the clear, without a certificate, with one of another authority.
+# Refuse clients without TLS, without a certificate, or with a certificate of another authority.
 nbdinfo --size "nbd://10.0.0.1/db" 2> /dev/null && die "a client in the clear"
 mkdir "$T/stranger"
 cp "$T/laptop/ca-cert.pem" "$T/stranger"
@@ -91,7 +92,8 @@ openssl req -x509 -newkey ed25519 -nodes -subj /CN=laptop -days 2 -keyout "$T/st
 nbdinfo --size "nbds://10.0.0.1/db?tls-certificates=$T/stranger" 2> /dev/null && die "a client with a certificate of its own"
 say "nobody else is let in"
 
-# The same in the clear shows that the capture sees it. One host at a time, as a running cluster goes the other way.
+# As a control, the capture must see the marker without TLS. The hosts change one at a time, as they
+# would when a running cluster turns TLS on.
 printf '\n[tls]\ninsecure = true\n' >> "$config"
 for n in "${names[@]}"; do ctl "$n" adjust || die "adjust of $n"; done
 capture "$T/clear"

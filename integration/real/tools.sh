@@ -1,6 +1,6 @@
 #!/bin/bash
-# libnbd's tools: nbdinfo with everything that it asks, maps of holes before and after a failover, nbdcopy with several
-# connections, and an nbdsh script that says what a polite client would not.
+# Tests libnbd's tools: all queries of nbdinfo, hole maps before and after a failover, and nbdcopy
+# with several connections. tools.py then sends requests that a correct client would not.
 . "$(dirname "$0")/lib.sh"
 need nbdinfo nbdcopy
 /usr/bin/python3 -c 'import nbd' 2> /dev/null || skip "no python3-libnbd"
@@ -10,7 +10,7 @@ cluster 192MiB db=64MiB recordings=48MiB
 promote pbx-a
 db=$(uri pbx-a db)
 
-# json EXPRESSION: whether it holds for what nbdinfo --json said, as j
+# json EXPRESSION: evaluates a Python expression on j, the JSON on stdin
 json() { /usr/bin/python3 -c "import json, sys; j = json.load(sys.stdin); sys.exit(not ($1))"; }
 
 for what in connect write flush fua trim zero fast-zero cache df multi-conn "structured reply"; do
@@ -24,7 +24,8 @@ nbdinfo --json "$db" | json '(e := j["exports"][0])["export-name"] == "db" and e
 nbdinfo --list --json "nbd+unix:///?socket=$(socket pbx-a)" | json '[e["export-name"] for e in j["exports"]] == ["db", "recordings"]' ||
     die "nbdinfo --list"
 
-# What a map says, as lines of offset, length and status, neighbours of one status joined.
+# Prints the extent map as lines of offset, length and status. Adjacent extents with the same status
+# are merged.
 map() {
     nbdinfo --map --json "$1" | /usr/bin/python3 -c '
 import json, sys
@@ -37,7 +38,8 @@ for run in runs: print(*run)'
 }
 [ "$(map "$db")" = "0 $((64 << 20)) 3" ] || die "a fresh volume is not one hole: $(map "$db")"
 
-# Data, zeroes that may be holes and zeroes that may not, while they are in the journal and when they are in the stores.
+# Write an image with a hole. The map must be right both while the writes are in the journal and
+# after they reach the stores.
 head -c $((64 << 20)) /dev/urandom > "$T/image"
 dd if=/dev/zero of="$T/image" bs=1M seek=8 count=40 conv=notrunc status=none
 fallocate --punch-hole --offset $((8 << 20)) --length $((40 << 20)) "$T/image"
@@ -45,7 +47,7 @@ nbdcopy --connections=4 --flush "$T/image" "$db" || die "nbdcopy in with four co
 printf '0 %s 0\n%s %s 3\n%s %s 0\n' $((8 << 20)) $((8 << 20)) $((40 << 20)) $((48 << 20)) $((16 << 20)) > "$T/expected"
 right_map() { map "$1" | cmp -s - "$T/expected"; }
 right_map "$db" || die "the map right after the copy: $(map "$db")"
-# applied NODE: whether its stores lack nothing
+# applied NODE: whether the node has applied its whole journal
 applied() { ctl "$1" status --json | json 'j["seq"]["applied"] == j["seq"]["admitted"]'; }
 wait_for 30 "everything is applied" applied pbx-a
 right_map "$db" || die "the map when all is in the stores: $(map "$db")"
@@ -61,7 +63,7 @@ say "64 MiB in and out with four connections"
 NBD_SOCKET=$(socket pbx-a) /usr/bin/python3 "$here/tools.py" || die "tools.py"
 say "impolite requests are answered"
 
-# The next Primary's map is that of its own store and journal.
+# The next Primary must build the same map from its own store and journal.
 nbdcopy --flush "$T/image" "$db" || die "nbdcopy in again"
 kill9 pbx-a
 promote pbx-b

@@ -1,5 +1,5 @@
 #!/bin/bash
-# The guest of two-hosts.sh. The machine pbx-c is the witness's.
+# The guest of two-hosts.sh. The witness runs on pbx-c.
 . "$(dirname "$0")/guest-systemd.sh"
 
 start_hosts
@@ -30,7 +30,7 @@ say "pbx-b waits at its shutdown, and still serves"
 run pbx-a "systemctl start repld@pbx"
 within 60 [ ! -d "/proc/${holder[pbx-b]}" ]
 run pbx-a "replctl promote"
-# All hosts have one kernel, which may still have the first device of the host that is gone.
+# Use nbd1: the hosts share one kernel, in which the stopped host may still occupy nbd0.
 run pbx-a "replctl attach --take-over data /dev/nbd1 && mount -o _netdev,X-mount.mkdir /dev/nbd1 /srv/pbx"
 [ "$(run pbx-a "sha256sum < /srv/pbx/recording")" = "$sum" ] || fail "pbx-a has other contents"
 say "pbx-b went off when pbx-a had caught up; pbx-a has what was written during the wait"

@@ -1,6 +1,7 @@
 #!/bin/bash
-# "Two hosts and a witness" of docs/guides/install.md, as it is printed there: the packages on three machines, each with systemd as its first process,
-# in a User-mode Linux guest. Then the Primary's host shuts down while the other host is away, and has to wait for it.
+# Runs "Two hosts and a witness" of docs/guides/install.md exactly as printed. The packages are
+# installed on three machines with systemd, in a User-mode Linux guest. Then the Primary's host
+# shuts down while the other host is away, and must wait for it.
 . "$(dirname "$0")/lib.sh"
 . "$(dirname "$0")/guest.sh"
 need_root

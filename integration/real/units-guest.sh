@@ -1,24 +1,25 @@
 #!/bin/bash
-# The guest of units.sh. It boots three times: two resets are part of it.
+# The guest of units.sh. It boots three times, because the test resets it twice.
 . "$(dirname "$0")/guest-systemd.sh"
 
 failover=replicator-failover@pbx
-# repld has to be back within the watchdog's margin, and first reads its journal: where much else runs that takes a guest up to 20 s.
+# A restarted repld must replay its journal within the watchdog's margin. On a busy machine that
+# takes a guest up to 20 s.
 after_ms=2000 margin_s=30
 
-# state UNIT: as systemd has it
+# state UNIT: prints the unit's ActiveState
 state() { systemctl show -P ActiveState "$1"; }
 is_state() { [ "$(state "$1")" = "$2" ]; }
 role() { is "$1" 's["role"]' "$2"; }
 acked() { tail -n 1 $share/acked; }
 more_calls() { [ "$(acked)" -gt "$1" ]; }
-# What udev reads of a device that goes may fail.
+# Ignore read errors, because udev may be reading a device while it is detached.
 nothing_lost() { ! dmesg | grep -E 'I/O error.*WRITE|EXT4-fs error|lost (a?sync )?page write'; }
-logged() { # UNIT TEXT: since the mark
+logged() { # UNIT TEXT: whether the unit has logged the text since the mark
     journalctl -b -u "$1" --no-pager -o cat --since "@$mark" | grep -qF -- "$2"
 }
 mark() { mark=$(date +%s.%N); }
-# serves SECONDS: the target is up, and what it runs writes
+# serves SECONDS: waits until the target is active and its service writes
 serves() {
     local before
     before=$(acked)
@@ -28,14 +29,14 @@ serves() {
     within 10 more_calls "$before"
     [ ! -e $share/lost ] || fail "$(cat $share/lost)"
 }
-# is_down: nothing of the target is left
+# is_down: whether the service, the mount and the device are all gone
 is_down() {
     ! is_state asterisk.service active && is_state srv-pbx.mount inactive && is_state pbx-disk.service inactive &&
         ! mountpoint -q /srv/pbx && ! nbd-client -c /dev/nbd0 > /dev/null
 }
 units() { systemctl list-units --all --no-legend pbx.target asterisk.service srv-pbx.mount pbx-disk.service; }
 down() { is_down || fail "$1: $(units)"; }
-# mount_on_b: by hand, on a device that systemd of pbx-a does not know
+# mount_on_b: promotes pbx-b and mounts the volume by hand, on a device that no unit of pbx-a uses
 mount_on_b() {
     run pbx-b "replctl promote"
     run pbx-b "nbd-client -unix /run/replicator/pbx/nbd.sock -N data -b 4096 /dev/nbd1"
@@ -62,12 +63,12 @@ must sed -f $share/resize $share/block-2 > /etc/replicator/pbx.toml
 must replctl certs new
 cp /etc/replicator/pbx.toml /etc/replicator/others.toml
 printf '\n[failover]\nunit = "pbx.target"\n' >> /etc/replicator/pbx.toml
-# With this the units of the target can stop also where the disk takes nothing.
+# This setting lets the target's units stop even while the disk accepts no writes.
 [ "$boot" != 3 ] || sed -i '/^\[policy\]/a disconnect_clients_after_ms = 500' /etc/replicator/pbx.toml
-# /dev/watchdog and number 0 are this kernel's own.
+# /dev/watchdog and /dev/watchdog0 belong to User-mode Linux, so softdog is number 1.
 [ "$boot" != 2 ] || printf '\n[watchdog]\ndevice = "/dev/watchdog1"\nafter_ms = %s\n' $after_ms >> /etc/replicator/pbx.toml
 
-# What stands for the PBX: a call is a line, and is acknowledged when it is synced.
+# A stand-in for the PBX. Each call is one line, which is acknowledged after a sync.
 cat > /usr/sbin/asterisk << 'END'
 #!/bin/bash
 calls=/srv/pbx/calls acked=/mnt/share/acked
@@ -75,7 +76,7 @@ touch $calls
 n=$(grep -v stopped $calls | tail -n 1)
 answered=$(tail -n 1 $acked)
 [ "${n:-0}" -ge "$answered" ] || { echo "call $answered was acknowledged, and the last one there is ${n:-0}" > /mnt/share/lost; exit 1; }
-# It takes its time to stop, and needs the disk for that.
+# The stop is slow and writes to the disk, so it shows whether the units stop in order.
 trap 'sleep 1; echo stopped >> $calls && sync $calls; exit' TERM
 while :; do
     n=$((n + 1))
@@ -109,7 +110,7 @@ first_boot() {
     serves 20
     say "the target comes up on the Primary by itself: attached, mounted, written to"
 
-    # Sunday is not waited for.
+    # Make the weekly timer fire at once.
     mkdir -p /etc/systemd/system/replicator-verify@pbx.timer.d
     printf '[Timer]\nOnCalendar=\nOnActiveSec=1\nRandomizedDelaySec=0\n' > /etc/systemd/system/replicator-verify@pbx.timer.d/soon.conf
     run pbx-a "systemctl daemon-reload && systemctl start replicator-verify@pbx.timer"
@@ -156,7 +157,7 @@ first_boot() {
     say "majority lost: the target hangs in stopping, as the disk does; up again when the majority is back, and nothing is lost"
 
     within 30 settled pbx-a
-    # Another disk hangs for ever, with something that is to be written to it: whoever syncs now waits.
+    # Hang another disk with dirty data, so that any sync blocks. The reset must work nevertheless.
     run pbx-a "nbdkit -U /run/other.sock -P /run/other.pid memory 32M && nbd-client -unix /run/other.sock /dev/nbd2"
     run pbx-a "mkfs.ext4 -q /dev/nbd2 && mkdir /mnt/other && mount /dev/nbd2 /mnt/other && touch /mnt/other/file && sync -f /mnt/other"
     run pbx-a 'kill -STOP "$(cat /run/other.pid)" && echo more >> /mnt/other/file'
@@ -209,9 +210,10 @@ third_boot() {
     mark
     kill -KILL "${daemon[pbx-b]}" "${daemon[pbx-c]}"
     for ((n = 0; n < 150; n++)); do is_down && break; sleep 0.2; done
-    # The kernel keeps what was on its way: docs/reference/failover.md says what to do.
+    # The kernel may keep requests that were in flight. docs/reference/failover.md gives this
+    # remedy.
     is_down || run pbx-a "replctl detach --force /dev/nbd0"
-    # What was caught in it may take as long as systemd lets it (90 s).
+    # A process that was stuck in such a request may use systemd's whole stop timeout of 90 s.
     within 150 is_down
     say "majority lost, with disconnect_clients_after_ms: the target is down, nothing hangs"
     for n in pbx-b pbx-c; do by_hand $n; done

@@ -1,6 +1,7 @@
 #!/bin/bash
-# Failover without a cluster manager, the reset of a host that was fenced, and a watchdog, under systemd as
-# PID 1 with the units that docs/guides/failover.md prints, in a User-mode Linux guest of three hosts that is reset twice.
+# Tests failover without a cluster manager, the reset of a fenced host, and the watchdog. Uses the
+# units of docs/guides/failover.md under systemd, in a User-mode Linux guest of three hosts. The
+# guest is reset twice.
 . "$(dirname "$0")/lib.sh"
 . "$(dirname "$0")/guest.sh"
 . "$(dirname "$0")/units-page.sh"
@@ -19,7 +20,7 @@ until_halted 900
 grep -q 'sysrq: Resetting' "$T/guest.log" || guest_failed "reset-when-fenced is not what reset the host"
 grep -q 'softdog: Initiating system reboot' "$T/guest.log" || guest_failed "softdog is not what reset the host"
 
-# What the shutdown left on pbx-a: a store that is the file system, with all that the service knew to be there.
+# After the shutdown, the store of pbx-a must be a clean file system with every acknowledged call.
 debugfs -R "dump pbx/data.img $T/data.img" "$T/pbx-a.disk" 2> /dev/null
 debugfs -R "dump calls $T/calls" "$T/data.img" 2> /dev/null
 [ "$(tail -n 1 "$T/calls")" = stopped ] || guest_failed "the service was not stopped before its disk: $(tail -n 1 "$T/calls")"

@@ -15,7 +15,7 @@ for n in "${hosts[@]}"; do within 30 is $n 's["node"]' $n; done
 page pbx-a 4 1
 primary=pbx-a
 
-# Clients see the sockets of all hosts.
+# Link the sockets of all hosts into one directory for the clients.
 clients=/run/clients
 for n in "${hosts[@]}"; do
     mkdir -p "$clients/$n"
@@ -46,7 +46,7 @@ for n in pbx-c pbx-b pbx-a; do
     goes_on
     [ "$(pid_of $n)" = "$before" ] || fail "the package has restarted repld on $n"
     if [ $n = $primary ]; then
-        # Its clients are none that could be stopped first.
+        # The clients must keep running, so the demotion needs --force.
         run $primary "replctl demote --force"
         primary=pbx-b
         page $primary move-1 2

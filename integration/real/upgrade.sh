@@ -1,7 +1,8 @@
 #!/bin/bash
-# Three hosts whose nodes run the released version, installed from its source, get the package one after the other, as docs/guides/install.md says under
-# "Upgrades", and docs/reference/packages.md. Each host has systemd as its first process, in a User-mode Linux guest. Clients write all the
-# time, and have to find everything that they were told is durable.
+# Upgrades three hosts one by one, from the released version installed from source to the package.
+# Follows "Upgrades" in docs/guides/install.md, and docs/reference/packages.md. Each host runs
+# systemd, in a User-mode Linux guest. Clients write throughout, and must find every acknowledged
+# write.
 . "$(dirname "$0")/lib.sh"
 . "$(dirname "$0")/guest.sh"
 need_root

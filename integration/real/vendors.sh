@@ -1,6 +1,8 @@
 #!/bin/bash
-# "replctl drbd switch" and "switch-back" on the stand-ins for VitalPBX and PortSIP, with the metadata of DRBD 8.4 and 9. Pacemaker's tools work on
-# a file here, and its scheduler shows what it would start. Then the shapes of resource files that "replctl init --from-drbd" reads.
+# Tests "replctl drbd switch" and "switch-back" on the stand-ins for VitalPBX and PortSIP, with the
+# metadata of DRBD 8.4 and 9. Pacemaker's tools work on a file here, and its scheduler shows the
+# actions that it would run. Then tests "replctl init --from-drbd" on various forms of resource
+# files.
 . "$(dirname "$0")/lib.sh"
 . "$here/cluster-page.sh"
 . "$here/stand-ins.sh"
@@ -23,7 +25,8 @@ for dir in /var/lib/drbd /var/lock; do mount -t tmpfs tmpfs $dir || skip "no tmp
 new_disk data
 ids() { xmllint --xpath '//configuration/resources/*/@id' "$1" | cut -d '"' -f 2 | paste -sd ' '; }
 
-# starts CIB DOMAIN ACTIONS: Pacemaker would run these actions on pbx-a, in this order, once the agent has given that host a promotion score
+# starts CIB DOMAIN ACTIONS: checks that Pacemaker would run these actions on pbx-a, in this order,
+# once that host has a promotion score
 starts() {
     local n up=() actions
     for n in "${names[@]}"; do up+=(--node-up "$n$2"); done
@@ -35,14 +38,15 @@ starts() {
     [ "$actions" = "${3// /@pbx-a$2 }@pbx-a$2" ] || die "${1#"$T"/} starts like this: $actions"
 }
 
-# convert SYSTEM DRBD-VERSION INIT-ARGUMENTS DOMAIN IDS STARTS: Pacemaker's node names end with DOMAIN. IDS are the resources afterwards, in their
-# order. STARTS are actions in the order of a start.
+# convert SYSTEM DRBD-VERSION INIT-ARGUMENTS DOMAIN IDS STARTS: switches a stand-in to repld and
+# back. Pacemaker's node names end with DOMAIN. IDS are the resources expected after the switch, and
+# STARTS the expected start actions, both in order.
 convert() {
     local dir=$T/$1 steps=$T/$1.log n disks=() nodes=''
     for n in "${names[@]}"; do disks+=("$loop") nodes+="<node id=\"${#disks[@]}\" uname=\"$n$4\"/>"; done
     fake_drbd "$dir/bin" "$2" "${disks[@]}"
     touch "$dir/bin/pbx-a.primary"
-    # A cluster that does at once what its configuration says.
+    # Imitate a cluster that applies its configuration at once.
     cat > "$dir/bin/crm_resource" << END
 #!/bin/sh
 ! grep -q _not_on_any_host "\$CIB_file" || rm -f '$dir/bin/pbx-a.primary'
@@ -54,12 +58,13 @@ END
     chmod 755 "$dir"/bin/crm_*
     empty_cib | sed "s|<nodes/>|<nodes>$nodes</nodes>|" > "$dir/before.xml"
     resources_of "$1" /dev/drbd0 /srv/pbx | CIB_file=$dir/before.xml crm -F configure load update - > "$dir-crm.log" 2>&1 || die "the stand-in for $1"
-    # crm sorts the resources, and VitalPBX's script "role" takes the active host from the first one.
+    # Restore the vendor's order. crm sorts the resources, but VitalPBX's script "role" reads the
+    # active host from the first one.
     for n in $(resources_of "$1" - - | awk '$1 == "primitive" && $3 != "ocf:linbit:drbd" || $1 == "clone" { print $2 }'); do
         xmllint --xpath "//resources/*[@id='$n']" "$dir/before.xml"
     done | sed '1i<resources>' | sed '$a</resources>' | CIB_file=$dir/before.xml cibadmin --replace --scope resources --xml-pipe || die "the order of $1"
     if [ "$1" = vitalpbx ]; then
-        # As on a cluster that was set up years ago, and once stopped with crm.
+        # Imitate a cluster that was set up years ago, and was once stopped with crm.
         CIB_file=$dir/before.xml crm_resource --resource DrbdData --meta --set-parameter target-role --parameter-value Started --force > /dev/null
         sed -i 's/"Promoted"/"Master"/g; s/validate-with="[^"]*"/validate-with="pacemaker-3.2"/' "$dir/before.xml"
     fi
@@ -96,7 +101,8 @@ convert vitalpbx 8.4.11 "--repl-witness pbx-w=10.0.0.3" .example.org "ClusterIP 
     "DrbdData:start DrbdData:promote DrbdData_nbd0:start DrbdFS:start mysql:start asterisk:start"
 [ "$(awk 'NR == 1 { print $5 }' "$T/vitalpbx-status.log")" = pbx-a.example.org ] || die "the first line of the status does not name the active host"
 
-# reads BODY WORDS [ARGUMENT...]: for a resource r0 with this body, the config or the refusal of init has these words
+# reads BODY WORDS [ARGUMENT...]: runs init on a resource r0 with this body. The resulting config or
+# refusal must contain the words.
 shapes=$T/shapes
 fake_drbd "$shapes" 9.2.0 "$loop" "$loop"
 echo 'common { }' > "$shapes/shared.conf"

@@ -1,10 +1,11 @@
 #!/bin/bash
-# The page of three nodes in a real browser: it says who serves, and says so anew through a failover without being loaded again; a login, a
-# service that is stopped from another host, what users named, and the loss of the host that served the page. Then the page behind nginx,
+# Tests the web page of three nodes in a real browser. The page must name the serving node, and
+# follow a failover without a reload. Also tests the login, stopping a service from another host,
+# the escaping of users' text, and the loss of the page's host. The last part runs behind nginx,
 # with many tabs and the back button.
 #
 #   integration/real/web.sh
-#   SHOTS=DIR integration/real/web.sh      keeps pictures of it there
+#   SHOTS=DIR integration/real/web.sh      keeps screenshots in DIR
 . "$(dirname "$0")/lib.sh"
 need /usr/bin/python3 chromium chromedriver curl nbdcopy nginx openssl
 /usr/bin/python3 -c 'import selenium' 2> /dev/null || skip "no selenium for Python"
@@ -42,7 +43,7 @@ answered() {
     [ "$answer" = ok ] || die "$1: $answer"
 }
 answered "the browser starts"
-# browser COMMAND WORD...: what web.py has
+# browser COMMAND WORD...: sends a command to web.py, and fails the test unless it succeeds
 browser() {
     local IFS=$'\t'
     printf '%s\n' "$*" >&"${BROWSER[1]}"
@@ -50,7 +51,7 @@ browser() {
 }
 shot() { browser shot "$shots/$1.png" "$2" "$3" "${4:-light}"; }
 
-# --- Who may look, and who may change something.
+# --- Access control for viewing and for actions.
 
 curl -s "$(page pbx-c)/" | grep -q 'type="password"' || die "whoever has not logged in sees more than the way in"
 refused() { [ "$(curl -s -o /dev/null -w '%{http_code}' "$@")" = 403 ] || die "not refused: $*"; }
@@ -72,7 +73,7 @@ for line in "failed from 127.0.0.1: wrong password for anna" "accepted from 127.
 done
 say "who has logged in sees that pbx-a serves"
 
-# --- A failover is seen without a reload, on a host that had no part in it.
+# --- The page of an uninvolved host shows a failover without a reload.
 
 browser see "#node-pbx-b" asterisk
 browser see "#node-pbx-a" Primary
@@ -94,7 +95,7 @@ shot failover 1280 800
 shot failover-phone 390 844 dark
 say "pbx-a was killed and pbx-b promoted, and the page says so"
 
-# --- A service is stopped on one host from the page of another one, and that is in the history there.
+# --- A service is stopped from another host's page, and its own host records that in the history.
 
 # The menu was opened before the failover, and is still open and focused.
 browser holds "menu === document.activeElement && menu.parentNode.open"
@@ -107,12 +108,12 @@ browser see "#history" "stop asterisk: done"
 browser see "[id='service-pbx-b-asterisk']" stopped
 say "a service was stopped, and the history says by whom"
 
-# --- A resync is seen, and that all is well again.
+# --- The page shows a resync, and the return to ok.
 
 head -c 256M /dev/urandom > "$T/image"
 nbdcopy "$T/image" "$(uri pbx-b recordings)" || die "nbdcopy"
 start pbx-a
-# Clients come first: what is over at once is no news.
+# Client writes throttle the resync, so that it lasts long enough to appear on the page.
 for i in 1 2 3 4; do nbdcopy "$T/image" "$(uri pbx-b recordings)" || die "nbdcopy $i"; done &
 writer=$!
 browser see "#disk" "resync"
@@ -124,7 +125,7 @@ browser marked
 browser clean
 say "a resync was seen, and that all is well again"
 
-# --- The host whose page it is is lost.
+# --- The host that serves the page is lost.
 
 kill -KILL "${web_pid[pbx-c]}"
 wait "${web_pid[pbx-c]}" 2> /dev/null
