@@ -172,8 +172,7 @@ fault_move() {
 }
 moved() { local to; to=$(active); [ -n "$to" ] && [ "$to" != "$1" ]; }
 
-# Not a fault: follows "Upgrading without downtime" in docs/guides/pacemaker.md, with the active
-# host last.
+# Not a fault: follows "Update with a move" in docs/guides/operate.md, with the active host last.
 fault_upgrade() {
     local n
     for n in $(others "$1") "$1"; do upgrade "$n"; done

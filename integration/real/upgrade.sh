@@ -1,8 +1,8 @@
 #!/bin/bash
 # Upgrades three hosts one by one, from the released version installed from source to the package.
-# Follows "Upgrades" in docs/guides/install.md, and docs/reference/packages.md. Each host runs
-# systemd, in a User-mode Linux guest. Clients write throughout, and must find every acknowledged
-# write.
+# Follows "Update with a move" in docs/guides/operate.md, and docs/reference/packages.md. Each host
+# runs systemd, in a User-mode Linux guest. Clients write throughout, and must find every
+# acknowledged write.
 . "$(dirname "$0")/lib.sh"
 . "$(dirname "$0")/guest.sh"
 need_root
