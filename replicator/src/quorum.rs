@@ -62,12 +62,15 @@ pub(crate) fn quorum(
     let votes_needed = majority(config.voters());
     let members_needed = config.members() - majority(config.members()) + 1;
     if votes < votes_needed || members < members_needed {
-        return Err(format!(
-            "{votes} of {} voters and {members} of {} data nodes are available, but \
-             {votes_needed} and {members_needed} are needed",
-            config.voters(),
-            config.members()
-        ));
+        return Err(if votes < votes_needed {
+            let voters = config.voters();
+            format!("too few votes: {votes} of {voters}, and {votes_needed} are needed")
+        } else {
+            format!(
+                "too few of the nodes with the current data answer: {members}, instead of \
+                 {members_needed}"
+            )
+        });
     }
     // With two data nodes, either one may have continued alone after a confirmed stop (F3), and may
     // have missed a pending change. So both must answer, unless the change itself lists one as
@@ -129,9 +132,13 @@ pub(crate) fn member_to_drop<'a>(
     may_drop: bool,
     grants: &[NodeReport],
 ) -> Option<&'a Standing> {
+    let sound = || grants.iter().map(|(_, r)| r).filter(|r| is_sound(r));
+    // A member with inconsistent stores acknowledges nothing until it is refilled (C3). It counts
+    // as missing if the other voters are a majority.
+    let others = sound().filter(|r| !r.inconsistent && config.is_voter(r.incarnation));
+    let needs_all = others.count() < majority(config.voters());
     let granted = |n: &&Standing| {
-        let mut sound = grants.iter().filter(|(_, r)| is_sound(r));
-        sound.any(|(_, r)| r.incarnation == n.incarnation)
+        sound().any(|r| r.incarnation == n.incarnation && (needs_all || !r.inconsistent))
     };
     let members = config.members();
     let alive = config.nodes.iter().filter(|n| n.member).filter(granted);

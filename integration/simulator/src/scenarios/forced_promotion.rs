@@ -220,6 +220,10 @@ fn a_forced_promotion_survives_restarts() {
     assert_eq!(force_and_wait(&mut c, B), Ok(()));
     c.must_write(B, 0, 4, 2);
     c.heal();
+    c.must_demote(B);
+    c.run_for(2 * SECOND);
+    assert!(is_other_primary(&c.promote(B, SECOND)));
+    c.must_demote(A);
     for power in [POWER, KILL] {
         c.crash(B, power);
         c.restart(B);

@@ -198,3 +198,33 @@ fn a_refill_distrusts_old_checksums_that_a_power_cut_has_kept() {
     c.assert_same_data(A, C);
     c.conclude();
 }
+
+#[test]
+fn a_pair_serves_again_without_the_host_whose_store_was_replaced() {
+    for seed in 0..6 {
+        let options = Options {
+            witnesses: 1,
+            drop_after_ms: 1000,
+            ..of_nodes(2)
+        };
+        let mut c = serving(seed, options);
+        c.must_write(A, 0, 0, 200);
+        c.until_caught_up(A);
+        c.run_for(SECOND);
+        // The last write reaches only the journal of A, from which B has to fetch it.
+        c.crash(B, POWER);
+        c.write(A, 0, 5, 2);
+        c.run_for(100 * MS);
+        c.crash(A, POWER);
+        replace_store(&mut c, A, 0, blank());
+        c.restart(A);
+        c.restart(B);
+        assert!(c.run_until(SECOND, |c| is_inconsistent(c, A)));
+        c.must_promote(B);
+        c.must_write(B, 0, 7, 2);
+        assert!(is_untouched(&c, A, 0));
+        assert_eq!(c.invalidate(A, false), Ok(()));
+        c.until_follows(B, A);
+        c.conclude();
+    }
+}

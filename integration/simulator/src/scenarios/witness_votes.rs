@@ -4,8 +4,9 @@
 use replicator::view::{Health, Membership, Votes};
 
 use super::forced_promotion::force_and_wait;
+use super::resync::fill_the_journal;
 use super::*;
-use crate::model::disk_queue::META;
+use crate::model::disk_queue::{META, STAGE};
 
 const W: usize = C;
 
@@ -119,6 +120,23 @@ fn an_old_primary_stops_when_its_witness_learns_of_the_fork() {
     c.run_for(3 * SECOND);
     assert!(!c.nodes[W].withholds_vote());
     c.must_write(A, 0, 9, 2);
+    // B needs no vote, but it sees that A serves.
+    c.heal();
+    c.run_for(3 * SECOND);
+    assert!(is_other_primary(&c.promote(B, 5 * SECOND)));
+}
+
+#[test]
+fn the_vote_is_not_restored_for_a_history_that_no_host_has() {
+    let mut c = forced_pair(5);
+    c.restart(A);
+    c.run_for(SECOND);
+    assert_eq!(c.invalidate(A, true), Ok(()));
+    c.must_demote(B);
+    c.run_for(SECOND);
+    let id = c.restore_vote(W);
+    assert!(matches!(answer_of(&mut c, id), Err(AdminError::NoData(_))));
+    assert!(c.nodes[W].withholds_vote());
 }
 
 #[test]
@@ -209,6 +227,64 @@ fn a_copied_witness_is_distrusted_durably_without_a_primary() {
 }
 
 #[test]
+fn a_host_without_a_vote_that_reaches_a_copy_does_not_stop_the_primary() {
+    let mut c = pair(8);
+    c.crash(B, POWER);
+    until_dropped(&mut c);
+    c.wipe(B);
+    c.copy_witness(W, B);
+    c.restart(B);
+    c.run_for(4 * SECOND);
+    assert!(votes(&c, A).copied.is_some() && counts(&c, A));
+    c.must_write(A, 0, 5, 2);
+    // Once both hosts vote, the copies are a danger.
+    assert_eq!(c.replace_node(A, B), Ok(()));
+    assert!(c.run_until(SECOND, |c| c.peer_view(A, W).membership == Membership::Out));
+    c.must_write(A, 0, 7, 2);
+}
+
+#[test]
+fn writes_go_on_while_the_host_that_has_found_a_copy_is_in_a_resync() {
+    let mut c = pair(9);
+    c.crash(B, POWER);
+    until_dropped(&mut c);
+    fill_the_journal(&mut c, A);
+    c.copy_witness(W, B);
+    c.restart(B);
+    c.nodes[B].io.hung_until[STAGE] = c.now + 3 * SECOND;
+    assert!(c.run_until(SECOND, |c| votes(c, A).distrusted.is_some()));
+    c.run_for(500 * MS);
+    let id = c.write(A, 0, 5, 2);
+    assert_eq!(c.outcome(id, SECOND), Some(Outcome::Done));
+    assert!(c.run_until(20 * SECOND, |c| c.peer_view(A, W).membership
+        == Membership::Out));
+}
+
+#[test]
+fn a_stopped_copy_is_forgotten_in_any_order_of_the_sessions() {
+    for seed in in_shard(0..60) {
+        let mut c = pair(seed);
+        c.copy_witness(W, B);
+        assert!(c.run_until(SECOND, |c| c.peer_view(A, W).membership == Membership::Out));
+        c.net.copies.clear();
+        c.net.slow.insert((W, A), 100);
+        c.reset(W, B);
+        c.run_for(2 * SECOND);
+        assert_eq!([A, B].map(|n| votes(&c, n).copied), [None; 2], "{seed}");
+    }
+}
+
+#[test]
+fn a_third_host_learns_of_a_fork_while_it_follows_a_demoted_primary() {
+    let mut c = serving(10, of_nodes(3));
+    c.must_write(A, 0, 3, 2);
+    c.must_demote(A);
+    assert_eq!(force_and_wait(&mut c, B), Ok(()));
+    c.run_for(SECOND);
+    assert_eq!(c.nodes[C].view.disk_state, DiskState::Outdated);
+}
+
+#[test]
 fn a_restarted_witness_is_no_copy() {
     for seed in in_shard(0..30) {
         let mut c = pair(seed);
@@ -278,6 +354,42 @@ fn both_hosts_together_can_overrule_a_witness_that_is_ahead() {
         c.crash(A, POWER);
         c.must_promote(B);
     }
+}
+
+#[test]
+fn an_overruling_lasts_if_only_the_secondary_has_seen_the_copies_epochs() {
+    let mut c = pair(11);
+    c.run_for(SECOND);
+    c.crash(W, POWER);
+    let snapshots = [A, B].map(|node| {
+        c.crash(node, POWER);
+        c.snapshot(node)
+    });
+    c.restart(A);
+    c.restart(B);
+    for _ in 0..5 {
+        c.must_promote(A);
+        c.must_demote(A);
+    }
+    // The witness meets only the copy of B, and promises nothing.
+    c.crash(A, POWER);
+    c.restart(W);
+    c.run_for(SECOND);
+    c.stop_checking();
+    c.crash(B, POWER);
+    for (node, snapshot) in [A, B].into_iter().zip(snapshots) {
+        c.roll_back(node, snapshot);
+    }
+    c.restart(A);
+    c.must_promote(A);
+    c.restart(B);
+    c.run_for(2 * SECOND);
+    let id = c.overrule_witness(B);
+    assert_eq!(answer_of(&mut c, id), Ok(()));
+    c.run_for(3 * SECOND);
+    assert_eq!(c.replace_node(A, W), Ok(()));
+    c.run_for(SECOND);
+    assert!((0..3).all(|n| c.nodes[n].view.health == Health::Ok));
 }
 
 #[test]

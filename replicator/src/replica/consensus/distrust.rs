@@ -11,6 +11,7 @@ use crate::io::AdminError;
 use crate::memory::Memory;
 use crate::meta::cautions::{Distrust, DistrustReason, WitnessTag};
 use crate::meta::config::{ClusterConfig, Standing};
+use crate::replica::common::configs::Configs;
 use crate::replica::common::local::{is_blank, reported_record};
 use crate::replica::common::peer::{Exclusion, Peer};
 use crate::replica::common::peers::Peers;
@@ -24,6 +25,7 @@ pub(crate) struct Context<'a, M: Memory> {
     pub(crate) env: &'a mut Env<M>,
     pub(crate) disk: &'a mut Disk<M>,
     pub(crate) peers: &'a mut Peers,
+    pub(crate) role: RoleView,
 }
 
 fn tag_of(peer: &Peer) -> Option<WitnessTag> {
@@ -89,6 +91,10 @@ impl<M: Memory> Context<'_, M> {
             return;
         };
         witness.set_presence(presence);
+        // The other data node has seen this very session, so one of the copies has stopped.
+        if presence.outlived == presence.session {
+            witness.set_has_copy(false);
+        }
         if let Some(tag) = tag_of(witness) {
             self.tell_data_nodes(None, VoteNote::Sighting(tag, presence));
         }
@@ -135,7 +141,8 @@ impl<M: Memory> Context<'_, M> {
         let is_news = stored.is_none_or(|s| s != distrust && reason == DistrustReason::Overruled);
         let config = self.disk.log().config();
         let listed = config.and_then(|c| voting_witness(&c.config, witness));
-        let Some(name) = listed.map(|entry| entry.name).filter(|_| is_news) else {
+        let is_due = is_news && (reason == DistrustReason::Overruled || self.has_two_voters());
+        let Some(name) = listed.map(|entry| entry.name).filter(|_| is_due) else {
             return self.disk.schedule_superblock_write();
         };
         self.env.error(match reason {
@@ -151,6 +158,35 @@ impl<M: Memory> Context<'_, M> {
         let distrust = Some(distrust);
         self.disk
             .update_superblock(|sb| sb.cautions.distrust = distrust)
+    }
+
+    /// Whether this node and a connected data node both vote. Only then can two copies of a witness
+    /// elect two Primaries, and only then does a majority remain without the witness.
+    fn has_two_voters(&self) -> bool {
+        let configs = Configs::of(self.disk);
+        // The Primary still needs the witness to commit the other node's admission.
+        let config = match self.role.is_leader() {
+            true => configs.in_force().first(),
+            false => configs.newest(),
+        };
+        let votes = |incarnation| config.is_some_and(|c| c.config.is_voter(incarnation));
+        let is_data_node = |peer: &&Peer| !self.env.config().is_witness(peer.node());
+        let mut others = self.peers.iter().filter(is_data_node);
+        votes(configs.own()) && others.any(|peer| peer.incarnation().is_some_and(votes))
+    }
+
+    /// Stops counting a witness whose copy was found while one of the two data nodes had no vote.
+    pub(crate) fn distrust_known_copy(&mut self) {
+        let config = self.disk.log().config();
+        let votes = |tag: &_| config.is_some_and(|c| voting_witness(&c.config, *tag).is_some());
+        let copied = self.peers.iter().filter(|peer| peer.has_copy());
+        if let Some(witness) = copied.filter_map(tag_of).find(votes)
+            && self.disk.superblock().cautions.distrust.is_none()
+            && self.has_two_voters()
+        {
+            let reason = DistrustReason::Copied;
+            self.on_distrust(Distrust { witness, reason });
+        }
     }
 
     /// Clears the damage for which a witness's report is the only evidence (X3).
@@ -176,7 +212,7 @@ impl<M: Memory> Context<'_, M> {
 
     /// Handles an operator's decision to continue with the data nodes' logs, although a witness
     /// remembers newer records (X3). Returns the superblock version that makes it durable.
-    pub(crate) fn overrule(&mut self, role: RoleView) -> Result<Version, AdminError> {
+    pub(crate) fn overrule(&mut self) -> Result<Version, AdminError> {
         let (env, config) = (&*self.env, self.disk.log().config());
         let failed = |text: String| Err(AdminError::Failed(text));
         let Some(config) = config.map(|c| &c.config).filter(|_| !env.is_witness()) else {
@@ -203,7 +239,7 @@ impl<M: Memory> Context<'_, M> {
                 Some(_) => {}
             }
         }
-        let Some(ahead) = witness_ahead(env, self.disk, self.peers, role) else {
+        let Some(ahead) = witness_ahead(env, self.disk, self.peers, self.role) else {
             if self.disk.superblock().cautions.distrust.is_some() {
                 return Ok(self.disk.schedule_superblock_write());
             }

@@ -81,6 +81,11 @@ pub(crate) fn restore_vote<M: Memory>(
              and repld on {name}"
         )));
     }
+    if !may_have_old_host(env, disk, peers, fork) {
+        let text = "no host has the old history any more, so nothing was changed: to let this \
+                    witness join the new one, follow replctl status --all on the Primary";
+        return Err(AdminError::NoData(text.into()));
+    }
     env.warn("an operator keeps the old history: this witness votes again".into());
     let is_dismissed = true;
     Ok(disk.update_superblock(|sb| {
@@ -89,6 +94,29 @@ pub(crate) fn restore_vote<M: Memory>(
             ..fork
         });
     }))
+}
+
+/// Whether a data node may still have this witness's history. Only a connected one can show that
+/// it has not.
+fn may_have_old_host<M: Memory>(
+    env: &Env<M>,
+    disk: &Disk<M>,
+    peers: &Peers,
+    fork: KnownFork,
+) -> bool {
+    let may_have_it = |standing: &Standing| match env.node_named(&standing.name) {
+        Some(node) if env.config().is_witness(node) => false,
+        node => {
+            let peer = node.and_then(|node| peers.get(node));
+            let report = peer.and_then(Peer::any_report);
+            report.is_none_or(|r| {
+                r.incarnation == standing.incarnation && r.history == disk.superblock().history
+            })
+        }
+    };
+    let config = disk.log().config().map(|at| &at.config);
+    let mut nodes = config.iter().flat_map(|c| &c.nodes).enumerate();
+    nodes.any(|(entry, standing)| entry != usize::from(fork.entry) && may_have_it(standing))
 }
 
 /// Sends this node's stance to each peer that needs it and has an older one. All peers need a

@@ -5,6 +5,7 @@ use crate::config::ReplicaConfig;
 use crate::io::*;
 use crate::memory::Memory;
 use crate::replica::common::condition::{Action, Condition};
+use crate::replica::common::lease;
 use crate::replica::common::local::{durable_config, is_blank, reported_record};
 use crate::replica::common::peer::{Exclusion, Feed, Peer};
 use crate::replica::consensus::ballots::fenced_error;
@@ -358,7 +359,10 @@ impl<M: Memory> Replica<M> {
                 .warn(format!("not replicating with {name}: {}", why.reason()));
         }
         // A data node ignores a fork while its own history has a Primary.
-        let has_primary = self.role.leader().is_some() || self.role.upstream().is_some();
+        let wait_ns = lease::voter_wait_ns(&self.disk);
+        let has_lease = self.tracker.lease_left_ns(self.env.now(), wait_ns) > 0;
+        let has_primary =
+            self.role.leader().is_some() || self.role.upstream().is_some() && has_lease;
         if why == Exclusion::History
             && (self.env.is_witness() || is_new && !has_primary)
             && let Some(report) = peer.any_report()

@@ -79,6 +79,7 @@ impl<M: Memory> Replica<M> {
 
     pub(super) fn lend_distrust(&mut self) -> distrust::Context<'_, M> {
         distrust::Context {
+            role: self.role(),
             env: &mut self.env,
             disk: &mut self.disk,
             peers: &mut self.peers,

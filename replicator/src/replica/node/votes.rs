@@ -5,7 +5,6 @@ use super::Replica;
 use crate::disk::Version;
 use crate::io::AdminError;
 use crate::memory::Memory;
-use crate::replica::common::condition::Condition;
 use crate::replica::common::lease;
 use crate::replica::common::peer::{Exclusion, Peer};
 use crate::replica::consensus::{distrust, forks, voter};
@@ -32,10 +31,9 @@ impl<M: Memory> Replica<M> {
     #[doc(hidden)]
     pub fn overrule_witness(&mut self, now: Time, id: AdminId) {
         self.env.advance_time(now);
-        let role = self.role();
-        self.note_doubted_epoch();
-        let result = self.lend_distrust().overrule(role);
-        self.after_distrust();
+        let doubted = self.disk.superblock().damaged_until;
+        let result = self.lend_distrust().overrule();
+        self.after_distrust(doubted);
         self.answer_when_durable(id, result);
     }
 
@@ -47,17 +45,21 @@ impl<M: Memory> Replica<M> {
         }
     }
 
-    /// Makes the next epoch higher than that of any record which this node is said to have lost.
-    /// So no two records get the same id (N1).
-    fn note_doubted_epoch(&mut self) {
-        self.tracker
-            .on_epoch(self.disk.superblock().damaged_until.epoch);
-    }
-
-    /// Applies a new distrust to the connections, and tells the peers that this node counts again.
-    fn after_distrust(&mut self) {
+    /// Applies a new distrust to the connections. `doubted` is the end of this node's damage before.
+    ///
+    /// A node that has given up records promises an epoch above theirs. The Primary then moves to a
+    /// higher one (T5), so no two records get the same id (N1), and the witness's memory is old.
+    fn after_distrust(&mut self, doubted: RecordId) {
+        let has_given_up = doubted != self.disk.superblock().damaged_until;
+        if has_given_up && doubted.epoch >= self.disk.superblock().promised {
+            let (epoch, me) = (Epoch(doubted.epoch.0 + 1), self.env.me());
+            voter::promise(&self.env, &mut self.disk, &mut self.tracker, epoch, me);
+            self.role.stop_following();
+        }
         self.review_exclusions();
-        self.broadcast_report();
+        if has_given_up {
+            self.broadcast_report();
+        }
     }
 
     /// Handles a note, from a peer that is excluded or not.
@@ -90,14 +92,9 @@ impl<M: Memory> Replica<M> {
                 self.review_exclusions();
             }
             VoteNote::Distrust(distrust) if is_from_data_node => {
-                let was_damaged = self.conditions().has(Condition::Damaged);
-                self.note_doubted_epoch();
+                let doubted = self.disk.superblock().damaged_until;
                 self.lend_distrust().on_distrust(distrust);
-                if was_damaged {
-                    self.after_distrust();
-                } else {
-                    self.review_exclusions();
-                }
+                self.after_distrust(doubted);
             }
             _ => {}
         }
@@ -105,6 +102,9 @@ impl<M: Memory> Replica<M> {
 
     /// Announces this node's stance, and finishes the decisions that have become durable.
     pub(super) fn advance_votes(&mut self) {
+        if self.peers.iter().any(Peer::has_copy) {
+            self.lend_distrust().distrust_known_copy();
+        }
         if self.disk.superblock().cautions.distrust.is_some() {
             self.advance_distrust();
         }

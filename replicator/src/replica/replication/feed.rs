@@ -122,8 +122,8 @@ impl<M: Memory> Feeder<'_, M> {
                 "{name} was dropped and does not count: run `replctl return {name}` to take it back"
             ),
             _ => format!(
-                "{name} is new or was wiped and does not count: run `replctl replace {name}` to \
-                 admit it"
+                "{name} is new or was wiped and does not count: `replctl status` has the step \
+                 that admits it"
             ),
         }
     }

@@ -134,6 +134,9 @@ impl<M: Memory> Status<'_, M> {
                 Ailment::RolledBack,
                 if self.is(Condition::Witness) {
                     "this witness was rolled back: it cannot vote until a Primary updates it"
+                } else if self.disk.superblock().cautions.is_rollback_unconfirmed {
+                    "a witness remembers writes that this node lacks: it must catch up from a \
+                     Primary"
                 } else {
                     "the journal is damaged: this node must catch up from a Primary"
                 },
@@ -462,7 +465,8 @@ impl<M: Memory> Status<'_, M> {
     pub(crate) fn notice(&self, view: &View, facts: &HealthFacts<'_>) -> Sentence {
         // After a forced promotion elsewhere, promoting this node would create a second Primary.
         let has_fork = self.peers.include_other_history();
-        let can_promote = view.quorum && !self.is(Condition::Blank) && facts.missing_data.is_none();
+        let is_sound = !self.is(Condition::Blank) && !self.is(Condition::Damaged);
+        let can_promote = view.quorum && is_sound && facts.missing_data.is_none();
         if can_promote && !has_fork && !facts.expects_primary && self.no_node_is_primary() {
             Sentence::new(
                 "nobody serves: no node is Primary; run replctl promote on the node that is to \

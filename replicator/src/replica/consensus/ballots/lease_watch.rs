@@ -88,7 +88,9 @@ impl LeaseWatch {
         cx: &Context<'_, M>,
         answers: &[NodeReport],
     ) -> u64 {
-        let lease_ns = lease::voter_wait_ns(cx.disk) + 1_000_000;
+        // The lease may have been lengthened while this node was away.
+        let configured_ns = lease::lengthened_ns(cx.env.config().lease_ns());
+        let lease_ns = lease::voter_wait_ns(cx.disk).max(configured_ns) + 1_000_000;
         let first_lease_ns = self.began_at.after(lease_ns).since(cx.env.now());
         let waits = answers.iter().map(|answer| match wait_ns(answer) {
             ns if ns <= lease_ns => ns,

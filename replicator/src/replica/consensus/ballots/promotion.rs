@@ -61,6 +61,9 @@ impl Ballot {
                 cx.env.name(*node)
             )))));
         }
+        if let Some(error) = rival_history(cx) {
+            return Ok(Next::End(Err(error)));
+        }
         if self.phase == Phase::Promising {
             return self.evaluate_grants(cx);
         }
@@ -84,7 +87,9 @@ impl Ballot {
 
     fn evaluate_grants<M: Memory>(&mut self, cx: &mut Context<'_, M>) -> Result<Next, AdminError> {
         let grants = self.grants(cx);
-        if self.expects_answers(cx) && may_keep_all_members(cx, &grants) {
+        // A further vote may allow the epoch record to omit a member that cannot acknowledge it.
+        let has_useless_member = grants.iter().any(|(_, r)| r.inconsistent);
+        if self.expects_answers(cx) && (has_useless_member || may_keep_all_members(cx, &grants)) {
             return Ok(Next::Wait);
         }
         check_win(cx, &grants)?;
@@ -237,7 +242,8 @@ impl Ballot {
         } else {
             let (log, at) = (cx.disk.log(), self.adopted);
             let Some(adopted) = log.config_at(at.seq).filter(|_| log.contains(at)) else {
-                let text = "no reachable node has the record of the latest membership change";
+                let text = "no reachable node has the record of the latest membership change: run \
+                            replctl status --all for the next step";
                 return Err(AdminError::NoData(text.into()));
             };
             reduced_config(cx, &adopted.config, &grants).unwrap_or_else(|| adopted.config.clone())
@@ -265,6 +271,24 @@ impl Ballot {
             Next::Wait
         })
     }
+}
+
+/// The refusal to start a term in a forced history while the history that it has left serves (D6).
+/// A forced node needs no vote, so nothing else would stop it.
+fn rival_history<M: Memory>(cx: &Context<'_, M>) -> Option<AdminError> {
+    let parent = cx.disk.superblock().fork?.parent;
+    let is_rival = |peer: &&Peer| {
+        peer.serves_other_history() && peer.any_report().is_some_and(|r| r.history == parent)
+    };
+    let rival = cx.peers.iter().find(is_rival)?;
+    let name = cx.env.name(rival.node());
+    (!cx.role.is_leader()).then(|| {
+        AdminError::OtherPrimary(format!(
+            "{name} serves the data from before the forced promotion, so two hosts would serve: \
+             replctl status --all has the steps that discard the data here; to keep it instead, \
+             first stop the service and repld on {name}"
+        ))
+    })
 }
 
 /// Whether the epoch record waits for a member that was lost after its grant, and that a new

@@ -155,7 +155,14 @@ impl<'a, M: Memory> Planner<'a, M> {
         let mut next = config.without(&name);
         next.version += 1;
         let is_above = distrust::overruled_epoch(self.peers).is_none_or(|other| other < epoch);
-        (is_above && self.can_commit_under(&next)).then(|| Change {
+        // A node in a resync acknowledges nothing, and all writes would wait behind the change.
+        let can_acknowledge = |node: &Standing| {
+            let is_ready = |p: &Peer| self.env.config().is_witness(p.node()) || p.keeps_up();
+            let peer = self.peers.with_incarnation(node.incarnation);
+            node.incarnation == self.configs.own() || peer.is_some_and(is_ready)
+        };
+        let can_commit = self.can_commit_under(&next) && most_voters(&next, can_acknowledge);
+        (is_above && can_commit).then(|| Change {
             config: next,
             reason: format!("{name} does not count until replctl replace"),
         })
