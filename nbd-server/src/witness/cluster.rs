@@ -21,7 +21,7 @@ use tokio::task::{spawn_blocking, spawn_local};
 
 use super::enrolment::Enrolment;
 use super::heap::{Blocks, Heap};
-use super::roster::{number_of, numbered};
+use super::roster::{ProcessTag, number_of, numbered};
 use super::state::StateFile;
 use super::trust::Trust;
 use crate::admin::votes::{DECISION_TIMEOUT, Votes};
@@ -46,6 +46,8 @@ pub(super) struct Cluster {
     pub(super) changes: Arc<Semaphore>,
     /// The node of which a copy was refused last, and when.
     pub(super) refused_copy: Cell<Option<(NodeId, Instant)>>,
+    /// The process behind each node's latest connection.
+    pub(super) seated: RefCell<[Option<ProcessTag>; NODES_MAX]>,
     /// The operator who waits for [`RESTORE_VOTE`]. The local socket serves one command at a time.
     operator: RefCell<Option<oneshot::Sender<AdminResult>>>,
     config: RefCell<ReplicaConfig>,
@@ -96,6 +98,7 @@ impl Cluster {
             readers: Cell::new(0),
             changes: Arc::new(Semaphore::new(NODES_MAX)),
             refused_copy: Cell::new(None),
+            seated: RefCell::default(),
             operator: RefCell::default(),
             config: config.into(),
             replica: Some(Box::new(replica)).into(),

@@ -23,7 +23,7 @@ use tokio_rustls::server::TlsStream;
 use super::cluster::Cluster;
 use super::queries::read_line;
 use super::registry::Registry;
-use super::roster::Roster;
+use super::roster::{Greeting, ProcessTag, Roster};
 use super::{LEVEL, link, queries, seat};
 use crate::admin::remote;
 use crate::control::waiting::{Ticket, WaitingRoom};
@@ -50,6 +50,7 @@ struct Caller {
     stream: Stream,
     hello: Hello,
     roster: Option<Roster>,
+    process: Option<ProcessTag>,
     hang_ups: watch::Receiver<()>,
 }
 
@@ -146,7 +147,7 @@ async fn identify(registry: &Registry, mut socket: TcpStream) -> io::Result<Opti
     let hang_ups = cluster.hang_ups();
     let mut stream = BufReader::with_capacity(READ_BYTES, start.into_stream(server).await?);
     let hello = read_hello(&mut stream).await?;
-    let roster = serde_json::from_slice(&read_line(&mut stream).await?)?;
+    let greeting: Option<Greeting> = serde_json::from_slice(&read_line(&mut stream).await?)?;
     let chain = stream.get_ref().get_ref().1.peer_certificates();
     let is_node = |own| Identity::is_node(own, &hello.from);
     if !chain.and_then(<[_]>::first).is_some_and(is_node) {
@@ -161,7 +162,8 @@ async fn identify(registry: &Registry, mut socket: TcpStream) -> io::Result<Opti
         cluster,
         stream,
         hello,
-        roster,
+        process: greeting.as_ref().and_then(|greeting| greeting.process),
+        roster: greeting.map(|greeting| greeting.roster),
         hang_ups,
     })))
 }
@@ -188,7 +190,7 @@ impl Caller {
             None => true,
         };
         if let Some(peer) = cluster.peer(from).filter(needs_seat) {
-            seat::check_free(cluster, peer).await?;
+            seat::check_free(cluster, peer, self.process).await?;
         }
         let known = cluster.enrolment.borrow().roster.clone();
         let is_data_node = known.data_nodes.contains(from);
@@ -230,6 +232,7 @@ impl Caller {
         let numbers = answer.nodes.translate(&hello.nodes);
         let numbers = numbers.ok_or_else(|| HelloError::Digest.to_string())?;
         if send(&mut self.stream, &answer.encode()).await.is_ok() {
+            cluster.seated.borrow_mut()[usize::from(peer.0)] = self.process;
             link::serve(cluster, &mut self.stream, peer, hello, numbers).await;
         }
         Ok(())

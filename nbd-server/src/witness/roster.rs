@@ -2,6 +2,7 @@
 //! and after each `replctl adjust`, so that nobody has to edit a file on the witness's host.
 
 use std::collections::BTreeSet;
+use std::sync::LazyLock;
 
 use replicator::meta::config::Name;
 use replicator::types::{NODES_MAX, NodeId};
@@ -16,6 +17,19 @@ pub(crate) struct Roster {
     pub(super) lease_ms: u32,
     pub(super) data_nodes: BTreeSet<String>,
     pub(super) witnesses: BTreeSet<String>,
+}
+
+/// A random number that tells a running `repld` from a copy of its host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ProcessTag(u64);
+
+/// The line that a running `repld` sends after its hello.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Greeting {
+    #[serde(flatten)]
+    pub(super) roster: Roster,
+    /// Version 0.2 does not send it.
+    pub(super) process: Option<ProcessTag>,
 }
 
 impl Roster {
@@ -34,7 +48,12 @@ impl Roster {
     /// Encodes the line that follows an encrypted hello to `repl-witness`. Only a running `repld`
     /// sends a roster: a tool may have read a config file that is not in use yet.
     pub(crate) fn line(roster: Option<&Self>) -> Vec<u8> {
-        crate::admin::to_line(&roster).expect("eight names fit into a line")
+        static OWN: LazyLock<Option<u64>> = LazyLock::new(|| getrandom::u64().ok());
+        let greeting = roster.map(|roster| Greeting {
+            roster: roster.clone(),
+            process: OWN.map(ProcessTag),
+        });
+        crate::admin::to_line(&greeting).expect("eight names fit into a line")
     }
 
     fn names(&self) -> impl Iterator<Item = &String> {

@@ -10,6 +10,7 @@ use replicator::types::NodeId;
 use replicator::view::{ConnectionState, Membership};
 
 use super::cluster::Cluster;
+use super::roster::ProcessTag;
 use crate::admin::{Finding, faults};
 
 /// The longest wait for the old connection's answer. The new one's handshake waits meanwhile.
@@ -18,7 +19,16 @@ const ANSWER_TIMEOUT_MAX: Duration = Duration::from_secs(3);
 const FINDING_DURATION: Duration = Duration::from_secs(30);
 
 /// Fails if a node that counts is connected already, and answers there.
-pub(super) async fn check_free(cluster: &Cluster, peer: NodeId) -> Result<(), String> {
+pub(super) async fn check_free(
+    cluster: &Cluster,
+    peer: NodeId,
+    process: Option<ProcessTag>,
+) -> Result<(), String> {
+    // After a router has lost its state, the old connection stays silent. The wait below would
+    // then cost the Primary its lease.
+    if process.is_some() && process == cluster.seated.borrow()[usize::from(peer.0)] {
+        return Ok(());
+    }
     let mut peers = cluster.view().into_iter().flat_map(|view| view.peers);
     let counts = peers.any(|p| {
         p.node == peer

@@ -47,6 +47,54 @@ fn the_lease_outlasts_a_restart_of_the_witness_while_a_host_is_off() {
     scene.verify(A);
 }
 
+/// Returns a port that leads to the witness, and the hosts' ends of its connections. The witness
+/// never hears that one of them was closed, as behind a router that has lost its state.
+fn forgetful_port(witness: &Witness) -> (u16, mpsc::Receiver<TcpStream>) {
+    let public = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let port = public.local_addr().expect("bound").port();
+    let (real, (accepted, hosts)) = (witness.port.number(), mpsc::channel());
+    let copy = |socket: &TcpStream| socket.try_clone().expect("a descriptor");
+    let relay = |mut from: TcpStream, mut to: TcpStream| {
+        std::thread::spawn(move || std::io::copy(&mut from, &mut to));
+    };
+    std::thread::spawn(move || {
+        let mut kept_open = Vec::new();
+        for host in public.incoming().flatten() {
+            let Ok(witness) = TcpStream::connect(("127.0.0.1", real)) else {
+                return;
+            };
+            relay(copy(&host), copy(&witness));
+            relay(copy(&witness), copy(&host));
+            kept_open.push(witness);
+            let _ = accepted.send(host);
+        }
+    });
+    (port, hosts)
+}
+
+#[test]
+fn the_lease_outlasts_a_reset_that_the_witness_does_not_see() {
+    let witness = Witness::started();
+    let (port, hosts) = forgetful_port(&witness);
+    let mut scene = serving_under(&witness, port, "lease_ms = 3000\ndrop_after_ms = 500\n");
+    scene.cluster.kill(B).expect("killed");
+    let load = scene.start_load(A, scene.calm_streams());
+    scene.await_writes(&load, 30);
+    let connected = format!("connected to {WITNESS}");
+    let before = logged(&scene, A, &connected);
+    for host in Vec::from_iter(hosts.try_iter()) {
+        let _ = host.shutdown(Shutdown::Both);
+    }
+    let reconnected = scene.cluster.wait("a new connection", BOUND, |cluster| {
+        let count = cluster.log(A).matches(&connected).count();
+        Ok((count > before).then_some(()).ok_or_else(String::new))
+    });
+    reconnected.unwrap_or_else(|error| panic!("{error}"));
+    scene.await_writes(&load, 30);
+    scene.stop_load(load);
+    assert_eq!(logged(&scene, A, "the lease has expired"), 0);
+}
+
 #[test]
 fn a_secondary_is_dropped_for_a_clean_stop_but_not_for_a_restart_in_place() {
     let witness = Witness::started();
