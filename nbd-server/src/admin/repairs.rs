@@ -111,22 +111,16 @@ pub(super) fn admit(config: &Config, primary: &str, node: &str) -> Advice {
 }
 
 pub(super) fn create(config: &Config, host: &str) -> Advice {
-    let (option, resource) = (config_option(config), &config.resource);
-    let command = format!("replctl create{option} && systemctl start repld@{resource}");
-    Advice::run(
-        host,
-        "only if its disks are lost, create the node on empty ones",
-        command,
-    )
-    .losing("the copy on its former disks")
+    let text = "only if its disks are lost, create the node on empty ones";
+    recreate(config, host, text, "create").losing("the copy on its former disks")
 }
 
-/// Creates a node again. `create` are the options of `replctl create`.
+/// Creates a node with the verb and options in `create`. The unit is stopped first, because systemd
+/// keeps starting a `repld` that fails, which locks the node's files each time.
 fn recreate(config: &Config, host: &str, text: &str, create: &str) -> Advice {
     let (option, unit) = (config_option(config), format!("repld@{}", config.resource));
-    let command = format!(
-        "systemctl stop {unit} && replctl create {create}{option} && systemctl start {unit}"
-    );
+    let command =
+        format!("systemctl stop {unit} && replctl {create}{option} && systemctl start {unit}");
     Advice::run(host, text, command)
 }
 
@@ -139,7 +133,7 @@ pub(super) fn create_with_volumes(config: &Config, host: &str) -> [Advice; 2] {
             host,
             format!("check that {file} equals the other hosts' file"),
         ),
-        recreate(config, host, text, "--wipe").losing(format!(
+        recreate(config, host, text, "create --wipe").losing(format!(
             "the contents of the stores that {file} names on {host}"
         )),
     ]
@@ -192,7 +186,7 @@ pub(super) fn end_conflict(config: &Config, host: &str, primary: Option<&str>) -
     let text = "copy data_dir and the stores to a safe place, and choose the side to keep";
     let give_up = primary.map(|primary| {
         let text = format!("to keep the data of {primary}, create this node again");
-        recreate(config, host, &text, "--wipe --seed")
+        recreate(config, host, &text, "create --wipe --seed")
             .losing(format!("the acknowledged writes that only {host} has"))
     });
     [Advice::manual(host, text)]
@@ -210,7 +204,7 @@ pub(super) fn end_other_resource(config: &Config, host: &str, primary: &str) -> 
             host,
             "check that the addresses in the config lead to the right hosts",
         ),
-        recreate(config, host, &text, "--wipe --seed").losing(format!("all data on {host}")),
+        recreate(config, host, &text, "create --wipe --seed").losing(format!("all data on {host}")),
     ]
 }
 
@@ -257,7 +251,7 @@ pub(super) fn reset_witness(
 ) -> Vec<Advice> {
     let (host, text) = (witness.name.as_str(), "delete the witness's old votes");
     let mut steps = vec![match cluster {
-        _ if !witness.runs_repl_witness() => recreate(config, host, text, "--wipe"),
+        _ if !witness.runs_repl_witness() => recreate(config, host, text, "create --wipe"),
         Some(name) => Advice::run(host, text, format!("repl-witness remove {}", quoted(name))),
         None => Advice::manual(
             host,

@@ -137,7 +137,7 @@ pbx-c is down: its host is off or cut off, or repld hangs [node-down]
     systemctl start repld@pbx
   on pbx-c: only if its disks are lost, create the node on empty ones
   THIS CAN LOSE the copy on its former disks
-    replctl create && systemctl start repld@pbx
+    systemctl stop repld@pbx && replctl create && systemctl start repld@pbx
 
 pbx-b reports: past the Primary's journal: a resync brings what changed [node-fault]
   on pbx-b: read its log

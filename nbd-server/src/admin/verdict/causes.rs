@@ -159,13 +159,14 @@ fn of_state(
         }
         Ailment::ForeignStores => {
             // A promotion of the other copy may need this node's disk.
-            let has_source = primary.is_some() || outage::candidates(survey).next().is_some();
+            let has_source = primary.is_some() || outage::substitutes(survey).next().is_some();
+            let follows = primary.is_some_and(|primary| survey.rift(primary, name).is_none());
             cause(Code::WrongStore, Urgency::Absence)
                 .with([
                     manual("put the original disk back, or set `store` to its new path"),
                     repairs::restart(node),
                 ])
-                .with(has_source.then(|| repairs::refill(config, name, primary.is_some())))
+                .with(has_source.then(|| repairs::refill(config, name, follows)))
         }
         Ailment::WornBlocks => {
             cause(Code::DamagedBlocks, Urgency::Fault).with([manual("replace the store's disk")])

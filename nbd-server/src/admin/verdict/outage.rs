@@ -2,11 +2,11 @@
 
 use replicator::status::Ailment;
 
-use super::quorum::unfitness;
+use super::quorum::{reaches_majority_with, unfitness};
 use super::summary::{after, are};
-use super::survey::{Service, Survey, ailment};
-use super::{Cause, Urgency};
-use crate::admin::{Advice, Code, DiskState, Health, Report, Role, repairs};
+use super::survey::{Service, Survey, ailment, is_connected};
+use super::{Cause, Urgency, compat};
+use crate::admin::{Advice, Code, DiskState, Health, Membership, Report, Role, repairs};
 
 fn has_disks(report: &Report, is_good: impl Fn(DiskState) -> bool) -> bool {
     !report.volumes.is_empty() && report.volumes.iter().all(|v| is_good(v.disk_state))
@@ -18,15 +18,57 @@ fn is_new(survey: &Survey<'_>) -> bool {
     survey.reports().all(|r| r.epoch == 0 && !is_recreated(r))
 }
 
-/// The nodes on which `promote` succeeds.
-pub(super) fn candidates<'a>(survey: &Survey<'a>) -> impl Iterator<Item = &'a Report> {
-    let is_ready_and_new = is_new(survey) && survey.names().all(|name| !survey.is_away(name));
-    survey.reports().filter(move |report| {
+fn has_foreign_stores(report: &Report) -> bool {
+    ailment(report) == Some(Ailment::ForeignStores)
+}
+
+/// The Secondaries whose own state allows a promotion, once they have the newest records.
+fn eligible<'a>(survey: &Survey<'a>) -> impl Iterator<Item = &'a Report> {
+    survey.reports().filter(|report| {
         report.role == Role::Secondary
             && report.quorum == Some(true)
             && report.fenced != Some(true)
             && report.health != Health::Down
-            && (is_ready_and_new || has_disks(report, |disk| disk == DiskState::UpToDate))
+    })
+}
+
+/// Whether a node still reaches a majority without the peers that are connected, but could not
+/// store its promise or its first record.
+fn has_usable_votes(survey: &Survey<'_>, report: &Report) -> bool {
+    let is_unusable = |name: &str| {
+        survey.report(name).is_some_and(|peer| {
+            let is_witness = peer.role == Role::Witness;
+            has_foreign_stores(peer)
+                || peer.has(Code::DiskFailed)
+                || compat::disk_hangs(peer)
+                || is_witness && peer.has(Code::WitnessDisk)
+        })
+    };
+    let mut connected = report.peers.iter().filter(|peer| is_connected(peer));
+    !connected.any(|peer| is_unusable(&peer.name))
+        || reaches_majority_with(report, |name| !is_unusable(name))
+}
+
+/// The nodes on which `promote` succeeds.
+pub(super) fn candidates<'a>(survey: &Survey<'a>) -> impl Iterator<Item = &'a Report> {
+    let is_ready_and_new = is_new(survey) && survey.names().all(|name| !survey.is_away(name));
+    eligible(survey).filter(move |report| {
+        (is_ready_and_new || has_disks(report, |disk| disk == DiskState::UpToDate))
+            && has_usable_votes(survey, report)
+    })
+}
+
+/// The members that can serve in place of a node that has lost its store. If that node has the
+/// newest records, a promotion fetches them from its journal.
+pub(super) fn substitutes<'a>(survey: &Survey<'a>) -> impl Iterator<Item = &'a Report> {
+    let is_needed = survey.reports().any(has_foreign_stores);
+    eligible(survey).filter(move |report| {
+        is_needed
+            && report.membership == Some(Membership::Member)
+            && report.votes.superseded_by.is_none()
+            && has_disks(report, |disk| {
+                matches!(disk, DiskState::UpToDate | DiskState::Outdated)
+            })
     })
 }
 
@@ -92,6 +134,14 @@ pub(super) fn cause(survey: &Survey<'_>, service: Service<'_>, known: &[Cause]) 
             ("auto-failover has not promoted a node yet", step)
         };
         return Some(Cause::new(Code::NoPrimary, None, Urgency::First, text).with(step));
+    }
+    if let Some(best) = newest(substitutes(survey).filter(|r| has_usable_votes(survey, r)))
+        && matches!(service, Service::Absent)
+    {
+        let text = "promote this node; it fetches the newest writes from the other journals";
+        let step = Advice::replctl(config, &best.node, text, "promote");
+        let cause = Cause::new(Code::NoPrimary, None, Urgency::First, "no node is Primary");
+        return Some(cause.with([step]));
     }
     let (code, text) = match service {
         Service::Stalled(primary) if primary.quorum != Some(false) => return None,
@@ -166,6 +216,7 @@ fn last_resort(survey: &Survey<'_>, known: &[Cause]) -> Option<Advice> {
     let is_disputed = |r: &Report| !r.votes.withheld.is_empty() || r.votes.ahead.is_some();
     if !survey.is_complete()
         || is_new(survey)
+        || substitutes(survey).next().is_some()
         || survey.reports().any(is_disputed)
         || known.iter().any(is_link)
     {

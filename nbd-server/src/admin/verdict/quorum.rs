@@ -60,8 +60,15 @@ fn is_member(membership: Option<Membership>) -> bool {
 }
 
 /// A node that was dropped automatically keeps its vote.
-pub(super) fn votes(membership: Option<Membership>) -> bool {
+fn votes(membership: Option<Membership>) -> bool {
     is_member(membership) || membership == Some(Membership::Dropped)
+}
+
+/// Whether a node and the selected ones among its connected peers are a majority of the voters.
+pub(super) fn reaches_majority_with(report: &Report, which: impl Fn(&str) -> bool) -> bool {
+    let voters = report.peers.iter().filter(|peer| votes(peer.membership));
+    let left = voters.clone().filter(|p| is_connected(p) && which(&p.name));
+    1 + left.count() >= majority(1 + voters.count())
 }
 
 /// What is known about a node's connection to the Primary.

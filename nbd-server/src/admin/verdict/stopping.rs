@@ -1,11 +1,9 @@
 //! Decides whether the service goes on if one host stops now.
 
-use replicator::meta::config::majority;
-
 use super::outage;
-use super::quorum::{Quorum, votes};
+use super::quorum::{Quorum, reaches_majority_with};
 use super::summary::list;
-use super::survey::{Service, Survey, is_connected};
+use super::survey::{Service, Survey};
 use crate::admin::{Code, Report, Role};
 
 /// The effect of stopping a host. Each text is a sentence for the operator.
@@ -111,9 +109,7 @@ fn with_primary(survey: &Survey<'_>, quorum: &Quorum<'_>, node: &str) -> Stoppin
 
 /// Whether a node that is about to take over can do that with only the selected nodes.
 fn takes_over_with(heir: &Report, which: impl Fn(&str) -> bool) -> bool {
-    let voters = heir.peers.iter().filter(|peer| votes(peer.membership));
-    let left = voters.clone().filter(|p| is_connected(p) && which(&p.name));
-    which(&heir.node) && 1 + left.count() >= majority(1 + voters.count())
+    which(&heir.node) && reaches_majority_with(heir, which)
 }
 
 /// Without a Primary no node catches up, so only a failover is worth a wait.

@@ -102,3 +102,49 @@ fn a_witness_is_overruled_only_when_both_hosts_are_connected() {
     scene.kill("b");
     assert_eq!(scene.commands(), ["b# systemctl start repld@pbx"]);
 }
+
+/// A cluster whose Primary has stepped down.
+fn without_primary(names: &str) -> Scene {
+    let mut scene = Scene::new(names);
+    scene.of("a").role = Role::Secondary;
+    for name in names.chars() {
+        scene.of(&name.to_string()).primary = None;
+    }
+    scene
+}
+
+#[test]
+fn no_promotion_is_advised_that_needs_a_witness_with_a_failed_disk() {
+    let mut scene = without_primary("abx");
+    scene.kill("a");
+    assert_eq!(scene.commands()[0], "b# replctl promote");
+    scene.finds("x", fault(Code::WitnessDisk));
+    let commands = scene.commands();
+    assert!(
+        commands.iter().all(|c| !c.ends_with("promote")),
+        "{commands:?}"
+    );
+}
+
+#[test]
+fn the_other_host_takes_over_from_a_lost_store_without_force() {
+    let refill = "!a# echo pbx | replctl invalidate --force";
+    for (names, expected) in [
+        (
+            "abx",
+            &[
+                "b# replctl promote",
+                "a# systemctl restart repld@pbx",
+                refill,
+            ][..],
+        ),
+        // Without a witness the promotion needs the disk of the other host.
+        ("ab", &["a# systemctl restart repld@pbx", refill]),
+    ] {
+        let mut scene = without_primary(names);
+        scene.ails("a", Health::Down, Ailment::ForeignStores, "Inconsistent");
+        scene.of("a").volumes[0].disk_state = DiskState::Inconsistent;
+        scene.of("b").volumes[0].disk_state = DiskState::Outdated;
+        assert_eq!(scene.commands(), expected);
+    }
+}
