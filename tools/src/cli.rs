@@ -227,18 +227,10 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Verb::RestoreVote => return votes::restore_vote(&config, node),
         Verb::OverruleWitness => return votes::overrule_witness(&config, node),
         Verb::Promote(PromoteArgs { timeout, force }) => {
-            if force {
-                return votes::force(&config, node, timeout * 1000);
-            }
-            let bar = Waiting::start("promote", timeout * 1000);
-            return send_with_bar(
-                bar,
-                node,
-                &Request::Promote {
-                    timeout_ms: timeout * 1000,
-                    force,
-                },
-            );
+            return match force {
+                true => votes::force(&config, node, timeout * 1000),
+                false => votes::promote(node, timeout * 1000),
+            };
         }
         Verb::Demote { force } => return send(node, &Request::Demote { force }),
         Verb::SuspendIo {

@@ -1,11 +1,13 @@
 //! Termination signals, for commands that have to clean up before they exit.
 
-use std::io;
+use std::io::{self, Read};
+use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use signal_hook::consts::{SIGHUP, SIGINT, SIGPIPE, SIGTERM};
 use signal_hook::flag::register;
+use signal_hook::low_level::{emulate_default_handler, pipe};
 
 /// Returns a flag that SIGTERM, SIGINT and SIGHUP set.
 ///
@@ -20,6 +22,30 @@ pub(crate) fn termination_flag() -> io::Result<Arc<AtomicBool>> {
         register(SIGHUP, Arc::clone(&flag))?;
     }
     Ok(flag)
+}
+
+/// Prints `warning` if SIGINT ends the process before the returned value is dropped.
+///
+/// An ignored SIGINT stays ignored. After an error there is merely no warning.
+pub(crate) fn warn_of_interrupt(warning: &'static str) -> Option<Arc<()>> {
+    if ignores(&std::fs::read_to_string("/proc/self/status").ok()?, SIGINT) {
+        return None;
+    }
+    let (mut reader, writer) = UnixStream::pair().ok()?;
+    let guard = Arc::new(());
+    let wanted = Arc::downgrade(&guard);
+    // A handler cannot be removed again, so the thread ends the process also after the drop.
+    let wait = move || {
+        if reader.read_exact(&mut [0]).is_ok() {
+            if wanted.strong_count() > 0 {
+                eprintln!("\nreplctl: {warning}");
+            }
+            let _ = emulate_default_handler(SIGINT);
+        }
+    };
+    std::thread::Builder::new().spawn(wait).ok()?;
+    pipe::register(SIGINT, writer).ok()?;
+    Some(guard)
 }
 
 /// Makes a write to a closed pipe or socket return an error, and not end the process.

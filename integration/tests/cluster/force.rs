@@ -1,7 +1,12 @@
 //! Forced promotion after two of three nodes are lost. P4 holds within each history: writes on one
 //! side of the fork never reach the other side.
 
+use std::os::unix::process::ExitStatusExt;
+use std::process::{Command, Stdio};
+
 use integration::{BOUND, Scene, small};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use tools::cluster::exit;
 
 fn force(scene: &Scene, node: usize, line: &str) -> (i32, String) {
@@ -54,4 +59,49 @@ fn a_forced_promotion_forks_the_history_and_the_two_sides_stay_apart() {
     scene.verify(2);
     assert_eq!(scene.cluster.status(0).expect("answers").role, "Primary");
     assert_eq!(scene.cluster.status(2).expect("answers").role, "Primary");
+
+    // Once the forced node has stepped down, it does not become a second Primary again.
+    scene.cluster.expect_done(2, &["demote"]).expect("demoted");
+    let refused = scene.cluster.ctl(2, &alone, BOUND).expect("replctl runs");
+    assert_eq!(refused.code, exit::OTHER_PRIMARY);
+}
+
+#[test]
+fn an_interrupted_promotion_says_that_it_goes_on() {
+    let mut scene = Scene::serving(small());
+    for node in [0, 1] {
+        scene.cluster.kill(node).expect("killed");
+    }
+    // A test runner in the background may pass an ignored SIGINT on.
+    let child = Command::new("env")
+        .arg("--default-signal=INT")
+        .arg(&scene.cluster.programs().replctl)
+        .arg("--config")
+        .arg(scene.cluster.config())
+        .args([
+            "--node",
+            scene.cluster.name(2),
+            "promote",
+            "--timeout",
+            "600",
+        ])
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("replctl starts");
+    let catches_sigint = || {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", child.id())).ok()?;
+        let mask = status
+            .lines()
+            .find_map(|line| line.strip_prefix("SigCgt:"))?;
+        (u64::from_str_radix(mask.trim(), 16).ok()? & 2 != 0).then_some(())
+    };
+    let installed = scene.cluster.wait("replctl catches SIGINT", BOUND, |_| {
+        Ok(catches_sigint().ok_or_else(|| "it has no handler".to_owned()))
+    });
+    installed.unwrap_or_else(|error| panic!("{error}"));
+    kill(Pid::from_raw(child.id().cast_signed()), Signal::SIGINT).expect("sent");
+    let output = child.wait_with_output().expect("replctl ends");
+    assert_eq!(output.status.signal(), Some(Signal::SIGINT as i32));
+    let text = String::from_utf8_lossy(&output.stderr);
+    assert!(text.contains("repld goes on with the command"), "{text}");
 }

@@ -222,8 +222,8 @@ impl Shared {
             );
         } else if jobs.holding > 1 {
             warnings.push(
-                "writes are already held: the first resume-io lets them continue, and the later \
-                 ones fail"
+                "writes are already held: the first resume-io or the earliest --max-hold lets \
+                 them continue, and each later resume-io fails"
                     .to_owned(),
             );
         }

@@ -12,7 +12,7 @@ use serde::Serialize;
 use super::delay;
 use crate::bar::{Waiting, Watcher};
 use crate::output::{Reader, print, readable, to_json};
-use crate::{Failure, explain, status};
+use crate::{Failure, explain, signals, status};
 
 /// Fails if the `repld` at this node's admin socket belongs to another node.
 ///
@@ -29,19 +29,37 @@ pub(super) fn refuse_other_node(node: &Node) -> Result<(), Failure> {
     }
 }
 
+/// Returns the node's report, unless `repld` is absent or slow to answer.
+pub(super) fn optional_report(node: &Node) -> Option<Report> {
+    let mut client = Client::connect_to(node).ok()?;
+    client.send(&Request::Status).ok()?;
+    match client.next(Some(OPTIONAL_STATUS_TIMEOUT)).ok()? {
+        Response::Status(status) => Some(client.report(*status)),
+        _ => None,
+    }
+}
+
 /// Sends a command, and prints the response's notice, if any, on stderr.
 pub(crate) fn send(node: &Node, request: &Request) -> Result<(), Failure> {
-    send_with_bar((), node, request)
+    print_notice(call(node, request)?)
 }
 
 /// Like [`send`] for a slow command. `bar` is shown until the response arrives.
 pub(super) fn send_with_bar<B>(bar: B, node: &Node, request: &Request) -> Result<(), Failure> {
-    let explained = delay::explain(node);
-    let answer = Client::connect_to(node)
-        .map_err(Failure::from)
-        .and_then(|mut client| Ok(client.call(request)?));
-    drop((explained, bar));
-    match answer? {
+    let warning = "interrupted, but repld goes on with the command: see replctl status";
+    let warned = signals::warn_of_interrupt(warning);
+    let answer = call(node, request);
+    drop((warned, bar));
+    print_notice(answer?)
+}
+
+fn call(node: &Node, request: &Request) -> Result<Response, Failure> {
+    let _explained = delay::explain(node);
+    Ok(Client::connect_to(node)?.call(request)?)
+}
+
+fn print_notice(response: Response) -> Result<(), Failure> {
+    match response {
         Response::Done { notice } => {
             if let Some(notice) = notice {
                 eprintln!("replctl: {notice}");

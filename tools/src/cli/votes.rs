@@ -1,4 +1,4 @@
-//! The verbs that decide whose votes count: `promote --force`, `restore-vote` and
+//! The verbs that decide whose votes and which history count: `promote`, `restore-vote` and
 //! `overrule-witness`.
 
 use nbd_server::admin::client::{Client, report_of};
@@ -7,9 +7,26 @@ use nbd_server::admin::{Connection, Membership, PeerStatus, Report, Request};
 use nbd_server::config::{Config, Node, NodeRole};
 
 use super::confirm;
-use super::requests::send_with_bar;
+use super::requests::{optional_report, send_with_bar};
 use crate::Failure;
 use crate::bar::Waiting;
+
+/// Promotes this node, and warns if another one was promoted by force.
+pub(super) fn promote(node: &Node, timeout_ms: u64) -> Result<(), Failure> {
+    let forced = optional_report(node).and_then(|report| report.votes.superseded_by);
+    let request = Request::Promote {
+        timeout_ms,
+        force: false,
+    };
+    send_with_bar(Waiting::start("promote", timeout_ms), node, &request)?;
+    if let Some(forced) = forced {
+        eprintln!(
+            "replctl: this node serves the data from before the forced promotion of {forced}; \
+             keep the service off there until replctl status --all is ok"
+        );
+    }
+    Ok(())
+}
 
 /// Forces a promotion, and names the nodes that could still serve the old history.
 pub(super) fn force(config: &Config, node: &Node, timeout_ms: u64) -> Result<(), Failure> {
@@ -107,13 +124,15 @@ pub(super) fn overrule_witness(config: &Config, node: &Node) -> Result<(), Failu
     let unknown = "the witness is overruled, and the writes that only it remembers are given up";
     confirm::loss(&config.resource, loss.as_deref().unwrap_or(unknown))?;
     Decision::OverruleWitness.send(&mut Client::connect_to(node)?)??;
-    if let Some((ahead, loss)) = ahead.zip(loss) {
-        let name = ahead.witness;
-        eprintln!("replctl: {loss}");
-        eprintln!(
-            "replctl: switch any copies off, and promote a node unless one serves; then admit \
-             the witness on the Primary:\n  echo {name} | replctl replace {name}"
-        );
-    }
+    let Some((ahead, loss)) = ahead.zip(loss) else {
+        eprintln!("replctl: the witness was overruled before; see replctl status --all");
+        return Ok(());
+    };
+    let name = ahead.witness;
+    eprintln!("replctl: {loss}");
+    eprintln!(
+        "replctl: switch any copies off, and promote a node unless one serves; then admit the \
+         witness on the Primary:\n  echo {name} | replctl replace {name}"
+    );
     Ok(())
 }
