@@ -20,7 +20,8 @@ ip link add repl up type bridge
 ip addr add 10.77.0.254/24 dev repl
 witness() { "$bin/repl-witness" --dir "$T/witness" "$@"; }
 "$bin/repl-witness" --dir "$T/witness" serve > "$T/witness.log" 2>&1 &
-at_end "kill $!"
+witness_pid=$!
+at_end "kill -KILL $witness_pid"
 
 # The disks have different paths and sizes, and DRBD occupies repld's default port.
 declare -A guests=() first_cleanup=() disk=([pbx-a]=ubda [pbx-b]=ubdb) mib=([pbx-a]=52 [pbx-b]=48) number=([pbx-a]=1 [pbx-b]=2)

@@ -18,6 +18,7 @@ refuses pbx-b "$back" "does not have adopted disks"
 refuses pbx-a "echo r0 | replctl drbd discard r0" "DRBD is Primary"
 refuses pbx-a "cd /srv/pbx && $switch" "nothing was changed: the file system is in use by bash"
 refuses pbx-a "echo 'LABEL=pbx /srv/pbx xfs defaults' > /etc/fstab; $switch" "noauto"
+refuses pbx-a "echo UUID=\$(blkid -p -s UUID -o value /dev/drbd0) /mnt/other xfs defaults > /etc/fstab; $switch" "noauto"
 refuses pbx-a "rm /etc/fstab; touch /var/lib/replicator/pbx/journal; $switch" "add --wipe"
 on pbx-a "rm /var/lib/replicator/pbx/journal; $switch --dry-run | grep 'unmount /srv/pbx'"
 # A mount in another namespace is detected only when DRBD is demoted. The service must then return
@@ -29,6 +30,8 @@ say "the checks refuse, and a failed step is undone"
 for point in "${switch_points[@]}"; do
     interrupt kill "$point" "$switch"
     [ "$point" != "after drbdadm -- --force wipe-md" ] || shows pbx-a "taking the disks" "drbd switch r0" || die "the status during the switch"
+    # A boot would start an enabled service on the empty directory.
+    [ "$point" != "before mount -t" ] || on pbx-a "setsid flock /run/calls.lock sh -c 'until [ -e /run/stop ]; do sleep 0.2; done' > /dev/null 2>&1 &"
 done
 on pbx-a "replctl drbd switch r0 && ! systemctl is-enabled drbd.service && mountpoint /srv/spool"
 serves /dev/nbd0
@@ -71,6 +74,11 @@ refuses pbx-b "echo r0 | $join" "DRBD has served from /dev/ubdb since the switch
 refuses pbx-b "$join --discard-writes" "as one line on stdin"
 on pbx-b "echo r0 | $join --discard-writes && $join && ! systemctl is-enabled drbd.service"
 wait_for 10 "the status of the host that has joined" shows pbx-b "drbd finish r0"
+kill -STOP "$witness_pid"
+wait_for 60 "the witness is missed" try pbx-a "replctl drbd finish r0 --dry-run 2>&1 | grep -q 'pbx-w is not connected'"
+refuses pbx-a "replctl drbd finish r0" "there is a second copy, but pbx-w is not connected"
+kill -CONT "$witness_pid"
+wait_for 60 "the witness is back" try pbx-a "replctl drbd finish r0 --dry-run | grep -q 'admit pbx-w'"
 on pbx-a "$(step "$steps" "Finally") && $(step "$steps" "Finally")"
 wait_for 60 "the cluster is healthy" try pbx-a "replctl status --all | grep -q '^pbx is ok'"
 refuses pbx-a "$back" "pbx-b has joined"

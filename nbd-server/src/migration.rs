@@ -75,6 +75,12 @@ pub fn retired_meta_path(node: &Node) -> PathBuf {
     node.meta_path().with_extension("reverting")
 }
 
+/// Whether a node has been admitted. One that was dropped since then returns by itself.
+#[must_use]
+pub fn is_admitted(membership: Option<Membership>) -> bool {
+    matches!(membership, Some(Membership::Member | Membership::Dropped))
+}
+
 impl Progress {
     /// Reads the record. Returns `None` if there is none.
     ///
@@ -116,13 +122,12 @@ impl Progress {
     /// Whether `status` shows that nothing is left to do on this host.
     #[must_use]
     pub fn has_ended(&self, status: &Status) -> bool {
-        let is_member = |membership| membership == Some(Membership::Member);
         match self.step {
             // Under Pacemaker, `drbd finish` also has to lift the ban on the other hosts.
             Step::Switched => {
-                !self.under_pacemaker && status.peers.iter().all(|p| is_member(p.membership))
+                !self.under_pacemaker && status.peers.iter().all(|p| is_admitted(p.membership))
             }
-            Step::Joined => is_member(status.membership),
+            Step::Joined => is_admitted(status.membership),
             _ => false,
         }
     }
@@ -183,15 +188,10 @@ impl Progress {
                 format!("{me} is giving up its DRBD copy; there is one copy, on the Primary"),
                 vec![self.join(config, me)],
             ),
-            Step::Joined => {
-                let primary = status.and_then(|status| status.primary.as_deref());
-                let start = status.is_none().then(|| self.join(config, me));
-                let finish = primary.map(|p| self.advice(config, p, "admit the nodes", "finish"));
-                (
-                    format!("{me} has joined and is not admitted yet; there is one copy"),
-                    start.into_iter().chain(finish).collect(),
-                )
-            }
+            Step::Joined => (
+                format!("{me} has joined and is not admitted yet; there is one copy"),
+                self.after_join(config, me, status),
+            ),
             Step::Leaving => (
                 format!("the way back is stopping the service; {one_copy}"),
                 back(),
@@ -212,6 +212,34 @@ impl Progress {
         Some(self.report(Severity::Degraded, &state, advice))
     }
 
+    /// Returns the steps for a host that waits to be admitted.
+    fn after_join(&self, config: &Config, me: &str, status: Option<&Status>) -> Vec<Advice> {
+        let Some(status) = status else {
+            return vec![self.join(config, me)];
+        };
+        if let Some(primary) = &status.primary {
+            return vec![self.advice(config, primary, "admit the nodes", "finish")];
+        }
+        let ask = "no Primary is connected: follow replctl status on the host of the switch";
+        let risky = |text, verb, loss: &str| {
+            let step = self.advice(config, me, text, verb);
+            step.confirmed(&self.resource).losing(loss)
+        };
+        vec![
+            Advice::manual(me, ask),
+            risky(
+                "only if that host has gone back to DRBD, let DRBD copy its data",
+                "discard",
+                "this host's old copy",
+            ),
+            risky(
+                "only if that host is lost, serve this host's old copy from DRBD",
+                "switch-back --without-new-writes",
+                "all writes since the switch",
+            ),
+        ]
+    }
+
     fn switched(
         &self,
         config: &Config,
@@ -221,7 +249,7 @@ impl Progress {
         let peer = |name: &str| status?.peers.iter().find(|peer| peer.name == name);
         let is_data = |node: &&Node| node.name != me && node.role == NodeRole::Data;
         let others = || config.nodes.iter().filter(is_data).map(|n| n.name.as_str());
-        let has_copy = |name| peer(name).is_some_and(|p| p.membership == Some(Membership::Member));
+        let has_copy = |name| peer(name).is_some_and(|p| is_admitted(p.membership));
         let has_joined = |name| peer(name).is_some_and(|p| p.connection == Connection::Connected);
         let finish = self.advice(config, me, "admit the other nodes", "finish");
         if others().any(has_copy) {

@@ -12,14 +12,12 @@ use super::programs::within;
 use super::{State, Takeover, daemon, metadata, pacemaker, revert};
 use crate::Failure;
 use crate::create::{self, Contents, CreateError};
-use crate::init::start;
 use crate::output::print;
 
 /// How long DRBD may take to connect after an interrupted run has stopped it.
 pub(super) const CONNECT_LIMIT: Duration = Duration::from_secs(30);
 
 pub(super) fn adopt(migration: &mut Migration<'_>, args: &Takeover) -> Result<(), Failure> {
-    require_unit(migration, args)?;
     refuse_other_move(migration).map_err(refused)?;
     if !migration.has_node() {
         check(migration, args.wipe).map_err(refused)?;
@@ -46,14 +44,6 @@ pub(super) fn adopt(migration: &mut Migration<'_>, args: &Takeover) -> Result<()
          host has joined.\n"
     ))
     .map(drop)
-}
-
-pub(super) fn require_unit(migration: &Migration<'_>, args: &Takeover) -> Result<(), Failure> {
-    if args.start && start::unit(migration.config).is_none() {
-        let text = "--start needs the config in /etc/replicator";
-        return Err(Failure::Usage(text.to_owned()));
-    }
-    Ok(())
 }
 
 /// Refuses a host that is in the middle of something else than an adoption.

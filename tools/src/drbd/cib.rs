@@ -75,6 +75,19 @@ pub(super) fn has_drbd(cib: &Element, resource: &str) -> bool {
     cib.all().any(|element| runs_drbd(element, resource))
 }
 
+/// Returns a resource that is not stopped, and has a parameter whose value passes `is_ours`.
+pub(super) fn user_of<'a>(cib: &'a Element, is_ours: &dyn Fn(&str) -> bool) -> Option<&'a str> {
+    let stops = |pair: &Element| {
+        pair.get("name") == "target-role" && pair.get("value").eq_ignore_ascii_case("stopped")
+    };
+    let is_stopped = |resource: &Element| pairs(resource, "meta_attributes").any(stops);
+    let tops = cib.section("resources").iter();
+    let resources = tops.filter(|top| !is_stopped(top)).flat_map(Element::all);
+    let mut primitives = resources.filter(|e| e.tag == "primitive" && !is_stopped(e));
+    let uses = |e: &&Element| pairs(e, "instance_attributes").any(|p| is_ours(p.get("value")));
+    primitives.find(uses).map(Element::id)
+}
+
 /// Whether Pacemaker's `value` means `true`.
 pub(super) fn is_true(value: &str) -> bool {
     ["true", "on", "yes", "y", "1"].contains(&value.to_ascii_lowercase().as_str())
@@ -237,6 +250,10 @@ impl Managed {
         cib.remove(&|element| element.id() == self.ban_id("any_host"));
     }
 
+    pub(super) fn bans_other_hosts(&self, cib: &Element) -> bool {
+        cib.all().any(|e| e.id() == self.ban_id("other_hosts"))
+    }
+
     /// Lets the clone run, and be promoted, on the other hosts.
     pub(super) fn allow_other_hosts(&self, cib: &mut Element) {
         cib.remove(&|element| element.id() == self.ban_id("other_hosts"));
@@ -244,7 +261,15 @@ impl Managed {
 
     /// Removes every constraint that a move has put on the clone.
     pub(super) fn remove_bans(&self, cib: &mut Element) {
-        cib.remove(&|e| e.tag == "rsc_location" && e.id().starts_with(&self.ban_id("")));
+        let is_ours = |whom: &str| {
+            let number = whom.strip_prefix("witness");
+            ["any_host", "other_hosts"].contains(&whom)
+                || number.is_some_and(|number| number.parse::<u8>().is_ok())
+        };
+        let prefix = self.ban_id("");
+        cib.remove(&|e| {
+            e.tag == "rsc_location" && e.id().strip_prefix(&prefix).is_some_and(is_ours)
+        });
     }
 
     /// Returns the ids of the resources and constraints that only DRBD's `resource` needs.

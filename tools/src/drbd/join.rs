@@ -4,7 +4,7 @@ use nbd_server::migration::Step;
 
 use super::metadata::Generations;
 use super::migration::{Migration, refused, unchanged};
-use super::{Confirm, JoinArgs, Loss, adopt, cib, daemon, pacemaker, revert};
+use super::{Confirm, JoinArgs, Loss, adopt, cib, daemon, pacemaker, revert, service};
 use crate::Failure;
 use crate::create::Contents;
 use crate::output::print;
@@ -14,10 +14,10 @@ pub(super) fn join(
     args: &JoinArgs,
     confirm: Confirm<'_>,
 ) -> Result<(), Failure> {
-    adopt::require_unit(migration, &args.takeover)?;
     let primary = migration.other_primary().map(|report| report.node.clone());
     if !migration.has_node() {
         adopt::check_node(migration, args.takeover.wipe).map_err(refused)?;
+        service::refuse_other_starters(migration).map_err(refused)?;
         check_join(migration, primary.as_deref(), args.discard_writes).map_err(refused)?;
         confirm(Loss::DrbdCopy, migration.name())?;
         take_disks(migration).map_err(|failure| {

@@ -16,7 +16,7 @@ use tempfile::NamedTempFile;
 use super::cib::{self, Managed, Target, Volume};
 use super::migration::{Actions, Migration};
 use super::programs::{ended, output, output_of, sector_bytes, within};
-use super::service::{self, Side};
+use super::service::{self, Side, Sources};
 use super::xml::Element;
 use super::{State, daemon};
 use crate::Failure;
@@ -194,7 +194,8 @@ pub(super) fn find(
                 .ok()
                 .and_then(|xml| Element::parse(&xml).ok());
             let has_it = stored.is_some_and(|cib| !matches!(managed_in(migration, &cib), Ok(None)));
-            if has_it || migration.record.under_pacemaker && !migration.record.is_on_drbd() {
+            let is_moving = migration.record.under_pacemaker && !migration.record.is_on_drbd();
+            if has_it || is_moving && Path::new(CIB_FILE).exists() {
                 return Err(Failure::Failed(format!(
                     "Pacemaker runs this service, but {failure}. Start Pacemaker on this host. If \
                      it is no longer used, delete {CIB_FILE}"
@@ -223,6 +224,44 @@ pub(super) fn find(
         ))),
         None => Ok(Some(cib)),
     }
+}
+
+/// Refuses a service that Pacemaker runs without DRBD's agent, by DRBD's automatic promotion.
+/// Pacemaker would take its stop for a failure, and start it on another host's old copy.
+pub(super) fn refuse_unconverted_user(migration: &Migration<'_>) -> Result<(), Failure> {
+    let Ok(cib) = Cib::LIVE.query() else {
+        return Ok(());
+    };
+    let (sources, mounts) = (
+        Sources::of(migration),
+        service::mounts(migration, Side::Drbd)?,
+    );
+    let is_ours = |value: &str| {
+        sources.contains(value)
+            || mounts
+                .iter()
+                .any(|m| Path::new(&m.target) == Path::new(value))
+    };
+    cib::user_of(&cib, &is_ours).map_or(Ok(()), |id| {
+        Err(Failure::Failed(format!(
+            "Pacemaker's resource {id} uses DRBD without a resource of ocf:linbit:drbd, and would \
+             start on another host's old copy. Add such a resource as a promotable clone, or stop \
+             {id} in Pacemaker and configure the agents by hand afterwards"
+        )))
+    })
+}
+
+/// Whether an interrupted command has left Pacemaker in maintenance mode.
+pub(super) fn is_held(migration: &Migration<'_>) -> bool {
+    migration.record.under_pacemaker && Cib::LIVE.query().is_ok_and(|cib| is_in_maintenance(&cib))
+}
+
+/// Whether Pacemaker may still use only the host of the switch.
+pub(super) fn bans_other_hosts(migration: &mut Migration<'_>) -> Result<bool, Failure> {
+    let Some(cib) = find(migration, &[], true)? else {
+        return Ok(false);
+    };
+    Ok(managed(migration, &cib)?.bans_other_hosts(&cib))
 }
 
 /// Refuses a single step while Pacemaker would undo it. `verb` does the whole move.

@@ -105,6 +105,12 @@ pub(super) fn note(
     is_repeated: bool,
 ) -> Result<(), Failure> {
     units.iter().try_for_each(|unit| check_unit(unit))?;
+    for unit in units.iter().filter(|unit| starts_at_boot(unit)) {
+        eprintln!(
+            "replctl: warning: {unit} starts at boot, when its volume is not mounted: run \
+             `systemctl disable {unit}` on every host"
+        );
+    }
     let present = mounts(migration, side)?;
     let service = &mut migration.record.service;
     if !is_repeated && !present.is_empty() {
@@ -119,6 +125,11 @@ pub(super) fn note(
         service.units = units.to_vec();
     }
     Ok(())
+}
+
+/// `is-enabled` also succeeds for a static unit, so its output decides.
+fn starts_at_boot(unit: &str) -> bool {
+    output_of("systemctl", &["is-enabled", "--", unit]).is_ok_and(|state| state.trim() == "enabled")
 }
 
 /// Refuses a unit that systemd does not know.
@@ -181,6 +192,45 @@ pub(super) fn choose_devices(
     Ok(())
 }
 
+/// The texts by which a line of fstab or a Pacemaker resource can name one of the volumes.
+pub(super) struct Sources<'a> {
+    migration: &'a Migration<'a>,
+    /// The UUIDs and labels of the file systems, in each of their spellings.
+    tags: Vec<String>,
+}
+
+impl<'a> Sources<'a> {
+    pub(super) fn of(migration: &'a Migration<'a>) -> Self {
+        let mut tags = Vec::new();
+        for (_, disk) in &migration.volumes {
+            for (tag, dir) in [("UUID", "by-uuid"), ("LABEL", "by-label")] {
+                // Without `--usages`, `blkid` reports DRBD's metadata instead.
+                let mut blkid = Command::new("blkid");
+                blkid.args([
+                    "--probe",
+                    "--usages",
+                    "filesystem",
+                    "-o",
+                    "value",
+                    "-s",
+                    tag,
+                ]);
+                let value = output(blkid.arg(&disk.path)).unwrap_or_default();
+                if let Some(value) = value.lines().next() {
+                    tags.extend([format!("{tag}={value}"), format!("/dev/disk/{dir}/{value}")]);
+                }
+            }
+        }
+        Self { migration, tags }
+    }
+
+    pub(super) fn contains(&self, text: &str) -> bool {
+        let mut disks = self.migration.volumes.iter().map(|(_, disk)| disk);
+        disks.any(|disk| disk.is_named_by(text, self.migration.name()))
+            || self.tags.contains(&text.replace('"', ""))
+    }
+}
+
 /// Refuses whatever would use DRBD's device, or the adopted disk itself, after a reboot.
 pub(super) fn refuse_other_starters(migration: &Migration<'_>) -> Result<(), Failure> {
     let name = migration.name();
@@ -190,14 +240,13 @@ pub(super) fn refuse_other_starters(migration: &Migration<'_>) -> Result<(), Fai
              `drbd-reactorctl disable`, and restart drbd-reactor"
         )));
     }
-    let targets = mounts(migration, Side::Drbd)?;
+    let (sources, targets) = (Sources::of(migration), mounts(migration, Side::Drbd)?);
     let fstab = lossy::read("/etc/fstab").unwrap_or_default();
     for line in fstab.lines().filter(|l| !l.trim_start().starts_with('#')) {
         let [source, dir, _, options, ..] = Vec::from_iter(line.split_whitespace())[..] else {
             continue;
         };
-        let mut disks = migration.volumes.iter().map(|(_, disk)| disk);
-        let is_ours = disks.any(|disk| disk.is_named_by(source, name))
+        let is_ours = sources.contains(&unescape(source).to_string_lossy())
             || targets
                 .iter()
                 .any(|m| Path::new(&m.target) == unescape(dir));
@@ -340,8 +389,17 @@ pub(super) fn start(actions: &mut Actions, migration: &Migration<'_>, side: Side
     }
     if !mounts.is_empty() {
         actions.add(format!("mount {}", targets(mounts)), move |m| {
-            let mut mounts = m.record.service.mounts.iter();
-            mounts.try_for_each(|recorded| mount(m, side, recorded))
+            let Service { units, mounts, .. } = &m.record.service;
+            let present = self::mounts(m, side)?;
+            let is_missing = |wanted: &Mount| present.iter().all(|p| p.target != wanted.target);
+            // A boot may have started the units on the empty directories. They would keep writing
+            // to the files below the mount.
+            if !units.is_empty() && mounts.iter().any(is_missing) {
+                systemctl("stop", units)?;
+            }
+            mounts
+                .iter()
+                .try_for_each(|recorded| mount(m, side, recorded))
         });
     }
     if !units.is_empty() {

@@ -60,6 +60,11 @@ pub(crate) fn or_progress(
         let mut screen = format!("{} on {}: {}\n", config.resource, node.name, finding.text);
         for step in &finding.advice {
             screen += &format!("  on {}: {}\n", step.host, step.text);
+            screen.extend(
+                step.loses
+                    .iter()
+                    .map(|loss| format!("  THIS CAN LOSE {loss}\n")),
+            );
             screen.extend(step.command.iter().map(|line| format!("    {line}\n")));
         }
         print(&screen)?;

@@ -2,9 +2,9 @@
 //! admit the other nodes.
 
 use nbd_server::admin::client::status_of;
-use nbd_server::admin::{Connection, Membership, Request, Role};
+use nbd_server::admin::{Connection, PeerStatus, Request, Role};
 use nbd_server::config::{Node, NodeRole};
-use nbd_server::migration::Step;
+use nbd_server::migration::{Step, is_admitted};
 use nbd_server::tls::identity::replctl;
 
 use super::migration::{Actions, Migration, refused, unchanged};
@@ -27,7 +27,13 @@ pub(super) fn switch(migration: &mut Migration<'_>, args: &SwitchArgs) -> Result
     // DRBD may serve again after an interruption. Nothing is lost by checking it anew.
     let is_fresh = !migration.has_node() && (!is_repeated || adopt::serves_again(migration)?);
     let has_second_copy = migration.has_node() && revert::other_copy(migration)?.is_some();
-    if migration.step() == Step::Finished || has_second_copy {
+    let is_adopted = migration.step() == Step::Adopted;
+    let is_held = is_adopted && pacemaker::is_held(migration);
+    if migration.step() == Step::Finished || has_second_copy && !is_held {
+        // The operator has done the last steps by hand.
+        if is_adopted && !args.run.dry_run {
+            migration.reach(Step::Switched)?;
+        }
         let replctl = replctl(migration.config);
         let text = format!("The switch is done. `{replctl} status` shows what is left to do.\n");
         return print(&text).map(drop);
@@ -86,6 +92,9 @@ fn plan(
         revert::check_tools(migration)?;
     }
     let cib = pacemaker::find(migration, &args.run.service, is_repeated)?;
+    if cib.is_none() && !has_node {
+        pacemaker::refuse_unconverted_user(migration)?;
+    }
     let is_taken = |device: &str| cib.as_ref().is_some_and(|cib| cib.has_value(device));
     service::choose_devices(migration, &args.device, &is_taken)?;
 
@@ -143,64 +152,80 @@ fn after_failure(migration: &mut Migration<'_>, failure: &Failure, is_fresh: boo
     ))
 }
 
+/// Admits the nodes that are connected. Any admitted host can finish, because the host of the
+/// switch may be lost by then.
 pub(super) fn finish(migration: &mut Migration<'_>, dry_run: bool) -> Result<(), Failure> {
-    let (name, config) = (migration.name().to_owned(), migration.config);
-    match migration.step() {
-        Step::Finished => return print(&format!("The move of {name} is finished.\n")).map(drop),
-        Step::Switched => {}
-        _ => {
-            return Err(unchanged(format!(
-                "run this on the host that has completed the switch; `{} status` shows the next \
-                 step",
-                replctl(config)
-            )));
-        }
+    let (name, replctl) = (migration.name().to_owned(), replctl(migration.config));
+    let was_finished = migration.step() == Step::Finished;
+    if !was_finished && migration.step() != Step::Switched {
+        return Err(unchanged(format!(
+            "run this on the host that has completed the switch; `{replctl} status` shows the \
+             next step"
+        )));
     }
-    let status = status_of(migration.node)?;
-    if status.role != Role::Primary {
-        let text = format!(
-            "this node is not Primary: run `{} promote`",
-            replctl(config)
-        );
-        return Err(unchanged(text));
+    let status = match status_of(migration.node) {
+        Err(_) if was_finished => None,
+        status => Some(status?).filter(|status| status.role == Role::Primary),
+    };
+    if status.is_none() && !was_finished {
+        return Err(unchanged(format!(
+            "this node is not Primary: run `{replctl} promote`"
+        )));
     }
-    let mut others = Vec::from_iter(config.nodes.iter().filter_map(|node| {
-        let peer = status.peers.iter().find(|peer| peer.name == node.name)?;
-        (peer.membership != Some(Membership::Member)).then_some((node, peer))
-    }));
+    let peers = status.as_ref().map_or(&[][..], |status| &status.peers);
+    let nodes = migration.config.nodes.iter();
+    let nodes = nodes.filter_map(|n| Some((n, peers.iter().find(|peer| peer.name == n.name)?)));
+    let (admitted, others): (Vec<_>, Vec<_>) = nodes.partition(|(_, p)| is_admitted(p.membership));
+    let (ready, absent): (Vec<_>, Vec<_>) = others
+        .into_iter()
+        .partition(|(_, peer)| peer.connection == Connection::Connected);
+    let is_data = |(node, _): &&(&Node, &PeerStatus)| node.role == NodeRole::Data;
+    let missing = absent.iter().find(is_data).or(absent.first());
+    let missing = missing.map(|(node, _)| how_to_connect(migration, node));
     // A witness as the only other voter would be needed for every write.
-    others.sort_by_key(|(node, _)| node.role != NodeRole::Data);
-    let mut actions = Actions::default();
-    for (node, peer) in others {
-        if peer.connection != Connection::Connected {
-            return Err(unchanged(how_to_connect(migration, node)));
-        }
-        let peer = node.name.clone();
-        let text = match node.role {
-            NodeRole::Data => format!("copy the new writes to {peer}, and admit it"),
-            _ => format!("admit {peer}"),
-        };
-        actions.add(text, move |m| {
-            let _bar = Watcher::start(m.node, &peer);
-            let (peer, timeout_ms) = (peer.clone(), ADMISSION_MS);
-            send(m.node, &Request::Replace { peer, timeout_ms })
-        });
+    let has_second_copy = admitted.iter().chain(&ready).any(|node| is_data(&node));
+    if let Some(missing) = missing.as_ref().filter(|_| !has_second_copy) {
+        return Err(unchanged(missing));
     }
-    if pacemaker::find(migration, &[], true)
-        .map_err(refused)?
-        .is_some()
-    {
+
+    let mut actions = Actions::default();
+    for (node, _) in ready.iter().filter(is_data) {
+        admit(&mut actions, node);
+    }
+    if pacemaker::bans_other_hosts(migration).map_err(refused)? {
         actions.add("let Pacemaker use the other hosts", pacemaker::finish);
     }
+    for (node, _) in ready.iter().filter(|node| !is_data(node)) {
+        admit(&mut actions, node);
+    }
     if dry_run {
+        missing.inspect(|missing| eprintln!("replctl: warning: {missing}"));
         return actions.show();
     }
     actions.run(migration)?;
+    if let Some(missing) = missing {
+        return Err(Failure::Failed(format!(
+            "there is a second copy, but {missing}. Then run this again"
+        )));
+    }
     migration.reach(Step::Finished)?;
     print(&format!(
         "The move of {name} is finished. Remove its resource file on every host.\n"
     ))
     .map(drop)
+}
+
+fn admit(actions: &mut Actions, node: &Node) {
+    let peer = node.name.clone();
+    let text = match node.role {
+        NodeRole::Data => format!("copy the new writes to {peer}, and admit it"),
+        _ => format!("admit {peer}"),
+    };
+    actions.add(text, move |m| {
+        let _bar = Watcher::start(m.node, &peer);
+        let (peer, timeout_ms) = (peer.clone(), ADMISSION_MS);
+        send(m.node, &Request::Replace { peer, timeout_ms })
+    });
 }
 
 fn how_to_connect(migration: &Migration<'_>, node: &Node) -> String {

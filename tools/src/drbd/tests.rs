@@ -159,7 +159,7 @@ const CIB: &str = r#"<cib validate-with="pacemaker-3.9"><configuration><crm_conf
  <instance_attributes id="fs-i"><nvpair id="fs-d" name="device" value="LABEL=pbx"/></instance_attributes>
 </primitive></group><primitive id="lvm" provider="heartbeat" type="LVM-activate"/></resources><constraints>
 <rsc_location id="score" rsc="g"><rule id="r1" score-attribute="drbd-promotion-score-r0"/></rsc_location>
-<rsc_location id="kept" rsc="g"><rule id="r2" score-attribute="drbd-promotion-score-r01"/></rsc_location>
+<rsc_location id="ms_not_on_quorum" rsc="g"><rule id="r2" score-attribute="drbd-promotion-score-r01"/></rsc_location>
 <rsc_order id="attr-first" first="attr-clone" then="g"/>
 <rsc_order id="o" first="ms" first-action="promote" then="lvm"/>
 </constraints></configuration><status/></cib>"#;
@@ -189,7 +189,7 @@ fn the_way_back_undoes_the_conversion_and_keeps_later_changes() {
     assert_eq!(ids("resources"), "ms  g lvm p_nbd0 p_nbd1");
     assert_eq!(
         ids("constraints"),
-        "kept o p_nbd0_with_ms p_nbd0_after_ms g_with_p_nbd0 g_after_p_nbd0 p_nbd1_with_ms \
+        "ms_not_on_quorum o p_nbd0_with_ms p_nbd0_after_ms g_with_p_nbd0 g_after_p_nbd0 p_nbd1_with_ms \
          p_nbd1_after_ms lvm_with_p_nbd1 lvm_after_p_nbd1 ms_not_on_other_hosts ms_not_on_witness0"
     );
     assert!(!cib::has_drbd(&new, "r0") && !new.has_value("LABEL=pbx") && new.has_value("Started"));
@@ -205,4 +205,18 @@ fn the_way_back_undoes_the_conversion_and_keeps_later_changes() {
     let mut expected = old;
     expected.append("resources", &later);
     assert_eq!(new.to_string(), expected.to_string());
+}
+
+#[test]
+fn a_resource_that_uses_the_volume_is_found_unless_it_is_stopped() {
+    let stop = r#"<meta_attributes><nvpair name="target-role" value="Stopped"/></meta_attributes>"#;
+    let user = |xml: &str| {
+        let cib = Element::parse(xml).unwrap();
+        cib::user_of(&cib, &|value| value == "LABEL=pbx").map(str::to_owned)
+    };
+    assert_eq!(user(CIB).as_deref(), Some("fs"));
+    assert_eq!(user(&CIB.replace("LABEL=pbx", "LABEL=other")), None);
+    for before in ["<primitive id=\"fs\"", "<instance_attributes id=\"fs-i\""] {
+        assert_eq!(user(&CIB.replace(before, &format!("{stop}{before}"))), None);
+    }
 }
