@@ -157,25 +157,25 @@ fn every_verb_and_option_is_there() {
     let general = String::from_utf8_lossy(&general.stdout).into_owned();
     let (mut all, mut present) = (BTreeSet::new(), BTreeSet::new());
     let table = section(&page, "replctl verbs");
-    for row in rows(table) {
-        for form in quoted(&row[0]) {
-            let words = words(form);
-            let name = format!("replctl {}", words.join(" "));
-            let listed = general
-                .lines()
-                .any(|line| line.trim_start().split(' ').next() == Some(&words[0]));
-            let complete = full_help(replctl, &words).is_some_and(|text| {
-                words[1..].iter().all(|word| {
-                    let word = word.trim_matches(['<', '>']);
-                    text.split(|c: char| !(c.is_alphanumeric() || c == '-'))
-                        .any(|w| w == word)
-                })
-            });
-            if listed && complete {
-                present.insert(name.clone());
-            }
-            all.insert(name);
+    let rows = rows(table);
+    let documented = rows.iter().flat_map(|row| quoted(&row[0]));
+    for form in documented.chain(include_str!("released/verbs.txt").lines()) {
+        let words = words(form);
+        let name = format!("replctl {}", words.join(" "));
+        let listed = general
+            .lines()
+            .any(|line| line.trim_start().split(' ').next() == Some(&words[0]));
+        let complete = full_help(replctl, &words).is_some_and(|text| {
+            words[1..].iter().all(|word| {
+                let word = word.trim_matches(['<', '>']);
+                text.split(|c: char| !(c.is_alphanumeric() || c == '-'))
+                    .any(|w| w == word)
+            })
+        });
+        if listed && complete {
+            present.insert(name.clone());
         }
+        all.insert(name);
     }
     assert_rows_exist("replctl ", &present, &all);
 }
