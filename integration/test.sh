@@ -195,7 +195,7 @@ build_tests() {
     local name=$1
     shift
     if cargo nextest --version > /dev/null 2>&1; then
-        cargo metadata --locked --format-version 1 --all-features --filter-platform "$(rustc --print host-tuple)" > "$target/packages.json" &&
+        cargo metadata --locked --format-version 1 --all-features --filter-platform "$(rustc --print host-tuple)" > "$target/$name-packages.json" &&
             cargo nextest list --list-type binaries-only --message-format json --locked --cargo-profile ci "$@" > "$target/$name.json"
     else
         cargo test --no-run --locked --profile ci --tests "$@"
@@ -207,7 +207,7 @@ run_tests() {
     local name=$1
     shift
     if cargo nextest --version > /dev/null 2>&1; then
-        "${own_mounts[@]}" cargo nextest run --cargo-metadata "$target/packages.json" --binaries-metadata "$target/$name.json" --no-fail-fast --status-level skip
+        "${own_mounts[@]}" cargo nextest run --cargo-metadata "$target/$name-packages.json" --binaries-metadata "$target/$name.json" --no-fail-fast --status-level skip
     else
         "${own_mounts[@]}" cargo test --locked --profile ci --no-fail-fast --tests "$@"
     fi
