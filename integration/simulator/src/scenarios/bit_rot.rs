@@ -63,6 +63,29 @@ fn a_block_that_is_bad_everywhere_causes_no_request_loop() {
 }
 
 #[test]
+fn a_block_that_is_overwritten_during_its_repair_stays_readable() {
+    for seed in 0..10 {
+        let options = Options {
+            witnesses: 1,
+            drop_after_ms: 300,
+            disk_ns: 50_000,
+            ..of_nodes(2)
+        };
+        let mut c = at_rest(seed, options);
+        // The repair waits for the only other copy, which has just left.
+        c.crash(B, false);
+        c.must_write(A, 0, 100, 1);
+        c.nodes[A].disks.stores[0].flip_bit(3, 20_000);
+        c.read(A, 0, 3, 1);
+        c.run_for((5 + seed) * MS);
+        c.must_write(A, 0, 3, 1);
+        let deadline = c.deadline(A, SECOND);
+        assert_eq!(c.command(A, AdminCommand::SuspendIo { deadline }), Ok(()));
+        assert_eq!(read_outcome(&mut c, A, 3, 1), Some(Outcome::Done), "{seed}");
+    }
+}
+
+#[test]
 fn a_repair_does_not_wait_for_a_wiped_node() {
     let mut c = at_rest(1, of_nodes(4));
     c.crash(D, POWER);

@@ -569,6 +569,11 @@ impl Cluster {
     /// Checks that each forked node can serve again, has kept its data, and drains to raw images.
     fn check_forked_histories(&mut self) {
         let forked: Vec<usize> = self.forks.keys().copied().collect();
+        // A forked node is not promoted while the main history serves (D6).
+        if let Some(primary) = self.primary().filter(|_| !forked.is_empty()) {
+            self.crash(primary, false);
+            self.run_for(SECOND);
+        }
         for node in forked {
             let promoted = self.promote(node, 8 * SECOND);
             assert_eq!(promoted, Ok(()), "node {node} has forked and needs no peer");

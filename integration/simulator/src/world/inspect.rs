@@ -52,6 +52,7 @@ impl Cluster {
                 || self.nodes[node].damage.fatal
                 || p.membership == Membership::Out
                 || self.is_forked(node)
+                || self.nodes[node].withholds_vote()
                 || self.nodes[node].damage.severe && self.nodes[node].view.failed
         })
     }

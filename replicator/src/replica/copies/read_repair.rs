@@ -283,9 +283,14 @@ impl<B: Buffer> ReadRepair<B> {
             let (volume, block) = (repair.volume, repair.block);
             // Keep the block's checksum page in memory during the repair.
             cx.disk.load_sums(cx.env, volume, block..block + 1);
-            if matches!(repair.state, State::Searching)
-                && cx.env.now() >= repair.search.next_round_at()
+            let is_searching = matches!(repair.state, State::Searching);
+            // A newer write may be applied before the next round. The search would then fail the
+            // readers of a good block, so the Primary checks in every turn.
+            if is_searching && cx.role.is_leader() && is_superseded(cx.disk, cx.role, volume, block)
             {
+                continue;
+            }
+            if is_searching && cx.env.now() >= repair.search.next_round_at() {
                 let is_stale = |(_, as_of)| last_change(cx.disk, volume, block..block + 1) > as_of;
                 if repair.expected.is_some_and(is_stale)
                     || is_superseded(cx.disk, cx.role, volume, block)
