@@ -164,10 +164,12 @@ impl<'a> Survey<'a> {
         // A Primary that was cut off may not have noticed its successor yet.
         let primaries = self.reports().filter(is_primary);
         let primary = primaries.max_by_key(|report| (serves(report), report.epoch));
-        // A Primary that does not answer here serves if another node is connected to it.
+        // A Primary that does not answer here serves if another node is connected to it. The
+        // connection to a host without power stays open for a while after its lease has ended.
         let unasked = self.reports().filter_map(|report| {
             let name = followed(report).filter(|name| self.report(name).is_none())?;
-            Some((report, name))
+            let is_dead = self.silence(name).is_some() && report.lease_left_ms == Some(0);
+            (!is_dead).then_some((report, name))
         });
         match (primary, unasked.clone().max_by_key(|(r, _)| r.epoch)) {
             (Some(primary), _) if serves(primary) => {

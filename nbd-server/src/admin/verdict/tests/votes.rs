@@ -148,3 +148,15 @@ fn the_other_host_takes_over_from_a_lost_store_without_force() {
         assert_eq!(scene.commands(), expected);
     }
 }
+
+#[test]
+fn a_silent_primary_serves_only_while_its_heartbeats_arrive() {
+    let mut scene = Scene::new("abx");
+    scene.silence("a", SilenceKind::NoAnswer);
+    for (left_ms, serves) in [(500, Some("a")), (0, None)] {
+        for name in ["b", "x"] {
+            scene.of(name).lease_left_ms = Some(left_ms);
+        }
+        assert_eq!(scene.verdict().serves.as_deref(), serves);
+    }
+}
