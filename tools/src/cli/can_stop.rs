@@ -8,12 +8,13 @@
 use std::time::{Duration, Instant};
 
 use nbd_server::admin::client::{ClientError, set_findings};
-use nbd_server::admin::{AdminError, Advice, Code, ExitCode, Finding, Severity, Stopping};
+use nbd_server::admin::{AdminError, Advice, Code, ExitCode, Finding, Role, Severity, Stopping};
 use nbd_server::config::{Config, Node};
 
 use super::all::{ask_all, judge};
-use crate::Failure;
+use super::requests::optional_report;
 use crate::output::print;
+use crate::{Failure, attach};
 
 /// The average pause between two queries of the nodes.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -70,6 +71,18 @@ pub(super) fn withdraw(node: &Node) -> Result<(), ClientError> {
     set_findings(node, SOURCE, &[], None).map(drop)
 }
 
+/// A device follows the Primary, so its users may run on a host that the cluster does not need.
+fn warn_of_remote_devices(node: &Node) {
+    let devices = attach::attached(node);
+    if !devices.is_empty() && optional_report(node).is_some_and(|r| r.role == Role::Secondary) {
+        let devices = Vec::from_iter(devices.into_iter().map(|attached| attached.device));
+        eprintln!(
+            "replctl: warning: the programs that use {} run on this host, and stop with it",
+            devices.join(", ")
+        );
+    }
+}
+
 fn random_pause() -> Duration {
     let percent = getrandom::u32().map_or(100, |random| random % 200);
     PAUSE * percent / 100
@@ -82,6 +95,7 @@ pub(super) fn can_stop(
     announces: bool,
 ) -> Result<(), Failure> {
     let (began, mut told) = (Instant::now(), String::new());
+    warn_of_remote_devices(node);
     let attempt = if announces { test_and_announce } else { test };
     let why = loop {
         match attempt(config, node) {
