@@ -35,13 +35,32 @@ for point in "after drbdadm down" "after drbdadm -- --force wipe-md" "before mou
 done
 say "switch-back undoes an interrupted switch"
 
-on pbx-a "$switch"
+on pbx-a "replctl drbd switch r0 | grep 'stop calls'"
 on pbx-b "echo r0 | replctl drbd join r0 --start"
 refuses pbx-b "echo r0 | replctl drbd discard r0" "pbx-a has not gone back"
 on pbx-a "$back"
-on pbx-b "$(step "$T/output" "Instead, on a host")"
+discard=$(step "$T/output" "Instead, on a host")
+wait_for 10 "the status after the way back" shows pbx-a "on pbx-b" "drbd discard r0"
+refuses pbx-b "echo r0 | $back --without-new-writes" "DRBD runs on pbx-a"
+on pbx-b "$discard"
 on_drbd
 say "the way back after a join"
+
+# The host of the switch returns while the other one is on its way back to the old copy.
+on pbx-a "$switch"
+on pbx-b "echo r0 | replctl drbd join r0 --start"
+power_off pbx-a
+refuses pbx-b "echo r0 | replctl drbd discard r0" "the only way back"
+try pbx-b "echo r0 | CUT='before drbdadm primary' HOW=kill PATH=/run/cut:\$PATH sh -c 'echo \$\$ > /run/victim && exec $back --without-new-writes'" > /dev/null
+power_on pbx-a
+on pbx-a "$switch"
+refuses pbx-b "$back" "pbx-a is back"
+on pbx-b "echo r0 | replctl drbd join r0 --start --wipe --discard-writes"
+serves /dev/nbd0
+on pbx-a "$back"
+on pbx-b "echo r0 | replctl drbd discard r0"
+on_drbd
+say "an interrupted way back to the old copy is given up when the lost host returns"
 
 # The host that ran the switch is lost after the join. The other host serves its old copy, and keeps
 # it.

@@ -16,6 +16,7 @@ refuses pbx-b "replctl drbd switch r0" "Primary on another host"
 refuses pbx-b "echo r0 | replctl drbd join r0" "no other node answers as Primary"
 refuses pbx-b "$back" "does not have adopted disks"
 refuses pbx-a "echo r0 | replctl drbd discard r0" "DRBD is Primary"
+refuses pbx-b "echo r0 | replctl drbd discard r0" "nothing to replace"
 refuses pbx-a "cd /srv/pbx && $switch" "nothing was changed: the file system is in use by bash"
 refuses pbx-a "echo 'LABEL=pbx /srv/pbx xfs defaults' > /etc/fstab; $switch" "noauto"
 refuses pbx-a "echo UUID=\$(blkid -p -s UUID -o value /dev/drbd0) /mnt/other xfs defaults > /etc/fstab; $switch" "noauto"
@@ -88,7 +89,7 @@ refuses pbx-a "systemctl disable --now repld@pbx && replctl drbd revert r0" "pbx
 on pbx-a "replctl dump > /dev/null"
 refuses pbx-a "echo pbx-a | replctl create --wipe && replctl drbd revert r0" "does not have adopted disks"
 power_off pbx-a
-on pbx-b "replctl promote --timeout 60 && modprobe nbd && replctl attach --take-over --block-size 512 data /dev/nbd0 &&
+on pbx-b "replctl promote --timeout 60 && modprobe nbd && replctl attach --take-over data /dev/nbd0 &&
     xfs_repair -n /dev/nbd0 && mount /dev/nbd0 /srv/pbx"
 has_all_calls pbx-b
 say "pbx-b has joined with equal bytes, and serves all $(acknowledged) records without pbx-a"

@@ -3,6 +3,7 @@
 //! `repld` reports the progress as a finding. While `repld` does not run, `replctl status` prints
 //! the same finding. Nothing here is an interface of this crate.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 
@@ -54,6 +55,10 @@ pub struct Progress {
     pub step: Step,
     /// Whether Pacemaker runs the service.
     pub under_pacemaker: bool,
+    /// Whether another host made the switch, so that this host's disks lack the writes since then.
+    pub has_old_copy: bool,
+    /// The sector size of each volume under DRBD, for which its file system was made.
+    pub sector_bytes: BTreeMap<String, u32>,
 }
 
 /// Returns the path of the record.
@@ -94,6 +99,10 @@ impl Progress {
             step: Option<Step>,
             #[serde(default)]
             under_pacemaker: bool,
+            #[serde(default)]
+            has_old_copy: bool,
+            #[serde(default)]
+            sector_bytes: BTreeMap<String, u32>,
         }
         let stored: Stored = match std::fs::read(record_path(node)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -116,6 +125,8 @@ impl Progress {
             resource: stored.resource,
             step,
             under_pacemaker: stored.under_pacemaker,
+            has_old_copy: stored.has_old_copy,
+            sector_bytes: stored.sector_bytes,
         }))
     }
 
@@ -168,7 +179,10 @@ impl Progress {
             vec![here("continue the switch", "switch"), back]
         };
         let back = || vec![here("continue the way back", "switch-back")];
-        let one_copy = format!("only {me} has the newest data, so there is one copy");
+        let one_copy = match self.has_old_copy {
+            true => format!("{me} has one copy, which lacks the writes since the switch"),
+            false => format!("only {me} has the newest data, so there is one copy"),
+        };
         let (state, advice) = match self.step {
             Step::Prepared | Step::Finished | Step::Back => return None,
             Step::Stopping => (

@@ -326,6 +326,9 @@ fn run(cli: Cli) -> Result<(), Failure> {
             };
             let resize = || send_with_bar(Waiting::start("resize", timeout_ms), node, &request);
             storage::growing(node, resize)?;
+            if !force {
+                crate::drbd::warn_of_growth(node);
+            }
             return attach::follow_resize(node, &volume, grow);
         }
         Verb::AddVolume { volume, timeout } => {

@@ -59,6 +59,7 @@ pub(crate) use devices::{
 pub(crate) use growth::{check_growable, follow_resize};
 pub(crate) use holder::{HoldArgs, hold};
 
+const BLOCK_BYTES_DEFAULT: u32 = 4096;
 /// The pause between attempts.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -73,8 +74,9 @@ pub(crate) struct AttachArgs {
     #[arg(long, value_enum, default_value_t = Method::Auto)]
     client: Method,
     /// Block size of the device; use 512 for a file system that was made on 512-byte sectors
-    #[arg(long, value_name = "BYTES", default_value_t = 4096, value_parser = block_size)]
-    block_size: u32,
+    /// [default: 4096, or the sector size of a disk that this host has moved from DRBD]
+    #[arg(long, value_name = "BYTES", value_parser = block_size)]
+    block_size: Option<u32>,
     /// Attach read-only
     #[arg(long)]
     read_only: bool,
@@ -187,19 +189,23 @@ pub(crate) fn attach(
             device.display()
         )));
     }
-    let (socket, terms) = match &args.socket {
-        Some(socket) => (socket.clone(), Terms::new(args, None)),
+    let (socket, terms, former_bytes) = match &args.socket {
+        Some(socket) => (socket.clone(), Terms::new(args, None), None),
         None => {
             let (config, node) = load(config, node, &args.volume)?;
             let terms = Terms::new(args, Some((&config, &node)));
-            (as_it_runs(&node).nbd_socket(), terms)
+            let former_bytes = crate::drbd::former_sector_bytes(&node, &args.volume);
+            (as_it_runs(&node).nbd_socket(), terms, former_bytes)
         }
     };
     let request = AttachRequest {
         volume: &args.volume,
         socket: &socket,
         device: &device,
-        block_size: args.block_size,
+        block_size: args
+            .block_size
+            .or(former_bytes)
+            .unwrap_or(BLOCK_BYTES_DEFAULT),
         read_only: args.read_only,
     };
     let state = State::of(&device);
@@ -233,6 +239,8 @@ pub(crate) fn attach(
             };
             if method.is_attached(&state) {
                 check_attached(&state, &request, false, deadline)?;
+                args.block_size
+                    .inspect(|bytes| warn_of_other_block_size(&device, *bytes));
                 return leftovers::mark(&state, request.socket);
             }
             if method == Method::Fuse && fuse::is_foreign(&device) {
@@ -304,6 +312,21 @@ fn create_device(
         _ => fuse::attach(state, request, export, *deadline)?,
     }
     state.record_time()
+}
+
+/// Warns if a device was attached before with another block size than the requested one.
+fn warn_of_other_block_size(device: &Path, requested_bytes: u32) {
+    let file = kernel::attribute(&state::real(device), "queue/logical_block_size");
+    let text = std::fs::read_to_string(file).unwrap_or_default();
+    if let Ok(bytes) = text.trim().parse::<u32>()
+        && bytes != requested_bytes
+    {
+        let shown = device.display();
+        eprintln!(
+            "replctl: warning: {shown} keeps its block size of {bytes}: to change it, run replctl \
+             detach {shown} first"
+        );
+    }
 }
 
 /// Warns if other clients, such as a backup being restored, may write to the volume.

@@ -8,7 +8,7 @@ use nbd_server::migration::Step;
 use nbd_server::tls::identity::{Identity, replctl};
 
 use super::migration::{Migration, refused};
-use super::programs::within;
+use super::programs::{sector_bytes, within};
 use super::{State, Takeover, daemon, metadata, pacemaker, revert};
 use crate::Failure;
 use crate::create::{self, Contents, CreateError};
@@ -210,6 +210,10 @@ pub(super) fn note_disks(migration: &mut Migration<'_>) {
         record.volume_bytes.insert(name.clone(), volume.size_bytes);
         let uuid = generations.map(|found| (name.clone(), found.current()));
         record.taken_uuids.extend(uuid);
+    }
+    for (volume, disk) in &migration.volumes {
+        let bytes = sector_bytes(&disk.path);
+        migration.record.sector_bytes.insert(volume.clone(), bytes);
     }
 }
 

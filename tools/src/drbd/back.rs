@@ -30,6 +30,7 @@ pub(super) fn switch_back(
             )));
         }
         (true, true) => check_lost(migration).map_err(refused)?,
+        (false, _) if record.has_old_copy => check_still_lost(migration).map_err(refused)?,
         (false, _) => {}
     }
     let is_undo = adopt::is_drbd_intact(migration);
@@ -110,7 +111,33 @@ fn check_lost(migration: &Migration<'_>) -> Result<(), Failure> {
         let text = "DRBD is Primary on another host, so there is nothing to go back from";
         return Err(Failure::Failed(text.to_owned()));
     }
-    Ok(())
+    if let Some(why) = migration.refusal_of_other_node() {
+        return Err(Failure::Failed(format!(
+            "another node runs, and may have the new writes: {why}"
+        )));
+    }
+    migration.waiting_drbd_host().map_or(Ok(()), |host| {
+        let (name, discard) = (migration.name(), migration.command("discard"));
+        Err(Failure::Failed(format!(
+            "DRBD runs on {host}. If that host has gone back with the new writes, run `echo {name} \
+             | {discard}` here instead. If it has an old copy too, run `drbdadm down {name}` there \
+             first"
+        )))
+    })
+}
+
+/// Refuses to continue the way back to an old copy once the host of the switch serves again.
+fn check_still_lost(migration: &Migration<'_>) -> Result<(), Failure> {
+    let serves_here = migration.state()?.is_some_and(|state| state.is_primary());
+    let Some(other) = migration.other_primary().filter(|_| !serves_here) else {
+        return Ok(());
+    };
+    let (name, join) = (migration.name(), migration.command("join"));
+    Err(Failure::Failed(format!(
+        "{} is back, and has the new writes. To give up the way back instead, run `echo {name} | \
+         {join} --start --wipe --discard-writes`",
+        other.node
+    )))
 }
 
 /// Refuses a service that could not be stopped or started again. A dry run may come while the

@@ -142,6 +142,14 @@ fn check_discard(migration: &Migration<'_>, discards_writes: bool) -> Result<(),
             migration.command("switch-back")
         )));
     }
+    let state = migration.state()?;
+    if state
+        .as_ref()
+        .is_some_and(|s| s.is_synced(&migration.resource))
+    {
+        let text = "all copies of DRBD are UpToDate, so there is nothing to replace";
+        return Err(Failure::Failed(text.to_owned()));
+    }
     let has_served = match migration.step() {
         Step::Stopping | Step::Erasing | Step::Joining | Step::Joined => false,
         Step::Prepared | Step::Back => migration.has_node(),
@@ -152,6 +160,18 @@ fn check_discard(migration: &Migration<'_>, discards_writes: bool) -> Result<(),
         return Err(Failure::Failed(format!(
             "{me} may have writes that no other host has. Copy the files that you need from it. To \
              lose those writes, add --discard-writes"
+        )));
+    }
+    let has_source = || {
+        state.is_some_and(|state| state.has_primary_peer())
+            || migration.waiting_drbd_host().is_some()
+    };
+    if !discards_writes && !has_source() {
+        return Err(Failure::Failed(format!(
+            "no other host offers its data through DRBD, so this may be the only way back: run \
+             `drbdadm adjust {}` on the host that has gone back. To discard this copy anyway, add \
+             --discard-writes",
+            migration.name()
         )));
     }
     Ok(())

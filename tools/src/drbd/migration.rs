@@ -1,10 +1,12 @@
 //! The context of every `replctl drbd` verb, and the runner of a list of actions.
 
 use std::fs::{DirBuilder, File};
+use std::net::TcpStream;
 use std::os::unix::fs::DirBuilderExt;
+use std::time::Duration;
 
 use nbd_server::admin::client::Client;
-use nbd_server::admin::{Report, Request, Response, Role};
+use nbd_server::admin::{Report, Request, Response, Role, SilenceKind};
 use nbd_server::config::{Config, Node, NodeRole};
 use nbd_server::migration::Step;
 use nbd_server::shell::quoted;
@@ -15,6 +17,9 @@ use super::record::Record;
 use super::{Disk, Resource, State};
 use crate::Failure;
 use crate::output::print;
+
+/// How long another host may take to accept a connection to DRBD's port.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// One DRBD resource on this host, on its way to this cluster or back.
 pub(super) struct Migration<'a> {
@@ -144,16 +149,38 @@ impl<'a> Migration<'a> {
         self.state()?.map_or(Ok(()), |_| self.drbdadm(&["down"]))
     }
 
+    /// Returns another host with a disk whose DRBD waits for a connection.
+    pub(super) fn waiting_drbd_host(&self) -> Option<String> {
+        let own = self.resource.host(self.node).ok();
+        let answers = |address| TcpStream::connect_timeout(address, PROBE_TIMEOUT).is_ok();
+        let hosts = self.resource.hosts.iter();
+        let mut others = hosts.filter(|host| Some(*host) != own && !host.disks.is_empty());
+        let found = others.find(|host| host.addresses.iter().any(answers))?;
+        Some(found.label())
+    }
+
+    /// Returns why another data node runs but does not answer, such as another secret.
+    pub(super) fn refusal_of_other_node(&self) -> Option<String> {
+        other_nodes(self.config, self.node).find_map(|node| {
+            let silence = Client::query_remote(self.config, self.node, node).err()?;
+            (silence.kind == SilenceKind::Refused).then_some(silence.why)
+        })
+    }
+
     /// Returns the report of another node that is Primary.
     pub(super) fn other_primary(&self) -> Option<Report> {
         other_reports(self.config, self.node).find(|report| report.role == Role::Primary)
     }
 }
 
-/// Returns the reports of the other data nodes that answer.
-pub(super) fn other_reports(config: &Config, me: &Node) -> impl Iterator<Item = Report> {
+fn other_nodes<'a>(config: &'a Config, me: &'a Node) -> impl Iterator<Item = &'a Node> {
     let is_other = move |node: &&Node| node.name != me.name && node.role == NodeRole::Data;
-    config.nodes.iter().filter(is_other).filter_map(|node| {
+    config.nodes.iter().filter(is_other)
+}
+
+/// Returns the reports of the other data nodes that answer.
+pub(super) fn other_reports<'a>(config: &'a Config, me: &'a Node) -> impl Iterator<Item = Report> {
+    other_nodes(config, me).filter_map(|node| {
         let mut client = Client::connect_remote(config, me, node).ok()?;
         match client.call(&Request::Status) {
             Ok(Response::Status(status)) => Some(client.report(*status)),

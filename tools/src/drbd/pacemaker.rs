@@ -251,11 +251,6 @@ pub(super) fn refuse_unconverted_user(migration: &Migration<'_>) -> Result<(), F
     })
 }
 
-/// Whether an interrupted command has left Pacemaker in maintenance mode.
-pub(super) fn is_held(migration: &Migration<'_>) -> bool {
-    migration.record.under_pacemaker && Cib::LIVE.query().is_ok_and(|cib| is_in_maintenance(&cib))
-}
-
 /// Whether Pacemaker may still use only the host of the switch.
 pub(super) fn bans_other_hosts(migration: &mut Migration<'_>) -> Result<bool, Failure> {
     let Some(cib) = find(migration, &[], true)? else {

@@ -20,6 +20,8 @@ pub(super) struct Record {
     pub(super) under_pacemaker: bool,
     /// The size of each volume under DRBD. A larger volume has data where DRBD keeps its metadata.
     pub(super) volume_bytes: BTreeMap<String, u64>,
+    /// The sector size of each volume under DRBD. `attach` takes it as its default.
+    pub(super) sector_bytes: BTreeMap<String, u32>,
     /// DRBD's current UUID of each volume when this host took the disks.
     pub(super) taken_uuids: BTreeMap<String, u64>,
     /// Whether another host made the switch, so that these disks lack the writes since then.

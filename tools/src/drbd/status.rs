@@ -1,7 +1,9 @@
 //! The part of a move in other verbs: `status` on a host where `repld` does not run, and `replace`.
 
 use nbd_server::admin::client::status_of;
-use nbd_server::admin::{AdminError, Advice, Code, ExitCode, Finding, Membership, Severity};
+use nbd_server::admin::{
+    AdminError, Advice, Code, ExitCode, Finding, Membership, Report, Severity,
+};
 use nbd_server::config::{Config, Node, NodeRole};
 use nbd_server::migration::{Progress, Step};
 use nbd_server::shell::quoted;
@@ -36,6 +38,26 @@ pub(crate) fn refuse_early_witness(
          another host first; `replctl drbd finish {0}` then admits both",
         progress.resource
     )))
+}
+
+/// Warns after a volume has grown while the way back was still open.
+pub(crate) fn warn_of_growth(node: &Node) {
+    let progress = Progress::load(node).ok().flatten();
+    if progress.is_some_and(|p| matches!(p.step, Step::Adopted | Step::Switched)) {
+        eprintln!(
+            "replctl: warning: DRBD keeps its metadata at the end of the disk, so drbd switch-back \
+             is refused while a volume is larger than it was"
+        );
+    }
+}
+
+/// Returns the sector size that a volume had under DRBD, if this host has moved it from there.
+pub(crate) fn former_sector_bytes(node: &Node, volume: &str) -> Option<u32> {
+    Progress::load(node)
+        .ok()??
+        .sector_bytes
+        .get(volume)
+        .copied()
 }
 
 /// Passes the result of `status` on. If no `repld` answered in the middle of a move, prints the
@@ -84,8 +106,17 @@ fn finding(config: &Config, node: &Node) -> Option<Finding> {
     let state = State::read(name).ok().flatten();
     let mut reports = other_reports(config, node);
     let theirs = |f: &&Finding| f.code() == Some(Code::DrbdMove);
-    if let Some(mut finding) = reports.find_map(|r| r.findings.iter().find(theirs).cloned()) {
-        if state.as_ref().is_some_and(State::is_primary) {
+    let with_finding = |r: Report| Some((r.findings.iter().find(theirs).cloned()?, r));
+    if let Some((mut finding, other)) = reports.find_map(with_finding) {
+        let has_served = other.membership == Some(Membership::Member);
+        if progress.step == Step::Back && !progress.has_old_copy && !has_served {
+            let (host, step) = (&other.node, "give the disks back to DRBD");
+            let text = format!("{me} is back on DRBD, but {host} has joined; there is one copy");
+            let discard = progress
+                .advice(config, host, step, "discard")
+                .confirmed(name);
+            return Some(progress.report(Severity::Degraded, &text, vec![discard]));
+        } else if state.as_ref().is_some_and(State::is_primary) {
             finding.text += &format!("; but DRBD is Primary on {me}, so the two copies differ");
             let text = "choose one copy: see \"If a host is lost\" in from-drbd.md";
             finding.advice = vec![Advice::manual(me, text)];
@@ -123,7 +154,8 @@ fn finding(config: &Config, node: &Node) -> Option<Finding> {
             )
         }
         Some(state) if state.is_primary() || progress.step == Step::Back => {
-            let text = "DRBD has the disks but is not connected, so there is one copy";
+            let text = "DRBD has the disks but is not connected, so there is one copy. If another \
+                        host has served too, see \"If a host is lost\" in from-drbd.md";
             let connect = drbdadm("connect DRBD; do the same on every other host", "adjust");
             (Severity::Degraded, text.to_owned(), connect)
         }

@@ -27,16 +27,18 @@ pub(super) fn switch(migration: &mut Migration<'_>, args: &SwitchArgs) -> Result
     // DRBD may serve again after an interruption. Nothing is lost by checking it anew.
     let is_fresh = !migration.has_node() && (!is_repeated || adopt::serves_again(migration)?);
     let has_second_copy = migration.has_node() && revert::other_copy(migration)?.is_some();
-    let is_adopted = migration.step() == Step::Adopted;
-    let is_held = is_adopted && pacemaker::is_held(migration);
-    if migration.step() == Step::Finished || has_second_copy && !is_held {
+    let has_moved_on = has_second_copy && migration.other_primary().is_some();
+    if migration.step() == Step::Finished || has_moved_on {
         // The operator has done the last steps by hand.
-        if is_adopted && !args.run.dry_run {
+        if migration.step() == Step::Adopted && !args.run.dry_run {
             migration.reach(Step::Switched)?;
         }
-        let replctl = replctl(migration.config);
-        let text = format!("The switch is done. `{replctl} status` shows what is left to do.\n");
-        return print(&text).map(drop);
+        return print(&format!(
+            "The switch is done, so this command no longer starts the service: see failover.md. \
+             `{} status` shows what is left to do.\n",
+            replctl(migration.config)
+        ))
+        .map(drop);
     }
     let actions = plan(migration, args, is_repeated, is_fresh).map_err(refused)?;
     if args.run.dry_run {
@@ -52,6 +54,10 @@ pub(super) fn switch(migration: &mut Migration<'_>, args: &SwitchArgs) -> Result
     }
     migration.reach(Step::Switched)?;
     let (me, name) = (&migration.node.name, migration.name());
+    if has_second_copy {
+        let finish = migration.command("finish");
+        return print(&format!("{me} is Primary. Next: {finish}\n")).map(drop);
+    }
     let service = &migration.record.service;
     let start = match migration.record.under_pacemaker || !service.units.is_empty() {
         true => "",
@@ -86,7 +92,9 @@ fn plan(
             adopt::check_half_erased(migration)?;
         }
         if !is_repeated {
+            let units = std::mem::take(&mut migration.record.service.units);
             migration.record.service = Default::default();
+            migration.record.service.units = units;
         }
         service::refuse_other_starters(migration)?;
         revert::check_tools(migration)?;
