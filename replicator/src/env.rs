@@ -28,6 +28,8 @@ pub(crate) struct Env<M: Memory> {
     gone: Vec<NodeId>,
     /// Set while a store is foreign. Any operation that would change a store then panics.
     leaves_stores_alone: bool,
+    /// Whether a program promotes the nodes, so that a manual demotion would start a race.
+    advises_moves: bool,
 }
 
 impl<M: Memory> Env<M> {
@@ -48,6 +50,7 @@ impl<M: Memory> Env<M> {
             tickets: Tickets::new(),
             gone: Vec::new(),
             leaves_stores_alone: false,
+            advises_moves: false,
         }
     }
 
@@ -88,6 +91,27 @@ impl<M: Memory> Env<M> {
             "nobody".into()
         } else {
             names.join(", ")
+        }
+    }
+
+    pub(crate) fn advise_moves(&mut self) {
+        self.advises_moves = true;
+    }
+
+    /// The advice in a refusal because this node is Primary.
+    pub(crate) fn advice_to_step_down(&self) -> &'static str {
+        match self.advises_moves {
+            true => "move the service to another node first with replctl move NODE",
+            false => DEMOTE_ADVICE,
+        }
+    }
+
+    /// The advice in a refusal because another node is Primary.
+    pub(crate) fn advice_to_take_over(&self) -> String {
+        let me = self.name(self.me());
+        match self.advises_moves {
+            true => format!("to move the service here, run replctl move {me}"),
+            false => DEMOTE_ADVICE.to_owned(),
         }
     }
 

@@ -513,8 +513,7 @@ pub enum ClientError {
     Io,
 }
 
-/// The advice in every refusal that needs another Primary. Where `[failover]` is configured, the
-/// daemon replaces these words with `replctl move`.
+/// The advice in every refusal that needs another Primary, unless a program promotes the nodes.
 pub const DEMOTE_ADVICE: &str = "demote it first";
 
 /// Why nodes stay apart after a forced promotion.

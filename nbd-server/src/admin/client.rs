@@ -247,7 +247,7 @@ impl Client {
     /// [`ClientError::Remote`] if the node is unreachable, or [`ClientError::Older`] if its version
     /// has no remote status.
     pub fn connect_remote(config: &Config, from: &Node, to: &Node) -> Result<Self, ClientError> {
-        let stream = remote::connect(config, from, to).map_err(|(_, error)| *error)?;
+        let stream = remote::connect(config, from, to).map_err(|failed| failed.error)?;
         Ok(Self::remote(
             stream,
             remote::least_timeout(config, from, to),
@@ -257,10 +257,7 @@ impl Client {
     /// Like [`Client::connect_remote`], with the kind of a failure.
     #[doc(hidden)]
     pub fn query_remote(config: &Config, from: &Node, to: &Node) -> Result<Self, Silence> {
-        let stream = remote::connect(config, from, to).map_err(|(kind, error)| Silence {
-            kind,
-            why: error.to_string(),
-        })?;
+        let stream = remote::connect(config, from, to).map_err(|failed| failed.silence)?;
         Ok(Self::remote(
             stream,
             remote::least_timeout(config, from, to),

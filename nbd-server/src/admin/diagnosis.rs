@@ -17,6 +17,9 @@ pub struct Diagnosis {
     pub(crate) can_succeed_alone: bool,
     /// On `repl-witness`, the name by which its commands know the cluster.
     pub(crate) witness_cluster: Option<String>,
+    /// Who has answered instead of a peer, if this node's config has a wrong address.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) wrong_address: Option<String>,
 }
 
 impl Diagnosis {
@@ -31,6 +34,7 @@ impl Diagnosis {
             outsiders: core.outsiders.iter().filter_map(named).collect(),
             can_succeed_alone: core.can_succeed_alone,
             witness_cluster: None,
+            wrong_address: None,
         }
     }
 

@@ -16,6 +16,8 @@ mod event;
 pub(crate) mod extension;
 mod finding;
 #[doc(hidden)]
+pub mod hello;
+#[doc(hidden)]
 pub mod hold;
 pub mod lease;
 mod line;

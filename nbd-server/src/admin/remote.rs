@@ -1,22 +1,22 @@
 //! Requests to the `repld` of another host, at its replication address: the admin protocol, and the
 //! report that this host's `repld` has exited.
 //!
-//! The client opens with a *query*: a hello with its `refusal` field set, which no version mistakes
-//! for a replication connection. A node that supports remote status answers with a normal hello.
-//! The connection then carries the admin protocol, limited to `status`, `watch` and the state of
-//! the service; a data node may also move the service. An older node refuses and closes the
+//! The client opens with a [`Query`]. A node that supports remote status answers with a normal
+//! hello. The connection then carries the admin protocol, limited to `status`, `watch` and the state
+//! of the service; a data node may also move the service. An older node refuses and closes the
 //! connection.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use replicator::meta::config::Name;
-use replicator::wire::hello::{FEATURE_LEVEL, HELLO_BYTES, Hello, HelloError, WIRE_VERSION};
+use replicator::types::Epoch;
+use replicator::wire::hello::{HELLO_BYTES, Hello};
 use replicator::wire::numbers::NodeList;
 
-use super::SilenceKind;
 use super::client::ClientError;
+use super::hello::{self, Query, WrongAddress};
+use super::{Silence, SilenceKind};
 use crate::config::{Config, Node, NodeRole};
 use crate::tls::Stream;
 use crate::tls::agreement::after_answer;
@@ -43,68 +43,30 @@ pub fn least_timeout(config: &Config, from: &Node, to: &Node) -> Duration {
 /// The pause before a node without remote status is queried again. Such a node may log each query.
 pub const OLDER_PAUSE: Duration = Duration::from_secs(300);
 
-/// The refusal text of a status query. It is constant, because an older node logs a refusal only if
-/// it differs from the previous one.
-const STATUS_QUERY: &str = "it is only asked for its status";
-
-/// The refusal text that reports an ended term, followed by the epoch. This hello must pass the
-/// same checks as a peer's.
-const TERM_ENDED: &str = "its process has ended that was Primary of epoch ";
-
 /// Reports to `to` that the process in which `from` was Primary of `epoch` has exited. Call this
 /// only on the host of `from`, after observing the exit.
 ///
 /// # Errors
 /// [`ClientError::Remote`] if `to` is unreachable, or does not accept the report from `from`.
 pub fn tell_end(config: &Config, from: &Node, to: &Node, epoch: u64) -> Result<(), ClientError> {
-    let words = format!("{TERM_ENDED}{epoch}");
-    let hello = Hello {
-        resource: Name::from(&config.resource).unwrap_or_default(),
-        ..query(config, from, to)
-    };
-    let hello = Hello {
-        nodes: config.node_list(),
-        ..hello.refuse(&words)
-    };
-    let (_, answer) = send_hello(config, from, to, &hello).map_err(|(_, error)| *error)?;
-    // A node that accepts the report echoes its text.
-    match answer.refusal {
-        Some(why) if !why.contains(&words) => Err(failed(to, why.to_string())),
-        _ => Ok(()),
+    let query = Query::TermEnded(Epoch(epoch));
+    // This hello must pass the same checks as a peer's.
+    let hello = query.mark(hello::between(config, &from.name, &to.name));
+    let (_, answer) = send_hello(config, from, to, &hello).map_err(|failed| failed.error)?;
+    let obstacle = query.obstacle(&answer);
+    obstacle.map_or(Ok(()), |why| Err(failed(to, why.to_string())))
+}
+
+fn status_query(config: &Config, from: &Node, to: &Node) -> Hello {
+    let mut hello = hello::between(config, &from.name, &to.name);
+    hello.nodes = NodeList::default();
+    // With a matching resource, an older node treats the query as a fault of its peer `from`, shows
+    // it in its status and logs it every time. `greet` checks the answering node's identity instead.
+    // `repl-witness` needs the name to find the cluster.
+    if !to.runs_repl_witness() {
+        hello.resource.clear();
     }
-}
-
-/// Returns the epoch if `refusal` reports an ended term.
-pub(crate) fn ended_epoch(refusal: &str) -> Option<u64> {
-    refusal.strip_prefix(TERM_ENDED)?.parse().ok()
-}
-
-/// Returns whether a hello is a status query.
-pub(crate) fn is_status_query(hello: &Hello) -> bool {
-    hello.refusal.is_some_and(|text| text == *STATUS_QUERY)
-}
-
-fn query(config: &Config, from: &Node, to: &Node) -> Hello {
-    let name = |text: &str| Name::from(text).unwrap_or_default();
-    let hello = Hello {
-        version: WIRE_VERSION,
-        level: FEATURE_LEVEL,
-        encrypts: false,
-        digest: config.digest(),
-        // Left empty on purpose. With a matching resource, an older node treats the refusal as a
-        // fault of its peer `from`, shows it in its status and logs it every time. `greet` checks
-        // the answering node's identity instead. `repl-witness` needs the name to find the cluster.
-        resource: name(if to.runs_repl_witness() {
-            &config.resource
-        } else {
-            ""
-        }),
-        from: name(&from.name),
-        to: name(&to.name),
-        nodes: NodeList::default(),
-        refusal: None,
-    };
-    hello.refuse(STATUS_QUERY)
+    Query::Status.mark(hello)
 }
 
 fn failed(to: &Node, why: String) -> ClientError {
@@ -133,36 +95,6 @@ impl From<io::Error> for GreetError {
     }
 }
 
-/// Fails if the answer comes from another node than `to`. The fault is then in the config of `from`,
-/// which the other node's refusal or certificate would not show.
-pub(crate) fn check_address(
-    config: &Config,
-    from: &Node,
-    to: &Node,
-    answer: &Hello,
-) -> Result<(), String> {
-    let error = if answer.resource.as_str() != config.resource {
-        HelloError::Resource {
-            theirs: answer.resource.to_string(),
-            ours: config.resource.clone(),
-        }
-    } else if answer.from.as_str() != to.name {
-        HelloError::From {
-            theirs: answer.from.to_string(),
-            ours: to.name.clone(),
-        }
-    } else {
-        return Ok(());
-    };
-    Err(format!("{error}{}", wrong_address_on(&from.name)))
-}
-
-/// Returns the end of each message about a wrong address in the config of `host`. The verdict finds
-/// that host by it.
-pub(super) fn wrong_address_on(host: &str) -> String {
-    format!(" of {host}, and run replctl adjust there")
-}
-
 /// Connects to `to`, sends `hello` and returns the answer. Uses TLS if both nodes support it.
 ///
 /// # Errors
@@ -174,7 +106,32 @@ pub fn greet(
     hello: &Hello,
     timeout: Duration,
 ) -> Result<(Stream<TcpStream>, Hello), GreetError> {
-    let refused = |why: &dyn ToString| GreetError::Refused(why.to_string());
+    exchange_hellos(config, from, to, hello, timeout).map_err(|failure| match failure {
+        Failure::Socket(error) => GreetError::Socket(error),
+        Failure::Refused(why) => GreetError::Refused(why),
+        Failure::WrongAddress(wrong) => GreetError::Refused(wrong.to_string()),
+    })
+}
+
+/// The reason why [`exchange_hellos`] failed.
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error(transparent)]
+    Socket(#[from] io::Error),
+    #[error("{0}")]
+    Refused(String),
+    #[error(transparent)]
+    WrongAddress(#[from] WrongAddress),
+}
+
+fn exchange_hellos(
+    config: &Config,
+    from: &Node,
+    to: &Node,
+    hello: &Hello,
+    timeout: Duration,
+) -> Result<(Stream<TcpStream>, Hello), Failure> {
+    let refused = |why: &dyn ToString| Failure::Refused(why.to_string());
     let identity = Identity::load(config, from).map_err(|error| refused(&error))?;
     let hello = Hello {
         encrypts: identity.is_some(),
@@ -192,38 +149,55 @@ pub fn greet(
         Hello::decode(&answer).map_err(|error| refused(&error))
     };
     let answer = send_hello(&mut stream, &[])?;
-    check_address(config, from, to, &answer).map_err(GreetError::Refused)?;
+    hello::check_address(config, from, to, &answer)?;
     let accepts_clear = config.tls.insecure && !to.runs_repl_witness();
     let next = after_answer(identity.as_ref(), accepts_clear, &to.name, &answer);
-    let Some(handshake) = next.map_err(GreetError::Refused)? else {
+    let Some(handshake) = next.map_err(Failure::Refused)? else {
         return Ok((stream, answer));
     };
     let secured = stream.secure(handshake);
     secured.map_err(|error| match explain_dialling(&error, to) {
-        Some(why) => GreetError::Refused(why),
-        None => GreetError::Socket(error),
+        Some(why) => Failure::Refused(why),
+        None => Failure::Socket(error),
     })?;
     let line = to.runs_repl_witness().then(|| Roster::line(None));
     let answer = send_hello(&mut stream, &line.unwrap_or_default())?;
     Ok((stream, answer))
 }
 
-/// A failed query: its kind, and the error.
-type Unanswered = (SilenceKind, Box<ClientError>);
+/// A failed query, as an error and as the verdict needs it.
+pub(super) struct Unanswered {
+    pub(super) error: ClientError,
+    pub(super) silence: Silence,
+}
+
+impl Unanswered {
+    fn new(kind: SilenceKind, error: ClientError) -> Box<Self> {
+        let silence = Silence::new(kind, error.to_string());
+        Box::new(Self { error, silence })
+    }
+}
 
 fn send_hello(
     config: &Config,
     from: &Node,
     to: &Node,
     hello: &Hello,
-) -> Result<(Stream<TcpStream>, Hello), Unanswered> {
+) -> Result<(Stream<TcpStream>, Hello), Box<Unanswered>> {
     let timeout = TIMEOUT.max(least_timeout(config, from, to));
-    greet(config, from, to, hello, timeout).map_err(|error| match error {
-        GreetError::Socket(error) => (
+    let refused = |why| Unanswered::new(SilenceKind::Refused, failed(to, why));
+    exchange_hellos(config, from, to, hello, timeout).map_err(|failure| match failure {
+        Failure::Socket(error) => Unanswered::new(
             SilenceKind::of_socket(&error),
-            failed(to, unreachable(&error, to, timeout)).into(),
+            failed(to, unreachable(&error, to, timeout)),
         ),
-        GreetError::Refused(why) => (SilenceKind::Refused, failed(to, why).into()),
+        Failure::Refused(why) => refused(why),
+        Failure::WrongAddress(wrong) => {
+            let mut unanswered = refused(wrong.to_string());
+            let cause = failed(to, wrong.cause).to_string();
+            unanswered.silence.wrong_address = Some(WrongAddress { cause, ..wrong });
+            unanswered
+        }
     })
 }
 
@@ -234,7 +208,7 @@ fn send_hello(
 /// Fails unless `to` answers, and accepts `from` with the settings of `config`.
 #[doc(hidden)]
 pub fn config_digest(config: &Config, from: &Node, to: &Node) -> Result<[u8; 16], ClientError> {
-    let (_, answer) = open_status(config, from, to).map_err(|(_, error)| *error)?;
+    let (_, answer) = open_status(config, from, to).map_err(|failed| failed.error)?;
     Ok(answer.digest)
 }
 
@@ -243,7 +217,7 @@ pub(super) fn connect(
     config: &Config,
     from: &Node,
     to: &Node,
-) -> Result<Stream<TcpStream>, Unanswered> {
+) -> Result<Stream<TcpStream>, Box<Unanswered>> {
     open_status(config, from, to).map(|(stream, _)| stream)
 }
 
@@ -251,15 +225,18 @@ fn open_status(
     config: &Config,
     from: &Node,
     to: &Node,
-) -> Result<(Stream<TcpStream>, Hello), Unanswered> {
-    let (stream, answer) = send_hello(config, from, to, &query(config, from, to))?;
-    let refused = |why: String| Err((SilenceKind::Refused, failed(to, why).into()));
+) -> Result<(Stream<TcpStream>, Hello), Box<Unanswered>> {
+    let (stream, answer) = send_hello(config, from, to, &status_query(config, from, to))?;
+    let refused = |why: String| Err(Unanswered::new(SilenceKind::Refused, failed(to, why)));
     if let Some(why) = answer.refusal.filter(|_| to.runs_repl_witness()) {
         return refused(why.to_string());
     }
     if answer.refusal.is_some() {
         let node = to.name.clone();
-        return Err((SilenceKind::Older, ClientError::Older { node }.into()));
+        return Err(Unanswered::new(
+            SilenceKind::Older,
+            ClientError::Older { node },
+        ));
     }
     Ok((stream, answer))
 }

@@ -3,6 +3,7 @@
 use std::{fmt, io};
 
 use super::client::ClientError;
+use super::hello::WrongAddress;
 
 /// The kind of a failed query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,6 +39,18 @@ pub struct Silence {
     pub kind: SilenceKind,
     /// The error message.
     pub why: String,
+    /// Set if the kind is [`SilenceKind::Refused`] because another node has answered.
+    pub wrong_address: Option<WrongAddress>,
+}
+
+impl Silence {
+    pub(super) fn new(kind: SilenceKind, why: String) -> Self {
+        Self {
+            kind,
+            why,
+            wrong_address: None,
+        }
+    }
 }
 
 impl From<ClientError> for Silence {
@@ -48,16 +61,14 @@ impl From<ClientError> for Silence {
             ClientError::OtherNode { .. } => SilenceKind::Refused,
             _ => SilenceKind::NoAnswer,
         };
-        let why = error.to_string();
-        Self { kind, why }
+        Self::new(kind, error.to_string())
     }
 }
 
 /// A failure of which only the message is known.
 impl From<String> for Silence {
     fn from(why: String) -> Self {
-        let kind = SilenceKind::NoAnswer;
-        Self { kind, why }
+        Self::new(SilenceKind::NoAnswer, why)
     }
 }
 

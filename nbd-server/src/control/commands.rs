@@ -116,8 +116,7 @@ impl Shared {
         answer: AnswerReceiver,
         timeout: Duration,
     ) -> Result<(), AdminError> {
-        let result = self.await_data_thread(answer, timeout).await?;
-        result.map_err(|error| AdminError::new(error.code, self.advise_move(error.message)))
+        self.await_data_thread(answer, timeout).await?
     }
 
     pub(super) async fn await_data_thread<T>(

@@ -51,6 +51,9 @@ impl Shared {
         report.votes = Votes::new(&diagnosis.votes, |node| Some(self.name_of(node)));
         let name_of = |node: NodeId| Some(config.nodes.get(usize::from(node.0))?.name.clone());
         let mut codes = admin::Diagnosis::new(&diagnosis, name_of);
+        let peers = config.peers_of(self.me).into_iter().zip(&report.peers);
+        let mut dialled = peers.filter(|(_, peer)| peer.connection == Connection::Connecting);
+        codes.wrong_address = dialled.find_map(|(index, _)| self.links[index].wrong_address());
         // Before its first turn and while it hangs, the data thread's diagnosis says nothing.
         if report
             .last_progress_ms

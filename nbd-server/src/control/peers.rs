@@ -4,7 +4,7 @@
 //! connection from a peer replaces an existing one, because the peer would not dial if the old one
 //! still worked.
 //!
-//! A hello with its `refusal` field set is a *query*: it is answered, but starts no replication.
+//! A [`Query`] is answered, but starts no replication.
 //! Nodes use queries to diagnose connections (`queries`). After a status query, the connection
 //! carries the admin protocol ([`crate::admin::remote`]).
 
@@ -19,9 +19,8 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use replicator::io::{AdminCommand, DropReason};
-use replicator::meta::config::Name;
 use replicator::types::{Epoch, NodeId};
-use replicator::wire::hello::{FEATURE_LEVEL, HELLO_BYTES, Hello, HelloError, WIRE_VERSION};
+use replicator::wire::hello::{HELLO_BYTES, Hello, HelloError};
 use replicator::wire::numbers::{NodeList, Numbers};
 use tokio::sync::Notify;
 
@@ -35,7 +34,7 @@ use super::packets::{self, SMALL_SEGMENT_BYTES};
 use super::runtime::{self, Socket, TcpListener};
 use super::trust::Party;
 use super::waiting::{Ticket, WaitingRoom};
-use crate::admin::remote;
+use crate::admin::hello::{self, Purpose, Query, WrongAddress};
 use crate::config::{Config, Node};
 use crate::handle::{Stream, ToData};
 
@@ -45,9 +44,6 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 const HELLO_ROUND_TRIPS: u32 = 4;
 /// How often to probe whether large packets arrive again.
 const PACKETS_PAUSE: Duration = Duration::from_secs(10);
-/// The refusal texts of the periodic queries.
-const CONFIG_QUERY: &str = "it is only asked which config it has";
-const MTU_QUERY: &str = "it is only tried whether large packets arrive";
 /// The most connections that have not identified themselves yet.
 const UNIDENTIFIED_MAX: u32 = 32;
 /// How many reasons for refused connections are remembered, so that they are not logged again.
@@ -66,6 +62,8 @@ pub(super) struct Link {
     encrypted: Cell<bool>,
     /// The latest reason why there is no connection.
     reason: RefCell<Option<String>>,
+    /// Set while that reason is a wrong address in this node's config.
+    wrong_address: RefCell<Option<String>>,
     /// The reason why the peer is StandAlone, unless an operator disconnected it.
     standalone_for: Cell<Option<DropReason>>,
     /// The error of the peer's last incoming connection, if this node is the one that dials.
@@ -91,6 +89,7 @@ impl Default for Link {
             connection_count: Cell::new(0),
             encrypted: Cell::new(false),
             reason: RefCell::default(),
+            wrong_address: RefCell::default(),
             standalone_for: Cell::new(None),
             incoming_error: RefCell::default(),
             lost_packets: Cell::new(None),
@@ -109,6 +108,10 @@ impl Link {
 
     pub(super) fn reason(&self) -> Option<String> {
         self.reason.borrow().clone()
+    }
+
+    pub(super) fn wrong_address(&self) -> Option<String> {
+        self.wrong_address.borrow().clone()
     }
 
     /// Returns a warning about the peer `name`: lost large packets, or a different config.
@@ -197,8 +200,11 @@ enum PeerError {
     Hello(#[from] HelloError),
     #[error("{0}")]
     Refused(String),
-    #[error("the peer does not ask for replication: {why}")]
-    Asked { from: String, why: String },
+    #[error("{0}")]
+    WrongAddress(#[from] WrongAddress),
+    /// The text is the answer to the query, so it must repeat the token.
+    #[error("the peer does not ask for replication: {}", .0.refusal.unwrap_or_default())]
+    Asked(Box<Hello>),
     #[error("the data thread has ended")]
     NoDataThread,
 }
@@ -212,19 +218,7 @@ impl PeerError {
 impl Shared {
     /// Builds a hello with this node's config. The config has already validated the names.
     fn hello(&self, from: &str, to: &str) -> Hello {
-        let name = |text: &str| Name::from(text).unwrap_or_default();
-        let config = self.config();
-        Hello {
-            version: WIRE_VERSION,
-            level: FEATURE_LEVEL,
-            encrypts: false,
-            digest: config.digest(),
-            resource: name(&config.resource),
-            from: name(from),
-            to: name(to),
-            nodes: config.node_list(),
-            refusal: None,
-        }
+        hello::between(&self.config(), from, to)
     }
 
     /// Builds the hello that a peer's must match. The peer must support the resource's feature
@@ -243,11 +237,22 @@ impl Shared {
         if *link.reason.borrow() == reason {
             return;
         }
+        link.wrong_address.take();
         if let Some(reason) = &reason {
             tracing::warn!("no connection to {name}: {reason}");
         }
         link.reason.replace(reason);
         self.notify_watchers();
+    }
+
+    /// Sets the reason from a failure to reach the peer at its address. `more` is appended.
+    fn set_failure(&self, peer: usize, error: &PeerError, more: &str) {
+        let address = self.config().nodes[peer].endpoint();
+        self.set_reason(peer, Some(format!("{address}: {error}{more}")));
+        if let PeerError::WrongAddress(wrong) = error {
+            let cause = format!("{address}: {}", wrong.cause);
+            self.links[peer].wrong_address.replace(Some(cause));
+        }
     }
 
     /// Logs the refusal of an unidentified connection, unless the same reason was logged recently.
@@ -317,9 +322,8 @@ impl Shared {
     }
 
     /// Passes on the report from a peer's host that the peer's process of `epoch` has exited.
-    fn term_ended(&self, peer: usize, epoch: u64) {
+    fn term_ended(&self, peer: usize, epoch: Epoch) {
         let peer = NodeId(u8::try_from(peer).expect("at most 8 nodes"));
-        let epoch = Epoch(epoch);
         // The sender of the report does not wait for the result.
         drop(self.commands.send(AdminCommand::TermEnded { peer, epoch }));
     }
@@ -399,12 +403,11 @@ async fn dial(shared: Rc<Shared>, peer: usize) {
                 pace.on_lost(Instant::now(), began.elapsed());
             }
             Err(error) => {
-                let address = shared.config().nodes[peer].endpoint();
                 let incoming_error = link.incoming_error.borrow().clone();
                 let incoming_error = incoming_error.map_or_else(String::new, |incoming_error| {
                     format!("; its incoming connection failed: {incoming_error}")
                 });
-                shared.set_reason(peer, Some(format!("{address}: {error}{incoming_error}")));
+                shared.set_failure(peer, &error, &incoming_error);
             }
         }
         // Clients wait for a Primary that restarts, and it cannot dial this node.
@@ -527,7 +530,7 @@ async fn handle_incoming(shared: Rc<Shared>, stream: Stream, ticket: Ticket) {
             hello.and_then(|hello| shared.check_encryption(&socket, &hello).map(|()| hello));
         let answer = match hello {
             // A status query is answered even if this node is StandAlone or the configs differ.
-            Ok(hello) if remote::is_status_query(&hello) => {
+            Ok(hello) if Purpose::of(&hello) == Purpose::Query(Query::Status) => {
                 let answer = shared.hello(&shared.node().name, &hello.from);
                 socket.write_all(answer.encode().to_vec()).await?;
                 return Ok((None, socket, hello));
@@ -546,7 +549,7 @@ async fn handle_incoming(shared: Rc<Shared>, stream: Stream, ticket: Ticket) {
                 let mut refusal = shared
                     .hello(&shared.node().name, &to)
                     .refuse(&error.to_string());
-                if matches!(error, PeerError::Asked { .. }) {
+                if matches!(error, PeerError::Asked(_)) {
                     refusal.nodes = shared.config().node_list();
                 }
                 socket.write_all(refusal.encode().to_vec()).await?;
@@ -580,12 +583,13 @@ async fn handle_incoming(shared: Rc<Shared>, stream: Stream, ticket: Ticket) {
     };
     match (done, sender) {
         (Ok(()), _) => {}
-        (Err(PeerError::Asked { from, why }), peer) => {
+        (Err(PeerError::Asked(hello)), peer) => {
+            let (from, why) = (hello.from, hello.refusal.unwrap_or_default());
             if let Some(peer) = peer {
                 shared.links[peer].incoming_error.replace(None);
             }
             // These queries are automatic and frequent.
-            if [MTU_QUERY, CONFIG_QUERY].contains(&why.as_str()) {
+            if let Purpose::Query(Query::Mtu | Query::Config) = Purpose::of(&hello) {
                 tracing::debug!("query from {from}: {why}");
             } else {
                 tracing::info!("{from} says: {why}");
@@ -631,7 +635,8 @@ impl Shared {
             );
             return Err(PeerError::Refused(text));
         };
-        if self.dials(peer) && hello.refusal.is_none() {
+        let purpose = Purpose::of(hello);
+        if self.dials(peer) && purpose == Purpose::Replication {
             let text = format!(
                 "{me} should connect to {from}, not the reverse; run the same version on all nodes"
             );
@@ -643,13 +648,12 @@ impl Shared {
             return Err(PeerError::Refused(text));
         }
         self.refuse_if_failed()?;
-        if let Some(why) = hello.refusal {
+        if purpose != Purpose::Replication {
             self.update_from_hello(peer, hello);
-            if let Some(epoch) = remote::ended_epoch(&why) {
+            if let Purpose::Query(Query::TermEnded(epoch)) = purpose {
                 self.term_ended(peer, epoch);
             }
-            let (from, why) = (from.to_owned(), why.to_string());
-            return Err(PeerError::Asked { from, why });
+            return Err(PeerError::Asked(Box::new(*hello)));
         }
         Ok((peer, *hello))
     }

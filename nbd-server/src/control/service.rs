@@ -5,8 +5,6 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use replicator::io::DEMOTE_ADVICE;
-
 use super::Shared;
 use super::findings;
 use crate::admin::service::{Move, ServiceReport, ServiceRequest, ServiceView};
@@ -188,21 +186,6 @@ impl Shared {
         let config = self.config();
         let mut nodes = config.nodes.iter();
         nodes.any(|node| node.name == name && node.role == NodeRole::Data)
-    }
-
-    /// Replaces the advice to demote the Primary where `[failover]` is configured, because a manual
-    /// demotion starts a race there.
-    pub(super) fn advise_move(&self, message: String) -> String {
-        let kept = message.split_once(DEMOTE_ADVICE);
-        let (Some((before, after)), Some(_)) = (kept, &self.config().failover) else {
-            return message;
-        };
-        if self.data.snapshot().view.serving {
-            format!("{before}move the service to another node first with replctl move NODE{after}")
-        } else {
-            let me = self.node().name;
-            format!("{before}to move the service here, run replctl move {me}{after}")
-        }
     }
 
     /// A notice for `demote`, whose effect does not last while `replctl auto-failover` runs.

@@ -9,7 +9,6 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use replicator::types::Epoch;
 use replicator::wire::hello::{FEATURE_LEVEL, HELLO_BYTES, Hello, HelloError};
 use replicator::wire::numbers::NodeList;
 use rustls::server::Acceptor;
@@ -25,7 +24,7 @@ use super::queries::read_line;
 use super::registry::Registry;
 use super::roster::{Greeting, ProcessTag, Roster};
 use super::{LEVEL, link, queries, seat};
-use crate::admin::remote;
+use crate::admin::hello::{Purpose, Query};
 use crate::control::waiting::{Ticket, WaitingRoom};
 use crate::tls::identity::Identity;
 
@@ -185,9 +184,11 @@ impl Caller {
         // A probe may come from a tool beside the connected `repld`. But a Primary whose
         // connection still answers has not ended.
         let is_primary = |peer| cluster.view().is_some_and(|v| v.primary == Some(peer));
-        let needs_seat = |peer: &_| match hello.refusal {
-            Some(why) => remote::ended_epoch(&why).is_some() && is_primary(*peer),
-            None => true,
+        let purpose = Purpose::of(hello);
+        let needs_seat = |peer: &_| match purpose {
+            Purpose::Replication => true,
+            Purpose::Query(Query::TermEnded(_)) => is_primary(*peer),
+            Purpose::Query(_) | Purpose::Unknown => false,
         };
         if let Some(peer) = cluster.peer(from).filter(needs_seat) {
             seat::check_free(cluster, peer, self.process).await?;
@@ -200,7 +201,7 @@ impl Caller {
             registry.set_roster(Rc::clone(cluster), roster).await?;
         }
         let mut answer = answer_to(hello, cluster.node_list());
-        if remote::is_status_query(hello) {
+        if purpose == Purpose::Query(Query::Status) {
             if send(&mut self.stream, &answer.encode()).await.is_ok() {
                 queries::serve(registry, cluster, &mut self.stream, is_data_node).await;
             }
@@ -219,13 +220,13 @@ impl Caller {
         if hello.level < view.level {
             return Err(HelloError::TooOld(from.to_owned()).to_string());
         }
-        if let Some(why) = hello.refusal {
+        if purpose != Purpose::Replication {
             cluster.update_numbers(peer, hello);
-            if let Some(epoch) = remote::ended_epoch(&why) {
-                cluster.term_ended(peer, Epoch(epoch));
+            if let Purpose::Query(Query::TermEnded(epoch)) = purpose {
+                cluster.term_ended(peer, epoch);
             }
-            // The normal answer to a query repeats its text.
-            answer.refusal = Some(why);
+            // The normal answer to a query repeats its token.
+            answer.refusal = hello.refusal;
             let _ = send(&mut self.stream, &answer.encode()).await;
             return Ok(());
         }

@@ -217,6 +217,12 @@ impl<M: Memory> Replica<M> {
         self.clients.enable_early_start();
     }
 
+    /// Makes refusals advise `replctl move` in place of a demotion. This method is no interface.
+    #[doc(hidden)]
+    pub fn advise_moves(&mut self) {
+        self.env.advise_moves();
+    }
+
     /// The volumes that this node's stores have.
     #[must_use]
     pub fn volumes(&self) -> &Volumes {

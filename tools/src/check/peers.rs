@@ -1,6 +1,6 @@
 //! Checks that the right node answers at each peer's address.
 //!
-//! The probe is a hello that carries a refusal. The peer replies with its identity and config
+//! The probe is a [`Query::Check`]. The peer replies with its identity and config
 //! digest, but does not treat the probe as a connection, so an established connection is not
 //! disturbed.
 //!
@@ -18,12 +18,12 @@ use nix::sys::socket::{
 use nix::sys::time::TimeVal;
 
 use nbd_server::admin::client::{Client, status_of};
+use nbd_server::admin::hello::{self, Query};
 use nbd_server::admin::remote::{GreetError, exchange, greet, least_timeout, unreachable};
 use nbd_server::admin::{Connection, Membership, PeerStatus, Request, Response};
 use nbd_server::config::{Config, MetricsListen, Node};
 use nbd_server::control::packets::packet_bytes;
-use replicator::meta::config::Name;
-use replicator::wire::hello::{FEATURE_LEVEL, Hello, HelloError, WIRE_VERSION};
+use replicator::wire::hello::{Hello, HelloError};
 use replicator::wire::numbers::NodeList;
 
 use super::{Finding, Problem, fail, is_data_node, pass, warning};
@@ -138,21 +138,12 @@ fn connections(node: &Node) -> Vec<String> {
 
 /// Probes a peer. `Err` is a failure, such as a wrong node; `Ok(Some(_))` is a warning.
 fn probe_peer(config: &Config, node: &Node, other: &Node) -> Result<Option<Problem>, Problem> {
-    let hello = |from: &str, to: &str| {
-        let name = |text: &str| Name::from(text).unwrap_or_default();
-        Hello {
-            version: WIRE_VERSION,
-            level: FEATURE_LEVEL,
-            encrypts: false,
-            digest: config.digest(),
-            resource: name(&config.resource),
-            from: name(from),
-            to: name(to),
-            nodes: NodeList::default(),
-            refusal: None,
-        }
+    // Without a node list, any difference between the configs is reported.
+    let hello = |from, to| Hello {
+        nodes: NodeList::default(),
+        ..hello::between(config, from, to)
     };
-    let probe = hello(&node.name, &other.name).refuse(PROBE_REFUSAL);
+    let probe = Query::Check.mark(hello(&node.name, &other.name));
     let timeout = TIMEOUT.max(least_timeout(config, node, other));
     let small = greet(config, node, other, &probe, timeout);
     let (stream, answer) = small.map_err(|error| match error {
@@ -162,8 +153,7 @@ fn probe_peer(config: &Config, node: &Node, other: &Node) -> Result<Option<Probl
     let address = stream.socket().peer_addr().unwrap_or(other.address);
     drop(stream);
     let refused = |error: HelloError| (Code::Refused, error.to_string());
-    // The peer always refuses a probe. Only a refusal for another reason is a finding.
-    let refusal = answer.refusal.filter(|text| !text.contains(PROBE_REFUSAL));
+    let refusal = Query::Check.obstacle(&answer);
     let answer = Hello {
         to: probe.from,
         nodes: NodeList::default(),
@@ -251,9 +241,6 @@ fn disagreement(config: &Config, node: &Node, other: &Node) -> Option<Problem> {
         (Code::OtherSettings, text)
     })
 }
-
-/// The refusal text that marks a hello as a probe.
-const PROBE_REFUSAL: &str = "replctl check only looks";
 
 /// Returns a message if full-size packets are lost on the way to `address`.
 fn lost_packets(address: SocketAddr, probe: &[u8], timeout: Duration) -> Option<String> {

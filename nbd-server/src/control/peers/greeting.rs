@@ -23,8 +23,7 @@ impl Shared {
         };
         let mut bytes = hello.encode().to_vec();
         let answer = exchange(socket, bytes.clone()).await?;
-        remote::check_address(&self.config(), &self.node(), to, &answer)
-            .map_err(PeerError::Refused)?;
+        hello::check_address(&self.config(), &self.node(), to, &answer)?;
         let accepts_clear = self.accepts_clear() && !to.runs_repl_witness();
         let handshake = after_answer(identity.as_ref(), accepts_clear, &to.name, &answer);
         let Some(handshake) = handshake.map_err(PeerError::Refused)? else {
@@ -80,10 +79,9 @@ impl Shared {
             return Ok(());
         }
         let (me, from) = (self.node().name, hello.from.to_string());
-        if let Some(why) = hello.refusal {
+        if Purpose::of(hello) != Purpose::Replication {
             // A query in clear text is answered, but has no effect.
-            let why = why.to_string();
-            return Err(PeerError::Asked { from, why });
+            return Err(PeerError::Asked(Box::new(*hello)));
         }
         Err(PeerError::Refused(format!(
             "{me} accepts only encrypted connections: give {from} the secret of {me} (`replctl certs` shows how)"

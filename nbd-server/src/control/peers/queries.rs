@@ -1,5 +1,5 @@
 //! Queries to peers: short connections that compare configs, probe the MTU, or find out why a peer
-//! does not dial. A query is a hello with its `refusal` field set.
+//! does not dial.
 
 use super::*;
 
@@ -9,8 +9,6 @@ const ASK_AFTER: Duration = Duration::from_secs(3);
 const ASK_PAUSE_MAX: Duration = Duration::from_secs(300);
 /// How often to query a peer whose config differs.
 const COMPARE_PAUSE: Duration = Duration::from_secs(10);
-/// The refusal text of the query to an absent peer.
-const ABSENCE_QUERY: &str = "it is only asked why there is no connection";
 
 /// Exchanges config digests and node lists with connected peers. All peers are queried after a
 /// reload. Those with a different config, or in clear text, are also queried periodically.
@@ -27,7 +25,7 @@ pub(in crate::control) async fn compare(shared: Rc<Shared>) {
             let due = due && link.up.get();
             if due
                 && !link.lacks_node_list()
-                && let Err(error) = query(&shared, peer, CONFIG_QUERY, config.node_list()).await
+                && let Err(error) = query(&shared, peer, Query::Config, config.node_list()).await
             {
                 let name = shared.name_at(peer);
                 tracing::debug!("cannot compare the config with {name}: {error}");
@@ -37,15 +35,20 @@ pub(in crate::control) async fn compare(shared: Rc<Shared>) {
 }
 
 /// Sends a query to a peer. Fails with the reason why a real connection would be refused.
-async fn query(shared: &Shared, peer: usize, why: &str, nodes: NodeList) -> Result<(), PeerError> {
+async fn query(
+    shared: &Shared,
+    peer: usize,
+    query: Query,
+    nodes: NodeList,
+) -> Result<(), PeerError> {
     let config = shared.config();
     let (me, node) = (&config.nodes[shared.me], &config.nodes[peer]);
     let (answer, encrypted) = deadline(shared, async {
         let socket = shared.connect(node, None).await?;
-        let hello = Hello {
+        let hello = query.mark(Hello {
             nodes,
-            ..shared.hello(&me.name, &node.name).refuse(why)
-        };
+            ..shared.hello(&me.name, &node.name)
+        });
         let answer = shared.greet(&socket, node, hello).await?;
         Ok((answer, socket.is_encrypted()))
     })
@@ -54,8 +57,7 @@ async fn query(shared: &Shared, peer: usize, why: &str, nodes: NodeList) -> Resu
         // The peer now has the secret, so replace the clear connection with an encrypted one.
         attempt(shared, peer, BACKOFF_MAX).await?;
     }
-    // A refusal that only echoes the query is the normal answer.
-    let refusal = answer.refusal.filter(|text| !text.contains(why));
+    let refusal = query.obstacle(&answer);
     let expected = shared.expected(&node.name, &me.name);
     let answer = Hello {
         refusal: None,
@@ -82,7 +84,10 @@ async fn send_probe(shared: &Shared, peer: usize, is_large: bool) -> (bool, u32)
         let socket = shared.connect(node, None).await?;
         let (packet, held) = socket.packet_bytes()?;
         bytes.set(packet);
-        let hello = shared.hello(&me.name, &node.name).refuse(MTU_QUERY);
+        let hello = Query::Mtu.mark(Hello {
+            nodes: NodeList::default(),
+            ..shared.hello(&me.name, &node.name)
+        });
         let mut hello = hello.encode().to_vec();
         if is_large {
             hello.resize(held.max(HELLO_BYTES), 0);
@@ -142,7 +147,7 @@ pub(super) async fn diagnose_absence(shared: Rc<Shared>, peer: usize) {
             continue;
         }
         // Without a node list, the peer reports any difference between the configs.
-        let answer = query(&shared, peer, ABSENCE_QUERY, NodeList::default()).await;
+        let answer = query(&shared, peer, Query::Absence, NodeList::default()).await;
         if answer.is_ok() {
             // A peer that has just started answers queries before it dials.
             tokio::time::sleep(2 * BACKOFF_MAX).await;
@@ -155,13 +160,15 @@ pub(super) async fn diagnose_absence(shared: Rc<Shared>, peer: usize) {
             config.nodes[peer].endpoint(),
             config.nodes[shared.me].endpoint(),
         );
-        let text = match answer {
-            Ok(()) => format!(
-                "{address}: the peer answers, but cannot reach this node at {own}; check the network and the firewalls"
-            ),
-            Err(error) => format!("{address}: {error}"),
-        };
-        shared.set_reason(peer, Some(text));
+        match answer {
+            Ok(()) => {
+                let text = format!(
+                    "{address}: the peer answers, but cannot reach this node at {own}; check the network and the firewalls"
+                );
+                shared.set_reason(peer, Some(text));
+            }
+            Err(error) => shared.set_failure(peer, &error, ""),
+        }
         pause = ASK_PAUSE_MAX.min(2 * pause);
     }
 }

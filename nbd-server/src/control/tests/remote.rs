@@ -175,6 +175,13 @@ fn a_failed_remote_query_names_its_cause() {
         "{text}"
     );
     answering(config.nodes[1].address, move |question| Hello {
+        from: name("c"),
+        ..of_b(question)
+    });
+    let silence = Client::query_remote(&config, &config.nodes[0], &config.nodes[1]).unwrap_err();
+    let wrong = silence.wrong_address.expect("the verdict gets a code");
+    assert_eq!((wrong.host.as_str(), wrong.to_string()), ("a", silence.why));
+    answering(config.nodes[1].address, move |question| Hello {
         resource: name("other"),
         refusal: None,
         ..of_b(question)

@@ -230,7 +230,10 @@ impl Ballots {
             b.aim.is_about_fence() && (b.target == target || b.aim == aim && target.is_none())
         };
         let text = if aim == Aim::Failover && cx.role.is_leader() {
-            &format!("this node is Primary: run the command on another node, or {DEMOTE_ADVICE}")
+            &format!(
+                "this node is Primary: run the command on another node, or {}",
+                cx.env.advice_to_step_down()
+            )
         } else if let Some(obstacle) = cx.conditions.obstacle_to(Action::Fence) {
             match obstacle {
                 Condition::Forking => {

@@ -147,9 +147,10 @@ impl Invalidation {
         let text = match cx.conditions.obstacle_to(Action::Invalidate) {
             Some(Condition::Witness) => "a witness has no data to discard",
             Some(other) => other.reason(),
-            None if cx.role.is_leader() => {
-                &format!("this node is Primary, so its data cannot be discarded: {DEMOTE_ADVICE}")
-            }
+            None if cx.role.is_leader() => &format!(
+                "this node is Primary, so its data cannot be discarded: {}",
+                cx.env.advice_to_step_down()
+            ),
             None if cx.is_candidate => "this node is being promoted: wait until that ends",
             None if cx.is_fencing => "this node is fencing another node: wait until that ends",
             None if self.0.is_some() => "this node is already discarding its data",

@@ -2,7 +2,6 @@
 
 use replicator::status::Ailment;
 
-use crate::admin::remote::wrong_address_on;
 use crate::admin::verdict::summary::after;
 use crate::admin::verdict::survey::{Survey, ailment, is_connected, outsider, peer};
 use crate::admin::verdict::{Cause, Urgency};
@@ -34,14 +33,11 @@ pub(super) fn find(survey: &Survey<'_>, primary: Option<&str>) -> Vec<Cause> {
 
 /// A host that has reached another node than the one that it dialled or queried.
 fn wrong_addresses(survey: &Survey<'_>, host: &str) -> Option<Cause> {
-    let (report, end) = (survey.report(host), wrong_address_on(host));
-    let peers = report.into_iter().flat_map(|report| &report.peers);
-    let dials = peers.filter(|peer| !is_connected(peer));
-    let dials = dials.filter_map(|peer| peer.connection_reason.as_deref());
+    let report = survey.report(host);
+    let dialled = report.and_then(|report| report.diagnosis.as_ref()?.wrong_address.clone());
     let queries = survey.names().filter_map(|name| survey.silence(name));
-    let mut messages = dials.chain(queries.map(|silence| silence.why.as_str()));
-    let (message, _) = messages.find_map(|message| message.split_once(&end))?;
-    let text = format!("{message} of {host}");
+    let mut queried = queries.filter_map(|silence| silence.wrong_address.as_ref());
+    let text = dialled.or_else(|| Some(queried.find(|wrong| wrong.host == host)?.cause.clone()))?;
     let file = survey.config.file.display();
     let edit = Advice::manual(host, format!("give each node its own address in {file}"));
     let cause = Cause::new(Code::Refused, None, Urgency::Absence, text).with([edit]);

@@ -23,11 +23,10 @@ fn a_fault_has_one_cause_however_many_nodes_feel_it() {
 
 #[test]
 fn wrong_addresses_are_corrected_on_their_host_and_lead_to_no_forced_promotion() {
-    let why = crate::admin::remote::wrong_address_on("c");
     let mut scene = Scene::new("abc");
     scene.cut("a", "c");
     scene.cut("b", "c");
-    scene.peer("c", "a").connection_reason = Some(format!("b answered for a in the config{why}"));
+    scene.diagnosis("c").wrong_address = Some("b answered for a".into());
     assert_eq!(scene.codes(), ["refused"]);
     assert_eq!(scene.commands(), ["c# replctl adjust"]);
     scene.kill("a");

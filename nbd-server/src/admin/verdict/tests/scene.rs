@@ -66,7 +66,7 @@ impl Scene {
     /// Makes a node's query fail, and leaves its connections alone.
     pub(super) fn silence(&mut self, name: &str, kind: SilenceKind) {
         let why = "no answer".to_owned();
-        self.replies[self.config.node(name).unwrap().0] = Err(Silence { kind, why });
+        self.replies[self.config.node(name).unwrap().0] = Err(Silence::new(kind, why));
     }
 
     /// Ends the connection between two nodes.

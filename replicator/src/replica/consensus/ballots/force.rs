@@ -75,7 +75,10 @@ impl Ballot {
         let other_history = cx.peers.iter().find(|p| p.serves_other_history());
         let alive = serving.or(other_history.map(Peer::node)).map(|node| {
             let name = cx.env.name(node);
-            AdminError::OtherPrimary(format!("{name} is Primary and alive: {DEMOTE_ADVICE}"))
+            AdminError::OtherPrimary(format!(
+                "{name} is Primary and alive: {}",
+                cx.env.advice_to_take_over()
+            ))
         });
         if let Some(error) = alive.or_else(|| self.leases.living_primary(cx)) {
             return Next::End(Err(error));

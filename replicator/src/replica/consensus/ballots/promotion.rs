@@ -57,8 +57,9 @@ impl Ballot {
     ) -> Result<Next, AdminError> {
         if let Some((node, _)) = answers[1..].iter().find(|(_, r)| r.serving) {
             return Ok(Next::Node(Step::Abort(AdminError::OtherPrimary(format!(
-                "{} is Primary and alive: {DEMOTE_ADVICE}, or fence it",
-                cx.env.name(*node)
+                "{} is Primary and alive: {}, or fence it",
+                cx.env.name(*node),
+                cx.env.advice_to_take_over()
             )))));
         }
         if let Some(error) = rival_history(cx) {

@@ -147,7 +147,8 @@ impl<M: Memory> Planner<'_, M> {
             .require_primary(self.env, self.conditions, "change the membership")?;
         let text = if node == self.env.me() {
             &format!(
-                "this node is Primary: {DEMOTE_ADVICE}, then run the command on the new Primary"
+                "this node is Primary: {}, then run the command on the new Primary",
+                self.env.advice_to_step_down()
             )
         } else if self.peers.get(node).is_none() {
             "that node is not a peer"
