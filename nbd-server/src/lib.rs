@@ -5,15 +5,17 @@ pub mod admin;
 pub mod args;
 pub mod atomic_file;
 pub mod attached;
+mod channel;
 mod compat;
 pub mod config;
 pub mod control;
 mod disk_probe;
 pub mod early_start;
 mod file_id;
-pub mod handle;
 pub mod history;
 pub mod inspect;
+#[doc(hidden)]
+pub mod internal;
 pub mod lock;
 pub mod lossy;
 pub mod meters;
@@ -37,4 +39,4 @@ pub mod unix;
 pub mod witness;
 
 #[allow(deprecated)]
-pub use compat::whole;
+pub use compat::{handle, whole};

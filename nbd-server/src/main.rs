@@ -12,14 +12,14 @@ use std::sync::{Arc, Mutex, OnceLock};
 use clap::Parser;
 use nbd_server::args::{Args, usage_text};
 use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::control::{self, FILES_MIN, Listeners};
-use nbd_server::handle;
+use nbd_server::control::{FILES_MIN, Listeners};
+use nbd_server::internal::{channel, control_thread, data_thread};
 use nbd_server::lock::{self, DataDirLock};
 use nbd_server::mounts;
 use nbd_server::reactor::file::{BlockingReader, DirectFile};
 use nbd_server::reactor::pool::Pool;
 use nbd_server::reactor::record::Recorder;
-use nbd_server::reactor::{self, Ground, ReactorParams, flusher};
+use nbd_server::reactor::{self, Ground, flusher};
 use nbd_server::restart::{self, Handover, Process};
 use nbd_server::shell::quoted;
 use nbd_server::tls::identity::Identity;
@@ -229,23 +229,22 @@ fn run_node(
     let places = backing_files::locate(&config, node)?;
     let listeners = Listeners::bind(node).map_err(Failure::failed)?;
 
-    let (control_end, data_end) = handle::connect().map_err(Failure::failed)?;
+    let (control_end, data_end) = channel::connect().map_err(Failure::failed)?;
     // A witness votes and keeps no data.
     let data = node.role == NodeRole::Data;
-    let params = ReactorParams {
+    let params = data_thread::Params {
         journal: data.then(|| node.journal_path()),
         meta,
         places,
         memory_bytes: config.policy.memory_bytes,
         requests_max: reactor::REQUESTS_MAX,
         disk_timeout_ms: config.policy.disk_timeout_ms,
-        control: data_end.control,
+        control: data_end,
         recorder: Recorder::from_environment().map_err(Failure::failed)?,
     };
     let replica_config = config.replica(me).map_err(Failure::usage)?;
     let (advice, core_config) = (Arc::clone(&control_end.data.stores_advice), config.clone());
-    let queues = (data_end.commands, data_end.calls);
-    let data = reactor::start_with(params, queues, process.standby(), move |ground| {
+    let data = data_thread::start(params, process.standby(), move |ground| {
         let node = &core_config.nodes[me];
         open_core(ground, replica_config, &core_config, node, &advice)
     })
@@ -255,7 +254,7 @@ fn run_node(
         // Errors are ignored, because `repld` also runs without systemd.
         let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
     };
-    let result = control::serve_process(
+    let result = control_thread::serve(
         Some(process),
         Arc::new(config.clone()),
         me,

@@ -6,13 +6,9 @@
 //! while the data thread hangs.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use replicator::io::SideFile;
 use replicator::types::{NODES_MAX, VOLUMES_MAX};
-use replicator::view::Diagnosis;
-
-use crate::handle::Grants;
 
 /// The inclusive upper bounds of a [`Histogram`]'s buckets, in nanoseconds. One more bucket holds
 /// all longer durations.
@@ -182,8 +178,6 @@ pub struct Meters {
     sums: [Work; DISK_KINDS],
     stage: [Work; DISK_KINDS],
     peers: [PeerMeters; NODES_MAX],
-    diagnosis: Mutex<Diagnosis>,
-    grants: Mutex<Grants>,
     /// The number of turns of the data thread.
     pub turns: Counter,
     /// The time that the data thread was idle.
@@ -191,33 +185,6 @@ pub struct Meters {
 }
 
 impl Meters {
-    /// Returns the diagnosis that the data thread published last.
-    pub(crate) fn diagnosis(&self) -> Diagnosis {
-        let diagnosis = self.diagnosis.lock();
-        diagnosis.unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    /// Publishes a diagnosis. The data thread must not wait, so if the lock is held this does
-    /// nothing and a later turn publishes.
-    pub(crate) fn publish_diagnosis(&self, diagnosis: Diagnosis) {
-        if let Ok(mut published) = self.diagnosis.try_lock() {
-            *published = diagnosis;
-        }
-    }
-
-    /// Returns the write leases and the reservation as they were last published.
-    pub(crate) fn grants(&self) -> Grants {
-        *self.grants.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Publishes the write leases and the reservation. A reader holds the lock only for one copy,
-    /// so this tries repeatedly. Returns `false` if a later turn has to publish.
-    pub(crate) fn publish_grants(&self, grants: &Grants) -> bool {
-        let mut attempts = (0..1000).map(|_| self.grants.try_lock());
-        let published = attempts.find_map(Result::ok);
-        published.map(|mut slot| *slot = *grants).is_some()
-    }
-
     /// Returns the meters for one kind of request to a volume.
     pub fn requests(&self, volume: usize, kind: RequestKind) -> &Work {
         &self.requests[volume][kind as usize]

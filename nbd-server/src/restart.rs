@@ -17,7 +17,8 @@ mod file;
 mod process;
 mod standby;
 
-pub use client::{Options, RestartError, Restarted, request};
+pub use crate::admin::protocol::Restarted;
+pub use client::{Options, RestartError, request};
 pub use file::{Restart, current};
 pub(crate) use file::{remove, unfinished};
 pub use process::{Handover, Process};

@@ -206,3 +206,15 @@ fn foreign_store_advice(
         }
     }
 }
+
+/// Why a volume of the config file cannot be added, if its store belongs to one of `volumes`.
+pub(crate) fn store_taken(
+    node: &Node,
+    new: &std::path::Path,
+    volumes: &replicator::meta::volumes::Volumes,
+) -> Option<String> {
+    let real = crate::mounts::real(new);
+    let store = |name: &str| crate::mounts::real(&node.store_path(&Volume::named(name, 0)));
+    let (_, owner) = volumes.iter().find(|(_, v)| store(&v.name) == real)?;
+    Some(store_taken_advice(&node.name, new, &owner.name))
+}

@@ -13,12 +13,15 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use nbd_server::admin::AdminError;
-use nbd_server::handle::{self, CommandSender, DataHandle, Snapshot, Stream, ToControl, ToData};
+use nbd_server::internal::channel::{
+    self, Admission, Command, DataHandle, Snapshot, Stream, ToControl, ToData,
+};
+use nbd_server::internal::data_thread::{Params, start};
 use nbd_server::nbd::Terms;
 use nbd_server::reactor::backing_files::BackingFiles;
+use nbd_server::reactor::engine;
 use nbd_server::reactor::record::Recorder;
 use nbd_server::reactor::ring::RingError;
-use nbd_server::reactor::{ReactorParams, engine, start};
 use replicator::io::AdminCommand;
 use replicator::meta::config::Name;
 use replicator::meta::label::{FormatParams, format_node};
@@ -99,7 +102,6 @@ pub(crate) fn tape(dir: &Path, node: usize) -> PathBuf {
 
 struct Node {
     handle: DataHandle,
-    commands: CommandSender,
     /// Never read. It keeps the data thread's channel open.
     _events: mpsc::UnboundedReceiver<ToControl>,
     thread: JoinHandle<Result<(), RingError>>,
@@ -127,9 +129,9 @@ impl Node {
         }
         make_file(&path("sums"), sums_bytes(), &[]);
         make_file(&path("stage"), VOLUMES.iter().sum(), &[]);
-        let (control_end, data_end) = handle::connect().expect("an eventfd");
+        let (control_end, data_end) = channel::connect().expect("an eventfd");
         let config = config(me);
-        let params = ReactorParams {
+        let params = Params {
             journal: Some(path("journal")),
             meta: path("meta"),
             places: BackingFiles::fixed(
@@ -141,10 +143,10 @@ impl Node {
             memory_bytes: 64 << 20,
             requests_max: config.requests_max,
             disk_timeout_ms: 3_600_000,
-            control: data_end.control,
+            control: data_end,
             recorder: Recorder::create(&tape(dir, me)).expect("a new file"),
         };
-        let thread = start(params, data_end.commands, move |mut ground| {
+        let thread = start(params, None, move |mut ground| {
             let journal = ground.journal.as_mut().expect("it has a journal");
             let sums = ground.sums.as_mut().expect("it has checksums");
             let recovered = recover(&mut ground.meta, journal, sums, &config);
@@ -160,14 +162,13 @@ impl Node {
         });
         Self {
             handle: control_end.data,
-            commands: control_end.commands,
             _events: control_end.from_data,
             thread: thread.expect("the data thread starts"),
         }
     }
 
     fn command(&self, command: AdminCommand) -> Result<(), AdminError> {
-        let answered = self.commands.send(command);
+        let answered = self.handle.command(command);
         answered.blocking_recv().expect("every command is answered")
     }
 }
@@ -257,7 +258,10 @@ impl Cluster {
         ours.set_read_timeout(Some(BOUND)).expect("a timeout");
         assert!(self.nodes[node].handle.send(ToData::Client {
             stream: Stream::Unix(theirs),
-            volume,
+            admission: Admission::Plain {
+                volume,
+                start: None
+            },
             terms: Terms::default(),
             tls: None,
             leftover: Vec::new(),
@@ -274,7 +278,10 @@ impl Cluster {
 
     /// Demotes a node and disconnects its clients.
     pub(crate) fn demote(&self, node: usize) {
-        let answer = self.nodes[node].commands.demote(true).blocking_recv();
+        let answer = self.nodes[node]
+            .handle
+            .command(Command::ForcedDemote)
+            .blocking_recv();
         let result = answer.expect("every command is answered");
         result.unwrap_or_else(|error| panic!("demotion of {node}: {}", error.message));
     }

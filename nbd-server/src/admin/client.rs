@@ -1,7 +1,7 @@
 //! A blocking client for the admin protocol.
 
 use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::TcpStream;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
@@ -10,16 +10,16 @@ use std::time::{Duration, Instant};
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
 
-use super::extension::{Extension, Reply};
-use super::finding::Extras;
+pub use super::client_error::ClientError;
+use super::protocol::{Request, Response};
+use super::votes::{DECISION_TIMEOUT, Decision};
 use super::{
-    Finding, LineBuffer, LineError, Report, Request, Response, Silence, Status, remote, to_line,
+    AdminError, ExitCode, Finding, LineBuffer, LineError, Report, Silence, Status, remote, to_line,
 };
 use crate::config::{Config, Node};
 use crate::lock::{self, User};
 use crate::tls::Stream;
 use crate::unix;
-use crate::witness::WitnessRequest;
 
 /// The time-out for a request that `repld` answers at once.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,106 +32,6 @@ const SOCKET_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The pause between attempts to reach a deleted socket.
 const SOCKET_PAUSE: Duration = Duration::from_millis(20);
-
-/// Why `repld` did not answer.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum ClientError {
-    /// Nothing listens on the socket, or it cannot be opened.
-    #[error("{}", absent(path, source))]
-    Absent {
-        /// The path of the socket.
-        path: PathBuf,
-        /// The error from `connect`.
-        source: io::Error,
-    },
-    /// `repld` runs, but no socket file leads to it.
-    #[error(
-        "repld is running, but its socket {} is missing: repld is still starting, or the socket was deleted; check the log, and restart repld if this persists",
-        .0.display()
-    )]
-    SocketGone(PathBuf),
-    /// A remote node cannot be reached, or a different node answers at its address.
-    #[error("{node} cannot be queried at {}{why}", known_address(*address))]
-    Remote {
-        /// The name of the node.
-        node: String,
-        /// The node's replication address.
-        address: SocketAddr,
-        /// The cause and the remedy.
-        why: String,
-    },
-    /// The remote node runs a version that does not report its status over the network.
-    #[error(
-        "{node} runs an older version, which reports its status only on its own host: upgrade it, or run replctl status there"
-    )]
-    Older {
-        /// The name of the node.
-        node: String,
-    },
-    /// The connection broke.
-    #[error("repld closed the connection: {0}; check its log, or try again")]
-    Broken(io::Error),
-    /// `repld` closed the connection without an answer.
-    #[error("repld closed the connection without an answer; check its log")]
-    Closed,
-    /// `repld` did not answer within this time.
-    #[error("repld did not answer within {} s: it is starting, suspended or hung. The command may still take effect; check the log", .0.as_secs())]
-    Late(Duration),
-    /// The socket from the config belongs to a different node or resource.
-    #[error(
-        "the repld at {} is node {found_node} of resource {found_resource}, not {node} of {resource}: {}",
-        path.display(), remedy(found_resource == resource, node, found_node)
-    )]
-    OtherNode {
-        /// The path of the socket.
-        path: PathBuf,
-        /// The expected node.
-        node: String,
-        /// The expected resource.
-        resource: String,
-        /// The node that answered.
-        found_node: String,
-        /// The resource that answered.
-        found_resource: String,
-    },
-    /// The answer exceeds the line limit.
-    #[error("cannot read repld's answer: {0}")]
-    Line(#[from] LineError),
-    /// The answer is not a valid [`Response`].
-    #[error("cannot read repld's answer: {0}; use the same version of replctl and repld")]
-    Json(#[from] serde_json::Error),
-}
-
-/// For a node with a host name, the cause begins with that name.
-fn known_address(address: SocketAddr) -> String {
-    match address.ip().is_unspecified() {
-        true => String::new(),
-        false => format!("{address}: "),
-    }
-}
-
-fn absent(path: &Path, error: &io::Error) -> String {
-    let path = path.display();
-    let why = match error.kind() {
-        io::ErrorKind::NotFound => "does not exist".to_owned(),
-        io::ErrorKind::ConnectionRefused => "refuses connections".to_owned(),
-        // `repld` may be running, so do not claim otherwise.
-        io::ErrorKind::PermissionDenied => {
-            return format!("cannot query repld: permission denied on {path}; run this as root");
-        }
-        _ => format!("cannot be opened ({error})"),
-    };
-    format!("repld is not running: {path} {why}; start repld for this node")
-}
-
-fn remedy(same_resource: bool, node: &str, found: &str) -> String {
-    if same_resource {
-        format!("run this on the host of {node}, or pass --node {found} if you mean that node")
-    } else {
-        "pass its config file with --config, or give each resource its own run_dir".to_owned()
-    }
-}
 
 /// The node that a client expects on its socket.
 #[derive(Debug)]
@@ -168,10 +68,10 @@ pub struct Client {
     lines: LineBuffer,
     /// The expected node, until a status has confirmed it.
     expected: Option<ExpectedNode>,
-    /// An error that answered the identity check. [`Client::next`] returns it.
+    /// An error that answered the identity check. [`Client::receive`] returns it.
     refusal: Option<Response>,
-    /// The findings that came with the last status.
-    extras: Extras,
+    /// The last status that [`Client::next`] returned, for [`Client::report`].
+    pub(crate) last_report: Option<Box<Report>>,
 }
 
 impl Client {
@@ -232,7 +132,7 @@ impl Client {
             lines: LineBuffer::default(),
             expected: None,
             refusal: None,
-            extras: Extras::default(),
+            last_report: None,
         })
     }
 
@@ -272,16 +172,13 @@ impl Client {
             lines: LineBuffer::default(),
             expected: None,
             refusal: None,
-            extras: Extras::default(),
+            last_report: None,
         }
     }
 
-    /// Sends a request. Read the answers with [`Client::next`].
-    ///
-    /// # Errors
-    /// [`ClientError::Broken`] if sending fails. [`ClientError::OtherNode`] if the wrong node is
-    /// connected; the request is not sent then.
-    pub fn send(&mut self, request: &Request) -> Result<(), ClientError> {
+    /// Sends a request, unless the wrong node is connected. [`Client::receive`] reads the answers.
+    #[doc(hidden)]
+    pub fn submit(&mut self, request: &Request) -> Result<(), ClientError> {
         // The answers to these two requests name their node. Before any other request, check the
         // node with `status`, which every version supports. The same connection is used, so the
         // request reaches the process that was checked.
@@ -306,32 +203,20 @@ impl Client {
         }
     }
 
-    /// Returns the next answer. A `timeout` of `None` waits indefinitely.
-    ///
-    /// # Errors
-    /// Fails if the connection ends, the time-out expires, the answer is malformed, or the wrong
-    /// node answers.
-    pub fn next(&mut self, timeout: Option<Duration>) -> Result<Response, ClientError> {
-        match self.refusal.take() {
-            Some(refusal) => Ok(refusal),
-            None => self.receive(timeout),
+    /// Returns the next answer. A `timeout` of `None` waits indefinitely. Fails if the connection
+    /// ends, the time-out expires, the answer is malformed, or the wrong node answers.
+    #[doc(hidden)]
+    pub fn receive(&mut self, timeout: Option<Duration>) -> Result<Response, ClientError> {
+        if let Some(refusal) = self.refusal.take() {
+            return Ok(refusal);
         }
-    }
-
-    fn receive(&mut self, timeout: Option<Duration>) -> Result<Response, ClientError> {
-        let response = self.read(timeout)?;
-        if let (Some(expected), Response::Status(status)) = (&self.expected, &response) {
-            expected.check(status)?;
+        let mut response: Response = serde_json::from_slice(&self.read_line(timeout)?)?;
+        if let Response::Status(report) = &mut response {
+            report.findings = report.findings.iter().map(Finding::bounded).collect();
+            if let Some(expected) = &self.expected {
+                expected.check(report)?;
+            }
             self.expected = None;
-        }
-        Ok(response)
-    }
-
-    fn read(&mut self, timeout: Option<Duration>) -> Result<Response, ClientError> {
-        let line = self.read_line(timeout)?;
-        let response = serde_json::from_slice(&line)?;
-        if matches!(response, Response::Status(_)) {
-            self.extras = Extras::in_line(&line)?;
         }
         Ok(response)
     }
@@ -373,12 +258,6 @@ impl Client {
         }
     }
 
-    /// Adds the findings to the status that this connection received last.
-    #[must_use]
-    pub fn report(&self, status: Status) -> Report {
-        self.extras.clone().with(status)
-    }
-
     /// Returns the process id of the `repld`. It is reliable only after the first answer.
     ///
     /// # Errors
@@ -389,12 +268,10 @@ impl Client {
     }
 
     /// Sends a request and returns its answer. The time-out depends on the request.
-    ///
-    /// # Errors
-    /// As [`Client::send`] and [`Client::next`].
-    pub fn call(&mut self, request: &Request) -> Result<Response, ClientError> {
-        self.send(request)?;
-        self.next(Some(
+    #[doc(hidden)]
+    pub fn request(&mut self, request: &Request) -> Result<Response, ClientError> {
+        self.submit(request)?;
+        self.receive(Some(
             self.timeout.unwrap_or_else(|| answer_timeout(request)),
         ))
     }
@@ -402,29 +279,47 @@ impl Client {
     /// Sends a request that only `repl-witness` has, and returns its answer.
     pub(crate) fn call_witness(
         &mut self,
-        request: &WitnessRequest,
+        request: &impl serde::Serialize,
     ) -> Result<Response, ClientError> {
         self.write(request)?;
-        self.next(Some(ANSWER_TIMEOUT))
+        self.receive(Some(ANSWER_TIMEOUT))
     }
 
-    /// Sends a request that may take the time `work`, and returns its answer. Returns `None` if
-    /// this `repld` is too old for the request.
-    pub(crate) fn call_extension(
+    /// Sends a request that came with feature level 2 or later, and may take the time `work`. Returns
+    /// `None` if this `repld` has none of these requests.
+    pub(crate) fn request_if_supported(
         &mut self,
-        request: &Extension,
+        request: &Request,
         work: Duration,
-    ) -> Result<Option<Reply>, ClientError> {
-        if let Response::Error(error) = self.call(&Request::Status)? {
-            return Ok(Some(Reply::Error(error)));
+    ) -> Result<Option<Response>, ClientError> {
+        match self.request(&Request::Status)? {
+            Response::Status(report) if report.started_ms.is_some() => self.write(request)?,
+            refusal @ Response::Error(_) => return Ok(Some(refusal)),
+            _ => return Ok(None),
         }
-        if self.extras.started_ms.is_none() {
-            return Ok(None);
-        }
-        self.write(request)?;
         let work = work.min(Duration::from_secs(1 << 30));
-        let line = self.read_line(Some(work + self.timeout.unwrap_or(ANSWER_TIMEOUT)))?;
-        Ok(Some(serde_json::from_slice(&line)?))
+        self.receive(Some(work + self.timeout.unwrap_or(ANSWER_TIMEOUT)))
+            .map(Some)
+    }
+}
+
+impl Decision {
+    /// Sends the decision to the `repld` of this host, and waits until it is durable there.
+    ///
+    /// # Errors
+    /// The outer error if `repld` does not answer, and the inner one if it refuses.
+    pub fn send(self, admin: &mut Client) -> Result<Result<(), AdminError>, ClientError> {
+        let request = Request::Decide { decision: self };
+        Ok(
+            match admin.request_if_supported(&request, DECISION_TIMEOUT)? {
+                Some(Response::Done { .. }) => Ok(()),
+                Some(Response::Error(error)) => Err(error),
+                _ => Err(AdminError::new(
+                    ExitCode::Failed,
+                    "the running repld is too old for this command: restart it",
+                )),
+            },
+        )
     }
 }
 
@@ -494,16 +389,23 @@ pub(super) fn answer_timeout(request: &Request) -> Duration {
         | Request::Resize { timeout_ms, .. }
         | Request::AddVolume { timeout_ms, .. }
         | Request::Adjust { timeout_ms, .. }
+        | Request::TakeLease { timeout_ms, .. }
+        | Request::ReleaseLease { timeout_ms, .. }
+        | Request::LimitedHold { timeout_ms, .. }
         | Request::RemoveVolume { timeout_ms, .. } => {
             ANSWER_TIMEOUT.saturating_add(Duration::from_millis(*timeout_ms))
         }
-        // A demote first commits and applies what is pending.
-        Request::Demote { .. } => Duration::from_secs(120),
+        Request::Decide { .. } => ANSWER_TIMEOUT + DECISION_TIMEOUT,
+        // These first commit and apply what is pending.
+        Request::Demote { .. } | Request::Restart { .. } | Request::AwaitRestart => {
+            Duration::from_secs(120)
+        }
         Request::Status
         | Request::Watch
         | Request::Events
         | Request::ConfirmStopped { .. }
         | Request::ResumeIo
+        | Request::EndHold { .. }
         | Request::Verify { .. }
         | Request::StopVerify
         | Request::PreviewConfig { .. }
@@ -520,8 +422,8 @@ pub(super) fn answer_timeout(request: &Request) -> Duration {
 /// # Errors
 /// Fails if the node cannot be reached, or answers with anything but a status.
 pub fn status_of(node: &Node) -> Result<Status, ClientError> {
-    match Client::connect_to(node)?.call(&Request::Status)? {
-        Response::Status(status) => Ok(*status),
+    match Client::connect_to(node)?.request(&Request::Status)? {
+        Response::Status(report) => Ok(report.status),
         _ => Err(ClientError::Closed),
     }
 }
@@ -531,9 +433,8 @@ pub fn status_of(node: &Node) -> Result<Status, ClientError> {
 /// # Errors
 /// As [`status_of`].
 pub fn report_of(node: &Node) -> Result<Report, ClientError> {
-    let mut client = Client::connect_to(node)?;
-    match client.call(&Request::Status)? {
-        Response::Status(status) => Ok(client.report(*status)),
+    match Client::connect_to(node)?.request(&Request::Status)? {
+        Response::Status(report) => Ok(*report),
         _ => Err(ClientError::Closed),
     }
 }
@@ -554,7 +455,7 @@ pub fn set_findings(
         findings: findings.to_vec(),
         lifetime_ms: lifetime.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
     };
-    let answer = Client::connect_to(node)?.call(&request)?;
+    let answer = Client::connect_to(node)?.request(&request)?;
     Ok(matches!(answer, Response::Done { .. }))
 }
 
@@ -563,8 +464,8 @@ pub fn set_findings(
 /// # Errors
 /// As [`status_of`].
 pub fn status(path: &Path) -> Result<Status, ClientError> {
-    match Client::connect(path)?.call(&Request::Status)? {
-        Response::Status(status) => Ok(*status),
+    match Client::connect(path)?.request(&Request::Status)? {
+        Response::Status(report) => Ok(report.status),
         _ => Err(ClientError::Closed),
     }
 }

@@ -246,7 +246,16 @@ impl Report {
 /// A report without findings.
 impl From<Status> for Report {
     fn from(status: Status) -> Self {
-        Extras::default().with(status)
+        Self {
+            status,
+            findings: Vec::new(),
+            unlisted_nodes: Vec::new(),
+            write_leases: Vec::new(),
+            restart: None,
+            started_ms: None,
+            votes: Votes::default(),
+            diagnosis: None,
+        }
     }
 }
 
@@ -255,51 +264,6 @@ impl Deref for Report {
 
     fn deref(&self) -> &Status {
         &self.status
-    }
-}
-
-/// The line that answers `status` and `watch`. It also parses as a `Response::Status`.
-#[derive(Serialize)]
-pub(crate) struct ReportLine<'a> {
-    pub(crate) status: &'a Report,
-}
-
-/// The keys that a [`Report`] has in addition to a [`Status`].
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Extras {
-    findings: Vec<Finding>,
-    unlisted_nodes: Vec<UnlistedNode>,
-    write_leases: Vec<WriteLeaseStatus>,
-    restart: Option<RestartStatus>,
-    votes: Votes,
-    pub(super) started_ms: Option<u64>,
-    diagnosis: Option<Diagnosis>,
-}
-
-impl Extras {
-    /// Reads them from a line that has already parsed as a `Response::Status`.
-    pub(super) fn in_line(line: &[u8]) -> serde_json::Result<Self> {
-        #[derive(Deserialize)]
-        struct Line {
-            status: Extras,
-        }
-        let mut extras = serde_json::from_slice::<Line>(line)?.status;
-        extras.findings = extras.findings.iter().map(Finding::bounded).collect();
-        Ok(extras)
-    }
-
-    pub(super) fn with(self, status: Status) -> Report {
-        Report {
-            status,
-            findings: self.findings,
-            unlisted_nodes: self.unlisted_nodes,
-            write_leases: self.write_leases,
-            restart: self.restart,
-            votes: self.votes,
-            started_ms: self.started_ms,
-            diagnosis: self.diagnosis,
-        }
     }
 }
 
@@ -333,7 +297,7 @@ fn join(texts: impl Iterator<Item = String>) -> String {
 mod tests {
     use super::*;
     use crate::admin::tests::example;
-    use crate::admin::{Response, to_line};
+    use crate::admin::{Response, protocol, to_line};
 
     fn finding(severity: Severity, text: &str) -> Finding {
         Finding::new(Code::DiskFull, severity, text, "type this").with_advice([Advice::run(
@@ -364,12 +328,16 @@ mod tests {
     #[test]
     fn old_and_new_versions_read_each_others_status() {
         let report = Report::merge(example(), vec![finding(Severity::Degraded, "worn")]);
-        let new = to_line(&ReportLine { status: &report }).unwrap();
+        let new = to_line(&protocol::Response::Status(report.clone().into())).unwrap();
+        let findings = |line: &[u8]| match serde_json::from_slice(line).unwrap() {
+            protocol::Response::Status(report) => report.findings,
+            other => panic!("{other:?}"),
+        };
         let read: Response = serde_json::from_slice(&new).unwrap();
         assert_eq!(read, Response::Status(Box::new(report.status.clone())));
-        assert_eq!(Extras::in_line(&new).unwrap().findings, report.findings);
+        assert_eq!(findings(&new), report.findings);
         let old = to_line(&read).unwrap();
-        assert_eq!(Extras::in_line(&old).unwrap().findings, []);
+        assert_eq!(findings(&old), []);
         let later: Severity = serde_json::from_str("\"grave\"").unwrap();
         assert_eq!(later, Severity::Degraded);
     }
@@ -392,6 +360,6 @@ mod tests {
             .take(100)
             .collect();
         let report = Report::merge(example(), findings);
-        assert!(to_line(&ReportLine { status: &report }).is_some());
+        assert!(to_line(&protocol::Response::Status(report.into())).is_some());
     }
 }

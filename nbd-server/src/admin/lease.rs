@@ -10,21 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use super::AdminError;
 use super::client::{Client, ClientError};
-use super::extension::{Extension, Reply};
-
-/// A write lease that was granted.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct Lease {
-    /// The lease's number. Each later lease has a higher one.
-    pub number: u32,
-    /// The export name that claims the lease: the volume's name, `@`, and opaque text.
-    pub export: String,
-    /// The early phase in which the lease was taken, as `early.since_ms` of the status. Such a
-    /// lease is provisional until that phase is committed.
-    #[serde(default)]
-    pub early_since_ms: Option<u64>,
-}
+pub use super::protocol::Lease;
+use super::protocol::{Request, Response};
 
 /// A committed record that the owner of a lease knows of. A cluster that lacks it refuses the
 /// claim. Later records compare as greater.
@@ -103,13 +90,13 @@ pub fn take(
     take_over: bool,
     timeout: Duration,
 ) -> Result<Lease, LeaseError> {
-    let request = Extension::TakeLease {
+    let request = Request::TakeLease {
         volume: volume.to_owned(),
         take_over,
         timeout_ms: millis(timeout),
     };
     match call(admin, &request, timeout)? {
-        Reply::Lease(lease) => Ok(lease),
+        Response::Lease(lease) => Ok(lease),
         _ => Err(ClientError::Closed.into()),
     }
 }
@@ -121,17 +108,17 @@ pub fn take(
 /// # Errors
 /// See [`LeaseError`].
 pub fn release(admin: &mut Client, export: &str, timeout: Duration) -> Result<(), LeaseError> {
-    let request = Extension::ReleaseLease {
+    let request = Request::ReleaseLease {
         export: export.to_owned(),
         timeout_ms: millis(timeout),
     };
     call(admin, &request, timeout).map(drop)
 }
 
-fn call(admin: &mut Client, request: &Extension, timeout: Duration) -> Result<Reply, LeaseError> {
-    match admin.call_extension(request, timeout)? {
-        None | Some(Reply::NoLeases {}) => Err(LeaseError::Unsupported),
-        Some(Reply::Error(error)) => Err(LeaseError::Refused(error)),
+fn call(admin: &mut Client, request: &Request, timeout: Duration) -> Result<Response, LeaseError> {
+    match admin.request_if_supported(request, timeout)? {
+        None | Some(Response::NoLeases {}) => Err(LeaseError::Unsupported),
+        Some(Response::Error(error)) => Err(LeaseError::Refused(error)),
         Some(reply) => Ok(reply),
     }
 }

@@ -14,7 +14,7 @@ use replicator::types::Epoch;
 use replicator::wire::hello::{HELLO_BYTES, Hello};
 use replicator::wire::numbers::NodeList;
 
-use super::client::ClientError;
+use super::client_error::ClientError;
 use super::hello::{self, Query, WrongAddress};
 use super::{Silence, SilenceKind};
 use crate::config::{Config, Node, NodeRole};

@@ -2,7 +2,7 @@
 
 use std::{fmt, io};
 
-use super::client::ClientError;
+use super::client_error::ClientError;
 use super::hello::WrongAddress;
 
 /// The kind of a failed query.

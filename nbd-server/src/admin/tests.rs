@@ -273,7 +273,7 @@ fn the_client_waits_longer_than_the_time_out_of_its_request() {
         Request::Return { peer, timeout_ms },
     ];
     for request in requests {
-        let answer_timeout = client::answer_timeout(&request);
+        let answer_timeout = client::answer_timeout(&request.current().unwrap());
         assert!(
             answer_timeout > Duration::from_millis(timeout_ms),
             "{request:?}"

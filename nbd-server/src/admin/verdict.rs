@@ -5,10 +5,10 @@
 //! - [`quorum`] predicts what the loss of a node does.
 //! - [`stopping`] and [`summary`] put that prediction into words.
 //! - [`causes`] and [`outage`] name the faults, with steps from [`super::repairs`].
-//! - [`compat`] has the released functions, and reads the reports of released nodes.
+//! - [`older`] reads the reports of released nodes.
 
 mod causes;
-mod compat;
+mod older;
 mod outage;
 mod quorum;
 mod stopping;
@@ -21,7 +21,6 @@ use serde::Serialize;
 
 use super::{Advice, Code, Health, Report, Silence};
 use crate::config::Config;
-pub use compat::{Answer, Verdict, stopping, verdict, verdict_of_reports};
 use quorum::Quorum;
 pub use stopping::Stopping;
 use survey::{Service, Survey};

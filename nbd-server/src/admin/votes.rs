@@ -7,10 +7,6 @@ use std::time::Duration;
 use replicator::types::NodeId;
 use serde::{Deserialize, Serialize};
 
-use super::client::{Client, ClientError};
-use super::extension::{Extension, Reply};
-use super::{AdminError, ExitCode};
-
 /// How long a node may take to store a decision.
 pub(crate) const DECISION_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -106,21 +102,5 @@ impl Decision {
             Self::RestoreVote => "restore-vote",
             Self::OverruleWitness => "overrule-witness",
         }
-    }
-
-    /// Sends the decision to the `repld` of this host, and waits until it is durable there.
-    ///
-    /// # Errors
-    /// The outer error if `repld` does not answer, and the inner one if it refuses.
-    pub fn send(self, admin: &mut Client) -> Result<Result<(), AdminError>, ClientError> {
-        let request = Extension::Decide { decision: self };
-        Ok(match admin.call_extension(&request, DECISION_TIMEOUT)? {
-            Some(Reply::Done {}) => Ok(()),
-            Some(Reply::Error(error)) => Err(error),
-            _ => Err(AdminError::new(
-                ExitCode::Failed,
-                "the running repld is too old for this command: restart it",
-            )),
-        })
     }
 }

@@ -1,24 +1,17 @@
-//! The command type and the thread entry points of version 0.1, as conversions to the current ones.
+//! The command type of version 0.1, and its conversions.
 
 #![allow(deprecated)]
 
-use std::sync::Arc;
-use std::thread::{self, JoinHandle};
+use std::thread;
 
 use replicator::io::AdminCommand;
 use replicator::meta::config::Name;
 use replicator::types::{Epoch, NodeId, Time};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
+use super::handle::{self, Queued};
 use crate::admin::{AdminError, ExitCode};
-use crate::config::Config;
-use crate::control::{self, ControlError, Listeners};
-use crate::handle::{self, CommandSender, ControlEnd, DataHandle, Queued, ToControl, ToData};
 use crate::reactor::admin::PendingCommands;
-use crate::reactor::engine::{self, Core};
-use crate::reactor::ring::RingError;
-use crate::reactor::{self, Ground, ReactorError, ReactorParams};
-use crate::tls::identity::Identity;
 
 /// The former command type of the data thread. [`AdminCommand`] documents the variants.
 ///
@@ -136,7 +129,7 @@ macro_rules! conversions {
             })
         }
 
-        fn from_queued(entry: Queued, now: Time) -> DataCommand {
+        pub(super) fn from_queued(entry: Queued, now: Time) -> DataCommand {
             let timeout_ms = |deadline: Time| deadline.since(now).div_ceil(1_000_000);
             let command = match entry {
                 Queued::Command(command) => command,
@@ -240,7 +233,7 @@ pub fn refusal(code: u8, message: &str) -> DataError {
 ///
 /// A short-lived thread waits for the answer. If it cannot be started, `target` is dropped, which
 /// its receiver reports as an error.
-fn convert_answer<A: Send + 'static, B: From<A> + Send + 'static>(
+pub(super) fn convert_answer<A: Send + 'static, B: From<A> + Send + 'static>(
     target: oneshot::Sender<Result<(), B>>,
 ) -> oneshot::Sender<Result<(), A>> {
     let (sender, receiver) = oneshot::channel::<Result<(), A>>();
@@ -252,58 +245,13 @@ fn convert_answer<A: Send + 'static, B: From<A> + Send + 'static>(
     sender
 }
 
-/// Converts the contents of a [`ToData::Command`] into an entry of the command queue.
-pub(crate) fn convert(
+/// Converts the contents of a `ToData::Command` into an entry of the command queue.
+pub(super) fn convert(
     command: DataCommand,
     answer: AnswerSender,
     now: Time,
 ) -> (Queued, handle::AnswerSender) {
     (to_queued(command, now), convert_answer(answer))
-}
-
-/// Starts a data thread that has no command queue, and takes commands as [`ToData::Command`].
-///
-/// # Errors
-/// As [`reactor::start`].
-#[deprecated(note = "use `reactor::start`")]
-pub fn spawn<C: Core + 'static>(
-    params: ReactorParams,
-    make_core: impl FnOnce(Ground<'_>) -> Result<C, String> + Send + 'static,
-) -> Result<JoinHandle<Result<(), RingError>>, ReactorError> {
-    reactor::start(params, std::sync::mpsc::channel().1, make_core)
-}
-
-/// Runs a control thread that sends its commands as [`ToData::Command`].
-///
-/// # Errors
-/// As [`control::serve`].
-#[deprecated(note = "use `control::serve`")]
-pub fn run(
-    config: Arc<Config>,
-    me: usize,
-    identity: Option<Identity>,
-    listeners: Listeners,
-    data: DataHandle,
-    from_data: mpsc::UnboundedReceiver<ToControl>,
-    ready: impl FnOnce(),
-) -> Result<(), ControlError> {
-    let (commands, queue) = CommandSender::new(Arc::clone(&data.bell));
-    let target = data.clone();
-    let forward = move || {
-        for (entry, answer) in queue {
-            let (command, answer) = (from_queued(entry, engine::now()), convert_answer(answer));
-            target.send(ToData::Command { command, answer });
-        }
-    };
-    let forwarder = thread::Builder::new().spawn(forward);
-    forwarder.map_err(ControlError::Runtime)?;
-    let end = ControlEnd {
-        calls: handle::CallSender::new(Arc::clone(&data.bell)).0,
-        data,
-        commands,
-        from_data,
-    };
-    control::serve(config, me, identity, listeners, end, ready)
 }
 
 #[cfg(test)]

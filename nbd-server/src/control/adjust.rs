@@ -1,29 +1,23 @@
 //! Reloads the config file of a running node. An invalid file changes nothing.
 
-use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use replicator::io::AdminCommand;
 use replicator::meta::config::Name;
-use replicator::meta::label::LABEL_BLOCKS;
 use replicator::meta::volumes::Volumes;
-use replicator::types::{BLOCK_BYTES_U64, NodeId, Time};
+use replicator::types::{NodeId, Time};
 use replicator::view::Membership;
-use tokio::sync::oneshot;
 
-use super::commands::deadline_in;
-use super::listen::{NewListeners, socket_files};
-use super::{Shared, peers};
 use crate::admin::{AdminError, ExitCode};
-use crate::config::{Adjustment, Config, NodeRole, Volume, size};
-use crate::handle::ToData;
-use crate::startup::{self, Daemon};
+use crate::channel::ToData;
+use crate::config::{Adjustment, Config, Node, NodeRole, Volume, size};
+use crate::control::ListenError;
+use crate::control::common::deadlines::deadline_in;
+use crate::control::common::next_start::{self, refused};
+use crate::control::common::{Context, LinkState, Trust};
+use crate::running;
+use crate::stores::store_taken;
 use crate::tls::identity::Identity;
-use crate::{program, running};
-
-/// How long the checks of a changed config may take. Clients wait 10 s for the answer.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The outcome of a reload.
 #[derive(Default)]
@@ -59,89 +53,66 @@ impl Adjusted {
     }
 }
 
-fn refused(text: impl ToString) -> AdminError {
-    AdminError::new(
-        ExitCode::Usage,
-        format!("{}; nothing is changed", text.to_string()),
-    )
+/// What a reload needs from the other parts.
+pub(super) trait Parts {
+    /// Returns the state of the connection to a peer.
+    fn link(&self, peer: usize) -> LinkState;
+    /// Listens on the addresses of `now` instead of those of `before`, or changes nothing.
+    fn move_listeners(&self, before: &Node, now: &Node) -> Result<(), ListenError>;
+    /// Applies the active config, which has just replaced `before`.
+    fn follow_config(&self, before: &Config);
 }
 
-impl Shared {
+/// One reload.
+pub(super) struct Reload<'a> {
+    pub(super) cx: &'a Context,
+    pub(super) trust: &'a Trust,
+    pub(super) parts: &'a dyn Parts,
+}
+
+impl Reload<'_> {
     /// Reloads the config file and returns the outcome as text. With `dry_run`, changes nothing.
     pub(super) async fn adjust(
-        self: &Rc<Self>,
+        &self,
         dry_run: bool,
         timeout_ms: u64,
     ) -> Result<String, AdminError> {
-        let bytes = Config::read(&self.config().file).map_err(refused)?;
+        let bytes = Config::read(&self.cx.config().file).map_err(refused)?;
         self.adjust_to(&bytes, dry_run, timeout_ms).await
-    }
-
-    /// Refuses a config with which the next start would fail. Returns what else is left to do.
-    pub(super) async fn check_next_start(
-        &self,
-        file: Config,
-        volumes: Arc<Volumes>,
-    ) -> Result<Vec<String>, AdminError> {
-        let (active, node, view) = (self.config(), self.node(), self.data.snapshot().view);
-        let check = move || {
-            let pid = nix::unistd::getpid().as_raw();
-            let daemon = Daemon::new(pid, &active, &node, &volumes, view.strange_stores);
-            startup::check_changes(&daemon, &file)?;
-            let has_bytes = view.journal_bytes + LABEL_BLOCKS * BLOCK_BYTES_U64;
-            let journal = startup::journal_size_advice(&file, &node, has_bytes);
-            let journal = journal.filter(|_| view.journal_bytes > 0);
-            let known: Vec<_> = program::in_config(&active).collect();
-            let new = program::in_config(&file).filter(|entry| !known.contains(entry));
-            let faults = new.filter_map(|(_, path)| program::check(path).err());
-            Ok::<_, String>(journal.into_iter().chain(faults).collect())
-        };
-        // A disk may hang, and this thread has to keep answering.
-        let (sender, receiver) = oneshot::channel();
-        let thread = std::thread::Builder::new().name("adjust".into());
-        let spawned = thread.spawn(move || drop(sender.send(check())));
-        spawned.map_err(|error| refused(format!("cannot start a thread: {error}")))?;
-        match tokio::time::timeout(CHECK_TIMEOUT, receiver).await {
-            Ok(Ok(result)) => result.map_err(refused),
-            _ => Err(AdminError::new(
-                ExitCode::Failed,
-                "a changed path of the config does not answer, so nothing is changed; check its \
-                 disk or mount",
-            )),
-        }
     }
 
     /// As [`Self::adjust`], with `bytes` as the contents of the file.
     pub(super) async fn adjust_to(
-        self: &Rc<Self>,
+        &self,
         bytes: &[u8],
         dry_run: bool,
         timeout_ms: u64,
     ) -> Result<String, AdminError> {
-        let file = Config::from_bytes(&self.config().file, bytes).map_err(refused)?;
-        self.await_first_snapshot().await;
+        let file = Config::from_bytes(&self.cx.config().file, bytes).map_err(refused)?;
+        self.cx.await_first_snapshot().await;
         let volumes = self
+            .cx
             .volumes()
             .ok_or_else(|| refused("repld is starting: try again"))?;
-        let left = self
-            .check_next_start(file.clone(), Arc::clone(&volumes))
-            .await?;
-        let active = self.config();
+        let left = next_start::check(self.cx, file.clone(), Arc::clone(&volumes)).await?;
+        let active = self.cx.config();
         let wanted = file.volumes.clone();
         let Adjustment {
             config,
             changed,
             restart,
-        } = active.adjusted(self.me, &volumes, file).map_err(refused)?;
+        } = active
+            .adjusted(self.cx.me, &volumes, file)
+            .map_err(refused)?;
         self.check_old_peers(&active, &config)?;
-        let identity = Identity::load(&config, &config.nodes[self.me]).map_err(refused)?;
+        let identity = Identity::load(&config, &config.nodes[self.cx.me]).map_err(refused)?;
         let mut adjusted = Adjusted {
             changed,
             restart,
             left,
             ..Adjusted::default()
         };
-        let same = match (&self.identity(), &identity) {
+        let same = match (&self.trust.identity(), &identity) {
             (Some(before), Some(now)) => before.equals(now),
             (before, now) => before.is_none() && now.is_none(),
         };
@@ -149,7 +120,7 @@ impl Shared {
             let text = "the TLS secret or certificates (`replctl certs` shows them)";
             adjusted.changed.push(text.to_owned());
         }
-        let closed = self.untrusted(&config, identity.as_ref());
+        let closed = self.trust.untrusted(&config, identity.as_ref());
         adjusted.changed.extend(closed);
         adjusted
             .left
@@ -160,11 +131,11 @@ impl Shared {
         self.check_clear_peers(&active, identity.is_some() && !config.tls.insecure)?;
         if !dry_run {
             self.apply_config(&active, config, identity)?;
-            running::publish(&active.nodes[self.me].name, bytes);
+            running::publish(&active.nodes[self.cx.me].name, bytes);
             let text = adjusted.text(false).trim_end().replace('\n', "; ");
             tracing::info!("reloaded the config file: {text}");
         }
-        if self.node().role == NodeRole::Data {
+        if self.cx.node().role == NodeRole::Data {
             let deadline = (!dry_run).then(|| deadline_in(timeout_ms));
             self.adjust_volumes(&wanted, &volumes, deadline, &mut adjusted)
                 .await;
@@ -191,7 +162,7 @@ impl Shared {
         config: &Config,
         volumes: &Volumes,
     ) -> Vec<String> {
-        let clients = self.data.snapshot().nbd_clients;
+        let clients = self.cx.snapshot().nbd_clients;
         let changes = |name: &str| config.is_read_only(name) && !active.is_read_only(name);
         let changing = volumes.iter().filter(|(_, v)| changes(&v.name));
         let of = changing.map(|(id, v)| (v, clients[usize::from(id.0)]));
@@ -210,16 +181,16 @@ impl Shared {
     ///
     /// There is no warning if the file adds a node for each removed one: those are replacements.
     fn removed_member_warnings(&self, active: &Config, config: &Config) -> Vec<String> {
-        let view = self.data.snapshot().view;
+        let view = self.cx.snapshot().view;
         let full = view
             .peers
             .iter()
             .filter(|p| p.membership == Membership::Full);
         let full: Vec<_> = full.map(|p| usize::from(p.node.0)).collect();
-        if config.peers_of(self.me).len() >= full.len() {
+        if config.peers_of(self.cx.me).len() >= full.len() {
             return Vec::new();
         }
-        let peers = active.peers_of(self.me).into_iter();
+        let peers = active.peers_of(self.cx.me).into_iter();
         let gone = peers.filter(|n| config.nodes[*n].gone && full.contains(n));
         gone.map(|n| {
             let name = &active.nodes[n].name;
@@ -233,8 +204,8 @@ impl Shared {
     /// Refuses to change the node list while an old peer is connected. That version identifies
     /// nodes by their position in the file, so it needs the same list.
     fn check_old_peers(&self, active: &Config, config: &Config) -> Result<(), AdminError> {
-        let peers = active.peers_of(self.me);
-        match peers.iter().find(|n| self.links[**n].lacks_node_list()) {
+        let peers = active.peers_of(self.cx.me);
+        match peers.iter().find(|n| self.parts.link(**n).lacks_node_list) {
             Some(old) if active.digest() != config.digest() => Err(refused(format!(
                 "{} runs an older version, which requires all nodes to start with the same config file: upgrade it first",
                 active.nodes[*old].name
@@ -246,8 +217,8 @@ impl Shared {
     /// Refuses to require TLS while a peer is connected in clear text, which would cut that peer
     /// off.
     fn check_clear_peers(&self, active: &Config, closes: bool) -> Result<(), AdminError> {
-        let is_clear = |peer: &usize| self.links[*peer].is_encrypted() == Some(false);
-        match active.peers_of(self.me).into_iter().find(is_clear) {
+        let is_clear = |peer: &usize| self.parts.link(*peer).is_encrypted == Some(false);
+        match active.peers_of(self.cx.me).into_iter().find(is_clear) {
             Some(peer) if closes => {
                 let name = &active.nodes[peer].name;
                 Err(refused(format!(
@@ -259,42 +230,25 @@ impl Shared {
     }
 
     fn apply_config(
-        self: &Rc<Self>,
+        &self,
         active: &Config,
         config: Config,
         identity: Option<Identity>,
     ) -> Result<(), AdminError> {
-        let replica = config.replica(self.me).map_err(refused)?;
-        let (before, now) = (&active.nodes[self.me], &config.nodes[self.me]);
-        let moved = NewListeners::bind(before, now).map_err(refused)?;
-        let needed = socket_files(now);
-        for file in socket_files(before) {
-            if !needed.contains(&file) {
-                // A leftover socket file is harmless.
-                let _ = std::fs::remove_file(file);
-            }
-        }
+        let replica = config.replica(self.cx.me).map_err(refused)?;
+        let (before, now) = (&active.nodes[self.cx.me], &config.nodes[self.cx.me]);
+        self.parts.move_listeners(before, now).map_err(refused)?;
         let config = Arc::new(config);
-        self.identity.replace(identity);
-        self.config.replace(Arc::clone(&config));
-        self.status.borrow_mut().dates.adjust(&config, self.me);
-        self.close_untrusted();
-        self.listen(moved);
-        for (peer, node) in config.nodes.iter().enumerate() {
-            match active.nodes.get(peer) {
-                None => peers::maintain_connection(self, peer),
-                Some(before) if before.gone != node.gone => self.links[peer].reach(!node.gone),
-                Some(_) => {}
-            }
-        }
+        self.cx.set_config(Arc::clone(&config));
+        self.trust.reload(identity);
+        self.parts.follow_config(active);
         let gone = (0..).map(NodeId).zip(&config.nodes);
-        self.data.send(ToData::Config {
+        self.cx.data.send(ToData::Config {
             replica: Box::new(replica),
             gone: gone.filter(|(_, node)| node.gone).map(|n| n.0).collect(),
             disk_timeout_ms: config.policy.disk_timeout_ms,
         });
-        self.adjusted.notify_one();
-        self.notify_watchers();
+        self.cx.changes.announce();
         Ok(())
     }
 
@@ -310,7 +264,7 @@ impl Shared {
         deadline: Option<Time>,
         adjusted: &mut Adjusted,
     ) {
-        let view = self.data.snapshot().view;
+        let view = self.cx.snapshot().view;
         for volume in wanted {
             let (name, bytes) = (&volume.name, volume.size_bytes);
             let has = volumes.find(name).map(|(_, v)| v.bytes);
@@ -328,8 +282,10 @@ impl Shared {
                 None => format!("volume {name} is new"),
                 Some(_) => format!("volume {name} has {}", size::format(bytes)),
             };
-            let store = self.node().store_path(volume);
-            if let Some(why) = self.store_taken(&store, volumes).filter(|_| has.is_none()) {
+            let store = self.cx.node().store_path(volume);
+            if let Some(why) =
+                store_taken(&self.cx.node(), &store, volumes).filter(|_| has.is_none())
+            {
                 let list = match view.serving && deadline.is_some() {
                     true => &mut adjusted.failed,
                     false => &mut adjusted.left,
@@ -338,7 +294,7 @@ impl Shared {
                 continue;
             }
             if !view.serving {
-                let primary = view.primary.map(|primary| self.name_of(primary));
+                let primary = view.primary.map(|primary| self.cx.name_of(primary));
                 let there = primary.map_or_else(String::new, |name| format!(", {name}"));
                 adjusted.left.push(format!(
                     "{what}: once all nodes have the file, run replctl adjust on the Primary{there}"
@@ -361,7 +317,7 @@ impl Shared {
                             deadline,
                         },
                     };
-                    self.execute(command).await
+                    self.cx.execute(command).await
                 }
             };
             match done {
@@ -375,6 +331,60 @@ impl Shared {
                 "volume {0} is not in the file: add it again (a volume cannot be renamed). To discard its data on all nodes instead: replctl remove-volume {0}",
                 volume.name
             ));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+    use crate::control::testing::Bench;
+
+    #[derive(Default)]
+    struct Others {
+        is_port_taken: bool,
+        reloads: Cell<u32>,
+    }
+
+    impl Parts for Others {
+        fn link(&self, _: usize) -> LinkState {
+            LinkState::default()
+        }
+
+        fn move_listeners(&self, _: &Node, now: &Node) -> Result<(), ListenError> {
+            match self.is_port_taken {
+                true => Err(ListenError::Taken(now.admin_socket())),
+                false => Ok(()),
+            }
+        }
+
+        fn follow_config(&self, _: &Config) {
+            self.reloads.update(|count| count + 1);
+        }
+    }
+
+    #[test]
+    fn the_active_config_stays_unless_the_whole_reload_succeeds() {
+        let bench = Bench::new(2);
+        let (cx, trust) = (&*bench.cx, &Trust::new(&bench.cx, None));
+        let mut changed = Config::clone(&cx.config());
+        changed.policy.lease_ms = 4321;
+        for (is_port_taken, reloads) in [(true, 0), (false, 1)] {
+            let parts = &Others {
+                is_port_taken,
+                ..Others::default()
+            };
+            let reload = Reload { cx, trust, parts };
+            let result = reload.apply_config(&cx.config(), changed.clone(), None);
+            assert_eq!(
+                (result.is_err(), parts.reloads.get()),
+                (is_port_taken, reloads)
+            );
+            assert_eq!(cx.config().policy.lease_ms == 4321, !is_port_taken);
+            let is_sent = matches!(bench.data.receiver.try_recv(), Ok(ToData::Config { .. }));
+            assert_eq!(is_sent, !is_port_taken);
         }
     }
 }

@@ -1,12 +1,5 @@
-//! Serves admin connections: one request per line, answered from the snapshot or by the data
-//! thread.
-//!
-//! This file has the connection and its access rules. `dispatch` carries out a request, `resolve`
-//! translates it into the core's command, and `notices` has the texts that follow a success.
-
-mod dispatch;
-mod notices;
-mod resolve;
+//! Serves admin connections: their lines, their limits, and who may ask for what. A [`Handler`]
+//! carries out the requests.
 
 use std::io;
 use std::rc::Rc;
@@ -16,20 +9,14 @@ use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
 use nix::unistd::geteuid;
 
-pub(super) use self::dispatch::adjust_by_signal;
-use super::Shared;
-use super::clients::ACCEPT_PAUSE;
-use super::listen::Slot;
-use super::runtime::{self, Socket, UnixListener};
-use super::service::Reporter;
-use super::waiting::Ticket;
-use crate::admin::extension::{Extension, Reply};
+use crate::admin::protocol::{Request, Response};
 use crate::admin::service::ServiceRequest;
-use crate::admin::{
-    AdminError, ExitCode, LineBuffer, ReportLine, Request, Response, Status, changes, read_request,
-    timestamp, to_line,
-};
-use crate::handle::Stream;
+use crate::admin::{AdminError, ExitCode, LineBuffer, Report, Status, changes, timestamp, to_line};
+use crate::channel::Stream;
+use crate::control::common::Context;
+use crate::control::common::limits::{ADMIN_CONNECTIONS_MAX, REMOTE_CONNECTIONS_MAX, Slot, Slots};
+use crate::control::runtime::Socket;
+use crate::control::waiting::{Ticket, WaitingRoom};
 
 /// How long a new connection may take to send its first request.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -39,20 +26,6 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often `watch` repeats the status while nothing changes.
 const TICK: Duration = Duration::from_secs(1);
-
-pub(super) async fn accept(shared: Rc<Shared>, listener: UnixListener) {
-    loop {
-        let stream = match listener.accept().await {
-            Ok(stream) => stream,
-            Err(error) => {
-                tracing::warn!("cannot accept an admin connection: {error}");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
-                continue;
-            }
-        };
-        runtime::spawn(connection(Rc::clone(&shared), stream));
-    }
-}
 
 /// The source of a request, which determines the requests that are allowed.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -65,19 +38,188 @@ pub(super) enum Origin {
     DataNode,
 }
 
-async fn connection(shared: Rc<Shared>, stream: Stream) {
-    let ticket = shared.admin_waiting.enter();
-    let admitted = admit(&stream);
-    let socket = match Socket::new(stream) {
-        Ok(socket) => socket,
-        Err(error) => return tracing::warn!("refused an admin connection: {error}"),
-    };
-    let done = match admitted {
-        Ok(()) => requests(&shared, &socket, ticket, Origin::Host).await,
-        Err(refusal) => send_line(&socket, &Response::Error(refusal)).await,
-    };
-    if let Err(error) = done {
-        tracing::debug!("an admin connection ended: {error}");
+/// Carries out the requests that a connection may make.
+pub(super) trait Handler {
+    /// Returns the node's current status.
+    fn report(&self) -> Report;
+    /// Carries out a request that has a single answer. `caller` is its connection.
+    async fn answer(
+        &self,
+        request: Request,
+        caller: Option<&Stream>,
+    ) -> Result<Response, AdminError>;
+    /// Called after the success of a restart request was sent, or could not be sent.
+    fn on_restart_answered(&self);
+    /// Called when a connection ends on which `replctl auto-failover` has reported.
+    fn on_reporter_gone(&self);
+}
+
+/// Notices the end of a connection on which `replctl auto-failover` reports.
+struct Reporter<'a, H: Handler>(&'a H);
+
+impl<H: Handler> Drop for Reporter<'_, H> {
+    fn drop(&mut self) {
+        self.0.on_reporter_gone();
+    }
+}
+
+/// The admin connections of this node.
+#[derive(Debug)]
+pub(super) struct Admin {
+    cx: Rc<Context>,
+    /// The connections to the admin socket that have sent no request yet.
+    waiting: WaitingRoom,
+    local: Slots,
+    remote: Slots,
+}
+
+impl Admin {
+    pub(super) fn new(cx: &Rc<Context>) -> Self {
+        Self {
+            cx: Rc::clone(cx),
+            waiting: WaitingRoom::new(ADMIN_CONNECTIONS_MAX, "admin connections"),
+            local: Slots::new(ADMIN_CONNECTIONS_MAX),
+            remote: Slots::new(REMOTE_CONNECTIONS_MAX),
+        }
+    }
+
+    /// Returns the numbers of connections from this host and from others.
+    pub(super) fn connections(&self) -> (u32, u32) {
+        (self.local.taken(), self.remote.taken())
+    }
+
+    /// Serves a connection to the admin socket.
+    pub(super) async fn serve_local(&self, handler: &impl Handler, stream: Stream) {
+        let ticket = self.waiting.enter();
+        let admitted = admit(&stream);
+        let socket = match Socket::new(stream) {
+            Ok(socket) => socket,
+            Err(error) => return tracing::warn!("refused an admin connection: {error}"),
+        };
+        let done = match admitted {
+            Ok(()) => self.serve(handler, &socket, ticket, Origin::Host).await,
+            Err(refusal) => send_line(&socket, &Response::Error(refusal)).await,
+        };
+        if let Err(error) = done {
+            tracing::debug!("an admin connection ended: {error}");
+        }
+    }
+
+    /// Answers the requests of a connection, one after the other.
+    pub(super) async fn serve(
+        &self,
+        handler: &impl Handler,
+        socket: &Socket,
+        ticket: Ticket,
+        origin: Origin,
+    ) -> io::Result<()> {
+        let slots = match origin {
+            Origin::Host => &self.local,
+            Origin::Network | Origin::DataNode => &self.remote,
+        };
+        let mut lines = LineBuffer::default();
+        let mut timeout = FIRST_REQUEST_TIMEOUT;
+        // Until its first request the connection can be evicted. After that it holds a slot of its own.
+        let (mut waiting, mut slot) = (Some(ticket), None::<Slot>);
+        let mut reporter = None;
+        loop {
+            let read = tokio::time::timeout(timeout, next_line(socket, &mut lines));
+            let read = match &waiting {
+                None => read.await,
+                Some(ticket) => tokio::select! {
+                    read = read => read,
+                    () = ticket.evicted() => return Ok(()),
+                },
+            };
+            let line = match read {
+                Ok(Ok(Some(line))) => line,
+                Ok(Ok(None)) | Err(_) => return Ok(()),
+                Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
+                    let error = AdminError::new(ExitCode::Failed, error.to_string());
+                    return send_line(socket, &Response::Error(error)).await;
+                }
+                Ok(Err(error)) => return Err(error),
+            };
+            timeout = IDLE_TIMEOUT;
+            waiting = None;
+            slot = slot.or_else(|| slots.take());
+            if slot.is_none() {
+                let text = "too many admin connections; close some and try again";
+                let error = AdminError::new(ExitCode::Failed, text);
+                return send_line(socket, &Response::Error(error)).await;
+            }
+            let request = Request::read(&line).and_then(|request| self.permit(origin, request));
+            let is_restart = matches!(request, Ok(Request::Restart { .. }));
+            let answer = match request {
+                Err(error) => Response::Error(error),
+                Ok(Request::Status) => Response::Status(handler.report().into()),
+                Ok(Request::Watch) => return self.stream(handler, socket, false).await,
+                Ok(Request::Events) => return self.stream(handler, socket, true).await,
+                Ok(request) => {
+                    if let Request::Service {
+                        request: ServiceRequest::Report(_),
+                    } = request
+                    {
+                        reporter.get_or_insert_with(|| Reporter(handler));
+                    }
+                    handler
+                        .answer(request, socket.stream())
+                        .await
+                        .unwrap_or_else(Response::Error)
+                }
+            };
+            let sent = send_line(socket, &answer).await;
+            if matches!(answer, Response::Error(_)) {
+                return sent;
+            }
+            if is_restart {
+                handler.on_restart_answered();
+            }
+            sent?;
+        }
+    }
+
+    fn permit(&self, origin: Origin, request: Request) -> Result<Request, AdminError> {
+        if origin.is_allowed(&request) {
+            return Ok(request);
+        }
+        let text = format!(
+            "only the status is available over the network: run this on the host of {}",
+            self.cx.node().name
+        );
+        Err(AdminError::new(ExitCode::Failed, text))
+    }
+
+    /// Streams statuses or events, until the client disconnects or sends anything.
+    async fn stream(
+        &self,
+        handler: &impl Handler,
+        socket: &Socket,
+        events: bool,
+    ) -> io::Result<()> {
+        let mut changed = self.cx.changes.subscribe();
+        let mut before: Option<Status> = None;
+        let hung_up = socket.read(1);
+        tokio::pin!(hung_up);
+        loop {
+            // Any change after this line wakes the wait below.
+            changed.mark_unchanged();
+            if events {
+                let status = handler.report().status;
+                let time = timestamp(SystemTime::now());
+                for event in changes(before.as_ref(), &status, &time) {
+                    send_line(socket, &Response::Event(event)).await?;
+                }
+                before = Some(status);
+            } else {
+                send_line(socket, &Response::Status(handler.report().into())).await?;
+            }
+            tokio::select! {
+                read = &mut hung_up => return read.map(drop),
+                _ = changed.changed() => {}
+                () = tokio::time::sleep(TICK) => {}
+            }
+        }
     }
 }
 
@@ -97,108 +239,6 @@ fn admit(stream: &Stream) -> Result<(), AdminError> {
     Ok(())
 }
 
-/// Answers the requests of a connection, one after the other.
-pub(super) async fn requests(
-    shared: &Rc<Shared>,
-    socket: &Socket,
-    ticket: Ticket,
-    origin: Origin,
-) -> io::Result<()> {
-    let slots = match origin {
-        Origin::Host => &shared.admin_slots,
-        Origin::Network | Origin::DataNode => &shared.remote_slots,
-    };
-    let mut lines = LineBuffer::default();
-    let mut timeout = FIRST_REQUEST_TIMEOUT;
-    // Until its first request the connection can be evicted. After that it holds a slot of its own.
-    let (mut waiting, mut slot) = (Some(ticket), None::<Slot>);
-    let mut reporter = None;
-    loop {
-        let read = tokio::time::timeout(timeout, next_line(socket, &mut lines));
-        let read = match &waiting {
-            None => read.await,
-            Some(ticket) => tokio::select! {
-                read = read => read,
-                () = ticket.evicted() => return Ok(()),
-            },
-        };
-        let line = match read {
-            Ok(Ok(Some(line))) => line,
-            Ok(Ok(None)) | Err(_) => return Ok(()),
-            Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
-                let error = AdminError::new(ExitCode::Failed, error.to_string());
-                return send_line(socket, &Response::Error(error)).await;
-            }
-            Ok(Err(error)) => return Err(error),
-        };
-        timeout = IDLE_TIMEOUT;
-        waiting = None;
-        slot = slot.or_else(|| slots.take());
-        if slot.is_none() {
-            let text = "too many admin connections; close some and try again";
-            let error = AdminError::new(ExitCode::Failed, text);
-            return send_line(socket, &Response::Error(error)).await;
-        }
-        if let Some(request) = Extension::read(&line) {
-            if extension(shared, socket, origin, request).await? {
-                continue;
-            }
-            return Ok(());
-        }
-        let answer = match read_request(&line) {
-            Err(error) => Response::Error(error),
-            Ok(request) if !origin.is_allowed(&request) => Response::Error(shared.remote_refusal()),
-            Ok(Request::Status) => {
-                send_status(shared, socket).await?;
-                continue;
-            }
-            Ok(Request::Watch) => return stream(shared, socket, false).await,
-            Ok(Request::Events) => return stream(shared, socket, true).await,
-            Ok(request) => {
-                if matches!(
-                    &request,
-                    Request::Service {
-                        request: ServiceRequest::Report(_)
-                    }
-                ) {
-                    reporter.get_or_insert_with(|| Reporter(shared));
-                }
-                shared.answer(request).await.unwrap_or_else(Response::Error)
-            }
-        };
-        send_line(socket, &answer).await?;
-        if matches!(answer, Response::Error(_)) {
-            return Ok(());
-        }
-    }
-}
-
-/// Answers a request of feature level 2. Returns whether it succeeded.
-async fn extension(
-    shared: &Rc<Shared>,
-    socket: &Socket,
-    origin: Origin,
-    request: Result<Extension, AdminError>,
-) -> io::Result<bool> {
-    let is_restart = matches!(request, Ok(Extension::Restart { .. }));
-    let result = match (request, origin) {
-        (Err(error), _) => Err(error),
-        // A device that has followed the Primary is detached on another host.
-        (Ok(request), Origin::Host)
-        | (Ok(request @ Extension::ReleaseLease { .. }), Origin::DataNode) => {
-            let start = socket.stream().and_then(|s| shared.early_start_of(s));
-            shared.answer_extension(request, start).await
-        }
-        _ => Err(shared.remote_refusal()),
-    };
-    let is_done = result.is_ok();
-    let sent = send_line(socket, &result.unwrap_or_else(Reply::Error)).await;
-    if is_restart && is_done {
-        shared.restarts.begin_if_prepared();
-    }
-    sent.map(|()| is_done)
-}
-
 async fn next_line(socket: &Socket, lines: &mut LineBuffer) -> io::Result<Option<Vec<u8>>> {
     loop {
         let line = lines.next_line();
@@ -215,43 +255,11 @@ async fn next_line(socket: &Socket, lines: &mut LineBuffer) -> io::Result<Option
     }
 }
 
-async fn send_status(shared: &Shared, socket: &Socket) -> io::Result<()> {
-    let status = &shared.report();
-    send_line(socket, &ReportLine { status }).await
-}
-
-async fn send_line(socket: &Socket, response: &impl serde::Serialize) -> io::Result<()> {
+async fn send_line(socket: &Socket, response: &Response) -> io::Result<()> {
     let line = to_line(response).ok_or(io::ErrorKind::InvalidData)?;
     tokio::time::timeout(WRITE_TIMEOUT, socket.write_all(line))
         .await
         .map_err(|_| io::ErrorKind::TimedOut)?
-}
-
-/// Streams statuses or events, until the client disconnects or sends anything.
-async fn stream(shared: &Shared, socket: &Socket, events: bool) -> io::Result<()> {
-    let mut changed = shared.changed.subscribe();
-    let mut before: Option<Status> = None;
-    let hung_up = socket.read(1);
-    tokio::pin!(hung_up);
-    loop {
-        // Any change after this line wakes the wait below.
-        changed.mark_unchanged();
-        if events {
-            let status = shared.status();
-            let time = timestamp(SystemTime::now());
-            for event in changes(before.as_ref(), &status, &time) {
-                send_line(socket, &Response::Event(event)).await?;
-            }
-            before = Some(status);
-        } else {
-            send_status(shared, socket).await?;
-        }
-        tokio::select! {
-            read = &mut hung_up => return read.map(drop),
-            _ = changed.changed() => {}
-            () = tokio::time::sleep(TICK) => {}
-        }
-    }
 }
 
 impl Origin {
@@ -265,17 +273,44 @@ impl Origin {
                 | ServiceRequest::Begin(_)
                 | ServiceRequest::Cancel(_) => self != Self::Network,
             },
+            // A device that has followed the Primary is detached on another host.
+            Request::ReleaseLease { .. } => self != Self::Network,
             _ => self == Self::Host,
         }
     }
 }
 
-impl Shared {
-    fn remote_refusal(&self) -> AdminError {
-        let text = format!(
-            "only the status is available over the network: run this on the host of {}",
-            self.node().name
-        );
-        AdminError::new(ExitCode::Failed, text)
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn other_hosts_may_read_and_data_nodes_may_also_release_a_lease() {
+        let (export, volume) = (String::new(), String::new());
+        let take = Request::TakeLease {
+            volume,
+            take_over: true,
+            timeout_ms: 0,
+        };
+        for (request, origins) in [
+            (Request::Watch, [true, true, true]),
+            (
+                Request::ReleaseLease {
+                    export,
+                    timeout_ms: 0,
+                },
+                [true, true, false],
+            ),
+            (take, [true, false, false]),
+            (Request::Events, [true, false, false]),
+            (Request::AwaitRestart, [true, false, false]),
+        ] {
+            let all = [Origin::Host, Origin::DataNode, Origin::Network];
+            assert_eq!(
+                all.map(|origin| origin.is_allowed(&request)),
+                origins,
+                "{request:?}"
+            );
+        }
     }
 }

@@ -1,100 +1,106 @@
-//! Sends commands to the data thread and waits for their answers, within a bound.
+//! Turns an operator's request into a command for the data thread, and runs it.
+//!
+//! `resolve` translates the request, and `notices` has the texts that follow a success. This file
+//! repeats the commands whose refusal may pass at once.
 
-use std::time::Duration;
+mod notices;
+mod resolve;
+
+use std::rc::Rc;
+use std::time::{Duration, Instant};
 
 use replicator::io::AdminCommand;
+use replicator::meta::volumes::VolumeRecord;
 use replicator::types::Time;
-use tokio::sync::oneshot;
 
-use super::{Shared, boottime};
+use crate::admin::votes::{DECISION_TIMEOUT, Decision};
 use crate::admin::{AdminError, ExitCode};
-use crate::handle::AnswerReceiver;
+use crate::channel::Command;
+use crate::config::Volume;
+use crate::control::common::deadlines::time_until;
+use crate::control::common::{BRIEF, Context, POLL, WORK_MIN};
+use crate::stores::Devices;
 
-/// The longest time-out of a command: one day. Longer ones are reduced to it.
-const TIMEOUT_MS_MAX: u64 = 86_400_000;
-/// How long the data thread may take to answer, counted from the command's deadline if it has one.
-pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a demotion may take. It first applies all pending records.
 const DEMOTE_TIMEOUT: Duration = Duration::from_secs(110);
+
 /// The pause before a promotion is retried while a disk hangs.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// Returns the deadline that lies `timeout_ms` in the future, on the data thread's clock.
-pub(super) fn deadline_in(timeout_ms: u64) -> Time {
-    boottime().after(timeout_ms.min(TIMEOUT_MS_MAX) * 1_000_000)
+/// The pause before a refused request is sent to the Primary again.
+const RETRY: Duration = Duration::from_millis(250);
+
+/// How often a command that is refused because of a client is repeated. This is a count, because a
+/// time limit could pass while the data thread does not run at all.
+const IN_USE_RETRIES: u32 = 25;
+
+/// Runs operators' commands.
+#[derive(Debug)]
+pub(super) struct Commands {
+    cx: Rc<Context>,
 }
 
-/// Returns the time that is left until `deadline`, or zero if it has passed.
-pub(super) fn time_until(deadline: Time) -> Duration {
-    Duration::from_nanos(deadline.since(boottime()))
-}
-
-/// Returns the deadline of a command, if it has one.
-pub(super) fn deadline_mut(command: &mut AdminCommand) -> Option<&mut Time> {
-    match command {
-        AdminCommand::Promote { deadline }
-        | AdminCommand::Force { deadline }
-        | AdminCommand::Drop { deadline, .. }
-        | AdminCommand::Return { deadline, .. }
-        | AdminCommand::Replace { deadline, .. }
-        | AdminCommand::Invalidate { deadline, .. }
-        | AdminCommand::Fence { deadline, .. }
-        | AdminCommand::Unfence { deadline, .. }
-        | AdminCommand::Failover { deadline }
-        | AdminCommand::Resize { deadline, .. }
-        | AdminCommand::AddVolume { deadline, .. }
-        | AdminCommand::RemoveVolume { deadline, .. }
-        | AdminCommand::SuspendIo { deadline }
-        | AdminCommand::RaiseLevel { deadline } => Some(deadline),
-        AdminCommand::Demote
-        | AdminCommand::Connect { .. }
-        | AdminCommand::Disconnect { .. }
-        | AdminCommand::ConfirmStopped { .. }
-        | AdminCommand::TermEnded { .. }
-        | AdminCommand::Verify { .. }
-        | AdminCommand::StopVerify
-        | AdminCommand::ResumeIo
-        | AdminCommand::Drain => None,
-    }
-}
-
-pub(super) fn stopping() -> AdminError {
-    AdminError::new(ExitCode::Failed, "repld is stopping; start it again")
-}
-
-impl Shared {
-    /// Waits for the peers that `command` needs, sends it, and returns the data thread's answer.
-    pub(super) async fn execute(&self, mut command: AdminCommand) -> Result<(), AdminError> {
-        self.await_peers(&mut command).await;
-        let left = deadline_mut(&mut command).map_or(Duration::ZERO, |at| time_until(*at));
-        self.refuse_if_stopping()?;
-        let answer = self.commands.send(command);
-        self.await_answer(answer, left + ANSWER_TIMEOUT).await
+impl Commands {
+    pub(super) fn new(cx: &Rc<Context>) -> Self {
+        Self { cx: Rc::clone(cx) }
     }
 
-    /// Demotes this node. Without `force`, that fails while an NBD client is attached.
-    pub(super) async fn demote(&self, force: bool) -> Result<(), AdminError> {
-        self.refuse_if_stopping()?;
-        let answer = self.commands.demote(force);
-        self.await_answer(answer, DEMOTE_TIMEOUT).await
+    /// Runs a command, and returns the notice for the operator. `force` permits a demotion with
+    /// attached clients.
+    pub(super) async fn run(
+        &self,
+        command: AdminCommand,
+        force: bool,
+    ) -> Result<Option<String>, AdminError> {
+        match command {
+            AdminCommand::Promote { deadline } => self.promote(deadline).await?,
+            AdminCommand::Demote if force => self.demote(Command::ForcedDemote).await?,
+            AdminCommand::Demote
+            | AdminCommand::Resize { .. }
+            | AdminCommand::RemoveVolume { .. } => self.execute_after_detach(command).await?,
+            AdminCommand::Invalidate { deadline, insists } => {
+                self.invalidate(deadline, insists).await?;
+                self.record_devices();
+            }
+            AdminCommand::Disconnect { peer } => {
+                // The notice depends on the quorum before the disconnect.
+                let notice = self.disconnect_notice(peer);
+                self.cx.execute(command).await?;
+                return Ok(notice);
+            }
+            _ => self.cx.execute(command).await?,
+        }
+        Ok(self.notice_after(command))
+    }
+
+    /// Passes an operator's decision about a witness's vote to the core.
+    pub(super) async fn decide(&self, decision: Decision) -> Result<(), AdminError> {
+        self.cx
+            .run(Command::Decide(decision), DECISION_TIMEOUT)
+            .await
+    }
+
+    async fn demote(&self, command: Command) -> Result<(), AdminError> {
+        self.cx.refuse_if_stopping()?;
+        self.cx.run(command, DEMOTE_TIMEOUT).await
     }
 
     /// Promotes this node. While one of its disks hangs, retries until `deadline`.
-    pub(super) async fn promote(&self, deadline: Time) -> Result<(), AdminError> {
+    async fn promote(&self, deadline: Time) -> Result<(), AdminError> {
         loop {
             let left = time_until(deadline);
-            let error = match self.execute(AdminCommand::Promote { deadline }).await {
+            let error = match self.cx.execute(AdminCommand::Promote { deadline }).await {
                 Err(error) if error.code == ExitCode::NotUpToDate => error,
                 other => return other,
             };
-            let snapshot = self.data.snapshot();
+            let snapshot = self.cx.snapshot();
             if snapshot.trouble.silence.is_none() {
                 return Err(error);
             }
             if left.is_zero() {
                 // A frozen Primary has timed out by now. If one is still known, it is alive, and
                 // that is the more important reason.
-                let primary = snapshot.view.primary.map(|p| self.name_of(p));
+                let primary = snapshot.view.primary.map(|p| self.cx.name_of(p));
                 return Err(primary.map_or(error.clone(), |name| {
                     let text = format!("{name} is Primary; {}", error.message);
                     AdminError::new(ExitCode::OtherPrimary, text)
@@ -104,33 +110,100 @@ impl Shared {
         }
     }
 
-    fn refuse_if_stopping(&self) -> Result<(), AdminError> {
-        if self.stopping.get() {
-            return Err(stopping());
-        }
-        Ok(())
-    }
-
-    pub(super) async fn await_answer(
-        &self,
-        answer: AnswerReceiver,
-        timeout: Duration,
-    ) -> Result<(), AdminError> {
-        self.await_data_thread(answer, timeout).await?
-    }
-
-    pub(super) async fn await_data_thread<T>(
-        &self,
-        answer: oneshot::Receiver<T>,
-        timeout: Duration,
-    ) -> Result<T, AdminError> {
-        match tokio::time::timeout(timeout, answer).await {
-            Ok(Ok(value)) => Ok(value),
-            Ok(Err(_)) => Err(stopping()),
-            Err(_) => {
-                let text = "the data thread does not answer, possibly because a disk hangs; run replctl status";
-                Err(AdminError::new(ExitCode::Failed, text))
+    /// Invalidates this node. The Primary refuses while it needs this copy, which a Secondary
+    /// cannot see beforehand. The third node may be just reconnecting, so the request is repeated
+    /// briefly.
+    async fn invalidate(&self, deadline: Time, insists: bool) -> Result<(), AdminError> {
+        let mut first_refusal = None;
+        loop {
+            let result = self
+                .cx
+                .execute(AdminCommand::Invalidate { deadline, insists })
+                .await;
+            let is_needed = matches!(&result, Err(error) if error.code == ExitCode::NoQuorum);
+            let refused_for = first_refusal.get_or_insert_with(Instant::now).elapsed();
+            if !is_needed || refused_for >= BRIEF || time_until(deadline) < WORK_MIN + RETRY {
+                return result;
             }
+            tokio::time::sleep(RETRY).await;
         }
+    }
+
+    /// Runs a command that is refused while an NBD client is attached. The data thread may see a
+    /// connection close only after `replctl detach` has returned, so the request is repeated
+    /// briefly.
+    async fn execute_after_detach(&self, command: AdminCommand) -> Result<(), AdminError> {
+        let mut retries = 0;
+        loop {
+            let result = match command {
+                AdminCommand::Demote => self.demote(command.into()).await,
+                _ => self.cx.execute(command).await,
+            };
+            let is_in_use = matches!(&result, Err(error) if error.code == ExitCode::InUse);
+            if !is_in_use || retries == IN_USE_RETRIES {
+                return result;
+            }
+            retries += 1;
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
+    /// Records which devices hold the stores, because an operator may have replaced one. Uses its
+    /// own thread, because the disk may hang.
+    fn record_devices(&self) {
+        let (node, volumes) = (self.cx.node(), self.cx.snapshot().volumes);
+        let save = move || {
+            let store = |v: &VolumeRecord| {
+                let path = node.store_path(&Volume::named(&v.name, v.bytes));
+                (v.name.to_string(), path)
+            };
+            let devices = Devices::of(volumes.iter().map(|(_, v)| store(v)));
+            if let Err(error) = devices.save(&node) {
+                tracing::warn!("cannot record the names of this node's disks: {error}");
+            }
+        };
+        let spawned = std::thread::Builder::new()
+            .name("devices".into())
+            .spawn(save);
+        if let Err(error) = spawned {
+            tracing::warn!(
+                "cannot record the names of this node's disks: cannot start a thread ({error})"
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use replicator::types::NodeId;
+
+    use super::*;
+    use crate::admin::protocol::Request;
+    use crate::control::testing::Bench;
+
+    #[test]
+    fn a_demotion_is_repeated_while_a_client_is_leaving_but_not_for_ever() {
+        let bench = Bench::new(2);
+        let commands = Commands::new(&bench.cx);
+        for (refusals, succeeds) in [(2, true), (IN_USE_RETRIES + 1, false)] {
+            let mut tries = 0;
+            let core = |_| {
+                tries += 1;
+                match tries > refusals {
+                    true => Ok(()),
+                    false => Err(AdminError::new(ExitCode::InUse, "in use")),
+                }
+            };
+            let result = bench.run_with(core, commands.run(AdminCommand::Demote, false));
+            assert_eq!(result.is_ok(), succeeds);
+        }
+    }
+
+    #[test]
+    fn only_a_peer_s_name_becomes_a_node_number() {
+        let commands = Commands::new(&Bench::new(2).cx);
+        let connect = |peer: &str| commands.resolve(Request::Connect { peer: peer.into() });
+        assert_eq!(connect("b"), Ok(AdminCommand::Connect { peer: NodeId(1) }));
+        assert_eq!(connect("a").unwrap_err().code, ExitCode::Usage);
     }
 }

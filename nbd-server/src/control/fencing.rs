@@ -22,8 +22,8 @@ use replicator::meta::volumes::Volumes;
 use replicator::types::{NodeId, VolumeId};
 use replicator::view::{ConnectionState, DiskState, Membership, Role, Suspended, View};
 
-use super::{Shared, programs};
 use crate::config::{Config, FencePeer};
+use crate::control::common::{Context, LinkState, programs};
 
 /// How often to check whether the peer is lost.
 const TICK: Duration = Duration::from_millis(200);
@@ -32,8 +32,9 @@ const TICK: Duration = Duration::from_millis(200);
 const GRACE_LEASES: u32 = 2;
 
 /// The state of the fence-peer handler.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Fencing {
+    cx: Rc<Context>,
     /// The node for which the handler is running.
     running: Cell<Option<usize>>,
     /// The handler's last failure, until the peer reconnects or the handler runs again.
@@ -54,6 +55,16 @@ impl Drop for Promotion<'_> {
 }
 
 impl Fencing {
+    pub(super) fn new(cx: &Rc<Context>) -> Self {
+        Self {
+            cx: Rc::clone(cx),
+            running: Cell::default(),
+            last_failure: RefCell::default(),
+            promotions: Cell::default(),
+            begun: Cell::default(),
+        }
+    }
+
     /// Marks a promotion as in progress until the guard is dropped.
     pub(super) fn promotion(&self) -> Promotion<'_> {
         self.promotions.set(self.promotions.get() + 1);
@@ -67,12 +78,127 @@ impl Fencing {
     }
 
     /// Returns the handler's state or last failure, as an addition to a status or an error.
-    pub(super) fn note(&self, config: &Config) -> Option<String> {
+    pub(super) fn note(&self) -> Option<String> {
         if let Some(peer) = self.running.get() {
-            let name = &config.nodes[peer].name;
+            let name = &self.cx.config().nodes[peer].name;
             return Some(format!("the fence-peer handler is running for {name}"));
         }
         self.last_failure.borrow().clone()
+    }
+
+    /// Runs the handler whenever the peer is lost. `link` returns the state of a connection.
+    pub(super) async fn run(self: Rc<Self>, link: impl Fn(usize) -> LinkState) {
+        let mut changed = self.cx.changes.subscribe();
+        // The peer's connection count at the handler's last run. It limits the runs to one for each
+        // loss.
+        let mut called = None;
+        let mut called_for = self.begun.get();
+        let mut promoting_since = None;
+        loop {
+            changed.mark_unchanged();
+            let config = self.cx.config();
+            // The config permits a handler only with exactly one peer.
+            let peers = config.peers_of(self.cx.me);
+            let (Some(fence_peer), &[peer]) = (&config.fence_peer, peers.as_slice()) else {
+                let _ = changed.changed().await;
+                continue;
+            };
+            let view = self.cx.snapshot().view;
+            let LinkState {
+                is_up,
+                connection_count,
+                ..
+            } = link(peer);
+            let other = view.peers.first();
+            let connection = other.map(|peer| peer.connection);
+            // A peer that does not count towards the majority need not be fenced.
+            let counts = other.is_some_and(|peer| peer.membership == Membership::Full);
+            if connection == Some(ConnectionState::Connected) {
+                called = None;
+                if self.last_failure.take().is_some() {
+                    self.cx.changes.announce();
+                }
+            }
+            if self.promotions.get() == 0 || is_up {
+                promoting_since = None;
+            } else {
+                promoting_since = promoting_since.or_else(|| Some(Instant::now()));
+            }
+            let grace = GRACE_LEASES * Duration::from_millis(config.policy.lease_ms.into());
+            let lost = counts && connection == Some(ConnectionState::Connecting) && !is_up;
+            let as_primary = has_lost_lease(&view) && called != Some(connection_count);
+            let as_secondary = view.role == Role::Secondary
+                && matches!(view.disk_state, DiskState::Consistent | DiskState::UpToDate)
+                && promoting_since.is_some_and(|since: Instant| since.elapsed() >= grace)
+                && called_for != self.begun.get();
+            if lost && (as_primary || as_secondary) && !self.cx.is_stopping() {
+                called = Some(connection_count);
+                called_for = self.begun.get();
+                self.call(fence_peer, peer, &view, || link(peer).connection_count)
+                    .await;
+            }
+            tokio::select! {
+                _ = changed.changed() => {}
+                () = tokio::time::sleep(TICK) => {}
+            }
+        }
+    }
+
+    /// Runs the handler, and confirms the peer's stop if the handler switched it off.
+    async fn call(
+        &self,
+        fence_peer: &FencePeer,
+        peer: usize,
+        view: &View,
+        connections: impl Fn() -> u64,
+    ) {
+        let config = self.cx.config();
+        let name = &config.nodes[peer].name;
+        let handler = fence_peer.handler.display();
+        let connection_count = connections();
+        tracing::warn!("lost the connection to {name}: running {handler} to fence it; I/O waits");
+        self.last_failure.replace(None);
+        self.running.set(Some(peer));
+        self.cx.changes.announce();
+        let volumes = self.cx.snapshot().volumes;
+        let command = command(&config, self.cx.me, peer, fence_peer, view, &volumes);
+        let result = programs::run_to_end("fence-peer", command, fence_peer.timeout).await;
+        self.running.set(None);
+        let last_failure = match result.map(|status| (status.code(), status)) {
+            Err(why) => Some(format!("the fence-peer handler failed: {why}")),
+            Ok((Some(code), _)) if connections() != connection_count => {
+                tracing::warn!(
+                    "{handler} exited with {code} for {name}; the result is ignored, because {name} has reconnected"
+                );
+                None
+            }
+            Ok((Some(SWITCHED_OFF), _)) => {
+                let node = NodeId(u8::try_from(peer).unwrap_or(u8::MAX));
+                let command = AdminCommand::ConfirmStopped { peer: node };
+                tracing::warn!("{handler} reports that {name} was switched off (7)");
+                let done = self.cx.execute(command).await;
+                done.err().map(|error| {
+                format!(
+                    "the fence-peer handler switched {name} off, but this node cannot continue alone: {error}"
+                )
+            })
+            }
+            Ok((Some(code), _)) => Some(format!(
+                "the fence-peer handler exited with {code} ({}), which does not confirm that {name} is off",
+                meaning(code)
+            )),
+            Ok((None, status)) => Some(format!(
+                "the fence-peer handler was killed by signal {}",
+                status.signal().unwrap_or(0)
+            )),
+        };
+        if let Some(last_failure) = &last_failure {
+            tracing::warn!(
+                "{last_failure}; once you are sure that {name} is off, run replctl confirm-stopped {name}"
+            );
+        }
+        self.last_failure.replace(last_failure);
+        self.cx.changes.announce();
     }
 }
 
@@ -91,115 +217,8 @@ fn meaning(code: i32) -> &'static str {
 /// The only exit code that guarantees that the peer no longer runs.
 const SWITCHED_OFF: i32 = 7;
 
-/// Runs the handler whenever the peer is lost.
-pub(super) async fn run(shared: Rc<Shared>) {
-    let fencing = &shared.fencing;
-    let mut changed = shared.changed.subscribe();
-    // The peer's connection count at the handler's last run. It limits the runs to one for each
-    // loss.
-    let mut called = None;
-    let mut called_for = fencing.begun.get();
-    let mut promoting_since = None;
-    loop {
-        changed.mark_unchanged();
-        let config = shared.config();
-        // The config permits a handler only with exactly one peer.
-        let peers = config.peers_of(shared.me);
-        let (Some(fence_peer), &[peer]) = (&config.fence_peer, peers.as_slice()) else {
-            let _ = changed.changed().await;
-            continue;
-        };
-        let view = shared.data.snapshot().view;
-        let other = view.peers.first();
-        let connection = other.map(|peer| peer.connection);
-        // A peer that does not count towards the majority need not be fenced.
-        let counts = other.is_some_and(|peer| peer.membership == Membership::Full);
-        if connection == Some(ConnectionState::Connected) {
-            called = None;
-            if fencing.last_failure.take().is_some() {
-                shared.notify_watchers();
-            }
-        }
-        if fencing.promotions.get() == 0 || shared.links[peer].is_up() {
-            promoting_since = None;
-        } else {
-            promoting_since = promoting_since.or_else(|| Some(Instant::now()));
-        }
-        let grace = GRACE_LEASES * Duration::from_millis(config.policy.lease_ms.into());
-        let lost = counts
-            && connection == Some(ConnectionState::Connecting)
-            && !shared.links[peer].is_up();
-        let connection_count = shared.links[peer].connection_count();
-        let as_primary = has_lost_lease(&view) && called != Some(connection_count);
-        let as_secondary = view.role == Role::Secondary
-            && matches!(view.disk_state, DiskState::Consistent | DiskState::UpToDate)
-            && promoting_since.is_some_and(|since: Instant| since.elapsed() >= grace)
-            && called_for != fencing.begun.get();
-        if lost && (as_primary || as_secondary) && !shared.stopping.get() {
-            called = Some(connection_count);
-            called_for = fencing.begun.get();
-            call(&shared, fence_peer, peer, &view).await;
-        }
-        tokio::select! {
-            _ = changed.changed() => {}
-            () = tokio::time::sleep(TICK) => {}
-        }
-    }
-}
-
 fn has_lost_lease(view: &View) -> bool {
     view.role == Role::Primary && view.suspended == Suspended::Quorum
-}
-
-/// Runs the handler, and confirms the peer's stop if the handler switched it off.
-async fn call(shared: &Shared, fence_peer: &FencePeer, peer: usize, view: &View) {
-    let config = shared.config();
-    let name = &config.nodes[peer].name;
-    let handler = fence_peer.handler.display();
-    let connection_count = shared.links[peer].connection_count();
-    tracing::warn!("lost the connection to {name}: running {handler} to fence it; I/O waits");
-    shared.fencing.last_failure.replace(None);
-    shared.fencing.running.set(Some(peer));
-    shared.notify_watchers();
-    let volumes = shared.data.snapshot().volumes;
-    let command = command(&config, shared.me, peer, fence_peer, view, &volumes);
-    let result = programs::run_to_end("fence-peer", command, fence_peer.timeout).await;
-    shared.fencing.running.set(None);
-    let last_failure = match result.map(|status| (status.code(), status)) {
-        Err(why) => Some(format!("the fence-peer handler failed: {why}")),
-        Ok((Some(code), _)) if shared.links[peer].connection_count() != connection_count => {
-            tracing::warn!(
-                "{handler} exited with {code} for {name}; the result is ignored, because {name} has reconnected"
-            );
-            None
-        }
-        Ok((Some(SWITCHED_OFF), _)) => {
-            let node = NodeId(u8::try_from(peer).unwrap_or(u8::MAX));
-            let command = AdminCommand::ConfirmStopped { peer: node };
-            tracing::warn!("{handler} reports that {name} was switched off (7)");
-            let done = shared.execute(command).await;
-            done.err().map(|error| {
-                format!(
-                    "the fence-peer handler switched {name} off, but this node cannot continue alone: {error}"
-                )
-            })
-        }
-        Ok((Some(code), _)) => Some(format!(
-            "the fence-peer handler exited with {code} ({}), which does not confirm that {name} is off",
-            meaning(code)
-        )),
-        Ok((None, status)) => Some(format!(
-            "the fence-peer handler was killed by signal {}",
-            status.signal().unwrap_or(0)
-        )),
-    };
-    if let Some(last_failure) = &last_failure {
-        tracing::warn!(
-            "{last_failure}; once you are sure that {name} is off, run replctl confirm-stopped {name}"
-        );
-    }
-    shared.fencing.last_failure.replace(last_failure);
-    shared.notify_watchers();
 }
 
 /// Builds the handler's command, with DRBD's environment variables.

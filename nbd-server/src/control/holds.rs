@@ -17,15 +17,15 @@ use std::time::{Duration, Instant, SystemTime};
 
 use replicator::io::AdminCommand;
 use replicator::types::Time;
-use replicator::view::Suspended;
+use replicator::view::{PeerView, Role, Suspended};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, oneshot};
 
-use super::Shared;
 use crate::admin::hold::HoldId;
 use crate::admin::{AdminError, ExitCode};
 use crate::atomic_file;
-use crate::config::Node;
+use crate::control::common::Context;
+use crate::control::runtime;
 
 /// A job that has not resumed this long after its hold ended has probably crashed, and no longer
 /// makes later jobs fail.
@@ -105,6 +105,7 @@ impl Jobs {
 /// The jobs, and their file.
 #[derive(Debug)]
 pub(super) struct Holds {
+    cx: Rc<Context>,
     jobs: RefCell<Jobs>,
     /// The id of the latest hold.
     id: Cell<HoldId>,
@@ -117,13 +118,14 @@ pub(super) struct Holds {
 
 impl Holds {
     /// Reads the jobs that were outstanding when `repld` last ran.
-    pub(super) fn load(node: &Node) -> Self {
-        let path = node.data_dir.join("holds.json");
+    pub(super) fn load(cx: &Rc<Context>) -> Self {
+        let path = cx.node().data_dir.join("holds.json");
         let text = std::fs::read(&path).unwrap_or_default();
         let saved: Jobs = serde_json::from_slice(&text).unwrap_or_default();
         let mut jobs = saved.clone();
         jobs.hold_ended(now_s());
         Self {
+            cx: Rc::clone(cx),
             jobs: RefCell::new(jobs),
             id: Cell::new(HoldId(getrandom::u64().unwrap_or_else(|_| now_s() << 20))),
             resumes: Cell::new(0),
@@ -149,40 +151,33 @@ impl Holds {
         *saved = jobs;
         Ok(())
     }
-}
 
-fn now_s() -> u64 {
-    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    since.map_or(0, |since| since.as_secs())
-}
-
-/// Records when a demotion, a failover or a failed disk ends the hold.
-pub(super) async fn run(shared: Rc<Shared>) {
-    let mut changed = shared.changed.subscribe();
-    loop {
-        shared.note_end_of_hold();
-        // The next change tries again.
-        let _ = shared.holds.save().await;
-        if changed.changed().await.is_err() {
-            return;
+    /// Records when a demotion, a failover or a failed disk ends the hold.
+    pub(super) async fn run(self: Rc<Self>) {
+        let mut changed = self.cx.changes.subscribe();
+        loop {
+            self.note_end_of_hold();
+            // The next change tries again.
+            let _ = self.save().await;
+            if changed.changed().await.is_err() {
+                return;
+            }
         }
     }
-}
 
-impl Shared {
     fn note_end_of_hold(&self) {
-        let mut jobs = self.holds.jobs.borrow_mut();
-        if jobs.holding > 0 && self.data.snapshot().view.suspended != Suspended::User {
+        let mut jobs = self.jobs.borrow_mut();
+        if jobs.holding > 0 && self.cx.snapshot().view.suspended != Suspended::User {
             jobs.hold_ended(now_s());
         }
     }
 
     /// Saves the jobs within a bounded time. The write goes on after a time-out.
-    async fn save_holds(self: &Rc<Self>) -> Result<(), String> {
-        let (shared, (answer, answered)) = (Rc::clone(self), oneshot::channel());
-        super::runtime::spawn(async move {
+    async fn save_in_time(self: &Rc<Self>) -> Result<(), String> {
+        let (holds, (answer, answered)) = (Rc::clone(self), oneshot::channel());
+        runtime::spawn(async move {
             // The command may have stopped waiting.
-            let _ = answer.send(shared.holds.save().await);
+            let _ = answer.send(holds.save().await);
         });
         match tokio::time::timeout(SAVE_TIMEOUT, answered).await {
             Ok(Ok(saved)) => saved,
@@ -191,27 +186,29 @@ impl Shared {
     }
 
     /// Holds writes for one more job. With a `limit`, the hold ends that much later for all jobs.
-    /// Returns the hold's id, and warnings for the job.
+    /// Returns the hold's id, and the notice for the job.
     pub(super) async fn suspend_io(
         self: &Rc<Self>,
         deadline: Time,
         limit: Option<Duration>,
-    ) -> Result<(HoldId, Vec<String>), AdminError> {
+    ) -> Result<(HoldId, Option<String>), AdminError> {
         self.note_end_of_hold();
-        let resumes = self.holds.resumes.get();
-        self.execute(AdminCommand::SuspendIo { deadline }).await?;
-        if self.holds.resumes.get() != resumes {
+        let resumes = self.resumes.get();
+        self.cx
+            .execute(AdminCommand::SuspendIo { deadline })
+            .await?;
+        if self.resumes.get() != resumes {
             let text = "a resume-io ended the hold as it began; run suspend-io again";
             return Err(AdminError::new(ExitCode::Failed, text));
         }
-        self.holds.jobs.borrow_mut().suspend(now_s());
-        let jobs = self.holds.jobs.borrow().clone();
+        self.jobs.borrow_mut().suspend(now_s());
+        let jobs = self.jobs.borrow().clone();
         if jobs.holding == 1 {
-            self.holds.id.update(|id| HoldId(id.0.wrapping_add(1)));
+            self.id.update(|id| HoldId(id.0.wrapping_add(1)));
         }
-        let id = self.holds.id.get();
+        let id = self.id.get();
         if let Some(limit) = limit {
-            super::runtime::spawn(Rc::clone(self).end_after(id, limit));
+            runtime::spawn(Rc::clone(self).end_after(id, limit));
         }
         let mut warnings = Vec::new();
         if !jobs.ended_s.is_empty() {
@@ -227,22 +224,39 @@ impl Shared {
                     .to_owned(),
             );
         }
-        if let Err(error) = self.save_holds().await {
+        if let Err(error) = self.save_in_time().await {
             warnings.push(format!(
                 "cannot write {} ({error}): resume-io will not notice a restart of repld",
-                self.holds.path.display()
+                self.path.display()
             ));
         }
-        Ok((id, warnings))
+        warnings.extend(self.lagging_stores_notice());
+        Ok((id, (!warnings.is_empty()).then(|| warnings.join("; "))))
+    }
+
+    /// Names the data nodes whose stores lack committed writes, and so are unfit for a backup.
+    fn lagging_stores_notice(&self) -> Option<String> {
+        let view = self.cx.snapshot().view;
+        let is_behind = |peer: &&PeerView| {
+            peer.role != Role::Witness && peer.applied.is_none_or(|seq| seq < view.committed)
+        };
+        let names = view.peers.iter().filter(is_behind);
+        let names: Vec<_> = names.map(|peer| self.cx.name_of(peer.node)).collect();
+        (!names.is_empty()).then(|| {
+            format!(
+                "writes are held, but the stores of {} are behind: copy the stores of another node",
+                names.join(" and ")
+            )
+        })
     }
 
     fn is_holding(&self, id: HoldId) -> bool {
-        self.holds.jobs.borrow().holding > 0 && self.holds.id.get() == id
+        self.jobs.borrow().holding > 0 && self.id.get() == id
     }
 
     /// Ends the hold `id` if it still lasts after `limit`.
     async fn end_after(self: Rc<Self>, id: HoldId, limit: Duration) {
-        let mut changed = self.changed.subscribe();
+        let mut changed = self.cx.changes.subscribe();
         let passed = tokio::time::sleep(limit);
         tokio::pin!(passed);
         while self.is_holding(id) {
@@ -250,11 +264,11 @@ impl Shared {
                 let seconds = limit.as_secs();
                 tracing::warn!("no resume-io came within {seconds} s: writes continue");
                 // The jobs count as interrupted before a store can change.
-                self.holds.resumes.update(|count| count + 1);
-                self.holds.jobs.borrow_mut().hold_ended(now_s());
-                let result = self.execute(AdminCommand::ResumeIo).await;
+                self.resumes.update(|count| count + 1);
+                self.jobs.borrow_mut().hold_ended(now_s());
+                let result = self.cx.execute(AdminCommand::ResumeIo).await;
                 let command = format!("resume-io (the limit of {seconds} s has passed)");
-                return self.record_command(command, &result);
+                return self.cx.history.record_command(command, &result);
             }
             tokio::select! {
                 () = &mut passed => {}
@@ -267,14 +281,14 @@ impl Shared {
     pub(super) async fn end_hold(self: &Rc<Self>, id: HoldId) -> Result<(), AdminError> {
         self.note_end_of_hold();
         let result = if self.is_holding(id) {
-            self.holds.resumes.update(|count| count + 1);
-            self.holds.jobs.borrow_mut().resume(now_s());
-            match self.execute(AdminCommand::ResumeIo).await {
+            self.resumes.update(|count| count + 1);
+            self.jobs.borrow_mut().resume(now_s());
+            match self.cx.execute(AdminCommand::ResumeIo).await {
                 Ok(()) => self.confirm_primary().await,
                 failed => failed,
             }
         } else {
-            self.holds.jobs.borrow_mut().remove_one_ended();
+            self.jobs.borrow_mut().remove_one_ended();
             let text = "discard the copy and start again: this hold ended early, at its time \
                         limit, through another resume-io, a restart of repld or a change of the \
                         Primary; replctl events --since 1h shows which. If suspend-io ran on another \
@@ -282,22 +296,22 @@ impl Shared {
             Err(AdminError::new(ExitCode::Failed, text))
         };
         // A stale file can only make a later resume-io fail, never succeed.
-        let _ = self.save_holds().await;
+        let _ = self.save_in_time().await;
         result
     }
 
     /// Lets writes continue in any case. Fails unless they were held for the caller's whole job.
     pub(super) async fn resume_io(self: &Rc<Self>) -> Result<Option<String>, AdminError> {
         self.note_end_of_hold();
-        self.holds.resumes.set(self.holds.resumes.get() + 1);
-        let resumed = self.holds.jobs.borrow_mut().resume(now_s());
-        let others = self.holds.jobs.borrow().outstanding();
-        let mut result = self.execute(AdminCommand::ResumeIo).await;
+        self.resumes.set(self.resumes.get() + 1);
+        let resumed = self.jobs.borrow_mut().resume(now_s());
+        let others = self.jobs.borrow().outstanding();
+        let mut result = self.cx.execute(AdminCommand::ResumeIo).await;
         if resumed == Resumed::Held && result.is_ok() {
             result = self.confirm_primary().await;
         }
         // A stale file can only make a later resume-io fail, never succeed.
-        let _ = self.save_holds().await;
+        let _ = self.save_in_time().await;
         let outstanding = (others > 0).then(|| {
             format!(
                 "other jobs that have not run resume-io yet: {others}. Their copies are not valid. For \
@@ -308,7 +322,7 @@ impl Shared {
             Resumed::Nothing => result.map(|()| {
                 Some(format!(
                     "no writes were held on {}; if suspend-io ran on another node, discard the copy",
-                    self.node().name
+                    self.cx.node().name
                 ))
             }),
             Resumed::Held => result.map(|()| outstanding),
@@ -327,7 +341,7 @@ impl Shared {
     async fn confirm_primary(&self) -> Result<(), AdminError> {
         let deadline = Instant::now() + QUORUM_TIMEOUT;
         loop {
-            let view = self.data.snapshot().view;
+            let view = self.cx.snapshot().view;
             if view.serving && view.quorum {
                 return Ok(());
             }
@@ -342,10 +356,45 @@ impl Shared {
     }
 }
 
+fn now_s() -> u64 {
+    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+    since.map_or(0, |since| since.as_secs())
+}
+
 #[cfg(test)]
 mod tests {
     use super::Resumed::{Held, Interrupted, Nothing};
     use super::*;
+    use crate::control::testing::Bench;
+
+    /// Returns a Primary whose core holds writes, and the id of that hold.
+    fn holding() -> (Bench, Rc<Holds>, HoldId) {
+        let bench = Bench::new(1);
+        bench.publish(|snapshot| {
+            (snapshot.view.serving, snapshot.view.quorum) = (true, true);
+            snapshot.view.suspended = Suspended::User;
+        });
+        let holds = Rc::new(Holds::load(&bench.cx));
+        let (id, _) = bench.run(holds.suspend_io(Time(0), None)).unwrap();
+        (bench, holds, id)
+    }
+
+    #[test]
+    fn another_job_s_id_does_not_end_the_hold() {
+        let (bench, holds, id) = holding();
+        let other = holds.end_hold(HoldId(!id.0));
+        assert!(bench.run_with(|sent| panic!("{sent:?}"), other).is_err());
+        assert_eq!(bench.run(holds.end_hold(id)), Ok(()));
+    }
+
+    #[test]
+    fn a_job_fails_if_the_core_or_a_restart_has_ended_its_hold() {
+        let (bench, holds, id) = holding();
+        let restarted = Rc::new(Holds::load(&bench.cx));
+        assert!(bench.run(restarted.resume_io()).is_err());
+        bench.publish(|snapshot| snapshot.view.suspended = Suspended::No);
+        assert!(bench.run(holds.end_hold(id)).is_err());
+    }
 
     #[test]
     fn only_the_first_of_two_overlapping_jobs_has_a_good_copy() {

@@ -1,13 +1,11 @@
 //! The listening sockets. They are bound first at startup, so that a wrong address is reported
 //! early.
 
-use std::cell::Cell;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt, PermissionsExt};
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
 use std::time::Duration;
 
 use nix::sys::socket::{
@@ -15,13 +13,12 @@ use nix::sys::socket::{
 };
 use nix::sys::stat::{Mode, fchmod};
 
-use super::runtime;
 use crate::config::{MetricsListen, Node, NodeRole};
 use crate::unix;
 
 /// The names of the settings that determine socket paths, for error messages.
-const RUN_DIR: &str = "run_dir";
-const METRICS: &str = "listen under [metrics]";
+pub(crate) const RUN_DIR: &str = "run_dir";
+pub(crate) const METRICS: &str = "listen under [metrics]";
 
 /// The reason why a socket cannot be bound.
 #[derive(Debug, thiserror::Error)]
@@ -79,33 +76,19 @@ fn tcp_text(error: &io::Error) -> String {
 /// All listening sockets of a node.
 #[derive(Debug)]
 pub struct Listeners {
-    admin: UnixListener,
+    pub(crate) admin: UnixListener,
     /// A witness serves no volumes.
-    nbd_unix: Option<UnixListener>,
-    nbd_tcp: Option<TcpListener>,
-    peers: TcpListener,
-    metrics: Option<MetricsListener>,
+    pub(crate) nbd_unix: Option<UnixListener>,
+    pub(crate) nbd_tcp: Option<TcpListener>,
+    pub(crate) peers: TcpListener,
+    pub(crate) metrics: Option<Listener>,
 }
 
+/// A listening socket of either kind.
 #[derive(Debug)]
-enum MetricsListener {
+pub(crate) enum Listener {
     Tcp(TcpListener),
     Unix(UnixListener),
-}
-
-/// [`Listeners`], registered with the runtime.
-pub(super) struct WatchedListeners {
-    pub(super) admin: runtime::UnixListener,
-    pub(super) nbd_unix: Option<runtime::UnixListener>,
-    pub(super) nbd_tcp: Option<runtime::TcpListener>,
-    pub(super) peers: runtime::TcpListener,
-    pub(super) metrics: Option<WatchedMetrics>,
-}
-
-/// The metrics listener, registered with the runtime.
-pub(super) enum WatchedMetrics {
-    Tcp(runtime::TcpListener),
-    Unix(runtime::UnixListener),
 }
 
 impl Listeners {
@@ -132,25 +115,6 @@ impl Listeners {
             metrics,
         })
     }
-
-    pub(super) fn into_runtime(self) -> io::Result<WatchedListeners> {
-        Ok(WatchedListeners {
-            admin: runtime::UnixListener::new(self.admin)?,
-            nbd_unix: self.nbd_unix.map(runtime::UnixListener::new).transpose()?,
-            nbd_tcp: self.nbd_tcp.map(runtime::TcpListener::new).transpose()?,
-            peers: runtime::TcpListener::new(self.peers)?,
-            metrics: self.metrics.map(MetricsListener::watched).transpose()?,
-        })
-    }
-}
-
-impl MetricsListener {
-    fn watched(self) -> io::Result<WatchedMetrics> {
-        Ok(match self {
-            Self::Tcp(listener) => WatchedMetrics::Tcp(runtime::TcpListener::new(listener)?),
-            Self::Unix(listener) => WatchedMetrics::Unix(runtime::UnixListener::new(listener)?),
-        })
-    }
 }
 
 fn make_private(dir: &Path) -> Result<(), ListenError> {
@@ -163,31 +127,14 @@ fn make_private(dir: &Path) -> Result<(), ListenError> {
 }
 
 /// Listens on the admin socket or the NBD socket again, with the modes of a start.
-pub(super) fn rebind(path: &Path) -> Result<runtime::UnixListener, ListenError> {
+pub(crate) fn rebind(path: &Path) -> Result<UnixListener, ListenError> {
     make_private(path.parent().unwrap_or(path))?;
-    watched(path, RUN_DIR, unix_listener(path, RUN_DIR)?)
-}
-
-/// Listens on the metrics socket again, with the modes of a start.
-pub(super) fn rebind_metrics(path: &Path) -> Result<WatchedMetrics, ListenError> {
-    watched(path, METRICS, open_to_all(path)?).map(WatchedMetrics::Unix)
-}
-
-fn watched(
-    path: &Path,
-    setting: &'static str,
-    listener: UnixListener,
-) -> Result<runtime::UnixListener, ListenError> {
-    runtime::UnixListener::new(listener).map_err(|source| ListenError::Unix {
-        path: path.to_owned(),
-        setting,
-        source,
-    })
+    unix_listener(path, RUN_DIR)
 }
 
 /// Links `data_dir` to the current `run_dir`, so that `replctl` finds the sockets after the config
 /// has changed. A failure is only logged.
-pub(super) fn link_run_dir(node: &Node) {
+pub(crate) fn link_run_dir(node: &Node) {
     let link = node.run_link();
     // Remove the link of the previous start.
     let _ = std::fs::remove_file(&link);
@@ -200,7 +147,7 @@ pub(super) fn link_run_dir(node: &Node) {
 }
 
 /// Returns the paths of a node's Unix sockets.
-pub(super) fn socket_files(node: &Node) -> Vec<PathBuf> {
+pub(crate) fn socket_files(node: &Node) -> Vec<PathBuf> {
     let mut files = vec![node.admin_socket(), node.nbd_socket()];
     if let Some(MetricsListen::Unix(path)) = &node.metrics_listen {
         files.push(path.clone());
@@ -208,56 +155,21 @@ pub(super) fn socket_files(node: &Node) -> Vec<PathBuf> {
     files
 }
 
-/// The listeners that replace the current ones after an address has changed. `None` keeps the
-/// current listener, and `Some(None)` closes it.
-#[derive(Default)]
-pub(super) struct NewListeners {
-    pub(super) peers: Option<runtime::TcpListener>,
-    pub(super) nbd_tcp: Option<Option<runtime::TcpListener>>,
-    pub(super) metrics: Option<Option<WatchedMetrics>>,
-}
-
-impl NewListeners {
-    /// Binds the addresses that differ between the two configs. The old listeners stay open.
-    ///
-    /// # Errors
-    /// Returns the first socket that cannot be bound, with the cause.
-    pub(super) fn bind(active: &Node, new: &Node) -> Result<Self, ListenError> {
-        let mut moved = Self::default();
-        let watched = |address| move |source| ListenError::Tcp { address, source };
-        if active.address != new.address {
-            let listener = tcp_listener(new.address)?;
-            let listener = runtime::TcpListener::new(listener).map_err(watched(new.address))?;
-            moved.peers = Some(listener);
-        }
-        if active.nbd_listen != new.nbd_listen {
-            let listener = nbd_tcp(new)?.map(runtime::TcpListener::new).transpose();
-            let address = new.nbd_listen.unwrap_or(new.address);
-            moved.nbd_tcp = Some(listener.map_err(watched(address))?);
-        }
-        if active.metrics_listen != new.metrics_listen {
-            let listener = metrics(new)?.map(MetricsListener::watched).transpose();
-            moved.metrics = Some(listener.map_err(watched(new.address))?);
-        }
-        Ok(moved)
-    }
-}
-
 /// A witness serves no volumes.
-fn nbd_tcp(node: &Node) -> Result<Option<TcpListener>, ListenError> {
+pub(crate) fn nbd_tcp(node: &Node) -> Result<Option<TcpListener>, ListenError> {
     let address = node.nbd_listen.filter(|_| node.role == NodeRole::Data);
     address.map(tcp_listener).transpose()
 }
 
-fn metrics(node: &Node) -> Result<Option<MetricsListener>, ListenError> {
+pub(crate) fn metrics(node: &Node) -> Result<Option<Listener>, ListenError> {
     Ok(match &node.metrics_listen {
         None => None,
-        Some(MetricsListen::Tcp(address)) => Some(MetricsListener::Tcp(tcp_listener(*address)?)),
-        Some(MetricsListen::Unix(path)) => Some(MetricsListener::Unix(open_to_all(path)?)),
+        Some(MetricsListen::Tcp(address)) => Some(Listener::Tcp(tcp_listener(*address)?)),
+        Some(MetricsListen::Unix(path)) => Some(Listener::Unix(open_to_all(path)?)),
     })
 }
 
-pub(super) fn tcp_listener(address: SocketAddr) -> Result<TcpListener, ListenError> {
+pub(crate) fn tcp_listener(address: SocketAddr) -> Result<TcpListener, ListenError> {
     crate::net::listen(address).map_err(|source| ListenError::Tcp { address, source })
 }
 
@@ -286,7 +198,7 @@ fn unix_listener(path: &Path, setting: &'static str) -> Result<UnixListener, Lis
 
 /// Binds a Unix socket for all users who can reach its directory. A metrics collector rarely runs
 /// as root.
-pub(super) fn open_to_all(path: &Path) -> Result<UnixListener, ListenError> {
+pub(crate) fn open_to_all(path: &Path) -> Result<UnixListener, ListenError> {
     let parent = path.parent().unwrap_or(path);
     std::fs::DirBuilder::new()
         .recursive(true)
@@ -329,43 +241,5 @@ fn remove_stale(path: &Path, setting: &'static str) -> Result<(), ListenError> {
             io::ErrorKind::NotFound => Ok(()),
             _ => Err(failed(error)),
         },
-    }
-}
-
-/// A counter that limits the number of connections.
-#[derive(Debug)]
-pub(super) struct Slots {
-    taken: Rc<Cell<u32>>,
-    max: u32,
-}
-
-/// One counted connection. Dropping it frees the slot.
-#[derive(Debug)]
-pub(super) struct Slot(Rc<Cell<u32>>);
-
-impl Slots {
-    pub(super) fn new(max: u32) -> Self {
-        Self {
-            taken: Rc::default(),
-            max,
-        }
-    }
-
-    pub(super) fn taken(&self) -> u32 {
-        self.taken.get()
-    }
-
-    pub(super) fn take(&self) -> Option<Slot> {
-        if self.taken.get() == self.max {
-            return None;
-        }
-        self.taken.set(self.taken.get() + 1);
-        Some(Slot(Rc::clone(&self.taken)))
-    }
-}
-
-impl Drop for Slot {
-    fn drop(&mut self) {
-        self.0.set(self.0.get() - 1);
     }
 }

@@ -9,15 +9,13 @@ mod http;
 mod page;
 
 use std::io::{self, Write};
-use std::rc::Rc;
 use std::time::Duration;
 
-use super::Shared;
-use super::clients::ACCEPT_PAUSE;
-use super::listen::{Slot, WatchedMetrics};
-use super::runtime::{self, Socket};
-use crate::handle::Stream;
+use crate::channel::Stream;
+use crate::control::common::limits::{Slot, Slots};
+use crate::control::runtime::{self, Socket};
 
+pub(super) use exposition::Scrape;
 use http::{Refusal, Reply, Request};
 
 /// The most connections at a time.
@@ -31,21 +29,28 @@ const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The size of one read.
 const READ_BYTES: usize = 2048;
 
-pub(super) async fn accept(shared: Rc<Shared>, listener: WatchedMetrics) {
-    loop {
-        let accepted = match &listener {
-            WatchedMetrics::Tcp(listener) => listener.accept().await,
-            WatchedMetrics::Unix(listener) => listener.accept().await,
-        };
-        match accepted {
-            Ok(stream) => match shared.metrics_slots.take() {
-                Some(slot) => runtime::spawn(connection(Rc::clone(&shared), stream, slot)),
-                None => refuse_connection(stream),
-            },
-            Err(error) => {
-                tracing::warn!("cannot accept a metrics connection: {error}");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
-            }
+/// The connections to the metrics address.
+#[derive(Debug)]
+pub(super) struct Metrics {
+    slots: Slots,
+}
+
+impl Metrics {
+    pub(super) fn new() -> Self {
+        Self {
+            slots: Slots::new(CONNECTIONS_MAX),
+        }
+    }
+
+    pub(super) fn connections(&self) -> u32 {
+        self.slots.taken()
+    }
+
+    /// Serves a connection. `scrape` is called if it asks for the page.
+    pub(super) fn admit(&self, stream: Stream, scrape: impl FnOnce() -> Scrape + 'static) {
+        match self.slots.take() {
+            Some(slot) => runtime::spawn(connection(stream, scrape, slot)),
+            None => refuse_connection(stream),
         }
     }
 }
@@ -61,11 +66,11 @@ fn refuse_connection(stream: Stream) {
     };
 }
 
-async fn connection(shared: Rc<Shared>, stream: Stream, _slot: Slot) {
+async fn connection(stream: Stream, scrape: impl FnOnce() -> Scrape, _slot: Slot) {
     let done = async {
         let socket = Socket::new(stream)?;
         let reply = match tokio::time::timeout(REQUEST_TIMEOUT, request(&socket)).await {
-            Ok(Ok(Some(parsed))) => page(&shared, parsed),
+            Ok(Ok(Some(parsed))) => page(parsed, scrape),
             Ok(Ok(None)) => return Ok(()),
             Ok(Err(error)) => return Err(error),
             // The timed-out read is still in flight, but it does not block the write.
@@ -100,29 +105,12 @@ async fn request(socket: &Socket) -> io::Result<Option<Request>> {
     }
 }
 
-fn page(shared: &Shared, parsed: Request) -> Reply {
+fn page(parsed: Request, scrape: impl FnOnce() -> Scrape) -> Reply {
     match parsed {
-        Request::Page { format, head } => {
-            let snapshot = shared.data.snapshot();
-            let status = shared.report_at(&snapshot);
-            let scrape = exposition::Scrape {
-                peers: shared.config().peers_of(shared.me),
-                causes: status.causes(&shared.config()),
-                verify_clean_at: shared.status.borrow().dates.clean_at(),
-                verify_overdue_at: shared.status.borrow().dates.overdue_at(),
-                status,
-                snapshot,
-                meters: shared.data.meters.clone(),
-                nbd_negotiating: shared.nbd_waiting.taken(),
-                admin_connections: shared.admin_slots.taken(),
-                remote_connections: shared.remote_slots.taken(),
-                metrics_connections: shared.metrics_slots.taken(),
-            };
-            match exposition::encode(scrape, format) {
-                Ok(text) => Reply::page(format, text, head),
-                Err(std::fmt::Error) => Reply::refusal(Refusal::Broken),
-            }
-        }
+        Request::Page { format, head } => match exposition::encode(scrape(), format) {
+            Ok(text) => Reply::page(format, text, head),
+            Err(std::fmt::Error) => Reply::refusal(Refusal::Broken),
+        },
         Request::Refused(refusal) => Reply::refusal(refusal),
     }
 }

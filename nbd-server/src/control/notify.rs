@@ -11,8 +11,9 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Notify as Wakener;
 
-use super::{Shared, programs, runtime};
 use crate::admin::{Health, Report, faults};
+use crate::control::common::{Context, programs};
+use crate::control::runtime;
 
 /// How often to poll for changes that send no notification.
 const TICK: Duration = Duration::from_secs(1);
@@ -96,26 +97,26 @@ impl Queue {
 }
 
 /// Watches this node's health until the daemon stops.
-pub(super) async fn run(shared: Rc<Shared>) {
-    let mut changed = shared.changed.subscribe();
+pub(super) async fn run(cx: Rc<Context>, report: impl Fn() -> Report) {
+    let mut changed = cx.changes.subscribe();
     let mut watcher = Watcher::default();
     let queue = Rc::new(Queue::default());
-    runtime::spawn(deliver(Rc::clone(&shared), Rc::clone(&queue)));
+    runtime::spawn(deliver(Rc::clone(&cx), Rc::clone(&queue)));
     loop {
         changed.mark_unchanged();
-        let config = shared.config();
+        let config = cx.config();
         let Some(notify) = &config.notify else {
             // If a reload adds a command, it is notified as after a start.
             watcher = Watcher::default();
-            shared.set_findings("notify", Vec::new());
+            cx.findings.set("notify", Vec::new());
             let _ = changed.changed().await;
             continue;
         };
         // A requested stop needs no alert.
-        if shared.stopping.get() {
+        if cx.is_stopping() {
             return;
         }
-        let status = shared.report();
+        let status = report();
         let pause =
             match watcher.observe(status.health, codes(&status), Instant::now(), notify.after) {
                 Decision::Unchanged => TICK,
@@ -142,14 +143,14 @@ fn codes(report: &Report) -> BTreeSet<String> {
 }
 
 /// Runs the command for each queued change, one at a time.
-async fn deliver(shared: Rc<Shared>, queue: Rc<Queue>) {
+async fn deliver(cx: Rc<Context>, queue: Rc<Queue>) {
     loop {
         let next = queue.waiting.borrow_mut().pop_front();
         let Some(change) = next else {
             queue.more.notified().await;
             continue;
         };
-        let config = shared.config();
+        let config = cx.config();
         let Some(notify) = &config.notify else {
             continue;
         };
@@ -173,7 +174,7 @@ async fn deliver(shared: Rc<Shared>, queue: Rc<Queue>) {
         let (resource, node) = (&config.resource, &change.status.node);
         let finding =
             failure.map(|why| faults::notify_failed(resource, node, &notify.command, &why));
-        shared.set_findings("notify", Vec::from_iter(finding));
+        cx.findings.set("notify", Vec::from_iter(finding));
     }
 }
 

@@ -12,18 +12,18 @@ use std::time::Duration;
 
 use replicator::meta::config::majority;
 use replicator::reservation::ReservationView;
-use replicator::types::{NodeId, Time};
+use replicator::types::Time;
 use replicator::view::{ConnectionState, Membership, Role, Suspended, View};
 use replicator::write_lease::WRITE_LEASE_LEVEL;
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::{Notify, watch};
 
-use super::commands::{ANSWER_TIMEOUT, deadline_in, stopping, time_until};
-use super::{Shared, runtime};
-use crate::admin::extension::Reply;
-use crate::admin::{AdminError, ExitCode, Request, RestartStatus};
+use crate::admin::{AdminError, ExitCode, RestartStatus};
 use crate::attached::{devices_without_holder, now_ms};
+use crate::channel::{Command, Snapshot, ToData};
 use crate::config::{Config, OnNoQuorum};
-use crate::handle::{Call, Grants};
+use crate::control::common::deadlines::{deadline_in, time_until};
+use crate::control::common::{ANSWER_TIMEOUT, Context, next_start, stopping};
+use crate::control::runtime;
 use crate::reactor::exec::FatalSignals;
 use crate::restart::{
     self, Handover, Process, RESERVATION_MS_MAX, Readiness, Restart, Restarted, Standby,
@@ -39,6 +39,7 @@ const POLL: Duration = Duration::from_millis(2);
 /// The state of the restart that started this program, and of the one that will end it.
 #[derive(Debug)]
 pub(super) struct Restarts {
+    cx: Rc<Context>,
     /// When this program started, on the clock of [`now_ms`].
     pub(super) started_ms: u64,
     /// The program to execute; `None` if the caller of the control thread cannot do that.
@@ -50,14 +51,15 @@ pub(super) struct Restarts {
     /// The new program, once nothing but a signal can stop the restart.
     prepared: RefCell<Option<(Standby, Readiness)>>,
     /// Signalled when the node is to drain for the restart.
-    pub(super) due: Notify,
+    due: Notify,
     /// The result of the restart that started this program; `None` until it is known.
     outcome: watch::Sender<Option<Result<Restarted, AdminError>>>,
 }
 
 impl Restarts {
-    pub(super) fn new(process: Option<&Process>) -> Self {
+    pub(super) fn new(cx: &Rc<Context>, process: Option<&Process>) -> Self {
         Self {
+            cx: Rc::clone(cx),
             started_ms: now_ms(),
             program: process.map(|process| process.program.clone()),
             is_busy: Cell::new(true),
@@ -68,88 +70,86 @@ impl Restarts {
         }
     }
 
+    /// Completes when the node is to drain for the restart.
+    pub(super) async fn due(&self) {
+        self.due.notified().await;
+    }
+
     /// Lets a prepared restart begin. Call this after its request has been answered.
     pub(super) fn begin_if_prepared(&self) {
         if self.prepared.borrow().is_some() {
             self.due.notify_one();
         }
     }
-}
 
-fn failed(text: impl Into<String>) -> AdminError {
-    AdminError::new(ExitCode::Failed, text)
-}
-
-/// Continues the restart that `RUN_DIR/restart` announces, if there is one.
-pub(super) fn resume(shared: &Rc<Shared>, process: Option<Process>) {
-    let restart = restart::unfinished(&shared.node().run_dir);
-    shared.restarts.announced.replace(restart.clone());
-    let shared = Rc::clone(shared);
-    runtime::spawn(async move {
-        while shared.volumes().is_none() {
-            tokio::time::sleep(POLL).await;
-        }
-        runtime::spawn(watch_reservation(Rc::clone(&shared)));
-        let failure = process.as_ref().and_then(|p| p.failure.as_deref());
-        let outcome = match &restart {
-            Some(restart) => shared.complete_restart(restart, failure).await,
-            None => Err(failed(
-                "repld has started as a Secondary, because its reservation ran out or the node was \
+    /// Continues the restart that `RUN_DIR/restart` announces, if there is one. `promote` makes this
+    /// node Primary within a time-out in milliseconds.
+    pub(super) fn resume(
+        self: Rc<Self>,
+        process: Option<Process>,
+        promote: impl AsyncFnOnce(u64) -> Result<(), AdminError> + 'static,
+    ) {
+        let restart = restart::unfinished(&self.cx.node().run_dir);
+        self.announced.replace(restart.clone());
+        runtime::spawn(async move {
+            while self.cx.volumes().is_none() {
+                tokio::time::sleep(POLL).await;
+            }
+            runtime::spawn(Rc::clone(&self).watch_reservation());
+            let failure = process.as_ref().and_then(|p| p.failure.as_deref());
+            let outcome = match &restart {
+                Some(restart) => self.complete(restart, failure, promote).await,
+                None => Err(failed(
+                    "repld has started as a Secondary, because its reservation ran out or the node was \
                  fenced; run replctl status --all",
-            )),
-        };
-        // An expired reservation is released too: the voters count it from their own start.
-        shared.end_restart();
-        match &outcome {
-            Ok(restarted) => tracing::info!("restarted after {} ms", restarted.pause_ms),
-            Err(error) if restart.is_some() => tracing::error!("{error}"),
-            Err(_) => {}
-        }
-        shared.restarts.outcome.send_replace(Some(outcome));
-        // The standby keeps the program's pages in memory until here.
-        drop(process);
-    });
-}
+                )),
+            };
+            // An expired reservation is released too: the voters count it from their own start.
+            self.end();
+            match &outcome {
+                Ok(restarted) => tracing::info!("restarted after {} ms", restarted.pause_ms),
+                Err(error) if restart.is_some() => tracing::error!("{error}"),
+                Err(_) => {}
+            }
+            self.outcome.send_replace(Some(outcome));
+            // The standby keeps the program's pages in memory until here.
+            drop(process);
+        });
+    }
 
-/// Removes the file when a fence has overridden the reservation.
-async fn watch_reservation(shared: Rc<Shared>) {
-    let mut changed = shared.changed.subscribe();
-    loop {
-        let is_reserved = (shared.restarts.announced.borrow().as_ref()).is_some_and(|r| r.reserved);
-        if is_reserved && shared.own_reservation().is_none() {
-            tracing::warn!("the reservation for the restart has ended");
-            shared.withdraw_announcement();
-        }
-        if changed.changed().await.is_err() {
-            return;
+    /// Removes the file when a fence has overridden the reservation.
+    async fn watch_reservation(self: Rc<Self>) {
+        let mut changed = self.cx.changes.subscribe();
+        loop {
+            if self.is_reserved() && self.own_reservation().is_none() {
+                tracing::warn!("the reservation for the restart has ended");
+                self.withdraw_announcement();
+            }
+            if changed.changed().await.is_err() {
+                return;
+            }
         }
     }
-}
 
-impl Shared {
     /// Prepares a restart. After a success, the caller must call [`Restarts::begin_if_prepared`].
-    pub(super) async fn prepare_restart(
-        &self,
-        reservation_ms: u32,
-        force: bool,
-    ) -> Result<Reply, AdminError> {
+    pub(super) async fn prepare(&self, reservation_ms: u32, force: bool) -> Result<(), AdminError> {
         if !(RESERVATION_MS_MIN..=RESERVATION_MS_MAX).contains(&reservation_ms) {
             let (least, most) = (RESERVATION_MS_MIN / 1000, RESERVATION_MS_MAX / 1000);
             let text = format!("a reservation lasts from {least} to {most} s");
             return Err(AdminError::new(ExitCode::Usage, text));
         }
-        self.await_first_snapshot().await;
-        if self.restarts.is_busy.replace(true) {
+        self.cx.await_first_snapshot().await;
+        if self.is_busy.replace(true) {
             return Err(failed("repld is starting or restarting; try again"));
         }
         match self.try_to_prepare(reservation_ms, force).await {
             Ok((standby, readiness)) => {
                 tracing::info!("restarting in place as version {}", readiness.version);
-                self.restarts.prepared.replace(Some((standby, readiness)));
-                Ok(Reply::Done {})
+                self.prepared.replace(Some((standby, readiness)));
+                Ok(())
             }
             Err(error) => {
-                self.end_restart();
+                self.end();
                 let text = format!("{}; repld was not restarted", error.message);
                 Err(AdminError::new(error.code, text))
             }
@@ -176,24 +176,22 @@ impl Shared {
         if self.check_restart(force)? != is_primary {
             return Err(failed("the role of this node has just changed; try again"));
         }
-        let (epoch, run_dir) = (self.data.snapshot().view.epoch, self.node().run_dir);
-        let (pid, lease_ms) = (std::process::id(), self.config().policy.lease_ms);
+        let (epoch, run_dir) = (self.cx.snapshot().view.epoch, self.cx.node().run_dir);
+        let (pid, lease_ms) = (std::process::id(), self.cx.config().policy.lease_ms);
         let restart = Restart::new(until_ms, is_primary, epoch.0, pid.cast_signed(), lease_ms);
         restart
             .write(&run_dir)
             .map_err(|error| failed(format!("cannot write to {}: {error}", run_dir.display())))?;
-        self.restarts.announced.replace(Some(restart));
+        self.announced.replace(Some(restart));
         Ok(successor)
     }
 
     /// Refuses a restart that would harm clients or could not end. Returns whether this node is
     /// Primary.
     fn check_restart(&self, force: bool) -> Result<bool, AdminError> {
-        let snapshot = self.data.snapshot();
+        let snapshot = self.cx.snapshot();
         let (view, is_primary) = (&snapshot.view, snapshot.view.role == Role::Primary);
-        if self.stopping.get() {
-            return Err(stopping());
-        }
+        self.cx.refuse_if_stopping()?;
         if let Some(silence) = &snapshot.trouble.silence {
             return Err(failed(format!("{silence}; check that device first")));
         }
@@ -211,10 +209,10 @@ impl Shared {
         if !is_primary && !force {
             self.check_primary_can_wait(view)?;
         }
-        let leases = self.data.meters.grants().leases;
         for (id, volume) in snapshot.volumes.iter().filter(|_| !force) {
             let slot = usize::from(id.0);
-            let owner = leases[slot].is_some_and(|l| l.is_connected && !l.is_provisional);
+            let owner =
+                snapshot.write_leases[slot].is_some_and(|l| l.is_connected && !l.is_provisional);
             if snapshot.nbd_clients[slot] > u32::from(owner) {
                 let text = format!(
                     "in use: an NBD client of {} cannot reconnect; detach it, or add --force to \
@@ -229,7 +227,7 @@ impl Shared {
 
     /// Refuses if the Primary needs this node for its majority, and would not just wait for it.
     fn check_primary_can_wait(&self, view: &View) -> Result<(), AdminError> {
-        let config = self.config();
+        let config = self.cx.config();
         let setting = if config.fence_peer.is_some() {
             "run the [fencing] handler"
         } else if config.policy.on_no_quorum == OnNoQuorum::IoError {
@@ -252,7 +250,7 @@ impl Shared {
         let Some(primary) = view.primary.filter(|_| is_needed) else {
             return Ok(());
         };
-        let (me, primary) = (self.node().name, self.name_of(primary));
+        let (me, primary) = (self.cx.node().name, self.cx.name_of(primary));
         let text = format!(
             "without {me}, {primary} has no majority, and may {setting}; run replctl drop {me} \
              there first and replctl return {me} afterwards, or add --force"
@@ -262,10 +260,10 @@ impl Shared {
 
     /// Refuses if a device has a write lease but no holder, as with nbdfuse.
     async fn check_devices(&self) -> Result<(), AdminError> {
-        if self.data.snapshot().nbd_clients.iter().all(|n| *n == 0) {
+        if self.cx.snapshot().nbd_clients.iter().all(|n| *n == 0) {
             return Ok(());
         }
-        let node = self.node();
+        let node = self.cx.node();
         let devices = runtime::unblocked(move || devices_without_holder(&node)).await;
         devices.iter().flatten().next().map_or(Ok(()), |device| {
             let text = format!(
@@ -278,17 +276,17 @@ impl Shared {
 
     /// Checks the config file, and starts the new program as the standby.
     async fn start_standby(&self) -> Result<(Standby, Readiness), AdminError> {
-        let program = self.restarts.program.clone();
+        let program = self.program.clone();
         let program = program.ok_or_else(|| failed("this program cannot restart in place"))?;
-        let (file, node) = (self.config().file.clone(), self.node());
+        let (file, node) = (self.cx.config().file.clone(), self.cx.node());
         // The file may have settings that only the new program knows. That program checks it too.
-        if let (Ok(config), Some(volumes)) = (Config::load(&file), self.volumes()) {
-            self.check_next_start(config, volumes).await?;
+        if let (Ok(config), Some(volumes)) = (Config::load(&file), self.cx.volumes()) {
+            next_start::check(&self.cx, config, volumes).await?;
         }
         let name = node.name.clone();
         let started = runtime::unblocked(move || Standby::start(&program, &file, &name)).await;
         let (standby, readiness) = started.ok_or_else(stopping)?.map_err(failed)?;
-        let level = self.data.snapshot().view.level;
+        let level = self.cx.snapshot().view.level;
         if readiness.feature_level < level {
             return Err(failed(format!(
                 "the installed repld {} does not support feature level {level}; install a later \
@@ -307,38 +305,27 @@ impl Shared {
 
     /// Gets a reservation, and returns its end.
     async fn reserve(&self, duration_ms: u32) -> Result<Time, AdminError> {
-        let timeout_ms = RESERVE_TIMEOUT_MS + u64::from(self.config().policy.lease_ms / 2);
-        let (deadline, (answer, answered)) = (deadline_in(timeout_ms), oneshot::channel());
-        self.calls.send(Call::Reserve {
+        let timeout_ms = RESERVE_TIMEOUT_MS + u64::from(self.cx.config().policy.lease_ms / 2);
+        let deadline = deadline_in(timeout_ms);
+        let command = Command::Reserve {
             duration_ms,
             deadline,
-            answer,
-        });
-        let timeout = time_until(deadline) + ANSWER_TIMEOUT;
-        self.await_answer(answered, timeout).await?;
+        };
+        self.cx
+            .run(command, time_until(deadline) + ANSWER_TIMEOUT)
+            .await?;
         let granted = self.own_reservation().and_then(|own| own.granted_until);
         granted.ok_or_else(|| failed("the reservation ended at once; run replctl status --all"))
     }
 
     fn own_reservation(&self) -> Option<ReservationView> {
-        self.reservation_of(self.me)
-    }
-
-    fn reservation_of(&self, node: usize) -> Option<ReservationView> {
-        let is_holder = |holder: NodeId| usize::from(holder.0) == node;
-        let reservation = self.data.meters.grants().reservation;
-        reservation.filter(|r| r.holder.is_some_and(is_holder) && !r.is_ending)
-    }
-
-    /// Whether this node has granted `node` a reservation that still holds.
-    pub(super) fn is_restarting(&self, node: usize) -> bool {
-        self.reservation_of(node).is_some()
+        self.cx.snapshot().reservation_of(self.cx.me)
     }
 
     /// Removes `RUN_DIR/restart`. Returns whether the file is gone.
     fn withdraw_announcement(&self) -> bool {
-        self.restarts.announced.take();
-        let run_dir = self.node().run_dir;
+        self.announced.take();
+        let run_dir = self.cx.node().run_dir;
         let removed = restart::remove(&run_dir).inspect_err(|error| {
             let run_dir = run_dir.display();
             tracing::error!("cannot remove the file `restart` in {run_dir}: {error}");
@@ -347,45 +334,49 @@ impl Shared {
     }
 
     /// Completes or cancels a restart.
-    pub(super) fn end_restart(&self) {
-        self.restarts.prepared.take();
-        self.restarts.is_busy.set(false);
+    pub(super) fn end(&self) {
+        self.prepared.take();
+        self.is_busy.set(false);
         // Readers rely on the reservation for as long as the file exists.
         if self.withdraw_announcement() {
-            self.calls.send(Call::EndReservation);
+            self.cx.data.send(ToData::EndReservation);
         }
     }
 
+    /// Whether the prepared restart leaves the watchdog armed. The service keeps running, so a new
+    /// program that hangs must still reset the host.
+    pub(super) fn keeps_watchdog(&self) -> bool {
+        let device = self.cx.config().watchdog.as_ref().map(|w| w.device.clone());
+        let prepared = self.prepared.borrow();
+        self.is_reserved()
+            && prepared
+                .as_ref()
+                .is_some_and(|(_, new)| new.watchdog == device)
+    }
+
+    fn is_reserved(&self) -> bool {
+        self.announced.borrow().as_ref().is_some_and(|r| r.reserved)
+    }
+
     /// Returns the last step of the prepared restart, after the data thread has ended.
-    pub(super) fn finish_for_restart(&self, signals: FatalSignals) -> Option<Handover> {
-        let (standby, readiness) = self.restarts.prepared.take()?;
-        // The service keeps running, so a new program that hangs must still reset the host.
-        let is_reserved = (self.restarts.announced.borrow().as_ref()).is_some_and(|r| r.reserved);
-        let device = self.config().watchdog.as_ref().map(|w| w.device.clone());
-        if is_reserved
-            && device == readiness.watchdog
-            && let Some(watchdog) = self.watchdog.take()
-        {
-            watchdog.leave_armed();
-        }
+    pub(super) fn finish(&self, signals: FatalSignals) -> Option<Handover> {
+        let (standby, _) = self.prepared.take()?;
         Some(Handover {
-            program: self.restarts.program.clone()?,
+            program: self.program.clone()?,
             standby,
             _signals: signals,
         })
     }
 
-    async fn complete_restart(
-        self: &Rc<Self>,
+    async fn complete(
+        &self,
         restart: &Restart,
         failure: Option<&str>,
+        promote: impl AsyncFnOnce(u64) -> Result<(), AdminError>,
     ) -> Result<Restarted, AdminError> {
         if restart.reserved {
-            let promote = Request::Promote {
-                timeout_ms: restart.until_ms.saturating_sub(now_ms()),
-                force: false,
-            };
-            self.answer(promote).await.map_err(|error| {
+            let timeout_ms = restart.until_ms.saturating_sub(now_ms());
+            promote(timeout_ms).await.map_err(|error| {
                 let text = format!("repld has restarted, but is not Primary again: {error}");
                 AdminError::new(error.code, text)
             })?;
@@ -402,23 +393,70 @@ impl Shared {
 
     /// Returns the result of the restart that started this program. Never returns in a program that
     /// is about to be replaced.
-    pub(super) async fn await_restart(&self) -> Result<Reply, AdminError> {
-        if self.stopping.get() || self.restarts.prepared.borrow().is_some() {
+    pub(super) async fn outcome(&self) -> Result<Restarted, AdminError> {
+        if self.cx.is_stopping() || self.prepared.borrow().is_some() {
             std::future::pending::<()>().await;
         }
-        let mut outcome = self.restarts.outcome.subscribe();
+        let mut outcome = self.outcome.subscribe();
         let known = outcome.wait_for(Option::is_some).await.ok();
         let outcome = known.and_then(|outcome| outcome.clone());
-        outcome.ok_or_else(stopping)?.map(Reply::Restarted)
+        outcome.ok_or_else(stopping)?
     }
 
     /// Returns the reservation for the status.
-    pub(super) fn restart_status(&self, grants: &Grants) -> Option<RestartStatus> {
-        let reservation = grants.reservation.filter(|r| !r.is_ending)?;
+    pub(super) fn status(&self, snapshot: &Snapshot) -> Option<RestartStatus> {
+        let reservation = snapshot.reservation.filter(|r| !r.is_ending)?;
         let left_ms = u64::try_from(time_until(reservation.until).as_millis()).ok();
         Some(RestartStatus {
-            node: self.name_of(reservation.holder?),
+            node: self.cx.name_of(reservation.holder?),
             left_ms: left_ms.filter(|ms| *ms > 0)?,
         })
+    }
+}
+
+fn failed(text: impl Into<String>) -> AdminError {
+    AdminError::new(ExitCode::Failed, text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::control::testing::Bench;
+
+    #[test]
+    fn only_force_restarts_under_a_client_that_cannot_reconnect_and_never_during_a_hold() {
+        let bench = Bench::new(1);
+        let restarts = Restarts::new(&bench.cx, None);
+        let check = |force| restarts.check_restart(force).map_err(|error| error.code);
+        bench.publish(|snapshot| {
+            (snapshot.view.role, snapshot.view.level) = (Role::Primary, WRITE_LEASE_LEVEL);
+            snapshot.nbd_clients[0] = 1;
+        });
+        assert_eq!(
+            (check(false), check(true)),
+            (Err(ExitCode::InUse), Ok(true))
+        );
+        bench.publish(|snapshot| snapshot.view.suspended = Suspended::User);
+        assert_eq!(check(true), Err(ExitCode::Failed));
+    }
+
+    #[test]
+    fn a_failed_preparation_releases_the_reservation_and_permits_another() {
+        let bench = Bench::new(1);
+        let restarts = Restarts::new(&bench.cx, None);
+        restarts.is_busy.set(false);
+        for _ in 0..2 {
+            let error = bench
+                .run(restarts.prepare(RESERVATION_MS_MIN, false))
+                .unwrap_err();
+            assert!(
+                error.message.starts_with("this program cannot restart"),
+                "{error}"
+            );
+            assert!(matches!(
+                bench.data.receiver.try_recv(),
+                Ok(ToData::EndReservation)
+            ));
+        }
     }
 }

@@ -23,7 +23,7 @@ use tokio::sync::oneshot;
 use tokio_uring::net::UnixStream as UringStream;
 
 use super::packets::packet_bytes;
-use crate::handle::Stream;
+use crate::channel::Stream;
 use crate::tls::identity::Presented;
 use crate::tls::records::RECORD_BYTES_MAX;
 use crate::tls::{Channel, Encryption, Handshake, RecordError};

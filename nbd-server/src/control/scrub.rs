@@ -6,6 +6,7 @@
 
 mod damage;
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
@@ -20,10 +21,13 @@ use replicator::view::View;
 use replicator::wire::frame::Verified;
 use serde::{Deserialize, Serialize};
 
-use super::Shared;
-use crate::admin::{VerifyCounts, VerifyFinding, VerifyResult, VerifyRun, VerifyStatus, timestamp};
+use crate::admin::{
+    Finding, Status, VerifyCounts, VerifyFinding, VerifyResult, VerifyRun, VerifyStatus, timestamp,
+};
 use crate::atomic_file;
+use crate::channel::Snapshot;
 use crate::config::{Config, NodeRole};
+use crate::control::common::{Context, percent};
 
 /// How often to check whether a verification is due.
 const TICK: Duration = Duration::from_secs(1);
@@ -56,7 +60,7 @@ struct Saved {
 
 /// The verification schedule and the last result.
 #[derive(Debug)]
-pub(super) struct Dates {
+struct Dates {
     file: PathBuf,
     every: Option<Duration>,
     saved: Saved,
@@ -100,7 +104,7 @@ fn date(seconds: u64) -> String {
 
 impl Dates {
     /// Loads a node's saved dates. Without any, the first interval starts now.
-    pub(super) fn load(config: &Config, me: usize) -> Self {
+    fn load(config: &Config, me: usize) -> Self {
         let node = &config.nodes[me];
         let file = node.verify_file();
         let every = config.scrub.every.filter(|_| node.role == NodeRole::Data);
@@ -138,7 +142,7 @@ impl Dates {
     }
 
     /// Applies the interval of a reloaded config.
-    pub(super) fn adjust(&mut self, config: &Config, me: usize) {
+    fn adjust(&mut self, config: &Config, me: usize) {
         let node = &config.nodes[me];
         self.every = config.scrub.every.filter(|_| node.role == NodeRole::Data);
     }
@@ -237,7 +241,7 @@ impl Dates {
 
     /// Starts a new interval if a verification is due. Called when an operator stops a
     /// verification.
-    pub(super) fn skip(&mut self) {
+    fn skip(&mut self) {
         if self.next().is_some_and(|at| now() >= at) {
             self.saved.counts_from = now();
             self.save();
@@ -245,13 +249,13 @@ impl Dates {
     }
 
     /// Returns when the last clean verification ended, in Unix seconds.
-    pub(super) fn clean_at(&self) -> Option<u64> {
+    fn clean_at(&self) -> Option<u64> {
         self.saved.clean_at
     }
 
     /// When the next clean verification is overdue, in seconds: after two intervals, and after two
     /// weeks at the earliest.
-    pub(super) fn overdue_at(&self) -> u64 {
+    fn overdue_at(&self) -> u64 {
         let grace = self
             .every
             .unwrap_or_default()
@@ -266,12 +270,7 @@ impl Dates {
     }
 
     /// Returns the `verify` part of the status.
-    pub(super) fn status(
-        &mut self,
-        config: &Config,
-        volumes: &Volumes,
-        view: &View,
-    ) -> VerifyStatus {
+    fn status(&mut self, config: &Config, volumes: &Volumes, view: &View) -> VerifyStatus {
         self.record_result(config, volumes, view);
         let by = view
             .verify
@@ -281,9 +280,10 @@ impl Dates {
             by: node.name.clone(),
             counts: view.verify.running.as_ref().map(counts),
             left_bytes: view.verify.running.map(|_| view.verify.left_bytes),
-            percent: view.verify.running.map(|v| {
-                super::status::percent(view.verify.left_bytes, v.bytes + view.verify.left_bytes)
-            }),
+            percent: view
+                .verify
+                .running
+                .map(|v| percent(view.verify.left_bytes, v.bytes + view.verify.left_bytes)),
         });
         VerifyStatus {
             running,
@@ -305,41 +305,93 @@ fn counts(verified: &Verified) -> VerifyCounts {
     }
 }
 
-/// Starts verifications when they are due, and records their results.
-pub(super) async fn run(shared: Rc<Shared>) {
-    if shared.node().role != NodeRole::Data {
-        return;
+/// The verifications of this node.
+#[derive(Debug)]
+pub(super) struct Scrub {
+    cx: Rc<Context>,
+    dates: RefCell<Dates>,
+}
+
+impl Scrub {
+    pub(super) fn load(cx: &Rc<Context>) -> Self {
+        Self {
+            cx: Rc::clone(cx),
+            dates: RefCell::new(Dates::load(&cx.config(), cx.me)),
+        }
     }
-    let mut changed = shared.changed.subscribe();
-    let mut not_before = Instant::now();
-    loop {
-        changed.mark_unchanged();
-        let snapshot = shared.data.snapshot();
-        let view = &snapshot.view;
-        let next = {
-            let mut status = shared.status.borrow_mut();
-            status.sample_resyncs(&snapshot);
-            status
-                .dates
-                .record_result(&shared.config(), &snapshot.volumes, view);
-            status.dates.next()
-        };
-        let is_due = next.is_some_and(|at| now() >= at) && Instant::now() >= not_before;
-        if is_due && view.serving && view.verify.by.is_none() && !shared.stopping.get() {
-            not_before = Instant::now() + RETRY;
-            let command = AdminCommand::Verify {
-                repair: true,
-                bytes_per_second: shared.config().scrub.bytes_per_second,
+
+    /// Starts verifications when they are due, and records their results.
+    pub(super) async fn run(self: Rc<Self>) {
+        if self.cx.node().role != NodeRole::Data {
+            return;
+        }
+        let mut changed = self.cx.changes.subscribe();
+        let mut not_before = Instant::now();
+        loop {
+            changed.mark_unchanged();
+            let snapshot = self.cx.snapshot();
+            let view = &snapshot.view;
+            let next = {
+                let mut dates = self.dates.borrow_mut();
+                dates.record_result(&self.cx.config(), &snapshot.volumes, view);
+                dates.next()
             };
-            match shared.execute(command).await {
-                Ok(()) => tracing::info!("started a scheduled verification"),
-                Err(error) => tracing::warn!("cannot start a scheduled verification: {error}"),
+            let is_due = next.is_some_and(|at| now() >= at) && Instant::now() >= not_before;
+            if is_due && view.serving && view.verify.by.is_none() && !self.cx.is_stopping() {
+                not_before = Instant::now() + RETRY;
+                let command = AdminCommand::Verify {
+                    repair: true,
+                    bytes_per_second: self.cx.config().scrub.bytes_per_second,
+                };
+                match self.cx.execute(command).await {
+                    Ok(()) => tracing::info!("started a scheduled verification"),
+                    Err(error) => tracing::warn!("cannot start a scheduled verification: {error}"),
+                }
+            }
+            tokio::select! {
+                _ = changed.changed() => {}
+                () = tokio::time::sleep(TICK) => {}
             }
         }
-        tokio::select! {
-            _ = changed.changed() => {}
-            () = tokio::time::sleep(TICK) => {}
+    }
+
+    /// Applies the interval of a reloaded config.
+    pub(super) fn follow_config(&self) {
+        self.dates
+            .borrow_mut()
+            .adjust(&self.cx.config(), self.cx.me);
+    }
+
+    /// Prepares for an operator's stop of a verification. One that is due starts as soon as no
+    /// other runs, so the date has to move first.
+    pub(super) fn skip_running(&self) {
+        if self.cx.snapshot().view.verify.running.is_some() {
+            self.dates.borrow_mut().skip();
         }
+    }
+
+    /// Returns the `verify` part of the status.
+    pub(super) fn status(&self, snapshot: &Snapshot) -> VerifyStatus {
+        self.dates
+            .borrow_mut()
+            .status(&self.cx.config(), &snapshot.volumes, &snapshot.view)
+    }
+
+    /// Returns the findings about damaged and lost blocks.
+    pub(super) fn findings(&self, status: &Status, snapshot: &Snapshot) -> Vec<Finding> {
+        let mut dates = self.dates.borrow_mut();
+        dates.damage(
+            status,
+            &self.cx.config(),
+            &snapshot.view,
+            &snapshot.diagnosis,
+        )
+    }
+
+    /// Returns when the last clean verification ended, and when the next is overdue, in Unix seconds.
+    pub(super) fn clean_and_overdue_at(&self) -> (Option<u64>, u64) {
+        let dates = self.dates.borrow();
+        (dates.clean_at(), dates.overdue_at())
     }
 }
 

@@ -5,6 +5,7 @@
 //! programs on the host, which may hang on the device or keep an IP address that the next Primary
 //! needs.
 
+use std::cell::RefCell;
 use std::fs::{File, OpenOptions};
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
@@ -14,9 +15,10 @@ use std::time::{Duration, Instant};
 use replicator::types::Time;
 use replicator::view::Role;
 
-use super::{Shared, boottime};
+use crate::channel::Snapshot;
 use crate::config;
-use crate::handle::Snapshot;
+use crate::control::common::Context;
+use crate::reactor::engine::now as boottime;
 
 /// How often to check the lease.
 const TICK: Duration = Duration::from_millis(100);
@@ -102,43 +104,100 @@ fn is_hung(snapshot: &Snapshot, now: Time) -> bool {
     snapshot.at.0 != 0 && Duration::from_nanos(nanos) >= HANGS_AFTER
 }
 
-/// Watches the lease and the data thread, and applies the configured self-fencing.
-pub(super) async fn run(shared: Rc<Shared>) {
-    let mut changed = shared.changed.subscribe();
-    let (mut over_since, mut unhealthy_since) = (None, None);
-    let mut dropped_at = Time(0);
-    loop {
-        let after_ms = shared.config().policy.disconnect_clients_after_ms;
-        let after = (after_ms > 0).then(|| Duration::from_millis(after_ms.into()));
-        if after.is_none() && shared.watchdog.borrow().is_none() {
-            // Self-fencing is off, but a reload can enable it.
-            shared.refuses_clients.set(false);
-            let _ = changed.changed().await;
-            continue;
+/// What self-fencing demands for the NBD clients.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Order {
+    /// Whether new clients are refused.
+    Refuse(bool),
+    /// The attached clients are disconnected.
+    Disconnect,
+}
+
+/// The state of self-fencing.
+#[derive(Debug)]
+pub(super) struct SelfFence {
+    cx: Rc<Context>,
+    watchdog: RefCell<Option<Watchdog>>,
+}
+
+impl SelfFence {
+    pub(super) fn new(cx: &Rc<Context>, watchdog: Option<Watchdog>) -> Self {
+        Self {
+            cx: Rc::clone(cx),
+            watchdog: RefCell::new(watchdog),
         }
-        let (snapshot, now) = (shared.data.snapshot(), boottime());
-        let over = has_lease_expired(&snapshot, now);
-        let since =
-            |since: Option<Instant>, is: bool| is.then(|| since.unwrap_or_else(Instant::now));
-        over_since = since(over_since, over);
-        unhealthy_since = since(unhealthy_since, over || is_hung(&snapshot, now));
-        if let Some(watchdog) = &mut *shared.watchdog.borrow_mut() {
-            watchdog.feed_if_due(unhealthy_since.map(|since| since.elapsed()));
+    }
+
+    /// Gives up the watchdog, when the daemon ends.
+    pub(super) fn take_watchdog(&self) -> Option<Watchdog> {
+        self.watchdog.take()
+    }
+
+    /// Watches the lease and the data thread, and applies the configured self-fencing.
+    pub(super) async fn run(self: Rc<Self>, order: impl Fn(Order)) {
+        let mut changed = self.cx.changes.subscribe();
+        let (mut over_since, mut unhealthy_since) = (None, None);
+        let (mut dropped_at, mut is_refusing) = (Time(0), false);
+        loop {
+            let after_ms = self.cx.config().policy.disconnect_clients_after_ms;
+            let after = (after_ms > 0).then(|| Duration::from_millis(after_ms.into()));
+            if after.is_none() && self.watchdog.borrow().is_none() {
+                // Self-fencing is off, but a reload can enable it.
+                is_refusing = false;
+                order(Order::Refuse(false));
+                let _ = changed.changed().await;
+                continue;
+            }
+            let (snapshot, now) = (self.cx.snapshot(), boottime());
+            let over = has_lease_expired(&snapshot, now);
+            let since =
+                |since: Option<Instant>, is: bool| is.then(|| since.unwrap_or_else(Instant::now));
+            over_since = since(over_since, over);
+            unhealthy_since = since(unhealthy_since, over || is_hung(&snapshot, now));
+            if let Some(watchdog) = &mut *self.watchdog.borrow_mut() {
+                watchdog.feed_if_due(unhealthy_since.map(|since| since.elapsed()));
+            }
+            let late =
+                over_since.filter(|since| after.is_some_and(|after| since.elapsed() >= after));
+            order(Order::Refuse(late.is_some()));
+            if !std::mem::replace(&mut is_refusing, late.is_some()) && is_refusing {
+                tracing::warn!(
+                    "no majority for {after_ms} ms: clients are disconnected, and refused until the quorum returns"
+                );
+            }
+            let clients: u32 = snapshot.nbd_clients.iter().sum();
+            // Send at most one command for each snapshot, so that they do not pile up if the data
+            // thread hangs.
+            if late.is_some() && clients > 0 && snapshot.at > dropped_at {
+                dropped_at = now;
+                order(Order::Disconnect);
+            }
+            tokio::time::sleep(TICK).await;
         }
-        let late = over_since.filter(|since| after.is_some_and(|after| since.elapsed() >= after));
-        if late.is_some() != shared.refuses_clients.replace(late.is_some()) && late.is_some() {
-            tracing::warn!(
-                "no majority for {after_ms} ms: clients are disconnected, and refused until the quorum returns"
-            );
-        }
-        let clients: u32 = snapshot.nbd_clients.iter().sum();
-        // Send at most one command for each snapshot, so that they do not pile up if the data
-        // thread hangs.
-        if late.is_some() && clients > 0 && snapshot.at > dropped_at {
-            dropped_at = now;
-            shared.self_fence_claims();
-            drop(shared.commands.drop_clients());
-        }
-        tokio::time::sleep(TICK).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::control::testing::Bench;
+
+    #[test]
+    fn clients_are_refused_and_disconnected_only_while_the_lease_is_over() {
+        let bench = Bench::new(2);
+        let mut config = crate::config::Config::clone(&bench.cx.config());
+        config.policy.disconnect_clients_after_ms = 1;
+        bench.cx.set_config(config.into());
+        bench
+            .publish(|snapshot| (snapshot.view.role, snapshot.nbd_clients[0]) = (Role::Primary, 1));
+        let (sender, mut orders) = tokio::sync::mpsc::unbounded_channel();
+        let fence = Rc::new(SelfFence::new(&bench.cx, None));
+        bench.run(async {
+            crate::control::runtime::spawn(fence.run(move |order| sender.send(order).unwrap()));
+            while orders.recv().await != Some(Order::Refuse(true)) {}
+            assert_eq!(orders.recv().await, Some(Order::Disconnect));
+            bench.publish(|snapshot| snapshot.view.lease_until = Time(u64::MAX));
+            while orders.recv().await != Some(Order::Refuse(false)) {}
+        });
     }
 }

@@ -5,11 +5,10 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use super::Shared;
-use super::findings;
 use crate::admin::service::{Move, ServiceReport, ServiceRequest, ServiceView};
-use crate::admin::{AdminError, Connection, ExitCode, Response, Role, Severity, faults};
+use crate::admin::{AdminError, Connection, ExitCode, Role, Severity, Status, faults};
 use crate::config::NodeRole;
+use crate::control::common::{Context, Probes};
 use crate::pacemaker;
 
 /// The source of the finding about a missing `replctl auto-failover`.
@@ -27,14 +26,16 @@ const RESERVATION: Duration = Duration::from_secs(10);
 /// How long a move lasts beyond the time that the service may take to stop.
 const MOVE_MARGIN: Duration = Duration::from_secs(120);
 
-/// The latest report and the latest move. The periodic check reads them from the worker thread.
-#[derive(Debug, Default, Clone)]
-pub(super) struct Relay(Arc<Mutex<State>>);
+/// The service's state on this node.
+#[derive(Debug)]
+pub(super) struct Service {
+    cx: Rc<Context>,
+    /// The periodic check reads the state from the worker thread.
+    state: Arc<Mutex<State>>,
+}
 
-impl Relay {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[derive(Debug, Default)]
@@ -97,66 +98,106 @@ impl State {
     }
 }
 
-/// The connection on which `replctl auto-failover` reports. Its end withdraws the report at once,
-/// so that `can-stop` on another host does not count on this node for a few seconds more.
-pub(super) struct Reporter<'a>(pub(super) &'a Shared);
+impl Service {
+    pub(super) fn new(cx: &Rc<Context>) -> Self {
+        Self {
+            cx: Rc::clone(cx),
+            state: Arc::default(),
+        }
+    }
 
-impl Drop for Reporter<'_> {
-    fn drop(&mut self) {
-        let shared = self.0;
-        if let Some((expires, _)) = &mut shared.service.lock().report {
+    /// Starts the periodic check that `replctl auto-failover` runs where it is configured.
+    pub(super) fn watch(&self, probes: &Probes) {
+        let shared = Arc::clone(&self.state);
+        let mut absent_since = None;
+        probes.start(SOURCE, CHECK_PERIOD, move |subject| {
+            let now = Instant::now();
+            let (runs, has_run) = {
+                let mut state = lock(&shared);
+                (state.view(now).report.is_some(), state.report.is_some())
+            };
+            let expected = subject.config.failover.is_some()
+                && subject.node.role == NodeRole::Data
+                && subject.status.epoch > 0
+                && (has_run || !pacemaker::manages(&subject.node));
+            if runs || !expected {
+                absent_since = None;
+                return Vec::new();
+            }
+            let absent_for = now - *absent_since.get_or_insert(now);
+            let (severity, node) = (severity(has_run, absent_for), &subject.node);
+            let is_primary = subject.status.role == Role::Primary;
+            vec![faults::no_auto_failover(
+                severity,
+                &node.resource,
+                &node.name,
+                is_primary,
+            )]
+        });
+    }
+
+    /// Withdraws the report when its connection has ended, so that `can-stop` on another host does
+    /// not count on this node for a few seconds more.
+    pub(super) fn withdraw_report(&self) {
+        if let Some((expires, _)) = &mut lock(&self.state).report {
             *expires = Instant::now();
         }
-        let (config, node) = (shared.config(), shared.node());
-        let view = shared.data.snapshot().view;
-        if config.failover.is_some() && view.epoch.0 > 0 && !shared.stopping.get() {
+        let (config, node) = (self.cx.config(), self.cx.node());
+        let view = self.cx.snapshot().view;
+        if config.failover.is_some() && view.epoch.0 > 0 && !self.cx.is_stopping() {
             let is_primary = view.role == Role::Primary;
             let finding =
                 faults::no_auto_failover(Severity::Notice, &node.resource, &node.name, is_primary);
-            shared.set_findings(SOURCE, vec![finding]);
+            self.cx.findings.set(SOURCE, vec![finding]);
         }
     }
-}
 
-impl Shared {
-    /// Carries out a request whose origin has been checked.
-    pub(super) fn answer_service(&self, request: ServiceRequest) -> Result<Response, AdminError> {
+    /// Carries out a request whose origin has been checked. `status` returns the node's status.
+    pub(super) fn answer(
+        &self,
+        request: ServiceRequest,
+        status: impl FnOnce() -> Status,
+    ) -> Result<ServiceView, AdminError> {
         let now = Instant::now();
         let refused = |why| AdminError::new(ExitCode::Failed, why);
         match request {
             ServiceRequest::Show => {}
             ServiceRequest::Report(report) => {
-                let finding = |how| faults::service_failed(&self.config(), &self.node().name, how);
+                let finding =
+                    |how| faults::service_failed(&self.cx.config(), &self.cx.node().name, how);
                 let failed = report.failure.as_deref().map(finding);
-                self.service.lock().report = Some((now + REPORT_LIFETIME, report));
-                self.set_findings(SOURCE, Vec::new());
+                lock(&self.state).report = Some((now + REPORT_LIFETIME, report));
+                self.cx.findings.set(SOURCE, Vec::new());
                 let lifetime_ms = u64::try_from(REPORT_LIFETIME.as_millis()).ok();
                 let source = "auto-failover".to_owned();
-                self.set_findings_of_program(source, failed.as_slice(), lifetime_ms)?;
+                self.cx
+                    .findings
+                    .set_of_program(source, failed.as_slice(), lifetime_ms)?;
             }
             ServiceRequest::Prepare(what) => {
                 let lifetime = self.move_lifetime(&what).map_err(refused)?;
-                let prepared = self.service.lock().prepare(what, lifetime, now);
+                let prepared = lock(&self.state).prepare(what, lifetime, now);
                 prepared.map_err(refused)?;
             }
             ServiceRequest::Begin(what) => {
-                let begun = self.check_begin(&what);
-                let begun = begun.and_then(|()| self.service.lock().begin(&what));
+                let begun = Self::check_begin(&what, &status());
+                let begun = begun.and_then(|()| lock(&self.state).begin(&what));
                 begun.map_err(refused)?;
                 tracing::info!("the service moves to {}", what.to);
-                let done = Ok(Response::Done { notice: None });
-                self.record_command(format!("move {}", what.to), &done);
+                self.cx
+                    .history
+                    .record_command(format!("move {}", what.to), &Ok(()));
             }
-            ServiceRequest::Cancel(what) => self.service.lock().cancel(&what),
+            ServiceRequest::Cancel(what) => lock(&self.state).cancel(&what),
         }
-        Ok(Response::Service(self.service.lock().view(now)))
+        Ok(lock(&self.state).view(now))
     }
 
     /// How long a move stays planned, if this node's config allows it.
     fn move_lifetime(&self, what: &Move) -> Result<Duration, String> {
-        let config = self.config();
-        let (me, to) = (&config.nodes[self.me].name, &what.to);
-        if !self.is_data_node(to) {
+        let config = self.cx.config();
+        let (me, to) = (&config.nodes[self.cx.me].name, &what.to);
+        if !self.cx.is_data_node(to) {
             return Err(format!(
                 "the config of {me} has no data node {to:?}; use the same file on all hosts"
             ));
@@ -167,8 +208,8 @@ impl Shared {
 
     /// The last check before the service stops. The state may have changed since `replctl move`
     /// checked it.
-    fn check_begin(&self, what: &Move) -> Result<(), String> {
-        let (status, to) = (self.status(), &what.to);
+    fn check_begin(what: &Move, status: &Status) -> Result<(), String> {
+        let to = &what.to;
         if status.role != Role::Primary || status.epoch != what.epoch {
             return Err("the Primary has just changed; try again".to_owned());
         }
@@ -181,51 +222,14 @@ impl Shared {
         Ok(())
     }
 
-    /// Whether the config has a node with this name that is no witness.
-    pub(super) fn is_data_node(&self, name: &str) -> bool {
-        let config = self.config();
-        let mut nodes = config.nodes.iter();
-        nodes.any(|node| node.name == name && node.role == NodeRole::Data)
-    }
-
     /// A notice for `demote`, whose effect does not last while `replctl auto-failover` runs.
     pub(super) fn demotion_notice(&self) -> Option<String> {
-        let runs = self.service.lock().view(Instant::now()).report.is_some();
+        let runs = lock(&self.state).view(Instant::now()).report.is_some();
         runs.then(|| {
             "auto-failover promotes a node of its own choice; to choose one, run replctl move NODE"
                 .to_owned()
         })
     }
-}
-
-/// Starts the periodic check that `replctl auto-failover` runs where it is configured.
-pub(super) fn watch(shared: &Rc<Shared>) {
-    let relay = shared.service.clone();
-    let mut absent_since = None;
-    findings::probe(shared, SOURCE, CHECK_PERIOD, move |subject| {
-        let now = Instant::now();
-        let (runs, has_run) = {
-            let mut state = relay.lock();
-            (state.view(now).report.is_some(), state.report.is_some())
-        };
-        let expected = subject.config.failover.is_some()
-            && subject.node.role == NodeRole::Data
-            && subject.status.epoch > 0
-            && (has_run || !pacemaker::manages(&subject.node));
-        if runs || !expected {
-            absent_since = None;
-            return Vec::new();
-        }
-        let absent_for = now - *absent_since.get_or_insert(now);
-        let (severity, node) = (severity(has_run, absent_for), &subject.node);
-        let is_primary = subject.status.role == Role::Primary;
-        vec![faults::no_auto_failover(
-            severity,
-            &node.resource,
-            &node.name,
-            is_primary,
-        )]
-    });
 }
 
 fn severity(has_run: bool, absent_for: Duration) -> Severity {
@@ -246,6 +250,17 @@ mod tests {
     use super::*;
 
     const LIFETIME: Duration = Duration::from_secs(100);
+
+    #[test]
+    fn a_report_ends_with_its_connection_and_a_move_needs_a_data_node() {
+        let service = Service::new(&crate::control::testing::Bench::new(2).cx);
+        let answer = |request| service.answer(request, crate::admin::tests::example);
+        answer(ServiceRequest::Report(ServiceReport::default())).unwrap();
+        service.withdraw_report();
+        assert_eq!(answer(ServiceRequest::Show).unwrap().report, None);
+        assert!(answer(ServiceRequest::Prepare(Move::new("x", 1))).is_err());
+        assert!(answer(ServiceRequest::Prepare(Move::new("b", 1))).is_ok());
+    }
 
     #[test]
     fn one_move_excludes_another_until_it_is_abandoned_or_its_epoch_ends() {

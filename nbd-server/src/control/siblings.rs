@@ -3,17 +3,19 @@
 //! Secondaries exchange no data, so one cannot tell whether another is up to date. It therefore
 //! watches the Primary's status, as `replctl status --all` does. The result is only displayed.
 
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
 
-use super::Shared;
 use crate::admin::client::{Client, ClientError};
+use crate::admin::protocol::{Request, Response};
 use crate::admin::remote::OLDER_PAUSE;
-use crate::admin::{Connection, PeerStatus, Replication, Request, Response, Role, Status};
+use crate::admin::{Connection, PeerStatus, Replication, Report, Role, Status};
 use crate::config::Config;
+use crate::control::common::Context;
 
 /// The Primary sends its status every second. After this long the last one is discarded.
 const SILENCE: Duration = Duration::from_secs(3);
@@ -21,61 +23,85 @@ const SILENCE: Duration = Duration::from_secs(3);
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// Keeps `Shared::primary_status` current while this node follows a Primary.
-pub(super) async fn run(shared: Rc<Shared>) {
-    let mut changed = shared.changed.subscribe();
-    let mut pause = PAUSE_MIN;
-    loop {
-        changed.mark_unchanged();
-        let Some(primary) = primary_to_watch(&shared) else {
-            pause = PAUSE_MIN;
-            let _ = changed.changed().await;
-            continue;
-        };
-        let (sender, mut statuses) = mpsc::channel(1);
-        let (config, me) = (shared.config(), shared.me);
-        let work = move || {
-            if let Err(error) = watch(&config, me, primary, &sender) {
-                let _ = sender.blocking_send(Err(error));
-            }
-        };
-        // Without a thread the channel is closed, and this is tried again.
-        let _ = std::thread::Builder::new()
-            .name("siblings".into())
-            .spawn(work);
-        // The first status follows the handshake, which takes five round trips from a far witness.
-        let mut patience = SILENCE + 5 * shared.config().policy.round_trip_max();
-        while let Ok(Some(answer)) = tokio::time::timeout(patience, statuses.recv()).await {
-            patience = SILENCE;
-            match answer {
-                Ok(status) if primary_to_watch(&shared) == Some(primary) => {
-                    pause = PAUSE_MIN;
-                    shared.primary_status.replace(Some(status));
-                    continue;
-                }
-                Err(ClientError::Older { .. }) => pause = OLDER_PAUSE,
-                _ => {}
-            }
-            break;
+/// Watches the Primary.
+#[derive(Debug)]
+pub(super) struct Siblings {
+    cx: Rc<Context>,
+    /// The last status of the Primary that this node follows.
+    primary_status: RefCell<Option<Box<Report>>>,
+}
+
+impl Siblings {
+    pub(super) fn new(cx: &Rc<Context>) -> Self {
+        Self {
+            cx: Rc::clone(cx),
+            primary_status: RefCell::default(),
         }
-        drop(statuses);
-        shared.primary_status.replace(None);
-        let other_primary = changed.wait_for(|_| primary_to_watch(&shared) != Some(primary));
-        let _ = tokio::time::timeout(pause, other_primary).await;
-        pause = PAUSE_MAX.min(2 * pause);
+    }
+
+    /// Adds what the Primary knows of the other nodes to this node's status.
+    pub(super) fn complete(&self, own: &mut Status) {
+        if let Some(primary) = &*self.primary_status.borrow() {
+            complete(own, primary);
+        }
+    }
+
+    /// Keeps the Primary's status current while this node follows a Primary.
+    pub(super) async fn run(self: Rc<Self>) {
+        let mut changed = self.cx.changes.subscribe();
+        let mut pause = PAUSE_MIN;
+        loop {
+            changed.mark_unchanged();
+            let Some(primary) = primary_to_watch(&self.cx) else {
+                pause = PAUSE_MIN;
+                let _ = changed.changed().await;
+                continue;
+            };
+            let (sender, mut statuses) = mpsc::channel(1);
+            let (config, me) = (self.cx.config(), self.cx.me);
+            let work = move || {
+                if let Err(error) = watch(&config, me, primary, &sender) {
+                    let _ = sender.blocking_send(Err(error));
+                }
+            };
+            // Without a thread the channel is closed, and this is tried again.
+            let _ = std::thread::Builder::new()
+                .name("siblings".into())
+                .spawn(work);
+            // The first status follows the handshake, which takes five round trips from a far witness.
+            let mut patience = SILENCE + 5 * self.cx.config().policy.round_trip_max();
+            while let Ok(Some(answer)) = tokio::time::timeout(patience, statuses.recv()).await {
+                patience = SILENCE;
+                match answer {
+                    Ok(status) if primary_to_watch(&self.cx) == Some(primary) => {
+                        pause = PAUSE_MIN;
+                        self.primary_status.replace(Some(status));
+                        continue;
+                    }
+                    Err(ClientError::Older { .. }) => pause = OLDER_PAUSE,
+                    _ => {}
+                }
+                break;
+            }
+            drop(statuses);
+            self.primary_status.replace(None);
+            let other_primary = changed.wait_for(|_| primary_to_watch(&self.cx) != Some(primary));
+            let _ = tokio::time::timeout(pause, other_primary).await;
+            pause = PAUSE_MAX.min(2 * pause);
+        }
     }
 }
 
 /// The index of the Primary, if this node follows one and is connected to another Secondary.
-fn primary_to_watch(shared: &Shared) -> Option<usize> {
-    let view = shared.data.snapshot().view;
+fn primary_to_watch(cx: &Context) -> Option<usize> {
+    let view = cx.snapshot().view;
     let connected = |role| {
         let mut peers = view.peers.iter();
         peers.find(|peer| peer.role == role && peer.connection == Connection::Connected)
     };
     let has_sibling = connected(Role::Secondary).or(connected(Role::Witness));
     let primary = has_sibling.and(connected(Role::Primary))?;
-    (!shared.stopping.get()).then_some(usize::from(primary.node.0))
+    (!cx.is_stopping()).then_some(usize::from(primary.node.0))
 }
 
 /// Forwards the Primary's statuses until the receiver is dropped. This blocks.
@@ -83,11 +109,11 @@ fn watch(
     config: &Arc<Config>,
     me: usize,
     primary: usize,
-    statuses: &mpsc::Sender<Result<Box<Status>, ClientError>>,
+    statuses: &mpsc::Sender<Result<Box<Report>, ClientError>>,
 ) -> Result<(), ClientError> {
     let mut client = Client::connect_remote(config, &config.nodes[me], &config.nodes[primary])?;
-    client.send(&Request::Watch)?;
-    while let Response::Status(status) = client.next(Some(SILENCE))? {
+    client.submit(&Request::Watch)?;
+    while let Response::Status(status) = client.receive(Some(SILENCE))? {
         if statuses.blocking_send(Ok(status)).is_err() {
             break;
         }
@@ -96,7 +122,7 @@ fn watch(
 }
 
 /// Fills in the state of the other nodes that both this node and its Primary are connected to.
-pub(super) fn complete(own: &mut Status, primary: &Status) {
+fn complete(own: &mut Status, primary: &Status) {
     let is_current = primary.role == Role::Primary && primary.epoch == own.epoch;
     if !is_current || own.primary.as_ref() != Some(&primary.node) {
         return;

@@ -1,23 +1,33 @@
-//! Creates the Unix sockets again after something has deleted them or their directory.
+//! Accepts connections on all listening sockets, moves them after a reload, and creates the Unix
+//! sockets again after something has deleted them or their directory.
 //!
 //! Connected clients do not notice a deleted socket file, but nobody can connect any more, and a
 //! cluster manager cannot demote the node. If `run_dir` cannot be created again, as in the sandbox
 //! of the systemd unit, the sockets move below `data_dir`. `replctl` finds them there through
 //! [`Node::run_link`].
 
+use std::cell::RefCell;
+use std::io;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
-use std::path::Path;
+use std::os::unix::net::UnixListener;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::listen::{self, ListenError, NewListeners};
-use super::runtime::{self, Task, UnixListener};
-use super::{Shared, admin, clients};
+use tokio::sync::mpsc;
+
 use crate::admin::faults;
+use crate::channel::Stream;
 use crate::config::{MetricsListen, Node};
+use crate::control::common::Context;
+use crate::control::listen::{self, ListenError, Listener, Listeners};
+use crate::control::runtime::{self, Task};
 
 /// How often the files are checked. `replctl` waits several periods for a missing socket.
 const PERIOD: Duration = Duration::from_millis(500);
+
+/// The pause after a failed accept, which usually means that file descriptors have run out.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The directory below `data_dir` for sockets that cannot be in `run_dir`.
 const SPARE_DIR: &str = "spare-sockets";
@@ -32,56 +42,31 @@ fn file_id(path: &Path) -> Option<FileId> {
         .then(|| (file.dev(), file.ino()))
 }
 
-#[derive(Debug, Clone, Copy)]
-enum Kind {
-    Admin,
-    Nbd,
-}
-
 /// A listener, and the file that leads to it.
 struct Bound {
     file: Option<FileId>,
     _accepting: Task,
 }
 
-impl Kind {
-    fn path(self, node: &Node) -> std::path::PathBuf {
-        match self {
-            Self::Admin => node.admin_socket(),
-            Self::Nbd => node.nbd_socket(),
-        }
-    }
-
-    fn accept(self, shared: &Rc<Shared>, node: &Node, listener: UnixListener) -> Bound {
-        let shared = Rc::clone(shared);
-        Bound {
-            file: file_id(&self.path(node)),
-            _accepting: match self {
-                Self::Admin => runtime::spawn_owned(admin::accept(shared, listener)),
-                Self::Nbd => runtime::spawn_owned(clients::accept_unix(shared, listener)),
-            },
-        }
-    }
-}
-
 /// The sockets in one directory.
 struct Directory {
     /// The node, with that directory as its `run_dir`.
     node: Node,
-    sockets: Vec<(Kind, Option<Bound>)>,
+    sockets: Vec<(Door, Option<Bound>)>,
 }
 
 impl Directory {
     /// Binds every socket whose file is gone or has been replaced.
-    async fn restore(&mut self, shared: &Rc<Shared>) -> Result<(), ListenError> {
-        for (kind, bound) in &mut self.sockets {
-            let path = kind.path(&self.node);
+    async fn restore(&mut self, sockets: &Sockets) -> Result<(), ListenError> {
+        for (door, bound) in &mut self.sockets {
+            let path = door.path(&self.node);
             let found = read_file_id(&path).await;
             if found.is_some() && found == bound.as_ref().and_then(|bound| bound.file) {
                 continue;
             }
             // The old listener stays until there is a new one: `replctl` recognises `repld` by it.
-            *bound = Some(kind.accept(shared, &self.node, listen::rebind(&path)?));
+            let rebound = sockets.accept_at(*door, &path, listen::rebind(&path)?);
+            *bound = Some(rebound.map_err(unusable(&path, listen::RUN_DIR))?);
             tracing::warn!(
                 "a socket file was deleted: created {} again",
                 path.display()
@@ -94,7 +79,7 @@ impl Directory {
     fn spare(&self) -> Self {
         let mut node = self.node.clone();
         node.run_dir = node.data_dir.join(SPARE_DIR);
-        let sockets = self.sockets.iter().map(|(kind, _)| (*kind, None)).collect();
+        let sockets = self.sockets.iter().map(|(door, _)| (*door, None)).collect();
         Self { node, sockets }
     }
 }
@@ -105,60 +90,243 @@ async fn read_file_id(path: &Path) -> Option<FileId> {
     runtime::unblocked(move || file_id(&path)).await.flatten()
 }
 
-/// Accepts connections on the admin socket and the NBD socket, and keeps all socket files in place.
-pub(super) fn serve(shared: &Rc<Shared>, admin: UnixListener, nbd: Option<UnixListener>) {
-    let node = shared.node();
-    let listeners = [(Kind::Admin, Some(admin)), (Kind::Nbd, nbd)].into_iter();
-    let sockets = listeners
-        .filter_map(|(kind, listener)| Some((kind, Some(kind.accept(shared, &node, listener?)))))
-        .collect();
-    runtime::spawn(maintain(Rc::clone(shared), Directory { node, sockets }));
+/// The kind of socket on which a connection has arrived.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Door {
+    Admin,
+    Nbd,
+    Peer,
+    Metrics,
 }
 
-async fn maintain(shared: Rc<Shared>, mut run_dir: Directory) {
-    // Spare sockets stay until `repld` ends, because programs may have remembered their paths.
-    let mut spare: Option<Directory> = None;
-    loop {
-        tokio::time::sleep(PERIOD).await;
-        let mut errors = Vec::new();
-        if let Err(error) = run_dir.restore(&shared).await {
-            errors.push(error);
-            // A deleted `data_dir` must not come back as an empty directory.
-            let data_dir = run_dir.node.data_dir.clone();
-            if runtime::unblocked(move || data_dir.is_dir()).await == Some(true) {
-                let spare = spare.get_or_insert_with(|| run_dir.spare());
-                let linked = std::fs::read_link(spare.node.run_link());
-                if spare.restore(&shared).await.is_ok()
-                    && linked.ok().as_ref() != Some(&spare.node.run_dir)
-                {
-                    listen::link_run_dir(&spare.node);
-                }
+impl Door {
+    /// Returns the path of a socket in `run_dir`.
+    fn path(self, node: &Node) -> PathBuf {
+        match self {
+            Self::Admin => node.admin_socket(),
+            Self::Nbd => node.nbd_socket(),
+            Self::Peer | Self::Metrics => unreachable!("the config has the address"),
+        }
+    }
+
+    const fn visitor(self) -> &'static str {
+        match self {
+            Self::Admin => "an admin connection",
+            Self::Nbd => "an NBD client",
+            Self::Peer => "a peer connection",
+            Self::Metrics => "a metrics connection",
+        }
+    }
+}
+
+/// The listening sockets of this node. Those whose addresses a reload can change have their accept
+/// tasks here.
+pub(super) struct Sockets {
+    cx: Rc<Context>,
+    accepted: mpsc::Sender<(Door, Stream)>,
+    peers: RefCell<Option<Task>>,
+    nbd_tcp: RefCell<Option<Task>>,
+    metrics: RefCell<Option<Task>>,
+}
+
+impl Sockets {
+    /// Each accepted connection goes to `accepted`.
+    pub(super) fn new(cx: &Rc<Context>, accepted: mpsc::Sender<(Door, Stream)>) -> Self {
+        Self {
+            cx: Rc::clone(cx),
+            accepted,
+            peers: RefCell::default(),
+            nbd_tcp: RefCell::default(),
+            metrics: RefCell::default(),
+        }
+    }
+
+    /// Starts to accept connections, and keeps all socket files in place.
+    pub(super) fn start(self: &Rc<Self>, listeners: Listeners) -> io::Result<()> {
+        let (node, mut sockets) = (self.cx.node(), Vec::new());
+        for (door, listener) in [
+            (Door::Admin, Some(listeners.admin)),
+            (Door::Nbd, listeners.nbd_unix),
+        ] {
+            if let Some(listener) = listener {
+                sockets.push((
+                    door,
+                    Some(self.accept_at(door, &door.path(&node), listener)?),
+                ));
             }
         }
-        errors.extend(restore_metrics(&shared).await.err());
-        let Node { resource, name, .. } = &run_dir.node;
-        let findings = errors
-            .iter()
-            .map(|error| faults::socket_lost(resource, name, error));
-        shared.set_findings("sockets", findings.collect());
+        let (peers, nbd) = (
+            Listener::Tcp(listeners.peers),
+            listeners.nbd_tcp.map(Listener::Tcp),
+        );
+        self.peers.replace(Some(self.accept(Door::Peer, peers)?));
+        self.nbd_tcp
+            .replace(nbd.map(|nbd| self.accept(Door::Nbd, nbd)).transpose()?);
+        let metrics = listeners
+            .metrics
+            .map(|metrics| self.accept(Door::Metrics, metrics));
+        self.metrics.replace(metrics.transpose()?);
+        runtime::spawn(Rc::clone(self).maintain(Directory { node, sockets }));
+        Ok(())
+    }
+
+    /// Listens on the addresses that differ between the two configs, and closes those that they
+    /// replace. After a failure the old listeners stay.
+    pub(super) fn move_to(&self, before: &Node, now: &Node) -> Result<(), ListenError> {
+        let accept = |door, address, listener: Option<Listener>| {
+            let task = listener
+                .map(|listener| self.accept(door, listener))
+                .transpose();
+            task.map_err(|source| ListenError::Tcp { address, source })
+        };
+        let mut moved = Vec::new();
+        if before.address != now.address {
+            let listener = Listener::Tcp(listen::tcp_listener(now.address)?);
+            moved.push((&self.peers, Door::Peer, now.address, Some(listener)));
+        }
+        if before.nbd_listen != now.nbd_listen {
+            let (address, listener) =
+                (now.nbd_listen.unwrap_or(now.address), listen::nbd_tcp(now)?);
+            moved.push((
+                &self.nbd_tcp,
+                Door::Nbd,
+                address,
+                listener.map(Listener::Tcp),
+            ));
+        }
+        if before.metrics_listen != now.metrics_listen {
+            moved.push((
+                &self.metrics,
+                Door::Metrics,
+                now.address,
+                listen::metrics(now)?,
+            ));
+        }
+        let mut tasks = Vec::new();
+        for (slot, door, address, listener) in moved {
+            tasks.push((slot, accept(door, address, listener)?));
+        }
+        for (slot, task) in tasks {
+            slot.replace(task);
+        }
+        let needed = listen::socket_files(now);
+        for file in listen::socket_files(before) {
+            if !needed.contains(&file) {
+                // A leftover socket file is harmless.
+                let _ = std::fs::remove_file(file);
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the socket files, when the daemon ends.
+    pub(super) fn remove_files(&self) {
+        for path in listen::socket_files(&self.cx.node()) {
+            // The next start replaces any file that is left.
+            let _ = std::fs::remove_file(path);
+        }
+    }
+
+    fn accept_at(&self, door: Door, path: &Path, listener: UnixListener) -> io::Result<Bound> {
+        Ok(Bound {
+            file: file_id(path),
+            _accepting: self.accept(door, Listener::Unix(listener))?,
+        })
+    }
+
+    /// Accepts connections until the returned task is dropped.
+    fn accept(&self, door: Door, listener: Listener) -> io::Result<Task> {
+        let accepted = self.accepted.clone();
+        Ok(match listener {
+            Listener::Tcp(listener) => {
+                let listener = runtime::TcpListener::new(listener)?;
+                runtime::spawn_owned(accept(
+                    door,
+                    async move || listener.accept().await,
+                    accepted,
+                ))
+            }
+            Listener::Unix(listener) => {
+                let listener = runtime::UnixListener::new(listener)?;
+                runtime::spawn_owned(accept(
+                    door,
+                    async move || listener.accept().await,
+                    accepted,
+                ))
+            }
+        })
+    }
+
+    async fn maintain(self: Rc<Self>, mut run_dir: Directory) {
+        // Spare sockets stay until `repld` ends, because programs may have remembered their paths.
+        let mut spare: Option<Directory> = None;
+        loop {
+            tokio::time::sleep(PERIOD).await;
+            let mut errors = Vec::new();
+            if let Err(error) = run_dir.restore(&self).await {
+                errors.push(error);
+                // A deleted `data_dir` must not come back as an empty directory.
+                let data_dir = run_dir.node.data_dir.clone();
+                if runtime::unblocked(move || data_dir.is_dir()).await == Some(true) {
+                    let spare = spare.get_or_insert_with(|| run_dir.spare());
+                    let linked = std::fs::read_link(spare.node.run_link());
+                    if spare.restore(&self).await.is_ok()
+                        && linked.ok().as_ref() != Some(&spare.node.run_dir)
+                    {
+                        listen::link_run_dir(&spare.node);
+                    }
+                }
+            }
+            errors.extend(self.restore_metrics().await.err());
+            let Node { resource, name, .. } = &run_dir.node;
+            let findings = errors
+                .iter()
+                .map(|error| faults::socket_lost(resource, name, error));
+            self.cx.findings.set("sockets", findings.collect());
+        }
+    }
+
+    /// `adjust` can move the metrics socket, so its path is read from the config each time.
+    async fn restore_metrics(&self) -> Result<(), ListenError> {
+        let listen = self.cx.node().metrics_listen;
+        let Some(MetricsListen::Unix(path)) = &listen else {
+            return Ok(());
+        };
+        if read_file_id(path).await.is_none() && self.cx.node().metrics_listen == listen {
+            let task = self.accept(Door::Metrics, Listener::Unix(listen::open_to_all(path)?));
+            self.metrics
+                .replace(Some(task.map_err(unusable(path, listen::METRICS))?));
+            tracing::warn!(
+                "a socket file was deleted: created {} again",
+                path.display()
+            );
+        }
+        Ok(())
     }
 }
 
-/// `adjust` can move the metrics socket, so its path is read from the config each time.
-async fn restore_metrics(shared: &Rc<Shared>) -> Result<(), ListenError> {
-    let listen = shared.node().metrics_listen;
-    let Some(MetricsListen::Unix(path)) = &listen else {
-        return Ok(());
-    };
-    if read_file_id(path).await.is_none() && shared.node().metrics_listen == listen {
-        shared.listen(NewListeners {
-            metrics: Some(Some(listen::rebind_metrics(path)?)),
-            ..NewListeners::default()
-        });
-        tracing::warn!(
-            "a socket file was deleted: created {} again",
-            path.display()
-        );
+async fn accept(
+    door: Door,
+    next: impl AsyncFn() -> io::Result<Stream>,
+    accepted: mpsc::Sender<(Door, Stream)>,
+) {
+    loop {
+        match next().await {
+            // The receiver ends only with the runtime.
+            Ok(stream) => drop(accepted.send((door, stream)).await),
+            Err(error) => {
+                tracing::warn!("cannot accept {}: {error}", door.visitor());
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+            }
+        }
     }
-    Ok(())
+}
+
+fn unusable(path: &Path, setting: &'static str) -> impl FnOnce(io::Error) -> ListenError {
+    let path = path.to_owned();
+    move |source| ListenError::Unix {
+        path,
+        setting,
+        source,
+    }
 }

@@ -1,34 +1,54 @@
-//! Builds the [`Status`] from the data thread's snapshot and the control thread's state.
+//! Builds the [`Status`] from the data thread's snapshot and the facts of the other parts.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+mod health;
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use replicator::meta::volumes::VolumeRecord;
-use replicator::types::{NODES_MAX, VolumeId};
-
-use crate::config::{Config, Node, Volume};
-use replicator::types::Time;
+use replicator::types::{NODES_MAX, Time, VolumeId};
 use replicator::view;
 
-use super::scrub::Dates;
-use super::{
-    ADMIN_CONNECTIONS_MAX, NBD_CONNECTIONS_MAX, NBD_NEGOTIATING_MAX, REMOTE_CONNECTIONS_MAX, Shared,
-};
 use crate::admin::{
-    Connection, EarlyStatus, Health, IntegrityStatus, JournalStatus, Limits, MemoryStatus,
-    PeerStatus, Replication, SeqStatus, Status, Suspended, VolumeStatus,
+    Connection, EarlyStatus, HANGS_AFTER_MS, Health, IntegrityStatus, JournalStatus, Limits,
+    MemoryStatus, PeerStatus, Replication, SeqStatus, Status, Suspended, VerifyStatus,
+    VolumeStatus,
 };
-use crate::config::NodeRole;
-use crate::handle::Snapshot;
+use crate::channel::Snapshot;
+use crate::config::{Config, Node, NodeRole, Volume};
+use crate::control::common::limits::{
+    ADMIN_CONNECTIONS_MAX, NBD_CONNECTIONS_MAX, NBD_NEGOTIATING_MAX, REMOTE_CONNECTIONS_MAX,
+};
+use crate::control::common::{Context, LinkState, percent};
+use crate::reactor::engine::now as boottime;
+use crate::tls::files::Expiry;
 
-/// A data thread that has published no snapshot for this long counts as hung.
-pub(crate) const HANGS_AFTER_MS: u64 = 5_000;
+/// How often the progress of resyncs is sampled while nothing else changes.
+const TICK: Duration = Duration::from_secs(1);
+
+/// What the other parts contribute to a status.
+#[derive(Debug)]
+pub(super) struct Facts {
+    /// The connections, by node number.
+    pub(super) links: Vec<LinkState>,
+    /// The state or the last failure of the fence-peer handler.
+    pub(super) fencing_note: Option<String>,
+    pub(super) is_fencing: bool,
+    /// The certificate that expires first.
+    pub(super) expiry: Option<Expiry>,
+    pub(super) verify: VerifyStatus,
+    pub(super) nbd_negotiating: u32,
+    pub(super) admin_connections: u32,
+    pub(super) remote_connections: u32,
+}
 
 /// Builds statuses. It keeps each peer's largest lag and resync rate, to report progress.
 #[derive(Debug)]
 pub(super) struct StatusBuilder {
-    behind_most: [u64; NODES_MAX],
-    rates: [RateMeter; NODES_MAX],
-    pub(super) dates: Dates,
+    cx: Rc<Context>,
+    behind_most: RefCell<[u64; NODES_MAX]>,
+    rates: RefCell<[RateMeter; NODES_MAX]>,
 }
 
 /// Measures the rate of a resync over the last ten to twenty seconds, or since its start.
@@ -71,7 +91,7 @@ fn volumes(
 ) -> impl Iterator<Item = (usize, Volume)> {
     let known: Vec<_> = if node.role == NodeRole::Witness {
         Vec::new()
-    } else if snapshot.at.0 == 0 {
+    } else if !snapshot.is_published() {
         config.volumes.iter().cloned().enumerate().collect()
     } else {
         let volume = |(id, v): (VolumeId, &VolumeRecord)| {
@@ -85,29 +105,34 @@ fn volumes(
 }
 
 impl StatusBuilder {
-    pub(super) fn new(config: &Config, me: usize) -> Self {
+    pub(super) fn new(cx: &Rc<Context>) -> Self {
         Self {
-            dates: Dates::load(config, me),
-            behind_most: [0; NODES_MAX],
-            rates: [RateMeter::default(); NODES_MAX],
+            cx: Rc::clone(cx),
+            behind_most: RefCell::default(),
+            rates: RefCell::default(),
         }
     }
 
     /// Samples the progress of resyncs, so that the first status request already has a rate.
-    pub(super) fn sample_resyncs(&mut self, snapshot: &Snapshot) {
-        for peer in &snapshot.view.peers {
-            if let Some(rate) = self.rates.get_mut(usize::from(peer.node.0)) {
-                rate.sample(snapshot.at, peer.sync);
+    pub(super) async fn run(self: Rc<Self>) {
+        let mut changed = self.cx.changes.subscribe();
+        while self.cx.node().role == NodeRole::Data {
+            let snapshot = self.cx.snapshot();
+            for peer in &snapshot.view.peers {
+                if let Some(rate) = self.rates.borrow_mut().get_mut(usize::from(peer.node.0)) {
+                    rate.sample(snapshot.at, peer.sync);
+                }
             }
+            let _ = tokio::time::timeout(TICK, changed.changed()).await;
         }
     }
 
-    pub(super) fn build(&mut self, shared: &Shared, snapshot: &Snapshot) -> Status {
-        let config = &*shared.config();
-        let (node, view) = (&config.nodes[shared.me], &snapshot.view);
-        let has_snapshot = snapshot.at.0 != 0;
+    pub(super) fn build(&self, snapshot: &Snapshot, facts: &Facts) -> Status {
+        let config = &*self.cx.config();
+        let (node, view) = (&config.nodes[self.cx.me], &snapshot.view);
+        let has_snapshot = snapshot.is_published();
         let last_progress_ms = has_snapshot.then(|| {
-            let now = super::boottime().0;
+            let now = boottime().0;
             now.saturating_sub(snapshot.at.0) / 1_000_000
         });
         let (health, health_reason) = match last_progress_ms {
@@ -119,9 +144,9 @@ impl StatusBuilder {
                     ms / 1000
                 ),
             ),
-            Some(_) => (view.health, reason(shared, view)),
+            Some(_) => (view.health, reason(&self.cx, view)),
         };
-        let health_reason = match shared.fencing.note(config) {
+        let health_reason = match facts.fencing_note.clone() {
             Some(note) if !health_reason.is_empty() => format!("{health_reason}; {note}"),
             Some(note) if health != Health::Ok => note,
             _ => health_reason,
@@ -141,12 +166,12 @@ impl StatusBuilder {
             primary: primary.map(|node| node.name.clone()),
             quorum: has_snapshot.then_some(view.quorum),
             suspended: match view.suspended {
-                view::Suspended::Quorum if shared.fencing.is_running() => Suspended::Fencing,
+                view::Suspended::Quorum if facts.is_fencing => Suspended::Fencing,
                 other => other.into(),
             },
             health,
             health_reason,
-            notice: notice(shared, view),
+            notice: notice(&self.cx, facts, view),
             seq: SeqStatus {
                 admitted: known(view.admitted.0),
                 durable: known(view.durable.0),
@@ -170,9 +195,9 @@ impl StatusBuilder {
                 })
                 .collect(),
             peers: config
-                .peers_of(shared.me)
+                .peers_of(self.cx.me)
                 .into_iter()
-                .map(|index| self.peer(shared, config, view, index, snapshot.at))
+                .map(|index| self.peer(&facts.links[index], config, view, index, snapshot.at))
                 .collect(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             feature_level: Some(view.level),
@@ -180,9 +205,9 @@ impl StatusBuilder {
             last_progress_ms,
             lease_left_ms: has_snapshot.then(|| lease_left_ms(config, view)),
             strange_stores: has_snapshot.then_some(view.strange_stores),
-            certificate_ends: shared.identity().and_then(|identity| {
-                let at = identity.expires()?.at.duration_since(UNIX_EPOCH);
-                Some(at.unwrap_or_default().as_secs())
+            certificate_ends: facts.expiry.as_ref().map(|expiry| {
+                let at = expiry.at.duration_since(UNIX_EPOCH);
+                at.unwrap_or_default().as_secs()
             }),
             resync_lacks_room: has_snapshot
                 .then(|| view.peers.iter().any(|p| p.sync.is_some_and(|s| s.full))),
@@ -204,11 +229,11 @@ impl StatusBuilder {
                 requests_max: has_snapshot.then_some(view.requests_max),
                 nbd_connections: has_snapshot.then_some(snapshot.queues.nbd_connections.used),
                 nbd_connections_max: NBD_CONNECTIONS_MAX,
-                nbd_negotiating: Some(shared.nbd_waiting.taken()),
+                nbd_negotiating: Some(facts.nbd_negotiating),
                 nbd_negotiating_max: NBD_NEGOTIATING_MAX,
-                admin_connections: Some(shared.admin_slots.taken()),
+                admin_connections: Some(facts.admin_connections),
                 admin_connections_max: ADMIN_CONNECTIONS_MAX,
-                remote_connections: Some(shared.remote_slots.taken()),
+                remote_connections: Some(facts.remote_connections),
                 remote_connections_max: Some(REMOTE_CONNECTIONS_MAX),
                 lease_ms: config.policy.lease_ms,
             },
@@ -218,13 +243,13 @@ impl StatusBuilder {
                 lost_blocks: known(view.integrity.lost_blocks),
                 sums_pages_lost: has_snapshot.then_some(view.integrity.sums_pages_lost),
             },
-            verify: self.dates.status(config, &snapshot.volumes, view),
+            verify: facts.verify.clone(),
         }
     }
 
     fn peer(
-        &mut self,
-        shared: &Shared,
+        &self,
+        link: &LinkState,
         config: &Config,
         view: &view::View,
         index: usize,
@@ -235,20 +260,19 @@ impl StatusBuilder {
             .iter()
             .find(|peer| usize::from(peer.node.0) == index);
         let (known, peer) = (peer, peer.copied().unwrap_or_default());
-        let link = &shared.links[index];
         let connection = match peer.connection {
-            Connection::Connecting if !link.wanted() => Connection::StandAlone,
+            Connection::Connecting if link.stands_alone => Connection::StandAlone,
             other => other,
         };
         let reason = match connection {
             Connection::Connected => None,
             Connection::StandAlone => Some(
                 peer.apart
-                    .map_or_else(|| link.standalone_reason(), str::to_owned),
+                    .map_or_else(|| link.standalone_reason.clone(), str::to_owned),
             ),
-            Connection::Connecting => link.reason(),
+            Connection::Connecting => link.reason.clone(),
         };
-        let most = &mut self.behind_most[index];
+        let most = &mut self.behind_most.borrow_mut()[index];
         *most = match peer.behind_bytes {
             Some(0) => 0,
             Some(behind) => behind.max(*most),
@@ -260,7 +284,7 @@ impl StatusBuilder {
             None if peer.replication == Replication::Established => Some(100.0),
             None => peer.behind_bytes.map(|behind| percent(behind, *most)),
         };
-        let sync_bytes_per_second = self.rates[index].sample(at, peer.sync);
+        let sync_bytes_per_second = self.rates.borrow_mut()[index].sample(at, peer.sync);
         let sync_seconds_left = match (sync_bytes_per_second, peer.sync) {
             (Some(rate), Some(sync)) if rate > 0 => Some(sync.left_bytes.div_ceil(rate)),
             _ => None,
@@ -284,15 +308,15 @@ impl StatusBuilder {
             connection_reason: reason,
             // A StandAlone peer may still have an open socket, but nothing is replicated on it.
             encrypted: link
-                .is_encrypted()
+                .is_encrypted
                 .filter(|_| connection != Connection::StandAlone),
         }
     }
 }
 
 /// Returns the core's health reason. For foreign stores, the daemon's own advice is more precise.
-fn reason(shared: &Shared, view: &view::View) -> String {
-    let advice = shared.data.stores_advice.get();
+fn reason(cx: &Context, view: &view::View) -> String {
+    let advice = cx.data.stores_advice.get();
     match advice.filter(|_| view.strange_stores) {
         Some(advice) => format!("Inconsistent, and nothing is written to its stores: {advice}"),
         None => view.health_reason.to_string(),
@@ -300,13 +324,15 @@ fn reason(shared: &Shared, view: &view::View) -> String {
 }
 
 /// Joins the core's notice with the warnings about certificates and peer connections.
-fn notice(shared: &Shared, view: &view::View) -> String {
-    let config = shared.config();
-    let peers = config.peers_of(shared.me).into_iter();
-    let of_links = peers.filter_map(|n| shared.links[n].notice(&config.nodes[n].name, &config));
+fn notice(cx: &Context, facts: &Facts, view: &view::View) -> String {
+    let config = cx.config();
+    let peers = config.peers_of(cx.me).into_iter();
+    let of_links = peers.filter_map(|n| facts.links[n].notice.clone());
     let all = Some(view.notice.to_string()).filter(|notice| !notice.is_empty());
-    let expiry = shared.identity().and_then(|identity| identity.expires());
-    let expiry = expiry.and_then(|expiry| expiry.warning(SystemTime::now()));
+    let expiry = facts
+        .expiry
+        .as_ref()
+        .and_then(|expiry| expiry.warning(SystemTime::now()));
     let all: Vec<_> = all.into_iter().chain(expiry).chain(of_links).collect();
     all.join("; ")
 }
@@ -315,16 +341,38 @@ fn notice(shared: &Shared, view: &view::View) -> String {
 /// unlimited lease is reported as twice the lease time.
 fn lease_left_ms(config: &Config, view: &view::View) -> u64 {
     let until = view.lease_until.max(view.heard_lease_until);
-    let left = until.since(super::boottime()) / 1_000_000;
+    let left = until.since(boottime()) / 1_000_000;
     left.min(u64::from(config.policy.lease_ms) * 2)
 }
 
-/// Returns the progress in percent, with one decimal, when `behind` of `most` bytes are left. It is
-/// 100 only if nothing is left.
-pub(super) fn percent(behind: u64, most: u64) -> f64 {
-    if behind == 0 {
-        return 100.0;
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::control::testing::Bench;
+
+    #[test]
+    fn a_peer_s_reason_and_a_running_fence_handler_appear_in_the_status() {
+        let bench = Bench::new(3);
+        bench.publish(|snapshot| snapshot.view.suspended = view::Suspended::Quorum);
+        let link = |stands_alone| LinkState {
+            stands_alone,
+            standalone_reason: "disconnected".into(),
+            reason: Some("no route".into()),
+            ..LinkState::default()
+        };
+        let facts = Facts {
+            links: [false, false, true].map(link).into(),
+            fencing_note: None,
+            is_fencing: true,
+            expiry: None,
+            verify: crate::admin::tests::example().verify,
+            nbd_negotiating: 0,
+            admin_connections: 0,
+            remote_connections: 0,
+        };
+        let status = StatusBuilder::new(&bench.cx).build(&bench.cx.snapshot(), &facts);
+        let reasons = Vec::from_iter(status.peers.iter().map(|p| p.connection_reason.as_deref()));
+        assert_eq!(reasons, [Some("no route"), Some("disconnected")]);
+        assert_eq!(status.suspended, Suspended::Fencing);
     }
-    let tenths = u128::from(most.saturating_sub(behind)) * 1000 / u128::from(most.max(1));
-    f64::from(u16::try_from(tenths.min(999)).unwrap_or(999)) / 10.0
 }

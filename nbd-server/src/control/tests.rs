@@ -10,12 +10,13 @@ mod sockets;
 mod tls;
 mod trust;
 
+use std::cell::{RefCell, RefMut};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::sync::mpsc::{Receiver, channel};
+use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -34,15 +35,15 @@ use replicator::wire::numbers::NodeList;
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 
-use super::{ControlError, Listeners, boottime, serve};
+use super::daemon::serve;
+use super::{ControlError, Listeners};
 use crate::admin::client::{Client, status};
 use crate::admin::{AdminError, Connection, ExitCode, LINE_BYTES_MAX, Request, Response};
+use crate::channel::{self, Admission, AnswerSender, Command, Snapshot, Stream, ToControl, ToData};
 use crate::config::{Config, NodeRole};
-use crate::handle::{
-    self, AnswerSender, CommandReceiver, DataEnd, Queued, Snapshot, Stream, ToControl, ToData,
-};
 use crate::meters::Meters;
 use crate::nbd::Terms;
+use crate::reactor::engine::now as boottime;
 use crate::tls::identity::Identity;
 
 const WAIT: Duration = Duration::from_secs(30);
@@ -51,7 +52,7 @@ struct Daemon {
     config: Arc<Config>,
     me: usize,
     from_control: Receiver<ToData>,
-    commands: CommandReceiver,
+    unread: RefCell<Vec<ToData>>,
     to_control: mpsc::UnboundedSender<ToControl>,
     snapshot: Arc<Mutex<Snapshot>>,
     meters: Arc<Meters>,
@@ -61,31 +62,25 @@ struct Daemon {
 impl Daemon {
     fn start(config: &Arc<Config>, me: usize) -> Self {
         let listeners = Listeners::bind(&config.nodes[me]).unwrap();
-        let (
-            end,
-            DataEnd {
-                control, commands, ..
-            },
-        ) = handle::connect().unwrap();
+        let (end, control) = channel::connect().unwrap();
         let volumes = config.volumes.iter().map(|v| VolumeRecord {
             name: Name::from(&v.name).unwrap(),
             bytes: v.size_bytes,
         });
         control.snapshot.lock().unwrap().volumes = Arc::new(volumes.collect());
-        let (ready_sender, ready) = channel();
+        let (ready_sender, ready) = std::sync::mpsc::channel();
         let shared = Arc::clone(config);
         let identity = Identity::load(config, &config.nodes[me]).unwrap();
         let thread = std::thread::spawn(move || {
-            serve(shared, me, identity, listeners, end, move || {
-                ready_sender.send(()).unwrap();
-            })
+            let ready = move || ready_sender.send(()).unwrap();
+            serve(None, shared, me, identity, listeners, end, ready).map(drop)
         });
         ready.recv_timeout(WAIT).unwrap();
         Self {
             config: Arc::clone(config),
             me,
             from_control: control.receiver,
-            commands,
+            unread: RefCell::default(),
             to_control: control.sender,
             snapshot: control.snapshot,
             meters: control.meters,
@@ -117,20 +112,45 @@ impl Daemon {
         }
     }
 
+    /// Returns the messages that no test has taken yet, without the one that every start sends.
+    fn unread(&self) -> RefMut<'_, Vec<ToData>> {
+        let mut unread = self.unread.borrow_mut();
+        unread.extend(self.from_control.try_iter());
+        unread.retain(|message| !matches!(message, ToData::EndReservation));
+        unread
+    }
+
+    /// Waits for the next command, or for the next other message.
+    fn take(&self, command: bool) -> ToData {
+        loop {
+            let mut unread = self.unread();
+            match unread
+                .iter()
+                .position(|message| is_command(message) == command)
+            {
+                Some(at) => return unread.remove(at),
+                None => unread.push(self.from_control.recv_timeout(WAIT).unwrap()),
+            }
+        }
+    }
+
     fn next(&self) -> ToData {
-        self.from_control.recv_timeout(WAIT).unwrap()
+        self.take(false)
     }
 
     fn next_command(&self) -> (AdminCommand, AnswerSender) {
-        match self.commands.recv_timeout(WAIT).unwrap() {
-            (Queued::Command(command), answer) => (command, answer),
-            (other, _) => panic!("{other:?}"),
+        match self.take(true) {
+            ToData::Command {
+                command: Command::Core(command),
+                answer,
+            } => (command, answer),
+            other => panic!("{other:?}"),
         }
     }
 
     /// Returns whether the control thread has sent no further message or command.
     fn has_sent_nothing(&self) -> bool {
-        self.from_control.try_recv().is_err() && self.commands.try_recv().is_err()
+        self.unread().is_empty()
     }
 
     fn peer_reason(&self, peer: usize, fragment: &str) {
@@ -149,6 +169,10 @@ impl Daemon {
             std::thread::sleep(Duration::from_millis(20));
         }
     }
+}
+
+fn is_command(message: &ToData) -> bool {
+    matches!(message, ToData::Command { .. })
 }
 
 impl Drop for Daemon {
@@ -491,7 +515,11 @@ fn clients_are_refused_or_handed_over_with_what_they_sent_early() {
         let ToData::Client {
             stream,
             tls: None,
-            volume,
+            admission:
+                Admission::Plain {
+                    volume,
+                    start: None,
+                },
             terms,
             leftover,
         } = message

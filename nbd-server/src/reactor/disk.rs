@@ -27,7 +27,7 @@ use super::ring::{Completion, Ring, Segment, Segments, WriteAt};
 use super::slab::Slab;
 use super::tag::Tag;
 use super::trouble::Watch;
-use crate::handle::Usage;
+use crate::channel::Usage;
 use crate::meters::{DiskFile, DiskKind, Meters};
 
 /// The maximum number of disk operations in flight.

@@ -20,7 +20,7 @@ use super::record::{Event, Recorder};
 use super::ring::Ring;
 use super::slab::Slab;
 use super::tag::Tag;
-use crate::handle::Usage;
+use crate::channel::Usage;
 use crate::meters::{Meters, RequestKind};
 
 /// The state machine that the reactor drives: a [`Replica`], or a test double.

@@ -15,7 +15,7 @@ use super::ring::{Ring, Segments, is_closed};
 use super::sealed::{expect_no_padding, send_record};
 use super::stage::Stage;
 use super::tag::Tag;
-use crate::handle::Stream;
+use crate::channel::Stream;
 use crate::tls::kernel::KernelRecords;
 use crate::tls::records::{ALERT, CLOSE_ALERT, HANDSHAKE, KEY_UPDATE};
 use crate::tls::{Encryption, RecordError};

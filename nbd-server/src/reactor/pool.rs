@@ -24,7 +24,7 @@ use replicator::memory::{Buffer, Memory, Purpose};
 use replicator::types::BLOCK_BYTES;
 
 use super::runs::{CHUNK_BLOCKS, Runs};
-use crate::handle::Usage;
+use crate::channel::Usage;
 
 const SHARES: usize = 6;
 /// The index of the reactor's own share, which holds the buffers of connections.

@@ -10,7 +10,7 @@ use super::peer::{Peer, QUEUE_MAX};
 use super::pool::Pool;
 use super::slab::Slab;
 use super::{CLIENTS_MAX, OPERATIONS_MAX, PEERS_MAX};
-use crate::handle::{Queues, Usage};
+use crate::channel::{Queues, Usage};
 
 /// Returns the current fill levels. `starved` is the number of connections that wait for memory or
 /// for capacity in the core.

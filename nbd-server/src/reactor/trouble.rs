@@ -8,7 +8,7 @@ use nix::errno::Errno;
 use replicator::io::DiskError;
 use replicator::types::Time;
 
-use crate::handle::Trouble;
+use crate::channel::Trouble;
 
 /// The interval between checks for hung operations. An extra check runs when the oldest operation
 /// reaches the slow threshold.

@@ -3,11 +3,9 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use serde::{Deserialize, Serialize};
-
 use super::RESERVATION_MS_DEFAULT;
 use crate::admin::client::{Client, ClientError};
-use crate::admin::extension::{Extension, Reply};
+use crate::admin::protocol::{Request, Response, Restarted};
 use crate::admin::{AdminError, ExitCode};
 use crate::config::Node;
 
@@ -38,18 +36,6 @@ impl Default for Options {
     }
 }
 
-/// A completed restart.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct Restarted {
-    /// The version of the new program.
-    pub version: String,
-    /// Whether the node was Primary, and is Primary again.
-    pub is_primary: bool,
-    /// How long the node was out of service, in milliseconds.
-    pub pause_ms: u64,
-}
-
 /// The reason why a restart did not complete.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -77,14 +63,14 @@ pub enum RestartError {
 /// # Errors
 /// See [`RestartError`].
 pub fn request(node: &Node, options: &Options) -> Result<Restarted, RestartError> {
-    let request = Extension::Restart {
+    let request = Request::Restart {
         reservation_ms: options.reservation_ms,
         force: options.force,
     };
     let mut admin = Client::connect_to(node)?;
-    match admin.call_extension(&request, PREPARATION)? {
+    match admin.request_if_supported(&request, PREPARATION)? {
         None => return Err(RestartError::Unsupported),
-        Some(Reply::Error(error)) => return Err(RestartError::Refused(error)),
+        Some(Response::Error(error)) => return Err(RestartError::Refused(error)),
         Some(_) => drop(admin),
     }
     let patience = Duration::from_millis(options.reservation_ms.into()) + MARGIN;
@@ -93,10 +79,10 @@ pub fn request(node: &Node, options: &Options) -> Result<Restarted, RestartError
         // The old program never answers this request: it closes the connection when it ends.
         let left = deadline.saturating_duration_since(Instant::now());
         let answer = Client::connect_to(node)
-            .and_then(|mut admin| admin.call_extension(&Extension::AwaitRestart, left));
+            .and_then(|mut admin| admin.request_if_supported(&Request::AwaitRestart, left));
         match answer {
-            Ok(Some(Reply::Restarted(restarted))) => return Ok(restarted),
-            Ok(Some(Reply::Error(error))) => return Err(RestartError::Failed(error)),
+            Ok(Some(Response::Restarted(restarted))) => return Ok(restarted),
+            Ok(Some(Response::Error(error))) => return Err(RestartError::Failed(error)),
             _ if Instant::now() < deadline => sleep(PAUSE),
             _ => {
                 let text = format!(

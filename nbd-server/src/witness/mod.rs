@@ -36,7 +36,6 @@ mod trust;
 
 pub use cli::{command, main};
 pub use enrolment::{Enrolment, renew};
-pub(crate) use queries::WitnessRequest;
 pub(crate) use roster::Roster;
 
 /// The program's name, which is also the value of a node's `daemon` key.

@@ -12,7 +12,8 @@ use super::enrolment::Enrolment;
 use super::greeting::{Stream, send};
 use super::registry::Registry;
 use super::status::report;
-use crate::admin::{AdminError, ExitCode, LINE_BYTES_MAX, ReportLine, Response, to_line};
+use crate::admin::protocol::Response;
+use crate::admin::{AdminError, ExitCode, LINE_BYTES_MAX, to_line};
 
 /// The most status connections of one cluster.
 pub(super) const READERS_MAX: u32 = 32;
@@ -24,7 +25,7 @@ const WATCH_PERIOD: Duration = Duration::from_millis(500);
 /// A request over the network. The first two are those of [`crate::admin::Request`].
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "verb", rename_all = "kebab-case")]
-pub(crate) enum WitnessRequest {
+pub(super) enum WitnessRequest {
     Status,
     Watch,
     /// Replaces the cluster's authorities and the witness's certificates.
@@ -74,10 +75,10 @@ async fn requests(
         let line = tokio::time::timeout(IDLE_TIMEOUT, read_line(stream)).await??;
         match serde_json::from_slice(&line) {
             Ok(WitnessRequest::Status) => {
-                send_line(stream, &ReportLine { status: &report()? }).await?;
+                send_line(stream, &Response::Status(report()?.into())).await?;
             }
             Ok(WitnessRequest::Watch) => loop {
-                send_line(stream, &ReportLine { status: &report()? }).await?;
+                send_line(stream, &Response::Status(report()?.into())).await?;
                 if tokio::time::timeout(WATCH_PERIOD, stream.fill_buf())
                     .await
                     .is_ok()

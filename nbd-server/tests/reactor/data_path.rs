@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::support::{Behaviour, Node, VOLUME_BYTES};
 use nbd_server::admin::ExitCode;
-use nbd_server::handle::ToControl;
+use nbd_server::internal::channel::ToControl;
 use nbd_server::nbd::protocol::CommandFlags;
 use nbd_server::nbd::wire::request;
 use nbd_server::nbd::{Cookie, SIMPLE_REPLY_BYTES};

@@ -8,4 +8,5 @@ mod chunks;
 mod concurrent_reads;
 mod data_path;
 mod memory;
+mod released;
 mod support;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::concurrent_reads::{KINDS, PipelinedClient};
 use crate::support::Node;
-use nbd_server::handle::Snapshot;
+use nbd_server::internal::channel::Snapshot;
 use nbd_server::nbd::protocol::CommandFlags;
 use nbd_server::nbd::wire::request;
 use nbd_server::nbd::{Cookie, SIMPLE_REPLY_BYTES};

@@ -10,18 +10,20 @@ use std::time::Duration;
 
 use nbd_server::admin::AdminError;
 use nbd_server::config::Config;
-use nbd_server::control::{Listeners, serve};
-use nbd_server::handle::{
-    self, CommandSender, ControlEnd, DataHandle, Snapshot, Stream, ToControl, ToData,
+use nbd_server::control::Listeners;
+use nbd_server::internal::channel::{
+    self, Admission, Command, ControlEnd, DataHandle, Snapshot, Stream, ToControl, ToData,
 };
+use nbd_server::internal::control_thread::serve;
+use nbd_server::internal::data_thread::{Params, start};
 use nbd_server::nbd::Terms;
+use nbd_server::reactor::Ground;
 use nbd_server::reactor::backing_files::BackingFiles;
 use nbd_server::reactor::engine::{self, Core};
 use nbd_server::reactor::holes::Cover;
 use nbd_server::reactor::pool::{Pool, PoolBuffer};
 use nbd_server::reactor::record::Recorder;
 use nbd_server::reactor::ring::RingError;
-use nbd_server::reactor::{Ground, ReactorParams, start_with};
 use replicator::io::*;
 use replicator::memory::{Buffer, Memory, Purpose};
 use replicator::meta::config::Name;
@@ -279,7 +281,7 @@ impl Core for FakeCore {
     }
 }
 
-fn write_file(dir: &TempDir, name: &str, bytes: u64, start: &[u8]) {
+pub(crate) fn write_file(dir: &TempDir, name: &str, bytes: u64, start: &[u8]) {
     let file = File::create(dir.path().join(name)).expect("a file");
     file.set_len(bytes).expect("room");
     file.write_all_at(start, 0).expect("room");
@@ -290,10 +292,23 @@ pub(crate) fn deadline() -> Time {
     engine::now().after(60_000_000_000)
 }
 
+/// Creates the store, the checksum file and the stage.
+pub(crate) fn places(dir: &TempDir) -> BackingFiles {
+    write_file(dir, "store", VOLUME_BYTES, &[0; BLOCK_BYTES]);
+    let sums_bytes = sums::file_bytes([VOLUME_BYTES].into_iter());
+    write_file(dir, "sums", sums_bytes, &[0; BLOCK_BYTES]);
+    write_file(dir, "stage", VOLUME_BYTES, &[]);
+    BackingFiles::fixed(
+        &volumes(),
+        std::iter::once(dir.path().join("store")),
+        dir.path().join("sums"),
+        dir.path().join("stage"),
+    )
+}
+
 /// A running data thread.
 pub(crate) struct Node {
     pub(crate) handle: DataHandle,
-    commands: CommandSender,
     pub(crate) events: mpsc::UnboundedReceiver<ToControl>,
     thread: Option<JoinHandle<Result<(), RingError>>>,
     _dir: TempDir,
@@ -334,7 +349,7 @@ impl Node {
         let listeners = Listeners::bind(&config.nodes[0]).expect("bound");
         Self::real_with(1, 0, on_start, |end| {
             // The control thread ends with the data thread.
-            std::thread::spawn(move || serve(config.into(), 0, None, listeners, end, || ()));
+            std::thread::spawn(move || serve(None, config.into(), 0, None, listeners, end, || ()));
             mpsc::unbounded_channel().1
         })
     }
@@ -409,31 +424,20 @@ impl Node {
         control: impl FnOnce(ControlEnd) -> mpsc::UnboundedReceiver<ToControl>,
         make_core: impl FnOnce(Ground<'_>) -> Result<C, String> + Send + 'static,
     ) -> Self {
-        write_file(&dir, "store", VOLUME_BYTES, &[0; BLOCK_BYTES]);
-        let sums_bytes = sums::file_bytes([VOLUME_BYTES].into_iter());
-        write_file(&dir, "sums", sums_bytes, &[0; BLOCK_BYTES]);
-        write_file(&dir, "stage", VOLUME_BYTES, &[]);
-        let (control_end, data_end) = handle::connect().expect("an eventfd");
-        let params = ReactorParams {
+        let (control_end, data_end) = channel::connect().expect("an eventfd");
+        let params = Params {
             journal: Some(dir.path().join("journal")),
             meta: dir.path().join("meta"),
-            places: BackingFiles::fixed(
-                &volumes(),
-                std::iter::once(dir.path().join("store")),
-                dir.path().join("sums"),
-                dir.path().join("stage"),
-            ),
+            places: places(&dir),
             memory_bytes: 64 << 20,
             requests_max,
             disk_timeout_ms: 60_000,
-            control: data_end.control,
+            control: data_end,
             recorder: Recorder::default(),
         };
-        let thread = start_with(params, (data_end.commands, data_end.calls), None, make_core)
-            .expect("the data thread starts");
+        let thread = start(params, None, make_core).expect("the data thread starts");
         Self {
             handle: control_end.data.clone(),
-            commands: control_end.commands.clone(),
             events: control(control_end),
             thread: Some(thread),
             _dir: dir,
@@ -472,7 +476,10 @@ impl Node {
             .expect("a timeout");
         assert!(self.handle.send(ToData::Client {
             stream: Stream::Unix(theirs),
-            volume: VolumeId(0),
+            admission: Admission::Plain {
+                volume: VolumeId(0),
+                start: None
+            },
             terms,
             tls: None,
             leftover,
@@ -498,7 +505,7 @@ impl Node {
 
     /// Demotes the node although clients are attached.
     pub(crate) fn force_demote(&self) {
-        let answer = self.commands.demote(true).blocking_recv();
+        let answer = self.handle.command(Command::ForcedDemote).blocking_recv();
         answer
             .expect("every command is answered")
             .expect("the demotion succeeds");
@@ -506,7 +513,7 @@ impl Node {
 
     /// Sends a command and waits for its result.
     pub(crate) fn command(&self, command: AdminCommand) -> Result<(), AdminError> {
-        let answered = self.commands.send(command);
+        let answered = self.handle.command(command);
         answered.blocking_recv().expect("every command is answered")
     }
 

@@ -5,7 +5,7 @@ use replicator::status::Ailment;
 use super::quorum::{reaches_majority_with, unfitness};
 use super::summary::{after, are};
 use super::survey::{Service, Survey, ailment, is_connected};
-use super::{Cause, Urgency, compat};
+use super::{Cause, Urgency, older};
 use crate::admin::{Advice, Code, DiskState, Health, Membership, Report, Role, repairs};
 
 fn has_disks(report: &Report, is_good: impl Fn(DiskState) -> bool) -> bool {
@@ -40,7 +40,7 @@ fn has_usable_votes(survey: &Survey<'_>, report: &Report) -> bool {
             let is_witness = peer.role == Role::Witness;
             has_foreign_stores(peer)
                 || peer.has(Code::DiskFailed)
-                || compat::disk_hangs(peer)
+                || older::disk_hangs(peer)
                 || is_witness && peer.has(Code::WitnessDisk)
         })
     };

@@ -5,7 +5,7 @@
 
 use replicator::meta::config::majority;
 
-use super::compat;
+use super::older;
 use super::survey::{Survey, is_connected, peer};
 use crate::admin::{
     Code, Connection, DiskState, Finding, Health, Membership, PeerStatus, Replication, Report,
@@ -121,7 +121,7 @@ impl<'a> Standing<'a> {
         let (report, is_witness) = (survey.report(name), survey.is_witness(name));
         let is_connected = link.connection == Connection::Connected;
         // A node detects a fault of its own disks before the Primary notices the effect.
-        let hangs = report.is_some_and(compat::disk_hangs);
+        let hangs = report.is_some_and(older::disk_hangs);
         let fails =
             link.disk == DiskState::Failed || report.is_some_and(|r| r.has(Code::DiskFailed));
         let is_down = report.is_some_and(|report| report.health == Health::Down);
@@ -217,7 +217,7 @@ impl<'a> Quorum<'a> {
             survey,
             primary,
             others,
-            own_disk_hangs: own.is_some_and(compat::disk_hangs),
+            own_disk_hangs: own.is_some_and(older::disk_hangs),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use replicator::status::Ailment;
 
-use super::{Reply, compat};
+use super::{Reply, older};
 use crate::admin::{
     Connection, Health, Membership, PeerStatus, Report, Role, Silence, SilenceKind, Status,
     Suspended,
@@ -65,7 +65,7 @@ pub(super) fn followed(status: &Status) -> Option<&str> {
 pub(super) fn ailment(report: &Report) -> Option<Ailment> {
     match &report.diagnosis {
         Some(diagnosis) => diagnosis.ailment(),
-        None => compat::ailment(report),
+        None => older::ailment(report),
     }
 }
 

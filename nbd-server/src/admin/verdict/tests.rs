@@ -352,10 +352,10 @@ fn the_released_functions_give_the_same_judgement() {
         ("b", Ok(&b.status)),
         ("c", Err("off")),
     ];
-    let answers = answers.map(|(node, said)| Answer { node, said });
+    let answers = answers.map(|(node, said)| crate::admin::Answer { node, said });
     let text = "a serves; if another node fails now, I/O stops: c is down";
-    assert_eq!(verdict(&scene.config, &answers).text, text);
-    let stop = super::compat::stopping(&scene.config, &answers, &[&a, &b], "b");
+    assert_eq!(crate::admin::verdict(&scene.config, &answers).text, text);
+    let stop = crate::admin::stopping(&scene.config, &answers, &[&a, &b], "b");
     assert_eq!(stop, scene.verdict().stop_of("b"));
 }
 

@@ -13,33 +13,35 @@ use replicator::io::SideFile;
 use replicator::replica::{INCOMING_MAX, UNAPPLIED_MAX};
 use replicator::types::{BLOCK_BYTES_U64, Time};
 
-use super::super::{ADMIN_CONNECTIONS_MAX, NBD_NEGOTIATING_MAX, REMOTE_CONNECTIONS_MAX};
 use super::CONNECTIONS_MAX;
 use super::http::Format;
 use super::page::{Label, Number, Page, one_of, seconds, words_of};
 use crate::admin::{Cause, Connection, DiskState, Health, Replication, Report, Role, Suspended};
-use crate::handle::{Snapshot, Usage};
+use crate::channel::{Snapshot, Usage};
+use crate::control::common::limits::{
+    ADMIN_CONNECTIONS_MAX, NBD_NEGOTIATING_MAX, REMOTE_CONNECTIONS_MAX,
+};
 use crate::meters::{DiskFile, DiskKind, Meters, PeerMeters, RequestKind, Work};
 use crate::reactor::engine::now;
 
 /// The inputs of one metrics page.
 #[derive(Debug)]
-pub(super) struct Scrape {
+pub(crate) struct Scrape {
     /// The node numbers of the peers, in the order of `status.peers`.
-    pub(super) peers: Vec<usize>,
-    pub(super) status: Report,
+    pub(crate) peers: Vec<usize>,
+    pub(crate) status: Report,
     /// The causes that `replctl status` shows for this report.
-    pub(super) causes: Vec<Cause>,
+    pub(crate) causes: Vec<Cause>,
     /// When the last clean verification ended, in Unix seconds.
-    pub(super) verify_clean_at: Option<u64>,
+    pub(crate) verify_clean_at: Option<u64>,
     /// When the next clean verification is overdue, in Unix seconds.
-    pub(super) verify_overdue_at: u64,
-    pub(super) snapshot: Snapshot,
-    pub(super) meters: Arc<Meters>,
-    pub(super) nbd_negotiating: u32,
-    pub(super) admin_connections: u32,
-    pub(super) remote_connections: u32,
-    pub(super) metrics_connections: u32,
+    pub(crate) verify_overdue_at: u64,
+    pub(crate) snapshot: Snapshot,
+    pub(crate) meters: Arc<Meters>,
+    pub(crate) nbd_negotiating: u32,
+    pub(crate) admin_connections: u32,
+    pub(crate) remote_connections: u32,
+    pub(crate) metrics_connections: u32,
 }
 
 /// Returns the metrics page in the given format.

@@ -1,19 +1,19 @@
-//! Opens a TCP connection to a node, which may have a host name with several addresses.
+//! Opens a connection to a node, which may have a host name with several addresses.
 
-use std::io;
-use std::time::Duration;
-
-use crate::config::Node;
-use crate::control::Shared;
-use crate::control::runtime::{self, Socket};
+use super::*;
+use crate::control::packets::SMALL_SEGMENT_BYTES;
 use crate::net;
 
 /// How long the first lookup of a name is awaited. A later attempt uses a result that comes late.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time-out for connecting and exchanging hellos, apart from the round trips.
+const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
+/// The round trips of that exchange: TCP, hellos, TLS, and hellos again.
+const HELLO_ROUND_TRIPS: u32 = 4;
 /// How long each of several addresses is tried. It allows for one retransmission.
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(2);
 
-impl Shared {
+impl Peers {
     /// Connects to the node. The caller sets the time limit.
     pub(super) async fn connect(
         &self,
@@ -25,10 +25,11 @@ impl Shared {
         }
         let named = node.clone();
         let lookup = self
+            .cx
             .worker
             .run(move || net::resolve(&named, LOOKUP_TIMEOUT));
         let (addresses, mut first_error) = (lookup.await??, None);
-        let timeout = ADDRESS_TIMEOUT.max(self.config().policy.round_trip_max());
+        let timeout = ADDRESS_TIMEOUT.max(self.cx.config().policy.round_trip_max());
         for &address in &addresses {
             let attempt = runtime::connect(address, segment_bytes);
             let result = match addresses.len() {
@@ -47,4 +48,65 @@ impl Shared {
         }
         Err(first_error.expect("a node has an address"))
     }
+}
+
+/// Opens a TCP connection. TCP repeats a lost first packet only after a second or more, so further
+/// attempts start every `pause`. The first one stays open, because the peer may be far away.
+async fn connect_repeatedly(
+    peers: &Peers,
+    node: &Node,
+    segment_bytes: Option<u32>,
+    pause: Duration,
+) -> io::Result<Socket> {
+    if node.host_name.is_some() {
+        // Each further attempt would queue another lookup.
+        return peers.connect(node, segment_bytes).await;
+    }
+    let further = async {
+        tokio::time::sleep(pause).await;
+        loop {
+            let attempt = peers.connect(node, segment_bytes);
+            if let Ok(result) = tokio::time::timeout(pause, attempt).await {
+                return result;
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        result = peers.connect(node, segment_bytes) => result,
+        result = further => result,
+    }
+}
+
+/// Connects to a peer, and hands the connection over. `pause` is that of [`connect_repeatedly`].
+pub(super) async fn attempt(peers: &Peers, peer: usize, pause: Duration) -> Result<(), PeerError> {
+    peers.refuse_if_failed()?;
+    let config = peers.cx.config();
+    let (me, node) = (&config.nodes[peers.cx.me], &config.nodes[peer]);
+    let link = &peers.links[peer];
+    let began = Instant::now();
+    let (socket, answer) = deadline(peers, async {
+        let segment_bytes = link.lost_packets.get().map(|_| SMALL_SEGMENT_BYTES);
+        let socket = connect_repeatedly(peers, node, segment_bytes, pause).await?;
+        let hello = peers.hello(&me.name, &node.name);
+        let answer = peers.greet(&socket, node, hello).await?;
+        answer.check(&peers.expected(&node.name, &me.name))?;
+        Ok((socket, answer))
+    })
+    .await?;
+    link.opened_in.set(began.elapsed());
+    if !link.wanted.get() {
+        return Ok(());
+    }
+    peers.hand_over(peer, socket, &answer)
+}
+
+pub(super) async fn deadline<T>(
+    peers: &Peers,
+    work: impl Future<Output = Result<T, PeerError>>,
+) -> Result<T, PeerError> {
+    let timeout = HELLO_TIMEOUT + HELLO_ROUND_TRIPS * peers.cx.config().policy.round_trip_max();
+    tokio::time::timeout(timeout, work)
+        .await
+        .unwrap_or(Err(PeerError::Timeout(timeout)))
 }

@@ -1,14 +1,13 @@
 //! The exchange of hellos between nodes, and the switch to TLS ([`crate::tls::agreement`]).
 
 use super::*;
-use crate::config::Node;
 use crate::tls::agreement::after_answer;
 use crate::tls::explain::explain_dialling;
 use crate::tls::identity::Identity;
 use crate::tls::{Handshake, explain_io};
 use crate::witness::Roster;
 
-impl Shared {
+impl Peers {
     /// Sends a hello and returns the answer. Uses TLS if both nodes support it.
     pub(super) async fn greet(
         &self,
@@ -16,22 +15,22 @@ impl Shared {
         to: &Node,
         hello: Hello,
     ) -> Result<Hello, PeerError> {
-        let identity = self.identity();
+        let identity = self.trust.identity();
         let hello = Hello {
             encrypts: identity.is_some(),
             ..hello
         };
         let mut bytes = hello.encode().to_vec();
         let answer = exchange(socket, bytes.clone()).await?;
-        hello::check_address(&self.config(), &self.node(), to, &answer)?;
-        let accepts_clear = self.accepts_clear() && !to.runs_repl_witness();
+        hello::check_address(&self.cx.config(), &self.cx.node(), to, &answer)?;
+        let accepts_clear = self.trust.accepts_clear() && !to.runs_repl_witness();
         let handshake = after_answer(identity.as_ref(), accepts_clear, &to.name, &answer);
         let Some(handshake) = handshake.map_err(PeerError::Refused)? else {
             return Ok(answer);
         };
         secure(socket, handshake, &to.name, |e| explain_dialling(e, to)).await?;
         if to.runs_repl_witness() {
-            bytes.extend(Roster::line(Some(&Roster::of(&self.config()))));
+            bytes.extend(Roster::line(Some(&Roster::of(&self.cx.config()))));
         }
         exchange(socket, bytes).await
     }
@@ -40,7 +39,7 @@ impl Shared {
     /// checks the sender's name against its certificate.
     pub(super) async fn accept_hello(&self, socket: &Socket) -> Result<Hello, PeerError> {
         let hello = Hello::decode(&read_hello(socket).await?)?;
-        let Some(identity) = self.identity() else {
+        let Some(identity) = self.trust.identity() else {
             return Ok(hello);
         };
         if !hello.encrypts {
@@ -48,7 +47,7 @@ impl Shared {
         }
         let answer = Hello {
             encrypts: true,
-            ..self.hello(&self.node().name, &hello.from)
+            ..self.hello(&self.cx.node().name, &hello.from)
         };
         socket.write_all(answer.encode().to_vec()).await?;
         let from = hello.from;
@@ -70,15 +69,15 @@ impl Shared {
     /// text.
     pub(super) fn could_encrypt(&self, peer: usize) -> bool {
         let is_clear = self.links[peer].is_encrypted() == Some(false);
-        is_clear && self.dials(peer) && self.identity().is_some()
+        is_clear && self.dials(peer) && self.trust.identity().is_some()
     }
 
     /// Refuses a hello in clear text if this node requires TLS.
     pub(super) fn check_encryption(&self, socket: &Socket, hello: &Hello) -> Result<(), PeerError> {
-        if socket.is_encrypted() || self.accepts_clear() {
+        if socket.is_encrypted() || self.trust.accepts_clear() {
             return Ok(());
         }
-        let (me, from) = (self.node().name, hello.from.to_string());
+        let (me, from) = (self.cx.node().name, hello.from.to_string());
         if Purpose::of(hello) != Purpose::Replication {
             // A query in clear text is answered, but has no effect.
             return Err(PeerError::Asked(Box::new(*hello)));
@@ -109,4 +108,12 @@ async fn secure(
         )),
         None => error.into(),
     })
+}
+
+pub(super) async fn read_hello(socket: &Socket) -> Result<[u8; HELLO_BYTES], PeerError> {
+    let bytes = match socket.read_exact(HELLO_BYTES).await {
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err(PeerError::HungUp),
+        other => other.map_err(Into::into),
+    }?;
+    bytes.try_into().map_err(|_| PeerError::HungUp)
 }

@@ -1,7 +1,16 @@
 //! Queries to peers: short connections that compare configs, probe the MTU, or find out why a peer
 //! does not dial.
 
+use std::cell::Cell;
+
+use replicator::wire::numbers::NodeList;
+
+use super::connect::{attempt, deadline};
+use super::greeting::read_hello;
+use super::link::too_large;
+use super::pace::BACKOFF_MAX;
 use super::*;
+use crate::control::packets;
 
 /// How long a peer that should dial this node may be absent before it is queried.
 const ASK_AFTER: Duration = Duration::from_secs(3);
@@ -12,22 +21,22 @@ const COMPARE_PAUSE: Duration = Duration::from_secs(10);
 
 /// Exchanges config digests and node lists with connected peers. All peers are queried after a
 /// reload. Those with a different config, or in clear text, are also queried periodically.
-pub(in crate::control) async fn compare(shared: Rc<Shared>) {
+pub(super) async fn compare(peers: Rc<Peers>) {
     loop {
         let adjusted = tokio::select! {
-            () = shared.adjusted.notified() => true,
+            () = peers.adjusted.notified() => true,
             () = tokio::time::sleep(COMPARE_PAUSE) => false,
         };
-        let config = shared.config();
-        for peer in config.peers_of(shared.me) {
-            let link = &shared.links[peer];
-            let due = adjusted || link.differs_from(&config) || shared.could_encrypt(peer);
+        let config = peers.cx.config();
+        for peer in config.peers_of(peers.cx.me) {
+            let link = &peers.links[peer];
+            let due = adjusted || link.differs_from(&config) || peers.could_encrypt(peer);
             let due = due && link.up.get();
             if due
                 && !link.lacks_node_list()
-                && let Err(error) = query(&shared, peer, Query::Config, config.node_list()).await
+                && let Err(error) = query(&peers, peer, Query::Config, config.node_list()).await
             {
-                let name = shared.name_at(peer);
+                let name = peers.name_at(peer);
                 tracing::debug!("cannot compare the config with {name}: {error}");
             }
         }
@@ -35,37 +44,32 @@ pub(in crate::control) async fn compare(shared: Rc<Shared>) {
 }
 
 /// Sends a query to a peer. Fails with the reason why a real connection would be refused.
-async fn query(
-    shared: &Shared,
-    peer: usize,
-    query: Query,
-    nodes: NodeList,
-) -> Result<(), PeerError> {
-    let config = shared.config();
-    let (me, node) = (&config.nodes[shared.me], &config.nodes[peer]);
-    let (answer, encrypted) = deadline(shared, async {
-        let socket = shared.connect(node, None).await?;
+async fn query(peers: &Peers, peer: usize, query: Query, nodes: NodeList) -> Result<(), PeerError> {
+    let config = peers.cx.config();
+    let (me, node) = (&config.nodes[peers.cx.me], &config.nodes[peer]);
+    let (answer, encrypted) = deadline(peers, async {
+        let socket = peers.connect(node, None).await?;
         let hello = query.mark(Hello {
             nodes,
-            ..shared.hello(&me.name, &node.name)
+            ..peers.hello(&me.name, &node.name)
         });
-        let answer = shared.greet(&socket, node, hello).await?;
+        let answer = peers.greet(&socket, node, hello).await?;
         Ok((answer, socket.is_encrypted()))
     })
     .await?;
-    if encrypted && shared.could_encrypt(peer) {
+    if encrypted && peers.could_encrypt(peer) {
         // The peer now has the secret, so replace the clear connection with an encrypted one.
-        attempt(shared, peer, BACKOFF_MAX).await?;
+        attempt(peers, peer, BACKOFF_MAX).await?;
     }
     let refusal = query.obstacle(&answer);
-    let expected = shared.expected(&node.name, &me.name);
+    let expected = peers.expected(&node.name, &me.name);
     let answer = Hello {
         refusal: None,
         to: expected.to,
         ..answer
     };
     answer.check(&expected)?;
-    shared.update_from_hello(peer, &answer);
+    peers.update_from_hello(peer, &answer);
     match refusal {
         Some(text) => Err(HelloError::Refused(text.to_string()).into()),
         None => Ok(()),
@@ -74,19 +78,19 @@ async fn query(
 
 /// Sends a query that fills a packet, or a small one. Returns whether the peer answered, and the
 /// size of a full packet.
-async fn send_probe(shared: &Shared, peer: usize, is_large: bool) -> (bool, u32) {
-    let config = shared.config();
-    let (me, node) = (&config.nodes[shared.me], &config.nodes[peer]);
+async fn send_probe(peers: &Peers, peer: usize, is_large: bool) -> (bool, u32) {
+    let config = peers.cx.config();
+    let (me, node) = (&config.nodes[peers.cx.me], &config.nodes[peer]);
     let bytes = Cell::new(0);
     // A probe takes no more round trips than the connection took.
-    let timeout = packets::TIMEOUT + shared.links[peer].opened_in.get();
+    let timeout = packets::TIMEOUT + peers.links[peer].opened_in.get();
     let answer = tokio::time::timeout(timeout, async {
-        let socket = shared.connect(node, None).await?;
+        let socket = peers.connect(node, None).await?;
         let (packet, held) = socket.packet_bytes()?;
         bytes.set(packet);
         let hello = Query::Mtu.mark(Hello {
             nodes: NodeList::default(),
-            ..shared.hello(&me.name, &node.name)
+            ..peers.hello(&me.name, &node.name)
         });
         let mut hello = hello.encode().to_vec();
         if is_large {
@@ -99,41 +103,41 @@ async fn send_probe(shared: &Shared, peer: usize, is_large: bool) -> (bool, u32)
 }
 
 /// Checks whether large packets reach a connected peer. If not, reconnects with small segments.
-pub(super) async fn probe_mtu(shared: &Shared, peer: usize) {
-    let config = shared.config();
-    let (link, node) = (&shared.links[peer], &config.nodes[peer]);
+pub(super) async fn probe_mtu(peers: &Peers, peer: usize) {
+    let config = peers.cx.config();
+    let (link, node) = (&peers.links[peer], &config.nodes[peer]);
     // Loopback loses no packets, and its MTU is not that of a real network.
     if node.address.ip().is_loopback() {
         return;
     }
     let known = link.lost_packets.get().is_some();
-    let (arrives, bytes) = send_probe(shared, peer, true).await;
+    let (arrives, bytes) = send_probe(peers, peer, true).await;
     if arrives && known {
         tracing::info!("large packets arrive at {} again", node.name);
         link.lost_packets.set(None);
-        shared.notify_watchers();
+        peers.cx.changes.announce();
     }
     if arrives || known || !link.up.get() {
         return;
     }
     // Rule out a chance loss, and a peer that answers nothing at all.
-    if send_probe(shared, peer, true).await.0 || !send_probe(shared, peer, false).await.0 {
+    if send_probe(peers, peer, true).await.0 || !send_probe(peers, peer, false).await.0 {
         return;
     }
     link.lost_packets.set(Some(bytes));
     tracing::warn!("{}", too_large(bytes, &node.name));
-    shared.notify_watchers();
-    if let Err(error) = attempt(shared, peer, BACKOFF_MAX).await {
+    peers.cx.changes.announce();
+    if let Err(error) = attempt(peers, peer, BACKOFF_MAX).await {
         tracing::warn!("no connection to {} with small packets: {error}", node.name);
     }
 }
 
 /// Finds out why a peer whose name sorts earlier does not dial this node.
-pub(super) async fn diagnose_absence(shared: Rc<Shared>, peer: usize) {
-    let link = &shared.links[peer];
+pub(super) async fn diagnose_absence(peers: Rc<Peers>, peer: usize) {
+    let link = &peers.links[peer];
     let mut pause = ASK_AFTER;
     loop {
-        while link.up.get() || !link.wanted.get() || shared.stopping.get() {
+        while link.up.get() || !link.wanted.get() || peers.cx.is_stopping() {
             link.changed.notified().await;
             pause = ASK_AFTER;
         }
@@ -143,11 +147,11 @@ pub(super) async fn diagnose_absence(shared: Rc<Shared>, peer: usize) {
         }
         // A new connection does not wake this task, so check again. On a failed node the reason is
         // already known.
-        if link.up.get() || !link.wanted.get() || shared.refuse_if_failed().is_err() {
+        if link.up.get() || !link.wanted.get() || peers.refuse_if_failed().is_err() {
             continue;
         }
         // Without a node list, the peer reports any difference between the configs.
-        let answer = query(&shared, peer, Query::Absence, NodeList::default()).await;
+        let answer = query(&peers, peer, Query::Absence, NodeList::default()).await;
         if answer.is_ok() {
             // A peer that has just started answers queries before it dials.
             tokio::time::sleep(2 * BACKOFF_MAX).await;
@@ -155,19 +159,19 @@ pub(super) async fn diagnose_absence(shared: Rc<Shared>, peer: usize) {
         if link.up.get() || !link.wanted.get() {
             continue;
         }
-        let config = shared.config();
+        let config = peers.cx.config();
         let (address, own) = (
             config.nodes[peer].endpoint(),
-            config.nodes[shared.me].endpoint(),
+            config.nodes[peers.cx.me].endpoint(),
         );
         match answer {
             Ok(()) => {
                 let text = format!(
                     "{address}: the peer answers, but cannot reach this node at {own}; check the network and the firewalls"
                 );
-                shared.set_reason(peer, Some(text));
+                peers.set_reason(peer, Some(text));
             }
-            Err(error) => shared.set_failure(peer, &error, ""),
+            Err(error) => peers.set_failure(peer, &error, ""),
         }
         pause = ASK_PAUSE_MAX.min(2 * pause);
     }

@@ -8,7 +8,7 @@ use crate::config::Config;
 
 impl Dates {
     /// Updates which nodes have damaged blocks, and returns the findings.
-    pub(in crate::control) fn damage(
+    pub(super) fn damage(
         &mut self,
         status: &Status,
         config: &Config,
@@ -18,7 +18,6 @@ impl Dates {
         let before = self.saved.damaged.clone();
         let ended = diagnosis.verifications_ended;
         if ended != self.damage_ended_count
-            && ended == view.verify.ended
             && let Some((_, verified)) = view.verify.last
         {
             self.damage_ended_count = ended;

@@ -201,8 +201,7 @@ fn the_result_of_a_handler_is_ignored_after_the_peer_reconnected() {
     std::fs::write(dir.path().join("go1"), "").unwrap();
     // The first result is for the earlier loss, so the handler runs again.
     until("it is called again", || (calls(&dir) == 2).then_some(()));
-    assert!(a.commands.try_recv().is_err());
-    while let Ok(message) = a.from_control.try_recv() {
+    for message in a.unread().drain(..) {
         assert!(matches!(message, ToData::Peer { .. }), "{message:?}");
     }
     std::fs::write(dir.path().join("go2"), "").unwrap();
@@ -290,8 +289,13 @@ fn clients_of_a_primary_without_a_majority_are_disconnected_after_a_while() {
 
     let began = Instant::now();
     daemon.publish(|snapshot| snapshot.view.lease_until = until_ns(0));
-    let (entry, _) = daemon.commands.recv_timeout(WAIT).unwrap();
-    assert_eq!(entry, Queued::DropClients);
+    assert!(matches!(
+        daemon.take(true),
+        ToData::Command {
+            command: Command::DropClients,
+            ..
+        }
+    ));
     assert!(began.elapsed() >= Duration::from_millis(300));
     until("clients are turned away", || {
         opens().contains("has no quorum").then_some(())
@@ -351,8 +355,8 @@ fn the_watchdog_is_fed_and_disarmed_only_while_the_node_is_healthy() {
     let mut other = Config::clone(&config);
     other.watchdog.as_mut().unwrap().device = dir.path().join("nothing");
     let listeners = Listeners::bind(&other.nodes[0]).unwrap();
-    let (end, _data_end) = handle::connect().unwrap();
-    let error = serve(Arc::new(other), 0, None, listeners, end, || {
+    let (end, _data_end) = channel::connect().unwrap();
+    let error = serve(None, Arc::new(other), 0, None, listeners, end, || {
         panic!("it starts")
     });
     let error = error.unwrap_err().to_string();

@@ -213,5 +213,5 @@ fn an_ended_term_is_accepted_only_from_the_host_of_that_node() {
     tell(&config, 2).unwrap();
     let (peer, epoch) = (NodeId(2), Epoch(7));
     assert_eq!(b.next_command().0, AdminCommand::TermEnded { peer, epoch });
-    assert!(b.commands.try_recv().is_err());
+    assert!(!b.unread().iter().any(is_command));
 }

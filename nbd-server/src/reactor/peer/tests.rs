@@ -10,7 +10,7 @@ use replicator::replica::Capacity;
 use replicator::view::View;
 
 use super::*;
-use crate::handle::Stream;
+use crate::channel::Stream;
 use crate::reactor::engine::ReadBudget;
 use crate::reactor::holes::{Cover, Mapper};
 use crate::reactor::pool::PoolSizes;

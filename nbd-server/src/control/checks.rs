@@ -1,0 +1,23 @@
+//! The periodic checks of this host: its devices, disks, files, addresses and programs.
+
+mod devices;
+mod disks;
+mod files;
+mod host;
+mod stores;
+
+use std::rc::Rc;
+
+use crate::config::NodeRole;
+use crate::control::common::{Context, Probes};
+
+/// Starts all checks. No client may have been served yet.
+pub(super) fn start(cx: &Rc<Context>, probes: &Probes) {
+    probes.start("devices", devices::PERIOD, devices::watcher());
+    if cx.node().role == NodeRole::Data {
+        stores::watch(probes);
+    }
+    files::watch(probes);
+    disks::watch(cx, probes);
+    host::watch(probes);
+}

@@ -1,0 +1,246 @@
+//! Probes for faults in this node's files that `repld` would otherwise notice only at its next
+//! start or at a later write: it works with open descriptors, which survive a deletion.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use nix::sys::statvfs::{FsFlags, statvfs};
+
+use crate::admin::{Finding, Severity, faults};
+use crate::config::{Config, Volume};
+use crate::control::common::{Probes, Subject};
+use crate::file_id::FileId;
+use crate::tls::identity::Identity;
+
+const DATA_PERIOD: Duration = Duration::from_secs(1);
+const START_PERIOD: Duration = Duration::from_secs(5);
+
+/// A file system is nearly full with less than a twentieth free, but never with this much.
+const ENOUGH_BYTES: u64 = 1 << 30;
+
+/// Starts the periodic checks. They are separate, so that one hung disk does not hide other faults.
+pub(super) fn watch(probes: &Probes) {
+    let mut open = OpenFiles::default();
+    probes.start("data-files", DATA_PERIOD, move |s| open.check(s));
+    let mut full = BTreeSet::new();
+    probes.start("space", DATA_PERIOD, move |s| space(s, &mut full));
+    let mut start = StartFiles::default();
+    probes.start("start-files", START_PERIOD, move |s| start.check(s));
+}
+
+/// Returns whether this process has the file open.
+fn is_open(id: FileId) -> bool {
+    let descriptors = fs::read_dir("/proc/self/fd").into_iter().flatten();
+    descriptors
+        .flatten()
+        .any(|entry| FileId::at(&entry.path()) == Some(id))
+}
+
+/// Compares the paths of the node's files with the files that `repld` has open.
+#[derive(Debug, Default)]
+struct OpenFiles {
+    /// The file that was open under each path.
+    known: BTreeMap<PathBuf, FileId>,
+    /// The faults from the previous check. Resizing or removing a volume changes its files before
+    /// the status shows that, so a fault counts only when two checks agree.
+    suspected: Vec<String>,
+}
+
+impl OpenFiles {
+    fn check(&mut self, subject: &Subject) -> Vec<Finding> {
+        let node = &subject.node;
+        let mut data = vec![
+            (node.meta_path(), 1),
+            (node.journal_path(), 1),
+            (node.sums_path(), 1),
+        ];
+        data.push((node.stage_path(), 0));
+        let volumes = subject.status.volumes.iter();
+        data.extend(volumes.map(|v| (node.store_path(&Volume::named(&v.name, v.size)), v.size)));
+        let lock = node.lock_path();
+        let is_used = |path: &PathBuf| *path == lock || data.iter().any(|(used, _)| used == path);
+        self.known.retain(|path, _| is_used(path));
+
+        let faults: Vec<_> = data
+            .iter()
+            .filter_map(|(path, bytes)| self.fault(path, *bytes))
+            .collect();
+        let lock_fault = self.fault(&lock, 0);
+        let before = std::mem::replace(&mut self.suspected, faults.clone());
+        let name = &node.name;
+
+        let confirmed: Vec<_> = faults
+            .iter()
+            .filter(|fault| before.contains(fault))
+            .collect();
+        let finding = match (confirmed.as_slice(), lock_fault) {
+            ([first, more @ ..], _) => {
+                let cause = match more.len() {
+                    _ if !node.data_dir.exists() => {
+                        format!("data_dir {} was deleted or moved", node.data_dir.display())
+                    }
+                    0 => (*first).clone(),
+                    count => format!("{first} (and {count} more of its files)"),
+                };
+                faults::data_file_gone(name, &cause)
+            }
+            ([], Some(fault)) if faults.is_empty() => {
+                faults::lock_file_gone(&node.resource, name, &fault)
+            }
+            ([], _) => return Vec::new(),
+        };
+        vec![finding]
+    }
+
+    /// Returns the fault of a path. A path that was never open is ignored: a witness has no
+    /// journal.
+    fn fault(&mut self, path: &Path, bytes_min: u64) -> Option<String> {
+        let known = self.known.get(path).copied();
+        let what = match fs::metadata(path) {
+            Ok(metadata) => {
+                let id = FileId::of(&metadata);
+                if known != Some(id) && !is_open(id) {
+                    "was replaced by another file".to_owned()
+                } else {
+                    // A file that was already too small at the start has its own message.
+                    if !metadata.is_file() || metadata.len() >= bytes_min {
+                        self.known.insert(path.to_owned(), id);
+                        return None;
+                    }
+                    "was truncated".to_owned()
+                }
+            }
+            Err(error) if error.kind() == ErrorKind::NotFound => "was deleted or moved".to_owned(),
+            Err(error) => format!("cannot be found ({error})"),
+        };
+        known.map(|_| format!("{} {what}", path.display()))
+    }
+}
+
+/// Checks the file systems of `data_dir` and of the stores that are files. `full` holds those that
+/// were nearly full at the previous check.
+fn space(subject: &Subject, full: &mut BTreeSet<u64>) -> Vec<Finding> {
+    let (node, name) = (&subject.node, &subject.node.name);
+    let stores = node.stores.iter().map(|store| &store.path);
+    let stores = stores.filter(|path| path.is_file());
+    let were_full = std::mem::take(full);
+    let (mut seen, mut findings) = (BTreeSet::new(), Vec::new());
+    for path in [&node.data_dir].into_iter().chain(stores) {
+        let (Ok(metadata), Ok(stat)) = (fs::metadata(path), statvfs(path)) else {
+            continue;
+        };
+        let device = metadata.dev();
+        if !seen.insert(device) {
+            continue;
+        }
+        // `disks` reports a read-only file system.
+        if stat.flags().contains(FsFlags::ST_RDONLY) {
+            continue;
+        }
+        let bytes = |blocks: u64| blocks.saturating_mul(stat.fragment_size());
+        let (free, total) = (bytes(stat.blocks_available()), bytes(stat.blocks()));
+        if let Some(limit) = nearly_full(free, total, were_full.contains(&device)) {
+            full.insert(device);
+            findings.push(faults::little_space(name, path, limit));
+        } else if stat.files() > 0 && stat.files_available() == 0 {
+            findings.push(faults::no_inodes(name, path));
+        }
+    }
+    findings
+}
+
+/// If the file system is nearly full, returns the free bytes at which the finding ends. That
+/// threshold is higher than the one that raises the finding, so that it does not flap.
+fn nearly_full(free_bytes: u64, total_bytes: u64, was_full: bool) -> Option<u64> {
+    let raise = (total_bytes / 20).min(ENOUGH_BYTES);
+    let clear = raise + raise / 4;
+    (free_bytes < if was_full { clear } else { raise }).then_some(clear)
+}
+
+/// The files that `repld` reads only when it starts or reloads its config.
+#[derive(Debug, Default)]
+struct StartFiles {
+    /// A program that embeds the daemon may have no config file.
+    had_config: bool,
+}
+
+impl StartFiles {
+    fn check(&mut self, subject: &Subject) -> Vec<Finding> {
+        let Subject {
+            config,
+            node,
+            status,
+        } = subject;
+        let (name, mut findings) = (&node.name, Vec::new());
+        self.had_config |= config.file.exists();
+        let in_file = Config::load(&config.file);
+        if let Some(error) = in_file.as_ref().err().filter(|_| self.had_config) {
+            // A mistake in the file is usually an edit in progress. A missing file is not.
+            let severity = if config.file.exists() {
+                Severity::Notice
+            } else {
+                Severity::Degraded
+            };
+            findings.push(faults::bad_config(severity, name, error));
+        }
+        // An expired certificate has its own finding.
+        let ends = |seconds| UNIX_EPOCH + Duration::from_secs(seconds);
+        let expired = status
+            .certificate_ends
+            .is_some_and(|at| ends(at) < SystemTime::now());
+        if let Ok(next) = &in_file
+            && let Ok((_, node)) = next.node(name)
+            && let Err(error) = Identity::load(next, node)
+            && !expired
+        {
+            findings.push(faults::bad_identity(name, error));
+        }
+        findings
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_that_is_deleted_replaced_or_truncated_while_it_is_open_is_named() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, aside) = (dir.path().join("journal"), dir.path().join("aside"));
+        let mut files = OpenFiles::default();
+        assert_eq!(files.fault(&path, 4), None, "it was never open");
+        fs::write(&path, "data").unwrap();
+        let _open = fs::File::open(&path).unwrap();
+        let mut is = |words: &str| {
+            let fault = files.fault(&path, 4).unwrap_or_default();
+            assert!(
+                fault.ends_with(words) && fault.is_empty() == words.is_empty(),
+                "{fault}"
+            );
+        };
+        is("");
+        fs::rename(&path, &aside).unwrap();
+        is("was deleted or moved");
+        fs::copy(&aside, &path).unwrap();
+        is("was replaced by another file");
+        fs::rename(&aside, &path).unwrap();
+        is("");
+        fs::write(&path, "").unwrap();
+        is("was truncated");
+    }
+
+    #[test]
+    fn nearly_full_depends_on_the_size_and_does_not_flap() {
+        const MIB: u64 = 1 << 20;
+        assert_eq!(nearly_full(31 * MIB, 600 * MIB, false), None);
+        assert!(nearly_full(29 * MIB, 600 * MIB, false).is_some());
+        assert!(nearly_full(31 * MIB, 600 * MIB, true).is_some());
+        assert_eq!(nearly_full(40 * MIB, 600 * MIB, true), None);
+        assert_eq!(nearly_full(2048 * MIB, 1 << 42, false), None);
+        assert_eq!(nearly_full(0, 0, false), None, "the size is unknown");
+    }
+}

@@ -1,0 +1,58 @@
+//! Probes for changes on the host that `repld` would notice only when it is too late: a lost IP
+//! address, and a program of the config that can no longer run. Also reports a move from DRBD.
+
+use std::io::ErrorKind;
+use std::net::{SocketAddr, UdpSocket};
+use std::path::Path;
+use std::time::Duration;
+
+use crate::admin::{Finding, faults};
+use crate::config::NodeRole;
+use crate::control::common::{Probes, Subject};
+use crate::migration::{self, Progress};
+use crate::{program, sandbox};
+
+const PERIOD: Duration = Duration::from_secs(2);
+
+/// Starts the probes.
+pub(super) fn watch(probes: &Probes) {
+    probes.start("address", PERIOD, |s| Vec::from_iter(address(s)));
+    probes.start("programs", PERIOD, programs);
+    probes.start("drbd", PERIOD, |s| Vec::from_iter(drbd_move(s)));
+}
+
+/// Reports an unfinished move from DRBD. Its end is noted, so that a node that is dropped years
+/// later does not bring the finding back.
+fn drbd_move(subject: &Subject) -> Option<Finding> {
+    let progress = Progress::load(&subject.node).ok()??;
+    if progress.has_ended(&subject.status) {
+        // If this fails, the next run tries again.
+        let _ = std::fs::File::create(migration::finished_path(&subject.node));
+        return None;
+    }
+    progress.finding(&subject.config, &subject.node.name, Some(&subject.status))
+}
+
+/// A listening socket survives the removal of its address, so only a new one shows the loss.
+fn address(subject: &Subject) -> Option<Finding> {
+    let (name, mut address): (_, SocketAddr) = (&subject.node.name, subject.node.address);
+    address.set_port(0);
+    let error = UdpSocket::bind(address).err()?;
+    (error.kind() == ErrorKind::AddrNotAvailable)
+        .then(|| faults::address_lost(name, address.ip(), &subject.config.file))
+}
+
+fn programs(subject: &Subject) -> Vec<Finding> {
+    let (node, name) = (&subject.node, &subject.node.name);
+    // A witness never runs the service. On a data node the service runs outside the sandbox of
+    // `repld`, which may hide its file from this check.
+    let can_check = |(key, path): &(&str, &Path)| {
+        *key != program::FAILOVER_KEY || node.role == NodeRole::Data && !sandbox::may_hide(path)
+    };
+    let fault = |(key, path)| {
+        let cause = program::check(path).err()?;
+        Some(faults::no_program(name, key, &cause))
+    };
+    let programs = program::in_config(&subject.config);
+    programs.filter(can_check).filter_map(fault).collect()
+}

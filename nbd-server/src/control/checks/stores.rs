@@ -1,0 +1,44 @@
+//! Guards the stores of a running node against loop mounts.
+
+use std::time::Duration;
+
+use crate::admin::{Finding, faults};
+use crate::config::Volume;
+use crate::control::common::{Probes, Subject};
+use crate::stores::loops::writable_loop;
+
+/// How often the loop devices are listed.
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// Reports each store that has a writable loop device on top of it.
+pub(super) fn watch(probes: &Probes) {
+    let mut unverified = None;
+    probes.start("loop devices", PERIOD, move |s| {
+        with_reminder(s, &mut unverified)
+    });
+}
+
+/// Keeps a notice after the loop device is gone, until a verification finds all copies intact.
+/// `unverified` is the date of the last such verification when a loop device was last seen.
+fn with_reminder(subject: &Subject, unverified: &mut Option<Option<String>>) -> Vec<Finding> {
+    let (mounted, last_clean) = (mounted_stores(subject), &subject.status.verify.last_clean);
+    if !mounted.is_empty() {
+        *unverified = Some(last_clean.clone());
+        return mounted;
+    }
+    unverified.take_if(|then| then != last_clean);
+    let reminder = || faults::store_was_mounted(&subject.node.name);
+    unverified.iter().map(|_| reminder()).collect()
+}
+
+fn mounted_stores(subject: &Subject) -> Vec<Finding> {
+    let (node, name) = (&subject.node, &subject.node.name);
+    let volumes = subject.status.volumes.iter();
+    let stores = volumes.map(|v| node.store_path(&Volume::named(&v.name, v.size)));
+    let loops = stores.filter_map(|store| writable_loop(&store));
+    loops
+        .map(|found| {
+            faults::store_mounted(&subject.config, name, &found, &found.device, found.remedy())
+        })
+        .collect()
+}

@@ -1,0 +1,255 @@
+//! Write leases: the requests to take and release one, and the claims of NBD clients.
+//!
+//! The core makes every decision. This file adds the control thread's own reasons to refuse, such
+//! as self-fencing, and the texts.
+
+use std::cell::{Cell, RefCell};
+use std::time::Duration;
+
+use replicator::types::{RecordId, VOLUMES_MAX, VolumeId};
+use replicator::write_lease::{Claim, ClaimRefusal, TakeRefusal};
+use tokio::sync::oneshot;
+
+use super::Clients;
+use crate::admin::lease::{KnownRecord, Lease};
+use crate::admin::{AdminError, ExitCode, WriteLeaseStatus};
+use crate::channel::{Command, DataHandle, EarlyStart, Opening, Snapshot, Stream, ToData};
+use crate::control::common::deadlines::{deadline_in, time_until};
+use crate::control::common::{ANSWER_TIMEOUT, await_data_thread};
+use crate::nbd::client::claim::OpenError;
+use crate::nbd::exports::{CLAIM_SEPARATOR, ClaimQuery};
+use crate::reactor::engine::now as boottime;
+
+/// The control thread's state of the write leases.
+#[derive(Debug, Default)]
+pub(super) struct Leases {
+    openings: Cell<u64>,
+    /// By volume slot, the claim whose connection self-fencing has closed. Its holder must learn
+    /// that even if the quorum returns, or the node steps down, before it connects again.
+    self_fenced: RefCell<[Option<Claim>; VOLUMES_MAX]>,
+}
+
+/// A writer that the data thread may have opened. Dropping it closes the writer, unless its
+/// connection has been attached.
+#[derive(Debug)]
+pub(super) struct OpenedWriter {
+    pub(super) opening: Opening,
+    data: DataHandle,
+}
+
+impl Drop for OpenedWriter {
+    fn drop(&mut self) {
+        self.data.send(ToData::AbandonWriter(self.opening));
+    }
+}
+
+/// Splits an export name into the volume's name, the claim, and the known record if there is one.
+fn parse(export: &str) -> Result<(&str, Claim, Option<RecordId>), String> {
+    let parsed = || {
+        let (volume, rest) = export.split_once(CLAIM_SEPARATOR)?;
+        let (claim, known) = KnownRecord::split(rest)?;
+        Some((volume, claim.parse().ok()?, known.map(KnownRecord::id)))
+    };
+    parsed().ok_or_else(|| {
+        "the text after @ is not the claim of a write lease; use the volume's name alone".to_owned()
+    })
+}
+
+impl Clients {
+    /// Decides whether a claim is served. If the query opens the export, the connection becomes the
+    /// volume's writer, and the earlier writer is closed.
+    pub(super) async fn judge_claim(
+        &self,
+        query: &ClaimQuery,
+        is_local: bool,
+    ) -> Result<Option<OpenedWriter>, OpenError> {
+        let (name, claim, known) = parse(&query.export).map_err(OpenError::NotNow)?;
+        let Snapshot { view, volumes, .. } = self.cx.snapshot();
+        let is_refusing = view.serving && self.is_refusing.get();
+        if is_local && (is_refusing || self.leases.self_fenced.borrow().contains(&Some(claim))) {
+            return Err(OpenError::SelfFenced(format!(
+                "{} lost the majority, and has disconnected its clients (disconnect_clients_after_ms)",
+                self.cx.node().name
+            )));
+        }
+        let found = volumes.find(name).map(|(volume, _)| volume);
+        // Only a Primary with a valid lease is sure to know every volume.
+        let is_sure = view.serving && boottime() < view.lease_until;
+        if is_refusing || (found.is_none() && !is_sure) {
+            return Err(self.refusal(name, ClaimRefusal::NotServing));
+        }
+        // For a missing volume, any slot lets the core tell an ended lease from another history.
+        let (volume, opens) = (found.unwrap_or(VolumeId(0)), query.opens && found.is_some());
+        let writer = opens.then(|| OpenedWriter {
+            opening: Opening(self.leases.openings.replace(self.leases.openings.get() + 1)),
+            data: self.cx.data.clone(),
+        });
+        let (answer, verdict) = oneshot::channel();
+        self.cx.data.send(ToData::CheckClaim {
+            volume,
+            claim,
+            known,
+            opening: writer.as_ref().map(|writer| writer.opening),
+            answer,
+        });
+        match verdict.await.unwrap_or(Err(ClaimRefusal::NotServing)) {
+            Ok(()) if found.is_none() => Err(self.refusal(name, ClaimRefusal::Ended)),
+            Ok(()) => Ok(writer),
+            Err(refusal) => Err(self.refusal(name, refusal)),
+        }
+    }
+
+    fn refusal(&self, volume: &str, refusal: ClaimRefusal) -> OpenError {
+        let text = format!("{} refuses {volume}: {refusal}", self.cx.node().name);
+        match refusal {
+            ClaimRefusal::OtherHistory => OpenError::OtherHistory(text),
+            _ if refusal.is_final() => OpenError::Ended(text),
+            ClaimRefusal::NotServing => OpenError::NotNow(self.serving(None).err().unwrap_or(text)),
+            _ => OpenError::NotNow(text),
+        }
+    }
+
+    /// Remembers the claims whose connections self-fencing is about to close.
+    pub(super) fn self_fence_claims(&self) {
+        let mut fenced = self.leases.self_fenced.borrow_mut();
+        for (fenced, lease) in fenced.iter_mut().zip(self.cx.snapshot().write_leases) {
+            if let Some(lease) = lease.filter(|lease| lease.is_connected) {
+                *fenced = Some(lease.claim);
+            }
+        }
+    }
+
+    /// Takes a volume's lease for the program on this host that is connected through `caller`. Returns
+    /// `None` if the resource's feature level has no write leases.
+    pub(crate) async fn take_lease(
+        &self,
+        (name, take_over): (&str, bool),
+        caller: Option<&Stream>,
+        timeout_ms: u64,
+    ) -> Result<Option<Lease>, AdminError> {
+        let start = caller.and_then(|stream| self.early_start_of(stream));
+        self.cx.await_first_snapshot().await;
+        if self.cx.snapshot().view.level < replicator::write_lease::WRITE_LEASE_LEVEL {
+            return Ok(None);
+        }
+        self.serving(start).map_err(|why| self.not_serving(why))?;
+        let (volume, name) = self.writable_volume(name)?;
+        let deadline = deadline_in(timeout_ms);
+        let ((decision, decided), (committed, answer)) = (oneshot::channel(), oneshot::channel());
+        self.cx.data.send(ToData::TakeLease {
+            volume,
+            take_over,
+            start,
+            deadline,
+            decision,
+            committed,
+        });
+        let granted = match await_data_thread(decided, ANSWER_TIMEOUT).await? {
+            Ok(granted) => granted,
+            Err(TakeRefusal::Level) => return Ok(None),
+            Err(refusal) => return Err(self.take_refusal(&name, start, refusal)),
+        };
+        let timeout = time_until(deadline) + ANSWER_TIMEOUT;
+        await_data_thread(answer, timeout).await??;
+        Ok(Some(Lease {
+            number: granted.claim.number.0,
+            export: format!("{name}{CLAIM_SEPARATOR}{}", granted.claim),
+            early_since_ms: granted.early_since.map(|since| since.0 / 1_000_000),
+        }))
+    }
+
+    /// Looks up a volume. The empty name selects the only one.
+    fn writable_volume(&self, name: &str) -> Result<(VolumeId, String), AdminError> {
+        let volumes = self.cx.volumes().unwrap_or_default();
+        let all: Vec<_> = volumes.iter().map(|(_, v)| v.name.as_str()).collect();
+        let name = match all[..] {
+            [only] if name.is_empty() => only,
+            _ => name,
+        };
+        let fault = match volumes.find(name) {
+            None => format!(
+                "there is no volume {name:?}; the volumes are {}",
+                all.join(", ")
+            ),
+            Some(_) if self.cx.config().is_read_only(name) => {
+                format!("{name} is read-only in the config; attach it with --read-only")
+            }
+            Some((volume, _)) => return Ok((volume, name.to_owned())),
+        };
+        Err(AdminError::new(ExitCode::Usage, fault))
+    }
+
+    fn not_serving(&self, why: String) -> AdminError {
+        match self.cx.snapshot().view.primary {
+            Some(primary) if usize::from(primary.0) != self.cx.me => {
+                AdminError::new(ExitCode::OtherPrimary, why)
+            }
+            _ => AdminError::new(ExitCode::Failed, why),
+        }
+    }
+
+    fn take_refusal(
+        &self,
+        volume: &str,
+        start: Option<EarlyStart>,
+        refusal: TakeRefusal,
+    ) -> AdminError {
+        let TakeRefusal::Held {
+            owner,
+            is_connected,
+            free_at,
+        } = refusal
+        else {
+            let why = self.serving(start).err();
+            return self.not_serving(why.unwrap_or_else(|| format!("{volume}: {refusal}")));
+        };
+        let owner = owner.map_or_else(|| "a removed node".to_owned(), |node| self.cx.name_of(node));
+        let text = if is_connected {
+            format!(
+                "{volume} is attached on {owner}, which is connected: detach it there, or add \
+                 --take-over to make that device fail"
+            )
+        } else {
+            let left = time_until(free_at).max(Duration::from_millis(1));
+            format!(
+                "{volume} is attached on {owner}, which may still reconnect: try again in {} s, or \
+                 add --take-over to make that device fail",
+                left.as_millis().div_ceil(1000)
+            )
+        };
+        AdminError::new(ExitCode::InUse, text)
+    }
+
+    /// Ends the lease that an export name claims.
+    pub(crate) async fn release_lease(
+        &self,
+        export: &str,
+        timeout_ms: u64,
+    ) -> Result<(), AdminError> {
+        let (_, claim, _) = parse(export).map_err(|why| AdminError::new(ExitCode::Usage, why))?;
+        self.cx.refuse_if_stopping()?;
+        let deadline = deadline_in(timeout_ms);
+        let command = Command::ReleaseLease { claim, deadline };
+        self.cx
+            .run(command, time_until(deadline) + ANSWER_TIMEOUT)
+            .await
+    }
+
+    /// Returns the leases for the status, sorted by volume.
+    pub(crate) fn lease_statuses(&self, snapshot: &Snapshot) -> Vec<WriteLeaseStatus> {
+        let has_clients = snapshot.view.serving || snapshot.view.serves_early();
+        let leases = snapshot.volumes.iter().filter_map(|(id, volume)| {
+            let lease = snapshot.write_leases[usize::from(id.0)]?;
+            Some(WriteLeaseStatus {
+                volume: volume.name.to_string(),
+                number: lease.claim.number.0,
+                owner: lease.owner.map(|owner| self.cx.name_of(owner)),
+                connected: has_clients.then_some(lease.is_connected),
+                known_record: lease.known_record(&snapshot.view).map(KnownRecord::of),
+            })
+        });
+        let mut leases: Vec<_> = leases.collect();
+        leases.sort_by(|a, b| a.volume.cmp(&b.volume));
+        leases
+    }
+}

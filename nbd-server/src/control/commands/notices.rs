@@ -1,0 +1,96 @@
+//! The notices that accompany a successful command: its side effects, and the next step.
+
+use replicator::io::AdminCommand;
+use replicator::meta::config::majority;
+use replicator::types::NodeId;
+use replicator::view::{ConnectionState, Membership, PeerView, Role, View};
+use replicator::wire::hello::FEATURE_LEVEL;
+
+use super::Commands;
+use crate::config::size;
+
+impl Commands {
+    /// Returns the notice for a command that has just succeeded.
+    pub(super) fn notice_after(&self, command: AdminCommand) -> Option<String> {
+        match command {
+            AdminCommand::Drop { peer, .. } => Some(self.drop_notice(peer)),
+            AdminCommand::Resize { volume, bytes, .. } => Some(format!(
+                "set size = \"{}\" for {volume} in the config file on every node",
+                size::format(bytes)
+            )),
+            AdminCommand::RemoveVolume { volume, .. } => Some(format!(
+                "remove {volume} from the config file on every node; store files are kept with the suffix .removed"
+            )),
+            AdminCommand::RaiseLevel { .. } => self.upgrade_notice(),
+            _ => None,
+        }
+    }
+
+    /// Names the nodes that keep the resource below this version's feature level.
+    fn upgrade_notice(&self) -> Option<String> {
+        let view = self.cx.snapshot().view;
+        let older = view.peers.iter().filter(|peer| peer.level < FEATURE_LEVEL);
+        let names: Vec<_> = older.map(|peer| self.cx.name_of(peer.node)).collect();
+        (view.level < FEATURE_LEVEL).then(|| {
+            format!(
+                "the resource has feature level {} of {FEATURE_LEVEL}: install this version on {}, and run replctl upgrade again",
+                view.level,
+                names.join(" and ")
+            )
+        })
+    }
+
+    /// Describes the redundancy that is left without the dropped node.
+    fn drop_notice(&self, dropped: NodeId) -> String {
+        let view = self.cx.snapshot().view;
+        let (voters, members) = count_nodes(&view, |p| p.node != dropped);
+        let spare = |all: usize| all.saturating_sub(majority(all));
+        let name = self.cx.name_of(dropped);
+        let tolerance = match spare(voters).min(spare(members)) {
+            0 => "I/O stops if one of them fails".to_owned(),
+            n => format!("{n} of them may fail"),
+        };
+        format!(
+            "{name} no longer counts: {members} data nodes and {} witnesses are left, and {tolerance}; to undo this, run replctl return {name}",
+            voters - members,
+        )
+    }
+
+    /// Returns a warning if disconnecting `peer` would cost this node its quorum.
+    pub(super) fn disconnect_notice(&self, peer: NodeId) -> Option<String> {
+        let view = self.cx.snapshot().view;
+        let (voters, members) = count_nodes(&view, |_| true);
+        let (reached_voters, reached_members) = count_nodes(&view, |p| {
+            p.node != peer && p.connection == ConnectionState::Connected
+        });
+        let (kind, left, all) = if reached_voters < majority(voters) {
+            ("nodes", reached_voters, voters)
+        } else {
+            ("data nodes", reached_members, members)
+        };
+        let needed = majority(all);
+        (view.quorum && left < needed).then(|| {
+            let name = self.cx.name_of(peer);
+            format!(
+                "without {name} this node reaches {left} of the {all} {kind} that count: the quorum of {needed} is lost; \
+                 run replctl connect {name} to restore it"
+            )
+        })
+    }
+}
+
+/// Returns the numbers of voters and of members among this node and the selected peers.
+///
+/// A quorum needs a majority of both. Before the first promotion the membership is unknown, and
+/// every node counts.
+fn count_nodes(view: &View, is_selected: impl Fn(&PeerView) -> bool) -> (usize, usize) {
+    let all = view.membership == Membership::Unknown;
+    let counts = |membership| all || membership == Membership::Full;
+    let peers = view.peers.iter().filter(|p| is_selected(p));
+    let peers = peers.map(|p| (p.membership, p.role));
+    let nodes = peers.chain([(view.membership, view.role)]);
+    let voters = nodes.filter(|(membership, _)| counts(*membership));
+    voters.fold((0, 0), |(voters, members), (_, role)| {
+        (voters + 1, members + usize::from(role != Role::Witness))
+    })
+}

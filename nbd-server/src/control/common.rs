@@ -1,0 +1,31 @@
+//! What several parts of the control thread need. Nothing here knows a part.
+
+mod changes;
+mod context;
+pub(crate) mod deadlines;
+mod findings;
+mod history;
+pub(crate) mod limits;
+mod link_state;
+pub(crate) mod next_start;
+mod probes;
+pub(crate) mod programs;
+mod readiness;
+mod trust;
+
+pub(crate) use self::context::{ANSWER_TIMEOUT, Context, await_data_thread, stopping};
+pub(crate) use self::history::resource_event;
+pub(crate) use self::link_state::LinkState;
+pub(crate) use self::probes::{Probes, Subject};
+pub(crate) use self::readiness::{BRIEF, POLL, WORK_MIN};
+pub(crate) use self::trust::{Party, Trust};
+
+/// Returns the progress in percent, with one decimal, when `behind` of `most` bytes are left. It is
+/// 100 only if nothing is left.
+pub(crate) fn percent(behind: u64, most: u64) -> f64 {
+    if behind == 0 {
+        return 100.0;
+    }
+    let tenths = u128::from(most.saturating_sub(behind)) * 1000 / u128::from(most.max(1));
+    f64::from(u16::try_from(tenths.min(999)).unwrap_or(999)) / 10.0
+}

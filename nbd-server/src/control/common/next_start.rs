@@ -1,0 +1,60 @@
+//! Checks a changed config before a reload or a restart, so that the next start does not fail.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use replicator::meta::label::LABEL_BLOCKS;
+use replicator::meta::volumes::Volumes;
+use replicator::types::BLOCK_BYTES_U64;
+use tokio::sync::oneshot;
+
+use super::context::Context;
+use crate::admin::{AdminError, ExitCode};
+use crate::config::Config;
+use crate::program;
+use crate::startup::{self, Daemon};
+
+/// How long the checks of a changed config may take. Clients wait 10 s for the answer.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Refuses a changed config.
+pub(crate) fn refused(text: impl ToString) -> AdminError {
+    AdminError::new(
+        ExitCode::Usage,
+        format!("{}; nothing is changed", text.to_string()),
+    )
+}
+
+/// Refuses a config with which the next start would fail. Returns what else is left to do.
+pub(crate) async fn check(
+    cx: &Context,
+    file: Config,
+    volumes: Arc<Volumes>,
+) -> Result<Vec<String>, AdminError> {
+    let (active, node, view) = (cx.config(), cx.node(), cx.snapshot().view);
+    let check = move || {
+        let pid = nix::unistd::getpid().as_raw();
+        let daemon = Daemon::new(pid, &active, &node, &volumes, view.strange_stores);
+        startup::check_changes(&daemon, &file)?;
+        let has_bytes = view.journal_bytes + LABEL_BLOCKS * BLOCK_BYTES_U64;
+        let journal = startup::journal_size_advice(&file, &node, has_bytes);
+        let journal = journal.filter(|_| view.journal_bytes > 0);
+        let known: Vec<_> = program::in_config(&active).collect();
+        let new = program::in_config(&file).filter(|entry| !known.contains(entry));
+        let faults = new.filter_map(|(_, path)| program::check(path).err());
+        Ok::<_, String>(journal.into_iter().chain(faults).collect())
+    };
+    // A disk may hang, and this thread has to keep answering.
+    let (sender, receiver) = oneshot::channel();
+    let thread = std::thread::Builder::new().name("adjust".into());
+    let spawned = thread.spawn(move || drop(sender.send(check())));
+    spawned.map_err(|error| refused(format!("cannot start a thread: {error}")))?;
+    match tokio::time::timeout(CHECK_TIMEOUT, receiver).await {
+        Ok(Ok(result)) => result.map_err(refused),
+        _ => Err(AdminError::new(
+            ExitCode::Failed,
+            "a changed path of the config does not answer, so nothing is changed; check its \
+                 disk or mount",
+        )),
+    }
+}

@@ -1,0 +1,82 @@
+//! Runs periodic checks that may block, and reports their results as findings.
+
+use std::rc::Rc;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use super::context::Context;
+use crate::admin::{Finding, Report, Status};
+use crate::config::{Config, Node};
+use crate::control::runtime;
+
+/// How often a probe checks whether the data thread has started.
+const START_PAUSE: Duration = Duration::from_millis(20);
+
+/// The state of the node when a probe starts.
+#[derive(Debug)]
+pub(crate) struct Subject {
+    /// The config that `repld` runs with.
+    pub(crate) config: Arc<Config>,
+    /// This node.
+    pub(crate) node: Node,
+    /// The current status.
+    pub(crate) status: Status,
+}
+
+/// Starts probes.
+pub(crate) struct Probes {
+    cx: Rc<Context>,
+    report: Rc<dyn Fn() -> Report>,
+}
+
+impl Probes {
+    /// `report` returns the node's current status.
+    pub(crate) fn new(cx: &Rc<Context>, report: impl Fn() -> Report + 'static) -> Self {
+        Self {
+            cx: Rc::clone(cx),
+            report: Rc::new(report),
+        }
+    }
+
+    /// Runs `check` every `period`, and makes its result the findings of the source `name`.
+    ///
+    /// `check` runs on the worker thread, so it may block on a disk or a mount. While
+    /// it blocks, its last findings stay and it is not started again. The first run waits for the data
+    /// thread to start.
+    pub(crate) fn start(
+        &self,
+        name: &'static str,
+        period: Duration,
+        check: impl FnMut(&Subject) -> Vec<Finding> + Send + 'static,
+    ) {
+        let (cx, report) = (Rc::clone(&self.cx), Rc::clone(&self.report));
+        let check = Arc::new(Mutex::new(check));
+        runtime::spawn(async move {
+            let mut has_warned = false;
+            while !cx.is_stopping() {
+                if cx.volumes().is_none() {
+                    tokio::time::sleep(START_PAUSE).await;
+                    continue;
+                }
+                let subject = Subject {
+                    config: cx.config(),
+                    node: cx.node(),
+                    status: report().status,
+                };
+                let check = Arc::clone(&check);
+                let job = move || check.lock().unwrap_or_else(PoisonError::into_inner)(&subject);
+                match cx.worker.run(job).await {
+                    Ok(findings) => cx.findings.set(name, findings),
+                    Err(_) if has_warned => {}
+                    Err(error) => {
+                        has_warned = true;
+                        tracing::warn!(
+                            "cannot start a thread for the periodic check of {name}: {error}"
+                        );
+                    }
+                }
+                tokio::time::sleep(period).await;
+            }
+        });
+    }
+}

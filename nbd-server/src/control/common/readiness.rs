@@ -1,0 +1,91 @@
+//! Decides how long a command waits until the peers that it needs are connected.
+//!
+//! The core refuses such a command at once. A script that starts a node and sends the next command
+//! straight away would then fail, although the command works a second later.
+
+use std::time::Duration;
+
+use replicator::io::AdminCommand;
+use replicator::meta::config::majority;
+use replicator::meta::volumes::Volumes;
+use replicator::view::{
+    ConnectionState, DiskState, Membership, PeerView, ReplicationState, Role, View,
+};
+
+/// How often the snapshot is read.
+pub(crate) const POLL: Duration = Duration::from_millis(20);
+/// The longest wait for a state that either changes with a peer's next message or does not change
+/// at all.
+pub(crate) const BRIEF: Duration = Duration::from_secs(3);
+/// The least time that a delayed command gets for its own work, if its time-out was that long.
+pub(crate) const WORK_MIN: Duration = Duration::from_secs(1);
+
+/// How long a command is worth delaying.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Delay {
+    None,
+    Brief,
+    UntilTimeout,
+}
+
+pub(super) fn delay(command: AdminCommand, view: &View, volumes: &Volumes) -> Delay {
+    let for_peers = |needed: &dyn Fn(&PeerView) -> bool| {
+        let delays = || view.peers.iter().filter(|p| needed(p)).map(peer_delay);
+        let mut longest_first = [Delay::UntilTimeout, Delay::Brief].into_iter();
+        let longest = longest_first.find(|delay| delays().any(|other| other == *delay));
+        longest.unwrap_or(Delay::None)
+    };
+    let for_members =
+        || for_peers(&|p| p.membership == Membership::Full && p.role != Role::Witness);
+    let size_of = |name: &str| volumes.find(name).map(|(_, volume)| volume.bytes);
+    match command {
+        AdminCommand::Invalidate { insists: false, .. }
+            if view.role == Role::Secondary && view.primary.is_none() =>
+        {
+            match for_peers(&|_| true) {
+                Delay::UntilTimeout if view.peers.iter().all(|p| p.apart.is_none()) => {
+                    Delay::UntilTimeout
+                }
+                _ => Delay::Brief,
+            }
+        }
+        // Only the Primary accepts the remaining commands.
+        _ if !view.serving => Delay::None,
+        AdminCommand::Replace { peer, .. } => for_peers(&|p| p.node == peer),
+        AdminCommand::RaiseLevel { .. } => for_peers(&|p| p.membership != Membership::Out),
+        AdminCommand::Drop { peer, .. } => {
+            let stays = |p: &PeerView| p.node != peer && p.membership == Membership::Full;
+            let staying = || view.peers.iter().filter(|p| stays(p));
+            let connected = staying().filter(|p| p.connection == ConnectionState::Connected);
+            if 1 + connected.count() < majority(1 + staying().count()) {
+                for_peers(&stays)
+            } else {
+                Delay::None
+            }
+        }
+        AdminCommand::Resize { volume, bytes, .. }
+        | AdminCommand::AddVolume { volume, bytes, .. }
+            if size_of(&volume) != Some(bytes) =>
+        {
+            for_members()
+        }
+        AdminCommand::RemoveVolume { .. } => for_members(),
+        _ => Delay::None,
+    }
+}
+
+/// How long it may take until a peer is connected and has reported its state.
+fn peer_delay(peer: &PeerView) -> Delay {
+    let has_reported = match peer.role {
+        // The view does not show whether a witness that is not being fed has reported.
+        Role::Witness => peer.replication == ReplicationState::Established,
+        _ => peer.disk_state != DiskState::DUnknown,
+    };
+    match peer.connection {
+        ConnectionState::Connecting => Delay::UntilTimeout,
+        ConnectionState::Connected if !has_reported => Delay::Brief,
+        // A peer from another history reconnects shortly after it was invalidated.
+        ConnectionState::StandAlone if peer.apart.is_some() => Delay::Brief,
+        ConnectionState::Connected | ConnectionState::StandAlone => Delay::None,
+    }
+}

@@ -1,0 +1,356 @@
+//! The only place that sees all parts of the control thread. It builds them, starts their tasks,
+//! passes values from one to another, and stops the node. `requests` routes operators' requests, and
+//! `report` collects the status.
+
+mod report;
+mod requests;
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use nix::sys::signal::{SigSet, Signal};
+use replicator::io::AdminCommand;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::mpsc;
+
+use super::admin::{Admin, Handler, Origin};
+use super::clients::Clients;
+use super::commands::Commands;
+use super::common::{Context, Probes, Trust};
+use super::fencing::Fencing;
+use super::holds::Holds;
+use super::metrics::Metrics;
+use super::peers::Peers;
+use super::restart::Restarts;
+use super::scrub::Scrub;
+use super::selffence::{Order, SelfFence, Watchdog};
+use super::service::Service;
+use super::siblings::Siblings;
+use super::sockets::{Door, Sockets};
+use super::status::StatusBuilder;
+use super::{Listeners, checks, events, notify, runtime};
+use crate::admin::protocol::Request;
+use crate::channel::{Command, ControlEnd, DataHandle, Stream, ToControl};
+use crate::config::Config;
+use crate::history::Writer;
+use crate::nbd::ExportTableError;
+use crate::reactor::exec::FatalSignals;
+use crate::restart::{Handover, Process};
+use crate::tls::identity::Identity;
+
+/// How long the daemon waits for a clean stop before it exits anyway.
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The reason why the control thread did not start, or ended unexpectedly.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ControlError {
+    /// The runtime cannot be created.
+    #[error(
+        "the control thread cannot start: {0}; io_uring may be disabled, see kernel.io_uring_disabled"
+    )]
+    Runtime(std::io::Error),
+    /// The listening sockets cannot be registered with the runtime.
+    #[error("the control thread cannot watch its sockets: {0}")]
+    Listen(std::io::Error),
+    /// The signal handlers cannot be installed.
+    #[error("cannot install signal handlers: {0}")]
+    Signals(std::io::Error),
+    /// The volumes are not valid NBD exports.
+    #[error("cannot export the volumes: {0}")]
+    Exports(#[from] ExportTableError),
+    /// The watchdog device cannot be opened.
+    #[error(
+        "[watchdog] device = {path:?} cannot be opened: {source}; load its driver, for example softdog, or remove [watchdog]"
+    )]
+    Watchdog {
+        /// The device.
+        path: std::path::PathBuf,
+        /// The system's error.
+        source: std::io::Error,
+    },
+    /// The data thread failed.
+    #[error("the data thread ended: {0}")]
+    DataThread(String),
+    /// The data thread did not stop in time.
+    #[error(
+        "the data thread did not stop within {} s; all acknowledged writes are in the journal",
+        STOP_TIMEOUT.as_secs()
+    )]
+    StopTimeout,
+}
+
+/// Runs the control thread on the calling thread until the data thread ends. SIGTERM and SIGINT
+/// stop the data thread cleanly. `ready` is called once all sockets are served.
+///
+/// With a `process`, the node can also stop for a restart in place. The caller must then wait for
+/// the data thread, and execute the returned handover.
+///
+/// # Errors
+/// Fails if the control thread cannot start, or if the data thread fails or does not stop in time.
+pub fn serve(
+    process: Option<Process>,
+    config: Arc<Config>,
+    me: usize,
+    identity: Option<Identity>,
+    listeners: Listeners,
+    end: ControlEnd,
+    ready: impl FnOnce(),
+) -> Result<Option<Handover>, ControlError> {
+    let (accepted, connections) = mpsc::channel(1);
+    let daemon = Rc::new(Daemon::new(
+        process.as_ref(),
+        (config, me),
+        identity,
+        end.data,
+        accepted,
+    )?);
+    let runtime = runtime::Runtime::new().map_err(ControlError::Runtime)?;
+    runtime.block_on(async move {
+        daemon.resume_restart(process);
+        runtime::spawn(Rc::clone(&daemon).route(connections));
+        let ended = daemon.run(listeners, end.from_data, ready).await;
+        daemon.sockets.remove_files();
+        if ended.is_ok()
+            && let Some(watchdog) = daemon.self_fence.take_watchdog()
+        {
+            watchdog.close();
+        }
+        ended
+    })
+}
+
+/// The parts. It has no state of its own.
+struct Daemon {
+    cx: Rc<Context>,
+    trust: Rc<Trust>,
+    admin: Admin,
+    clients: Rc<Clients>,
+    commands: Commands,
+    fencing: Rc<Fencing>,
+    holds: Rc<Holds>,
+    metrics: Metrics,
+    peers: Rc<Peers>,
+    restarts: Rc<Restarts>,
+    scrub: Rc<Scrub>,
+    self_fence: Rc<SelfFence>,
+    service: Service,
+    siblings: Rc<Siblings>,
+    sockets: Rc<Sockets>,
+    status: Rc<StatusBuilder>,
+}
+
+impl Daemon {
+    fn new(
+        process: Option<&Process>,
+        (config, me): (Arc<Config>, usize),
+        identity: Option<Identity>,
+        data: DataHandle,
+        accepted: mpsc::Sender<(Door, Stream)>,
+    ) -> Result<Self, ControlError> {
+        let events = Writer::start(&config.nodes[me]).inspect_err(|error| {
+            tracing::warn!("events will not be recorded: cannot start a thread ({error})")
+        });
+        let cx = Rc::new(Context::new(Arc::clone(&config), me, data, events.ok()));
+        let trust = Rc::new(Trust::new(&cx, identity));
+        let clients = Rc::new(Clients::new(&cx, &trust)?);
+        let open = |watchdog: &crate::config::Watchdog| {
+            Watchdog::open(watchdog).map_err(|source| ControlError::Watchdog {
+                path: watchdog.device.clone(),
+                source,
+            })
+        };
+        let watchdog = config.watchdog.as_ref().map(open).transpose()?;
+        Ok(Self {
+            admin: Admin::new(&cx),
+            clients,
+            commands: Commands::new(&cx),
+            fencing: Rc::new(Fencing::new(&cx)),
+            holds: Rc::new(Holds::load(&cx)),
+            metrics: Metrics::new(),
+            peers: Rc::new(Peers::new(&cx, &trust)),
+            restarts: Rc::new(Restarts::new(&cx, process)),
+            scrub: Rc::new(Scrub::load(&cx)),
+            self_fence: Rc::new(SelfFence::new(&cx, watchdog)),
+            service: Service::new(&cx),
+            siblings: Rc::new(Siblings::new(&cx)),
+            sockets: Rc::new(Sockets::new(&cx, accepted)),
+            status: Rc::new(StatusBuilder::new(&cx)),
+            trust,
+            cx,
+        })
+    }
+
+    fn resume_restart(self: &Rc<Self>, process: Option<Process>) {
+        let daemon = Rc::clone(self);
+        Rc::clone(&self.restarts).resume(process, async move |timeout_ms| {
+            let promote = Request::Promote {
+                timeout_ms,
+                force: false,
+            };
+            daemon.answer(promote, None).await.map(drop)
+        });
+    }
+
+    /// Gives each accepted connection to its part.
+    async fn route(self: Rc<Self>, mut connections: mpsc::Receiver<(Door, Stream)>) {
+        while let Some((door, stream)) = connections.recv().await {
+            let daemon = Rc::clone(&self);
+            match door {
+                Door::Nbd => self.clients.admit(stream),
+                Door::Metrics => self.metrics.admit(stream, move || daemon.scrape()),
+                Door::Admin => {
+                    runtime::spawn(async move { daemon.admin.serve_local(&*daemon, stream).await })
+                }
+                Door::Peer => runtime::spawn(daemon.accept_peer(stream)),
+            }
+        }
+    }
+
+    async fn accept_peer(self: Rc<Self>, stream: Stream) {
+        let Some(reader) = self.peers.accept(stream).await else {
+            return;
+        };
+        let origin = if reader.is_data_node {
+            Origin::DataNode
+        } else {
+            Origin::Network
+        };
+        if let Err(error) = self
+            .admin
+            .serve(&*self, &reader.socket, reader.ticket, origin)
+            .await
+        {
+            tracing::debug!("a status connection from another node ended: {error}");
+        }
+    }
+
+    fn start_tasks(self: &Rc<Self>) {
+        let daemon = Rc::clone(self);
+        let report = move || daemon.report();
+        let probes = Probes::new(&self.cx, report.clone());
+        checks::start(&self.cx, &probes);
+        self.service.watch(&probes);
+        self.peers.start();
+        runtime::spawn(Rc::clone(&self.trust).run());
+        runtime::spawn(Rc::clone(&self.scrub).run());
+        runtime::spawn(Rc::clone(&self.status).run());
+        runtime::spawn(Rc::clone(&self.holds).run());
+        runtime::spawn(Rc::clone(&self.siblings).run());
+        runtime::spawn(events::run(Rc::clone(&self.cx), report.clone()));
+        runtime::spawn(notify::run(Rc::clone(&self.cx), report));
+        let peers = Rc::clone(&self.peers);
+        runtime::spawn(Rc::clone(&self.fencing).run(move |peer| peers.state(peer)));
+        let clients = Rc::clone(&self.clients);
+        runtime::spawn(Rc::clone(&self.self_fence).run(move |order| match order {
+            Order::Refuse(is_refusing) => clients.set_refusing(is_refusing),
+            Order::Disconnect => clients.disconnect_all(),
+        }));
+    }
+
+    /// Runs the parts until a signal, a restart or the end of the data thread, and then stops.
+    async fn run(
+        self: &Rc<Self>,
+        listeners: Listeners,
+        mut from_data: mpsc::UnboundedReceiver<ToControl>,
+        ready: impl FnOnce(),
+    ) -> Result<Option<Handover>, ControlError> {
+        let mut terminate = signal(SignalKind::terminate()).map_err(ControlError::Signals)?;
+        let mut interrupt = signal(SignalKind::interrupt()).map_err(ControlError::Signals)?;
+        let mut hangup = signal(SignalKind::hangup()).map_err(ControlError::Signals)?;
+        // A SIGHUP that arrived during startup was blocked, and is delivered now.
+        let waited = SigSet::from(Signal::SIGHUP).thread_unblock();
+        waited.map_err(|errno| ControlError::Signals(errno.into()))?;
+        self.sockets
+            .start(listeners)
+            .map_err(ControlError::Listen)?;
+        self.start_tasks();
+        ready();
+
+        let mut signalled = async || {
+            tokio::select! {
+                _ = terminate.recv() => "SIGTERM",
+                _ = interrupt.recv() => "SIGINT",
+            }
+        };
+        let stop = |signal| {
+            tracing::info!("stopping: {signal}");
+            self.restarts.end();
+        };
+        let restarts = loop {
+            tokio::select! {
+                message = from_data.recv() => {
+                    if let Some(ended) = self.handle_message(message) {
+                        return ended.map_or(Ok(None), |reason| Err(ControlError::DataThread(reason)));
+                    }
+                }
+                // By default SIGHUP would end the process. systemd counts that as a clean exit and does
+                // not restart it.
+                _ = hangup.recv() => {
+                    runtime::spawn(Rc::clone(self).adjust_by_signal());
+                }
+                signal = signalled() => {
+                    stop(signal);
+                    break false;
+                }
+                () = self.restarts.due() => break true,
+            }
+        };
+
+        self.cx.begin_stop();
+        // The data thread reports its end with a message, so the answer is not needed.
+        drop(if restarts {
+            self.cx.data.command(Command::DrainForRestart)
+        } else {
+            self.cx.data.command(AdminCommand::Drain)
+        });
+        let stopped = async {
+            loop {
+                tokio::select! {
+                    message = from_data.recv() => {
+                        if let Some(ended) = self.handle_message(message) {
+                            return ended;
+                        }
+                    }
+                    signal = signalled(), if restarts => stop(signal),
+                }
+            }
+        };
+        match tokio::time::timeout(STOP_TIMEOUT, stopped).await {
+            Ok(None) if restarts => {
+                // A signal that was handled before this line still turns the restart into a stop.
+                let signals = FatalSignals::new();
+                if let Ok(signal) =
+                    tokio::time::timeout(Duration::from_millis(1), signalled()).await
+                {
+                    stop(signal);
+                }
+                if self.restarts.keeps_watchdog()
+                    && let Some(watchdog) = self.self_fence.take_watchdog()
+                {
+                    watchdog.leave_armed();
+                }
+                Ok(self.restarts.finish(signals))
+            }
+            Ok(None) => Ok(None),
+            Ok(Some(reason)) => Err(ControlError::DataThread(reason)),
+            Err(_) => Err(ControlError::StopTimeout),
+        }
+    }
+
+    /// Handles a message from the data thread. Returns `Some` if that thread has ended, with the
+    /// error unless the stop was requested.
+    fn handle_message(&self, message: Option<ToControl>) -> Option<Option<String>> {
+        match message {
+            Some(ToControl::PeerDown { peer, given }) => self.peers.on_down(peer, given),
+            Some(ToControl::Reach { peer, wanted }) => self.peers.reach(peer, wanted),
+            Some(ToControl::StandAlone { peer, why }) => self.peers.stand_alone(peer, why),
+            Some(ToControl::Changed) => {}
+            Some(ToControl::Ended { failed }) => return Some(failed),
+            None => return Some(Some("it exited without a reason".to_owned())),
+        }
+        self.cx.changes.announce();
+        None
+    }
+}

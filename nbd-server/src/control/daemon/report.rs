@@ -1,0 +1,62 @@
+//! Collects the report that status, metrics and notifications all use.
+
+use std::sync::Arc;
+
+use super::Daemon;
+use crate::admin::Report;
+use crate::channel::Snapshot;
+use crate::control::metrics::Scrape;
+use crate::control::status::Facts;
+
+impl Daemon {
+    pub(super) fn report_at(&self, snapshot: &Snapshot) -> Report {
+        let facts = self.facts(snapshot);
+        let mut status = self.status.build(snapshot, &facts);
+        self.siblings.complete(&mut status);
+        let damage = self.scrub.findings(&status, snapshot);
+        Report {
+            write_leases: self.clients.lease_statuses(snapshot),
+            restart: self.restarts.status(snapshot),
+            started_ms: Some(self.restarts.started_ms),
+            ..self.status.add_findings(status, snapshot, &facts, damage)
+        }
+    }
+
+    fn facts(&self, snapshot: &Snapshot) -> Facts {
+        let (admin_connections, remote_connections) = self.admin.connections();
+        let nodes = 0..self.cx.config().nodes.len();
+        Facts {
+            links: nodes.map(|node| self.peers.state(node)).collect(),
+            fencing_note: self.fencing.note(),
+            is_fencing: self.fencing.is_running(),
+            expiry: self
+                .trust
+                .identity()
+                .and_then(|identity| identity.expires()),
+            verify: self.scrub.status(snapshot),
+            nbd_negotiating: self.clients.negotiating(),
+            admin_connections,
+            remote_connections,
+        }
+    }
+
+    pub(super) fn scrape(&self) -> Scrape {
+        let (config, snapshot) = (self.cx.config(), self.cx.snapshot());
+        let status = self.report_at(&snapshot);
+        let (verify_clean_at, verify_overdue_at) = self.scrub.clean_and_overdue_at();
+        let (admin_connections, remote_connections) = self.admin.connections();
+        Scrape {
+            peers: config.peers_of(self.cx.me),
+            causes: status.causes(&config),
+            status,
+            verify_clean_at,
+            verify_overdue_at,
+            snapshot,
+            meters: Arc::clone(&self.cx.data.meters),
+            nbd_negotiating: self.clients.negotiating(),
+            admin_connections,
+            remote_connections,
+            metrics_connections: self.metrics.connections(),
+        }
+    }
+}

@@ -1,0 +1,196 @@
+//! Gives each request to its part, and records it in the event history.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use replicator::io::AdminCommand;
+
+use super::Daemon;
+use crate::admin::protocol::{Request, Response};
+use crate::admin::{AdminError, Report};
+use crate::channel::Stream;
+use crate::config::{Config, Node};
+use crate::control::ListenError;
+use crate::control::adjust::{Parts, Reload};
+use crate::control::admin::Handler;
+use crate::control::common::LinkState;
+use crate::control::common::deadlines::deadline_in;
+
+/// The time-out for adding or growing volumes after SIGHUP, which carries no time-out itself.
+const ADJUST_TIMEOUT_MS: u64 = 30_000;
+/// The pause between checks for the data thread's first snapshot.
+const START_PAUSE: Duration = Duration::from_millis(20);
+
+impl Handler for Daemon {
+    fn report(&self) -> Report {
+        self.report_at(&self.cx.snapshot())
+    }
+
+    async fn answer(
+        &self,
+        request: Request,
+        caller: Option<&Stream>,
+    ) -> Result<Response, AdminError> {
+        let command_line = request.command();
+        let result = self.dispatch(request, caller).await;
+        if let Some(line) = command_line.filter(|_| result != Ok(Response::NoLeases {})) {
+            self.cx.history.record_command(line, &result);
+        }
+        result
+    }
+
+    fn on_restart_answered(&self) {
+        self.restarts.begin_if_prepared();
+    }
+
+    fn on_reporter_gone(&self) {
+        self.service.withdraw_report();
+    }
+}
+
+impl Parts for Daemon {
+    fn link(&self, peer: usize) -> LinkState {
+        self.peers.state(peer)
+    }
+
+    fn move_listeners(&self, before: &Node, now: &Node) -> Result<(), ListenError> {
+        self.sockets.move_to(before, now)
+    }
+
+    fn follow_config(&self, before: &Config) {
+        self.scrub.follow_config();
+        self.peers.follow_config(before);
+    }
+}
+
+impl Daemon {
+    /// Reloads the config file, as `replctl adjust` does. The result goes to the log and the history.
+    pub(super) async fn adjust_by_signal(self: Rc<Self>) {
+        // A reload is refused during the start, and the sender of a signal cannot see that and retry.
+        while self.cx.volumes().is_none() {
+            tokio::time::sleep(START_PAUSE).await;
+        }
+        let request = Request::Adjust {
+            dry_run: false,
+            timeout_ms: ADJUST_TIMEOUT_MS,
+        };
+        if let Err(error) = self.answer(request, None).await {
+            tracing::warn!("cannot reload the config file after SIGHUP: {error}");
+        }
+    }
+
+    async fn dispatch(
+        &self,
+        request: Request,
+        caller: Option<&Stream>,
+    ) -> Result<Response, AdminError> {
+        let reload = Reload {
+            cx: &self.cx,
+            trust: &self.trust,
+            parts: self,
+        };
+        let done = |()| Response::DONE;
+        let noted = |notice| Response::Done { notice };
+        match request {
+            Request::Service { request } => {
+                let view = self.service.answer(request, || self.report().status);
+                view.map(Response::Service)
+            }
+            Request::SetFindings {
+                source,
+                findings,
+                lifetime_ms,
+            } => self
+                .cx
+                .findings
+                .set_of_program(source, &findings, lifetime_ms)
+                .map(done),
+            Request::Adjust {
+                dry_run,
+                timeout_ms,
+            } => reload
+                .adjust(dry_run, timeout_ms)
+                .await
+                .map(Some)
+                .map(noted),
+            Request::PreviewConfig { text } => {
+                let preview = reload.adjust_to(text.as_bytes(), true, 0).await;
+                preview.map(Some).map(noted)
+            }
+            Request::TakeLease {
+                volume,
+                take_over,
+                timeout_ms,
+            } => {
+                let lease = self
+                    .clients
+                    .take_lease((&volume, take_over), caller, timeout_ms);
+                Ok(lease.await?.map_or(Response::NoLeases {}, Response::Lease))
+            }
+            Request::ReleaseLease { export, timeout_ms } => self
+                .clients
+                .release_lease(&export, timeout_ms)
+                .await
+                .map(done),
+            Request::Restart {
+                reservation_ms,
+                force,
+            } => self.restarts.prepare(reservation_ms, force).await.map(done),
+            Request::AwaitRestart => self.restarts.outcome().await.map(Response::Restarted),
+            Request::LimitedHold {
+                timeout_ms,
+                limit_ms,
+            } => {
+                let limit = Some(Duration::from_millis(limit_ms));
+                let (id, notice) = self
+                    .holds
+                    .suspend_io(deadline_in(timeout_ms), limit)
+                    .await?;
+                Ok(Response::Held { id, notice })
+            }
+            Request::EndHold { id } => self.holds.end_hold(id).await.map(done),
+            Request::Decide { decision } => self.commands.decide(decision).await.map(done),
+            request => {
+                let force = request == Request::Demote { force: true };
+                self.run_command(self.commands.resolve(request)?, force)
+                    .await
+                    .map(noted)
+            }
+        }
+    }
+
+    /// Runs a command for the core, together with the other parts' share of it. Returns the notice
+    /// for the operator.
+    async fn run_command(
+        &self,
+        command: AdminCommand,
+        force: bool,
+    ) -> Result<Option<String>, AdminError> {
+        let run = self.commands.run(command, force);
+        match command {
+            AdminCommand::SuspendIo { deadline } => {
+                Ok(self.holds.suspend_io(deadline, None).await?.1)
+            }
+            AdminCommand::ResumeIo => self.holds.resume_io().await,
+            AdminCommand::Promote { .. } => {
+                let _promotion = self.fencing.promotion();
+                run.await.map_err(|error| self.add_fencing_note(error))
+            }
+            AdminCommand::Force { .. } => run.await.map_err(|error| self.add_fencing_note(error)),
+            AdminCommand::Demote => run.await.map(|_| self.service.demotion_notice()),
+            AdminCommand::StopVerify => {
+                self.scrub.skip_running();
+                run.await
+            }
+            _ => run.await,
+        }
+    }
+
+    /// Appends the state of the fence-peer handler, which may explain why a promotion failed.
+    fn add_fencing_note(&self, error: AdminError) -> AdminError {
+        match self.fencing.note() {
+            Some(note) => AdminError::new(error.code, format!("{}; {note}", error.message)),
+            None => error,
+        }
+    }
+}

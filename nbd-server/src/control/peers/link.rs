@@ -1,0 +1,145 @@
+//! The state of the connection to one peer.
+
+use std::cell::{Cell, RefCell};
+use std::time::Duration;
+
+use replicator::io::DropReason;
+use replicator::wire::numbers::Numbers;
+use tokio::sync::Notify;
+
+use crate::config::Config;
+use crate::control::common::LinkState;
+
+/// The control thread's state of the connection to one peer.
+#[derive(Debug)]
+pub(super) struct Link {
+    /// Whether to dial and accept the peer.
+    pub(super) wanted: Cell<bool>,
+    /// Whether the data thread has a connection to the peer.
+    pub(super) up: Cell<bool>,
+    /// The number of connections that were handed to the data thread.
+    pub(super) connection_count: Cell<u64>,
+    /// Whether the current connection is encrypted.
+    pub(super) encrypted: Cell<bool>,
+    /// The latest reason why there is no connection.
+    pub(super) reason: RefCell<Option<String>>,
+    /// Set while that reason is a wrong address in this node's config.
+    pub(super) wrong_address: RefCell<Option<String>>,
+    /// The reason why the peer is StandAlone, unless an operator disconnected it.
+    pub(super) standalone_for: Cell<Option<DropReason>>,
+    /// The error of the peer's last incoming connection, if this node is the one that dials.
+    pub(super) incoming_error: RefCell<Option<String>>,
+    /// The size of the packets that did not reach the peer. While it is set, small segments are
+    /// used.
+    pub(super) lost_packets: Cell<Option<u32>>,
+    /// The config digest from the peer's latest hello.
+    pub(super) digest: Cell<Option<[u8; 16]>>,
+    /// The translation of the peer's node numbers; `None` if its hello has no node list.
+    pub(super) numbers: Cell<Option<Numbers>>,
+    /// How long this node took to open its last connection to the peer.
+    pub(super) opened_in: Cell<Duration>,
+    /// Wakes the task that dials.
+    pub(super) changed: Notify,
+}
+
+impl Default for Link {
+    fn default() -> Self {
+        Self {
+            wanted: Cell::new(true),
+            up: Cell::new(false),
+            connection_count: Cell::new(0),
+            encrypted: Cell::new(false),
+            reason: RefCell::default(),
+            wrong_address: RefCell::default(),
+            standalone_for: Cell::new(None),
+            incoming_error: RefCell::default(),
+            lost_packets: Cell::new(None),
+            digest: Cell::new(None),
+            numbers: Cell::new(None),
+            opened_in: Cell::default(),
+            changed: Notify::new(),
+        }
+    }
+}
+
+impl Link {
+    /// Returns the state for other parts. `name` is the peer's name.
+    pub(super) fn state(&self, name: &str, config: &Config) -> LinkState {
+        LinkState {
+            is_up: self.up.get(),
+            connection_count: self.connection_count.get(),
+            is_encrypted: self.is_encrypted(),
+            lacks_node_list: self.lacks_node_list(),
+            stands_alone: !self.wanted.get(),
+            standalone_reason: self.standalone_reason(),
+            reason: self.reason.borrow().clone(),
+            wrong_address: self.wrong_address.borrow().clone(),
+            notice: self.notice(name, config),
+        }
+    }
+
+    /// Returns a warning about the peer `name`: lost large packets, or a different config.
+    fn notice(&self, name: &str, config: &Config) -> Option<String> {
+        let differs = self.differs_from(config).then(|| {
+            format!(
+                "{name} runs with another config file: use the same file on all nodes, and run replctl adjust on each"
+            )
+        });
+        let bytes = self.lost_packets.get();
+        bytes.map(|bytes| too_large(bytes, name)).or(differs)
+    }
+
+    /// Returns whether the peer is connected and its config has other nodes, roles or addresses.
+    pub(super) fn differs_from(&self, config: &Config) -> bool {
+        self.up.get() && self.digest.get() != Some(config.digest())
+    }
+
+    /// Returns whether the peer is connected and too old to translate node numbers.
+    pub(super) fn lacks_node_list(&self) -> bool {
+        self.up.get() && self.numbers.get().is_none()
+    }
+
+    /// Returns whether the connection is encrypted, or `None` without a connection.
+    pub(super) fn is_encrypted(&self) -> Option<bool> {
+        self.up.get().then(|| self.encrypted.get())
+    }
+
+    pub(super) fn down(&self) {
+        self.up.set(false);
+        self.changed.notify_one();
+    }
+
+    /// Waits until the data thread has no connection to the peer.
+    pub(super) async fn ended(&self) {
+        while self.up.get() {
+            self.changed.notified().await;
+        }
+    }
+
+    pub(super) fn reach(&self, wanted: bool) {
+        self.wanted.set(wanted);
+        self.standalone_for.set(None);
+        self.changed.notify_one();
+    }
+
+    pub(super) fn stand_alone(&self, why: DropReason) {
+        self.reach(false);
+        self.standalone_for
+            .set((why != DropReason::Operator).then_some(why));
+    }
+
+    /// Returns the reason why the peer is StandAlone, with the remedy.
+    fn standalone_reason(&self) -> String {
+        match self.standalone_for.get() {
+            Some(why) => format!("{why}; after you have fixed that, run replctl connect"),
+            None => "disconnected; run replctl connect".to_owned(),
+        }
+    }
+}
+
+/// Returns the warning that packets of this size do not arrive.
+pub(super) fn too_large(bytes: u32, name: &str) -> String {
+    format!(
+        "packets of {bytes} bytes do not arrive at {name}, so smaller ones are used; run `replctl check` to find the right MTU"
+    )
+}

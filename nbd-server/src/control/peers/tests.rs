@@ -1,0 +1,58 @@
+//! Tests of the rules for peers, without sockets.
+
+use super::*;
+use crate::channel::Command;
+use crate::control::testing::Bench;
+
+fn peers(bench: &Bench) -> Peers {
+    Peers::new(&bench.cx, &Rc::new(Trust::new(&bench.cx, None)))
+}
+
+#[test]
+fn a_late_report_does_not_end_a_newer_connection() {
+    let peers = peers(&Bench::new(2));
+    peers.links[1].up.set(true);
+    peers.links[1].connection_count.set(2);
+    for (given, is_up) in [(1, true), (2, false)] {
+        peers.on_down(NodeId(1), given);
+        assert_eq!(peers.state(1).is_up, is_up);
+    }
+}
+
+#[test]
+fn only_a_wanted_peer_of_this_resource_can_end_a_term() {
+    let bench = Bench::new(2);
+    let (peers, epoch) = (peers(&bench), Epoch(3));
+    let sent_after = |hello| {
+        let query = Query::TermEnded(epoch).mark(hello);
+        assert!(peers.validate_hello(&query, &mut None).is_err());
+        match bench.data.receiver.try_recv() {
+            Ok(ToData::Command { command, .. }) => Some(command),
+            _ => None,
+        }
+    };
+    let (hello, peer) = (peers.hello("b", "a"), NodeId(1));
+    let ended = Command::Core(AdminCommand::TermEnded { peer, epoch });
+    assert_eq!(sent_after(hello), Some(ended));
+    assert_eq!(sent_after(peers.hello("x", "a")), None);
+    let resource = "other".try_into().unwrap();
+    assert_eq!(sent_after(Hello { resource, ..hello }), None);
+    peers.reach(peer, false);
+    assert_eq!(sent_after(hello), None);
+}
+
+#[test]
+fn a_wrong_address_has_its_code_until_the_reason_changes() {
+    let peers = peers(&Bench::new(2));
+    let (config, answer) = (peers.cx.config(), peers.hello("c", "a"));
+    let wrong = hello::check_address(&config, &config.nodes[0], &config.nodes[1], &answer);
+    peers.set_failure(1, &wrong.unwrap_err().into(), "");
+    let LinkState {
+        reason,
+        wrong_address,
+        ..
+    } = peers.state(1);
+    assert!(reason.unwrap().starts_with(&wrong_address.unwrap()));
+    peers.set_failure(1, &PeerError::HungUp, "");
+    assert_eq!(peers.state(1).wrong_address, None);
+}

@@ -1,0 +1,178 @@
+//! Findings that follow from the data thread's snapshot and from the clock. They need no I/O, so
+//! they are computed for each status.
+
+use std::time::{Duration, SystemTime};
+
+use replicator::status::Ailment;
+use replicator::types::NodeId;
+use replicator::view::{Diagnosis, View};
+
+use super::{Facts, StatusBuilder};
+use crate::admin::votes::Votes;
+use crate::admin::{
+    self, Connection, Finding, HANGS_AFTER_MS, Health, Report, Role, Severity, Status,
+    UnlistedNode, faults,
+};
+use crate::channel::{Snapshot, Trouble};
+use crate::config::{Config, Node};
+use crate::tls::files::{Expiry, date};
+
+/// A certificate that expires sooner degrades the node. Automatic renewal usually happens 30 days
+/// before the end, which must not cause an alert.
+const CERTIFICATE_MARGIN: Duration = Duration::from_secs(28 * 86_400);
+
+impl StatusBuilder {
+    /// Merges all findings into the status that was built from `snapshot`. `damage` has the findings
+    /// about damaged blocks.
+    pub(in crate::control) fn add_findings(
+        &self,
+        mut status: Status,
+        snapshot: &Snapshot,
+        facts: &Facts,
+        damage: Vec<Finding>,
+    ) -> Report {
+        let (config, diagnosis) = (self.cx.config(), &snapshot.diagnosis);
+        let mut findings = Vec::new();
+        findings.extend(disk(
+            &config,
+            &config.nodes[self.cx.me],
+            &mut status,
+            &snapshot.view,
+            &snapshot.trouble,
+        ));
+        findings.extend(unlisted(&config, &status, diagnosis));
+        findings.extend(unknown_volumes(&config, &status, diagnosis));
+        findings.extend(disconnected(&status));
+        findings.extend(damage);
+        let expiry = facts.expiry.as_ref();
+        findings
+            .extend(expiry.and_then(|e| certificate(&config, e, &status.node, SystemTime::now())));
+        findings.extend(self.cx.findings.current(std::time::Instant::now()));
+        let mut report = Report::merge(status, findings);
+        let nodes = diagnosis.unlisted.iter().map(|node| UnlistedNode {
+            name: node.name.to_string(),
+            votes: node.voter,
+            holds_data: node.member,
+        });
+        report.unlisted_nodes = nodes.collect();
+        report.votes = Votes::new(&diagnosis.votes, |node| Some(self.cx.name_of(node)));
+        let name_of = |node: NodeId| Some(config.nodes.get(usize::from(node.0))?.name.clone());
+        let mut codes = admin::Diagnosis::new(diagnosis, name_of);
+        let peers = config.peers_of(self.cx.me).into_iter().zip(&report.peers);
+        let mut dialled = peers.filter(|(_, peer)| peer.connection == Connection::Connecting);
+        codes.wrong_address =
+            dialled.find_map(|(index, _)| facts.links[index].wrong_address.clone());
+        // Before its first turn and while it hangs, the data thread's diagnosis says nothing.
+        if report
+            .last_progress_ms
+            .is_none_or(|ms| ms >= HANGS_AFTER_MS)
+        {
+            codes.set_ailment(Ailment::Other);
+        }
+        report.diagnosis = Some(codes);
+        report
+    }
+}
+
+/// A file or device that fails or hangs.
+fn disk(
+    config: &Config,
+    node: &Node,
+    status: &mut Status,
+    view: &View,
+    trouble: &Trouble,
+) -> Option<Finding> {
+    let advice = trouble.advice;
+    Some(match (&trouble.failure, &trouble.silence) {
+        (Some(failure), _) if view.failed => faults::node_failed(
+            node,
+            &std::mem::take(&mut status.health_reason),
+            failure,
+            advice,
+        ),
+        // A Primary continues with the other nodes' disks. Any other node is useless meanwhile.
+        (_, Some(silence)) => {
+            let severity = if view.serving && status.health != Health::Down {
+                Severity::Degraded
+            } else {
+                Severity::Down
+            };
+            faults::disk_hangs(severity, silence)
+        }
+        (Some(failure), None) => faults::disk_error(config, node, view.serving, failure, advice),
+        (None, None) => return None,
+    })
+}
+
+/// Nodes that were removed from the config file without `drop`. A Primary's own reason names them.
+fn unlisted(config: &Config, status: &Status, diagnosis: &Diagnosis) -> Option<Finding> {
+    if diagnosis.unlisted.is_empty() || status.role == Role::Primary {
+        return None;
+    }
+    let names: Vec<_> = diagnosis.unlisted.iter().map(|n| n.name.as_str()).collect();
+    Some(faults::not_in_config(config, &status.node, &names))
+}
+
+/// Volumes that the stores need, and that have no place because the config file lacks them.
+fn unknown_volumes(config: &Config, status: &Status, diagnosis: &Diagnosis) -> Option<Finding> {
+    let names = diagnosis.lacking_volumes.iter().map(|name| name.as_str());
+    let is_unknown = |name: &&str| config.volumes.iter().all(|volume| volume.name != *name);
+    let unknown: Vec<_> = names.filter(is_unknown).collect();
+    (!unknown.is_empty()).then(|| faults::volumes_not_in_config(config, &status.node, &unknown))
+}
+
+/// A Secondary that is disconnected from the Primary cannot see that it falls behind.
+fn disconnected(status: &Status) -> Option<Finding> {
+    let mut peers = status.peers.iter();
+    let follows = |name: &String| {
+        let mut peers = status.peers.iter();
+        peers.any(|peer| peer.name == *name && peer.connection == Connection::Connected)
+    };
+    if status.health != Health::Ok
+        || status.role == Role::Primary
+        || status.primary.as_ref().is_some_and(follows)
+    {
+        return None;
+    }
+    let peer = peers.find(|peer| peer.connection == Connection::StandAlone)?;
+    Some(faults::standalone(&status.node, &peer.name))
+}
+
+fn certificate(config: &Config, expiry: &Expiry, node: &str, now: SystemTime) -> Option<Finding> {
+    let has_expired = match expiry.at.duration_since(now) {
+        Ok(left) if left >= CERTIFICATE_MARGIN => return None,
+        left => left.is_err(),
+    };
+    let day = date(expiry.at);
+    Some(faults::certificate_ends(
+        config,
+        node,
+        &expiry.file,
+        &day,
+        has_expired,
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_degrades_the_node_from_four_weeks_before_it_expires() {
+        let text = "resource = \"r\"\nvolume = [{ name = \"v\", size = \"1GiB\" }]\n\
+            journal = { size = \"16MiB\" }\n[[node]]\nname = \"a\"\n\
+            address = \"127.0.0.1:7001\"\ndata_dir = \"/d\"\nrun_dir = \"/r\"\n";
+        let config = Config::parse("r.toml".as_ref(), text).unwrap();
+        let days = |count: u64| SystemTime::UNIX_EPOCH + Duration::from_secs(count * 86_400);
+        let expiry = Expiry {
+            file: "/etc/a.pem".into(),
+            at: days(100),
+        };
+        assert_eq!(certificate(&config, &expiry, "a", days(70)), None);
+        for (day, words) in [(80, "on a expires on 1970-04-11"), (101, "on a expired on")] {
+            let finding = certificate(&config, &expiry, "a", days(day)).unwrap();
+            assert_eq!(finding.severity, Severity::Degraded);
+            assert!(finding.text.contains(words), "{finding}");
+        }
+    }
+}

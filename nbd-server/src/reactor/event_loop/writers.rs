@@ -1,0 +1,159 @@
+//! Connects the core's write leases to the control thread and to the sockets.
+//!
+//! A connection with a claim becomes its volume's *writer* before the reply to its GO is sent. Its
+//! client cannot have sent a request by then. So no connection can carry old writes and yet
+//! supersede a newer one, however late its socket arrives here.
+
+use replicator::types::RecordId;
+use replicator::write_lease::{
+    Claim, ClaimRefusal, TakeRefusal, WRITE_LEASE_LEVEL, WriterEvent, WriterId,
+};
+
+use super::*;
+use crate::channel::{AnswerSender, EarlyStart, Granted, Opening, may_serve};
+
+/// The writers that have no connection on this thread.
+#[derive(Debug)]
+pub(super) struct Writers {
+    /// By volume slot, the writer whose connection is still negotiating.
+    opened: [Option<(Opening, WriterId)>; VOLUMES_MAX],
+    /// The writers whose connections have ended. The core accepts that news only within a turn.
+    ended: Vec<WriterId>,
+}
+
+impl Writers {
+    pub(super) fn new() -> Self {
+        Self {
+            opened: [None; VOLUMES_MAX],
+            ended: Vec::with_capacity(CLIENTS_MAX + VOLUMES_MAX),
+        }
+    }
+
+    /// Notes that a writer's connection has ended.
+    pub(super) fn end(&mut self, writer: Option<WriterId>) {
+        self.ended.extend(writer);
+    }
+
+    /// Ends an opened writer, unless its connection has arrived.
+    pub(super) fn abandon(&mut self, opening: Opening) {
+        let opened = self.take_opened(opening);
+        self.end(opened.map(|(_, writer)| writer));
+    }
+
+    /// Ends all writers that are still negotiating.
+    pub(super) fn end_opened(&mut self) {
+        let opened = self.opened.iter_mut().filter_map(Option::take);
+        self.ended.extend(opened.map(|(_, writer)| writer));
+    }
+
+    /// Whether the core has yet to learn of a writer's end.
+    pub(super) fn has_ended(&self) -> bool {
+        !self.ended.is_empty()
+    }
+
+    fn take_opened(&mut self, opening: Opening) -> Option<(VolumeId, WriterId)> {
+        let mut slots = (0..).map(VolumeId).zip(&mut self.opened);
+        slots.find_map(|(volume, slot)| Some((volume, slot.take_if(|o| o.0 == opening)?.1)))
+    }
+}
+
+impl<C: Core> Server<C> {
+    /// Serves the connection of an opened writer.
+    pub(super) fn add_writer(
+        &mut self,
+        link: std::io::Result<Link>,
+        opening: Opening,
+        terms: Terms,
+    ) {
+        let Some((volume, writer)) = self.writers.take_opened(opening) else {
+            return tracing::info!("refused an NBD client: its claim was superseded");
+        };
+        if !self.add_client(link, (volume, terms), true, Some(writer)) {
+            self.writers.end(Some(writer));
+        }
+    }
+
+    pub(super) fn check_claim(
+        &mut self,
+        volume: VolumeId,
+        (claim, known): (Claim, Option<RecordId>),
+        opening: Option<Opening>,
+    ) -> Result<(), ClaimRefusal> {
+        let replica = self.engine.core.replica().filter(|_| self.stop.is_none());
+        let replica = replica.ok_or(ClaimRefusal::NotServing)?;
+        if let Some(known) = known {
+            replica.check_known_record(volume, claim, known)?;
+        }
+        let Some(opening) = opening else {
+            return replica.check_claim(volume, claim);
+        };
+        let writer = replica.open_writer(self.engine.now, volume, claim)?;
+        self.writers.opened[usize::from(volume.0)] = Some((opening, writer));
+        Ok(())
+    }
+
+    pub(super) fn take_lease(
+        &mut self,
+        (volume, take_over): (VolumeId, bool),
+        start: Option<EarlyStart>,
+        deadline: Time,
+        committed: AnswerSender,
+    ) -> Result<Granted, TakeRefusal> {
+        let view = self.engine.core.view();
+        let replica = self.engine.core.replica();
+        let replica = replica.filter(|_| view.level >= WRITE_LEASE_LEVEL);
+        let replica = replica.ok_or(TakeRefusal::Level)?;
+        // E5, E6: the control thread's snapshot may be out of date.
+        if self.stop.is_some() || !may_serve(&view, start) {
+            return Err(TakeRefusal::NotServing);
+        }
+        let id = self.commands.open(committed);
+        let claim = replica
+            .take_write_lease(self.engine.now, id, volume, take_over, deadline)
+            .inspect_err(|_| self.commands.cancel(id))?;
+        let early = view.early.filter(|early| !early.committed);
+        Ok(Granted {
+            claim,
+            early_since: early.map(|early| early.since),
+        })
+    }
+
+    /// Tells the core about the writers whose connections have ended.
+    pub(super) fn close_ended_writers(&mut self) {
+        while let Some(writer) = self.writers.ended.pop() {
+            if let Some(replica) = self.engine.core.replica() {
+                replica.close_writer(self.engine.now, writer);
+            }
+        }
+    }
+
+    /// Closes the connections that the core has superseded, and frees their dropped requests.
+    pub(super) fn handle_writer_events(&mut self) {
+        while let Some(event) = self.engine.core.replica().and_then(|r| r.poll_writers()) {
+            match event {
+                WriterEvent::Close(writer) => {
+                    for slot in &mut self.writers.opened {
+                        slot.take_if(|(_, opened)| *opened == writer);
+                    }
+                    if let Some(key) = self.clients.find(|c| c.writer() == Some(writer)) {
+                        self.supersede(key);
+                    }
+                }
+                WriterEvent::Dropped(req) => {
+                    if let Some(work) = self.engine.answered(req) {
+                        self.engine.reads.give_back(work.asked.blocks);
+                        self.supersede(work.asked.client);
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn supersede(&mut self, key: u32) {
+        if let Some(client) = self.clients.get_mut(key) {
+            client.supersede(&mut self.engine.reads);
+            self.reap_client(key);
+        }
+    }
+}
