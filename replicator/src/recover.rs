@@ -9,7 +9,7 @@ use crate::journal::scan::{Scanned, scan};
 use crate::meta::config::ConfigAt;
 use crate::meta::label::{self, LabelError};
 use crate::meta::superblock::{COPIES, Chosen, MetaError, Resync, Superblock, choose, copy_offset};
-use crate::store::recognition::Strange;
+use crate::store::strange::Strange;
 use crate::store::sums::{Found, Regions, SUMS_PAGES_MAX, SumTable, SummaryAt, Table, is_of_stop};
 use crate::types::*;
 use crate::wire::hello::FEATURE_LEVEL;

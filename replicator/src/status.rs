@@ -6,8 +6,6 @@
 
 use std::fmt;
 
-use crate::view;
-
 /// Defines an enum whose variants each have one word.
 macro_rules! words {
     ($(#[$meta:meta])* $name:ident {
@@ -139,7 +137,7 @@ words! {
 words! {
     /// The reason why I/O is held.
     ///
-    /// The core reports [`view::Suspended`], which lacks `Fencing`: only the daemon runs the
+    /// The core reports [`crate::view::Suspended`], which lacks `Fencing`: only the daemon runs the
     /// fence-peer handler.
     Suspended {
         /// I/O is not held.
@@ -153,20 +151,10 @@ words! {
     }
 }
 
-impl From<view::Suspended> for Suspended {
-    fn from(suspended: view::Suspended) -> Self {
-        match suspended {
-            view::Suspended::No => Self::No,
-            view::Suspended::Quorum => Self::Quorum,
-            view::Suspended::User => Self::User,
-        }
-    }
-}
-
 words! {
     /// Whether a node counts towards the majority.
     ///
-    /// The core reports [`view::Membership`], which can also be unknown.
+    /// The core reports [`crate::view::Membership`], which can also be unknown.
     Membership {
         /// The node votes. If it is a data node, its journal counts for commits.
         Member = "member",
@@ -176,18 +164,6 @@ words! {
         Joining = "joining",
         /// The node does not count until an operator returns or replaces it.
         Out = "out",
-    }
-}
-
-impl From<view::Membership> for Option<Membership> {
-    fn from(membership: view::Membership) -> Self {
-        match membership {
-            view::Membership::Unknown => None,
-            view::Membership::Full => Some(Membership::Member),
-            view::Membership::Dropped => Some(Membership::Dropped),
-            view::Membership::Joining => Some(Membership::Joining),
-            view::Membership::Out => Some(Membership::Out),
-        }
     }
 }
 

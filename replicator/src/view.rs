@@ -7,10 +7,11 @@ use std::ops::Deref;
 use arrayvec::{ArrayString, ArrayVec};
 
 use crate::meta::config::{Name, Standing};
-use crate::status::Ailment;
+use crate::status::{self, Ailment};
 pub use crate::status::{ConnectionState, DiskState, FindingKind, Health, ReplicationState, Role};
 use crate::types::*;
 use crate::wire::frame::Verified;
+use crate::write_lease::LeaseView;
 
 /// The progress of a resync.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -372,4 +373,39 @@ pub enum Holds {
         /// Whether the stores may deallocate the range.
         may_deallocate: bool,
     },
+}
+
+impl From<Suspended> for status::Suspended {
+    fn from(suspended: Suspended) -> Self {
+        match suspended {
+            Suspended::No => Self::No,
+            Suspended::Quorum => Self::Quorum,
+            Suspended::User => Self::User,
+        }
+    }
+}
+
+impl From<Membership> for Option<status::Membership> {
+    fn from(membership: Membership) -> Self {
+        match membership {
+            Membership::Unknown => None,
+            Membership::Full => Some(status::Membership::Member),
+            Membership::Dropped => Some(status::Membership::Dropped),
+            Membership::Joining => Some(status::Membership::Joining),
+            Membership::Out => Some(status::Membership::Out),
+        }
+    }
+}
+
+impl LeaseView {
+    /// Returns the newest committed record that the owner may name in later claims (W3). `view` is
+    /// of the same node, and may be older or newer than `self`.
+    #[must_use]
+    pub fn known_record(&self, view: &View) -> Option<RecordId> {
+        let mut record = self.served_in?;
+        if view.serving && view.epoch == record.epoch {
+            record.seq = record.seq.max(view.committed);
+        }
+        Some(record)
+    }
 }

@@ -9,7 +9,6 @@ use std::fmt;
 use std::str::FromStr;
 
 use crate::types::*;
-use crate::view::View;
 
 /// The feature level from which a resource has write leases and reservations.
 pub const WRITE_LEASE_LEVEL: u16 = 2;
@@ -165,19 +164,6 @@ pub struct LeaseView {
     pub is_provisional: bool,
     /// The committed epoch record of this node's term, if the term has accepted the claim.
     pub(crate) served_in: Option<RecordId>,
-}
-
-impl LeaseView {
-    /// Returns the newest committed record that the owner may name in later claims (W3). `view` is
-    /// of the same node, and may be older or newer than `self`.
-    #[must_use]
-    pub fn known_record(&self, view: &View) -> Option<RecordId> {
-        let mut record = self.served_in?;
-        if view.serving && view.epoch == record.epoch {
-            record.seq = record.seq.max(view.committed);
-        }
-        Some(record)
-    }
 }
 
 #[cfg(test)]

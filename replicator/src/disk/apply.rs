@@ -4,7 +4,7 @@
 //! block, and joins adjacent blocks into large writes. This file decides when an apply is due,
 //! chooses its window, and issues its writes.
 
-use super::jobs::Next;
+use super::job::Next;
 use super::writeback::{BLOCKS_MAX, Backlog, PAUSE_NS, RECORDS_MAX, Writeback};
 use super::{Disk, LoadFor};
 use crate::env::{Env, For};

@@ -91,3 +91,16 @@ pub(crate) enum Ended<B> {
     /// An apply has reached a record that changes the volumes.
     AtVolumes,
 }
+
+/// The outcome of a step.
+pub(super) enum Next {
+    /// Proceed with the next step.
+    Continue,
+    /// Wait for a completion or a timer.
+    Wait,
+    Done(Result<(), DiskError>),
+    /// The apply has reached a record that changes the volumes.
+    AtVolumes,
+    /// Drop the job: it has no work, or is obsolete.
+    Skip,
+}

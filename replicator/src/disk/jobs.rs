@@ -10,7 +10,7 @@
 //! 5. Update the superblock.
 
 use super::apply::unapplied_extents;
-use super::job::{Area, Ended, Job, Repair, Restart};
+use super::job::{Area, Ended, Job, Next, Repair, Restart};
 use super::merge::Step as MergeStep;
 use super::metadata::Version;
 use super::{Disk, Failure, failure};
@@ -71,19 +71,6 @@ impl<B> Current<B> {
 
 /// The serial of the current resync, and the checksum table of its staged data.
 pub(crate) type Staged<'a> = Option<(u64, &'a mut SumTable)>;
-
-/// The outcome of a step.
-pub(super) enum Next {
-    /// Proceed with the next step.
-    Continue,
-    /// Wait for a completion or a timer.
-    Wait,
-    Done(Result<(), DiskError>),
-    /// The apply has reached a record that changes the volumes.
-    AtVolumes,
-    /// Drop the job: it has no work, or is obsolete.
-    Skip,
-}
 
 impl<M: Memory> Disk<M> {
     /// Adds a job to the back of the queue.

@@ -4,7 +4,6 @@
 //! field gets the version that will contain the change, and waits for that version. Each write
 //! takes the newest fields when it starts, so no field ever reverts to an older value.
 
-use super::jobs::Current;
 use super::{Disk, Failure, failure};
 use crate::env::{Env, For};
 use crate::io::{DiskError, DiskOp, Parts};
@@ -186,7 +185,7 @@ impl<M: Memory> Disk<M> {
         if !planted!(LeasesForgotten) {
             wanted.write_leases = *log.applied_write_leases();
         }
-        if let Some(restart) = self.current.as_ref().and_then(Current::restart) {
+        if let Some(restart) = self.current.as_ref().and_then(|job| job.restart()) {
             // A resync is complete. This one write switches the image, the log's start and the
             // log's tail.
             floor = restart.floor;

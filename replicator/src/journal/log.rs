@@ -11,8 +11,8 @@ use std::collections::VecDeque;
 
 use crate::io::PARTS_MAX;
 use crate::journal::batch::{Descriptor, Header, Kind};
+use crate::journal::ring::LABEL_BLOCKS;
 use crate::meta::config::{ClusterConfig, ConfigAt};
-use crate::meta::label::{JOURNAL_BYTES_MIN, LABEL_BLOCKS};
 use crate::meta::volumes::Volumes;
 use crate::meta::write_leases::{WriteLeases, WriteLeasesAt};
 use crate::types::*;

@@ -5,6 +5,7 @@
 
 pub mod batch;
 pub mod log;
+pub(crate) mod ring;
 pub mod scan;
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 //! The label is the first block of the journal. It lets recovery reject the journal of another node
 //! or incarnation before any batch is read.
 
+pub use crate::journal::ring::LABEL_BLOCKS;
 pub use crate::types::JOURNAL_BYTES_MIN;
 
 use crate::checksum::{Seal, SealError};
@@ -12,9 +13,6 @@ use crate::layout::Place;
 use crate::meta::config::{ConfigAt, Name};
 use crate::meta::superblock::{COPIES, META_BYTES, Resync, Superblock, VolumeRecord, copy_offset};
 use crate::types::*;
-
-/// The number of blocks before the ring.
-pub const LABEL_BLOCKS: u64 = 1;
 
 const SEAL: Seal = Seal {
     magic: 0x4e52_554f_4a50_5052, // "RPPJOURN"

@@ -4,4 +4,5 @@
 pub mod block_set;
 pub mod extents;
 pub mod recognition;
+pub(crate) mod strange;
 pub mod sums;

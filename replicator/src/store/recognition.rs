@@ -19,29 +19,12 @@ use crate::io::disk::BlockRead;
 use crate::journal::batch::Descriptor;
 use crate::recover::Recovered;
 use crate::store::extents::{ExtentMap, extent_of};
+pub use crate::store::strange::Strange;
 use crate::store::sums::{BlockSum, GROUP_BLOCKS, LATEST_GROUPS, ends, is_zero, spread};
 use crate::types::*;
 
 /// The most mismatching groups in a sample that are still treated as bad blocks.
 const BAD_GROUPS_MAX: usize = 2;
-
-/// A node's foreign stores, as bit masks over the slots of the volume table. These stores are
-/// neither read nor written until an operator accepts them.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Strange {
-    /// The stores that hold data that this node did not write.
-    pub other: u16,
-    /// The stores that do not exist.
-    pub missing: u16,
-}
-
-impl Strange {
-    /// Returns whether any store is foreign or missing.
-    #[must_use]
-    pub fn any(self) -> bool {
-        self != Self::default()
-    }
-}
 
 /// The verdict on a store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
