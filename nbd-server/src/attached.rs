@@ -5,8 +5,7 @@
 //! failed. This module reads the records of `replctl attach`, `/sys` and `/proc`. It never opens a
 //! device, so it cannot block on one.
 
-#[doc(hidden)]
-pub mod holder;
+pub(crate) mod holder;
 pub(crate) mod waiting;
 
 use std::fs;

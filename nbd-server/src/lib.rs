@@ -19,12 +19,10 @@ pub mod internal;
 pub mod lock;
 pub mod lossy;
 pub mod meters;
-#[doc(hidden)]
-pub mod migration;
+mod migration;
 pub mod mounts;
 pub mod nbd;
-#[doc(hidden)]
-pub mod net;
+mod net;
 pub mod pacemaker;
 pub mod program;
 pub mod reactor;

@@ -13,6 +13,7 @@ use clap::Parser;
 use nbd_server::args::{Args, usage_text};
 use nbd_server::config::{Config, Node, NodeRole};
 use nbd_server::control::{FILES_MIN, Listeners};
+use nbd_server::internal::sandbox::likely_cause;
 use nbd_server::internal::{channel, control_thread, data_thread};
 use nbd_server::lock::{self, DataDirLock};
 use nbd_server::mounts;
@@ -23,7 +24,7 @@ use nbd_server::reactor::{self, Ground, flusher};
 use nbd_server::restart::{self, Handover, Process};
 use nbd_server::shell::quoted;
 use nbd_server::tls::identity::Identity;
-use nbd_server::{running, sandbox, startup, stores};
+use nbd_server::{running, startup, stores};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::signal::{SigSet, Signal};
 use replicator::meta::superblock::META_BYTES;
@@ -116,7 +117,7 @@ fn main() -> ExitCode {
 /// Puts the unit's sandbox before the error, if it denies a path that the node needs.
 fn with_sandbox(mut failure: Failure, args: &Args) -> Failure {
     let name = node_name(args).unwrap_or_default();
-    if let Some(cause) = sandbox::likely_cause(&args.config, &name) {
+    if let Some(cause) = likely_cause(&args.config, &name) {
         failure.text = format!("{cause}. The error was: {}", failure.text);
     }
     failure

@@ -2,15 +2,13 @@
 //!
 //! A path that works in a shell can be read-only or hidden in the unit; see systemd.exec(5).
 
-mod inside;
+pub(crate) mod inside;
 #[cfg(test)]
 mod tests;
 mod unit;
 
 use std::path::{Path, PathBuf};
 
-#[doc(hidden)]
-pub use self::inside::likely_cause;
 use self::unit::Unit;
 use crate::config::{Config, MetricsListen, Node, NodeRole};
 use crate::mounts::real;

@@ -7,9 +7,10 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use nbd_server::admin::Status;
 use nbd_server::admin::client::Client;
-use nbd_server::admin::{Request, Response, Status};
 use nbd_server::config::Node;
+use nbd_server::internal::admin::{Request, Response};
 
 /// Returns a progress bar for `total` bytes, which is hidden if stderr is not a terminal.
 pub(crate) fn bytes(total: u64, what: &str) -> ProgressBar {
@@ -107,7 +108,7 @@ fn watch(node: &Node, name: &str, ends: &AtomicBool) {
         return;
     };
     while !ends.load(Ordering::Relaxed) {
-        if let Ok(Response::Status(status)) = client.call(&Request::Status)
+        if let Ok(Response::Status(status)) = client.request(&Request::Status)
             && let Some((left, total)) = progress(&status, name)
         {
             bar.set_length(total.max(left));

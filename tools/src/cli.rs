@@ -18,9 +18,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{CommandFactory, Parser};
+use nbd_server::admin::ExitCode;
 use nbd_server::admin::client::{Client, status_of};
-use nbd_server::admin::{ExitCode, Request};
 use nbd_server::config::{Config, DEFAULT_FILE, Node};
+use nbd_server::internal::admin::Request;
 
 use crate::bar::{Waiting, Watcher};
 use crate::create::Contents;

@@ -1,8 +1,8 @@
 //! `replctl explain`: prints entries of the catalogue of reason codes as plain text.
 
-use nbd_server::admin::Cause;
 pub(crate) use nbd_server::admin::Code;
 use nbd_server::config::Config;
+use nbd_server::internal::admin::Cause;
 
 use crate::Failure;
 use crate::help::MANUAL_DIR;

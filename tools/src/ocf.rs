@@ -17,8 +17,9 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use nbd_server::admin::client::{Client, ClientError, as_it_runs};
-use nbd_server::admin::{Connection, DiskState, ExitCode, Health, Request, Response, Role, Status};
+use nbd_server::admin::{Connection, DiskState, ExitCode, Health, Role, Status};
 use nbd_server::config::{Config, Node};
+use nbd_server::internal::admin::{Request, Response};
 use nbd_server::restart::{self, Restart};
 
 use crate::cli::host_name;
@@ -311,8 +312,8 @@ impl Call {
             Some(node) => Client::connect_to(node)?,
             None => Client::connect(&self.socket)?,
         };
-        client.send(request)?;
-        client.next(Some(within.min(self.left()).max(PAUSE)))
+        client.submit(request)?;
+        client.receive(Some(within.min(self.left()).max(PAUSE)))
     }
 
     fn run_dir(&self) -> &Path {
@@ -350,7 +351,7 @@ impl Call {
 
     fn any_status(&self) -> Result<Box<Status>, Silent> {
         match self.ask(&Request::Status, self.look) {
-            Ok(Response::Status(status)) => Ok(status),
+            Ok(Response::Status(report)) => Ok(Box::new(report.status)),
             Err(ClientError::Absent { .. } | ClientError::Closed) => Err(Silent::Dead),
             Ok(_) => Err(Silent::Hangs("unexpected answer from repld".into())),
             Err(error) => Err(Silent::Hangs(error.to_string())),

@@ -3,10 +3,11 @@
 //! Only tables are wrapped. Any other line may have a command, which must stay in one piece.
 
 use nbd_server::admin::{
-    Cause, Connection, DiskState, Health, IntegrityStatus, Membership, PeerStatus, Report, Role,
+    Connection, DiskState, Health, IntegrityStatus, Membership, PeerStatus, Report, Role,
     VerifyRun, WriteLeaseStatus,
 };
 use nbd_server::config::size;
+use nbd_server::internal::admin::Cause;
 
 use crate::output::readable;
 

@@ -5,10 +5,11 @@ use std::time::{Duration, Instant};
 use indicatif::ProgressBar;
 use nbd_server::admin::client::Client;
 use nbd_server::admin::{
-    Connection, DiskState, FindingKind, Membership, PeerStatus, Request, Response, Role, Status,
-    VerifyResult, VerifyRun, VerifyStatus, VolumeStatus,
+    Connection, DiskState, FindingKind, Membership, PeerStatus, Role, Status, VerifyResult,
+    VerifyRun, VerifyStatus, VolumeStatus,
 };
 use nbd_server::config::{Node, size};
+use nbd_server::internal::admin::{Request, Response};
 
 use crate::output::print;
 use crate::{Failure, bar};
@@ -94,7 +95,7 @@ fn begin(node: &Node, options: &Options) -> Result<Client, Failure> {
         };
         let may_catch_up =
             before.volumes.iter().any(is_behind) && before.strange_stores != Some(true);
-        match client.call(&request)? {
+        match client.request(&request)? {
             Response::Done { .. } => return Ok(client),
             Response::Error(_) if may_catch_up && began.elapsed() < CATCH_UP => {}
             Response::Error(error) => return Err(error.into()),
@@ -122,8 +123,8 @@ fn unfit_peers(status: &Status) -> Vec<String> {
 }
 
 fn status(client: &mut Client) -> Result<Status, Failure> {
-    match client.call(&Request::Status)? {
-        Response::Status(status) => Ok(*status),
+    match client.request(&Request::Status)? {
+        Response::Status(report) => Ok(report.status),
         Response::Error(error) => Err(error.into()),
         _ => Err(Failure::UnexpectedAnswer),
     }

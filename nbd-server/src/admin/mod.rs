@@ -8,38 +8,33 @@
 //! Other nodes can be asked for `status` and `watch` ([`remote`]). Data nodes can also move the
 //! service ([`service`]).
 
-mod advice;
+pub(crate) mod advice;
 mod catalogue;
 pub mod client;
 mod client_error;
-mod diagnosis;
+pub(crate) mod diagnosis;
 mod event;
 mod finding;
-#[doc(hidden)]
-pub mod hello;
-#[doc(hidden)]
-pub mod hold;
+pub(crate) mod hello;
+pub(crate) mod hold;
 pub mod lease;
 mod line;
 pub(crate) mod protocol;
 pub mod remote;
 mod repairs;
 pub mod service;
-mod silence;
+pub(crate) mod silence;
 mod status;
 #[cfg(test)]
 pub(crate) mod tests;
-mod verdict;
+pub(crate) mod verdict;
 mod verify;
-#[doc(hidden)]
-pub mod votes;
+pub(crate) mod votes;
 
-#[doc(hidden)]
-pub use advice::Advice;
+pub(crate) use advice::Advice;
 pub use catalogue::Code;
 pub(crate) use catalogue::faults;
-#[doc(hidden)]
-pub use diagnosis::Diagnosis;
+pub(crate) use diagnosis::Diagnosis;
 pub use event::{Event, EventKind, EventObject, changes, timestamp};
 pub use finding::{Finding, Report, Severity, UnlistedNode};
 pub use line::{LineBuffer, LineError};
@@ -47,15 +42,13 @@ pub use replicator::status::{
     ConnectionState as Connection, DiskState, FindingKind, Health, Membership,
     ReplicationState as Replication, Role, Suspended,
 };
-#[doc(hidden)]
-pub use silence::{Silence, SilenceKind};
+pub(crate) use silence::{Silence, SilenceKind};
 pub use status::{
     EarlyStatus, IntegrityStatus, JournalStatus, Limits, MemoryStatus, PeerStatus, RestartStatus,
     SeqStatus, Status, VolumeStatus, WriteLeaseStatus,
 };
 pub use verdict::Stopping;
-#[doc(hidden)]
-pub use verdict::{Cause, Judgement, Reply};
+pub(crate) use verdict::{Cause, Judgement};
 pub use verify::{VerifyCounts, VerifyFinding, VerifyResult, VerifyRun, VerifyStatus};
 
 pub use crate::compat::admin::{Request, Response, read_request};

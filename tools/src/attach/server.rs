@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nbd_server::admin;
+use nbd_server::internal::admin::{Request, Response};
 use nbd_server::nbd::client::{Client, ClientError, Options, Uri};
 use nbd_server::unix::{is_bound, listens};
 
@@ -60,9 +61,9 @@ pub(super) fn admin_socket(socket: &Path) -> PathBuf {
 /// Returns the status of the `repld` that has this NBD socket, or `None` if it does not answer.
 fn status(socket: &Path) -> Option<Box<admin::Status>> {
     let mut client = admin::client::Client::connect(&admin_socket(socket)).ok()?;
-    client.send(&admin::Request::Status).ok()?;
-    match client.next(Some(TIMEOUT)) {
-        Ok(admin::Response::Status(status)) => Some(status),
+    client.submit(&Request::Status).ok()?;
+    match client.receive(Some(TIMEOUT)) {
+        Ok(Response::Status(report)) => Some(Box::new(report.status)),
         _ => None,
     }
 }

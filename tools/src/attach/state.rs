@@ -9,8 +9,8 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use nbd_server::admin::lease::KnownRecord;
-use nbd_server::attached::holder::{LOCK_FILE, REPORT_FILE, Report};
 use nbd_server::attached::{FAILED_FILE, HOLDER_FILE, ROOT, SINCE_FILE, device_of, now_ms};
+use nbd_server::internal::holder::{LOCK_FILE, REPORT_FILE, Report};
 
 use super::{AttachRequest, Method, kernel};
 use crate::Failure;

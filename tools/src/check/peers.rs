@@ -18,11 +18,12 @@ use nix::sys::socket::{
 use nix::sys::time::TimeVal;
 
 use nbd_server::admin::client::{Client, status_of};
-use nbd_server::admin::hello::{self, Query};
 use nbd_server::admin::remote::{GreetError, exchange, greet, least_timeout, unreachable};
-use nbd_server::admin::{Connection, Membership, PeerStatus, Request, Response};
+use nbd_server::admin::{Connection, Membership, PeerStatus};
 use nbd_server::config::{Config, MetricsListen, Node};
 use nbd_server::control::packets::packet_bytes;
+use nbd_server::internal::admin::hello::{self, Query};
+use nbd_server::internal::admin::{Request, Response};
 use replicator::wire::hello::{Hello, HelloError};
 use replicator::wire::numbers::NodeList;
 
@@ -92,7 +93,7 @@ pub(super) fn own_addresses(node: &Node) -> Vec<Finding> {
 /// Checks that an address belongs to this host and is free.
 fn own(key: &'static str, address: SocketAddr) -> Finding {
     // This does not listen, so a `repld` that starts meanwhile can still bind to the address.
-    match nbd_server::net::bind(address) {
+    match nbd_server::internal::net::bind(address) {
         Ok(_) => pass(
             "address",
             format!("{key} {address} belongs to this host and is free"),
@@ -191,7 +192,7 @@ fn other_volumes(config: &Config, node: &Node, other: &Node) -> Option<String> {
         return None;
     }
     let mut client = Client::connect_remote(config, node, other).ok()?;
-    let Ok(Response::Status(status)) = client.call(&Request::Status) else {
+    let Ok(Response::Status(status)) = client.request(&Request::Status) else {
         return None;
     };
     if status.epoch > 0 {
@@ -219,7 +220,7 @@ fn other_volumes(config: &Config, node: &Node, other: &Node) -> Option<String> {
 /// Compares the peer's status with this host's data directory and config.
 fn disagreement(config: &Config, node: &Node, other: &Node) -> Option<Problem> {
     let mut client = Client::connect_remote(config, node, other).ok()?;
-    let Ok(Response::Status(status)) = client.call(&Request::Status) else {
+    let Ok(Response::Status(status)) = client.request(&Request::Status) else {
         return None;
     };
     let is_member =
@@ -296,7 +297,7 @@ fn connect_with(address: SocketAddr, packet_bytes: u32) -> nix::Result<TcpStream
 mod tests {
     use std::net::TcpListener;
 
-    use nbd_server::net;
+    use nbd_server::internal::net;
 
     #[test]
     fn checking_an_address_does_not_block_a_starting_daemon() {

@@ -4,8 +4,9 @@
 use std::path::Path;
 
 use nbd_server::admin::client::Client;
-use nbd_server::admin::{AdminError, ExitCode, Request, Response};
+use nbd_server::admin::{AdminError, ExitCode};
 use nbd_server::config::Config;
+use nbd_server::internal::admin::{Request, Response};
 use nbd_server::mounts::real;
 use nbd_server::running;
 use nbd_server::shell::quoted;
@@ -43,14 +44,14 @@ pub(super) fn adjust(
     if !dry_run {
         // The first request verifies the daemon's identity. The advice below must not name the
         // config file of another resource.
-        client.call(&Request::Status)?;
+        client.request(&Request::Status)?;
         return refuse(format!(
             "repld reads {own}, not {new}, so nothing is changed. Add --dry-run to see what {new} \
              would change. To apply it, run: cp {new} {own} && {adjust}"
         ));
     }
     let text = Config::text(&bytes).unwrap_or_default();
-    match client.call(&Request::PreviewConfig { text })? {
+    match client.request(&Request::PreviewConfig { text })? {
         Response::Done { notice } => print(&readable(notice.unwrap_or_default())).map(drop),
         Response::Error(error) if error.code == ExitCode::Usage => Err(error.into()),
         // An older `repld` does not support the request.

@@ -7,10 +7,9 @@ use std::time::Duration;
 
 use nbd_server::admin::client::Client;
 use nbd_server::admin::remote::OLDER_PAUSE;
-use nbd_server::admin::{
-    AdminError, ExitCode, Judgement, Report, Request, Response, Silence, SilenceKind,
-};
+use nbd_server::admin::{AdminError, ExitCode, Report};
 use nbd_server::config::{Config, Node, NodeRole};
+use nbd_server::internal::admin::{Judgement, Request, Response, Silence, SilenceKind};
 use nbd_server::startup;
 use serde::Serialize;
 
@@ -112,13 +111,13 @@ pub(super) fn ask_all(config: &Config, node: &Node) -> Vec<Reply> {
 
 fn ask(config: &Config, node: &Node, to: &Node) -> Reply {
     let mut client = connect(config, node, to)?;
-    let answer = client.call(&Request::Status)?;
-    status_of(&client, answer)
+    let answer = client.request(&Request::Status)?;
+    status_of(answer)
 }
 
-fn status_of(client: &Client, answer: Response) -> Reply {
+fn status_of(answer: Response) -> Reply {
     match answer {
-        Response::Status(status) => Ok(client.report(*status)),
+        Response::Status(status) => Ok(*status),
         Response::Error(error) => Err(error.message.into()),
         _ => Err(Failure::UnexpectedAnswer.to_string().into()),
     }
@@ -156,13 +155,13 @@ fn follow(config: &Config, node: &Node, index: usize, sender: &Sender<(usize, Re
     let to = &config.nodes[index];
     loop {
         let connected = connect(config, node, to).and_then(|mut client| {
-            client.send(&Request::Watch)?;
+            client.submit(&Request::Watch)?;
             Ok(client)
         });
         let (error, pause) = match connected {
             Ok(mut client) => loop {
-                let answer = client.next(Some(SILENCE)).map_err(Silence::from);
-                match answer.and_then(|answer| status_of(&client, answer)) {
+                let answer = client.receive(Some(SILENCE)).map_err(Silence::from);
+                match answer.and_then(status_of) {
                     Ok(status) => {
                         if sender.send((index, Ok(status))).is_err() {
                             return;

@@ -8,8 +8,9 @@
 use std::time::{Duration, Instant};
 
 use nbd_server::admin::client::{ClientError, set_findings};
-use nbd_server::admin::{AdminError, Advice, Code, ExitCode, Finding, Role, Severity, Stopping};
+use nbd_server::admin::{AdminError, Code, ExitCode, Finding, Role, Severity, Stopping};
 use nbd_server::config::{Config, Node};
+use nbd_server::internal::admin::Advice;
 
 use super::all::{ask_all, judge};
 use super::requests::optional_report;

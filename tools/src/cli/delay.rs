@@ -5,8 +5,9 @@ use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::time::Duration;
 
 use nbd_server::admin::client::Client;
-use nbd_server::admin::{Connection, Request, Response, Status};
+use nbd_server::admin::{Connection, Status};
 use nbd_server::config::Node;
+use nbd_server::internal::admin::{Request, Response};
 
 /// How long a command runs before its delay is explained, and how often that is updated.
 const PERIOD: Duration = Duration::from_secs(2);
@@ -23,8 +24,8 @@ pub(super) fn explain(node: &Node) -> Option<Sender<()>> {
         let mut shown = None;
         while ended.recv_timeout(PERIOD) == Err(RecvTimeoutError::Timeout) {
             let answer = Client::connect_to(&node).and_then(|mut client| {
-                client.send(&Request::Status)?;
-                client.next(Some(PERIOD))
+                client.submit(&Request::Status)?;
+                client.receive(Some(PERIOD))
             });
             let cause = match answer {
                 Ok(Response::Status(status)) => cause(&status),

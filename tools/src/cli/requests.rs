@@ -4,9 +4,10 @@ use std::io::IsTerminal;
 use std::time::{Duration, Instant, SystemTime};
 
 use nbd_server::admin::client::{Client, ClientError};
-use nbd_server::admin::{Cause, DiskState, Event, Report, Request, Response, Status};
+use nbd_server::admin::{DiskState, Event, Report, Status};
 use nbd_server::config::{Config, Node};
 use nbd_server::history;
+use nbd_server::internal::admin::{Cause, Request, Response};
 use serde::Serialize;
 
 use super::delay;
@@ -20,8 +21,8 @@ use crate::{Failure, explain, signals, status};
 /// If no daemon answers, the check passes.
 pub(super) fn refuse_other_node(node: &Node) -> Result<(), Failure> {
     let asked = Client::connect_to(node).and_then(|mut client| {
-        client.send(&Request::Status)?;
-        client.next(Some(OPTIONAL_STATUS_TIMEOUT))
+        client.submit(&Request::Status)?;
+        client.receive(Some(OPTIONAL_STATUS_TIMEOUT))
     });
     match asked {
         Err(error @ ClientError::OtherNode { .. }) => Err(error.into()),
@@ -32,9 +33,9 @@ pub(super) fn refuse_other_node(node: &Node) -> Result<(), Failure> {
 /// Returns the node's report, unless `repld` is absent or slow to answer.
 pub(super) fn optional_report(node: &Node) -> Option<Report> {
     let mut client = Client::connect_to(node).ok()?;
-    client.send(&Request::Status).ok()?;
-    match client.next(Some(OPTIONAL_STATUS_TIMEOUT)).ok()? {
-        Response::Status(status) => Some(client.report(*status)),
+    client.submit(&Request::Status).ok()?;
+    match client.receive(Some(OPTIONAL_STATUS_TIMEOUT)).ok()? {
+        Response::Status(status) => Some(*status),
         _ => None,
     }
 }
@@ -55,7 +56,7 @@ pub(super) fn send_with_bar<B>(bar: B, node: &Node, request: &Request) -> Result
 
 fn call(node: &Node, request: &Request) -> Result<Response, Failure> {
     let _explained = delay::explain(node);
-    Ok(Client::connect_to(node)?.call(request)?)
+    Ok(Client::connect_to(node)?.request(request)?)
 }
 
 fn print_notice(response: Response) -> Result<(), Failure> {
@@ -79,7 +80,7 @@ pub(super) fn adjust(node: &Node, dry_run: bool, timeout_ms: u64) -> Result<(), 
     };
     let bar = Waiting::start("adjust", timeout_ms);
     let explained = delay::explain(node);
-    let answer = Client::connect_to(node)?.call(&request)?;
+    let answer = Client::connect_to(node)?.request(&request)?;
     drop((explained, bar));
     match answer {
         Response::Done { notice } => print(&readable(notice.unwrap_or_default())).map(drop),
@@ -122,7 +123,7 @@ pub(super) fn invalidate(node: &Node, force: bool, timeout_ms: u64) -> Result<()
     let _bar = Watcher::start(node, &node.name);
     let mut client = Client::connect_to(node)?;
     loop {
-        let status = match client.call(&Request::Status)? {
+        let status = match client.request(&Request::Status)? {
             Response::Status(status) => status,
             Response::Error(error) => return Err(error.into()),
             _ => return Err(Failure::UnexpectedAnswer),
@@ -150,9 +151,9 @@ pub(super) fn invalidate(node: &Node, force: bool, timeout_ms: u64) -> Result<()
 ///
 /// Without `--node` (`named` is false), accepts the local node of this resource even if its name
 /// differs from the host name.
-fn first_status(node: &Node, named: bool) -> Result<(Client, Box<Status>), Failure> {
+fn first_status(node: &Node, named: bool) -> Result<(Client, Box<Report>), Failure> {
     let mut client = Client::connect_to(node)?;
-    let answer = match client.call(&Request::Status) {
+    let answer = match client.request(&Request::Status) {
         Err(ClientError::OtherNode {
             path,
             found_node,
@@ -165,7 +166,7 @@ fn first_status(node: &Node, named: bool) -> Result<(Client, Box<Status>), Failu
                 node.name
             );
             client = Client::connect(&path)?;
-            client.call(&Request::Status)?
+            client.request(&Request::Status)?
         }
         answer => answer?,
     };
@@ -257,16 +258,16 @@ pub(super) fn show_status(
     };
     let (mut client, status) = first_status(node, named)?;
     if !watch {
-        return print(&text(&client.report(*status))?).map(drop);
+        return print(&text(&status)?).map(drop);
     }
-    client.send(&Request::Watch)?;
+    client.submit(&Request::Watch)?;
     let mut last = None;
     loop {
-        let answer = match client.next(Some(WATCH_SILENCE)) {
+        let answer = match client.receive(Some(WATCH_SILENCE)) {
             Err(ClientError::Late(_)) => {
                 eprintln!("replctl: repld stopped answering, so the status above is old; waiting");
                 last = None;
-                client.next(None)
+                client.receive(None)
             }
             answer => answer,
         };
@@ -280,7 +281,7 @@ pub(super) fn show_status(
             continue;
         }
         last = Some(shown);
-        if screen.redraw(&text(&client.report(*status))?)? == Reader::Closed {
+        if screen.redraw(&text(&status)?)? == Reader::Closed {
             return Ok(());
         }
     }
@@ -289,9 +290,9 @@ pub(super) fn show_status(
 /// Prints the present state, then every change.
 pub(super) fn show_events(node: &Node, json: bool) -> Result<(), Failure> {
     let mut client = Client::connect_to(node)?;
-    client.send(&Request::Events)?;
+    client.submit(&Request::Events)?;
     loop {
-        let event = match client.next(None)? {
+        let event = match client.receive(None)? {
             Response::Event(event) => event,
             Response::Error(error) => return Err(error.into()),
             _ => return Err(Failure::UnexpectedAnswer),

@@ -1,9 +1,10 @@
 //! Checks and warnings around the verbs that create, grow or copy stores.
 
 use nbd_server::admin::client::{Client, status_of};
-use nbd_server::admin::hold::{self, HoldId};
-use nbd_server::admin::{AdminError, ExitCode, Request, Suspended};
+use nbd_server::admin::{AdminError, ExitCode, Suspended};
 use nbd_server::config::{Config, Node, NodeRole, Volume};
+use nbd_server::internal::admin::Request;
+use nbd_server::internal::admin::hold::{self, HoldId};
 use nbd_server::mounts;
 use nbd_server::stores::space;
 

@@ -205,7 +205,7 @@ pub(super) enum Verb {
         expect_hold: bool,
         /// End only the hold with this id from suspend-io --max-hold, and fail if it has ended
         #[arg(long, value_name = "ID")]
-        hold: Option<nbd_server::admin::hold::HoldId>,
+        hold: Option<nbd_server::internal::admin::hold::HoldId>,
     },
     /// Read every block on every node and compare checksums
     ///

@@ -2,9 +2,10 @@
 //! `overrule-witness`.
 
 use nbd_server::admin::client::{Client, report_of};
-use nbd_server::admin::votes::Decision;
-use nbd_server::admin::{Connection, Membership, PeerStatus, Report, Request};
+use nbd_server::admin::{Connection, Membership, PeerStatus, Report};
 use nbd_server::config::{Config, Node, NodeRole};
+use nbd_server::internal::admin::Request;
+use nbd_server::internal::admin::votes::Decision;
 
 use super::confirm;
 use super::requests::{optional_report, send_with_bar};

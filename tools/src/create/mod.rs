@@ -401,7 +401,7 @@ fn format_node(
     remove_meta(&meta, node)?;
     if release.is_none() {
         // The record of an adoption would let `drbd revert` give blank disks to DRBD.
-        let _ = std::fs::remove_file(nbd_server::migration::record_path(node));
+        let _ = std::fs::remove_file(nbd_server::internal::migration::record_path(node));
     }
     // The last verification result and the checksum summary describe the old data.
     let _ = std::fs::remove_file(node.verify_file());

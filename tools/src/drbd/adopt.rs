@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use nbd_server::config::size;
-use nbd_server::migration::Step;
+use nbd_server::internal::migration::Step;
 use nbd_server::tls::identity::{Identity, replctl};
 
 use super::migration::{Migration, refused};

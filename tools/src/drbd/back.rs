@@ -2,8 +2,9 @@
 //! a second data node.
 
 use nbd_server::admin::client::status_of;
-use nbd_server::admin::{Membership, Request, Role};
-use nbd_server::migration::Step;
+use nbd_server::admin::{Membership, Role};
+use nbd_server::internal::admin::Request;
+use nbd_server::internal::migration::Step;
 
 use super::migration::{Actions, Migration, other_reports, refused, unchanged};
 use super::programs::within;

@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use nbd_server::admin::Role;
 use nbd_server::admin::client::{Client, status_of};
-use nbd_server::admin::{Request, Role};
+use nbd_server::internal::admin::Request;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 

@@ -1,6 +1,6 @@
 //! The verbs that give up this host's copy: `join` for this cluster, and `discard` for DRBD.
 
-use nbd_server::migration::Step;
+use nbd_server::internal::migration::Step;
 
 use super::metadata::Generations;
 use super::migration::{Migration, refused, unchanged};

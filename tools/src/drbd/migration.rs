@@ -6,9 +6,10 @@ use std::os::unix::fs::DirBuilderExt;
 use std::time::Duration;
 
 use nbd_server::admin::client::Client;
-use nbd_server::admin::{Report, Request, Response, Role, SilenceKind};
+use nbd_server::admin::{Report, Role};
 use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::migration::Step;
+use nbd_server::internal::admin::{Request, Response, SilenceKind};
+use nbd_server::internal::migration::Step;
 use nbd_server::shell::quoted;
 use nbd_server::tls::identity::replctl;
 
@@ -182,8 +183,8 @@ fn other_nodes<'a>(config: &'a Config, me: &'a Node) -> impl Iterator<Item = &'a
 pub(super) fn other_reports<'a>(config: &'a Config, me: &'a Node) -> impl Iterator<Item = Report> {
     other_nodes(config, me).filter_map(|node| {
         let mut client = Client::connect_remote(config, me, node).ok()?;
-        match client.call(&Request::Status) {
-            Ok(Response::Status(status)) => Some(client.report(*status)),
+        match client.request(&Request::Status) {
+            Ok(Response::Status(status)) => Some(*status),
             _ => None,
         }
     })

@@ -5,7 +5,7 @@ use std::io;
 
 use nbd_server::atomic_file;
 use nbd_server::config::Node;
-use nbd_server::migration::{Progress, Step, finished_path, record_path};
+use nbd_server::internal::migration::{Progress, Step, finished_path, record_path};
 use serde::{Deserialize, Serialize};
 
 use super::service::Service;

@@ -4,8 +4,8 @@ use std::fs::File;
 use std::io;
 
 use nbd_server::config::NodeRole;
+use nbd_server::internal::migration::{Step, retired_meta_path};
 use nbd_server::lock::DataDirLock;
-use nbd_server::migration::{Step, retired_meta_path};
 use nbd_server::startup::superblock;
 use replicator::journal::scan::scan;
 use replicator::meta::superblock::Superblock;

@@ -1,11 +1,10 @@
 //! The part of a move in other verbs: `status` on a host where `repld` does not run, and `replace`.
 
 use nbd_server::admin::client::status_of;
-use nbd_server::admin::{
-    AdminError, Advice, Code, ExitCode, Finding, Membership, Report, Severity,
-};
+use nbd_server::admin::{AdminError, Code, ExitCode, Finding, Membership, Report, Severity};
 use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::migration::{Progress, Step};
+use nbd_server::internal::admin::Advice;
+use nbd_server::internal::migration::{Progress, Step};
 use nbd_server::shell::quoted;
 
 use super::migration::{other_reports, unchanged};

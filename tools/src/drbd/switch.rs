@@ -2,9 +2,10 @@
 //! admit the other nodes.
 
 use nbd_server::admin::client::status_of;
-use nbd_server::admin::{Connection, PeerStatus, Request, Role};
+use nbd_server::admin::{Connection, PeerStatus, Role};
 use nbd_server::config::{Node, NodeRole};
-use nbd_server::migration::{Step, is_admitted};
+use nbd_server::internal::admin::Request;
+use nbd_server::internal::migration::{Step, is_admitted};
 use nbd_server::tls::identity::replctl;
 
 use super::migration::{Actions, Migration, refused, unchanged};

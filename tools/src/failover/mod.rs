@@ -54,10 +54,11 @@ use std::sync::atomic::Ordering;
 use std::thread::park_timeout;
 use std::time::Duration;
 
+use nbd_server::admin::Status;
 use nbd_server::admin::client::as_it_runs;
 use nbd_server::admin::service::Phase;
-use nbd_server::admin::{Request, Status};
 use nbd_server::config::{Config, Failover, Node, NodeRole};
+use nbd_server::internal::admin::Request;
 use nix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 

@@ -6,8 +6,9 @@ use std::thread::{JoinHandle, Thread, park_timeout, sleep};
 use std::time::Duration;
 
 use nbd_server::admin::client::{Client, ClientError};
-use nbd_server::admin::{Request, Response, Role, Status};
+use nbd_server::admin::{Role, Status};
 use nbd_server::config::Node;
+use nbd_server::internal::admin::{Request, Response};
 
 use super::process::Process;
 use super::{Moment, say};
@@ -72,14 +73,13 @@ impl News {
                     let process = Process::of(&client).ok().map(Arc::new);
                     loop {
                         let at = Moment::now();
-                        match client.call(&Request::Status) {
-                            Ok(Response::Status(status)) => {
-                                let pause = pause(&status);
-                                let restart = client.report((*status).clone()).restart;
+                        match client.request(&Request::Status) {
+                            Ok(Response::Status(report)) => {
+                                let (pause, restart) = (pause(&report), report.restart);
                                 put(Some(Answer {
                                     at,
                                     peer_restarts: restart.is_some_and(|r| r.node != node.name),
-                                    status: Arc::from(status),
+                                    status: Arc::new(report.status),
                                     process: process.clone(),
                                 }));
                                 park_timeout(pause);
@@ -139,9 +139,9 @@ impl News {
 fn wake_at_changes(node: &Node, asker: &Thread) {
     loop {
         if let Ok(mut client) = Client::connect_to(node)
-            && client.send(&Request::Watch).is_ok()
+            && client.submit(&Request::Watch).is_ok()
         {
-            while matches!(client.next(None), Ok(Response::Status(_))) {
+            while matches!(client.receive(None), Ok(Response::Status(_))) {
                 asker.unpark();
             }
             asker.unpark();
@@ -179,7 +179,7 @@ impl Asked {
         self.is_promotion = matches!(request, Request::Promote { .. });
         let (node, news) = (node.clone(), news.thread.clone());
         let work = move || {
-            let answer = Client::connect_to(&node)?.call(&request);
+            let answer = Client::connect_to(&node)?.request(&request);
             news.unpark();
             match answer? {
                 Response::Error(error) => Err(error.into()),

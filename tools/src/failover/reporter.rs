@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use nbd_server::admin::client::Client;
 use nbd_server::admin::service::{ServiceReport, ServiceRequest, ServiceView};
-use nbd_server::admin::{Request, Response};
 use nbd_server::config::Node;
+use nbd_server::internal::admin::{Request, Response};
 
 use crate::Failure;
 
@@ -53,7 +53,7 @@ fn relay(node: &Node, reports: &Receiver<ServiceReport>, view: &Mutex<ServiceVie
         let request = ServiceRequest::Report(report);
         let answer = client
             .as_mut()
-            .map(|client| client.call(&Request::Service { request }));
+            .map(|client| client.request(&Request::Service { request }));
         let (new, pause) = match answer {
             Some(Ok(Response::Service(new))) => (Some(new), PERIOD),
             Some(Ok(_)) => (None, REFUSED_PAUSE),

@@ -8,9 +8,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use nbd_server::admin::Status;
 use nbd_server::admin::client::Client;
-use nbd_server::admin::{Request, Response, Status};
 use nbd_server::config::{Config, Node};
+use nbd_server::internal::admin::{Request, Response};
 use nbd_server::restart;
 
 use super::{Moment, say};
@@ -92,7 +93,10 @@ fn ask_peer(config: &Config, node: &Node, peer: &Node, epoch: u64, flag: &Weak<A
     let mut client = None;
     while let Some(flag) = flag.upgrade() {
         client = client.or_else(|| Client::connect_remote(config, node, peer).ok());
-        match client.as_mut().map(|client| client.call(&Request::Status)) {
+        match client
+            .as_mut()
+            .map(|client| client.request(&Request::Status))
+        {
             Some(Ok(Response::Status(status))) if overrides(&status, &node.name, epoch) => {
                 return flag.store(true, Ordering::Relaxed);
             }

@@ -5,7 +5,8 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::thread::sleep;
 
-use nbd_server::admin::{Response, Role, to_line};
+use nbd_server::admin::{Role, to_line};
+use nbd_server::internal::admin::Response;
 
 use super::*;
 
@@ -136,7 +137,7 @@ fn say(config: &Config, status: &Arc<Mutex<Status>>) {
                 let asked = BufReader::new(stream.try_clone().expect("a duplicate"));
                 for line in asked.lines().map_while(Result::ok) {
                     let now = status.lock().expect("nobody panicked").clone();
-                    let answer = to_line(&Response::Status(Box::new(now))).expect("a line");
+                    let answer = to_line(&Response::Status(Box::new(now.into()))).expect("a line");
                     if line.contains("watch") || stream.write_all(&answer).is_err() {
                         break;
                     }
@@ -565,7 +566,7 @@ fn a_shutdown_cancels_a_promotion_that_waits_for_a_vote() {
                 }
                 _ => {}
             }
-            let answer = to_line(&Response::Status(Box::new(lost()))).expect("a line");
+            let answer = to_line(&Response::Status(Box::new(lost().into()))).expect("a line");
             if stream.write_all(&answer).is_err() {
                 return;
             }

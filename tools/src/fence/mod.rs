@@ -14,8 +14,9 @@ use std::time::{Duration, Instant};
 
 use clap::{CommandFactory, Parser, Subcommand};
 use nbd_server::admin::client::{Client, ClientError};
-use nbd_server::admin::{Membership, Request, Response, Role, Status};
+use nbd_server::admin::{Membership, Role, Status};
 use nbd_server::config::{Config, DEFAULT_FILE, Node};
+use nbd_server::internal::admin::{Request, Response};
 
 use crate::cli::{host_name, usage_text};
 use crate::in_use::{self, Renamed};
@@ -269,7 +270,7 @@ fn unfence(config: &Config, node: &Node, target: &str, timeout: u64) -> Result<(
 }
 
 fn send(node: &Node, request: &Request) -> Result<(), Failure> {
-    match Client::connect_to(node)?.call(request)? {
+    match Client::connect_to(node)?.request(request)? {
         Response::Done { .. } => Ok(()),
         Response::Error(error) => Err(error.into()),
         _ => Err(Failure::UnexpectedAnswer),
@@ -278,8 +279,8 @@ fn send(node: &Node, request: &Request) -> Result<(), Failure> {
 
 /// Returns the status of the node's `repld`.
 fn status(node: &Node) -> Result<Box<Status>, Failure> {
-    match Client::connect_to(node)?.call(&Request::Status)? {
-        Response::Status(status) => Ok(status),
+    match Client::connect_to(node)?.request(&Request::Status)? {
+        Response::Status(report) => Ok(Box::new(report.status)),
         Response::Error(error) => Err(error.into()),
         _ => Err(Failure::UnexpectedAnswer),
     }

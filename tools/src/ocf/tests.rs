@@ -257,7 +257,7 @@ fn stubborn(dir: &Path, connections: usize) -> std::thread::JoinHandle<()> {
             lines.read_line(&mut line).expect("a request");
             let answer = if line.contains("status") {
                 let status = status("Primary", true, "UpToDate", "Connected", false);
-                Response::Status(Box::new(status))
+                Response::Status(Box::new(status.into()))
             } else {
                 Response::Error(AdminError::new(ExitCode::Failed, "the disk hangs"))
             };

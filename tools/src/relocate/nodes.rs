@@ -2,8 +2,9 @@
 
 use nbd_server::admin::client::{Client, ClientError};
 use nbd_server::admin::service::{ServiceReport, ServiceRequest, ServiceView};
-use nbd_server::admin::{Request, Response, Role, Status};
+use nbd_server::admin::{Role, Status};
 use nbd_server::config::{Config, Node, NodeRole};
+use nbd_server::internal::admin::{Request, Response};
 
 use crate::Failure;
 
@@ -71,8 +72,11 @@ impl Nodes<'_> {
 
     fn ask(&self, node: &Node) -> Result<NodeAnswer, Failure> {
         let mut client = Client::connect_remote(self.config, self.here, node)?;
-        let status = match client.call(&Request::Status).map_err(|e| named(node, &e))? {
-            Response::Status(status) => *status,
+        let status = match client
+            .request(&Request::Status)
+            .map_err(|e| named(node, &e))?
+        {
+            Response::Status(report) => report.status,
             Response::Error(error) => return Err(error.into()),
             _ => return Err(Failure::UnexpectedAnswer),
         };
@@ -90,7 +94,7 @@ impl Nodes<'_> {
 }
 
 fn call(client: &mut Client, node: &Node, request: ServiceRequest) -> Result<ServiceView, Failure> {
-    let answer = client.call(&Request::Service { request });
+    let answer = client.request(&Request::Service { request });
     match answer.map_err(|error| named(node, &error))? {
         Response::Service(view) => Ok(view),
         Response::Error(error) => Err(error.into()),

@@ -4,8 +4,9 @@ use std::time::{Duration, Instant};
 
 use nbd_server::admin::client::{Client, report_of};
 use nbd_server::admin::service::{Phase, ServiceRequest, ServiceView};
-use nbd_server::admin::{Connection, ExitCode, Membership, Request, Response, Role, Status};
+use nbd_server::admin::{Connection, ExitCode, Membership, Role, Status};
 use nbd_server::config::{Config, Node};
+use nbd_server::internal::admin::{Request, Response};
 use nbd_server::{pacemaker, running};
 
 use super::{POLL, no_keeper, peers, refusal};
@@ -39,13 +40,13 @@ fn check_majority(config: &Config, node: &Node, status: &Status) -> Result<(), F
     };
     let ask = || {
         let mut client = Client::connect_remote(config, node, config.node(primary).ok()?.1).ok()?;
-        match client.call(&Request::Status) {
-            Ok(Response::Status(status)) => Some(status),
+        match client.request(&Request::Status) {
+            Ok(Response::Status(report)) => Some(report.status),
             _ => None,
         }
     };
     // The Primary's connections decide. This node's own are the next best evidence.
-    if keeps_majority(ask().as_deref().unwrap_or(status), &[&node.name]) {
+    if keeps_majority(ask().as_ref().unwrap_or(status), &[&node.name]) {
         return Ok(());
     }
     let text = format!(
@@ -187,7 +188,7 @@ fn service_obstacle(
 pub(super) fn service_view(node: &Node) -> Option<ServiceView> {
     let request = ServiceRequest::Show;
     let mut client = Client::connect_to(node).ok()?;
-    match client.call(&Request::Service { request }) {
+    match client.request(&Request::Service { request }) {
         Ok(Response::Service(view)) => Some(view),
         _ => None,
     }

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use nbd_server::admin::{
-    Cause, Connection, DiskState, Judgement, PeerStatus, Replication, Report, Role,
-};
+use nbd_server::admin::{Connection, DiskState, PeerStatus, Replication, Report, Role};
 use nbd_server::config::size;
+use nbd_server::internal::admin::{Cause, Judgement};
 
 use super::{
     Cell, Colour, aligned, bytes, cell, disk, health, integrity, paint, paragraphs, plain, resync,

@@ -1,6 +1,7 @@
 //! Tests of the text that `replctl status` prints.
 
 use nbd_server::admin::*;
+use nbd_server::internal::admin::{Diagnosis, Judgement, Silence};
 
 use nbd_server::config::{Config, DEFAULT_FILE};
 

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nbd_server::admin::{Report, Silence};
+use nbd_server::admin::Report;
 use nbd_server::config::{Config, Node};
+use nbd_server::internal::admin::Silence;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 

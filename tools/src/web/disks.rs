@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use nbd_server::admin::Report;
 use nbd_server::admin::client::{Client, ClientError};
 use nbd_server::admin::remote::OLDER_PAUSE;
-use nbd_server::admin::{Request, Response, Silence, SilenceKind, Status};
 use nbd_server::config::Config;
+use nbd_server::internal::admin::{Request, Response, Silence, SilenceKind};
 
 use super::board::Board;
 
@@ -25,10 +26,9 @@ pub(super) async fn follow(board: Arc<Board>, node: usize) {
             tokio::task::spawn_blocking(move || ask(&asked.config, asked.me, node, client));
         let mut pause = EVERY;
         let disk = match answer.await {
-            Ok(Ok((client, status))) => {
-                let report = Arc::new(client.report(status));
+            Ok(Ok((client, report))) => {
                 connection = Some(client);
-                Ok(report)
+                Ok(Arc::new(report))
             }
             Ok(Err(error)) => {
                 if error.kind == SilenceKind::Older {
@@ -49,7 +49,7 @@ fn ask(
     me: usize,
     node: usize,
     client: Option<Client>,
-) -> Result<(Client, Status), Silence> {
+) -> Result<(Client, Report), Silence> {
     if let Some(client) = client
         && let Ok(answer) = status(client)
     {
@@ -68,9 +68,9 @@ fn connect(config: &Config, me: usize, node: usize) -> Result<Client, Silence> {
     Client::query_remote(config, from, to)
 }
 
-fn status(mut client: Client) -> Result<(Client, Status), ClientError> {
-    client.send(&Request::Status)?;
-    match client.next(Some(PATIENCE))? {
+fn status(mut client: Client) -> Result<(Client, Report), ClientError> {
+    client.submit(&Request::Status)?;
+    match client.receive(Some(PATIENCE))? {
         Response::Status(status) => Ok((client, *status)),
         _ => Err(ClientError::Closed),
     }

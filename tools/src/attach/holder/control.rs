@@ -11,9 +11,9 @@ use std::process::Child;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use nbd_server::attached::holder::{self, Report, write_lock};
 use nbd_server::attached::now_ms;
 use nbd_server::early_start::parent_of;
+use nbd_server::internal::holder::{self, Report, write_lock};
 use nbd_server::lossy;
 use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, fcntl};

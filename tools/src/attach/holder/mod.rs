@@ -34,8 +34,8 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use nbd_server::admin::lease::KnownRecord;
-use nbd_server::attached::holder::Report;
 use nbd_server::attached::now_ms;
+use nbd_server::internal::holder::Report;
 use nbd_server::nbd::client::ExportDetails;
 use nbd_server::nbd::protocol::TransmissionFlags;
 

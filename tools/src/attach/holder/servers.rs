@@ -12,8 +12,9 @@ use std::time::{Duration, Instant};
 
 use nbd_server::admin::client::Client;
 use nbd_server::admin::lease::KnownRecord;
-use nbd_server::admin::{Report, Request, Response, Role};
+use nbd_server::admin::{Report, Role};
 use nbd_server::config::{Config, Node, NodeRole};
+use nbd_server::internal::admin::{Request, Response};
 use nbd_server::nbd::client::ExportDetails;
 use nbd_server::nbd::client::claim::{self, OpenError};
 use nbd_server::tls::Channel;
@@ -294,12 +295,9 @@ pub(in crate::attach) fn try_remote(attachment: &Attachment, name: &str) -> Resu
 }
 
 fn ask_status(mut client: Client) -> Option<(Client, Report)> {
-    client.send(&Request::Status).ok()?;
-    match client.next(Some(TIMEOUT)) {
-        Ok(Response::Status(status)) => {
-            let report = client.report(*status);
-            Some((client, report))
-        }
+    client.submit(&Request::Status).ok()?;
+    match client.receive(Some(TIMEOUT)) {
+        Ok(Response::Status(report)) => Some((client, *report)),
         _ => None,
     }
 }

@@ -2,7 +2,8 @@
 //! another failure, and the events of the last day.
 
 use maud::{Markup, html};
-use nbd_server::admin::{Cause, Health, Judgement};
+use nbd_server::admin::Health;
+use nbd_server::internal::admin::{Cause, Judgement};
 
 use super::history::news;
 use super::name;
