@@ -1,13 +1,14 @@
 //! The channel between the control thread and the data thread.
 //!
-//! The control thread sends everything as [`ToData`] through one queue, so the data thread handles it
-//! in the order of sending. Each message rings the *bell*, an eventfd that the data thread's ring
-//! polls. The data thread reports events as [`ToControl`]. It also publishes one [`Snapshot`] after
-//! each change, so that status requests are answered even while it hangs. It never waits for the
-//! control thread: it only tries the snapshot's lock.
+//! The control thread sends everything as [`ToData`] through one queue, so the data thread handles
+//! it in the order of sending. Each message rings the *bell*, an eventfd that the data thread's
+//! ring polls. The data thread reports events as [`ToControl`]. It also publishes one [`Snapshot`]
+//! after each change, so that status requests are answered even while it hangs. It never waits for
+//! the control thread: it only tries the snapshot's lock.
 
 mod admission;
 mod messages;
+pub mod meters;
 mod snapshot;
 
 use std::io;
@@ -22,8 +23,8 @@ pub use self::admission::{Admission, EarlyStart, Opening};
 pub use self::messages::{
     AnswerReceiver, AnswerSender, Command, Granted, Stream, ToControl, ToData,
 };
+use self::meters::Meters;
 pub use self::snapshot::{Queues, Snapshot, Trouble, Usage};
-use crate::meters::Meters;
 
 /// The control thread's handle to the data thread.
 #[derive(Clone, Debug)]

@@ -7,13 +7,14 @@ pub(crate) mod admin;
 pub(crate) mod commands;
 pub(crate) mod control;
 pub mod handle;
+mod queue;
 pub(crate) mod reactor;
 pub(crate) mod verdict;
 
 /// The former name of [`crate::atomic_file`].
 #[deprecated(note = "renamed to `atomic_file`")]
 pub mod whole {
-    pub use crate::atomic_file::write;
+    pub use crate::host::atomic_file::write;
 }
 
 /// The former name of [`crate::reactor::record::io_trace`].

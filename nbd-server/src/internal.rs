@@ -1,6 +1,6 @@
 //! Items that only the crates of this workspace need. Nothing here is an interface: any version may
-//! change or remove it. The same holds for the hidden fields, methods and functions that have to stay
-//! beside a released item.
+//! change or remove it. The same holds for the hidden fields, methods and functions that have to
+//! stay beside a released item.
 
 pub mod admin {
     pub use crate::admin::advice::Advice;
@@ -17,6 +17,10 @@ pub mod admin {
         pub use crate::admin::hold::*;
     }
 
+    pub mod lookup {
+        pub use crate::admin::lookup::*;
+    }
+
     pub mod votes {
         pub use crate::admin::votes::*;
     }
@@ -31,21 +35,37 @@ pub mod control_thread {
 }
 
 pub mod data_thread {
-    pub use crate::reactor::launch::{Params, start};
+    pub use crate::reactor::launch::{MemorySource, Params, start};
 }
 
 pub mod holder {
-    pub use crate::attached::holder::*;
+    pub use crate::node::attached::holder::*;
+}
+
+pub mod host {
+    pub use crate::host::name;
+
+    pub mod child {
+        pub use crate::host::child::*;
+    }
+
+    pub mod clock {
+        pub use crate::host::clock::*;
+    }
+
+    pub mod mount_table {
+        pub use crate::host::mount_table::*;
+    }
+
+    pub mod net {
+        pub use crate::host::net::*;
+    }
 }
 
 pub mod migration {
-    pub use crate::migration::*;
-}
-
-pub mod net {
-    pub use crate::net::*;
+    pub use crate::node::migration::*;
 }
 
 pub mod sandbox {
-    pub use crate::sandbox::inside::likely_cause;
+    pub use crate::node::sandbox::inside::likely_cause;
 }

@@ -14,7 +14,7 @@ use nbd_server::args::{Args, usage_text};
 use nbd_server::config::{Config, Node, NodeRole};
 use nbd_server::control::{FILES_MIN, Listeners};
 use nbd_server::internal::sandbox::likely_cause;
-use nbd_server::internal::{channel, control_thread, data_thread};
+use nbd_server::internal::{channel, control_thread, data_thread, host};
 use nbd_server::lock::{self, DataDirLock};
 use nbd_server::mounts;
 use nbd_server::reactor::file::{BlockingReader, DirectFile};
@@ -155,8 +155,7 @@ fn load(args: &Args) -> Result<(Vec<u8>, Config, String), Failure> {
 }
 
 fn node_name(args: &Args) -> nix::Result<String> {
-    let host = || nix::unistd::gethostname().map(|n| n.to_string_lossy().into_owned());
-    args.node.clone().map_or_else(host, Ok)
+    args.node.clone().map_or_else(host::name, Ok)
 }
 
 /// Tests this program and holds its memory, for the `repld` that is about to execute it.
@@ -245,7 +244,8 @@ fn run_node(
     };
     let replica_config = config.replica(me).map_err(Failure::usage)?;
     let (advice, core_config) = (Arc::clone(&control_end.data.stores_advice), config.clone());
-    let data = data_thread::start(params, process.standby(), move |ground| {
+    let standby = process.standby().map(|standby| standby as _);
+    let data = data_thread::start(params, standby, move |ground| {
         let node = &core_config.nodes[me];
         open_core(ground, replica_config, &core_config, node, &advice)
     })
@@ -264,7 +264,8 @@ fn run_node(
         control_end,
         ready,
     );
-    // systemd must not notice a restart in place, or it would stop the units that are bound to this.
+    // systemd must not notice a restart in place, or it would stop the units that are bound to
+    // this.
     if !matches!(result, Ok(Some(_))) {
         let _ = sd_notify::notify(&[sd_notify::NotifyState::Stopping]);
     }

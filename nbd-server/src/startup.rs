@@ -18,7 +18,7 @@ use replicator::types::ResourceUuid;
 
 pub use self::changes::{Daemon, check_changes};
 use crate::config::{Config, Node, NodeRole, Volume, size};
-use crate::lossy;
+use crate::host::lossy;
 use crate::reactor::data_path_bytes;
 
 /// The metadata file, read through the page cache.

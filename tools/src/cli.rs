@@ -5,7 +5,6 @@ mod adjust;
 mod all;
 mod can_stop;
 mod confirm;
-mod delay;
 mod help;
 mod requests;
 mod storage;
@@ -25,14 +24,15 @@ use nbd_server::internal::admin::Request;
 
 use crate::bar::{Waiting, Watcher};
 use crate::create::Contents;
+use crate::host::host_name;
 use crate::in_use::{self, Renamed};
 use crate::output::{fold, print};
+use crate::send::{send, send_with_bar};
 use crate::{
     Failure, attach, certs, check, create, demo, dump, explain, failover, init, ocf, verify, web,
 };
 
-pub(crate) use requests::send;
-use requests::{HistoryForm, invalidate, send_with_bar, show_events, show_history, show_status};
+use requests::{HistoryForm, invalidate, show_events, show_history, show_status};
 use verb::{PromoteArgs, Verb};
 
 /// Set up, operate and diagnose a replicated disk
@@ -376,16 +376,6 @@ fn run(cli: Cli) -> Result<(), Failure> {
         | Verb::Ocf(_) => {}
     }
     Ok(())
-}
-
-/// Returns the host name, which is the default node name.
-pub(crate) fn host_name() -> Result<String, Failure> {
-    let name = nix::unistd::gethostname().map_err(|errno| {
-        Failure::Usage(format!(
-            "cannot read the host name ({errno}): add --node NAME"
-        ))
-    })?;
-    Ok(name.to_string_lossy().into_owned())
 }
 
 /// Parses a size in the config file's notation.

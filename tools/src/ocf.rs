@@ -8,8 +8,8 @@
 //! independently, so that it keeps voting and replicating while the resource is stopped. The agent
 //! therefore tracks whether the resource was started.
 //!
-//! During `replctl restart` a monitor reports the role from before the restart, and the actions that
-//! change the role wait for its end.
+//! During `replctl restart` a monitor reports the role from before the restart, and the actions
+//! that change the role wait for its end.
 
 use std::path::{Path, PathBuf};
 use std::thread::sleep;
@@ -22,7 +22,7 @@ use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::{Request, Response};
 use nbd_server::restart::{self, Restart};
 
-use crate::cli::host_name;
+use crate::host::host_name;
 use crate::in_use::{self, Renamed};
 use crate::output::print;
 use crate::{Failure, attach};

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::finding::bounded_line;
 use crate::config::{Config, DEFAULT_FILE};
-use crate::shell::quoted;
+use crate::host::shell::quoted;
 
 /// The longest command, in bytes.
 const COMMAND_BYTES_MAX: usize = 1024;

@@ -17,9 +17,9 @@ use super::{
     AdminError, ExitCode, Finding, LineBuffer, LineError, Report, Silence, Status, remote, to_line,
 };
 use crate::config::{Config, Node};
-use crate::lock::{self, User};
+use crate::host::lock::{self, User};
+use crate::host::unix;
 use crate::tls::Stream;
-use crate::unix;
 
 /// The time-out for a request that `repld` answers at once.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -285,8 +285,8 @@ impl Client {
         self.receive(Some(ANSWER_TIMEOUT))
     }
 
-    /// Sends a request that came with feature level 2 or later, and may take the time `work`. Returns
-    /// `None` if this `repld` has none of these requests.
+    /// Sends a request that came with feature level 2 or later, and may take the time `work`.
+    /// Returns `None` if this `repld` has none of these requests.
     pub(crate) fn request_if_supported(
         &mut self,
         request: &Request,

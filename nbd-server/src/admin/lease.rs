@@ -47,8 +47,8 @@ impl KnownRecord {
         format!("{export}{}{}.{}", Self::SEPARATOR, self.epoch, self.seq)
     }
 
-    /// Reverses [`Self::added_to`], for a text that may have no record. Returns `None` if the record
-    /// is malformed.
+    /// Reverses [`Self::added_to`], for a text that may have no record. Returns `None` if the
+    /// record is malformed.
     pub(crate) fn split(text: &str) -> Option<(&str, Option<Self>)> {
         let Some((export, record)) = text.split_once(Self::SEPARATOR) else {
             return Some((text, None));

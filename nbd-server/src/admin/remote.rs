@@ -2,9 +2,9 @@
 //! report that this host's `repld` has exited.
 //!
 //! The client opens with a [`Query`]. A node that supports remote status answers with a normal
-//! hello. The connection then carries the admin protocol, limited to `status`, `watch` and the state
-//! of the service; a data node may also move the service. An older node refuses and closes the
-//! connection.
+//! hello. The connection then carries the admin protocol, limited to `status`, `watch` and the
+//! state of the service; a data node may also move the service. An older node refuses and closes
+//! the connection.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -16,13 +16,13 @@ use replicator::wire::numbers::NodeList;
 
 use super::client_error::ClientError;
 use super::hello::{self, Query, WrongAddress};
+use super::roster::Roster;
 use super::{Silence, SilenceKind};
 use crate::config::{Config, Node, NodeRole};
 use crate::tls::Stream;
 use crate::tls::agreement::after_answer;
 use crate::tls::explain::explain_dialling;
 use crate::tls::identity::Identity;
-use crate::witness::Roster;
 
 /// The time-out for connecting and for each answer. It allows for one retransmission, which TCP
 /// sends after a second.
@@ -61,8 +61,8 @@ fn status_query(config: &Config, from: &Node, to: &Node) -> Hello {
     let mut hello = hello::between(config, &from.name, &to.name);
     hello.nodes = NodeList::default();
     // With a matching resource, an older node treats the query as a fault of its peer `from`, shows
-    // it in its status and logs it every time. `greet` checks the answering node's identity instead.
-    // `repl-witness` needs the name to find the cluster.
+    // it in its status and logs it every time. `greet` checks the answering node's identity
+    // instead. `repl-witness` needs the name to find the cluster.
     if !to.runs_repl_witness() {
         hello.resource.clear();
     }
@@ -137,7 +137,7 @@ fn exchange_hellos(
         encrypts: identity.is_some(),
         ..*hello
     };
-    let socket = crate::net::connect(to, timeout)?;
+    let socket = super::lookup::connect(to, timeout)?;
     socket.set_nodelay(true)?;
     socket.set_read_timeout(Some(timeout))?;
     socket.set_write_timeout(Some(timeout))?;

@@ -4,7 +4,7 @@
 use super::Advice;
 use super::advice::config_option;
 use crate::config::{Config, Node};
-use crate::shell::quoted;
+use crate::host::shell::quoted;
 
 /// The daemon of a node.
 pub(super) fn program(node: &Node) -> &'static str {

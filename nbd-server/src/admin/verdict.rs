@@ -16,6 +16,7 @@ mod summary;
 mod survey;
 #[cfg(test)]
 mod tests;
+mod words;
 
 use serde::Serialize;
 

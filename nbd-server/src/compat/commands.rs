@@ -9,7 +9,7 @@ use replicator::meta::config::Name;
 use replicator::types::{Epoch, NodeId, Time};
 use tokio::sync::oneshot;
 
-use super::handle::{self, Queued};
+use super::queue::Queued;
 use crate::admin::{AdminError, ExitCode};
 use crate::reactor::admin::PendingCommands;
 
@@ -250,7 +250,7 @@ pub(super) fn convert(
     command: DataCommand,
     answer: AnswerSender,
     now: Time,
-) -> (Queued, handle::AnswerSender) {
+) -> (Queued, crate::channel::AnswerSender) {
     (to_queued(command, now), convert_answer(answer))
 }
 

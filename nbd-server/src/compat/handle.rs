@@ -6,7 +6,6 @@
 
 #![allow(deprecated)]
 
-mod commands;
 pub(super) mod relay;
 
 use std::io;
@@ -20,12 +19,12 @@ use replicator::view::View;
 use replicator::wire::numbers::Numbers;
 use tokio::sync::{mpsc, oneshot};
 
-pub use self::commands::{CommandReceiver, CommandSender, Queued};
 pub use self::relay::CallReceiver;
 use self::relay::CallSender;
 pub use super::commands::{DataCommand, DataError};
+pub use super::queue::{CommandReceiver, CommandSender, Queued};
+use crate::channel::meters::Meters;
 pub use crate::channel::{AnswerReceiver, AnswerSender, Queues, Stream, ToControl, Trouble, Usage};
-use crate::meters::Meters;
 use crate::nbd::Terms;
 use crate::tls::Encryption;
 

@@ -99,7 +99,7 @@ pub fn start_with<C: Core + 'static>(
 ) -> Result<JoinHandle<Result<(), RingError>>, ReactorError> {
     let (params, control, end) = params.current();
     relay::to_data_thread(control, queues, end)?;
-    launch::start(params, standby, make_core)
+    launch::start(params, standby.map(|standby| standby as _), make_core)
 }
 
 /// Starts a data thread that has no command queue, and takes commands as `ToData::Command`.
@@ -117,7 +117,7 @@ pub fn spawn<C: Core + 'static>(
 /// The former name of [`crate::reactor::backing_files`].
 #[deprecated(note = "renamed to `backing_files`")]
 pub mod places {
-    pub use crate::inspect::device_is_blank;
+    pub use crate::host::inspect::device_is_blank;
     use crate::reactor::backing_files::BackingFiles;
     pub use crate::reactor::backing_files::{Finder, Moved, Movers, Opened, Store, Wanted};
 
@@ -281,8 +281,8 @@ pub mod publish {
             self.inner.turn_ended(now, has_answers)
         }
 
-        /// Updates the snapshot if it has changed or is too old. `about_to_wait` is true if the data
-        /// thread has no more work; changed counters are then published at once.
+        /// Updates the snapshot if it has changed or is too old. `about_to_wait` is true if the
+        /// data thread has no more work; changed counters are then published at once.
         pub fn publish(
             &mut self,
             now: Time,

@@ -4,8 +4,8 @@
 use replicator::meta::volumes::Volumes;
 use replicator::types::NODES_MAX;
 
-use super::parse::collide;
 use super::{Config, Node, NodeRole, Volume};
+use crate::host::net::collide;
 
 /// The result of comparing the running config with the file.
 #[derive(Debug, Clone, PartialEq, Eq)]

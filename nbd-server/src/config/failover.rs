@@ -1,22 +1,14 @@
 //! The optional `[failover]` table: the service that runs on the Primary when there is no cluster
 //! manager.
 
-use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::Refusal;
-use super::keys;
+use super::limits::{
+    START_DELAY_MS_DEFAULT, START_DELAY_MS_RANGE, STOP_TIMEOUT_MS_DEFAULT, STOP_TIMEOUT_MS_RANGE,
+};
 use super::table::{Result, Table};
-
-/// The default of `start_delay_ms`.
-pub(super) const START_DELAY_MS_DEFAULT: u32 = 0;
-/// The valid values of `start_delay_ms`.
-pub(super) const START_DELAY_MS_RANGE: RangeInclusive<u32> = 0..=600_000;
-/// The default of `stop_timeout_ms`.
-pub(super) const STOP_TIMEOUT_MS_DEFAULT: u32 = 60_000;
-/// The valid values of `stop_timeout_ms`.
-pub(super) const STOP_TIMEOUT_MS_RANGE: RangeInclusive<u32> = 100..=3_600_000;
+use super::{Refusal, keys};
 
 /// The settings of `[failover]`.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,21 +1,14 @@
 //! The optional `[fencing]` and `[watchdog]` tables: fencing a lost peer, and self-fencing.
 
-use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::keys;
+use super::limits::{
+    HANDLER_TIMEOUT_MS_DEFAULT, HANDLER_TIMEOUT_MS_RANGE, WATCHDOG_AFTER_MS_DEFAULT,
+    WATCHDOG_AFTER_MS_RANGE,
+};
 use super::table::{Result, Table};
-use super::{Node, NodeRole, OnNoQuorum, Policy, Refusal};
-
-/// The default of `timeout_ms` under `[fencing]`.
-pub(super) const HANDLER_TIMEOUT_MS_DEFAULT: u32 = 120_000;
-/// The valid values of `timeout_ms` under `[fencing]`.
-pub(super) const HANDLER_TIMEOUT_MS_RANGE: RangeInclusive<u32> = 1000..=3_600_000;
-/// The default of `after_ms` under `[watchdog]`.
-pub(super) const WATCHDOG_AFTER_MS_DEFAULT: u32 = 5000;
-/// The valid values of `after_ms` under `[watchdog]`.
-pub(super) const WATCHDOG_AFTER_MS_RANGE: RangeInclusive<u32> = 0..=3_600_000;
+use super::{Node, NodeRole, OnNoQuorum, Policy, Refusal, keys};
 
 /// The handler that powers off the lost peer in a cluster of two nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]

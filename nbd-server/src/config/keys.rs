@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use super::{
     DISCONNECT_CLIENTS_AFTER_MS_RANGE, DISK_TIMEOUT_MS_RANGE, DROP_AFTER_MS_DEFAULT,
     DROP_AFTER_MS_RANGE, JOURNAL_BYTES_MIN, LEASE_MS_DEFAULT, LEASE_MS_RANGE, MEMORY_BYTES_DEFAULT,
-    MEMORY_BYTES_MIN, failover, fencing, notify, scrub,
+    MEMORY_BYTES_MIN, limits,
 };
 
 /// A table of the config file, such as `[policy]`.
@@ -376,7 +376,7 @@ pub(super) const SCRUB: Section = Section {
             about: "The most that a verification reads per second. 0 reads as fast as the client \
                     load allows.",
             values: Values::Described("a size"),
-            unset: Unset::Bytes(scrub::RATE_DEFAULT),
+            unset: Unset::Bytes(limits::SCRUB_RATE_DEFAULT),
         },
     ],
 };
@@ -412,14 +412,14 @@ pub(super) const FAILOVER: Section = Section {
             name: "start_delay_ms",
             about: "How long a new Primary waits before it starts the service. The service on \
                     the old Primary gets this much more time to stop.",
-            values: Values::Milliseconds(failover::START_DELAY_MS_RANGE),
-            unset: Unset::Milliseconds(failover::START_DELAY_MS_DEFAULT),
+            values: Values::Milliseconds(limits::START_DELAY_MS_RANGE),
+            unset: Unset::Milliseconds(limits::START_DELAY_MS_DEFAULT),
         },
         Key {
             name: "stop_timeout_ms",
             about: "How long the service may take for a planned stop.",
-            values: Values::Milliseconds(failover::STOP_TIMEOUT_MS_RANGE),
-            unset: Unset::Milliseconds(failover::STOP_TIMEOUT_MS_DEFAULT),
+            values: Values::Milliseconds(limits::STOP_TIMEOUT_MS_RANGE),
+            unset: Unset::Milliseconds(limits::STOP_TIMEOUT_MS_DEFAULT),
         },
     ],
 };
@@ -439,8 +439,8 @@ pub(super) const FENCING: Section = Section {
         Key {
             name: "timeout_ms",
             about: "The handler is killed after this time.",
-            values: Values::Milliseconds(fencing::HANDLER_TIMEOUT_MS_RANGE),
-            unset: Unset::Milliseconds(fencing::HANDLER_TIMEOUT_MS_DEFAULT),
+            values: Values::Milliseconds(limits::HANDLER_TIMEOUT_MS_RANGE),
+            unset: Unset::Milliseconds(limits::HANDLER_TIMEOUT_MS_DEFAULT),
         },
     ],
 };
@@ -459,8 +459,8 @@ pub(super) const WATCHDOG: Section = Section {
             name: "after_ms",
             about: "`repld` stops feeding the watchdog this long after a Primary's lease has \
                     expired or the data thread has stalled.",
-            values: Values::Milliseconds(fencing::WATCHDOG_AFTER_MS_RANGE),
-            unset: Unset::Milliseconds(fencing::WATCHDOG_AFTER_MS_DEFAULT),
+            values: Values::Milliseconds(limits::WATCHDOG_AFTER_MS_RANGE),
+            unset: Unset::Milliseconds(limits::WATCHDOG_AFTER_MS_DEFAULT),
         },
     ],
 };
@@ -478,14 +478,14 @@ pub(super) const NOTIFY: Section = Section {
         Key {
             name: "after_ms",
             about: "A change that lasts less than this is not reported.",
-            values: Values::Milliseconds(notify::AFTER_MS_RANGE),
-            unset: Unset::Milliseconds(notify::AFTER_MS_DEFAULT),
+            values: Values::Milliseconds(limits::NOTIFY_AFTER_MS_RANGE),
+            unset: Unset::Milliseconds(limits::NOTIFY_AFTER_MS_DEFAULT),
         },
         Key {
             name: "timeout_ms",
             about: "The program is killed after this time.",
-            values: Values::Milliseconds(notify::TIMEOUT_MS_RANGE),
-            unset: Unset::Milliseconds(notify::TIMEOUT_MS_DEFAULT),
+            values: Values::Milliseconds(limits::NOTIFY_TIMEOUT_MS_RANGE),
+            unset: Unset::Milliseconds(limits::NOTIFY_TIMEOUT_MS_DEFAULT),
         },
     ],
 };

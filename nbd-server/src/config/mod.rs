@@ -9,8 +9,10 @@ mod error;
 mod failover;
 mod fencing;
 pub mod keys;
+pub(crate) mod limits;
 mod notify;
 mod parse;
+pub(crate) mod programs;
 mod replica;
 mod scrub;
 pub mod size;
@@ -421,7 +423,7 @@ impl Config {
             hash.text(&node.name);
             hash.text(match node.role {
                 NodeRole::Data => "data",
-                NodeRole::Witness if node.runs_repl_witness() => crate::witness::PROGRAM,
+                NodeRole::Witness if node.runs_repl_witness() => limits::WITNESS_PROGRAM,
                 NodeRole::Witness => "witness",
             });
             hash.text(&node.endpoint());

@@ -1,21 +1,14 @@
 //! The optional `[notify]` table: a program that runs when a node's health changes.
 
-use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use super::keys;
+use super::limits::{
+    NOTIFY_AFTER_MS_DEFAULT, NOTIFY_AFTER_MS_RANGE, NOTIFY_TIMEOUT_MS_DEFAULT,
+    NOTIFY_TIMEOUT_MS_RANGE,
+};
 use super::table::{Result, Table};
-
-/// The default of `after_ms`. A successful restart or failover is over by then, so it is not
-/// reported.
-pub(super) const AFTER_MS_DEFAULT: u32 = 10_000;
-/// The valid values of `after_ms`.
-pub(super) const AFTER_MS_RANGE: RangeInclusive<u32> = 0..=3_600_000;
-/// The default of `timeout_ms`.
-pub(super) const TIMEOUT_MS_DEFAULT: u32 = 30_000;
-/// The valid values of `timeout_ms`.
-pub(super) const TIMEOUT_MS_RANGE: RangeInclusive<u32> = 1000..=3_600_000;
 
 /// The settings of `[notify]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,14 +32,14 @@ pub(super) fn notify(root: &Table<'_>) -> Result<Option<Notify>> {
         after: table.milliseconds(
             "after_ms",
             "after_ms = 10000",
-            AFTER_MS_RANGE,
-            AFTER_MS_DEFAULT,
+            NOTIFY_AFTER_MS_RANGE,
+            NOTIFY_AFTER_MS_DEFAULT,
         )?,
         timeout: table.milliseconds(
             "timeout_ms",
             "timeout_ms = 30000",
-            TIMEOUT_MS_RANGE,
-            TIMEOUT_MS_DEFAULT,
+            NOTIFY_TIMEOUT_MS_RANGE,
+            NOTIFY_TIMEOUT_MS_DEFAULT,
         )?,
     }))
 }

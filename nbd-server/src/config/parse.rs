@@ -7,16 +7,15 @@ use std::path::Path;
 
 use toml::de::DeTable;
 
-use super::keys;
 use super::table::{Located, Refused, Result, Table, line_of};
-use super::text;
 use super::{
     Ack, Config, DATA_NODES_MAX, DISCONNECT_CLIENTS_AFTER_MS_RANGE, DISK_TIMEOUT_MS_RANGE,
     DROP_AFTER_MS_DEFAULT, DROP_AFTER_MS_RANGE, Daemon, JOURNAL_BYTES_MIN, Journal,
     LEASE_MS_DEFAULT, LEASE_MS_RANGE, MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, MetricsListen, Node,
     NodeRole, OnNoQuorum, Policy, Refusal, SOCKET_PATH_BYTES_MAX, StorePath, VOLUMES_MAX, Volume,
-    WITNESSES_MAX, WithoutRoom,
+    WITNESSES_MAX, WithoutRoom, keys, text,
 };
+use crate::host::net::collide;
 
 pub(super) fn parse(file: &Path, text: &str) -> Result<Config> {
     let is_blank = |c: char| c.is_whitespace() || c == '\u{feff}';
@@ -320,16 +319,6 @@ fn metrics_address(
     }
 }
 
-/// Whether one host cannot bind both addresses. A wildcard overlaps every address of its family,
-/// and `[::]` also overlaps IPv4 addresses.
-pub(super) fn collide(a: SocketAddr, b: SocketAddr) -> bool {
-    let all = |a: SocketAddr, b: SocketAddr| {
-        a.ip().is_unspecified() && (a.is_ipv6() || b.ip().to_canonical().is_ipv4())
-    };
-    let same = a.ip().to_canonical() == b.ip().to_canonical();
-    a.port() == b.port() && (same || all(a, b) || all(b, a))
-}
-
 /// Fails if another file or socket of the node has the path of the metrics socket.
 fn check_metrics_path(
     table: &Table<'_>,
@@ -491,7 +480,7 @@ fn node_address(
     let text = |key| table.opt_text(key, "").ok().flatten();
     if text("role").is_some_and(|role| role.value == "witness")
         && let Some(Located { value, span }) = text("address")
-        && let Some((name, port)) = crate::net::split_name(value)
+        && let Some((name, port)) = crate::host::net::split_name(value)
     {
         let address = format!("{name}:{port}");
         if let Some(other) = before.iter().find(|other| other.endpoint() == address) {
@@ -520,7 +509,7 @@ fn daemon(table: &Table<'_>, role: NodeRole, before: &[Node]) -> Result<Daemon> 
         return Ok(Daemon::Repld);
     };
     let mut keys_of_repld = ["data_dir", "run_dir", "nbd_listen"].into_iter();
-    let refusal = if word.value != crate::witness::PROGRAM {
+    let refusal = if word.value != super::limits::WITNESS_PROGRAM {
         let found = word.value.to_owned();
         Refusal::UnknownWord { key, found, known }
     } else if role != NodeRole::Witness {

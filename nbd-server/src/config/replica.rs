@@ -4,8 +4,8 @@ use replicator::meta::config::Name;
 use replicator::types::NodeId;
 use replicator::{AckPolicy, ReplicaConfig};
 
+use super::limits::REQUESTS_MAX;
 use super::{Ack, Config, NodeRole, OnNoQuorum, WithoutRoom};
-use crate::reactor::REQUESTS_MAX;
 
 impl Config {
     /// Returns the core's config for the node at index `me`.

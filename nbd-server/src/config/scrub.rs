@@ -2,14 +2,12 @@
 
 use std::time::Duration;
 
-use super::Refusal;
-use super::keys;
+use super::limits::SCRUB_RATE_DEFAULT;
 use super::table::{Result, Table};
+use super::{Refusal, keys};
 
 /// The default of `every`.
 const EVERY_DEFAULT: Duration = Duration::from_secs(7 * 86_400);
-/// The default of `rate`, in bytes per second.
-pub(super) const RATE_DEFAULT: u64 = 20 << 20;
 
 /// The settings of periodic verification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,7 +23,7 @@ impl Default for Scrub {
     fn default() -> Self {
         Self {
             every: Some(EVERY_DEFAULT),
-            bytes_per_second: RATE_DEFAULT,
+            bytes_per_second: SCRUB_RATE_DEFAULT,
         }
     }
 }
@@ -60,16 +58,10 @@ pub(super) fn scrub(root: &Table<'_>) -> Result<Scrub> {
 /// Parses a whole number of days, hours, minutes or seconds, such as `7d`. Returns `None` for zero
 /// or more than ten years.
 fn parse_duration(text: &str) -> Option<Duration> {
-    let unit = match text.chars().last()? {
-        'd' => 86_400,
-        'h' => 3600,
-        'm' => 60,
-        's' => 1,
-        _ => return None,
-    };
-    let number: u64 = text[..text.len() - 1].parse().ok()?;
-    let seconds = number.checked_mul(unit)?;
+    let number: u64 = text.strip_suffix(['d', 'h', 'm', 's'])?.parse().ok()?;
+    let unit = text.chars().last()?;
+    let duration = humantime::parse_duration(&format!("{number}{unit}")).ok()?;
     (1..=3650 * 86_400)
-        .contains(&seconds)
-        .then(|| Duration::from_secs(seconds))
+        .contains(&duration.as_secs())
+        .then_some(duration)
 }

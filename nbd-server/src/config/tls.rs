@@ -4,9 +4,8 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use super::keys;
 use super::table::{Result, Table, expanded};
-use super::{Config, Node, Refusal};
+use super::{Config, Node, Refusal, keys};
 
 /// The settings of `[tls]`. Paths are kept as written, with `%n` not yet replaced.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

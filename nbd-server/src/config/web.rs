@@ -6,10 +6,9 @@ use std::path::PathBuf;
 use toml::de::DeValue;
 
 use super::failover::is_unit;
-use super::keys;
-use super::parse::collide;
 use super::table::{Result, Table, expanded, is_name};
-use super::{Node, Refusal};
+use super::{Node, Refusal, keys};
+use crate::host::net::collide;
 
 /// The maximum number of services on the page.
 const SERVICES_MAX: usize = 32;

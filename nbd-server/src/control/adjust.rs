@@ -15,8 +15,8 @@ use crate::control::ListenError;
 use crate::control::common::deadlines::deadline_in;
 use crate::control::common::next_start::{self, refused};
 use crate::control::common::{Context, LinkState, Trust};
-use crate::running;
-use crate::stores::store_taken;
+use crate::node::running;
+use crate::node::stores::store_taken;
 use crate::tls::identity::Identity;
 
 /// The outcome of a reload.

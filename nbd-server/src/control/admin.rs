@@ -16,7 +16,7 @@ use crate::channel::Stream;
 use crate::control::common::Context;
 use crate::control::common::limits::{ADMIN_CONNECTIONS_MAX, REMOTE_CONNECTIONS_MAX, Slot, Slots};
 use crate::control::runtime::Socket;
-use crate::control::waiting::{Ticket, WaitingRoom};
+use crate::host::waiting::{Ticket, WaitingRoom};
 
 /// How long a new connection may take to send its first request.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -119,7 +119,8 @@ impl Admin {
         };
         let mut lines = LineBuffer::default();
         let mut timeout = FIRST_REQUEST_TIMEOUT;
-        // Until its first request the connection can be evicted. After that it holds a slot of its own.
+        // Until its first request the connection can be evicted. After that it holds a slot of its
+        // own.
         let (mut waiting, mut slot) = (Some(ticket), None::<Slot>);
         let mut reporter = None;
         loop {

@@ -17,8 +17,8 @@ use crate::channel::{Admission, Command, EarlyStart, Stream, ToData, may_serve};
 use crate::control::common::limits::{NBD_CONNECTIONS_MAX, NBD_NEGOTIATING_MAX};
 use crate::control::common::{Context, Party, Trust};
 use crate::control::runtime::{self, Socket};
-use crate::control::waiting::{Ticket, WaitingRoom};
-use crate::early_start;
+use crate::host::early_start;
+use crate::host::waiting::{Ticket, WaitingRoom};
 use crate::nbd::{
     Export, ExportIndex, ExportTable, ExportTableError, Limits, NegotiationEvent, Session, Terms,
 };
@@ -99,8 +99,9 @@ impl Clients {
             Ok(socket) => socket,
             Err(error) => return tracing::warn!("refused an NBD client: {error}"),
         };
+        let choice = self.choose_export(&socket, start);
         let chosen = tokio::select! {
-            chosen = tokio::time::timeout(NEGOTIATION_TIMEOUT, self.choose_export(&socket, start)) => chosen,
+            chosen = tokio::time::timeout(NEGOTIATION_TIMEOUT, choice) => chosen,
             () = ticket.evicted() => return,
         };
         match chosen {

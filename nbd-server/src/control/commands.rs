@@ -19,7 +19,7 @@ use crate::channel::Command;
 use crate::config::Volume;
 use crate::control::common::deadlines::time_until;
 use crate::control::common::{BRIEF, Context, POLL, WORK_MIN};
-use crate::stores::Devices;
+use crate::node::stores::Devices;
 
 /// How long a demotion may take. It first applies all pending records.
 const DEMOTE_TIMEOUT: Duration = Duration::from_secs(110);

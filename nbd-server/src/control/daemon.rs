@@ -1,6 +1,6 @@
 //! The only place that sees all parts of the control thread. It builds them, starts their tasks,
-//! passes values from one to another, and stops the node. `requests` routes operators' requests, and
-//! `report` collects the status.
+//! passes values from one to another, and stops the node. `requests` routes operators' requests,
+//! and `report` collects the status.
 
 mod report;
 mod requests;
@@ -33,8 +33,8 @@ use super::{Listeners, checks, events, notify, runtime};
 use crate::admin::protocol::Request;
 use crate::channel::{Command, ControlEnd, DataHandle, Stream, ToControl};
 use crate::config::Config;
-use crate::history::Writer;
 use crate::nbd::ExportTableError;
+use crate::node::history::Writer;
 use crate::reactor::exec::FatalSignals;
 use crate::restart::{Handover, Process};
 use crate::tls::identity::Identity;
@@ -282,11 +282,11 @@ impl Daemon {
             tokio::select! {
                 message = from_data.recv() => {
                     if let Some(ended) = self.handle_message(message) {
-                        return ended.map_or(Ok(None), |reason| Err(ControlError::DataThread(reason)));
+                        return ended.map(ControlError::DataThread).map_or(Ok(None), Err);
                     }
                 }
-                // By default SIGHUP would end the process. systemd counts that as a clean exit and does
-                // not restart it.
+                // By default SIGHUP would end the process. systemd counts that as a clean exit and
+                // does not restart it.
                 _ = hangup.recv() => {
                     runtime::spawn(Rc::clone(self).adjust_by_signal());
                 }

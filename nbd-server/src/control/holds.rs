@@ -23,9 +23,9 @@ use tokio::sync::{Mutex, oneshot};
 
 use crate::admin::hold::HoldId;
 use crate::admin::{AdminError, ExitCode};
-use crate::atomic_file;
 use crate::control::common::Context;
 use crate::control::runtime;
+use crate::host::atomic_file;
 
 /// A job that has not resumed this long after its hold ended has probably crashed, and no longer
 /// makes later jobs fail.

@@ -4,9 +4,9 @@
 //! peers, and then passes their sockets to the data thread through the channel. Status comes
 //! from the data thread's snapshot, so it is available even while that thread or a disk hangs.
 //!
-//! `daemon` is the only module that sees all *parts*. Each part owns its state, and imports no other
-//! part. What it needs from one arrives as a value, a closure or a small trait. So a unit test can
-//! drive it on the bench in `testing`, without a daemon.
+//! `daemon` is the only module that sees all *parts*. Each part owns its state, and imports no
+//! other part. What it needs from one arrives as a value, a closure or a small trait. So a unit
+//! test can drive it on the bench in `testing`, without a daemon.
 //!
 //! | part | job |
 //! |---|---|
@@ -39,7 +39,6 @@ pub(crate) mod daemon;
 mod events;
 mod fencing;
 mod holds;
-mod listen;
 mod metrics;
 mod notify;
 pub mod packets;
@@ -56,16 +55,12 @@ mod status;
 mod testing;
 #[cfg(test)]
 mod tests;
-mod trial;
-pub(crate) mod waiting;
-pub(crate) mod worker;
 
 pub use self::common::limits::{
     ADMIN_CONNECTIONS_MAX, FILES_MIN, NBD_CONNECTIONS_MAX, NBD_NEGOTIATING_MAX,
     REMOTE_CONNECTIONS_MAX,
 };
 pub use self::daemon::ControlError;
-pub use self::listen::{ListenError, Listeners};
-pub(crate) use self::trial::try_listeners;
 #[allow(deprecated)]
 pub use crate::compat::control::{run, serve, serve_process};
+pub use crate::node::listen::{ListenError, Listeners};

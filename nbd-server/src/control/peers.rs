@@ -35,7 +35,7 @@ use crate::channel::ToData;
 use crate::config::{Config, Node};
 use crate::control::common::{Context, LinkState, Party, Trust};
 use crate::control::runtime::{self, Socket};
-use crate::control::waiting::WaitingRoom;
+use crate::host::waiting::WaitingRoom;
 
 /// The most connections that have not identified themselves yet.
 const UNIDENTIFIED_MAX: u32 = 32;

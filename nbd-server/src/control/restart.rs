@@ -18,12 +18,13 @@ use replicator::write_lease::WRITE_LEASE_LEVEL;
 use tokio::sync::{Notify, watch};
 
 use crate::admin::{AdminError, ExitCode, RestartStatus};
-use crate::attached::{devices_without_holder, now_ms};
 use crate::channel::{Command, Snapshot, ToData};
 use crate::config::{Config, OnNoQuorum};
 use crate::control::common::deadlines::{deadline_in, time_until};
 use crate::control::common::{ANSWER_TIMEOUT, Context, next_start, stopping};
 use crate::control::runtime;
+use crate::host::clock::now_ms;
+use crate::node::attached::devices_without_holder;
 use crate::reactor::exec::FatalSignals;
 use crate::restart::{
     self, Handover, Process, RESERVATION_MS_MAX, Readiness, Restart, Restarted, Standby,
@@ -82,8 +83,8 @@ impl Restarts {
         }
     }
 
-    /// Continues the restart that `RUN_DIR/restart` announces, if there is one. `promote` makes this
-    /// node Primary within a time-out in milliseconds.
+    /// Continues the restart that `RUN_DIR/restart` announces, if there is one. `promote` makes
+    /// this node Primary within a time-out in milliseconds.
     pub(super) fn resume(
         self: Rc<Self>,
         process: Option<Process>,

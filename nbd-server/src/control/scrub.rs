@@ -24,10 +24,10 @@ use serde::{Deserialize, Serialize};
 use crate::admin::{
     Finding, Status, VerifyCounts, VerifyFinding, VerifyResult, VerifyRun, VerifyStatus, timestamp,
 };
-use crate::atomic_file;
 use crate::channel::Snapshot;
 use crate::config::{Config, NodeRole};
 use crate::control::common::{Context, percent};
+use crate::host::atomic_file;
 
 /// How often to check whether a verification is due.
 const TICK: Duration = Duration::from_secs(1);
@@ -388,7 +388,8 @@ impl Scrub {
         )
     }
 
-    /// Returns when the last clean verification ended, and when the next is overdue, in Unix seconds.
+    /// Returns when the last clean verification ended, and when the next is overdue, in Unix
+    /// seconds.
     pub(super) fn clean_and_overdue_at(&self) -> (Option<u64>, u64) {
         let dates = self.dates.borrow();
         (dates.clean_at(), dates.overdue_at())

@@ -18,7 +18,7 @@ use replicator::view::Role;
 use crate::channel::Snapshot;
 use crate::config;
 use crate::control::common::Context;
-use crate::reactor::engine::now as boottime;
+use crate::host::clock::now as boottime;
 
 /// How often to check the lease.
 const TICK: Duration = Duration::from_millis(100);

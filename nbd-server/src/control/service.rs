@@ -9,7 +9,7 @@ use crate::admin::service::{Move, ServiceReport, ServiceRequest, ServiceView};
 use crate::admin::{AdminError, Connection, ExitCode, Role, Severity, Status, faults};
 use crate::config::NodeRole;
 use crate::control::common::{Context, Probes};
-use crate::pacemaker;
+use crate::node::pacemaker;
 
 /// The source of the finding about a missing `replctl auto-failover`.
 const SOURCE: &str = "auto-failover";

@@ -68,7 +68,8 @@ impl Siblings {
             let _ = std::thread::Builder::new()
                 .name("siblings".into())
                 .spawn(work);
-            // The first status follows the handshake, which takes five round trips from a far witness.
+            // The first status follows the handshake, which takes five round trips from a far
+            // witness.
             let mut patience = SILENCE + 5 * self.cx.config().policy.round_trip_max();
             while let Ok(Some(answer)) = tokio::time::timeout(patience, statuses.recv()).await {
                 patience = SILENCE;

@@ -20,8 +20,8 @@ use crate::admin::faults;
 use crate::channel::Stream;
 use crate::config::{MetricsListen, Node};
 use crate::control::common::Context;
-use crate::control::listen::{self, ListenError, Listener, Listeners};
 use crate::control::runtime::{self, Task};
+use crate::node::listen::{self, ListenError, Listener, Listeners};
 
 /// How often the files are checked. `replctl` waits several periods for a missing socket.
 const PERIOD: Duration = Duration::from_millis(500);

@@ -21,7 +21,7 @@ use crate::control::common::limits::{
     ADMIN_CONNECTIONS_MAX, NBD_CONNECTIONS_MAX, NBD_NEGOTIATING_MAX, REMOTE_CONNECTIONS_MAX,
 };
 use crate::control::common::{Context, LinkState, percent};
-use crate::reactor::engine::now as boottime;
+use crate::host::clock::now as boottime;
 use crate::tls::files::Expiry;
 
 /// How often the progress of resyncs is sampled while nothing else changes.

@@ -13,7 +13,7 @@ use super::runtime::Runtime;
 use crate::admin::AdminError;
 use crate::channel::{self, Command, DataEnd, Snapshot, ToData};
 use crate::config::Config;
-use crate::reactor::engine::now as boottime;
+use crate::host::clock::now as boottime;
 use crate::tls::identity::Identity;
 use crate::tls::secret::Secret;
 

@@ -39,11 +39,11 @@ use super::daemon::serve;
 use super::{ControlError, Listeners};
 use crate::admin::client::{Client, status};
 use crate::admin::{AdminError, Connection, ExitCode, LINE_BYTES_MAX, Request, Response};
+use crate::channel::meters::Meters;
 use crate::channel::{self, Admission, AnswerSender, Command, Snapshot, Stream, ToControl, ToData};
 use crate::config::{Config, NodeRole};
-use crate::meters::Meters;
+use crate::host::clock::now as boottime;
 use crate::nbd::Terms;
-use crate::reactor::engine::now as boottime;
 use crate::tls::identity::Identity;
 
 const WAIT: Duration = Duration::from_secs(30);
@@ -443,7 +443,7 @@ fn a_second_daemon_does_not_take_the_sockets() {
     assert!(error.contains("another program listens"), "{error}");
     drop(daemon);
     // A daemon that does not accept connections yet also owns its socket.
-    let starting = crate::unix::tests::full(&other.admin_socket());
+    let starting = crate::host::unix::tests::full(&other.admin_socket());
     let error = Listeners::bind(&other).unwrap_err().to_string();
     assert!(error.contains("another program listens"), "{error}");
     drop(starting);

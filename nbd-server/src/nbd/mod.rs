@@ -31,6 +31,7 @@ pub mod negotiation;
 pub mod protocol;
 pub mod reply;
 pub mod session;
+mod terms;
 #[cfg(test)]
 mod testing;
 pub mod transmission;

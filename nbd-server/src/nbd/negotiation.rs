@@ -16,7 +16,7 @@ use super::protocol::{
     FLAG_NO_ZEROES, GREETING_MAGIC, InfoType, OPTION_MAGIC, OPTION_REPLY_MAGIC, OptionCode,
     PAYLOAD_BYTES_MAX, ReplyCode, STRING_BYTES_MAX, TransmissionFlags,
 };
-use super::session::{Headers, Limits, Terms};
+use super::terms::{Headers, Limits, Terms};
 use super::wire::{
     BlockSizeInfo, ExportInfo, ExportNameReply, Greeting, OptionHeader, OptionReplyHeader,
 };

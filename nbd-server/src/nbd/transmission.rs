@@ -11,7 +11,7 @@ use super::protocol::{
     ALLOCATION_CONTEXT_ID, Command, CommandFlags, Cookie, EXTENDED_REQUEST_MAGIC, Echo, NbdError,
     PAYLOAD_BYTES_MAX, REQUEST_MAGIC, UNFRAGMENTED_BYTES_MAX,
 };
-use super::session::{Headers, Terms};
+use super::terms::{Headers, Terms};
 use super::wire::{
     EXTENDED_REQUEST_BYTES, ExtendedRequestHeader, REQUEST_BYTES, RequestHeader,
     STATUS_PAYLOAD_BYTES, StatusPayload,

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use replicator::types::{Epoch, NODES_MAX, Seq, Time};
 use replicator::view::Acknowledged;
 
-use crate::meters::Meters;
+use crate::channel::meters::Meters;
 
 /// The maximum number of pending samples for one peer. Further turns are not sampled.
 const SAMPLES_MAX: usize = 64;

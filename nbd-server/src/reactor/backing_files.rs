@@ -24,9 +24,9 @@ use replicator::types::{Ticket, VolumeId};
 
 use super::available_bytes;
 use super::file::{OpenError, OpenedFile};
-use crate::inspect::{Kind, inspect};
-use crate::lock::{self, ClaimError, User};
-use crate::mounts;
+use crate::host::inspect::{Kind, inspect};
+use crate::host::lock::{self, ClaimError, User};
+use crate::host::mounts;
 
 /// Looks up a volume by name in the current config file, for volumes added after startup. Returns
 /// the store's path and the volume's size in bytes, or `None` if the volume is not listed.

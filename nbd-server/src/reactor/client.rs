@@ -25,6 +25,8 @@ use self::pieces::{LargeRead, LargeWrite};
 use self::status::Status;
 use self::zeroes::Zeroes;
 
+pub use super::bounds::JOBS_MAX;
+use super::bounds::READ_AHEAD;
 use super::engine::{Asked, Core, Engine, Progress, ReadBudget};
 use super::link::{Link, LinkError, Sent};
 use super::pool::PoolBuffer;
@@ -34,14 +36,8 @@ use super::tag::Tag;
 use crate::nbd::protocol::UNFRAGMENTED_BYTES_MAX;
 use crate::nbd::{Echo, Extents, FatalReason, NbdError, Op, Request, Session, TransmissionEvent};
 
-/// The maximum number of requests in progress on one connection.
-pub const JOBS_MAX: usize = 128;
-
 /// The largest write that is passed to the core straight from the receive buffer.
 pub const SMALL_WRITE_BYTES_MAX: u32 = 16 << 10;
-
-/// How many pieces of a split read may be requested but not yet queued for sending.
-pub(super) const READ_AHEAD: usize = 4;
 
 /// How many requests a connection may submit before it yields to the others.
 const REQUESTS_PER_TURN: u32 = 32;

@@ -28,7 +28,7 @@ use super::slab::Slab;
 use super::tag::Tag;
 use super::trouble::Watch;
 use crate::channel::Usage;
-use crate::meters::{DiskFile, DiskKind, Meters};
+use crate::channel::meters::{DiskFile, DiskKind, Meters};
 
 /// The maximum number of disk operations in flight.
 pub const OPERATIONS_MAX: usize = 256;

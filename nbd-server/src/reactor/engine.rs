@@ -1,9 +1,7 @@
 //! The state that all connections share: the core, the ring, and the table of pending requests.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use nix::time::{ClockId, clock_gettime};
 use replicator::Replica;
 use replicator::io::{Answer, ClientError, ClientOp, Input, Output, READ_BYTES_MAX};
 use replicator::memory::{Memory, Purpose};
@@ -21,7 +19,8 @@ use super::ring::Ring;
 use super::slab::Slab;
 use super::tag::Tag;
 use crate::channel::Usage;
-use crate::meters::{Meters, RequestKind};
+use crate::channel::meters::{Meters, RequestKind};
+pub use crate::host::clock::now;
 
 /// The state machine that the reactor drives: a [`Replica`], or a test double.
 pub trait Core {
@@ -414,12 +413,4 @@ pub enum Progress {
     More,
     /// The connection is closed and its socket is shut down.
     Over,
-}
-
-/// Returns the current time on the core's clock. CLOCK_BOOTTIME also advances during a suspend.
-pub fn now() -> Time {
-    let time = clock_gettime(ClockId::CLOCK_BOOTTIME)
-        .map(Duration::from)
-        .expect("CLOCK_BOOTTIME exists since Linux 2.6.39");
-    Time(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX))
 }

@@ -19,8 +19,8 @@ use replicator::types::BLOCK_BYTES;
 
 use super::pool::{Pool, PoolBuffer};
 use super::ring::{Medium, Target};
-use crate::file_id::FileId;
-use crate::lock::{self, ClaimError};
+use crate::host::file_id::FileId;
+use crate::host::lock::{self, ClaimError};
 
 /// The size of the bounce buffer, which is also the largest single read.
 const BOUNCE_BLOCKS: u32 = 256;

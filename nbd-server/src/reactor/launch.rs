@@ -18,7 +18,14 @@ use super::record::Recorder;
 use super::ring::{Ring, RingError};
 use super::{Ground, MEMORY_BYTES_MIN, OPERATIONS_MAX, ReactorError, data_path_bytes, sizes};
 use crate::channel::DataEnd;
-use crate::restart::Standby;
+
+/// Another process that holds the memory for the data path, and frees it as this one takes it.
+pub trait MemorySource: Send + Sync {
+    /// Frees the memory for everything but the buffer pool, without waiting.
+    fn free_first_pieces(&self);
+    /// Frees one more piece of the buffer pool, and waits for that.
+    fn free_piece(&self);
+}
 
 /// The parameters of the data path.
 #[derive(Debug)]
@@ -47,7 +54,7 @@ pub struct Params {
 /// the thread that creates it.
 pub(crate) fn prepare<C: Core>(
     params: Params,
-    standby: Option<Arc<Standby>>,
+    standby: Option<Arc<dyn MemorySource>>,
     make_core: impl FnOnce(Ground<'_>) -> Result<C, String>,
 ) -> Result<Server<C>, ReactorError> {
     if let Some(standby) = &standby {
@@ -165,7 +172,7 @@ fn open_side(path: &Path, needed: u64) -> Result<DirectFile, ReactorError> {
 /// The error's message names the fault and a remedy.
 pub fn start<C: Core + 'static>(
     params: Params,
-    standby: Option<Arc<Standby>>,
+    standby: Option<Arc<dyn MemorySource>>,
     make_core: impl FnOnce(Ground<'_>) -> Result<C, String> + Send + 'static,
 ) -> Result<JoinHandle<Result<(), RingError>>, ReactorError> {
     let (ready, is_ready) = mpsc::channel();

@@ -16,10 +16,10 @@ use super::sealed::{expect_no_padding, send_record};
 use super::stage::Stage;
 use super::tag::Tag;
 use crate::channel::Stream;
+use crate::host::unix::is_hung_up;
 use crate::tls::kernel::KernelRecords;
 use crate::tls::records::{ALERT, CLOSE_ALERT, HANDSHAKE, KEY_UPDATE};
 use crate::tls::{Encryption, RecordError};
-use crate::unix::is_hung_up;
 
 /// The size of the bulk receive buffer, which takes small requests and frames.
 pub const BULK_BLOCKS: u32 = 16;

@@ -23,6 +23,7 @@
 pub mod acks;
 pub mod admin;
 pub mod backing_files;
+mod bounds;
 pub mod client;
 pub mod disk;
 pub mod engine;
@@ -59,6 +60,7 @@ use self::pool::{Pool, PoolSizes};
 use self::ring::RingError;
 #[allow(deprecated)]
 pub use crate::compat::reactor::*;
+pub use crate::config::limits::REQUESTS_MAX;
 
 /// The maximum number of NBD connections in the transmission phase.
 pub const CLIENTS_MAX: usize = 64;
@@ -72,9 +74,6 @@ pub const OPERATIONS_MAX: u32 = (1 + disk::OPERATIONS_MAX + 3 * CLIENTS_MAX + 2 
 
 /// The minimum payload memory of the data path.
 pub const MEMORY_BYTES_MIN: u64 = 64 << 20;
-
-/// The maximum number of client requests in the core at one time.
-pub const REQUESTS_MAX: u32 = 1024;
 
 /// The size of the pool's connection share. It holds the buffers of all connections, the disks'
 /// buffer of zeroes, and the bounce buffers for startup reads.

@@ -141,7 +141,8 @@ impl Pool {
             // One call is much faster than a fault for each page, and clients wait for this during
             // a restart. The advice exists since Linux 5.14.
             //
-            // SAFETY: the range is part of the mapping, and the advice does not change its contents.
+            // SAFETY: the range is part of the mapping, and the advice does not change its
+            // contents.
             if unsafe { madvise(piece.cast(), bytes, MmapAdvise::MADV_POPULATE_WRITE) }.is_ok() {
                 continue;
             }

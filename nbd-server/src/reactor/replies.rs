@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use replicator::memory::Buffer;
 use replicator::types::BLOCK_BYTES;
 
-use super::client::{JOBS_MAX, READ_AHEAD};
+use super::bounds::{JOBS_MAX, READ_AHEAD};
 use super::pool::{Pool, PoolBuffer};
 use super::ring::{SEGMENTS_MAX, Segment, Segments};
 use crate::nbd::{Echo, Extents, HEAD_BYTES_MAX, Head, Headers, NbdError};

@@ -11,8 +11,8 @@ use std::path::Path;
 use nix::libc;
 use serde::{Deserialize, Serialize};
 
-use crate::attached::now_ms;
-use crate::lossy;
+use crate::host::clock::now_ms;
+use crate::host::lossy;
 
 /// The name of the file in `run_dir`.
 const NAME: &str = "restart";

@@ -17,8 +17,8 @@ use nix::unistd::{Pid, execve, getpid};
 use serde::{Deserialize, Serialize};
 
 use super::standby::{Standby, reap};
-use crate::lock::DataDirLock;
-use crate::lossy;
+use crate::host::lock::DataDirLock;
+use crate::host::lossy;
 use crate::reactor::exec::{FatalSignals, adopt};
 
 /// The environment variable that holds the [`Inheritance`], as JSON.
@@ -114,7 +114,7 @@ impl Handover {
         let Err(error) = set_flags(FdFlag::empty()).and_then(|()| self.exec(lock));
         // Setting a flag of an open descriptor cannot fail.
         let _ = set_flags(FdFlag::FD_CLOEXEC);
-        let failure = crate::program::start_error(&self.program, &error);
+        let failure = crate::host::program::start_error(&self.program, &error);
         tracing::error!("{failure}; the old program continues");
         Process {
             program: self.program,

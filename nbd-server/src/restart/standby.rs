@@ -26,9 +26,11 @@ use replicator::wire::hello::FEATURE_LEVEL;
 use serde::{Deserialize, Serialize};
 
 use crate::config::{Config, Node, size};
+use crate::host::program;
+use crate::reactor::launch::MemorySource;
 use crate::reactor::{available_bytes, data_path_bytes, pool};
+use crate::startup;
 use crate::tls::identity::Identity;
-use crate::{program, startup};
 
 /// The first argument of a standby. The usual arguments of `repld` follow.
 pub const STANDBY_FLAG: &str = "--standby-for-restart";
@@ -136,6 +138,29 @@ pub struct Standby {
     pub(super) pid: Pid,
 }
 
+impl MemorySource for Standby {
+    /// Makes the standby free the memory for everything but the buffer pool, without waiting. The
+    /// standby then stays that far ahead, so that [`Self::free_piece`] rarely has to wait for it.
+    fn free_first_pieces(&self) {
+        const PIECES: usize = OTHER_BYTES as usize / pool::PIECE_BYTES;
+        // If the standby has exited, its memory is free.
+        let _ = (&self.socket).write_all(&[0; PIECES]);
+    }
+
+    /// Makes the standby free one more piece, and waits until it has freed one.
+    fn free_piece(&self) {
+        let mut socket = &self.socket;
+        let freed = socket
+            .set_read_timeout(Some(PIECE_TIMEOUT))
+            .and_then(|()| socket.write_all(&[0]))
+            .and_then(|()| socket.read_exact(&mut [0]));
+        if freed.is_err() {
+            // Do not wait again for a standby that hangs. Its end frees all of its memory.
+            self.end();
+        }
+    }
+}
+
 impl Standby {
     /// Starts `program` as the standby of `node`, and blocks until it is ready.
     pub(crate) fn start(
@@ -171,27 +196,6 @@ impl Standby {
             _ => line.trim().trim_start_matches("repld: ").to_owned(),
         };
         Err(format!("{} would not start: {why}", program.display()))
-    }
-
-    /// Makes the standby free the memory for everything but the buffer pool, without waiting. The
-    /// standby then stays that far ahead, so that [`Self::free_piece`] rarely has to wait for it.
-    pub(crate) fn free_first_pieces(&self) {
-        const PIECES: usize = OTHER_BYTES as usize / pool::PIECE_BYTES;
-        // If the standby has exited, its memory is free.
-        let _ = (&self.socket).write_all(&[0; PIECES]);
-    }
-
-    /// Makes the standby free one more piece, and waits until it has freed one.
-    pub(crate) fn free_piece(&self) {
-        let mut socket = &self.socket;
-        let freed = socket
-            .set_read_timeout(Some(PIECE_TIMEOUT))
-            .and_then(|()| socket.write_all(&[0]))
-            .and_then(|()| socket.read_exact(&mut [0]));
-        if freed.is_err() {
-            // Do not wait again for a standby that hangs. Its end frees all of its memory.
-            self.end();
-        }
     }
 
     fn end(&self) {

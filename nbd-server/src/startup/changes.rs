@@ -8,13 +8,13 @@ use replicator::meta::volumes::Volumes;
 
 use super::{check_memory, check_unused_volumes, check_watchdog, memory_fits, superblock};
 use crate::config::{Config, Node, NodeRole, Volume, size};
-use crate::control::try_listeners;
-use crate::file_id::is_same_file;
+use crate::host::file_id::is_same_file;
+use crate::host::{lock, lossy, mounts};
+use crate::node::listen::try_listeners;
+use crate::node::sandbox::Sandbox;
+use crate::node::stores::{is_store_unlocated, store_taken_advice};
 use crate::reactor::file::DirectFile;
 use crate::reactor::{available_bytes, data_path_bytes};
-use crate::sandbox::Sandbox;
-use crate::stores::{is_store_unlocated, store_taken_advice};
-use crate::{lock, lossy, mounts};
 
 /// The running daemon that a changed config is compared with.
 #[derive(Debug)]

@@ -32,7 +32,7 @@ use super::files::{self, Expiry, FileError};
 use super::names::{self, Named, dns_name};
 use super::secret::{Secret, SecretError};
 use crate::config::{Config, DEFAULT_FILE, Node};
-use crate::shell::quoted;
+use crate::host::shell::quoted;
 
 /// The tolerated clock skew between hosts. A certificate issued from a secret is valid for this
 /// long before and after its creation.

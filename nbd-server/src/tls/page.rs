@@ -22,8 +22,8 @@ use rustls::{ClientConfig, DigitallySignedStruct, ServerConfig, SignatureScheme}
 use super::authority::{Validity, new_key, self_signed};
 use super::files::{ends, own};
 use super::identity::{CLOCKS_DIFFER, IdentityError, provider, setup};
-use crate::atomic_file;
 use crate::config::{Config, Node};
+use crate::host::atomic_file;
 
 /// The lifetime of a self-signed certificate. Some browsers reject more than 825 days.
 const LIFETIME: Duration = Duration::from_secs(750 * 24 * 3600);

@@ -20,7 +20,7 @@ use super::local::{self, Request, SOCKET};
 use super::registry::Registry;
 use super::summary::{Summary, table};
 use super::{PROGRAM, greeting};
-use crate::args::usage_text;
+use crate::node::args::usage_text;
 
 const PORT: u16 = 7789;
 /// The most threads that write state files at once.
@@ -282,7 +282,7 @@ async fn listen_until_stopped(dir: &Path, listen: Option<SocketAddr>) -> Result<
     let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
     let registry = Registry::open(dir.to_owned()).await.map_err(failed)?;
     let address = listen.unwrap_or_else(|| (Ipv6Addr::UNSPECIFIED, PORT).into());
-    let nodes = crate::net::listen(address).and_then(|listener| {
+    let nodes = crate::host::net::listen(address).and_then(|listener| {
         listener.set_nonblocking(true)?;
         TcpListener::from_std(listener)
     });

@@ -21,11 +21,15 @@ use tokio::task::{spawn_blocking, spawn_local};
 
 use super::enrolment::Enrolment;
 use super::heap::{Blocks, Heap};
-use super::roster::{ProcessTag, number_of, numbered};
+use super::roster::{number_of, numbered};
 use super::state::StateFile;
 use super::trust::Trust;
+use crate::admin::roster::ProcessTag;
 use crate::admin::votes::{DECISION_TIMEOUT, Votes};
-use crate::reactor::engine::now as boottime;
+use crate::host::clock::now as boottime;
+
+/// The most status connections of one cluster.
+pub(super) const READERS_MAX: u32 = 32;
 
 /// The most frames that wait for one node. A node that falls further behind is disconnected.
 const QUEUE_MAX: usize = 256;

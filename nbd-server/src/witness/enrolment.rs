@@ -3,14 +3,13 @@
 
 use std::time::{Duration, SystemTime};
 
-use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
 
-use super::queries::WitnessRequest;
-use super::roster::Roster;
-use super::trust::Trust;
+use super::request::WitnessRequest;
+use super::trust::{Credential, Trust};
 use crate::admin::client::Client;
 use crate::admin::protocol::Response;
+use crate::admin::roster::Roster;
 use crate::config::{Config, Node, decode, is_name};
 use crate::tls::authority::{Authority, Validity, new_key};
 use crate::tls::files;
@@ -41,13 +40,6 @@ pub struct Enrolment {
     /// One entry for each authority of the cluster, the newest last.
     #[serde(rename = "credential")]
     pub(super) credentials: Vec<Credential>,
-}
-
-/// An authority, and the server certificate that it has issued to the witness. Both are PEM.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Credential {
-    pub(super) authority: String,
-    pub(super) certificate: String,
 }
 
 impl Enrolment {
@@ -120,7 +112,7 @@ impl Enrolment {
             ));
         }
         self.roster.check(&self.node)?;
-        Trust::new(self)
+        Trust::new(&self.node, &self.key, &self.credentials)
     }
 }
 
@@ -188,13 +180,6 @@ fn from_files(config: &Config, witness: &Node) -> Result<(String, Vec<Credential
         return Err(format!("{} has no certificate", paths.ca.display()));
     }
     Ok((key, credentials))
-}
-
-/// Parses the certificates of a PEM text.
-pub(super) fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, String> {
-    use rustls::pki_types::pem::PemObject;
-    let all: Result<_, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
-    all.map_err(|error| format!("a certificate of the enrolment is damaged: {error}"))
 }
 
 /// Replaces the certificates and authorities of a running witness with those of `enrolment`. The

@@ -12,36 +12,29 @@ use std::time::{Duration, Instant};
 use replicator::wire::hello::{FEATURE_LEVEL, HELLO_BYTES, Hello, HelloError};
 use replicator::wire::numbers::NodeList;
 use rustls::server::Acceptor;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::spawn_local;
 use tokio_rustls::LazyConfigAcceptor;
-use tokio_rustls::server::TlsStream;
 
 use super::cluster::Cluster;
-use super::queries::read_line;
 use super::registry::Registry;
-use super::roster::{Greeting, ProcessTag, Roster};
+use super::stream::{ACCEPT_PAUSE, Stream, TIMEOUT, read_line, send};
 use super::{LEVEL, link, queries, seat};
 use crate::admin::hello::{Purpose, Query};
-use crate::control::waiting::{Ticket, WaitingRoom};
+use crate::admin::roster::{Greeting, ProcessTag, Roster};
+use crate::host::waiting::{Ticket, WaitingRoom};
 use crate::tls::identity::Identity;
 
-/// The time-out for sending an answer, and for authenticating a connection from nearby.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 /// The most connections that are not authenticated yet.
 const UNIDENTIFIED_MAX: u32 = 512;
 /// The shortest time between two log lines about strangers, who are many on a public address.
 const LOG_PAUSE: Duration = Duration::from_secs(10);
-/// The pause after a failed `accept`, which usually means that no file descriptor is free.
-pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The TLS alert `access_denied`, which `repld` also sends for an authority that it does not trust.
 const ACCESS_DENIED: [u8; 7] = [21, 3, 3, 0, 2, 2, 49];
 /// The size of a connection's read buffer. TLS has already buffered the whole record.
 const READ_BYTES: usize = 512;
-
-pub(super) type Stream = BufReader<TlsStream<TcpStream>>;
 
 /// A connection from a node that has proved its name.
 struct Caller {
@@ -257,13 +250,4 @@ async fn read_hello(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Hello> 
     let mut bytes = [0; HELLO_BYTES];
     stream.read_exact(&mut bytes).await?;
     Hello::decode(&bytes).map_err(io::Error::other)
-}
-
-/// Sends bytes within [`TIMEOUT`].
-pub(super) async fn send(stream: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
-    let send = async {
-        stream.write_all(bytes).await?;
-        stream.flush().await
-    };
-    tokio::time::timeout(TIMEOUT, send).await?
 }

@@ -11,8 +11,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::sync::mpsc;
 
 use super::cluster::Cluster;
-use super::greeting::{Stream, send};
 use super::rival::TermCheck;
+use super::stream::{Stream, send};
 
 /// Reports the end of a connection to the core, even if its task is cancelled.
 struct Connected<'a>(&'a Rc<Cluster>, ConnId);

@@ -13,9 +13,8 @@ use tokio::io::BufReader;
 use tokio::net::UnixListener;
 
 use super::enrolment::Enrolment;
-use super::greeting::{ACCEPT_PAUSE, TIMEOUT, send};
-use super::queries::read_line;
 use super::registry::Registry;
+use super::stream::{ACCEPT_PAUSE, TIMEOUT, read_line, send};
 use super::summary::Summary;
 use crate::admin::to_line;
 

@@ -13,6 +13,7 @@
 //! | `cluster` | drives one core: inputs, timers, frames and writes |
 //! | `state`, `heap` | the core's state file, and its memory |
 //! | `greeting` | accepts connections and authenticates them |
+//! | `stream`, `request` | an authenticated connection, and the requests on it |
 //! | `link`, `queries` | serve a node's connection, or requests for the status |
 
 mod cli;
@@ -24,11 +25,13 @@ mod link;
 mod local;
 mod queries;
 mod registry;
+mod request;
 mod rival;
 mod roster;
 mod seat;
 mod state;
 mod status;
+mod stream;
 mod summary;
 #[cfg(test)]
 mod tests;
@@ -36,10 +39,8 @@ mod trust;
 
 pub use cli::{command, main};
 pub use enrolment::{Enrolment, renew};
-pub(crate) use roster::Roster;
 
-/// The program's name, which is also the value of a node's `daemon` key.
-pub const PROGRAM: &str = "repl-witness";
+pub use crate::config::limits::WITNESS_PROGRAM as PROGRAM;
 
 /// The feature level from which a node dials this witness and sends it a roster.
 const LEVEL: u16 = 3;

@@ -4,35 +4,22 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt};
+use serde::Serialize;
+use tokio::io::AsyncBufReadExt;
 
-use super::cluster::Cluster;
+use super::cluster::{Cluster, READERS_MAX};
 use super::enrolment::Enrolment;
-use super::greeting::{Stream, send};
 use super::registry::Registry;
+use super::request::WitnessRequest;
 use super::status::report;
+use super::stream::{Stream, read_line, send};
 use crate::admin::protocol::Response;
-use crate::admin::{AdminError, ExitCode, LINE_BYTES_MAX, to_line};
+use crate::admin::{AdminError, ExitCode, to_line};
 
-/// The most status connections of one cluster.
-pub(super) const READERS_MAX: u32 = 32;
 /// How long a connection may be idle between requests.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often `watch` sends the status.
 const WATCH_PERIOD: Duration = Duration::from_millis(500);
-
-/// A request over the network. The first two are those of [`crate::admin::Request`].
-#[derive(Serialize, Deserialize)]
-#[serde(tag = "verb", rename_all = "kebab-case")]
-pub(super) enum WitnessRequest {
-    Status,
-    Watch,
-    /// Replaces the cluster's authorities and the witness's certificates.
-    Renew {
-        enrolment: String,
-    },
-}
 
 /// Counts a status connection for as long as it exists.
 struct Reader<'a>(&'a Cluster);
@@ -97,17 +84,6 @@ async fn requests(
                 return Err(io::Error::other(text));
             }
         }
-    }
-}
-
-/// Reads a line of at most [`LINE_BYTES_MAX`].
-pub(super) async fn read_line(stream: &mut (impl AsyncBufRead + Unpin)) -> io::Result<Vec<u8>> {
-    let mut line = Vec::new();
-    let mut limited = stream.take(LINE_BYTES_MAX as u64);
-    limited.read_until(b'\n', &mut line).await?;
-    match line.pop() {
-        Some(b'\n') => Ok(line),
-        _ => Err(io::Error::other("a line is too long or incomplete")),
     }
 }
 

@@ -20,11 +20,11 @@ use tokio::task::{spawn_blocking, spawn_local};
 
 use super::cluster::Cluster;
 use super::enrolment::Enrolment;
-use super::roster::Roster;
 use super::trust::Trust;
-use crate::atomic_file;
-use crate::control::worker::Worker;
-use crate::disk_probe::{self, Fault, HANG_TIMEOUT};
+use crate::admin::roster::Roster;
+use crate::host::atomic_file;
+use crate::host::disk_probe::{self, Fault, HANG_TIMEOUT};
+use crate::host::worker::Worker;
 
 /// The most clusters of one process.
 pub(super) const CLUSTERS_MAX: usize = 1000;
@@ -32,8 +32,9 @@ pub(super) const CLUSTERS_MAX: usize = 1000;
 /// A cluster that is served, or the reason why its files cannot be used.
 pub(super) type Entry = Result<Rc<Cluster>, String>;
 
-/// Ends a cluster's connections when it is dropped, because any of them may rest on an authority that
-/// was withdrawn. The connection that asked for the change keeps it until it has sent its answer.
+/// Ends a cluster's connections when it is dropped, because any of them may rest on an authority
+/// that was withdrawn. The connection that asked for the change keeps it until it has sent its
+/// answer.
 pub(super) struct Withdrawal(Rc<Cluster>);
 
 impl Drop for Withdrawal {

@@ -1,61 +1,13 @@
-//! The part of a cluster's config that its witness needs. Data nodes send it with each connection
-//! and after each `replctl adjust`, so that nobody has to edit a file on the witness's host.
-
-use std::collections::BTreeSet;
-use std::sync::LazyLock;
+//! Checks and merges rosters, and derives the core's config from them.
 
 use replicator::meta::config::Name;
 use replicator::types::{NODES_MAX, NodeId};
 use replicator::{AckPolicy, OnNoQuorum, ReplicaConfig, WithoutRoom};
-use serde::{Deserialize, Serialize};
 
-use crate::config::{Config, LEASE_MS_RANGE, NodeRole, is_name};
-
-/// The nodes of a cluster, and its lease.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Roster {
-    pub(super) lease_ms: u32,
-    pub(super) data_nodes: BTreeSet<String>,
-    pub(super) witnesses: BTreeSet<String>,
-}
-
-/// A random number that tells a running `repld` from a copy of its host.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct ProcessTag(u64);
-
-/// The line that a running `repld` sends after its hello.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Greeting {
-    #[serde(flatten)]
-    pub(super) roster: Roster,
-    /// Version 0.2 does not send it.
-    pub(super) process: Option<ProcessTag>,
-}
+use crate::admin::roster::Roster;
+use crate::config::{LEASE_MS_RANGE, is_name};
 
 impl Roster {
-    pub(crate) fn of(config: &Config) -> Self {
-        let names = |role| {
-            let nodes = config.nodes.iter().filter(|n| n.role == role && !n.gone);
-            nodes.map(|node| node.name.clone()).collect()
-        };
-        Self {
-            lease_ms: config.policy.lease_ms,
-            data_nodes: names(NodeRole::Data),
-            witnesses: names(NodeRole::Witness),
-        }
-    }
-
-    /// Encodes the line that follows an encrypted hello to `repl-witness`. Only a running `repld`
-    /// sends a roster: a tool may have read a config file that is not in use yet.
-    pub(crate) fn line(roster: Option<&Self>) -> Vec<u8> {
-        static OWN: LazyLock<Option<u64>> = LazyLock::new(|| getrandom::u64().ok());
-        let greeting = roster.map(|roster| Greeting {
-            roster: roster.clone(),
-            process: OWN.map(ProcessTag),
-        });
-        crate::admin::to_line(&greeting).expect("eight names fit into a line")
-    }
-
     fn names(&self) -> impl Iterator<Item = &String> {
         self.data_nodes.iter().chain(&self.witnesses)
     }

@@ -10,7 +10,7 @@ use replicator::types::NodeId;
 use replicator::view::{ConnectionState, Membership};
 
 use super::cluster::Cluster;
-use super::roster::ProcessTag;
+use crate::admin::roster::ProcessTag;
 use crate::admin::{Finding, faults};
 
 /// The longest wait for the old connection's answer. The new one's handshake waits meanwhile.

@@ -2,12 +2,11 @@
 
 use replicator::view::PeerView;
 
-use super::cluster::Cluster;
-use super::queries::READERS_MAX;
+use super::cluster::{Cluster, READERS_MAX};
 use super::registry::Registry;
 use super::seat;
 use crate::admin::{Connection, Diagnosis, Limits, PeerStatus, Report, SeqStatus, Status, faults};
-use crate::reactor::engine::now as boottime;
+use crate::host::clock::now as boottime;
 
 /// Returns the status with the codes for the verdict, or `None` if the cluster is closed.
 pub(super) fn report(registry: &Registry, cluster: &Cluster) -> Option<Report> {

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::enrolment::Credential;
+use super::trust::Credential;
 use super::*;
 use crate::config::Config;
 use crate::tls::authority::{Authority, Validity, new_key};
@@ -145,7 +145,7 @@ fn a_certificate_that_could_dial_data_nodes_is_refused() {
 
 #[test]
 fn nodes_keep_their_numbers_until_a_role_changes_or_the_numbers_run_out() {
-    let roster = |data: &str, witnesses: &str| Roster {
+    let roster = |data: &str, witnesses: &str| crate::admin::roster::Roster {
         lease_ms: 1000,
         data_nodes: data.chars().map(String::from).collect(),
         witnesses: witnesses.chars().map(String::from).collect(),

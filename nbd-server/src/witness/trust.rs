@@ -9,14 +9,27 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::version::TLS13;
 use rustls::{DistinguishedName, RootCertStore, ServerConfig};
+use serde::{Deserialize, Serialize};
 
-use super::enrolment::{Enrolment, certificates};
 use crate::tls::files::fingerprint_of;
 use crate::tls::identity::{Identity, provider};
 use crate::tls::names::Named;
 
 /// The most authorities of one cluster. It has two while its secret is replaced.
 const AUTHORITIES_MAX: usize = 4;
+
+/// An authority, and the server certificate that it has issued to the witness. Both are PEM.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Credential {
+    pub(super) authority: String,
+    pub(super) certificate: String,
+}
+
+/// Parses the certificates of a PEM text.
+fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, String> {
+    let all: Result<_, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
+    all.map_err(|error| format!("a certificate of the enrolment is damaged: {error}"))
+}
 
 #[derive(Debug)]
 pub(super) struct Trust(Vec<Authority>);
@@ -34,21 +47,21 @@ struct Authority {
 impl Trust {
     /// Checks that each authority has issued a certificate for the enrolment's key. So a cluster
     /// cannot claim the authority of another one, whose certificate is public.
-    pub(super) fn new(enrolment: &Enrolment) -> Result<Self, String> {
-        if !(1..=AUTHORITIES_MAX).contains(&enrolment.credentials.len()) {
+    pub(super) fn new(node: &str, key: &str, credentials: &[Credential]) -> Result<Self, String> {
+        if !(1..=AUTHORITIES_MAX).contains(&credentials.len()) {
             return Err(format!(
                 "an enrolment needs 1 to {AUTHORITIES_MAX} authorities"
             ));
         }
-        let key = PrivateKeyDer::from_pem_slice(enrolment.key.as_bytes())
+        let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
             .map_err(|_| "the witness's key is damaged, or has a password")?;
         let (mut roots, mut issued) = (RootCertStore::empty(), Vec::new());
-        for credential in &enrolment.credentials {
+        for credential in credentials {
             let Ok([authority]) = <[_; 1]>::try_from(certificates(&credential.authority)?) else {
                 return Err("each credential of an enrolment needs one authority".to_owned());
             };
             let chain = certificates(&credential.certificate)?;
-            check_chain(&authority, &chain, &enrolment.node)?;
+            check_chain(&authority, &chain, node)?;
             issued.push((fingerprint_of(&authority).unwrap_or_default(), chain));
             roots.add(authority).map_err(unusable)?;
         }

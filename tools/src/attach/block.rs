@@ -5,8 +5,8 @@ use std::io::{ErrorKind, Seek, SeekFrom};
 use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use nbd_server::internal::host::mount_table;
 use nbd_server::lossy;
-use nbd_server::mounts::unescape;
 use nix::fcntl::OFlag;
 
 /// One mount of a file system.
@@ -21,24 +21,20 @@ pub(super) struct Mount {
 /// Returns the mounts of the file system on a block device.
 pub(super) fn mounts(device: &Path) -> Vec<Mount> {
     let number = block(device).and_then(|block| std::fs::read_to_string(block.join("dev")).ok());
-    let table = lossy::read("/proc/self/mountinfo").unwrap_or_default();
+    let table = mount_table::read().unwrap_or_default();
     number.map_or_else(Vec::new, |number| mounts_in(&table, number.trim()))
 }
 
 /// Returns the mounts of the device `MAJOR:MINOR` in the text of `mountinfo`.
 pub(super) fn mounts_in(table: &str, number: &str) -> Vec<Mount> {
-    let mount = |line: &str| {
-        let (mount, file_system) = line.split_once(" - ")?;
-        match mount.split(' ').collect::<Vec<_>>()[..] {
-            [_, _, dev, _, point, options, ..] if dev == number => Some(Mount {
-                point: unescape(point).display().to_string(),
-                kind: file_system.split(' ').next()?.to_owned(),
-                is_writable: options.starts_with("rw"),
-            }),
-            _ => None,
-        }
-    };
-    table.lines().filter_map(mount).collect()
+    let mounts = mount_table::parse(table).into_iter();
+    let own = mounts.filter(|mount| mount.device == number);
+    own.map(|mount| Mount {
+        point: mount.point.display().to_string(),
+        kind: mount.kind,
+        is_writable: mount.is_writable,
+    })
+    .collect()
 }
 
 /// Returns the mount points of the file system on a block device.

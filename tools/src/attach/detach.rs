@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use nbd_server::lossy;
 
+use super::attachment::Attachment;
 use super::block::{bytes, opener, user};
 use super::holder::control;
-use super::lease::{self, Attachment};
+use super::lease;
 use super::lock::Lock;
 use super::probe::{self, Answer};
 use super::state::{Mark, State};

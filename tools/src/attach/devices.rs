@@ -6,9 +6,9 @@ use nbd_server::admin::client::as_it_runs;
 use nbd_server::config::Node;
 use serde::{Deserialize, Serialize};
 
+use super::attachment::Attachment;
 use super::block::{is_read_only, mounted_at, user};
 use super::holder::{self, control};
-use super::lease::Attachment;
 use super::state::{State, real};
 use super::{Method, server};
 use crate::Failure;

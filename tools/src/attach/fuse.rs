@@ -8,8 +8,8 @@ use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use nbd_server::lossy;
-use nbd_server::mounts::unescape;
+use nbd_server::internal::host::child::{self, Waited};
+use nbd_server::internal::host::mount_table;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -116,23 +116,16 @@ fn read_log(state: &State) -> String {
 }
 
 fn await_mount(child: &mut Child, state: &State, deadline: Instant) -> Result<(), Failure> {
-    loop {
-        if fs::metadata(state.pid()).is_ok_and(|file| file.len() > 0) {
-            return Ok(());
-        }
-        let ended = child.try_wait().ok().flatten();
-        if ended.is_none() && Instant::now() < deadline {
-            sleep(PAUSE / 4);
-            continue;
-        }
-        let _ = child.kill();
-        let _ = child.wait();
-        let why = match ended {
-            Some(_) => read_log(state),
-            None => "repld did not answer in time".to_owned(),
-        };
-        return Err(Failure::Failed(format!("nbdfuse failed: {}", why.trim())));
-    }
+    let is_mounted = || fs::metadata(state.pid()).is_ok_and(|file| file.len() > 0);
+    let left = deadline.saturating_duration_since(Instant::now());
+    let why = match child::wait(child, left, is_mounted) {
+        Waited::Done => return Ok(()),
+        Waited::Exited => read_log(state),
+        Waited::TimedOut => "repld did not answer in time".to_owned(),
+    };
+    let _ = child.kill();
+    let _ = child.wait();
+    Err(Failure::Failed(format!("nbdfuse failed: {}", why.trim())))
 }
 
 /// Returns the pid of nbdfuse if it still runs.
@@ -195,8 +188,8 @@ pub(super) fn detach(state: &State, force: bool) -> Result<Detached, Failure> {
         )));
     }
     let mount = state.mount();
-    let mounts = lossy::read("/proc/self/mountinfo").unwrap_or_default();
-    if mounted(&mounts).any(|(mount_point, _)| mount_point == mount) {
+    let mounts = mount_table::read().unwrap_or_default();
+    if mount_table::parse(&mounts).iter().any(|m| m.point == mount) {
         let unmount = |lazy: &[&str]| {
             let mut args: Vec<&std::ffi::OsStr> = vec!["-u".as_ref()];
             args.extend(
@@ -244,22 +237,8 @@ fn stop_nbdfuse(state: &State) {
     }
 }
 
-/// Returns the mount point and file system type of each line of `mountinfo`.
-fn mounted(mounts: &str) -> impl Iterator<Item = (PathBuf, &str)> {
-    mounts.lines().filter_map(|line| {
-        let (mount_point, kind) = line.split_once(" - ")?;
-        Some((
-            unescape(mount_point.split(' ').nth(4)?),
-            kind.split(' ').next()?,
-        ))
-    })
-}
-
 /// Returns the mount point of the file system that holds `file`, if that file system is FUSE.
 pub(super) fn mount_of(mounts: &str, file: &Path) -> Option<PathBuf> {
-    let around = mounted(mounts).filter(|(mount_point, _)| file.starts_with(mount_point));
-    // The innermost mount wins. Of several on one mount point, the last one hides the others.
-    let (mount_point, kind) =
-        around.max_by_key(|(mount_point, _)| mount_point.as_os_str().len())?;
-    kind.starts_with("fuse").then_some(mount_point)
+    let mount = mount_table::holding(mounts, file)?;
+    mount.kind.starts_with("fuse").then_some(mount.point)
 }

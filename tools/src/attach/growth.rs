@@ -10,7 +10,7 @@ use nbd_server::config::Node;
 use super::devices::records;
 use super::holder::control;
 use super::state::State;
-use super::{Method, PAUSE, block, kernel, programs, run};
+use super::{Method, PAUSE, block, nbd_device, programs, run};
 use crate::Failure;
 
 /// How long a holder may take to grow its device.
@@ -111,7 +111,7 @@ fn grow_device(node: &Node, volume: &str, state: &State) -> Result<(), String> {
     if state.is_held() {
         await_holder(state, bytes)?;
     } else {
-        let nbd = kernel::netlink(device, kernel::identifier(device));
+        let nbd = nbd_device::netlink(device, nbd_device::identifier(device));
         nbd.and_then(|nbd| nbd.set_size_or_fail(bytes))
             .map_err(|error| keeps(format!("netlink: {error}")))?;
     }

@@ -6,7 +6,7 @@
 use std::ffi::OsStr;
 use std::fs;
 use std::io::{self, ErrorKind};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::thread::sleep;
 use std::time::Instant;
 
@@ -14,39 +14,18 @@ use nbd_server::lossy;
 
 use super::block::{has_open, opener};
 use super::holder::control;
-use super::netlink::Nbd;
+use super::nbd_device::{IDENTIFIER_PREFIX, attaching_pid, attribute, identifier, netlink};
 use super::probe::{self, Answer};
 use super::state::{Mark, State};
 use super::{AttachRequest, Detached, PAUSE, bytes, is_usable, queue, run, user};
 use crate::Failure;
 
-/// The beginning of the identifier of each device that a holder has connected.
-pub(super) const IDENTIFIER_PREFIX: &str = "replicator:";
 /// The kernel's default for `queue/io_timeout`.
 const IO_TIMEOUT_MS_DEFAULT: u32 = 30_000;
 /// The `queue/io_timeout` of a device with a holder. The kernel sends a request of a lost
 /// connection again only when this timer fires, which is up to 1.3 s later than set. On a live
 /// connection the timer only logs the request.
 const IO_TIMEOUT_MS: u32 = 500;
-
-/// Returns the path of one of the device's files in sysfs.
-pub(super) fn attribute(device: &Path, name: &str) -> PathBuf {
-    let block = device.file_name().unwrap_or_default();
-    Path::new("/sys/block").join(block).join(name)
-}
-
-/// Returns the identifier that the device was connected with, if any.
-pub(super) fn identifier(device: &Path) -> Option<String> {
-    let text = fs::read_to_string(attribute(device, "backend")).ok()?;
-    Some(text.trim_end().to_owned()).filter(|text| !text.is_empty())
-}
-
-/// Opens the netlink interface for a device.
-pub(super) fn netlink(device: &Path, identifier: Option<String>) -> io::Result<Nbd> {
-    let name = device.file_name().and_then(OsStr::to_str).unwrap_or("");
-    let index = name.strip_prefix("nbd").and_then(|n| n.parse().ok());
-    Nbd::open(index.ok_or(ErrorKind::InvalidInput)?, identifier)
-}
 
 /// Shortens or restores the time after which the kernel sends lost requests again.
 pub(super) fn resend_soon(device: &Path, soon: bool) -> io::Result<()> {
@@ -82,13 +61,6 @@ pub(super) fn is_nbd(device: &Path) -> bool {
 /// open.
 pub(super) fn is_attached(device: &Path) -> bool {
     attaching_pid(device).is_some()
-}
-
-/// Returns the pid of the process that attached the device, or `None` if it is not attached. The
-/// process may have exited since.
-pub(super) fn attaching_pid(device: &Path) -> Option<String> {
-    let pid = fs::read_to_string(attribute(device, "pid")).ok()?;
-    Some(pid.trim().to_owned())
 }
 
 /// Returns the name of a program that serves the device itself, such as qemu-nbd.

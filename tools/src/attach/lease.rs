@@ -9,11 +9,11 @@ use nbd_server::admin::lease::{self, Lease, LeaseError};
 use nbd_server::config::{Config, Node, NodeRole};
 use nbd_server::nbd::protocol::TransmissionFlags;
 use nbd_server::pacemaker;
-use serde::{Deserialize, Serialize};
 
+use super::attachment::{Attachment, Origin};
 use super::holder::control;
 use super::state::State;
-use super::{AttachArgs, AttachRequest, kernel, server};
+use super::{AttachArgs, AttachRequest, nbd_device, server};
 use crate::Failure;
 
 /// The least time that `repld` gets to commit a new lease, and the most that it gets for a release.
@@ -26,13 +26,6 @@ const ABSENCE_LEASES: u64 = 3;
 /// Whether a cluster manager decides where the node's volumes are mounted.
 pub(super) fn is_managed(config: &Config, node: &Node) -> bool {
     config.failover.is_some() || pacemaker::manages(node)
-}
-
-/// The config file and the node that a device was attached with.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Origin {
-    config: PathBuf,
-    node: String,
 }
 
 impl Origin {
@@ -77,23 +70,7 @@ fn absolute(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }
 
-/// A device's write lease, and all that its holder needs to use it.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Attachment {
-    pub(super) lease: Lease,
-    /// The NBD socket of the `repld` that granted the lease.
-    pub(super) socket: PathBuf,
-    pub(super) block_size: u32,
-    /// Where to find the other hosts, if the device may follow the Primary to them.
-    pub(super) follows: Option<Origin>,
-}
-
 impl Attachment {
-    /// Reads the device's lease from its record.
-    pub(super) fn of(state: &State) -> Option<Self> {
-        serde_json::from_slice(&std::fs::read(state.lease()).ok()?).ok()
-    }
-
     /// Returns the name of the volume, also if `attach` was given none.
     pub(super) fn volume(&self) -> &str {
         self.lease.export.split('@').next().unwrap_or_default()
@@ -101,12 +78,12 @@ impl Attachment {
 
     /// Returns the identifier for the kernel. It names the history, the volume and the lease.
     pub(super) fn identifier(&self) -> String {
-        format!("{}{}", kernel::IDENTIFIER_PREFIX, self.lease.export)
+        format!("{}{}", nbd_device::IDENTIFIER_PREFIX, self.lease.export)
     }
 
     /// Whether a holder has connected the device with this lease.
     pub(super) fn is_behind(&self, device: &Path) -> bool {
-        kernel::identifier(device) == Some(self.identifier())
+        nbd_device::identifier(device) == Some(self.identifier())
     }
 
     /// Releases the lease. Does not wait long for a frozen or unreachable server.
@@ -189,7 +166,8 @@ pub(super) fn take(
     Ok(Some(attachment.lease))
 }
 
-/// Whether the export is read-only, or `--socket` names a server that has no admin socket beside it.
+/// Whether the export is read-only, or `--socket` names a server that has no admin socket beside
+/// it.
 fn needs_no_lease(request: &AttachRequest<'_>, error: &LeaseError) -> bool {
     let Ok(client) = server::open(request) else {
         return false;

@@ -14,14 +14,14 @@ use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use nbd_server::internal::host::mount_table::{self, Mount};
 use nbd_server::lossy;
 
-use self::tree::Mount;
 use super::detach::{DetachArgs, detach};
 use super::state::{State, real};
 use super::{Method, PAUSE, fuse, run, user};
 use crate::Failure;
-use crate::failover::Owner;
+use crate::owner::Owner;
 
 /// How long the file systems may take to write their cache. Their devices are failed afterwards.
 pub(crate) const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -51,7 +51,8 @@ fn owner(state: &State, socket: &Path) -> Option<Owner> {
     (real(Path::new(server)) == real(socket)).then_some(owner)
 }
 
-/// Removes what ended commands have left of the `repld` at `socket`, and reports each step to `say`.
+/// Removes what ended commands have left of the `repld` at `socket`, and reports each step to
+/// `say`.
 pub(crate) fn remove(socket: &Path, say: &(dyn Fn(&str) + Sync)) {
     let deadline = Instant::now() + OWNER_TIMEOUT;
     let is_left = |state: &State| {
@@ -141,7 +142,7 @@ fn unmount(blocks: &[PathBuf], say: &dyn Fn(&str)) {
         let is_source = mount.source.starts_with("/") && sources.contains(&real(&mount.source));
         numbers.contains(&mount.device) || mount.kind == "btrfs" && is_source
     };
-    let table = lossy::read("/proc/self/mountinfo").unwrap_or_default();
+    let table = mount_table::read().unwrap_or_default();
     let mounts = tree::dependent(&table, is_own);
     let on = |mount: &Mount, program: &str, options: &[&str]| {
         // Another mount may cover this one, and the path would then name the wrong mount.

@@ -12,6 +12,7 @@
 //! nor the server. The resource agent `ocf:replicator:nbd` consists of these two verbs and
 //! `attach --check`.
 
+mod attachment;
 mod block;
 mod detach;
 mod devices;
@@ -23,6 +24,7 @@ mod kernel;
 mod lease;
 pub(crate) mod leftovers;
 mod lock;
+mod nbd_device;
 mod netlink;
 mod others;
 mod probe;
@@ -42,7 +44,7 @@ use nbd_server::admin::client::{as_it_runs, status_of};
 use nbd_server::config::{Config, Node, NodeRole};
 
 use crate::Failure;
-use crate::cli::host_name;
+use crate::host::host_name;
 use crate::on_disk;
 use crate::rollback::Rollback;
 use block::{bytes, is_usable, user};
@@ -316,7 +318,7 @@ fn create_device(
 
 /// Warns if a device was attached before with another block size than the requested one.
 fn warn_of_other_block_size(device: &Path, requested_bytes: u32) {
-    let file = kernel::attribute(&state::real(device), "queue/logical_block_size");
+    let file = nbd_device::attribute(&state::real(device), "queue/logical_block_size");
     let text = std::fs::read_to_string(file).unwrap_or_default();
     if let Ok(bytes) = text.trim().parse::<u32>()
         && bytes != requested_bytes

@@ -9,6 +9,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use nbd_server::internal::host::mount_table;
 use nbd_server::lossy;
 use nbd_server::shell::quoted;
 
@@ -99,7 +100,7 @@ struct ForeignDevice {
 /// Returns all writable devices that may be NBD exports.
 fn foreign_devices() -> impl Iterator<Item = ForeignDevice> {
     let blocks = fs::read_dir("/sys/block").into_iter().flatten().flatten();
-    let mounts = lossy::read("/proc/self/mountinfo").unwrap_or_default();
+    let mounts = mount_table::read().unwrap_or_default();
     blocks.filter_map(move |block| {
         let device = Path::new("/dev").join(block.file_name());
         let read_only = fs::read_to_string(block.path().join("ro")).ok()?;

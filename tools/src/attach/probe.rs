@@ -12,6 +12,8 @@ use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use nbd_server::internal::host::child::exits_within;
+
 use super::PAUSE;
 
 /// How long a device may take to answer.
@@ -93,18 +95,13 @@ pub(super) fn read_chunk(path: &Path, number: u64) -> Option<Vec<u8>> {
         .stdout(Stdio::piped())
         .spawn()
         .ok()?;
-    let deadline = Instant::now() + TIMEOUT;
     // A chunk fits in the pipe's buffer, so `dd` can exit before its output is read.
-    let status = loop {
-        match child.try_wait() {
-            Ok(Some(status)) => break status,
-            Ok(None) if Instant::now() < deadline => sleep(PAUSE / 20),
-            _ => {
-                let _ = child.kill();
-                return None;
-            }
-        }
-    };
+    if !exits_within(&child, TIMEOUT) {
+        // A process that is blocked on the device cannot be waited for.
+        let _ = child.kill();
+        return None;
+    }
+    let status = child.wait().ok()?;
     let mut data = Vec::with_capacity(BYTES);
     child.stdout.take()?.read_to_end(&mut data).ok()?;
     status.success().then_some(data)

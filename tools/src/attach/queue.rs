@@ -7,7 +7,7 @@ use std::path::Path;
 
 use nbd_server::nbd::protocol::TransmissionFlags;
 
-use super::kernel::attribute;
+use super::nbd_device::attribute;
 use super::state::State;
 
 /// The files in the device's `queue` directory, and their values.

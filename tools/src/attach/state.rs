@@ -12,7 +12,7 @@ use nbd_server::admin::lease::KnownRecord;
 use nbd_server::attached::{FAILED_FILE, HOLDER_FILE, ROOT, SINCE_FILE, device_of, now_ms};
 use nbd_server::internal::holder::{LOCK_FILE, REPORT_FILE, Report};
 
-use super::{AttachRequest, Method, kernel};
+use super::{AttachRequest, Method, nbd_device};
 use crate::Failure;
 
 /// The contents of the file `what` after a forced detach. For an attached device it has two lines.
@@ -112,7 +112,7 @@ impl State {
         // Another program may have attached the device since the record was written.
         if self.method() == Method::Kernel
             && let (Some(attaching_pid), Ok(kept)) = (
-                kernel::attaching_pid(&self.device),
+                nbd_device::attaching_pid(&self.device),
                 fs::read_to_string(self.pid()),
             )
             && attaching_pid != kept

@@ -132,7 +132,7 @@ pub(crate) fn check(config: &Config, node: &Node) -> Result<(), Failure> {
             running,
         ));
     }
-    if let Some(text) = crate::cli::access::denial(&node.admin_socket()) {
+    if let Some(text) = crate::host::denial(&node.admin_socket()) {
         // The program that has this node's addresses may be its own `repld`.
         findings.retain(|finding| finding.what != "address");
         findings.insert(1, fail("run_dir", Code::Unreadable, text));

@@ -93,7 +93,7 @@ pub(super) fn own_addresses(node: &Node) -> Vec<Finding> {
 /// Checks that an address belongs to this host and is free.
 fn own(key: &'static str, address: SocketAddr) -> Finding {
     // This does not listen, so a `repld` that starts meanwhile can still bind to the address.
-    match nbd_server::internal::net::bind(address) {
+    match nbd_server::internal::host::net::bind(address) {
         Ok(_) => pass(
             "address",
             format!("{key} {address} belongs to this host and is free"),
@@ -297,7 +297,7 @@ fn connect_with(address: SocketAddr, packet_bytes: u32) -> nix::Result<TcpStream
 mod tests {
     use std::net::TcpListener;
 
-    use nbd_server::internal::net;
+    use nbd_server::internal::host::net;
 
     #[test]
     fn checking_an_address_does_not_block_a_starting_daemon() {

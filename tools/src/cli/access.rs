@@ -1,15 +1,14 @@
 //! Refuses a verb whose user may not read the node's files. Without this check, a missing `sudo`
 //! looks like nodes that are down, or like files that are missing.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use nbd_server::admin::{AdminError, ExitCode};
 use nbd_server::config::{Config, Node};
-use nix::errno::Errno;
-use nix::unistd::{AccessFlags, access};
 
 use super::verb::Verb;
 use crate::Failure;
+use crate::host::denial;
 
 /// Fails if the user lacks the permissions that `verb` needs on this host.
 pub(super) fn require(verb: &Verb, config: &Config, node: &Node) -> Result<(), Failure> {
@@ -33,12 +32,4 @@ pub(super) fn require(verb: &Verb, config: &Config, node: &Node) -> Result<(), F
         Some(text) => Err(AdminError::new(code, text).into()),
         None => Ok(()),
     }
-}
-
-/// Returns the message for a `path` that the user may not read. A missing file is another fault.
-pub(crate) fn denial(path: &Path) -> Option<String> {
-    (access(path, AccessFlags::R_OK) == Err(Errno::EACCES)).then(|| {
-        let path = path.display();
-        format!("permission denied on {path}: run this as root, for example with sudo")
-    })
 }

@@ -19,7 +19,8 @@ use crate::{Failure, attach};
 
 /// The average pause between two queries of the nodes.
 const PAUSE: Duration = Duration::from_millis(500);
-/// How long an announcement lasts if `repld` does not end. systemd forces a shutdown after this time.
+/// How long an announcement lasts if `repld` does not end. systemd forces a shutdown after this
+/// time.
 const ANNOUNCED_FOR: Duration = Duration::from_secs(30 * 60);
 /// The source of the finding that is the announcement.
 const SOURCE: &str = "can-stop";

@@ -10,10 +10,10 @@ use nbd_server::history;
 use nbd_server::internal::admin::{Cause, Request, Response};
 use serde::Serialize;
 
-use super::delay;
 use crate::bar::{Waiting, Watcher};
 use crate::output::{Reader, print, readable, to_json};
-use crate::{Failure, explain, signals, status};
+use crate::send::{delay, send_with_bar};
+use crate::{Failure, explain, status};
 
 /// Fails if the `repld` at this node's admin socket belongs to another node.
 ///
@@ -37,38 +37,6 @@ pub(super) fn optional_report(node: &Node) -> Option<Report> {
     match client.receive(Some(OPTIONAL_STATUS_TIMEOUT)).ok()? {
         Response::Status(status) => Some(*status),
         _ => None,
-    }
-}
-
-/// Sends a command, and prints the response's notice, if any, on stderr.
-pub(crate) fn send(node: &Node, request: &Request) -> Result<(), Failure> {
-    print_notice(call(node, request)?)
-}
-
-/// Like [`send`] for a slow command. `bar` is shown until the response arrives.
-pub(super) fn send_with_bar<B>(bar: B, node: &Node, request: &Request) -> Result<(), Failure> {
-    let warning = "interrupted, but repld goes on with the command: see replctl status";
-    let warned = signals::warn_of_interrupt(warning);
-    let answer = call(node, request);
-    drop((warned, bar));
-    print_notice(answer?)
-}
-
-fn call(node: &Node, request: &Request) -> Result<Response, Failure> {
-    let _explained = delay::explain(node);
-    Ok(Client::connect_to(node)?.request(request)?)
-}
-
-fn print_notice(response: Response) -> Result<(), Failure> {
-    match response {
-        Response::Done { notice } => {
-            if let Some(notice) = notice {
-                eprintln!("replctl: {notice}");
-            }
-            Ok(())
-        }
-        Response::Error(error) => Err(error.into()),
-        _ => Err(Failure::UnexpectedAnswer),
     }
 }
 

@@ -6,7 +6,8 @@ use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, Parser};
 use nbd_server::config::Config;
 
-use super::{Cli, host_name};
+use super::Cli;
+use crate::host::host_name;
 use nbd_server::shell::quoted;
 
 /// Verbs of other tools, each group with the equivalent `replctl` verb.

@@ -321,9 +321,9 @@ pub(super) enum Verb {
     },
     /// GIVE UP the writes that only the witness remembers
     ///
-    /// If the hosts were restored from a backup or snapshot, all writes since then are lost. Nothing
-    /// is lost if only copies of the hosts have used the witness, as in a test restore. The command
-    /// names the records. Confirm with the resource's name as one line on stdin.
+    /// If the hosts were restored from a backup or snapshot, all writes since then are lost.
+    /// Nothing is lost if only copies of the hosts have used the witness, as in a test restore. The
+    /// command names the records. Confirm with the resource's name as one line on stdin.
     ///
     /// Run it on one data node while all of them are connected. The witness then counts again
     /// only after replctl replace.
@@ -498,8 +498,8 @@ pub(super) struct PromoteArgs {
     /// the Primary's heartbeats.
     ///
     /// Power the other hosts off first, and keep them off: they could serve different data (a split
-    /// brain). A reachable witness withholds its vote from them. They can rejoin only by discarding their data with
-    /// replctl invalidate. Confirm with the resource's name as one line on stdin.
+    /// brain). A reachable witness withholds its vote from them. They can rejoin only by discarding
+    /// their data with replctl invalidate. Confirm with the resource's name as one line on stdin.
     #[arg(long)]
     pub(super) force: bool,
 }

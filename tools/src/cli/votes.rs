@@ -8,9 +8,10 @@ use nbd_server::internal::admin::Request;
 use nbd_server::internal::admin::votes::Decision;
 
 use super::confirm;
-use super::requests::{optional_report, send_with_bar};
+use super::requests::optional_report;
 use crate::Failure;
 use crate::bar::Waiting;
+use crate::send::send_with_bar;
 
 /// Promotes this node, and warns if another one was promoted by force.
 pub(super) fn promote(node: &Node, timeout_ms: u64) -> Result<(), Failure> {

@@ -6,6 +6,8 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use nbd_server::internal::host::child;
+
 /// The result of a command that has exited.
 #[derive(Clone, Debug)]
 pub struct Finished {
@@ -54,18 +56,7 @@ pub fn finish(
     std::thread::scope(|scope| {
         let stdout = scope.spawn(move || collect(stdout));
         let stderr = scope.spawn(move || collect(stderr));
-        let mut pause = Duration::from_micros(500);
-        let status = loop {
-            if let Some(status) = child.try_wait()? {
-                break status;
-            }
-            if start.elapsed() > bound || interrupted.load(Ordering::Relaxed) {
-                child.kill()?;
-                break child.wait()?;
-            }
-            std::thread::sleep(pause);
-            pause = (pause * 2).min(Duration::from_millis(10));
-        };
+        let status = child::finish(&mut child, bound, || interrupted.load(Ordering::Relaxed))?;
         let took = start.elapsed();
         let join = |handle: std::thread::ScopedJoinHandle<'_, String>| {
             handle

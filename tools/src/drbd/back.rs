@@ -10,8 +10,8 @@ use super::migration::{Actions, Migration, other_reports, refused, unchanged};
 use super::programs::within;
 use super::service::{self, Side};
 use super::{BackArgs, Confirm, Loss, RunArgs, State, adopt, daemon, metadata, pacemaker, revert};
-use crate::cli::send;
 use crate::output::print;
+use crate::send::send;
 use crate::{Failure, attach};
 
 pub(super) fn switch_back(

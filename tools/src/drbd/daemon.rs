@@ -11,14 +11,14 @@ use nbd_server::internal::admin::Request;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
+use super::cibadmin::Cib;
 use super::migration::Migration;
-use super::pacemaker::Cib;
 use super::programs::{drbdadm, output, output_of, unit_is, within};
 use super::{cib, service};
 use crate::Failure;
-use crate::cli::send;
 use crate::dump::is_running;
 use crate::init::start;
+use crate::send::send;
 
 /// The time-out of a promotion, and of raising the feature level.
 const TIMEOUT_MS: u64 = 30_000;

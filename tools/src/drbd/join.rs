@@ -2,9 +2,10 @@
 
 use nbd_server::internal::migration::Step;
 
+use super::cibadmin::Cib;
 use super::metadata::Generations;
 use super::migration::{Migration, refused, unchanged};
-use super::{Confirm, JoinArgs, Loss, adopt, cib, daemon, pacemaker, revert, service};
+use super::{Confirm, JoinArgs, Loss, adopt, cib, daemon, revert, service};
 use crate::Failure;
 use crate::create::Contents;
 use crate::output::print;
@@ -56,7 +57,7 @@ fn check_join(
              from it, then unmount it and run `drbdadm secondary {name}`"
         )));
     }
-    let cib = pacemaker::Cib::LIVE.query();
+    let cib = Cib::LIVE.query();
     if cib.is_ok_and(|cib| cib::has_drbd(&cib, name)) {
         return Err(Failure::Failed(format!(
             "Pacemaker still runs DRBD's resource {name}: finish the switch with `{switch}` on \
@@ -134,7 +135,7 @@ fn check_discard(migration: &Migration<'_>, discards_writes: bool) -> Result<(),
             "DRBD is Primary on {me}: run this on the host whose copy is to be replaced"
         )));
     }
-    revert::refuse_attached(migration)?;
+    service::refuse_attached(migration)?;
     if let Some(primary) = migration.other_primary() {
         return Err(Failure::Failed(format!(
             "{} has not gone back to DRBD: run `{}` there first",

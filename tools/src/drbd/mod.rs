@@ -9,6 +9,7 @@
 mod adopt;
 mod back;
 mod cib;
+mod cibadmin;
 mod daemon;
 mod join;
 mod metadata;
@@ -140,7 +141,8 @@ struct SwitchArgs {
     /// Switch although no resource of Pacemaker names a DRBD device, as with LVM on top of it
     #[arg(long)]
     allow_other_users: bool,
-    /// Overwrite a journal that is left from an earlier attempt, or a journal device that is not blank
+    /// Overwrite a journal that is left from an earlier attempt, or a journal device that is not
+    /// blank
     #[arg(long)]
     wipe: bool,
 }
@@ -171,7 +173,8 @@ struct Takeover {
     /// Also start repld now and at every boot; adopt then promotes the node
     #[arg(long)]
     start: bool,
-    /// Overwrite a journal that is left from an earlier attempt, or a journal device that is not blank
+    /// Overwrite a journal that is left from an earlier attempt, or a journal device that is not
+    /// blank
     #[arg(long)]
     wipe: bool,
 }

@@ -4,23 +4,21 @@
 //! mode while the disks change their owner. Both survive a reboot, so Pacemaker never starts the
 //! wrong agent. The configuration changes by one patch, which is tried on a copy first.
 
-use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use nbd_server::config::{DEFAULT_FILE, Node, NodeRole};
 use nbd_server::{atomic_file, lossy};
-use tempfile::NamedTempFile;
 
 use super::cib::{self, Managed, Target, Volume};
+use super::cibadmin::{Cib, temporary};
 use super::migration::{Actions, Migration};
-use super::programs::{ended, output, output_of, sector_bytes, within};
+use super::programs::{output_of, sector_bytes, within};
 use super::service::{self, Side, Sources};
 use super::xml::Element;
 use super::{State, daemon};
 use crate::Failure;
-use crate::cli::host_name;
+use crate::host::host_name;
 use crate::init::start;
 use crate::output::print;
 
@@ -30,73 +28,6 @@ const CIB_FILE: &str = "/var/lib/pacemaker/cib/cib.xml";
 const SETTLE: &str = "--timeout=900s";
 /// How long DRBD may take to start on the other hosts, and to connect.
 const CONNECT_LIMIT: Duration = Duration::from_secs(60);
-
-/// The running cluster's configuration, or a copy of it in a file.
-#[derive(Clone, Copy)]
-pub(super) struct Cib<'a>(Option<&'a Path>);
-
-fn temporary(text: &str) -> Result<NamedTempFile, Failure> {
-    let write = || {
-        let mut file = NamedTempFile::new()?;
-        file.write_all(text.as_bytes()).map(|()| file)
-    };
-    write().map_err(|error| Failure::Failed(format!("cannot write a temporary file: {error}")))
-}
-
-impl Cib<'_> {
-    pub(super) const LIVE: Cib<'static> = Cib(None);
-
-    fn cibadmin(self) -> Command {
-        let mut command = Command::new("cibadmin");
-        command.envs(self.0.map(|file| ("CIB_file", file)));
-        command
-    }
-
-    /// Returns the configuration, with an empty status section.
-    pub(super) fn query(self) -> Result<Element, Failure> {
-        let xml = output(self.cibadmin().arg("--query"))?;
-        let mut cib = Element::parse(&xml)
-            .map_err(|error| Failure::Failed(format!("cibadmin printed no XML: {error}")))?;
-        let sections = cib.children.iter_mut();
-        sections
-            .filter(|s| s.tag == "status")
-            .for_each(|s| s.children.clear());
-        Ok(cib)
-    }
-
-    /// Applies the changes of `change` as one patch.
-    fn edit(self, change: impl FnOnce(&mut Element)) -> Result<(), Failure> {
-        let old = self.query()?;
-        let mut new = old.clone();
-        change(&mut new);
-        if new == old {
-            return Ok(());
-        }
-        let (old, new) = (temporary(&old.to_string())?, temporary(&new.to_string())?);
-        let mut diff = Command::new("crm_diff");
-        diff.args(["--no-version", "--original"]).arg(old.path());
-        // The exit code is 1 for a difference, and for some errors.
-        let diff = ended(diff.arg("--new").arg(new.path()))?;
-        if diff.stdout.is_empty() {
-            let why = String::from_utf8_lossy(&diff.stderr);
-            return Err(Failure::Failed(format!("crm_diff failed: {why}")));
-        }
-        let patch = temporary(&String::from_utf8_lossy(&diff.stdout))?;
-        output(
-            self.cibadmin()
-                .args(["--patch", "--xml-file"])
-                .arg(patch.path()),
-        )
-        .map(drop)
-    }
-
-    fn upgrade(self) -> Result<(), Failure> {
-        if cib::has_old_schema(&self.query()?) {
-            output(self.cibadmin().args(["--upgrade", "--force"]))?;
-        }
-        Ok(())
-    }
-}
 
 /// Runs `changes` on a copy of the configuration, which Pacemaker's tools validate.
 fn rehearse(
@@ -405,7 +336,7 @@ fn hold(migration: &mut Migration<'_>) -> Result<(), Failure> {
         let text = "Pacemaker has not demoted DRBD: `crm_mon -1r` shows why";
         return Err(Failure::Failed(text.to_owned()));
     }
-    super::revert::refuse_attached(migration)?;
+    service::refuse_attached(migration)?;
     output_of(
         "crm_attribute",
         &["--name", "maintenance-mode", "--update", "true"],

@@ -1,6 +1,6 @@
 //! The durable record of a move: the step, and all that a later run cannot find out by looking.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use nbd_server::atomic_file;
@@ -8,7 +8,6 @@ use nbd_server::config::Node;
 use nbd_server::internal::migration::{Progress, Step, finished_path, record_path};
 use serde::{Deserialize, Serialize};
 
-use super::service::Service;
 use crate::Failure;
 
 /// The contents of `DATA_DIR/drbd.json`. Version 0.2 wrote only `resource` and `volume_bytes`.
@@ -86,4 +85,30 @@ impl Record {
         self.step = step;
         Ok(())
     }
+}
+
+/// All that a move stops, and has to start again.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Service {
+    /// The systemd units that use the volumes.
+    pub(super) units: Vec<String>,
+    /// The device as which each volume is attached.
+    pub(super) devices: BTreeMap<String, String>,
+    /// The mounts of the volumes, in the order in which they were made.
+    pub(super) mounts: Vec<Mount>,
+    /// Pacemaker's resources that ran before the move stopped the service.
+    pub(super) resources: BTreeSet<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Mount {
+    #[serde(default)]
+    pub(super) volume: String,
+    pub(super) target: String,
+    pub(super) fstype: String,
+    pub(super) options: String,
+    /// The directory of the file system that is mounted. A bind mount may show only a part.
+    pub(super) fsroot: String,
+    pub(super) source: String,
 }

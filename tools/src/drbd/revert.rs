@@ -12,10 +12,10 @@ use replicator::meta::superblock::Superblock;
 
 use super::metadata::{self, Generations, Newest};
 use super::migration::{Migration, refused, unchanged};
-use super::{State, pacemaker};
+use super::{State, pacemaker, service};
+use crate::Failure;
 use crate::dump::Disk;
 use crate::output::print;
-use crate::{Failure, attach};
 
 pub(super) fn revert(migration: &mut Migration<'_>) -> Result<(), Failure> {
     let has_disks = match migration.step() {
@@ -80,27 +80,6 @@ pub(super) fn next_steps(migration: &Migration<'_>) -> String {
          {discard}\n\n\
          Then on this host:\n  drbdadm adjust {name}\n"
     )
-}
-
-/// Refuses while a volume is attached: its cache may hold writes that the disks lack.
-pub(super) fn refuse_attached(migration: &Migration<'_>) -> Result<(), Failure> {
-    let Some(attached) = attach::attached(migration.node).into_iter().next() else {
-        return attach::in_use(migration.node).map_or(Ok(()), |(device, user)| {
-            Err(Failure::Failed(format!(
-                "{0} has lost its server, and is still in use by {user}. Writes that it has cached \
-                 are not on the disks: copy the newest files from it. Then unmount, and run \
-                 `replctl detach {0}`",
-                device.display()
-            )))
-        });
-    };
-    let mounted = attached.mounted.first();
-    let mounted = mounted.map_or_else(String::new, |dir| format!(" and mounted at {dir}"));
-    Err(Failure::Failed(format!(
-        "{0} is still attached{mounted}, and may hold writes that the disks lack. If repld is \
-         stopped, start it and run replctl promote. Then unmount, and run `replctl detach {0}`",
-        attached.device
-    )))
 }
 
 fn read_superblock(migration: &Migration<'_>) -> Result<Superblock, Failure> {
@@ -212,7 +191,7 @@ pub(super) fn has_unapplied_writes(migration: &Migration<'_>) -> Result<bool, Fa
 /// Takes the disks from the stopped node, so that `repld` cannot start on them again.
 pub(super) fn retire_node(migration: &mut Migration<'_>) -> Result<(), Failure> {
     let node = migration.node;
-    refuse_attached(migration)?;
+    service::refuse_attached(migration)?;
     let _lock = DataDirLock::take(&node.data_dir, &|text| eprintln!("replctl: {text}"))
         .map_err(|error| Failure::Failed(error.to_string()))?;
     check_node(migration)?;

@@ -6,40 +6,15 @@ use std::process::Command;
 
 use nbd_server::lossy;
 use nbd_server::mounts::unescape;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 use super::migration::{Actions, Migration};
 use super::programs::{drbdadm, ended, output, output_of, sector_bytes, unit_is};
+use super::record::{Mount, Service};
 use crate::{Failure, attach};
 
 /// The number of devices that `modprobe nbd` creates by default.
 const NBD_DEVICES: u32 = 16;
-
-/// All that a move stops, and has to start again.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct Service {
-    /// The systemd units that use the volumes.
-    pub(super) units: Vec<String>,
-    /// The device as which each volume is attached.
-    pub(super) devices: BTreeMap<String, String>,
-    /// The mounts of the volumes, in the order in which they were made.
-    pub(super) mounts: Vec<Mount>,
-    /// Pacemaker's resources that ran before the move stopped the service.
-    pub(super) resources: BTreeSet<String>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Mount {
-    #[serde(default)]
-    pub(super) volume: String,
-    pub(super) target: String,
-    fstype: String,
-    options: String,
-    /// The directory of the file system that is mounted. A bind mount may show only a part.
-    fsroot: String,
-    source: String,
-}
 
 /// The owner of the disks, whose devices the service uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -455,4 +430,25 @@ pub(super) fn check_mounts(migration: &Migration<'_>) -> Result<(), Failure> {
         }
     }
     ended(Command::new("mount").arg("--version")).map(drop)
+}
+
+/// Refuses while a volume is attached: its cache may hold writes that the disks lack.
+pub(super) fn refuse_attached(migration: &Migration<'_>) -> Result<(), Failure> {
+    let Some(attached) = attach::attached(migration.node).into_iter().next() else {
+        return attach::in_use(migration.node).map_or(Ok(()), |(device, user)| {
+            Err(Failure::Failed(format!(
+                "{0} has lost its server, and is still in use by {user}. Writes that it has cached \
+                 are not on the disks: copy the newest files from it. Then unmount, and run \
+                 `replctl detach {0}`",
+                device.display()
+            )))
+        });
+    };
+    let mounted = attached.mounted.first();
+    let mounted = mounted.map_or_else(String::new, |dir| format!(" and mounted at {dir}"));
+    Err(Failure::Failed(format!(
+        "{0} is still attached{mounted}, and may hold writes that the disks lack. If repld is \
+         stopped, start it and run replctl promote. Then unmount, and run `replctl detach {0}`",
+        attached.device
+    )))
 }

@@ -12,8 +12,8 @@ use super::migration::{Actions, Migration, refused, unchanged};
 use super::service::{self, Side};
 use super::{SwitchArgs, adopt, back, daemon, pacemaker, revert};
 use crate::bar::Watcher;
-use crate::cli::send;
 use crate::output::print;
+use crate::send::send;
 use crate::{Failure, check};
 
 /// The time-out of the first copy to a node.

@@ -17,7 +17,12 @@ use nix::sys::wait::waitpid;
 use nix::unistd::{Pid, dup2_stdin};
 use serde::{Deserialize, Serialize};
 
-use super::{descendants, replace, supervisor};
+use super::{descendants, supervisor};
+use crate::owner::SUPERVISOR_NAME;
+
+/// The environment variable with the process id, a space and the state to resume. The id tells the
+/// process apart from children that inherit the variable.
+pub(super) const STATE: &str = "REPLICATOR_FAILOVER_STATE";
 
 /// The process ids that the owner of a command needs.
 #[derive(Clone, Serialize, Deserialize)]
@@ -51,10 +56,10 @@ impl Supervised {
         let mut report = BufReader::new(socket.try_clone()?).lines();
         // This path still works after an upgrade has replaced the program file.
         let mut child = Command::new("/proc/self/exe")
-            .arg0(OsStr::from_bytes(supervisor::NAME.to_bytes()))
+            .arg0(OsStr::from_bytes(SUPERVISOR_NAME.to_bytes()))
             .args(ARGUMENTS)
             .envs(environment.iter().map(|(name, value)| (name, value)))
-            .env_remove(replace::STATE)
+            .env_remove(STATE)
             .env(supervisor::PROGRAM, program)
             .envs(early_since_ms.map(|ms| (supervisor::EARLY_SINCE_MS, ms.to_string())))
             .stdin(OwnedFd::from(theirs))
@@ -182,7 +187,7 @@ fn only_a_process_that_is_asked_to_becomes_a_supervisor() {
     match supervisor::run_if_asked() {
         Some(code) => std::process::exit(code.into()),
         None => assert_eq!(
-            prctl::get_name().map(|name| *name == *supervisor::NAME),
+            prctl::get_name().map(|name| *name == *SUPERVISOR_NAME),
             Ok(false)
         ),
     }

@@ -59,7 +59,7 @@ use nbd_server::admin::client::as_it_runs;
 use nbd_server::admin::service::Phase;
 use nbd_server::config::{Config, Failover, Node, NodeRole};
 use nbd_server::internal::admin::Request;
-use nix::time::{ClockId, clock_gettime};
+use nbd_server::internal::host::clock;
 use serde::{Deserialize, Serialize};
 
 use crate::{Failure, signals};
@@ -75,7 +75,7 @@ use replace::{State, Successor};
 use reporter::Reporter;
 use reservation::Reservation;
 use service::Service;
-pub(crate) use supervisor::{Owner, run_if_asked as run_supervisor_if_asked};
+pub(crate) use supervisor::run_if_asked as run_supervisor_if_asked;
 use term::Term;
 use track::Track;
 
@@ -85,8 +85,8 @@ const TICK: Duration = Duration::from_millis(25);
 const RETRY: Duration = Duration::from_millis(500);
 /// How long to wait at startup for the first status from `repld`.
 const FIRST_NEWS: Duration = Duration::from_secs(1);
-/// The timeout of a promotion request, apart from its round trips. A promotion that times out starts
-/// over, so this must cover several syncs of a slow witness.
+/// The timeout of a promotion request, apart from its round trips. A promotion that times out
+/// starts over, so this must cover several syncs of a slow witness.
 const PROMOTE_TIMEOUT_MS: u64 = 60_000;
 /// The leases that are added to that timeout for the round trips to a far witness.
 const PROMOTE_LEASES: u64 = 3;
@@ -107,8 +107,7 @@ struct Moment(Duration);
 
 impl Moment {
     fn now() -> Self {
-        let now = clock_gettime(ClockId::CLOCK_BOOTTIME).map(Duration::from);
-        Self(now.unwrap_or_default())
+        Self(Duration::from_nanos(clock::now().0))
     }
 
     fn after(self, time: Duration) -> Self {

@@ -9,21 +9,20 @@ use std::io::Read;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nbd_server::config::{Failover, Service};
+use nbd_server::internal::host::child;
 use nbd_server::program::start_error;
 use nix::sys::signal::{SigSet, Signal};
 use serde::{Deserialize, Serialize};
 
+use super::command::STATE;
 use super::service::Passed;
 use super::track::Track;
-use super::{Keeper, Moment, Standing, TICK, say};
+use super::{Keeper, Moment, Standing, say};
 use crate::Failure;
 
-/// The environment variable with the process id, a space and the [`State`]. The id tells the
-/// process apart from children that inherit the variable.
-pub(super) const STATE: &str = "REPLICATOR_FAILOVER_STATE";
 /// The version of [`State`]. Raise it for a change that an older or newer program cannot read.
 const FORMAT: u32 = 1;
 /// How long the installed program may take to check an [`Offer`].
@@ -139,12 +138,7 @@ impl Successor {
         command.args(["--can-resume", &self.offer]);
         let command = command.stdout(Stdio::null()).stderr(Stdio::piped());
         let mut child = command.spawn().map_err(cannot_run)?;
-        let deadline = Instant::now() + CHECK_TIMEOUT;
-        while child.try_wait().map_err(cannot_run)?.is_none() && Instant::now() < deadline {
-            std::thread::sleep(TICK);
-        }
-        let _ = child.kill();
-        let status = child.wait().map_err(cannot_run)?;
+        let status = child::finish(&mut child, CHECK_TIMEOUT, || false).map_err(cannot_run)?;
         if status.success() {
             return Ok(());
         }

@@ -16,8 +16,8 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use nbd_server::early_start::{Claim, parent_of};
-use nbd_server::lossy;
+use nbd_server::early_start::Claim;
+use nbd_server::internal::host::child;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::prctl;
 use nix::sys::signal::Signal;
@@ -25,11 +25,9 @@ use nix::sys::wait::{Id, WaitPidFlag, waitid, waitpid};
 use nix::unistd::Pid;
 
 use super::descendants;
-use crate::{group, signals};
+use crate::owner::SUPERVISOR_NAME;
+use crate::signals;
 
-/// The supervisor's process name. It differs from `replctl`, so `pkill replctl` leaves the
-/// supervisor alive to end the service.
-pub(super) const NAME: &std::ffi::CStr = c"repl-supervisor";
 /// The supervisor's process name once it has killed the command, and only waits for its processes.
 const REAPER_NAME: &std::ffi::CStr = c"repl-reaper";
 /// The environment variable with the command to run.
@@ -71,36 +69,6 @@ pub(crate) fn run_if_asked() -> Option<u8> {
     }
 }
 
-/// The supervisor of a command, as other processes see it.
-#[derive(Clone, Copy)]
-pub(crate) struct Owner(i32);
-
-impl Owner {
-    /// Returns the supervisor that this process descends from. Unlike a variable of the
-    /// environment, descent survives `sudo` and `env -i`.
-    pub(crate) fn of_this_process() -> Option<Self> {
-        let first = nix::unistd::getppid().as_raw();
-        let ancestors = std::iter::successors(Some(first), |pid| parent_of(*pid));
-        ancestors.map(Self).find(|owner| owner.runs_its_command())
-    }
-
-    pub(crate) fn with_pid(pid: i32) -> Self {
-        Self(pid)
-    }
-
-    pub(crate) fn pid(self) -> i32 {
-        self.0
-    }
-
-    /// Whether the process is a supervisor that has not killed its command yet.
-    pub(crate) fn runs_its_command(self) -> bool {
-        let status = lossy::read(format!("/proc/{}/status", self.0)).unwrap_or_default();
-        let field = |key| status.lines().find_map(|line| line.strip_prefix(key));
-        field("Name:\t") == NAME.to_str().ok()
-            && field("State:\t").is_some_and(|state| !state.starts_with('Z'))
-    }
-}
-
 struct Supervisor {
     command: Child,
     claim: Option<Claim>,
@@ -110,7 +78,7 @@ struct Supervisor {
 
 impl Supervisor {
     fn start(program: &OsStr) -> io::Result<Self> {
-        prctl::set_name(NAME)?;
+        prctl::set_name(SUPERVISOR_NAME)?;
         prctl::set_child_subreaper(true)?;
         // Only auto-failover decides when the service ends, so these signals have no effect here.
         signals::termination_flag()?;
@@ -150,7 +118,7 @@ impl Supervisor {
             match bytes[count - 1] {
                 // If both control bytes arrive in one read, only `STOP` counts: `primary` is out of
                 // date.
-                STOP => group::signal(&self.command, Signal::SIGTERM),
+                STOP => child::signal_group(&self.command, Signal::SIGTERM),
                 PRIMARY => self.tell_primary(),
                 _ => return,
             }
@@ -170,7 +138,7 @@ impl Supervisor {
     /// reaped yet, so that the number of its process group can not be reused.
     fn reap_until_command(&self) -> bool {
         let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
-        while !group::has_ended(&self.command) {
+        while !child::has_ended(&self.command) {
             match waitid(Id::All, flags).map(|status| status.pid()) {
                 Ok(Some(pid)) if pid == self.pid() => return true,
                 Ok(Some(pid)) => drop(waitpid(pid, Some(WaitPidFlag::WNOHANG))),
@@ -186,7 +154,7 @@ impl Supervisor {
 
     /// Kills every process of the command, and returns how the command itself ended.
     fn kill_all(&mut self) -> String {
-        group::signal(&self.command, Signal::SIGKILL);
+        child::signal_group(&self.command, Signal::SIGKILL);
         let status = self.command.try_wait().ok().flatten();
         descendants::kill(&[]);
         // The call fails only for an invalid pointer.

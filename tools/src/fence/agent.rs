@@ -16,7 +16,7 @@ use nbd_server::restart;
 
 use super::{fence, fenced, named, print_text, status, unfence};
 use crate::Failure;
-use crate::cli::host_name;
+use crate::host::host_name;
 use crate::in_use::{self, Renamed};
 
 /// The program name that selects the agent mode.

@@ -18,7 +18,8 @@ use nbd_server::admin::{Membership, Role, Status};
 use nbd_server::config::{Config, DEFAULT_FILE, Node};
 use nbd_server::internal::admin::{Request, Response};
 
-use crate::cli::{host_name, usage_text};
+use crate::cli::usage_text;
+use crate::host::host_name;
 use crate::in_use::{self, Renamed};
 use crate::output::{fold, print};
 use crate::{Failure, output};

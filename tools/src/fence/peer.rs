@@ -112,7 +112,7 @@ pub(super) fn run(
         .and_then(|number| environment(&format!("DRBD_NODE_ID_{number}")));
     let name = match node.or(me) {
         Some(name) => name,
-        None => crate::cli::host_name()?,
+        None => crate::host::host_name()?,
     };
     let config = in_use::load(&config_file(config, &env), &name, Renamed::Follow)?;
     if let Some(resource) = env.resource().filter(|name| *name != config.resource) {

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use nix::ifaddrs::getifaddrs;
 
 use crate::Failure;
-use crate::cli::host_name;
+use crate::host::host_name;
 
 /// This host, as other hosts address it.
 #[derive(Debug)]

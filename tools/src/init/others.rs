@@ -22,7 +22,9 @@ pub(super) fn refuse_second_secret(config: &Config, me: &Node) -> Result<(), Fai
             .map(|node| {
                 (
                     node,
-                    scope.spawn(|| nbd_server::internal::net::connect(node, TIMEOUT).is_ok()),
+                    scope.spawn(|| {
+                        nbd_server::internal::admin::lookup::connect(node, TIMEOUT).is_ok()
+                    }),
                 )
             })
             .collect();

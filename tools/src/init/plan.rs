@@ -10,7 +10,7 @@ use nbd_server::config::{BLOCK_BYTES, JOURNAL_BYTES_MIN, size};
 
 use super::host::{Host, is_link_local};
 use super::{InitArgs, RESOURCE};
-use nbd_server::internal::net::split_name;
+use nbd_server::internal::host::net::split_name;
 
 use crate::Failure;
 

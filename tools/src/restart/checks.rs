@@ -4,11 +4,12 @@ use std::time::{Duration, Instant};
 
 use nbd_server::admin::client::{Client, report_of};
 use nbd_server::admin::service::{Phase, ServiceRequest, ServiceView};
-use nbd_server::admin::{Connection, ExitCode, Membership, Role, Status};
+use nbd_server::admin::{ExitCode, Role, Status};
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::{Request, Response};
 use nbd_server::{pacemaker, running};
 
+use super::peers::keeps_majority;
 use super::{POLL, no_keeper, peers, refusal};
 use crate::{Failure, attach, failover};
 
@@ -56,22 +57,6 @@ fn check_majority(config: &Config, node: &Node, status: &Status) -> Result<(), F
         node.name
     );
     Err(refusal(ExitCode::NoQuorum, &text))
-}
-
-/// Whether the voters that are connected according to `status` are a majority without `absent`.
-pub(super) fn keeps_majority(status: &Status, absent: &[&str]) -> bool {
-    let peers = status.peers.iter().map(|peer| {
-        let is_up = peer.connection == Connection::Connected;
-        (&peer.name, peer.membership, is_up)
-    });
-    let nodes = peers.chain([(&status.node, status.membership, true)]);
-    let votes = |how| matches!(how, Some(Membership::Member | Membership::Dropped));
-    let voters: Vec<_> = nodes.filter(|(_, how, _)| votes(*how)).collect();
-    let is_absent = |name: &String| absent.contains(&name.as_str());
-    let left = voters
-        .iter()
-        .filter(|(name, _, up)| *up && !is_absent(name));
-    !voters.iter().any(|(name, ..)| is_absent(name)) || left.count() * 2 > voters.len()
 }
 
 /// Refuses if a device of this host would not get its connection back.
@@ -196,6 +181,8 @@ pub(super) fn service_view(node: &Node) -> Option<ServiceView> {
 
 #[cfg(test)]
 mod tests {
+    use nbd_server::admin::{Connection, Membership};
+
     use super::*;
 
     #[test]

@@ -89,7 +89,7 @@ impl App {
 
     fn is_own_name(&self, name: &str) -> bool {
         let ip = name.trim_matches(['[', ']']).parse::<IpAddr>();
-        let own = crate::cli::host_name().unwrap_or_default();
+        let own = crate::host::host_name().unwrap_or_default();
         let names = ["localhost", &self.board.node().name, &own];
         ip.is_ok() || names.iter().any(|own| own.eq_ignore_ascii_case(name))
     }

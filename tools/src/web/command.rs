@@ -4,16 +4,13 @@ use std::io::Read;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use nbd_server::internal::host::child;
 use nix::sys::signal::Signal;
-
-use crate::group::{has_ended, signal};
 
 /// The maximum output that is kept, enough for about 100,000 phones.
 pub(super) const OUTPUT_BYTES_MAX: u64 = 16 << 20;
-/// The interval between checks for the command's exit.
-const LOOK: Duration = Duration::from_millis(5);
 
 /// The exit code and output of a command.
 #[derive(Debug, PartialEq, Eq)]
@@ -71,13 +68,9 @@ pub(super) fn run(mut command: Command, timeout: Duration) -> Result<Said, Strin
     let spawned = command.process_group(0).spawn();
     let mut child = spawned.map_err(|error| format!("cannot run {program}: {error}"))?;
     let (stdout, stderr) = (read(child.stdout.take()), read(child.stderr.take()));
-    let deadline = Instant::now() + timeout;
-    while !has_ended(&child) && Instant::now() < deadline {
-        std::thread::sleep(LOOK);
-    }
-    let in_time = has_ended(&child);
+    let in_time = child::exits_within(&child, timeout);
     // Kill the group before reaping the child, because its pid can be reused after that.
-    signal(&child, Signal::SIGKILL);
+    child::signal_group(&child, Signal::SIGKILL);
     let status = child.wait().map_err(|error| error.to_string())?;
     if !in_time {
         return Err(format!("timed out after {} s", timeout.as_secs()));
@@ -118,6 +111,8 @@ fn read(pipe: Option<impl Read + Send + 'static>) -> Receiver<(Vec<u8>, bool)> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Instant;
+
     use super::*;
 
     #[test]
@@ -141,7 +136,7 @@ mod tests {
         };
         while !is_gone() {
             assert!(began.elapsed() < second);
-            std::thread::sleep(LOOK);
+            std::thread::sleep(Duration::from_millis(10));
         }
         let much = run(shell("head -c 20000000 /dev/zero"), second).unwrap();
         assert_eq!((much.code, much.is_complete), (0, false));

@@ -14,7 +14,7 @@ use super::client::{Client, Site};
 use super::facts::Action;
 use super::login::{PASSWORD_BYTES_MAX, lock};
 use super::orders::{FRESH, Order, Outcome};
-use super::routes::{BODY_TIMEOUT, Shared, html, message, to_page};
+use super::responses::{BODY_TIMEOUT, Shared, html, message, to_page};
 use super::sessions::{Cause, IDLE, Session};
 use super::trust::{RANDOM_CHARS, is_equal, random};
 use super::{hosts, view};

@@ -25,6 +25,7 @@ mod hosts;
 mod login;
 mod orders;
 mod password;
+mod responses;
 mod routes;
 mod server;
 mod services;

@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Router;
 use axum::body::to_bytes;
@@ -13,22 +12,19 @@ use axum::extract::{Request, State};
 use axum::http::header::{self, HeaderName};
 use axum::http::{HeaderValue, StatusCode, Uri};
 use axum::middleware::{map_request, map_response};
-use axum::response::{Html, IntoResponse, Response};
+use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use maud::Markup;
 use nbd_server::config::WebRead;
 use tokio::time::timeout;
 
 use super::app::App;
 use super::client::Client;
+use super::responses::{BODY_TIMEOUT, Shared, html, message, to_page};
 use super::server::Peer;
 use super::sessions::{Cause, Session};
 use super::tls::ChannelBinding;
 use super::view::Controls;
 use super::{forms, hosts, view};
-
-/// How long the body of a request may take to arrive.
-pub(super) const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 const STYLE: &str = include_str!("style.css");
 const SCRIPT: &str = include_str!("script.js");
@@ -50,8 +46,6 @@ const HEADERS: [(HeaderName, &str); 6] = [
         "same-origin",
     ),
 ];
-
-pub(super) type Shared = State<Arc<App>>;
 
 /// All routes of the web server.
 pub(super) fn router(app: Arc<App>) -> Router {
@@ -97,20 +91,6 @@ async fn strip_sub_path(mut request: Request) -> Request {
         }
     }
     request
-}
-
-pub(super) fn html(status: StatusCode, markup: Markup) -> Response {
-    (status, Html(markup.into_string())).into_response()
-}
-
-/// A page with one message and a link back.
-pub(super) fn message(status: StatusCode, text: &str) -> Response {
-    html(status, view::message(text))
-}
-
-/// Redirects to the main page.
-pub(super) fn to_page() -> Response {
-    (StatusCode::SEE_OTHER, [(header::LOCATION, "./")]).into_response()
 }
 
 async fn page(app: Shared, client: Client) -> Response {

@@ -56,7 +56,7 @@ impl Acceptor {
         let interfaces = getifaddrs().into_iter().flatten();
         let mut addresses = vec![node.address.ip()];
         addresses.extend(interfaces.filter_map(|i| i.address.as_ref().and_then(ip)));
-        let host = crate::cli::host_name().unwrap_or_default();
+        let host = crate::host::host_name().unwrap_or_default();
         let names = [node.name.as_str(), &host, "localhost"];
         Ok(Some(Self {
             config: page::server(config, node, &names, &addresses)?,

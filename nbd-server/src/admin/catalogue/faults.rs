@@ -10,8 +10,8 @@ use std::path::Path;
 use super::Code;
 use crate::admin::{Advice, Finding, Severity, repairs};
 use crate::config::{Config, Node, Service, size};
-use crate::disk_probe::{Cause, Fault};
-use crate::shell::quoted;
+use crate::host::disk_probe::{Cause, Fault};
+use crate::host::shell::quoted;
 
 fn degraded(code: Code, text: impl AsRef<str>, remedy: impl AsRef<str>) -> Finding {
     Finding::new(code, Severity::Degraded, text, remedy)
@@ -312,7 +312,7 @@ pub(crate) fn no_program(node: &str, key: &str, cause: &str) -> Finding {
     let text = format!("{key} cannot run on {node}: {cause}");
     let remedy = format!("then run replctl check on {node}");
     Finding {
-        spares_service: key != crate::program::FAILOVER_KEY,
+        spares_service: key != crate::config::programs::FAILOVER_KEY,
         ..degraded(Code::NoProgram, text, remedy)
     }
     .with_advice([Advice::manual(node, "correct that program")])

@@ -3,8 +3,8 @@
 use replicator::status::Ailment;
 
 use super::quorum::{reaches_majority_with, unfitness};
-use super::summary::{after, are};
 use super::survey::{Service, Survey, ailment, is_connected};
+use super::words::{after, are};
 use super::{Cause, Urgency, older};
 use crate::admin::{Advice, Code, DiskState, Health, Membership, Report, Role, repairs};
 

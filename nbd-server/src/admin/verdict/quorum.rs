@@ -29,7 +29,8 @@ pub(super) struct Standing<'a> {
     pub(super) fault: Option<&'static str>,
 }
 
-/// Returns the finding that would keep the service from running on a node, or a witness from voting.
+/// Returns the finding that would keep the service from running on a node, or a witness from
+/// voting.
 fn impairment(report: &Report) -> Option<&Finding> {
     report.findings.iter().find(|finding| match finding.code() {
         // The grace period delays only the alert.

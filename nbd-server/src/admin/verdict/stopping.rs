@@ -2,8 +2,8 @@
 
 use super::outage;
 use super::quorum::{Quorum, reaches_majority_with};
-use super::summary::list;
 use super::survey::{Service, Survey};
+use super::words::list;
 use crate::admin::{Code, Report, Role};
 
 /// The effect of stopping a host. Each text is a sentence for the operator.

@@ -2,6 +2,7 @@
 
 use super::quorum::Quorum;
 use super::survey::{Service, Survey};
+use super::words::{after, list};
 use super::{Cause, outage};
 use crate::admin::{Code, Suspended};
 
@@ -82,30 +83,4 @@ pub(super) fn with_causes(summary: &str, causes: &[Cause]) -> String {
         }
     }
     text
-}
-
-/// Returns `text` after `lead`, or nothing if it is empty.
-pub(super) fn after(lead: &str, text: &str) -> String {
-    match text {
-        "" => String::new(),
-        text => format!("{lead}{text}"),
-    }
-}
-
-/// Nodes and their faults: `a and b are down, c is behind`.
-pub(super) fn list(faults: &[(&str, String)]) -> String {
-    let sentence = |same: &[(&str, String)]| {
-        let names: Vec<_> = same.iter().map(|(name, _)| *name).collect();
-        format!("{} {}", are(&names), same[0].1)
-    };
-    Vec::from_iter(faults.chunk_by(|a, b| a.1 == b.1).map(sentence)).join(", ")
-}
-
-/// Joins names into the subject of a sentence: `a is`, `a and b are`.
-pub(super) fn are(names: &[&str]) -> String {
-    match names {
-        [one] => format!("{one} is"),
-        [all @ .., last] => format!("{} and {last} are", all.join(", ")),
-        [] => String::new(),
-    }
 }

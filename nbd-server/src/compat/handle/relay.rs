@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use super::{CommandReceiver, ControlEnd, ControlHandle, Queued, Snapshot, ToData};
 use crate::channel::{self, Admission, AnswerReceiver, AnswerSender, ToControl};
 use crate::compat::commands::convert;
-use crate::reactor::engine::now;
+use crate::host::clock::now;
 
 const PAUSE: Duration = Duration::from_millis(1);
 

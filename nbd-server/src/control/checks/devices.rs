@@ -5,9 +5,10 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use crate::admin::Finding;
-use crate::attached::waiting::held_devices;
-use crate::attached::{UsedDevice, now_ms, used_devices};
 use crate::control::common::Subject;
+use crate::host::clock::now_ms;
+use crate::node::attached::waiting::held_devices;
+use crate::node::attached::{UsedDevice, used_devices};
 
 /// How often the devices are checked.
 pub(super) const PERIOD: Duration = Duration::from_secs(1);

@@ -9,7 +9,7 @@ use crate::admin::{Code, Connection, Finding, Role, faults};
 use crate::config::{NodeRole, Volume};
 use crate::control::common::{Context, Probes, Subject};
 use crate::control::runtime;
-use crate::disk_probe::{self, Fault, HANG_TIMEOUT};
+use crate::host::disk_probe::{self, Fault, HANG_TIMEOUT};
 
 /// How often the Primary asks a healthy `repl-witness`. Each query costs that a TLS handshake.
 const WITNESS_PERIOD: Duration = Duration::from_secs(30);

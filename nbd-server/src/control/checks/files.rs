@@ -13,7 +13,7 @@ use nix::sys::statvfs::{FsFlags, statvfs};
 use crate::admin::{Finding, Severity, faults};
 use crate::config::{Config, Volume};
 use crate::control::common::{Probes, Subject};
-use crate::file_id::FileId;
+use crate::host::file_id::FileId;
 use crate::tls::identity::Identity;
 
 const DATA_PERIOD: Duration = Duration::from_secs(1);

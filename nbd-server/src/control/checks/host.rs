@@ -7,17 +7,18 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::admin::{Finding, faults};
-use crate::config::NodeRole;
+use crate::config::{NodeRole, programs};
 use crate::control::common::{Probes, Subject};
-use crate::migration::{self, Progress};
-use crate::{program, sandbox};
+use crate::host::program;
+use crate::node::migration::{self, Progress};
+use crate::node::sandbox;
 
 const PERIOD: Duration = Duration::from_secs(2);
 
 /// Starts the probes.
 pub(super) fn watch(probes: &Probes) {
     probes.start("address", PERIOD, |s| Vec::from_iter(address(s)));
-    probes.start("programs", PERIOD, programs);
+    probes.start("programs", PERIOD, missing_programs);
     probes.start("drbd", PERIOD, |s| Vec::from_iter(drbd_move(s)));
 }
 
@@ -42,17 +43,17 @@ fn address(subject: &Subject) -> Option<Finding> {
         .then(|| faults::address_lost(name, address.ip(), &subject.config.file))
 }
 
-fn programs(subject: &Subject) -> Vec<Finding> {
+fn missing_programs(subject: &Subject) -> Vec<Finding> {
     let (node, name) = (&subject.node, &subject.node.name);
     // A witness never runs the service. On a data node the service runs outside the sandbox of
     // `repld`, which may hide its file from this check.
     let can_check = |(key, path): &(&str, &Path)| {
-        *key != program::FAILOVER_KEY || node.role == NodeRole::Data && !sandbox::may_hide(path)
+        *key != programs::FAILOVER_KEY || node.role == NodeRole::Data && !sandbox::may_hide(path)
     };
     let fault = |(key, path)| {
         let cause = program::check(path).err()?;
         Some(faults::no_program(name, key, &cause))
     };
-    let programs = program::in_config(&subject.config);
+    let programs = programs::in_config(&subject.config);
     programs.filter(can_check).filter_map(fault).collect()
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::admin::{Finding, faults};
 use crate::config::Volume;
 use crate::control::common::{Probes, Subject};
-use crate::stores::loops::writable_loop;
+use crate::host::loops::writable_loop;
 
 /// How often the loop devices are listed.
 const PERIOD: Duration = Duration::from_secs(1);

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use rustls::pki_types::DnsName;
 use tokio::sync::watch;
 
-use crate::lossy;
+use crate::host::lossy;
 
 /// The most names in a certificate.
 const NAMES_MAX: usize = 64;
@@ -48,8 +48,8 @@ impl Aliases {
             let _ = tokio::time::timeout(left, lookup.answer.changed()).await;
             table = format!("{table}\n{}", *lookup.answer.borrow());
         }
-        let host = nix::unistd::gethostname().unwrap_or_default();
-        names(&host.to_string_lossy(), &table, address)
+        let host = crate::host::name().unwrap_or_default();
+        names(&host, &table, address)
     }
 
     fn lookup(&self, address: IpAddr) -> Option<Lookup> {

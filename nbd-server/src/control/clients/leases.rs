@@ -16,9 +16,9 @@ use crate::admin::{AdminError, ExitCode, WriteLeaseStatus};
 use crate::channel::{Command, DataHandle, EarlyStart, Opening, Snapshot, Stream, ToData};
 use crate::control::common::deadlines::{deadline_in, time_until};
 use crate::control::common::{ANSWER_TIMEOUT, await_data_thread};
+use crate::host::clock::now as boottime;
 use crate::nbd::client::claim::OpenError;
 use crate::nbd::exports::{CLAIM_SEPARATOR, ClaimQuery};
-use crate::reactor::engine::now as boottime;
 
 /// The control thread's state of the write leases.
 #[derive(Debug, Default)]
@@ -119,8 +119,8 @@ impl Clients {
         }
     }
 
-    /// Takes a volume's lease for the program on this host that is connected through `caller`. Returns
-    /// `None` if the resource's feature level has no write leases.
+    /// Takes a volume's lease for the program on this host that is connected through `caller`.
+    /// Returns `None` if the resource's feature level has no write leases.
     pub(crate) async fn take_lease(
         &self,
         (name, take_over): (&str, bool),

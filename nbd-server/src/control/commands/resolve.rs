@@ -12,7 +12,7 @@ use crate::admin::protocol::Request;
 use crate::admin::{AdminError, ExitCode};
 use crate::config::{Config, NodeRole, size};
 use crate::control::common::deadlines::deadline_in;
-use crate::stores::store_taken;
+use crate::node::stores::store_taken;
 
 impl Commands {
     /// Returns the command for `request`, or the reason why the request is invalid on this node.

@@ -17,9 +17,9 @@ use super::readiness::{BRIEF, Delay, POLL, WORK_MIN, delay};
 use crate::admin::{AdminError, ExitCode};
 use crate::channel::{Command, DataHandle, Snapshot};
 use crate::config::{Config, Node, NodeRole};
-use crate::control::worker::Worker;
-use crate::history::Writer;
-use crate::reactor::engine::now as boottime;
+use crate::host::clock::now as boottime;
+use crate::host::worker::Worker;
+use crate::node::history::Writer;
 
 /// How long the data thread may take to answer, counted from the command's deadline if it has one.
 pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(8);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use replicator::io::AdminCommand;
 use replicator::types::Time;
 
-use crate::reactor::engine::now as boottime;
+use crate::host::clock::now as boottime;
 
 /// The longest time-out of a command: one day. Longer ones are reduced to it.
 const TIMEOUT_MS_MAX: u64 = 86_400_000;

@@ -7,7 +7,7 @@ use std::time::SystemTime;
 use serde_json::Value;
 
 use crate::admin::{AdminError, Event, EventKind, EventObject, timestamp};
-use crate::history::Writer;
+use crate::node::history::Writer;
 
 /// Records events and operators' commands.
 #[derive(Debug)]

@@ -10,8 +10,8 @@ use tokio::sync::oneshot;
 
 use super::context::Context;
 use crate::admin::{AdminError, ExitCode};
-use crate::config::Config;
-use crate::program;
+use crate::config::{Config, programs};
+use crate::host::program;
 use crate::startup::{self, Daemon};
 
 /// How long the checks of a changed config may take. Clients wait 10 s for the answer.
@@ -39,8 +39,8 @@ pub(crate) async fn check(
         let has_bytes = view.journal_bytes + LABEL_BLOCKS * BLOCK_BYTES_U64;
         let journal = startup::journal_size_advice(&file, &node, has_bytes);
         let journal = journal.filter(|_| view.journal_bytes > 0);
-        let known: Vec<_> = program::in_config(&active).collect();
-        let new = program::in_config(&file).filter(|entry| !known.contains(entry));
+        let known: Vec<_> = programs::in_config(&active).collect();
+        let new = programs::in_config(&file).filter(|entry| !known.contains(entry));
         let faults = new.filter_map(|(_, path)| program::check(path).err());
         Ok::<_, String>(journal.into_iter().chain(faults).collect())
     };

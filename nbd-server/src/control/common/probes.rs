@@ -41,8 +41,8 @@ impl Probes {
     /// Runs `check` every `period`, and makes its result the findings of the source `name`.
     ///
     /// `check` runs on the worker thread, so it may block on a disk or a mount. While
-    /// it blocks, its last findings stay and it is not started again. The first run waits for the data
-    /// thread to start.
+    /// it blocks, its last findings stay and it is not started again. The first run waits for the
+    /// data thread to start.
     pub(crate) fn start(
         &self,
         name: &'static str,

@@ -3,16 +3,12 @@
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use nix::sys::signal::{Signal, killpg};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use tokio::sync::oneshot;
 
-use crate::program;
-
-/// How often to check whether the program has exited.
-const POLL: Duration = Duration::from_millis(20);
+use crate::host::{child, program};
 
 /// Builds a command that inherits no environment and runs in its own process group.
 pub(crate) fn command(program: &Path) -> Command {
@@ -58,22 +54,15 @@ pub(crate) async fn run_to_end(
 }
 
 fn wait(mut child: Child, timeout: Duration) -> Result<ExitStatus, String> {
-    let deadline = Instant::now() + timeout;
-    loop {
-        match child.try_wait() {
-            Ok(Some(status)) => return Ok(status),
-            Err(error) => return Err(format!("cannot wait for it: {error}")),
-            Ok(None) if Instant::now() < deadline => std::thread::sleep(POLL),
-            Ok(None) => {
-                // The child has not been reaped, so its process group id cannot have been reused.
-                let group = i32::try_from(child.id()).unwrap_or(i32::MAX);
-                let _ = killpg(Pid::from_raw(group), Signal::SIGKILL);
-                let _ = child.wait();
-                return Err(format!(
-                    "it did not exit within {} s, and was killed",
-                    timeout.as_secs()
-                ));
-            }
-        }
+    if child::exits_within(&child, timeout) {
+        return child
+            .wait()
+            .map_err(|error| format!("cannot wait for it: {error}"));
     }
+    child::signal_group(&child, Signal::SIGKILL);
+    let _ = child.wait();
+    Err(format!(
+        "it did not exit within {} s, and was killed",
+        timeout.as_secs()
+    ))
 }

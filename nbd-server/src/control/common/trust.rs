@@ -15,8 +15,8 @@ use std::time::Duration;
 use super::context::Context;
 use crate::config::{Config, NodeRole};
 use crate::control::runtime::Socket;
+use crate::host::unix::is_hung_up;
 use crate::tls::identity::{Identity, Presented};
-use crate::unix::is_hung_up;
 
 /// How often the duplicates of closed connections are released.
 const PRUNE_PERIOD: Duration = Duration::from_secs(1);
@@ -175,8 +175,8 @@ impl Trust {
         closures.flatten().collect()
     }
 
-    /// Takes the identity of a reloaded config, and closes every connection that this node would not
-    /// admit now.
+    /// Takes the identity of a reloaded config, and closes every connection that this node would
+    /// not admit now.
     pub(crate) fn reload(&self, identity: Option<Identity>) {
         self.identity.replace(identity);
         let (config, identity) = (self.cx.config(), self.identity());

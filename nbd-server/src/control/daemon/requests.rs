@@ -64,9 +64,11 @@ impl Parts for Daemon {
 }
 
 impl Daemon {
-    /// Reloads the config file, as `replctl adjust` does. The result goes to the log and the history.
+    /// Reloads the config file, as `replctl adjust` does. The result goes to the log and the
+    /// history.
     pub(super) async fn adjust_by_signal(self: Rc<Self>) {
-        // A reload is refused during the start, and the sender of a signal cannot see that and retry.
+        // A reload is refused during the start, and the sender of a signal cannot see that and
+        // retry.
         while self.cx.volumes().is_none() {
             tokio::time::sleep(START_PAUSE).await;
         }

@@ -17,12 +17,12 @@ use super::CONNECTIONS_MAX;
 use super::http::Format;
 use super::page::{Label, Number, Page, one_of, seconds, words_of};
 use crate::admin::{Cause, Connection, DiskState, Health, Replication, Report, Role, Suspended};
+use crate::channel::meters::{DiskFile, DiskKind, Meters, PeerMeters, RequestKind, Work};
 use crate::channel::{Snapshot, Usage};
 use crate::control::common::limits::{
     ADMIN_CONNECTIONS_MAX, NBD_NEGOTIATING_MAX, REMOTE_CONNECTIONS_MAX,
 };
-use crate::meters::{DiskFile, DiskKind, Meters, PeerMeters, RequestKind, Work};
-use crate::reactor::engine::now;
+use crate::host::clock::now;
 
 /// The inputs of one metrics page.
 #[derive(Debug)]

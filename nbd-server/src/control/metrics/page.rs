@@ -7,7 +7,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::exemplar::Exemplar;
 use prometheus_client::registry::Unit;
 
-use crate::meters::{BUCKET_NANOS, Histogram};
+use crate::channel::meters::{BUCKET_NANOS, Histogram};
 
 /// The name and the value of a label.
 pub(super) type Label<'a> = (&'static str, &'a str);

@@ -3,7 +3,7 @@
 use super::connect::deadline;
 use super::*;
 use crate::channel::Stream;
-use crate::control::waiting::Ticket;
+use crate::host::waiting::Ticket;
 
 /// A program on another node whose status query was accepted. It speaks the admin protocol next.
 pub(crate) struct StatusReader {
@@ -64,7 +64,8 @@ impl Peers {
             Ok((None, socket, hello)) => {
                 let admitted = self.trust.admit(&socket, Party::Watcher);
                 admitted.map_err(|why| self.log_refusal(why)).ok()?;
-                // `accept_hello` has checked the name against the certificate, as it does for a peer.
+                // `accept_hello` has checked the name against the certificate, as it does for a
+                // peer.
                 let is_data_node = self.cx.is_data_node(&hello.from);
                 return Some(StatusReader {
                     socket,

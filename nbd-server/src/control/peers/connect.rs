@@ -1,8 +1,8 @@
 //! Opens a connection to a node, which may have a host name with several addresses.
 
 use super::*;
+use crate::admin::lookup;
 use crate::control::packets::SMALL_SEGMENT_BYTES;
-use crate::net;
 
 /// How long the first lookup of a name is awaited. A later attempt uses a result that comes late.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -24,11 +24,11 @@ impl Peers {
             return Socket::new(runtime::connect(node.address, segment_bytes).await?);
         }
         let named = node.clone();
-        let lookup = self
+        let found = self
             .cx
             .worker
-            .run(move || net::resolve(&named, LOOKUP_TIMEOUT));
-        let (addresses, mut first_error) = (lookup.await??, None);
+            .run(move || lookup::resolve(&named, LOOKUP_TIMEOUT));
+        let (addresses, mut first_error) = (found.await??, None);
         let timeout = ADDRESS_TIMEOUT.max(self.cx.config().policy.round_trip_max());
         for &address in &addresses {
             let attempt = runtime::connect(address, segment_bytes);
@@ -41,7 +41,7 @@ impl Peers {
             match result {
                 Ok(stream) => return Socket::new(stream),
                 Err(error) => {
-                    net::note_failure(node, address);
+                    lookup::note_failure(node, address);
                     first_error.get_or_insert(error);
                 }
             }

@@ -1,11 +1,11 @@
 //! The exchange of hellos between nodes, and the switch to TLS ([`crate::tls::agreement`]).
 
 use super::*;
+use crate::admin::roster::Roster;
 use crate::tls::agreement::after_answer;
 use crate::tls::explain::explain_dialling;
 use crate::tls::identity::Identity;
 use crate::tls::{Handshake, explain_io};
-use crate::witness::Roster;
 
 impl Peers {
     /// Sends a hello and returns the answer. Uses TLS if both nodes support it.

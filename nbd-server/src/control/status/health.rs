@@ -22,8 +22,8 @@ use crate::tls::files::{Expiry, date};
 const CERTIFICATE_MARGIN: Duration = Duration::from_secs(28 * 86_400);
 
 impl StatusBuilder {
-    /// Merges all findings into the status that was built from `snapshot`. `damage` has the findings
-    /// about damaged blocks.
+    /// Merges all findings into the status that was built from `snapshot`. `damage` has the
+    /// findings about damaged blocks.
     pub(in crate::control) fn add_findings(
         &self,
         mut status: Status,

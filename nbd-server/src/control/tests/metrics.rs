@@ -1,9 +1,9 @@
 //! Tests of the metrics endpoint.
 
 use super::*;
+use crate::channel::meters::RequestKind;
 use crate::config::MetricsListen;
 use crate::control::metrics::CONNECTIONS_MAX;
-use crate::meters::RequestKind;
 
 fn ask_for_metrics(path: &Path, request: &str) -> String {
     let mut stream = UnixStream::connect(path).unwrap();

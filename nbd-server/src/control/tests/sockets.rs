@@ -40,7 +40,7 @@ fn deleted_sockets_come_back_with_their_modes() {
         (node.nbd_socket(), 0o600),
         (metrics, 0o666),
     ] {
-        let is_back = || crate::unix::listens(&path) && mode(&path) == wanted;
+        let is_back = || crate::host::unix::listens(&path) && mode(&path) == wanted;
         until("the socket is back", is_back);
     }
     assert_eq!(mode(&node.run_dir), 0o700);
@@ -65,7 +65,7 @@ fn the_daemon_stays_reachable_if_run_dir_cannot_be_created() {
     until("the fault is reported", || is_reported(true));
     fs::remove_file(&run).unwrap();
     until("the fault is over", || is_reported(false));
-    assert!(crate::unix::listens(&node.admin_socket()));
+    assert!(crate::host::unix::listens(&node.admin_socket()));
 }
 
 #[test]

@@ -14,8 +14,8 @@ use super::{
     ClientError, ClientRequest, Completion, Endpoint, ExportDetails, Handshake, HandshakeEvent,
     Pipeline, Uri,
 };
+use crate::host::unix;
 use crate::nbd::protocol::{Cookie, TransmissionFlags};
-use crate::unix;
 
 /// The buffer size of one `recv` call.
 const RECEIVE_BYTES: usize = 64 << 10;

@@ -15,11 +15,11 @@ use zerocopy::{FromZeros, IntoBytes};
 
 use super::{ClientError, ExportDetails, Handshake, HandshakeEvent};
 use crate::config::Node;
+use crate::host::unix;
 use crate::nbd::protocol::{OPTION_MAGIC, OPTION_REPLY_MAGIC, OptionCode, ReplyCode};
 use crate::nbd::wire::{Greeting, OptionHeader, OptionReplyHeader};
 use crate::tls::identity::Identity;
 use crate::tls::{self, explain_io};
-use crate::unix;
 
 /// The beginnings of the server's messages for the final refusals. NBD has no error codes for them.
 const ENDED: &str = "lease ended: ";

@@ -496,7 +496,7 @@ fn refusals_and_lost_connections_have_distinct_errors() {
 fn the_idle_timeout_applies_to_a_full_backlog() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("nbd.sock");
-    let _starting = crate::unix::tests::full(&path);
+    let _starting = crate::host::unix::tests::full(&path);
     let options = Options {
         idle_timeout: Some(Duration::from_millis(50)),
         ..Options::default()

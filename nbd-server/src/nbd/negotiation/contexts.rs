@@ -10,7 +10,7 @@ use zerocopy::{FromBytes, IntoBytes};
 use super::{BAD_NAME, Reply, TOO_SHORT, find, split_string, valid_name};
 use crate::nbd::exports::{ExportIndex, ExportTable};
 use crate::nbd::protocol::{ALLOCATION_CONTEXT, ALLOCATION_CONTEXT_ID, OptionCode, ReplyCode};
-use crate::nbd::session::Headers;
+use crate::nbd::terms::Headers;
 
 /// The query that lists all contexts of the `base` namespace.
 const WILDCARD: &str = "base:";

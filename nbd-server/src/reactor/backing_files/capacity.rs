@@ -12,8 +12,8 @@ use replicator::store::sums::{self, STRIPE_BYTES};
 use replicator::types::VolumeId;
 
 use super::{BackingFiles, is_file, require_blank, truncate};
-use crate::mounts;
-use crate::stores::space;
+use crate::host::mounts;
+use crate::node::stores::space;
 
 /// New checksums must leave as much space free as they take, up to this much: the stores, the
 /// metadata and a resync need the same file system.

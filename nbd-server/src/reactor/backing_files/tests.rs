@@ -298,7 +298,7 @@ fn the_space_of_an_abandoned_change_is_released() {
     let wanted = wanted.resized("db", 8192 * MIB).unwrap();
     let mut created = Vec::new();
     files.make_room(&own, &wanted, &mut created).unwrap();
-    let allocated = || crate::stores::space::allocated_bytes(&sums);
+    let allocated = || crate::node::stores::space::allocated_bytes(&sums);
     assert!(allocated() > 30 * MIB);
 
     files.release_room(&own, &mut created);

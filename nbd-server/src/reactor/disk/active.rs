@@ -5,7 +5,7 @@ use replicator::io::{DiskError, Parts, SideFile};
 use replicator::memory::Buffer;
 use replicator::types::{BLOCK_BYTES, Ticket, Time};
 
-use crate::meters::{DiskFile, DiskKind};
+use crate::channel::meters::{DiskFile, DiskKind};
 use crate::reactor::file::DirectFile;
 use crate::reactor::pool::PoolBuffer;
 use crate::reactor::ring::{Segment, Segments};

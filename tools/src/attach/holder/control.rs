@@ -22,9 +22,9 @@ use nix::unistd::Pid;
 
 use super::process;
 use crate::Failure;
-use crate::attach::lease::Attachment;
+use crate::attach::attachment::Attachment;
 use crate::attach::state::{Mark, State};
-use crate::attach::{kernel, run};
+use crate::attach::{nbd_device, run};
 
 /// The pause between two looks at the record.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -202,7 +202,7 @@ pub(in crate::attach) fn fail(state: &State, why: &str) {
     // Only the holder can end a connection whose server is frozen.
     end(state, process::CHECK);
     if state.recorded().is_some() && state.is_attached() {
-        let _ = kernel::netlink(state.device(), None).and_then(|nbd| nbd.disconnect());
+        let _ = nbd_device::netlink(state.device(), None).and_then(|nbd| nbd.disconnect());
     }
 }
 

@@ -39,11 +39,12 @@ use nbd_server::internal::holder::Report;
 use nbd_server::nbd::client::ExportDetails;
 use nbd_server::nbd::protocol::TransmissionFlags;
 
-use super::lease::Attachment;
+use super::attachment::Attachment;
 use super::netlink::{Geometry, Nbd};
 use super::state::{Mark, State};
 use super::{block, kernel, queue, server};
 use crate::Failure;
+use crate::attach::nbd_device;
 use bridge::Bridge;
 use connection::Connection;
 use keeper::{Job, Keeper, Server, Sight, Step, Wire};
@@ -170,7 +171,7 @@ impl Holder {
             events.clone(),
         )?;
         Ok(Self {
-            nbd: kernel::netlink(state.device(), Some(attachment.identifier()))?,
+            nbd: nbd_device::netlink(state.device(), Some(attachment.identifier()))?,
             keeper: Keeper::new(wire, early, block::bytes(state.device()), Instant::now()),
             servers: Servers::new(&attachment, known, events.clone())?,
             program: process::program()?,
@@ -371,7 +372,7 @@ impl Holder {
         }
         let connected = self.nbd.connect(connection.as_fd(), geometry);
         connected.map_err(|error| Fatal(kernel::refusal(device, &error)))?;
-        let pid = kernel::attaching_pid(device).unwrap_or_default();
+        let pid = nbd_device::attaching_pid(device).unwrap_or_default();
         let recorded = self.state.record_pid(&pid);
         recorded.map_err(|failure| Fatal(failure.to_string()))
     }
@@ -426,7 +427,7 @@ impl Holder {
     fn begin_resize(&mut self, new: &Connection, bytes: u64) -> Result<(), String> {
         let failed = |error: io::Error| format!("cannot change the size: {error}");
         let identifier = Some(self.attachment.identifier());
-        let nbd = kernel::netlink(self.device(), identifier).map_err(failed)?;
+        let nbd = nbd_device::netlink(self.device(), identifier).map_err(failed)?;
         let bridge = Bridge::start().map_err(failed)?;
         bridge.add(new.as_fd()).map_err(failed)?;
         self.offer(bridge.as_fd())?;

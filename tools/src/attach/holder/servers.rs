@@ -22,7 +22,8 @@ use nbd_server::tls::identity::Identity;
 
 use super::keeper::{Job, Server, Sight};
 use super::{Event, spawn};
-use crate::attach::lease::{Attachment, Origin, is_managed};
+use crate::attach::attachment::{Attachment, Origin};
+use crate::attach::lease::is_managed;
 use crate::attach::server::admin_socket;
 
 /// How long a server may take for each step of a request.

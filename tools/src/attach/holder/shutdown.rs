@@ -12,7 +12,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use super::{Event, process, spawn};
-use crate::attach::kernel::attribute;
+use crate::attach::nbd_device::attribute;
 
 /// How long I/O must have waited. A failover or a restart that is under way can end in this time,
 /// and the file system is then unmounted cleanly.

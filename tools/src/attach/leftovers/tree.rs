@@ -3,62 +3,27 @@
 //! These are the mounts of its file system, which include bind mounts; the mounts inside those; and
 //! overlays with a layer there. None of them is usable without the device.
 
-use std::path::PathBuf;
+use nbd_server::internal::host::mount_table::{self, Mount, unescape};
 
-use nbd_server::mounts::unescape;
-
-/// A line of `/proc/self/mountinfo`, see proc(5).
-pub(super) struct Mount {
-    /// The position in the table, which lists mounts in the order in which they were made.
-    line: usize,
-    pub(super) id: u64,
-    pub(super) parent: u64,
-    /// The device number, as `MAJOR:MINOR`.
-    pub(super) device: String,
-    pub(super) point: PathBuf,
-    /// The type of the file system.
-    pub(super) kind: String,
-    pub(super) source: PathBuf,
-    /// The directories that an overlay consists of.
-    layers: Vec<PathBuf>,
-}
-
-impl Mount {
-    fn parse((line, text): (usize, &str)) -> Option<Self> {
-        let (mount, file_system) = text.split_once(" - ")?;
-        let (mut mount, mut file_system) = (mount.split(' '), file_system.split(' '));
-        let (kind, source) = (file_system.next()?, file_system.next()?);
-        let options = file_system.next()?.split(',');
-        let layers = options
-            .filter_map(|option| option.split_once('='))
-            .filter(|(key, _)| kind == "overlay" && key.contains("dir"))
-            .flat_map(|(_, dirs)| dirs.split(':').map(unescape));
-        Some(Self {
-            line,
-            id: mount.next()?.parse().ok()?,
-            parent: mount.next()?.parse().ok()?,
-            device: mount.next()?.to_owned(),
-            point: unescape(mount.nth(1)?),
-            kind: kind.to_owned(),
-            source: unescape(source),
-            layers: layers.collect(),
-        })
-    }
-
-    fn depends_on(&self, other: &Self) -> bool {
-        // The layers of an older overlay are in a directory that `other` has covered since.
-        let has_layer = self.layers.iter().any(|dir| dir.starts_with(&other.point));
-        self.parent == other.id || has_layer && self.line > other.line
-    }
+fn depends_on(mount: &Mount, other: &Mount) -> bool {
+    let options = mount
+        .options
+        .split(',')
+        .filter_map(|option| option.split_once('='));
+    let dirs = options.filter(|(key, _)| mount.kind == "overlay" && key.contains("dir"));
+    let mut layers = dirs.flat_map(|(_, dirs)| dirs.split(':').map(unescape));
+    // The layers of an older overlay are in a directory that `other` has covered since.
+    let has_layer = layers.any(|dir| dir.starts_with(&other.point));
+    mount.parent == other.id || has_layer && mount.line > other.line
 }
 
 /// Returns the mounts for which `is_own` holds and those that depend on them, parents first.
 pub(super) fn dependent(table: &str, is_own: impl Fn(&Mount) -> bool) -> Vec<Mount> {
-    let mut others: Vec<_> = table.lines().enumerate().filter_map(Mount::parse).collect();
+    let mut others = mount_table::parse(table);
     let mut found: Vec<Mount> = Vec::new();
     while let Some(at) = others
         .iter()
-        .position(|mount| is_own(mount) || found.iter().any(|known| mount.depends_on(known)))
+        .position(|mount| is_own(mount) || found.iter().any(|known| depends_on(mount, known)))
     {
         found.push(others.remove(at));
     }
@@ -67,6 +32,8 @@ pub(super) fn dependent(table: &str, is_own: impl Fn(&Mount) -> bool) -> Vec<Mou
 
 #[cfg(test)]
 mod tests {
+    use std::path::PathBuf;
+
     use super::*;
 
     #[test]

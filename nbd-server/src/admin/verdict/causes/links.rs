@@ -2,8 +2,8 @@
 
 use replicator::status::Ailment;
 
-use crate::admin::verdict::summary::after;
 use crate::admin::verdict::survey::{Survey, ailment, is_connected, outsider, peer};
+use crate::admin::verdict::words::after;
 use crate::admin::verdict::{Cause, Urgency};
 use crate::admin::{Advice, Code, Connection, Report, Role, Silence, SilenceKind, repairs};
 use crate::config::{Node, NodeRole};

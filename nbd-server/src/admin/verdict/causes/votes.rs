@@ -4,7 +4,7 @@ use crate::admin::verdict::survey::Survey;
 use crate::admin::verdict::{Cause, Urgency};
 use crate::admin::{Advice, Code, Role, repairs};
 use crate::config::{Node, NodeRole};
-use crate::shell::quoted;
+use crate::host::shell::quoted;
 
 pub(super) fn find(survey: &Survey<'_>, primary: Option<&str>) -> Vec<Cause> {
     let witnesses = survey.nodes().filter(|node| node.role == NodeRole::Witness);

@@ -1,0 +1,29 @@
+//! The operating system: files, mounts, block devices, locks, sockets, programs and the clock.
+//! Nothing here knows the config.
+
+pub mod atomic_file;
+pub(crate) mod child;
+pub(crate) mod clock;
+pub(crate) mod disk_probe;
+pub mod early_start;
+pub(crate) mod file_id;
+pub mod inspect;
+pub mod lock;
+pub mod loops;
+pub mod lossy;
+pub(crate) mod mount_table;
+pub(crate) mod mounts;
+pub(crate) mod net;
+pub mod program;
+pub mod shell;
+pub mod unix;
+pub(crate) mod waiting;
+pub(crate) mod worker;
+
+/// Returns the host name, which is the default node name.
+///
+/// # Errors
+/// Returns the system's error.
+pub fn name() -> nix::Result<String> {
+    nix::unistd::gethostname().map(|name| name.to_string_lossy().into_owned())
+}

@@ -1,0 +1,107 @@
+//! Waits for a child process within a time limit.
+
+use std::io;
+use std::process::{Child, ExitStatus};
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::{Signal, killpg};
+use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
+use nix::unistd::Pid;
+
+/// The pauses between two looks at a child. They double, so that a quick program costs no delay.
+const PAUSE_MIN: Duration = Duration::from_micros(500);
+const PAUSE_MAX: Duration = Duration::from_millis(10);
+
+/// Why a wait has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Waited {
+    /// The child has exited.
+    Exited,
+    /// The caller's condition holds.
+    Done,
+    /// The time limit has passed.
+    TimedOut,
+}
+
+/// Waits until `is_done` holds, the child exits, or `limit` has passed. Neither kills nor reaps the
+/// child, so its id cannot be reused yet.
+pub fn wait(child: &Child, limit: Duration, mut is_done: impl FnMut() -> bool) -> Waited {
+    let (began, mut pause) = (Instant::now(), PAUSE_MIN);
+    loop {
+        let is_late = began.elapsed() >= limit;
+        if is_done() {
+            return Waited::Done;
+        } else if has_ended(child) {
+            return Waited::Exited;
+        } else if is_late {
+            return Waited::TimedOut;
+        }
+        std::thread::sleep(pause);
+        pause = PAUSE_MAX.min(2 * pause);
+    }
+}
+
+/// Whether the child exits within `limit`. Neither kills nor reaps it.
+#[must_use]
+pub fn exits_within(child: &Child, limit: Duration) -> bool {
+    wait(child, limit, || false) == Waited::Exited
+}
+
+/// Returns the child's exit status. Kills the child if it is still running after `limit`, or once
+/// `gives_up` holds.
+///
+/// # Errors
+/// Fails if the child cannot be killed or reaped.
+pub fn finish(
+    child: &mut Child,
+    limit: Duration,
+    gives_up: impl FnMut() -> bool,
+) -> io::Result<ExitStatus> {
+    if wait(child, limit, gives_up) != Waited::Exited {
+        child.kill()?;
+    }
+    child.wait()
+}
+
+/// Sends a signal to the child's process group.
+///
+/// The child must not have been reaped, because its id could then belong to another process.
+pub fn signal_group(child: &Child, signal: Signal) {
+    if let Ok(group) = i32::try_from(child.id()) {
+        // An error means that the group has already exited.
+        let _ = killpg(Pid::from_raw(group), signal);
+    }
+}
+
+/// Returns whether the child has exited. Does not reap it, so its id cannot be reused yet.
+#[must_use]
+pub fn has_ended(child: &Child) -> bool {
+    let Ok(pid) = i32::try_from(child.id()) else {
+        return true;
+    };
+    let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
+    !matches!(
+        waitid(Id::Pid(Pid::from_raw(pid)), flags),
+        Ok(WaitStatus::StillAlive)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    #[test]
+    fn a_child_is_killed_only_if_it_is_late_or_unwanted() {
+        let code = |line, limit_ms, gives_up| {
+            let mut child = Command::new("sh").args(["-c", line]).spawn().unwrap();
+            finish(&mut child, Duration::from_millis(limit_ms), || gives_up)
+                .unwrap()
+                .code()
+        };
+        assert_eq!(code("exit 3", 600_000, false), Some(3));
+        assert_eq!(code("exec sleep 600", 1, false), None);
+        assert_eq!(code("exec sleep 600", 600_000, true), None);
+    }
+}

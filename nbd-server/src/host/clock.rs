@@ -1,0 +1,20 @@
+//! The clock of leases and deadlines. Setting the date does not affect it.
+
+use std::time::Duration;
+
+use nix::time::{ClockId, clock_gettime};
+use replicator::types::Time;
+
+/// Returns the current time on the core's clock. CLOCK_BOOTTIME also advances during a suspend.
+pub fn now() -> Time {
+    let time = clock_gettime(ClockId::CLOCK_BOOTTIME)
+        .map(Duration::from)
+        .expect("CLOCK_BOOTTIME exists since Linux 2.6.39");
+    Time(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX))
+}
+
+/// Returns the milliseconds since the host booted, on the same clock.
+#[must_use]
+pub fn now_ms() -> u64 {
+    now().0 / 1_000_000
+}

@@ -1,0 +1,281 @@
+//! Finds a disk that has stopped taking writes, before a node needs it.
+//!
+//! A witness writes only when it votes, and an idle data node does not write at all. The probe has
+//! one unlinked file in each directory. Every [`LOOK_PERIOD`] it asks the kernel whether that file
+//! is still writable, which causes no I/O. Every [`WRITE_PERIOD`] it overwrites one block, flushes
+//! it and reads it back. That is 8 MB of data a day, however many clusters a witness serves. A
+//! block device has no room for a probe, so it is only read.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
+use nix::libc;
+use nix::sys::statvfs::{FsFlags, fstatvfs};
+
+use crate::host::worker::Worker;
+
+const LOOK_PERIOD: Duration = Duration::from_secs(1);
+const WRITE_PERIOD: Duration = Duration::from_secs(45);
+/// The pause between two writes to a disk that fails.
+const RETRY_PERIOD: Duration = Duration::from_secs(5);
+/// The shortest time after which a probe counts as hung. An SD card can take seconds for a flush.
+pub(crate) const HANG_TIMEOUT: Duration = Duration::from_secs(15);
+const BLOCK_BYTES: usize = 4096;
+/// The name that the probe's file has between its creation and its removal.
+const FILE: &str = ".write-test";
+
+/// A directory or device on which the next write would not succeed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Fault {
+    pub(crate) path: PathBuf,
+    pub(crate) cause: Cause,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Cause {
+    ReadOnly,
+    Hangs,
+    Fails(String),
+}
+
+impl From<io::Error> for Cause {
+    fn from(error: io::Error) -> Self {
+        match error.kind() {
+            ErrorKind::ReadOnlyFilesystem => Self::ReadOnly,
+            _ => Self::Fails(error.to_string()),
+        }
+    }
+}
+
+/// Probes the disks of the files and directories that `paths` returns, and reports each result.
+/// `paths` also returns the time after which a probe counts as hung.
+pub(crate) async fn watch(
+    worker: &Worker,
+    paths: impl Fn() -> (Vec<PathBuf>, Duration),
+    report: impl Fn(Option<Fault>),
+) -> std::convert::Infallible {
+    let probes = Arc::new(Mutex::new(Probes::default()));
+    let current = Arc::new(Mutex::new(PathBuf::new()));
+    loop {
+        let ((paths, hang_timeout), probes, shown) =
+            (paths(), Arc::clone(&probes), Arc::clone(&current));
+        let job = worker.run(move || {
+            let begin = |path: &Path| {
+                path.clone_into(&mut shown.lock().unwrap_or_else(PoisonError::into_inner))
+            };
+            let mut probes = probes.lock().unwrap_or_else(PoisonError::into_inner);
+            probes.check(&paths, Instant::now(), begin)
+        });
+        tokio::pin!(job);
+        let result = if let Ok(result) = tokio::time::timeout(hang_timeout, &mut job).await {
+            result
+        } else {
+            let path = current
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .clone();
+            report(Some(Fault {
+                path,
+                cause: Cause::Hangs,
+            }));
+            job.await
+        };
+        // Without a thread the last result stays.
+        if let Ok(fault) = result {
+            report(fault);
+        }
+        tokio::time::sleep(LOOK_PERIOD).await;
+    }
+}
+
+/// The probe of each directory and device.
+#[derive(Default)]
+struct Probes(BTreeMap<PathBuf, Probe>);
+
+impl Probes {
+    /// Returns the first fault. Calls `begin` before each step that may block.
+    fn check(&mut self, paths: &[PathBuf], now: Instant, begin: impl Fn(&Path)) -> Option<Fault> {
+        let (mut before, mut fault) = (std::mem::take(&mut self.0), None);
+        for path in paths {
+            begin(path);
+            let (place, device) = match fs::metadata(path) {
+                Ok(found) if found.file_type().is_block_device() => {
+                    (path.clone(), Some(found.rdev()))
+                }
+                Ok(found) if found.is_file() => {
+                    let real = crate::host::mounts::real(path);
+                    (real.parent().unwrap_or(path).to_owned(), None)
+                }
+                // The probe's open file still shows the fault of a directory that cannot be read.
+                _ if before.contains_key(path) || path.is_dir() => {
+                    (crate::host::mounts::real(path), None)
+                }
+                _ => continue,
+            };
+            if self.0.contains_key(&place) {
+                continue;
+            }
+            let mut probe = before.remove(&place).unwrap_or_default();
+            let result = match device {
+                Some(number) => probe.check_device(&place, number, now),
+                None => probe.check_directory(&place, now),
+            };
+            let path = place.clone();
+            fault = fault.or(result.err().map(|cause| Fault { path, cause }));
+            self.0.insert(place, probe);
+        }
+        fault
+    }
+}
+
+#[derive(Default)]
+struct Probe {
+    /// The unlinked file. `None` until its first write has succeeded.
+    file: Option<File>,
+    /// The time and the result of the last I/O.
+    last: Option<(Instant, Result<(), Cause>)>,
+    /// Makes each write differ from the one before.
+    round: u8,
+}
+
+impl Probe {
+    /// Runs `test` if that is due, and returns its latest result.
+    fn when_due(
+        &mut self,
+        now: Instant,
+        test: impl FnOnce(&mut Self) -> io::Result<()>,
+    ) -> Result<(), Cause> {
+        if let Some((at, result)) = &self.last {
+            let period = if result.is_ok() {
+                WRITE_PERIOD
+            } else {
+                RETRY_PERIOD
+            };
+            if now < *at + period {
+                return result.clone();
+            }
+        }
+        let result = test(self).map_err(Cause::from);
+        self.last = Some((now, result.clone()));
+        result
+    }
+
+    fn check_directory(&mut self, dir: &Path, now: Instant) -> Result<(), Cause> {
+        if let Some(file) = &self.file {
+            if fstatvfs(file).is_ok_and(|stat| stat.flags().contains(FsFlags::ST_RDONLY)) {
+                return Err(Cause::ReadOnly);
+            }
+            // Since Linux 6.15, ext4 stops writing after an error without setting that flag.
+            file.write_at(&[], 0)?;
+        }
+        self.when_due(now, |probe| {
+            probe.round = probe.round.wrapping_add(1);
+            if let Some(file) = &probe.file {
+                return write_and_compare(file, probe.round);
+            }
+            let created =
+                create(dir).and_then(|file| write_and_compare(&file, probe.round).map(|()| file));
+            match created {
+                Ok(file) => probe.file = Some(file),
+                Err(error)
+                    if matches!(
+                        error.raw_os_error(),
+                        Some(libc::EROFS | libc::EIO | libc::EUCLEAN) | None
+                    ) =>
+                {
+                    return Err(error);
+                }
+                // A directory that is full or takes no new files says nothing about the node's own.
+                Err(_) => {}
+            }
+            Ok(())
+        })
+    }
+
+    fn check_device(&mut self, device: &Path, number: u64, now: Instant) -> Result<(), Cause> {
+        let (major, minor) = (libc::major(number), libc::minor(number));
+        let flag = fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/ro"));
+        if flag.is_ok_and(|flag| flag.trim() == "1") {
+            return Err(Cause::ReadOnly);
+        }
+        self.when_due(now, |_| {
+            let mut options = File::options();
+            let file = options
+                .read(true)
+                .custom_flags(libc::O_DIRECT)
+                .open(device)?;
+            let mut buffer = vec![0; 2 * BLOCK_BYTES];
+            let start = buffer.as_ptr().align_offset(BLOCK_BYTES);
+            file.read_exact_at(&mut buffer[start..start + BLOCK_BYTES], 0)
+        })
+    }
+}
+
+fn create(dir: &Path) -> io::Result<File> {
+    // Nodes may share the directory of their stores, and a killed process may have left the file.
+    let path = dir.join(FILE);
+    let _ = fs::remove_file(&path);
+    let mut options = File::options();
+    let file = options
+        .read(true)
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&path)?;
+    let _ = fs::remove_file(&path);
+    Ok(file)
+}
+
+/// A worn SD card can acknowledge writes that it discards, so the block is read from the disk.
+fn write_and_compare(file: &File, round: u8) -> io::Result<()> {
+    let (written, mut read) = ([round; BLOCK_BYTES], [0; BLOCK_BYTES]);
+    file.write_all_at(&written, 0)?;
+    file.sync_data()?;
+    posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?;
+    file.read_exact_at(&mut read, 0)?;
+    if read != written {
+        return Err(io::Error::other(
+            "it does not keep the data that is written",
+        ));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_files_of_a_directory_cost_one_write_in_each_period_and_leave_no_file() {
+        let (dir, start) = (tempfile::tempdir().unwrap(), Instant::now());
+        let paths = [
+            dir.path().to_owned(),
+            dir.path().join("store"),
+            dir.path().join("none"),
+        ];
+        fs::write(&paths[1], "").unwrap();
+        let mut probes = Probes::default();
+        for second in 0..3 * WRITE_PERIOD.as_secs() {
+            let now = start + Duration::from_secs(second);
+            assert_eq!(probes.check(&paths, now, |_| ()), None);
+        }
+        let rounds: Vec<_> = probes.0.values().map(|probe| probe.round).collect();
+        assert_eq!(rounds, [3]);
+        assert_eq!(fs::read_dir(&dir).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn an_error_stays_until_a_later_write_succeeds() {
+        let (mut probe, start) = (Probe::default(), Instant::now());
+        let failed = probe.when_due(start, |_| Err(io::Error::other("worn")));
+        assert_eq!(failed, Err(Cause::Fails("worn".into())));
+        assert_eq!(probe.when_due(start + LOOK_PERIOD, |_| Ok(())), failed);
+        assert_eq!(probe.when_due(start + RETRY_PERIOD, |_| Ok(())), Ok(()));
+    }
+}

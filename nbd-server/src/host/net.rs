@@ -1,0 +1,106 @@
+//! Binds TCP sockets, and compares and splits addresses.
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::os::fd::{AsRawFd, OwnedFd};
+
+use nix::errno::Errno;
+use nix::sys::socket::{
+    self, AddressFamily, Backlog, SockFlag, SockType, SockaddrStorage, setsockopt, sockopt,
+};
+
+/// Binds a TCP socket. `[::]` includes IPv4 whatever `net.ipv6.bindv6only` says, and also works on
+/// a host without IPv6.
+///
+/// # Errors
+/// Returns the socket's error.
+pub fn bind(address: SocketAddr) -> io::Result<OwnedFd> {
+    let is_everywhere = address.is_ipv6() && address.ip().is_unspecified();
+    let family = match address {
+        SocketAddr::V4(_) => AddressFamily::Inet,
+        SocketAddr::V6(_) => AddressFamily::Inet6,
+    };
+    let fd = match socket::socket(family, SockType::Stream, SockFlag::SOCK_CLOEXEC, None) {
+        Err(Errno::EAFNOSUPPORT) if is_everywhere => {
+            return bind((Ipv4Addr::UNSPECIFIED, address.port()).into());
+        }
+        other => other?,
+    };
+    if address.is_ipv6() {
+        setsockopt(&fd, sockopt::Ipv6V6Only, &false)?;
+    }
+    setsockopt(&fd, sockopt::ReuseAddr, &true)?;
+    socket::bind(fd.as_raw_fd(), &SockaddrStorage::from(address))?;
+    Ok(fd)
+}
+
+/// Listens on a socket from [`bind`].
+///
+/// # Errors
+/// Returns the socket's error.
+pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    let fd = bind(address)?;
+    socket::listen(&fd, Backlog::MAXCONN)?;
+    Ok(fd.into())
+}
+
+/// Splits `NAME:PORT`. Returns `None` unless `NAME` is a host name and no mistyped IP address.
+#[must_use]
+pub fn split_name(text: &str) -> Option<(String, u16)> {
+    let (name, port) = text.rsplit_once(':')?;
+    let labels: Vec<_> = name.strip_suffix('.').unwrap_or(name).split('.').collect();
+    let is_label = |label: &&str| {
+        (1..=63).contains(&label.len())
+            && !label.starts_with('-')
+            && label
+                .bytes()
+                .all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b))
+    };
+    let is_name = name.len() <= 254
+        && labels.iter().all(is_label)
+        && !labels.last()?.bytes().all(|b| b.is_ascii_digit());
+    let port = port.parse().ok().filter(|port| *port > 0)?;
+    is_name.then(|| (name.to_ascii_lowercase(), port))
+}
+
+/// Whether one host cannot bind both addresses. A wildcard overlaps every address of its family,
+/// and `[::]` also overlaps IPv4 addresses.
+pub(crate) fn collide(a: SocketAddr, b: SocketAddr) -> bool {
+    let all = |a: SocketAddr, b: SocketAddr| {
+        a.ip().is_unspecified() && (a.is_ipv6() || b.ip().to_canonical().is_ipv4())
+    };
+    let same = a.ip().to_canonical() == b.ip().to_canonical();
+    a.port() == b.port() && (same || all(a, b) || all(b, a))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpStream;
+
+    use super::*;
+
+    #[test]
+    fn a_mistyped_address_is_no_name() {
+        assert_eq!(split_name("W.example.:1"), Some(("w.example.".into(), 1)));
+        for text in [
+            "10.0.0.300:1",
+            "10.0.1:1",
+            "fd00::1:1",
+            "w",
+            "w:0",
+            "a..b:1",
+            "-w:1",
+            "a b:1",
+            "http://w:1",
+        ] {
+            assert_eq!(split_name(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn the_wildcard_of_ipv6_includes_ipv4() {
+        let listener = listen("[::]:0".parse().unwrap()).unwrap();
+        let port = listener.local_addr().unwrap().port();
+        TcpStream::connect((Ipv4Addr::LOCALHOST, port)).unwrap();
+    }
+}

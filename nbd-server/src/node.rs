@@ -1,0 +1,13 @@
+//! A configured node on this host: its files, sockets, devices, unit and running process. `repld`
+//! and the tools both use this.
+
+pub mod args;
+pub mod attached;
+pub mod history;
+pub(crate) mod listen;
+pub(crate) mod migration;
+pub mod mounts;
+pub mod pacemaker;
+pub mod running;
+pub mod sandbox;
+pub mod stores;

@@ -1,0 +1,269 @@
+//! Finds block devices that are in use but have lost their connection to `repld`.
+//!
+//! A device without a holder does not reconnect after `repld` was restarted or dropped its clients,
+//! and its file system then returns I/O errors. The same holds for a device that its holder has
+//! failed. This module reads the records of `replctl attach`, `/sys` and `/proc`. It never opens a
+//! device, so it cannot block on one.
+
+pub(crate) mod holder;
+pub(crate) mod waiting;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use crate::admin::{Finding, Status, faults};
+use crate::config::{Config, Node};
+pub use crate::host::clock::now_ms;
+use crate::host::shell::quoted;
+use crate::host::{lossy, mount_table};
+use crate::tls::identity::replctl;
+
+/// The directory in which `replctl attach` keeps one directory per device.
+pub const ROOT: &str = "/run/replicator-attached";
+
+/// The file in a record that holds the time of the attachment, as returned by [`now_ms`].
+pub const SINCE_FILE: &str = "since";
+
+/// The file that a record has while a holder reconnects the device.
+pub const HOLDER_FILE: &str = "holder";
+
+/// The file that a record has once the holder has failed the device for good.
+pub const FAILED_FILE: &str = "failed";
+
+/// Decodes the name of a record's directory into the device's path.
+#[must_use]
+pub fn device_of(name: &str) -> PathBuf {
+    let name = name
+        .replace('-', "/")
+        .replace("%2d", "-")
+        .replace("%25", "%");
+    Path::new("/").join(name)
+}
+
+/// A device of one of a node's volumes that is mounted or otherwise in use.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UsedDevice {
+    path: PathBuf,
+    volume: String,
+    /// The time of the attachment. `None` for records of version 0.1, which lack it.
+    since_ms: Option<u64>,
+    /// The device's mount points. Empty if it is in use without a mount that this process can see.
+    mounts: Vec<PathBuf>,
+    /// The `replctl attach` options that recreate the device.
+    options: String,
+    holder: Holder,
+}
+
+/// The state of the process that reconnects a device.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Holder {
+    Absent,
+    Reconnects,
+    HasFailedDevice,
+}
+
+impl Holder {
+    fn of(record: &Path) -> Self {
+        if record.join(FAILED_FILE).exists() {
+            Self::HasFailedDevice
+        } else if record.join(HOLDER_FILE).exists() {
+            Self::Reconnects
+        } else {
+            Self::Absent
+        }
+    }
+}
+
+/// Returns the devices that `replctl attach` created for the node's volumes and that are in use.
+#[must_use]
+pub fn used_devices(node: &Node) -> Vec<UsedDevice> {
+    used_devices_under(Path::new("/"), node)
+}
+
+/// Returns the node's devices that are in use and would fail if `repld` restarted.
+#[must_use]
+pub fn devices_without_holder(node: &Node) -> Vec<PathBuf> {
+    let devices = used_devices(node).into_iter();
+    let exposed = devices.filter(|device| device.holder == Holder::Absent);
+    exposed.map(|device| device.path).collect()
+}
+
+fn used_devices_under(root: &Path, node: &Node) -> Vec<UsedDevice> {
+    let mut devices: Vec<_> = records(root)
+        .filter_map(|record| UsedDevice::read(root, &record, node))
+        .collect();
+    devices.sort_by(|a, b| a.path.cmp(&b.path));
+    devices
+}
+
+fn records(root: &Path) -> impl Iterator<Item = PathBuf> {
+    let records = fs::read_dir(root.join(ROOT.trim_start_matches('/')));
+    records
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path())
+}
+
+fn read_trimmed(file: &Path) -> Option<String> {
+    Some(lossy::read(file).ok()?.trim().to_owned())
+}
+
+/// A device that `replctl attach` has recorded for a node.
+struct Recorded {
+    path: PathBuf,
+    volume: String,
+    /// The device's directory in `/sys`.
+    block: PathBuf,
+}
+
+impl Recorded {
+    fn read(root: &Path, record: &Path, node: &Node) -> Option<Self> {
+        let what = lossy::read(record.join("what")).ok()?;
+        let (volume, socket) = what.trim_end().split_once('\n')?;
+        let real = |path: &Path| fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+        if real(Path::new(socket)) != real(&node.nbd_socket()) {
+            return None;
+        }
+        let path = device_of(record.file_name()?.to_str()?);
+        let kernel_path =
+            read_trimmed(&record.join("loop")).map_or_else(|| path.clone(), PathBuf::from);
+        let name = kernel_path.file_name()?;
+        let block = root.join("sys/block").join(name);
+        // Another program may have reused the device number since the record was written.
+        for (recorded, current) in [("seq", "diskseq"), ("pid", "pid")] {
+            let both = read_trimmed(&record.join(recorded)).zip(read_trimmed(&block.join(current)));
+            if both.is_some_and(|(recorded, current)| recorded != current) {
+                return None;
+            }
+        }
+        let volume = volume.to_owned();
+        Some(Self {
+            path,
+            volume,
+            block,
+        })
+    }
+}
+
+/// Returns the start of a `replctl` command for the node, to be typed on its host.
+fn replctl_on(config: &Config, node: &Node) -> String {
+    if crate::host::name().is_ok_and(|host| host == node.name) {
+        return replctl(config);
+    }
+    format!("{} --node {}", replctl(config), node.name)
+}
+
+impl UsedDevice {
+    fn read(root: &Path, record: &Path, node: &Node) -> Option<Self> {
+        let Recorded {
+            path,
+            volume,
+            block,
+        } = Recorded::read(root, record, node)?;
+        let partitions = fs::read_dir(&block).ok()?.flatten().map(|e| e.path());
+        let partitions = partitions.filter(|dir| dir.join("partition").exists());
+        let parts: Vec<_> = partitions.chain([block.clone()]).collect();
+        let mounts = mounts_of(root, &parts);
+        if mounts.is_empty() && !parts.iter().any(|part| is_claimed(root, part)) {
+            return None;
+        }
+        let mut options = String::new();
+        if read_trimmed(&block.join("queue/logical_block_size")).is_some_and(|bytes| bytes == "512")
+        {
+            options += " --block-size 512";
+        }
+        if read_trimmed(&block.join("ro")).is_some_and(|ro| ro != "0") {
+            options += " --read-only";
+        }
+        Some(Self {
+            path,
+            volume,
+            since_ms: read_trimmed(&record.join(SINCE_FILE)).and_then(|ms| ms.parse().ok()),
+            mounts,
+            options,
+            holder: Holder::of(record),
+        })
+    }
+
+    /// Whether a holder keeps the device alive while `repld` is away.
+    #[must_use]
+    pub fn reconnects(&self) -> bool {
+        self.holder == Holder::Reconnects
+    }
+
+    /// Whether the device has no connection to the `repld` that started at `started_ms`.
+    ///
+    /// The client count is not enough, because another client such as a backup may be connected to
+    /// the volume. So a device that is older than `repld` also counts as dead. A device with a
+    /// holder is dead only if the holder has failed it: until then it waits, or uses another node.
+    pub(crate) fn is_dead(&self, status: &Status, started_ms: u64) -> bool {
+        if self.holder != Holder::Absent {
+            return self.holder == Holder::HasFailedDevice;
+        }
+        // An empty export name refers to the only volume.
+        let mut volumes = status.volumes.iter();
+        let volume = volumes.find(|v| self.volume.is_empty() || v.name == self.volume);
+        volume.is_none_or(|volume| volume.nbd_clients == Some(0))
+            || self.since_ms.is_some_and(|since| since < started_ms)
+    }
+
+    /// Builds the finding for a dead device, with the commands that restore it. `status` is `None`
+    /// if `repld` is not running.
+    #[must_use]
+    pub fn finding(&self, config: &Config, node: &Node, status: Option<&Status>) -> Finding {
+        let show = |path: &Path| quoted(&path.display().to_string());
+        let (name, device, volume) = (&node.name, show(&self.path), quoted(&self.volume));
+        let replctl = replctl_on(config, node);
+        let unmount = |mount_point: &PathBuf| format!("umount {}", show(mount_point));
+        let mut commands: Vec<_> = self.mounts.iter().rev().map(unmount).collect();
+        commands.push(format!("replctl detach {device}"));
+        let primary = status.and_then(|status| status.primary.as_ref());
+        if status.is_none() {
+            commands.push(format!("systemctl start repld@{}", config.resource));
+        }
+        if primary.is_none() {
+            commands.push(format!("{replctl} promote"));
+        }
+        // The service must run on the Primary, so any other node only unmounts and detaches.
+        if primary.is_none_or(|primary| primary == name) {
+            commands.push(format!(
+                "{replctl} attach{} {volume} {device}",
+                self.options
+            ));
+            let mount =
+                |mount_point: &PathBuf| format!("mount -o _netdev {device} {}", show(mount_point));
+            commands.extend(self.mounts.first().map(mount));
+        }
+        let user = match self.mounts.first() {
+            Some(mount_point) => format!("the mount at {}", mount_point.display()),
+            None => format!("the user of {device}"),
+        };
+        faults::dead_mount(name, &user, &device, &volume, &commands)
+    }
+}
+
+/// Returns the mount points of a device and its partitions, given their directories in `/sys`.
+fn mounts_of(root: &Path, parts: &[PathBuf]) -> Vec<PathBuf> {
+    let numbers: Vec<_> = parts
+        .iter()
+        .filter_map(|p| read_trimmed(&p.join("dev")))
+        .collect();
+    let table = lossy::read(root.join("proc/self/mountinfo")).unwrap_or_default();
+    let mounts = mount_table::parse(&table).into_iter();
+    mounts
+        .filter(|m| numbers.contains(&m.device))
+        .map(|m| m.point)
+        .collect()
+}
+
+/// Whether LVM, RAID, or a file system in another mount namespace uses a device.
+fn is_claimed(root: &Path, part: &Path) -> bool {
+    let name = part.file_name().unwrap_or_default();
+    let mounted = |kind: &&str| root.join("sys/fs").join(kind).join(name).exists();
+    fs::read_dir(part.join("holders")).is_ok_and(|mut holders| holders.next().is_some())
+        || ["ext4", "xfs"].iter().any(mounted)
+}
+
+#[cfg(test)]
+mod tests;

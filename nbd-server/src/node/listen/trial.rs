@@ -1,0 +1,89 @@
+//! Binds the sockets of a changed config for a moment, with the code that the start uses.
+
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use super::{ListenError, Listeners, open_to_all, socket_files, tcp_listener};
+use crate::config::{MetricsListen, Node, NodeRole};
+use crate::host::mounts::real;
+
+/// Tries each socket that `new` has and `old`, the running node, does not. Returns the setting that
+/// fails. Leaves nothing behind.
+///
+/// `unit_allows` says that the systemd unit permits the new paths. The running process still has
+/// the sandbox of its own start, so a read-only file system proves nothing then.
+pub(crate) fn try_listeners(
+    old: &Node,
+    new: &Node,
+    unit_allows: bool,
+) -> Result<(), (&'static str, ListenError)> {
+    let held: Vec<_> = addresses(old).collect();
+    for (key, mut address) in addresses(new).filter(|entry| !held.contains(entry)) {
+        // The daemon frees its own ports at a restart, so only the IP address is tested.
+        if held.iter().any(|(_, own)| own.port() == address.port()) {
+            address.set_port(0);
+        }
+        tcp_listener(address).map_err(|error| (key, error))?;
+    }
+    let judge = |key, result| match result {
+        Err(ListenError::Directory { source, .. } | ListenError::Unix { source, .. })
+            if unit_allows && source.kind() == ErrorKind::ReadOnlyFilesystem =>
+        {
+            Ok(())
+        }
+        other => other.map_err(|error| (key, error)),
+    };
+    if real(&old.run_dir) != real(&new.run_dir) {
+        judge("run_dir", in_directory(&new.run_dir, || try_run_dir(new)))?;
+    }
+    if let Some(MetricsListen::Unix(path)) = &new.metrics_listen
+        && old.metrics_listen != new.metrics_listen
+    {
+        let bind = || open_to_all(path).map(|_| drop(std::fs::remove_file(path)));
+        let dir = path.parent().unwrap_or(path);
+        judge("[metrics] listen", in_directory(dir, bind))?;
+    }
+    Ok(())
+}
+
+fn addresses(node: &Node) -> impl Iterator<Item = (&'static str, SocketAddr)> {
+    let metrics = match node.metrics_listen {
+        Some(MetricsListen::Tcp(address)) => Some(("[metrics] listen", address)),
+        _ => None,
+    };
+    let nbd = node.nbd_listen.filter(|_| node.role == NodeRole::Data);
+    let nbd = nbd.map(|address| ("nbd_listen", address));
+    [Some(("address", node.address)), nbd, metrics]
+        .into_iter()
+        .flatten()
+}
+
+fn try_run_dir(node: &Node) -> Result<(), ListenError> {
+    let mut trial = node.clone();
+    trial.address.set_port(0);
+    (trial.nbd_listen, trial.metrics_listen) = (None, None);
+    // Binding writes a link into data_dir, and the real one has to keep naming the old run_dir.
+    trial.data_dir.clone_from(&node.run_dir);
+    let mut files = socket_files(&trial);
+    files.push(trial.run_link());
+    files.retain(|file| !file.exists());
+    let bound = Listeners::bind(&trial).map(drop);
+    for file in files {
+        // After a failure some of the files do not exist.
+        let _ = std::fs::remove_file(file);
+    }
+    bound
+}
+
+/// Runs `attempt`, then removes the directories down to `dir` that it created.
+fn in_directory<T>(dir: &Path, attempt: impl FnOnce() -> T) -> T {
+    let missing = dir.ancestors().take_while(|dir| !dir.exists());
+    let missing: Vec<PathBuf> = missing.map(Path::to_owned).collect();
+    let result = attempt();
+    for dir in missing {
+        // A directory that was not created, or is not empty, stays as it is.
+        let _ = std::fs::remove_dir(dir);
+    }
+    result
+}

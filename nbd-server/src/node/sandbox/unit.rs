@@ -1,0 +1,138 @@
+//! Reads the `[Service]` section of a systemd unit together with its drop-ins; see systemd.unit(5).
+//!
+//! The files are read directly, so the result is what the next boot uses, and systemd need not run.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use crate::host::lossy;
+
+/// systemd's search path for units, highest priority first.
+const SEARCH_PATH: [&str; 8] = [
+    "/etc/systemd/system.control",
+    "/run/systemd/system.control",
+    "/etc/systemd/system",
+    "/run/systemd/system",
+    "/run/systemd/generator",
+    "/usr/local/lib/systemd/system",
+    "/usr/lib/systemd/system",
+    "/lib/systemd/system",
+];
+
+/// Returns the directories with unit files. `SYSTEMD_UNIT_PATH` has the same effect as for systemd.
+pub(super) fn search_path() -> Vec<PathBuf> {
+    let usual = SEARCH_PATH.map(PathBuf::from);
+    let own = std::env::var("SYSTEMD_UNIT_PATH").unwrap_or_default();
+    let dirs = own.split(':').filter(|dir| !dir.is_empty());
+    let mut dirs: Vec<_> = dirs.map(PathBuf::from).collect();
+    if own.is_empty() || own.ends_with(':') {
+        dirs.extend(usual);
+    }
+    dirs
+}
+
+/// The assignments of one instance of `repld@.service`, in the order in which they apply.
+#[derive(Debug)]
+pub(super) struct Unit {
+    settings: Vec<(String, String)>,
+}
+
+impl Unit {
+    /// Loads the unit and its drop-ins. Returns `None` if the unit is not installed.
+    pub(super) fn load(dirs: &[PathBuf], instance: &str) -> Option<Self> {
+        let names = [&format!("repld@{instance}.service"), "repld@.service"];
+        let places = |name| dirs.iter().map(move |dir| dir.join(name));
+        let main = names.into_iter().flat_map(places).find(|f| f.exists())?;
+        // Drop-ins apply in the order of their file names. The first file with a name hides others.
+        let mut drop_ins = BTreeMap::new();
+        for dir in dirs {
+            for name in names.into_iter().chain(["service"]) {
+                let files = std::fs::read_dir(dir.join(format!("{name}.d")));
+                for file in files.into_iter().flatten().flatten() {
+                    if file.path().extension().is_some_and(|end| end == "conf") {
+                        drop_ins.entry(file.file_name()).or_insert(file.path());
+                    }
+                }
+            }
+        }
+        let files = [main].into_iter().chain(drop_ins.into_values());
+        let settings = files.flat_map(|file| service_section(&file));
+        let settings = settings.map(|(key, value)| (key, expand(&value, instance)));
+        Some(Self {
+            settings: settings.collect(),
+        })
+    }
+
+    /// Returns the last value of a setting, or an empty string if it is not set.
+    pub(super) fn value(&self, key: &str) -> &str {
+        let last = self.settings.iter().rfind(|(name, _)| name == key);
+        last.map_or("", |(_, value)| value)
+    }
+
+    /// Whether a boolean setting is on.
+    pub(super) fn is_on(&self, key: &str) -> bool {
+        let value = self.value(key).to_ascii_lowercase();
+        ["1", "yes", "y", "true", "t", "on"].contains(&value.as_str())
+    }
+
+    /// Returns the words of a list setting. Assignments accumulate, and an empty one resets the
+    /// list.
+    pub(super) fn list(&self, key: &str) -> Vec<String> {
+        let mut list = Vec::new();
+        for (_, value) in self.settings.iter().filter(|(name, _)| name == key) {
+            if value.is_empty() {
+                list.clear();
+            }
+            list.extend(words(value));
+        }
+        list
+    }
+}
+
+fn service_section(file: &Path) -> Vec<(String, String)> {
+    let text = lossy::read(file).unwrap_or_default();
+    let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
+    let lines: Vec<_> = lines.filter(|l| !l.starts_with(['#', ';'])).collect();
+    let mut settings = Vec::new();
+    let mut in_service = false;
+    for line in lines.join("\n").replace("\\\n", " ").lines() {
+        if line.starts_with('[') {
+            in_service = line == "[Service]";
+        } else if in_service && let Some((key, value)) = line.split_once('=') {
+            settings.push((key.trim().to_owned(), value.trim().to_owned()));
+        }
+    }
+    settings
+}
+
+/// Replaces the specifiers that are useful in paths.
+fn expand(value: &str, instance: &str) -> String {
+    let specifiers = [
+        ("%i", instance),
+        ("%I", &instance.replace('-', "/")),
+        ("%t", "/run"),
+        ("%S", "/var/lib"),
+        ("%E", "/etc"),
+    ];
+    let replace = |part: &str| {
+        let replace = |text: String, (from, to): &(&str, &str)| text.replace(from, to);
+        specifiers.iter().fold(part.to_owned(), replace)
+    };
+    value.split("%%").map(replace).collect::<Vec<_>>().join("%")
+}
+
+/// Splits at blanks outside of quotes.
+fn words(value: &str) -> Vec<String> {
+    let mut words = vec![String::new()];
+    let mut quote = None;
+    for c in value.chars() {
+        match (quote, c) {
+            (None, '"' | '\'') => quote = Some(c),
+            (Some(open), _) if open == c => quote = None,
+            (None, ' ' | '\t') => words.push(String::new()),
+            _ => words.last_mut().expect("never empty").push(c),
+        }
+    }
+    words.retain(|word| !word.is_empty());
+    words
+}
