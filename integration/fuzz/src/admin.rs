@@ -1,9 +1,7 @@
 //! Fuzzes the requests and responses on the admin socket.
 
-use nbd_server::admin::{
-    LINE_BYTES_MAX, LineBuffer, LineError, Request, Response, Status, changes, read_request,
-    to_line,
-};
+use nbd_server::admin::{LINE_BYTES_MAX, LineBuffer, LineError, Status, changes, to_line};
+use nbd_server::internal::admin::{Request, Response};
 
 /// Splits `input` into lines, feeding it in chunks of `step` bytes.
 fn lines(input: &[u8], step: usize) -> Result<Vec<Vec<u8>>, LineError> {
@@ -24,10 +22,10 @@ pub fn check(input: &[u8]) {
     let all = lines(input, 4096);
     assert_eq!(lines(input, 7), all);
     for line in all.iter().flatten() {
-        match read_request(line) {
+        match Request::read(line) {
             Ok(request) => {
                 let again = to_line(&request).expect("it came as a line");
-                assert_eq!(read_request(&again).as_ref(), Ok(&request));
+                assert_eq!(Request::read(&again).as_ref(), Ok(&request));
             }
             // The error is sent to the client, so it must be readable and fit on a line.
             Err(error) => {
@@ -44,7 +42,8 @@ pub fn check(input: &[u8]) {
 fn hear(response: &Response) {
     let again = to_line(response).expect("it came as a line");
     assert!(serde_json::from_slice::<Response>(&again).is_ok());
-    if let Response::Status(status) = response {
+    if let Response::Status(report) = response {
+        let status = &report.status;
         assert_eq!(changes(Some(status), status, ""), []);
         for event in changes(None, status, "") {
             // Names come from the config and are trusted. Control characters in any other field
@@ -81,12 +80,12 @@ pub fn seeds() -> Vec<Vec<u8>> {
     ];
     let status: Status = serde_json::from_str(include_str!("status.json")).expect("a status");
     let event = changes(None, &status, "2026-01-31T12:00:00.123Z").remove(0);
-    let error = read_request(b"{}").expect_err("it says nothing");
+    let error = Request::read(b"{}").expect_err("it says nothing");
     let answers = [
         Response::Done { notice: None },
         Response::Error(error),
         Response::Event(event),
-        Response::Status(Box::new(status)),
+        Response::Status(Box::new(status.into())),
     ];
     let requests = requests.iter().map(to_line);
     let lines = requests.chain(answers.iter().map(to_line));
