@@ -42,6 +42,7 @@ use std::time::{Duration, Instant};
 use clap::{Args, ValueEnum};
 use nbd_server::admin::client::{as_it_runs, status_of};
 use nbd_server::config::{Config, Node, NodeRole};
+use nbd_server::internal::migration::Progress;
 
 use crate::Failure;
 use crate::host::host_name;
@@ -196,7 +197,7 @@ pub(crate) fn attach(
         None => {
             let (config, node) = load(config, node, &args.volume)?;
             let terms = Terms::new(args, Some((&config, &node)));
-            let former_bytes = crate::drbd::former_sector_bytes(&node, &args.volume);
+            let former_bytes = former_sector_bytes(&node, &args.volume);
             (as_it_runs(&node).nbd_socket(), terms, former_bytes)
         }
     };
@@ -409,6 +410,15 @@ fn run(program: &str, args: &[&std::ffi::OsStr]) -> Result<String, Failure> {
         "{program} failed ({}): {printed}",
         output.status
     )))
+}
+
+/// Returns the sector size that a volume had under DRBD, if this host has moved it from there.
+fn former_sector_bytes(node: &Node, volume: &str) -> Option<u32> {
+    Progress::load(node)
+        .ok()??
+        .sector_bytes
+        .get(volume)
+        .copied()
 }
 
 #[cfg(test)]

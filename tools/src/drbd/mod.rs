@@ -37,9 +37,7 @@ use self::migration::Migration;
 use self::record::Record;
 pub(crate) use self::resource::{Disk, Host, Resource};
 pub(crate) use self::state::State;
-pub(crate) use self::status::{
-    former_sector_bytes, or_progress, refuse_early_witness, warn_of_growth,
-};
+pub(crate) use self::status::{or_progress, refuse_early_witness, warn_of_growth};
 use crate::Failure;
 
 /// The arguments of `replctl drbd`.

@@ -50,15 +50,6 @@ pub(crate) fn warn_of_growth(node: &Node) {
     }
 }
 
-/// Returns the sector size that a volume had under DRBD, if this host has moved it from there.
-pub(crate) fn former_sector_bytes(node: &Node, volume: &str) -> Option<u32> {
-    Progress::load(node)
-        .ok()??
-        .sector_bytes
-        .get(volume)
-        .copied()
-}
-
 /// Passes the result of `status` on. If no `repld` answered in the middle of a move, prints the
 /// step, and drops the advice to start `repld`.
 pub(crate) fn or_progress(
