@@ -244,9 +244,11 @@ impl Reservations {
                 })
         };
         let is_voter = |n: &&Node| config.is_voter(log.incarnation(n.index));
+        // A voter may have answered before its disks were wiped.
+        let wiped = config.voters() - nodes.iter().filter(is_voter).count();
         let count = nodes.iter().filter(is_voter).filter(keeps).count();
         assert!(
-            count >= majority(config.voters()),
+            count + wiped >= majority(config.voters()),
             "R1: node {} reports a reservation as granted, which only {count} voters have",
             holder.index
         );

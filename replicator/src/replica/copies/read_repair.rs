@@ -566,20 +566,16 @@ fn has_same_version<M: Memory>(
     changed: Seq,
     answer: &Blocks,
 ) -> bool {
-    let (shares_log, end) = match role {
-        RoleView::Leader(_) => (
-            peer.is_fed() && !peer.is_staging() && peer.acked() >= changed,
-            disk.log().tail().id.seq,
-        ),
-        RoleView::Follower(f) => (
-            f.upstream.node == peer.node() && f.matched >= changed,
-            f.matched,
-        ),
-        RoleView::Idle => return false,
+    let shares_log = match role {
+        RoleView::Leader(_) => peer.is_fed() && !peer.is_staging() && peer.acked() >= changed,
+        RoleView::Follower(f) => f.upstream.node == peer.node() && f.matched >= changed,
+        RoleView::Idle => false,
     };
-    // After a resync, a peer overstates when its blocks changed. An answer that ends inside this
-    // node's log has nothing newer regardless.
-    shares_log && answer.through >= changed && (answer.changed <= changed || answer.through <= end)
+    // The peer may follow a newer Primary by now, so only committed records are certain to be the
+    // same there. After a resync it overstates when its blocks changed, and its log's end decides.
+    shares_log
+        && answer.through >= changed
+        && answer.changed.min(answer.through) <= disk.committed()
 }
 
 #[cfg(test)]

@@ -122,6 +122,27 @@ fn an_intact_copy_of_another_version_is_rejected() {
 }
 
 #[test]
+fn a_peer_has_the_same_version_only_as_of_a_committed_record() {
+    let mut f = Fixture::new();
+    f.bench.append(100);
+    f.bench.follow(Seq(1));
+    let bench = &f.bench;
+    let is_same = |changed, through| {
+        let answer = Blocks {
+            token: 0,
+            changed: Seq(changed),
+            through: Seq(through),
+            sums: Default::default(),
+        };
+        let peer = bench.peers.on(B).unwrap();
+        has_same_version(&bench.rig.disk, bench.role, peer, Seq(1), &answer)
+    };
+    assert!(is_same(1, 2));
+    // The peer's record 2 may be that of a newer Primary.
+    assert!(!is_same(2, 2));
+}
+
+#[test]
 fn a_block_that_is_bad_on_all_nodes_is_lost_without_a_timeout() {
     let mut f = Fixture::new();
     let began = f.bench.rig.env.now();
