@@ -230,9 +230,10 @@ impl Daemon {
         let daemon = Rc::clone(self);
         let report = move || daemon.report();
         let probes = Probes::new(&self.cx, report.clone());
+        // The first lookup of a peer's name must not wait behind the checks on the worker thread.
+        self.peers.start();
         checks::start(&self.cx, &probes);
         self.service.watch(&probes);
-        self.peers.start();
         runtime::spawn(Rc::clone(&self.trust).run());
         runtime::spawn(Rc::clone(&self.scrub).run());
         runtime::spawn(Rc::clone(&self.status).run());

@@ -34,6 +34,9 @@ use crate::restart::{
 const RESERVATION_MS_MIN: u32 = 1000;
 /// How long the voters may take to store a reservation. Half a lease is added for the round trip.
 const RESERVE_TIMEOUT_MS: u64 = 10_000;
+/// How often, and at what interval, the snapshot is checked for a reservation that was granted.
+const SNAPSHOT_ATTEMPTS: u32 = 25;
+const SNAPSHOT_PAUSE: Duration = Duration::from_millis(20);
 /// The pause between checks for a state that the data thread is about to publish.
 const POLL: Duration = Duration::from_millis(2);
 
@@ -315,8 +318,16 @@ impl Restarts {
         self.cx
             .run(command, time_until(deadline) + ANSWER_TIMEOUT)
             .await?;
-        let granted = self.own_reservation().and_then(|own| own.granted_until);
-        granted.ok_or_else(|| failed("the reservation ended at once; run replctl status --all"))
+        // The data thread never waits to publish its snapshot, so the answer may come first.
+        for _ in 0..SNAPSHOT_ATTEMPTS {
+            if let Some(until) = self.own_reservation().and_then(|own| own.granted_until) {
+                return Ok(until);
+            }
+            tokio::time::sleep(SNAPSHOT_PAUSE).await;
+        }
+        Err(failed(
+            "the reservation ended at once; run replctl status --all",
+        ))
     }
 
     fn own_reservation(&self) -> Option<ReservationView> {
