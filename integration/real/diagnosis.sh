@@ -230,7 +230,7 @@ more='s/^volume = \[/&{ name = "more", size = "8MiB" }, /'
 for n in b c a; do on $n "sed -i '$more' $file && replctl adjust"; done
 halt c
 on c "rm -r $data && cp $T/config $file"
-shows c "replctl status --all" "^pbx-c is down.*\[not-mounted\]" "^ +replctl create"
+shows c "replctl status --all" "^pbx-c is down.*\[not-mounted\]" "^ +systemctl stop .* replctl create "
 on c "replctl create"
 boot c
 try a "echo pbx-c | replctl replace pbx-c --timeout 3"
