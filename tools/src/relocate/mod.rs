@@ -59,7 +59,8 @@ pub(crate) fn run(config: &Config, here: &Node, args: &MoveArgs) -> Result<(), F
         return Err(failure);
     }
     let failures = target.report().map_or(0, |report| report.failures);
-    while let Some(step) = next_step(&nodes.survey(), &planned, failures)? {
+    let explain = |failure| await_service_failure(&nodes, to, failures).unwrap_or(failure);
+    while let Some(step) = next_step(&nodes.survey(), &planned, failures).map_err(explain)? {
         wait.pause(step).map_err(|late| {
             Failure::Failed(format!(
                 "{late}; the move continues, and replctl status --all shows how it ends"
@@ -121,16 +122,36 @@ fn hand_over(
     }
 }
 
+/// Returns the failure of the service on `to`, if that node has reported more than `failures`.
+fn service_failure(survey: &Survey, to: &str, failures: u64) -> Option<Failure> {
+    let report = survey.get(to).ok()?.report()?;
+    let how = report.failure.as_deref().unwrap_or("see its log");
+    (report.failures > failures).then(|| {
+        Failure::Failed(format!(
+            "the service failed on {to} ({how}), so another node takes over; run replctl status --all"
+        ))
+    })
+}
+
+/// Another node can take over before the target has reported why, so this waits briefly.
+fn await_service_failure(nodes: &Nodes<'_>, to: &str, failures: u64) -> Option<Failure> {
+    let deadline = Instant::now() + FIRST_REPORT;
+    loop {
+        let failure = service_failure(&nodes.survey(), to, failures);
+        if failure.is_some() || Instant::now() >= deadline {
+            return failure;
+        }
+        std::thread::sleep(POLL);
+    }
+}
+
 /// Returns the step that the move waits for, or `None` once the service runs on the target.
 fn next_step(survey: &Survey, planned: &Move, failures: u64) -> Result<Option<String>, Failure> {
     let to = planned.to.as_str();
     let target = survey.get(to);
     let report = target.ok().and_then(NodeAnswer::report);
-    if let Some(report) = report.filter(|report| report.failures > failures) {
-        let how = report.failure.as_deref().unwrap_or("see its log");
-        return Err(Failure::Failed(format!(
-            "the service failed on {to} ({how}), so another node takes over; run replctl status --all"
-        )));
+    if let Some(failure) = service_failure(survey, to, failures) {
+        return Err(failure);
     }
     let Some(primary) = survey.primary() else {
         return Ok(Some(match target {
