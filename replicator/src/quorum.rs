@@ -64,7 +64,7 @@ pub(crate) fn quorum(
     if votes < votes_needed || members < members_needed {
         return Err(if votes < votes_needed {
             let voters = config.voters();
-            format!("too few votes: {votes} of {voters}, and {votes_needed} are needed")
+            format!("{votes} of {voters} voters are available, but {votes_needed} are needed")
         } else {
             format!(
                 "too few of the nodes with the current data answer: {members}, instead of \

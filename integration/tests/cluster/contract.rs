@@ -159,7 +159,7 @@ fn every_verb_and_option_is_there() {
     let table = section(&page, "replctl verbs");
     let rows = rows(table);
     let documented = rows.iter().flat_map(|row| quoted(&row[0]));
-    for form in documented.chain(include_str!("released/verbs.txt").lines()) {
+    for form in documented.chain(include_str!("released-verbs.txt").lines()) {
         let words = words(form);
         let name = format!("replctl {}", words.join(" "));
         let listed = general

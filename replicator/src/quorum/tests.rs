@@ -100,7 +100,7 @@ fn a_damaged_node_or_another_incarnation_does_not_count() {
         let mut nodes = all(&[1, 2], &config);
         spoil(&mut nodes[1].1);
         let lack = quorum(&config, None, false, &nodes).unwrap_err();
-        assert!(lack.starts_with("too few votes: 1 of 3"), "{lack}");
+        assert!(lack.starts_with("1 of 3 voters"), "{lack}");
     }
 }
 
