@@ -10,7 +10,7 @@
 #
 # With RELEASED=cc2b0b3 the old nodes run the final 0.1.0 build, and all connections are encrypted.
 # That build has feature level 1, so the resource has no write leases and no restart in place until
-# `replctl upgrade` shuts it out.
+# `replctl upgrade` shuts it out. RELEASED=86447a2d is 0.2.0, which has both, at level 3.
 . "$(dirname "$0")/lib.sh"
 /usr/bin/python3 -c 'import nbd' 2> /dev/null || skip "no python3-libnbd"
 scratch
@@ -20,6 +20,8 @@ scratch
 build_released
 is_early_build() { [ "$commit" = c70ab7e ]; }
 is_early_build || ENCRYPTED=1
+old_level=1
+[ "$commit" != 86447a2d ] || old_level=3
 
 # by VERSION COMMAND...: runs the command with the programs of that version, "old" or "new"
 by() {
@@ -144,6 +146,7 @@ refuses_upgrade() {
     fi
     ctl "$primary" upgrade 2> "$T/said" && die "the resource was upgraded, with released nodes"
     for n in "$@"; do grep -qw "$n" "$T/said" || die "upgrade does not say that $n is in the way: $(cat "$T/said")"; done
+    [ "$old_level" = 1 ] || return 0
     take_lease | grep -q no-leases || die "a write lease was granted, with released nodes"
     ask '{"verb":"restart","reservation_ms":120000,"force":true}' | grep -q "replctl upgrade" || die "the Primary restarts, with released nodes"
 }
@@ -189,7 +192,7 @@ if is_early_build; then
     wait_for 30 "pbx-b says that pbx-c is too old" too_old pbx-c
     kill9 pbx-c
 else
-    wait_for 30 "the old repld refuses the upgraded disks" grep -q "feature level 4, and this version knows 1" "$T/pbx-c.log"
+    wait_for 30 "the old repld refuses the upgraded disks" grep -q "feature level 4, .* this version .* $old_level" "$T/pbx-c.log"
     wait "${node_pid[pbx-c]}" && die "the old repld has exited without an error"
 fi
 by new start pbx-c
