@@ -10,10 +10,8 @@
 # order of the faults, but not their timing. The script needs root, and removes its namespaces,
 # mounts and loop devices at the end. The last line is a summary. After a failure the logs are kept
 # in target/soak-logs.
-here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-[ -n "${SOAK_NAMESPACES:-}" ] || [ "$(id -u)" != 0 ] || SOAK_NAMESPACES=1 exec unshare --net --mount -- "$here/soak.sh" "$@"
-# shellcheck source-path=SCRIPTDIR source=real/lib.sh
-. "$here/real/lib.sh"
+[ -n "${SOAK_NAMESPACES:-}" ] || [ "$(id -u)" != 0 ] || SOAK_NAMESPACES=1 exec unshare --net --mount -- "$0" "$@"
+. "$(dirname "$0")/real/lib.sh"
 
 seconds=600 seed=$((RANDOM * 32768 + RANDOM)) only=
 while [ $# -gt 0 ]; do
@@ -26,7 +24,6 @@ while [ $# -gt 0 ]; do
     shift 2
 done
 need nbdkit ip nft nsenter
-# shellcheck source-path=SCRIPTDIR/real source=database.sh
 . "$here/database.sh"
 ulimit -c 0
 RANDOM=$((seed % 32768))

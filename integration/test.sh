@@ -6,9 +6,11 @@
 # wait for leases, disks and guests.
 #
 #   integration/test.sh            the default run, which is the same for every commit
+#   integration/test.sh ci         the default run, then two-hosts and upgrade
+#   integration/test.sh all        every part, with SWEEP=all unless SWEEP is set
 #   integration/test.sh PART...    only these parts
 #
-# The parts are:
+# The parts of the default run are:
 #
 #   format lint scripts python links build compile core tests demo copy tools qemu reconnect fio
 #   flips filesystems compare postgres resync released released-final full devices alone attach
@@ -16,11 +18,10 @@
 #   soak kernel mount mount-faults mount-6.12 mount-faults-6.12
 #   oldest package recovery diagnosis backup operate from-drbd vendors
 #
-# The following parts take minutes, and run only when they are named. Most of them boot a guest,
-# and follow a guide under systemd:
+# The other parts take minutes each. Most of them boot a guest, and follow a guide under systemd:
 #
 #   eleven two-hosts guard pair hosts units upgrade mount-rules mount-unit restart restart-pacemaker
-#   from-drbd-kills from-drbd-pacemaker
+#   from-drbd-kills from-drbd-pacemaker released-0.2 upgrade-0.2
 #
 # Environment variables:
 #
@@ -50,8 +51,10 @@ export REPLICATOR_PROGRAMS=$target/ci
 [ -z "${CI:-}" ] || export CARGO_INCREMENTAL=0
 # Long sweeps are split into six parts. The default is always the first part, with fixed seeds, so
 # that an unrelated commit cannot run into an old fault.
+[ "$*" != all ] || : "${SWEEP:=all}"
 export SWEEP=${SWEEP:-1}
 [[ $SWEEP == [1-6] || $SWEEP == all ]] || { echo "SWEEP must be 1 to 6, or all" >&2; exit 2; }
+[ "$SWEEP" != all ] || export NEXTEST_PROFILE=${NEXTEST_PROFILE:-whole-sweeps}
 export TEST_SEED=${TEST_SEED:-${SWEEP/all/7}}
 export PROPTEST_RNG_SEED=$TEST_SEED
 passed=0 failed=0 skipped=0
@@ -161,7 +164,9 @@ check_scripts() {
     done || return 1
     command -v shellcheck > /dev/null || { echo "SKIP: no program shellcheck"; return 77; }
     # Check one file at a time, because one call with all files is many times slower.
-    for file in integration/*.sh integration/{real,fuzz}/*.sh benches/src/*.sh tools/package.sh .ci/run; do shellcheck -x -P SCRIPTDIR -S warning "$file" || return 1; done
+    for file in integration/*.sh integration/{real,real/*,fuzz}/*.sh integration/real/kernel/newer-nbd-client benches/{src,real}/*.sh tools/package.sh .ci/run; do
+        shellcheck -x -P SCRIPTDIR:integration/real -S warning "$file" || return 1
+    done
     for file in tools/pbx/{serve,standby,setup,postgres,phones}; do shellcheck -x -P SCRIPTDIR -S warning "$file" || return 1; done
     shellcheck tools/ocf/* tools/reset-when-fenced tools/packages/debian/replicator.postinst
 }
@@ -177,7 +182,7 @@ check_python() {
     # The scripts of 0.1.0 are not linted. sip.py is a test, and needs no type annotations.
     mapfile -t files < <(git ls-files '*.py' | grep -vxE "$older")
     "$env/bin/ruff" check --no-cache "${files[@]}" || return 1
-    mapfile -t files < <(printf '%s\n' "${files[@]}" | grep -vx integration/real/sip.py)
+    mapfile -t files < <(printf '%s\n' "${files[@]}" | grep -vx integration/real/pbx/sip.py)
     "$env/bin/mypy" --strict --cache-dir "$env/cache" "${files[@]}"
 }
 
@@ -213,6 +218,16 @@ run_tests() {
     fi
 }
 
+# The test scripts by part name. Each program in a folder of integration/real is a test, unless it
+# runs inside a guest. Files that are only sourced have no "#!" line.
+declare -A script=([compare]=benches/real/compare.sh)
+for file in integration/real/*/*.sh; do
+    name=$(basename "$file" .sh)
+    [[ $name != *-guest && $(head -c 2 "$file") == '#!' ]] || continue
+    [ -z "${script[$name]:-}" ] || { echo "$file and ${script[$name]} have the same name; rename one" >&2; exit 2; }
+    script[$name]=$file
+done
+
 # run PART
 run() {
     case $1 in
@@ -230,10 +245,11 @@ run() {
         tests) NEXTEST_TEST_THREADS=8 run_tests others "${others[@]}" ;;
         demo) "$REPLICATOR_PROGRAMS/demo" --json ;;
         soak) "${own_mounts[@]}" integration/soak.sh --seconds 30 --seed "$TEST_SEED" ;;
-        released-final) RELEASED=cc2b0b3 "${own_mounts[@]}" integration/real/released.sh ;;
-        *-6.12) LINUX=6.12 "${own_mounts[@]}" "integration/real/${1%-*}.sh" ;;
-        pbx-pacemaker) "${own_mounts[@]}" integration/real/pbx.sh --pacemaker ;;
-        *) "${own_mounts[@]}" "integration/real/$1.sh" ;;
+        released-final) RELEASED=cc2b0b3 run released ;;
+        *-0.2) RELEASED=86447a2d run "${1%-*}" ;;
+        *-6.12) LINUX=6.12 run "${1%-*}" ;;
+        pbx-pacemaker) "${own_mounts[@]}" "${script[pbx]}" --pacemaker ;;
+        *) "${own_mounts[@]}" "${script[$1]}" ;;
     esac
 }
 
@@ -245,17 +261,29 @@ computing=(build compile core lint)
 quick=(format scripts links python)
 # The scripts with real clusters mostly wait for leases, disks, packages and guests. AT_ONCE of them
 # run at a time, the longest first.
-real=(cluster recovery agents released released-final flips kernel oldest resync soak filesystems postgres compare full mount mount-6.12 mount-faults mount-faults-6.12 devices tools demo diagnosis operate backup fio copy alone qemu reconnect attach leftovers metrics web phones init tls sip pbx-serve pbx-setup package vendors)
+real=(cluster recovery agents released released-final released-0.2 pair flips kernel oldest resync soak filesystems postgres compare full mount mount-6.12 mount-faults mount-faults-6.12 devices tools demo diagnosis operate backup fio copy alone qemu reconnect attach leftovers metrics web phones init tls sip pbx-serve pbx-setup package vendors)
 at_once=${AT_ONCE:-3}
 # The test suite runs beside those scripts, with its own clusters.
 suites=(tests)
-# Parts that run last, with only the low-priority lints beside them. Under load, a failover takes
-# longer than a phone waits. The two guests of from-drbd would take both cores from other clusters.
+# Parts that run after those, with only the low-priority lints beside them. Under load, a failover
+# takes longer than a phone waits. The two guests of from-drbd would take both cores from other
+# clusters.
 alone=(pbx pbx-pacemaker from-drbd)
-# Parts that run only when they are named.
-by_hand=(eleven two-hosts guard pair hosts units upgrade mount-rules mount-unit restart restart-pacemaker from-drbd-kills from-drbd-pacemaker)
+# The long guests run last, two at a time, the longest first. Each keeps one core busy for minutes,
+# so it would starve the clusters of other parts, or miss its own timeouts beside them.
+guests=(from-drbd-pacemaker from-drbd-kills restart-pacemaker restart units hosts upgrade upgrade-0.2 guard mount-rules eleven two-hosts mount-unit)
+# The default run leaves these parts out, and "ci" adds some of them.
+slow=(pair released-0.2 "${guests[@]}")
+ci_adds=(two-hosts upgrade)
 
 is_in() { local name=$1; shift; [[ " $* " == *" $name "* ]]; }
+# A script that no list names joins the default run, so that no test can be forgotten.
+for name in "${!script[@]}"; do
+    is_in "$name" "${real[@]}" "${alone[@]}" "${guests[@]}" || real+=("$name")
+done
+need_programs=("${suites[@]}" "${real[@]}" "${alone[@]}" "${guests[@]}")
+parts=("${computing[@]}" "${quick[@]}" "${need_programs[@]}")
+
 # Every run has one released version (released-final) and one guest kernel (kernel). The second of
 # each kind takes minutes, and is left to other sweeps.
 case $SWEEP in
@@ -264,18 +292,19 @@ case $SWEEP in
     [246]) not_now=(released) ;;
     *) not_now=() ;;
 esac
-wanted=("$@")
-if [ ${#wanted[@]} = 0 ]; then
-    for name in "${computing[@]}" "${quick[@]}" "${suites[@]}" "${real[@]}" "${alone[@]}"; do
-        is_in "$name" "${not_now[@]}" || wanted+=("$name")
-    done
-else
-    not_now=()
-fi
+case $* in
+    '' | ci)
+        wanted=()
+        for name in "${parts[@]}"; do is_in "$name" "${slow[@]}" "${not_now[@]}" || wanted+=("$name"); done
+        [ "$*" != ci ] || wanted+=("${ci_adds[@]}")
+        ;;
+    all) wanted=("${parts[@]}") not_now=() ;;
+    *) wanted=("$@") not_now=() ;;
+esac
 for name in "${wanted[@]}"; do
-    is_in "$name" "${computing[@]}" "${quick[@]}" "${suites[@]}" "${real[@]}" "${alone[@]}" "${by_hand[@]}" || { echo "no part $name" >&2; exit 2; }
+    is_in "$name" "${parts[@]}" || { echo "no part $name; the header of $0 lists the parts" >&2; exit 2; }
     # A part that needs the programs implies the build.
-    if is_in "$name" "${suites[@]}" "${real[@]}" "${alone[@]}" "${by_hand[@]}" && ! is_in build "${wanted[@]}"; then wanted+=(build); fi
+    if is_in "$name" "${need_programs[@]}" && ! is_in build "${wanted[@]}"; then wanted+=(build); fi
     if is_in "$name" "${suites[@]}" && ! is_in compile "${wanted[@]}"; then wanted+=(compile); fi
 done
 
@@ -292,7 +321,7 @@ begin() { # PART
         ! is_in "$1" lint core scripts || renice -n 19 "$BASHPID" > /dev/null
         # A guest runs a whole machine on one core, with its own timeouts. It needs priority to meet
         # them.
-        ! is_in "$1" kernel mount{,-faults}{,-6.12} from-drbd oldest "${by_hand[@]}" || renice -n -10 "$BASHPID" > /dev/null 2>&1 || :
+        ! is_in "$1" kernel mount{,-faults}{,-6.12} from-drbd oldest "${guests[@]}" || renice -n -10 "$BASHPID" > /dev/null 2>&1 || :
         time run "$1" > "$logs/$1.log" 2>&1 < /dev/null
     } 2> "$logs/$1.time" &
     running[$1]=$!
@@ -311,6 +340,28 @@ begin_some() {
             begin "$name"
             count=$((count - 1))
         fi
+    done
+}
+# none_runs_but PART...: whether every running part is one of these
+none_runs_but() {
+    local name
+    for name in "${!running[@]}"; do is_in "$name" "$@" || return 1; done
+}
+
+# A guest is pinned to one core. Two guests that each chose at random would share a core in every
+# second run, so each free core gets the next guest.
+read -ra cores < <(/usr/bin/python3 -Sc 'import os; print(*sorted(os.sched_getaffinity(0))[:2])' 2> /dev/null || echo 0)
+declare -A guest_on=()
+begin_guests() {
+    local core name
+    for core in "${cores[@]}"; do
+        [ -z "${running[${guest_on[$core]:-none}]:-}" ] || continue
+        for name in "${guests[@]}"; do
+            is_in "$name" "${wanted[@]}" && [ -z "${begun[$name]:-}" ] || continue
+            PROCESSOR=$core begin "$name"
+            guest_on[$core]=$name
+            break
+        done
     done
 }
 
@@ -335,11 +386,10 @@ fi
 while :; do
     if [ $installed = yes ]; then begin_some 2 "${quick[@]}"; fi
     if [ $compiled = yes ] && [ $installed = yes ]; then begin_some ${#suites[@]} "${suites[@]}"; fi
-    if [ $built = yes ] && [ $installed = yes ]; then begin_some "$at_once" "${real[@]}" "${by_hand[@]}"; fi
+    if [ $built = yes ] && [ $installed = yes ]; then begin_some "$at_once" "${real[@]}"; fi
     begin_some 1 "${computing[@]}"
-    besides_lint=${#running[@]}
-    [ -z "${running[lint]:-}" ] || besides_lint=$((besides_lint - 1))
-    if [ $besides_lint = 0 ] && [ $built = yes ]; then begin_some 1 "${alone[@]}"; fi
+    if [ $built = yes ] && none_runs_but lint; then begin_some 1 "${alone[@]}"; fi
+    if [ $built = yes ] && none_runs_but lint "${guests[@]}"; then begin_guests; fi
     [ ${#running[@]} != 0 ] || break
     wait -n -p pid "${running[@]}"
     code=$?

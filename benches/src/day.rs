@@ -1,7 +1,6 @@
 //! A phone system's day: the latency of a database's commits beside other loads.
 //!
-//! `integration/real/day.sh` does the work, because its nodes need network namespaces and a shaped
-//! link.
+//! `benches/real/day.sh` does the work, because its nodes need network namespaces and a shaped link.
 
 use std::path::Path;
 use std::process::Command;
@@ -32,7 +31,7 @@ pub fn run(
     programs: &Programs,
     interrupted: &AtomicBool,
 ) -> Result<String, BenchError> {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../integration/real/day.sh");
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("real/day.sh");
     let mut command = Command::new(&script);
     command
         .args(["--rounds", &plan.rounds.to_string()])

@@ -7,7 +7,6 @@
 if [ -z "${CONSOLE_NAMESPACE:-}" ] && unshare --mount --net true 2> /dev/null; then
     CONSOLE_NAMESPACE=1 exec unshare --mount --net -- "$0" "$@"
 fi
-# shellcheck source=lib.sh
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 need_root
 need ip nsenter nbdfuse nbdcopy fusermount3 losetup mkfs.ext4 /usr/bin/python3

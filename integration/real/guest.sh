@@ -7,7 +7,6 @@
 # process, and killing the namespace's first process removes all of it. On a reset the kernel
 # restarts itself, with the disks unchanged.
 
-# shellcheck source=guest-kernel.sh
 . "$here/guest-kernel.sh"
 
 need_guest() {
@@ -103,7 +102,7 @@ END
 # share_nodes: prepares $share and the disk $T/disk for a guest that sources mount-nodes.sh
 share_nodes() {
     mkdir -p "$T/share"
-    cp "$bin/repld" "$bin/replctl" "$here/mount-writer.py" "$T/share/"
+    cp "$bin/repld" "$bin/replctl" "$here/kernel/mount-writer.py" "$T/share/"
     truncate -s 8G "$T/disk"
     mkfs.ext4 -q -F -T largefile "$T/disk" || die "mkfs.ext4"
 }

@@ -1,10 +1,11 @@
 # shellcheck shell=bash
-# Shared library of the scripts in this directory: a three-node cluster on loopback, waits with time
-# limits, and cleanup. Source this file. A script exits 0 if its checks pass, and 77 if this machine
-# lacks a prerequisite, which it names. Any other exit code is a failure.
+# Shared library of the scripts below this directory: a three-node cluster on loopback, waits with
+# time limits, and cleanup. Source this file. A script exits 0 if its checks pass, and 77 if this
+# machine lacks a prerequisite, which it names. Any other exit code is a failure.
 
 set -u
 PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin
+# The directory integration/real, whichever folder the sourcing script is in.
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 bin=${REPLICATOR_PROGRAMS:-$here/../../target/release}
 names=(pbx-a pbx-b pbx-c)

@@ -2,7 +2,7 @@
 //!
 //! A [`Scene`] is a small cluster on loopback, with an oracle for the contents of each volume. The
 //! tests are in `tests/`, and are named after the property that they check. `real/` has the scripts
-//! that use third-party programs, and `test.sh` runs everything.
+//! that use third-party programs, and `test.sh all` runs everything.
 
 mod build;
 mod checked_io;

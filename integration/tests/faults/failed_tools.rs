@@ -1,7 +1,7 @@
 //! `replctl` commands that fail after they have begun to write.
 //!
 //! Each test compares all files with their state before the command, and then repeats the command
-//! without the fault. `integration/real/attach.sh` does the same for `replctl attach`.
+//! without the fault. `integration/real/clients/attach.sh` does the same for `replctl attach`.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

@@ -1,5 +1,5 @@
-//! The output of DRBD's and Pacemaker's tools. `integration/real/from-drbd.sh` runs the verbs, and
-//! `vendors.sh` runs `drbdadm` and Pacemaker's tools on more shapes.
+//! The output of DRBD's and Pacemaker's tools. `integration/real/drbd/from-drbd.sh` runs the verbs,
+//! and `vendors.sh` runs `drbdadm` and Pacemaker's tools on more shapes.
 
 use super::cib::{self, Managed, Target, Volume};
 use super::metadata::Generations;

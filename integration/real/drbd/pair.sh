@@ -1,0 +1,149 @@
+#!/bin/bash
+# shellcheck disable=SC2034,SC2154 # the sourced files use and set variables
+# Runs two hosts under Pacemaker, in namespaces. The stand-in for VitalPBX leaves DRBD with "replctl
+# drbd switch", and gets the manual's QDevice and fencing. The cluster then loses the link between
+# its hosts, its witness, and its active host.
+. "$(dirname "$0")/../lib.sh"
+for part in cluster-page cluster-hosts cluster-install drbd/stand-ins drbd/steps; do
+    # shellcheck source=/dev/null
+    . "$here/$part.sh"
+done
+need_root
+need corosync corosync-qdevice corosync-qnetd pacemakerd crm pcs drbdadm nbdfuse losetup mkfs.xfs unshare nsenter ip bridge
+[ -e /dev/fuse ] || skip "no /dev/fuse"
+scratch
+chmod 755 "$T"
+names=(pbx-a pbx-b) pgbin=/nonexistent config=$T/pbx.toml
+network
+make_freezers
+
+# The switch's namespace acts as the third machine.
+outside ip address add 10.0.0.3/24 dev br0
+start_witness() {
+    ip netns exec "$switch" "$bin/repl-witness" --dir "$T/witness" serve >> "$T/witness.log" 2>&1 &
+    node_pid[witness]=$!
+    ip netns exec "$switch" unshare -m sh -c 'mount -t tmpfs tmpfs /run && mkdir /run/corosync-qnetd && exec corosync-qnetd -f -s off' >> "$T/qnetd.log" 2>&1 &
+    node_pid[qnetd]=$!
+}
+start_witness
+
+touch "$config"
+lay_out
+rm "$config"
+ln -sf "$config" "$T/pbx.secret" "$T/etc/replicator/"
+disks=()
+for n in "${names[@]}"; do
+    new_disk "$n"
+    disks+=("$loop")
+done
+mkfs.xfs -q -d size=320m "${disks[0]}" || die "mkfs.xfs"
+fake_drbd "$T/drbd" 8.4.11 "${disks[@]}"
+mkdir -p "$T/usr/lib/ocf/resource.d/linbit"
+OCF_ROOT=/usr/lib/ocf /usr/lib/ocf/resource.d/linbit/drbd meta-data > "$T/drbd/agent.xml" || die "DRBD's agent"
+cat > "$T/usr/lib/ocf/resource.d/linbit/drbd" << END
+#!/bin/sh
+case \$1 in
+    meta-data) exec cat '$T/drbd/agent.xml' ;;
+    promote) touch '$T/drbd'/\$(hostname).primary ;;
+    demote | stop) rm -f '$T/drbd'/\$(hostname).primary ;;
+esac
+exec /usr/lib/ocf/resource.d/pacemaker/Stateful "\$@"
+END
+chmod 755 "$T/usr/lib/ocf/resource.d/linbit/drbd"
+
+names+=(pbx-w)
+configure_corosync
+unset 'names[2]'
+# Use the guide's config with its QDevice, and without its third node. The QDevice has no
+# certificates here.
+/usr/bin/python3 - "$T/corosync.conf" "$(block conf qdevice | sed 's|/dev/nbd0|/run/host/disk|; s|203.0.113.5|10.0.0.3\n      tls: off|')" << 'END'
+import pathlib, re, sys
+path = pathlib.Path(sys.argv[1])
+text = re.sub(r"  node \{\n    name: pbx-c[^}]*\}\n", "", path.read_text())
+path.write_text(re.sub(r"quorum \{[^}]*\}", lambda _: sys.argv[2], text))
+END
+at_end "all_off"
+for n in "${names[@]}"; do
+    host_files "$n"
+    power_on "$n"
+done
+{
+    # There is no /dev/drbd0 here, so the file system is on the disk itself.
+    resources_of vitalpbx "${disks[0]}" /srv/pbx
+    echo 'location starts_here ClusterIP 100: pbx-a'
+    echo 'location is_primary_here DrbdData-clone role=Promoted 1000: pbx-a'
+} > "$T/cluster.crm"
+made "$T/cib.xml" "$T/cluster.crm"
+join_cluster "$T/cib.xml"
+
+# typed HOST COMMANDS: runs an operator's commands. A direct start of repld becomes a systemctl
+# call, because the host already runs it.
+typed() {
+    on "$1" env PATH="$T/drbd:$PATH" bash -exc "${2//repld --config*&/systemctl enable --now repld@pbx}" >> "$T/typed.log" 2>&1 || die "on $1: $2"
+}
+runs_on() { revive && on "$1" crm_resource --resource asterisk --locate 2> /dev/null | grep -q "running on: $1"; }
+is_healthy() { revive && on "$1" replctl status --all 2> /dev/null | grep -q '^pbx is ok' && [ "$(on "$1" crm_node --partition 2> /dev/null | wc -w)" = 2 ]; }
+calls=0
+# calls HOST: checks that the host's file system has every earlier record, then appends another
+calls() {
+    on "$1" timeout 60 sh -c "touch /srv/pbx/calls && seq $calls | cmp - /srv/pbx/calls && echo $((calls + 1)) >> /srv/pbx/calls && sync -f /srv/pbx" ||
+        die "the file system on $1"
+    calls=$((calls + 1))
+}
+wait_for 60 "the stand-in serves" runs_on pbx-a
+typed pbx-a "crm -F configure delete starts_here is_primary_here"
+calls pbx-a
+say "the stand-in serves on pbx-a"
+
+steps=$T/steps.log
+on pbx-a env PATH="$T/drbd:$PATH" replctl --config "$config" init --from-drbd r0 --repl-witness pbx-w=10.0.0.3 \
+    --data-dir "$T/%n/data" --journal 64MiB > "$steps" 2>&1 || die "init"
+typed pbx-b "$(step "$steps" "On every other host:") --force"
+printf '\n[policy]\nmemory = "64MiB"\ndisk_timeout_ms = 30000\n' >> "$config"
+on pbx-a replctl certs witness | "$bin/repl-witness" --dir "$T/witness" add > /dev/null || die "the enrolment"
+began=$SECONDS
+# This kernel has no NBD client.
+typed pbx-a "$(step "$steps" "The switch") --device /run/host/disk"
+wait_for 60 "the service is back" runs_on pbx-a
+calls pbx-a
+say "switched: $((SECONDS - began)) s from the first command to the next write"
+on pbx-a findmnt -n -o SOURCE /srv/pbx | grep -qvx "${disks[0]}" || die "the file system is still on DRBD's disk"
+
+typed pbx-b "echo r0 | $(step "$steps" "New writes have one copy")"
+typed pbx-a "$(step "$steps" "Finally")"
+block crm after-drbd | sed "s|/etc/replicator/pbx.toml|$config|" > "$T/after.crm"
+typed pbx-a "crm -F configure load update $T/after.crm && crm_resource --wait"
+wait_for 60 "both hosts are in the cluster" is_healthy pbx-a
+[ "$(on pbx-a pcs status resources | awk '$2 == "ClusterIP" { print $5 }')" = pbx-a ] || die "the address has moved"
+typed pbx-a "pcs node standby pbx-a && crm_resource --wait && pcs node unstandby pbx-a"
+wait_for 60 "the service has moved" runs_on pbx-b
+calls pbx-b
+wait_for 60 "both hosts are in the cluster" is_healthy pbx-b
+say "pbx-b has joined, and serves"
+
+# Without the heuristics, the QDevice would prefer the host with the lower node id.
+for ip in 10.0.0.1 192.168.1.1; do on pbx-b ip route add blackhole $ip; done
+is_quorate_alone() { [ "$(on pbx-b crm_node --partition)" = "pbx-b " ] && on pbx-b corosync-quorumtool -s | grep -q '^Quorate: *Yes'; }
+wait_for 30 "pbx-b has the QDevice's vote" is_quorate_alone
+calls pbx-b
+on pbx-b crm_resource --wait && runs_on pbx-b || die "the service has left pbx-b"
+for ip in 10.0.0.1 192.168.1.1; do on pbx-b ip route del blackhole $ip; done
+wait_for 60 "both hosts are in the cluster" is_healthy pbx-b
+say "the link between the hosts was cut: pbx-b kept serving"
+
+kill9 witness
+kill9 qnetd
+votes() { on pbx-b corosync-quorumtool -s | grep -q "^Total votes: *$1"; }
+wait_for 30 "Corosync has lost the QDevice" votes 2
+calls pbx-b
+start_witness
+wait_for 60 "the QDevice is back" votes 3
+wait_for 60 "the witness is back" is_healthy pbx-b
+on pbx-b crm_resource --wait || die "Pacemaker does not settle"
+say "the witness's machine was lost: pbx-b kept serving"
+
+began=$SECONDS
+power_off pbx-b
+wait_for 60 "pbx-a takes over" runs_on pbx-a
+calls pbx-a
+say "pbx-b lost its power: pbx-a serves every record after $((SECONDS - began)) s"

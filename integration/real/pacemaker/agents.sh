@@ -1,0 +1,274 @@
+#!/bin/bash
+# Tests the resource agents and the fence agent without a running Pacemaker:
+#
+# - their metadata, against the schemas of OCF, pcs and the fence agents
+# - their actions, with ocf-tester and ocft on a real repld cluster
+# - the configurations in docs/guides/pacemaker.md, with crm_verify
+# A private mount namespace lets the test overlay its agents on the installed ones.
+[ -n "${AGENTS_NAMESPACE:-}" ] || [ "$(id -u)" != 0 ] || AGENTS_NAMESPACE=1 exec unshare --mount -- "$0" "$@"
+. "$(dirname "$0")/../lib.sh"
+. "$here/cluster-page.sh"
+need_root
+need ocf-tester ocft xmllint nbdfuse losetup fusermount3 crm crm_resource crm_verify pcs
+[ -e /usr/lib/ocf/lib/heartbeat/ocf-shellfuncs ] || skip "no resource agents (package resource-agents)"
+[ -e /dev/fuse ] || skip "no /dev/fuse"
+scratch
+agents=$(realpath "$here/../../tools/ocf")
+dtd=/usr/share/resource-agents/ra-api-1.dtd
+ocf_rng=/usr/share/pcs/data/ocf-1.1.rng
+fence_rng=/usr/share/cluster/relaxng/metadata.rng
+
+for agent in volume nbd; do
+    # The meta-data action must work with an empty environment and a minimal PATH.
+    env -i PATH=/bin:/usr/bin "$agents/$agent" meta-data > "$T/$agent.xml" || die "$agent has no metadata"
+    xmllint --noout "$T/$agent.xml" || die "the metadata of $agent"
+    [ ! -e $dtd ] || xmllint --noout --path "$(dirname $dtd)" --valid "$T/$agent.xml" || die "the metadata of $agent are not valid"
+    xmllint --noout --nonet --relaxng $ocf_rng "$T/$agent.xml" 2> "$T/rng.log" || die "the metadata of $agent are not those of OCF 1.1"
+    name=$(xmllint --xpath 'string(/resource-agent/@name)' "$T/$agent.xml")
+    [ "$name" = "$agent" ] || die "$agent calls itself $name"
+    env OCF_ROOT=/usr/lib/ocf "$agents/$agent" no-such-action > /dev/null 2>&1
+done
+ln -s "$(realpath "$bin/repl-fence")" "$T/fence_repl"
+echo action=metadata | "$T/fence_repl" > "$T/fence.xml" || die "fence_repl has no metadata"
+xmllint --noout --relaxng $fence_rng "$T/fence.xml" || die "the metadata of fence_repl"
+
+# Install the agents where Pacemaker looks for them.
+mkdir -p "$T/usr/sbin" "$T/usr/lib/ocf/resource.d/replicator" "$T/ocft"
+cp "$agents"/* "$T/usr/lib/ocf/resource.d/replicator/"
+cp "$bin"/repl{ctl,-fence} "$T/usr/sbin/"
+ln -s repl-fence "$T/usr/sbin/fence_repl"
+for over in usr/sbin usr/lib/ocf; do
+    mount -t overlay -o "ro,lowerdir=$T/$over:/$over" overlay /$over || skip "no overlay on /$over"
+done
+
+export PATH=$bin:$PATH
+cluster 64MiB data=64MiB
+promote pbx-a
+ctl pbx-a demote || die "demote"
+
+# ocf-tester calls the agents as Pacemaker would on one host. Remove their state files at the end,
+# so that a later run starts clean.
+at_end "rm -rf /run/resource-agents/replicator-*-repl-test*"
+say "ocf-tester asks ocf:replicator:volume"
+ocf-tester -n repl-test -o config="$config" -o node=pbx-a -o replctl="$(realpath "$bin/replctl")" "$agents/volume" > "$T/volume.log" 2>&1 || die "ocf-tester on volume"
+say "and ocf:replicator:nbd"
+promote pbx-a
+ocf-tester -n repl-test-nbd -o volume=data -o socket="$(socket pbx-a)" -o device="$T/disk" "$agents/nbd" > "$T/nbd.log" 2>&1 || die "ocf-tester on nbd"
+# Loop devices and nbdfuse can take a moment to disappear after a stop.
+no_loop() { ! losetup -a | grep -q "$1"; }
+no_server() { ! pgrep -f "nbdfuse.*$(socket "$1")" > /dev/null; }
+wait_for 20 "the loop device is gone" no_loop "$T"
+
+# Kill the server under the device. The agent must still stop it, and then report it as not running.
+run() {
+    local code=0
+    env OCF_ROOT=/usr/lib/ocf OCF_RESOURCE_INSTANCE=repl-test-nbd OCF_RESKEY_volume=data OCF_RESKEY_socket="$(socket pbx-a)" \
+        OCF_RESKEY_device="$T/disk" "$agents/nbd" "$1" >> "$T/nbd.log" 2>&1 || code=$?
+    [ $code = "$2" ] || die "$1 of nbd: exit $code, not $2"
+}
+run start 0
+run monitor 0
+dd if="$T/disk" of=/dev/null bs=4096 count=1 iflag=direct status=none || die "the device can not be read"
+kill9 pbx-a
+run stop 0
+run monitor 7
+run stop 0
+say "the same by hand"
+by_hand() {
+    local code=0
+    ctl "$1" "${@:3}" > "$T/by-hand" 2>&1 || code=$?
+    [ $code = "$2" ] || die "${*:3}: exit $code, not $2: $(cat "$T/by-hand")"
+}
+by_hand pbx-b 1 attach --timeout 0 data "$T/disk"
+grep -q "can \?not be promoted\|is not Primary" "$T/by-hand" || grep -q nbdfuse "$T/by-hand" || die "no reason: $(cat "$T/by-hand")"
+[ ! -e "$T/disk" ] || die "a device without a server"
+promote pbx-b
+by_hand pbx-b 2 attach nonsense "$T/disk"
+by_hand pbx-b 2 attach --client kernel data "$T/disk"
+touch "$T/file"
+by_hand pbx-b 1 attach data "$T/file"
+by_hand pbx-b 1 attach --check data "$T/disk"
+at_end "ctl pbx-b detach --force $T/disk"
+by_hand pbx-b 0 attach data "$T/disk"
+by_hand pbx-b 0 attach data "$T/disk"
+by_hand pbx-b 0 attach --check data "$T/disk"
+[ "$(blockdev --getsize64 "$T/disk")" = $((64 << 20)) ] || die "the device has another size"
+mkfs.ext4 -q "$T/disk" && mkdir "$T/files" && mount "$T/disk" "$T/files" || die "no file system on it"
+at_end "umount -l $T/files"
+echo text > "$T/files/text"
+by_hand pbx-b 1 detach --timeout 0 "$T/disk"
+grep -q "in use by the file system at $T/files" "$T/by-hand" || die "no reason: $(cat "$T/by-hand")"
+umount "$T/files"
+by_hand pbx-b 0 detach "$T/disk"
+by_hand pbx-b 0 detach "$T/disk"
+[ ! -e "$T/disk" ] || die "the link is left"
+wait_for 20 "the loop device is gone" no_loop "replicator-attached.*${T##*-}.*volume"
+by_hand pbx-b 0 attach data "$T/disk"
+# files ACTION CODE: runs an action of the Filesystem agent, and checks its exit code
+files() {
+    local code=0
+    env OCF_ROOT=/usr/lib/ocf OCF_RESOURCE_INSTANCE=repl-test-files OCF_RESKEY_device="$T/disk" OCF_RESKEY_directory="$T/files" OCF_RESKEY_fstype=ext4 \
+        /usr/lib/ocf/resource.d/heartbeat/Filesystem "$1" > "$T/files.log" 2>&1 || code=$?
+    [ $code = "$2" ] || die "$1 of the file system: exit $code, not $2"
+}
+files start 0
+[ "$(cat "$T/files/text")" = text ] || die "the file is not there"
+say "whoever still uses it when it is taken away by force gets errors, and nobody waits for that"
+by_hand pbx-b 0 detach --force --timeout 2 "$T/disk"
+[ -b "$T/disk" ] || die "what is mounted has lost its name"
+wait_for 20 "nbdfuse is gone" no_server pbx-b
+dd if="$T/files/text" of=/dev/null iflag=direct bs=4096 status=none 2> /dev/null && die "a file can be read without its disk"
+# The stop must find and unmount the dead mount. Otherwise the next start of the file system fails
+# with an error that bars it from every node.
+files stop 0
+! mountpoint -q "$T/files" || die "stopped, and still mounted"
+wait_for 20 "the loop device is gone" no_loop "replicator-attached.*${T##*-}.*volume"
+by_hand pbx-b 0 attach data "$T/disk"
+files start 0
+files stop 0
+by_hand pbx-b 0 detach "$T/disk"
+by_hand pbx-b 0 attach data "$T/disk"
+# Open the device exclusively, as swap or RAID does.
+coproc ALONE { /usr/bin/python3 -c 'import os, sys; os.open(sys.argv[1], os.O_RDONLY | os.O_EXCL); print("open", flush=True); input()' "$T/disk"; }
+# Bash unsets this variable when the process ends.
+alone=$ALONE_PID
+read -r <&"${ALONE[0]}" || die "it can not be opened"
+by_hand pbx-b 1 detach --timeout 0 "$T/disk"
+grep -q "in use by .*swap" "$T/by-hand" || die "no reason: $(cat "$T/by-hand")"
+echo >&"${ALONE[1]}"
+wait "$alone"
+kill9 pbx-b
+by_hand pbx-b 1 attach --timeout 0 data "$T/disk"
+grep -q "so reads fail" "$T/by-hand" || die "no reason: $(cat "$T/by-hand")"
+by_hand pbx-b 0 detach "$T/disk"
+# Check only this test's records, because other tests may have attached devices too.
+find /run/replicator-attached -name "*${T##*-}*" 2> /dev/null | grep -q . && die "something is left of it"
+for n in pbx-a pbx-b; do
+    start $n
+    wait_for 30 "$n answers" answers $n
+done
+
+# validate AGENT CODE OPTION...: validates the parameters with crm_resource, and checks its exit
+# code
+validate() {
+    local agent=$1 want=$2 code=0 option options=()
+    shift 2
+    for option in "$@"; do options+=(--option "$option"); done
+    crm_resource --validate --class ocf --provider replicator --agent "$agent" "${options[@]}" > "$T/validate.log" 2>&1 || code=$?
+    [ $code = "$want" ] || die "crm_resource --validate of $agent with $*: exit $code, not $want"
+}
+say "what is still mounted when the device is stopped does not keep the file system from being started again"
+promote pbx-a
+for taken_away in no yes; do
+    run start 0
+    files start 0
+    # systemd runs this command after repld was killed.
+    [ $taken_away = no ] || by_hand pbx-a 0 detach --force "$T/disk"
+    run stop 0
+    ! mountpoint -q "$T/files" || die "the device is stopped, and its file system still mounted"
+done
+run start 0
+files start 0
+files stop 0
+run stop 0
+wait_for 20 "pbx-a is demoted" ctl pbx-a demote
+
+say "crm_resource asks for the parameters"
+replctl=replctl=$(realpath "$bin/replctl")
+validate volume 0 config="$config" node=pbx-a "$replctl"
+validate volume 2 config="$config" node=nobody "$replctl"
+validate volume 5 config=/nonexistent/pbx.toml "$replctl"
+validate nbd 0 volume=data socket="$(socket pbx-a)" device="$T/disk"
+validate nbd 6 volume=data client=carrier-pigeon
+
+say "ocft asks both, state by state"
+mkdir -p /var/lib/resource-agents
+at_end "umount /var/lib/resource-agents; rmdir /var/lib/resource-agents"
+mount -t tmpfs tmpfs /var/lib/resource-agents || die "a place for ocft"
+echo 'nonsense = 1' > "$T/wrong.toml"
+for agent in volume nbd; do
+    [ $agent = volume ] || promote pbx-a
+    sed "s|@PLACE@|$T|; s|@CONFIG@|$config|; s|@NODE@|pbx-a|; s|@REPLCTL@|$(realpath "$bin/replctl")|; s|@SOCKET@|$(socket pbx-a)|" \
+        "$here/pacemaker/ocft/$agent" > "$T/ocft/$agent"
+    ocft make -d "$T/ocft" $agent > "$T/ocft.log" 2>&1 || die "ocft does not understand the cases of $agent"
+    ocft test -v $agent > "$T/ocft.log" 2>&1 || die "ocft on $agent"
+    [ "$(grep -c '^Starting ' "$T/ocft.log")" = "$(grep -c '^CASE "' "$here/pacemaker/ocft/$agent")" ] || die "ocft did not ask all of $agent"
+    ! grep -q FAILED "$T/ocft.log" || die "ocft on $agent"
+done
+
+say "a host resets itself when it was fenced as Primary, and not otherwise"
+mkdir "$T/fake"
+printf '#!/bin/sh\n[ "$3" != ocf ] || exec echo "socket $FAKE_EVENTS.run/admin.sock"\ncat "$FAKE_EVENTS"\nexec sleep 60\n' > "$T/fake/replctl"
+chmod 755 "$T/fake/replctl"
+event() { printf '{"time":"-","kind":"%s","what":"%s","name":"pbx","changes":{%s}}\n' "$1" "$2" "$3"; }
+# resets WHICH SECONDS: whether the events in $T/events.WHICH reset the host within that time
+resets() {
+    local watcher
+    FAKE_EVENTS=$T/events.$1 PATH=$T/fake:$PATH timeout "$2" "$here/../../tools/reset-when-fenced" none touch "$T/reset.$1" 2> /dev/null &
+    watcher=$!
+    while [ ! -e "$T/reset.$1" ] && kill -0 $watcher 2> /dev/null; do sleep 0.05; done
+    kill $watcher 2> /dev/null
+    wait $watcher 2> /dev/null
+    [ -e "$T/reset.$1" ]
+}
+{ event exists resource '"fenced":false,"role":"Primary"'; event change resource '"epoch":4,"fenced":true,"role":"Secondary"'; } > "$T/events.cut"
+{ event exists resource '"fenced":false,"role":"Secondary"'; event change resource '"role":"Primary"'; event change resource '"fenced":true'; } > "$T/events.frozen"
+{ event exists resource '"fenced":true,"role":"Secondary"'; event change resource '"fenced":true'; } > "$T/events.booted"
+{ event exists resource '"fenced":false,"role":"Primary"'; event change peer '"fenced":true'; } > "$T/events.peer"
+{ event exists resource '"fenced":false,"role":"Primary"'; event change resource '"role":"Secondary"'; event change resource '"fenced":true'; } > "$T/events.demoted"
+# During "replctl restart" the service still runs, so the events of a demoted node must cause a
+# reset.
+cp "$T/events.demoted" "$T/events.restarting"
+mkdir "$T/events.restarting.run"
+echo '{"reserved":true}' > "$T/events.restarting.run/restart"
+for which in cut frozen restarting; do resets $which 20 || die "a host that was $which does not reset itself"; done
+for which in booted peer demoted; do ! resets $which 3 || die "a host resets itself: $which"; done
+
+say "the configurations in the Pacemaker guide and reference are valid, and equal in crmsh and pcs"
+config() { /usr/bin/python3 "$here/cluster-config.py" "$@" > "$T/page.log" 2>&1; }
+# adds NAME: whether this configuration extends the main one, and must be loaded on top of it
+adds() { [ "$1" = witness ] || [ "$1" = mariadb ]; }
+load() { CIB_file=$1 crm -F configure load update "$2" >> "$T/page.log" 2>&1; }
+mkdir -p /run/crm "$T/pcs"
+for name in "" witness mariadb awseip topology after-drbd; do
+    cib=$T/crm-$name.xml
+    block crm "$name" > "$T/page.crm"
+    : > "$T/page.log"
+    if adds "$name"; then
+        cp "$T/crm-.xml" "$cib"
+    else
+        empty_cib > "$cib"
+        # A partial configuration has no fence device, and is valid only with fencing disabled.
+        grep -q stonith: "$T/page.crm" || echo 'property stonith-enabled=false' >> "$T/page.crm"
+    fi
+    load "$cib" "$T/page.crm" || die "the page's configuration $name, in crm's words"
+    # Ignore errors about systemd resources: crm queries systemd, which may not run here.
+    ! grep -i error "$T/page.log" | grep -v "systemd:\|warning:" || die "the page's configuration $name has errors"
+    crm_verify -x "$cib" -V > "$T/page.log" 2>&1 || die "the page's configuration $name is not valid"
+    config sound "$cib" || die "the page's configuration $name"
+    for id in $(sed -n 's/^primitive \([^ ]*\).*/\1/p' "$T/page.crm"); do
+        [ "$(xmllint --xpath "count(//primitive[@id='$id'])" "$cib")" = 1 ] || die "$id of the page's configuration $name is not there"
+    done
+done
+for name in "" witness mariadb awseip; do
+    if adds "$name"; then cp "$T/pcs-.xml" "$T/pcs/pbx.xml"; else empty_cib > "$T/pcs/pbx.xml"; fi
+    while read -r line; do
+        case $line in
+            # Skip commands that read or push the CIB, because no cluster is running.
+            "pcs cluster "*) continue ;;
+            *systemd:*) line+=" --force" ;;
+        esac
+        (cd "$T/pcs" && eval "$line") > "$T/page.log" 2>&1 < /dev/null || die "the page's line: $line"
+    done < <(block pcs "$name")
+    grep -q stonith "$T/pcs/pbx.xml" || pcs -f "$T/pcs/pbx.xml" property set stonith-enabled=false
+    cp "$T/pcs/pbx.xml" "$T/pcs-$name.xml"
+    crm_verify -x "$T/pcs-$name.xml" -V > "$T/page.log" 2>&1 || die "the page's configuration $name in pcs's words is not valid"
+    config same "$T/crm-$name.xml" "$T/pcs-$name.xml" || die "the page's configuration $name is another one in pcs's words"
+done
+# The cluster test must have every fault that the reference lists.
+faults=$(sed -n '/^## What happens when/,/^## /s/^|.*| \(`.*\) |$/\1/p' "$(reference)" | tr -d '`,' | tr ' ' '\n' | grep -v /) ||
+    die "docs/reference/pacemaker.md lists no faults"
+for fault in $faults; do
+    grep -q "^fault_${fault//-/_}()" "$here/cluster-faults.sh" || die "docs/reference/pacemaker.md names a test $fault that does not exist"
+done
+say "agents done"

@@ -1,0 +1,84 @@
+#!/bin/bash
+# Starts tools/pbx/serve early on one host, with the real servers and directories as volumes.
+# Checks that the database is closed until the promotion, and that a failed step ends the service.
+if [ -z "${PBX_SERVE_INSIDE:-}" ] && unshare --net --mount --pid --fork true 2> /dev/null; then
+    PBX_SERVE_INSIDE=yes exec unshare --net --mount --pid --fork --kill-child --mount-proc "$0"
+fi
+. "$(dirname "$0")/../lib.sh"
+
+need_root
+[ -n "${PBX_SERVE_INSIDE:-}" ] || skip "no namespaces here"
+need ip setpriv kamailio kamcmd rtpengine redis-server psql
+ls /usr/lib/*/kamailio/modules/db_postgres.so > /dev/null 2>&1 || skip "no package kamailio-postgres-modules"
+ls /usr/lib/postgresql/*/bin/postgres > /dev/null 2>&1 || skip "no PostgreSQL server"
+scratch
+chmod 755 "$T"
+mount -t tmpfs -o mode=755 tmpfs /run && ip link set lo up || die "no private /run and network"
+cp -r "$here/../../tools/pbx" "$T/pbx"
+chmod -R a+rX "$T/pbx"
+mkdir "$T/bin"
+# mock NAME SCRIPT: replaces a program with a shell script
+mock() { printf '#!/bin/sh\n%s\n' "$2" > "$T/bin/$1" && chmod 755 "$T/bin/$1"; }
+for program in replctl mkfs.ext4 mount umount; do mock $program 'exit 0'; done
+mock arping 'exit 1'
+mock ip "[ \"\$2\" != add ] || [ ! -e $T/no-address ] || exit 2; exec $(command -v ip) \"\$@\""
+printf '%s\n' ADDRESS=10.9.9.9/32 INTERFACE=lo DOMAIN=pbx.example "DATA=$T/data" "RECORDINGS=$T/recordings" \
+    "DATA_DEVICE=$T/disk0" "RECORDINGS_DEVICE=$T/disk1" > "$T/pbx.env"
+export PATH=$T/bin:$PATH REPLICATOR_CONFIG=$T/pbx.toml
+cd "$T" || die "no directory"
+
+say "a ping of rtpengine that times out does not corrupt the next read"
+read_answer=$(sed -n 's/.*ping.* && \(read -rt\) [0-9.]* \(.*\)/\1 "$timeout" \2/p' pbx/serve)
+[ -n "$read_answer" ] || die "serve has no ping of rtpengine"
+for ((round = 0; round < 1000; round++)); do
+    exec {rtpengine}<<< 'pbx d6:result4:ponge'
+    # shellcheck disable=SC2034 # used by the command from serve
+    printf -v timeout '0.%06d' $((1 + round % 40))
+    eval "$read_answer"
+    exec {rtpengine}<&-
+    IFS=. read -r uptime _ < /proc/uptime
+    [[ $uptime =~ ^[0-9]+$ ]] || die "the uptime was read as '$uptime'"
+done
+
+for code in 4 8; do
+    mock blkid "exit $code"
+    pbx/setup > setup.log 2>&1 && die "setup formatted a device for which blkid exited with $code"
+done
+mock blkid 'exit 2'
+pbx/setup > setup.log 2>&1 || die "setup"
+
+logged() { grep -qF "$1" serve.log; }
+connects() { setpriv --reuid "$1" --regid "$1" --init-groups psql -Xq -h "$2" -c '' "$1" 2> /dev/null; }
+has_address() { ip -o address show dev lo | grep -qF 10.9.9.9/; }
+start_early() {
+    rm -f told && mkfifo told
+    : > serve.log
+    REPLICATOR_EARLY=yes pbx/serve < told >> serve.log 2>&1 &
+    serve=$!
+    exec 3> told
+    wait_for 30 "the service is ready" logged "ready for the promotion"
+    for user in kamailio postgres; do
+        ! connects $user /run/postgresql || die "$user reaches the database before the promotion"
+    done
+    ! has_address || die "the address is there before the promotion"
+}
+
+say "the database opens with the promotion"
+start_early
+logged "Kamailio is listening" || die "Kamailio was not started early"
+echo primary >&3
+wait_for 10 "the address is added" logged "virtual address added"
+has_address || die "there is no address"
+for user in kamailio postgres; do connects $user /run/postgresql || die "$user does not reach the database"; done
+wait_for 10 "the failure of arping is logged" logged "arping failed"
+kill $serve
+wait $serve || die "the service did not stop cleanly"
+
+say "what a killed service left is removed, and a failure to add the address ends the service"
+ip address add 10.9.9.9/32 dev lo && ln -s /run/pbx-postgresql/.s.PGSQL.5432 /run/postgresql/ || die "no leftovers"
+touch no-address
+start_early
+echo primary >&3
+wait_for 10 "the service gives up" logged "cannot add"
+wait $serve && die "the service exited with 0"
+! logged "virtual address added" || die "the service reported an address that it does not have"

@@ -1,0 +1,202 @@
+#!/bin/bash
+# Tests that released and current nodes form one cluster, so that hosts can be upgraded one by one.
+# Clients write throughout, and must find every acknowledged write.
+#
+# 1. All three nodes are upgraded, the Primary after moving the service.
+# 2. Released nodes follow a new Primary, and then new nodes follow a released one. Each time, a
+#    node misses more data than the journal holds, all copies are verified, a node is fenced, and
+#    the Primary is killed.
+# 3. `replctl upgrade` permanently excludes the released version.
+#
+# With RELEASED=cc2b0b3 the old nodes run the final 0.1.0 build, and all connections are encrypted.
+# That build has feature level 1, so the resource has no write leases and no restart in place until
+# `replctl upgrade` shuts it out. RELEASED=86447a2d is 0.2.0, which has both, at level 3.
+. "$(dirname "$0")/../lib.sh"
+/usr/bin/python3 -c 'import nbd' 2> /dev/null || skip "no python3-libnbd"
+scratch
+
+. "$here/release/released-build.sh"
+build_released
+is_early_build() { [ "$commit" = c70ab7e ]; }
+is_early_build || ENCRYPTED=1
+old_level=1
+[ "$commit" != 86447a2d ] || old_level=3
+
+# by VERSION COMMAND...: runs the command with the programs of that version, "old" or "new"
+by() {
+    local bin=$bin
+    [ "$1" = new ] || bin=$released/ci
+    "${@:2}"
+}
+
+# --- Clients. Each one exits with an error if an acknowledged write is missing.
+
+clients=()
+begin_load() {
+    local number
+    : > "$T/written"
+    for number in 0 1 2; do
+        /usr/bin/python3 "$here/released.py" "$T" $number >> "$T/clients.log" 2>&1 < /dev/null &
+        clients+=($!)
+        at_end "kill $!"
+    done
+}
+end_load() {
+    local client
+    touch "$T/written.stop"
+    for client in "${clients[@]}"; do wait "$client" || die "a client has failed"; done
+}
+written() { stat -c %s "$T/written"; }
+more_than() {
+    local client
+    for client in "${clients[@]}"; do kill -0 "$client" 2> /dev/null || die "a client has failed"; done
+    [ "$(written)" -gt "$1" ]
+}
+# goes_on WHAT [BLOCKS]: waits until that many more 4 KiB blocks are durable
+goes_on() { wait_for 60 "$1: clients get answers" more_than $(($(written) + ${2:-200})); }
+
+# --- Hosts.
+
+primary=pbx-a
+# up_to_date NODE: whether the Primary sees the node as up to date. Writes may still be in flight.
+up_to_date() {
+    ctl "$primary" status --json 2> /dev/null | /usr/bin/python3 -c '
+import json, sys
+peer = [p for p in json.load(sys.stdin)["peers"] if p["name"] == sys.argv[1]][0]
+sys.exit(not (peer["replication"] == "Established" and peer["disk_state"] == "UpToDate"))' "$1" 2> /dev/null
+}
+has_everything() { wait_for 60 "$1 is up to date" up_to_date "$1"; }
+
+# install VERSION NODE: restarts the node with that version
+install() {
+    kill -TERM "${node_pid[$2]}"
+    wait "${node_pid[$2]}" || die "$2 did not stop cleanly"
+    by "$1" start "$2"
+    has_everything "$2"
+    goes_on "$2 has the $1 version"
+}
+# move NODE: moves the service to the node
+move() {
+    ctl "$primary" demote --force || die "demote of $primary"
+    primary=$1
+    promote "$1"
+    goes_on "the service has moved to $1"
+}
+# fail_over NODE: kills the Primary, and promotes the node
+fail_over() {
+    kill9 "$primary"
+    primary=$1
+    promote "$1"
+    goes_on "$1 has taken over"
+}
+
+fence() { "$bin/repl-fence" --config "$config" --node "$@"; }
+resyncs() { grep -c "the resync is complete" "$T/$1.log"; }
+more_resyncs() { [ "$(resyncs "$1")" -gt "$2" ]; }
+
+all_ok() { ctl "$1" status --all | grep -q "^pbx is ok"; }
+encrypts() { ctl "$1" status | grep -q "all connections are encrypted"; }
+
+# follows VERSION: kills pbx-c, and restarts it with that version under a Primary of the other
+# version
+follows() {
+    local before n tools
+    before=$(resyncs pbx-c)
+    kill9 pbx-c
+    goes_on "pbx-c is away" 5000
+    by "$1" start pbx-c
+    has_everything pbx-c
+    wait_for 30 "pbx-c was past the journal" more_resyncs pbx-c "$before"
+    # Query each node with the tools of both versions.
+    for n in "${names[@]}"; do
+        for tools in old new; do
+            by $tools ctl "$n" status > "$T/said" 2>&1 || die "status of $n by the $tools replctl: $(cat "$T/said")"
+            by $tools ctl "$n" check > "$T/said" 2>&1 || die "check of $n by the $tools replctl: $(cat "$T/said")"
+            is_early_build || wait_for 30 "status --all on $n by the $tools replctl is ok" by $tools all_ok "$n"
+        done
+    done
+    for tools in old new; do
+        by $tools ctl "$primary" verify > "$T/said" 2>&1 || die "verify by the $tools replctl: $(cat "$T/said")"
+        by $tools fence "$primary" fence pbx-c || die "pbx-c is not fenced by the $tools repl-fence"
+        by $tools fence pbx-c unfence pbx-c || die "pbx-c is not unfenced by the $tools repl-fence"
+    done
+}
+
+level() { ctl "$primary" status --json | /usr/bin/python3 -c 'import json, sys; print(json.load(sys.stdin)["feature_level"])'; }
+# ask REQUEST: prints the Primary's answer to one line on its admin socket
+ask() {
+    /usr/bin/python3 -c '
+import socket, sys
+admin = socket.socket(socket.AF_UNIX)
+admin.connect(sys.argv[1])
+admin.sendall(sys.argv[2].encode() + b"\n")
+sys.stdout.write(admin.makefile().readline())' "$T/$primary/run/admin.sock" "$1"
+}
+take_lease() { ask '{"verb":"take-lease","volume":"db","take_over":false,"timeout_ms":60000}'; }
+has_restarted() { ask '{"verb":"await-restart"}' 2> /dev/null | grep -q '"is_primary":true'; }
+
+# refuses_upgrade NODE...: checks that the upgrade is refused, and names these nodes as too old
+refuses_upgrade() {
+    local n
+    # The final 0.1.0 build allows one step, to its own level.
+    if ! is_early_build && [ "$(level)" = 0 ]; then
+        ctl "$primary" upgrade 2> "$T/said" || die "no upgrade to the level that all nodes have"
+        grep -q "feature level 1 of .* $1" "$T/said" || die "upgrade does not say that it is incomplete: $(cat "$T/said")"
+    fi
+    ctl "$primary" upgrade 2> "$T/said" && die "the resource was upgraded, with released nodes"
+    for n in "$@"; do grep -qw "$n" "$T/said" || die "upgrade does not say that $n is in the way: $(cat "$T/said")"; done
+    [ "$old_level" = 1 ] || return 0
+    take_lease | grep -q no-leases || die "a write lease was granted, with released nodes"
+    ask '{"verb":"restart","reservation_ms":120000,"force":true}' | grep -q "replctl upgrade" || die "the Primary restarts, with released nodes"
+}
+too_old() { ctl "$primary" status --json | grep -q "$1.* runs an older version"; }
+
+by old cluster 16MiB db=24MiB
+by old promote pbx-a
+begin_load
+goes_on "at the start"
+install new pbx-c
+install new pbx-b
+move pbx-b
+refuses_upgrade pbx-a
+is_early_build || wait_for 30 "old and new nodes encrypt" encrypts pbx-b
+install new pbx-a
+say "all hosts were upgraded, one after the other, and $(written) blocks written"
+
+install old pbx-a
+follows old
+refuses_upgrade pbx-a pbx-c
+say "released nodes follow a new Primary"
+fail_over pbx-a
+by new start pbx-b
+has_everything pbx-b
+say "a released node has taken over from it"
+
+follows new
+say "new nodes follow a released Primary"
+fail_over pbx-b
+by new start pbx-a
+has_everything pbx-a
+say "a new node has taken over from it"
+
+ctl pbx-b upgrade || die "upgrade"
+take_lease | grep -q '"export":"db@' || die "no write lease after the upgrade"
+ask '{"verb":"restart","reservation_ms":120000,"force":true}' | grep -q '"done"' || die "no restart after the upgrade"
+wait_for 120 "pbx-b has restarted in place" has_restarted
+goes_on "pbx-b has restarted in place"
+by old ctl pbx-b status > "$T/said" 2>&1 || die "status of an upgraded node by the old replctl: $(cat "$T/said")"
+kill9 pbx-c
+by old start pbx-c
+if is_early_build; then
+    wait_for 30 "pbx-b says that pbx-c is too old" too_old pbx-c
+    kill9 pbx-c
+else
+    wait_for 30 "the old repld refuses the upgraded disks" grep -q "feature level 4, .* this version .* $old_level" "$T/pbx-c.log"
+    wait "${node_pid[pbx-c]}" && die "the old repld has exited without an error"
+fi
+by new start pbx-c
+has_everything pbx-c
+say "the resource is upgraded, and admits only nodes with its feature level"
+end_load
+stop_cleanly pbx-b
+say "nothing is lost of $(written) blocks that were written, and stores are equal"

@@ -1,0 +1,27 @@
+#!/bin/bash
+# Upgrades three hosts one by one, from the released version installed from source to the package.
+# Follows "Update with a move" in docs/guides/operate.md, and docs/reference/packages.md. Each host
+# runs systemd, in a User-mode Linux guest. Clients write throughout, and must find every
+# acknowledged write. RELEASED names the released commit; the default is the final 0.1.0 build.
+. "$(dirname "$0")/../lib.sh"
+. "$here/guest.sh"
+need_root
+need mkfs.ext4 modprobe ip nsenter dh apt awk
+/usr/bin/python3 -c 'import nbd' 2> /dev/null || skip "no python3-libnbd"
+need_systemd
+need_guest
+scratch
+RELEASED=${RELEASED:-cc2b0b3}
+. "$here/release/released-build.sh"
+build_released
+
+share_hosts "$here/release/upgrade-guest.sh"
+share_package
+blocks packages "From source to the package" ../reference/packages
+cp "$released/ci/"{repld,replctl,repl-fence} "$share/source/target/release/"
+rm -r "$share/source/tools"
+git -C "$root" archive "$commit" tools/systemd tools/reset-when-fenced | tar x -C "$share/source" || die "no units of $commit"
+cp "$here/released.py" "$share/"
+
+boot_hosts upgrade
+until_halted 900
