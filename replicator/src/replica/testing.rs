@@ -3,7 +3,9 @@
 
 use std::ops::Range;
 
+use super::common::append::{Control, append_control};
 use super::common::condition::Conditions;
+use super::common::peer::Peer;
 use super::common::peers::Peers;
 use super::common::repairs::{Demand, Filled, RepairIo, RepairState, Repairs};
 use super::common::role::{FollowerView, RoleView, TermView, Upstream};
@@ -15,7 +17,7 @@ use crate::io::{AdminResult, Output};
 use crate::journal::batch::Kind;
 use crate::journal::testing::{HISTORY, UUID, config};
 use crate::memory::Buffer;
-use crate::meta::config::ConfigAt;
+use crate::meta::config::{ClusterConfig, ConfigAt};
 use crate::meta::fences::FenceMarks;
 use crate::store::sums::BlockSum;
 use crate::types::*;
@@ -39,6 +41,15 @@ pub(super) fn first_config() -> ConfigAt {
         at,
         config: config(1),
     }
+}
+
+/// A config in which all three nodes vote, and those in `names` are members.
+pub(super) fn with_members(names: &[&str]) -> ClusterConfig {
+    let mut config = config(1);
+    for node in &mut config.nodes {
+        node.member = names.contains(&node.name.as_str());
+    }
+    config
 }
 
 /// A block that is filled with one byte.
@@ -87,6 +98,50 @@ impl Bench {
             role: RoleView::Leader(term),
             conditions: Conditions::default(),
         }
+    }
+
+    /// Like [`Self::new`], with `config` as the committed config.
+    pub(super) fn with_config(config: ClusterConfig) -> Self {
+        let (mut bench, at) = (Self::new(), first_config().at);
+        bench.rig.disk.adopt_config(ConfigAt { at, config });
+        bench
+    }
+
+    pub(super) fn peer(&mut self, conn: ConnId) -> &mut Peer {
+        self.peers.get_mut(node_on(conn)).unwrap()
+    }
+
+    pub(super) fn disconnect(&mut self, conn: ConnId) {
+        let now = self.rig.env.now();
+        self.peer(conn).on_disconnected(now);
+    }
+
+    /// Lets time pass, in which no disk operation completes.
+    pub(super) fn pass(&mut self, ns: u64) {
+        let env = &mut self.rig.env;
+        env.advance_time(env.now().after(ns));
+    }
+
+    /// Appends an uncommitted control record.
+    pub(super) fn append_control(&mut self, epoch: Epoch, record: Control<'_>) -> RecordId {
+        append_control(&mut self.rig.env, &mut self.rig.disk, epoch, record).unwrap()
+    }
+
+    /// Runs until the log and the committed floor are durable.
+    pub(super) fn persist(&mut self) {
+        self.run_until(|rig| rig.disk.journal_is_durable());
+        let version = self.rig.disk.schedule_superblock_write();
+        self.run_until(|rig| rig.disk.is_version_durable(version));
+    }
+
+    fn run_until(&mut self, is_done: impl Fn(&Rig) -> bool) {
+        for _ in 0..1000 {
+            if is_done(&self.rig) {
+                return;
+            }
+            self.rig.run(1);
+        }
+        panic!("the disk does not finish its writes");
     }
 
     /// Makes the node a follower of "b", which has committed through `primary_committed`.
@@ -150,6 +205,26 @@ impl Bench {
             _ => None,
         });
         parts.collect()
+    }
+
+    /// Takes all frames that were sent so far, without a tick.
+    pub(super) fn sent_so_far(&mut self) -> Vec<(ConnId, Frame, Option<Bytes>)> {
+        let rig = &mut self.rig;
+        let queued: Vec<_> = std::iter::from_fn(|| rig.env.take()).collect();
+        for output in queued {
+            match output {
+                Output::Disk { .. } => rig.env.put(output),
+                Output::Log(line) => rig.logged.push(line.text),
+                other => rig.outputs.push(other),
+            }
+        }
+        self.sent()
+    }
+
+    /// Like [`Self::sent_so_far`], without the batches.
+    pub(super) fn frames(&mut self) -> Vec<(ConnId, Frame)> {
+        let sent = self.sent_so_far().into_iter();
+        sent.map(|(conn, frame, _)| (conn, frame)).collect()
     }
 
     /// The answers that operators got before the last tick.

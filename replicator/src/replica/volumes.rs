@@ -237,3 +237,6 @@ fn make_room_after_log<M: Memory>(
     disk.room_failure(env.now())
         .map_or(HasRoom::NotYet, HasRoom::No)
 }
+
+#[cfg(test)]
+mod tests;

@@ -485,3 +485,6 @@ impl<M: Memory> Feeder<'_, M> {
             .send_with(self.env, conn, Frame::Fetched { token }, buffer);
     }
 }
+
+#[cfg(test)]
+mod tests;

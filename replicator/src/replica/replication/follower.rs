@@ -224,3 +224,6 @@ impl<B: Buffer> Follower<B> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -378,22 +378,4 @@ fn answerable<M: Memory>(policy: AckPolicy, disk: &Disk<M>, peers: &Peers) -> Se
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::replica::testing::{B, Bench, node_on};
-
-    #[test]
-    fn an_ack_of_a_forgotten_heartbeat_does_not_extend_the_lease() {
-        let Bench { rig, peers, .. } = &mut Bench::new();
-        let mut leader = Leader::new(Epoch(1), false, rig.env.now());
-        // The last heartbeat takes the first one's place in the ring.
-        for _ in 0..=HEARTBEATS {
-            leader.send_heartbeat(&mut rig.env, &rig.disk, peers);
-        }
-        let peer = peers.get_mut(node_on(B)).unwrap();
-        leader.on_heartbeat_ack(&rig.env, peer, 1);
-        assert_eq!(peer.support(), None);
-        leader.on_heartbeat_ack(&rig.env, peer, 2);
-        assert!(peer.support().is_some());
-    }
-}
+mod tests;
