@@ -134,7 +134,7 @@ impl Bench {
         self.run_until(|rig| rig.disk.is_version_durable(version));
     }
 
-    fn run_until(&mut self, is_done: impl Fn(&Rig) -> bool) {
+    pub(super) fn run_until(&mut self, is_done: impl Fn(&Rig) -> bool) {
         for _ in 0..1000 {
             if is_done(&self.rig) {
                 return;

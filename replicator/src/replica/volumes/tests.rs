@@ -491,7 +491,8 @@ fn a_followers_room_is_released_on_request_or_by_its_promotion_but_not_in_a_resy
         node.bench.conditions = Conditions::from_fn(|c| c == Condition::Resyncing);
         release(&mut node);
         node.run();
-        assert_eq!(node.resized_for.len(), 1);
+        let Rig { env, disk, .. } = &mut node.bench.rig;
+        assert_eq!(disk.has_room_for(env, &table), HasRoom::Yes);
         node.bench.conditions = Conditions::default();
         release(&mut node);
         node.run();
@@ -524,4 +525,21 @@ fn a_node_without_space_for_a_committed_table_says_so_once_and_retries() {
     node.bench.pass(TIMEOUT_NS);
     node.run();
     assert_eq!(node.volumes(), table);
+}
+
+#[test]
+fn removed_space_leaves_the_files_before_new_room_is_made() {
+    let mut node = Node::follower();
+    let (grown, shrunk) = (
+        GROW(&node.volumes()).unwrap(),
+        SHRINK(&node.volumes()).unwrap(),
+    );
+    node.bench.append_control(EPOCH, Control::Volumes(&shrunk));
+    let Rig { env, disk, .. } = &mut node.bench.rig;
+    assert_eq!(
+        node.changes.prepare_next_table(env, disk).unwrap().volumes,
+        shrunk
+    );
+    assert_eq!(disk.has_room_for(env, &grown), HasRoom::NotYet);
+    assert!(disk.is_room_idle());
 }

@@ -1,6 +1,7 @@
 //! A Primary's feeds, to peers whose reports and acknowledgements the test decides.
 
 use super::*;
+use crate::disk::Ended;
 use crate::disk::tests::rig::Rig;
 use crate::env::For;
 use crate::io::{DiskError, Output};
@@ -180,6 +181,16 @@ fn a_blank_peer_replays_the_log_only_if_it_has_the_volumes_and_they_never_change
         start(&mut bench, B, blank(volumes.digest())),
         Feed::NeedsResync
     );
+
+    bench.rig.commit(Seq(2));
+    bench.run_until(|rig| matches!(rig.ended.last(), Some(Ended::AtVolumes)));
+    bench.rig.disk.take_volumes(&other, Seq(2));
+    bench.rig.disk.apply_volumes();
+    bench.rig.settle();
+    assert_eq!(
+        start(&mut bench, B, blank(other.digest())),
+        Feed::NeedsResync
+    );
 }
 
 #[test]
@@ -193,6 +204,11 @@ fn no_feed_sends_records_from_before_a_forced_promotion() {
     assert_eq!(start(&mut bench, B, |_| {}), Feed::NeedsResync);
     assert_eq!(start_after(&mut bench, 2), Feed::NeedsResync);
     assert_eq!(start_after(&mut bench, 3), Feed::Sending(2));
+
+    bench.persist();
+    bench.rig.commit(Seq(3));
+    feeder(&mut bench).start_resync_stream(B, 7, id(1, 1), Seq(1));
+    assert_eq!(bench.peer(B).feed(), Feed::Sending(3));
 }
 
 #[test]
@@ -205,6 +221,10 @@ fn each_peer_has_its_own_window_which_its_acks_move() {
     start(&mut bench, B, |_| {});
     start(&mut bench, C, |_| {});
     assert_eq!(send(&mut bench, B), [1, 2, 3, 4]);
+    // A batch stays in the window even when the journal no longer has it.
+    bench.rig.commit(Seq(1));
+    bench.rig.settle();
+    lose_entry(&mut bench, 0);
     assert_eq!(send(&mut bench, B), []);
     ack(&mut bench, B, 1);
     assert_eq!(send(&mut bench, B), [5]);
@@ -307,6 +327,13 @@ fn a_witness_gets_each_config_once_and_only_when_the_members_have_its_record() {
     assert_eq!(frames_after_ack(1), []);
     assert!(matches!(&frames_after_ack(2)[..], [(C, Frame::Config(told))] if told.config.at == at));
     assert_eq!(frames_after_ack(2), []);
+
+    let without_witness = with_members(&["a", "b"]).without("c");
+    bench.append_control(EPOCH, Control::Membership(&without_witness));
+    bench.persist();
+    ack(&mut bench, B, 3);
+    feeder(&mut bench).send_all(EPOCH, |_| false);
+    assert_eq!(bench.frames(), [], "a removed witness gets no config");
 }
 
 #[test]
