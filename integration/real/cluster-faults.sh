@@ -5,9 +5,9 @@
 status_json() { on "$1" timeout 5 replctl --config "$T/pbx.toml" status --json 2> /dev/null; }
 status_of() { on "$1" timeout 5 crm_mon -1 --output-as=xml 2> /dev/null; }
 
-# tells XPATH: prints the first non-empty result from any host's crm_mon. A host that has just
+# ask_crm_mon XPATH: prints the first non-empty result from any host. A host that has just
 # booted has no status yet.
-tells() {
+ask_crm_mon() {
     local n answer
     for n in "${names[@]}"; do
         [ "${state[$n]:-off}" = up ] || continue
@@ -17,8 +17,8 @@ tells() {
     return 1
 }
 # Print the promoted host, and Pacemaker's designated controller (DC).
-active() { tells '//resource[@id="repl" and (@role="Promoted" or @role="Master")]/node/@name'; }
-dc() { tells '//current_dc/@name'; }
+active() { ask_crm_mon '//resource[@id="repl" and (@role="Promoted" or @role="Master")]/node/@name'; }
+dc() { ask_crm_mon '//current_dc/@name'; }
 others() { local n; for n in "${names[@]}"; do [ "$n" = "$1" ] || echo "$n"; done; }
 
 # Whether the cluster is healthy: all hosts are online, one serves, all are up to date, none is
@@ -158,7 +158,7 @@ fault_slow_start() {
     want slow Stopped
 }
 slow_starts() { local n; for n in "${names[@]}"; do on "$n" pgrep -f 'heartbeat/Delay start' > /dev/null && return; done; return 1; }
-slow_has_started() { ! slow_starts && [ "$(tells '//resource[@id="slow"]/@role')" = Started ]; }
+slow_has_started() { ! slow_starts && [ "$(ask_crm_mon '//resource[@id="slow"]/@role')" = Started ]; }
 want() { on "$(observer)" crm_resource --meta --resource "$1" --set-parameter target-role --parameter-value "$2" > /dev/null || die "$1 is to be $2"; }
 
 fault_corosync() { kill_on "$1" corosync; }

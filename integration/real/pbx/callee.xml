@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- A phone that answers, takes whatever is asked in the call, and lets the other one hang up. -->
+<!-- The called phone. Answers the call, accepts each refresh, and waits for the caller's BYE. -->
 <scenario name="callee">
   <recv request="INVITE" rrs="true"/>
   <send>

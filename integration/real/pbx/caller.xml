@@ -1,5 +1,6 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- A phone that calls, speaks, and refreshes the call every second, as phones do with session timers every half hour; then hangs up. -->
+<!-- The calling phone. Sends audio, refreshes the call every second, and then hangs up. Real phones
+     with session timers send such a refresh every half hour. -->
 <scenario name="caller">
   <send retrans="500">
 <![CDATA[
@@ -132,7 +133,7 @@ Content-Length: 0
     </action>
   </nop>
   <nop next="1" test="more"/>
-  <!-- Over UDP it could overtake the last ACK. -->
+  <!-- Without this pause, the BYE could overtake the last ACK over UDP. -->
   <pause milliseconds="500"/>
 
   <send retrans="500">

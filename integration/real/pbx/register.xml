@@ -1,5 +1,6 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Phones that register, one for each line of a file: NAME;[authentication username=NAME password=secret] -->
+<!-- Registers one phone for each line of the input file. A line has this form:
+     NAME;[authentication username=NAME password=secret] -->
 <scenario name="register">
   <send retrans="500">
 <![CDATA[
@@ -34,7 +35,7 @@ Content-Length: 0
 
 ]]>
   </send>
-  <!-- A PBX that was started meanwhile asks once more. -->
+  <!-- A PBX that has restarted since the challenge sends a new challenge. -->
   <recv response="401" auth="true" optional="true" next="1"/>
   <recv response="200"/>
 </scenario>
