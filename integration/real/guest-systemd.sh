@@ -105,13 +105,37 @@ export MODPROBE_OPTIONS="-d /mnt/modules"
 exec < /dev/null
 boot=$(wc -l < $share/boots)
 
-keep_journal() { journalctl -b --no-pager > "$share/journal-$boot.log" 2>&1; }
+keep_journal() { timeout -k 5 60 journalctl -b --no-pager > "$share/journal-$boot.log" 2>&1; }
 # shellcheck source=guest-words.sh
 . "$share/guest-words.sh"
+# Saves the logs. The commands have time limits, because a hung host may block them too.
 keep() {
+    local init
+    timeout -k 5 20 ps axo pid,stat,wchan:24,args > "$share/processes.log" 2>&1
     keep_journal
-    ps axo pid,stat,wchan:24,args > "$share/processes.log" 2>&1
+    [ -e $share/failed ] || return 0
+    # Add the stacks of blocked tasks, and the journals of the hosts that have their own systemd.
+    echo w > /proc/sysrq-trigger
+    dmesg > $share/kernel.log
+    for init in $(pgrep -x systemd | grep -vx 1); do
+        timeout -k 5 20 nsenter -t "$init" -m -p journalctl -b --no-pager > "$share/journal-$(cat "/proc/$init/root/etc/hostname").log" 2>&1
+    done
 }
+
+# Bounds every wait of the guest, whether a command, a pipe or the kernel hangs. The test fails if
+# it logs nothing for five minutes, or when the host's time limit is over. The hung processes
+# are not killed, so the logs show them.
+watch_for_stall() {
+    local limit=300 since=$SECONDS sizes before=
+    while sleep 5; do
+        sizes=$(stat -c %s $share/commands.log $share/progress)
+        [ "$sizes" = "$before" ] || since=$SECONDS before=$sizes
+        [ -e $share/overdue ] || [ $((SECONDS - since)) -ge "$limit" ] || continue
+        fail "no output for $((SECONDS - since)) s; the last command was $(grep -a '^pbx-.# ' $share/commands.log | tail -n 1)"
+    done
+}
+# The subshell keeps the watcher out of this shell's jobs, so that "wait" ignores it.
+(watch_for_stall &)
 
 declare -A holder=() daemon=()
 # on HOST COMMAND: runs a shell command on that host
@@ -130,7 +154,7 @@ block() { sed -n "${2:-1},${3:-${2:-\$}}p" "$share/block-$1"; }
 page() {
     local line
     while read -r line; do
-        [ -z "$line" ] || run "$1" "$line"
+        [ -z "$line" ] || run "$1" "$line" < /dev/null
     done < <(block "${@:2}")
 }
 by_hand() { # HOST: starts its repld without systemd
@@ -176,6 +200,8 @@ boot_host() {
     holder[$1]=$(pgrep -P $!)
     must ip link add "to-$1" type veth peer name eth0 netns "${holder[$1]}"
     must ip link set "to-$1" up master hosts
+    # Until the host executes systemd, a command on it may still see the files of pbx-a.
+    within 60 grep -qx systemd "/proc/${holder[$1]}/comm"
     within 60 booted "$1"
     run "$1" "ip link set lo up && ip link set eth0 up && ip addr add $2/24 dev eth0"
     run "$1" "printf '#!/bin/sh\nexec nsenter --net=/mnt/network /usr/sbin/nbd-client \"\$@\"\n' > /usr/local/sbin/nbd-client && chmod 755 /usr/local/sbin/nbd-client"

@@ -13,7 +13,8 @@ off() {
 }
 say() { echo "$*" >> "$share/progress"; }
 fail() {
-    echo "$*" > "$share/failed"
+    # Keep the first reason, because later failures follow from it.
+    [ -e "$share/failed" ] || echo "$*" > "$share/failed"
     off
 }
 must() { "$@" || fail "$*: exit $?"; }

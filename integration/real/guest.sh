@@ -49,7 +49,9 @@ boot() {
     # reboot may loop in its SIGSEGV handler, so kill it.
     (
         crashes=0 raised=
-        until [ -e "$share/up" ]; do sleep 0.2; done
+        # Leave the early boot undisturbed, unless the timer was lost there.
+        end=$((SECONDS + 30))
+        until [ -e "$share/up" ] || [ "$SECONDS" -ge "$end" ]; do sleep 0.2; done
         while guest_runs; do
             kernel=$(pgrep -P "$(pgrep -P "$guest" -o)" -o 2> /dev/null)
             # The kernel starts its own session, whose autogroup ignores our priority unless it is
@@ -146,9 +148,26 @@ need_systemd() {
 
 guest_runs() { [ -d "/proc/$guest" ]; }
 
+# guest_failed REASON: fails the test. The full logs are kept, because a hang may be hard to repeat.
 guest_failed() {
+    local kept
+    kept=$(realpath -m "${CARGO_TARGET_DIR:-$here/../../target}/test-logs/$(basename "$0" .sh)-${T##*-}")
     cp "$share"/*.log "$T" 2> /dev/null
-    die "in the guest, after \"$(tail -n 1 "$share/progress")\": $1"
+    mkdir -p "$kept" && cp "$T"/*.log "$share/progress" "$kept"
+    die "in the guest, after \"$(tail -n 1 "$share/progress")\": $1 (the logs are in $kept)"
+}
+
+# let_guest_halt: gives a guest that has failed, or is overdue, a minute to save its logs
+let_guest_halt() {
+    local end=$((SECONDS + 60))
+    touch "$share/overdue"
+    while guest_runs && [ "$SECONDS" -lt "$end" ]; do sleep 0.2; done
+}
+
+# guest_overdue REASON: fails the test after a time limit, and adds the guest's own diagnosis
+guest_overdue() {
+    let_guest_halt
+    guest_failed "$1$(sed 's/^/; /' "$share/failed" 2> /dev/null)"
 }
 
 # phase NAME: waits until the guest has created the file $share/NAME
@@ -157,7 +176,7 @@ phase() {
     until [ -e "$share/$1" ]; do
         guest_runs || guest_failed "it ended before $1"
         [ ! -e "$share/failed" ] || guest_failed "$(cat "$share/failed")"
-        [ "$SECONDS" -lt "$end" ] || guest_failed "$1: not within 900 s"
+        [ "$SECONDS" -lt "$end" ] || guest_overdue "$1: not within 900 s"
         sleep 0.05
     done
 }
@@ -171,7 +190,8 @@ until_halted() {
             shown=$((shown + 1))
             say "$(sed -n "${shown}p" "$share/progress")"
         done
-        [ "$SECONDS" -lt "$end" ] || guest_failed "not within $1 s"
+        [ "$SECONDS" -lt "$end" ] || guest_overdue "not within $1 s"
+        [ ! -e "$share/failed" ] || { let_guest_halt; break; }
         sleep 0.1
     done
     [ ! -e "$share/failed" ] || guest_failed "$(cat "$share/failed")"

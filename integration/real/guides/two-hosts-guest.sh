@@ -3,11 +3,13 @@
 . "$(dirname "$0")/guest-systemd.sh"
 
 start_hosts
+say "three machines have booted"
 page pbx-c two-1
 [ "$(on pbx-c "ps -o uid= -C repl-witness")" -gt 0 ] || fail "the witness runs as root"
 for n in pbx-a pbx-b; do
     page $n two-2 1
     again=$(run $n "${again:-$(block two-2 2)}" | grep -- --secret) || fail "$n does not print the command for the other host"
+    say "$n: the package is installed, the node is started"
 done
 enrol=$(block two-3 1)
 run pbx-b "${enrol%% | ssh *}" | run pbx-c "${enrol##* 10.0.0.3 }"

@@ -20,4 +20,4 @@ grep -q "^| \*\*total\*\* | \*\*$commands\*\* |" "$here/../../docs/reference/pac
 say "$commands commands"
 
 boot_hosts two-hosts
-until_halted 600
+until_halted 900

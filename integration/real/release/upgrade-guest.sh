@@ -7,7 +7,7 @@ start_hosts
 for n in "${hosts[@]}"; do
     page $n 1
     run $n "sed -f $share/resize -e 's/\"data\"/\"db\"/' $share/block-2 > /etc/replicator/pbx.toml"
-    # The released version has no encryption.
+    # The early 0.1.0 build has no encryption. released.sh tests the upgrade with encryption.
     run $n "printf '\n[tls]\ninsecure = true\n' >> /etc/replicator/pbx.toml"
     page $n 3
 done
@@ -23,8 +23,9 @@ for n in "${hosts[@]}"; do
 done
 : > $clients/written
 client=()
+# At normal priority the clients would take most of the one processor from apt and systemd.
 for number in 0 1 2; do
-    /usr/bin/python3 $share/released.py $clients $number >> $share/clients.log 2>&1 &
+    nice /usr/bin/python3 $share/released.py $clients $number >> $share/clients.log 2>&1 &
     client+=($!)
 done
 written() { stat -c %s $clients/written; }
@@ -52,7 +53,7 @@ for n in pbx-c pbx-b pbx-a; do
         page $primary move-1 2
         goes_on
     fi
-    run $n "systemctl try-restart repld@pbx replicator-failover@pbx"
+    page $n restart
     within 60 up_to_date $n
     [ "$(run $n "systemctl show -P FragmentPath repld@pbx; systemctl is-enabled repld@pbx; readlink /proc/$(pid_of $n)/exe" | paste -sd' ')" = \
         "/lib/systemd/system/repld@.service enabled /usr/sbin/repld" ] || fail "$n does not run what the package has"
