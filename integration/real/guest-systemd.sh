@@ -157,6 +157,13 @@ page() {
         [ -z "$line" ] || run "$1" "$line" < /dev/null
     done < <(block "${@:2}")
 }
+# allow_slow_disks HOST...: raises the disk timeout of nodes that "replctl init" has set up. All disks
+# are files on one real disk, which can stall for longer than the default of one second. The Primary
+# then demotes itself, and without automatic failover its device waits forever.
+allow_slow_disks() {
+    local n
+    for n in "$@"; do run "$n" "printf '\n[policy]\ndisk_timeout_ms = 30000\n' >> /etc/replicator/pbx.toml && replctl adjust"; done
+}
 by_hand() { # HOST: starts its repld without systemd
     nsenter -t "${holder[$1]}" -m -u repld >> "$share/$1.log" 2>&1 &
     daemon[$1]=$!

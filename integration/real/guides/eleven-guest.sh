@@ -12,6 +12,7 @@ for n in pbx-a pbx-b pbx-c; do
     [ "$(on $n "systemctl is-active repld@pbx; systemctl is-enabled repld@pbx" | paste -sd' ')" = "active enabled" ] || fail "repld is not started on $n"
     say "$n: the package is installed, the node is started"
 done
+allow_slow_disks pbx-a pbx-b pbx-c
 
 # Serve on pbx-b, which is killed later.
 page pbx-b eleven-2
