@@ -25,13 +25,22 @@ pub enum Waited {
 
 /// Waits until `is_done` holds, the child exits, or `limit` has passed. Neither kills nor reaps the
 /// child, so its id cannot be reused yet.
-pub fn wait(child: &Child, limit: Duration, mut is_done: impl FnMut() -> bool) -> Waited {
+pub fn wait(child: &Child, limit: Duration, is_done: impl FnMut() -> bool) -> Waited {
+    wait_for_all(std::slice::from_ref(child), limit, is_done)
+}
+
+/// Like [`wait`], for children that run at the same time. [`Waited::Exited`] means all of them.
+pub fn wait_for_all(
+    children: &[Child],
+    limit: Duration,
+    mut is_done: impl FnMut() -> bool,
+) -> Waited {
     let (began, mut pause) = (Instant::now(), PAUSE_MIN);
     loop {
         let is_late = began.elapsed() >= limit;
         if is_done() {
             return Waited::Done;
-        } else if has_ended(child) {
+        } else if children.iter().all(has_ended) {
             return Waited::Exited;
         } else if is_late {
             return Waited::TimedOut;
@@ -76,14 +85,19 @@ pub fn signal_group(child: &Child, signal: Signal) {
 /// Returns whether the child has exited. Does not reap it, so its id cannot be reused yet.
 #[must_use]
 pub fn has_ended(child: &Child) -> bool {
-    let Ok(pid) = i32::try_from(child.id()) else {
-        return true;
-    };
+    !matches!(peek(child), Some(WaitStatus::StillAlive))
+}
+
+/// Returns whether the child has exited with code 0. Does not reap it.
+#[must_use]
+pub fn has_succeeded(child: &Child) -> bool {
+    matches!(peek(child), Some(WaitStatus::Exited(_, 0)))
+}
+
+fn peek(child: &Child) -> Option<WaitStatus> {
+    let pid = Pid::from_raw(i32::try_from(child.id()).ok()?);
     let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
-    !matches!(
-        waitid(Id::Pid(Pid::from_raw(pid)), flags),
-        Ok(WaitStatus::StillAlive)
-    )
+    waitid(Id::Pid(pid), flags).ok()
 }
 
 #[cfg(test)]

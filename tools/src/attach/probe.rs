@@ -9,12 +9,9 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use nbd_server::internal::host::child::exits_within;
-
-use super::PAUSE;
+use nbd_server::internal::host::child;
 
 /// How long a device may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -49,42 +46,31 @@ pub(super) fn test_reads(path: &Path, bytes: u64) -> Answer {
         return Answer::TimedOut;
     };
     let blocks = bytes / BYTES as u64;
-    let mut reads: Vec<Child> = (0..OFFSETS)
+    let reads: Vec<Child> = (0..OFFSETS)
         .filter_map(|index| {
             let input = held.try_clone().map_or_else(|_| Stdio::null(), Stdio::from);
             let mut dd = read(path, blocks * index / OFFSETS);
             dd.stdin(input).stdout(Stdio::null()).spawn().ok()
         })
         .collect();
-    let deadline = Instant::now() + TIMEOUT;
-    let mut errors = 0;
-    while !reads.is_empty() {
-        let mut data = false;
-        reads.retain_mut(|read| match read.try_wait() {
-            Ok(Some(status)) => {
-                data |= status.success();
-                errors += u64::from(!status.success());
-                false
-            }
-            _ => true,
-        });
-        if data || Instant::now() >= deadline {
+    answer_of(reads, TIMEOUT)
+}
+
+/// Waits for the first read that succeeds, and kills the others.
+fn answer_of(reads: Vec<Child>, limit: Duration) -> Answer {
+    child::wait_for_all(&reads, limit, || reads.iter().any(child::has_succeeded));
+    let mut answer = Answer::TimedOut;
+    for mut read in reads {
+        match read.try_wait() {
+            Ok(Some(status)) if status.success() => answer = Answer::Data,
+            // After a connection breaks, reads in flight can hang forever, while new reads fail.
+            Ok(Some(_)) if answer == Answer::TimedOut => answer = Answer::Errors,
+            Ok(Some(_)) => {}
             // A process that is blocked on the device exits only when its read finishes.
-            reads.iter_mut().for_each(|read| drop(read.kill()));
+            _ => drop(read.kill()),
         }
-        if data {
-            return Answer::Data;
-        }
-        if Instant::now() >= deadline {
-            break;
-        }
-        sleep(PAUSE / 20);
     }
-    match errors {
-        0 => Answer::TimedOut,
-        // After a connection breaks, reads in flight can hang forever, while new reads fail.
-        _ => Answer::Errors,
-    }
+    answer
 }
 
 /// Reads chunk `number` of a device. Returns `None` if the read fails or times out.
@@ -96,7 +82,7 @@ pub(super) fn read_chunk(path: &Path, number: u64) -> Option<Vec<u8>> {
         .spawn()
         .ok()?;
     // A chunk fits in the pipe's buffer, so `dd` can exit before its output is read.
-    if !exits_within(&child, TIMEOUT) {
+    if !child::exits_within(&child, TIMEOUT) {
         // A process that is blocked on the device cannot be waited for.
         let _ = child.kill();
         return None;
@@ -114,4 +100,32 @@ fn read(path: &Path, number: u64) -> Command {
         .args([format!("bs={BYTES}"), format!("skip={number}")])
         .stderr(Stdio::null());
     dd
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    #[test]
+    fn one_good_read_counts_and_a_hung_one_does_not_hide_an_error() {
+        let answer = |lines: &[&str], limit_ms| {
+            let start = |line: &&str| Command::new("sh").args(["-c", line]).spawn().unwrap();
+            answer_of(
+                lines.iter().map(start).collect(),
+                Duration::from_millis(limit_ms),
+            )
+        };
+        let (hangs, patient) = ("exec sleep 600", 600_000);
+        assert_eq!(answer(&[hangs, "exit 0", "exit 1"], patient), Answer::Data);
+        assert_eq!(answer(&["exit 1", "sleep 0.05"], patient), Answer::Data);
+        assert_eq!(answer(&["exit 1", "exit 1"], patient), Answer::Errors);
+        assert_eq!(answer(&[hangs], 1), Answer::TimedOut);
+
+        let reads = [hangs, "exit 1"].map(|line| Command::new("sh").args(["-c", line]).spawn());
+        let reads = Vec::from(reads.map(Result::unwrap));
+        assert!(child::exits_within(
+            &reads[1],
+            Duration::from_millis(patient)
+        ));
+        assert_eq!(answer_of(reads, Duration::ZERO), Answer::Errors);
+    }
 }

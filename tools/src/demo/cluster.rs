@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use nbd_server::internal::host::child::{self, Waited};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tempfile::TempDir;
@@ -237,25 +238,24 @@ impl Cluster {
     }
 
     fn wait_stopped(&mut self, node: usize) -> Result<ExitStatus, ClusterError> {
-        let what = format!("{} stops after SIGTERM", self.name(node));
-        let result = self.wait(&what, PATIENCE, |cluster| {
-            let Some(child) = &mut cluster.nodes[node].child else {
-                return Err(ClusterError::NotRunning {
-                    node: cluster.name(node).into(),
-                });
-            };
-            match child.try_wait() {
-                Ok(Some(status)) => Ok(Ok(status)),
-                Ok(None) => Ok(Err("still running".into())),
-                Err(source) => Err(io_error("wait for", &cluster.programs.repld, source)),
-            }
+        let name = self.name(node).to_owned();
+        let Some(mut child) = self.nodes[node].child.take() else {
+            return Err(ClusterError::NotRunning { node: name });
+        };
+        let waited = child::wait(&child, PATIENCE, || {
+            self.interrupted.load(Ordering::Relaxed)
         });
-        if result.is_ok() {
-            self.nodes[node].child = None;
-        } else if self.nodes[node].child.is_some() {
-            self.kill(node)?;
+        let status = child::finish(&mut child, Duration::ZERO, || false)
+            .map_err(|source| io_error("wait for", &self.programs.repld, source))?;
+        match waited {
+            Waited::Exited => Ok(status),
+            Waited::Done => Err(ClusterError::Interrupted),
+            Waited::TimedOut => Err(ClusterError::TooLate {
+                what: format!("{name} stops after SIGTERM"),
+                bound: PATIENCE,
+                last: "still running".into(),
+            }),
         }
-        result
     }
 
     /// Sends SIGTERM to all running nodes, then waits for each. Returns an error unless all exit

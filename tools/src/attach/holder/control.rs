@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use nbd_server::attached::now_ms;
 use nbd_server::early_start::parent_of;
 use nbd_server::internal::holder::{self, Report, write_lock};
+use nbd_server::internal::host::child::{self, Waited};
 use nbd_server::lossy;
 use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, fcntl};
@@ -89,17 +90,16 @@ pub(in crate::attach) fn start(state: &State) -> Result<(), Failure> {
         Failure::Failed(format!("cannot start the holder of {device}: {why}"))
     };
     let mut child = spawn(state).map_err(|error| failed(error.to_string()))?;
-    let ended = await_some(START_TIMEOUT, || match child.try_wait() {
-        Ok(None) => pid(state).map(|_| false),
-        _ => Some(true),
-    });
+    let waited = child::wait(&child, START_TIMEOUT, || pid(state).is_some());
+    // A holder that has exited is reaped. One that runs outlives this process.
+    let _ = child.try_wait();
     // A holder that has failed the device has done its job.
     if pid(state).is_some() || state.failure().is_some() {
         return Ok(());
     }
     let log = lossy::read(state.log()).unwrap_or_default();
-    Err(failed(match (ended, log.lines().last()) {
-        (Some(_), Some(line)) => line.to_owned(),
+    Err(failed(match (waited, log.lines().last()) {
+        (Waited::Exited | Waited::Done, Some(line)) => line.to_owned(),
         _ => format!("it does not run; see {}", state.log().display()),
     }))
 }
