@@ -5,6 +5,7 @@ pub mod atomic_file;
 pub(crate) mod child;
 pub(crate) mod clock;
 pub(crate) mod disk_probe;
+pub(crate) mod durable;
 pub mod early_start;
 pub(crate) mod file_id;
 pub mod inspect;

@@ -53,6 +53,10 @@ pub mod host {
         pub use crate::host::clock::*;
     }
 
+    pub mod durable {
+        pub use crate::host::durable::*;
+    }
+
     pub mod mount_table {
         pub use crate::host::mount_table::*;
     }

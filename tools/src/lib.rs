@@ -27,6 +27,8 @@ mod rollback;
 mod send;
 mod signals;
 mod status;
+#[cfg(test)]
+mod testing;
 mod verify;
 mod web;
 

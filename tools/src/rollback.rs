@@ -96,3 +96,56 @@ impl Drop for Rollback {
 fn is_missing(path: &Path) -> bool {
     fs::symlink_metadata(path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::Site;
+
+    #[test]
+    fn a_failure_restores_every_file_and_a_success_leaves_no_backup() {
+        for succeeds in [false, true] {
+            let (site, mut rollback) = (Site::new("a"), Rollback::default());
+            fs::write(site.path("a/key"), "old").unwrap();
+            for (name, text) in [("a/key", "newer"), ("a/key", "new"), ("a/x/y/cert", "new")] {
+                rollback
+                    .write_file(&site.path(name), text, 0o600, true)
+                    .unwrap();
+            }
+            rollback.on_failure(|| Err(io::Error::other("this must not end the rollback")));
+            if succeeds {
+                rollback.commit();
+            } else {
+                drop(rollback);
+            }
+            let (text, names) = if succeeds {
+                ("new", &["key", "x"][..])
+            } else {
+                ("old", &["key"][..])
+            };
+            assert_eq!(fs::read_to_string(site.path("a/key")).unwrap(), text);
+            assert_eq!(site.names_in("a"), names);
+        }
+    }
+
+    #[test]
+    fn a_failure_removes_nothing_that_the_command_has_not_made() {
+        let (site, mut rollback) = (Site::new("ab"), Rollback::default());
+        fs::write(site.path("a/key"), "old").unwrap();
+        assert!(
+            rollback
+                .write_file(&site.path("a/key"), "new", 0o600, false)
+                .is_err()
+        );
+        for name in ["a/x/cert", "b/cert"] {
+            rollback
+                .write_file(&site.path(name), "new", 0o600, false)
+                .unwrap();
+        }
+        fs::write(site.path("a/x/theirs"), "").unwrap();
+        drop(rollback);
+        assert_eq!(fs::read(site.path("a/key")).unwrap(), b"old");
+        assert_eq!(site.names_in("a/x"), ["theirs"]);
+        assert!(site.names_in("b").is_empty());
+    }
+}

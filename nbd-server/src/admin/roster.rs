@@ -53,3 +53,17 @@ impl Roster {
         super::to_line(&greeting).expect("eight names fit into a line")
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_removed_node_leaves_the_roster() {
+        let mut config = crate::config::testing::Site::new("abw").config;
+        config.nodes[1].gone = true;
+        let roster = Roster::of(&config);
+        assert_eq!(Vec::from_iter(roster.data_nodes), ["a"]);
+        assert_eq!(Vec::from_iter(roster.witnesses), ["w"]);
+    }
+}

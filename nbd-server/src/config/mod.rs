@@ -18,6 +18,8 @@ mod scrub;
 pub mod size;
 mod table;
 #[cfg(test)]
+pub(crate) mod testing;
+#[cfg(test)]
 mod tests;
 mod text;
 mod tls;

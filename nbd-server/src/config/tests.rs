@@ -709,3 +709,17 @@ proptest::proptest! {
         let _ = parse(&mixed);
     }
 }
+
+#[test]
+fn a_device_may_be_larger_than_its_contents_but_not_one_byte_smaller() {
+    let config = super::testing::Site::new("a").config;
+    let (volume, device) = (&config.volumes[0], std::path::Path::new("/d"));
+    for (spare_bytes, fits) in [(-1, false), (0, true), (512, true)] {
+        let bytes = |needed: u64| needed.saturating_add_signed(spare_bytes);
+        assert_eq!(
+            config.check_store(volume, device, bytes(64 << 20)).is_ok(),
+            fits
+        );
+        assert_eq!(config.check_journal(device, bytes(16 << 20)).is_ok(), fits);
+    }
+}

@@ -314,4 +314,29 @@ mod tests {
             );
         }
     }
+
+    #[test]
+    fn only_data_nodes_move_the_service_and_only_this_host_reports_on_it() {
+        use crate::admin::service::{Move, ServiceReport};
+
+        let planned = || Move::new("b", 1);
+        for (request, origins) in [
+            (ServiceRequest::Show, [true, true, true]),
+            (ServiceRequest::Prepare(planned()), [true, true, false]),
+            (ServiceRequest::Begin(planned()), [true, true, false]),
+            (ServiceRequest::Cancel(planned()), [true, true, false]),
+            (
+                ServiceRequest::Report(ServiceReport::default()),
+                [true, false, false],
+            ),
+        ] {
+            let request = Request::Service { request };
+            let all = [Origin::Host, Origin::DataNode, Origin::Network];
+            assert_eq!(
+                all.map(|origin| origin.is_allowed(&request)),
+                origins,
+                "{request:?}"
+            );
+        }
+    }
 }

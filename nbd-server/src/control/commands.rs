@@ -206,4 +206,50 @@ mod tests {
         assert_eq!(connect("b"), Ok(AdminCommand::Connect { peer: NodeId(1) }));
         assert_eq!(connect("a").unwrap_err().code, ExitCode::Usage);
     }
+
+    #[test]
+    fn one_block_less_is_a_shrink_and_needs_force() {
+        let bench = Bench::new(1);
+        bench.publish(|snapshot| snapshot.view.serving = true);
+        let resolves = |volume: &str, size, force| {
+            let request = Request::Resize {
+                volume: volume.into(),
+                size,
+                force,
+                timeout_ms: 0,
+            };
+            Commands::new(&bench.cx).resolve(request).is_ok()
+        };
+        assert!(resolves("db", 64 << 20, false) && resolves("db", (64 << 20) - 4096, true));
+        assert!(!resolves("db", (64 << 20) - 4096, false) && !resolves("db2", 64 << 20, true));
+    }
+
+    #[test]
+    fn a_node_can_unfence_itself_and_no_command_names_a_removed_node() {
+        let bench = Bench::new(3);
+        bench.configure(|config| config.nodes[2].gone = true);
+        let (commands, timeout_ms) = (Commands::new(&bench.cx), 0);
+        for (name, fences, unfences) in [("a", false, true), ("b", true, true), ("c", false, false)]
+        {
+            let peer = || name.to_owned();
+            assert_eq!(
+                commands
+                    .resolve(Request::Fence {
+                        peer: peer(),
+                        timeout_ms
+                    })
+                    .is_ok(),
+                fences
+            );
+            assert_eq!(
+                commands
+                    .resolve(Request::Unfence {
+                        peer: peer(),
+                        timeout_ms
+                    })
+                    .is_ok(),
+                unfences
+            );
+        }
+    }
 }

@@ -78,3 +78,92 @@ fn integrity_changes(before: &Status, after: &Status) -> BTreeMap<String, Value>
     }
     found
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::RefCell;
+
+    use crate::admin::tests::example;
+    use crate::admin::{AdminError, ExitCode, VerifyCounts, VerifyResult};
+    use crate::control::testing::{Bench, settle};
+
+    #[test]
+    fn each_lasting_change_is_recorded_once() {
+        let (bench, status) = (Bench::new(1), Rc::new(RefCell::new(example())));
+        let changes: [fn(&mut Status); 6] = [
+            |status| status.notice = "soon".into(),
+            |status| status.volumes[0].nbd_clients = Some(7),
+            |status| (status.epoch, status.health_reason) = (4, "why".into()),
+            |_| (),
+            |status| status.integrity.lost_blocks = Some(1),
+            |_| (),
+        ];
+        let recorded = bench.run(async {
+            let shown = Rc::clone(&status);
+            crate::control::runtime::spawn(run(Rc::clone(&bench.cx), move || {
+                shown.borrow().clone().into()
+            }));
+            settle().await;
+            for change in changes {
+                change(&mut status.borrow_mut());
+                bench.cx.changes.announce();
+                settle().await;
+            }
+            bench.recorded().await
+        });
+        assert_eq!(recorded, ["epoch health_reason", "lost_blocks"]);
+    }
+
+    #[test]
+    fn only_a_refusal_that_repeats_the_previous_one_is_not_recorded() {
+        let bench = Bench::new(1);
+        let refused = |why| Err(AdminError::new(ExitCode::Failed, why));
+        for (command, result) in [
+            ("promote", refused("no")),
+            ("promote", refused("no")),
+            ("promote", refused("not yet")),
+            ("demote", refused("not yet")),
+            ("demote", Ok(())),
+            ("demote", Ok(())),
+        ] {
+            bench.cx.history.record_command(command.into(), &result);
+        }
+        assert_eq!(bench.run(bench.recorded()).len(), 5);
+    }
+
+    #[test]
+    fn a_verification_is_recorded_when_it_ends_even_with_the_same_result() {
+        let after = |ended: &str, finished, clean| {
+            let counts = VerifyCounts {
+                repair: true,
+                bytes: 0,
+                wire_bytes: 0,
+                bad_blocks: 0,
+                differing_blocks: 0,
+                left_blocks: 0,
+            };
+            let mut status = example();
+            status.verify.last = Some(VerifyResult {
+                ended: ended.into(),
+                by: "a".into(),
+                finished,
+                clean,
+                missed: Vec::new(),
+                counts,
+                findings: Vec::new(),
+            });
+            status
+        };
+        let before = after("Monday", true, true);
+        assert!(integrity_changes(&before, &before).is_empty());
+        for (finished, clean, words) in [
+            (true, true, "intact"),
+            (true, false, "problems remain"),
+            (false, false, "did not finish"),
+        ] {
+            let found = integrity_changes(&before, &after("Friday", finished, clean));
+            assert!(found["verified"].to_string().contains(words), "{found:?}");
+        }
+    }
+}

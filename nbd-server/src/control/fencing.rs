@@ -269,3 +269,6 @@ fn command(
     }
     command
 }
+
+#[cfg(test)]
+mod tests;

@@ -440,4 +440,72 @@ mod tests {
         });
         assert_eq!(results, [Interrupted, Interrupted, Held, Held]);
     }
+
+    #[test]
+    fn a_hold_on_a_former_primary_gives_no_good_copy() {
+        for has_id in [false, true] {
+            let (bench, holds, id) = holding();
+            bench.publish(|snapshot| snapshot.view.serving = false);
+            match has_id {
+                true => assert!(bench.run(holds.end_hold(id)).is_err()),
+                false => assert!(bench.run(holds.resume_io()).is_err()),
+            }
+        }
+    }
+
+    #[test]
+    fn a_finished_hold_fails_no_job_after_a_restart() {
+        let (bench, holds, id) = holding();
+        bench.run(holds.end_hold(id)).unwrap();
+        assert_eq!(*Holds::load(&bench.cx).jobs.borrow(), Jobs::default());
+        bench.run(holds.suspend_io(Time(0), None)).unwrap();
+        assert_eq!(bench.run(holds.resume_io()), Ok(None));
+        assert_eq!(*Holds::load(&bench.cx).jobs.borrow(), Jobs::default());
+    }
+
+    #[test]
+    fn the_id_and_the_limit_of_a_finished_hold_do_not_end_the_next_one() {
+        let (bench, holds, old) = holding();
+        bench.run(holds.end_hold(old)).unwrap();
+        let (new, _) = bench.run(holds.suspend_io(Time(0), None)).unwrap();
+        let silent = |sent| panic!("{sent:?}");
+        bench.run_with(silent, Rc::clone(&holds).end_after(old, Duration::ZERO));
+        assert!(bench.run_with(silent, holds.end_hold(old)).is_err());
+        assert!(holds.is_holding(new));
+
+        bench.run(Rc::clone(&holds).end_after(new, Duration::ZERO));
+        assert!(
+            bench.run(holds.end_hold(new)).is_err(),
+            "its own limit has passed"
+        );
+    }
+
+    #[test]
+    fn stores_that_lack_one_committed_record_are_named_as_unfit_for_a_copy() {
+        use replicator::types::Seq;
+
+        use crate::control::testing::peer;
+
+        let bench = Bench::new(2);
+        let holds = Holds::load(&bench.cx);
+        for (role, applied, is_named) in [
+            (Role::Secondary, Some(9), false),
+            (Role::Secondary, Some(8), true),
+            (Role::Secondary, None, true),
+            (Role::Witness, None, false),
+        ] {
+            let peer = PeerView {
+                applied: applied.map(Seq),
+                ..peer(1, role)
+            };
+            bench.publish(|s| {
+                (s.view.committed, s.view.peers) = (Seq(9), [peer].into_iter().collect())
+            });
+            assert_eq!(
+                holds.lagging_stores_notice().is_some(),
+                is_named,
+                "{peer:?}"
+            );
+        }
+    }
 }

@@ -270,4 +270,40 @@ mod tests {
         let reported = watcher.observe(Health::Ok, [].into(), now, Duration::ZERO);
         assert_eq!(reported, Decision::Deliver(Some(Health::Degraded)));
     }
+
+    #[test]
+    fn a_full_queue_drops_its_oldest_change() {
+        let queue = Queue::default();
+        for epoch in 0..=WAITING_MAX as u64 {
+            let status = crate::admin::Status {
+                epoch,
+                ..crate::admin::tests::example()
+            };
+            queue.push(Change {
+                before: None,
+                status: status.into(),
+            });
+        }
+        let epochs = Vec::from_iter(
+            queue
+                .waiting
+                .borrow()
+                .iter()
+                .map(|change| change.status.epoch),
+        );
+        assert_eq!(epochs, Vec::from_iter(1..=WAITING_MAX as u64));
+    }
+
+    #[test]
+    fn the_finding_of_a_failed_command_ends_when_the_config_has_none() {
+        let bench = crate::control::testing::Bench::new(1);
+        let finding = faults::notify_failed("pbx", "a", "/n".as_ref(), "it failed");
+        bench.cx.findings.set("notify", vec![finding]);
+        bench.run(async {
+            runtime::spawn(run(Rc::clone(&bench.cx), || {
+                crate::admin::tests::example().into()
+            }));
+            crate::control::testing::until(|| bench.codes().is_empty()).await;
+        });
+    }
 }

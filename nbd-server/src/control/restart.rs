@@ -431,44 +431,4 @@ fn failed(text: impl Into<String>) -> AdminError {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::control::testing::Bench;
-
-    #[test]
-    fn only_force_restarts_under_a_client_that_cannot_reconnect_and_never_during_a_hold() {
-        let bench = Bench::new(1);
-        let restarts = Restarts::new(&bench.cx, None);
-        let check = |force| restarts.check_restart(force).map_err(|error| error.code);
-        bench.publish(|snapshot| {
-            (snapshot.view.role, snapshot.view.level) = (Role::Primary, WRITE_LEASE_LEVEL);
-            snapshot.nbd_clients[0] = 1;
-        });
-        assert_eq!(
-            (check(false), check(true)),
-            (Err(ExitCode::InUse), Ok(true))
-        );
-        bench.publish(|snapshot| snapshot.view.suspended = Suspended::User);
-        assert_eq!(check(true), Err(ExitCode::Failed));
-    }
-
-    #[test]
-    fn a_failed_preparation_releases_the_reservation_and_permits_another() {
-        let bench = Bench::new(1);
-        let restarts = Restarts::new(&bench.cx, None);
-        restarts.is_busy.set(false);
-        for _ in 0..2 {
-            let error = bench
-                .run(restarts.prepare(RESERVATION_MS_MIN, false))
-                .unwrap_err();
-            assert!(
-                error.message.starts_with("this program cannot restart"),
-                "{error}"
-            );
-            assert!(matches!(
-                bench.data.receiver.try_recv(),
-                Ok(ToData::EndReservation)
-            ));
-        }
-    }
-}
+mod tests;

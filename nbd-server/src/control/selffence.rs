@@ -143,7 +143,7 @@ impl SelfFence {
             let after = (after_ms > 0).then(|| Duration::from_millis(after_ms.into()));
             if after.is_none() && self.watchdog.borrow().is_none() {
                 // Self-fencing is off, but a reload can enable it.
-                is_refusing = false;
+                (over_since, is_refusing) = (None, false);
                 order(Order::Refuse(false));
                 let _ = changed.changed().await;
                 continue;
@@ -199,5 +199,64 @@ mod tests {
             bench.publish(|snapshot| snapshot.view.lease_until = Time(u64::MAX));
             while orders.recv().await != Some(Order::Refuse(false)) {}
         });
+    }
+
+    #[test]
+    fn a_lease_that_expired_before_self_fencing_was_switched_off_does_not_count_later() {
+        use crate::control::testing::until;
+
+        const AFTER_MS: u32 = 1000;
+        let bench = Bench::new(2);
+        let set = |ms| bench.configure(|config| config.policy.disconnect_clients_after_ms = ms);
+        bench.publish(|snapshot| snapshot.view.role = Role::Primary);
+        let last = Rc::new(std::cell::Cell::new(None));
+        bench.run(async {
+            set(1);
+            let (fence, noted) = (Rc::new(SelfFence::new(&bench.cx, None)), Rc::clone(&last));
+            crate::control::runtime::spawn(fence.run(move |order| noted.set(Some(order))));
+            until(|| last.get() == Some(Order::Refuse(true))).await;
+            set(0);
+            until(|| last.get() == Some(Order::Refuse(false))).await;
+
+            // Nothing watches the lease now, so it may have been renewed until a moment ago.
+            tokio::time::sleep(Duration::from_millis(AFTER_MS.into())).await;
+            last.set(None);
+            set(AFTER_MS);
+            until(|| last.get().is_some()).await;
+            assert_eq!(last.get(), Some(Order::Refuse(false)));
+        });
+    }
+
+    #[test]
+    fn the_watchdog_is_disarmed_only_if_the_node_is_well_at_the_end() {
+        let site = crate::config::testing::Site::new("a");
+        let config = config::Watchdog {
+            device: site.path("watchdog"),
+            after: FEED,
+        };
+        let written = |unhealthy_for: &[Option<Duration>], end: fn(Watchdog)| {
+            std::fs::write(&config.device, "").unwrap();
+            let mut watchdog = Watchdog::open(&config).unwrap();
+            unhealthy_for
+                .iter()
+                .for_each(|time| watchdog.feed_if_due(*time));
+            end(watchdog);
+            std::fs::read_to_string(&config.device).unwrap()
+        };
+        assert_eq!(written(&[Some(FEED - TICK)], Watchdog::close), ".V");
+        assert_eq!(written(&[Some(FEED)], Watchdog::close), "");
+        assert_eq!(written(&[Some(FEED), None], Watchdog::close), ".V");
+        assert_eq!(written(&[None], Watchdog::leave_armed), "..");
+        assert_eq!(written(&[Some(FEED)], Watchdog::leave_armed), "");
+    }
+
+    #[test]
+    fn only_a_primary_loses_a_lease_and_only_a_started_data_thread_hangs() {
+        let (mut snapshot, late) = (Snapshot::default(), Time(60_000_000_000));
+        assert!(!has_lease_expired(&snapshot, late) && !is_hung(&snapshot, late));
+        (snapshot.view.role, snapshot.view.lease_until, snapshot.at) =
+            (Role::Primary, Time(9), Time(9));
+        assert!(!has_lease_expired(&snapshot, Time(8)) && has_lease_expired(&snapshot, Time(9)));
+        assert!(!is_hung(&snapshot, Time(10)) && is_hung(&snapshot, late));
     }
 }

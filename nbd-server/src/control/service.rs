@@ -289,4 +289,61 @@ mod tests {
         assert_eq!(severity(false, RESTART_GRACE), Severity::Notice);
         assert_eq!(severity(false, FIRST_START_GRACE), Severity::Degraded);
     }
+
+    #[test]
+    fn a_move_begins_only_in_its_own_term_and_with_a_connected_target() {
+        let check = |change: fn(&mut Status)| {
+            let mut status = crate::admin::tests::example();
+            change(&mut status);
+            Service::check_begin(&Move::new("pbx-b", 3), &status).is_ok()
+        };
+        assert!(check(|_| ()));
+        assert!(!check(|status| status.epoch = 4));
+        assert!(!check(|status| status.role = Role::Secondary));
+        assert!(!check(|status| status.peers[0].name = "pbx-c".into()));
+        assert!(!check(
+            |status| status.peers[0].connection = Connection::Connecting
+        ));
+    }
+
+    #[test]
+    fn only_its_own_cancellation_ends_a_move_and_then_frees_the_way() {
+        let (mut state, now) = (State::default(), Instant::now());
+        let (b, c) = (Move::new("b", 2), Move::new("c", 2));
+        state.prepare(b.clone(), LIFETIME, now).unwrap();
+        for other in [c.clone(), Move::new("b", 1)] {
+            state.cancel(&other);
+            assert!(state.prepare(other, LIFETIME, now).is_err());
+        }
+        state.cancel(&b);
+        assert!(state.begin(&b).is_err());
+        state.prepare(c, LIFETIME, now).unwrap();
+    }
+
+    #[test]
+    fn a_failure_of_the_service_lasts_as_long_as_it_is_reported() {
+        let bench = crate::control::testing::Bench::new(2);
+        let service = Service::new(&bench.cx);
+        let report = |failure: Option<&str>| {
+            let report = ServiceReport {
+                failure: failure.map(str::to_owned),
+                ..ServiceReport::default()
+            };
+            service
+                .answer(ServiceRequest::Report(report), crate::admin::tests::example)
+                .unwrap();
+        };
+        bench.cx.findings.set(
+            SOURCE,
+            vec![faults::no_auto_failover(Severity::Notice, "pbx", "a", true)],
+        );
+        report(Some("exit status: 1"));
+        let later = Instant::now() + REPORT_LIFETIME;
+        assert_eq!(bench.codes(), [crate::admin::Code::ServiceFailed]);
+        assert_eq!(lock(&service.state).view(later).report, None);
+        assert_eq!(bench.cx.findings.current(later), []);
+        report(Some("exit status: 1"));
+        report(None);
+        assert_eq!(bench.codes(), []);
+    }
 }

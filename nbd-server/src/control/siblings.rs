@@ -144,3 +144,93 @@ fn complete(own: &mut Status, primary: &Status) {
         peer.sync_percent = seen.sync_percent;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::admin::DiskState;
+    use crate::admin::tests::example;
+    use crate::control::testing::{Bench, peer};
+
+    type Change = fn(&mut Status, &mut Status);
+
+    /// Returns how the Secondary `pbx-c` shows `pbx-b`, which the Primary is resyncing. `change` gets
+    /// the statuses of `pbx-c` and of the Primary.
+    fn shown(change: Change) -> (Replication, DiskState, Option<u64>) {
+        let (mut own, mut primary) = (example(), example());
+        (own.node, own.role) = ("pbx-c".into(), Role::Secondary);
+        own.peers[0].replication = Replication::Off;
+        let seen = &mut primary.peers[0];
+        (seen.replication, seen.disk_state) = (Replication::SyncSource, DiskState::Outdated);
+        seen.behind_bytes = Some(4096);
+        change(&mut own, &mut primary);
+        complete(&mut own, &primary);
+        let peer = &own.peers[0];
+        (peer.replication, peer.disk_state, peer.behind_bytes)
+    }
+
+    #[test]
+    fn only_the_primary_of_this_node_s_term_speaks_for_a_connected_sibling() {
+        assert_eq!(
+            shown(|_, _| ()),
+            (Replication::Behind, DiskState::Outdated, Some(4096))
+        );
+        let changes: [Change; 8] = [
+            |_, primary| primary.role = Role::Secondary,
+            |_, primary| primary.epoch -= 1,
+            |_, primary| primary.epoch += 1,
+            |_, primary| primary.node = "pbx-d".into(),
+            |_, primary| primary.peers[0].name = "pbx-d".into(),
+            |_, primary| primary.peers[0].connection = Connection::Connecting,
+            |own, _| own.primary = None,
+            |own, _| own.peers[0].connection = Connection::StandAlone,
+        ];
+        for (number, change) in changes.into_iter().enumerate() {
+            assert_eq!(
+                shown(change),
+                (Replication::Off, DiskState::UpToDate, Some(0)),
+                "{number}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_primary_is_watched_only_while_it_and_a_sibling_are_connected() {
+        let bench = Bench::new(3);
+        let watched = |sibling, lost: Option<usize>| {
+            let mut peers = [peer(1, sibling), peer(2, Role::Primary)];
+            if let Some(lost) = lost {
+                peers[lost].connection = Connection::Connecting;
+            }
+            bench.publish(|snapshot| snapshot.view.peers = peers.into_iter().collect());
+            primary_to_watch(&bench.cx)
+        };
+        for sibling in [Role::Secondary, Role::Witness] {
+            let lost = [None, Some(0), Some(1)];
+            assert_eq!(
+                lost.map(|lost| watched(sibling, lost)),
+                [Some(2), None, None]
+            );
+        }
+        bench.cx.begin_stop();
+        assert_eq!(watched(Role::Secondary, None), None);
+    }
+
+    #[test]
+    fn the_primary_s_status_is_forgotten_once_it_cannot_be_asked() {
+        let bench = Bench::new(3);
+        let primary = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        bench.configure(|config| config.nodes[2].address = primary.local_addr().unwrap());
+        let peers = [peer(1, Role::Secondary), peer(2, Role::Primary)];
+        bench.publish(|snapshot| snapshot.view.peers = peers.into_iter().collect());
+        std::thread::spawn(move || drop(primary.accept()));
+        let siblings = Rc::new(Siblings::new(&bench.cx));
+        siblings
+            .primary_status
+            .replace(Some(Box::new(example().into())));
+        bench.run(async {
+            crate::control::runtime::spawn(Rc::clone(&siblings).run());
+            crate::control::testing::until(|| siblings.primary_status.borrow().is_none()).await;
+        });
+    }
+}

@@ -330,3 +330,6 @@ fn unusable(path: &Path, setting: &'static str) -> impl FnOnce(io::Error) -> Lis
         source,
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -375,4 +375,50 @@ mod tests {
         assert_eq!(reasons, [Some("no route"), Some("disconnected")]);
         assert_eq!(status.suspended, Suspended::Fencing);
     }
+
+    #[test]
+    fn the_rate_of_a_resync_owes_nothing_to_the_one_before() {
+        let mut meter = RateMeter::default();
+        let mut rate = |second: u64, left: Option<u64>| {
+            let sync = left.map(|left_bytes| view::SyncView {
+                left_bytes,
+                ..Default::default()
+            });
+            meter.sample(Time(second * 1_000_000_000), sync)
+        };
+        assert_eq!(
+            [rate(1, Some(900)), rate(3, Some(700)), rate(4, None)],
+            [None, Some(100), None]
+        );
+        assert_eq!([rate(5, Some(50)), rate(6, Some(40))], [None, Some(10)]);
+    }
+
+    #[test]
+    fn the_progress_of_a_catch_up_starts_anew_after_the_peer_was_level() {
+        let bench = Bench::new(2);
+        let (builder, config) = (StatusBuilder::new(&bench.cx), bench.cx.config());
+        let progress = |behind_bytes| {
+            let mut view = view::View::default();
+            let peer = crate::control::testing::peer(1, view::Role::Secondary);
+            view.peers.push(view::PeerView {
+                behind_bytes,
+                ..peer
+            });
+            builder
+                .peer(&LinkState::default(), &config, &view, 1, Time(1))
+                .sync_percent
+        };
+        let behind = [Some(1 << 20), None, Some(1), Some(0), Some(100), Some(50)];
+        assert_eq!(
+            behind.map(progress),
+            [
+                Some(0.0),
+                None,
+                Some(99.9),
+                Some(100.0),
+                Some(0.0),
+                Some(50.0)
+            ]
+        );
+    }
 }

@@ -1,19 +1,22 @@
 //! A bench for the unit tests of one part. It has no listening socket and no other part, and the
 //! test plays the data thread.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use replicator::meta::volumes::VolumeRecord;
-use tempfile::TempDir;
+use replicator::types::NodeId;
+use replicator::view::{ConnectionState, Membership, PeerView, Role};
 
-use super::common::Context;
+use super::common::{Context, Subject, resource_event};
 use super::runtime::Runtime;
-use crate::admin::AdminError;
+use crate::admin::{AdminError, Code, EventKind};
 use crate::channel::{self, Command, DataEnd, Snapshot, ToData};
 use crate::config::Config;
+use crate::config::testing::Site;
 use crate::host::clock::now as boottime;
+use crate::node::history::{self, Writer};
 use crate::tls::identity::Identity;
 use crate::tls::secret::Secret;
 
@@ -23,43 +26,99 @@ pub(super) const WAIT: Duration = Duration::from_secs(30);
 pub(super) struct Bench {
     pub(super) cx: Rc<Context>,
     pub(super) data: DataEnd,
-    dir: TempDir,
+    pub(super) site: Site,
 }
 
-fn config(dir: &TempDir, nodes: usize) -> Config {
-    let mut text = "resource = \"pbx\"\njournal = { size = \"16MiB\" }\n\
-        volume = [{ name = \"db\", size = \"64MiB\" }]\n"
-        .to_owned();
-    for (name, port) in ["a", "b", "c"].into_iter().zip(7001..).take(nodes) {
-        let dir = dir.path().join(name);
-        std::fs::create_dir(&dir).unwrap();
-        text += &format!(
-            "[[node]]\nname = {name:?}\naddress = \"127.0.0.1:{port}\"\n\
-             data_dir = {dir:?}\nrun_dir = {dir:?}\n"
-        );
+/// Returns a connected full member.
+pub(super) fn peer(node: u8, role: Role) -> PeerView {
+    PeerView {
+        node: NodeId(node),
+        role,
+        connection: ConnectionState::Connected,
+        membership: Membership::Full,
+        ..PeerView::default()
     }
-    Config::parse(&dir.path().join("pbx.toml"), &text).unwrap()
+}
+
+/// Lets the spawned tasks run until they wait.
+pub(super) async fn settle() {
+    for _ in 0..4 {
+        tokio::task::yield_now().await;
+    }
+}
+
+/// Waits for a condition. [`Bench::run`] sets the time limit.
+pub(super) async fn until(is: impl Fn() -> bool) {
+    while !is() {
+        tokio::time::sleep(Duration::from_millis(2)).await;
+    }
 }
 
 impl Bench {
     /// Sets up a resource with up to three nodes. The data thread has published its first snapshot.
     pub(super) fn new(nodes: usize) -> Self {
-        let dir = TempDir::new().unwrap();
+        let site = Site::new(&"abc"[..nodes]);
         let (end, data) = channel::connect().unwrap();
-        let cx = Rc::new(Context::new(config(&dir, nodes).into(), 0, end.data, None));
-        let bench = Self { cx, data, dir };
-        let volume = VolumeRecord {
-            name: "db".try_into().unwrap(),
-            bytes: 64 << 20,
-        };
-        bench.publish(|snapshot| snapshot.volumes = Arc::new([volume].into_iter().collect()));
+        let events = Writer::start(site.node()).ok();
+        let cx = Rc::new(Context::new(
+            site.config.clone().into(),
+            0,
+            end.data,
+            events,
+        ));
+        let bench = Self { cx, data, site };
+        bench.publish(|snapshot| snapshot.volumes = Arc::new(bench.site.volumes()));
         bench
+    }
+
+    /// Changes the active config, as a reload does.
+    pub(super) fn configure(&self, change: impl FnOnce(&mut Config)) {
+        let mut config = Config::clone(&self.cx.config());
+        change(&mut config);
+        self.cx.set_config(config.into());
+        self.cx.changes.announce();
+    }
+
+    /// Returns the input of a periodic check, with the status of a healthy Primary.
+    pub(super) fn subject(&self) -> Subject {
+        let (config, node) = (self.cx.config(), self.cx.node());
+        let mut status = crate::admin::tests::example();
+        (status.node, status.primary) = ("a".into(), Some("a".into()));
+        status.peers[0].name = "b".into();
+        Subject {
+            config,
+            node,
+            status,
+        }
+    }
+
+    /// Returns the codes of the current findings.
+    pub(super) fn codes(&self) -> Vec<Code> {
+        let findings = self.cx.findings.current(Instant::now());
+        findings
+            .iter()
+            .filter_map(|finding| finding.code())
+            .collect()
+    }
+
+    /// Returns the keys of each change that the history has got so far.
+    pub(super) async fn recorded(&self) -> Vec<String> {
+        // The writer keeps the order, so all earlier events are saved once this one is.
+        self.cx.history.keep(resource_event("end", BTreeMap::new()));
+        let read = || history::read_since(self.site.node(), UNIX_EPOCH).unwrap();
+        until(|| read().iter().any(|event| event.name == "end")).await;
+        let changes = read()
+            .into_iter()
+            .filter(|e| e.kind == EventKind::Change && e.name != "end");
+        changes
+            .map(|event| Vec::from_iter(event.changes.into_keys()).join(" "))
+            .collect()
     }
 
     /// Returns the identity that this node has with a new secret.
     pub(super) fn identity(&self) -> Identity {
         let (config, secret) = (self.cx.config(), Secret::generate().unwrap());
-        std::fs::write(self.dir.path().join("pbx.secret"), secret.text()).unwrap();
+        std::fs::write(self.site.path("pbx.secret"), secret.text()).unwrap();
         Identity::load(&config, &config.nodes[0]).unwrap().unwrap()
     }
 

@@ -315,4 +315,72 @@ mod tests {
         std::fs::write(finished_path(node), "").unwrap();
         assert_eq!(step(",\"step\":\"switched\""), Step::Finished);
     }
+
+    fn progress(step: Step, under_pacemaker: bool) -> Progress {
+        Progress {
+            resource: "r0".into(),
+            step,
+            under_pacemaker,
+            has_old_copy: false,
+            sector_bytes: BTreeMap::new(),
+        }
+    }
+
+    #[test]
+    fn a_move_ends_with_the_last_admission_unless_pacemaker_still_bans_the_others() {
+        let mut status = crate::admin::tests::example();
+        status.peers.push(status.peers[0].clone());
+        for (membership, is_admitted) in [
+            (None, false),
+            (Some(Membership::Out), false),
+            (Some(Membership::Joining), false),
+            (Some(Membership::Dropped), true),
+            (Some(Membership::Member), true),
+        ] {
+            (status.membership, status.peers[1].membership) = (membership, membership);
+            for step in [Step::Switched, Step::Joined] {
+                assert_eq!(
+                    progress(step, false).has_ended(&status),
+                    is_admitted,
+                    "{membership:?}"
+                );
+            }
+        }
+        assert!(!progress(Step::Switched, true).has_ended(&status));
+        assert!(!progress(Step::Adopted, false).has_ended(&status));
+    }
+
+    #[test]
+    fn a_joined_host_without_a_primary_is_told_to_ask_before_any_step_that_loses_data() {
+        let config = crate::config::testing::Site::new("ab").config;
+        let mut status = crate::admin::tests::example();
+        let mut steps = |primary: Option<&str>| {
+            status.primary = primary.map(str::to_owned);
+            let advice = progress(Step::Joined, false)
+                .finding(&config, "b", Some(&status))
+                .unwrap()
+                .advice;
+            Vec::from_iter(
+                advice
+                    .into_iter()
+                    .map(|s| (s.host, s.command.is_some(), s.loses.is_some())),
+            )
+        };
+        assert_eq!(steps(Some("a")), [("a".into(), true, false)]);
+        assert_eq!(
+            steps(None),
+            [false, true, true].map(|loses| ("b".into(), loses, loses))
+        );
+    }
+
+    #[test]
+    fn an_admitted_witness_is_no_second_copy() {
+        let config = crate::config::testing::Site::new("abw").config;
+        let mut status = crate::admin::tests::example();
+        for (admitted, words) in [("w", "there is one copy"), ("b", "with a second copy")] {
+            status.peers[0].name = admitted.into();
+            let finding = progress(Step::Switched, false).finding(&config, "a", Some(&status));
+            assert!(finding.unwrap().text.contains(words), "{admitted}");
+        }
+    }
 }

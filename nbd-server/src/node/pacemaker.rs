@@ -31,3 +31,26 @@ fn has_started(directory: &Path, socket: &Path) -> bool {
             && fs::read_to_string(entry.path()).is_ok_and(|text| Path::new(text.trim()) == socket)
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_agent_s_state_of_another_resource_does_not_count() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(
+            dir.path().join("replicator-volume-pbx.socket"),
+            "/run/pbx/admin.sock\n",
+        )
+        .unwrap();
+        fs::write(
+            dir.path().join("other-agent.socket"),
+            "/run/rec/admin.sock\n",
+        )
+        .unwrap();
+        let started =
+            |name| has_started(dir.path(), &Path::new("/run").join(name).join("admin.sock"));
+        assert_eq!(["pbx", "pbx2", "rec"].map(started), [true, false, false]);
+    }
+}

@@ -218,3 +218,20 @@ pub(crate) fn store_taken(
     let (_, owner) = volumes.iter().find(|(_, v)| store(&v.name) == real)?;
     Some(store_taken_advice(&node.name, new, &owner.name))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_volume_cannot_reach_an_existing_store_through_a_link() {
+        let site = crate::config::testing::Site::new("ab");
+        std::fs::write(site.path("a/db.img"), "").unwrap();
+        std::os::unix::fs::symlink(site.path("a/db.img"), site.path("link")).unwrap();
+        let is_taken = |name| store_taken(site.node(), &site.path(name), &site.volumes()).is_some();
+        assert_eq!(
+            ["a/db.img", "link", "b/db.img"].map(is_taken),
+            [true, true, false]
+        );
+    }
+}

@@ -163,3 +163,89 @@ fn check_path(key: &str, old: &Path, new: &Path) -> Result<(), String> {
          data, change the setting, run replctl check and start repld"
     ))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs;
+
+    use crate::config::testing::Site;
+
+    fn check(site: &Site, file: &Config, foreign_stores: bool) -> Result<(), String> {
+        let (pid, volumes) = (std::process::id().cast_signed(), site.volumes());
+        check_changes(
+            &Daemon::new(pid, &site.config, site.node(), &volumes, foreign_stores),
+            file,
+        )
+    }
+
+    fn with_store(site: &Site, name: &str) -> Config {
+        site.edited("\"db\"", &format!("\"db\", store = {:?}", site.path(name)))
+    }
+
+    #[test]
+    fn a_new_path_must_lead_to_the_same_store_and_not_to_a_copy() {
+        let site = Site::new("a");
+        let store = site.path("a/db.img");
+        fs::write(&store, "calls").unwrap();
+        fs::copy(&store, site.path("copy")).unwrap();
+        std::os::unix::fs::symlink(&store, site.path("link")).unwrap();
+        let passes = |name| check(&site, &with_store(&site, name), false).is_ok();
+        assert_eq!(
+            ["link", "copy", "missing"].map(passes),
+            [true, false, false]
+        );
+    }
+
+    #[test]
+    fn the_replacement_of_a_foreign_store_must_hold_the_whole_volume() {
+        let site = Site::new("a");
+        fs::write(site.path("a/db.img"), "foreign").unwrap();
+        let (store, file) = (
+            fs::File::create(site.path("new")).unwrap(),
+            with_store(&site, "new"),
+        );
+        for (bytes, fits) in [((64 << 20) - 4096, false), (64 << 20, true)] {
+            store.set_len(bytes).unwrap();
+            assert_eq!(check(&site, &file, true).is_ok(), fits, "{bytes}");
+        }
+    }
+
+    #[test]
+    fn a_copy_of_data_dir_is_refused() {
+        let site = Site::new("a");
+        let mut file = site.config.clone();
+        file.nodes[0].data_dir = site.path("");
+        for meta in [site.node().meta_path(), file.nodes[0].meta_path()] {
+            fs::write(meta, "the same").unwrap();
+        }
+        assert!(check(&site, &file, false).unwrap_err().contains("data_dir"));
+    }
+
+    #[test]
+    fn the_trial_of_a_new_run_dir_leaves_nothing_behind() {
+        let site = Site::new("a");
+        let mut file = site.config.clone();
+        file.nodes[0].run_dir = site.path("new/run");
+        assert_eq!(check(&site, &file, false), Ok(()));
+        assert!(!site.path("new").exists() && !site.node().run_link().is_symlink());
+
+        // The second socket fails, after the first one was created.
+        fs::create_dir_all(site.path("new/run")).unwrap();
+        fs::write(file.nodes[0].nbd_socket(), "a file").unwrap();
+        assert!(check(&site, &file, false).is_err());
+        assert_eq!(fs::read_dir(site.path("new/run")).unwrap().count(), 1);
+        assert_eq!(fs::read(file.nodes[0].nbd_socket()).unwrap(), b"a file");
+    }
+
+    #[test]
+    fn the_memory_limit_must_cover_the_whole_data_path() {
+        let config = Site::new("a").config;
+        let needed = data_path_bytes(config.policy.memory_bytes);
+        let fits = |limit| memory_fits(&config, limit, "it has").is_ok();
+        assert_eq!(
+            [None, Some(needed), Some(needed - 1)].map(fits),
+            [true, true, false]
+        );
+    }
+}

@@ -608,3 +608,6 @@ impl ServerCertVerifier for TrustedNodes {
         Some(&self.subjects)
     }
 }
+
+#[cfg(test)]
+mod tests;

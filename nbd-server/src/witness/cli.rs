@@ -1,9 +1,8 @@
 //! The command line of `repl-witness`, and the start of its server.
 
-use std::fs::{DirBuilder, File};
+use std::fs::File;
 use std::io::{self, BufRead, IsTerminal, Read, Write};
 use std::net::{Ipv6Addr, SocketAddr};
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::rc::Rc;
@@ -20,6 +19,7 @@ use super::local::{self, Request, SOCKET};
 use super::registry::Registry;
 use super::summary::{Summary, table};
 use super::{PROGRAM, greeting};
+use crate::host::durable;
 use crate::node::args::usage_text;
 
 const PORT: u16 = 7789;
@@ -265,7 +265,7 @@ fn serve(dir: &Path, listen: Option<SocketAddr>) -> Result<(), String> {
 /// Creates and locks the directory. Two processes with one state could each grant the same epoch.
 fn lock(dir: &Path) -> Result<File, String> {
     let shown = dir.display();
-    let created = DirBuilder::new().recursive(true).mode(0o700).create(dir);
+    let created = durable::create_dirs(dir, 0o700);
     let file = created.and_then(|()| File::create(dir.join("lock")));
     let file = file.map_err(|error| {
         format!("cannot write to {shown}: {error}; give it to this user, or name another --dir")
@@ -314,4 +314,17 @@ async fn listen_until_stopped(dir: &Path, listen: Option<SocketAddr>) -> Result<
         _ = interrupt.recv() => {}
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_directory_has_one_server_at_a_time() {
+        let dir = tempfile::tempdir().unwrap();
+        let _first = lock(&dir.path().join("one")).unwrap();
+        assert!(lock(&dir.path().join("one")).is_err());
+        assert!(lock(&dir.path().join("two")).is_ok());
+    }
 }

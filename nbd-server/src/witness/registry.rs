@@ -6,7 +6,6 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -22,8 +21,8 @@ use super::cluster::Cluster;
 use super::enrolment::Enrolment;
 use super::trust::Trust;
 use crate::admin::roster::Roster;
-use crate::host::atomic_file;
 use crate::host::disk_probe::{self, Fault, HANG_TIMEOUT};
+use crate::host::durable;
 use crate::host::worker::Worker;
 
 /// The most clusters of one process.
@@ -249,19 +248,10 @@ impl Registry {
                 cluster.close().await;
             }
             // The state goes first. Left behind, it could return as an old copy of itself.
-            let (paths, dir) = (
-                ["state", "toml"].map(|k| this.path(&id, k)),
-                this.dir.clone(),
-            );
-            blocking(move || {
-                for path in paths.iter().filter(|path| path.exists()) {
-                    std::fs::remove_file(path)?;
-                    File::open(&dir)?.sync_all()?;
-                }
-                Ok(())
-            })
-            .await
-            .map_err(|error| format!("cannot delete the files of {id}: {error}"))?;
+            let paths = ["state", "toml"].map(|kind| this.path(&id, kind));
+            blocking(move || paths.iter().try_for_each(|path| durable::remove(path)))
+                .await
+                .map_err(|error| format!("cannot delete the files of {id}: {error}"))?;
             tracing::info!("{id}: removed");
             Ok(())
         })
@@ -332,7 +322,7 @@ impl Registry {
 
     async fn save(&self, id: &str, enrolment: &Enrolment) -> Result<(), String> {
         let (path, text) = (self.path(id, "toml"), enrolment.text());
-        blocking(move || atomic_file::write(&path, &text, 0o600, true))
+        blocking(move || durable::write(&path, text.as_bytes(), 0o600, true))
             .await
             .map_err(|error| format!("the witness cannot write its file for {id}: {error}"))
     }

@@ -2,7 +2,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -13,6 +13,8 @@ use replicator::meta::label::format_witness;
 use replicator::meta::superblock::MetaError;
 use replicator::recover::{RecoverError, Recovered, recover_witness};
 use replicator::types::Incarnation;
+
+use crate::host::durable;
 
 #[derive(Clone, Debug)]
 pub(super) struct StateFile(Arc<File>);
@@ -83,12 +85,49 @@ fn create(path: &Path, config: &ReplicaConfig) -> io::Result<()> {
     getrandom::fill(&mut random)?;
     let incarnation = Incarnation(u128::from_le_bytes(random));
     let name = config.nodes[usize::from(config.me.0)];
-    let new = path.with_extension("new");
-    let mut options = OpenOptions::new();
-    options.write(true).create(true).truncate(true).mode(0o600);
-    let file = options.open(&new)?;
-    file.write_all_at(&format_witness(config.resource, name, incarnation), 0)?;
-    file.sync_all()?;
-    std::fs::rename(new, path)?;
-    File::open(path.parent().unwrap_or(path))?.sync_all()
+    durable::write_under_lock(path, &format_witness(config.resource, name, incarnation))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::admin::roster::Roster;
+
+    #[test]
+    fn a_write_fails_if_only_its_sync_fails() {
+        // This device takes every write, and refuses a sync.
+        let file = OpenOptions::new().write(true).open("/dev/null").unwrap();
+        assert_eq!(
+            StateFile(Arc::new(file)).write(0, &[1]),
+            Err(DiskError::Os(nix::libc::EINVAL))
+        );
+    }
+
+    #[test]
+    fn an_existing_file_is_never_replaced_and_serves_only_its_own_witness() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("pbx.state");
+        let recovers = |resource, me: &str| {
+            let (data_nodes, witnesses) = (["a".to_owned()].into(), [me.to_owned()].into());
+            let roster = Roster {
+                lease_ms: 1000,
+                data_nodes,
+                witnesses,
+            };
+            StateFile::recover(&path, &roster.first_config(resource, me)).is_ok()
+        };
+        assert!(recovers("pbx", "w"));
+        let created = std::fs::read(&path).unwrap();
+        assert!(recovers("pbx", "w") && !recovers("pbx2", "w") && !recovers("pbx", "x"));
+        assert!(std::fs::read(&path).unwrap() == created);
+
+        std::fs::write(&path, "").unwrap();
+        assert!(!recovers("pbx", "w"));
+        std::fs::remove_file(&path).unwrap();
+        assert!(recovers("pbx", "w"));
+        assert!(
+            std::fs::read(&path).unwrap() != created,
+            "a new file is a new incarnation"
+        );
+    }
 }

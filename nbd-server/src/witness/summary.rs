@@ -137,3 +137,46 @@ pub(super) fn table(all: &[Summary]) -> String {
     }
     text
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_witness_is_needed_once_the_others_are_no_majority_without_it() {
+        // One letter for each peer: a member, absent, behind or out.
+        for (peers, health, needed) in [
+            ("mm", Health::Ok, false),
+            ("mmo", Health::Ok, false),
+            ("aa", Health::Ok, false),
+            ("ma", Health::Degraded, true),
+            ("mb", Health::Degraded, true),
+            ("mma", Health::Degraded, true),
+            ("mmma", Health::Degraded, false),
+        ] {
+            let mut status = crate::admin::tests::example();
+            let member = status.peers.remove(0);
+            for letter in peers.chars() {
+                let mut peer = member.clone();
+                (peer.connection, peer.membership) = match letter {
+                    'm' => (Connection::Connected, Some(Membership::Member)),
+                    'a' => (Connection::Connecting, Some(Membership::Member)),
+                    'b' => (Connection::Connected, Some(Membership::Dropped)),
+                    _ => (Connection::Connecting, Some(Membership::Out)),
+                };
+                status.peers.push(peer);
+            }
+            let mut summary: Summary = serde_json::from_value(serde_json::json!({
+                "id": "pbx", "health": "ok", "health_reason": "", "fingerprints": [],
+                "connected": Vec::from_iter(peers.matches(['m', 'b'])),
+            }))
+            .unwrap();
+            summary.add_absent_nodes(&status);
+            assert_eq!(
+                (summary.health, summary.needed),
+                (health, needed),
+                "{peers}"
+            );
+        }
+    }
+}

@@ -1,5 +1,7 @@
 //! Enrolments and rosters. `integration/tests/cluster/repl_witness.rs` runs the program.
 
+mod registry;
+
 use std::path::Path;
 
 use super::trust::Credential;
@@ -180,4 +182,41 @@ fn an_old_roster_cannot_remove_a_member() {
     let members = ["admitted".to_owned(), "unlisted".to_owned()];
     assert_eq!(old.clone().keeping(&known, &members), known);
     assert_eq!(old.clone().keeping(&known, &[]), old);
+}
+
+#[test]
+fn the_limits_of_an_enrolment_are_exact() {
+    use replicator::types::NODES_MAX;
+
+    use crate::config::LEASE_MS_RANGE;
+
+    let good = enrolment();
+    let passes = |change: &dyn Fn(&mut Enrolment)| {
+        let mut changed = good.clone();
+        change(&mut changed);
+        changed.check().is_ok()
+    };
+    for (over, is_ok) in [(0, true), (1, false)] {
+        let names = || (1..NODES_MAX + over).map(|n| format!("n{n}")).collect();
+        assert_eq!(passes(&|e| e.roster.data_nodes = names()), is_ok);
+        assert_eq!(passes(&|e| e.label = "\u{fc}".repeat(100 + over)), is_ok);
+        assert_eq!(
+            passes(&|e| e.credentials = vec![e.credentials[0].clone(); 4 + over]),
+            is_ok
+        );
+        assert_eq!(
+            passes(&|e| e.roster.lease_ms = LEASE_MS_RANGE.start() - over as u32),
+            is_ok
+        );
+        assert_eq!(
+            passes(&|e| e.roster.lease_ms = LEASE_MS_RANGE.end() + over as u32),
+            is_ok
+        );
+    }
+    assert!(!passes(&|e| e.label = "two\nlines".into()));
+    assert!(!passes(&|e| e.credentials.clear()));
+    // The certificate is that of w.
+    assert!(!passes(
+        &|e| (e.node, e.roster.witnesses) = ("x".into(), ["x".to_owned()].into())
+    ));
 }

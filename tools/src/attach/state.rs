@@ -322,3 +322,24 @@ impl State {
         self.dir.join("log")
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_device_keeps_its_first_reason_and_gets_no_holder_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let state = State {
+            device: dir.path().join("device"),
+            dir: dir.path().join("record"),
+        };
+        state.set(Mark::Held).unwrap();
+        assert!(state.is_held());
+        state.record_failure("the lease has ended");
+        state.record_failure("no server");
+        state.set(Mark::Held).unwrap();
+        assert!(!state.is_held());
+        assert_eq!(state.failure().as_deref(), Some("the lease has ended"));
+    }
+}

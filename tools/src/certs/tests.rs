@@ -326,3 +326,72 @@ fn node_certificates_take_further_names_but_not_those_of_nodes() {
     let named = nbd_server::tls::names::Named::of(&chain[0]).expect("a certificate");
     assert_eq!(named.names, ["a", "pbx.example.org"]);
 }
+
+#[test]
+fn a_renewal_that_fails_at_its_last_file_keeps_every_old_key_with_its_certificate() {
+    let site = crate::testing::Site::new("ab");
+    let contents = || {
+        let read = |name: String| (fs::read(site.path("tls").join(&name)).ok(), name);
+        Vec::from_iter(site.names_in("tls").into_iter().map(read))
+    };
+    let last = site.path("tls/pbx-b.pem");
+    fs::create_dir_all(&last).unwrap();
+    files::nodes(&site.config, None, 10, &[]).unwrap_err();
+    assert_eq!(site.names_in("tls"), ["pbx-b.pem"]);
+
+    fs::remove_dir(&last).unwrap();
+    files::nodes(&site.config, None, 10, &[]).unwrap();
+    fs::remove_file(&last).unwrap();
+    fs::create_dir(&last).unwrap();
+    let before = contents();
+    files::nodes(&site.config, None, 10, &[]).unwrap_err();
+    assert!(contents() == before);
+}
+
+#[test]
+fn the_former_secret_stays_while_any_one_node_lacks_the_new_one() {
+    let site = crate::testing::Site::new("abw");
+    let (config, node) = (&site.config, site.node());
+    secret::new(config, node, &no_reload).unwrap();
+    secret::roll(config, node, None, &no_reload).unwrap();
+    for (silent, left) in [("pbx-b", 2), ("pbx-w", 2), ("pbx-a", 1)] {
+        let finished = secret::finish(config, node, false, &no_reload, &|_, n| n.name != silent);
+        assert_eq!(finished.is_ok(), left == 1);
+        assert_eq!(
+            secrets(config, node).unwrap().unwrap().len(),
+            left,
+            "{silent}"
+        );
+    }
+}
+
+#[test]
+fn during_a_roll_new_hosts_and_clients_get_the_new_secret() {
+    use nbd_server::tls::authority::Authority;
+
+    let (host, fresh) = (Host::new(), Host::new());
+    let config = host.config("");
+    let node = &config.nodes[0];
+    secret::new(&config, node, &no_reload).unwrap();
+    secret::roll(&config, node, None, &no_reload).unwrap();
+    let both = host.secrets();
+    assert_eq!(
+        secret::choose_secret(&config, node, None).unwrap().secret(),
+        &both[1]
+    );
+    let stranger = Secret::generate().unwrap().text();
+    assert!(secret::choose_secret(&config, node, Some(&stranger)).is_err());
+
+    files::client(&config, node, "backup", Some(fresh.path("")), 10).unwrap();
+    let chain = nbd_server::tls::files::certificates(&fresh.path("client-cert.pem")).unwrap();
+    let trusted = fs::read_to_string(fresh.path("ca-cert.pem")).unwrap();
+    for (secret, is_issuer) in both.iter().zip([false, true]) {
+        let authority = Authority::of(secret).unwrap();
+        assert!(trusted.contains(authority.pem()));
+        // The issuer's name has the fingerprint.
+        assert_eq!(
+            String::from_utf8_lossy(&chain[0]).contains(authority.fingerprint()),
+            is_issuer
+        );
+    }
+}

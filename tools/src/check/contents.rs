@@ -54,3 +54,30 @@ pub(super) fn check(config: &Config, node: &Node) -> Vec<Finding> {
         vec![pass("store", "the stores match this node's metadata")]
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::create::{Contents, create};
+    use crate::testing::Site;
+
+    #[test]
+    fn a_store_that_lacks_one_block_and_the_journal_of_a_twin_are_refused() {
+        let (site, twin) = (Site::new("a"), Site::new("a"));
+        for site in [&site, &twin] {
+            create(&site.config, site.node(), false, Contents::Zeroed).unwrap();
+        }
+        let codes = || Vec::from_iter(check(&site.config, site.node()).iter().map(|f| f.code));
+        let store = std::fs::File::options()
+            .write(true)
+            .open(site.path("a/db.img"))
+            .unwrap();
+        for (kib, code) in [(4092, Some(Code::WrongStore)), (4096, None), (4100, None)] {
+            store.set_len(kib << 10).unwrap();
+            assert_eq!(codes(), [code], "{kib}");
+        }
+        // The twin has the same names and sizes.
+        std::fs::rename(twin.node().journal_path(), site.node().journal_path()).unwrap();
+        assert_eq!(codes(), [Some(Code::WrongJournal)]);
+    }
+}

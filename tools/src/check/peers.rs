@@ -7,6 +7,7 @@
 //! A second probe is padded to a full packet. If only that probe gets no reply, the network's MTU
 //! is smaller than the MTU of this host's interface.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, TcpStream};
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -198,17 +199,26 @@ fn other_volumes(config: &Config, node: &Node, other: &Node) -> Option<String> {
     if status.epoch > 0 {
         return None;
     }
-    let text = |volumes: &mut dyn Iterator<Item = (&str, u64)>| {
-        let mut volumes: Vec<_> = volumes
-            .map(|(name, size)| format!("{name} of {}", bytes(size)))
-            .collect();
-        volumes.sort_unstable();
-        volumes.join(", ")
-    };
     let own = on_disk::volumes(config, node);
-    let own = text(&mut own.iter().map(|(_, v)| (v.name.as_str(), v.bytes)));
-    let theirs = text(&mut status.volumes.iter().map(|v| (v.name.as_str(), v.size)));
+    let own = own.iter().map(|(_, v)| (v.name.as_str(), v.bytes));
+    let theirs = status.volumes.iter().map(|v| (v.name.as_str(), v.size));
+    difference(&own.collect(), &theirs.collect())
+}
+
+/// Describes the difference between two sets of volumes, given as sizes by name.
+fn difference(own: &BTreeMap<&str, u64>, theirs: &BTreeMap<&str, u64>) -> Option<String> {
+    let texts = |size_text: fn(u64) -> String| {
+        [own, theirs].map(|volumes| {
+            let line = |(name, size): (&&str, &u64)| format!("{name} of {}", size_text(*size));
+            Vec::from_iter(volumes.iter().map(line)).join(", ")
+        })
+    };
     (own != theirs).then(|| {
+        let [own, theirs] = match texts(bytes) {
+            // Rounding can hide the difference.
+            [own, theirs] if own == theirs => texts(|size| format!("{size} bytes")),
+            rounded => rounded,
+        };
         format!(
             "its volumes ({theirs}) differ from this node's ({own}): copy one config file to all \
              nodes. On each node whose file changed, stop repld and run `replctl create --wipe`, \
@@ -314,5 +324,20 @@ mod tests {
             assert!(net::bind(address).is_err(), "the address has a listener");
             drop(listens);
         }
+    }
+
+    #[test]
+    fn volumes_that_differ_by_one_block_are_reported_with_sizes_that_differ() {
+        let difference =
+            |name, bytes| super::difference(&[("db", 8 << 30)].into(), &[(name, bytes)].into());
+        assert_eq!(difference("db", 8 << 30), None);
+        assert!(difference("rec", 8 << 30).is_some());
+        let text = difference("db", 4 << 30).unwrap();
+        assert!(
+            text.contains("(db of 4 GiB)") && text.contains("(db of 8 GiB)"),
+            "{text}"
+        );
+        let text = difference("db", (8 << 30) - 4096).unwrap();
+        assert!(text.contains("(db of 8589930496 bytes)"), "{text}");
     }
 }

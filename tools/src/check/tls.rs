@@ -61,3 +61,28 @@ pub(super) fn check(config: &Config, node: &Node) -> Vec<Finding> {
     }
     findings
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_secret_that_only_its_group_can_read_is_open_too() {
+        let site = crate::testing::Site::new("a");
+        let file = site.path("pbx.secret");
+        std::fs::write(
+            &file,
+            nbd_server::tls::secret::Secret::generate().unwrap().text(),
+        )
+        .unwrap();
+        for (mode, is_open) in [(0o600, false), (0o640, true), (0o604, true)] {
+            std::fs::set_permissions(&file, std::fs::Permissions::from_mode(mode)).unwrap();
+            let findings = check(&site.config, site.node());
+            assert_eq!(
+                findings.iter().any(|f| f.code == Some(Code::OpenSecret)),
+                is_open,
+                "{mode:o}"
+            );
+        }
+    }
+}

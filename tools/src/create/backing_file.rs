@@ -1,8 +1,8 @@
 //! Inspects and formats one backing file: a regular file or a block device.
 
-use std::fs::{DirBuilder, File, OpenOptions};
+use std::fs::{File, OpenOptions};
 use std::io::{self, Seek, SeekFrom, Write};
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use nbd_server::inspect::{Kind, inspect};
@@ -12,7 +12,7 @@ use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::libc;
 
-use super::{CreateError, failed, image, report_wait, sync_parent};
+use super::{CreateError, failed, image, make_dir, report_wait, sync_name};
 use crate::rollback::Rollback;
 
 const BLOCK_BYTES: usize = 4096;
@@ -190,7 +190,7 @@ impl BackingFile {
                 file.set_len(bytes)
                     .and_then(|()| file.sync_all())
                     .map_err(|error| no_space(error, "create", path, bytes))?;
-                sync_parent(path)
+                sync_name(path)
             }
             Self::Device { path, file, .. } => {
                 zero_device(file, path, bytes)?;
@@ -213,7 +213,7 @@ impl BackingFile {
             .and_then(|()| used.try_for_each(|range| preallocate(&file, range)))
             .and_then(|()| file.sync_all())
             .map_err(|error| no_space(error, "create", path, bytes))?;
-        sync_parent(path)
+        sync_name(path)
     }
 
     /// Creates a journal: the label, followed by zeroes.
@@ -262,7 +262,7 @@ impl BackingFile {
             .and_then(|()| file.sync_all())
             .map_err(failed("write", path))?;
         match self {
-            Self::File(path) => sync_parent(path),
+            Self::File(path) => sync_name(path),
             Self::Device { .. } => Ok(()),
         }
     }
@@ -272,11 +272,7 @@ impl BackingFile {
 fn make_file(path: &Path, flags: i32, rollback: &mut Rollback) -> Result<File, CreateError> {
     rollback.track_missing_parents(path);
     if let Some(parent) = path.parent() {
-        let mut builder = DirBuilder::new();
-        builder.recursive(true).mode(0o700);
-        builder
-            .create(parent)
-            .map_err(failed("create the directory", parent))?;
+        make_dir(parent)?;
     }
     match std::fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {

@@ -14,12 +14,11 @@ mod seed;
 #[cfg(test)]
 mod tests;
 
-use std::fs::{DirBuilder, File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use nbd_server::config::{Config, ConfigError, Node, NodeRole, size};
+use nbd_server::internal::host::durable;
 use nbd_server::lock::{ClaimError, DataDirLock, LockError};
 use nbd_server::mounts::{self, Unmounted};
 use nbd_server::stores::{Devices, space};
@@ -337,7 +336,7 @@ fn format_node(
     }
     if node.role == NodeRole::Witness {
         let bytes = format::witness_format(config, node)?;
-        remove_meta(&meta, node)?;
+        remove_meta(&meta)?;
         let mut rollback = Rollback::default();
         write_meta(&meta, &bytes, &mut rollback)?;
         rollback.commit();
@@ -398,7 +397,7 @@ fn format_node(
     let format = format::node_format(config, node, contents)?;
 
     // From here until the new metadata is written, `repld` cannot start.
-    remove_meta(&meta, node)?;
+    remove_meta(&meta)?;
     if release.is_none() {
         // The record of an adoption would let `drbd revert` give blank disks to DRBD.
         let _ = std::fs::remove_file(nbd_server::internal::migration::record_path(node));
@@ -502,46 +501,19 @@ fn check_space<'p>(
     Ok(())
 }
 
-fn remove_meta(meta: &Path, node: &Node) -> Result<(), CreateError> {
-    match std::fs::remove_file(meta) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed("remove", meta)(error)),
-        _ => sync_dir(&node.data_dir),
-    }
+fn remove_meta(meta: &Path) -> Result<(), CreateError> {
+    durable::remove(meta).map_err(failed("remove", meta))
 }
 
 fn make_dir(dir: &Path) -> Result<(), CreateError> {
-    DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(dir)
-        .map_err(failed("create the directory", dir))
+    durable::create_dirs(dir, 0o700).map_err(failed("create the directory", dir))
 }
 
-fn sync_dir(dir: &Path) -> Result<(), CreateError> {
-    File::open(dir)
-        .and_then(|dir| dir.sync_all())
-        .map_err(failed("sync", dir))
-}
-
-fn sync_parent(path: &Path) -> Result<(), CreateError> {
-    path.parent().map_or(Ok(()), sync_dir)
+fn sync_name(path: &Path) -> Result<(), CreateError> {
+    durable::sync_name(path).map_err(failed("sync the directory of", path))
 }
 
 fn write_meta(path: &Path, bytes: &[u8], rollback: &mut Rollback) -> Result<(), CreateError> {
-    let new = path.with_extension("new");
-    rollback.track_file(&new);
     rollback.track_file(path);
-    OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&new)
-        .and_then(|mut file| {
-            file.write_all(bytes)?;
-            file.sync_all()
-        })
-        .map_err(failed("write", &new))?;
-    std::fs::rename(&new, path).map_err(failed("write", path))?;
-    sync_parent(path)
+    durable::write_under_lock(path, bytes).map_err(failed("write", path))
 }

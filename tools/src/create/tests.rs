@@ -1,5 +1,7 @@
 //! Tests of the files that `create` makes, and of those that it must leave unchanged.
 
+mod late;
+
 use std::fs;
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::Path;

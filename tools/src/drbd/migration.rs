@@ -1,14 +1,14 @@
 //! The context of every `replctl drbd` verb, and the runner of a list of actions.
 
-use std::fs::{DirBuilder, File};
+use std::fs::File;
 use std::net::TcpStream;
-use std::os::unix::fs::DirBuilderExt;
 use std::time::Duration;
 
 use nbd_server::admin::client::Client;
 use nbd_server::admin::{Report, Role};
 use nbd_server::config::{Config, Node, NodeRole};
 use nbd_server::internal::admin::{Request, Response, SilenceKind};
+use nbd_server::internal::host::durable;
 use nbd_server::internal::migration::Step;
 use nbd_server::shell::quoted;
 use nbd_server::tls::identity::replctl;
@@ -91,8 +91,7 @@ impl<'a> Migration<'a> {
         let volumes = resource.pair(config, node)?;
         crate::create::refuse_unmounted(config, node)?;
         let path = node.data_dir.join("drbd.lock");
-        let mut dir = DirBuilder::new();
-        let made = dir.recursive(true).mode(0o700).create(&node.data_dir);
+        let made = durable::create_dirs(&node.data_dir, 0o700);
         let lock = made.and_then(|()| File::create(&path)).map_err(|error| {
             unchanged(format!(
                 "cannot write {}: {error}; run this as root",
@@ -188,4 +187,72 @@ pub(super) fn other_reports<'a>(config: &'a Config, me: &'a Node) -> impl Iterat
             _ => None,
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::revert;
+    use super::*;
+    use crate::create::{Contents, create};
+    use crate::testing::Site;
+
+    fn migration(site: &Site) -> Migration<'_> {
+        Migration {
+            config: &site.config,
+            node: site.node(),
+            resource: Resource {
+                name: "r0".into(),
+                hosts: Vec::new(),
+                has_spare_paths: false,
+            },
+            volumes: Vec::new(),
+            record: Record::default(),
+            _lock: tempfile::tempfile().unwrap(),
+        }
+    }
+
+    #[test]
+    fn the_way_back_takes_a_smaller_volume_but_none_that_is_new_or_one_block_larger() {
+        let site = Site::new("a");
+        create(&site.config, site.node(), false, Contents::Zeroed).unwrap();
+        for (name, adopted_kib, fits) in [
+            ("db", 4096, true),
+            ("db", 4100, true),
+            ("db", 4092, false),
+            ("rec", 4096, false),
+        ] {
+            let mut migration = migration(&site);
+            migration
+                .record
+                .volume_bytes
+                .insert(name.into(), adopted_kib << 10);
+            assert_eq!(
+                revert::check_node(&migration).is_ok(),
+                fits,
+                "{name} {adopted_kib}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_way_back_removes_the_node_and_keeps_its_stores() {
+        let site = Site::new("a");
+        create(&site.config, site.node(), false, Contents::Zeroed).unwrap();
+        std::fs::write(site.path("a/meta.reverting"), "").unwrap();
+        for _ in 0..2 {
+            revert::remove_node_files(&migration(&site)).unwrap();
+            assert_eq!(site.names_in("a"), ["db.img", "lock"]);
+        }
+    }
+
+    #[test]
+    fn no_action_runs_after_one_has_failed() {
+        let (site, mut actions) = (Site::new("a"), Actions::default());
+        actions.add("stop", |migration| migration.reach(Step::Stopping));
+        actions.add("fail", |_| Err(unchanged("busy")));
+        actions.add("erase", |migration| migration.reach(Step::Erasing));
+        let mut migration = migration(&site);
+        assert!(actions.run(&mut migration).is_err());
+        assert_eq!(migration.step(), Step::Stopping);
+    }
 }

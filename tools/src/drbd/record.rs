@@ -112,3 +112,55 @@ pub(super) struct Mount {
     pub(super) fsroot: String,
     pub(super) source: String,
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::Site;
+
+    #[test]
+    fn the_record_of_another_resource_counts_only_while_its_move_is_open() {
+        let site = Site::new("a");
+        let mut record = Record::load(site.node(), "r0").unwrap();
+        record.had_drbd_unit = true;
+        for (step, is_open) in [
+            (Step::Prepared, false),
+            (Step::Switched, true),
+            (Step::Back, false),
+        ] {
+            record.save(site.node(), step).unwrap();
+            assert!(Record::load(site.node(), "r0").unwrap().had_drbd_unit);
+            let other = Record::load(site.node(), "r00")
+                .ok()
+                .map(|r| (r.step, r.had_drbd_unit));
+            assert_eq!(other, (!is_open).then_some((Step::Prepared, false)));
+        }
+    }
+
+    #[test]
+    fn the_end_of_an_earlier_move_does_not_finish_the_next_one() {
+        let site = Site::new("a");
+        std::fs::write(finished_path(site.node()), "").unwrap();
+        Record::load(site.node(), "r0")
+            .unwrap()
+            .save(site.node(), Step::Switched)
+            .unwrap();
+        assert_eq!(
+            Record::load(site.node(), "r0").unwrap().step,
+            Step::Switched
+        );
+    }
+
+    #[test]
+    fn a_step_that_cannot_be_saved_is_not_reached_and_a_damaged_record_is_no_new_move() {
+        let site = Site::new("a");
+        let mut record = Record::load(site.node(), "r0").unwrap();
+        std::fs::create_dir(record_path(site.node())).unwrap();
+        assert!(record.save(site.node(), Step::Erasing).is_err());
+        assert_eq!(record.step, Step::Prepared);
+
+        std::fs::remove_dir(record_path(site.node())).unwrap();
+        std::fs::write(record_path(site.node()), "{").unwrap();
+        assert!(Record::load(site.node(), "r0").is_err());
+    }
+}

@@ -1,9 +1,9 @@
 //! `replctl drbd revert`: gives adopted disks back to DRBD, with everything written since.
 
-use std::fs::File;
 use std::io;
 
 use nbd_server::config::NodeRole;
+use nbd_server::internal::host::durable;
 use nbd_server::internal::migration::{Step, retired_meta_path};
 use nbd_server::lock::DataDirLock;
 use nbd_server::startup::superblock;
@@ -203,15 +203,13 @@ pub(super) fn retire_node(migration: &mut Migration<'_>) -> Result<(), Failure> 
         ));
     }
     migration.reach(Step::Reverting)?;
-    let renamed = std::fs::rename(node.meta_path(), retired_meta_path(node));
-    sync_data_dir(migration, renamed)
+    let renamed = durable::rename(&node.meta_path(), &retired_meta_path(node));
+    in_data_dir(migration, renamed)
 }
 
-fn sync_data_dir(migration: &Migration<'_>, change: io::Result<()>) -> Result<(), Failure> {
-    let dir = &migration.node.data_dir;
-    let synced = change.and_then(|()| File::open(dir)?.sync_all());
-    synced.map_err(|error| {
-        let dir = dir.display();
+fn in_data_dir(migration: &Migration<'_>, change: io::Result<()>) -> Result<(), Failure> {
+    change.map_err(|error| {
+        let dir = migration.node.data_dir.display();
         Failure::Failed(format!("cannot change the files in {dir}: {error}"))
     })
 }
@@ -227,7 +225,12 @@ pub(super) fn remove_node_files(migration: &Migration<'_>) -> Result<(), Failure
         node.journal_path(),
     ];
     let mut files = files.into_iter().filter(|path| path.is_file());
-    sync_data_dir(migration, files.try_for_each(std::fs::remove_file))
+    let removed = files.try_for_each(|path| durable::remove(&path));
+    // An interrupted run may have removed the metadata without a sync.
+    in_data_dir(
+        migration,
+        removed.and_then(|()| durable::sync_name(&node.meta_path())),
+    )
 }
 
 /// Gives each disk metadata that marks it as DRBD's newest data.

@@ -119,4 +119,60 @@ mod tests {
         status.primary = None;
         assert_eq!(duty(&mut handover, &status, start), Duty::None);
     }
+
+    fn view(to: &str, begun: bool) -> ServiceView {
+        let mut view = ServiceView::default();
+        (view.planned, view.begun) = (Some(Move::new(to, 3)), begun);
+        view
+    }
+
+    #[test]
+    fn the_primary_gives_up_the_service_only_for_a_begun_move_of_its_own_term() {
+        let (mut status, now) = (crate::status::example(), Moment(Duration::ZERO));
+        let release = Duty::Release("pbx-b".into());
+        for (epoch, begun, duty) in [
+            (3, false, Duty::None),
+            (3, true, release),
+            (4, true, Duty::None),
+        ] {
+            status.epoch = epoch;
+            let primary = Standing::Primary { lease_until: now };
+            assert_eq!(
+                Handover::default().duty(view("pbx-b", begun), &status, primary, now),
+                duty
+            );
+        }
+    }
+
+    #[test]
+    fn the_target_takes_over_only_with_a_majority_and_after_the_lease() {
+        let (mut status, now) = (crate::status::example(), Moment(Duration::ZERO));
+        for (lease_left_ms, quorum, takes_over) in [
+            (Some(0), true, true),
+            (Some(1), true, false),
+            (None, true, false),
+            (Some(0), false, false),
+        ] {
+            (status.lease_left_ms, status.quorum) = (lease_left_ms, Some(quorum));
+            let duty =
+                Handover::default().duty(view("pbx-a", false), &status, Standing::Secondary, now);
+            assert_eq!(
+                duty == Duty::TakeOver(Standing::Fit { place: 0 }),
+                takes_over
+            );
+        }
+    }
+
+    #[test]
+    fn the_wait_for_one_target_does_not_shorten_the_wait_for_the_next() {
+        let mut status = crate::status::example();
+        status.peers[1].connection = Connection::Connected;
+        let (mut handover, fit) = (Handover::default(), Standing::Fit { place: 0 });
+        for (to, now) in [("pbx-b", Duration::ZERO), ("pbx-c", TARGET_WAIT)] {
+            assert_eq!(
+                handover.duty(view(to, false), &status, fit, Moment(now)),
+                Duty::Wait
+            );
+        }
+    }
 }

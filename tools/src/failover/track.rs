@@ -102,4 +102,35 @@ mod tests {
         assert!(counts_after(&mut track, 6, 1180, 1220));
         assert!(!counts_after(&mut track, 7, 1220, 1265));
     }
+
+    #[test]
+    fn each_start_settles_anew() {
+        let mut track = Track::default();
+        let phases = [
+            (Phase::Running, 0),
+            (Phase::Running, 1),
+            (Phase::Stopped, 2),
+            (Phase::Running, 9),
+        ];
+        let reported = phases.map(|(phase, second)| track.report(phase, at(second)).phase);
+        assert_eq!(
+            reported,
+            [
+                Phase::Starting,
+                Phase::Running,
+                Phase::Stopped,
+                Phase::Starting
+            ]
+        );
+    }
+
+    #[test]
+    fn time_without_a_primary_clears_no_failure() {
+        let mut track = Track::default();
+        track.fail("exit status: 1", at(0));
+        track.follow(Some(2), Duration::ZERO, at(0));
+        track.follow(None, Duration::ZERO, at(100));
+        assert!(counts_after(&mut track, 2, 100, 104));
+        assert!(!counts_after(&mut track, 2, 104, 105));
+    }
 }

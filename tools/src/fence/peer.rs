@@ -218,4 +218,28 @@ mod tests {
             assert!(peer_by(nobody).is_err(), "{nobody:?}");
         }
     }
+
+    #[test]
+    fn the_last_known_state_of_a_lost_peer_does_not_spare_it_the_fence() {
+        let mut peer = crate::status::example().peers.remove(0);
+        for (role, disk_state, answer) in [
+            (
+                Role::Primary,
+                DiskState::Inconsistent,
+                Some(Answer::IsPrimary),
+            ),
+            (
+                Role::Secondary,
+                DiskState::Inconsistent,
+                Some(Answer::Inconsistent),
+            ),
+            (Role::Secondary, DiskState::Outdated, None),
+        ] {
+            (peer.role, peer.disk_state, peer.connection) =
+                (role, disk_state, Connection::Connected);
+            assert_eq!(without_fence(&peer), answer);
+            peer.connection = Connection::Connecting;
+            assert_eq!(without_fence(&peer), None);
+        }
+    }
 }

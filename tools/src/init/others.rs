@@ -41,3 +41,19 @@ pub(super) fn refuse_second_secret(config: &Config, me: &Node) -> Result<(), Fai
         ))),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_another_node_that_listens_bars_a_new_secret() {
+        let site = crate::testing::Site::new("abw");
+        let listen =
+            |node: usize| std::net::TcpListener::bind(site.config.nodes[node].address).unwrap();
+        let _own = listen(0);
+        assert!(refuse_second_secret(&site.config, site.node()).is_ok());
+        let _witness = listen(2);
+        assert!(refuse_second_secret(&site.config, site.node()).is_err());
+    }
+}

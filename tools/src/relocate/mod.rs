@@ -219,3 +219,95 @@ impl Wait {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use nbd_server::admin::service::{ServiceReport, ServiceView};
+    use nbd_server::admin::{Role, Status};
+
+    /// Returns the answers of `pbx-a` to `pbx-c`: a role and an epoch, or none. The service is in
+    /// `phase` and has failed twice on each node.
+    fn survey(nodes: [Option<(Role, u64)>; 3], phase: Phase) -> Survey {
+        let (mut report, mut service) = (ServiceReport::default(), ServiceView::default());
+        (report.phase, report.failures) = (phase, 2);
+        service.report = Some(report);
+        let answers = ["pbx-a", "pbx-b", "pbx-c"]
+            .into_iter()
+            .zip(nodes)
+            .map(|(name, state)| {
+                let answer = state.map(|(role, epoch)| NodeAnswer {
+                    status: Status {
+                        node: name.into(),
+                        role,
+                        epoch,
+                        ..crate::status::example()
+                    },
+                    service: Some(service.clone()),
+                });
+                (
+                    name.to_owned(),
+                    answer.ok_or(Failure::Failed(format!("{name} is silent"))),
+                )
+            });
+        Survey(answers.collect())
+    }
+
+    #[test]
+    fn a_move_ends_only_when_the_service_runs_on_the_target() {
+        let (old, new) = (Some((Role::Primary, 3)), Some((Role::Primary, 4)));
+        let idle = Some((Role::Secondary, 3));
+        for (nodes, phase, failures, words) in [
+            (
+                [old, idle, idle],
+                Phase::Running,
+                2,
+                "Ok(Some(\"pbx-a to stop",
+            ),
+            (
+                [None, idle, idle],
+                Phase::Running,
+                2,
+                "Ok(Some(\"pbx-b to become",
+            ),
+            (
+                [None, None, idle],
+                Phase::Running,
+                2,
+                "Ok(Some(\"a new Primary",
+            ),
+            (
+                [idle, new, idle],
+                Phase::Starting,
+                2,
+                "Ok(Some(\"the service to start",
+            ),
+            ([old, new, old], Phase::Running, 2, "Ok(None)"),
+            (
+                [idle, new, idle],
+                Phase::Running,
+                1,
+                "Err(\"the service failed on pbx-b",
+            ),
+            ([old, None, new], Phase::Running, 2, "Err(\"pbx-c took over"),
+        ] {
+            let step = next_step(&survey(nodes, phase), &Move::new("pbx-b", 3), failures);
+            let step = format!("{:?}", step.map_err(|failure| failure.line()));
+            assert!(step.starts_with(words), "{step}");
+        }
+    }
+
+    #[test]
+    fn a_silent_node_blocks_a_move_only_while_another_is_connected_to_it() {
+        let site = crate::testing::Site::new("abc");
+        // The example is connected to pbx-b, and not to pbx-c.
+        let idle = Some((Role::Secondary, 3));
+        for (nodes, may_move) in [([idle, idle, None], true), ([idle, None, idle], false)] {
+            let survey = survey(nodes, Phase::Stopped);
+            assert_eq!(
+                checks::cluster(&site.config, &survey, "pbx-a").is_ok(),
+                may_move
+            );
+        }
+    }
+}

@@ -201,4 +201,91 @@ mod tests {
         assert!(!keeps_majority(&status, &["pbx-b"]));
         assert!(keeps_majority(&status, &["pbx-c"]));
     }
+
+    #[test]
+    fn a_node_s_own_connections_decide_while_the_primary_cannot_be_asked() {
+        let site = crate::testing::Site::new("abc");
+        let mut status = crate::status::example();
+        (status.role, status.primary) = (Role::Secondary, Some("pbx-b".into()));
+        for (own, third, connection, may_restart) in [
+            (
+                Membership::Member,
+                Membership::Member,
+                Connection::Connected,
+                true,
+            ),
+            (
+                Membership::Member,
+                Membership::Member,
+                Connection::Connecting,
+                false,
+            ),
+            (
+                Membership::Member,
+                Membership::Dropped,
+                Connection::Connected,
+                true,
+            ),
+            (
+                Membership::Member,
+                Membership::Joining,
+                Connection::Connected,
+                false,
+            ),
+            (
+                Membership::Dropped,
+                Membership::Member,
+                Connection::Connecting,
+                false,
+            ),
+            (
+                Membership::Out,
+                Membership::Member,
+                Connection::Connecting,
+                true,
+            ),
+        ] {
+            (status.membership, status.peers[0].membership) = (Some(own), Some(Membership::Member));
+            (status.peers[1].membership, status.peers[1].connection) = (Some(third), connection);
+            let checked = check_majority(&site.config, site.node(), &status);
+            assert_eq!(checked.is_ok(), may_restart, "{own}, {third}, {connection}");
+        }
+    }
+
+    #[test]
+    fn a_restart_does_not_give_up_the_connection_to_a_primary_that_it_could_not_dial_again() {
+        let site = crate::testing::Site::new("abc");
+        let mut status = crate::status::example();
+        // Only pbx-b is connected, and the others do not need its vote.
+        status.peers[0].membership = Some(Membership::Joining);
+        for (primary, may_restart) in [("pbx-a", true), ("pbx-b", false)] {
+            status.primary = Some(primary.into());
+            assert_eq!(
+                peers::check((&site.config, None), site.node(), &status).is_ok(),
+                may_restart
+            );
+        }
+    }
+
+    #[test]
+    fn only_a_running_service_without_a_move_of_this_term_permits_a_restart() {
+        use nbd_server::admin::service::{Move, ServiceReport};
+
+        let site = crate::testing::Site::new("a");
+        for (phase, planned_in, knows_reservations, may_restart) in [
+            (Some(Phase::Running), None, true, true),
+            (Some(Phase::Running), Some(2), true, true),
+            (Some(Phase::Running), Some(3), true, false),
+            (Some(Phase::Running), None, false, false),
+            (Some(Phase::Starting), None, true, false),
+            (None, None, true, false),
+        ] {
+            let (mut view, mut report) = (ServiceView::default(), ServiceReport::default());
+            report.phase = phase.unwrap_or_default();
+            view.report = phase.and(Some(report));
+            view.planned = planned_in.map(|epoch| Move::new("pbx-b", epoch));
+            let obstacle = service_obstacle(&site.config, &view, 3, knows_reservations);
+            assert_eq!(obstacle.is_none(), may_restart, "{view:?}");
+        }
+    }
 }

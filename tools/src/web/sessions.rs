@@ -135,4 +135,36 @@ mod tests {
         }
         assert_eq!(now - began, LIFETIME);
     }
+
+    #[test]
+    fn refreshes_keep_a_session_open_but_input_does_not_revive_a_view_only_one() {
+        let (mut sessions, began) = (Sessions::default(), Instant::now());
+        let cookie = sessions.open("anna", None, began).unwrap();
+        let mut may_act = |cause, halves: u32| {
+            let session = sessions.find(&cookie, cause, began + IDLE / 2 * halves);
+            session.map(|session| session.may_act())
+        };
+        assert_eq!(may_act(Cause::Refresh, 1), Some(true));
+        assert_eq!(may_act(Cause::Refresh, 2), Some(false));
+        assert_eq!(may_act(Cause::Input, 3), Some(false));
+        assert_eq!(may_act(Cause::Input, 5), None);
+    }
+
+    #[test]
+    fn two_sessions_of_one_user_share_neither_tokens_nor_the_logout() {
+        let (mut sessions, now) = (Sessions::default(), Instant::now());
+        let cookies = [(); 2].map(|()| sessions.open("anna", None, now).unwrap());
+        let [first, second] =
+            [0, 1].map(|n| sessions.find(&cookies[n], Cause::Input, now).unwrap());
+        assert_eq!(second.token_age(&first.token()), None);
+        sessions.close(&first);
+        let age = Duration::from_secs(7);
+        assert!(
+            sessions
+                .find(&cookies[0], Cause::Input, now + age)
+                .is_none()
+        );
+        let later = sessions.find(&cookies[1], Cause::Input, now + age).unwrap();
+        assert_eq!(later.token_age(&second.token()), Some(age));
+    }
 }

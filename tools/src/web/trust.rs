@@ -166,15 +166,19 @@ mod tests {
     use super::*;
 
     fn trust(hash: &str) -> Trust {
+        trust_of("pbx", "anna", hash)
+    }
+
+    fn trust_of(resource: &str, user: &str, hash: &str) -> Trust {
         let web = Web {
             read: WebRead::Login,
-            passwords: vec![("anna".into(), hash.into())],
+            passwords: vec![(user.into(), hash.into())],
             services: vec![],
             phones: None,
             cert: None,
             key: None,
         };
-        Trust::new("pbx", &web).unwrap()
+        Trust::new(resource, &web).unwrap()
     }
 
     #[test]
@@ -233,5 +237,12 @@ mod tests {
         assert!(!b.is_question(&question, &a.seal(&question)));
         let old = format!("{}.x", u64::MAX);
         assert!(!b.is_fresh(&old) && !b.is_fresh(&format!("{old}.{}", b.own_seal(&old))));
+    }
+
+    #[test]
+    fn another_resource_or_user_with_the_same_password_has_another_key() {
+        assert_ne!(trust("$1").key, trust_of("pbx2", "anna", "$1").key);
+        assert_ne!(trust("$1").key, trust_of("pbx", "bert", "$1").key);
+        assert_ne!(trust("$1").key, trust_of("pbxa", "nna", "$1").key);
     }
 }

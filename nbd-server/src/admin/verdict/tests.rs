@@ -2,6 +2,7 @@
 
 mod advice;
 mod scene;
+mod silent_primary;
 mod votes;
 
 use replicator::status::Ailment;
@@ -370,4 +371,21 @@ fn no_host_may_stop_while_a_copy_waits_for_its_place_on_the_witness() {
         (Health::Degraded, Some(0))
     );
     assert_eq!(verdict.may_stop, ["w"]);
+}
+
+#[test]
+fn a_reservation_bars_a_successor_until_it_is_released() {
+    for (holder, left_ms, may_stop) in [("a", 2001, false), ("a", 2000, true), ("b", 2001, true)] {
+        let mut scene = Scene::new("abw");
+        scene.of("b").limits.lease_ms = 1000;
+        scene.report("b").restart = Some(crate::admin::RestartStatus {
+            node: holder.into(),
+            left_ms,
+        });
+        assert_eq!(
+            scene.verdict().stop_of("a").is_allowed(),
+            may_stop,
+            "{holder}, {left_ms}"
+        );
+    }
 }

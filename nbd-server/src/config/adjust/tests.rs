@@ -175,3 +175,71 @@ fn an_address_that_overlaps_the_current_one_needs_a_restart() {
         (vec!["nbd_listen".to_owned()], vec![])
     );
 }
+
+#[test]
+fn each_setting_is_reported_by_itself_and_applies_at_its_time() {
+    let running = parsed(FILE);
+    for (more, name, is_deferred) in [
+        ("on_no_quorum = \"io-error\"", "on_no_quorum", false),
+        ("disk_timeout_ms = 1001", "disk_timeout_ms", false),
+        ("drop_after_ms = 3001", "drop_after_ms", false),
+        (
+            "disconnect_clients_after_ms = 5000",
+            "disconnect_clients_after_ms",
+            false,
+        ),
+        ("[scrub]\nevery = \"3d\"", "[scrub]", false),
+        ("[tls]\ninsecure = true", "[tls]", false),
+        ("[notify]\ncommand = \"/n\"", "[notify]", false),
+        ("[watchdog]\ndevice = \"/w\"", "[watchdog]", true),
+        (
+            "[failover]\nunit = \"pbx.target\"",
+            "[failover] (run replctl restart)",
+            true,
+        ),
+    ] {
+        let found = adjusted(&running, &format!("{FILE}{more}\n")).unwrap();
+        let (reported, other) = match is_deferred {
+            true => (found.restart, found.changed),
+            false => (found.changed, found.restart),
+        };
+        assert_eq!((reported, other), (vec![name.to_owned()], vec![]));
+        assert_eq!(found.config == running, is_deferred, "{name}");
+    }
+}
+
+#[test]
+fn an_existing_volume_keeps_its_store_and_a_future_one_does_not() {
+    let with_rec = |store: &str| {
+        format!("{FILE}[[volume]]\nname = \"rec\"\nsize = \"1GiB\"\nstore = \"{store}\"\n")
+    };
+    let store = |config: &Config, name| config.nodes[0].store_path(&Volume::named(name, 0));
+    let running = parsed(&with_rec("/old").replace("\"db\"", "\"db\"\nstore = \"/db\""));
+    let config = adjusted(&running, &with_rec("/new").replace("\"db\"", "\"other\""))
+        .unwrap()
+        .config;
+    assert_eq!(
+        [store(&config, "db"), store(&config, "rec")],
+        ["/db", "/new"].map(Path::new)
+    );
+}
+
+#[test]
+fn a_removed_node_with_another_role_stays_away_until_a_restart() {
+    let (with_b, as_witness) = (
+        format!("{FILE}{B}"),
+        format!("{FILE}{B}role = \"witness\"\n"),
+    );
+    assert!(adjusted(&parsed(&with_b), &as_witness).is_err());
+    let without = adjusted(&parsed(&with_b), FILE).unwrap().config;
+    assert!(!without.is_in_order());
+    assert!(
+        adjusted(&without, FILE).unwrap().changed.is_empty(),
+        "it is gone only once"
+    );
+    let back = adjusted(&without, &as_witness).unwrap();
+    assert_eq!(
+        (back.config.peers_of(0), back.restart.len()),
+        (vec![2, 3], 1)
+    );
+}

@@ -88,3 +88,39 @@ fn of_witness(subject: &Subject, last: &mut Option<(Instant, Vec<Finding>)>) -> 
     }
     findings.clone()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::host::disk_probe::Cause;
+
+    #[test]
+    fn the_finding_of_the_witness_s_disk_ends_with_the_term_or_the_connection() {
+        let bench = crate::control::testing::Bench::new(2);
+        let witness = "[[node]]\nname = \"x\"\naddress = \"127.0.0.1:7009\"\nrole = \"witness\"\n\
+                   daemon = \"repl-witness\"\n";
+        bench.configure(|config| *config = bench.site.with(witness));
+        let fault = Fault {
+            path: "/d".into(),
+            cause: Cause::ReadOnly,
+        };
+        for (role, connection, stays) in [
+            (Role::Primary, Connection::Connected, true),
+            (Role::Secondary, Connection::Connected, false),
+            (Role::Primary, Connection::Connecting, false),
+        ] {
+            let mut subject = bench.subject();
+            let status = &mut subject.status;
+            (
+                status.role,
+                status.peers[0].name,
+                status.peers[0].connection,
+            ) = (role, "x".into(), connection);
+            // The next query is far away.
+            let due = Instant::now() + 100 * WITNESS_PERIOD;
+            let mut last = Some((due, vec![faults::witness_disk("x", &fault)]));
+            assert_eq!(of_witness(&subject, &mut last).len(), usize::from(stays));
+            assert_eq!(last.is_some(), stays);
+        }
+    }
+}

@@ -243,4 +243,37 @@ mod tests {
         assert_eq!(nearly_full(2048 * MIB, 1 << 42, false), None);
         assert_eq!(nearly_full(0, 0, false), None, "the size is unknown");
     }
+
+    #[test]
+    fn a_store_that_is_one_byte_short_is_reported_by_the_second_check_until_it_is_whole() {
+        let bench = crate::control::testing::Bench::new(1);
+        let (mut subject, mut files) = (bench.subject(), OpenFiles::default());
+        subject.status.volumes[0].size = 4096;
+        let store = fs::File::create(bench.site.path("a/db.img")).unwrap();
+        for (bytes, findings) in [(4096, 0), (4095, 0), (4095, 1), (4096, 0), (4095, 0)] {
+            store.set_len(bytes).unwrap();
+            assert_eq!(files.check(&subject).len(), findings, "{bytes}");
+        }
+        subject.status.volumes.clear();
+        assert_eq!(files.check(&subject), []);
+        assert!(files.known.is_empty(), "a removed volume is forgotten");
+    }
+
+    #[test]
+    fn a_broken_config_or_secret_is_reported_until_it_is_corrected() {
+        let bench = crate::control::testing::Bench::new(1);
+        let (subject, mut files) = (bench.subject(), StartFiles::default());
+        let mut check = || Vec::from_iter(files.check(&subject).iter().map(|f| f.severity));
+        let (file, secret) = (&subject.config.file, bench.site.path("pbx.secret"));
+        assert_eq!(check(), [], "there never was a file");
+        fs::write(file, "resource =").unwrap();
+        assert_eq!(check(), [Severity::Notice]);
+        fs::remove_file(file).unwrap();
+        assert_eq!(check(), [Severity::Degraded]);
+        fs::write(file, &bench.site.text).unwrap();
+        fs::write(&secret, "half a secret").unwrap();
+        assert_eq!(check().len(), 1);
+        fs::remove_file(secret).unwrap();
+        assert_eq!(check(), []);
+    }
 }

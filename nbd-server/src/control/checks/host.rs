@@ -57,3 +57,25 @@ fn missing_programs(subject: &Subject) -> Vec<Finding> {
     let programs = programs::in_config(&subject.config);
     programs.filter(can_check).filter_map(fault).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::admin::Membership;
+
+    #[test]
+    fn the_finding_of_a_finished_move_does_not_return_when_a_node_leaves() {
+        let bench = crate::control::testing::Bench::new(2);
+        let mut subject = bench.subject();
+        let record = r#"{"resource": "r0", "step": "switched"}"#;
+        std::fs::write(migration::record_path(&subject.node), record).unwrap();
+        for (membership, is_reported) in [
+            (Membership::Joining, true),
+            (Membership::Member, false),
+            (Membership::Out, false),
+        ] {
+            subject.status.peers[0].membership = Some(membership);
+            assert_eq!(drbd_move(&subject).is_some(), is_reported, "{membership}");
+        }
+    }
+}

@@ -42,3 +42,20 @@ fn mounted_stores(subject: &Subject) -> Vec<Finding> {
         })
         .collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reminder_of_a_mounted_store_ends_with_the_next_clean_verification() {
+        let mut subject = crate::control::testing::Bench::new(1).subject();
+        subject.status.verify.last_clean = Some("Monday".into());
+        let mut unverified = Some(subject.status.verify.last_clean.clone());
+        for _ in 0..2 {
+            assert_eq!(with_reminder(&subject, &mut unverified).len(), 1);
+        }
+        subject.status.verify.last_clean = Some("Friday".into());
+        assert_eq!(with_reminder(&subject, &mut unverified), []);
+    }
+}

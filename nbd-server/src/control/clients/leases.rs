@@ -253,3 +253,69 @@ impl Clients {
         leases
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::rc::Rc;
+
+    use crate::control::common::Trust;
+    use crate::control::testing::Bench;
+
+    #[test]
+    fn a_lease_needs_a_writable_volume_and_the_empty_name_needs_a_single_one() {
+        let bench = Bench::new(1);
+        let clients = Clients::new(&bench.cx, &Rc::new(Trust::new(&bench.cx, None))).unwrap();
+        let found = |name| clients.writable_volume(name).ok().map(|(_, name)| name);
+        assert_eq!([found(""), found("d")], [Some("db".to_owned()), None]);
+
+        let two = bench.site.edited(
+            "}]",
+            "}, { name = \"rec\", size = \"1MiB\", read_only = true }]",
+        );
+        bench.publish(|s| s.volumes = crate::startup::configured_volumes(&two).into());
+        bench.configure(|config| *config = two);
+        assert_eq!(
+            [found(""), found("rec"), found("db")],
+            [None, None, Some("db".to_owned())]
+        );
+    }
+
+    #[test]
+    fn only_a_primary_with_its_lease_tells_a_claim_that_its_volume_is_gone() {
+        let bench = Bench::new(1);
+        let clients = Clients::new(&bench.cx, &Rc::new(Trust::new(&bench.cx, None))).unwrap();
+        let export = format!("rec@{:032}.17.00f00d", 1);
+        let query = ClaimQuery {
+            export,
+            opens: true,
+        };
+        for (serving, lease_until, is_sure) in [
+            (false, u64::MAX, false),
+            (true, 0, false),
+            (true, u64::MAX, true),
+        ] {
+            bench.publish(|s| (s.view.serving, s.view.lease_until.0) = (serving, lease_until));
+            let core = async {
+                loop {
+                    if let Ok(ToData::CheckClaim { answer, .. }) = bench.data.receiver.try_recv() {
+                        answer.send(Ok(())).unwrap();
+                    }
+                    tokio::task::yield_now().await;
+                }
+            };
+            let refusal = bench.run(async {
+                tokio::select! {
+                    biased;
+                    verdict = clients.judge_claim(&query, true) => verdict.unwrap_err(),
+                    never = core => never,
+                }
+            });
+            assert_eq!(
+                matches!(refusal, OpenError::Ended(_)),
+                is_sure,
+                "{refusal:?}"
+            );
+        }
+    }
+}

@@ -139,4 +139,40 @@ mod tests {
         assert_eq!(findings.current(now).len(), 2);
         assert_eq!(findings.current(now + Duration::from_secs(3601)), full());
     }
+
+    #[test]
+    fn a_program_may_update_and_clear_its_findings_at_the_limit_and_then_frees_its_place() {
+        let findings = Findings::new(Changes::default());
+        let set =
+            |name: usize, list: &[Finding]| findings.set_of_program(name.to_string(), list, None);
+        findings.set("space", full());
+        (0..PROGRAMS_MAX).for_each(|name| set(name, &full()).unwrap());
+        assert!(set(PROGRAMS_MAX, &full()).is_err());
+        set(PROGRAMS_MAX, &[]).unwrap();
+        set(0, &full()).unwrap();
+        set(0, &[]).unwrap();
+        set(PROGRAMS_MAX, &full()).unwrap();
+        for (bytes, is_ok) in [(NAME_BYTES_MAX, true), (NAME_BYTES_MAX + 1, false)] {
+            assert_eq!(
+                findings
+                    .set_of_program("x".repeat(bytes), &[], None)
+                    .is_ok(),
+                is_ok
+            );
+        }
+    }
+
+    #[test]
+    fn a_repeated_finding_gets_the_new_lifetime() {
+        let findings = Findings::new(Changes::default());
+        for lifetime_ms in [60_000, 3_600_000] {
+            findings
+                .set_of_program("web".into(), &full(), Some(lifetime_ms))
+                .unwrap();
+        }
+        assert_eq!(
+            findings.current(Instant::now() + Duration::from_secs(61)),
+            full()
+        );
+    }
 }

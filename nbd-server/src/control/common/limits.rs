@@ -59,3 +59,18 @@ impl Drop for Slot {
         self.0.set(self.0.get() - 1);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refused_connection_takes_no_slot_and_a_closed_one_frees_its_own() {
+        let slots = Slots::new(2);
+        let (first, _second) = (slots.take().unwrap(), slots.take().unwrap());
+        assert!(slots.take().is_none());
+        drop(first);
+        assert_eq!(slots.taken(), 1);
+        assert!(slots.take().is_some());
+    }
+}

@@ -89,3 +89,76 @@ fn peer_delay(peer: &PeerView) -> Delay {
         ConnectionState::Connected | ConnectionState::StandAlone => Delay::None,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use replicator::types::{NodeId, Time};
+
+    use crate::config::testing::Site;
+    use crate::control::testing::peer;
+
+    /// Returns the delay on a Primary that is connected to node 1, and not to node 2.
+    fn delay_with(command: AdminCommand, absent: (Role, Membership)) -> Delay {
+        let mut view = View {
+            serving: true,
+            ..View::default()
+        };
+        view.peers
+            .extend([peer(1, Role::Secondary), peer(2, absent.0)]);
+        view.peers[0].disk_state = DiskState::UpToDate;
+        (view.peers[1].connection, view.peers[1].membership) =
+            (ConnectionState::Connecting, absent.1);
+        delay(command, &view, &Site::new("a").volumes())
+    }
+
+    #[test]
+    fn a_command_waits_only_for_the_peers_that_it_needs() {
+        let (deadline, volume) = (Time(0), "db".try_into().unwrap());
+        let resize = |bytes| AdminCommand::Resize {
+            volume,
+            bytes,
+            deadline,
+        };
+        let replace = |node| AdminCommand::Replace {
+            peer: NodeId(node),
+            deadline,
+        };
+        let drop = |node| AdminCommand::Drop {
+            peer: NodeId(node),
+            deadline,
+        };
+        let upgrade = AdminCommand::RaiseLevel { deadline };
+        let (member, witness) = (
+            (Role::Unknown, Membership::Full),
+            (Role::Witness, Membership::Full),
+        );
+        let (dropped, out) = (
+            (Role::Unknown, Membership::Dropped),
+            (Role::Unknown, Membership::Out),
+        );
+        for (command, absent, waits) in [
+            (resize(64 << 20), member, false),
+            (resize((64 << 20) + 4096), member, true),
+            (resize(1 << 30), witness, false),
+            (resize(1 << 30), dropped, false),
+            (replace(1), member, false),
+            (replace(2), out, true),
+            (drop(1), member, true),
+            (drop(2), member, false),
+            (upgrade, dropped, true),
+            (upgrade, out, false),
+        ] {
+            let expected = if waits {
+                Delay::UntilTimeout
+            } else {
+                Delay::None
+            };
+            assert_eq!(
+                delay_with(command, absent),
+                expected,
+                "{command:?}, {absent:?}"
+            );
+        }
+    }
+}

@@ -56,3 +56,51 @@ fn a_wrong_address_has_its_code_until_the_reason_changes() {
     peers.set_failure(1, &PeerError::HungUp, "");
     assert_eq!(peers.state(1).wrong_address, None);
 }
+
+#[test]
+fn the_facts_of_a_connection_end_with_it() {
+    let peers = peers(&Bench::new(2));
+    let link = &peers.links[1];
+    link.up.set(true);
+    link.digest.set(Some([0; 16]));
+    let facts = || {
+        let state = peers.state(1);
+        (
+            state.is_encrypted,
+            state.lacks_node_list,
+            state.notice.is_some(),
+        )
+    };
+    assert_eq!(facts(), (Some(false), true, true));
+    peers.on_down(NodeId(1), 0);
+    assert_eq!(facts(), (None, false, false));
+}
+
+#[test]
+fn a_later_disconnect_does_not_show_the_reason_of_an_earlier_one() {
+    let peers = peers(&Bench::new(2));
+    let by_operator = peers.state(1).standalone_reason;
+    peers.links[1]
+        .standalone_for
+        .set(Some(DropReason::Operator));
+    assert_ne!(peers.state(1).standalone_reason, by_operator);
+    peers.reach(NodeId(1), true);
+    peers.reach(NodeId(1), false);
+    assert_eq!(peers.state(1).standalone_reason, by_operator);
+}
+
+#[test]
+fn a_reload_ends_contact_with_a_removed_node_and_keeps_an_operator_s_disconnect() {
+    let bench = Bench::new(3);
+    let peers = Rc::new(peers(&bench));
+    peers.reach(NodeId(1), false);
+    for gone in [true, false] {
+        let before = bench.cx.config();
+        bench.configure(|config| config.nodes[2].gone = gone);
+        peers.follow_config(&before);
+        assert_eq!(
+            [1, 2].map(|peer| peers.state(peer).stands_alone),
+            [true, gone]
+        );
+    }
+}

@@ -3,11 +3,12 @@ use std::path::Path;
 use replicator::meta::config::Name;
 use replicator::meta::volumes::VolumeRecord;
 use replicator::types::{NodeId, VolumeId};
-use replicator::view::Finding;
+use replicator::view::{Diagnosis, Finding};
 use tempfile::TempDir;
 
 use super::*;
-use crate::admin::FindingKind;
+use crate::admin::{Code, DiskState, FindingKind};
+use crate::control::testing::Bench;
 
 fn config(dir: &TempDir) -> Config {
     let text = format!(
@@ -105,4 +106,110 @@ fn of_several_dates_that_are_saved_at_once_the_newest_is_kept() {
         std::thread::sleep(Duration::from_millis(5));
     }
     assert_eq!(Dates::load(&config, 0).saved.counts_from, newest);
+}
+
+/// A node `a` that sees verifications end.
+struct Verifying {
+    bench: Bench,
+    dates: Dates,
+    view: View,
+    status: Status,
+}
+
+impl Verifying {
+    fn new() -> Self {
+        let bench = Bench::new(2);
+        let (dates, status) = (Dates::load(&bench.cx.config(), 0), bench.subject().status);
+        Self {
+            bench,
+            dates,
+            view: View::default(),
+            status,
+        }
+    }
+
+    /// Ends a verification. `missed` and `damaged` have one bit for each node.
+    fn end(&mut self, finished: bool, missed: u8, damaged: u8) -> Vec<Code> {
+        let verified = Verified {
+            finished,
+            missed,
+            left: damaged.into(),
+            ..Verified::default()
+        };
+        self.view.verify.ended += 1;
+        self.view.verify.last = Some((NodeId(0), verified));
+        let mut diagnosis = Diagnosis::default();
+        (diagnosis.verifications_ended, diagnosis.damaged_nodes) =
+            (self.view.verify.ended, damaged);
+        let config = self.bench.cx.config();
+        self.dates
+            .record_result(&config, &Volumes::default(), &self.view);
+        let findings = self
+            .dates
+            .damage(&self.status, &config, &self.view, &diagnosis);
+        findings
+            .iter()
+            .filter_map(|finding| finding.code())
+            .collect()
+    }
+}
+
+#[test]
+fn damage_stays_until_a_complete_verification_has_seen_that_node() {
+    let mut node = Verifying::new();
+    let damage = node.end(true, 0, 0b10);
+    assert_eq!(Vec::from_iter(&node.dates.saved.damaged), ["b"]);
+    assert_eq!(damage.len(), 1);
+    assert_eq!(node.end(false, 0, 0), damage);
+    assert_eq!(node.end(true, 0b10, 0), damage);
+    assert_eq!(node.end(true, 0b01, 0), []);
+}
+
+#[test]
+fn damage_ends_when_the_node_is_refilled_or_has_left() {
+    let changes: [fn(&mut Status); 2] = [
+        |status| status.peers[0].disk_state = DiskState::Inconsistent,
+        |status| status.peers.clear(),
+    ];
+    for change in changes {
+        let mut node = Verifying::new();
+        node.end(true, 0, 0b11);
+        change(&mut node.status);
+        node.end(false, 0, 0);
+        assert_eq!(Vec::from_iter(&node.dates.saved.damaged), ["a"]);
+    }
+}
+
+#[test]
+fn lost_blocks_count_until_this_node_is_found_intact_and_again_with_the_next_one() {
+    let mut node = Verifying::new();
+    node.view.integrity.lost_blocks = 2;
+    assert_eq!(node.end(false, 0, 0).len(), 1);
+    assert_eq!(node.end(true, 0b01, 0).len(), 1);
+    assert_eq!(node.end(true, 0, 0), []);
+    node.view.integrity.lost_blocks = 3;
+    assert_eq!(node.end(false, 0, 0).len(), 1);
+}
+
+#[test]
+fn only_a_complete_verification_starts_an_interval_and_only_a_clean_one_delays_the_alert() {
+    let mut node = Verifying::new();
+    (node.dates.saved.counts_from, node.dates.saved.began_at) = (5, Some(5));
+    node.dates.every = Some(OVERDUE_MIN);
+    let overdue = 5 + 2 * OVERDUE_MIN.as_secs();
+    node.end(false, 0, 0);
+    assert_eq!(
+        (node.dates.saved.counts_from, node.dates.overdue_at()),
+        (5, overdue)
+    );
+    node.end(true, 0b10, 0);
+    assert!(node.dates.saved.counts_from > 5 && node.dates.overdue_at() == overdue);
+    node.end(true, 0, 0);
+    assert!(node.dates.overdue_at() > now());
+
+    // The same result must not move the dates again.
+    node.dates.saved.counts_from = 5;
+    node.dates
+        .record_result(&node.bench.cx.config(), &Volumes::default(), &node.view);
+    assert_eq!(node.dates.saved.counts_from, 5);
 }

@@ -1,0 +1,184 @@
+//! What a reload changes, and what it has to leave alone.
+
+use std::cell::Cell;
+
+use super::*;
+use crate::admin::Role;
+use crate::channel::Command;
+use crate::control::testing::{Bench, peer};
+
+#[derive(Default)]
+struct Others {
+    link: LinkState,
+    is_port_taken: bool,
+    reloads: Cell<u32>,
+}
+
+impl Parts for Others {
+    fn link(&self, _: usize) -> LinkState {
+        self.link.clone()
+    }
+
+    fn move_listeners(&self, _: &Node, now: &Node) -> Result<(), ListenError> {
+        match self.is_port_taken {
+            true => Err(ListenError::Taken(now.admin_socket())),
+            false => Ok(()),
+        }
+    }
+
+    fn follow_config(&self, _: &Config) {
+        self.reloads.update(|count| count + 1);
+    }
+}
+
+#[test]
+fn the_active_config_stays_unless_the_whole_reload_succeeds() {
+    let bench = Bench::new(2);
+    let (cx, trust) = (&*bench.cx, &Trust::new(&bench.cx, None));
+    let mut changed = Config::clone(&cx.config());
+    changed.policy.lease_ms = 4321;
+    for (is_port_taken, reloads) in [(true, 0), (false, 1)] {
+        let parts = &Others {
+            is_port_taken,
+            ..Others::default()
+        };
+        let reload = Reload { cx, trust, parts };
+        let result = reload.apply_config(&cx.config(), changed.clone(), None);
+        assert_eq!(
+            (result.is_err(), parts.reloads.get()),
+            (is_port_taken, reloads)
+        );
+        assert_eq!(cx.config().policy.lease_ms == 4321, !is_port_taken);
+        let is_sent = matches!(bench.data.receiver.try_recv(), Ok(ToData::Config { .. }));
+        assert_eq!(is_sent, !is_port_taken);
+    }
+}
+
+/// Reloads `text`. Returns the outcome, and the commands that the core has got.
+fn reload(
+    bench: &Bench,
+    trust: &Trust,
+    parts: &Others,
+    text: &str,
+    dry_run: bool,
+) -> (Result<String, AdminError>, Vec<Command>) {
+    let (reload, mut sent) = (
+        Reload {
+            cx: &bench.cx,
+            trust,
+            parts,
+        },
+        Vec::new(),
+    );
+    let core = |command| {
+        sent.push(command);
+        Ok(())
+    };
+    (
+        bench.run_with(core, reload.adjust_to(text.as_bytes(), dry_run, 0)),
+        sent,
+    )
+}
+
+#[test]
+fn the_last_good_config_and_secret_outlive_a_refused_reload_and_a_dry_run() {
+    let (bench, parts) = (Bench::new(2), Others::default());
+    let trust = Trust::new(&bench.cx, Some(bench.identity()));
+    let (old, new) = (trust.identity().unwrap(), bench.identity());
+    let text = format!("{}[policy]\nlease_ms = 4321\n", bench.site.text);
+    let is_applied = |text: &str, dry_run, is_ok| {
+        assert_eq!(
+            reload(&bench, &trust, &parts, text, dry_run).0.is_ok(),
+            is_ok,
+            "{text}"
+        );
+        let is_applied = *bench.cx.config() != bench.site.config;
+        assert!(
+            trust
+                .identity()
+                .unwrap()
+                .equals(if is_applied { &new } else { &old })
+        );
+        is_applied
+    };
+    assert!(!is_applied(&text, true, true));
+    for refused in [
+        text.replace("lease_ms =", "lease ="),
+        text.replace("\"pbx\"", "\"pbx2\""),
+        text.replace("name = \"b\"", "name = \"b\"\nrole = \"witness\""),
+        format!("{text}[tls]\nsecret = {:?}\n", bench.site.path("missing")),
+    ] {
+        assert!(!is_applied(&refused, false, false));
+    }
+    assert_eq!(parts.reloads.get(), 0);
+    assert!(is_applied(&text, false, true));
+}
+
+#[test]
+fn only_the_primary_grows_a_volume_and_nobody_shrinks_or_removes_one() {
+    let (bench, parts) = (Bench::new(1), Others::default());
+    let trust = Trust::new(&bench.cx, None);
+    for (volume, kib, serving, dry_run, commands, words) in [
+        ("db", 65_536, true, false, 0, "nothing has changed"),
+        ("db", 65_532, true, false, 0, "--force"),
+        ("db", 65_540, false, false, 0, "adjust on the Primary"),
+        ("db", 65_540, true, true, 0, "would change: volume db"),
+        ("db", 65_540, true, false, 1, "changed: volume db"),
+        ("rec", 65_536, true, false, 1, "remove-volume db"),
+    ] {
+        bench.publish(|snapshot| snapshot.view.serving = serving);
+        let text = bench.site.text.replace("64MiB", &format!("{kib}KiB"));
+        let text = text.replace("\"db\"", &format!("{volume:?}"));
+        let (outcome, sent) = reload(&bench, &trust, &parts, &text, dry_run);
+        let outcome = outcome.unwrap();
+        assert!(outcome.contains(words), "{outcome}");
+        assert_eq!(sent.len(), commands, "{outcome}");
+    }
+}
+
+#[test]
+fn a_reload_does_not_cut_off_a_peer_in_clear_text_or_of_an_old_version() {
+    let bench = Bench::new(2);
+    let (trust, text) = (Trust::new(&bench.cx, None), &bench.site.text);
+    let accepts = |link: LinkState, text: &str| {
+        let parts = Others {
+            link,
+            ..Others::default()
+        };
+        reload(&bench, &trust, &parts, text, true).0.is_ok()
+    };
+    let old = || LinkState {
+        lacks_node_list: true,
+        ..LinkState::default()
+    };
+    let moved = text.replace(":7002", ":7003");
+    assert!(accepts(old(), text) && accepts(LinkState::default(), &moved));
+    assert!(!accepts(old(), &moved));
+
+    let link = |is_encrypted| LinkState {
+        is_encrypted,
+        ..LinkState::default()
+    };
+    assert!(accepts(link(Some(false)), text));
+    bench.identity();
+    assert!(accepts(link(Some(true)), text) && accepts(link(None), text));
+    assert!(accepts(
+        link(Some(false)),
+        &format!("{text}[tls]\ninsecure = true\n")
+    ));
+    assert!(!accepts(link(Some(false)), text));
+}
+
+#[test]
+fn a_removed_node_gets_a_warning_only_while_it_counts() {
+    let (bench, parts) = (Bench::new(3), Others::default());
+    let (trust, text) = (Trust::new(&bench.cx, None), &bench.site.text);
+    let without_c = &text[..text.rfind("[[node]]").unwrap()];
+    for (membership, warns) in [(Membership::Full, true), (Membership::Out, false)] {
+        let mut peers = [1, 2].map(|node| peer(node, Role::Secondary));
+        peers[1].membership = membership;
+        bench.publish(|snapshot| snapshot.view.peers = peers.into_iter().collect());
+        let outcome = reload(&bench, &trust, &parts, without_c, true).0.unwrap();
+        assert_eq!(outcome.contains("c still counts"), warns, "{outcome}");
+    }
+}
