@@ -271,7 +271,7 @@ suites=(tests)
 alone=(pbx pbx-pacemaker from-drbd)
 # The long guests run last, two at a time, the longest first. Each keeps one core busy for minutes,
 # so it would starve the clusters of other parts, or miss its own timeouts beside them.
-guests=(from-drbd-pacemaker from-drbd-kills restart-pacemaker restart units hosts upgrade upgrade-0.2 guard mount-rules eleven two-hosts mount-unit)
+guests=(from-drbd-pacemaker from-drbd-kills restart-pacemaker restart units upgrade upgrade-0.2 guard mount-rules eleven two-hosts mount-unit hosts)
 # The default run leaves these parts out, and "ci" adds some of them.
 slow=(pair released-0.2 "${guests[@]}")
 ci_adds=(two-hosts upgrade)

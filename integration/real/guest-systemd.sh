@@ -194,6 +194,14 @@ make_hosts() {
     done
 }
 
+# Hides the device records of pbx-a from the hosts of make_hosts. Otherwise their nodes report those
+# devices as their own waiting mounts, and the guard of pbx-a finds no node that can take over.
+# Call this after the last attach: a detach removes the directory, and with it these mounts.
+hide_devices() {
+    local n
+    for n in pbx-b pbx-c; do run $n "mount -t tmpfs tmpfs /run/replicator-attached"; done
+}
+
 # boot_host HOST ADDRESS: boots a host that shares only the kernel with the others
 boot_host() {
     local group

@@ -107,6 +107,7 @@ page pbx-a move-1 3
 [ "$(sums pbx-a)" = "$before" ] || fail "the file system of the image has other contents"
 run pbx-a "dd if=/dev/urandom of=/srv/pbx/last bs=1M count=12 status=none"
 sums pbx-a > $share/sums
+hide_devices
 say "mounted on pbx-a: same checksum; now it is shut down with the disk in use"
 keep_journal
 touch $share/passed

@@ -219,6 +219,7 @@ third_boot() {
     for n in pbx-b pbx-c; do by_hand $n; done
     serves 60
     within 60 settled pbx-a
+    hide_devices
     say "up again with the majority; now the host is shut down"
     keep_journal
     touch $share/passed
