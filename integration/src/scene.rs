@@ -115,11 +115,17 @@ impl Scene {
         scene
     }
 
-    /// Creates and starts a cluster, and promotes node 0.
+    /// Creates and starts a cluster, and promotes node 0. Waits until every data node has the first
+    /// record: a promotion needs only a majority, and a node without a record is still blank.
     #[must_use]
     pub fn serving(spec: Spec) -> Self {
-        let scene = Self::started(spec);
+        let mut scene = Self::started(spec);
         scene.promote(0);
+        for node in 1..scene.cluster.len() {
+            if !scene.cluster.is_witness(node) {
+                scene.await_caught_up(node, 0);
+            }
+        }
         scene
     }
 
