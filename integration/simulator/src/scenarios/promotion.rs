@@ -409,6 +409,31 @@ fn report_exit_of_a(c: &mut Cluster, epoch: Epoch) {
     }
 }
 
+/// With slow disks, one candidate can begin its term just as the other takes a higher epoch.
+#[test]
+fn two_candidates_do_not_make_each_other_wait_for_a_lease() {
+    for seed in 0..40 {
+        let lease_ms = 60_000;
+        let mut c = serving(
+            seed,
+            Options {
+                lease_ms,
+                ..Options::default()
+            },
+        );
+        let epoch = c.nodes[A].view.epoch;
+        c.crash(A, KILL);
+        report_exit_of_a(&mut c, epoch);
+        c.nodes[B].io.latency_ns = (5 + seed % 5 * 10) * MS;
+        c.nodes[C].io.latency_ns = (5 + seed / 5 * 10) * MS;
+        for node in [B, C] {
+            c.begin_promote(node, 200 * SECOND);
+        }
+        let is_served = |c: &Cluster| [B, C].iter().any(|n| c.nodes[*n].view.serving);
+        assert!(c.run_until(10 * SECOND, is_served), "seed {seed}");
+    }
+}
+
 #[test]
 fn the_lease_of_an_exited_process_is_not_waited_for() {
     for seed in 0..4 {

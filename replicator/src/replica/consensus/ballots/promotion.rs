@@ -14,7 +14,7 @@ use crate::meta::config::{ClusterConfig, Standing, majority};
 use crate::quorum::{self, NodeReport, newest_config, newest_log, without_stopped};
 use crate::replica::common::append::records_are_valid;
 use crate::replica::common::condition::{Action, Condition, Conditions};
-use crate::replica::common::configs::Configs;
+use crate::replica::common::configs::{Configs, most_members, most_voters};
 use crate::replica::common::fault::Fault;
 use crate::replica::common::peer::Peer;
 use crate::types::*;
@@ -259,7 +259,7 @@ impl Ballot {
                 "the epoch record was not committed".into(),
             ));
         }
-        if has_lost_needed_member(cx) {
+        if has_lost_needed_member(cx) || is_outbid(cx) {
             return Ok(Next::Node(Step::Resign));
         }
         if matches!(cx.exports, Exports::AwaitVolumes { .. }) {
@@ -317,6 +317,24 @@ fn has_lost_needed_member<M: Memory>(cx: &Context<'_, M>) -> bool {
     newest.at.seq > Seq(1)
         && (majority(members - 1)..majority(members)).contains(&alive)
         && !configs.is_one_of_two()
+}
+
+/// Whether the epoch record needs a node that refuses it, because a second candidate has taken a
+/// higher epoch (T5). That candidate has to wait a whole lease for this node's vote, but this node
+/// can win again at once.
+fn is_outbid<M: Memory>(cx: &Context<'_, M>) -> bool {
+    let configs = Configs::of(cx.disk);
+    let term = cx.role.term().filter(|_| !cx.role.may_have_clients());
+    let (Some(term), Some(newest)) = (term, configs.newest()) else {
+        return false;
+    };
+    let refuses = |peer: &Peer| peer.refusal().is_some_and(|r| r.promised > term.epoch);
+    let may_accept = |n: &Standing| {
+        let peer = cx.peers.with_incarnation(n.incarnation);
+        n.incarnation == configs.own() || peer.is_some_and(|peer| !refuses(peer))
+    };
+    cx.peers.iter().any(refuses)
+        && !(most_voters(&newest.config, may_accept) && most_members(&newest.config, may_accept))
 }
 
 /// Checks that grants from `nodes` would make this node Primary (T2).
