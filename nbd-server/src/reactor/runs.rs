@@ -5,6 +5,8 @@
 //! ones do not fragment the space for large ones. A buddy allocator was measured and failed here:
 //! with a quarter of the share free, batches of 33 blocks found no aligned gap of 64.
 
+use std::ops::Range;
+
 use replicator::memory::ALLOC_BLOCKS_MAX;
 
 /// The size of a share must be a multiple of this many blocks.
@@ -95,59 +97,61 @@ impl Runs {
     }
 
     fn find_from_below(&mut self, blocks: u32) -> Option<u32> {
-        let mut at = self.next(self.lowest, false);
+        let mut at = self.next(self.lowest..self.total_blocks(), false);
         self.lowest = at;
         while at + blocks <= self.highest {
-            let end = self.next(at, true);
+            let end = self.next(at..at + blocks, true);
             if end - at >= blocks {
                 return Some(at);
             }
-            at = self.next(end, false);
+            at = self.next(end..self.total_blocks(), false);
         }
         None
     }
 
     fn find_from_above(&mut self, blocks: u32) -> Option<u32> {
-        let mut end = self.end_before(self.highest, false);
+        let mut end = self.end_before(0..self.highest, false);
         self.highest = end;
         while end >= self.lowest + blocks {
-            let first = self.end_before(end, true);
+            let first = self.end_before(end - blocks..end, true);
             if end - first >= blocks {
                 return Some(end - blocks);
             }
-            end = self.end_before(first, false);
+            end = self.end_before(0..first, false);
         }
         None
     }
 
-    /// Returns the first block at or after `from` whose bit equals `used`, or the size of the share
-    /// if there is none.
-    fn next(&self, from: u32, used: bool) -> u32 {
-        let mut index = from / WORD_BITS;
-        let mut mask = u64::MAX << (from % WORD_BITS);
-        while let Some(&word) = self.used.get(index as usize) {
+    /// Returns the first block of `range` whose bit equals `used`, or the end of the range.
+    fn next(&self, range: Range<u32>, used: bool) -> u32 {
+        let mut index = range.start / WORD_BITS;
+        let mut mask = u64::MAX << (range.start % WORD_BITS);
+        while index * WORD_BITS < range.end {
+            let word = self.used[index as usize];
             let found = if used { word } else { !word } & mask;
             if found != 0 {
-                return index * WORD_BITS + found.trailing_zeros();
+                return range.end.min(index * WORD_BITS + found.trailing_zeros());
             }
             index += 1;
             mask = u64::MAX;
         }
-        self.total_blocks()
+        range.end
     }
 
-    /// Returns one past the last block below `end` whose bit equals `used`, or 0 if there is none.
-    fn end_before(&self, end: u32, used: bool) -> u32 {
-        let mut index = end / WORD_BITS;
-        let mut mask = (1_u64 << (end % WORD_BITS)) - 1;
+    /// Returns one past the last block of `range` whose bit equals `used`, or the start of the range.
+    fn end_before(&self, range: Range<u32>, used: bool) -> u32 {
+        let mut index = range.end / WORD_BITS;
+        let mut mask = (1_u64 << (range.end % WORD_BITS)) - 1;
         loop {
             let word = self.used.get(index as usize).copied().unwrap_or(0);
             let found = if used { word } else { !word } & mask;
             if found != 0 {
-                return (index + 1) * WORD_BITS - found.leading_zeros();
+                return range
+                    .start
+                    .max((index + 1) * WORD_BITS - found.leading_zeros());
             }
-            if index == 0 {
-                return 0;
+            if index * WORD_BITS <= range.start {
+                return range.start;
             }
             index -= 1;
             mask = u64::MAX;
