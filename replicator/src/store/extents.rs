@@ -105,6 +105,16 @@ struct Node {
     extent: Extent,
     left: u32,
     right: u32,
+    /// No child has a higher priority than its parent.
+    priority: u64,
+}
+
+/// A place that holds the index of a subtree.
+#[derive(Clone, Copy)]
+enum Link {
+    Root,
+    Left(u32),
+    Right(u32),
 }
 
 /// Non-overlapping extents, ordered by volume and block.
@@ -198,8 +208,7 @@ impl ExtentMap {
         // The candidate is the last extent that begins at or before `start`, else the first one
         // after it.
         let (mut at, mut before, mut after) = (self.root, NIL, NIL);
-        while at != NIL {
-            let node = &self.nodes[at as usize];
+        while let Some(node) = self.node(at) {
             if node.extent.key() <= (volume, start) {
                 before = at;
                 at = node.right;
@@ -218,17 +227,41 @@ impl ExtentMap {
     /// Returns the first extent that starts at or after (`volume`, `block`).
     #[must_use]
     pub fn next_from(&self, volume: VolumeId, block: u64) -> Option<Extent> {
-        let (mut at, mut found) = (self.root, None);
-        while at != NIL {
-            let node = &self.nodes[at as usize];
+        let (mut at, mut found) = (self.root, NIL);
+        while let Some(node) = self.node(at) {
             if node.extent.key() >= (volume, block) {
-                found = Some(node.extent);
-                at = node.left;
+                (found, at) = (at, node.left);
             } else {
                 at = node.right;
             }
         }
-        found
+        self.node(found).map(|node| node.extent)
+    }
+
+    /// Returns `None` for [`NIL`].
+    fn node(&self, index: u32) -> Option<&Node> {
+        self.nodes.get(index as usize)
+    }
+
+    fn set(&mut self, link: Link, subtree: u32) {
+        match link {
+            Link::Root => self.root = subtree,
+            Link::Left(parent) => self.nodes[parent as usize].left = subtree,
+            Link::Right(parent) => self.nodes[parent as usize].right = subtree,
+        }
+    }
+
+    /// Descends towards `key` while `passes` holds. Returns the subtree there, and its link.
+    fn descend(&self, key: Key, passes: impl Fn(&Node) -> bool) -> (Link, u32) {
+        let (mut link, mut at) = (Link::Root, self.root);
+        while let Some(node) = self.node(at).filter(|node| passes(node)) {
+            (link, at) = if key < node.extent.key() {
+                (Link::Left(at), node.left)
+            } else {
+                (Link::Right(at), node.right)
+            };
+        }
+        (link, at)
     }
 
     fn add(&mut self, extent: Extent) {
@@ -236,38 +269,35 @@ impl ExtentMap {
             self.used < self.capacity,
             "the caller keeps room for two more extents"
         );
+        let index = match self.free {
+            NIL => u32::try_from(self.nodes.len()).expect("the capacity is below 2^32"),
+            free => free,
+        };
+        let priority = priority(index);
+        let (link, below) = self.descend(extent.key(), |node| node.priority > priority);
+        let (left, right) = self.split(below, extent.key());
         let node = Node {
             extent,
-            left: NIL,
-            right: NIL,
+            left,
+            right,
+            priority,
         };
-        let index = self.free;
-        let index = if index == NIL {
-            self.nodes.push(node);
-            u32::try_from(self.nodes.len() - 1).expect("the capacity is below 2^32")
-        } else {
-            self.free = self.nodes[index as usize].left;
-            self.nodes[index as usize] = node;
-            index
-        };
+        match self.nodes.get_mut(index as usize) {
+            Some(unused) => self.free = std::mem::replace(unused, node).left,
+            None => self.nodes.push(node),
+        }
         self.used += 1;
-        let (low, high) = self.split(self.root, extent.key());
-        let low = self.merge(low, index);
-        self.root = self.merge(low, high);
+        self.set(link, index);
     }
 
     fn delete(&mut self, key: Key) {
-        let (low, rest) = self.split(self.root, key);
-        let (one, high) = self.split(rest, (key.0, key.1 + 1));
-        let node = &mut self.nodes[one as usize];
-        assert!(
-            node.left == NIL && node.right == NIL,
-            "one extent begins at a block"
-        );
-        node.left = self.free;
-        self.free = one;
+        let (link, index) = self.descend(key, |node| node.extent.key() != key);
+        let Node { left, right, .. } = *self.node(index).expect("the extent is in the map");
+        let joined = self.merge(left, right);
+        self.set(link, joined);
+        self.nodes[index as usize].left = self.free;
+        self.free = index;
         self.used -= 1;
-        self.root = self.merge(low, high);
     }
 
     /// Splits a tree into the nodes below `key` and the rest.
@@ -295,7 +325,7 @@ impl ExtentMap {
         if high == NIL {
             return low;
         }
-        if priority(low) > priority(high) {
+        if self.nodes[low as usize].priority > self.nodes[high as usize].priority {
             let right = self.nodes[low as usize].right;
             self.nodes[low as usize].right = self.merge(right, high);
             low
