@@ -359,12 +359,11 @@ fn open_core(
     let mut seed = [0; 32];
     getrandom::fill(&mut seed).map_err(|error| format!("cannot get random numbers: {error}"))?;
     let mut replica = Replica::open(replica_config, recovered, pool, now, seed);
-    if config.failover.is_some() {
-        replica.advise_moves();
-    }
-    if config.failover.as_ref().is_some_and(|f| f.early) {
-        replica.allow_early_clients();
-    }
+    let supervised = replicator::internal::Event::Supervised {
+        starts_early: config.failover.as_ref().is_some_and(|f| f.early),
+        promotes: config.failover.is_some(),
+    };
+    replica.on_event(now, supervised);
     Ok(replica)
 }
 

@@ -94,8 +94,8 @@ impl<M: Memory> Env<M> {
         }
     }
 
-    pub(crate) fn advise_moves(&mut self) {
-        self.advises_moves = true;
+    pub(crate) fn set_advises_moves(&mut self, advises: bool) {
+        self.advises_moves = advises;
     }
 
     /// The advice in a refusal because this node is Primary.
@@ -122,7 +122,8 @@ impl<M: Memory> Env<M> {
 
     /// The node with this name.
     pub(crate) fn node_named(&self, name: &str) -> Option<NodeId> {
-        self.nodes().find(|n| self.name(*n).as_str() == name)
+        let is_named = |node: &NodeId| self.config.nodes[usize::from(node.0)].as_str() == name;
+        self.nodes().find(is_named)
     }
 
     pub(crate) fn now(&self) -> Time {

@@ -44,9 +44,13 @@ mod planted;
 mod layout;
 
 mod checksum;
+mod compat;
 mod config;
 mod disk;
 mod env;
+mod event;
+#[doc(hidden)]
+pub mod internal;
 pub mod io;
 pub mod journal;
 pub mod memory;

@@ -1,13 +1,16 @@
 //! A snapshot of a replica, for status, metrics and tests. Snapshots are made and copied
 //! constantly, so they use no heap memory.
 
+pub(crate) mod votes;
+
 use std::fmt::{self, Write as _};
 use std::ops::Deref;
 
 use arrayvec::{ArrayString, ArrayVec};
 
+use self::votes::Votes;
 use crate::meta::config::{Name, Standing};
-use crate::status::{self, Ailment};
+use crate::status::{self, ailment::Ailment};
 pub use crate::status::{ConnectionState, DiskState, FindingKind, Health, ReplicationState, Role};
 use crate::types::*;
 use crate::wire::frame::Verified;
@@ -292,34 +295,6 @@ pub struct Diagnosis {
     /// The votes that do not count. This field is no interface.
     #[doc(hidden)]
     pub votes: Votes,
-}
-
-/// The reasons why votes do not count. This type is no interface.
-#[doc(hidden)]
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Votes {
-    /// The forced node that has superseded this node's history. A witness then withholds its vote.
-    pub superseded_by: Option<NodeId>,
-    /// The connected witnesses that withhold their votes, each with the forced node that it names.
-    pub withheld: ArrayVec<(NodeId, NodeId), NODES_MAX>,
-    /// A witness of which the data nodes see two copies now.
-    pub copied: Option<NodeId>,
-    /// A witness that remembers records which no data node has.
-    pub ahead: Option<WitnessAhead>,
-    /// A connected witness that this node no longer counts, and that a Primary has yet to remove.
-    pub distrusted: Option<NodeId>,
-}
-
-/// A witness that remembers records which no data node has. This type is no interface.
-#[doc(hidden)]
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct WitnessAhead {
-    /// The witness.
-    pub witness: NodeId,
-    /// The newest record of the connected data nodes.
-    pub kept: RecordId,
-    /// The newest record that the witness has seen.
-    pub remembered: RecordId,
 }
 
 /// The progress of the log on this node and its peers. Cheap enough to query in every turn.

@@ -11,7 +11,7 @@ pub(crate) mod faults;
 #[cfg(test)]
 mod tests;
 
-use replicator::status::Ailment;
+use replicator::internal::Ailment;
 
 use super::{Connection, Diagnosis, DiskState, Finding, Report, Status, Suspended};
 use crate::config::Config;

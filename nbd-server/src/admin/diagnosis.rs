@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use replicator::status::Ailment;
+use replicator::internal::Ailment;
 use replicator::types::NodeId;
 use serde::{Deserialize, Serialize};
 

@@ -61,7 +61,7 @@ impl Ahead {
 impl Votes {
     /// Converts the core's view. `name_of` names any node.
     pub(crate) fn new(
-        core: &replicator::view::Votes,
+        core: &replicator::internal::Votes,
         name_of: impl Fn(NodeId) -> Option<String>,
     ) -> Self {
         let withheld = |&(witness, forced): &(NodeId, NodeId)| {

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use replicator::Replica;
-use replicator::io::{Answer, ClientError, ClientOp, Input, Output, READ_BYTES_MAX};
+use replicator::internal::Event as CoreEvent;
+use replicator::io::{AdminCommand, Answer, ClientError, ClientOp, Input, Output, READ_BYTES_MAX};
 use replicator::memory::{Memory, Purpose};
 use replicator::meta::volumes::Volumes;
 use replicator::replica::{CLIENT_BLOCKS_MIN, Capacity, UNAPPLIED_MAX};
@@ -78,7 +79,7 @@ pub trait Core {
 
 impl Core for Replica<Pool> {
     fn handle(&mut self, now: Time, input: Input<'_, PoolBuffer>) {
-        Self::handle(self, now, input);
+        self.on_event(now, input);
     }
     fn end_turn(&mut self, now: Time) {
         Self::end_turn(self, now);
@@ -295,12 +296,27 @@ impl<C: Core> Engine<C> {
             self.core.handle(self.now, Input::Client { req, op });
             return true;
         };
-        let replica = self.core.replica();
-        let is_accepted = replica.is_some_and(|r| r.submit_as(self.now, writer, req, op));
-        if !is_accepted && let Some(work) = self.answered(req) {
+        if self.core.replica().is_some_and(|r| r.accepts(writer, &op)) {
+            return self.deliver(CoreEvent::WriterRequest { writer, req, op });
+        }
+        if let Some(work) = self.answered(req) {
             self.reads.give_back(work.asked.blocks);
         }
-        is_accepted
+        false
+    }
+
+    /// Passes an event to the core. Returns `false` if the core is a test double that lacks it.
+    pub(super) fn deliver(&mut self, event: CoreEvent<'_, PoolBuffer>) -> bool {
+        match (event, self.core.replica()) {
+            (event, Some(replica)) => replica.on_event(self.now, event),
+            (CoreEvent::Io(input), None) => self.core.handle(self.now, input),
+            (CoreEvent::ShutDown(id), None) => {
+                let command = AdminCommand::Drain;
+                self.core.handle(self.now, Input::Admin { id, command });
+            }
+            (_, None) => return false,
+        }
+        true
     }
 
     fn note_request(&mut self, req: ReqId, op: &ClientOp<'_, PoolBuffer>) {

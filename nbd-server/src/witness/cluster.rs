@@ -8,9 +8,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use replicator::internal::Event;
 use replicator::io::{AdminCommand, AdminResult, DiskError, DiskOp, Input, LogLevel, Output};
 use replicator::memory::Buffer;
-use replicator::types::{AdminId, ConnId, Epoch, NODES_MAX, NodeId, Ticket, Time};
+use replicator::types::{AdminId, ConnId, Epoch, NODES_MAX, NodeId, Ticket};
 use replicator::view::{Membership, View};
 use replicator::wire::frame::Frame;
 use replicator::wire::hello::Hello;
@@ -269,7 +270,7 @@ impl Cluster {
     pub(super) async fn restore_vote(self: &Rc<Self>) -> Result<(), String> {
         let (operator, answer) = oneshot::channel();
         self.operator.replace(Some(operator));
-        self.run(|replica, now| replica.restore_vote(now, RESTORE_VOTE));
+        self.turn_with([Event::RestoreVote(RESTORE_VOTE)]);
         match tokio::time::timeout(DECISION_TIMEOUT, answer).await {
             Ok(Ok(result)) => result.map_err(|error| error.to_string()),
             _ => Err("the witness could not store that in time: check its disk".to_owned()),
@@ -305,21 +306,18 @@ impl Cluster {
     }
 
     fn turn<const N: usize>(self: &Rc<Self>, inputs: [Input<'_, Blocks>; N]) {
-        self.run(|replica, now| {
-            for input in inputs {
-                replica.handle(now, input);
-            }
-        });
+        self.turn_with(inputs.map(Event::Io));
     }
 
-    /// Runs one turn, whose events `deliver` passes to the core.
-    fn run(self: &Rc<Self>, deliver: impl FnOnce(&mut Replica<Heap>, Time)) {
+    fn turn_with<const N: usize>(self: &Rc<Self>, events: [Event<'_, Blocks>; N]) {
         let mut replica = self.replica.borrow_mut();
         let Some(replica) = replica.as_mut() else {
             return;
         };
         let now = boottime();
-        deliver(replica, now);
+        for event in events {
+            replica.on_event(now, event);
+        }
         replica.end_turn(now);
         while let Some(output) = replica.poll() {
             self.perform(output);

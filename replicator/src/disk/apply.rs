@@ -183,6 +183,10 @@ impl<M: Memory> Disk<M> {
         self.applier.stop_at = stop;
     }
 
+    pub(crate) fn has_stop(&self) -> bool {
+        self.applier.stop_at.is_some()
+    }
+
     /// Returns the last record that may have been applied, fully or in part, before the last
     /// restart.
     pub(crate) fn maybe_applied_until(&self) -> Seq {

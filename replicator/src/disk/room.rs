@@ -228,6 +228,11 @@ impl<M: Memory> Disk<M> {
         self.room.spare == Spare::Wanted
     }
 
+    /// Whether the files are larger than the stores' volumes need.
+    pub(crate) fn has_spare_room(&self) -> bool {
+        self.room.spare != Spare::None
+    }
+
     /// Gives back the room of a change that did not happen. Waits while a record or a resync may
     /// need more than the stores' volumes, or while other work changes the files' lengths.
     pub(crate) fn release_spare_room(&mut self, env: &mut Env<M>) {

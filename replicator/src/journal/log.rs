@@ -283,13 +283,10 @@ impl<B: Clone> Log<B> {
     pub fn number_of(&self, seq: Seq) -> Option<u64> {
         // Most lookups are for recent records, so try the last few entries before searching a long
         // log.
-        let near = self.entries.len().saturating_sub(16);
-        let is_near = near > 0 && self.entries[near - 1].last < seq;
-        let index = if is_near {
-            let before = self.entries.range(near..).take_while(|e| e.last < seq);
-            near + before.count()
-        } else {
-            self.entries.partition_point(|e| e.last < seq)
+        let mut recent = self.entries.iter().enumerate().rev().take(16);
+        let index = match recent.find(|(_, entry)| entry.first <= seq) {
+            Some((index, entry)) => index + usize::from(entry.last < seq),
+            None => self.entries.partition_point(|e| e.last < seq),
         };
         let entry = self.entries.get(index)?;
         (entry.first <= seq).then_some(self.base + index as u64)

@@ -1,7 +1,6 @@
 //! A node's durable state besides its log: identity, promises, membership and floors.
 
-#[doc(hidden)]
-pub mod cautions;
+pub(crate) mod cautions;
 pub mod config;
 pub mod fences;
 pub mod label;

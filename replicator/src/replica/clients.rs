@@ -206,6 +206,11 @@ impl<B: Buffer> Clients<B> {
         self.release_answers(cx);
     }
 
+    /// Whether a read waits for its next attempt, or an answer for the lease.
+    pub(crate) fn has_waiting_answers(&self) -> bool {
+        !self.waiting_reads.is_empty() || !self.finished.is_empty()
+    }
+
     /// Answers the finished requests, if the lease is valid at this moment (L1).
     pub(crate) fn release_answers<M: Memory<Buffer = B>>(&mut self, cx: &mut Context<'_, M>) {
         let may_answer = cx.role.is_established() && (cx.has_lease || planted!(AnswerPastLease));

@@ -7,7 +7,7 @@
 //! | `stop` | the steps of a clean stop |
 //! | `turn`, `timers` | the steps of a turn, and when the next one is due |
 //! | `frames`, `commands`, `completions` | dispatch each input to its mechanism |
-//! | `write_leases`, `reservation` | the calls for write leases and reservations |
+//! | `write_leases`, `reservation` | the events and queries for write leases and reservations |
 //! | `votes` | withheld votes and distrusted witnesses |
 //! | `lend` | the context that each mechanism gets |
 //! | `facts` | conditions, role and lease, computed from the state |
@@ -60,6 +60,7 @@ use super::copies::verify::Verifier;
 use super::volumes::VolumeChanges;
 use crate::disk::{Disk, Failure, Version};
 use crate::env::Env;
+use crate::event::Event;
 use crate::io::*;
 use crate::memory::{Memory, Purpose};
 use crate::meta::volumes::Volumes;
@@ -150,8 +151,46 @@ struct Lifecycle {
 
 impl<M: Memory> Replica<M> {
     /// Handles one event. Never fails and never blocks.
-    pub fn handle(&mut self, now: Time, input: Input<'_, M::Buffer>) {
+    #[doc(hidden)]
+    pub fn on_event<'a>(&mut self, now: Time, event: impl Into<Event<'a, M::Buffer>>) {
         self.env.advance_time(now);
+        match event.into() {
+            Event::Io(input) => self.on_input(input),
+            Event::Supervised {
+                starts_early,
+                promotes,
+            } => {
+                self.env.set_advises_moves(promotes);
+                if starts_early {
+                    self.clients.enable_early_start();
+                }
+            }
+            Event::WriterRequest { writer, req, op } => {
+                let (clients, mut cx) = self.lend_clients();
+                clients.submit_as(&mut cx, writer, req, op);
+            }
+            Event::WriterEnded(writer) => self.clients.close_writer(self.env.now(), writer),
+            Event::ReleaseLease {
+                id,
+                claim,
+                deadline,
+            } => self.release_lease(id, claim, deadline),
+            Event::Reserve {
+                id,
+                duration_ms,
+                deadline,
+            } => self.request_reservation(id, duration_ms, deadline),
+            Event::ReleaseReservation => {
+                let (reservations, mut cx) = self.lend_reservations();
+                reservations.release(&mut cx);
+            }
+            Event::RestoreVote(id) => self.restore_vote(id),
+            Event::OverruleWitness(id) => self.overrule_witness(id),
+            Event::ShutDown(id) => self.shut_down(id),
+        }
+    }
+
+    fn on_input(&mut self, input: Input<'_, M::Buffer>) {
         match input {
             Input::Client { req, op } => {
                 let (clients, mut cx) = self.lend_clients();
@@ -209,18 +248,6 @@ impl<M: Memory> Replica<M> {
     #[must_use]
     pub fn should_zeroing_wait(&self) -> bool {
         self.disk.has_zeroing_backlog() && self.clients.has_written_lately(self.env.now())
-    }
-
-    /// Lets local clients use the volumes while the lease of a lost Primary runs out (E1). The
-    /// caller guarantees that their work has no effect outside the host until this node is Primary.
-    pub fn allow_early_clients(&mut self) {
-        self.clients.enable_early_start();
-    }
-
-    /// Makes refusals advise `replctl move` in place of a demotion. This method is no interface.
-    #[doc(hidden)]
-    pub fn advise_moves(&mut self) {
-        self.env.advise_moves();
     }
 
     /// The volumes that this node's stores have.

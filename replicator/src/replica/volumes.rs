@@ -91,6 +91,14 @@ impl VolumeChanges {
             || unapplied.any(|t| !self.has_opened_exports || removes_blocks(disk, &t.volumes))
     }
 
+    /// Whether a node in this `role` has no change, request or spare room to attend to.
+    pub(crate) fn is_idle<M: Memory>(&self, disk: &Disk<M>, role: RoleView) -> bool {
+        self.change.is_none()
+            && self.request.is_none()
+            && (self.has_opened_exports || !role.is_established())
+            && !disk.has_spare_room()
+    }
+
     /// Handles the Primary's request to make room for `volumes`. A request for the current volumes
     /// releases spare room.
     pub(crate) fn on_room_request<M: Memory>(

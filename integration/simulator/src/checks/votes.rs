@@ -3,11 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use replicator::meta::cautions::{Distrust, DistrustReason};
+use replicator::internal::{Distrust, DistrustReason, VoteNote};
 use replicator::meta::config::majority;
 use replicator::meta::fences::FenceMarks;
 use replicator::types::*;
-use replicator::wire::frame::{Frame, Report, VoteNote};
+use replicator::wire::frame::{Frame, Report};
 
 use super::fences::durable_mark;
 use super::log::LogChecker;

@@ -1,6 +1,7 @@
 //! The driver's part in passing a client request to the core.
 
 use replicator::Replica;
+use replicator::internal::Event;
 use replicator::io::*;
 use replicator::memory::Purpose;
 use replicator::types::*;
@@ -86,13 +87,11 @@ pub(crate) fn submit(
             }
         }
     };
+    let req = ReqId(id);
     match writer {
-        None => replica.handle(now, Input::Client { req: ReqId(id), op }),
-        Some(writer) => {
-            if !replica.submit_as(now, writer, ReqId(id), op) {
-                return Submission::Rejected;
-            }
-        }
+        None => replica.on_event(now, Input::Client { req, op }),
+        Some(writer) if !replica.accepts(writer, &op) => return Submission::Rejected,
+        Some(writer) => replica.on_event(now, Event::WriterRequest { writer, req, op }),
     }
     request.submitted = true;
     Submission::Accepted

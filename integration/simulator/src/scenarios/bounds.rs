@@ -104,7 +104,7 @@ fn a_source_that_sends_unrequested_replies_is_disconnected() {
         let frame = Frame::Changed(Box::new(Changed { token, groups }));
         let batch = None;
         let conn = id;
-        replica.handle(now, Input::Frame { conn, frame, batch });
+        replica.on_event(now, Input::Frame { conn, frame, batch });
         assert!(replica.view().incoming as usize <= INCOMING_MAX);
     }
     c.nodes[C].replica = Some(replica);

@@ -1,7 +1,8 @@
 //! Two data nodes and a witness whose vote must not count: after a forced promotion (D6), when it
 //! runs twice (X1, X2), and when it remembers records that no data node has (X3).
 
-use replicator::view::{Health, Membership, Votes};
+use replicator::internal::Votes;
+use replicator::view::{Health, Membership};
 
 use super::forced_promotion::force_and_wait;
 use super::resync::fill_the_journal;

@@ -112,9 +112,11 @@ impl Cluster {
             )
         });
         let mut replica = Replica::open(config, recovered, memory, now, seed);
-        if self.options.early {
-            replica.allow_early_clients();
-        }
+        let supervised = replicator::internal::Event::Supervised {
+            starts_early: self.options.early,
+            promotes: false,
+        };
+        replica.on_event(now, supervised);
         self.nodes[node].view = self.nodes[node].numbering.view_from_core(replica.view());
         self.nodes[node].replica = Some(Box::new(replica));
         self.wake_by(node, self.now);

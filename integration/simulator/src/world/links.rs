@@ -1,12 +1,13 @@
 //! Sends and receives frames, and opens, closes and cuts connections.
 
 use replicator::Replica;
+use replicator::internal::VoteNote;
 use replicator::io::{DropReason, Input};
 use replicator::journal::batch::{self, Header};
 use replicator::memory::{Buffer, Purpose};
 use replicator::types::*;
 use replicator::view::Membership;
-use replicator::wire::frame::{Frame, ReservationStep, VoteNote};
+use replicator::wire::frame::{Frame, ReservationStep};
 
 use super::cluster::Cluster;
 use crate::checks::blocks::BlockReply;
@@ -233,7 +234,7 @@ impl Cluster {
                 .insert((from, node), (end, frame.clone()));
         }
         let conn = self.net.conns[end.0].ids[end.1];
-        replica.handle(now, Input::Frame { conn, frame, batch });
+        replica.on_event(now, Input::Frame { conn, frame, batch });
     }
 
     /// Queues an event for the node at one end of a connection, if that end is still up.

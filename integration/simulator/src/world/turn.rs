@@ -1,5 +1,6 @@
 //! One turn of a node, as the driver's contract prescribes: all events, `end_turn`, all outputs.
 
+use replicator::internal::Event;
 use replicator::io::*;
 use replicator::types::{AdminId, Time};
 use replicator::view::{Role, Suspended, View};
@@ -53,7 +54,7 @@ impl Cluster {
         let n = &mut self.nodes[node];
         let hang = n.io.is_hanging(self.now);
         if hang != n.view.disks_hang {
-            replica.handle(now, Input::DisksHang(hang));
+            replica.on_event(now, Input::DisksHang(hang));
         }
         if self.options.has_summaries() {
             n.summaries.advance(&mut replica, self.now);
@@ -102,7 +103,7 @@ impl Cluster {
     ) {
         match event {
             NodeEvent::Disk(ticket, result) => {
-                replica.handle(now, Input::DiskDone { ticket, result });
+                replica.on_event(now, Input::DiskDone { ticket, result });
             }
             NodeEvent::PeerUp(conn, side) => {
                 let c = &self.net.conns[conn];
@@ -111,7 +112,7 @@ impl Cluster {
                 let (conn, peer) = (c.ids[side], numbering.number(other));
                 let level = self.nodes[other].level;
                 let numbers = numbering.translation_from(&self.nodes[other].numbering);
-                replica.handle(
+                replica.on_event(
                     now,
                     Input::PeerKnows {
                         peer,
@@ -119,48 +120,56 @@ impl Cluster {
                         numbers,
                     },
                 );
-                replica.handle(now, Input::PeerUp { conn, peer });
+                replica.on_event(now, Input::PeerUp { conn, peer });
             }
             NodeEvent::PeerDown(conn, side) => {
                 self.net.conns[conn].up[side] = false;
                 let conn = self.net.conns[conn].ids[side];
-                replica.handle(now, Input::PeerDown { conn });
+                replica.on_event(now, Input::PeerDown { conn });
             }
             NodeEvent::Readable(conn, side) => self.receive(replica, now, (conn, side)),
             NodeEvent::Sent(conn, side) => {
                 self.checks.windows.on_batch_left((conn, side));
                 let conn = self.net.conns[conn].ids[side];
-                replica.handle(now, Input::BatchSent { conn });
+                replica.on_event(now, Input::BatchSent { conn });
             }
             NodeEvent::Client(id) => self.submit_request(node, replica, now, id),
             NodeEvent::Admin(id, command) => {
                 self.trace(|| format!("{node} receives {command:?}"));
                 let command = self.nodes[node].numbering.command_for_core(command);
-                replica.handle(now, Input::Admin { id, command });
+                replica.on_event(now, Input::Admin { id, command });
             }
             NodeEvent::ShutDown(id) => {
                 self.trace(|| format!("{node} shuts down"));
-                replica.shut_down(now, id);
+                replica.on_event(now, Event::ShutDown(id));
             }
             NodeEvent::Config => {
                 let config = Box::new(self.nodes[node].core_config());
                 let gone = Vec::new();
-                replica.handle(now, Input::Config { config, gone });
+                replica.on_event(now, Input::Config { config, gone });
             }
             NodeEvent::Lease(call) => self.call_for_lease(node, replica, now, call),
             NodeEvent::Reserve { id, duration_ms } => {
                 self.trace(|| format!("{node} reserves {duration_ms} ms as command {id}"));
-                replica.reserve(now, AdminId(id), duration_ms, now.after(2 * SECOND));
+                let (id, deadline) = (AdminId(id), now.after(2 * SECOND));
+                replica.on_event(
+                    now,
+                    Event::Reserve {
+                        id,
+                        duration_ms,
+                        deadline,
+                    },
+                );
             }
             NodeEvent::ReleaseReservation => {
                 self.trace(|| format!("{node} releases its reservation"));
                 self.history
                     .reservations
                     .on_release(&self.nodes[node], self.now);
-                replica.release_reservation(now);
+                replica.on_event(now, Event::ReleaseReservation);
             }
-            NodeEvent::RestoreVote(id) => replica.restore_vote(now, id),
-            NodeEvent::OverruleWitness(id) => replica.overrule_witness(now, id),
+            NodeEvent::RestoreVote(id) => replica.on_event(now, Event::RestoreVote(id)),
+            NodeEvent::OverruleWitness(id) => replica.on_event(now, Event::OverruleWitness(id)),
             NodeEvent::Repeated(end, frame) => self.pass_frame(replica, now, end, *frame, None),
         }
     }

@@ -2,6 +2,7 @@
 //! a claim, and reports both to the checkers.
 
 use replicator::Replica;
+use replicator::internal::Event as CoreEvent;
 use replicator::types::{AdminId, Time};
 use replicator::view::Role;
 use replicator::write_lease::{Claim, WriterEvent};
@@ -123,14 +124,22 @@ impl Cluster {
             LeaseCall::Release { id, claim } => {
                 self.trace(|| format!("{node} receives {call:?}"));
                 self.history.write_leases.on_release(claim);
-                replica.release_write_lease(now, AdminId(id), claim, deadline);
+                let id = AdminId(id);
+                replica.on_event(
+                    now,
+                    CoreEvent::ReleaseLease {
+                        id,
+                        claim,
+                        deadline,
+                    },
+                );
             }
             LeaseCall::Open(id) => self.present_claim(replica, now, id),
             LeaseCall::Close(id) => {
                 let connection = self.writers.connections.get_mut(&id).expect("known");
                 if let Some(writer) = connection.writer {
                     connection.state = State::Closed;
-                    replica.close_writer(now, writer);
+                    replica.on_event(now, CoreEvent::WriterEnded(writer));
                     let checker = &mut self.history.write_leases;
                     checker.on_close(node, connection.volume, id, self.now);
                     self.trace(|| format!("{node} closes connection {id}"));

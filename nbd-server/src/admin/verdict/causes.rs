@@ -4,7 +4,7 @@
 mod links;
 mod votes;
 
-use replicator::status::Ailment;
+use replicator::internal::Ailment;
 
 use super::quorum::{Quorum, Standing};
 use super::survey::{Service, Survey, ailment, followed, outsider};

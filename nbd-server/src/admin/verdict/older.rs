@@ -1,6 +1,6 @@
 //! Reads the reports of released nodes, which have fewer codes than today's.
 
-use replicator::status::Ailment;
+use replicator::internal::Ailment;
 
 use crate::admin::{
     Code, Connection, DiskState, HANGS_AFTER_MS, Health, Membership, Replication, Report, Role,

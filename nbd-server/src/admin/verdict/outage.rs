@@ -1,6 +1,6 @@
 //! Explains why no node serves, and finds the way back to a Primary.
 
-use replicator::status::Ailment;
+use replicator::internal::Ailment;
 
 use super::quorum::{reaches_majority_with, unfitness};
 use super::survey::{Service, Survey, ailment, is_connected};

@@ -1,6 +1,6 @@
 //! The replies of all nodes, and the facts that follow directly from them.
 
-use replicator::status::Ailment;
+use replicator::internal::Ailment;
 
 use super::{Reply, older};
 use crate::admin::{

@@ -5,7 +5,7 @@ mod scene;
 mod silent_primary;
 mod votes;
 
-use replicator::status::Ailment;
+use replicator::internal::Ailment;
 
 use super::*;
 use crate::admin::{

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use replicator::status::Ailment;
+use replicator::internal::Ailment;
 use replicator::types::NodeId;
 use replicator::view::{Diagnosis, View};
 

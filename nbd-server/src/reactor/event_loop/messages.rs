@@ -100,9 +100,7 @@ impl<C: Core> Server<C> {
                 let _ = decision.send(granted);
             }
             ToData::EndReservation => {
-                if let Some(replica) = self.engine.core.replica() {
-                    replica.release_reservation(self.engine.now);
-                }
+                self.engine.deliver(CoreEvent::ReleaseReservation);
             }
         }
     }
@@ -209,36 +207,34 @@ impl<C: Core> Server<C> {
             let (deadline, done) = (now.after(STOP_NANOS_MAX), false);
             self.stop.get_or_insert(Stop { id, deadline, done });
         }
-        let input = |command| Input::Admin { id, command };
-        match (command, self.engine.core.replica()) {
-            (Command::Core(AdminCommand::Drain), Some(replica)) => replica.shut_down(now, id),
-            (Command::Core(command), _) => self.engine.input(input(command)),
-            (Command::ForcedDemote, _) => self.engine.input(input(AdminCommand::Demote)),
-            (Command::DrainForRestart, _) => self.engine.input(input(AdminCommand::Drain)),
-            (Command::DropClients, _) => {
+        let admin = |command| CoreEvent::Io(Input::Admin { id, command });
+        let event = match command {
+            Command::DropClients => {
                 self.drop_clients();
-                self.commands.answered(id, Ok(()));
+                return self.commands.answered(id, Ok(()));
             }
-            (Command::ReleaseLease { claim, deadline }, Some(replica)) => {
-                replica.release_write_lease(now, id, claim, deadline);
-            }
-            (
-                Command::Reserve {
-                    duration_ms,
-                    deadline,
-                },
-                Some(replica),
-            ) => {
-                replica.reserve(now, id, duration_ms, deadline);
-            }
-            (Command::Decide(Decision::RestoreVote), Some(replica)) => {
-                replica.restore_vote(now, id)
-            }
-            (Command::Decide(Decision::OverruleWitness), Some(replica)) => {
-                replica.overrule_witness(now, id);
-            }
-            // A test double has no leases, reservations or votes.
-            (_, None) => self.commands.cancel(id),
+            Command::Core(AdminCommand::Drain) => CoreEvent::ShutDown(id),
+            Command::Core(command) => admin(command),
+            Command::ForcedDemote => admin(AdminCommand::Demote),
+            Command::DrainForRestart => admin(AdminCommand::Drain),
+            Command::ReleaseLease { claim, deadline } => CoreEvent::ReleaseLease {
+                id,
+                claim,
+                deadline,
+            },
+            Command::Reserve {
+                duration_ms,
+                deadline,
+            } => CoreEvent::Reserve {
+                id,
+                duration_ms,
+                deadline,
+            },
+            Command::Decide(Decision::RestoreVote) => CoreEvent::RestoreVote(id),
+            Command::Decide(Decision::OverruleWitness) => CoreEvent::OverruleWitness(id),
+        };
+        if !self.engine.deliver(event) {
+            self.commands.cancel(id);
         }
     }
 

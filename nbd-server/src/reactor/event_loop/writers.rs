@@ -121,9 +121,7 @@ impl<C: Core> Server<C> {
     /// Tells the core about the writers whose connections have ended.
     pub(super) fn close_ended_writers(&mut self) {
         while let Some(writer) = self.writers.ended.pop() {
-            if let Some(replica) = self.engine.core.replica() {
-                replica.close_writer(self.engine.now, writer);
-            }
+            self.engine.deliver(CoreEvent::WriterEnded(writer));
         }
     }
 

@@ -96,6 +96,11 @@ impl<B: Buffer> Clients<B> {
         self.admit_backlog(cx);
     }
 
+    /// Whether [`Self::admit_parked`] has anything to do.
+    pub(crate) fn has_parked(&self) -> bool {
+        !self.parked.is_idle()
+    }
+
     /// Retries all parked writes, including those whose old contents may have arrived.
     pub(crate) fn admit_parked<M: Memory<Buffer = B>>(&mut self, cx: &mut Context<'_, M>) {
         self.parked.retry_edges();

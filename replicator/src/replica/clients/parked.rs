@@ -17,6 +17,8 @@ struct Queue {
 #[derive(Debug)]
 pub(super) struct Parked {
     queues: [Queue; VOLUMES_MAX],
+    /// The number of writes in all queues.
+    count: usize,
     /// The volume whose next write found no room in the log. It goes first when there is room, or
     /// the small writes of other volumes could keep a large one out for ever.
     lacks_room: Option<VolumeId>,
@@ -29,6 +31,7 @@ impl Parked {
                 slots: VecDeque::with_capacity(requests_max),
                 awaiting_edges: 0,
             }),
+            count: 0,
             lacks_room: None,
         }
     }
@@ -42,11 +45,17 @@ impl Parked {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.queues.iter().all(|queue| queue.slots.is_empty())
+        self.count == 0
+    }
+
+    /// Whether no write is parked, and no volume keeps its place at the front.
+    pub(super) fn is_idle(&self) -> bool {
+        self.is_empty() && self.lacks_room.is_none()
     }
 
     pub(super) fn push(&mut self, volume: VolumeId, slot: u32) {
         self.queue_mut(volume).slots.push_back(slot);
+        self.count += 1;
     }
 
     /// Whether a new write to `volume` would have to wait behind another write.
@@ -78,6 +87,7 @@ impl Parked {
     pub(super) fn remove_next(&mut self, volume: VolumeId) {
         let queue = self.queue_mut(volume);
         queue.slots.remove(queue.awaiting_edges);
+        self.count -= 1;
     }
 
     /// Lets later writes pass the one that [`Self::next`] returns.
@@ -101,6 +111,7 @@ impl Parked {
         for queue in &mut self.queues {
             queue.slots.retain(|slot| keep(*slot));
         }
+        self.count = self.queues.iter().map(|queue| queue.slots.len()).sum();
         self.retry_edges();
     }
 

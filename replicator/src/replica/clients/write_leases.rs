@@ -457,6 +457,15 @@ impl Leases {
         self.has_opened = self.has_opened || self.is_settled(disk);
     }
 
+    /// Whether no lease is being changed, and none can have become void.
+    pub(crate) fn is_idle<M: Memory>(&self, disk: &Disk<M>) -> bool {
+        self.has_opened
+            && !self.has_closed_writer
+            && self.pending.is_none()
+            && self.waiters.is_empty()
+            && self.checked_marks.as_ref() == Some(disk.fences())
+    }
+
     /// Answers the operators whose change is committed or late.
     pub(super) fn answer_waiters<M: Memory>(&mut self, env: &mut Env<M>, disk: &Disk<M>) {
         self.waiters.retain(|waiter| {

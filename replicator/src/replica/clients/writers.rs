@@ -41,7 +41,7 @@ impl<B: Buffer> Clients<B> {
         result
     }
 
-    /// Implements `Replica::release_write_lease`.
+    /// Ends the lease of `claim`, and answers `operator` once that is committed.
     pub(crate) fn release_lease<M: Memory<Buffer = B>>(
         &mut self,
         cx: &mut Context<'_, M>,
@@ -82,7 +82,18 @@ impl<B: Buffer> Clients<B> {
         self.drop_writes_of_closed_writers();
     }
 
-    /// Implements `Replica::submit_as`.
+    /// Whether `writer` is still open for the request `op`.
+    pub(crate) fn accepts(&self, writer: WriterId, op: &ClientOp<'_, B>) -> bool {
+        let volume = match *op {
+            ClientOp::Read { volume, .. }
+            | ClientOp::Write { volume, .. }
+            | ClientOp::Zero { volume, .. } => Some(volume),
+            ClientOp::Flush => None,
+        };
+        self.leases.is_open(writer, volume)
+    }
+
+    /// Submits a writer's request. Returns `false`, and ignores the request, if the writer is closed.
     pub(crate) fn submit_as<M: Memory<Buffer = B>>(
         &mut self,
         cx: &mut Context<'_, M>,
@@ -90,13 +101,7 @@ impl<B: Buffer> Clients<B> {
         req: ReqId,
         op: ClientOp<'_, B>,
     ) -> bool {
-        let volume = match op {
-            ClientOp::Read { volume, .. }
-            | ClientOp::Write { volume, .. }
-            | ClientOp::Zero { volume, .. } => Some(volume),
-            ClientOp::Flush => None,
-        };
-        let is_open = self.leases.is_open(writer, volume);
+        let is_open = self.accepts(writer, &op);
         if is_open {
             self.submit(cx, Origin::Writer(writer), req, op);
         }

@@ -11,11 +11,7 @@ use crate::meta::config::{ClusterConfig, ConfigAt, Standing, majority};
 use crate::types::*;
 
 /// Returns the highest value that at least `count` of `values` reach.
-pub(crate) fn reached_by<T: Ord + Copy>(
-    count: usize,
-    values: impl Iterator<Item = T>,
-) -> Option<T> {
-    let mut values: ArrayVec<T, NODES_MAX> = values.collect();
+pub(crate) fn reached_by<T: Ord + Copy>(count: usize, values: &mut [T]) -> Option<T> {
     values.sort_unstable_by(|a, b| b.cmp(a));
     values.get(count - 1).copied()
 }
@@ -61,9 +57,12 @@ impl<'a> Acks<'a> {
 
     /// The last record that a majority of the members of `config` has.
     pub(crate) fn on_majority(self, config: &ClusterConfig) -> Seq {
-        let members = config.nodes.iter().filter(|n| n.member);
-        let needed = majority(config.members()) - usize::from(planted!(CommitWithOneLess));
-        let acked = reached_by(needed, members.map(|n| self.acked_by(n.incarnation)));
+        let mut acked = ArrayVec::<Seq, NODES_MAX>::new();
+        for node in config.nodes.iter().filter(|n| n.member) {
+            acked.push(self.acked_by(node.incarnation));
+        }
+        let needed = majority(acked.len()) - usize::from(planted!(CommitWithOneLess));
+        let acked = reached_by(needed, &mut acked);
         acked.expect("a config has members")
     }
 

@@ -171,9 +171,16 @@ pub(crate) struct Conditions(u16);
 
 impl Conditions {
     /// Collects the conditions for which `applies` returns true.
+    #[inline(always)]
     pub(crate) fn from_fn(applies: impl Fn(Condition) -> bool) -> Self {
-        let present = Condition::ALL.into_iter().filter(|c| applies(*c));
-        Self(present.fold(0, |bits, c| bits | c.bit()))
+        // The data path asks in every turn, and a loop would cost several times as much.
+        macro_rules! bits {
+            ($($row:literal)+) => {{
+                const { assert!([$($row),+].len() == Condition::ALL.len()) };
+                0 $(| if applies(Condition::ALL[$row]) { Condition::ALL[$row].bit() } else { 0 })+
+            }};
+        }
+        Self(bits!(0 1 2 3 4 5 6 7 8 9 10 11 12 13))
     }
 
     pub(crate) fn has(self, condition: Condition) -> bool {

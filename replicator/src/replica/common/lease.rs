@@ -1,9 +1,11 @@
 //! The arithmetic of the lease (L1, L2). A Primary counts its lease a little shorter than a voter
 //! does, so clock drift cannot make two leases overlap.
 
+use arrayvec::ArrayVec;
+
 use super::acks::reached_by;
 use super::configs::Configs;
-use super::peer::{Peer, Support};
+use super::peer::Peer;
 use super::peers::Peers;
 use crate::config::ReplicaConfig;
 use crate::disk::Disk;
@@ -62,10 +64,16 @@ pub(crate) fn expiry(configs: Configs<'_>, peers: &Peers) -> Time {
 }
 
 fn expiry_under(config: &ClusterConfig, configs: Configs<'_>, peers: &Peers) -> Time {
-    let votes =
-        |s: &Support| config.is_voter(s.incarnation) && !configs.lists_as_stopped(s.incarnation);
-    let own_support = config.is_voter(configs.own()).then_some(Time(u64::MAX));
-    let supports = peers.iter().filter_map(Peer::support);
-    let times = supports.filter(votes).map(|s| s.until);
-    reached_by(majority(config.voters()), times.chain(own_support)).unwrap_or(Time(0))
+    let mut supported_until = ArrayVec::<Time, NODES_MAX>::new();
+    for voter in config.nodes.iter().filter(|n| n.voter) {
+        let mut supports = peers.iter().filter_map(Peer::support);
+        supported_until.push(match voter.incarnation {
+            own if own == configs.own() => Time(u64::MAX),
+            other => match supports.find(|support| support.incarnation == other) {
+                Some(support) if !configs.lists_as_stopped(other) => support.until,
+                _ => Time(0),
+            },
+        });
+    }
+    reached_by(majority(supported_until.len()), &mut supported_until).unwrap_or(Time(0))
 }

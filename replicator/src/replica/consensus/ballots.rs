@@ -263,6 +263,10 @@ impl Ballots {
         Err(AdminError::Failed(text.into()))
     }
 
+    pub(crate) fn is_idle(&self) -> bool {
+        self.all.is_empty()
+    }
+
     pub(crate) fn ids(&self) -> Vec<BallotId> {
         self.all.iter().map(|(id, _)| *id).collect()
     }

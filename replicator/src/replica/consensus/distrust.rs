@@ -17,7 +17,7 @@ use crate::replica::common::peer::{Exclusion, Peer};
 use crate::replica::common::peers::Peers;
 use crate::replica::common::role::RoleView;
 use crate::types::*;
-use crate::view::WitnessAhead;
+use crate::view::votes::WitnessAhead;
 use crate::wire::frame::{Presence, Report, Session, VOTE_NOTES_LEVEL, VoteNote};
 
 /// The parts of the node that this mechanism uses.

@@ -318,6 +318,21 @@ impl Membership {
         }
     }
 
+    /// Whether [`Self::next_change`] can have nothing to do.
+    pub(crate) fn is_idle<M: Memory>(
+        &self,
+        env: &Env<M>,
+        disk: &Disk<M>,
+        peers: &Peers,
+        confirmation: &Confirmation,
+    ) -> bool {
+        self.requests.is_empty()
+            && self.returning.is_empty()
+            && confirmation.stopped_incarnation().is_none()
+            && disk.superblock().cautions.distrust.is_none()
+            && planner::is_complete(env, Configs::of(disk), peers)
+    }
+
     /// Returns the one change that comes next. Except for a revert, a change starts from a settled
     /// config (M1).
     pub(crate) fn next_change<M: Memory>(&mut self, cx: &Context<'_, M>) -> Option<Change> {

@@ -157,6 +157,12 @@ impl Verifier {
         (now.since(at) < PEER_RUN_NS).then_some(node)
     }
 
+    /// Whether [`Self::poll`] has nothing to do. It also lifts the limit that a cancelled check has
+    /// set for applying.
+    pub(crate) fn is_idle<M: Memory>(&self, disk: &Disk<M>) -> bool {
+        self.run.is_none() && self.checker.is_idle() && !disk.has_stop()
+    }
+
     pub(crate) fn poll<M: Memory>(&mut self, cx: &mut Context<'_, M>) {
         self.answer_checks(cx);
         while let Some(run) = &mut self.run {

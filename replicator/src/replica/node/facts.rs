@@ -18,33 +18,36 @@ impl<M: Memory> Replica<M> {
     /// The conditions that this node is in. `common/condition.rs` has the actions that each
     /// forbids.
     pub(super) fn conditions(&self) -> Conditions {
-        Conditions::from_fn(|condition| match condition {
-            Condition::Failed => self.lifecycle.failure.is_some(),
-            Condition::Witness => self.env.is_witness(),
-            Condition::Withholding => {
-                // The condition begins at once, and ends only when its end is durable.
-                let (wanted, durable) = (self.disk.superblock(), self.disk.durable_state());
-                self.env.is_witness()
-                    && (wanted.cautions.superseding_fork())
-                        .or(durable.cautions.superseding_fork())
-                        .is_some()
-                    && !planted!(WithheldVoteGiven)
-            }
-            Condition::Departing => self.departure.is_waiting(),
-            Condition::Stopping => self.lifecycle.stop_request.is_some(),
-            Condition::Invalidating => self.invalidation.is_discarding(),
-            Condition::Forking => {
-                self.ballots.is_forking()
-                    || !self.disk.is_version_durable(self.lifecycle.isolated_until)
-            }
-            Condition::Blank => is_blank(&self.disk),
-            Condition::ForeignStores => self.disk.foreign_stores().any(),
-            Condition::Inconsistent => self.resync.is_in_place(),
-            Condition::Merging => self.resync.is_merging(),
-            Condition::Damaged => is_damaged(&self.disk),
-            Condition::Resyncing => self.resync.is_active(),
-            Condition::Outdated => self.tracker.is_outdated(),
-        })
+        Conditions::from_fn(
+            #[inline(always)]
+            |condition| match condition {
+                Condition::Failed => self.lifecycle.failure.is_some(),
+                Condition::Witness => self.env.is_witness(),
+                Condition::Withholding => {
+                    // The condition begins at once, and ends only when its end is durable.
+                    let (wanted, durable) = (self.disk.superblock(), self.disk.durable_state());
+                    self.env.is_witness()
+                        && (wanted.cautions.superseding_fork())
+                            .or(durable.cautions.superseding_fork())
+                            .is_some()
+                        && !planted!(WithheldVoteGiven)
+                }
+                Condition::Departing => self.departure.is_waiting(),
+                Condition::Stopping => self.lifecycle.stop_request.is_some(),
+                Condition::Invalidating => self.invalidation.is_discarding(),
+                Condition::Forking => {
+                    self.ballots.is_forking()
+                        || !self.disk.is_version_durable(self.lifecycle.isolated_until)
+                }
+                Condition::Blank => is_blank(&self.disk),
+                Condition::ForeignStores => self.disk.foreign_stores().any(),
+                Condition::Inconsistent => self.resync.is_in_place(),
+                Condition::Merging => self.resync.is_merging(),
+                Condition::Damaged => is_damaged(&self.disk),
+                Condition::Resyncing => self.resync.is_active(),
+                Condition::Outdated => self.tracker.is_outdated(),
+            },
+        )
     }
 
     pub(super) fn role(&self) -> RoleView {

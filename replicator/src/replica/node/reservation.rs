@@ -1,5 +1,4 @@
-//! The driver's calls for reservations, and the frames about them. Each call that takes the time is
-//! an event of the current turn.
+//! The driver's requests for reservations, and the frames about them.
 
 use super::Replica;
 use crate::memory::Memory;
@@ -9,25 +8,11 @@ use crate::types::*;
 use crate::wire::frame::{ReservationNote, ReservationStep};
 
 impl<M: Memory> Replica<M> {
-    /// Asks the voters to promote no other node for `duration_ms` (R1). This node must be Primary.
-    ///
-    /// The [`AdminReply`](crate::io::Output::AdminReply) for `id` reports success once a majority
-    /// has the reservation durably. [`Self::reservation`] then names its end. After a failure the
-    /// reservation is released, unless an earlier one still lasts.
-    pub fn reserve(&mut self, now: Time, id: AdminId, duration_ms: u32, deadline: Time) {
-        self.env.advance_time(now);
+    pub(super) fn request_reservation(&mut self, id: AdminId, duration_ms: u32, deadline: Time) {
         let (reservations, mut cx) = self.lend_reservations();
         if let error @ Err(_) = reservations.request(&mut cx, id, duration_ms, deadline) {
             self.env.answer(id, error);
         }
-    }
-
-    /// Releases this node's reservation, which an earlier process may have made (R5). Works in any
-    /// role. The host must first stop relying on the reservation for more than one lease.
-    pub fn release_reservation(&mut self, now: Time) {
-        self.env.advance_time(now);
-        let (reservations, mut cx) = self.lend_reservations();
-        reservations.release(&mut cx);
     }
 
     /// The reservation that this node keeps, for itself or for another node.

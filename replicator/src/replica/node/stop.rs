@@ -10,12 +10,8 @@ use crate::replica::consensus::departure;
 use crate::types::*;
 
 impl<M: Memory> Replica<M> {
-    /// Like [`AdminCommand::Drain`](crate::io::AdminCommand::Drain), for a node that may stay away.
-    /// If the Primary needs this node for every commit, the node first asks to be dropped, so that
-    /// no write waits for it (M7). This call is for `repld`, and is no stable interface.
-    #[doc(hidden)]
-    pub fn shut_down(&mut self, now: Time, id: AdminId) {
-        self.env.advance_time(now);
+    /// Begins a clean stop. A node that the Primary needs for every commit first asks to be dropped.
+    pub(super) fn shut_down(&mut self, id: AdminId) {
         let conditions = self.conditions();
         let may_wait = [Condition::Failed, Condition::Departing, Condition::Stopping]
             .into_iter()

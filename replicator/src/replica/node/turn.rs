@@ -1,4 +1,7 @@
 //! The end of a turn: does all the work that the turn's events have made possible.
+//!
+//! Most turns concern one request. So a mechanism gets its context only if it has work, which a
+//! cheap test such as `is_idle` shows. `cargo instructions` measures the cost of a turn.
 
 use super::Replica;
 use crate::config::OnNoQuorum;
@@ -58,8 +61,10 @@ impl<M: Memory> Replica<M> {
     /// allows.
     fn decide(&mut self) {
         self.advance_reservation();
-        for id in self.ballots.ids() {
-            while self.advance_ballot(id) {}
+        if !self.ballots.is_idle() {
+            for id in self.ballots.ids() {
+                while self.advance_ballot(id) {}
+            }
         }
         self.advance_commit();
         self.advance_write_leases();
@@ -76,8 +81,10 @@ impl<M: Memory> Replica<M> {
         // A parked write may be waiting for the repair of a block that it covers in part.
         let (read_repair, mut cx) = self.lend_read_repair();
         read_repair.poll(&mut cx);
-        let (clients, mut cx) = self.lend_clients();
-        clients.admit_parked(&mut cx);
+        if self.clients.has_parked() {
+            let (clients, mut cx) = self.lend_clients();
+            clients.admit_parked(&mut cx);
+        }
         self.advance_early_start();
         self.clients.end_batch(&mut self.disk);
         self.disk.write_journal(&mut self.env);
@@ -89,15 +96,19 @@ impl<M: Memory> Replica<M> {
             let (block_server, mut cx) = self.lend_block_server();
             block_server.poll(&mut cx);
         }
-        let (verifier, mut cx) = self.lend_verifier();
-        verifier.poll(&mut cx);
+        if !self.verifier.is_idle(&self.disk) {
+            let (verifier, mut cx) = self.lend_verifier();
+            verifier.poll(&mut cx);
+        }
         self.advance_resync();
     }
 
     fn answer_clients(&mut self) {
-        let (clients, mut cx) = self.lend_clients();
-        clients.retry_reads(&mut cx);
-        clients.release_answers(&mut cx);
+        if self.clients.has_waiting_answers() {
+            let (clients, mut cx) = self.lend_clients();
+            clients.retry_reads(&mut cx);
+            clients.release_answers(&mut cx);
+        }
         if self.should_fail_requests() {
             self.clients.fail_all(&mut self.env);
         }
@@ -142,7 +153,7 @@ impl<M: Memory> Replica<M> {
     }
 
     fn advance_write_leases(&mut self) {
-        if self.role.leader().is_some() {
+        if self.role.leader().is_some() && !self.clients.leases().is_idle(&self.disk) {
             let (clients, mut cx) = self.lend_clients();
             clients.poll_leases(&mut cx);
         }
@@ -170,6 +181,9 @@ impl<M: Memory> Replica<M> {
             return;
         }
         self.feeder().adapt_to_membership();
+        if (self.membership).is_idle(&self.env, &self.disk, &self.peers, &self.confirmation) {
+            return;
+        }
         let (membership, cx) = self.lend_membership();
         let Some(change) = membership.next_change(&cx) else {
             return;
@@ -186,6 +200,9 @@ impl<M: Memory> Replica<M> {
     }
 
     fn change_volumes(&mut self) {
+        if self.volume_changes.is_idle(&self.disk, self.role()) {
+            return;
+        }
         let has_lease = self.volume_changes.is_changing() && self.has_lease();
         let has_requests = self.clients.in_progress() > 0;
         let (volumes, mut cx) = self.lend_volumes();

@@ -7,7 +7,7 @@ use crate::replica::common::local::{is_fenced, journal_floor};
 use crate::replica::common::peer::Peer;
 use crate::replica::consensus::ballots::missing_data_advice;
 use crate::replica::status::HealthFacts;
-use crate::status::Ailment;
+use crate::status::ailment::Ailment;
 use crate::types::*;
 use crate::view::*;
 

@@ -9,28 +9,16 @@ use crate::replica::common::lease;
 use crate::replica::common::peer::{Exclusion, Peer};
 use crate::replica::consensus::{distrust, forks, voter};
 use crate::types::*;
-use crate::view::Votes;
+use crate::view::votes::Votes;
 use crate::wire::frame::{Presence, Stance, VoteNote};
 
 impl<M: Memory> Replica<M> {
-    /// Lets this witness vote in its history again, although a node was promoted by force (D6).
-    /// The [`AdminReply`](crate::io::Output::AdminReply) for `id` follows when that is durable.
-    ///
-    /// This method is no interface.
-    #[doc(hidden)]
-    pub fn restore_vote(&mut self, now: Time, id: AdminId) {
-        self.env.advance_time(now);
+    pub(super) fn restore_vote(&mut self, id: AdminId) {
         let result = forks::restore_vote(&mut self.env, &mut self.disk, &self.peers);
         self.answer_when_durable(id, result);
     }
 
-    /// Continues with the data nodes' logs, although a witness remembers newer records (X3). The
-    /// [`AdminReply`](crate::io::Output::AdminReply) for `id` follows when that is durable here.
-    ///
-    /// This method is no interface.
-    #[doc(hidden)]
-    pub fn overrule_witness(&mut self, now: Time, id: AdminId) {
-        self.env.advance_time(now);
+    pub(super) fn overrule_witness(&mut self, id: AdminId) {
         let doubted = self.disk.superblock().damaged_until;
         let result = self.lend_distrust().overrule();
         self.after_distrust(doubted);

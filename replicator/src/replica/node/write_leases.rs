@@ -1,5 +1,5 @@
-//! The driver's calls for write leases. Each call that takes the time is an event of the current
-//! turn.
+//! The driver's calls for write leases. Taking a lease and opening a writer are events of the
+//! current turn too. They are methods, because the driver needs their results before its next event.
 
 use super::Replica;
 use crate::io::ClientOp;
@@ -37,10 +37,7 @@ impl<M: Memory> Replica<M> {
         clients.take_lease(&mut cx, service, (id, deadline), volume, take_over)
     }
 
-    /// Ends the lease of `claim`. The [`AdminReply`](crate::io::Output::AdminReply) for `id`
-    /// reports success once the end is committed, also if the lease was over already.
-    pub fn release_write_lease(&mut self, now: Time, id: AdminId, claim: Claim, deadline: Time) {
-        self.env.advance_time(now);
+    pub(super) fn release_lease(&mut self, id: AdminId, claim: Claim, deadline: Time) {
         let service = self.service();
         let (clients, mut cx) = self.lend_clients();
         clients.release_lease(&mut cx, service, (id, deadline), claim);
@@ -61,6 +58,7 @@ impl<M: Memory> Replica<M> {
     ///
     /// # Errors
     /// If the claim would be refused, or the log lacks the record.
+    #[doc(hidden)]
     pub fn check_known_record(
         &self,
         volume: VolumeId,
@@ -91,27 +89,11 @@ impl<M: Memory> Replica<M> {
         Ok(self.clients.open_writer(self.env.now(), volume))
     }
 
-    /// Reports that a writer's connection has ended. Its writes that have no place in the log are
-    /// dropped. Does nothing if the writer is closed already.
-    pub fn close_writer(&mut self, now: Time, writer: WriterId) {
-        self.env.advance_time(now);
-        self.clients.close_writer(self.env.now(), writer);
-    }
-
-    /// Submits a request of a writer, under the same conditions as
-    /// [`Input::Client`](crate::io::Input::Client). Returns `false` if the writer is closed: the
-    /// request is then ignored, and gets neither a reply nor an event.
+    /// Whether `writer` is still open for the request `op`.
+    #[doc(hidden)]
     #[must_use]
-    pub fn submit_as(
-        &mut self,
-        now: Time,
-        writer: WriterId,
-        req: ReqId,
-        op: ClientOp<'_, M::Buffer>,
-    ) -> bool {
-        self.env.advance_time(now);
-        let (clients, mut cx) = self.lend_clients();
-        clients.submit_as(&mut cx, writer, req, op)
+    pub fn accepts(&self, writer: WriterId, op: &ClientOp<'_, M::Buffer>) -> bool {
+        self.clients.accepts(writer, op)
     }
 
     /// Returns the next order about a writer. The driver takes all of them after

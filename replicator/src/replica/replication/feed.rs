@@ -8,6 +8,7 @@ use crate::meta::config::{ConfigAt, Standing};
 use crate::replica::common::acks::Acks;
 use crate::replica::common::configs::Configs;
 use crate::replica::common::local::{applied_table, journal_floor};
+use crate::replica::common::node_set::NodeSet;
 use crate::replica::common::peer::{Feed, Peer, Staging, WINDOW_BLOCKS};
 use crate::replica::common::peers::Peers;
 use crate::replica::common::unapplied::visible_end;
@@ -18,6 +19,13 @@ use crate::wire::frame::{Frame, Report, ResyncFrom, Told};
 const QUEUE_MAX: u32 = 64;
 /// The same limit before the peer's first acknowledgement.
 const FIRST_QUEUE_MAX: u32 = 16;
+
+/// Whether a peer is entitled to a feed. A newcomer must wait until the config that lists it is
+/// settled.
+fn is_entitled(configs: Configs<'_>, report: &Report) -> bool {
+    configs.is_fed(report.incarnation)
+        && (!configs.is_newcomer(report) || configs.settled().is_some())
+}
 
 /// Drives the feeds. The state of each feed is in its [`Peer`], because it ends with the
 /// connection.
@@ -66,21 +74,13 @@ impl<M: Memory> Feeder<'_, M> {
         }
     }
 
-    /// Whether a peer is entitled to a feed. A newcomer must wait until the config that lists it is
-    /// settled.
-    fn is_entitled(&self, report: &Report) -> bool {
-        let configs = Configs::of(self.disk);
-        configs.is_fed(report.incarnation)
-            && (!configs.is_newcomer(report) || configs.settled().is_some())
-    }
-
     /// The last record of the history before a forced promotion, or 0. No feed starts before it.
     fn forked_at(&self) -> Seq {
         self.disk.superblock().fork.map_or(Seq(0), |f| f.at.seq)
     }
 
     fn choose_feed(&self, node: NodeId, report: &Report) -> Feed {
-        if !self.is_entitled(report) {
+        if !is_entitled(Configs::of(self.disk), report) {
             return Feed::NotMember;
         }
         if self.env.config().is_witness(node) {
@@ -153,25 +153,17 @@ impl<M: Memory> Feeder<'_, M> {
     /// Starts and limits feeds after membership changes, and notes which peers have all records.
     pub(crate) fn adapt_to_membership(&mut self) {
         let (now, tail) = (self.env.now(), self.disk.log().tail().id.seq);
-        for conn in self.peers.conns() {
-            let Some(peer) = self.peers.on(conn) else {
-                continue;
-            };
-            let (node, feed) = (peer.node(), peer.feed());
-            let is_excluded = peer
-                .incarnation()
-                .is_some_and(|i| !Configs::of(self.disk).is_fed(i));
-            let is_admitted =
-                feed == Feed::NotMember && peer.report().is_some_and(|r| self.is_entitled(r));
-            let Some(peer) = self.peers.on_mut(conn) else {
-                continue;
-            };
+        let (configs, mut admitted) = (Configs::of(self.disk), NodeSet::default());
+        for peer in self.peers.iter_mut().filter(|peer| peer.is_connected()) {
             // An idle peer that has every record must not count as stuck.
             if peer.acked() >= tail {
                 peer.set_advanced_at(now);
             }
-            match feed {
-                _ if is_admitted => self.start(node),
+            let is_excluded = peer.incarnation().is_some_and(|i| !configs.is_fed(i));
+            match peer.feed() {
+                Feed::NotMember if peer.report().is_some_and(|r| is_entitled(configs, r)) => {
+                    admitted.insert(peer.node());
+                }
                 Feed::Witness(_) if is_excluded => peer.set_feed(Feed::NotMember),
                 // A dropped peer gets no later records, so it must catch up again before it returns
                 // (M4).
@@ -179,12 +171,24 @@ impl<M: Memory> Feeder<'_, M> {
                 _ => {}
             }
         }
+        if !admitted.is_empty() {
+            admitted.iter().for_each(|node| self.start(node));
+        }
     }
 
     /// Sends each peer the batches that it lacks, as far as its window allows. `is_answering`
     /// pauses the feed of a peer in resync while blocks are read for it. Returns whether any batch
     /// from memory was sent.
     pub(crate) fn send_all(&mut self, epoch: Epoch, is_answering: impl Fn(ConnId) -> bool) -> bool {
+        let log = self.disk.log();
+        let has_all = |peer: &Peer| match peer.feed() {
+            Feed::Sending(next) => next >= log.next_number(),
+            Feed::Witness(sent) => log.config().is_none_or(|config| sent >= config.at.seq),
+            Feed::Off | Feed::Loading(_) | Feed::NeedsResync | Feed::NotMember => true,
+        };
+        if self.peers.iter().all(has_all) {
+            return false;
+        }
         let mut has_sent = false;
         for conn in self.peers.conns() {
             self.send_config_to_witness(conn);

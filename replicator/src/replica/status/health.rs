@@ -8,7 +8,7 @@ use crate::meta::config::Name;
 use crate::replica::common::condition::Condition;
 use crate::replica::common::peer::{Exclusion, Peer};
 use crate::replica::common::text::{WITNESS_RESET, joined};
-use crate::status::Ailment;
+use crate::status::ailment::Ailment;
 use crate::types::*;
 use crate::view::*;
 

@@ -1,6 +1,6 @@
 //! The causes for nodes that do not answer, and for missing connections between nodes.
 
-use replicator::status::Ailment;
+use replicator::internal::Ailment;
 
 use crate::admin::verdict::survey::{Survey, ailment, is_connected, outsider, peer};
 use crate::admin::verdict::words::after;

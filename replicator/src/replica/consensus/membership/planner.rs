@@ -17,6 +17,20 @@ use crate::replica::consensus::confirmation::Confirmation;
 use crate::replica::consensus::distrust;
 use crate::types::*;
 
+/// Whether the config is settled, and all its nodes count and keep up. No node is then to be
+/// admitted or dropped. This test is cheap enough for every turn.
+pub(super) fn is_complete<M: Memory>(env: &Env<M>, configs: Configs<'_>, peers: &Peers) -> bool {
+    let after_ns = env.config().drop_after_ns().unwrap_or(u64::MAX);
+    let is_well = |node: &Standing| match peers.with_incarnation(node.incarnation) {
+        _ if node.joining || node.stopped || !node.voter => false,
+        None => node.incarnation == configs.own(),
+        Some(peer) if !node.member => env.config().is_witness(peer.node()),
+        Some(peer) => !peer.is_stopping() && env.now().since(peer.advanced_at()) < after_ns,
+    };
+    let settled = configs.settled();
+    settled.is_some_and(|c| c.config.nodes.iter().all(is_well))
+}
+
 /// A read-only view of the cluster, from which changes are computed.
 pub(super) struct Planner<'a, M: Memory> {
     pub(super) env: &'a Env<M>,
@@ -51,15 +65,17 @@ impl<'a, M: Memory> Planner<'a, M> {
         config.silence_ns().max(config.drop_after_ns().unwrap_or(0))
     }
 
+    /// The peer with a node's name, whether it is connected or not.
+    fn peer_for(&self, node: &Standing) -> Option<&'a Peer> {
+        self.peers.get(self.env.node_named(&node.name)?)
+    }
+
     /// When a peer last made progress in this term. `None` for this node.
     fn last_progress(&self, node: &Standing) -> Option<Time> {
         if node.incarnation == self.configs.own() {
             return None;
         }
-        let peer = self
-            .env
-            .node_named(&node.name)
-            .and_then(|n| self.peers.get(n));
+        let peer = self.peer_for(node);
         let began_at = self
             .role
             .term()
@@ -170,9 +186,7 @@ impl<'a, M: Memory> Planner<'a, M> {
 
     /// Whether a node has announced a clean stop (M7).
     fn is_stopping(&self, node: &Standing) -> bool {
-        let peer = self.env.node_named(&node.name);
-        peer.and_then(|n| self.peers.get(n))
-            .is_some_and(Peer::is_stopping)
+        self.peer_for(node).is_some_and(Peer::is_stopping)
     }
 
     /// Whether the voters that stay are a majority, and support the lease. Otherwise dropping a

@@ -88,6 +88,10 @@ pub(super) struct Checker {
 }
 
 impl Checker {
+    pub(super) fn is_idle(&self) -> bool {
+        self.checks.is_empty() && self.retry_at.is_none()
+    }
+
     pub(super) fn enqueue<M: Memory>(
         &mut self,
         cx: &Context<'_, M>,

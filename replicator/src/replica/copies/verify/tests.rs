@@ -165,3 +165,14 @@ fn a_stopped_run_is_not_clean_and_is_announced() {
     assert!(!result.is_clean() && !result.finished);
     assert_eq!(result.missed, 0b111);
 }
+
+#[test]
+fn a_cancelled_check_does_not_keep_the_stores_from_advancing() {
+    let (mut bench, mut verifier) = (Bench::new(), Verifier::default());
+    // A check for exact checksums sets this limit while it waits.
+    bench.rig.disk.stop_at(Some(Seq(1)));
+    verifier.on_disconnected(B, node_on(B));
+    assert!(!verifier.is_idle(&bench.rig.disk));
+    verifier.poll(&mut context(&mut bench));
+    assert!(verifier.is_idle(&bench.rig.disk));
+}

@@ -1,0 +1,71 @@
+//! The events of a turn: everything that a driver tells a [`Replica`](crate::Replica).
+
+use crate::io::{ClientOp, Input};
+use crate::types::*;
+use crate::write_lease::{Claim, WriterId};
+
+/// An event for [`Replica::on_event`](crate::Replica::on_event). An event with an `id` is answered
+/// by one [`AdminReply`](crate::io::Output::AdminReply).
+#[derive(Debug)]
+pub enum Event<'a, B> {
+    /// News from a plain client, a peer, a disk or an operator.
+    Io(Input<'a, B>),
+    /// How this host promotes its node. The driver passes it before the first turn.
+    Supervised {
+        /// Whether local clients may use the volumes while the lease of a lost Primary runs out
+        /// (E1). The host guarantees that their work has no effect outside it until this node is
+        /// Primary.
+        starts_early: bool,
+        /// Whether a program promotes the nodes, so that refusals must advise `replctl move` in
+        /// place of a demotion.
+        promotes: bool,
+    },
+    /// A request of a writer, under the same conditions as [`Input::Client`]. It is ignored unless
+    /// [`Replica::accepts`](crate::Replica::accepts) it.
+    WriterRequest {
+        /// The connection that has sent the request.
+        writer: WriterId,
+        /// The id that the reply will carry.
+        req: ReqId,
+        /// The requested operation.
+        op: ClientOp<'a, B>,
+    },
+    /// A writer's connection has ended. Its writes that have no place in the log are dropped.
+    WriterEnded(WriterId),
+    /// Ends a write lease. Succeeds once the end is committed, also if the lease was over already.
+    ReleaseLease {
+        /// The id that the reply will carry.
+        id: AdminId,
+        /// The claim of the lease.
+        claim: Claim,
+        /// When to stop waiting.
+        deadline: Time,
+    },
+    /// Asks the voters to promote no other node than this Primary (R1). Succeeds once a majority has
+    /// the reservation durably. After a failure it is released, unless an earlier one still lasts.
+    Reserve {
+        /// The id that the reply will carry.
+        id: AdminId,
+        /// The length of the reservation.
+        duration_ms: u32,
+        /// When to give up.
+        deadline: Time,
+    },
+    /// Releases this node's reservation, which an earlier process may have made (R5). Works in any
+    /// role. The host must first stop relying on the reservation for more than one lease.
+    ReleaseReservation,
+    /// Lets this witness vote in its history again, although a node was promoted by force (D6).
+    RestoreVote(AdminId),
+    /// Continues with the data nodes' logs, although a witness remembers newer records (X3).
+    OverruleWitness(AdminId),
+    /// Like [`AdminCommand::Drain`](crate::io::AdminCommand::Drain), for a node that may stay away.
+    /// If the Primary needs this node for every commit, the node first asks to be dropped, so that
+    /// no write waits for it (M7).
+    ShutDown(AdminId),
+}
+
+impl<'a, B> From<Input<'a, B>> for Event<'a, B> {
+    fn from(input: Input<'a, B>) -> Self {
+        Self::Io(input)
+    }
+}

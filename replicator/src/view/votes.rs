@@ -1,0 +1,31 @@
+//! The part of a node's diagnosis that is about votes.
+
+use arrayvec::ArrayVec;
+
+use crate::types::*;
+
+/// The reasons why votes do not count.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Votes {
+    /// The forced node that has superseded this node's history. A witness then withholds its vote.
+    pub superseded_by: Option<NodeId>,
+    /// The connected witnesses that withhold their votes, each with the forced node that it names.
+    pub withheld: ArrayVec<(NodeId, NodeId), NODES_MAX>,
+    /// A witness of which the data nodes see two copies now.
+    pub copied: Option<NodeId>,
+    /// A witness that remembers records which no data node has.
+    pub ahead: Option<WitnessAhead>,
+    /// A connected witness that this node no longer counts, and that a Primary has yet to remove.
+    pub distrusted: Option<NodeId>,
+}
+
+/// A witness that remembers records which no data node has.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct WitnessAhead {
+    /// The witness.
+    pub witness: NodeId,
+    /// The newest record of the connected data nodes.
+    pub kept: RecordId,
+    /// The newest record that the witness has seen.
+    pub remembered: RecordId,
+}
