@@ -237,7 +237,7 @@ run() {
         python) check_python ;;
         links) integration/links.py ;;
         # Use the same features as the tests, or everything would be built twice.
-        build) cargo build --locked --profile ci --bins -p nbd-server -p tools -p integration -p benches --features nbd-server/record ;;
+        build) cargo build --locked --profile ci --bins -p nbd-server -p tools -p integration -p benches -p demo --features nbd-server/record ;;
         lint) cargo clippy --locked --profile ci --workspace --all-targets --features simulator/planted,benches/pieces -- -D warnings ;;
         compile) build_tests others "${others[@]}" ;;
         core) build_tests core "${core[@]}" && run_tests core "${core[@]}" ;;
