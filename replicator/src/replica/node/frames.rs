@@ -382,6 +382,19 @@ impl<M: Memory> Replica<M> {
                 .on(conn)
                 .is_some_and(|peer| request.is_acceptable(&self.disk, peer));
         if !grants {
+            // The request shows that the peer refuses this node's epoch record. The peer itself may
+            // say so only in answer to the next heartbeat.
+            let role = self.role();
+            let is_opening =
+                role.term().is_some_and(|t| t.epoch < epoch) && !role.may_have_clients();
+            if let Some(peer) = self
+                .peers
+                .on_mut(conn)
+                .filter(|_| is_opening && request.is_to_lead)
+            {
+                self.tracker.on_epoch(epoch);
+                peer.on_refusal(epoch, false, self.env.now());
+            }
             return self.answer_with_report(conn, token, Epoch(0));
         }
         if self.role.leader().is_some() {

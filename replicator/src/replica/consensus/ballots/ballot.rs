@@ -18,6 +18,7 @@ use crate::replica::common::condition::Condition;
 use crate::replica::common::configs::Configs;
 use crate::replica::common::lease::round_trip_ns_max;
 use crate::replica::common::node_set::NodeSet;
+use crate::replica::common::peer::Peer;
 use crate::replica::consensus::voter;
 use crate::types::*;
 use crate::wire::frame::{Frame, Report};
@@ -30,6 +31,8 @@ const SLOW_DISK_NS: u64 = 30_000_000_000;
 const FETCH_NS: u64 = 5_000_000_000;
 /// The shortest pause between attempts. A random time of up to the same length is added.
 const PAUSE_NS: u64 = 40_000_000;
+/// The longest pause of a candidate that gives way to another one.
+const GIVE_WAY_NS_MAX: u64 = 16 * ANSWER_NS;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Phase {
@@ -92,6 +95,8 @@ pub(super) struct Ballot {
     /// How long to wait for a needed promise while a new attempt might win another voter instead.
     /// Doubles after each timeout.
     promise_wait_ns: u64,
+    /// How long to pause for another candidate. Doubles each time, because its disks may be slow.
+    give_way_ns: u64,
     /// For a promotion: the record of the adopted config (T2).
     pub(super) adopted: RecordId,
     /// The node to fence or unfence. A failover has none until it finds a Primary.
@@ -120,6 +125,7 @@ impl Ballot {
             after: Version::default(),
             awaited: ArrayVec::new(),
             promise_wait_ns: ANSWER_NS,
+            give_way_ns: ANSWER_NS,
             adopted: RecordId::NONE,
             target: None,
             mark: None,
@@ -227,9 +233,10 @@ impl Ballot {
             return Next::Wait;
         }
         if promised != self.epoch {
-            return Next::retry_without_quorum(
-                "another node started a promotion with a newer epoch",
-            );
+            let text = "another node started a promotion with a newer epoch";
+            let rival = cx.env.node_named(&cx.disk.superblock().promised_to);
+            let pause = self.give_way(cx, |node| Some(node) == rival);
+            return Next::Retry(AdminError::NoQuorum(text.into()), pause);
         }
         let next = match self.phase {
             Phase::Announcing { until } => Ok(self.announce_fork(cx, until)),
@@ -255,8 +262,30 @@ impl Ballot {
                 self.last_error = error;
                 Next::Wait
             }
-            Err(error) => Next::Retry(error, None),
+            Err(error) => {
+                // Of two candidates that have refused each other, the first by name goes on.
+                let (is_promising, own) =
+                    (self.phase == Phase::Promising, cx.env.name(cx.env.me()));
+                let pause = self.give_way(cx, |node| is_promising && cx.env.name(node) < own);
+                Next::Retry(error, pause)
+            }
         }
+    }
+
+    /// Returns the end of a long pause if a peer that `goes_first` is a candidate too (T7). With
+    /// slow disks, the short random pause would let the two outbid each other again and again.
+    fn give_way<M: Memory>(
+        &mut self,
+        cx: &Context<'_, M>,
+        goes_first: impl Fn(NodeId) -> bool,
+    ) -> Option<Time> {
+        let is_rival = |p: &Peer| goes_first(p.node()) && p.report().is_some_and(|r| r.candidate);
+        if self.aim != Aim::Promote || cx.role.is_leader() || !cx.peers.iter().any(is_rival) {
+            return None;
+        }
+        let until = cx.env.now().after(self.give_way_ns);
+        self.give_way_ns = (2 * self.give_way_ns).min(GIVE_WAY_NS_MAX);
+        Some(until)
     }
 
     /// Whether a connected peer has not answered the phase's request yet.
