@@ -15,12 +15,13 @@ lay_out() {
     ln -s "$pgbin/pg_ctl" "$T/usr/local/bin/"
     cp "$T/pbx.toml" "$T/etc/replicator/"
     # A stand-in for systemctl. Each host starts its repld at boot, so this only waits until repld
-    # answers. With --no-block it returns at once, as systemd does.
+    # answers. With --no-block it returns at once, as systemd does. No other unit exists.
     cat > "$T/usr/sbin/systemctl" << 'END'
 #!/bin/sh
 [ "$1" != --no-block ] || exit 0
 case $* in
     disable*) exit 0 ;;
+    is-active* | is-enabled*) exit 1 ;;
     "enable --now replicator-standby@pbx") exit 0 ;;
     "enable --now replicator-failover@pbx") echo auto-failover > /run/host/join && exit 0 ;;
 esac
