@@ -30,6 +30,8 @@ start_witness
 touch "$config"
 lay_out
 rm "$config"
+# "drbd switch" checks that it could start repld.
+ln -s "$bin/repld" "$T/usr/sbin/"
 ln -sf "$config" "$T/pbx.secret" "$T/etc/replicator/"
 disks=()
 for n in "${names[@]}"; do
