@@ -212,3 +212,41 @@ pub fn journal_size_advice(config: &Config, node: &Node, has_bytes: u64) -> Opti
         )
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::testing::Site;
+
+    #[test]
+    fn a_data_node_gets_advice_for_a_journal_that_is_smaller_or_larger() {
+        let config = Site::new("aw").config;
+        let advice =
+            |node: usize, mib: u64| journal_size_advice(&config, &config.nodes[node], mib << 20);
+        assert_eq!((advice(0, 16), advice(1, 32)), (None, None));
+        for mib in [8, 32] {
+            let start = format!("the journal has {mib}MiB, and 16MiB in the file");
+            assert!(advice(0, mib).unwrap().starts_with(&start));
+        }
+    }
+
+    #[test]
+    fn a_watchdog_must_exist_and_be_no_directory() {
+        let site = Site::new("a");
+        std::fs::write(site.path("file"), "").unwrap();
+        let check = |name| check_watchdog(&site.path(name), true);
+        assert_eq!(check("file"), Ok(()));
+        assert!(check("missing").unwrap_err().contains("load its driver"));
+        assert!(check("a").unwrap_err().contains("not a watchdog device"));
+    }
+
+    #[test]
+    fn a_number_belongs_to_the_line_that_begins_with_its_key() {
+        let table = "inactive_file 7\nactive_file 9 kB\nMax address space unlimited 5\n";
+        let keys = ["active_file ", "inactive_file ", "Max address space"];
+        assert_eq!(
+            keys.map(|key| number_after(table, key)),
+            [Some(9), Some(7), None]
+        );
+    }
+}

@@ -362,4 +362,61 @@ mod tests {
         let report = Report::merge(example(), findings);
         assert!(to_line(&protocol::Response::Status(report.into())).is_some());
     }
+
+    #[test]
+    fn a_full_report_drops_the_mildest_findings_and_keeps_a_worse_state() {
+        let mut findings = vec![finding(Severity::Notice, "soon"); FINDINGS_MAX];
+        findings.push(finding(Severity::Degraded, "worn"));
+        let mut status = example();
+        (status.health, status.health_reason) = (Health::Down, "alone; connect it".into());
+        status.notice = "own".into();
+        let report = Report::merge(status, findings);
+        assert_eq!(
+            (report.findings.len(), report.health),
+            (FINDINGS_MAX, Health::Down)
+        );
+        assert_eq!(report.health_reason, "alone; connect it; worn; type this");
+        assert_eq!(
+            [report.state_reason(), report.state_headline()],
+            ["alone; connect it", "alone"]
+        );
+        assert!(report.notice.starts_with("own; soon"));
+    }
+
+    #[test]
+    fn a_text_is_cut_only_beyond_the_limit_and_between_characters() {
+        let fits = "\u{e4}".repeat(TEXT_BYTES_MAX / 2);
+        assert_eq!(bounded_line(&fits), fits);
+        assert_eq!(bounded_line(&(fits + "x")), "\u{e4}".repeat(254) + "...");
+    }
+
+    #[test]
+    fn every_part_of_a_received_finding_is_one_printable_line() {
+        let with = |code: &str, text: &str, command: Option<&str>| {
+            let mut step = Advice::manual("", "");
+            (step.host, step.text, step.loses) = (text.into(), text.into(), Some(text.into()));
+            step.command = command.map(str::to_owned);
+            Finding {
+                code: code.into(),
+                text: text.into(),
+                remedy: text.into(),
+                advice: vec![step],
+                ..finding(Severity::Down, "")
+            }
+        };
+        assert_eq!(
+            with("a-1\" ", "a\nb", Some("a\nb")).bounded(),
+            with("a-1", "a b", None)
+        );
+    }
+
+    #[test]
+    fn all_findings_share_the_room_for_advice_and_a_short_one_still_fits_after_a_long_one() {
+        let mut findings = [9, 9, 1].map(|steps| {
+            let step = Advice::manual("a", "x".repeat(500));
+            finding(Severity::Down, "").with_advice(vec![step; steps])
+        });
+        limit_advice(&mut findings);
+        assert_eq!(findings.map(|finding| finding.advice.len()), [10, 0, 2]);
+    }
 }

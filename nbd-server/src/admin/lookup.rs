@@ -134,4 +134,23 @@ mod tests {
         };
         assert_eq!(look_up(name, Duration::MAX, hangs).unwrap(), [second]);
     }
+
+    #[test]
+    fn an_address_that_failed_stays_last_after_the_next_lookup() {
+        let (name, mut node) = (
+            "order.invalid",
+            crate::config::testing::Site::new("a").node().clone(),
+        );
+        node.host_name = Some(name.to_owned());
+        let ip = |last: u8| IpAddr::from([192, 0, 2, last]);
+        let finish = |found: &[u8]| {
+            let mut all = names();
+            let lookups = all.entry(name.to_owned()).or_default();
+            lookups.finish(Ok(found.iter().copied().map(ip).collect()));
+            lookups.known.clone()
+        };
+        finish(&[1, 2, 3]);
+        note_failure(&node, (ip(1), 1).into());
+        assert_eq!(finish(&[1, 2, 4]), [4, 2, 1].map(ip));
+    }
 }

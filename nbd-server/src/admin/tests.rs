@@ -418,3 +418,177 @@ fn permission_denied_is_not_reported_as_a_stopped_daemon() {
     );
     assert!(absent(std::io::ErrorKind::NotFound).contains("not running"));
 }
+
+#[test]
+fn each_part_of_the_state_has_an_event_with_its_own_key() {
+    type Change = fn(&mut Status);
+    let cases: [(Change, &str); 12] = [
+        (|s| s.role = Role::Secondary, "pbx role:Secondary"),
+        (|s| s.primary = None, "pbx primary:null"),
+        (|s| s.quorum = Some(false), "pbx quorum:false"),
+        (|s| s.fenced = Some(true), "pbx fenced:true"),
+        (|s| s.suspended = Suspended::User, "pbx suspended:user"),
+        (|s| s.health = Health::Down, "pbx health:down"),
+        (|s| s.volumes[0].size = 4096, "db size:4096"),
+        (
+            |s| s.volumes[0].disk_state = DiskState::Failed,
+            "db disk_state:Failed",
+        ),
+        (|s| s.peers[0].role = Role::Unknown, "pbx-b role:Unknown"),
+        (
+            |s| s.peers[0].replication = Replication::Off,
+            "pbx-b replication:Off",
+        ),
+        (|s| s.peers[0].fenced = Some(true), "pbx-b fenced:true"),
+        (
+            |s| s.peers[0].disk_state = DiskState::Failed,
+            "pbx-b disk_state:Failed",
+        ),
+    ];
+    for (change, end) in cases {
+        let mut after = example();
+        change(&mut after);
+        let events = changes(Some(&example()), &after, "T");
+        assert!(
+            matches!(&events[..], [only] if only.to_string().ends_with(end)),
+            "{end}"
+        );
+    }
+}
+
+#[test]
+fn an_empty_value_and_one_with_a_quote_are_quoted_in_an_event() {
+    let (mut before, mut after) = (example(), example());
+    (before.notice, after.health_reason) = ("soon".into(), "a\"b".into());
+    assert_eq!(
+        changes(Some(&before), &after, "T")[0].to_string(),
+        r#"T change resource pbx health_reason:"a\"b" notice:"""#
+    );
+}
+
+#[test]
+fn each_refusal_of_the_core_has_its_exit_code() {
+    use replicator::io::AdminError::{Failed, NoData, NoQuorum, OtherPrimary};
+    let refusals: [fn(String) -> replicator::io::AdminError; 4] =
+        [Failed, NoQuorum, OtherPrimary, NoData];
+    let codes = refusals.map(|refusal| u8::from(AdminError::from(refusal(String::new())).code));
+    assert_eq!(codes, [1, 10, 11, 17]);
+}
+
+#[test]
+fn a_line_that_can_be_written_can_be_read_and_no_longer_one() {
+    for (bytes, fits) in [(LINE_BYTES_MAX, true), (LINE_BYTES_MAX + 1, false)] {
+        // JSON adds two quotes, and the line its newline.
+        let text = "x".repeat(bytes - 3);
+        assert_eq!(to_line(&text).is_some(), fits);
+        let mut lines = LineBuffer::default();
+        lines.push(format!("{text:?}\n").as_bytes());
+        assert_eq!(lines.next_line().is_ok(), fits);
+    }
+}
+
+#[test]
+fn a_failed_query_has_the_kind_of_its_error() {
+    use std::io::ErrorKind;
+    let absent = |kind: ErrorKind| ClientError::Absent {
+        path: "/s".into(),
+        source: kind.into(),
+    };
+    for (error, kind) in [
+        (absent(ErrorKind::NotFound), SilenceKind::NotListening),
+        (
+            absent(ErrorKind::ConnectionRefused),
+            SilenceKind::NotListening,
+        ),
+        (absent(ErrorKind::PermissionDenied), SilenceKind::NoAnswer),
+        (ClientError::Older { node: "b".into() }, SilenceKind::Older),
+        (ClientError::Closed, SilenceKind::NoAnswer),
+    ] {
+        assert_eq!(Silence::from(error).kind, kind);
+    }
+}
+
+#[test]
+fn a_query_to_or_from_a_witness_may_take_half_a_lease() {
+    let config = crate::config::testing::Site::new("abw").config;
+    let ms = |(from, to): (usize, usize)| {
+        remote::least_timeout(&config, &config.nodes[from], &config.nodes[to]).as_millis()
+    };
+    assert_eq!([(0, 1), (0, 2), (2, 0)].map(ms), [0, 500, 500]);
+}
+
+#[test]
+fn the_history_names_the_peer_or_the_volume_of_a_command_and_omits_a_dry_run() {
+    for (fields, command) in [
+        (r#""drop","peer":"b""#, Some("drop b")),
+        (
+            r#""resize","volume":"db","size":1,"force":false"#,
+            Some("resize db"),
+        ),
+        (
+            r#""take-lease","volume":"db","take_over":false"#,
+            Some("attach db"),
+        ),
+        (r#""adjust""#, Some("adjust")),
+        (r#""adjust","dry_run":true"#, None),
+    ] {
+        let line = format!(r#"{{"verb":{fields},"timeout_ms":1}}"#);
+        let request = protocol::Request::read(line.as_bytes()).unwrap();
+        assert_eq!(request.command().as_deref(), command);
+    }
+}
+
+#[test]
+fn a_known_record_survives_the_export_name_and_orders_by_epoch_first() {
+    use lease::KnownRecord;
+    let record = KnownRecord { epoch: 3, seq: 70 };
+    assert_eq!(
+        KnownRecord::split(&record.added_to("db@1.2")),
+        Some(("db@1.2", Some(record)))
+    );
+    assert_eq!(KnownRecord::split("db@1.2"), Some(("db@1.2", None)));
+    assert_eq!(["x+3", "x+3.", "x+.7"].map(KnownRecord::split), [None; 3]);
+    assert_eq!(KnownRecord::of(record.id()), record);
+    assert!(record < KnownRecord { epoch: 4, seq: 1 });
+}
+
+#[test]
+fn each_node_of_the_core_s_votes_gets_its_own_name() {
+    use replicator::types::NodeId;
+    let core = replicator::internal::Votes {
+        superseded_by: Some(NodeId(0)),
+        withheld: [(NodeId(1), NodeId(2))].into_iter().collect(),
+        copied: Some(NodeId(3)),
+        distrusted: Some(NodeId(4)),
+        ahead: None,
+    };
+    let votes = votes::Votes::new(&core, |node| Some(node.0.to_string()));
+    let expected = json!({
+        "superseded_by": "0", "withheld": [{"witness": "1", "forced": "2"}],
+        "copied": "3", "distrusted": "4", "ahead": null,
+    });
+    assert_eq!(serde_json::to_value(votes).unwrap(), expected);
+}
+
+#[test]
+fn a_primary_that_discards_its_data_first_stops_its_service_and_steps_down() {
+    let mut config =
+        crate::config::testing::Site::new("ab").with("[failover]\nunit = 'a.target'\n");
+    config.file = crate::config::DEFAULT_FILE.into();
+    let steps = [
+        "systemctl stop replicator-failover@pbx",
+        "replctl demote --force",
+        "echo pbx | replctl invalidate --force",
+    ];
+    let command =
+        |config: &Config, is_primary| repairs::discard(config, "a", "b", is_primary).command;
+    assert_eq!(command(&config, true), Some(steps.join(" && ")));
+    assert_eq!(command(&config, false), Some(steps[2].to_owned()));
+    config.failover = None;
+    assert_eq!(command(&config, true), Some(steps[1..].join(" && ")));
+    let confirmed = repairs::confirm_stopped(&config, "a", "b", true);
+    assert_eq!(
+        confirmed.command.unwrap(),
+        "echo b | replctl confirm-stopped b"
+    );
+}

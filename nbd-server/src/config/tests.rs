@@ -1,5 +1,6 @@
 //! Valid configs, and tables of invalid configs with their expected messages.
 
+mod rules;
 mod services;
 mod text;
 

@@ -252,4 +252,48 @@ mod tests {
             );
         }
     }
+
+    #[test]
+    fn each_request_becomes_its_own_command_with_its_deadline() {
+        use crate::control::common::deadlines::deadline_mut;
+        use AdminCommand as Core;
+        let (commands, peer, deadline) = (Commands::new(&Bench::new(2).cx), NodeId(1), Time(0));
+        for (fields, expected) in [
+            (r#""promote""#, Core::Promote { deadline }),
+            (r#""promote","force":true"#, Core::Force { deadline }),
+            (r#""drop","peer":"b""#, Core::Drop { peer, deadline }),
+            (r#""return","peer":"b""#, Core::Return { peer, deadline }),
+            (r#""replace","peer":"b""#, Core::Replace { peer, deadline }),
+            (r#""fence","peer":"b""#, Core::Fence { peer, deadline }),
+            (r#""unfence","peer":"b""#, Core::Unfence { peer, deadline }),
+            (r#""failover""#, Core::Failover { deadline }),
+            (r#""upgrade""#, Core::RaiseLevel { deadline }),
+            (r#""suspend-io""#, Core::SuspendIo { deadline }),
+            (
+                r#""invalidate""#,
+                Core::Invalidate {
+                    deadline,
+                    insists: false,
+                },
+            ),
+            (
+                r#""invalidate","force":true"#,
+                Core::Invalidate {
+                    deadline,
+                    insists: true,
+                },
+            ),
+        ] {
+            let line = format!(r#"{{"verb":{fields},"timeout_ms":7200000}}"#);
+            let mut command = commands
+                .resolve(Request::read(line.as_bytes()).unwrap())
+                .unwrap();
+            let at = std::mem::replace(deadline_mut(&mut command).unwrap(), deadline);
+            assert!(
+                (3600..=7200).contains(&time_until(at).as_secs()),
+                "{fields}"
+            );
+            assert_eq!(command, expected);
+        }
+    }
 }

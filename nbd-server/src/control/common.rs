@@ -29,3 +29,23 @@ pub(crate) fn percent(behind: u64, most: u64) -> f64 {
     let tenths = u128::from(most.saturating_sub(behind)) * 1000 / u128::from(most.max(1));
     f64::from(u16::try_from(tenths.min(999)).unwrap_or(999)) / 10.0
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn progress_is_rounded_down_and_complete_only_if_nothing_is_left() {
+        let cases = [(0, 0), (1, 3), (1, u64::MAX), (5, 4), (1, 0)];
+        assert_eq!(
+            cases.map(|(behind, most)| percent(behind, most)),
+            [100.0, 66.6, 99.9, 0.0, 0.0]
+        );
+    }
+
+    #[test]
+    fn a_time_out_is_reduced_to_one_day() {
+        let left = deadlines::time_until(deadlines::deadline_in(u64::MAX));
+        assert!((82_800..=86_400).contains(&left.as_secs()), "{left:?}");
+    }
+}

@@ -166,4 +166,16 @@ mod tests {
             assert!(found["verified"].to_string().contains(words), "{found:?}");
         }
     }
+
+    #[test]
+    fn each_count_of_damaged_blocks_is_recorded_under_its_own_key() {
+        let mut after = example();
+        let found = &mut after.integrity;
+        [found.bad_blocks, found.repaired_blocks, found.lost_blocks] = [3, 2, 1].map(Some);
+        let expected = serde_json::json!({"bad_blocks": 3, "repaired_blocks": 2, "lost_blocks": 1});
+        assert_eq!(
+            serde_json::to_value(integrity_changes(&example(), &after)).unwrap(),
+            expected
+        );
+    }
 }

@@ -508,4 +508,34 @@ mod tests {
             );
         }
     }
+
+    #[test]
+    fn beyond_the_limit_the_oldest_jobs_are_forgotten() {
+        let mut jobs = Jobs::default();
+        (0..=JOBS_MAX).for_each(|_| jobs.suspend(0));
+        assert_eq!(jobs.holding, JOBS_MAX);
+        jobs.hold_ended(1);
+        jobs.suspend(2);
+        jobs.hold_ended(3);
+        assert_eq!(
+            (jobs.outstanding(), jobs.ended_s.last()),
+            (JOBS_MAX, Some(&3))
+        );
+    }
+
+    #[test]
+    fn a_job_is_abandoned_after_half_an_hour_even_if_the_clock_went_back() {
+        for (now_s, resumed) in [
+            (6799, Interrupted),
+            (6800, Held),
+            (3201, Interrupted),
+            (3200, Held),
+        ] {
+            let mut jobs = Jobs::default();
+            jobs.suspend(5000);
+            jobs.hold_ended(5000);
+            jobs.suspend(now_s);
+            assert_eq!(jobs.resume(now_s), resumed, "{now_s}");
+        }
+    }
 }

@@ -306,4 +306,24 @@ mod tests {
             crate::control::testing::until(|| bench.codes().is_empty()).await;
         });
     }
+
+    #[test]
+    fn the_command_gets_the_codes_that_lower_the_health_and_only_a_former_health_that_differs() {
+        use crate::admin::{Code, Finding, Severity};
+        let findings = [
+            (Code::NotifyFailed, Severity::Notice),
+            (Code::DiskHangs, Severity::Down),
+            (Code::DiskFull, Severity::Degraded),
+        ];
+        let findings = findings.map(|(code, severity)| Finding::new(code, severity, "x", ""));
+        let status = Report::merge(crate::admin::tests::example(), findings.into());
+        let change = Change {
+            before: Some(Health::Down),
+            status,
+        };
+        assert_eq!(sentence(&change), "pbx on pbx-a is down: x; x");
+        assert!(
+            environment(&change).contains(&("REPLICATOR_FINDINGS", "disk-full disk-hangs".into()))
+        );
+    }
 }

@@ -346,4 +346,23 @@ mod tests {
         report(None);
         assert_eq!(bench.codes(), []);
     }
+
+    #[test]
+    fn a_move_outlasts_the_stop_of_the_service_and_never_goes_to_a_witness() {
+        let bench = crate::control::testing::Bench::new(2);
+        bench.configure(|config| *config = bench.site.with("[failover]\nunit = 'a.target'\n"));
+        let lifetime = || Service::new(&bench.cx).move_lifetime(&Move::new("b", 1));
+        assert_eq!(lifetime(), Ok(Duration::from_secs(60) + MOVE_MARGIN));
+        bench.configure(|config| config.nodes[1].role = NodeRole::Witness);
+        assert!(lifetime().is_err());
+    }
+
+    #[test]
+    fn auto_failover_that_has_run_gets_the_shorter_grace_period() {
+        assert_eq!(
+            severity(true, RESTART_GRACE - CHECK_PERIOD),
+            Severity::Notice
+        );
+        assert_eq!(severity(true, RESTART_GRACE), Severity::Degraded);
+    }
 }

@@ -421,4 +421,152 @@ mod tests {
             ]
         );
     }
+
+    fn no_facts() -> Facts {
+        Facts {
+            links: vec![LinkState::default(); 3],
+            fencing_note: None,
+            is_fencing: false,
+            expiry: None,
+            verify: VerifyStatus::default(),
+            nbd_negotiating: 0,
+            admin_connections: 0,
+            remote_connections: 0,
+        }
+    }
+
+    #[test]
+    fn the_time_left_of_a_resync_is_rounded_up_and_it_is_never_complete() {
+        let bench = Bench::new(2);
+        let (builder, config) = (StatusBuilder::new(&bench.cx), bench.cx.config());
+        let shown = |(second, left_bytes): (u64, u64)| {
+            let mut view = view::View::default();
+            view.peers
+                .push(crate::control::testing::peer(1, view::Role::Secondary));
+            view.peers[0].sync = Some(view::SyncView {
+                left_bytes,
+                total_bytes: 100,
+                ..Default::default()
+            });
+            let peer = builder.peer(
+                &LinkState::default(),
+                &config,
+                &view,
+                1,
+                Time(second * 1_000_000_000),
+            );
+            (peer.sync_seconds_left, peer.sync_percent.unwrap())
+        };
+        assert_eq!(
+            [(1, 100), (2, 100), (3, 30), (4, 0)].map(shown),
+            [(None, 0.0), (None, 0.0), (Some(1), 70.0), (Some(0), 99.0)]
+        );
+    }
+
+    #[test]
+    fn the_later_of_the_own_and_the_granted_lease_is_shown_up_to_twice_its_length() {
+        let config = crate::config::testing::Site::new("a").config;
+        let left = |(own, granted)| {
+            let mut view = view::View::default();
+            (view.lease_until, view.heard_lease_until) = (Time(own), Time(granted));
+            lease_left_ms(&config, &view)
+        };
+        assert_eq!(
+            [(1, 1), (u64::MAX, 1), (1, u64::MAX)].map(left),
+            [0, 2000, 2000]
+        );
+    }
+
+    #[test]
+    fn volumes_are_sorted_by_name_and_keep_the_clients_of_their_slots() {
+        let bench = Bench::new(1);
+        let record = |name| VolumeRecord {
+            name: replicator::meta::config::Name::from(name).unwrap(),
+            bytes: 4096,
+        };
+        bench.publish(|snapshot| {
+            snapshot.volumes = std::sync::Arc::new(["rec", "db"].map(record).into_iter().collect());
+            snapshot.nbd_clients[0] = 5;
+        });
+        let shown = || {
+            let status = StatusBuilder::new(&bench.cx).build(&bench.cx.snapshot(), &no_facts());
+            Vec::from_iter(status.volumes.into_iter().map(|v| (v.name, v.nbd_clients)))
+        };
+        assert_eq!(
+            shown(),
+            [("db".to_owned(), Some(0)), ("rec".to_owned(), Some(5))]
+        );
+        bench.configure(|config| config.nodes[0].role = NodeRole::Witness);
+        assert!(shown().is_empty());
+    }
+
+    #[test]
+    fn each_number_of_the_snapshot_has_its_own_key() {
+        let bench = Bench::new(3);
+        bench.publish(|snapshot| {
+            let view = &mut snapshot.view;
+            [
+                view.admitted.0,
+                view.durable.0,
+                view.committed.0,
+                view.applied.0,
+            ] = [1, 2, 3, 4];
+            (
+                view.unapplied_ns,
+                view.journal_bytes,
+                view.journal_used_bytes,
+            ) = (5_999_999, 6, 7);
+            let found = &mut view.integrity;
+            (found.bad_blocks, found.repaired_blocks, found.lost_blocks) = (8, 9, 10);
+            view.peers
+                .extend([1, 2].map(|n| crate::control::testing::peer(n, view::Role::Secondary)));
+            view.peers[1].sync = Some(view::SyncView {
+                full: true,
+                ..Default::default()
+            });
+            (snapshot.memory_bytes, snapshot.memory_used_bytes) = (11, 12);
+        });
+        let status = StatusBuilder::new(&bench.cx).build(&bench.cx.snapshot(), &no_facts());
+        let Status {
+            seq,
+            limits,
+            integrity,
+            ..
+        } = status;
+        let numbers = [
+            seq.admitted,
+            seq.durable,
+            seq.committed,
+            seq.applied,
+            seq.unapplied_ms,
+            limits.journal.size,
+            limits.journal.used,
+            integrity.bad_blocks,
+            integrity.repaired_blocks,
+            integrity.lost_blocks,
+            limits.memory.size,
+            limits.memory.used,
+        ];
+        assert_eq!(Vec::from_iter((1..=12).map(Some)), numbers);
+        assert_eq!(status.resync_lacks_room, Some(true));
+    }
+
+    #[test]
+    fn the_notice_has_the_core_s_text_the_certificate_and_every_link() {
+        let (bench, mut facts) = (Bench::new(3), no_facts());
+        facts.expiry = Some(Expiry {
+            file: "a.pem".into(),
+            at: UNIX_EPOCH,
+        });
+        (facts.links[1].notice, facts.links[2].notice) = (Some("b".into()), Some("c".into()));
+        let view = view::View {
+            notice: "core".into(),
+            ..view::View::default()
+        };
+        let text = notice(&bench.cx, &facts, &view);
+        assert!(
+            text.starts_with("core; the certificate") && text.ends_with("; b; c"),
+            "{text}"
+        );
+    }
 }

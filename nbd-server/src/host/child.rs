@@ -118,4 +118,21 @@ mod tests {
         assert_eq!(code("exec sleep 600", 1, false), None);
         assert_eq!(code("exec sleep 600", 600_000, true), None);
     }
+
+    #[test]
+    fn a_wait_for_several_children_lasts_until_the_last_one_has_exited() {
+        let start = |line| Command::new("sh").args(["-c", line]).spawn().unwrap();
+        let (mut children, long) = (
+            ["exit 0", "exit 1", "exec sleep 600"].map(start),
+            Duration::from_secs(600),
+        );
+        let first_two = wait_for_all(&children[..2], long, || false);
+        let all = wait_for_all(&children, Duration::ZERO, || false);
+        let succeeded = children.each_ref().map(has_succeeded);
+        for child in &mut children {
+            finish(child, Duration::ZERO, || true).unwrap();
+        }
+        assert_eq!((first_two, all), (Waited::Exited, Waited::TimedOut));
+        assert_eq!(succeeded, [true, false, false]);
+    }
 }

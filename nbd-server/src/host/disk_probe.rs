@@ -278,4 +278,22 @@ mod tests {
         assert_eq!(probe.when_due(start + LOOK_PERIOD, |_| Ok(())), failed);
         assert_eq!(probe.when_due(start + RETRY_PERIOD, |_| Ok(())), Ok(()));
     }
+
+    #[test]
+    fn the_first_of_several_faults_is_reported_and_a_path_that_left_is_forgotten() {
+        let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
+        let paths = dirs
+            .each_ref()
+            .map(|dir| dir.path().canonicalize().unwrap());
+        let (mut probes, now) = (Probes::default(), Instant::now());
+        for (path, result) in paths
+            .iter()
+            .zip([Ok(()), Err(Cause::ReadOnly), Err(Cause::Hangs)])
+        {
+            probes.0.entry(path.clone()).or_default().last = Some((now, result));
+        }
+        assert_eq!(probes.check(&paths, now, |_| ()).unwrap().path, paths[1]);
+        assert_eq!(probes.check(&paths[..1], now, |_| ()), None);
+        assert_eq!(probes.0.len(), 1);
+    }
 }

@@ -142,4 +142,17 @@ mod tests {
         assert_eq!(fs::read(dir.path().join("meta")).unwrap(), b"short");
         assert_eq!(fs::read_dir(&dir).unwrap().count(), 1);
     }
+
+    #[test]
+    fn every_new_directory_gets_the_mode_and_only_a_missing_file_is_removed_silently() {
+        let dir = tempfile::tempdir().unwrap();
+        let inner = dir.path().join("a/b");
+        create_dirs(&inner, 0o700).unwrap();
+        for made in inner.ancestors().take(2) {
+            assert_eq!(made.metadata().unwrap().permissions().mode() & 0o777, 0o700);
+        }
+        remove(&inner.join("missing")).unwrap();
+        assert!(remove(&inner).is_err());
+        assert_eq!(parent(Path::new("file")), Path::new("."));
+    }
 }

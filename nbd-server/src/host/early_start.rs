@@ -107,3 +107,29 @@ pub fn parent_of(process: i32) -> Option<i32> {
     let parent = status.lines().find_map(|line| line.strip_prefix("PPid:"))?;
     parent.trim().parse().ok()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_process_descends_from_itself_and_its_parent_but_not_from_its_child() {
+        let mut child = std::process::Command::new("true").spawn().unwrap();
+        let (own, other) = (std::process::id().cast_signed(), child.id().cast_signed());
+        let found = [(own, own), (other, own), (own, other), (i32::MAX, own)];
+        let found = found.map(|(process, ancestor)| descends_from(process, ancestor));
+        child.wait().unwrap();
+        assert_eq!(found, [true, true, false, false]);
+    }
+
+    #[test]
+    fn a_claim_replaces_the_earlier_one_and_names_no_phase_without_its_lock() {
+        let dir = tempfile::tempdir().unwrap();
+        for since_ms in [1234, 7] {
+            drop(Claim::take(dir.path(), since_ms).unwrap());
+        }
+        assert_eq!(fs::read(dir.path().join(CLAIM_FILE)).unwrap(), b"7");
+        let (client, _server) = UnixStream::pair().unwrap();
+        assert_eq!(phase_of(&client, dir.path()), None);
+    }
+}

@@ -111,4 +111,12 @@ mod tests {
             ("43:0", false, "xfs", "rw,noquota")
         );
     }
+
+    #[test]
+    fn each_of_the_four_escapes_is_decoded_once() {
+        assert_eq!(
+            unescape("a\\040b\\011c\\012d\\134040"),
+            Path::new("a b\tc\nd\\040")
+        );
+    }
 }

@@ -304,4 +304,24 @@ UUID=2  none            swap  sw                 0 0
         assert!(!is_for_devices(&link("/dev/shm/no-such-db", "memory")));
         assert!(!is_for_devices(&store));
     }
+
+    #[test]
+    fn a_bind_mount_counts_unless_both_its_device_and_its_directory_are_the_same() {
+        for mount in ["8:1 /other", "8:2 /srv/pbx"] {
+            let line = format!("32 22 {mount} /srv/pbx rw - ext4 /dev/x rw\n");
+            assert_eq!(found("/srv/pbx/data", &line), None, "{mount}");
+        }
+    }
+
+    #[test]
+    fn swap_is_no_mount_point_and_the_last_one_of_a_unit_applies() {
+        assert_eq!(
+            parse_fstab(TABLE),
+            ["/", "/srv/pbx", "/srv/pbx/big disk"].map(PathBuf::from)
+        );
+        assert_eq!(
+            parse_mount_unit("Where=/a\nWhere=/b\n#Where=/c"),
+            Some("/b".into())
+        );
+    }
 }

@@ -103,4 +103,42 @@ mod tests {
         let port = listener.local_addr().unwrap().port();
         TcpStream::connect((Ipv4Addr::LOCALHOST, port)).unwrap();
     }
+
+    #[test]
+    fn addresses_collide_on_one_port_if_one_of_them_includes_the_other() {
+        for (a, b, expected) in [
+            ("10.0.0.1:1", "[::ffff:10.0.0.1]:1", true),
+            ("10.0.0.1:1", "10.0.0.2:1", false),
+            ("0.0.0.0:1", "10.0.0.1:1", true),
+            ("0.0.0.0:1", "[::ffff:10.0.0.1]:1", true),
+            ("0.0.0.0:1", "10.0.0.1:2", false),
+            ("0.0.0.0:1", "[::1]:1", false),
+            ("[::]:1", "10.0.0.1:1", true),
+            ("[::]:1", "[::1]:1", true),
+        ] {
+            let (a, b) = (a.parse().unwrap(), b.parse().unwrap());
+            assert_eq!(
+                (collide(a, b), collide(b, a)),
+                (expected, expected),
+                "{a} {b}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_name_has_labels_of_63_bytes_and_only_its_last_one_needs_a_letter() {
+        let is_name = |name: &str| split_name(&format!("{name}:1")).is_some();
+        assert_eq!(
+            [63, 64].map(|bytes| is_name(&"a".repeat(bytes))),
+            [true, false]
+        );
+        assert_eq!(
+            ["aa", "aaa"].map(|last| is_name(&("a.".repeat(126) + last))),
+            [true, false]
+        );
+        assert_eq!(
+            ["1.a_b-1", "a.1", "a.-b"].map(is_name),
+            [true, false, false]
+        );
+    }
 }

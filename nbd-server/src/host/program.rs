@@ -252,4 +252,42 @@ mod tests {
             assert!(verdict(&elf, 0o755).unwrap_err().contains("loader /X"));
         }
     }
+
+    #[test]
+    fn carriage_returns_harm_only_a_shell_and_only_on_half_of_its_lines() {
+        for (script, passes) in [
+            ("#!/bin/cat\na\r\nb\r\n", true),
+            ("#!/bin/sh\na\r\nb\nc", true),
+            ("#!/bin/sh\na\r\nb", false),
+        ] {
+            assert_eq!(
+                verdict(script.as_bytes(), 0o755).is_ok(),
+                passes,
+                "{script:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn every_form_of_utf_16_and_every_incomplete_first_line_is_named() {
+        let cases: [(&[u8], &str); 5] = [
+            (b"\xfe\xff\0#", "UTF-16"),
+            (b"#\0!\0", "UTF-16"),
+            (b"\0#\0!", "UTF-16"),
+            (b"#! \t\n", "names no interpreter"),
+            (b"#!/usr/bin/env -S no-such-shell -e\n", "is not in"),
+        ];
+        for (bytes, cause) in cases {
+            assert!(
+                verdict(bytes, 0o755).unwrap_err().contains(cause),
+                "{cause}"
+            );
+        }
+        assert_eq!(verdict(b"#!/usr/bin/env -S A=1 sh\n", 0o755), Ok(()));
+        assert!(
+            check(Path::new("/nonexistent/a b"))
+                .unwrap_err()
+                .contains("without arguments")
+        );
+    }
 }

@@ -9,3 +9,19 @@ pub fn quoted(word: &str) -> String {
     }
     format!("'{}'", word.replace('\'', "'\\''"))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_word_is_quoted_if_it_is_empty_or_has_any_special_character() {
+        assert_eq!(
+            ["a-_./:=@%+,[]", "", "it's"].map(quoted),
+            ["a-_./:=@%+,[]", "''", "'it'\\''s'"]
+        );
+        for special in " $`\"\\;&|<>()*?~#!\n\u{e4}".chars() {
+            assert_eq!(quoted(&format!("a{special}")), format!("'a{special}'"));
+        }
+    }
+}

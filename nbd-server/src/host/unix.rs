@@ -110,4 +110,15 @@ pub(crate) mod tests {
         drop(listener);
         assert!(!listens(&path));
     }
+
+    #[test]
+    fn a_socket_has_hung_up_only_once_both_directions_are_closed() {
+        use std::net::Shutdown;
+        use std::os::fd::AsFd;
+        let (ours, theirs) = UnixStream::pair().unwrap();
+        for (direction, expected) in [(Shutdown::Write, false), (Shutdown::Both, true)] {
+            theirs.shutdown(direction).unwrap();
+            assert_eq!(is_hung_up(ours.as_fd()), expected);
+        }
+    }
 }

@@ -121,4 +121,28 @@ mod tests {
         drop(host);
         assert_eq!(room.taken(), 3);
     }
+
+    #[test]
+    fn the_oldest_connection_of_the_busiest_source_is_evicted() {
+        for (sources, evicted) in [
+            (["10.0.0.1", "10.0.0.2", "10.0.0.3"], 0),
+            (["10.0.0.1", "10.0.0.2", "::ffff:10.0.0.2"], 1),
+            (["fd00::1", "fd00:0:0:1::1", "fd00:0:0:1:8000::2"], 1),
+        ] {
+            let room = WaitingRoom::new(3, "connections");
+            let tickets = sources.map(|source| room.enter_from(source.parse().unwrap()));
+            let _newest = room.enter();
+            let waiting = room.waiting.borrow();
+            let is_gone = |t: &Ticket| {
+                waiting
+                    .iter()
+                    .all(|(_, other)| !Rc::ptr_eq(other, &t.evicted))
+            };
+            assert_eq!(
+                tickets.iter().position(is_gone),
+                Some(evicted),
+                "{sources:?}"
+            );
+        }
+    }
 }

@@ -383,4 +383,52 @@ mod tests {
             assert!(finding.unwrap().text.contains(words), "{admitted}");
         }
     }
+
+    #[test]
+    fn a_recorded_step_advances_only_with_the_file_that_proves_it() {
+        let site = crate::config::testing::Site::new("a");
+        let node = site.node();
+        let steps = || {
+            ["stopping", "joining", "joined", "reverting", "leaving"].map(|step| {
+                let record = format!(r#"{{"resource": "r0", "step": "{step}"}}"#);
+                std::fs::write(record_path(node), record).unwrap();
+                Progress::load(node).unwrap().unwrap().step
+            })
+        };
+        use Step::{Adopted, Finished, Joined, Joining, Leaving, Reverting, Stopping};
+        assert_eq!(steps(), [Stopping, Joining, Joined, Reverting, Leaving]);
+        std::fs::write(node.meta_path(), "").unwrap();
+        assert_eq!(steps(), [Adopted, Joined, Joined, Leaving, Leaving]);
+        std::fs::write(finished_path(node), "").unwrap();
+        assert_eq!(steps(), [Adopted, Joined, Finished, Leaving, Leaving]);
+    }
+
+    #[test]
+    fn after_the_switch_only_absent_hosts_join_and_only_a_stopped_service_is_started() {
+        let mut config = crate::config::testing::Site::new("abcw").config;
+        config.file = crate::config::DEFAULT_FILE.into();
+        let mut status = crate::admin::tests::example();
+        (status.peers[0].name, status.peers[0].membership) = ("b".into(), Some(Membership::Out));
+        for (role, under_pacemaker, hosts) in [
+            (Role::Primary, false, "ca"),
+            (Role::Secondary, false, "aca"),
+            (Role::Secondary, true, "ca"),
+        ] {
+            status.role = role;
+            let (_, steps) =
+                progress(Step::Switched, under_pacemaker).switched(&config, "a", Some(&status));
+            assert_eq!(
+                String::from_iter(steps.into_iter().map(|step| step.host)),
+                hosts
+            );
+        }
+        let join = progress(Step::Switched, false).join(&config, "c");
+        assert_eq!(
+            join.command.unwrap(),
+            "echo r0 | replctl drbd join r0 --start"
+        );
+        for step in [Step::Prepared, Step::Finished, Step::Back] {
+            assert_eq!(progress(step, false).finding(&config, "a", None), None);
+        }
+    }
 }

@@ -234,4 +234,36 @@ mod tests {
             [true, true, false]
         );
     }
+
+    #[test]
+    fn a_rename_is_suspected_only_if_one_volume_leaves_and_another_comes() {
+        assert_eq!(rename_hint(&["db"], &["db", "rec"]), None);
+        assert_eq!(rename_hint(&["db", "rec"], &["db"]), None);
+        let hint = rename_hint(&["db", "rec"], &["db", "x", "y"]).unwrap();
+        assert!(hint.contains("has x, y and no longer rec."), "{hint}");
+    }
+
+    #[test]
+    fn a_store_is_located_by_the_config_or_at_its_default_path() {
+        let site = crate::config::testing::Site::new("a");
+        std::fs::write(site.path("a/rec.img"), "").unwrap();
+        let is_unlocated = |name| is_store_unlocated(&site.config, site.node(), name);
+        assert_eq!(["db", "rec", "old"].map(is_unlocated), [false, false, true]);
+    }
+
+    #[test]
+    fn only_a_volume_with_a_recorded_device_can_be_on_another_one() {
+        let site = crate::config::testing::Site::new("a");
+        let store = site.path("a/db.img");
+        let of_files = Devices::of([("db".to_owned(), store.clone())].into_iter());
+        assert!(!of_files.is_other_device("db", &store));
+        std::fs::write(
+            site.path("a/devices.json"),
+            r#"{"stores": {"db": ["no-such-disk"]}}"#,
+        )
+        .unwrap();
+        let known = Devices::load(site.node());
+        assert!(known.is_other_device("db", &store) && !known.is_other_device("rec", &store));
+        assert_eq!(known.locate("db"), Some(("no-such-disk", None)));
+    }
 }

@@ -218,3 +218,21 @@ pub(super) fn reap(child: Pid) {
     // Without the thread, the child only stays in the process table.
     let _ = thread.spawn(move || waitpid(child, None));
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_program_that_is_no_standby_is_refused_with_the_reason() {
+        // `echo` repeats the flag, as the usage error of an older version does.
+        for (program, words) in [
+            ("/bin/true", "exited without a message"),
+            ("/bin/echo", "cannot restart in place"),
+            ("/nonexistent/repld", "does not exist"),
+        ] {
+            let error = Standby::start(Path::new(program), Path::new("pbx.toml"), "a").unwrap_err();
+            assert!(error.contains(words), "{error}");
+        }
+    }
+}

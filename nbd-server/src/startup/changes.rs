@@ -248,4 +248,46 @@ mod tests {
             [true, true, false]
         );
     }
+
+    #[test]
+    fn a_copy_of_the_journal_is_refused_except_on_a_witness() {
+        let mut site = Site::new("a");
+        let mut file = site.config.clone();
+        file.nodes[0].journal_device = Some(site.path("copy"));
+        for journal in [site.node().journal_path(), site.path("copy")] {
+            fs::write(journal, "the same").unwrap();
+        }
+        assert!(
+            check(&site, &file, false)
+                .unwrap_err()
+                .contains("[journal] device")
+        );
+        (site.config.nodes[0].role, file.nodes[0].role) = (NodeRole::Witness, NodeRole::Witness);
+        assert_eq!(check(&site, &file, false), Ok(()));
+    }
+
+    #[test]
+    fn only_a_new_or_another_watchdog_is_checked() {
+        let mut site = Site::new("a");
+        let with = |name| site.with(&format!("[watchdog]\ndevice = {:?}\n", site.path(name)));
+        let (one, other) = (with("one"), with("other"));
+        assert!(check(&site, &one, false).is_err());
+        site.config = one.clone();
+        assert_eq!(check(&site, &one, false), Ok(()));
+        assert!(check(&site, &other, false).is_err());
+    }
+
+    #[test]
+    fn a_volume_with_its_own_store_can_neither_leave_the_file_nor_be_renamed() {
+        let mut site = Site::new("a");
+        site.config = with_store(&site, "store");
+        let renamed = format!("\"rec\", store = {:?}", site.path("store"));
+        for (to, words) in [
+            ("\"rec\"", "put it back"),
+            (renamed.as_str(), "cannot be renamed"),
+        ] {
+            let error = check(&site, &site.edited("\"db\"", to), false).unwrap_err();
+            assert!(error.contains(words), "{error}");
+        }
+    }
 }

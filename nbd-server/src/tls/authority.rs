@@ -253,3 +253,42 @@ fn name(common: &str) -> DistinguishedName {
     name.push(DnType::CommonName, common);
     name
 }
+
+#[cfg(test)]
+mod tests {
+    use x509_parser::extensions::GeneralName;
+
+    use super::*;
+
+    /// Hosts of different versions must derive the same key. The value is from openssl.
+    #[test]
+    fn the_authority_of_a_secret_never_changes() {
+        let secret = Secret::parse("008J4-CT4AN-K7F24-SNAXW-SQFEZ-XK1VJ").unwrap();
+        assert_eq!(
+            Authority::of(&secret).unwrap().fingerprint(),
+            "04af9c5836760c6f"
+        );
+    }
+
+    #[test]
+    fn a_self_signed_certificate_has_every_name_every_address_and_both_dates() {
+        let seconds = Duration::from_secs;
+        let validity = Validity::around(UNIX_EPOCH + seconds(5000), seconds(1000));
+        let addresses: [IpAddr; 2] = ["10.0.0.1", "::ffff:10.0.0.2"].map(|ip| ip.parse().unwrap());
+        let made = self_signed(&["a", "b"], &addresses, &new_key().unwrap(), validity).unwrap();
+        let (_, parsed) = x509_parser::parse_x509_certificate(made.der()).unwrap();
+        let dates = parsed.validity();
+        assert_eq!(
+            (dates.not_before.timestamp(), dates.not_after.timestamp()),
+            (4000, 6000)
+        );
+        let names = parsed.subject_alternative_name().unwrap().unwrap();
+        let expected = [
+            GeneralName::DNSName("a"),
+            GeneralName::DNSName("b"),
+            GeneralName::IPAddress(&[10, 0, 0, 1]),
+            GeneralName::IPAddress(&[10, 0, 0, 2]),
+        ];
+        assert_eq!(names.value.general_names, expected);
+    }
+}

@@ -89,3 +89,52 @@ fn certificate(error: &CertificateError, peer: &str) -> Option<String> {
         other => format!("the certificate of {peer} cannot be used: {other}"),
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_alert_has_the_remedy_of_its_kind() {
+        use AlertDescription as Alert;
+        for (alert, words) in [
+            (Alert::UnknownCA, "another secret"),
+            (Alert::DecryptError, "another secret"),
+            (Alert::AccessDenied, "another secret"),
+            (Alert::CertificateExpired, "clock"),
+            (Alert::CertificateRequired, "got no certificate"),
+            (Alert::BadCertificate, "replctl check"),
+            (Alert::UnsupportedCertificate, "replctl check"),
+            (Alert::CertificateUnknown, "replctl check"),
+        ] {
+            let text = explain(&Error::AlertReceived(alert), "b");
+            assert!(text.contains(words), "{text}");
+        }
+        for error in [
+            CertificateError::UnknownIssuer,
+            CertificateError::BadSignature,
+        ] {
+            assert_eq!(certificate(&error, "b"), None);
+        }
+    }
+
+    #[test]
+    fn only_repl_witness_is_enrolled_after_it_denies_access() {
+        let mut node = crate::config::testing::Site::new("aw")
+            .config
+            .nodes
+            .remove(1);
+        let denied = io::Error::other(Error::AlertReceived(AlertDescription::AccessDenied));
+        assert!(
+            explain_dialling(&denied, &node)
+                .unwrap()
+                .contains("another secret")
+        );
+        node.daemon = crate::config::Daemon::ReplWitness;
+        assert!(
+            explain_dialling(&denied, &node)
+                .unwrap()
+                .contains("repl-witness add")
+        );
+    }
+}

@@ -265,3 +265,92 @@ fn end(certificate: &CertificateDer<'_>) -> Option<SystemTime> {
     let seconds = certificate.validity().not_after.timestamp();
     Some(UNIX_EPOCH + Duration::from_secs(u64::try_from(seconds).ok()?))
 }
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{CertificateParams, KeyPair, date_time_ymd};
+
+    use super::*;
+    use crate::config::testing::Site;
+    use crate::tls::identity::provider;
+
+    /// Writes a chain and authorities whose certificates end on the first day of these years.
+    fn files(site: &Site, chain: &[i32], authorities: &[i32]) -> TlsFiles {
+        let pair = KeyPair::generate().unwrap();
+        let pem = |year: &i32| {
+            let mut params = CertificateParams::new(["a".to_owned()]).unwrap();
+            params.not_after = date_time_ymd(*year, 1, 1);
+            params.self_signed(&pair).unwrap().pem()
+        };
+        let [ca, cert, key] = ["ca", "cert", "key"].map(|name| site.path(name));
+        std::fs::write(&ca, String::from_iter(authorities.iter().map(pem))).unwrap();
+        std::fs::write(&cert, String::from_iter(chain.iter().map(pem))).unwrap();
+        std::fs::write(&key, pair.serialize_pem()).unwrap();
+        TlsFiles { ca, cert, key }
+    }
+
+    #[test]
+    fn a_chain_ends_with_its_first_certificate_to_expire_and_authorities_with_their_last() {
+        let site = Site::new("a");
+        for (chain, authorities, file, day) in [
+            ([2040, 2035, 2045], [2048, 2048, 2048], "cert", "2035-01-01"),
+            ([2040, 2041, 2042], [2030, 2048, 2035], "cert", "2040-01-01"),
+            ([2040, 2041, 2042], [2030, 2035, 2032], "ca", "2035-01-01"),
+        ] {
+            let loaded = load(&files(&site, &chain, &authorities), &provider());
+            let expiry = loaded.unwrap().expires.unwrap();
+            assert_eq!(
+                (expiry.file, date(expiry.at)),
+                (site.path(file), day.to_owned())
+            );
+        }
+        let chain = files(&site, &[2040, 2035, 2045], &[]).cert;
+        assert_eq!(date(ends(&chain).unwrap().unwrap()), "2035-01-01");
+    }
+
+    #[test]
+    fn the_warning_begins_31_days_before_the_end_and_counts_whole_days() {
+        const DAY: u64 = 86_400;
+        let at = UNIX_EPOCH + Duration::from_secs(100 * DAY);
+        let expiry = Expiry {
+            file: "a.pem".into(),
+            at,
+        };
+        let warning = |left| expiry.warning(at - Duration::from_secs(left));
+        assert_eq!(warning(31 * DAY), None);
+        for (left, words) in [
+            (31 * DAY - 1, "in 30 days"),
+            (1, "in 0 days"),
+            (0, "expired on 1970-04-11"),
+        ] {
+            assert!(warning(left).unwrap().contains(words), "{words}");
+        }
+    }
+
+    #[test]
+    fn a_damaged_certificate_is_refused_after_an_intact_one() {
+        let site = Site::new("a");
+        let file = files(&site, &[2040], &[]).cert;
+        let intact = std::fs::read_to_string(&file).unwrap();
+        let damaged = "-----BEGIN CERTIFICATE-----\nMAA=\n-----END CERTIFICATE-----\n";
+        std::fs::write(&file, intact + damaged).unwrap();
+        assert!(matches!(certificates(&file), Err(FileError::Bad { .. })));
+    }
+
+    #[test]
+    fn a_key_with_a_password_is_recognized_in_the_older_format_too() {
+        let site = Site::new("a");
+        std::fs::write(site.path("key"), "Proc-Type: 4,ENCRYPTED\n").unwrap();
+        assert!(matches!(
+            private_key(&site.path("key")),
+            Err(FileError::Encrypted { .. })
+        ));
+    }
+
+    #[test]
+    fn text_that_begins_with_a_zero_is_not_der_and_loses_both_kinds_of_quotes() {
+        let site = Site::new("a");
+        std::fs::write(site.path("pem"), "0: a\n 'b' \n\"c\"").unwrap();
+        assert_eq!(read(&site.path("pem"), "x509").unwrap(), b"0: a\nb\nc\n");
+    }
+}

@@ -219,3 +219,48 @@ fn crypto_info(next: u64, secrets: &ConnectionTrafficSecrets) -> Option<TlsCrypt
         _ => return None,
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tls::channel::tests::pair;
+
+    #[test]
+    fn earlier_records_whole_records_and_pieces_all_count_towards_the_next_key() {
+        let (mut channel, _) = pair(5000);
+        channel.renew_after(10);
+        for _ in 0..2 {
+            channel.seal(b"x").unwrap();
+        }
+        let mut kernel = KernelRecords::new(channel.into_parts().0);
+        assert!(!kernel.sends(3 * RECORD_BYTES - 1, 5));
+        assert!(kernel.sends(1, 1));
+    }
+
+    #[test]
+    fn a_request_for_a_new_key_survives_the_handover() {
+        let (mut ours, mut theirs) = pair(5000);
+        ours.arrived(&theirs.ask_for_key()).unwrap();
+        assert!(KernelRecords::new(ours.into_parts().0).sends(1, 1));
+    }
+
+    #[test]
+    fn the_kernel_gets_the_salt_the_rest_of_the_iv_and_a_big_endian_number() {
+        let records = pair(5000).0.into_parts().0;
+        let [(_, secrets), _] = records.keys().unwrap();
+        let ConnectionTrafficSecrets::Aes128Gcm { key, iv } = secrets else {
+            panic!("the fastest suite comes first");
+        };
+        let Some(TlsCryptoInfo::Aes128Gcm(info)) = crypto_info(0x0102, secrets) else {
+            panic!("another cipher");
+        };
+        assert_eq!(&info.key[..], key.as_ref());
+        assert_eq!([&info.salt[..], &info.iv[..]].concat(), iv.as_ref());
+        assert_eq!(info.rec_seq, [0, 0, 0, 0, 0, 0, 1, 2]);
+        let errors = [Errno::EIO, Errno::EBADMSG, Errno::EMSGSIZE, Errno::EPIPE];
+        assert_eq!(
+            errors.map(KernelRecords::explains),
+            [true, true, true, false]
+        );
+    }
+}

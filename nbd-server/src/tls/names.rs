@@ -91,3 +91,40 @@ impl Named {
         named && self.server_and_client == (true, true)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use rcgen::ExtendedKeyUsagePurpose::{Any, ClientAuth, ServerAuth};
+
+    use super::*;
+
+    #[test]
+    fn an_encoded_name_has_labels_of_sixty_digits_and_a_shorter_last_one() {
+        assert_eq!(dns_name("1"), "x31.hex");
+        assert_eq!(dns_name("a.HEX"), "x612e484558.hex");
+        let label = "39".repeat(30);
+        assert_eq!(dns_name(&"9".repeat(30)), format!("x{label}.hex"));
+        assert_eq!(
+            dns_name(&"9".repeat(61)),
+            format!("x{label}.x{label}.x39.hex")
+        );
+    }
+
+    #[test]
+    fn any_name_of_a_certificate_counts_and_one_without_a_usage_has_both() {
+        let key = rcgen::KeyPair::generate().unwrap();
+        for (usage, expected) in [
+            (vec![], (true, true)),
+            (vec![Any], (true, true)),
+            (vec![ServerAuth], (true, false)),
+            (vec![ClientAuth], (false, true)),
+        ] {
+            let names = ["a.example.org", "a"].map(str::to_owned);
+            let mut params = rcgen::CertificateParams::new(names).unwrap();
+            params.extended_key_usages = usage;
+            let named = Named::of(params.self_signed(&key).unwrap().der()).unwrap();
+            assert_eq!(named.server_and_client, expected);
+            assert_eq!(named.is_node("a"), expected == (true, true));
+        }
+    }
+}

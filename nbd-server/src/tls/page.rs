@@ -188,4 +188,30 @@ mod tests {
         }
         assert!(!proxy.is_handshaking());
     }
+
+    #[test]
+    fn a_saved_certificate_is_kept_until_its_last_year() {
+        let dir = tempfile::tempdir().unwrap();
+        let (file, day) = (dir.path().join("page.pem"), Duration::from_secs(86_400));
+        let presented = || {
+            load_or_create(&file, &["a"], &[], &provider())
+                .unwrap()
+                .cert
+        };
+        for (days_left, is_kept) in [(366, true), (364, false)] {
+            let (key, now) = (new_key().unwrap(), SystemTime::now());
+            let saved =
+                self_signed(&["a"], &[], &key, Validity::around(now, days_left * day)).unwrap();
+            std::fs::write(&file, saved.pem() + &key.serialize_pem()).unwrap();
+            let first = presented();
+            assert_eq!(first[0] == *saved.der(), is_kept, "{days_left}");
+            assert_eq!(presented(), first);
+        }
+        assert!(ends(&file).unwrap().unwrap() < SystemTime::now() + 825 * day);
+        let permissions = file.metadata().unwrap().permissions();
+        assert_eq!(
+            std::os::unix::fs::PermissionsExt::mode(&permissions) & 0o077,
+            0
+        );
+    }
 }

@@ -485,3 +485,38 @@ fn every_host_makes_the_same_authority() {
     assert_eq!(here.certificate(), there.certificate());
     assert_eq!(here.fingerprint(), there.fingerprint());
 }
+
+#[test]
+fn a_renewed_certificate_of_the_same_authority_is_another_identity() {
+    let (place, authority) = (
+        ConfigDir::new(),
+        Authority::with_key(new_key().unwrap()).unwrap(),
+    );
+    let now = Validity::around(SystemTime::now(), Duration::from_secs(3600));
+    let tls = own_files(&place, &authority, "b", now);
+    let load = || place.load("b", &tls).unwrap().unwrap();
+    let before = load();
+    assert_eq!(before.fingerprints(), [authority.fingerprint()]);
+    assert!(before.equals(&load()));
+    own_files(&place, &authority, "b", now);
+    assert!(!before.equals(&load()));
+}
+
+#[test]
+fn only_an_nbd_client_may_use_tls_1_2() {
+    let (place, secret) = (ConfigDir::new(), Secret::generate().unwrap());
+    place.secrets(&[&secret]);
+    let mut roots = rustls::RootCertStore::empty();
+    roots
+        .add(Authority::of(&secret).unwrap().certificate().clone())
+        .unwrap();
+    let client = ClientConfig::builder_with_provider(super::identity::provider().into())
+        .with_protocol_versions(&[&rustls::version::TLS12])
+        .unwrap()
+        .with_root_certificates(roots)
+        .with_client_cert_resolver(Arc::new(place.identity("a")));
+    let (client, b) = (Arc::new(client), place.identity("b"));
+    let connects = |server| handshake(Arc::clone(&client), Identity::name_of("b"), server).is_ok();
+    assert!(connects(b.nbd_server(None).unwrap()));
+    assert!(!connects(b.server(None).unwrap()));
+}

@@ -61,3 +61,17 @@ impl Buffer for Blocks {
         *self = self.slice(0, blocks);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slice_of_a_slice_counts_from_its_own_start() {
+        assert!(Heap.alloc(Purpose::Core, SHARE_BLOCKS + 1).is_none());
+        let mut blocks = Heap.alloc(Purpose::Core, SHARE_BLOCKS).unwrap();
+        blocks.shrink(4);
+        blocks.bytes_mut()[3 * BLOCK_BYTES..].fill(7);
+        assert_eq!(blocks.slice(1, 3).slice(2, 1).bytes(), [7; BLOCK_BYTES]);
+    }
+}

@@ -38,3 +38,25 @@ pub(super) async fn read_line(stream: &mut (impl AsyncBufRead + Unpin)) -> io::R
         _ => Err(io::Error::other("a line is too long or incomplete")),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_needs_its_newline_within_the_limit() {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .build()
+            .unwrap();
+        let most = LINE_BYTES_MAX - 1;
+        for (bytes, end, expected) in [
+            (most, "\nx", Some(most)),
+            (most + 1, "\n", None),
+            (1, "", None),
+        ] {
+            let text = "x".repeat(bytes) + end;
+            let line = runtime.block_on(read_line(&mut text.as_bytes()));
+            assert_eq!(line.ok().map(|line| line.len()), expected);
+        }
+    }
+}

@@ -179,4 +179,26 @@ mod tests {
             );
         }
     }
+
+    #[test]
+    fn the_table_aligns_names_marks_the_primary_and_shows_a_shared_address_once() {
+        let all: Vec<Summary> = serde_json::from_value(serde_json::json!([
+            {
+                "id": "a", "health": "ok", "health_reason": "", "fingerprints": [],
+                "connected": ["x", "y"], "primary": "y", "label": "Miller",
+                "addresses": { "x": "192.0.2.1", "y": "192.0.2.1" },
+            },
+            {
+                "id": "long", "health": "down", "health_reason": "why", "fingerprints": [],
+                "connected": [],
+            },
+        ]))
+        .unwrap();
+        let lines = [
+            "a     ok        x, y (Primary)  from 192.0.2.1  [Miller]",
+            "long  down      no node is connected",
+            "  why",
+        ];
+        assert_eq!(Vec::from_iter(table(&all).lines()), lines);
+    }
 }

@@ -220,3 +220,56 @@ fn the_limits_of_an_enrolment_are_exact() {
         &|e| (e.node, e.roster.witnesses) = ("x".into(), ["x".to_owned()].into())
     ));
 }
+
+#[test]
+fn a_roster_keeps_witnesses_too_while_it_has_room_and_sees_both_changes_of_a_role() {
+    let roster = |data: &str, witnesses: &str| crate::admin::roster::Roster {
+        lease_ms: 1000,
+        data_nodes: data.chars().map(String::from).collect(),
+        witnesses: witnesses.chars().map(String::from).collect(),
+    };
+    let (known, members) = (roster("ab", "vw"), ["v", "b"].map(String::from));
+    assert_eq!(roster("a", "w").keeping(&known, &members), known);
+    assert_eq!(
+        roster("acdefg", "w").keeping(&known, &members),
+        roster("acdefg", "vw")
+    );
+    assert_eq!(
+        roster("av", "w").keeping(&known, &members),
+        roster("abv", "w")
+    );
+    for (other, changed) in [(roster("a", "bw"), "b"), (roster("av", "w"), "v")] {
+        assert_eq!(known.conflict_with(&other).unwrap(), changed);
+    }
+    let (running, mut next) = (roster("ab", "w").first_config("pbx", "w"), known);
+    next.lease_ms = 4321;
+    let config = next.next_config(&running).unwrap();
+    assert_eq!(config.lease_ms, 4321);
+    assert_eq!(config.witnesses, [0, 3].map(replicator::types::NodeId));
+}
+
+#[test]
+fn only_the_authorities_that_signed_the_witness_s_certificate_are_enrolled() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name);
+    let [stranger, signer] = [(); 2].map(|()| Authority::with_key(new_key().unwrap()).unwrap());
+    // The certificate has expired, which only the data nodes check.
+    let long_ago = std::time::UNIX_EPOCH + std::time::Duration::from_secs(1_000_000_000);
+    let key = new_key().unwrap();
+    let certificate = signer.server("w", &key, Validity::around(long_ago, CLOCKS_DIFFER));
+    std::fs::write(path("w.pem"), certificate.unwrap().pem()).unwrap();
+    std::fs::write(path("w.key"), key.serialize_pem()).unwrap();
+    let (ca, cert, key) = (path("ca"), path("%n.pem"), path("%n.key"));
+    let text = format!("{CONFIG}[tls]\nca = {ca:?}\ncert = {cert:?}\nkey = {key:?}\n");
+    let config = Config::parse(&path("pbx.toml"), &text).unwrap();
+    let issue = |authorities: &[&str]| {
+        std::fs::write(&ca, authorities.concat()).unwrap();
+        Enrolment::issue(&config, &config.nodes[0], &config.nodes[1])
+    };
+    assert!(issue(&[stranger.pem()]).is_err());
+    let trust = issue(&[stranger.pem(), signer.pem()])
+        .unwrap()
+        .check()
+        .unwrap();
+    assert_eq!(trust.fingerprints(), [signer.fingerprint()]);
+}

@@ -130,3 +130,91 @@ fn every_code_that_a_message_refers_to_exists() {
         assert!(Code::named(name).is_some(), "{name} has no entry");
     }
 }
+
+#[test]
+fn a_journal_is_full_from_seven_eighths_and_a_witness_has_no_stale_volumes() {
+    let config = Config::parse("r.toml".as_ref(), NODE).unwrap();
+    let mut status = crate::admin::tests::example();
+    status.volumes.clear();
+    for (used, size, is_full) in [(699, 800, false), (700, 800, true), (0, 0, false)] {
+        (status.limits.journal.used, status.limits.journal.size) = (Some(used), Some(size));
+        assert_eq!(
+            state_codes(&status, &config),
+            Vec::from_iter(is_full.then_some(Code::JournalFull))
+        );
+    }
+}
+
+#[test]
+fn each_code_of_a_report_is_listed_once_and_a_conflict_hides_the_other_states() {
+    let config = Config::parse("r.toml".as_ref(), NODE).unwrap();
+    let mut report = Report::from(crate::admin::tests::example());
+    report.status.quorum = Some(false);
+    let finding = |code| Finding::new(code, crate::admin::Severity::Degraded, "", "");
+    report.findings = vec![finding(Code::DiskFull), finding(Code::DiskFull)];
+    report.unlisted_nodes.push(crate::admin::UnlistedNode {
+        name: "d".into(),
+        votes: true,
+        holds_data: true,
+    });
+    assert_eq!(
+        report.codes(&config),
+        [Code::NoQuorum, Code::DiskFull, Code::NotInConfig]
+    );
+    report
+        .diagnosis
+        .get_or_insert_default()
+        .set_ailment(Ailment::Conflict);
+    assert_eq!(
+        report.codes(&config),
+        [Code::Conflict, Code::DiskFull, Code::NotInConfig]
+    );
+}
+
+#[test]
+fn only_a_fault_that_leaves_the_service_usable_is_marked_so() {
+    use crate::host::disk_probe::{Cause, Fault};
+    let fault = |cause| Fault {
+        path: "/d".into(),
+        cause,
+    };
+    for (finding, code, spares_service) in [
+        (
+            faults::idle_disk("a", &fault(Cause::Hangs)),
+            Code::DiskHangs,
+            false,
+        ),
+        (
+            faults::idle_disk("a", &fault(Cause::ReadOnly)),
+            Code::DiskFailed,
+            false,
+        ),
+        (
+            faults::witness_disk("w", &fault(Cause::Hangs)),
+            Code::WitnessDisk,
+            false,
+        ),
+        (
+            faults::reported_witness_disk("w", ""),
+            Code::WitnessDisk,
+            true,
+        ),
+        (faults::data_file_gone("a", ""), Code::FilesGone, false),
+        (faults::lock_file_gone("r", "a", ""), Code::FilesGone, true),
+        (
+            faults::no_program("a", "[failover] command", ""),
+            Code::NoProgram,
+            false,
+        ),
+        (
+            faults::no_program("a", "[fencing] handler", ""),
+            Code::NoProgram,
+            true,
+        ),
+    ] {
+        assert_eq!(
+            (finding.code(), finding.bounded().spares_service),
+            (Some(code), spares_service)
+        );
+    }
+}

@@ -53,3 +53,98 @@ pub(super) fn ailment(report: &Report) -> Option<Ailment> {
         Ailment::Other
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::admin::Status;
+
+    type Change = fn(&mut Status);
+
+    /// Returns the ailment of a degraded Primary of version 0.2 after these changes.
+    fn after(changes: &[Change]) -> Option<Ailment> {
+        let mut status = crate::admin::tests::example();
+        (status.health, status.health_reason) = (Health::Degraded, "why".into());
+        status.version = "0.2.0".into();
+        changes.iter().for_each(|change| change(&mut status));
+        ailment(&status.into())
+    }
+
+    #[test]
+    fn a_degraded_node_s_ailment_follows_from_its_status() {
+        let cases: [(Change, Ailment); 5] = [
+            (|s| s.suspended = Suspended::User, Ailment::Held),
+            (
+                |s| s.peers[0].connection = Connection::Connecting,
+                Ailment::Peers,
+            ),
+            (
+                |s| s.peers[0].disk_state = DiskState::Outdated,
+                Ailment::Peers,
+            ),
+            (
+                |s| s.peers[0].disk_state = DiskState::Diskless,
+                Ailment::Other,
+            ),
+            (
+                |s| s.peers[0].replication = Replication::SyncTarget,
+                Ailment::Behind,
+            ),
+        ];
+        for (change, expected) in cases {
+            assert_eq!(after(&[change]), Some(expected));
+            assert_eq!(
+                after(&[change, |s| s.health = Health::Down]),
+                Some(Ailment::Other)
+            );
+            assert_eq!(after(&[change, |s| s.health = Health::Ok]), None);
+        }
+        assert_eq!(
+            after(&[cases[1].0, |s| s.role = Role::Secondary]),
+            Some(Ailment::Other)
+        );
+        assert_eq!(
+            after(&[|s| s.resync_lacks_room = Some(true)]),
+            Some(Ailment::NoRoom)
+        );
+        assert_eq!(after(&[|s| s.health_reason.clear()]), None);
+    }
+
+    #[test]
+    fn any_doubt_keeps_a_lost_quorum_from_being_taken_for_the_cause() {
+        let cases: [(Change, Ailment); 7] = [
+            (
+                |s| s.volumes[0].disk_state = DiskState::Consistent,
+                Ailment::NoMajority,
+            ),
+            (
+                |s| s.last_progress_ms = Some(HANGS_AFTER_MS - 1),
+                Ailment::NoMajority,
+            ),
+            (
+                |s| s.last_progress_ms = Some(HANGS_AFTER_MS),
+                Ailment::Other,
+            ),
+            (
+                |s| s.volumes[0].disk_state = DiskState::Outdated,
+                Ailment::Other,
+            ),
+            (|s| s.version = "0.1.9".into(), Ailment::Other),
+            (
+                |s| s.peers[0].membership = Some(Membership::Out),
+                Ailment::Other,
+            ),
+            (
+                |s| s.peers[0].connection = Connection::StandAlone,
+                Ailment::Other,
+            ),
+        ];
+        for (number, (change, expected)) in cases.into_iter().enumerate() {
+            assert_eq!(
+                after(&[|s| s.quorum = Some(false), change]),
+                Some(expected),
+                "{number}"
+            );
+        }
+    }
+}

@@ -389,3 +389,29 @@ fn a_reservation_bars_a_successor_until_it_is_released() {
         );
     }
 }
+
+#[test]
+fn a_primary_that_holds_writes_still_serves() {
+    let mut scene = Scene::new("abc");
+    scene.of("a").suspended = Suspended::User;
+    let text = "a serves, with writes held until replctl resume-io; any one of the others may fail";
+    scene.is(Health::Ok, 1, text);
+}
+
+#[test]
+fn of_two_primaries_the_one_that_excludes_the_other_is_named_first() {
+    let mut scene = Scene::new("abc");
+    let forced = scene.of("b");
+    (forced.role, forced.epoch, forced.primary) = (Role::Primary, 2, Some("b".into()));
+    scene.peer("b", "a").membership = Some(Membership::Out);
+    assert!(scene.verdict().summary.starts_with("b and a both serve"));
+}
+
+#[test]
+fn each_harmless_finding_leaves_a_successor_fit() {
+    for code in [Code::CertificateEnds, Code::NotInConfig, Code::NoRestart] {
+        let mut scene = Scene::new("abw");
+        scene.finds("b", fault(code));
+        assert_eq!(scene.verdict().may_stop, ["a", "b", "w"], "{code:?}");
+    }
+}

@@ -243,3 +243,58 @@ fn a_removed_node_with_another_role_stays_away_until_a_restart() {
         (vec![2, 3], 1)
     );
 }
+
+#[test]
+fn each_path_of_this_node_waits_for_a_restart_and_the_other_settings_do_not() {
+    let running = parsed(FILE);
+    let web = "[web]\nlisten = '[::1]:1'\npasswords = { a = '$argon2id$v$m$s$h' }";
+    for (after, more, name, is_deferred) in [
+        ("/run/pbx", "2", "run_dir", true),
+        (
+            "[journal]",
+            "\ndevice = '/j'",
+            "device under [journal]",
+            true,
+        ),
+        ("1000\n", web, "[web] (restart replctl web)", true),
+        ("1000\n", "[metrics]\nlisten = '/m'", "[metrics]", false),
+        (
+            "1000\n",
+            "resync_without_room = 'in-place'",
+            "resync_without_room",
+            false,
+        ),
+        (
+            "[[volume]]",
+            "\nread_only = true",
+            "volume db is read-only",
+            false,
+        ),
+    ] {
+        let found = adjusted(&running, &FILE.replace(after, &format!("{after}{more}"))).unwrap();
+        let (reported, other) = match is_deferred {
+            true => (found.restart, found.changed),
+            false => (found.changed, found.restart),
+        };
+        assert_eq!((reported, other), (vec![name.to_owned()], vec![]));
+        let paths = |node: &Node| (node.run_dir.clone(), node.journal_path());
+        assert_eq!(paths(&found.config.nodes[0]), paths(&running.nodes[0]));
+    }
+}
+
+#[test]
+fn a_fence_handler_applies_at_once_and_the_daemon_of_a_witness_does_not() {
+    use crate::config::testing::Site;
+    let pair = Site::new("ab");
+    let found = pair
+        .config
+        .adjusted(0, &volumes(), pair.with("[fencing]\nhandler = '/h'\n"));
+    assert_eq!(found.unwrap().changed, ["[fencing]"]);
+
+    let running = Site::new("abw").config;
+    let mut file = running.clone();
+    file.nodes[2].daemon = crate::config::Daemon::ReplWitness;
+    let found = running.adjusted(0, &volumes(), file).unwrap();
+    assert_eq!(found.restart, ["daemon of w"]);
+    assert_eq!(found.config, running);
+}

@@ -182,3 +182,40 @@ fn a_removed_node_gets_a_warning_only_while_it_counts() {
         assert_eq!(outcome.contains("c still counts"), warns, "{outcome}");
     }
 }
+
+#[test]
+fn only_a_volume_that_becomes_read_only_under_clients_gets_a_warning() {
+    let (bench, parts) = (Bench::new(1), &Others::default());
+    let (cx, trust) = (&*bench.cx, &Trust::new(&bench.cx, None));
+    let (writable, read_only) = (
+        &bench.site.config,
+        &bench.site.edited("}]", ", read_only = true }]"),
+    );
+    for (active, next, clients, warnings) in [
+        (writable, read_only, 1, 1),
+        (writable, read_only, 0, 0),
+        (read_only, read_only, 1, 0),
+        (writable, writable, 1, 0),
+    ] {
+        bench.publish(|snapshot| snapshot.nbd_clients[0] = clients);
+        let reload = Reload { cx, trust, parts };
+        assert_eq!(
+            reload
+                .writable_client_warnings(active, next, &bench.site.volumes())
+                .len(),
+            warnings
+        );
+    }
+}
+
+#[test]
+fn a_member_that_is_replaced_by_a_new_node_gets_no_warning() {
+    let (bench, parts) = (Bench::new(2), Others::default());
+    bench.publish(|snapshot| snapshot.view.peers.push(peer(1, Role::Secondary)));
+    let text = bench.site.text.replace("name = \"b\"", "name = \"c\"");
+    let outcome = reload(&bench, &Trust::new(&bench.cx, None), &parts, &text, true).0;
+    assert_eq!(
+        outcome.unwrap(),
+        "would change: b is gone\nwould change: c is new\n"
+    );
+}

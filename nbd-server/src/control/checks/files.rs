@@ -276,4 +276,29 @@ mod tests {
         fs::remove_file(secret).unwrap();
         assert_eq!(check(), []);
     }
+
+    #[test]
+    fn every_open_file_is_watched_and_only_the_loss_of_the_lock_spares_the_service() {
+        let bench = crate::control::testing::Bench::new(1);
+        for name in ["meta", "journal", "sums", "stage", "lock"] {
+            let (subject, mut files) = (bench.subject(), OpenFiles::default());
+            let path = subject.node.data_dir.join(name);
+            fs::write(&path, "x").unwrap();
+            let _open = fs::File::open(&path).unwrap();
+            assert_eq!(files.check(&subject), []);
+            fs::remove_file(&path).unwrap();
+            files.check(&subject);
+            let spares = Vec::from_iter(files.check(&subject).iter().map(|f| f.spares_service));
+            assert_eq!(spares, [name == "lock"], "{name}");
+        }
+    }
+
+    #[test]
+    fn a_finding_begins_below_a_twentieth_and_ends_a_quarter_above_that() {
+        let cases = [(100, false), (99, false), (124, true), (125, true)];
+        assert_eq!(
+            cases.map(|(free, was_full)| nearly_full(free, 2000, was_full)),
+            [None, Some(125), Some(125), None]
+        );
+    }
 }

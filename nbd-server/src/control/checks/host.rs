@@ -78,4 +78,28 @@ mod tests {
             assert_eq!(drbd_move(&subject).is_some(), is_reported, "{membership}");
         }
     }
+
+    #[test]
+    fn the_service_s_program_is_checked_only_on_a_data_node_that_can_see_it() {
+        let bench = crate::control::testing::Bench::new(1);
+        for (role, dir, findings) in [
+            (NodeRole::Data, "", 2),
+            (NodeRole::Witness, "", 1),
+            (NodeRole::Data, "/home", 1),
+            (NodeRole::Data, "/var/tmp", 1),
+        ] {
+            let command = format!("command = '{dir}/nonexistent/program'\n");
+            let mut subject = bench.subject();
+            subject.config = bench
+                .site
+                .with(&format!("[failover]\n{command}[notify]\n{command}"))
+                .into();
+            subject.node.role = role;
+            assert_eq!(
+                missing_programs(&subject).len(),
+                findings,
+                "{role:?}, {dir}"
+            );
+        }
+    }
 }

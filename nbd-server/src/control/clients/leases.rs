@@ -318,4 +318,31 @@ mod tests {
             );
         }
     }
+
+    #[test]
+    fn a_refusal_rounds_the_wait_up_and_blames_only_another_primary() {
+        use replicator::types::{NodeId, Time};
+        let bench = Bench::new(2);
+        let clients = Clients::new(&bench.cx, &Rc::new(Trust::new(&bench.cx, None))).unwrap();
+        for (is_connected, words) in [(true, "which is connected"), (false, "try again in 1 s")] {
+            let held = TakeRefusal::Held {
+                owner: Some(NodeId(1)),
+                is_connected,
+                free_at: Time(0),
+            };
+            let error = clients.take_refusal("db", None, held);
+            assert!(
+                error.code == ExitCode::InUse && error.message.contains(words),
+                "{error}"
+            );
+        }
+        for (primary, code) in [
+            (None, ExitCode::Failed),
+            (Some(0), ExitCode::Failed),
+            (Some(1), ExitCode::OtherPrimary),
+        ] {
+            bench.publish(|snapshot| snapshot.view.primary = primary.map(NodeId));
+            assert_eq!(clients.not_serving(String::new()).code, code);
+        }
+    }
 }

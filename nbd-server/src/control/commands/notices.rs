@@ -94,3 +94,73 @@ fn count_nodes(view: &View, is_selected: impl Fn(&PeerView) -> bool) -> (usize, 
         (voters + 1, members + usize::from(role != Role::Witness))
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::control::testing::{Bench, peer};
+
+    #[test]
+    fn after_a_drop_the_smaller_margin_of_votes_and_of_copies_counts() {
+        let bench = Bench::new(2);
+        for (copies, witnesses, words) in [
+            (2, 2, "2 data nodes and 2 witnesses are left, and I/O stops"),
+            (3, 2, "3 data nodes and 2 witnesses are left, and 1 of them"),
+            (5, 0, "5 data nodes and 0 witnesses are left, and 2 of them"),
+        ] {
+            // The dropped node is the first peer, and this node has a copy.
+            let roles = [
+                vec![Role::Secondary; copies],
+                vec![Role::Witness; witnesses],
+            ]
+            .concat();
+            bench.publish(|snapshot| {
+                (snapshot.view.role, snapshot.view.membership) = (Role::Primary, Membership::Full);
+                snapshot.view.peers = (1..)
+                    .zip(roles)
+                    .map(|(node, role)| peer(node, role))
+                    .collect();
+            });
+            let notice = Commands::new(&bench.cx).drop_notice(NodeId(1));
+            assert!(notice.contains(words), "{notice}");
+        }
+    }
+
+    #[test]
+    fn a_disconnect_warns_only_a_node_that_has_a_quorum_to_lose() {
+        let bench = Bench::new(3);
+        for (quorum, third, warns) in [
+            (true, ConnectionState::Connected, false),
+            (true, ConnectionState::Connecting, true),
+            (false, ConnectionState::Connecting, false),
+        ] {
+            let mut peers = [1, 2].map(|node| peer(node, Role::Secondary));
+            peers[1].connection = third;
+            bench
+                .publish(|s| (s.view.quorum, s.view.peers) = (quorum, peers.into_iter().collect()));
+            assert_eq!(
+                Commands::new(&bench.cx)
+                    .disconnect_notice(NodeId(1))
+                    .is_some(),
+                warns
+            );
+        }
+    }
+
+    #[test]
+    fn an_incomplete_upgrade_names_only_the_older_nodes() {
+        let bench = Bench::new(3);
+        let mut peers = [1, 2].map(|node| peer(node, Role::Secondary));
+        (peers[0].level, peers[1].level) = (FEATURE_LEVEL, FEATURE_LEVEL - 1);
+        let notice = |level| {
+            bench.publish(|s| (s.view.level, s.view.peers) = (level, peers.into_iter().collect()));
+            Commands::new(&bench.cx).upgrade_notice()
+        };
+        assert!(
+            notice(FEATURE_LEVEL - 1)
+                .unwrap()
+                .contains("version on c, and")
+        );
+        assert_eq!(notice(FEATURE_LEVEL), None);
+    }
+}

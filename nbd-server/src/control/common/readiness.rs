@@ -161,4 +161,76 @@ mod tests {
             );
         }
     }
+
+    #[test]
+    fn a_peer_is_awaited_briefly_until_it_has_reported_or_while_it_is_apart() {
+        type Change = fn(&mut PeerView);
+        let cases: [(Role, Change, Delay); 6] = [
+            (Role::Secondary, |_| (), Delay::Brief),
+            (
+                Role::Secondary,
+                |p| p.disk_state = DiskState::Outdated,
+                Delay::None,
+            ),
+            (
+                Role::Witness,
+                |p| p.disk_state = DiskState::Diskless,
+                Delay::Brief,
+            ),
+            (
+                Role::Witness,
+                |p| p.replication = ReplicationState::Established,
+                Delay::None,
+            ),
+            (
+                Role::Secondary,
+                |p| p.connection = ConnectionState::StandAlone,
+                Delay::None,
+            ),
+            (
+                Role::Secondary,
+                |p| (p.connection, p.apart) = (ConnectionState::StandAlone, Some("")),
+                Delay::Brief,
+            ),
+        ];
+        for (role, change, expected) in cases {
+            let mut peer = peer(1, role);
+            change(&mut peer);
+            assert_eq!(peer_delay(&peer), expected, "{peer:?}");
+        }
+    }
+
+    #[test]
+    fn the_longest_delay_counts_and_only_an_invalidation_waits_on_a_secondary() {
+        let (deadline, volumes) = (Time(0), Site::new("a").volumes());
+        let remove = AdminCommand::RemoveVolume {
+            volume: "db".try_into().unwrap(),
+            deadline,
+        };
+        let invalidate = |insists| AdminCommand::Invalidate { deadline, insists };
+        let delays = |view: &View| {
+            [remove, invalidate(false), invalidate(true)].map(|c| delay(c, view, &volumes))
+        };
+        let mut view = View {
+            serving: true,
+            role: Role::Primary,
+            ..View::default()
+        };
+        view.peers
+            .extend([1, 2].map(|node| peer(node, Role::Secondary)));
+        view.peers[1].connection = ConnectionState::Connecting;
+        assert_eq!(
+            delays(&view),
+            [Delay::UntilTimeout, Delay::None, Delay::None]
+        );
+        (view.serving, view.role) = (false, Role::Secondary);
+        assert_eq!(
+            delays(&view),
+            [Delay::None, Delay::UntilTimeout, Delay::None]
+        );
+        view.peers[0].apart = Some("another history");
+        assert_eq!(delays(&view), [Delay::None, Delay::Brief, Delay::None]);
+        view.primary = Some(NodeId(1));
+        assert_eq!(delays(&view), [Delay::None; 3]);
+    }
 }

@@ -685,3 +685,75 @@ impl Scrape {
         )
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_number_is_in_its_own_metric() {
+        let bench = crate::control::testing::Bench::new(2);
+        let (mut status, mut snapshot) = (bench.subject().status, bench.cx.snapshot());
+        let seq = &mut status.seq;
+        [seq.admitted, seq.durable, seq.committed, seq.applied] = [11, 12, 13, 14].map(Some);
+        [status.limits.journal.size, status.limits.journal.used] = [15, 16].map(Some);
+        let found = &mut status.integrity;
+        [found.bad_blocks, found.repaired_blocks, found.lost_blocks] = [17, 18, 19].map(Some);
+        (snapshot.view.admitted.0, snapshot.view.applied.0) = (30, 10);
+        snapshot.view.lease_until = Time(u64::MAX);
+        (
+            snapshot.queues.memory[3].used,
+            snapshot.queues.memory[3].limit,
+        ) = (1, 2);
+        let scrape = Scrape {
+            peers: vec![1],
+            status: status.into(),
+            causes: Vec::new(),
+            verify_clean_at: Some(21),
+            verify_overdue_at: 22,
+            snapshot,
+            meters: Arc::clone(&bench.cx.data.meters),
+            nbd_negotiating: 23,
+            admin_connections: 24,
+            remote_connections: 25,
+            metrics_connections: 26,
+        };
+        let page = encode(scrape, Format::Prometheus).unwrap();
+        let value = |name: &str, label: &str| {
+            let start = format!("repld_{name}{{");
+            let line = page
+                .lines()
+                .find(|line| line.starts_with(&start) && line.contains(label))?;
+            line.rsplit(' ').next()?.parse::<f64>().ok()
+        };
+        for (name, label, expected) in [
+            ("admitted_seq", "", 11),
+            ("durable_seq", "", 12),
+            ("committed_seq", "", 13),
+            ("applied_seq", "", 14),
+            ("journal_size_bytes", "", 15),
+            ("journal_used_bytes", "", 16),
+            ("bad_blocks_total", "", 17),
+            ("repaired_blocks_total", "", 18),
+            ("lost_blocks_total", "", 19),
+            ("queue_length", "unapplied_records", 20),
+            ("verify_clean_timestamp_seconds", "", 21),
+            ("verify_overdue_timestamp_seconds", "", 22),
+            ("queue_length", "nbd_negotiating", 23),
+            ("queue_length", "admin_connections", 24),
+            ("queue_length", "remote_connections", 25),
+            ("queue_length", "metrics_connections", 26),
+            ("memory_used_bytes", "apply", 4096),
+            ("memory_size_bytes", "apply", 8192),
+            ("peer_durable_seq", "", 9123),
+            ("peer_unacknowledged_seconds", "", 0),
+        ] {
+            assert_eq!(
+                value(name, label),
+                Some(f64::from(expected)),
+                "{name} {label}"
+            );
+        }
+        assert_eq!(value("lease_remaining_seconds", ""), None, "it has no end");
+    }
+}

@@ -246,4 +246,13 @@ mod tests {
             }
         }
     }
+
+    #[test]
+    fn an_answer_to_head_has_the_length_of_the_page_and_a_wrong_method_gets_the_right_ones() {
+        let text = |reply: Reply| String::from_utf8(reply.into_bytes()).unwrap();
+        let page = |head| text(Reply::page(Format::Prometheus, "page".into(), head));
+        assert_eq!(page(true) + "page", page(false));
+        assert!(page(true).contains("Content-Length: 4\r\n") && !page(true).contains("Allow"));
+        assert!(text(Reply::refusal(Refusal::Method)).contains("\r\nAllow: GET, HEAD\r\n"));
+    }
 }

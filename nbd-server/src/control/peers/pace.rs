@@ -92,4 +92,19 @@ mod tests {
         });
         assert!(pauses[5] > BACKOFF_MAX / 2, "{pauses:?}");
     }
+
+    #[test]
+    fn pauses_double_within_their_jitter_and_no_lease_makes_them_longer_than_the_limit() {
+        let (mut pace, now) = (Pace::new(0), Instant::now());
+        for _ in 0..20 {
+            pace.on_lost(now, LASTED_MIN);
+            for ms in [50, 100, 200, 400, 800, 1000, 1000] {
+                let (pause, usual) = (pace.next_pause(now, 60 * LEASE), Duration::from_millis(ms));
+                assert!(
+                    (usual * 3 / 4..=usual * 5 / 4).contains(&pause),
+                    "{pause:?}"
+                );
+            }
+        }
+    }
 }

@@ -104,3 +104,49 @@ fn a_reload_ends_contact_with_a_removed_node_and_keeps_an_operator_s_disconnect(
         );
     }
 }
+
+#[test]
+fn only_the_dialling_side_with_a_secret_replaces_a_connection_in_clear_text() {
+    let bench = Bench::new(2);
+    let without_secret = peers(&bench);
+    without_secret.links[1].up.set(true);
+    assert!(!without_secret.could_encrypt(1));
+    let peers = Peers::new(
+        &bench.cx,
+        &Rc::new(Trust::new(&bench.cx, Some(bench.identity()))),
+    );
+    for (name, is_up, is_encrypted, expected) in [
+        ("a", true, false, true),
+        ("a", false, false, false),
+        ("a", true, true, false),
+        ("c", true, false, false),
+    ] {
+        bench.configure(|config| config.nodes[0].name = name.into());
+        peers.links[1].up.set(is_up);
+        peers.links[1].encrypted.set(is_encrypted);
+        assert_eq!(peers.could_encrypt(1), expected);
+    }
+    bench.configure(|config| config.nodes[1].daemon = crate::config::Daemon::ReplWitness);
+    assert!(peers.dials(1), "whatever its name");
+}
+
+#[test]
+fn a_peer_that_this_node_dials_cannot_start_replication() {
+    let peers = peers(&Bench::new(2));
+    let error = peers
+        .validate_hello(&peers.hello("b", "a"), &mut None)
+        .unwrap_err();
+    assert!(error.to_string().contains("not the reverse"), "{error}");
+}
+
+#[test]
+fn the_most_recent_reasons_for_refusals_are_remembered_once_each() {
+    let peers = peers(&Bench::new(2));
+    (0..=REFUSALS_MAX)
+        .chain([5])
+        .for_each(|n| peers.log_refusal(n.to_string()));
+    assert_eq!(
+        peers.refusals.take(),
+        Vec::from_iter((1..=REFUSALS_MAX).map(|n| n.to_string()))
+    );
+}

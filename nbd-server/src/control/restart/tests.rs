@@ -186,3 +186,24 @@ fn a_secondary_stays_if_its_primary_needs_it_and_would_not_wait() {
         assert_eq!(restarts.check_restart(true), Ok(false));
     }
 }
+
+#[test]
+fn a_dropped_node_does_not_stand_in_for_a_secondary_that_restarts() {
+    let bench = Bench::new(3);
+    bench.configure(|config| config.policy.on_no_quorum = OnNoQuorum::IoError);
+    let mut view = View {
+        membership: Membership::Full,
+        primary: Some(replicator::types::NodeId(1)),
+        ..View::default()
+    };
+    view.peers
+        .extend([peer(1, Role::Primary), peer(2, Role::Secondary)]);
+    view.peers[1].membership = Membership::Dropped;
+    let restarts = Restarts::new(&bench.cx, None);
+    assert_eq!(
+        restarts.check_primary_can_wait(&view).unwrap_err().code,
+        ExitCode::NoQuorum
+    );
+    view.primary = None;
+    assert_eq!(restarts.check_primary_can_wait(&view), Ok(()));
+}

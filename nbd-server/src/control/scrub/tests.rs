@@ -213,3 +213,65 @@ fn only_a_complete_verification_starts_an_interval_and_only_a_clean_one_delays_t
         .record_result(&node.bench.cx.config(), &Volumes::default(), &node.view);
     assert_eq!(node.dates.saved.counts_from, 5);
 }
+
+#[test]
+fn a_verification_is_overdue_after_two_intervals_but_never_within_two_weeks() {
+    let mut node = Verifying::new();
+    (node.dates.saved.began_at, node.dates.saved.clean_at) = (Some(1), Some(5));
+    for (every_days, days) in [(None, 14), (Some(6), 14), (Some(8), 16)] {
+        node.dates.every = every_days.map(|days: u64| Duration::from_secs(days * 86_400));
+        assert_eq!(node.dates.overdue_at(), 5 + days * 86_400);
+    }
+}
+
+#[test]
+fn a_witness_has_no_schedule_even_after_a_reload() {
+    let site = crate::config::testing::Site::new("aw");
+    let mut dates = Dates::load(&site.config, 1);
+    assert_eq!(dates.next(), None);
+    dates.adjust(&site.config, 1);
+    assert_eq!(dates.next(), None);
+}
+
+#[test]
+fn the_status_has_each_count_the_missed_nodes_and_the_share_that_is_done() {
+    let mut node = Verifying::new();
+    node.end(true, 0b10, 0);
+    let verify = &mut node.view.verify;
+    (verify.by, verify.left_bytes) = (Some(NodeId(1)), 3);
+    verify.running = Some(Verified {
+        bytes: 1,
+        wire_bytes: 2,
+        bad: 3,
+        differing: 4,
+        left: 5,
+        ..Verified::default()
+    });
+    let status = node
+        .dates
+        .status(&node.bench.cx.config(), &Volumes::default(), &node.view);
+    assert_eq!(status.last.unwrap().missed, ["b"]);
+    let run = status.running.unwrap();
+    assert_eq!((run.by.as_str(), run.percent), ("b", Some(25.0)));
+    let c = run.counts.unwrap();
+    assert_eq!(
+        [
+            c.bytes,
+            c.wire_bytes,
+            c.bad_blocks,
+            c.differing_blocks,
+            c.left_blocks
+        ],
+        [1, 2, 3, 4, 5]
+    );
+}
+
+#[test]
+fn lost_blocks_count_while_a_verification_leaves_any_block_damaged() {
+    let mut node = Verifying::new();
+    node.view.integrity.lost_blocks = 1;
+    assert_eq!(
+        node.end(true, 0, 0b10),
+        [Code::DamagedBlocks, Code::LostBlocks]
+    );
+}

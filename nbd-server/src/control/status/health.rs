@@ -175,4 +175,55 @@ mod tests {
             assert!(finding.text.contains(words), "{finding}");
         }
     }
+
+    #[test]
+    fn only_a_healthy_secondary_that_follows_nobody_is_told_that_it_stands_alone() {
+        let is_told = |change: fn(&mut Status)| {
+            let mut status = admin::tests::example();
+            status.peers.push(status.peers[0].clone());
+            (status.peers[1].name, status.peers[1].connection) =
+                ("c".into(), Connection::StandAlone);
+            (status.role, status.primary) = (Role::Secondary, None);
+            change(&mut status);
+            disconnected(&status).is_some()
+        };
+        assert!(is_told(|_| ()) && is_told(|s| s.primary = Some("c".into())));
+        assert!(!is_told(|s| s.primary = Some("pbx-b".into())));
+        assert!(!is_told(|s| s.role = Role::Primary));
+        assert!(!is_told(|s| s.health = Health::Degraded));
+        assert!(!is_told(|s| s.peers[1].connection = Connection::Connecting));
+    }
+
+    #[test]
+    fn only_the_lacking_volumes_that_the_file_does_not_list_are_named() {
+        let site = crate::config::testing::Site::new("a");
+        let config = site.edited("}]", "}, { name = 'rec', size = 4096 }]");
+        let (status, mut diagnosis) = (admin::tests::example(), Diagnosis::default());
+        diagnosis.lacking_volumes.push("rec".try_into().unwrap());
+        assert_eq!(unknown_volumes(&config, &status, &diagnosis), None);
+        diagnosis.lacking_volumes.push("new".try_into().unwrap());
+        let finding = unknown_volumes(&config, &status, &diagnosis).unwrap();
+        assert!(
+            finding.text.contains("lacks the volume new, so"),
+            "{finding}"
+        );
+    }
+
+    #[test]
+    fn the_margin_of_a_certificate_is_exactly_28_days() {
+        let (config, now) = (
+            crate::config::testing::Site::new("a").config,
+            SystemTime::UNIX_EPOCH,
+        );
+        for (seconds, is_reported) in [(28 * 86_400, false), (28 * 86_400 - 1, true)] {
+            let expiry = Expiry {
+                file: "a.pem".into(),
+                at: now + Duration::from_secs(seconds),
+            };
+            assert_eq!(
+                certificate(&config, &expiry, "a", now).is_some(),
+                is_reported
+            );
+        }
+    }
 }

@@ -92,3 +92,70 @@ fn the_commands_depend_on_where_the_primary_is() {
     let promote = "replctl --node node-a promote";
     assert_eq!(commands(None), format!("{away} && {promote} && {back}"));
 }
+
+#[test]
+fn a_record_s_name_keeps_dashes_and_percent_signs_apart_from_slashes() {
+    assert_eq!(device_of("dev-a%2db%252d"), Path::new("/dev/a-b%2d"));
+}
+
+#[test]
+fn a_device_belongs_to_its_own_volume_or_to_the_only_one() {
+    let (mut device, status) = (Host::new().used().remove(0), example());
+    for (volume, is_dead) in [("db", false), ("", false), ("rec", true)] {
+        device.volume = volume.into();
+        assert_eq!(device.is_dead(&status, 5000), is_dead, "{volume}");
+    }
+}
+
+#[test]
+fn a_file_system_in_another_namespace_and_a_mounted_partition_are_uses() {
+    for (file, text) in [
+        ("sys/fs/ext4/nbd0", ""),
+        ("sys/fs/xfs/nbd0p1", ""),
+        (
+            "proc/self/mountinfo",
+            "30 1 43:1 / /a rw - ext4 /dev/nbd0p1 rw",
+        ),
+    ] {
+        let host = Host::new();
+        host.write("proc/self/mountinfo", "");
+        host.write("sys/block/nbd0/nbd0p1/partition", "1");
+        host.write("sys/block/nbd0/nbd0p1/dev", "43:1");
+        assert_eq!(host.used(), []);
+        host.write(file, text);
+        assert_eq!(host.used().len(), 1, "{file}");
+    }
+}
+
+#[test]
+fn a_loop_device_counts_until_its_number_is_reused() {
+    let host = Host::new();
+    host.write("run/replicator-attached/dev-nbd0/loop", "/dev/loop3");
+    host.write("run/replicator-attached/dev-nbd0/seq", "8");
+    host.write("sys/block/loop3/holders/dm-0", "");
+    for (seq, count) in [("8", 1), ("9", 0)] {
+        host.write("sys/block/loop3/diskseq", seq);
+        assert_eq!(host.used().len(), count);
+    }
+}
+
+#[test]
+fn the_inner_mount_goes_first_and_the_device_returns_with_its_options() {
+    let host = Host::new();
+    let mounts = "30 1 43:0 / /a rw - ext4 x rw\n31 30 43:0 / /a/b rw - ext4 x rw\n";
+    host.write("proc/self/mountinfo", mounts);
+    host.write("sys/block/nbd0/queue/logical_block_size", "4096");
+    host.write("sys/block/nbd0/ro", "1");
+    let finding = host.used()[0].finding(&host.1, &host.1.nodes[0], None);
+    let commands = finding.advice[0].command.as_deref().unwrap();
+    let expected = [
+        "umount /a/b",
+        "umount /a",
+        "replctl detach /dev/nbd0",
+        "systemctl start repld@pbx",
+        "replctl --node node-a promote",
+        "replctl --node node-a attach --read-only db /dev/nbd0",
+        "mount -o _netdev /dev/nbd0 /a",
+    ];
+    assert_eq!(commands, expected.join(" && "));
+}

@@ -245,4 +245,50 @@ mod tests {
             assert_eq!(device(None).fault(&status), Some(Fault::NoHolder { waits }));
         }
     }
+
+    #[test]
+    fn under_a_stopped_holder_only_a_local_connection_keeps_working() {
+        for (clients, connected, remote, waits) in [
+            (1, true, false, false),
+            (0, true, false, true),
+            (1, false, false, true),
+            (1, true, true, true),
+        ] {
+            let mut device = device(Some(Report {
+                connected,
+                remote,
+                ..Report::default()
+            }));
+            device.stopped = Some(7);
+            let status = status(Some("a"), clients);
+            assert_eq!(
+                device.fault(&status),
+                Some(Fault::HolderStopped { pid: 7, waits })
+            );
+        }
+    }
+
+    #[test]
+    fn the_steps_towards_the_primary_depend_on_what_keeps_the_device_from_it() {
+        let mut config = crate::config::testing::Site::new("abc").config;
+        config.nodes[2].nbd_listen = Some("127.0.0.1:1".parse().unwrap());
+        for (primary, stays_local, is_managed, words, hosts) in [
+            ("a", true, false, "the repld on this host", "a"),
+            ("b", true, false, "reconnects only to this host", "ba"),
+            ("b", false, true, "reconnects only to this host", ""),
+            ("b", false, false, "has no nbd_listen", "bbaa"),
+            ("c", false, false, "does not reach the Primary", "c"),
+        ] {
+            let device = device(Some(Report {
+                stays_local,
+                ..Report::default()
+            }));
+            let (cause, steps) = device.unreached(primary, &config, &config.nodes[0], is_managed);
+            assert!(cause.contains(words), "{cause}");
+            assert_eq!(
+                String::from_iter(steps.into_iter().map(|step| step.host)),
+                hosts
+            );
+        }
+    }
 }

@@ -87,3 +87,42 @@ fn in_directory<T>(dir: &Path, attempt: impl FnOnce() -> T) -> T {
     }
     result
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::testing::Site;
+
+    #[test]
+    fn each_new_address_is_tried_unless_the_node_holds_its_port_or_does_not_use_it() {
+        let site = Site::new("a");
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let (old, taken) = (site.node(), listener.local_addr().unwrap());
+        let mut changed = [old.clone(), old.clone(), old.clone()];
+        changed[0].address = taken;
+        changed[1].nbd_listen = Some(taken);
+        changed[2].metrics_listen = Some(MetricsListen::Tcp(taken));
+        let failing = |old: &Node, new: &Node| try_listeners(old, new, false).err().map(|e| e.0);
+        for (new, key) in changed
+            .iter()
+            .zip(["address", "nbd_listen", "[metrics] listen"])
+        {
+            assert_eq!((failing(old, new), failing(new, new)), (Some(key), None));
+        }
+        assert_eq!(failing(&changed[1], &changed[2]), None);
+        changed[1].role = NodeRole::Witness;
+        assert_eq!(failing(old, &changed[1]), None);
+    }
+
+    #[test]
+    fn only_a_new_metrics_socket_is_tried_and_it_leaves_nothing_behind() {
+        let site = Site::new("a");
+        let mut new = site.node().clone();
+        new.metrics_listen = Some(MetricsListen::Unix(site.path("m/n/sock")));
+        try_listeners(site.node(), &new, true).unwrap();
+        assert!(!site.path("m").exists());
+        std::fs::write(site.path("m"), "").unwrap();
+        assert!(try_listeners(site.node(), &new, true).is_err());
+        try_listeners(&new, &new, true).unwrap();
+    }
+}

@@ -136,3 +136,41 @@ fn words(value: &str) -> Vec<String> {
     words.retain(|word| !word.is_empty());
     words
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn specifiers_and_quotes_are_read_as_in_systemd() {
+        assert_eq!(
+            expand("%i %I %t %S %E %%i", "a-b"),
+            "a-b a/b /run /var/lib /etc %i"
+        );
+        assert_eq!(words("a  'b \"c'\t\"d e\""), ["a", "b \"c", "d e"]);
+    }
+
+    #[test]
+    fn the_instance_s_unit_and_the_first_drop_in_of_a_name_hide_the_others() {
+        let root = tempfile::tempdir().unwrap();
+        for (file, text) in [
+            ("etc/repld@.service", "[Service]\nA=template"),
+            (
+                "lib/repld@pbx.service",
+                "\u{feff}[Service]\nA = own\n[Install]\nA=section",
+            ),
+            (
+                "etc/repld@.service.d/2.conf",
+                "[Service]\nA=etc\\\n; comment\ncontinued",
+            ),
+            ("lib/repld@.service.d/2.conf", "[Service]\nA=hidden"),
+            ("lib/service.d/1.conf", "[Service]\nA=earlier"),
+        ] {
+            let file = root.path().join(file);
+            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+            std::fs::write(file, text).unwrap();
+        }
+        let unit = Unit::load(&["etc", "lib"].map(|dir| root.path().join(dir)), "pbx").unwrap();
+        assert_eq!(unit.list("A"), ["own", "earlier", "etc", "continued"]);
+    }
+}

@@ -104,4 +104,15 @@ mod tests {
         assert_eq!(found[0].needed_bytes, 2 * bytes);
         assert_eq!(shortages([("/dev/vg0/db".into(), u64::MAX)]), []);
     }
+
+    #[test]
+    fn a_file_needs_only_the_space_that_it_does_not_have_yet() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, bytes) = (dir.path().join("store"), 1 << 62);
+        fs::write(&path, [1; 8192]).unwrap();
+        fs::File::open(&path).unwrap().sync_all().unwrap();
+        let has = fs::metadata(&path).unwrap().blocks() * 512;
+        assert_eq!(shortages([(path, bytes)])[0].needed_bytes, bytes - has);
+        assert_eq!([1536, (2 << 20) - 1].map(rounded), ["1.5 KiB", "1 MiB"]);
+    }
 }

@@ -207,3 +207,42 @@ fn an_untrusted_server_is_refused_with_an_alert() {
     let told = server.advance(&to_server, &mut to_client).unwrap_err();
     assert!(matches!(told, rustls::Error::AlertReceived(_)), "{told}");
 }
+
+#[test]
+fn data_before_a_close_is_read_and_data_after_it_is_not() {
+    for version in [&TLS13, &TLS12] {
+        let (mut client, mut server) = pair_of(version, 5000);
+        let sent = [
+            client.seal(b"before").unwrap(),
+            client.close(),
+            client.seal(b"after").unwrap(),
+        ];
+        assert_eq!(server.arrived(&sent.concat()), Err(RecordError::Closed));
+        assert_eq!(
+            server.arrived(&client.seal(b"later").unwrap()),
+            Err(RecordError::Closed)
+        );
+        assert_eq!(server.take(usize::MAX), b"before");
+    }
+}
+
+#[test]
+fn a_header_is_refused_at_once_if_no_record_can_have_its_length() {
+    let most = RECORD_BYTES_MAX - HEADER_BYTES;
+    for (length, waits) in [(16, false), (17, true), (most, true), (most + 1, false)] {
+        let header = [23, 3, 3, (length >> 8) as u8, length as u8];
+        assert_eq!(pair(5000).1.arrived(&header).is_ok(), waits, "{length}");
+    }
+}
+
+#[test]
+fn only_a_well_formed_key_update_lets_a_connection_continue() {
+    use crate::tls::records::{ALERT, HANDSHAKE, KeyUpdate};
+    let decode = |kind, payload: &[u8]| KeyUpdate::decode(kind, payload).map(|u| u.requests_update);
+    assert_eq!(decode(HANDSHAKE, &[24, 0, 0, 1, 0]), Ok(false));
+    assert_eq!(decode(HANDSHAKE, &[24, 0, 0, 1, 1]), Ok(true));
+    assert_eq!(decode(ALERT, &[2, 40]), Err(RecordError::Alert(40)));
+    for payload in [[24, 0, 0, 1, 2], [4, 0, 0, 1, 0], [24, 0, 0, 2, 0]] {
+        assert_eq!(decode(HANDSHAKE, &payload), Err(RecordError::Unexpected));
+    }
+}

@@ -58,3 +58,39 @@ fn a_node_s_certificate_has_its_whole_name_and_both_uses() {
     }
     assert!(!is_node("pbx-a", (true, false)) && !is_node("pbx-a", (false, true)));
 }
+
+#[test]
+fn the_first_secret_signs_by_default_and_tolerates_four_weeks_of_skew_either_way() {
+    let site = Site::new("ab");
+    let [first, second] = [(); 2].map(|()| Secret::generate().unwrap());
+    let made = identity(&site, &[&first, &second]).select_certificate(&[], None, &[]);
+    let (chain, judge) = (made.unwrap().cert.clone(), identity(&site, &[&first]));
+    let accepts = |days: i64| {
+        let seconds = UnixTime::now()
+            .as_secs()
+            .saturating_add_signed(days * 86_400);
+        let (chain, at) = (
+            chain.clone(),
+            UnixTime::since_unix_epoch(Duration::from_secs(seconds)),
+        );
+        judge.verify(&Presented { chain, at }, Some("a")).is_ok()
+    };
+    assert_eq!([-29, -27, 27, 29].map(accepts), [false, true, true, false]);
+}
+
+#[test]
+fn a_dialled_node_stays_in_clear_text_only_where_that_is_accepted() {
+    let site = Site::new("ab");
+    let own = identity(&site, &[&Secret::generate().unwrap()]);
+    for (own, accepts_clear, encrypts, starts_tls) in [
+        (None, false, true, Some(false)),
+        (Some(&own), true, true, Some(true)),
+        (Some(&own), true, false, Some(false)),
+        (Some(&own), false, false, None),
+    ] {
+        let mut answer = crate::admin::hello::between(&site.config, "b", "a");
+        answer.encrypts = encrypts;
+        let next = crate::tls::agreement::after_answer(own, accepts_clear, "b", &answer);
+        assert_eq!(next.ok().map(|tls| tls.is_some()), starts_tls);
+    }
+}

@@ -365,3 +365,35 @@ fn a_copy_is_reported_only_while_it_keeps_dialling() {
         }
     });
 }
+
+#[test]
+fn one_common_authority_is_enough_and_the_newest_announced_one_answers() {
+    let [old, new, newer] = secrets();
+    let trust = |secrets: &[&Secret]| issued(CONFIG, secrets).check().unwrap();
+    let (both, next) = (trust(&[&old, &new]), trust(&[&new, &newer]));
+    assert!(both.shares_an_authority(&next) && both.shares_a_subject(&next));
+    assert!(!both.includes(&next) && !both.shares_an_authority(&trust(&[&newer])));
+    let server = |announced: &[&Secret]| {
+        let mut roots = RootCertStore::empty();
+        for secret in announced {
+            roots
+                .add(Authority::of(secret).unwrap().certificate().clone())
+                .unwrap();
+        }
+        std::sync::Arc::as_ptr(&both.server_for(&roots.subjects()).unwrap())
+    };
+    assert_eq!(server(&[&newer, &old, &new]), server(&[&new]));
+    assert_ne!(server(&[&old]), server(&[&new]));
+}
+
+#[test]
+fn a_handshake_may_take_the_longest_lease_of_all_clusters() {
+    with_witness(async |witness| {
+        for lease_ms in [2000, 4000, 3000] {
+            let mut enrolment = enrolment();
+            enrolment.roster.lease_ms = lease_ms;
+            witness.add(enrolment).await;
+        }
+        assert_eq!(witness.registry.longest_lease(), Duration::from_secs(4));
+    });
+}

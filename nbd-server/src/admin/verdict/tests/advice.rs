@@ -185,3 +185,156 @@ fn a_node_that_was_created_with_other_volumes_is_created_again() {
         "!c# systemctl stop repld@pbx && replctl create --wipe && systemctl start repld@pbx";
     assert_eq!(scene.commands(), [command]);
 }
+
+#[test]
+fn each_ailment_of_a_node_is_one_cause_even_beside_the_finding_for_it() {
+    for (ailment, code, has_finding) in [
+        (Ailment::Failed, Code::DiskFailed, false),
+        (Ailment::Failed, Code::DiskFailed, true),
+        (Ailment::DisksHang, Code::DiskHangs, false),
+        (Ailment::DisksHang, Code::DiskHangs, true),
+        (Ailment::Conflict, Code::Conflict, false),
+        (Ailment::ForeignStores, Code::WrongStore, false),
+        (Ailment::WornBlocks, Code::DamagedBlocks, false),
+        (Ailment::NoRoom, Code::NoRoom, false),
+        (Ailment::LacksVolumes, Code::NoRoom, false),
+        (Ailment::LacksVolumes, Code::StaleConfig, true),
+        (Ailment::Held, Code::Held, false),
+        (Ailment::RolledBack, Code::Outdated, false),
+        (Ailment::Behind, Code::Outdated, false),
+    ] {
+        let mut scene = Scene::new("abc");
+        scene.ails("b", Health::Degraded, ailment, "why");
+        if has_finding {
+            scene.finds("b", fault(code));
+        }
+        assert_eq!(scene.codes(), [code.name()], "{ailment}");
+    }
+}
+
+#[test]
+fn the_usable_node_with_the_newest_log_is_promoted() {
+    type Change = fn(&mut Scene);
+    let cases: [(Change, &str); 7] = [
+        (|_| (), "c"),
+        (|scene| scene.of("b").seq.durable = Some(9), "b"),
+        (|scene| scene.of("b").epoch += 1, "b"),
+        (|scene| scene.of("c").fenced = Some(true), "b"),
+        (|scene| scene.of("c").quorum = Some(false), "b"),
+        (|scene| scene.of("c").health = Health::Down, "b"),
+        (|scene| scene.of("c").volumes.clear(), "b"),
+    ];
+    for (number, (change, host)) in cases.into_iter().enumerate() {
+        let mut scene = Scene::new("abc");
+        scene.kill("a");
+        scene.of("b").seq.durable = Some(5);
+        scene.of("c").seq.durable = Some(9);
+        change(&mut scene);
+        assert_eq!(
+            scene.commands()[0],
+            format!("{host}# replctl promote"),
+            "{number}"
+        );
+    }
+}
+
+#[test]
+fn no_promotion_counts_on_the_vote_of_a_node_whose_disk_fails_or_hangs() {
+    for (code, counts) in [
+        (Code::DiskFull, true),
+        (Code::DiskFailed, false),
+        (Code::DiskHangs, false),
+    ] {
+        let mut scene = Scene::new("abc");
+        scene.kill("a");
+        scene.finds("c", fault(code));
+        assert_eq!(
+            scene.commands().contains(&"b# replctl promote".into()),
+            counts
+        );
+    }
+}
+
+#[test]
+fn only_a_whole_copy_is_promoted_by_force_and_the_loss_names_only_data_nodes() {
+    for (disk, host) in [
+        (DiskState::Outdated, "c"),
+        (DiskState::Inconsistent, "d"),
+        (DiskState::Failed, "d"),
+    ] {
+        let mut scene = Scene::new("abcdw");
+        for name in ["a", "b", "w"] {
+            scene.kill(name);
+        }
+        for name in ["c", "d"] {
+            scene.ails(name, Health::Down, Ailment::NoMajority, "no majority");
+        }
+        scene.of("c").volumes[0].disk_state = disk;
+        let step = scene.verdict().causes.pop().unwrap().advice.remove(0);
+        assert_eq!(step.host, host);
+        assert!(step.loses.unwrap().ends_with("may be on a or b"));
+    }
+}
+
+#[test]
+fn a_fence_is_lifted_on_the_primary_or_else_on_a_data_node_with_quorum() {
+    let mut scene = Scene::new("abc");
+    scene.peer("a", "c").fenced = Some(true);
+    assert_eq!(scene.commands(), ["a# repl-fence unfence c"]);
+    scene.kill("a");
+    scene.of("c").fenced = Some(true);
+    scene.of("b").quorum = Some(false);
+    assert!(scene.commands().contains(&"c# repl-fence unfence c".into()));
+}
+
+#[test]
+fn a_notice_is_no_cause_and_a_finding_of_two_nodes_is_one() {
+    let mut scene = Scene::new("abc");
+    scene.finds(
+        "c",
+        Finding::new(Code::NotifyFailed, Severity::Notice, "lost", ""),
+    );
+    assert_eq!(scene.verdict().health, Health::Ok);
+    for name in ["a", "b"] {
+        scene.finds(name, fault(Code::DamagedBlocks));
+    }
+    assert_eq!(scene.codes(), ["damaged-blocks"]);
+}
+
+#[test]
+fn the_line_for_logs_has_each_first_step_unless_it_loses_data_or_a_node_is_only_down() {
+    let rest = |change: fn(&mut Scene)| {
+        let mut scene = Scene::new("abc");
+        change(&mut scene);
+        let verdict = scene.verdict();
+        verdict
+            .text
+            .strip_prefix(&verdict.summary)
+            .unwrap()
+            .to_owned()
+    };
+    assert_eq!(rest(|scene| scene.kill("c")), "");
+    assert_eq!(rest(|scene| scene.resync("c", Membership::Member)), "");
+    assert_eq!(
+        rest(|scene| scene.exclude("c", Ailment::Dropped)),
+        "; c was dropped by an operator; on a, take c back: replctl return c"
+    );
+    assert_eq!(
+        rest(|scene| scene.exclude("c", Ailment::FormerDisks)),
+        "; c has the disks from before it was replaced"
+    );
+}
+
+#[test]
+fn the_node_that_stands_alone_is_the_one_to_connect() {
+    for (one, other) in [("b", "c"), ("c", "b")] {
+        let mut scene = Scene::new("abc");
+        scene.cut(one, other);
+        scene.peer(one, other).connection = Connection::StandAlone;
+        assert_eq!(scene.codes(), ["standalone"]);
+        assert_eq!(
+            scene.commands(),
+            [format!("{one}# replctl connect {other}")]
+        );
+    }
+}
