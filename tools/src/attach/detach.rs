@@ -177,3 +177,15 @@ fn stays_connected(state: &State) -> bool {
     }
     is_open
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    #[test]
+    fn a_detach_with_nothing_to_do_lists_the_attached_devices() {
+        let text = |attached: &[State]| not_attached(Path::new("/c"), attached);
+        assert!(text(&[]).ends_with("/c is not attached, so nothing was detached"));
+        let attached = ["/a", "/b"].map(|name| State::of(Path::new(name)));
+        assert!(text(&attached).ends_with("detached; attached on this host: /a, /b"));
+    }
+}

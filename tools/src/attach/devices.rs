@@ -69,7 +69,11 @@ pub(crate) struct Device {
 
 /// Returns the devices of the `repld` at this NBD socket, without those that have failed for good.
 pub(crate) fn devices(socket: &Path) -> Vec<Device> {
-    let working = records(socket).filter(|(state, _)| state.failure().is_none());
+    working_devices(records(socket))
+}
+
+fn working_devices(records: impl Iterator<Item = (State, String)>) -> Vec<Device> {
+    let working = records.filter(|(state, _)| state.failure().is_none());
     let describe = |(state, volume): (State, String)| Device {
         device: state.device().to_owned(),
         obstacle: obstacle(&state).map(|why| format!("{} {why}", state.device().display())),
@@ -132,5 +136,38 @@ pub(crate) fn fail_waiting(socket: &Path) {
         if is_waiting {
             control::fail(&state, "its repld has stopped serving, and was given up");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::attach::state::Mark;
+    use crate::attach::tests::holder_with;
+
+    #[test]
+    fn a_failed_device_is_no_obstacle_to_a_restart() {
+        let dir = tempfile::tempdir().unwrap();
+        let states = ["failed", "working"].map(|name| State::in_dir(&dir, name));
+        states[0].record_failure("the lease has ended");
+        let found = working_devices(states.into_iter().map(|state| (state, "db".to_owned())));
+        assert_eq!(
+            Vec::from_iter(found.into_iter().map(|found| found.device)),
+            [dir.path().join("working")]
+        );
+    }
+
+    #[test]
+    fn a_device_survives_a_restart_only_with_a_holder_and_committed_writes() {
+        let dir = tempfile::tempdir().unwrap();
+        let state = State::in_dir(&dir, "device");
+        assert!(obstacle(&state).unwrap().contains("nbdfuse"));
+        state.set(Mark::Held).unwrap();
+        assert!(obstacle(&state).unwrap().contains("has no holder"));
+        let _holder = holder_with(&state, true, false, "");
+        assert_eq!(obstacle(&state), None);
+        let early = State::in_dir(&dir, "early");
+        let _holder = holder_with(&early, true, true, "");
+        assert!(obstacle(&early).unwrap().contains("early start"));
     }
 }

@@ -128,3 +128,71 @@ fn failed_message(device: &Path, why: &str) -> String {
          replctl detach {shown}, and attach it again"
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::attach::tests::{holder_with, request};
+
+    #[track_caller]
+    fn refused(state: &State, request: &AttachRequest<'_>, check_only: bool, words: &str) {
+        let why = check_attached(state, request, check_only, Instant::now()).unwrap_err();
+        assert!(why.to_string().contains(words), "{why}");
+    }
+
+    #[test]
+    fn an_attached_device_must_be_of_the_requested_volume_and_mode() {
+        let dir = tempfile::tempdir().unwrap();
+        let state = State::in_dir(&dir, "device");
+        let socket = dir.path().join("nbd.sock");
+        let mut db = request("db", &socket);
+        state.record(&db).unwrap();
+        db.read_only = true;
+        for check_only in [false, true] {
+            refused(
+                &state,
+                &request("rec", &socket),
+                check_only,
+                "something else, db at ",
+            );
+            refused(&state, &db, check_only, "attached read-write");
+        }
+        state.record_forced_detach().unwrap();
+        refused(&state, &db, true, "detached by force");
+    }
+
+    #[test]
+    fn only_a_check_goes_on_with_a_device_that_has_no_record() {
+        let dir = tempfile::tempdir().unwrap();
+        let state = State::in_dir(&dir, "device");
+        let socket = dir.path().join("nbd.sock");
+        refused(&state, &request("db", &socket), false, "not by replctl");
+        refused(
+            &state,
+            &request("db", &socket),
+            true,
+            "its server has stopped",
+        );
+    }
+
+    #[test]
+    fn a_waiting_or_failed_device_is_reported_with_its_cause() {
+        let dir = tempfile::tempdir().unwrap();
+        let state = State::in_dir(&dir, "device");
+        let socket = dir.path().join("nbd.sock");
+        let db = request("db", &socket);
+        state.record(&db).unwrap();
+        assert!(waiting_message(&state).contains("and its holder"));
+        let _holder = holder_with(&state, false, false, "no majority");
+        for check_only in [false, true] {
+            refused(&state, &db, check_only, "serves it again (no majority).");
+        }
+        state.record_failure("the lease has ended");
+        refused(
+            &state,
+            &db,
+            true,
+            "for good, so reads fail: the lease has ended",
+        );
+    }
+}

@@ -242,3 +242,45 @@ pub(super) fn mount_of(mounts: &str, file: &Path) -> Option<PathBuf> {
     let mount = mount_table::holding(mounts, file)?;
     mount.kind.starts_with("fuse").then_some(mount.point)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    #[test]
+    fn only_a_link_to_a_loop_device_may_be_replaced() {
+        let dir = tempfile::tempdir().unwrap();
+        let paths = ["missing", "loop", "file", "dangling"].map(|name| dir.path().join(name));
+        symlink("/dev/loop999", &paths[1]).unwrap();
+        fs::write(&paths[2], "").unwrap();
+        symlink("elsewhere", &paths[3]).unwrap();
+        assert_eq!(
+            paths.map(|path| is_foreign(&path)),
+            [false, false, true, true]
+        );
+    }
+
+    #[test]
+    fn a_reused_pid_is_not_taken_for_nbdfuse() {
+        use std::io::Read;
+        let dir = tempfile::tempdir().unwrap();
+        let state = State::in_dir(&dir, "device");
+        let other = State::in_dir(&dir, "other");
+        let mut command = Command::new("sh");
+        command
+            .args(["-c", "echo; read line"])
+            .arg(state.volume())
+            .arg(other.volume().join("more"));
+        let mut child = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        child.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+        let found = [state, other].map(|state| {
+            state.record_pid(&format!("{}\n", child.id())).unwrap();
+            process(&state)
+        });
+        child.wait().unwrap();
+        assert_eq!(found, [i32::try_from(child.id()).ok(), None]);
+    }
+}

@@ -28,7 +28,10 @@ impl Growable {
         if state.method() == Method::Fuse {
             return Err(format!("{device} uses nbdfuse, which keeps its size"));
         }
-        let mounts = block::mounts(state.device());
+        Self::among(device, block::mounts(state.device()))
+    }
+
+    fn among(device: String, mounts: Vec<block::Mount>) -> Result<Self, String> {
         let Some(mount) = mounts.into_iter().find(|mount| mount.is_writable) else {
             return Err(format!("{device} is not mounted read-write"));
         };
@@ -46,10 +49,16 @@ impl Growable {
 
 /// Returns the working device of a volume on this host.
 fn device_of(node: &Node, volume: &str) -> Option<State> {
-    let socket = as_it_runs(node).nbd_socket();
+    working_device(records(&as_it_runs(node).nbd_socket()), volume)
+}
+
+fn working_device(
+    mut records: impl Iterator<Item = (State, String)>,
+    volume: &str,
+) -> Option<State> {
     // An empty export name selects the only volume.
     let is_match = |name: &str| name.is_empty() || name == volume;
-    let found = records(&socket).find(|(state, name)| is_match(name) && state.failure().is_none());
+    let found = records.find(|(state, name)| is_match(name) && state.failure().is_none());
     found.map(|(state, _)| state)
 }
 
@@ -141,4 +150,61 @@ fn await_holder(state: &State, bytes: u64) -> Result<(), String> {
         sleep(PAUSE / 5);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    #[test]
+    fn the_working_device_is_of_the_volume_and_has_not_failed() {
+        let found = |volumes: [&str; 3], volume| {
+            let dir = tempfile::tempdir().unwrap();
+            let states = ["failed", "second", "third"].map(|name| State::in_dir(&dir, name));
+            states[0].record_failure("the lease has ended");
+            let records = states.into_iter().zip(volumes.map(str::to_owned));
+            working_device(records, volume).map(|state| state.name().to_owned())
+        };
+        assert_eq!(found(["db", "rec", "db"], "db").unwrap(), "third.record");
+        assert_eq!(found(["", "", "db"], "db").unwrap(), "second.record");
+        assert_eq!(found(["db", "db2", "rec"], "db"), None);
+    }
+
+    #[test]
+    fn only_a_writable_mount_of_ext4_or_xfs_can_grow() {
+        let grown = |kind: &str, is_writable| {
+            let mount = |point: &str, is_writable| block::Mount {
+                point: point.to_owned(),
+                kind: kind.to_owned(),
+                is_writable,
+            };
+            let mounts = vec![mount("/ro", false), mount("/srv", is_writable)];
+            Growable::among("nbd0".to_owned(), mounts).map(|found| (found.program, found.target))
+        };
+        assert_eq!(
+            grown("ext4", false).unwrap_err(),
+            "nbd0 is not mounted read-write"
+        );
+        assert_eq!(
+            grown("ext2", true).unwrap_err(),
+            "nbd0 has ext2, not ext4 or XFS"
+        );
+        for (kind, program, target) in [
+            ("ext3", "resize2fs", "nbd0"),
+            ("ext4", "resize2fs", "nbd0"),
+            ("xfs", "xfs_growfs", "/srv"),
+        ] {
+            let expected = match programs::is_in_path(program) {
+                true => Ok((program, target.to_owned())),
+                false => Err(programs::missing(program)),
+            };
+            assert_eq!(grown(kind, true), expected);
+        }
+    }
+
+    #[test]
+    fn a_device_of_nbdfuse_cannot_grow() {
+        let dir = tempfile::tempdir().unwrap();
+        let state = State::in_dir(&dir, "device");
+        assert!(Growable::on(&state).err().unwrap().contains("uses nbdfuse"));
+    }
 }

@@ -188,3 +188,83 @@ pub(super) fn release(state: &State) {
         let _ = std::fs::remove_file(state.lease());
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::attach::Method;
+    use crate::attach::tests::{leased, request};
+    use crate::testing::Site;
+
+    fn args(timeout: u64, take_over: bool) -> AttachArgs {
+        AttachArgs {
+            volume: "db".to_owned(),
+            device: "device".into(),
+            client: Method::Auto,
+            block_size: None,
+            read_only: false,
+            take_over,
+            local: true,
+            socket: None,
+            timeout,
+            check: false,
+        }
+    }
+
+    #[test]
+    fn a_lost_owner_adds_three_leases_to_a_time_out_that_is_not_zero() {
+        let mut site = Site::new("a");
+        site.config.policy.lease_ms = 100_000;
+        let setup = Some((&site.config, site.node()));
+        for (timeout, setup, seconds) in [(1, setup, 301), (0, setup, 0), (70, None, 70)] {
+            let before = Instant::now();
+            let terms = Terms::new(&args(timeout, false), setup);
+            let began = terms.deadline_if_held - Duration::from_secs(seconds);
+            assert!((before..=Instant::now()).contains(&began), "{timeout}");
+        }
+    }
+
+    #[test]
+    fn a_local_device_follows_nobody_and_takes_over_only_on_request() {
+        let site = Site::new("a");
+        for take_over in [false, true] {
+            let terms = Terms::new(&args(1, take_over), Some((&site.config, site.node())));
+            assert_eq!(
+                (terms.take_over, terms.follows.is_some()),
+                (take_over, false)
+            );
+        }
+    }
+
+    #[test]
+    fn the_identifier_names_the_whole_lease_and_the_volume_is_its_start() {
+        let attachment = leased(Path::new("nbd.sock"));
+        assert_eq!(attachment.volume(), "db");
+        assert_eq!(attachment.identifier(), "replicator:db@history@3");
+        assert!(!attachment.is_behind(Path::new("no-such-device")));
+    }
+
+    #[test]
+    fn without_a_server_only_a_read_only_device_goes_on() {
+        let dir = tempfile::tempdir().unwrap();
+        let state = State::in_dir(&dir, "device");
+        let (socket, now) = (dir.path().join("nbd.sock"), Instant::now());
+        let (mut request, mut deadline) = (request("db", &socket), now);
+        let terms = Terms::new(&args(9, false), None);
+        assert!(take(&state, &request, &terms, &mut deadline).is_err());
+        request.read_only = true;
+        assert_eq!(take(&state, &request, &terms, &mut deadline).unwrap(), None);
+        assert!(deadline == now && !state.lease().exists());
+    }
+
+    #[test]
+    fn a_released_lease_leaves_the_record_even_without_a_server() {
+        let dir = tempfile::tempdir().unwrap();
+        let state = State::in_dir(&dir, "device");
+        let text = serde_json::to_string(&leased(&dir.path().join("nbd.sock"))).unwrap();
+        state.replace(&state.lease(), &text).unwrap();
+        assert_eq!(Attachment::of(&state).unwrap().lease.number, 3);
+        release(&state);
+        assert!(!state.lease().exists());
+    }
+}

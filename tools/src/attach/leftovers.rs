@@ -193,3 +193,32 @@ fn remove_mappings(blocks: &[PathBuf], say: &dyn Fn(&str)) {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    #[test]
+    fn only_a_recorded_and_marked_device_of_this_repld_has_an_owner() {
+        let dir = tempfile::tempdir().unwrap();
+        let socket = dir.path().join("nbd.sock");
+        for (name, is_recorded, marked_at, has_owner) in [
+            ("ours", true, Some(socket.as_path()), true),
+            ("foreign", true, Some(dir.path()), false),
+            ("unmarked", true, None, false),
+            ("unrecorded", false, Some(socket.as_path()), false),
+        ] {
+            let state = State::in_dir(&dir, name);
+            if is_recorded {
+                state
+                    .record(&crate::attach::tests::request("db", &socket))
+                    .unwrap();
+            }
+            if let Some(server) = marked_at {
+                state
+                    .record_command(&format!("{}\n{}", std::process::id(), server.display()))
+                    .unwrap();
+            }
+            assert_eq!(owner(&state, &socket).is_some(), has_owner, "{name}");
+        }
+    }
+}

@@ -137,10 +137,19 @@ fn is_same(foreign: &ForeignDevice, volume_bytes: u64, chunks: &[Option<Vec<u8>>
     if probe::test_reads(&foreign.read, bytes) == Answer::Errors {
         return false;
     }
+    let read = |number| probe::read_chunk(&foreign.read, number);
+    has_same_chunks(chunks, read, bytes == volume_bytes)
+}
+
+fn has_same_chunks(
+    chunks: &[Option<Vec<u8>>],
+    read: impl Fn(u64) -> Option<Vec<u8>>,
+    is_same_size: bool,
+) -> bool {
     let mut has_data = false;
     for (number, chunk) in (0..).zip(chunks) {
         let Some(chunk) = chunk else { continue };
-        let Some(read) = probe::read_chunk(&foreign.read, number) else {
+        let Some(read) = read(number) else {
             continue;
         };
         // The sizes may differ after a resize.
@@ -150,5 +159,27 @@ fn is_same(foreign: &ForeignDevice, volume_bytes: u64, chunks: &[Option<Vec<u8>>
         }
         has_data |= chunk.iter().any(|byte| *byte != 0);
     }
-    bytes == volume_bytes || has_data
+    is_same_size || has_data
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    #[test]
+    fn the_size_decides_only_if_the_compared_chunks_have_no_data() {
+        let same = |volume: [Option<&[u8]>; 2], device: [Option<&[u8]>; 2]| {
+            let chunks = volume.map(|chunk| chunk.map(<[u8]>::to_vec));
+            let read = |number: u64| device[number as usize].map(<[u8]>::to_vec);
+            [false, true].map(|is_same_size| has_same_chunks(&chunks, read, is_same_size))
+        };
+        let [zero, data, other, longer] = [&b"\0\0"[..], b"\0a", b"\0b", b"\0ab"].map(Some);
+        assert_eq!(same([data, zero], [data, zero]), [true, true]);
+        assert_eq!(same([None, data], [other, data]), [true, true]);
+        assert_eq!(same([other, data], [None, data]), [true, true]);
+        assert_eq!(same([data, longer], [longer, data]), [true, true]);
+        assert_eq!(same([zero, zero], [zero, zero]), [false, true]);
+        assert_eq!(same([data, None], [None, data]), [false, true]);
+        assert_eq!(same([data, data], [data, other]), [false, false]);
+        assert_eq!(same([zero, zero], [zero, data]), [false, false]);
+    }
 }

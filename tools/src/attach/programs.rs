@@ -89,3 +89,27 @@ fn missing_module(method: Method, device: &Path) -> Option<String> {
         "the kernel module {module} is not loaded ({failure}); install it, or {advice}"
     ))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    #[test]
+    fn a_program_is_a_file_that_somebody_may_run() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = std::fs::File::create(dir.path().join("file")).unwrap();
+        for (mode, is_program) in [(0o666, false), (0o700, true), (0o601, true)] {
+            file.set_permissions(PermissionsExt::from_mode(mode))
+                .unwrap();
+            assert_eq!(is_in(dir.path(), "file"), is_program, "{mode:o}");
+        }
+        std::fs::create_dir(dir.path().join("dir")).unwrap();
+        assert!(!is_in(dir.path(), "dir") && !is_in(dir.path(), "missing"));
+    }
+
+    #[test]
+    fn a_missing_program_names_the_package_on_rhel_only_if_that_differs() {
+        assert!(missing("nbdfuse").contains("package libnbd-bin (nbdfuse on RHEL)"));
+        assert!(missing("dd").contains("package coreutils") && !missing("dd").contains("RHEL"));
+        assert_eq!(missing("no-such-program"), "no-such-program is not found");
+    }
+}

@@ -68,3 +68,20 @@ fn chosen(text: &str) -> &str {
     let text = text.split_once('[').map_or(text, |(_, rest)| rest);
     text.split(']').next().unwrap_or(text).trim()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    #[test]
+    fn the_kernel_gets_all_flags_but_flush_and_fua() {
+        let served = TransmissionFlags::SERVED;
+        assert_eq!(without_write_cache(served), served.to_wire() & !0b1100);
+        assert_eq!(without_write_cache(TransmissionFlags::READ_ONLY), 0b10);
+    }
+
+    #[test]
+    fn the_value_of_a_list_is_the_one_in_brackets() {
+        let values = ["128\n", "[none] kyber\n", "none [mq-deadline] kyber\n"].map(chosen);
+        assert_eq!(values, ["128", "none", "mq-deadline"]);
+    }
+}

@@ -142,3 +142,19 @@ pub(super) fn read_chunk(client: &mut Client, number: u64) -> Option<Vec<u8>> {
     client.read_at(at, &mut data).ok()?;
     Some(data)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    #[test]
+    fn a_server_that_listens_but_gives_no_status_may_have_clients() {
+        let dir = tempfile::tempdir().unwrap();
+        let socket = dir.path().join("nbd.sock");
+        assert!(has_no_clients(&socket, "db"));
+        let why = refusal(&crate::attach::tests::request("db", &socket)).unwrap();
+        assert!(why.to_string().contains("not listening"), "{why}");
+        let _server = std::os::unix::net::UnixListener::bind(&socket).unwrap();
+        assert!(!has_no_clients(&socket, "db"));
+        assert!(!is_primary(&socket) && !is_restarting(&socket));
+    }
+}

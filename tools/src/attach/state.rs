@@ -80,6 +80,17 @@ impl State {
         dirs.filter_map(|dir| Some(Self::of(&device_of(dir.file_name().to_str()?))))
     }
 
+    /// Returns the device `NAME` in `dir`, with an empty record beside it.
+    #[cfg(test)]
+    pub(super) fn in_dir(dir: &tempfile::TempDir, name: &str) -> Self {
+        let (device, dir) = (
+            dir.path().join(name),
+            dir.path().join(format!("{name}.record")),
+        );
+        fs::create_dir(&dir).unwrap();
+        Self { device, dir }
+    }
+
     /// Returns the name of the record's directory.
     #[cfg(test)]
     pub(super) fn name(&self) -> &str {
@@ -341,5 +352,111 @@ mod tests {
         state.set(Mark::Held).unwrap();
         assert!(!state.is_held());
         assert_eq!(state.failure().as_deref(), Some("the lease has ended"));
+    }
+
+    #[test]
+    fn a_record_matches_its_own_volume_at_its_own_socket() {
+        use crate::attach::tests::request;
+        let dir = tempfile::tempdir().unwrap();
+        let state = State::in_dir(&dir, "device");
+        let [socket, link, other] = ["socket", "link", "other"].map(|name| dir.path().join(name));
+        fs::write(&socket, "").unwrap();
+        std::os::unix::fs::symlink(&socket, &link).unwrap();
+        assert!(!state.is_of(&request("db", &socket)));
+        for (recorded, asked, is_match) in [
+            (("db", &socket), ("db", &socket), true),
+            (("db", &link), ("db", &socket), true),
+            (("db", &socket), ("db", &link), true),
+            (("db", &socket), ("", &socket), true),
+            (("", &socket), ("db", &socket), true),
+            (("db", &socket), ("db2", &socket), false),
+            (("db", &socket), ("db", &other), false),
+            (("", &socket), ("", &other), false),
+        ] {
+            state.record(&request(recorded.0, recorded.1)).unwrap();
+            assert_eq!(
+                state.is_of(&request(asked.0, asked.1)),
+                is_match,
+                "{recorded:?} {asked:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_device_that_was_detached_by_force_belongs_to_no_volume() {
+        let dir = tempfile::tempdir().unwrap();
+        let state = State::in_dir(&dir, "device");
+        let request = crate::attach::tests::request("", dir.path());
+        assert!(!state.is_force_detached());
+        state.record(&request).unwrap();
+        assert!(!state.is_force_detached());
+        state.record_forced_detach().unwrap();
+        assert!(state.is_force_detached() && !state.is_of(&request));
+    }
+
+    #[test]
+    fn each_mark_is_set_and_cleared_alone() {
+        let dir = tempfile::tempdir().unwrap();
+        let state = State::in_dir(&dir, "device");
+        let marks = [
+            Mark::Held,
+            Mark::Committed,
+            Mark::FailAfterRestart,
+            Mark::Detaching,
+        ];
+        for (index, mark) in marks.into_iter().enumerate() {
+            state.set(mark).unwrap();
+            assert_eq!(
+                marks.map(|mark| state.has(mark)),
+                [0, 1, 2, 3].map(|n| n == index)
+            );
+            assert_eq!(state.is_held(), index == 0);
+            state.clear(mark);
+        }
+    }
+
+    #[test]
+    fn the_mount_point_of_nbdfuse_overrides_the_name_of_the_device() {
+        let dir = tempfile::tempdir().unwrap();
+        let state = State::in_dir(&dir, "device");
+        let state = State {
+            device: "/dev/nbd0".into(),
+            ..state
+        };
+        assert_eq!(
+            (state.method(), state.uncached_path()),
+            (Method::Kernel, "/dev/nbd0".into())
+        );
+        fs::create_dir(state.mount()).unwrap();
+        assert_eq!(
+            (state.method(), state.uncached_path()),
+            (Method::Fuse, state.volume())
+        );
+    }
+
+    #[test]
+    fn the_next_holder_reads_the_last_known_record() {
+        let dir = tempfile::tempdir().unwrap();
+        let state = State::in_dir(&dir, "device");
+        assert_eq!(state.known_record(), None);
+        for text in [r#"{"epoch": 1, "seq": 9}"#, r#"{"epoch": 2, "seq": 10}"#] {
+            let known = serde_json::from_str(text).unwrap();
+            state.record_known(known);
+            assert_eq!(state.known_record(), Some(known));
+        }
+    }
+
+    #[test]
+    fn only_its_owner_can_read_a_record() {
+        use std::os::unix::fs::PermissionsExt;
+        let dir = tempfile::tempdir().unwrap();
+        let state = State::in_dir(&dir, "device");
+        fs::remove_dir(state.dir()).unwrap();
+        assert!(!state.exists());
+        state.record_time().unwrap();
+        assert_eq!(
+            fs::metadata(state.dir()).unwrap().permissions().mode() & 0o777,
+            0o700
+        );
     }
 }

@@ -121,3 +121,116 @@ fn a_mount_has_its_type_and_its_mode() {
     assert_eq!(block::mounts_in(table, "43:0"), [expected]);
     assert!(block::mounts_in(table, "43:16")[0].is_writable);
 }
+
+pub(super) fn request<'a>(volume: &'a str, socket: &'a Path) -> AttachRequest<'a> {
+    AttachRequest {
+        volume,
+        socket,
+        device: Path::new("/no-such-directory/device"),
+        block_size: 4096,
+        read_only: false,
+    }
+}
+
+pub(super) fn leased(socket: &Path) -> attachment::Attachment {
+    attachment::Attachment {
+        lease: serde_json::from_str(r#"{"number": 3, "export": "db@history@3"}"#).unwrap(),
+        socket: socket.to_owned(),
+        block_size: 4096,
+        follows: None,
+    }
+}
+
+/// Makes a holder seem to run while the file is open. It has no pid, so do not stop or replace it.
+pub(super) fn holder_with(
+    state: &State,
+    connected: bool,
+    provisional: bool,
+    problem: &str,
+) -> std::fs::File {
+    use nbd_server::internal::holder::{Report, write_lock};
+    let file = std::fs::File::create(state.holder_lock()).unwrap();
+    nix::fcntl::fcntl(&file, nix::fcntl::FcntlArg::F_OFD_SETLK(&write_lock())).unwrap();
+    let report = Report {
+        connected,
+        provisional,
+        problem: problem.to_owned(),
+        ..Report::default()
+    };
+    state.record_report(&report).unwrap();
+    file
+}
+
+#[test]
+fn a_block_has_512_or_4096_bytes() {
+    let sizes = ["512", "4096", "1024", ""].map(|text| block_size(text).ok());
+    assert_eq!(sizes, [Some(512), Some(4096), None, None]);
+}
+
+#[test]
+fn a_volume_has_one_lock_by_whichever_path_its_socket_is_named() {
+    let dir = tempfile::tempdir().unwrap();
+    let [socket, link, other] = ["socket", "link", "other"].map(|name| dir.path().join(name));
+    std::fs::write(&socket, "").unwrap();
+    std::os::unix::fs::symlink(&socket, &link).unwrap();
+    let name = request("db", &socket).lock_name();
+    assert_eq!(request("db", &link).lock_name(), name);
+    assert_ne!(request("rec", &socket).lock_name(), name);
+    assert_ne!(request("db", &other).lock_name(), name);
+}
+
+#[test]
+fn a_name_that_is_too_long_for_a_lock_is_not_busy() {
+    assert!(Lock::take(Path::new(&"x".repeat(200)), Instant::now()).is_some());
+}
+
+#[test]
+fn a_program_gives_its_trimmed_output_or_all_that_it_printed() {
+    let sh = |line: &str| run("sh", &["-c".as_ref(), line.as_ref()]).map_err(|f| f.to_string());
+    assert_eq!(sh("echo loop7; echo noise >&2").unwrap(), "loop7");
+    assert!(
+        sh("echo out; echo err >&2; exit 3")
+            .unwrap_err()
+            .ends_with("outerr")
+    );
+}
+
+#[test]
+fn each_volume_keeps_the_sector_size_that_it_had_under_drbd() {
+    let site = crate::testing::Site::new("a");
+    assert_eq!(former_sector_bytes(site.node(), "db"), None);
+    let text = r#"{"resource": "r0", "sector_bytes": {"db": 4096, "rec": 512}}"#;
+    std::fs::write(
+        nbd_server::internal::migration::record_path(site.node()),
+        text,
+    )
+    .unwrap();
+    let sizes = ["db", "rec", "new"].map(|volume| former_sector_bytes(site.node(), volume));
+    assert_eq!(sizes, [Some(4096), Some(512), None]);
+}
+
+#[test]
+fn a_device_without_a_size_is_not_usable() {
+    let dir = tempfile::tempdir().unwrap();
+    let device = dir.path().join("device");
+    assert!(!is_usable(&device));
+    for (contents, expected) in [("", false), ("x", true)] {
+        std::fs::write(&device, contents).unwrap();
+        assert_eq!(is_usable(&device), expected);
+    }
+}
+
+#[test]
+fn only_a_service_is_a_unit_of_repld_in_any_hierarchy() {
+    assert!(detach::is_repld_unit(
+        "2:cpu:/\n1:name=systemd:/system.slice/repld.service\n"
+    ));
+    assert!(!detach::is_repld_unit("0::/user.slice/repld-test.scope\n"));
+    assert!(!detach::is_repld_unit("0::/repld.service/other.service\n"));
+}
+
+#[test]
+fn a_record_has_the_volume_and_the_socket_on_a_line_each() {
+    let text = State::text(&request("db", Path::new("/srv/nbd.sock")));
+    assert_eq!(text, "db\n/srv/nbd.sock\n");
+}

@@ -82,3 +82,35 @@ impl Drop for Connection {
         let _ = self.0.shutdown(Shutdown::Both);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::{Read, Write};
+    use std::sync::mpsc::channel;
+    use std::time::Duration;
+
+    #[test]
+    fn a_connection_ends_with_its_server_and_not_with_traffic() {
+        let ((ours, mut server), (sender, events)) = (UnixStream::pair().unwrap(), channel());
+        let connection = Connection::new(Transport::Local(ours), sender).unwrap();
+        server.write_all(b"reply").unwrap();
+        assert!(!connection.has_ended());
+        server.shutdown(Shutdown::Both).unwrap();
+        assert!(connection.has_ended());
+        assert!(matches!(
+            events.recv_timeout(Duration::from_secs(60)),
+            Ok(Event::Check)
+        ));
+    }
+
+    #[test]
+    fn a_dropped_connection_ends_for_the_kernel_too() {
+        let (ours, _server) = UnixStream::pair().unwrap();
+        let mut kernel = ours.try_clone().unwrap();
+        drop(Connection::new(Transport::Local(ours), channel().0).unwrap());
+        kernel.set_nonblocking(true).unwrap();
+        assert_eq!(kernel.read(&mut [0]).unwrap(), 0);
+        assert!(kernel.write_all(b"request").is_err());
+    }
+}

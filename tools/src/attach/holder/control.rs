@@ -221,3 +221,54 @@ fn end(state: &State, first: Signal) {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::attach::tests::holder_with;
+
+    #[test]
+    fn a_wait_looks_at_least_once_and_ends_with_its_first_result() {
+        assert_eq!(await_some(Duration::ZERO, || Some(1)), Some(1));
+        assert_eq!(await_some(Duration::ZERO, || None::<u8>), None);
+        let mut looks = [None, Some(2), Some(3)].into_iter();
+        assert_eq!(await_some(START_TIMEOUT, || looks.next()?), Some(2));
+    }
+
+    #[test]
+    fn a_holder_needs_a_record_that_no_other_holder_has() {
+        let dir = tempfile::tempdir().unwrap();
+        let state = State::in_dir(&dir, "device");
+        assert!(lock(&state).unwrap().is_some());
+        let _holder = holder_with(&state, true, false, "");
+        assert!(lock(&state).unwrap().is_none());
+        std::fs::remove_dir_all(state.dir()).unwrap();
+        assert!(lock(&state).unwrap().is_none());
+    }
+
+    #[test]
+    fn a_device_is_created_once_its_holder_is_connected_and_has_not_failed_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let state = State::in_dir(&dir, "device");
+        let why = |state: &State| await_device(state, Instant::now()).unwrap_err().to_string();
+        assert!(why(&state).contains("has exited"));
+        let _holder = holder_with(&state, true, false, "");
+        await_device(&state, Instant::now()).unwrap();
+        state.record_failure("the lease has ended");
+        assert!(why(&state).ends_with("the lease has ended"));
+        let waiting = State::in_dir(&dir, "waiting");
+        let _holder = holder_with(&waiting, false, false, "not Primary");
+        assert!(why(&waiting).ends_with("not Primary"));
+    }
+
+    #[test]
+    fn no_holder_follows_a_dismissal_or_a_failure() {
+        let dir = tempfile::tempdir().unwrap();
+        let state = State::in_dir(&dir, "device");
+        state.set(Mark::Held).unwrap();
+        dismiss(&state);
+        assert!(!state.is_held() && state.failure().is_none());
+        fail(&state, "by force");
+        assert_eq!(state.failure().as_deref(), Some("by force"));
+    }
+}

@@ -302,3 +302,51 @@ fn ask_status(mut client: Client) -> Option<(Client, Report)> {
         _ => None,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    #[test]
+    fn the_known_record_only_rises() {
+        let record = |epoch: u64, seq: u64| {
+            serde_json::from_value::<KnownRecord>(serde_json::json!({"epoch": epoch, "seq": seq}))
+                .ok()
+        };
+        let known = Known(Arc::default());
+        for (reported, expected) in [
+            (record(2, 5), record(2, 5)),
+            (None, record(2, 5)),
+            (record(1, 9), record(2, 5)),
+            (record(3, 1), record(3, 1)),
+        ] {
+            known.raise(reported);
+            assert!(known.get().is_some() && known.get() == expected);
+        }
+    }
+
+    #[test]
+    fn a_server_is_due_once_its_job_has_ended_and_it_has_rested() {
+        let attachment = crate::attach::tests::leased("unused".as_ref());
+        let mut servers = Servers::new(&attachment, None, channel().0).unwrap();
+        let (now, pause) = (Instant::now(), Duration::from_secs(1));
+        let remote = Server::Remote("pbx-b".to_owned());
+        assert_eq!(servers.due(&remote, pause, now), [Server::Local, remote]);
+        let (jobs, queue) = channel();
+        servers.workers.insert(
+            Server::Local,
+            Worker {
+                jobs,
+                idle_since: Some(now),
+            },
+        );
+        servers.ask(&Server::Local, Job::Open);
+        assert_eq!(queue.try_recv(), Ok(Job::Open));
+        assert_eq!(servers.due(&Server::Local, pause, now + pause * 9), []);
+        servers.answered(&Server::Local, now);
+        assert_eq!(servers.due(&Server::Local, pause, now + pause / 2), []);
+        assert_eq!(
+            servers.due(&Server::Local, pause, now + pause),
+            [Server::Local]
+        );
+    }
+}

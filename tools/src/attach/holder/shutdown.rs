@@ -91,4 +91,21 @@ mod tests {
             assert_eq!(length.as_secs(), stalled, "after {second} s");
         }
     }
+
+    #[test]
+    fn only_completed_reads_writes_and_discards_are_progress() {
+        let start = Instant::now();
+        for changed in 0..17 {
+            let mut fields = ["1"; 17];
+            let mut stall = Stall::new(start);
+            stall.length(true, &fields.join(" "), start);
+            fields[changed] = "2";
+            let length = stall.length(true, &fields.join(" "), start + PAUSE);
+            assert_eq!(
+                length.is_zero(),
+                [0, 4, 11].contains(&changed),
+                "field {changed}"
+            );
+        }
+    }
 }

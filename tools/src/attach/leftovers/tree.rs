@@ -54,4 +54,22 @@ mod tests {
         assert_eq!(ids, [30, 31, 32, 34]);
         assert_eq!(found[1].point, PathBuf::from("/etc/phone system"));
     }
+
+    #[test]
+    fn dependence_passes_through_any_layer_and_any_depth() {
+        let table = [
+            "41 40 0:41 / /srv/a/b rw - tmpfs moved rw",
+            "30 1 43:0 / /srv rw - ext4 /dev/nbd0 rw",
+            "40 30 0:40 / /srv/a rw - tmpfs inside rw",
+            "50 1 0:50 / /one rw - overlay o rw,lowerdir=/usr:/srv/low",
+            "51 1 0:51 / /two rw - overlay o rw,lowerdir=/one/low:/usr",
+            "52 1 0:52 / /beside rw - overlay o rw,lowerdir=/srv2,note=/srv",
+            "53 1 0:53 / /fuse rw - fuse f rw,lowerdir=/srv",
+        ];
+        let found = dependent(&table.join("\n"), |mount| mount.device == "43:0");
+        assert_eq!(
+            Vec::from_iter(found.iter().map(|mount| mount.id)),
+            [30, 40, 41, 50, 51]
+        );
+    }
 }

@@ -68,3 +68,42 @@ fn requests_without_a_server_fail_only_on_command() {
     drop(ending);
     assert_eq!(kernel.read(&mut [0]).unwrap_or(0), 0);
 }
+
+#[test]
+fn only_a_successful_read_has_data_and_a_reply_must_have_its_cookie() {
+    let answer = |command, sent: Vec<u8>| {
+        let (mut ours, mut server) = UnixStream::pair().unwrap();
+        server.write_all(&[&sent[..], b"next"].concat()).unwrap();
+        let (request, mut header) = (request(command, 1, b""), RequestHeader::new_zeroed());
+        header.as_mut_bytes().copy_from_slice(&request);
+        exchange(&mut ours, &header, &request).ok()
+    };
+    for (command, sent) in [
+        (READ, reply(1, Ok(()), b"data")),
+        (READ, reply(1, Err(NbdError::Io), b"")),
+        (WRITE, reply(1, Ok(()), b"")),
+    ] {
+        assert_eq!(answer(command, sent.clone()), Some(sent));
+    }
+    assert_eq!(answer(WRITE, reply(2, Ok(()), b"")), None);
+}
+
+#[test]
+fn a_disconnection_or_an_oversized_write_ends_the_bridge_without_a_reply() {
+    const DISCONNECT: u16 = 2;
+    let mut oversized = RequestHeader::new_zeroed();
+    (oversized.command, oversized.len) = (WRITE.into(), (PAYLOAD_BYTES_MAX + 1).into());
+    for (sent, expected) in [
+        (request(DISCONNECT, 1, b""), Ok(())),
+        (
+            oversized.as_bytes().to_vec(),
+            Err(io::ErrorKind::InvalidData),
+        ),
+    ] {
+        let (mut kernel, ours) = UnixStream::pair().unwrap();
+        kernel.write_all(&sent).unwrap();
+        kernel.shutdown(Shutdown::Write).unwrap();
+        let (_, servers) = channel();
+        assert_eq!(run(ours, &servers).map_err(|error| error.kind()), expected);
+    }
+}

@@ -110,3 +110,77 @@ fn a_grown_volume_gets_a_new_connection_before_the_old_one_is_given_up() {
     keeper.connected(Server::Local, 8192, now);
     assert_eq!(keeper.seen(LOCAL, SERVES, now), Step::Nothing);
 }
+
+#[test]
+fn a_new_device_is_opened_only_on_its_own_host() {
+    let now = Instant::now();
+    for early in [None, Some(7)] {
+        let mut keeper = Keeper::new(Wire::New, early, 0, now);
+        keeper.lost(now);
+        assert_eq!(keeper.wire(), Wire::New);
+        assert_eq!(keeper.job(LOCAL, now), Some(Job::Open));
+        assert_eq!(keeper.job(&other(), now + LONG_OUTAGE), None);
+    }
+}
+
+#[test]
+fn a_connection_of_an_earlier_holder_is_replaced_by_any_primary() {
+    let now = Instant::now();
+    let mut keeper = Keeper::new(Wire::Unknown, None, 8192, now);
+    assert_eq!(keeper.job(LOCAL, now), Some(Job::Open));
+    assert_eq!(keeper.seen(&other(), SERVES, now), Step::Open);
+}
+
+#[test]
+fn the_search_is_fast_until_the_outage_is_long() {
+    let start = Instant::now();
+    let pauses = |keeper: &Keeper, since: Instant| {
+        [Duration::ZERO, LONG_OUTAGE - SEARCH_PAUSE, LONG_OUTAGE].map(|t| keeper.pause(since + t))
+    };
+    let urgent = [SEARCH_PAUSE, SEARCH_PAUSE, STATUS_PAUSE];
+    for (wire, early) in [
+        (Wire::New, None),
+        (Wire::Unknown, None),
+        (Wire::Connected, Some(7)),
+    ] {
+        assert_eq!(
+            pauses(&Keeper::new(wire, early, 0, start), start),
+            urgent,
+            "{wire:?}"
+        );
+    }
+    let mut keeper = Keeper::new(Wire::Connected, None, 0, start);
+    assert_eq!(
+        pauses(&keeper, start),
+        [STATUS_PAUSE, SEARCH_PAUSE, STATUS_PAUSE]
+    );
+    // The outage counts from the loss, and a failed attempt does not begin it again.
+    let lost = start + LONG_OUTAGE * 2;
+    keeper.lost(lost);
+    keeper.lost(lost + LONG_OUTAGE / 2);
+    assert_eq!(pauses(&keeper, lost), urgent);
+}
+
+#[test]
+fn only_its_own_server_with_a_lease_keeps_a_connection_from_suspicion() {
+    let start = Instant::now();
+    let mut keeper = Keeper::new(Wire::Connected, None, 8192, start);
+    let almost = start + SUSPECT_AFTER - Duration::from_millis(1);
+    keeper.seen(LOCAL, Some(Sight::default()), almost);
+    keeper.seen(&other(), SERVES, almost);
+    assert!(!keeper.wants(&other(), almost));
+    assert!(keeper.wants(&other(), start + SUSPECT_AFTER));
+}
+
+#[test]
+fn only_a_larger_volume_needs_a_new_connection() {
+    let now = Instant::now();
+    for bytes in [None, Some(4096), Some(8192)] {
+        let mut keeper = Keeper::new(Wire::Connected, None, 4096, now);
+        keeper.seen(LOCAL, SERVES, now);
+        keeper.connected(Server::Local, 8192, now);
+        assert_eq!(keeper.job(LOCAL, now), Some(Job::Status));
+        let sight = SERVES.map(|sight| Sight { bytes, ..sight });
+        assert_eq!(keeper.seen(LOCAL, sight, now), Step::Nothing);
+    }
+}

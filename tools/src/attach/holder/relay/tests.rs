@@ -53,3 +53,16 @@ fn a_server_that_reads_nothing_blocks_neither_replies_nor_the_end() {
     kernel.shutdown(Shutdown::Both).unwrap();
     drop(relay.join().unwrap());
 }
+
+#[test]
+fn a_socket_is_read_only_after_its_last_chunk_is_passed_on() {
+    let (empty, mut full) = (Pending::default(), Pending::default());
+    full.fill(b"chunk");
+    assert_eq!(interest(&empty, &empty), PollFlags::POLLIN);
+    assert_eq!(
+        interest(&empty, &full),
+        PollFlags::POLLIN | PollFlags::POLLOUT
+    );
+    assert_eq!(interest(&full, &empty), PollFlags::empty());
+    assert_eq!(interest(&full, &full), PollFlags::POLLOUT);
+}
