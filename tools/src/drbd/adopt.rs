@@ -242,3 +242,69 @@ fn undo(migration: &mut Migration<'_>, failure: &Failure) -> Failure {
         Err(second) => format!("{failure}. DRBD's disks are unchanged, but {second}"),
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::drbd::migration::tests::{migration, steps_where};
+    use crate::testing::Site;
+
+    #[test]
+    fn an_adoption_goes_on_only_from_its_own_steps() {
+        use Step::{
+            Adopted, Back, Erasing, Finished, Joined, Joining, Leaving, Prepared, Resyncing,
+            Stopping, Switched,
+        };
+        let site = Site::new("a");
+        let accepted = |has_old_copy| {
+            steps_where(&site, |migration| {
+                migration.record.has_old_copy = has_old_copy;
+                refuse_other_move(migration).is_ok()
+            })
+        };
+        assert_eq!(
+            accepted(false),
+            [Prepared, Stopping, Erasing, Resyncing, Back]
+        );
+        assert_eq!(accepted(true), [Prepared, Resyncing, Back]);
+        std::fs::write(site.node().meta_path(), "").unwrap();
+        assert_eq!(
+            accepted(false),
+            [
+                Stopping, Erasing, Adopted, Switched, Joining, Joined, Finished, Leaving
+            ]
+        );
+        assert_eq!(accepted(true), []);
+    }
+
+    #[test]
+    fn drbd_can_go_on_only_before_its_metadata_is_erased() {
+        let intact = steps_where(&Site::new("a"), |migration| is_drbd_intact(migration));
+        assert_eq!(intact, [Step::Stopping, Step::Erasing]);
+    }
+
+    #[test]
+    fn only_the_files_of_an_interrupted_run_are_overwritten_without_wipe() {
+        let site = Site::new("a");
+        std::fs::write(site.node().journal_path(), "old").unwrap();
+        let accepted = steps_where(&site, |migration| check_node(migration, false).is_ok());
+        assert_eq!(accepted, [Step::Stopping, Step::Erasing, Step::Joining]);
+        check_node(&migration(&site), true).unwrap();
+    }
+
+    #[test]
+    fn a_new_adoption_forgets_the_earlier_move() {
+        let site = Site::new("a");
+        let mut migration = migration(&site);
+        (
+            migration.record.has_old_copy,
+            migration.record.returned_uuid,
+        ) = (true, Some(8));
+        begin(&mut migration).unwrap();
+        let saved = crate::drbd::Record::load(site.node(), "").unwrap();
+        assert_eq!(
+            (saved.step, saved.has_old_copy, saved.returned_uuid),
+            (Step::Stopping, false, None)
+        );
+    }
+}

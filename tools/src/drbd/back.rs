@@ -332,3 +332,67 @@ fn after_failure(migration: &mut Migration<'_>, failure: &Failure, is_fresh: boo
         migration.command("switch-back")
     ))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::drbd::migration::tests::{migration, texts};
+    use crate::testing::Site;
+
+    #[test]
+    fn an_old_copy_serves_only_if_the_new_writes_are_given_up() {
+        let site = Site::new("a");
+        let run = RunArgs {
+            resource: "r0".into(),
+            service: Vec::new(),
+            dry_run: true,
+        };
+        let args = BackArgs {
+            run,
+            without_new_writes: false,
+        };
+        for (step, has_old_copy) in [
+            (Step::Prepared, false),
+            (Step::Joining, true),
+            (Step::Joined, true),
+            (Step::Finished, true),
+        ] {
+            let mut migration = migration(&site);
+            (migration.record.step, migration.record.has_old_copy) = (step, has_old_copy);
+            let why = switch_back(&mut migration, &args, &|_, _| Ok(())).unwrap_err();
+            assert!(
+                why.to_string().ends_with("add --without-new-writes"),
+                "{step:?}: {why}"
+            );
+        }
+    }
+
+    #[test]
+    fn an_admitted_node_has_no_old_copy_to_go_back_to() {
+        let site = Site::new("a");
+        let mut migration = migration(&site);
+        migration.record.step = Step::Finished;
+        assert!(
+            check_lost(&migration)
+                .unwrap_err()
+                .to_string()
+                .contains("has been admitted")
+        );
+    }
+
+    #[test]
+    fn an_undone_switch_enables_the_unit_of_drbd_only_if_it_was_enabled() {
+        let site = Site::new("a");
+        let mut migration = migration(&site);
+        migration.record.under_pacemaker = true;
+        for had_unit in [false, true] {
+            migration.record.had_drbd_unit = had_unit;
+            let texts = texts(|actions| *actions = undo_actions(&migration));
+            assert!(texts[0] == "start DRBD" && texts[1].contains("maintenance mode off"));
+            assert_eq!(
+                texts[2..],
+                ["enable drbd.service again"][..usize::from(had_unit)]
+            );
+        }
+    }
+}

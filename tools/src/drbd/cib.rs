@@ -459,3 +459,6 @@ impl Managed {
         cib.append("constraints", &ban);
     }
 }
+
+#[cfg(test)]
+mod tests;

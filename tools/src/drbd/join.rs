@@ -177,3 +177,38 @@ fn check_discard(migration: &Migration<'_>, discards_writes: bool) -> Result<(),
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::drbd::migration::tests::{migration, steps_where};
+    use crate::testing::Site;
+
+    #[test]
+    fn a_copy_is_never_given_up_without_a_primary() {
+        let site = Site::new("a");
+        for discards_writes in [false, true] {
+            let why = check_join(&migration(&site), None, discards_writes).unwrap_err();
+            assert!(why.to_string().contains("may be the only copy"));
+        }
+    }
+
+    #[test]
+    fn a_node_that_exists_can_only_repeat_its_own_join() {
+        let site = Site::new("a");
+        std::fs::write(site.node().meta_path(), "").unwrap();
+        let takeover = crate::drbd::Takeover {
+            resource: "r0".into(),
+            start: false,
+            wipe: true,
+        };
+        let args = JoinArgs {
+            takeover,
+            discard_writes: true,
+        };
+        let accepted = steps_where(&site, |migration| {
+            join(migration, &args, &|_, _| unreachable!()).is_ok()
+        });
+        assert_eq!(accepted, [Step::Joined]);
+    }
+}

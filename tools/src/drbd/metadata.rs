@@ -166,3 +166,71 @@ impl Newest {
         .map(drop)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    #[test]
+    fn a_disk_descends_from_each_of_its_four_uuids() {
+        let found = Generations::parse("11:21:31:41:50:1").unwrap();
+        let uuids = [0x10, 0x20, 0x30, 0x40, 0x50];
+        assert_eq!(
+            uuids.map(|uuid| found.descends_from(uuid)),
+            [true, true, true, true, false]
+        );
+        assert_eq!(found.current(), 0x10);
+        assert_eq!(Generations::parse("10:20:30"), None);
+    }
+
+    #[test]
+    fn the_role_and_the_history_make_a_disk_neither_used_nor_ahead() {
+        let gi = |text| Generations::parse(text).unwrap();
+        assert!(gi("4:0:0:0").is_new() && gi("5:0:0:0\n").is_new());
+        assert!(!gi("6:4:4:4").is_new() && !gi("0:0:0:0").is_new());
+        assert!(!gi("10:1:30:40").is_ahead_of_peer() && gi("10:2:0:0").is_ahead_of_peer());
+    }
+
+    #[test]
+    fn a_new_uuid_is_not_special_and_has_no_role() {
+        for _ in 0..64 {
+            let uuid = new_uuid().unwrap();
+            assert_eq!((uuid >> 63, uuid & 1), (1, 0));
+        }
+    }
+
+    const NEWEST: Newest = Newest {
+        uuid: 0xA0,
+        older_uuid: Some(0xB0),
+        bytes: 1 << 20,
+    };
+
+    #[test]
+    fn format_08_has_the_older_uuid_in_its_history_and_asks_for_a_full_sync() {
+        let text = NEWEST.text(None).replace("0x00000000000000", "");
+        let start = "version \"v08\";\nuuid {\nA0; 00; B0; 00;\nflags 0x000000B9;\n}\n";
+        assert!(
+            text.starts_with(start) && text.contains("la-size-sect 2048;"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn format_09_has_all_slots_and_a_bitmap_for_each_peer() {
+        let text = NEWEST.text(Some("2")).replace("0x00000000000000", "");
+        let history = format!(
+            "history-uuids {{\nB0;\n{}}}\nla-size-sect 2048;",
+            "00;\n".repeat(31)
+        );
+        for part in [
+            "max-peers 2;",
+            "current-uuid A0;\nflags 0x00000091;",
+            &history,
+        ] {
+            assert!(text.contains(part), "{part} is not in {text}");
+        }
+        assert_eq!(
+            ["peer[", "bitmap["].map(|word| text.matches(word).count()),
+            [32, 2]
+        );
+    }
+}

@@ -190,13 +190,13 @@ pub(super) fn other_reports<'a>(config: &'a Config, me: &'a Node) -> impl Iterat
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::super::revert;
     use super::*;
     use crate::create::{Contents, create};
     use crate::testing::Site;
 
-    fn migration(site: &Site) -> Migration<'_> {
+    pub(in crate::drbd) fn migration(site: &Site) -> Migration<'_> {
         Migration {
             config: &site.config,
             node: site.node(),
@@ -254,5 +254,78 @@ mod tests {
         let mut migration = migration(&site);
         assert!(actions.run(&mut migration).is_err());
         assert_eq!(migration.step(), Step::Stopping);
+    }
+
+    const STEPS: [Step; 13] = [
+        Step::Prepared,
+        Step::Stopping,
+        Step::Erasing,
+        Step::Adopted,
+        Step::Switched,
+        Step::Joining,
+        Step::Joined,
+        Step::Finished,
+        Step::Leaving,
+        Step::Reverting,
+        Step::Reverted,
+        Step::Resyncing,
+        Step::Back,
+    ];
+
+    /// Returns the steps at which `holds` is true.
+    pub(in crate::drbd) fn steps_where(
+        site: &Site,
+        holds: impl Fn(&mut Migration<'_>) -> bool,
+    ) -> Vec<Step> {
+        let at = |step: &Step| {
+            let mut migration = migration(site);
+            migration.record.step = *step;
+            holds(&mut migration)
+        };
+        STEPS.into_iter().filter(at).collect()
+    }
+
+    /// Returns the texts of the actions that `add` adds.
+    pub(in crate::drbd) fn texts(add: impl FnOnce(&mut Actions)) -> Vec<String> {
+        let mut actions = Actions::default();
+        add(&mut actions);
+        actions.0.into_iter().map(|(text, _)| text).collect()
+    }
+
+    #[test]
+    fn a_refusal_says_that_nothing_was_changed_unless_it_is_a_usage_error() {
+        assert_eq!(
+            refused(Failure::Failed("busy".into())).to_string(),
+            "nothing was changed: busy"
+        );
+        assert!(matches!(
+            refused(Failure::Usage("typo".into())),
+            Failure::Usage(_)
+        ));
+    }
+
+    #[test]
+    fn only_another_host_with_a_disk_waits_with_its_data() {
+        let site = Site::new("abw");
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let disk = Disk {
+            number: 0,
+            minor: 0,
+            path: "disk".into(),
+        };
+        let mut migration = migration(&site);
+        for (name, disks, waits) in [("pbx-a", 1, false), ("pbx-w", 0, false), ("pbx-b", 1, true)] {
+            migration.resource.hosts.push(crate::drbd::Host {
+                name: Some(name.to_owned()),
+                addresses: vec![listener.local_addr().unwrap()],
+                disks: vec![disk.clone(); disks],
+            });
+            assert_eq!(
+                migration.waiting_drbd_host().as_deref(),
+                waits.then_some(name)
+            );
+        }
+        let others = other_nodes(&site.config, site.node()).map(|node| &node.name);
+        assert_eq!(Vec::from_iter(others), ["pbx-b"]);
     }
 }

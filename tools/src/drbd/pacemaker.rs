@@ -535,3 +535,6 @@ pub(super) fn await_other_hosts(migration: &mut Migration<'_>) -> Result<(), Fai
 pub(super) fn finish(migration: &mut Migration<'_>) -> Result<(), Failure> {
     edit(migration, Managed::allow_other_hosts)
 }
+
+#[cfg(test)]
+mod tests;

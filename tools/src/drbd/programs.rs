@@ -74,3 +74,26 @@ pub(super) fn within<T>(
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    #[test]
+    fn a_failed_program_is_reported_with_its_message_or_else_its_status() {
+        let why = |line| output_of("sh", &["-c", line]).unwrap_err().to_string();
+        assert!(why("echo busy. >&2; exit 1").ends_with("` failed: busy"));
+        assert!(why("echo noise; exit 3").ends_with("` failed: exit status: 3"));
+        assert_eq!(output_of("sh", &["-c", "echo 512"]).unwrap(), "512\n");
+    }
+
+    #[test]
+    fn an_attempt_is_repeated_only_within_its_limit() {
+        for (seconds, expected) in [(0, None), (600, Some(7))] {
+            let mut results = [Err(Failure::UnexpectedAnswer), Ok(7)].into_iter();
+            assert_eq!(
+                within(Duration::from_secs(seconds), || results.next().unwrap()).ok(),
+                expected
+            );
+        }
+    }
+}

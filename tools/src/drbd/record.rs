@@ -163,4 +163,16 @@ mod tests {
         std::fs::write(record_path(site.node()), "{").unwrap();
         assert!(Record::load(site.node(), "r0").is_err());
     }
+
+    #[test]
+    fn a_record_of_version_0_2_is_an_open_move_with_its_sizes() {
+        let site = Site::new("a");
+        std::fs::write(
+            record_path(site.node()),
+            r#"{"resource": "r0", "volume_bytes": {"db": 4096}}"#,
+        )
+        .unwrap();
+        let record = Record::load(site.node(), "r0").unwrap();
+        assert!(!record.is_on_drbd() && record.volume_bytes["db"] == 4096);
+    }
 }

@@ -273,3 +273,93 @@ pub(super) fn start_drbd(migration: &Migration<'_>) -> Result<(), Failure> {
         result => result,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::drbd::migration::tests::{migration, steps_where};
+    use crate::testing::Site;
+
+    #[test]
+    fn a_disk_is_given_back_only_if_it_descends_from_the_recorded_uuid() {
+        let site = Site::new("a");
+        let (mut migration, found) = (migration(&site), Generations::parse("10:0:30:0").unwrap());
+        for (uuid, expected) in [
+            (None, false),
+            (Some(0x10), true),
+            (Some(0x30), true),
+            (Some(0x20), false),
+        ] {
+            migration.record.returned_uuid = uuid;
+            assert_eq!(is_given_back(&migration, found), expected, "{uuid:?}");
+        }
+    }
+
+    #[test]
+    fn each_volume_goes_back_with_its_own_size_and_older_uuid() {
+        let site = Site::new("a");
+        let mut migration = migration(&site);
+        migration.record.taken_uuids = [("db".into(), 2), ("rec".into(), 6)].into();
+        migration.record.volume_bytes = [("db".into(), 4096), ("rec".into(), 8192)].into();
+        let Newest {
+            uuid,
+            older_uuid,
+            bytes,
+        } = newest(&migration, "rec", 8);
+        assert_eq!((uuid, older_uuid, bytes), (8, Some(6), 8192));
+    }
+
+    #[test]
+    fn a_node_that_the_config_lacks_may_have_data() {
+        let site = Site::new("abw");
+        let names = ["pbx-b", "pbx-w", "removed"];
+        assert_eq!(
+            names.map(|name| is_data_node(&migration(&site), name)),
+            [true, false, true]
+        );
+    }
+
+    #[test]
+    fn an_old_copy_is_never_reverted_as_the_newest_data() {
+        let site = Site::new("a");
+        std::fs::write(site.node().meta_path(), "").unwrap();
+        let accepted = steps_where(&site, |migration| {
+            migration.record.has_old_copy = true;
+            !revert(migration)
+                .is_err_and(|why| why.to_string().contains("does not have adopted disks"))
+        });
+        assert_eq!(accepted, []);
+    }
+
+    #[test]
+    fn a_seed_that_has_received_nothing_can_go_back() {
+        let site = Site::new("a");
+        crate::create::create(
+            &site.config,
+            site.node(),
+            false,
+            crate::create::Contents::Seed,
+        )
+        .unwrap();
+        let mut migration = migration(&site);
+        migration.record.volume_bytes.insert("db".into(), 4 << 20);
+        check_node(&migration).unwrap();
+    }
+
+    #[test]
+    fn other_hosts_discard_their_copies_unless_drbd_knows_that_they_are_older() {
+        let site = Site::new("a");
+        let mut migration = migration(&site);
+        assert!(next_steps(&migration).contains("older copy:\n  echo r0 | "));
+        migration.record.taken_uuids.insert("db".into(), 2);
+        assert!(next_steps(&migration).contains("older copy:\n  drbdadm adjust r0\n"));
+        assert!(!next_steps(&migration).contains("--discard-writes"));
+        migration.record.has_old_copy = true;
+        assert!(
+            next_steps(&migration)
+                .ends_with("--discard-writes\n\nThen on this host:\n  drbdadm adjust r0\n")
+        );
+        migration.record.under_pacemaker = true;
+        assert!(next_steps(&migration).ends_with("drbd switch-back r0\n"));
+    }
+}

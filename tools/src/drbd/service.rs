@@ -452,3 +452,6 @@ pub(super) fn refuse_attached(migration: &Migration<'_>) -> Result<(), Failure> 
         attached.device
     )))
 }
+
+#[cfg(test)]
+mod tests;

@@ -51,6 +51,12 @@ impl State {
         (!objects.is_empty()).then_some(Self(objects))
     }
 
+    /// Returns the state of the resource `r0` in `text`.
+    #[cfg(test)]
+    pub(crate) fn of_text(text: &str) -> Self {
+        Self::parse("r0", text).unwrap()
+    }
+
     fn all(&self, kind: &str) -> impl Iterator<Item = &Fields> {
         self.0
             .iter()

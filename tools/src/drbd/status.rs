@@ -161,3 +161,26 @@ fn finding(config: &Config, node: &Node) -> Option<Finding> {
     };
     Some(progress.report(severity, &text, vec![advice]))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    #[test]
+    fn the_step_of_a_move_replaces_only_the_advice_to_start_repld() {
+        let site = crate::testing::Site::new("a");
+        let shown = |code| {
+            let failure = AdminError::new(code, "original".to_owned()).into();
+            or_progress(Err(failure), &site.config, site.node(), true)
+                .unwrap_err()
+                .to_string()
+        };
+        assert!(shown(ExitCode::Unreachable).contains("original"));
+        crate::drbd::Record::load(site.node(), "r0")
+            .unwrap()
+            .save(site.node(), Step::Erasing)
+            .unwrap();
+        assert!(shown(ExitCode::Unreachable).contains("repld does not run on pbx-a; "));
+        assert!(shown(ExitCode::InUse).contains("original"));
+        or_progress(Ok(()), &site.config, site.node(), true).unwrap();
+    }
+}

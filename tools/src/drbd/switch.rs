@@ -250,3 +250,31 @@ fn how_to_connect(migration: &Migration<'_>, node: &Node) -> String {
         node.name
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::drbd::migration::tests::{migration, steps_where};
+    use crate::testing::Site;
+
+    #[test]
+    fn only_a_completed_switch_can_be_finished() {
+        let past_the_check = steps_where(&Site::new("a"), |migration| {
+            // A finished move would go on to ask Pacemaker.
+            migration.step() == Step::Finished
+                || !finish(migration, true)
+                    .unwrap_err()
+                    .to_string()
+                    .contains("completed the switch")
+        });
+        assert_eq!(past_the_check, [Step::Switched, Step::Finished]);
+    }
+
+    #[test]
+    fn a_data_node_joins_and_a_witness_is_created() {
+        let site = Site::new("abw");
+        let advice = |node: usize| how_to_connect(&migration(&site), &site.config.nodes[node]);
+        assert!(advice(1).contains("drbd join r0 --start"));
+        assert!(advice(2).contains(" create`, and start repld"));
+    }
+}

@@ -149,7 +149,7 @@ fn a_disk_is_adopted_only_while_all_hosts_are_connected_secondary_and_up_to_date
     assert!(State::parse("r", READY).is_none());
 }
 
-const CIB: &str = r#"<cib validate-with="pacemaker-3.9"><configuration><crm_config/><resources>
+pub(super) const CIB: &str = r#"<cib validate-with="pacemaker-3.9"><configuration><crm_config/><resources>
 <clone id="attr-clone"><primitive id="attr" provider="linbit" type="drbd-attr"/></clone>
 <master id="ms"><primitive id="p" class="ocf" provider="linbit" type="drbd">
  <instance_attributes id="p-i"><nvpair id="p-r" name="drbd_resource" value="r0"/></instance_attributes>
@@ -219,4 +219,207 @@ fn a_resource_that_uses_the_volume_is_found_unless_it_is_stopped() {
     for before in ["<primitive id=\"fs\"", "<instance_attributes id=\"fs-i\""] {
         assert_eq!(user(&CIB.replace(before, &format!("{stop}{before}"))), None);
     }
+}
+
+/// Returns [`READY`] with one text replaced.
+fn ready_but(from: &str, to: &str) -> State {
+    assert!(READY.contains(from));
+    State::of_text(&READY.replace(from, to))
+}
+
+#[test]
+fn every_disk_of_this_host_must_be_attached_and_consistent() {
+    for (disk, has_disks, is_consistent) in [
+        ("UpToDate", true, true),
+        ("Consistent", true, true),
+        ("Outdated", true, false),
+        ("Inconsistent", true, false),
+        ("Diskless", false, false),
+    ] {
+        let state = ready_but(
+            "exists -",
+            &format!("exists device name:r0 volume:1 disk:{disk}"),
+        );
+        assert_eq!(
+            (state.has_disks(), state.is_consistent()),
+            (has_disks, is_consistent),
+            "{disk}"
+        );
+    }
+    assert!(!ready_but("exists device", "change device").has_disks());
+}
+
+#[test]
+fn a_disk_of_another_host_is_reached_once_drbd_has_compared_it() {
+    let resource = resource("").unwrap();
+    for (disk, is_reached) in [
+        ("UpToDate", true),
+        ("Inconsistent", true),
+        ("Outdated", false),
+        ("DUnknown", false),
+        ("Diskless", false),
+    ] {
+        let state = ready_but("peer-disk:UpToDate", &format!("peer-disk:{disk}"));
+        assert_eq!(state.reaches_all_disks(&resource), is_reached, "{disk}");
+        assert_eq!(state.is_synced(&resource), disk == "UpToDate");
+    }
+    assert!(!ready_but("c connection:Connected", "c").reaches_all_disks(&resource));
+    assert!(!ready_but(" disk:UpToDate", " disk:Consistent").is_synced(&resource));
+}
+
+#[test]
+fn a_check_during_service_accepts_a_primary_only_on_this_host() {
+    let resource = resource("").unwrap();
+    let here = ready_but("r0 role:Secondary", "r0 role:Primary");
+    assert_eq!(
+        (here.obstacle(&resource, true), here.primary_peer()),
+        (None, None)
+    );
+    let there = ready_but(
+        "c connection:Connected role:Secondary",
+        "c connection:Connected role:Primary",
+    );
+    assert!(there.obstacle(&resource, true).is_some() && !there.is_primary());
+    assert_eq!(there.primary_peer(), Some("c"));
+}
+
+#[test]
+fn each_volume_has_its_own_size_of_at_least_one_block() {
+    let bytes = |kib, number| {
+        let state = ready_but(
+            "exists -",
+            &format!("exists device name:r0 volume:1 size:{kib}"),
+        );
+        state.bytes(number).ok()
+    };
+    assert_eq!(
+        [bytes(4, 1), bytes(3, 1), bytes(4, 2)],
+        [Some(4096), None, None]
+    );
+}
+
+#[test]
+fn a_resource_that_cannot_be_adopted_is_refused() {
+    let a = host(r#"name="a""#, "/dev/sdb", "10.0.0.1");
+    let b = host(r#"name="b""#, "/dev/sdb", "10.0.0.2");
+    for (parts, words) in [
+        ([a.clone(), "<proxy/>".to_owned()], "proxy"),
+        (
+            [a.clone(), b.replace("vnr=\"0\"", "vnr=\"1\"")],
+            "a and b have different volumes",
+        ),
+        ([a.clone(), b.replace("\"b\"", "\"b c\"")], "several hosts"),
+        (
+            [a.clone(), b.replace("minor", "major")],
+            "on b has no device",
+        ),
+        (
+            [a.clone(), b.replace("10.0.0.2", "")],
+            "b has no IP address",
+        ),
+        (
+            [a, b].map(|host| host.replace("/dev/sdb", "none")),
+            "no host has a disk",
+        ),
+    ] {
+        let why = parse(&parts).unwrap_err();
+        assert!(why.contains(words), "{why}");
+    }
+    for name in ["all", "-d", "r0/0", "r0:b"] {
+        assert!(
+            matches!(Resource::read(name), Err(Failure::Usage(_))),
+            "{name}"
+        );
+    }
+}
+
+#[test]
+fn disks_are_sorted_by_their_volume() {
+    let later = r#"<volume vnr="2"><device minor="0"/><disk>/dev/sda</disk></volume><volume "#;
+    let host = host(r#"name="a""#, "/dev/sdb", "10.0.0.1").replace("<volume ", later);
+    let disks = parse(&[host]).unwrap().hosts.remove(0).disks;
+    assert_eq!(
+        Vec::from_iter(disks.iter().map(|disk| (disk.number, disk.minor))),
+        [(0, 1), (2, 0)]
+    );
+}
+
+#[test]
+fn only_the_first_path_counts_and_each_address_once() {
+    let path = |a, b| connection([("a", a), ("b", b)]).replace("connection", "path");
+    let (first, spare) = (path("10.0.0.1", "10.0.0.2"), path("10.9.0.1", "10.9.0.2"));
+    for (paths, has_spare) in [(first.clone(), false), (first + &spare, true)] {
+        let resource = resource(&format!("<connection>{paths}</connection>")).unwrap();
+        assert_eq!(resource.has_spare_paths, has_spare);
+        assert_eq!(
+            shown(&resource)[..2],
+            ["a [10.0.0.1:7789] 1", "b [10.0.0.2:7789] 1"]
+        );
+    }
+}
+
+#[test]
+fn a_resource_is_stacked_only_if_its_disk_is_one_of_these_devices() {
+    let other = host(r#"name="a""#, "/dev/drbd10", "10.0.0.1");
+    let all = format!(r#"<config><resource name="r1">{other}</resource></config>"#);
+    assert_eq!(resource("").unwrap().stacked_on_top(&all), None);
+}
+
+#[test]
+fn a_volume_is_named_by_its_device_its_disk_or_its_resource() {
+    let dir = tempfile::tempdir().unwrap();
+    let (path, link) = (dir.path().join("disk"), dir.path().join("link"));
+    std::fs::write(&path, "").unwrap();
+    std::os::unix::fs::symlink(&path, &link).unwrap();
+    for number in [0, 1] {
+        let disk = Disk {
+            number,
+            minor: 900,
+            path: path.clone(),
+        };
+        for (text, is_named) in [
+            ("/dev/drbd900", true),
+            (link.to_str().unwrap(), true),
+            ("/dev/drbd/by-res/r0", number == 0),
+            ("/dev/drbd/by-res/r0/1", number == 1),
+            ("/dev/drbd/by-res/r1/0", false),
+            ("/dev/drbd9000", false),
+        ] {
+            assert_eq!(disk.is_named_by(text, "r0"), is_named, "{text} {number}");
+        }
+    }
+}
+
+#[test]
+fn the_stores_must_be_exactly_the_disks_of_this_host() {
+    let site = crate::testing::Site::new("a");
+    let disk = |name: &str| {
+        std::fs::write(site.path(name), "").unwrap();
+        Disk {
+            number: 0,
+            minor: 0,
+            path: site.path(name),
+        }
+    };
+    let (store, other) = (disk("a/db.img"), disk("other"));
+    let pairs = |name: Option<&str>, ip: &str, disks: &[&Disk]| {
+        let host = Host {
+            name: name.map(str::to_owned),
+            addresses: vec![format!("{ip}:1").parse().unwrap()],
+            disks: disks.iter().copied().cloned().collect(),
+        };
+        let resource = Resource {
+            name: "r0".into(),
+            hosts: vec![host],
+            has_spare_paths: false,
+        };
+        resource.pair(&site.config, site.node()).ok()
+    };
+    let paired = Some(vec![("db".to_owned(), store.clone())]);
+    assert_eq!(pairs(Some("pbx-a"), "10.0.0.1", &[&store]), paired);
+    assert_eq!(pairs(None, "127.0.0.1", &[&store]), paired);
+    assert_eq!(pairs(None, "10.0.0.1", &[&store]), None);
+    assert_eq!(pairs(Some("pbx-b"), "127.0.0.1", &[&store]), None);
+    assert_eq!(pairs(None, "127.0.0.1", &[&other]), None);
+    assert_eq!(pairs(None, "127.0.0.1", &[&store, &other]), None);
 }

@@ -124,3 +124,27 @@ impl fmt::Display for Element {
         writeln!(f, "</{}>", self.tag)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    #[test]
+    fn a_value_survives_printing_with_all_its_special_characters() {
+        let element = Element::new("nvpair", &[("value", "a&<>\"'\n\r\tb")]);
+        assert_eq!(Element::parse(&element.to_string()).unwrap(), element);
+    }
+
+    #[test]
+    fn an_id_is_appended_once_and_an_attribute_is_set_once() {
+        let mut tree = Element::parse(r#"<a><b><c id="1"/></b></a>"#).unwrap();
+        for id in ["2", "1", "2"] {
+            let mut child = Element::new("c", &[("id", "old")]);
+            child.set("id", id);
+            tree.append("b", &child);
+        }
+        assert_eq!(
+            tree,
+            Element::parse(r#"<a><b><c id="1"/><c id="2"/></b></a>"#).unwrap()
+        );
+    }
+}
