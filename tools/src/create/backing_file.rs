@@ -367,3 +367,80 @@ impl Aligned {
         &mut self.memory[self.start..self.start + self.length]
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    /// Returns a file of three blocks of sevens that stands in for a device.
+    fn device(dir: &tempfile::TempDir) -> BackingFile {
+        let path = dir.path().join("device");
+        let mut file = File::create_new(&path).unwrap();
+        file.write_all(&[7; 3 * BLOCK_BYTES]).unwrap();
+        BackingFile::Device {
+            path,
+            file,
+            bytes: 3 * 4096,
+        }
+    }
+
+    #[test]
+    fn a_store_zeroes_only_its_own_part_of_a_device() {
+        let dir = tempfile::tempdir().unwrap();
+        let device = device(&dir);
+        device.make_store(8192, &mut Rollback::default()).unwrap();
+        assert!(
+            std::fs::read(device.path()).unwrap() == [[0; 4096], [0; 4096], [7; 4096]].concat()
+        );
+    }
+
+    #[test]
+    fn a_failed_create_takes_its_label_off_a_journal_device() {
+        let dir = tempfile::tempdir().unwrap();
+        let (device, mut rollback) = (device(&dir), Rollback::default());
+        let mut expected = [[0; 4096], [0; 4096], [7; 4096]].concat();
+        device.make_journal(8192, b"label", &mut rollback).unwrap();
+        let labelled = std::fs::read(device.path()).unwrap();
+        drop(rollback);
+        assert!(std::fs::read(device.path()).unwrap() == expected);
+        expected[..5].copy_from_slice(b"label");
+        assert!(labelled == expected);
+    }
+
+    #[test]
+    fn zeroes_are_written_from_the_start_and_end_within_a_chunk() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, bytes) = (dir.path().join("file"), CHUNK_BYTES + BLOCK_BYTES);
+        let mut file = File::create_new(&path).unwrap();
+        file.write_all(&vec![7; bytes + 1]).unwrap();
+        write_zeroes(&file, bytes as u64).unwrap();
+        assert!(std::fs::read(&path).unwrap() == [vec![0; bytes], vec![7]].concat());
+    }
+
+    #[test]
+    fn a_quota_or_a_size_limit_is_a_lack_of_space_too() {
+        let is_full = |code| {
+            let error = no_space(
+                io::Error::from_raw_os_error(code),
+                "write",
+                Path::new("file"),
+                1,
+            );
+            matches!(error, CreateError::NoSpace { .. })
+        };
+        assert_eq!(
+            [libc::ENOSPC, libc::EFBIG, libc::EDQUOT, libc::EIO].map(is_full),
+            [true, true, true, false]
+        );
+    }
+
+    #[test]
+    fn a_buffer_for_direct_writes_is_aligned() {
+        for length in [1, 4096, 5000] {
+            let buffer = Aligned::zeroed(length);
+            assert_eq!(
+                (buffer.bytes().as_ptr().addr() % 4096, buffer.bytes().len()),
+                (0, length)
+            );
+        }
+    }
+}

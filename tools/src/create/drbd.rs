@@ -153,4 +153,42 @@ mod tests {
         }
         assert_eq!(refusal(0, 0, 0), None, "a disk without DRBD");
     }
+
+    #[test]
+    fn a_superblock_has_a_known_magic_and_a_size_that_fits_before_it() {
+        let fitting = ((8 << 20) - 4096) / 512;
+        assert!(refusal(0x8374_026d, fitting, 0).is_some());
+        for (magic, sectors) in [
+            (0x8374_026d, fitting + 1),
+            (0x8374_026d, 1 << 32),
+            (0x8374_026a, 8),
+            (0x8374_026e, 8),
+        ] {
+            assert_eq!(refusal(magic, sectors, 0), None, "{magic:x} {sectors}");
+        }
+        assert!(
+            superblock(&tempfile::tempfile().unwrap())
+                .unwrap()
+                .is_none()
+        );
+    }
+
+    #[test]
+    fn only_the_magic_is_erased_and_only_beyond_the_data() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("disk");
+        disown(&path, 0, None).unwrap();
+        let mut disk = vec![0; 8192];
+        disk[4096 + 59..][..5].copy_from_slice(&[0x91, 0x83, 0x74, 0x02, 0x6b]);
+        std::fs::write(&path, &disk).unwrap();
+        disown(&path, 4097, None).unwrap();
+        disown(&path, 0, Some(&mut Rollback::default())).unwrap();
+        assert!(
+            std::fs::read(&path).unwrap() == disk,
+            "not erased, and then rolled back"
+        );
+        disown(&path, 4096, None).unwrap();
+        disk[4096 + 60..][..4].copy_from_slice(b"repl");
+        assert!(std::fs::read(&path).unwrap() == disk);
+    }
 }

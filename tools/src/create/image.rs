@@ -123,4 +123,90 @@ mod tests {
         file.write_all_at(&u64::MAX.to_be_bytes(), at).unwrap();
         assert_eq!(data_bytes(&file, 8 << 20).unwrap(), (8 << 20, false));
     }
+
+    const SECOND: VolumeId = VolumeId(1);
+
+    /// Returns a sparse store, and a table in which it is the second volume.
+    fn store(bytes: u64) -> (File, SumTable) {
+        let file = tempfile::tempfile().unwrap();
+        file.set_len(bytes).unwrap();
+        (
+            file,
+            SumTable::new(Table::Stores, [GROUP_BYTES, bytes].into_iter()),
+        )
+    }
+
+    #[test]
+    fn every_group_that_an_extent_touches_is_changed_and_unknown() {
+        let bytes = 256 * GROUP_BYTES + BLOCK_BYTES_U64;
+        let (file, mut table) = store(bytes);
+        for at in [0, 65 * GROUP_BYTES - 1, bytes - 2] {
+            file.write_all_at(b"xx", at).unwrap();
+        }
+        mark_data(&file, SECOND, bytes, &mut table).unwrap();
+        for group in [0, 64, 65, 256] {
+            assert_eq!(table.changed(SECOND, group), IMAGE.seq, "group {group}");
+            assert_eq!(table.sum(SECOND, group * GROUP_BLOCKS), BlockSum::UNKNOWN);
+        }
+        assert_ne!(table.changed(SECOND, 160), IMAGE.seq, "a hole");
+    }
+
+    #[test]
+    fn the_samples_are_spread_evenly_and_cover_a_partial_last_group() {
+        let (file, mut table) = store(649 * GROUP_BYTES + BLOCK_BYTES_U64);
+        file.write_all_at(&[7; BLOCK_BYTES], 649 * GROUP_BYTES)
+            .unwrap();
+        for group in (0..650).filter(|group| *group != 1) {
+            table.forget(SECOND, group);
+            table.set_changed(SECOND, group, IMAGE.seq);
+        }
+        table.forget(SECOND, 1);
+        checksum_samples(&file, SECOND, &mut table).unwrap();
+        for group in 0..649 {
+            let is_sample = group != 1 && (group % 20 < 16 || group >= 634);
+            let sum = if is_sample {
+                BlockSum::ZERO
+            } else {
+                BlockSum::UNKNOWN
+            };
+            for block in [0, GROUP_BLOCKS - 1] {
+                assert_eq!(
+                    table.sum(SECOND, group * GROUP_BLOCKS + block),
+                    sum,
+                    "group {group}"
+                );
+            }
+        }
+        let last = 649 * GROUP_BLOCKS;
+        assert_eq!(
+            table.sum(SECOND, last),
+            BlockSum::of(SECOND, last, &[7; BLOCK_BYTES])
+        );
+    }
+
+    #[expect(clippy::big_endian_bytes, reason = "DRBD's metadata are so")]
+    #[test]
+    fn drbd_metadata_has_a_known_magic_and_data_that_ends_before_it() {
+        let (file, _) = store(4 * 4096);
+        let disowned = u32::from_be_bytes(crate::create::drbd::DISOWNED);
+        for (magic, sectors, blocks) in [
+            (0x8374_026a, 24u64, 3),
+            (0x8374_026d, 23, 2),
+            (disowned, 8, 1),
+            (0x8374_026d, 25, 4),
+            (0x8374_026d, 0, 4),
+            (0x8374_0269, 8, 4),
+            (0x8374_026e, 8, 4),
+        ] {
+            file.write_all_at(&sectors.to_be_bytes(), 3 * 4096).unwrap();
+            file.write_all_at(&magic.to_be_bytes(), 3 * 4096 + 60)
+                .unwrap();
+            assert_eq!(
+                data_bytes(&file, 4 * 4096).unwrap(),
+                (blocks * 4096, blocks < 4),
+                "{magic:x} {sectors}"
+            );
+        }
+        assert_eq!(data_bytes(&file, 4095).unwrap(), (0, false));
+    }
 }

@@ -87,3 +87,47 @@ pub(super) fn seek_next(file: &File, at: u64, whence: Whence) -> io::Result<u64>
         Err(_) => Ok(u64::MAX),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    #[test]
+    fn each_block_of_data_has_the_checksum_of_its_own_volume_and_place() {
+        const BLOCKS: u64 = 1027;
+        let (volume, bytes) = (VolumeId(1), BLOCKS * BLOCK_BYTES_U64);
+        // The blocks are on both sides of a read's end, after a hole, and in a short last read.
+        let data = [0, 255, 256, 1024, BLOCKS - 1];
+        let file = tempfile::tempfile().unwrap();
+        for block in data.into_iter().chain([BLOCKS]) {
+            file.write_all_at(&[7; BLOCK_BYTES], block * BLOCK_BYTES_U64)
+                .unwrap();
+        }
+        let mut table = SumTable::new(Table::Stores, [4096, bytes].into_iter());
+        sum_store(
+            &file,
+            volume,
+            bytes,
+            &mut table,
+            &indicatif::ProgressBar::hidden(),
+        )
+        .unwrap();
+        for block in 0..BLOCKS {
+            let expected = match data.contains(&block) {
+                true => BlockSum::of(volume, block, &[7; BLOCK_BYTES]),
+                false => BlockSum::ZERO,
+            };
+            assert_eq!(table.sum(volume, block), expected, "block {block}");
+        }
+    }
+
+    #[test]
+    fn a_device_that_cannot_report_holes_is_all_data() {
+        let pipe = File::from(std::os::fd::OwnedFd::from(io::pipe().unwrap().0));
+        assert_eq!(seek_next(&pipe, 4096, Whence::SeekData).unwrap(), 4096);
+        assert_eq!(seek_next(&pipe, 4096, Whence::SeekHole).unwrap(), u64::MAX);
+        assert_eq!(
+            seek_next(&tempfile::tempfile().unwrap(), 0, Whence::SeekData).unwrap(),
+            u64::MAX
+        );
+    }
+}

@@ -138,3 +138,94 @@ fn the_journal_of_another_resource_is_no_store_but_an_unused_file_beside_it_is()
         fs::remove_file(site.path("a/db.img")).unwrap();
     }
 }
+
+/// Returns a site whose first volume is `rec`, of 8 MiB.
+fn two_volumes() -> Site {
+    let mut site = Site::new("a");
+    site.config
+        .volumes
+        .insert(0, nbd_server::config::Volume::named("rec", 2 * BYTES));
+    site
+}
+
+#[test]
+fn one_existing_store_is_enough_to_adopt_and_the_stage_has_room_for_all() {
+    let site = two_volumes();
+    fs::write(site.path("a/db.img"), "calls").unwrap();
+    create(&site.config, site.node(), false, Contents::Image).unwrap();
+    let files = [
+        site.path("a/db.img"),
+        site.path("a/rec.img"),
+        site.node().stage_path(),
+    ];
+    assert_eq!(
+        files.map(|file| fs::metadata(file).unwrap().len()),
+        [BYTES, 2 * BYTES, 3 * BYTES]
+    );
+    assert!(
+        fs::read(site.path("a/db.img"))
+            .unwrap()
+            .starts_with(b"calls")
+    );
+}
+
+#[test]
+fn the_disks_of_later_volumes_are_checked_too() {
+    let site = two_volumes();
+    drbd_disk(&site, 0x81);
+    assert!(refuse_stale(&site.config, site.node()).is_err());
+    fs::write(site.path("a/rec.img"), "").unwrap();
+    assert!(refuse_stale(&site.config, site.node()).is_err());
+    assert!(refuse_drbd_metadata(&site.config, site.node()).is_err());
+}
+
+#[test]
+fn two_volumes_cannot_share_a_store_that_does_not_exist_yet() {
+    let site = two_volumes();
+    for link in ["a/db.img", "a/rec.img"] {
+        std::os::unix::fs::symlink(site.path("shared"), site.path(link)).unwrap();
+    }
+    let refused = create(&site.config, site.node(), true, Contents::Zeroed);
+    assert!(
+        matches!(refused, Err(CreateError::SamePlace(..))),
+        "{refused:?}"
+    );
+}
+
+#[test]
+fn a_witness_gets_only_metadata_and_takes_no_data() {
+    let site = Site::new("abw");
+    let witness = &site.config.nodes[2];
+    for (contents, option) in [(Contents::Seed, "--seed"), (Contents::Image, "--adopt")] {
+        let refused = create(&site.config, witness, false, contents);
+        assert!(matches!(refused, Err(CreateError::NoStores(named)) if named == option));
+    }
+    create(&site.config, witness, false, Contents::Zeroed).unwrap();
+    assert_eq!(site.names_in("w"), ["lock", "meta"]);
+}
+
+#[test]
+fn each_leftover_file_but_the_store_stops_a_take_over_without_wipe() {
+    let site = Site::new("a");
+    let node = site.node();
+    let passes = |wipe| crate::create::check_take_over(&site.config, node, wipe).is_ok();
+    drbd_disk(&site, 0x91);
+    assert!(passes(false));
+    for file in [node.journal_path(), node.sums_path(), node.stage_path()] {
+        fs::write(&file, "old").unwrap();
+        assert_eq!([false, true].map(passes), [false, true], "{file:?}");
+        fs::remove_file(file).unwrap();
+    }
+}
+
+#[test]
+fn only_an_adopted_image_begins_a_resource_and_only_a_seed_awaits_a_resync() {
+    let site = Site::new("a");
+    for contents in [Contents::Zeroed, Contents::Seed, Contents::Image] {
+        let format =
+            crate::create::format::node_format(&site.config, site.node(), contents).unwrap();
+        let read = replicator::recover::read_superblock(&mut Reading(format.meta)).unwrap();
+        assert_eq!(read.superblock.uuid.0 != 0, contents == Contents::Image);
+        assert_eq!(read.superblock.resync.is_some(), contents == Contents::Seed);
+    }
+}
