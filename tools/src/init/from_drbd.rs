@@ -56,18 +56,26 @@ impl Source {
     /// Returns the replication port. DRBD keeps its ports until the end, for the way back.
     fn port(&self, given: Option<u16>, file: &Path) -> Result<u16, Failure> {
         let (of_drbd, rank) = self.resource.ports_and_rank();
-        let of_configs = ports_of_other_configs(file);
+        Self::choose_port(given, &of_drbd, rank, &ports_of_other_configs(file))
+    }
+
+    fn choose_port(
+        given: Option<u16>,
+        of_drbd: &[u16],
+        rank: usize,
+        of_configs: &[u16],
+    ) -> Result<u16, Failure> {
         let is_free_of = |taken: &[u16], port: u16| {
             let nbd = nbd_address(SocketAddr::from(([0; 4], port))).port();
             !taken.contains(&port) && !taken.contains(&nbd)
         };
         // Each DRBD resource begins at another port, in whichever order they are prepared.
-        let candidates = (PORT..u16::MAX).filter(|port| is_free_of(&of_drbd, *port));
+        let candidates = (PORT..u16::MAX).filter(|port| is_free_of(of_drbd, *port));
         let mut free = candidates
             .skip(rank)
-            .filter(|port| is_free_of(&of_configs, *port));
+            .filter(|port| is_free_of(of_configs, *port));
         match given.or_else(|| free.next()) {
-            Some(port) if is_free_of(&of_drbd, port) && is_free_of(&of_configs, port) => Ok(port),
+            Some(port) if is_free_of(of_drbd, port) && is_free_of(of_configs, port) => Ok(port),
             port => Err(Failure::Usage(format!(
                 "DRBD or another resource uses port {}, or its NBD port: give another --port, the \
                  same on every host",
@@ -296,4 +304,125 @@ fn look_up(ip: IpAddr, host: &Host) -> Option<String> {
     let name = found.split_whitespace().nth(1)?;
     let short = name.split('.').next().filter(|_| !host.name.contains('.'));
     Some(short.unwrap_or(name).to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    /// Returns a resource with a host for each list of disks.
+    fn source(hosts: &[&[&str]]) -> Source {
+        let host = |paths: &&[&str]| drbd::Host {
+            name: Some("pbx-a".to_owned()),
+            addresses: vec!["10.0.0.1:7788".parse().unwrap()],
+            disks: Vec::from_iter((0..).zip(*paths).map(|(number, path)| Disk {
+                number,
+                minor: 9,
+                path: path.into(),
+            })),
+        };
+        Source {
+            resource: Resource {
+                name: "r0".to_owned(),
+                hosts: hosts.iter().map(host).collect(),
+                has_spare_paths: false,
+            },
+            state: State::of_text("exists resource name:r0"),
+        }
+    }
+
+    #[test]
+    fn volumes_are_numbered_only_if_there_are_several() {
+        for (disks, expected) in [
+            (&["/a"][..], &["data"][..]),
+            (&["/a", "/b"], &["data0", "data1"]),
+        ] {
+            let source = source(&[&[], disks]);
+            let names = source.resource.hosts[1]
+                .disks
+                .iter()
+                .map(|disk| source.volume_name(disk));
+            assert_eq!(Vec::from_iter(names), expected);
+        }
+    }
+
+    #[test]
+    fn only_a_volume_whose_path_differs_between_hosts_needs_a_link() {
+        let source = source(&[&["/a", "/b"], &["/a", "/b"], &["/a", "/c"]]);
+        let links = source.resource.hosts[0]
+            .disks
+            .iter()
+            .map(|disk| source.needs_link(disk));
+        assert_eq!(Vec::from_iter(links), [false, true]);
+    }
+
+    #[test]
+    fn a_store_links_to_the_disk_of_this_host_and_replaces_no_other_link() {
+        let mut site = crate::testing::Site::new("a");
+        site.config.volumes[0].name = "data".to_owned();
+        let link = |disks: &[&[&str]], rollback: &mut Rollback| {
+            source(disks).link_disks(&site.config, site.node(), rollback)
+        };
+        link(&[&["/a"], &["/b"]], &mut Rollback::default()).unwrap();
+        let mut rollback = Rollback::default();
+        link(&[&["/a"], &["/a"]], &mut rollback).unwrap();
+        assert!(
+            site.names_in("a").is_empty(),
+            "rolled back, and then not needed"
+        );
+        for _ in 0..2 {
+            link(&[&["/a"], &["/b"]], &mut rollback).unwrap();
+        }
+        assert!(link(&[&["/b"], &["/a"]], &mut rollback).is_err());
+        assert_eq!(
+            std::fs::read_link(site.path("a/data.img")).unwrap(),
+            Path::new("/a")
+        );
+    }
+
+    #[test]
+    fn a_port_and_its_nbd_port_are_free_and_each_resource_begins_at_another() {
+        let port = |given, of_drbd: &[u16], rank, of_configs: &[u16]| {
+            Source::choose_port(given, of_drbd, rank, of_configs).ok()
+        };
+        assert_eq!(port(None, &[7788], 0, &[]), Some(7789));
+        assert_eq!(port(None, &[7789, 10810], 0, &[]), Some(7791));
+        assert_eq!(port(None, &[], 0, &[7789, 10810]), Some(7791));
+        // The first resource has its config already, or not yet.
+        assert_eq!(port(None, &[7789], 1, &[7790]), Some(7791));
+        assert_eq!(port(None, &[7789], 1, &[]), Some(7791));
+        assert_eq!(port(Some(8000), &[7789], 1, &[7790]), Some(8000));
+        assert_eq!(port(Some(7789), &[7789], 0, &[]), None);
+        assert_eq!(port(Some(7789), &[], 0, &[10809]), None);
+    }
+
+    #[test]
+    fn a_given_node_overrides_the_address_of_a_host_or_names_a_floating_one() {
+        let host = Host {
+            name: "here".to_owned(),
+            addresses: vec!["10.0.0.1".parse().unwrap()],
+        };
+        for (name, ips, given, expected) in [
+            (Some("b"), &[2][..], "c=10.0.0.2", Some("b=10.0.0.2")),
+            (Some("b"), &[2, 3], "b=10.0.0.9", Some("b=10.0.0.9")),
+            (Some("b"), &[2, 3], "c=10.0.0.9", None),
+            (None, &[1], "c=10.0.0.1", Some("c=10.0.0.1")),
+            (None, &[1], "c=10.0.0.2", Some("here=10.0.0.1")),
+        ] {
+            let of = drbd::Host {
+                name: name.map(str::to_owned),
+                addresses: ips
+                    .iter()
+                    .map(|ip| SocketAddr::from(([10, 0, 0, *ip], 7788)))
+                    .collect(),
+                disks: Vec::new(),
+            };
+            let found = source(&[])
+                .node(&of, &[plan::node(given).unwrap()], &host)
+                .ok();
+            assert_eq!(
+                found.map(|(name, ip)| format!("{name}={ip}")).as_deref(),
+                expected
+            );
+        }
+    }
 }

@@ -97,10 +97,34 @@ impl<I: BufRead, O: Write> Questions<I, O> {
 /// Returns the volume size to propose: a power of two, from 1 GiB, that leaves room for a full
 /// resync.
 fn usual_volume(dir: &Path) -> u64 {
-    let room = check::free_bytes(dir).unwrap_or(u64::MAX) / 5 * 2;
+    volume_within(check::free_bytes(dir).unwrap_or(u64::MAX))
+}
+
+fn volume_within(free_bytes: u64) -> u64 {
+    let room = free_bytes / 5 * 2;
     let sizes = std::iter::successors(Some(VOLUME_BYTES), |bytes| Some(bytes / 2));
     sizes
         .take_while(|bytes| *bytes >= 1 << 30)
         .find(|bytes| *bytes <= room)
         .unwrap_or(1 << 30)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    #[test]
+    fn the_proposed_volume_takes_at_most_two_fifths_of_the_free_space() {
+        let free = [
+            0,
+            (5 << 30) - 1,
+            5 << 30,
+            (80 << 30) - 1,
+            80 << 30,
+            u64::MAX,
+        ];
+        assert_eq!(
+            free.map(|bytes| volume_within(bytes) >> 30),
+            [1, 1, 2, 16, 32, 32]
+        );
+    }
 }

@@ -282,3 +282,191 @@ fn repl_witness_gets_an_enrolment_and_never_the_secret() {
         assert_eq!(Vec::from_iter(of_witness), [enrol], "{text}");
     }
 }
+
+#[test]
+fn the_default_journal_is_as_large_as_all_volumes_within_its_limits() {
+    let journal = |args: &InitArgs| config(args).0.journal.size_bytes;
+    assert_eq!(journal(&three(&["a=100MiB", "b=28MiB"])), 128 << 20);
+    assert_eq!(
+        journal(&three(&["a=4MiB"])),
+        nbd_server::config::JOURNAL_BYTES_MIN
+    );
+    let mut given = three(&["a=4MiB"]);
+    given.journal = Some("2GiB".to_owned());
+    assert_eq!(journal(&given), 2 << 30);
+}
+
+#[test]
+fn the_nbd_port_is_below_the_replication_port_only_if_it_does_not_fit_above() {
+    let port = |port: u16| plan::nbd_address(([10, 0, 0, 1], port).into()).port();
+    assert_eq!([62515, 62516].map(port), [65535, 59496]);
+}
+
+#[test]
+fn nodes_on_one_host_have_their_own_directories_and_commands() {
+    let (config, plan) = config(&args(
+        &["a=127.0.0.1:7789", "b=127.0.0.1:7790"],
+        &["data=1g"],
+    ));
+    assert!(plan.on_one_host() && plan.me() == "a");
+    assert_eq!(
+        config.nodes[1].data_dir,
+        Path::new("/var/lib/replicator/pbx/b")
+    );
+    assert_eq!(config.nodes[1].run_dir, Path::new("/run/replicator/pbx/b"));
+    let text = steps::text(&config, &config.nodes[0], true, None, true);
+    for part in [
+        "replctl --node b create\n",
+        "pbx.toml --node b &\n",
+        "Then:\n  replctl --node a promote\n",
+    ] {
+        assert!(text.contains(part), "{part:?} is not in {text}");
+    }
+    assert!(
+        !text.contains("systemctl") && !text.contains("scp"),
+        "{text}"
+    );
+}
+
+#[test]
+fn a_witness_may_have_a_host_name_with_or_without_a_port() {
+    let parsed = |text| {
+        plan::witness(text)
+            .ok()
+            .map(|node| (node.host_name, node.address.port()))
+    };
+    let named = Some("w.example".to_owned());
+    assert_eq!(parsed("w=w.example"), Some((named.clone(), 7789)));
+    assert_eq!(parsed("w=w.example:7000"), Some((named, 7000)));
+    assert_eq!(parsed("w=10.0.0.3:7000"), Some((None, 7000)));
+    assert_eq!(parsed("10.0.0.3=w.example"), None);
+}
+
+#[test]
+fn witnesses_with_host_names_are_told_apart_by_those_names() {
+    let mut typed = args(&["a=10.0.0.8", "b=10.0.0.9"], &["data=1G"]);
+    typed.witness = vec!["v=v.example".to_owned(), "w=w.example".to_owned()];
+    let plan = Plan::new(&typed, &host("w")).unwrap();
+    assert!(plan.me() == "w" && plan.text().contains("\"w.example:7789\""));
+    typed.witness[0] = "v=w.example".to_owned();
+    refused(&typed, &host("w"), &["v and w have the same address"]);
+    typed.node = vec!["a=127.0.0.1:1".to_owned(), "b=127.0.0.1:2".to_owned()];
+    assert!(Plan::new(&typed, &host("w")).unwrap().on_one_host());
+}
+
+#[test]
+fn a_witness_counts_as_a_host_in_the_command_to_complete() {
+    let mut typed = args(&["pbx-a=10.0.0.1"], &[]);
+    typed.repl_witness = Some("w=10.0.0.3".to_owned());
+    let words = [
+        "no volume is given",
+        "10.0.0.1 --node NAME=ADDRESS --volume",
+    ];
+    refused(&typed, &host("pbx-a"), &words);
+    typed.witness.extend(typed.repl_witness.take());
+    refused(
+        &typed,
+        &host("pbx-a"),
+        &[
+            "no volume is given",
+            "10.0.0.1 --node NAME=ADDRESS --witness",
+        ],
+    );
+}
+
+#[test]
+fn a_witness_leaves_the_promotion_to_a_data_node_and_brackets_ipv6_for_scp() {
+    let mut typed = args(&["b=fd00::2", "c=fd00::3"], &["data=1G"]);
+    typed.witness.push("pbx-a=fd00::1".to_owned());
+    let (config, _) = config(&typed);
+    let text = steps::text(&config, &config.nodes[2], false, None, true);
+    for part in [
+        "On b, once repld runs",
+        "ssh fd00::2 mkdir",
+        " [fd00::3]:/etc/replicator/\n",
+    ] {
+        assert!(text.contains(part), "{part:?} is not in {text}");
+    }
+    let text = steps::text(&config, &config.nodes[1], false, None, true);
+    assert!(text.contains("On this host, once repld runs"), "{text}");
+}
+
+#[test]
+fn a_failed_start_repeats_the_creation_only_if_that_has_failed() {
+    let site = crate::testing::Site::new("ab");
+    let text = || {
+        steps::text(
+            &site.config,
+            site.node(),
+            false,
+            Some("again".to_owned()),
+            false,
+        )
+    };
+    assert_eq!(start::unit(&site.config), None);
+    assert!(text().contains(" create\n"));
+    std::fs::write(site.node().meta_path(), "").unwrap();
+    assert!(!text().contains(" create\n") && text().contains("error:\n  repld --config "));
+}
+
+#[test]
+fn the_command_for_other_hosts_repeats_every_choice_but_force() {
+    let typed = InitArgs {
+        resource: Some("office".to_owned()),
+        from_drbd: Some("r0".to_owned()),
+        port: Some(7790),
+        journal: Some("1g".to_owned()),
+        data_dir: Some("/my data".into()),
+        run_dir: Some("/sockets".into()),
+        secret: Some("abc".to_owned()),
+        force: true,
+        ..InitArgs::default()
+    };
+    let expected = "replctl init office --from-drbd r0 --port 7790 --journal 1g \
+                    --data-dir '/my data' --run-dir /sockets --secret abc";
+    assert_eq!(
+        typed.command_for(Path::new("/etc/replicator/office.toml")),
+        expected
+    );
+    assert_eq!(
+        typed.command_for(Path::new(DEFAULT_FILE)),
+        format!("{expected} --config {DEFAULT_FILE}")
+    );
+}
+
+#[test]
+fn an_existing_config_is_overwritten_only_by_force() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("pbx.toml");
+    write(&file, "first", false).unwrap();
+    for refused in [
+        write(&file, "second", false),
+        init(&file, InitArgs::default(), false),
+    ] {
+        assert!(refused.unwrap_err().to_string().contains("already exists"));
+    }
+    assert_eq!(std::fs::read_to_string(&file).unwrap(), "first");
+    write(&file, "third", true).unwrap();
+    assert_eq!(std::fs::read_to_string(&file).unwrap(), "third");
+}
+
+#[test]
+fn only_two_hosts_without_a_witness_are_asked_for_one() {
+    let ask = |mut args: InitArgs, third: &str| {
+        let answers = format!("\npbx-b=10.0.0.2\n{third}\nw=10.0.0.9\n");
+        let mut questions = Questions {
+            input: answers.as_bytes(),
+            output: io::sink(),
+        };
+        questions.ask(&mut args, &host("pbx-a")).unwrap();
+        (args.node.len(), args.repl_witness.unwrap_or_default())
+    };
+    let mut typed = args(&[], &["data=1G"]);
+    assert_eq!(ask(typed.clone(), "none"), (2, "w=10.0.0.9".to_owned()));
+    assert_eq!(ask(typed.clone(), "pbx-c=10.0.0.3"), (3, String::new()));
+    assert_eq!(ask(three(&["data=1G"]), "none"), (3, String::new()));
+    typed.witness.push("v=10.0.0.4".to_owned());
+    assert_eq!(ask(typed.clone(), "none"), (2, String::new()));
+    typed.repl_witness = typed.witness.pop();
+    assert_eq!(ask(typed, "none"), (2, "v=10.0.0.4".to_owned()));
+}
