@@ -405,3 +405,60 @@ fn known_peer(config: &Config, node: &Node, name: String) -> Result<String, Fail
         known,
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_verb_sends_its_request_with_its_options_in_milliseconds() {
+        let site = crate::testing::Site::new("abc");
+        let repld = site.mock_repld();
+        let (peer, timeout_ms) = (|| "pbx-c".to_owned(), 7000);
+        for (line, request) in [
+            ("demote", Request::Demote { force: false }),
+            ("demote --force", Request::Demote { force: true }),
+            (
+                "promote --timeout 7",
+                Request::Promote {
+                    timeout_ms,
+                    force: false,
+                },
+            ),
+            ("suspend-io --timeout 7", Request::SuspendIo { timeout_ms }),
+            ("upgrade --timeout 7", Request::Upgrade { timeout_ms }),
+            ("connect pbx-c", Request::Connect { peer: peer() }),
+            (
+                "drop pbx-c --timeout 7",
+                Request::Drop {
+                    peer: peer(),
+                    timeout_ms,
+                },
+            ),
+            (
+                "return pbx-c --timeout 7",
+                Request::Return {
+                    peer: peer(),
+                    timeout_ms,
+                },
+            ),
+            ("verify --stop", Request::StopVerify),
+        ] {
+            assert_eq!(main(site.command_line(line)), 0, "{line}");
+            assert_eq!(repld.take_commands(), [request]);
+        }
+    }
+
+    #[test]
+    fn a_peer_is_any_other_node_of_the_config() {
+        let site = crate::testing::Site::new("abc");
+        let known = |name: &str| known_peer(&site.config, site.node(), name.into());
+        assert!(known("pbx-a").unwrap_err().line().contains("is this node"));
+        assert!(
+            known("pbx")
+                .unwrap_err()
+                .line()
+                .ends_with("are pbx-b, pbx-c")
+        );
+    }
+}

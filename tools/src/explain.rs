@@ -128,4 +128,21 @@ mod tests {
         }
         assert!(references > 0);
     }
+
+    #[test]
+    fn a_hint_has_each_code_once() {
+        assert_eq!(hint_for(&[], []), "");
+        assert_eq!(
+            hint_for(&[], [Code::NoTls, Code::Stopping, Code::NoTls]),
+            hint(&[Code::NoTls, Code::Stopping])
+        );
+    }
+
+    #[test]
+    fn prose_is_joined_and_commands_keep_their_lines() {
+        assert_eq!(
+            for_terminal("**a**\nb\n\n    c\n    d\n"),
+            "a b\n\n    c\n    d"
+        );
+    }
 }

@@ -115,4 +115,10 @@ mod tests {
         let fits = format!("{fits} {fits}");
         assert_eq!(fold(&fits), fits.clone() + "\n");
     }
+
+    #[test]
+    fn a_line_may_fill_the_last_column() {
+        let lines = |length| fold(&format!("{} ä", "x".repeat(length))).lines().count();
+        assert_eq!([78, 79].map(lines), [1, 2]);
+    }
 }

@@ -61,3 +61,17 @@ fn ignores(status: &str, signal: i32) -> bool {
         .and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
     mask.is_some_and(|mask| mask >> (signal - 1) & 1 == 1)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_signal_has_its_own_bit_in_the_mask_of_ignored_ones() {
+        let status = "SigBlk:\t0000000000000002\nSigIgn:\t0000000000001001\n";
+        assert_eq!(
+            [SIGHUP, SIGINT, SIGPIPE, SIGTERM].map(|signal| ignores(status, signal)),
+            [true, false, true, false]
+        );
+    }
+}

@@ -1,11 +1,14 @@
 //! A config with real directories and reserved ports, for unit tests.
 
+mod repld;
+
 use std::path::PathBuf;
 
 use nbd_server::config::{Config, Node};
 use tempfile::TempDir;
 
 use crate::cluster::Port;
+pub(crate) use repld::{add_volume, verified, write_lease};
 
 /// The resource `pbx`, with the volume `db` of 4 MiB. Nothing listens at its addresses.
 pub(crate) struct Site {

@@ -247,6 +247,7 @@ mod tests {
     use nbd_server::admin::VerifyCounts;
 
     use super::*;
+    use crate::testing::{Site, verified};
 
     #[test]
     fn the_wire_percentage_is_omitted_if_nothing_was_compared() {
@@ -271,5 +272,138 @@ mod tests {
             text.contains("1000 bytes (1.0000 %) over the wire"),
             "{text}"
         );
+    }
+
+    #[test]
+    fn only_data_nodes_of_the_cluster_are_waited_for() {
+        let mut status = crate::status::example();
+        assert_eq!(unfit_peers(&status), ["pbx-c is not connected"]);
+        for state in [DiskState::Outdated, DiskState::Inconsistent] {
+            status.peers[0].disk_state = state;
+            assert_eq!(unfit_peers(&status)[0], format!("pbx-b is {state}"));
+        }
+        status.peers[0].membership = Some(Membership::Out);
+        status.peers[1].role = Role::Witness;
+        assert!(unfit_peers(&status).is_empty());
+    }
+
+    #[test]
+    fn unrepaired_blocks_come_before_an_older_clean_result() {
+        for (left_blocks, clean, fact) in [
+            (1, true, "VERIFY: 1 BLOCKS"),
+            (0, true, "verified clean at noon"),
+            (0, false, "partly verified"),
+        ] {
+            let status = VerifyStatus {
+                last: Some(verified(left_blocks)),
+                last_clean: clean.then(|| "noon".into()),
+                ..VerifyStatus::default()
+            };
+            assert!(facts(&status)[0].starts_with(fact), "{fact}");
+        }
+    }
+
+    #[test]
+    fn the_list_of_findings_says_when_it_is_incomplete() {
+        let mut result = verified(1);
+        result.findings.push(nbd_server::admin::VerifyFinding {
+            node: "pbx-b".into(),
+            volume: "db".into(),
+            block: 3,
+            kind: FindingKind::Bad.as_str().into(),
+        });
+        for (bad, differing, has_more) in [(1, 0, false), (0, 1, false), (1, 1, true)] {
+            (result.counts.bad_blocks, result.counts.differing_blocks) = (bad, differing);
+            let text = format_result(&result, false);
+            assert!(
+                text.contains("pbx-b: block 3 (byte 12288) of volume db is bad"),
+                "{text}"
+            );
+            assert_eq!(text.contains("and more"), has_more, "{text}");
+            assert!(
+                !text.contains("intact") && !text.contains("not fully"),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_failure_names_the_first_of_a_stop_damage_and_a_missed_node() {
+        for (finished, left_blocks, repair, words) in [
+            (false, 1, false, "was stopped"),
+            (true, 1, false, "in 1 block: run"),
+            (true, 2, true, "2 blocks could not"),
+            (true, 0, true, "not fully compared"),
+        ] {
+            let reason = failure_reason(
+                &VerifyResult {
+                    finished,
+                    ..verified(left_blocks)
+                },
+                repair,
+            );
+            assert!(reason.contains(words), "{reason}");
+        }
+    }
+
+    #[test]
+    fn the_bar_covers_the_compared_and_the_remaining_bytes() {
+        let counts = Some(VerifyCounts {
+            bytes: 30,
+            bad_blocks: 1,
+            differing_blocks: 2,
+            ..VerifyCounts::default()
+        });
+        let bar = ProgressBar::hidden();
+        show(
+            &bar,
+            &VerifyRun {
+                by: String::new(),
+                counts,
+                left_bytes: Some(70),
+                percent: None,
+            },
+        );
+        assert_eq!(
+            (bar.position(), bar.length(), &*bar.message()),
+            (30, Some(100), "verify, 3 found")
+        );
+    }
+
+    #[test]
+    fn a_timer_verifies_only_on_the_primary_and_absent_peers_explain_only_missed_copies() {
+        let site = Site::new("a");
+        let repld = site.mock_repld();
+        let run = |if_primary| {
+            verify(
+                site.node(),
+                &Options {
+                    repair: false,
+                    bytes_per_second: 0,
+                    json: false,
+                    if_primary,
+                },
+            )
+        };
+        repld.change(|r| r.status.verify.last = Some(verified(1)));
+        assert!(!run(true).unwrap_err().line().contains("pbx-c"));
+        repld.change(|r| {
+            r.status.role = Role::Secondary;
+            r.status
+                .verify
+                .last
+                .as_mut()
+                .unwrap()
+                .missed
+                .push("pbx-c".into());
+        });
+        run(true).unwrap();
+        assert!(
+            run(false)
+                .unwrap_err()
+                .line()
+                .ends_with("pbx-c is not connected")
+        );
+        assert_eq!(repld.take_commands().len(), 2);
     }
 }

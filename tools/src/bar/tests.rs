@@ -52,3 +52,11 @@ fn progress_is_absent_without_a_resync_and_finite_at_100_percent() {
     let (left, total) = progress(&status("pbx-a", &last), "pbx-c").unwrap();
     assert!(left == 1 && total >= 1);
 }
+
+#[test]
+fn the_time_limit_of_a_spinner_is_rounded_up() {
+    assert_eq!(
+        [1000, 1001].map(|ms| super::Waiting::start("", ms).0.prefix()),
+        ["1s", "2s"]
+    );
+}

@@ -285,3 +285,36 @@ pub(super) fn nodes(
     ))
     .map(drop)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::Site;
+
+    #[test]
+    fn further_names_are_tidied_before_they_are_sorted_and_checked() {
+        let site = Site::new("ab");
+        let typed = [" sip.example.org. ", "192.0.2.9", "PBX-B."].map(String::from);
+        assert_eq!(
+            shared_names(&site.config, &typed[..2]).unwrap(),
+            (vec!["sip.example.org"], vec![IpAddr::from([192, 0, 2, 9])])
+        );
+        shared_names(&site.config, &typed).unwrap_err();
+    }
+
+    #[test]
+    fn the_examples_have_an_address_that_a_client_can_dial() {
+        let site = Site::new("a");
+        let mut node = site.node().clone();
+        for (listen, address) in [
+            (Some("0.0.0.0:7"), "127.0.0.1:7"),
+            (Some("192.0.2.9:7"), "192.0.2.9:7"),
+            (None, "127.0.0.1:10809"),
+        ] {
+            node.nbd_listen = listen.map(|listen| listen.parse().unwrap());
+            let text = example_commands(&site.config, &node, "backup", Path::new("x"), validity(1));
+            assert!(text.contains(&format!("nbds://{address}/db")), "{text}");
+            assert_eq!(text.contains("has no NBD address"), listen.is_none());
+        }
+    }
+}

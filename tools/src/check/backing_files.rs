@@ -594,3 +594,95 @@ fn superblock(config: &Config, node: &Node) -> Finding {
         ),
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::Site;
+
+    /// Returns a created node with the volumes `db` and `rec`.
+    fn created() -> Site {
+        let mut site = Site::new("a");
+        site.config.volumes.push(Volume::named("rec", 4 << 20));
+        site.format();
+        site
+    }
+
+    #[test]
+    fn the_checksums_and_the_stage_have_to_cover_all_volumes() {
+        let site = created();
+        for (index, name, needed) in [
+            (0, "a/sums", sums::file_bytes([4 << 20; 2].into_iter())),
+            (1, "a/stage", 8 << 20),
+        ] {
+            let file = File::options().write(true).open(site.path(name)).unwrap();
+            for (bytes, code) in [(needed - 4096, Some(Code::TooSmall)), (needed, None)] {
+                file.set_len(bytes).unwrap();
+                assert_eq!(
+                    check_sums_and_stage(&site.config, site.node(), true)[index].code,
+                    code,
+                    "{name}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn each_difference_between_the_file_and_the_created_volumes_is_named() {
+        let site = created();
+        for (volumes, words) in [
+            (&[("db", 4), ("rec", 4)][..], None),
+            (&[("db", 4), ("rec", 8)], Some("rec was resized to 4 MiB")),
+            (&[("db", 4)], Some("missing from")),
+            (&[("db", 4), ("rec", 4), ("new", 4)], Some("add-volume new")),
+        ] {
+            let mut file = site.config.clone();
+            file.volumes = volumes
+                .iter()
+                .map(|&(name, mib)| Volume::named(name, mib << 20))
+                .collect();
+            let findings = check_configured_volumes(&file, site.node());
+            assert_eq!(findings.len(), words.iter().len(), "{findings:?}");
+            assert!(
+                words.is_none_or(|words| findings[0].text.contains(words)),
+                "{findings:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_metadata_has_to_name_both_the_resource_and_the_node() {
+        let site = created();
+        for (resource, name, code) in [
+            ("pbx", "pbx-a", None),
+            ("other", "pbx-a", Some(Code::WrongNode)),
+            ("pbx", "pbx-b", Some(Code::WrongNode)),
+        ] {
+            let mut config = site.config.clone();
+            (config.resource, config.nodes[0].name) = (resource.into(), name.into());
+            assert_eq!(
+                superblock(&config, &config.nodes[0]).code,
+                code,
+                "{resource}, {name}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_file_exists_exactly_if_its_node_is_created() {
+        let site = created();
+        for (name, is_created, found) in [
+            ("a/none", false, None),
+            ("a/none", true, Some(Some(Code::BadFile))),
+            ("a/db.img", false, Some(Some(Code::NotBlank))),
+            ("a/db.img", true, Some(None)),
+        ] {
+            let result = check_file(&site.path(name), is_created, "", |_| Ok(()));
+            assert_eq!(
+                result.map(|result| result.err().map(|(code, _)| code)),
+                found,
+                "{name}, {is_created}"
+            );
+        }
+    }
+}

@@ -246,3 +246,18 @@ fn is_running(data_dir: &Path) -> bool {
 fn is_data_node(node: &Node) -> bool {
     node.role == NodeRole::Data
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_data_directory_is_open_only_if_every_user_may_write() {
+        let site = crate::testing::Site::new("a");
+        for (mode, is_open) in [(0o775, false), (0o702, true)] {
+            std::fs::set_permissions(site.path("a"), std::fs::Permissions::from_mode(mode))
+                .unwrap();
+            assert_eq!(open_data_dir(site.node()).is_some(), is_open, "{mode:o}");
+        }
+    }
+}

@@ -107,3 +107,34 @@ fn lines(config: &Config, report: &Report) -> Vec<Finding> {
     }
     lines
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fault_fails_unless_it_is_a_notice_or_check_has_rated_it_a_warning() {
+        let site = crate::testing::Site::new("abc");
+        let repld = site.mock_repld();
+        let findings = [
+            (Code::LittleSpace, Severity::Degraded),
+            (Code::Stopping, Severity::Notice),
+        ];
+        let findings = findings.map(|(code, severity)| {
+            nbd_server::admin::Finding::new(code, severity, code.name(), "")
+        });
+        repld.change(|r| *r = Report::merge(r.status.clone(), findings.into()));
+        let warning = |code| super::super::warning("space", code, "");
+        for (earlier, verdict) in [
+            (warning(Code::LittleSpace), Verdict::Warning),
+            (warning(Code::NoTls), Verdict::Fail),
+            (fail("space", Code::LittleSpace, ""), Verdict::Fail),
+        ] {
+            let lines = check(&site.config, site.node(), &[pass("config", ""), earlier]);
+            assert_eq!(
+                Vec::from_iter(lines.iter().map(|line| line.verdict)),
+                [verdict, Verdict::Warning, Verdict::Warning]
+            );
+        }
+    }
+}

@@ -115,3 +115,37 @@ pub(super) fn sandbox(config: &Config, node: &Node) -> Vec<Finding> {
     }
     findings
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_part_that_repld_has_not_loaded_is_named_but_only_for_its_own_file() {
+        let site = crate::testing::Site::new("ab");
+        let pending = |file: &Config| not_adjusted(file, site.node(), &site.config).map(|f| f.text);
+        let mut file = site.config.clone();
+        file.volumes[0].size_bytes *= 2;
+        assert_eq!(pending(&file), None);
+        file.nodes[1].address.set_port(1);
+        file.policy.lease_ms += 1;
+        file.tls.insecure ^= true;
+        assert!(
+            pending(&file)
+                .unwrap()
+                .contains("to [[node]], [policy], [tls] in")
+        );
+        file.file = site.path("other.toml");
+        assert_eq!(pending(&file), None);
+    }
+
+    #[test]
+    fn a_created_node_keeps_the_size_of_its_journal() {
+        let site = crate::testing::Site::new("a");
+        let mut file = site.config.clone();
+        file.journal.size_bytes = 64 << 20;
+        assert_eq!(as_created(&file, site.node()).journal.size_bytes, 64 << 20);
+        site.format();
+        assert_eq!(as_created(&file, site.node()).journal.size_bytes, 16 << 20);
+    }
+}

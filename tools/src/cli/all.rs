@@ -244,3 +244,34 @@ fn text(
         .flat_map(|report| report.codes(config));
     Ok(table + &explain::hint_for(&verdict.causes, codes))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_answer_is_enough() {
+        let site = crate::testing::Site::new("ab");
+        let silent = || Err("late".to_owned().into());
+        require_an_answer(&site.config, &[silent(), Ok(status::example().into())]).unwrap();
+        let failure = require_an_answer(&site.config, &[silent(), silent()]).unwrap_err();
+        assert_eq!(failure.exit_code(), ExitCode::Unreachable);
+    }
+
+    #[test]
+    fn a_start_is_hindered_by_missing_metadata_or_other_volumes() {
+        let site = crate::testing::Site::new("a");
+        let (mut config, node) = (site.config.clone(), site.node());
+        assert_eq!(
+            obstacle_to_start(&config, node),
+            Some(SilenceKind::NotCreated)
+        );
+        site.format();
+        assert_eq!(obstacle_to_start(&config, node), None);
+        config.volumes[0].name = "rec".into();
+        assert_eq!(
+            obstacle_to_start(&config, node),
+            Some(SilenceKind::OtherVolumes)
+        );
+    }
+}

@@ -345,3 +345,56 @@ pub(super) fn show_history(
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::Site;
+
+    #[test]
+    fn only_a_stall_of_whole_seconds_counts_as_a_change() {
+        let at = |ms| {
+            without_clock_values(&Status {
+                last_progress_ms: Some(ms),
+                lease_left_ms: Some(ms),
+                ..status::example()
+            })
+        };
+        assert_eq!(at(0), at(999));
+        assert_ne!(at(999), at(1000));
+    }
+
+    #[test]
+    fn an_invalidation_waits_for_every_volume_unless_it_is_forced() {
+        let site = Site::new("a");
+        let repld = site.mock_repld();
+        invalidate(site.node(), false, 0).unwrap();
+        repld.change(|r| crate::testing::add_volume(&mut r.status, DiskState::Inconsistent));
+        assert!(
+            invalidate(site.node(), false, 0)
+                .unwrap_err()
+                .line()
+                .contains("not UpToDate yet")
+        );
+        invalidate(site.node(), true, 0).unwrap();
+    }
+
+    #[test]
+    fn status_accepts_another_node_only_of_this_resource_and_only_if_none_was_named() {
+        let site = Site::new("a");
+        let repld = site.mock_repld();
+        for (resource, named, is_shown) in [
+            ("pbx", false, true),
+            ("pbx", true, false),
+            ("other", false, false),
+        ] {
+            repld
+                .change(|r| (r.status.resource, r.status.node) = (resource.into(), "pbx-x".into()));
+            assert_eq!(
+                first_status(site.node(), named).is_ok(),
+                is_shown,
+                "{resource}, {named}"
+            );
+        }
+    }
+}

@@ -99,3 +99,28 @@ pub(super) fn resume_io(node: &Node, expect_hold: bool) -> Result<(), Failure> {
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn writes_always_resume_but_only_a_hold_of_the_user_is_the_expected_one() {
+        let site = crate::testing::Site::new("a");
+        let repld = site.mock_repld();
+        for (suspended, expect_hold, succeeds) in [
+            (Suspended::User, true, true),
+            (Suspended::Quorum, true, false),
+            (Suspended::No, true, false),
+            (Suspended::No, false, true),
+        ] {
+            repld.change(|r| r.status.suspended = suspended);
+            assert_eq!(
+                resume_io(site.node(), expect_hold).is_ok(),
+                succeeds,
+                "{suspended}"
+            );
+            assert_eq!(repld.take_commands(), [Request::ResumeIo]);
+        }
+    }
+}

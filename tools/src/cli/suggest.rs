@@ -153,3 +153,44 @@ fn restore(before: &[OsString], after: &[OsString]) -> String {
          Primary: nbdcopy --flush {image} {uri}{whose}"
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn suggested(args: &[OsString]) -> String {
+        suggestion(args, &Cli::try_parse_from(args).unwrap_err()).unwrap()
+    }
+
+    #[test]
+    fn a_suggestion_keeps_the_arguments_that_its_command_accepts() {
+        for (line, command) in [
+            (
+                "--node b primary --force",
+                "replctl --node b promote --force",
+            ),
+            ("primary r0", "replctl promote"),
+            ("grow", "replctl resize VOLUME SIZE"),
+            ("--config voice.toml up -v r0", "systemctl start repld@r0"),
+            ("--config voice.toml down all", "systemctl stop repld@voice"),
+        ] {
+            let text = suggested(&Vec::from_iter(
+                ["x"].into_iter().chain(line.split(' ')).map(OsString::from),
+            ));
+            assert!(text.ends_with(&format!("; run {command}")), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_restore_has_a_uri_only_for_a_known_volume() {
+        let site = crate::testing::Site::new("a");
+        for (line, is_known) in [
+            ("restore x.img", true),
+            ("restore x.img db", true),
+            ("restore x.img rec", false),
+        ] {
+            let text = suggested(&site.command_line(line));
+            assert_eq!(text.contains("--flush x.img 'nbd"), is_known, "{text}");
+        }
+    }
+}

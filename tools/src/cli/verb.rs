@@ -521,3 +521,16 @@ fn ago(text: &str) -> Result<SystemTime, String> {
 fn rate(text: &str) -> Result<u64, String> {
     nbd_server::config::size::parse(text).map_err(|error| error.to_string())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_is_an_age_or_a_date() {
+        let age = ago(" 2h ").unwrap().elapsed().unwrap();
+        assert!((7100..7800).contains(&age.as_secs()), "{age:?}");
+        assert_eq!(ago("1970-01-01 00:00:00"), Ok(SystemTime::UNIX_EPOCH));
+        ago("yesterday").unwrap_err();
+    }
+}

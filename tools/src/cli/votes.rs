@@ -138,3 +138,32 @@ pub(super) fn overrule_witness(config: &Config, node: &Node) -> Result<(), Failu
     );
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_forced_promotion_names_each_node_that_it_left_out() {
+        let site = crate::testing::Site::new("abcw");
+        let before = Report::from(crate::status::example());
+        let mut after = before.clone();
+        after.status.peers[0].membership = Some(Membership::Out);
+        after.status.peers.push(PeerStatus {
+            name: "pbx-w".into(),
+            ..after.peers[0].clone()
+        });
+        for (witness, words) in [
+            ("pbx-w", "pbx-w withholds its vote from pbx-b"),
+            ("pbx-x", "stop pbx-w, or keep pbx-b off"),
+        ] {
+            let withheld = serde_json::json!([{ "witness": witness, "forced": "pbx-a" }]);
+            after.votes.withheld = serde_json::from_value(withheld).unwrap();
+            let lines = old_nodes(&site.config, &before, &after);
+            assert!(
+                matches!(&lines[..], [host, witness] if host.starts_with("pbx-b is running") && witness.ends_with(words)),
+                "{lines:?}"
+            );
+        }
+    }
+}

@@ -427,3 +427,27 @@ fn describe_decision(decision: Decision) -> &'static str {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_ring_wraps_around_after_the_label_and_reads_the_blocks_before_a_fault() {
+        let site = crate::testing::Site::new("a");
+        std::fs::write(
+            site.path("journal"),
+            [0, 1, 2, 3].map(|byte| [byte; BLOCK_BYTES]).concat(),
+        )
+        .unwrap();
+        let disk = &mut Disk::open(&site.path("journal")).unwrap();
+        let mut ring = Ring {
+            disk,
+            blocks: 4,
+            part: (0, Vec::new()),
+            singly: 0..0,
+        };
+        let read = [1, 2, 3, 4, 5].map(|position| ring.block(position).ok().map(|block| block[0]));
+        assert_eq!(read, [Some(2), Some(3), None, Some(1), Some(2)]);
+    }
+}

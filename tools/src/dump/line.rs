@@ -374,3 +374,39 @@ impl fmt::Display for Line {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_shows_a_range_only_for_several_records_and_marks_unapplied_ones() {
+        let record = |kind, volume: Option<&str>| Record {
+            kind,
+            volume: volume.map(Into::into),
+            offset: 8192,
+            bytes: 4096,
+        };
+        let records = vec![record("epoch", None), record("write", Some("db"))];
+        for (last, applied, text) in [
+            (5, true, "4096 3.5 epoch, write db 8192+4096"),
+            (
+                6,
+                false,
+                "4096 3.5..6 epoch, write db 8192+4096 (not applied)",
+            ),
+        ] {
+            let batch = Batch {
+                offset: 4096,
+                bytes: 0,
+                epoch: 3,
+                first: 5,
+                last,
+                committed: 0,
+                applied,
+                records: records.clone(),
+            };
+            assert_eq!(Line::Batch(batch).to_string().trim(), text);
+        }
+    }
+}

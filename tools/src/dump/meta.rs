@@ -194,3 +194,17 @@ fn shown(superblock: &Superblock) -> line::Superblock {
         epochs: superblock.epochs.iter().map(|&epoch| id(epoch)).collect(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_is_wiped_only_if_every_byte_is_zero() {
+        let mut block = [0; BLOCK_BYTES];
+        block[BLOCK_BYTES - 1] = 1;
+        assert_eq!(fault(0, &block), "it has no superblock signature");
+        block[..8].copy_from_slice(b"RPLSUPER");
+        assert_eq!(fault(0, &block), "its checksum is wrong");
+    }
+}

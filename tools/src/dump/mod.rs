@@ -183,3 +183,83 @@ fn describe_read_error(error: DiskError) -> String {
         DiskError::Os(number) => io::Error::from_raw_os_error(number).to_string(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::Site;
+
+    const ALL: Options = Options {
+        meta: true,
+        journal: true,
+        sums: true,
+        verify: true,
+        json: false,
+    };
+
+    /// Returns the error of a dump of a new node after `damage` to one of its files. The volume
+    /// ends one block after a multiple of the read size.
+    fn error_after(
+        name: &str,
+        options: Options,
+        damage: impl FnOnce(&File) -> io::Result<()>,
+    ) -> String {
+        let mut site = Site::new("a");
+        site.config.volumes[0].size_bytes += 4096;
+        site.format();
+        damage(&File::options().write(true).open(site.path(name)).unwrap()).unwrap();
+        let result = dump(&site.config, site.node(), options);
+        result.err().map(|error| error.line()).unwrap_or_default()
+    }
+
+    #[test]
+    fn the_last_block_of_a_store_is_compared_on_request() {
+        let last = |file: &File| file.write_all_at(b"x", 4 << 20);
+        let text = error_after("a/db.img", ALL, last);
+        assert!(
+            text.starts_with("damage: ") && text.contains("at byte 4194304: block 1024: the data"),
+            "{text}"
+        );
+        assert_eq!(
+            error_after(
+                "a/db.img",
+                Options {
+                    verify: false,
+                    ..ALL
+                },
+                last
+            ),
+            ""
+        );
+    }
+
+    #[test]
+    fn a_short_store_is_unreadable_only_from_its_end() {
+        let text = error_after("a/db.img", ALL, |file| file.set_len(1022 * 4096));
+        assert!(
+            text.contains("3 blocks from block 1022: cannot be read"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn damaged_metadata_fails_a_dump_that_does_not_show_it() {
+        let offset = replicator::meta::superblock::copy_offset(1);
+        let text = error_after("a/meta", Options { meta: false, ..ALL }, |file| {
+            file.write_all_at(&[0; 4096], offset)
+        });
+        assert!(
+            text.contains("copy 1 of the superblock: all zeroes"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn a_journal_that_lacks_one_block_is_truncated() {
+        let text = error_after("a/journal", ALL, |file| file.set_len((16 << 20) - 4096));
+        assert!(
+            text.contains("at byte 16773120: the journal is truncated"),
+            "{text}"
+        );
+    }
+}

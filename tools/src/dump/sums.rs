@@ -304,3 +304,33 @@ impl Faults {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the number of reported ranges, and the text of the first.
+    fn reported(blocks: impl IntoIterator<Item = (u64, &'static str)>) -> (usize, String) {
+        let (mut faults, mut out) = (Faults::new("db".into()), Out::new(false));
+        out.silent = true;
+        for (block, text) in blocks {
+            faults.add(block, text.into(), &mut out).unwrap();
+        }
+        faults.end(&mut out).unwrap();
+        let (count, first) = out.damage.unwrap();
+        (count, first.to_string())
+    }
+
+    #[test]
+    fn only_adjacent_blocks_with_the_same_fault_form_a_range() {
+        assert_eq!(
+            reported([(3, "x"), (4, "x"), (5, "y"), (7, "y")]),
+            (3, "db at byte 12288: 2 blocks from block 3: x".into())
+        );
+    }
+
+    #[test]
+    fn the_number_of_ranges_is_bounded() {
+        assert_eq!(reported((0..200).map(|n| (2 * n, "x"))).0, RANGES_MAX);
+    }
+}

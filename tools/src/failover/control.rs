@@ -222,3 +222,21 @@ impl Running {
 fn no_answer(error: io::Error) -> String {
     format!("it does not answer ({error}); see its log")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_socket_replaces_a_leftover_but_not_a_listener_and_is_private() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join(SOCKET);
+        fs::write(&path, "").unwrap();
+        let _listener = listen(&path).unwrap();
+        assert_eq!(
+            fs::metadata(&path).unwrap().permissions().mode() & 0o777,
+            0o600
+        );
+        assert_eq!(listen(&path).unwrap_err().kind(), io::ErrorKind::AddrInUse);
+    }
+}

@@ -116,3 +116,18 @@ impl Keeper<'_> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_exit_during_the_early_start_delays_the_next_one() {
+        let (start, now) = (Moment(Duration::ZERO), Moment(Duration::from_secs(1)));
+        let mut early = Early::new(start);
+        assert!(!early.has_ended(now) && early.not_before == start);
+        early.since_ms = Some(7);
+        assert!(early.has_ended(now) && !early.is_quiet());
+        assert_eq!(early.not_before, now.after(REST));
+    }
+}

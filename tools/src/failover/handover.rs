@@ -175,4 +175,20 @@ mod tests {
             );
         }
     }
+
+    #[test]
+    fn only_the_target_starts_early_while_it_is_connected() {
+        let (status, now) = (crate::status::example(), Moment(Duration::ZERO));
+        let duties = ["pbx-a", "pbx-b", "pbx-c"].map(|to| {
+            Handover::default().duty(view(to, false), &status, Standing::Early { place: 1 }, now)
+        });
+        assert_eq!(
+            duties,
+            [
+                Duty::TakeOver(Standing::Early { place: 0 }),
+                Duty::Wait,
+                Duty::None
+            ]
+        );
+    }
 }

@@ -208,3 +208,42 @@ impl Asked {
         !self.is_open() && self.answered.is_none_or(|answered| time >= answered)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_node_that_waits_for_a_lease_polls_at_its_end() {
+        let mut status = crate::status::example();
+        for (role, left_ms, ms) in [
+            (Role::Secondary, 7, 7),
+            (Role::Secondary, 0, 50),
+            (Role::Secondary, 900, 50),
+            (Role::Primary, 7, 50),
+        ] {
+            (status.role, status.lease_left_ms) = (role, Some(left_ms));
+            assert_eq!(pause(&status).as_millis(), ms, "{role}, {left_ms}");
+        }
+    }
+
+    #[test]
+    fn a_status_expires_a_second_after_it_was_requested() {
+        let at = Moment::now();
+        let answer = Answer {
+            at,
+            status: Arc::new(crate::status::example()),
+            peer_restarts: false,
+            process: None,
+        };
+        let news = News {
+            newest: Arc::new(Mutex::new(Some(answer))),
+            thread: std::thread::current(),
+            other_node: Arc::default(),
+        };
+        assert_eq!(
+            [999, 1000].map(|ms| news.newest(at.after(Duration::from_millis(ms))).is_some()),
+            [true, false]
+        );
+    }
+}

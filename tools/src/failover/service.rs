@@ -468,3 +468,55 @@ fn ask_now(systemctl: &str, unit: &str) -> Option<bool> {
     let (_, mut child) = say(systemctl, Word::Ask, &[unit]).ok()?;
     is_active(child.wait().ok()?)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn unit(state: fn(Running) -> State) -> Service {
+        Service::in_state(
+            state(Running::Unit(None, Moment::now())),
+            &config::Service::Unit("pbx.target".into()),
+            &[],
+        )
+    }
+
+    #[test]
+    fn only_a_stopping_service_gets_a_deadline_and_it_is_never_postponed() {
+        let at = |second| Moment(Duration::from_secs(second));
+        for (mut service, deadline) in
+            [(unit(State::Runs), None), (unit(State::Stops), Some(at(3)))]
+        {
+            for second in [5, 3, 4] {
+                service.kill_at(at(second));
+            }
+            assert_eq!(service.kill_at, deadline);
+        }
+    }
+
+    #[test]
+    fn a_unit_that_stops_or_is_in_doubt_has_not_started_and_is_not_passed_on() {
+        let doubted = Service {
+            doubt: Some(Doubt::Unreachable),
+            ..unit(State::Runs)
+        };
+        for (service, is_steady) in [
+            (unit(State::Runs), true),
+            (unit(State::Stops), false),
+            (doubted, false),
+        ] {
+            assert_eq!(
+                [service.has_started(), service.pass().is_some()],
+                [is_steady; 2]
+            );
+        }
+    }
+
+    #[test]
+    fn only_an_answer_of_systemd_says_whether_a_unit_is_active() {
+        use std::os::unix::process::ExitStatusExt;
+        let answers =
+            [0, 3 << 8, 4 << 8, 1 << 8, 9].map(|raw| is_active(ExitStatus::from_raw(raw)));
+        assert_eq!(answers, [Some(true), Some(false), Some(false), None, None]);
+    }
+}

@@ -587,3 +587,43 @@ fn a_shutdown_cancels_a_promotion_that_waits_for_a_vote() {
     });
     until("the shutdown ends", || keeper.is_done(true));
 }
+
+#[test]
+fn one_outdated_volume_or_a_stall_of_two_seconds_prevents_a_promotion() {
+    let outdated = nbd_server::admin::DiskState::Outdated;
+    assert_eq!(
+        judged(|s| crate::testing::add_volume(s, outdated)),
+        Standing::Secondary
+    );
+    let stalled = [Some(1999), Some(2000), None].map(|ms| judged(|s| s.last_progress_ms = ms));
+    assert_eq!(
+        stalled,
+        [
+            Standing::Fit { place: 0 },
+            Standing::Secondary,
+            Standing::Secondary
+        ]
+    );
+}
+
+#[test]
+fn an_early_phase_keeps_the_order_and_lasts_until_the_lease_ends() {
+    let early = |left_ms, quorum| {
+        judged(|s| {
+            s.early = Some(nbd_server::admin::EarlyStatus {
+                since_ms: 7,
+                committed: false,
+            });
+            (s.lease_left_ms, s.quorum, s.peers[1].durable_seq) =
+                (Some(left_ms), Some(quorum), Some(10));
+        })
+    };
+    assert_eq!(
+        [early(1, true), early(0, true), early(1, false)],
+        [
+            Standing::Early { place: 1 },
+            Standing::Fit { place: 1 },
+            Standing::Secondary
+        ]
+    );
+}

@@ -133,4 +133,24 @@ mod tests {
         assert!(counts_after(&mut track, 2, 100, 104));
         assert!(!counts_after(&mut track, 2, 104, 105));
     }
+
+    #[test]
+    fn a_failure_is_a_repetition_for_half_an_hour_and_its_wait_is_bounded() {
+        for (again, stable) in [(1799, 305), (1800, 10)] {
+            let mut track = Track::default();
+            track.fail("first", at(0));
+            counts_after(&mut track, 1, 0, again);
+            track.fail("second", at(again));
+            assert!(counts_after(&mut track, 2, again, again + stable - 1));
+            assert!(!counts_after(&mut track, 2, again, again + stable));
+        }
+    }
+
+    #[test]
+    fn the_start_delay_is_no_part_of_a_stable_run() {
+        let mut track = Track::default();
+        track.fail("exit status: 1", at(0));
+        track.follow(Some(2), Duration::from_secs(3), at(0));
+        assert!(counts_after(&mut track, 2, 0, 7) && !counts_after(&mut track, 2, 7, 8));
+    }
 }

@@ -271,3 +271,43 @@ Options come as key=value lines on stdin, or as arguments:
 
 /// The agent's description for Pacemaker, `crm` and `pcs`.
 const METADATA: &str = include_str!("agent.xml");
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::Site;
+
+    #[test]
+    fn status_answers_for_the_port_and_only_if_it_is_certain() {
+        let site = Site::new("abc");
+        let repld = site.mock_repld();
+        let options = Options {
+            action: "status".into(),
+            port: Some("pbx-c".into()),
+            nodename: Some("pbx-b".into()),
+            config: site.save_config().display().to_string(),
+            local_node: Some("pbx-a".into()),
+            timeout: 1,
+        };
+        for (quorum, fenced, code) in [
+            (Some(true), Some(true), Some(OFF)),
+            (Some(true), Some(false), Some(DONE)),
+            (Some(true), None, None),
+            (Some(false), Some(true), None),
+            (None, Some(true), None),
+        ] {
+            repld.change(|r| (r.status.quorum, r.status.peers[1].fenced) = (quorum, fenced));
+            assert_eq!(act(&options).ok(), code, "{quorum:?}, {fenced:?}");
+        }
+    }
+
+    #[test]
+    fn a_missing_repld_fails_the_monitor_unless_it_restarts() {
+        let site = Site::new("a");
+        monitor(site.node()).unwrap_err();
+        restart::Restart::new(u64::MAX, false, 3, 1, 1000)
+            .write(&site.path("a"))
+            .unwrap();
+        monitor(site.node()).unwrap();
+    }
+}

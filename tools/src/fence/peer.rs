@@ -242,4 +242,25 @@ mod tests {
             assert_eq!(without_fence(&peer), None);
         }
     }
+
+    #[test]
+    fn the_answer_follows_the_numbered_peer_of_the_right_resource() {
+        let site = crate::testing::Site::new("abc");
+        let repld = site.mock_repld();
+        let call = |resource: &str, number: &str| {
+            let environment = |key: &str| match key {
+                "DRBD_RESOURCE" => Some(resource.to_owned()),
+                "DRBD_PEER_NODE_ID" => Some(number.to_owned()),
+                _ => None,
+            };
+            let answer = run(site.save_config(), Some("pbx-a".into()), 1, &environment);
+            (answer.ok(), repld.take_commands().len())
+        };
+        assert_eq!(call("pbx", "1"), (Some(Answer::Outdated), 1));
+        assert_eq!(call("", "2"), (Some(Answer::NotReached), 1));
+        assert_eq!(call("pbx", "3"), (None, 0));
+        assert_eq!(call("other", "1"), (None, 0));
+        repld.change(|r| (r.status.peers[0].role, r.status.limits.lease_ms) = (Role::Primary, 0));
+        assert_eq!(call("pbx", "1"), (Some(Answer::IsPrimary), 0));
+    }
 }

@@ -101,3 +101,96 @@ fn a_failed_failover_names_the_node_it_has_fenced() {
         "{text}"
     );
 }
+
+#[test]
+fn an_earlier_fence_is_not_reported_as_new() {
+    let mut before = crate::status::example();
+    (before.fenced, before.peers[0].fenced) = (Some(false), Some(true));
+    let mut after = before.clone();
+    after.fenced = Some(true);
+    assert_eq!(Vec::from_iter(fenced_since(&before, &after)), ["pbx-a"]);
+}
+
+#[test]
+fn the_agent_ignores_comments_and_empty_values_and_bounds_its_timeout() {
+    assert_eq!(
+        options("#port=pbx-a\nport=\nconfig=\nlocal_node=\n"),
+        Options::default()
+    );
+    let accepts = |seconds: u32| {
+        Options::default()
+            .set("power_timeout", &seconds.to_string())
+            .is_ok()
+    };
+    assert_eq!(
+        [0, 1, 86_400, 86_401].map(accepts),
+        [false, true, true, false]
+    );
+}
+
+/// Runs `repl-fence` on pbx-a.
+fn exit_code_of(site: &crate::testing::Site, line: &str) -> u8 {
+    main(site.command_line(line))
+}
+
+#[test]
+fn a_node_may_unfence_but_not_fence_itself() {
+    let site = crate::testing::Site::new("abc");
+    let repld = site.mock_repld();
+    let lines = [
+        "fence pbx-a",
+        "fence pbx-x",
+        "fence pbx-c --timeout 7",
+        "unfence pbx-a --timeout 8",
+    ];
+    assert_eq!(
+        lines.map(|line| exit_code_of(&site, line)),
+        [NOT_VERIFIED, USAGE, VERIFIED, VERIFIED]
+    );
+    assert_eq!(
+        repld.take_commands(),
+        [
+            Request::Fence {
+                peer: "pbx-c".into(),
+                timeout_ms: 7000
+            },
+            Request::Unfence {
+                peer: "pbx-a".into(),
+                timeout_ms: 8000
+            }
+        ]
+    );
+}
+
+#[test]
+fn a_refused_confirmation_ends_the_fence_only_for_a_member() {
+    let site = crate::testing::Site::new("abc");
+    let repld = site.mock_repld();
+    repld.refuse_commands();
+    for (membership, commands) in [
+        (None, 1),
+        (Some(Membership::Member), 1),
+        (Some(Membership::Dropped), 2),
+    ] {
+        repld.change(|r| r.status.peers[1].membership = membership);
+        assert_eq!(
+            exit_code_of(&site, "fence pbx-c --confirmed-off"),
+            NOT_VERIFIED
+        );
+        assert_eq!(repld.take_commands().len(), commands, "{membership:?}");
+    }
+}
+
+#[test]
+fn the_list_of_fences_is_verified_only_with_a_quorum() {
+    let site = crate::testing::Site::new("abc");
+    let repld = site.mock_repld();
+    for (quorum, code) in [
+        (Some(true), VERIFIED),
+        (Some(false), NOT_VERIFIED),
+        (None, NOT_VERIFIED),
+    ] {
+        repld.change(|r| r.status.quorum = quorum);
+        assert_eq!(exit_code_of(&site, "status"), code);
+    }
+}

@@ -325,3 +325,112 @@ fn a_primary_that_restarts_is_neither_stopped_nor_demoted() {
         assert_eq!(call.act(action), expected, "{action:?}");
     }
 }
+
+#[test]
+fn every_volume_and_every_peer_counts() {
+    let mut two_peers = crate::status::example();
+    two_peers.role = Role::Secondary;
+    assert_eq!(score(&two_peers), Score::GOOD);
+    for (state, code) in [
+        (DiskState::Outdated, Code::Success),
+        (DiskState::Failed, Code::Generic),
+    ] {
+        let mut status = two_peers.clone();
+        crate::testing::add_volume(&mut status, state);
+        let outcome = judge(&status, true);
+        assert_eq!((outcome.code, outcome.score), (code, Score::None));
+    }
+}
+
+#[test]
+fn a_node_without_volumes_or_a_known_quorum_is_not_promoted() {
+    let best = status("Secondary", true, "UpToDate", "Connected", false);
+    assert_eq!(
+        score(&Status {
+            quorum: None,
+            ..best.clone()
+        }),
+        Score::None
+    );
+    assert_eq!(
+        score(&Status {
+            volumes: Vec::new(),
+            ..best
+        }),
+        Score::None
+    );
+}
+
+#[test]
+fn the_health_of_a_stopped_resource_is_not_logged() {
+    let stopped = Outcome::new(Code::NotRunning, Score::None);
+    assert_eq!(
+        with_health(stopped.clone(), &crate::status::example()),
+        stopped
+    );
+}
+
+#[test]
+fn a_restart_neither_starts_a_stopped_resource_nor_ends_a_start() {
+    let restart = Restart::new(u64::MAX, false, 3, 1, 1000);
+    let mut call = call(Path::new("unused"), Action::Monitor, true);
+    assert_eq!(call.restarting(&restart), Outcome::starting());
+    (call.starting, call.started) = (false, false);
+    assert_eq!(
+        call.restarting(&restart),
+        Outcome::new(Code::NotRunning, Score::None)
+    );
+}
+
+#[test]
+fn an_action_leaves_a_margin_of_its_timeout_and_keeps_a_minimum() {
+    for (action, timeout_ms, time_ms, look) in [
+        (Action::Monitor, 20_000, 19_500, LOOK),
+        (Action::Notify, 100, 500, SHORT_LOOK),
+    ] {
+        let args = OcfArgs {
+            action,
+            timeout_ms,
+            started: true,
+            promoted: false,
+            starting: false,
+            socket: None,
+        };
+        let call = Call::new(PathBuf::new(), &args);
+        assert_eq!(
+            ((call.deadline - call.began).as_millis(), call.look),
+            (time_ms, look)
+        );
+    }
+}
+
+#[test]
+fn each_action_sends_only_the_command_that_changes_the_role() {
+    let site = crate::testing::Site::new("a");
+    let repld = site.mock_repld();
+    for (action, commands, code, score) in [
+        (Action::ReloadAgent, 0, Code::Success, Score::SERVES),
+        (Action::Demote, 1, Code::Success, Score::GOOD),
+        (Action::Demote, 0, Code::Success, Score::GOOD),
+        (Action::Stop, 0, Code::Success, Score::None),
+        (Action::Promote, 1, Code::RunningPromoted, Score::SERVES),
+        (Action::Promote, 0, Code::RunningPromoted, Score::SERVES),
+        (Action::Start, 1, Code::Success, Score::GOOD),
+    ] {
+        let mut call = call(&site.path("a"), action, false);
+        call.look = Duration::from_secs(30);
+        let (outcome, sent) = (call.act(action), repld.take_commands());
+        assert_eq!(
+            (sent.len(), outcome.code, outcome.score),
+            (commands, code, score),
+            "{action:?}"
+        );
+        assert!(
+            sent.iter().all(|request| matches!(
+                request,
+                Request::Demote { force: true } | Request::Promote { force: false, .. }
+            )),
+            "{sent:?}"
+        );
+    }
+}

@@ -269,4 +269,57 @@ mod tests {
             assert_eq!(u8::from(failure.exit_code()), code, "{failure}");
         }
     }
+
+    #[test]
+    fn both_ends_of_a_move_are_data_nodes() {
+        let site = crate::testing::Site::new("abw");
+        let check = |here: usize, to| names(&site.config, &site.config.nodes[here], to);
+        check(0, "pbx-b").unwrap();
+        for (here, to, words) in [
+            (2, "pbx-b", "may not move"),
+            (0, "pbx-w", "has no data"),
+            (0, "pbx", "no node"),
+        ] {
+            let text = check(here, to).unwrap_err().line();
+            assert!(
+                text.contains(words) && text.ends_with("of pbx-a, pbx-b"),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn every_volume_of_the_target_is_up_to_date_once_there_was_a_primary() {
+        let mut status = crate::status::example();
+        crate::testing::add_volume(&mut status, DiskState::Consistent);
+        can_be_primary(&status).unwrap_err();
+        status.epoch = 0;
+        can_be_primary(&status).unwrap();
+        status.quorum = None;
+        can_be_primary(&status).unwrap_err();
+    }
+
+    #[test]
+    fn the_primary_judges_the_disk_of_the_target_and_of_no_other_peer() {
+        let mut primary = healthy().remove(0).status;
+        primary.peers[1].disk_state = DiskState::Outdated;
+        can_hand_over(&primary, "pbx-b").unwrap();
+        can_hand_over(&primary, "pbx-c").unwrap_err();
+    }
+
+    #[test]
+    fn the_manual_steps_name_a_primary_that_only_the_others_know() {
+        let nodes = healthy().into_iter().skip(1);
+        let survey = Survey(
+            nodes
+                .map(|node| (node.name().to_owned(), Ok(node)))
+                .collect(),
+        );
+        without_failover(&survey, "pbx-a").unwrap();
+        let text = without_failover(&survey, "pbx-c").unwrap_err().line();
+        assert!(
+            text.contains("on pbx-a unmount") && text.ends_with("on pbx-c run replctl promote"),
+            "{text}"
+        );
+    }
 }

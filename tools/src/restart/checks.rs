@@ -288,4 +288,36 @@ mod tests {
             assert_eq!(obstacle.is_none(), may_restart, "{view:?}");
         }
     }
+
+    #[test]
+    fn a_connected_device_on_another_host_needs_the_same_nbd_address() {
+        use crate::testing::write_lease;
+        let site = crate::testing::Site::new("ab");
+        let repld = site.mock_repld();
+        let listening = |port: Option<u16>| {
+            let mut config = site.config.clone();
+            config.nodes[0].nbd_listen = port.map(|port| ([127, 0, 0, 1], port).into());
+            config
+        };
+        for (connected, old, new, may_restart) in [
+            (true, Some(1), Some(1), true),
+            (true, Some(1), Some(2), false),
+            (true, Some(1), None, false),
+            (true, None, None, false),
+            (false, Some(1), None, true),
+        ] {
+            repld.change(|r| {
+                r.write_leases = vec![
+                    write_lease(Some("pbx-a"), Some(true)),
+                    write_lease(Some("pbx-b"), Some(connected)),
+                ]
+            });
+            let file = listening(new);
+            assert_eq!(
+                check_owners(&file, Some(&listening(old)), &file.nodes[0]).is_ok(),
+                may_restart,
+                "{connected}, {old:?}, {new:?}"
+            );
+        }
+    }
 }

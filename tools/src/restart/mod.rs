@@ -175,3 +175,38 @@ fn restart_unit(config: &Config, unit: &str) -> String {
 fn refusal(code: ExitCode, why: &str) -> Failure {
     AdminError::new(code, format!("nothing was restarted: {why}")).into()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_node_that_counted_before_has_to_rejoin() {
+        let site = crate::testing::Site::new("a");
+        type Change = fn(&mut Status);
+        let cases: [(Change, bool); 5] = [
+            (|_| (), true),
+            (|s| s.primary = None, false),
+            (|s| s.membership = Some(Membership::Joining), false),
+            (
+                |s| crate::testing::add_volume(s, DiskState::Outdated),
+                false,
+            ),
+            (
+                |s| (s.role, s.volumes[0].disk_state) = (Role::Witness, DiskState::Diskless),
+                true,
+            ),
+        ];
+        for (change, is_awaited) in cases {
+            let mut before = crate::status::example();
+            before.membership = Some(Membership::Member);
+            change(&mut before);
+            // No `repld` runs, so a wait fails at once.
+            assert_eq!(
+                await_rejoined(site.node(), &before).is_err(),
+                is_awaited,
+                "{before:?}"
+            );
+        }
+    }
+}

@@ -50,3 +50,22 @@ fn cause(status: &Status) -> Option<String> {
     }
     Some(format!("no connection to {}", absent.join(", ")))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn absent_peers_explain_a_delay_before_the_health_does() {
+        let mut status = crate::status::example();
+        status.peers[0].connection = Connection::StandAlone;
+        assert_eq!(cause(&status).unwrap(), "no connection to pbx-b, pbx-c");
+        status
+            .peers
+            .iter_mut()
+            .for_each(|peer| peer.connection = Connection::Connected);
+        assert_eq!(cause(&status).unwrap(), status.health_reason);
+        status.health_reason.clear();
+        assert_eq!(cause(&status), None);
+    }
+}

@@ -199,3 +199,102 @@ fn progress(answers: &[Asked<'_>]) -> String {
     }
     out
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the reports of the Secondary pbx-b and the Primary pbx-a. Both are connected to pbx-c.
+    fn reports() -> [Report; 2] {
+        [("pbx-b", Role::Secondary), ("pbx-a", Role::Primary)].map(|(node, role)| {
+            let mut status = crate::status::example();
+            (status.node, status.role) = (node.into(), role);
+            status.peers[1].connection = Connection::Connected;
+            status.into()
+        })
+    }
+
+    fn asked(reports: &[Report]) -> Vec<Asked<'_>> {
+        reports
+            .iter()
+            .map(|report| Asked {
+                node: &report.node,
+                said: Ok(report),
+            })
+            .collect()
+    }
+
+    fn texts(row: &[Cell]) -> Vec<&str> {
+        row.iter().map(|cell| &*cell.text).collect()
+    }
+
+    #[test]
+    fn a_row_shows_the_worst_volume() {
+        let mut reports = reports();
+        for state in [DiskState::Inconsistent, DiskState::Outdated] {
+            crate::testing::add_volume(&mut reports[0].status, state);
+        }
+        let answers = asked(&reports);
+        assert_eq!(node(&answers[0], &answers)[3].text, "Inconsistent");
+    }
+
+    #[test]
+    fn a_silent_node_is_shown_as_the_primary_sees_it_while_they_are_connected() {
+        let mut reports = reports();
+        for (report, state, bytes) in [(0, DiskState::Outdated, 1), (1, DiskState::UpToDate, 2)] {
+            let peer = &mut reports[report].status.peers[1];
+            (peer.disk_state, peer.behind_bytes) = (state, Some(bytes));
+        }
+        let silent = Asked {
+            node: "pbx-c",
+            said: Err("late"),
+        };
+        assert_eq!(
+            texts(&node(&silent, &asked(&reports)))[3..5],
+            ["UpToDate", "2 B"]
+        );
+        reports[1].status.peers[1].connection = Connection::Connecting;
+        assert_eq!(
+            texts(&node(&silent, &asked(&reports)))[3..5],
+            ["Outdated", "1 B"]
+        );
+    }
+
+    #[test]
+    fn sizes_come_from_the_primary_and_clients_from_each_node_and_volume() {
+        let mut reports = reports();
+        crate::testing::add_volume(&mut reports[1].status, DiskState::UpToDate);
+        reports[1].status.volumes[0].size = 9 << 30;
+        reports[1].status.volumes[1].nbd_clients = Some(0);
+        let rows = volumes(&asked(&reports));
+        assert_eq!(texts(&rows[1]), ["db", "9 GiB", "1 on pbx-b, 1 on pbx-a"]);
+        assert_eq!(texts(&rows[2]), ["rec", "8 GiB", "none"]);
+    }
+
+    #[test]
+    fn a_resync_that_both_ends_report_has_one_bar() {
+        let mut reports = reports();
+        for (report, name, replication) in [
+            (0, "pbx-a", Replication::SyncTarget),
+            (1, "pbx-b", Replication::SyncSource),
+        ] {
+            let peer = &mut reports[report].status.peers[0];
+            (peer.name, peer.replication, peer.sync_left_bytes) =
+                (name.into(), replication, Some(1));
+        }
+        let text = progress(&asked(&reports));
+        assert!(
+            text.starts_with("  pbx-b: resync from pbx-a") && text.lines().count() == 1,
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn only_a_node_without_a_diagnosis_is_quoted() {
+        let [mut report, _] = reports();
+        report.status.notice = "note".into();
+        assert_eq!(remarks(&report), ["pbx-c can not be reached", "note"]);
+        report.diagnosis = Some(nbd_server::internal::admin::Diagnosis::default());
+        assert_eq!(remarks(&report), ["note"]);
+    }
+}

@@ -260,3 +260,136 @@ fn a_notice_gets_its_own_line() {
     let text = table(&status, false);
     assert!(text.contains("\n  nobody serves: run replctl promote\n"));
 }
+
+/// Returns the table of the example with `change` applied, without causes.
+fn table_with(change: impl FnOnce(&mut Report)) -> String {
+    let mut report = Report::from(example());
+    change(&mut report);
+    super::table(&report, &[], false)
+}
+
+#[test]
+fn the_rest_of_a_reservation_is_rounded_up() {
+    for (left_ms, seconds) in [(1, 1), (1000, 1), (1001, 2)] {
+        let restart = serde_json::json!({ "node": "pbx-b", "left_ms": left_ms });
+        let text = table_with(|r| r.restart = serde_json::from_value(restart).unwrap());
+        assert!(
+            text.contains(&format!("restart of pbx-b, {seconds} s left")),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn delays_are_shown_from_one_second_and_rounded_down() {
+    for (ms, is_shown) in [(999, false), (1000, true), (1999, true)] {
+        let text = table_with(|r| {
+            (r.status.seq.unapplied_ms, r.status.last_progress_ms) = (Some(ms), Some(ms))
+        });
+        assert_eq!(
+            [" s behind", "STALLED", "(1 s behind)", "STALLED for 1 s"]
+                .map(|part| text.contains(part)),
+            [is_shown; 4],
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn a_cell_of_a_bar_is_filled_only_when_it_is_complete() {
+    let filled =
+        [0.0, 4.1, 4.2, 99.9, 100.0].map(|percent| super::bar(percent).matches('#').count());
+    assert_eq!(filled, [0, 0, 1, 23, 24]);
+}
+
+#[test]
+fn a_long_resync_has_hours_minutes_and_seconds() {
+    let mut peer = example().peers.remove(0);
+    (peer.sync_left_bytes, peer.sync_seconds_left) = (Some(1), Some(7384));
+    assert!(
+        super::resync("", &peer)
+            .unwrap()
+            .ends_with(", 2:03:04 to go\n")
+    );
+}
+
+#[test]
+fn a_single_bad_or_lost_block_is_reported() {
+    let facts = |count: u32| {
+        let blocks = Some(count.into());
+        super::integrity(&IntegrityStatus {
+            bad_blocks: blocks,
+            repaired_blocks: None,
+            lost_blocks: blocks,
+            sums_pages_lost: Some(count),
+        })
+        .len()
+    };
+    assert_eq!([0, 1].map(facts), [0, 3]);
+}
+
+#[test]
+fn a_new_resource_differs_from_one_that_has_lost_its_primary() {
+    for (epoch, fenced, line) in [
+        (0, false, "  never promoted; quorum unknown\n"),
+        (
+            1,
+            true,
+            "  no known Primary, epoch 1; quorum unknown; FENCED\n",
+        ),
+    ] {
+        let text = table_with(|r| {
+            (r.status.primary, r.status.quorum) = (None, None);
+            (r.status.epoch, r.status.fenced) = (epoch, Some(fenced));
+        });
+        assert!(text.contains(line), "{text}");
+    }
+}
+
+#[test]
+fn a_peer_gets_a_line_for_each_remark_that_no_cause_has() {
+    let text = table_with(|r| {
+        let peers = &mut r.status.peers;
+        (peers[0].membership, peers[0].fenced) = (Some(Membership::Member), Some(false));
+        (peers[1].membership, peers[1].fenced) = (Some(Membership::Out), Some(true));
+    });
+    assert!(
+        text.contains("  pbx-c: not a member\n  pbx-c: fenced\n  pbx-c: connection refused\n")
+            && !text.contains("pbx-b:"),
+        "{text}"
+    );
+}
+
+#[test]
+fn the_advice_on_clients_needs_a_client_on_any_volume() {
+    for clients in [0, 1] {
+        let text = table_with(|r| {
+            crate::testing::add_volume(&mut r.status, DiskState::UpToDate);
+            (
+                r.status.volumes[0].nbd_clients,
+                r.status.volumes[1].nbd_clients,
+            ) = (Some(0), Some(clients));
+        });
+        assert_eq!(text.contains("clients: detach"), clients == 1, "{text}");
+    }
+}
+
+#[test]
+fn each_write_lease_shows_its_owner_and_its_connection() {
+    let leases = [
+        (Some("pbx-b"), Some(true)),
+        (Some("pbx-c"), Some(false)),
+        (None, None),
+    ];
+    let text = table_with(|r| {
+        r.write_leases = leases
+            .map(|(owner, connected)| crate::testing::write_lease(owner, connected))
+            .into()
+    });
+    for end in ["pbx-b, connected", "pbx-c, not connected", "a removed node"] {
+        assert!(
+            text.contains(&format!("  db: write lease 2 of {end}\n")),
+            "{text}"
+        );
+    }
+}

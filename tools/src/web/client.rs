@@ -163,3 +163,60 @@ fn is_forwarded_https(headers: &HeaderMap) -> bool {
     let scheme = last(headers, "x-forwarded-proto").or_else(|| forwarded(headers, "proto"));
     scheme.is_some_and(|scheme| scheme.eq_ignore_ascii_case("https"))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn client(lines: &[(&'static str, &str)]) -> Client {
+        let mut headers = HeaderMap::new();
+        for (name, value) in lines {
+            headers.append(*name, value.parse().unwrap());
+        }
+        let address = Address {
+            ip: [127, 0, 0, 1].into(),
+            is_forwarded: false,
+        };
+        Client {
+            address,
+            is_local: true,
+            is_https: false,
+            headers,
+        }
+    }
+
+    #[test]
+    fn a_cookie_is_found_on_every_line_and_only_by_its_whole_name() {
+        let client = client(&[("cookie", "id=1; id-login=2; xid=3"), ("cookie", "id-s=4")]);
+        assert_eq!(Vec::from_iter(client.cookies("id")), ["1", "4"]);
+    }
+
+    #[test]
+    fn only_an_empty_cookie_is_deleted() {
+        assert!(client(&[]).set_cookie("id", "").ends_with("; Max-Age=0"));
+        assert!(!client(&[]).set_cookie("id", "1").contains("Max-Age"));
+    }
+
+    #[test]
+    fn the_host_name_loses_its_port_and_no_part_of_an_ipv6_address() {
+        for (host, name) in [("pbx:80", "pbx"), ("[::1]:80", "[::1]"), ("[::1]", "[::1]")] {
+            assert_eq!(client(&[("host", host)]).host_name(), name);
+        }
+    }
+
+    #[test]
+    fn the_last_line_of_the_nearest_proxy_names_the_client() {
+        let lines = [
+            ("x-real-ip", "192.0.2.1"),
+            ("x-forwarded-for", "192.0.2.2"),
+            ("x-forwarded-for", "192.0.2.3"),
+        ];
+        assert_eq!(
+            forwarded_ip(&client(&lines).headers),
+            Some([192, 0, 2, 3].into())
+        );
+        assert!(is_forwarded_https(
+            &client(&[("forwarded", "proto=http, for=x; Proto=HTTPS")]).headers
+        ));
+    }
+}

@@ -143,4 +143,27 @@ mod tests {
         assert!(much.stdout.len() as u64 <= OUTPUT_BYTES_MAX);
         assert!(began.elapsed() < second);
     }
+
+    #[test]
+    fn text_is_shortened_by_characters_and_only_if_it_is_too_long() {
+        assert_eq!(shortened("äöü", 3), "äöü");
+        assert_eq!(shortened("äöü", 2), "äö...");
+    }
+
+    #[test]
+    fn a_complaint_is_the_last_line_of_stderr_then_of_stdout_then_the_code() {
+        for (stdout, stderr, complaint) in [
+            ("a\n", "b\nc\n \n", "c"),
+            ("a\nb\n", "\n", "b"),
+            ("", "", "exit code 4"),
+        ] {
+            let said = Said {
+                code: 4,
+                stdout: stdout.into(),
+                stderr: stderr.into(),
+                is_complete: true,
+            };
+            assert_eq!(said.complaint(), complaint);
+        }
+    }
 }

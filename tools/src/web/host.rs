@@ -215,4 +215,26 @@ mod tests {
             assert_eq!(newest.get(Duration::ZERO, slow).await, expected);
         }
     }
+
+    #[tokio::test]
+    async fn a_recent_answer_is_not_asked_for_again() {
+        let newest = Newest::new();
+        *newest.lock() = Some((Instant::now(), 1));
+        assert_eq!(newest.get(HISTORY, |_| 2).await, Some(1));
+    }
+
+    #[test]
+    fn the_history_is_read_again_only_after_its_file_has_changed() {
+        let site = crate::testing::Site::new("a");
+        let host = Host::new(&site.config, site.node());
+        host.keep("anna", "stop sip".into(), &Ok(()));
+        let emptied = (read_history(site.node(), None).0, Ok(Vec::new()));
+        assert_eq!(read_history(site.node(), Some(emptied.clone())), emptied);
+        host.keep("anna", "start sip".into(), &Err("no".into()));
+        let lines = read_history(site.node(), Some(emptied)).1.unwrap();
+        assert_eq!(
+            Vec::from_iter(lines.iter().map(|line| &*line.text)),
+            ["anna: start sip: no", "anna: stop sip: done"]
+        );
+    }
 }

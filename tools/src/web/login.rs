@@ -155,3 +155,26 @@ pub(super) fn hash(password: &str) -> Result<String, String> {
     hash.map(|hash| hash.to_string())
         .map_err(|error| error.to_string())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_exact_spelling_of_a_name_comes_before_another_case() {
+        let logins = Logins::new(&["anna", "Anna"].map(|name| (name.to_owned(), String::new())));
+        assert_eq!(
+            [" Anna ", "ANNA"].map(|name| &*logins.user(name).unwrap().0),
+            ["Anna", "anna"]
+        );
+    }
+
+    #[test]
+    fn the_announced_delay_is_never_too_short() {
+        assert!(
+            Refused::Early(Duration::from_millis(1500))
+                .to_string()
+                .ends_with("in 2 s.")
+        );
+    }
+}

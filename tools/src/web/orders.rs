@@ -55,3 +55,26 @@ impl Orders {
         outcome
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_full_list_forgets_only_its_oldest_command() {
+        let order = |node| Order {
+            token: String::new(),
+            node,
+            service: "sip".into(),
+            action: Action::Stop,
+        };
+        let mut orders = Orders::default();
+        for node in 0..=ORDERS_MAX {
+            orders.start(order(node), async { Ok(()) });
+        }
+        assert_eq!(
+            [0, 1, ORDERS_MAX].map(|node| orders.find(&order(node)).is_some()),
+            [false, true, true]
+        );
+    }
+}

@@ -154,3 +154,32 @@ async fn connection(
         let _ = tokio::time::timeout(LAST_REQUEST, served).await;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_gets_a_place_back_for_each_closed_connection() {
+        let (connections, ip) = (
+            Arc::new(Connections::default()),
+            IpAddr::from([192, 0, 2, 1]),
+        );
+        let mut open = Vec::from_iter((0..100).filter_map(|_| connections.enter(ip)));
+        assert_eq!(open.len(), CONNECTIONS_OF_ONE_MAX);
+        open.pop();
+        open.extend((0..100).filter_map(|_| connections.enter(ip)));
+        assert_eq!(open.len(), CONNECTIONS_OF_ONE_MAX);
+        open.clear();
+        assert!(connections.0.lock().unwrap().is_empty());
+    }
+
+    #[test]
+    fn loopback_is_limited_only_by_the_total_of_all_addresses() {
+        let connections = Arc::new(Connections::default());
+        let _other = connections.enter([192, 0, 2, 1].into()).unwrap();
+        let open =
+            Vec::from_iter((0..300).filter_map(|_| connections.enter([127, 0, 0, 1].into())));
+        assert_eq!(open.len(), CONNECTIONS_MAX - 1);
+    }
+}

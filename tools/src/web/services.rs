@@ -411,4 +411,50 @@ mod tests {
         assert_eq!((long.rows.len(), long.more), (ROWS_MAX, 5));
         assert_eq!(table(""), Table::default());
     }
+
+    #[test]
+    fn exit_codes_one_to_three_mean_stopped_and_the_first_line_is_the_detail() {
+        for (code, state) in [
+            (0, State::Runs),
+            (1, State::Stopped),
+            (3, State::Stopped),
+            (4, State::Failed),
+        ] {
+            let said = Said {
+                code,
+                stdout: "\n first \nlast\n".into(),
+                stderr: String::new(),
+                is_complete: true,
+            };
+            let service = by_command("pbx", Ok(said), true, true);
+            assert_eq!((service.state, &*service.detail), (state, "first"));
+        }
+    }
+
+    #[test]
+    fn a_restart_is_offered_only_with_both_commands() {
+        assert_eq!(actions(State::Failed, true, false), [Action::Start]);
+        assert_eq!(actions(State::Failed, false, true), [Action::Stop]);
+        assert_eq!(actions(State::Failed, true, true).len(), 3);
+    }
+
+    #[test]
+    fn a_unit_that_never_changed_has_no_age_and_transitions_have_their_states() {
+        for (active, state) in [("reloading", State::Runs), ("deactivating", State::Changes)] {
+            let answer = format!("ActiveState={active}\nStateChangeTimestampMonotonic=0\n");
+            let service = by_systemd("pbx", &answer, 9_000_000);
+            assert_eq!((service.state, service.seconds), (state, None));
+        }
+    }
+
+    #[test]
+    fn a_table_is_limited_in_columns_and_in_bytes() {
+        let row = vec!["x".repeat(128); COLUMNS_MAX + 1].join("\t") + "\n";
+        let found = table(&row.repeat(201));
+        let fitting = TABLE_BYTES_MAX / (128 * COLUMNS_MAX);
+        assert_eq!(
+            (found.columns.len(), found.rows.len(), found.more),
+            (COLUMNS_MAX, fitting, 200 - fitting)
+        );
+    }
 }

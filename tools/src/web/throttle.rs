@@ -250,4 +250,50 @@ mod tests {
         let neighbours = ["2001:db8::1", "2001:db8::2"].map(|ip| network(ip.parse().unwrap()));
         assert_eq!(neighbours[0], neighbours[1]);
     }
+
+    #[test]
+    fn old_typing_errors_expire_although_a_device_keeps_retrying() {
+        let (mut throttle, now, here) = (Throttle::default(), Instant::now(), address(1, false));
+        for n in 0..4 {
+            throttle.failed(here, Guess(n), now);
+        }
+        throttle.failed(here, Guess(0), now + MEMORY / 2);
+        throttle.failed(here, Guess(9), now + MEMORY);
+        assert_eq!(throttle.admit(here, RIGHT, now + MEMORY), Ok(()));
+    }
+
+    #[test]
+    fn a_login_keeps_the_failures_of_its_address_and_each_delay_is_logged_once() {
+        let (mut throttle, now, here) = (Throttle::default(), Instant::now(), address(1, true));
+        for n in 0..4 {
+            throttle.failed(here, Guess(n), now);
+        }
+        throttle.succeeded(here);
+        for n in 4..6 {
+            let logged = [(); 2].map(|()| throttle.admit(here, RIGHT, now).unwrap_err().is_first);
+            assert_eq!(logged, [true, false]);
+            throttle.failed(here, Guess(n), now);
+        }
+    }
+
+    #[test]
+    fn a_full_table_forgets_the_source_that_failed_longest_ago() {
+        let (mut throttle, now) = (Throttle::default(), Instant::now());
+        throttle.failed(address(5000, false), Guess(0), now);
+        for n in 0..SOURCES_MAX as u32 {
+            throttle.failed(address(n, false), Guess(0), now + Duration::from_secs(1));
+        }
+        assert!(
+            !throttle
+                .records
+                .contains_key(&Source::Address(address(5000, false).ip))
+        );
+    }
+
+    #[test]
+    fn an_ipv6_network_has_64_bits_and_a_mapped_address_is_ipv4() {
+        let of = |ip: &str| network(ip.parse().unwrap()).to_string();
+        assert_eq!(of("2001:db8:0:1:8000::1"), "2001:db8:0:1::");
+        assert_eq!(of("::ffff:192.0.2.1"), "192.0.2.1");
+    }
 }

@@ -357,4 +357,90 @@ mod tests {
         let told: Vec<_> = lines.iter().map(|l| (&l.time[17..19], &*l.text)).collect();
         assert_eq!(told, [("30", "no node is Primary")]);
     }
+
+    fn texts(events: &[Event]) -> Vec<String> {
+        sentences(events).map(|(_, text)| text).collect()
+    }
+
+    fn change(second: u32, key: &str, value: &str) -> Event {
+        event(second, EventObject::Resource, "pbx", &[(key, value)])
+    }
+
+    #[test]
+    fn a_state_is_told_once_it_has_lasted_two_seconds() {
+        let pause = |end| {
+            texts(&[
+                change(0, "suspended", "quorum"),
+                change(end, "suspended", "no"),
+            ])
+        };
+        assert!(pause(1).is_empty());
+        assert_eq!(pause(2), ["I/O is suspended (quorum)", "I/O resumed"]);
+    }
+
+    #[test]
+    fn a_repeated_problem_is_told_again_and_repeated_health_is_not() {
+        let events = [(0, "degraded"), (10, "degraded"), (20, "ok"), (30, "ok")];
+        assert_eq!(
+            texts(&events.map(|(second, health)| change(second, "health", health))),
+            ["degraded", "degraded", "ok"]
+        );
+    }
+
+    #[test]
+    fn a_restart_ends_the_primary_role_without_a_demotion() {
+        let primary = change(0, "role", "Primary");
+        let restarted = Event {
+            kind: EventKind::Exists,
+            ..change(9, "role", "Secondary")
+        };
+        assert_eq!(
+            texts(&[primary.clone(), primary, restarted]),
+            ["is Primary now", "repld started"]
+        );
+    }
+
+    #[test]
+    fn each_volume_and_each_resync_has_a_state_of_its_own() {
+        let volume = |name, state| event(0, EventObject::Volume, name, &[("disk_state", state)]);
+        let peer = |name, state| event(0, EventObject::Peer, name, &[("replication", state)]);
+        let events = [
+            volume("db", "Diskless"),
+            volume("rec", "UpToDate"),
+            volume("rec", "Outdated"),
+            peer("b", "SyncSource"),
+            peer("c", "Established"),
+        ];
+        assert_eq!(
+            texts(&events),
+            ["volume db is Diskless", "the resync of b has started"]
+        );
+    }
+
+    #[test]
+    fn blocks_are_reported_from_the_first_one() {
+        let counted = |key: &str, count: u64| Event {
+            changes: [(key.to_owned(), count.into())].into(),
+            ..change(0, "", "")
+        };
+        let lines = told(&[
+            counted("bad_blocks", 0),
+            counted("bad_blocks", 1),
+            counted("lost_blocks", 1),
+        ]);
+        assert_eq!(
+            Vec::from_iter(lines.iter().map(|line| line.0)),
+            [Weight::Warn, Weight::Bad]
+        );
+    }
+
+    #[test]
+    fn the_page_gets_the_newest_lines_and_a_terminal_gets_all_without_control_characters() {
+        let events =
+            Vec::from_iter((0..=LINES_MAX).map(|n| change(0, "command", &format!("\n{n}"))));
+        let (page, terminal) = (timeline(&events), texts(&events));
+        assert_eq!((page.len(), terminal.len()), (LINES_MAX, LINES_MAX + 1));
+        assert_eq!(page[LINES_MAX - 1].text, "command \n1: done");
+        assert_eq!(terminal[0], "command  0: done");
+    }
 }

@@ -245,4 +245,20 @@ mod tests {
         assert_ne!(trust("$1").key, trust_of("pbx", "bert", "$1").key);
         assert_ne!(trust("$1").key, trust_of("pbxa", "nna", "$1").key);
     }
+
+    #[test]
+    fn texts_are_equal_only_in_every_byte_and_in_length() {
+        assert_eq!(
+            ["abc", "xbc", "abx", "bac", "ab", "abcd"].map(|text| is_equal("abc", text)),
+            [true, false, false, false, false, false]
+        );
+    }
+
+    #[test]
+    fn a_nonce_expires() {
+        let mut trust = trust("$1");
+        let nonce = trust.nonce().unwrap();
+        trust.began -= FRESH;
+        assert!(!trust.is_fresh(&nonce));
+    }
 }

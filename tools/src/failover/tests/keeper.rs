@@ -191,3 +191,126 @@ fn a_witness_or_a_dropped_node_with_a_longer_log_does_not_come_first() {
         Standing::Fit { place: 0 }
     );
 }
+
+#[test]
+fn a_shorter_lease_applies_at_once_and_a_longer_one_when_it_is_granted() {
+    with_keeper(|keeper, at| {
+        let mut status = lost();
+        for (lease_ms, left_ms, until, in_force, given) in [
+            (5000, 1000, 1, 1000, 1),
+            (5000, 1001, 2, 5000, 1),
+            (500, 0, 3, 500, 3),
+        ] {
+            (status.limits.lease_ms, status.lease_left_ms) = (lease_ms, Some(left_ms));
+            keeper.lease_until = Some(at(until));
+            keeper.heed_length(&status);
+            assert_eq!(
+                (keeper.lease.as_millis(), keeper.given_until),
+                (in_force, Some(at(given)))
+            );
+        }
+    });
+}
+
+#[test]
+fn a_reservation_has_the_margins_of_a_lease() {
+    with_keeper(|keeper, at| {
+        Restart::new(u64::MAX, true, 3, 1, 60_000)
+            .write(&keeper.node.run_dir)
+            .unwrap();
+        keeper.reservation.read(keeper.config, keeper.node, None);
+        keeper.lease_until = Some(at(0));
+        let until = keeper.reservation.until().unwrap();
+        let before = |ms| until.before(Duration::from_millis(ms));
+        assert!(keeper.is_reserved(before(251)) && !keeper.is_reserved(before(250)));
+        assert_eq!(
+            keeper.end_of_service(at(0)),
+            before(125).after(keeper.failover.start_delay)
+        );
+    });
+}
+
+#[test]
+fn a_demotion_waits_for_the_flush_and_a_shutdown_for_the_demotion() {
+    with_keeper(|keeper, at| {
+        let flushed = at(0).after(crate::attach::leftovers::FLUSH_TIMEOUT);
+        (keeper.giving_up, keeper.leftovers) =
+            (true, Leftovers::Removing(std::thread::spawn(|| ()), at(0)));
+        assert!(!keeper.demote(&SECONDARY, true, flushed.before(TICK)));
+        assert!(!keeper.demote(&Standing::Primary { lease_until: at(0) }, true, flushed));
+        assert!(keeper.giving_up && keeper.asked.is_open() && !keeper.asked.is_promoting());
+        assert_eq!(keeper.demote_at, flushed.after(RETRY));
+        assert!(!keeper.demote(&SECONDARY, false, flushed) && !keeper.giving_up);
+        assert!(keeper.demote(&SECONDARY, true, flushed));
+    });
+}
+
+#[test]
+fn a_removal_that_hangs_gives_up_the_role_but_not_during_a_rest() {
+    with_keeper(|keeper, at| {
+        keeper.note(
+            &Standing::Primary {
+                lease_until: at(90_000),
+            },
+            at(0),
+        );
+        keeper.leftovers = Leftovers::Removing(std::thread::spawn(|| ()), at(0));
+        for (not_before, ms, gives_up) in [
+            (0, 19_999, false),
+            (20_001, 20_000, false),
+            (20_000, 20_000, true),
+        ] {
+            keeper.not_before = at(not_before);
+            keeper.start(at(ms));
+            assert_eq!(keeper.giving_up, gives_up, "{not_before}, {ms}");
+        }
+        assert!(
+            keeper.leftovers.is_pending(at(19_999)) && !keeper.leftovers.is_pending(at(20_000))
+        );
+    });
+}
+
+#[test]
+fn promotions_are_spaced_and_never_overlap() {
+    with_keeper(|keeper, at| {
+        keeper.retry_at = at(500);
+        for (ms, retry_at) in [(499, 500), (500, 1000), (9000, 1000)] {
+            keeper.promote(0, at(ms));
+            assert_eq!(keeper.retry_at, at(retry_at), "{ms}");
+        }
+    });
+}
+
+#[test]
+fn an_early_start_needs_its_setting_an_open_phase_and_the_end_of_both_rests() {
+    with_keeper(|keeper, at| {
+        keeper.not_before = at(100);
+        // The program is missing, so each attempt fails.
+        for (early, committed, ms, is_tried) in [
+            (false, false, 100, false),
+            (true, true, 100, false),
+            (true, false, 99, false),
+            (true, false, 100, true),
+            (true, false, 10_099, false),
+            (true, false, 10_100, true),
+        ] {
+            keeper.failover = Box::leak(Box::new(Failover {
+                early,
+                ..keeper.failover.clone()
+            }));
+            keeper.leftovers = Leftovers::Removed;
+            keeper.start_early(
+                Some(nbd_server::admin::EarlyStatus {
+                    since_ms: 7,
+                    committed,
+                }),
+                at(ms),
+            );
+            assert_eq!(
+                matches!(keeper.leftovers, Leftovers::Possible),
+                is_tried,
+                "{early}, {committed}, {ms}"
+            );
+        }
+    });
+}

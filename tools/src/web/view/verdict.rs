@@ -71,3 +71,15 @@ fn sentence(text: &str, board: &Board) -> String {
     let first = chars.next().map(|c| c.to_uppercase().to_string());
     first.unwrap_or_default() + chars.as_str()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sentence_is_capitalised_unless_it_begins_with_any_node() {
+        let board = Board::new(crate::testing::Site::new("ab").config.clone(), 0);
+        assert_eq!(sentence("pbx-b may fail", &board), "pbx-b may fail");
+        assert_eq!(sentence("if pbx-b fails", &board), "If pbx-b fails");
+    }
+}
