@@ -30,6 +30,10 @@ pub mod channel {
     pub use crate::channel::*;
 }
 
+pub mod config {
+    pub use crate::config::service::*;
+}
+
 pub mod control_thread {
     pub use crate::control::daemon::serve;
 }

@@ -123,6 +123,11 @@ impl Config {
             &self.failover,
             &mut file.failover,
         );
+        changes.defer_to_restart(
+            "[service] (run replctl restart)",
+            &self.service,
+            &mut file.service,
+        );
         changes.defer_to_restart("[web] (restart replctl web)", &self.web, &mut file.web);
         Ok(Adjustment {
             config: file,

@@ -286,6 +286,11 @@ pub enum Refusal {
         "unit: early = true needs a command, because a unit cannot be told when the node becomes Primary; replace unit with command, or remove early"
     )]
     EarlyUnit,
+    /// `[service]` has an invalid value, or `[failover]` contradicts it. This variant is no
+    /// interface.
+    #[doc(hidden)]
+    #[error("{0}")]
+    Service(String),
     /// A value is not of the form `IP:PORT`. Host names are not accepted.
     #[error(
         "{key} = {found:?} is not an address; use \"IP:PORT\", for example \"10.0.0.1:7789\" or \"[fd00::1]:7789\"; host names are not supported, except as \"NAME:PORT\" in the address of a witness"

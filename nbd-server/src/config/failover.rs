@@ -13,7 +13,8 @@ use super::{Refusal, keys};
 /// The settings of `[failover]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failover {
-    /// The service that runs on the Primary.
+    /// The service that runs on the Primary. With `[service]`, this names the unit of
+    /// `replctl auto-failover`, which then runs the service itself.
     pub service: Service,
     /// The time that a new Primary waits before it starts the service. The service on the old
     /// Primary has this long to stop after its lease has expired.
@@ -63,7 +64,37 @@ pub(super) fn failover(root: &Table<'_>) -> Result<Option<Failover>> {
             );
         }
     };
-    Ok(Some(Failover {
+    with_times(&table, service, early).map(Some)
+}
+
+/// Returns the settings that `[service]` implies. A `[failover]` table may still set the times.
+pub(super) fn implied(root: &Table<'_>, resource: &str) -> Result<Failover> {
+    let service = Service::Unit(format!("replicator-failover@{resource}.service"));
+    let Some(table) = root.section("failover", "a table [failover]")? else {
+        return Ok(Failover {
+            service,
+            start_delay: Duration::from_millis(START_DELAY_MS_DEFAULT.into()),
+            stop_timeout: Duration::from_millis(STOP_TIMEOUT_MS_DEFAULT.into()),
+            early: false,
+        });
+    };
+    table.reject_unknown_keys(&keys::FAILOVER)?;
+    for key in ["unit", "command"] {
+        if let Some(value) = table.get(key) {
+            let text =
+                format!("{key}: [service] also defines the service; keep only one of the two");
+            return table.refuse(&value.span(), Refusal::Service(text));
+        }
+    }
+    if table.opt_bool("early", "early = false")? == Some(true) {
+        let text = "early: the service of [service] never starts early; remove early";
+        return table.refuse(&table.span, Refusal::Service(text.to_owned()));
+    }
+    with_times(&table, service, false)
+}
+
+fn with_times(table: &Table<'_>, service: Service, early: bool) -> Result<Failover> {
+    Ok(Failover {
         service,
         start_delay: table.milliseconds(
             "start_delay_ms",
@@ -78,7 +109,7 @@ pub(super) fn failover(root: &Table<'_>) -> Result<Option<Failover>> {
             STOP_TIMEOUT_MS_DEFAULT,
         )?,
         early,
-    }))
+    })
 }
 
 /// Whether `name` is a valid systemd unit name with a suffix. A name that would look like a

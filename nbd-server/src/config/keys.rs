@@ -116,6 +116,7 @@ pub const SECTIONS: &[&Section] = &[
     &POLICY,
     &TLS,
     &SCRUB,
+    &SERVICE,
     &FAILOVER,
     &FENCING,
     &WATCHDOG,
@@ -381,12 +382,74 @@ pub(super) const SCRUB: Section = Section {
     ],
 };
 
+pub(super) const SERVICE: Section = Section {
+    header: "[service]",
+    about: "The parts of a service that `replctl auto-failover` sets up on the Primary. \
+            `replctl protect` writes this table. It implies `[failover]`, and excludes `unit`, \
+            `command` and `early` there. A list has up to 64 entries. After a change, run \
+            `replctl restart` on each host.",
+    keys: &[
+        Key {
+            name: "mount",
+            about: "The mount point of each volume that the service uses.",
+            values: Values::Described("a table such as `{ data = \"/srv/pbx\" }`"),
+            unset: Unset::Required,
+        },
+        Key {
+            name: "directories",
+            about: "Directories that live on the first mounted volume, or on the named ones. \
+                    `/etc/asterisk` becomes a bind mount of `/srv/pbx/etc/asterisk`.",
+            values: Values::Described("a list of paths, or a table with a list for each volume"),
+            unset: NONE,
+        },
+        Key {
+            name: "address",
+            about: "The virtual addresses, IPv4 or IPv6.",
+            values: Values::Described("`\"IP/PREFIX\"`, or a list of those"),
+            unset: NONE,
+        },
+        Key {
+            name: "interface",
+            about: "The network interface for the virtual addresses.",
+            values: Values::Described("a name such as `\"eth1\"`"),
+            unset: Unset::Described("the interface that is in the address's network"),
+        },
+        Key {
+            name: "units",
+            about: "The systemd units, in the order in which they start.",
+            values: Values::Described("a list such as `[\"mariadb\", \"asterisk\"]`"),
+            unset: NONE,
+        },
+        Key {
+            name: "probe",
+            about: "Tests the running service. One that fails is restarted, and then moved.",
+            values: Values::Described(
+                "`\"sip:IP[:PORT]\"`, `\"tcp:IP:PORT\"` or `\"command:LINE\"`",
+            ),
+            unset: Unset::Described("only the units' states count"),
+        },
+        Key {
+            name: "gateway",
+            about: "An address in the phones' network that answers ping. A host that loses it \
+                    hands the service to a host that reaches it.",
+            values: Values::Described("an IP address"),
+            unset: NONE,
+        },
+        Key {
+            name: "prefer",
+            about: "The host that gets the service when the choice is free.",
+            values: Values::Described("a data node's name"),
+            unset: NONE,
+        },
+    ],
+};
+
 pub(super) const FAILOVER: Section = Section {
     header: "[failover]",
     about: "The service that `replctl auto-failover` keeps running on the Primary. Set either \
-            `unit` or `command`. After a change, run `replctl restart` on each host. For another \
-            `unit` or `command`, restart both `repld` and `replctl auto-failover` with systemd \
-            instead.",
+            `unit` or `command`, unless the config has `[service]`. After a change, run \
+            `replctl restart` on each host. For another `unit` or `command`, restart both `repld` \
+            and `replctl auto-failover` with systemd instead.",
     keys: &[
         Key {
             name: "command",

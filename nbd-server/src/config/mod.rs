@@ -15,6 +15,7 @@ mod parse;
 pub(crate) mod programs;
 mod replica;
 mod scrub;
+pub(crate) mod service;
 pub mod size;
 mod table;
 #[cfg(test)]
@@ -108,6 +109,9 @@ pub struct Config {
     pub notify: Option<Notify>,
     /// The `[failover]` table: the service that runs on the Primary without a cluster manager.
     pub failover: Option<Failover>,
+    /// The `[service]` table, which implies `failover`. This field is no interface.
+    #[doc(hidden)]
+    pub service: Option<service::Declared>,
     /// The `[web]` table: the web page that shows and controls the cluster.
     pub web: Option<Web>,
     /// The `[tls]` table.

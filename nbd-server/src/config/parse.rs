@@ -73,18 +73,25 @@ fn config(file: &Path, text: &str) -> Result<Config> {
     let fence_peer = super::fencing::fencing(&root, &nodes, &policy)?;
     let watchdog = super::fencing::watchdog(&root)?;
     let web = super::web::web(&root, &mut nodes)?;
+    let volumes: Vec<_> = volumes.into_iter().map(|located| located.value).collect();
+    let service = super::service::service(&root, file, &nodes, &volumes)?;
+    let failover = match service {
+        Some(_) => Some(super::failover::implied(&root, &resource)?),
+        None => super::failover::failover(&root)?,
+    };
     Ok(Config {
         file: file.to_owned(),
         resource,
         nodes,
-        volumes: volumes.into_iter().map(|located| located.value).collect(),
+        volumes,
         journal: journal.value,
         policy,
         scrub,
         fence_peer,
         watchdog,
         notify: super::notify::notify(&root)?,
-        failover: super::failover::failover(&root)?,
+        failover,
+        service,
         web,
         tls,
     })

@@ -126,14 +126,22 @@ impl<'t> Table<'t> {
         key: &'static str,
         example: &'static str,
     ) -> Result<Option<Located<&'t str>>> {
-        let Some(value) = self.get(key) else {
-            return Ok(None);
-        };
+        let string = |value| self.string(key, value, example);
+        self.get(key).map(string).transpose()
+    }
+
+    /// Reads the value of `key`, or one element of it, as a string.
+    pub(super) fn string(
+        &self,
+        key: &'static str,
+        value: &'t Spanned<DeValue<'t>>,
+        example: &'static str,
+    ) -> Result<Located<&'t str>> {
         match value.get_ref() {
-            DeValue::String(text) => Ok(Some(Located {
+            DeValue::String(text) => Ok(Located {
                 value: text.as_ref(),
                 span: value.span(),
-            })),
+            }),
             _ => self.wrong_type(key, value, example),
         }
     }

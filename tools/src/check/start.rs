@@ -50,6 +50,7 @@ fn not_adjusted(file: &Config, node: &Node, runs: &Config) -> Option<Finding> {
         ("[fencing]", file.fence_peer != runs.fence_peer),
         ("[notify]", file.notify != runs.notify),
         ("[failover]", file.failover != runs.failover),
+        ("[service]", file.service != runs.service),
         ("[tls]", file.tls != runs.tls),
     ];
     let changed = parts.iter().filter(|(_, is_changed)| *is_changed);

@@ -332,10 +332,17 @@ pub(crate) fn notify_failed(resource: &str, node: &str, program: &Path, why: &st
 /// The `[failover]` service failed.
 pub(crate) fn service_failed(config: &Config, node: &str, how: &str) -> Finding {
     let own_unit = format!("replicator-failover@{}", config.resource);
-    let (name, units) = match config.failover.as_ref().map(|f| &f.service) {
-        Some(Service::Command(path)) => (path.display().to_string(), own_unit),
-        Some(Service::Unit(unit)) => (unit.clone(), format!("{own_unit} -u {unit}")),
-        None => ("of [failover]".to_owned(), own_unit),
+    let (name, units) = match (
+        &config.service,
+        config.failover.as_ref().map(|f| &f.service),
+    ) {
+        (Some(declared), _) => {
+            let units = [&[own_unit], &declared.units[..]].concat();
+            (config.resource.clone(), units.join(" -u "))
+        }
+        (_, Some(Service::Command(path))) => (path.display().to_string(), own_unit),
+        (_, Some(Service::Unit(unit))) => (unit.clone(), format!("{own_unit} -u {unit}")),
+        (_, None) => ("of [failover]".to_owned(), own_unit),
     };
     let text = format!("the service {name} failed on {node} ({how})");
     let remedy = format!("on {node} run journalctl -u {units}");

@@ -63,7 +63,16 @@ fn parse(text: &str) -> Option<Config> {
 
 /// The minimal config with one key set, or removed. All other keys keep their line numbers.
 fn with(section: &Section, key: &Key, value: Option<&str>) -> Option<Config> {
-    let mut lines: Vec<String> = MINIMAL.lines().map(str::to_owned).collect();
+    // `[service]` excludes the command of `[failover]`.
+    let text = match section.header {
+        "[service]" => MINIMAL.replace(
+            "[failover]\ncommand = \"/bin/pbx\"",
+            "[service]\nmount = { db = \"/srv/pbx\" }",
+        ),
+        _ => MINIMAL.to_owned(),
+    };
+    assert!(parse(&text).is_some());
+    let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
     let start = lines.iter().position(|line| line == section.header);
     let start = start.filter(|_| !section.header.is_empty()).unwrap_or(0);
     let assignment = format!("{} = ", key.name);
