@@ -11,9 +11,7 @@
 # unpack_kernel SUITE DIRECTORY
 unpack_kernel() {
     local suite=$1 to=$2 work=$T/kernel-packages mirror package
-    # shellcheck disable=SC2016
-    mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' 'Identifier: Packages' | head -n 1)
-    [ -n "$mirror" ] || { echo "apt has no Debian mirror; run apt-get update"; return 1; }
+    mirror=$(debian_mirror) || return
     mkdir -p "$work/lists/partial" "$work/root" "${to%/*}"
     echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror $suite main" > "$work/sources"
     local apt=(apt-get -qq -o "Dir::Etc::SourceList=$work/sources" -o Dir::Etc::SourceParts=-

@@ -39,6 +39,13 @@ need() {
 
 need_root() { [ "$(id -u)" = 0 ] || skip "needs root"; }
 
+# Prints the Debian mirror that this machine's apt uses.
+debian_mirror() {
+    # shellcheck disable=SC2016
+    apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' 'Identifier: Packages' | grep -m 1 . ||
+        { echo "apt has no Debian mirror; run apt-get update" >&2; return 1; }
+}
+
 # wait_for SECONDS WHAT COMMAND...: repeats the command until it succeeds, or fails the test.
 # The real limit is five times SECONDS, because it must only catch hangs, and a busy machine is
 # several times slower. Each attempt costs about as much as the short pause, so the pause grows
